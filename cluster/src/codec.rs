@@ -33,7 +33,7 @@ const EXPANSION_MAX: usize = size_of::<u128>();
 
 const MAGIC: [u8; 4] = *b"mxfl";
 const FORMAT: u8 = 2;
-const CRC_AT: usize = 12;
+const CRC_OFFSET: usize = 12;
 
 const CONFIG: Configuration = bincode::config::standard();
 
@@ -125,14 +125,14 @@ impl CodecError {
 
     /// Converts this error to an I/O error whose message names `place`, the location of the bytes.
     pub(crate) fn at(self, place: impl Into<String>) -> std::io::Error {
-        let placed = Placed { place: place.into(), error: self };
+        let placed = LocatedError { place: place.into(), error: self };
         std::io::Error::new(std::io::ErrorKind::InvalidData, placed)
     }
 }
 
 #[derive(Debug, thiserror::Error)]
 #[error("{place}: {error}")]
-struct Placed {
+struct LocatedError {
     place: String,
     error: CodecError,
 }
@@ -146,7 +146,7 @@ impl From<CodecError> for std::io::Error {
 /// Returns whether `error` means that a newer version wrote the data.
 pub(crate) fn is_newer(error: &std::io::Error) -> bool {
     let Some(inner) = error.get_ref() else { return false };
-    let placed = inner.downcast_ref::<Placed>().map(|placed| &placed.error);
+    let placed = inner.downcast_ref::<LocatedError>().map(|placed| &placed.error);
     placed.or_else(|| inner.downcast_ref::<CodecError>()).is_some_and(CodecError::is_newer)
 }
 
@@ -166,9 +166,9 @@ pub(crate) fn encode<T: Serialize>(kind: Kind, value: &T) -> Result<Vec<u8>, Cod
     let length = u32::try_from(length).map_err(|_| CodecError::TooLarge)?;
     let (head, body) = bytes.split_at_mut(HEAD_BYTES);
     head[6..8].copy_from_slice(&version.to_be_bytes());
-    head[8..CRC_AT].copy_from_slice(&length.to_be_bytes());
-    let crc = checksum(&head[..CRC_AT], body);
-    head[CRC_AT..].copy_from_slice(&crc.to_be_bytes());
+    head[8..CRC_OFFSET].copy_from_slice(&length.to_be_bytes());
+    let crc = checksum(&head[..CRC_OFFSET], body);
+    head[CRC_OFFSET..].copy_from_slice(&crc.to_be_bytes());
     Ok(bytes)
 }
 
@@ -191,7 +191,7 @@ pub(crate) fn unpack(kind: Kind, bytes: &[u8]) -> Result<Vec<u8>, CodecError> {
 }
 
 /// Returns whether the header of an envelope names `kind`. Only [`decode`] verifies the header.
-pub(crate) fn is_of(kind: Kind, bytes: &[u8]) -> bool {
+pub(crate) fn has_kind(kind: Kind, bytes: &[u8]) -> bool {
     bytes.get(5) == Some(&kind.number())
 }
 
@@ -250,7 +250,7 @@ fn decode_within<T: DeserializeOwned, const LIMIT: usize>(
         return Err(if length > body.len() { CodecError::Short } else { CodecError::Length });
     }
     let crc = u32::from_be_bytes([head[12], head[13], head[14], head[15]]);
-    if crc != checksum(&head[..CRC_AT], body) {
+    if crc != checksum(&head[..CRC_OFFSET], body) {
         return Err(CodecError::Checksum);
     }
     let (found, _) = read_head(head)?;
@@ -360,7 +360,7 @@ mod tests {
     fn compression_is_reversible_and_its_memory_is_bounded() {
         let envelope = encode(Kind::Batch, &"550 5.1.1 User unknown ".repeat(1000)).unwrap();
         let packed = pack(Kind::PackedBatch, &envelope).unwrap();
-        assert!(is_of(Kind::PackedBatch, &packed) && !is_of(Kind::Batch, &packed));
+        assert!(has_kind(Kind::PackedBatch, &packed) && !has_kind(Kind::Batch, &packed));
         assert!(packed.len() * 10 < envelope.len());
         assert_eq!(unpack(Kind::PackedBatch, &packed), Ok(envelope));
         for claimed in [u32::MAX, 1 << 30] {

@@ -36,20 +36,20 @@ pub fn parse_duration(text: &str) -> Option<Duration> {
 /// Formats a duration as the shortest exact text that [`parse_duration`] reads, such as `90s`.
 pub fn render_duration(duration: Duration) -> String {
     let (unit, symbol, _) = exact_unit(duration);
-    format!("{}{symbol}", whole(duration, unit))
+    format!("{}{symbol}", whole_units(duration, unit))
 }
 
 /// Formats a duration exactly and in words, such as `90 seconds`.
 pub fn spell_duration(duration: Duration) -> String {
     let (unit, _, word) = exact_unit(duration);
-    counted(whole(duration, unit), word)
+    counted(whole_units(duration, unit), word)
 }
 
 /// Formats a duration in words, rounded to the largest unit that fits, such as `2 hours`. Returns
 /// `None` below a minute.
 pub fn round_duration(duration: Duration) -> Option<String> {
     let (unit, _, word) = UNITS.into_iter().find(|unit| (MINUTE..=duration).contains(&unit.0))?;
-    Some(counted(whole(duration.saturating_add(unit / 2), unit), word))
+    Some(counted(whole_units(duration.saturating_add(unit / 2), unit), word))
 }
 
 /// Formats seconds for a table column, rounded down to the largest unit that fits twice: `90s`,
@@ -58,7 +58,7 @@ pub fn abbreviate_seconds(seconds: u64) -> String {
     let duration = Duration::from_secs(seconds);
     let unit = UNITS.into_iter().find(|unit| (SECOND..=duration / 2).contains(&unit.0));
     let (unit, symbol, _) = unit.unwrap_or(SECONDS);
-    format!("{}{symbol}", whole(duration, unit))
+    format!("{}{symbol}", whole_units(duration, unit))
 }
 
 fn exact_unit(duration: Duration) -> Unit {
@@ -68,7 +68,7 @@ fn exact_unit(duration: Duration) -> Unit {
 }
 
 /// Returns how many times `unit` fits into `duration`.
-fn whole(duration: Duration, unit: Duration) -> u64 {
+fn whole_units(duration: Duration, unit: Duration) -> u64 {
     millis(duration) / millis(unit)
 }
 

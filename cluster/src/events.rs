@@ -11,14 +11,14 @@ pub enum Event {
     /// A snapshot was written, which took this long.
     SnapshotSaved(Duration),
     /// A command was proposed on this node, with this result and latency.
-    Proposed(Proposed, Duration),
+    Proposed(ProposalResult, Duration),
     /// Another node became the leader.
     LeaderChanged,
 }
 
 /// The result of a proposal.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub enum Proposed {
+pub enum ProposalResult {
     /// The command was applied.
     Done,
     /// The command was refused.

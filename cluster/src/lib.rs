@@ -51,7 +51,7 @@ pub mod timers;
 mod transport;
 
 pub use clocks::{AgreedTime, FleetClock, UnixTime};
-pub use events::{Event, Observer, Proposed};
+pub use events::{Event, Observer, ProposalResult};
 pub use file::replace_file;
 pub use handle::gauges::{Gauges, PeerGauges};
 pub use handle::join::JoinError;
@@ -64,7 +64,7 @@ pub use identity::secret_files;
 pub use identity::vault::VaultError;
 pub use membership::votes_missing;
 pub use node::ClusterConfig;
-pub use node::peers::{PeerHandler, PeerTail};
+pub use node::peers::{PeerHandler, PeerStream};
 pub use node::propose::ProposeError;
 pub use raft::apply::OnFailure;
 #[cfg(any(test, feature = "testing"))]
@@ -86,24 +86,24 @@ pub use state::{
     Incident, IncidentCommand, IncidentNotifications, IncidentsView, LinkCommand, LinkRequest,
     LinksView, LossCommand, Losses, MaintenanceWindow, MessageKey, Migration, MigrationCommand,
     MigrationMail, MigrationStage, MigrationStep, MigrationsView, Move, MovedName, MxName,
-    NameCommand, NameStage, NameStatus, NamesView, NewHost, NextCertificate, NoExtension,
-    NodeAddress, NodeAddressError, Notice, NoticeCommand, NoticeKind, NoticeStatus, NoticeUpdate,
-    Notices, NotificationResult, Notified, OUTAGE_DAYS, Operator, OperatorCommand, OperatorRole,
+    NameCommand, NameStage, NameStatus, NamesView, NewHost, NextCertificate, NodeAddress,
+    NodeAddressError, Notice, NoticeCommand, NoticeKind, NoticeStatus, NoticeUpdate, Notices,
+    NotificationResult, Notified, OUTAGE_RETENTION_DAYS, Operator, OperatorCommand, OperatorRole,
     Operators, OptionValue, Outage, OutageRecipients, OutagesView, Outbound, Outcome, OwnReport,
-    OwnerId, PendingMove, Person, Plan, Presence, ProblemKind, Proof, RecipientAnswer,
-    RecipientEvent, RecipientList, RecipientObservation, RecipientsCommand, RecipientsView,
-    RejectedRecipient, RejectionNote, Request, Resealed, ReturnKey, ReturnPath, ReturnPathCommand,
-    ReturnPaths, Route, RouteError, Score, SealedSecret, SenderRule, SenderRules, Server,
-    ServerProblem, ServerReport, SettingCommand, Settings, Size, SmtpOptions, SourceCommand,
-    SourceRow, Sources, State, Survey, SurveyRow, TRAFFIC_COUNTS_MAX, TlsPolicy, TrafficCount, Ttl,
-    Verification, Verify, WaitedMail, address_of_key, domain_of, parse_size, recipient_key,
-    settings, some_of, wildcard_parent,
+    OwnerId, ParseExtensionsError, PendingMove, Person, Plan, Presence, ProblemKind, Proof,
+    RecipientAnswer, RecipientEvent, RecipientList, RecipientObservation, RecipientsCommand,
+    RecipientsView, RejectedRecipient, RejectionNote, Request, Resealed, ReturnKey, ReturnPath,
+    ReturnPathCommand, ReturnPaths, Route, RouteError, Score, SealedSecret, SenderRule,
+    SenderRules, Server, ServerProblem, ServerReport, SettingCommand, Settings, Size, SmtpOptions,
+    SourceCommand, SourceRow, Sources, State, Survey, SurveyRow, TRAFFIC_COUNTS_MAX, TlsPolicy,
+    TrafficCount, Ttl, Verification, Verify, WaitedMail, abbreviated_list, address_of_key,
+    domain_of, parse_size, recipient_key, settings, wildcard_parent,
 };
 pub use state::{AuditEntry, AuditEvent, AuditKind};
 pub use state::{Availability, Downtime};
 pub use state::{
-    DkimKey, DomainMx, MxStatus, NameHold, Need, NotificationCommand, NotificationTemplates,
-    TEMPLATE_BYTES_MAX, USED_NAMES_MAX, UsedNames,
+    DkimKey, DomainMx, MxChangeNeed, MxStatus, NameHold, NotificationCommand,
+    NotificationTemplates, TEMPLATE_BYTES_MAX, USED_NAMES_MAX, UsedNames,
 };
 pub use state::{MtaStsCommand, MtaStsMode, MtaStsPolicy, MtaStsView, MtaStsWait, is_host_name};
 pub use state::{PatternError, RuleTable, SenderCommand, Senders, sender_pattern};

@@ -31,7 +31,7 @@ pub fn is_contained() -> bool {
 ///
 /// Returns [`Panic`] if `work` panics. The caller must then discard what `work` was changing.
 pub fn contain<T>(work: impl FnOnce() -> T) -> Result<T, Panic> {
-    with(true, || catch_unwind(AssertUnwindSafe(work))).map_err(|_| Panic)
+    with_containment(true, || catch_unwind(AssertUnwindSafe(work))).map_err(|_| Panic)
 }
 
 /// Awaits a future and catches its panic, like [`contain`]. The future is borrowed, so that a large
@@ -51,10 +51,10 @@ pub async fn contain_future<F: Future>(mut work: Pin<&mut F>) -> Result<F::Outpu
 
 /// Runs a part of contained work that must not be abandoned, so that its panic ends the node.
 pub fn uncontained<T>(work: impl FnOnce() -> T) -> T {
-    with(false, work)
+    with_containment(false, work)
 }
 
-fn with<T>(is_contained: bool, work: impl FnOnce() -> T) -> T {
+fn with_containment<T>(is_contained: bool, work: impl FnOnce() -> T) -> T {
     let outer = IS_CONTAINED.replace(is_contained);
     let result = work();
     IS_CONTAINED.set(outer);

@@ -9,20 +9,20 @@ use openraft::error::Fatal;
 use parking_lot::Mutex;
 use tokio_util::sync::CancellationToken;
 
-use crate::handle::gauges::follow_leader;
-use crate::handle::{Cluster, Mode, Shared, contact, expelled, too_old};
+use crate::handle::gauges::report_leader_changes;
+use crate::handle::{Cluster, Mode, Shared, contact, expulsion_message, too_old_message};
 use crate::identity::hosts::HostList;
 use crate::identity::keyring::Keyring;
 use crate::identity::{DataDir, Identity, StoredIdentity, authority};
 use crate::node::admission::Admission;
 use crate::node::network::Network;
-use crate::node::peers::Peers;
+use crate::node::peers::PeerHandlers;
 use crate::node::propose::{Forwarder, ProposeError, Proposer};
 use crate::node::service::Service;
 use crate::node::{ClusterConfig, Node};
 use crate::raft::halt::{Halt, HaltReason};
 use crate::raft::log::{self, Claim, FileDisk, Guard, LogDisk, LogStore};
-use crate::raft::machine::Machine;
+use crate::raft::machine::StateMachine;
 use crate::raft::runtime::HALT;
 use crate::raft::snapshot::SnapshotDir;
 use crate::raft::version_file::{VersionFile, VersionWriter};
@@ -31,7 +31,7 @@ use crate::random::random_id;
 use crate::state::{ClusterCommand, Command, NewHost, Request};
 use crate::tasks::spawn_blocking;
 use crate::transport::{
-    BoxFuture, Credentials, EndpointConfig, EndpointError, Expulsion, Port, QuicEndpoint,
+    BoxFuture, Credentials, EndpointConfig, EndpointError, Expulsion, NodeEndpoint, QuicEndpoint,
 };
 use crate::{codec, housekeeping};
 
@@ -105,14 +105,14 @@ struct Files {
     joined: HostList,
     keyring: Arc<Keyring>,
     log: LogStore,
-    machine: Machine,
+    machine: StateMachine,
 }
 
 /// The replacements that a simulation provides for the log's files and the UDP socket.
 #[derive(Default)]
 pub(crate) struct Substitutes {
     pub(crate) disk: Option<Arc<dyn LogDisk>>,
-    pub(crate) port: Option<Arc<dyn Port>>,
+    pub(crate) port: Option<Arc<dyn NodeEndpoint>>,
 }
 
 impl Cluster {
@@ -144,22 +144,25 @@ impl Cluster {
     ) -> Result<Self, StartError> {
         let versions = VersionWriter::new(&config.dir, config.program(), &read_version(&config)?);
         let data_dir = DataDir::new(config.dir.clone());
-        let files = spawn_blocking(move || open(data_dir, disk))
+        let files = spawn_blocking(move || open_files(data_dir, disk))
             .await
             .map_err(|error| StartError::Raft(error.to_string()))??;
         let Files { data_dir, stored, joined, keyring, log, machine } = files;
-        let (log, machine) = (log.observed(&config.observer), machine.observed(&config.observer));
+        let (log, machine) =
+            (log.with_observer(&config.observer), machine.with_observer(&config.observer));
         let (fleet, mut identity) = (stored.fleet, stored.identity.clone());
 
         let (view, space) = (machine.view(), log.space());
-        let machine =
-            machine.waits_for(Arc::clone(&space)).stamped(versions).on_failure(config.on_failure);
+        let machine = machine
+            .with_disk_space(Arc::clone(&space))
+            .with_version_writer(versions)
+            .on_failure(config.on_failure);
         let admission = Admission::new(Arc::clone(&view), joined);
         let (credentials, endpoint) = open_port(&config, stored, Arc::clone(&admission), port)?;
         let transport = Arc::clone(&endpoint) as Arc<dyn crate::transport::Transport>;
         let network = Network::new(fleet, identity.node, transport, Arc::clone(&view), admission);
         let raft = start_raft(&config, &identity, network.clone(), log, machine).await?;
-        tokio::spawn(follow_leader(raft.metrics(), Arc::clone(&config.observer)));
+        tokio::spawn(report_leader_changes(raft.metrics(), Arc::clone(&config.observer)));
         view.time.start(data_dir.saved_time().unwrap_or_else(|| view.state().time().0));
         let clock = Arc::clone(&config.clock);
         let proposer =
@@ -171,7 +174,7 @@ impl Cluster {
             proposer: proposer.clone(),
             view: Arc::clone(&view),
         };
-        let peers = Arc::new(Peers::default());
+        let peers = Arc::new(PeerHandlers::default());
         let service = Arc::new(Service {
             raft: raft.clone(),
             view: Arc::clone(&view),
@@ -219,7 +222,7 @@ fn read_version(config: &ClusterConfig) -> Result<VersionFile, StartError> {
     let io = |source| StartError::Io { path: config.dir.clone(), source };
     let version_file = VersionFile::read(&config.dir).map_err(io)?;
     version_file
-        .refusal(&config.dir, &config.program())
+        .incompatibility(&config.dir, &config.program())
         .map_or(Ok(version_file), |why| Err(StartError::TooOld(why)))
 }
 
@@ -255,8 +258,8 @@ fn open_port(
     config: &ClusterConfig,
     stored: StoredIdentity,
     roster: Arc<Admission>,
-    substitute: Option<Arc<dyn Port>>,
-) -> Result<(Arc<Credentials>, Arc<dyn Port>), StartError> {
+    substitute: Option<Arc<dyn NodeEndpoint>>,
+) -> Result<(Arc<Credentials>, Arc<dyn NodeEndpoint>), StartError> {
     let reset_secret = authority::hash(stored.key.secret_der());
     let credentials = Credentials::new(stored.authority, stored.certificate, stored.key)
         .map_err(|error| StartError::Network(error.to_string()))?;
@@ -281,7 +284,7 @@ async fn refuse_clone(cluster: &Cluster) -> Result<(), StartError> {
     match node.endpoint.expulsion() {
         Some(expulsion @ Expulsion::CloneOf(_)) => {
             cluster.shutdown().await;
-            Err(StartError::Clone(expelled(node, expulsion)))
+            Err(StartError::Clone(expulsion_message(node, expulsion)))
         }
         Some(Expulsion::Removed) | None => Ok(()), // see `Cluster::failed`
     }
@@ -293,7 +296,7 @@ async fn start_raft(
     identity: &Identity,
     network: Network,
     log: LogStore,
-    machine: Machine,
+    machine: StateMachine,
 ) -> Result<Raft, StartError> {
     let raft_error = |error: &dyn std::fmt::Display| StartError::Raft(error.to_string());
     let view = machine.view();
@@ -302,7 +305,7 @@ async fn start_raft(
     let starting = Raft::new(identity.node, timings, network, log, machine);
     let raft = HALT.scope(Arc::clone(&view.halt), starting).await;
     let raft = raft.map_err(|error| raft_error(&error))?;
-    if let Some(why) = too_old(&view, config) {
+    if let Some(why) = too_old_message(&view, config) {
         let _ = raft.shutdown().await; // nothing was sent yet
         return Err(StartError::TooOld(why));
     }
@@ -361,7 +364,10 @@ async fn first_start(
         .map_err(|source| StartError::Io { path: data_dir.dir().to_owned(), source })
 }
 
-fn open(data_dir: DataDir, substitute: Option<Arc<dyn LogDisk>>) -> Result<Files, StartError> {
+fn open_files(
+    data_dir: DataDir,
+    substitute: Option<Arc<dyn LogDisk>>,
+) -> Result<Files, StartError> {
     let dir = data_dir.dir().to_owned();
     if data_dir.has_unfinished_recovery() {
         return Err(StartError::Unfinished(dir));
@@ -402,7 +408,8 @@ fn open(data_dir: DataDir, substitute: Option<Arc<dyn LogDisk>>) -> Result<Files
     if claim == Claim::New && stored.identity.begun {
         return Err(damaged(format!("the Raft log in {} is gone", data_dir.log().display())));
     }
-    let guard = has_files.then(|| Guard::open(&data_dir.guard())).transpose().map_err(of_log)?;
+    let guard =
+        has_files.then(|| Guard::open(&data_dir.guard_file())).transpose().map_err(of_log)?;
     let log = LogStore::open(disk, guard).map_err(of_log)?;
     let of_snapshot = |source: io::Error| match source.kind() {
         _ if codec::is_newer(&source) => {
@@ -414,10 +421,10 @@ fn open(data_dir: DataDir, substitute: Option<Arc<dyn LogDisk>>) -> Result<Files
         }
         _ => StartError::Io { path: data_dir.snapshots(), source },
     };
-    let purged = log.purged().map_err(of_log)?;
+    let purged = log.last_purged().map_err(of_log)?;
     let snapshots = SnapshotDir::open(data_dir.snapshots(), stored.fleet, purged);
     let snapshots = snapshots.map_err(of_snapshot)?;
-    let machine = Machine::open(snapshots).map_err(of_snapshot)?;
+    let machine = StateMachine::open(snapshots).map_err(of_snapshot)?;
     if log.first_kept() > machine.next_index() {
         let place = data_dir.snapshots();
         return Err(damaged(format!("the newest snapshot in {} is gone", place.display())));

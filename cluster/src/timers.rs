@@ -12,11 +12,11 @@ pub const ROUND_TRIP_MAX: Duration = Duration::from_millis(400);
 
 /// The timeout of a short call: it allows for the round trip, two retransmissions and a slow disk
 /// sync.
-pub const ANSWER: Duration = round_trips(5);
+pub const ANSWER_TIMEOUT: Duration = round_trips(5);
 
 /// A transfer has failed if it makes no progress for this long. Starting over is expensive, so the
 /// timeout outlasts a short outage, and the sync of a large file.
-pub const STALL: Duration = round_trips(25);
+pub const STALL_TIMEOUT: Duration = round_trips(25);
 
 /// The environment variable that, in a debug build, replaces [`ROUND_TRIP_MAX`] in Raft's timers,
 /// so that tests on loopback wait less for elections. Its unit is milliseconds.
@@ -49,33 +49,33 @@ pub(crate) fn heartbeat() -> Duration {
 }
 
 /// Returns how long a member counts as up after it last answered the leader.
-pub(crate) fn up_for() -> Duration {
-    heartbeat() + ANSWER
+pub(crate) fn liveness_timeout() -> Duration {
+    heartbeat() + ANSWER_TIMEOUT
 }
 
 /// Returns the time that a candidate has to collect its votes.
-pub(crate) fn vote() -> Duration {
+pub(crate) fn vote_timeout() -> Duration {
     5 * raft_round_trip()
 }
 
 /// Returns the duration of the leader's lease, which outlasts a heartbeat whose answer is late.
 pub(crate) fn lease() -> Duration {
-    heartbeat() + vote()
+    heartbeat() + vote_timeout()
 }
 
 /// Returns the longest time from the failure of a leader until an election begins: its lease, a
 /// random timeout of up to the same length, and the next tick of openraft.
-pub(crate) fn election() -> Duration {
+pub(crate) fn election_delay_max() -> Duration {
     2 * lease() + heartbeat()
 }
 
 /// Returns how long a change waits for a quorum, which allows for one failed election.
-pub fn quorum() -> Duration {
-    2 * election()
+pub fn quorum_timeout() -> Duration {
+    2 * election_delay_max()
 }
 
 /// Returns how long a node's state counts as current after a quorum has confirmed it. This period
 /// plus a host's reaction time must be less than the minimum of `host.lost_after`.
-pub fn current_for() -> Duration {
+pub fn freshness_period() -> Duration {
     lease() + round_trips(6)
 }

@@ -40,7 +40,7 @@ use super::{Admin, Answer, domain_name};
 const READ_TIMEOUT: Duration = Duration::from_secs(45);
 
 /// Returns the permission that `call` requires.
-pub fn needed(call: &Call) -> Permission {
+pub fn required_permission(call: &Call) -> Permission {
     use Permission::{Admin, Assist, Audit, Inspect, Provision, Read, Socket, Support};
     match call {
         Call::Customer(call) => match call {
@@ -52,11 +52,11 @@ pub fn needed(call: &Call) -> Permission {
             | CustomerCall::Resume { .. }
             | CustomerCall::Remove { .. } => Provision,
         },
-        Call::Domain(call) => domain(call),
+        Call::Domain(call) => domain_permission(call),
         Call::Top | Call::Stats(_) => Read,
         Call::Trace(_) | Call::Explain(_) => Inspect,
-        Call::Queues(QueuesCall { call, .. }) | Call::Queue(call) => queue(call),
-        Call::Blacklist(call) => blacklist(call),
+        Call::Queues(QueuesCall { call, .. }) | Call::Queue(call) => queue_permission(call),
+        Call::Blacklist(call) => blacklist_permission(call),
         Call::Sender(SenderCall::List { .. }) => Inspect,
         Call::Sender(_) => Admin,
         Call::Probe(_) => Support,
@@ -67,7 +67,7 @@ pub fn needed(call: &Call) -> Permission {
             | HostCall::Resume { .. }
             | HostCall::Retire { .. } => Admin,
         },
-        Call::Name(call) => name(call),
+        Call::Name(call) => mx_name_permission(call),
         Call::Migration(call) => match call {
             MigrationCall::Status { .. } => Read,
             MigrationCall::Plan { .. }
@@ -78,7 +78,7 @@ pub fn needed(call: &Call) -> Permission {
         },
         Call::Survey(call) if call.progress => Read,
         Call::Survey(_) => Admin,
-        Call::Notification(call) => notification(call),
+        Call::Notification(call) => notification_permission(call),
         Call::Notice(call) => match call {
             NoticeCall::List => Read,
             NoticeCall::Open { .. } | NoticeCall::Update { .. } | NoticeCall::Resolve { .. } => {
@@ -87,7 +87,7 @@ pub fn needed(call: &Call) -> Permission {
         },
         Call::Settings(call) => match call {
             SettingsCall::List | SettingsCall::Get { .. } => Inspect,
-            SettingsCall::Set { name, .. } => setting(name),
+            SettingsCall::Set { name, .. } => setting_permission(name),
         },
         // The doctor's report is only for admins, because it names operators and files.
         Call::Doctor => Admin,
@@ -102,11 +102,11 @@ pub fn needed(call: &Call) -> Permission {
             | OperatorCall::Logout { .. }
             | OperatorCall::Remove { .. } => Socket,
         },
-        Call::Cluster(call) => cluster(call),
+        Call::Cluster(call) => cluster_permission(call),
     }
 }
 
-fn cluster(call: &ClusterCall) -> Permission {
+fn cluster_permission(call: &ClusterCall) -> Permission {
     use Permission::{Audit, Read, Socket};
     match call {
         ClusterCall::Status | ClusterCall::Members => Read,
@@ -124,7 +124,7 @@ fn cluster(call: &ClusterCall) -> Permission {
 /// Returns the permission needed to set or reset a setting. A server that a setting names gets
 /// mail, login links or control of DNS, so such settings need the admin socket. The kind of value
 /// decides, so that no new setting can be overlooked.
-fn setting(name: &str) -> Permission {
+fn setting_permission(name: &str) -> Permission {
     // An unknown setting is reported later, by the call itself.
     let Some(setting) = settings::find(name) else { return Permission::Admin };
     match setting.kind {
@@ -150,7 +150,7 @@ fn setting(name: &str) -> Permission {
     }
 }
 
-fn queue(call: &QueueCall) -> Permission {
+fn queue_permission(call: &QueueCall) -> Permission {
     use Permission::{Admin, Inspect, Read, Socket, Support};
     match call {
         QueueCall::Summary(_) => Read,
@@ -165,7 +165,7 @@ fn queue(call: &QueueCall) -> Permission {
     }
 }
 
-fn blacklist(call: &BlacklistCall) -> Permission {
+fn blacklist_permission(call: &BlacklistCall) -> Permission {
     use Permission::{Admin, Inspect, Support};
     match call {
         BlacklistCall::List { .. } | BlacklistCall::Show { .. } | BlacklistCall::Stats => Inspect,
@@ -176,7 +176,7 @@ fn blacklist(call: &BlacklistCall) -> Permission {
     }
 }
 
-fn notification(call: &NotificationCall) -> Permission {
+fn notification_permission(call: &NotificationCall) -> Permission {
     match call {
         // A custom template is code, so even previewing it needs an admin.
         NotificationCall::Preview(notification) if notification.template.is_some() => {
@@ -192,7 +192,7 @@ fn notification(call: &NotificationCall) -> Permission {
     }
 }
 
-fn name(call: &NameCall) -> Permission {
+fn mx_name_permission(call: &NameCall) -> Permission {
     match call {
         NameCall::List { .. }
         | NameCall::Show { .. }
@@ -209,7 +209,7 @@ fn name(call: &NameCall) -> Permission {
     }
 }
 
-fn domain(call: &DomainCall) -> Permission {
+fn domain_permission(call: &DomainCall) -> Permission {
     match call {
         DomainCall::List(_)
         | DomainCall::Show { .. }
@@ -247,7 +247,7 @@ impl Admin {
         options: &'a CallOptions,
     ) -> BoxFuture<'a, Answer<Value>> {
         Box::pin(async move {
-            let (what, is_change) = (describe(&call), needed(&call).is_change());
+            let (what, is_change) = (describe(&call), required_permission(&call).is_change());
             let id = options.request_id.unwrap_or_else(random_id);
             let options = &CallOptions { request_id: Some(id), ..options.clone() };
             let answer = self.answer_within_role(credential, call, options).await;
@@ -278,18 +278,18 @@ impl Admin {
         call: Call,
         options: &CallOptions,
     ) -> Answer<Value> {
-        let needed = needed(&call);
+        let needed = required_permission(&call);
         // Queue changes bypass Raft, so an explicit quorum check must stop them on a host that was
         // just cut off.
         if needed.is_change() && matches!(call, Call::Queues(_) | Call::Queue(_)) {
-            self.current().await?;
+            self.current_state().await?;
         }
         let operator = self.authorize(credential, needed).await?;
         let account = Account::from(&operator);
         if needed.is_change() {
-            self.quotas.change(&account)?;
+            self.quotas.count_change(&account)?;
         } else if matches!(call, Call::Trace(_)) {
-            self.quotas.search(&account)?;
+            self.quotas.count_search(&account)?;
         }
         let options =
             &CallOptions { is_restricted: operator.role != OperatorRole::Admin, ..options.clone() };
@@ -306,7 +306,7 @@ impl Admin {
                     answer_to_customer(self, id, call, options).await
                 }
                 (_, Call::Customer(CustomerCall::Link { id })) => {
-                    to_json(&customers::link(self, id, Some(&operator.name), options).await?)
+                    to_json(&customers::create_link(self, id, Some(&operator.name), options).await?)
                 }
                 (_, call) => self.answer(call, options).await,
             }
@@ -347,7 +347,7 @@ async fn answer_to_customer(
         Call::Trace(call) => {
             let found =
                 trace::search(&admin.trace, call, Some(state.customers().owner(customer))).await?;
-            admin.audit.traced(&options.actor, call, &found);
+            admin.audit.record_trace_search(&options.actor, call, &found);
             return to_json(&found);
         }
         Call::Stats(call) if call.customer.as_ref().is_some_and(|id| id != customer) => false,
@@ -377,7 +377,7 @@ async fn answer_to_customer(
         return Err(ApiError::not_found(why));
     }
     let status = state.customers().get(customer).map(|row| row.status);
-    if status != Some(CustomerStatus::Active) && needed(&call).is_change() {
+    if status != Some(CustomerStatus::Active) && required_permission(&call).is_change() {
         return Err(ApiError::conflict("the customer is suspended and cannot make changes"));
     }
     admin.answer(call, options).await

@@ -4,7 +4,7 @@ use axum::extract::connect_info::Connected;
 use axum::serve::IncomingStream;
 use tokio::net::UnixListener;
 
-const USERS: &str = "/etc/passwd";
+const PASSWD_PATH: &str = "/etc/passwd";
 
 /// The ID of the user that opened the connection, as reported by the kernel.
 #[derive(Debug, Clone, Copy)]
@@ -19,8 +19,8 @@ impl Connected<IncomingStream<'_, UnixListener>> for Caller {
 impl Caller {
     /// Returns the actor for the audit log: `root at mx1`, or `alice as root at mx1` if the client
     /// claims another name.
-    pub(super) fn at(self, node: &str, claimed: &str) -> String {
-        let users = std::fs::read_to_string(USERS).unwrap_or_default(); // then the ID is shown
+    pub(super) fn actor_name(self, node: &str, claimed: &str) -> String {
+        let users = std::fs::read_to_string(PASSWD_PATH).unwrap_or_default(); // then the ID is shown
         let user = self.0.map_or_else(|| "unknown user".to_owned(), |uid| name_of(uid, &users));
         match claimed {
             "" => format!("{user} at {node}"),
@@ -46,9 +46,9 @@ mod tests {
         let users = "root:x:0:0:root:/root:/bin/sh\nmxfleet:x:990:990::/var/lib/mxfleet:\n";
         assert_eq!(name_of(990, users), "mxfleet");
         assert_eq!(name_of(99, users), "user 99");
-        assert_eq!(Caller(Some(0)).at("mx1", ""), "root at mx1");
-        assert_eq!(Caller(Some(0)).at("mx1", "root"), "root at mx1");
-        assert_eq!(Caller(Some(0)).at("mx1", "alice"), "alice as root at mx1");
-        assert_eq!(Caller(None).at("mx1", ""), "unknown user at mx1");
+        assert_eq!(Caller(Some(0)).actor_name("mx1", ""), "root at mx1");
+        assert_eq!(Caller(Some(0)).actor_name("mx1", "root"), "root at mx1");
+        assert_eq!(Caller(Some(0)).actor_name("mx1", "alice"), "alice as root at mx1");
+        assert_eq!(Caller(None).actor_name("mx1", ""), "unknown user at mx1");
     }
 }

@@ -10,7 +10,7 @@ use super::Admin;
 use super::protocol::ApiError;
 
 /// The time that a new leader needs to make contact with every running host.
-pub(super) const DETECTION: Duration = Duration::from_secs(3);
+pub(super) const DETECTION_TIME: Duration = Duration::from_secs(3);
 pub(super) const POLL_INTERVAL: Duration = Duration::from_millis(250);
 
 /// Whether each host is up as seen by the leader, by host name.
@@ -53,11 +53,11 @@ pub(super) async fn availability(admin: &Admin) -> Result<Availability, ApiError
 /// Returns which hosts are up, reliably enough for a decision. If a host that `matters` seems to be
 /// down, waits briefly, because a new leader may not have reached it yet. Fails if there is no
 /// leader.
-pub(super) async fn current_availability(
+pub(super) async fn confirmed_availability(
     admin: &Admin,
     matters: impl Fn(&str) -> bool,
 ) -> Result<Availability, ApiError> {
-    let deadline = Instant::now() + DETECTION;
+    let deadline = Instant::now() + DETECTION_TIME;
     loop {
         let availability = availability(admin).await?;
         let any =
@@ -75,7 +75,7 @@ pub(super) async fn current_availability(
 
 /// Fails if `host` is down, so that no MX name is pointed to it.
 pub(super) async fn require_up(admin: &Admin, host: &str) -> Result<(), ApiError> {
-    if !current_availability(admin, |name| name == host).await?.is_down(host) {
+    if !confirmed_availability(admin, |name| name == host).await?.is_down(host) {
         return Ok(());
     }
     Err(ApiError::conflict(format!(

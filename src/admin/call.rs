@@ -121,15 +121,15 @@ impl PostedCall {
 
 impl<'de> Deserialize<'de> for PostedCall {
     fn deserialize<D: Deserializer<'de>>(deserializer: D) -> Result<Self, D::Error> {
-        Self::from_fields(deserializer.deserialize_map(Fields)?).map_err(D::Error::custom)
+        Self::from_fields(deserializer.deserialize_map(FieldsVisitor)?).map_err(D::Error::custom)
     }
 }
 
 /// A visitor that reads an object's fields in order. It keeps duplicates, so that the call's own
 /// type can reject them.
-struct Fields;
+struct FieldsVisitor;
 
-impl<'de> Visitor<'de> for Fields {
+impl<'de> Visitor<'de> for FieldsVisitor {
     type Value = Vec<(String, serde_json::Value)>;
 
     fn expecting(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {

@@ -101,15 +101,18 @@ impl AdminClient {
             let stream = UnixStream::connect(&self.socket)
                 .await
                 .map_err(|source| ClientError::Connect { socket: self.socket.clone(), source })?;
-            let body = serde_json::to_vec(call).map_err(|e| broken(&e))?;
-            let (status, bytes) =
-                post(stream, body, &self.options).await.map_err(|e| broken(&format!("{e:#}")))?;
+            let body = serde_json::to_vec(call).map_err(|e| response_error(&e))?;
+            let (status, bytes) = post(stream, body, &self.options)
+                .await
+                .map_err(|e| response_error(&format!("{e:#}")))?;
             if status.is_success() {
                 return Ok(bytes);
             }
             match serde_json::from_slice::<ApiError>(&bytes) {
                 Ok(error) => Err(error.into()),
-                Err(_) => Err(broken(&format!("{status}: {}", String::from_utf8_lossy(&bytes)))),
+                Err(_) => {
+                    Err(response_error(&format!("{status}: {}", String::from_utf8_lossy(&bytes))))
+                }
             }
         })
     }
@@ -117,7 +120,7 @@ impl AdminClient {
 
 fn decode<T: DeserializeOwned + 'static>(call: &Call, answer: &[u8]) -> Result<T, ClientError> {
     check_answer_type::<T>(call);
-    serde_json::from_slice(answer).map_err(|e| broken(&e))
+    serde_json::from_slice(answer).map_err(|e| response_error(&e))
 }
 
 async fn post(
@@ -147,6 +150,6 @@ async fn post(
     }
 }
 
-fn broken(error: &impl ToString) -> ClientError {
+fn response_error(error: &impl ToString) -> ClientError {
     ClientError::Response(error.to_string())
 }

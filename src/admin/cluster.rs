@@ -34,7 +34,7 @@ pub enum ClusterCall {
         name: String,
         /// How long the token is valid, at most 1h
         #[arg(long = "life", value_name = "DURATION", default_value = "1h")]
-        #[arg(value_parser = token_life)]
+        #[arg(value_parser = parse_token_lifetime)]
         life_seconds: u64,
     },
     /// Remove a retired host from the fleet permanently
@@ -116,7 +116,7 @@ answers! {
         admin.cluster.status().await.map_err(|error| ApiError::unavailable(error.to_string()))?;
     Members => Vec<Member> = members(admin).await?;
     Token { name, life_seconds } => TokenRow = {
-        let token = admin.cluster.token(&name, Duration::from_secs(life_seconds), &options.actor).await?.to_string();
+        let token = admin.cluster.issue_join_token(&name, Duration::from_secs(life_seconds), &options.actor).await?.to_string();
         TokenRow { name, token, life_seconds }
     };
     Remove { name, compromised: true, .. } => Changed =
@@ -138,7 +138,7 @@ answers! {
     Audit(call) => Vec<AuditRow> = audit::rows(admin, call).await?;
     RotateCa => Changed = {
         admin.cluster.rotate_ca(&options.actor).await?;
-        let failed = verp::replace(&admin.cluster).await.err();
+        let failed = verp::replace_key(&admin.cluster).await.err();
         changed(1).warn(failed.map(|error| {
             format!("the key that signs return paths was not replaced: {error}; repeat the command")
         }))
@@ -147,7 +147,7 @@ answers! {
         BackupRow { stale_seconds: millis(admin.cluster.backup(&path, allow_stale).await?).div_ceil(1000) };
 }
 
-fn token_life(text: &str) -> Result<u64, String> {
+fn parse_token_lifetime(text: &str) -> Result<u64, String> {
     match parse_duration(text) {
         Some(life) if life <= TOKEN_LIFE_MAX => Ok(millis(life).div_ceil(1000)),
         Some(_) => Err("a token is valid for at most 1h".to_owned()),

@@ -15,10 +15,10 @@ use super::{Admin, Answer};
 
 /// How long a request with an unknown secret waits for the newest state. Another host may just have
 /// created the secret.
-const LOOKUP_TIMEOUT: Duration = timers::ANSWER;
+const LOOKUP_TIMEOUT: Duration = timers::ANSWER_TIMEOUT;
 /// The granularity with which a token's last use is recorded, so that not every call causes a Raft
 /// entry.
-const USE_PRECISION: Duration = Duration::from_mins(10);
+const LAST_USE_PRECISION: Duration = Duration::from_mins(10);
 
 /// The proof of identity that a request presents. Secrets are represented by their SHA-256 hash.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -35,7 +35,7 @@ pub enum Credential {
 
 /// Returns the hash of a secret. A malformed secret gets a hash that matches nothing, so it fails
 /// like any unknown secret.
-pub fn hash_of(text: &str) -> [u8; 32] {
+pub fn hash_secret(text: &str) -> [u8; 32] {
     text.parse::<Secret>().map_or([u8::MAX; 32], |secret| secret.hash())
 }
 
@@ -43,7 +43,7 @@ impl Credential {
     fn operator(&self, state: &State) -> Option<Operator> {
         let (operators, now) = (state.operators(), wall_time());
         let found = match self {
-            Self::Token(hash) => return operators.find(hash, now).cloned(),
+            Self::Token(hash) => return operators.find_by_token(hash, now).cloned(),
             Self::Link(hash) => operators.of_link(hash, now),
             Self::Session(hash) => operators.of_session(hash, now),
             Self::Identity(name) => operators.get(name),
@@ -59,7 +59,7 @@ impl Credential {
     }
 
     /// Returns the reason to report when this credential matches no operator.
-    fn fault(&self) -> &'static str {
+    fn failure_reason(&self) -> &'static str {
         match self {
             Self::Token(_) => "the token is unknown or has expired",
             Self::Link(_) => "the login link is unknown, used or expired",
@@ -69,7 +69,7 @@ impl Credential {
     }
 
     fn refusal(&self) -> ApiError {
-        ApiError::new(self.fault(), ErrorKind::Unauthorized)
+        ApiError::new(self.failure_reason(), ErrorKind::Unauthorized)
     }
 }
 
@@ -79,27 +79,32 @@ impl Admin {
     pub async fn identify(&self, credential: &Credential, client: IpAddr) -> Answer<Operator> {
         let operator = match credential.operator(&self.view()) {
             Some(operator) => operator,
-            None => self.look_again(credential, client).await?,
+            None => self.identify_after_catch_up(credential, client).await?,
         };
         if let Credential::Token(token) = credential {
-            self.report_use(&operator, *token);
+            self.record_token_use(&operator, *token);
         }
         Ok(operator)
     }
 
-    async fn look_again(&self, credential: &Credential, client: IpAddr) -> Answer<Operator> {
-        let refusal = match self.quotas.failure(client, credential.user() == User::Program) {
-            Err(too_many) => too_many,
-            Ok(()) => {
-                let cluster = &self.cluster;
-                let is_current = cluster.catch_up(LOOKUP_TIMEOUT).await || cluster.is_current();
-                if let Some(operator) = credential.operator(&self.view()) {
-                    return Ok(operator);
+    async fn identify_after_catch_up(
+        &self,
+        credential: &Credential,
+        client: IpAddr,
+    ) -> Answer<Operator> {
+        let refusal =
+            match self.quotas.count_auth_failure(client, credential.user() == User::Program) {
+                Err(too_many) => too_many,
+                Ok(()) => {
+                    let cluster = &self.cluster;
+                    let is_current = cluster.catch_up(LOOKUP_TIMEOUT).await || cluster.is_current();
+                    if let Some(operator) = credential.operator(&self.view()) {
+                        return Ok(operator);
+                    }
+                    if is_current { credential.refusal() } else { no_quorum() }
                 }
-                if is_current { credential.refusal() } else { no_quorum() }
-            }
-        };
-        self.record(&self.node, Event::FailedLogin { client, reason: credential.fault() });
+            };
+        self.record(&self.node, Event::FailedLogin { client, reason: credential.failure_reason() });
         Err(refusal)
     }
 
@@ -120,10 +125,10 @@ impl Admin {
     }
 
     /// Records the use of an API token in the background. If that fails, a later call tries again.
-    fn report_use(&self, operator: &Operator, token: [u8; 32]) {
+    fn record_token_use(&self, operator: &Operator, token: [u8; 32]) {
         let (state, now) = (self.view(), wall_time());
         let used_at = state.operators().token_used_at(&operator.name);
-        let is_due = used_at.is_none_or(|at| now.abs_diff(at) >= USE_PRECISION);
+        let is_due = used_at.is_none_or(|at| now.abs_diff(at) >= LAST_USE_PRECISION);
         if !is_due || self.quotas.reports.take(token, Instant::now()).is_err() {
             return;
         }

@@ -11,11 +11,11 @@ use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
 use super::answer::answers;
-use super::names::canonical;
+use super::names::normalize_mx_name;
 use super::page::Page;
 use super::protocol::{ApiError, CallOptions, Changed};
-use super::steps::{Fault, Plan, ROW, Step, refused};
-use super::time::render;
+use super::steps::{FieldError, Plan, Step, WHOLE_ROW, refused_fields};
+use super::time::to_rfc3339;
 use super::{Admin, Answer, run_blocking, with_contact_warning};
 
 /// Calls about customers.
@@ -161,20 +161,20 @@ answers! {
         let row = state.customers().get(&id).map(|row| customer_row(&state, row));
         row.ok_or_else(|| ApiError::no_such("customer", &id, "customer list"))?
     };
-    Link { id } => LinkRow = link(admin, id, None, options).await?;
+    Link { id } => LinkRow = create_link(admin, id, None, options).await?;
     Add(CustomerArgs { id, values, .. }) => Changed = {
         let state = admin.view();
-        let steps = plan_new(&id, &values).map_err(Fault::joined)?;
+        let steps = plan_new(&id, &values).map_err(FieldError::joined)?;
         let added = admin.take_steps(steps, state.customers().version(&id), options).await;
-        let added = added.map_err(|error| error.blaming(|_| faults(&state, Some(&id), &values)))?;
+        let added = added.map_err(|error| error.with_invalid_fields(|_| field_errors(&state, Some(&id), &values)))?;
         with_contact_warning(admin, &id, added)
     };
     Set(CustomerArgs { id, values, .. }) => Changed = {
-        let state = admin.current().await?;
-        let steps = plan_change(&state, &id, &values).map_err(Fault::joined)?;
+        let state = admin.current_state().await?;
+        let steps = plan_change(&state, &id, &values).map_err(FieldError::joined)?;
         let changed = admin.take_steps(steps, state.customers().version(&id), options).await;
-        let changed = changed.map_err(|error| error.blaming(|_| faults(&state, None, &values)))?;
-        let changed = changed.warn(values.names.as_ref().and_then(|_| names_wait(admin, &id)));
+        let changed = changed.map_err(|error| error.with_invalid_fields(|_| field_errors(&state, None, &values)))?;
+        let changed = changed.warn(values.names.as_ref().and_then(|_| unready_names_warning(admin, &id)));
         if values.contacts.is_some() { with_contact_warning(admin, &id, changed) } else { changed }
     };
     Suspend { id } => Changed = {
@@ -189,34 +189,37 @@ answers! {
 }
 
 /// Returns a warning if the customer `id` must not put its MX names into its MX records yet.
-fn names_wait(admin: &Admin, id: &str) -> Option<String> {
+fn unready_names_warning(admin: &Admin, id: &str) -> Option<String> {
     let state = admin.view();
     let mut names = state.names().of_customer(id).iter();
     if let Some(name) = names.find(|name| state.names().published_host(name).is_none()) {
         return Some(format!("{name} is not in DNS yet, so {id} must not put it into MX records"));
     }
-    let what = mta_sts::waits_for(&state, state.mta_sts().wait_of_customer(id, wall_time())?);
+    let what = mta_sts::describe_wait(&state, state.mta_sts().wait_of_customer(id, wall_time())?);
     Some(format!("before {id} changes its MX records, it must wait for {what}"))
 }
 
 /// Returns a valid customer with a random ID, on which single values can be validated.
-pub(super) fn stand_in() -> Customer {
+pub(super) fn placeholder_customer() -> Customer {
     let (id, status) = (format!("{:x}", random_id()), CustomerStatus::Active);
     Customer { id, name: String::new(), contacts: Vec::new(), status }
 }
 
 /// Returns the reason for each field of a customer that the fleet would refuse, by field name.
-pub fn faults(
+pub fn field_errors(
     state: &State,
     new_id: Option<&str>,
     values: &CustomerValues,
 ) -> BTreeMap<String, String> {
     let rows = [
-        new_id.map(|id| ("id", Customer { id: id.to_owned(), ..stand_in() })),
-        values.name.clone().map(|name| ("name", Customer { name, ..stand_in() })),
-        values.contacts.clone().map(|contacts| ("contacts", Customer { contacts, ..stand_in() })),
+        new_id.map(|id| ("id", Customer { id: id.to_owned(), ..placeholder_customer() })),
+        values.name.clone().map(|name| ("name", Customer { name, ..placeholder_customer() })),
+        values
+            .contacts
+            .clone()
+            .map(|contacts| ("contacts", Customer { contacts, ..placeholder_customer() })),
     ];
-    refused(
+    refused_fields(
         state,
         rows.into_iter().flatten().map(|(field, row)| (field, CustomerCommand::Add(row))),
     )
@@ -231,21 +234,24 @@ pub(super) fn plan_new(id: &str, values: &CustomerValues) -> Plan {
         status: values.status.unwrap_or_default(),
     });
     let names = values.names.as_deref().filter(|names| !names.is_empty());
-    let names = names.map(|names| assign(id, names)).transpose()?;
-    Ok([Step::new(ROW, add)].into_iter().chain(names.map(|set| Step::new("names", set))).collect())
+    let names = names.map(|names| assign_names(id, names)).transpose()?;
+    Ok([Step::new(WHOLE_ROW, add)]
+        .into_iter()
+        .chain(names.map(|set| Step::new("names", set)))
+        .collect())
 }
 
 /// Plans the steps that change the customer `id` to `values`.
 pub(super) fn plan_change(state: &State, id: &str, values: &CustomerValues) -> Plan {
-    state.customers().require(id).map_err(|refusal| vec![Fault::new(ROW, refusal)])?;
+    state.customers().require(id).map_err(|refusal| vec![FieldError::new(WHOLE_ROW, refusal)])?;
     let CustomerValues { name, contacts, status, names } = values.clone();
     // Unchanged contacts are left out, because setting contacts revokes the customer's login links.
     let set = |name, contacts| CustomerCommand::Set { id: id.to_owned(), name, contacts };
     let contacts = contacts.filter(|new| !state.is_in_effect(&set(None, Some(new.clone())).into()));
     let commands = [
-        (ROW, Some(set(name, contacts))),
+        (WHOLE_ROW, Some(set(name, contacts))),
         ("status", status.map(|status| CustomerCommand::SetStatus { id: id.to_owned(), status })),
-        ("names", names.map(|names| assign(id, &names)).transpose()?),
+        ("names", names.map(|names| assign_names(id, &names)).transpose()?),
     ];
     Ok(commands
         .into_iter()
@@ -253,9 +259,9 @@ pub(super) fn plan_change(state: &State, id: &str, values: &CustomerValues) -> P
         .collect())
 }
 
-fn assign(id: &str, names: &[String]) -> Result<CustomerCommand, Vec<Fault>> {
-    let names = names.iter().map(|name| canonical(name)).collect::<Result<_, _>>();
-    let names = names.map_err(|error| vec![Fault::new("names", error)])?;
+fn assign_names(id: &str, names: &[String]) -> Result<CustomerCommand, Vec<FieldError>> {
+    let names = names.iter().map(|name| normalize_mx_name(name)).collect::<Result<_, _>>();
+    let names = names.map_err(|error| vec![FieldError::new("names", error)])?;
     Ok(CustomerCommand::AssignNames { id: id.to_owned(), names })
 }
 
@@ -281,7 +287,7 @@ pub(super) fn customer_row(state: &State, customer: &Customer) -> CustomerRow {
 
 /// Creates a login link to a customer's page. If `operator` is given, the link has that operator's
 /// rights and ends with the operator.
-pub(super) async fn link(
+pub(super) async fn create_link(
     admin: &Admin,
     customer: String,
     operator: Option<&str>,
@@ -294,7 +300,7 @@ pub(super) async fn link(
         .customer(&secret.hash(), wall_time())
         .ok_or_else(|| ApiError::unavailable("the link expired immediately; try again"))?;
     let link = url(&state, &secret).unwrap_or_else(|| path(&secret));
-    Ok(LinkRow { customer, link, ends: render(ends_at) })
+    Ok(LinkRow { customer, link, ends: to_rfc3339(ends_at) })
 }
 
 impl From<PortalError> for ApiError {

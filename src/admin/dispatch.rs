@@ -9,7 +9,7 @@ use super::forget::ForgetRow;
 use super::probe::ProbeRow;
 use super::protocol::CallOptions;
 use super::queue::QueuesCall;
-use super::queue::fleet::Hosts;
+use super::queue::fleet::FleetQueues;
 use super::stats::{self, FleetStats};
 use super::survey::SurveyReport;
 use super::top::FleetLoad;
@@ -29,7 +29,7 @@ answers! {
     Top => FleetLoad = top::load(admin).await;
     Trace(call) => FleetTrace = {
         let found = trace::search(&admin.trace, &call, None).await?;
-        admin.audit.traced(&options.actor, &call, &found);
+        admin.audit.record_trace_search(&options.actor, &call, &found);
         found
     };
     ..Blacklist(call) => blacklist::answers(call, admin, options);
@@ -46,7 +46,7 @@ answers! {
     ..Operator(call) => operators(call, admin, options);
     ..Queue(call) => queue::local(call, &admin.deliveries, &admin.copies, &options.actor);
     ..Queues(QueuesCall { host, call }) =>
-        queue::fleet(call, &Hosts::of(admin, host.as_deref(), &options.actor));
+        queue::fleet(call, &FleetQueues::new(admin, host.as_deref(), &options.actor));
     ..Sender(call) => senders(call, admin, options);
     ..Settings(call) => settings(call, admin, options);
 }

@@ -83,8 +83,8 @@ async fn rcpt(
     client: Option<IpAddr>,
 ) -> Answer<Explanation> {
     let from = from.filter(|text| *text != "<>").unwrap_or_default();
-    let sender = parse(from, command::sender(from))?;
-    let recipient = parse(address, command::recipient(address, true))?;
+    let sender = reject_malformed(from, command::parse_reverse_path(from))?;
+    let recipient = reject_malformed(address, command::parse_forward_path(address, true))?;
     let rejected = |check: &str, reply: String| Explanation {
         check: check.to_owned(),
         reply,
@@ -102,17 +102,21 @@ async fn rcpt(
     let found = admin.policy.explain(&sender, address, wall_time());
     let (to, ok) = (&found.recipient, canned::RCPT_OK.to_string());
     let (accepted, check, reply) = match &found.decision {
-        Decision::Accept => match filtered(admin, client, &sender, to.given()).await {
-            None => (true, "all", ok),
-            Some(refusal) => (false, refusal.check.into(), refusal.reply.to_string()),
-        },
+        Decision::Accept => {
+            match filter_refusal(admin, client, &sender, to.given_address()).await {
+                None => (true, "all", ok),
+                Some(refusal) => (false, refusal.check.into(), refusal.reply.to_string()),
+            }
+        }
         Decision::Operators => (true, "role_address", ok),
         Decision::OnlyBounces => {
             (true, "return_path", format!("{ok}, but DATA: {}", canned::ONLY_BOUNCES))
         }
-        Decision::Callout => match filtered(admin, client, &sender, to.given()).await {
+        Decision::Callout => match filter_refusal(admin, client, &sender, to.given_address()).await
+        {
             Some(refusal) => (false, refusal.check.into(), refusal.reply.to_string()),
-            None => match admin.view().domains().options(to.row()).outage_recipients {
+            None => match admin.view().domains().options(to.domain_or_wildcard()).outage_recipients
+            {
                 OutageRecipients::All => (true, "callout", format!("{ok}{UNLESS_UNKNOWN}")),
                 OutageRecipients::Known => (true, OUTAGE, format!("{ok}{UNLESS_DOWN}")),
             },
@@ -123,7 +127,7 @@ async fn rcpt(
         accepted,
         check: check.to_owned(),
         reply,
-        domain: found.matched().map(|row| row.name.clone()),
+        domain: found.matched_row().map(|row| row.name.clone()),
         recipient: found.row().map(|_| to.address.mailbox().into_owned()),
         route: found.row().map(|row| row.route.to_string()),
         last_check: last_callout(&admin.view(), &to.key()),
@@ -132,7 +136,7 @@ async fn rcpt(
 
 /// Returns the refusal if a filter rejects this client or sender. Milters are skipped, because they
 /// might record the attempt.
-async fn filtered(
+async fn filter_refusal(
     admin: &Admin,
     client: Option<IpAddr>,
     sender: &ReversePath,
@@ -140,13 +144,16 @@ async fn filtered(
 ) -> Option<Refusal> {
     let ip = client.unwrap_or(IpAddr::V4(Ipv4Addr::UNSPECIFIED));
     let client = Client { ip, helo: "" };
-    admin.filters.recipient(&mut Screening::default(), client, sender, &[], recipient).await
+    admin.filters.check_recipient(&mut Screening::default(), client, sender, &[], recipient).await
 }
 
 /// Turns `parsed` into an API error if `text` is not an address at all, which is the operator's
 /// mistake. An address that SMTP clients may not use here keeps the reply that a client would
 /// receive.
-fn parse<T>(text: &str, parsed: Result<T, Canned>) -> Result<Result<T, Canned>, ApiError> {
+fn reject_malformed<T>(
+    text: &str,
+    parsed: Result<T, Canned>,
+) -> Result<Result<T, Canned>, ApiError> {
     match (&parsed, Address::parse(text, true)) {
         (Err(canned::BAD_SENDER | canned::BAD_RECIPIENT), Err(error))
             if error != AddressError::Literal =>

@@ -61,15 +61,15 @@ pub(super) async fn forget(
         .map_err(|error| ApiError::invalid(format!("{}: {error}", call.address.escape_debug())))?;
     // Pending audit events are flushed first, because a recent search for the address must be
     // erased too.
-    admin.audit.settled().await;
-    let state = admin.current().await?;
+    admin.audit.flush().await;
+    let state = admin.current_state().await?;
     let person = state.person(address.as_str());
     let command = BlacklistCommand::Erase(person.clone());
     let shared = admin.propose(command, options).await?;
     // The erasure is recorded in the replicated state, so that a host that is down now does not
     // later send the address to others in its trace log.
     let command =
-        TraceLogCommand::Erase { hash: address_hash(&state.mailbox_of(address.as_str())) };
+        TraceLogCommand::Erase { hash: address_hash(&state.canonical_mailbox(address.as_str())) };
     let options = CallOptions { request_id: None, ..options.clone() };
     let number = admin.propose(command, &options).await?;
     let request = Forget { address: address.to_string(), person, number };

@@ -154,8 +154,8 @@ impl Admin {
     }
 
     /// Returns a state that includes every change committed before this call, through any host.
-    async fn current(&self) -> Answer<Arc<State>> {
-        match self.cluster.catch_up(timers::quorum()).await {
+    async fn current_state(&self) -> Answer<Arc<State>> {
+        match self.cluster.catch_up(timers::quorum_timeout()).await {
             true => Ok(self.view()),
             false => Err(ApiError::unavailable(
                 "no quorum of the fleet can be reached, or this host is behind it; nothing was \
@@ -175,7 +175,7 @@ impl Admin {
         options: &CallOptions,
     ) -> Result<u64, ApiError> {
         let request = request(command.into(), options);
-        if self.view().is_needless(&request) && self.current().await?.is_needless(&request) {
+        if self.view().is_no_op(&request) && self.current_state().await?.is_no_op(&request) {
             return Ok(0);
         }
         Ok(self.cluster.propose(request).await??)
@@ -201,7 +201,7 @@ fn changed(changed: u64) -> Changed {
 /// Adds a warning to `changed` if no contact of `customer` would be reachable while its server
 /// fails.
 fn with_contact_warning(admin: &Admin, customer: &str, changed: Changed) -> Changed {
-    changed.warn(incidents::warning(&admin.view(), customer))
+    changed.warn(incidents::unreachable_warning(&admin.view(), customer))
 }
 
 /// Runs slow `work` on a blocking thread, so that it does not stall the async runtime.

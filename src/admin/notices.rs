@@ -12,8 +12,8 @@ use serde::{Deserialize, Serialize};
 
 use super::answer::answers;
 use super::protocol::{ApiError, CallOptions, Changed};
-use super::steps::refused;
-use super::time::{parse, render};
+use super::steps::refused_fields;
+use super::time::{parse, to_rfc3339};
 use super::{Admin, Answer};
 
 /// Calls about notices.
@@ -113,7 +113,7 @@ answers! {
     List => Vec<NoticeRow> = admin.view().notices().iter().map(notice_row).collect();
     Open { title, text, component, starts_at, ends_at, information } => Changed = {
         if let Some(component) = &component {
-            check_component(&admin.view(), component).map_err(|error| error.about("component"))?;
+            check_component(&admin.view(), component).map_err(|error| error.for_field("component"))?;
         }
         let open = NoticeCommand::Open { title, text, component, starts_at, ends_at, information };
         change(admin, open, options).await?
@@ -126,11 +126,11 @@ answers! {
 
 async fn change(admin: &Admin, command: NoticeCommand, options: &CallOptions) -> Answer<Changed> {
     let changed = admin.change(command.clone(), options).await;
-    changed.map_err(|error| error.blaming(|_| faults(&admin.view(), command)))
+    changed.map_err(|error| error.with_invalid_fields(|_| field_errors(&admin.view(), command)))
 }
 
 /// Returns the reason for each field of `command` that the fleet refuses, by field name.
-fn faults(state: &State, command: NoticeCommand) -> BTreeMap<String, String> {
+fn field_errors(state: &State, command: NoticeCommand) -> BTreeMap<String, String> {
     let open = |title: &str, text: &str, component, (starts_at, ends_at)| {
         let (title, text) = (title.to_owned(), text.to_owned());
         NoticeCommand::Open { title, text, component, starts_at, ends_at, information: false }
@@ -154,7 +154,7 @@ fn faults(state: &State, command: NoticeCommand) -> BTreeMap<String, String> {
         ("component", open("-", "", component, (None, None))),
         ("ends", open("-", "", None, times)),
     ];
-    refused(state, commands)
+    refused_fields(state, commands)
 }
 
 /// Fails unless `component` is a host, an MX name or a domain. Customers read it, so it must be a
@@ -176,7 +176,7 @@ fn check_component(state: &State, component: &str) -> Result<(), ApiError> {
 /// Converts a notice to the form that the API and the status page return.
 pub fn notice_row(notice: &Notice) -> NoticeRow {
     let update = |update: &NoticeUpdate| NoticeUpdateRow {
-        at: render(update.at),
+        at: to_rfc3339(update.at),
         text: update.text.clone(),
     };
     NoticeRow {
@@ -186,9 +186,9 @@ pub fn notice_row(notice: &Notice) -> NoticeRow {
         title: notice.title.clone(),
         text: notice.text.clone(),
         component: notice.component.clone(),
-        starts: render(notice.starts_at),
-        ends: notice.ends_at.map(render),
-        resolved: notice.resolved_at.map(render),
+        starts: to_rfc3339(notice.starts_at),
+        ends: notice.ends_at.map(to_rfc3339),
+        resolved: notice.resolved_at.map(to_rfc3339),
         updates: notice.updates.iter().map(update).collect(),
     }
 }

@@ -9,8 +9,8 @@ use futures_util::future::join_all;
 use mxfleet_base::authentication::signing::{self, signing_domain};
 use mxfleet_base::smtp::Address;
 use mxfleet_cluster::{
-    Command, Customer, CustomerStatus, MigrationCommand, Need, NotificationCommand, Proof, State,
-    random_id,
+    Command, Customer, CustomerStatus, MigrationCommand, MxChangeNeed, NotificationCommand, Proof,
+    State, random_id,
 };
 use mxfleet_inbound::policy::contacts::contacts;
 use mxfleet_service::customers::mail::{
@@ -153,19 +153,19 @@ answers! {
     };
     Show { name, built_in } => NotificationRow =
         row(name, admin.view().notifications().get(name.name()).filter(|_| !built_in));
-    Set { name, template, .. } => Changed = admin.change(set(name, &template)?, options).await?;
+    Set { name, template, .. } => Changed = admin.change(template_command(name, &template)?, options).await?;
     Reset { name } => Changed = {
         let reset = NotificationCommand::Set { name: name.name().to_owned(), template: None };
         admin.change(reset, options).await?
     };
     Preview(notification) => PreviewRow = preview(admin, &notification).await?;
-    Test { notification, to } => PreviewRow = test(admin, &notification, to.as_deref()).await?;
-    Dkim { replace } => Vec<DkimRecordRow> = dkim(admin, replace, &options.actor).await?;
+    Test { notification, to } => PreviewRow = send_test(admin, &notification, to.as_deref()).await?;
+    Dkim { replace } => Vec<DkimRecordRow> = dkim_records(admin, replace, &options.actor).await?;
 }
 
 /// Returns the DNS record of the DKIM key, or one for each host if the service has no domain.
 /// Creates a key first if there is none or `replace` is set.
-async fn dkim(admin: &Admin, replace: bool, actor: &str) -> Answer<Vec<DkimRecordRow>> {
+async fn dkim_records(admin: &Admin, replace: bool, actor: &str) -> Answer<Vec<DkimRecordRow>> {
     let present = admin.view().dkim_key().map(|key| key.selector.clone());
     if replace || present.is_none() {
         let created = signing::create_key(&admin.cluster, actor, present).await;
@@ -177,7 +177,7 @@ async fn dkim(admin: &Admin, replace: bool, actor: &str) -> Answer<Vec<DkimRecor
     let hostnames = hostnames.filter(|name| !name.is_empty()).chain([&*admin.mailer.hostname]);
     let domains: BTreeSet<_> = hostnames.map(|name| signing_domain(&state, name)).collect();
     let row = async |domain: &String| {
-        let (name, text) = signing::record(key, domain);
+        let (name, text) = signing::key_txt_record(key, domain);
         let record = Proof { name, text };
         let found = timeout(DNS_TIMEOUT, admin.router.is_published(&record)).await;
         let published = found.ok().and_then(Result::ok);
@@ -187,18 +187,22 @@ async fn dkim(admin: &Admin, replace: bool, actor: &str) -> Answer<Vec<DkimRecor
 }
 
 fn row(name: NotificationKind, own: Option<&str>) -> NotificationRow {
-    let (about, template) = (name.about().to_owned(), own.unwrap_or(name.built_in()).to_owned());
+    let (about, template) =
+        (name.sent_when().to_owned(), own.unwrap_or(name.built_in_template()).to_owned());
     NotificationRow { name, about, built_in: own.is_none(), template }
 }
 
 /// Validates `template`, and returns the command that sets it for the notification called `name`.
-pub(super) fn set_named(name: &str, template: &str) -> Answer<NotificationCommand> {
+pub(super) fn template_command_by_name(name: &str, template: &str) -> Answer<NotificationCommand> {
     let kind = NotificationKind::all().find(|kind| kind.name() == name);
-    set(kind.ok_or_else(|| ApiError::no_such("notification", name, "notification list"))?, template)
+    template_command(
+        kind.ok_or_else(|| ApiError::no_such("notification", name, "notification list"))?,
+        template,
+    )
 }
 
 /// Validates `template`, and returns the command that sets it for `kind`.
-fn set(kind: NotificationKind, template: &str) -> Answer<NotificationCommand> {
+fn template_command(kind: NotificationKind, template: &str) -> Answer<NotificationCommand> {
     let template = template.replace("\r\n", "\n");
     check_template(kind, &template)
         .map_err(|error| ApiError::invalid(format!("the template has an error: {error}")))?;
@@ -208,17 +212,18 @@ fn set(kind: NotificationKind, template: &str) -> Answer<NotificationCommand> {
 async fn preview(admin: &Admin, args: &PreviewArgs) -> Answer<PreviewRow> {
     let (state, kind) = (admin.view(), args.name);
     if let Some(template) = &args.template {
-        set(kind, template)?;
+        template_command(kind, template)?;
     }
     let customer = customer_for(admin, &state, args)?;
     let (draft, note) = draft(admin, &state, kind, &customer).await?;
     let template = args.template.as_deref().or(state.notifications().get(kind.name()));
-    let notification = draft.fill(template.unwrap_or(kind.built_in())).map_err(|error| {
-        ApiError::invalid(format!(
-            "the template fails for customer {}, which would get the built-in text: {error}",
-            customer.id
-        ))
-    })?;
+    let notification =
+        draft.fill(template.unwrap_or(kind.built_in_template())).map_err(|error| {
+            ApiError::invalid(format!(
+                "the template fails for customer {}, which would get the built-in text: {error}",
+                customer.id
+            ))
+        })?;
     Ok(PreviewRow {
         from: admin.mailer.sender(&state)?.to_string(),
         to: contacts(&customer).iter().map(Address::to_string).collect(),
@@ -252,7 +257,7 @@ fn customer_for(admin: &Admin, state: &State, args: &PreviewArgs) -> Answer<Cust
     }
     let incidents = state.incidents().open(admin.now());
     let gets_it = |row: &&Customer| match is_about_migration(args.name) {
-        true => state.migrations().need(&row.id) == Need::Change,
+        true => state.migrations().mx_change_need(&row.id) == MxChangeNeed::Change,
         false => incidents.iter().any(|incident| incident.customer == row.id),
     };
     let found = state.customers().iter().find(gets_it).or(state.customers().iter().next());
@@ -282,7 +287,7 @@ async fn draft(
         then.migrations().newest().filter(|_| is_open && is_about_migration(kind))
     {
         let found = admin.surveyor.look_up(vec![id.clone()]).await.remove(id).unwrap_or_default();
-        let note = (state.migrations().need(id) == Need::Nothing).then(|| {
+        let note = (state.migrations().mx_change_need(id) == MxChangeNeed::Nothing).then(|| {
             format!("{id} need not change its MX records, so it gets no such notification")
         });
         return Ok((
@@ -306,7 +311,7 @@ async fn draft(
     Ok((Draft::new(kind, String::new(), state, customer, facts), Some(note.to_owned())))
 }
 
-async fn test(admin: &Admin, args: &PreviewArgs, to: Option<&str>) -> Answer<PreviewRow> {
+async fn send_test(admin: &Admin, args: &PreviewArgs, to: Option<&str>) -> Answer<PreviewRow> {
     let state = admin.view();
     let to: Vec<&str> = to.map_or_else(|| state.settings().operators().collect(), |to| vec![to]);
     if to.is_empty() {
@@ -320,7 +325,7 @@ async fn test(admin: &Admin, args: &PreviewArgs, to: Option<&str>) -> Answer<Pre
     let row = preview(admin, args).await?;
     let (subject, id) = (format!("[Test] {}", row.subject), format!("test-{:032x}", random_id()));
     let notification = Notification { subject: subject.clone(), id, body: row.body.clone() };
-    admin.mailer.queue_as_is(&state, &to, None, notification).await?;
+    admin.mailer.queue_rendered(&state, &to, None, notification).await?;
     Ok(PreviewRow { to: to.iter().map(Address::to_string).collect(), subject, ..row })
 }
 

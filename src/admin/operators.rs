@@ -12,11 +12,11 @@ use serde::{Deserialize, Serialize};
 
 use super::answer::answers;
 use super::protocol::{ApiError, CallOptions, Changed};
-use super::time::{parse, render};
+use super::time::{parse, to_rfc3339};
 use super::{Admin, Answer};
 
 /// The default lifetime of an API token, so that a forgotten token expires by itself.
-const TOKEN_LIFE: Duration = days(90);
+const DEFAULT_TOKEN_LIFETIME: Duration = days(90);
 /// The expiry time that represents `--expires never`.
 const NEVER: UnixTime = UnixTime::MAX;
 
@@ -157,8 +157,8 @@ answers! {
         let (secret, expires_at) = (new_secret()?, expiry(expires_at)?);
         let token = secret.hash();
         let replace = OperatorCommand::ReplaceToken { name: name.clone(), token, expires_at };
-        issue(admin, replace, options).await?;
-        ApiTokenRow { name, token: secret.reveal(), expires: expires_at.map(render) }
+        store_secret(admin, replace, options).await?;
+        ApiTokenRow { name, token: secret.reveal(), expires: expires_at.map(to_rfc3339) }
     };
     Add { name, role, expires_at } => NewOperatorRow =
         add(admin, name, parse_role(&role)?, expiry(expires_at)?, options).await?;
@@ -171,7 +171,11 @@ pub fn new_secret() -> Answer<Secret> {
 
 /// Applies a command that stores the hash of a new secret. The caller's request ID is ignored,
 /// because a repeated request would be deduplicated and its new secret would not work.
-async fn issue(admin: &Admin, command: OperatorCommand, options: &CallOptions) -> Answer<()> {
+async fn store_secret(
+    admin: &Admin,
+    command: OperatorCommand,
+    options: &CallOptions,
+) -> Answer<()> {
     let options = CallOptions { request_id: None, ..options.clone() };
     let done = admin.propose(command, &options).await;
     done.map(drop).map_err(|error| ApiError { request_id: None, ..error })
@@ -184,7 +188,7 @@ async fn add(
     expires_at: Option<UnixTime>,
     options: &CallOptions,
 ) -> Answer<NewOperatorRow> {
-    if admin.current().await?.operators().get(&name).is_some() {
+    if admin.current_state().await?.operators().get(&name).is_some() {
         return Err(ApiError::conflict(format!(
             "there is an operator {name} already; `mxfleet operator link {name}` prints a new \
              login link, and `mxfleet operator token {name}` a new token"
@@ -192,7 +196,7 @@ async fn add(
     }
     let (secret, has_console) = (new_secret()?, !matches!(role, OperatorRole::Customer(_)));
     let add = OperatorCommand::Add { name: name.clone(), role, token: secret.hash(), expires_at };
-    issue(admin, add, options).await?;
+    store_secret(admin, add, options).await?;
     // The operator exists now, so its token must be shown even without a link.
     let link = if has_console { Some(link(admin, name.clone(), options).await) } else { None };
     let (link, warning) = match link.transpose() {
@@ -203,17 +207,17 @@ async fn add(
         }
     };
     let (link, link_ends) = link.map(|row| (row.link, row.ends)).unzip();
-    let token = ApiTokenRow { name, token: secret.reveal(), expires: expires_at.map(render) };
+    let token = ApiTokenRow { name, token: secret.reveal(), expires: expires_at.map(to_rfc3339) };
     Ok(NewOperatorRow { token, link, link_ends, console: admin.console.clone(), warning })
 }
 
 async fn link(admin: &Admin, name: String, options: &CallOptions) -> Answer<LoginLinkRow> {
     let (secret, now) = (new_secret()?, wall_time());
     let command = OperatorCommand::IssueLink { name: name.clone(), link: secret.hash() };
-    issue(admin, command, options).await?;
+    store_secret(admin, command, options).await?;
     let state = admin.view();
     let url = state.settings().get(settings::console::URL).unwrap_or_default();
-    let ends = render(now + state.settings().get(settings::console::LINK_LIFETIME));
+    let ends = to_rfc3339(now + state.settings().get(settings::console::LINK_LIFETIME));
     Ok(LoginLinkRow {
         name,
         link: format!("{url}/login/{}", secret.reveal()),
@@ -229,7 +233,7 @@ fn parse_expiry(text: &str) -> Result<UnixTime, String> {
 /// Returns when a new token expires, given the requested time, or `None` if it never does.
 fn expiry(asked_at: Option<UnixTime>) -> Answer<Option<UnixTime>> {
     match asked_at {
-        None => Ok(Some(wall_time() + TOKEN_LIFE)),
+        None => Ok(Some(wall_time() + DEFAULT_TOKEN_LIFETIME)),
         Some(NEVER) => Ok(None),
         Some(at) if at > wall_time() => Ok(Some(at)),
         Some(_) => Err(ApiError::invalid("the token would have expired already")),
@@ -253,10 +257,10 @@ fn row(state: &State, operator: &Operator) -> OperatorRow {
     OperatorRow {
         name: name.clone(),
         role: operator.role.to_string(),
-        added: render(operator.added_at),
-        expires: operator.expires_at.map(render),
+        added: to_rfc3339(operator.added_at),
+        expires: operator.expires_at.map(to_rfc3339),
         is_expired: operator.expires_at.is_some_and(|at| at <= now),
-        last_used: state.operators().token_used_at(name).map(render),
-        sessions: state.operators().sessions(name, now),
+        last_used: state.operators().token_used_at(name).map(to_rfc3339),
+        sessions: state.operators().session_count(name, now),
     }
 }

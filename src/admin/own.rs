@@ -21,7 +21,7 @@ impl<T> Own<T> {
 }
 
 /// Returns the value of `field`, unless the field is absent or selects the default.
-pub fn own<T>(field: &Option<Own<T>>) -> Option<&T> {
+pub fn explicit_value<T>(field: &Option<Own<T>>) -> Option<&T> {
     field.as_ref()?.0.as_ref()
 }
 

@@ -10,7 +10,7 @@ use super::protocol::ApiError;
 
 /// How long people can still inspect mail on a host without a quorum. The support desk is needed
 /// most during an outage, but the host cannot know whether an operator was removed meanwhile.
-const OUTAGE_MAX: Duration = Duration::from_hours(4);
+const STALE_ACCESS_MAX: Duration = Duration::from_hours(4);
 
 /// The permission that an admin call, a page or a form requires.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -72,21 +72,21 @@ impl Permission {
 
     /// Returns whether an outdated state of the given `age` may still grant this permission to
     /// `user`.
-    fn survives(self, user: User, age: Duration) -> bool {
-        self == Self::Read || !self.is_change() && user == User::Person && age < OUTAGE_MAX
+    fn allows_stale_state(self, user: User, age: Duration) -> bool {
+        self == Self::Read || !self.is_change() && user == User::Person && age < STALE_ACCESS_MAX
     }
 
     /// Waits until this host's state is recent enough to grant this permission. The caller must
     /// read the state afterwards.
     pub async fn await_state(self, user: User, cluster: &Cluster) -> Answer<()> {
         let age = wall_time() - cluster.view().last_request_at();
-        if self.survives(user, age) { Ok(()) } else { await_quorum(cluster).await }
+        if self.allows_stale_state(user, age) { Ok(()) } else { await_quorum(cluster).await }
     }
 }
 
 /// Waits until a quorum confirms that this host's state is current.
 pub async fn await_quorum(cluster: &Cluster) -> Answer<()> {
-    let is_current = cluster.is_current() || cluster.catch_up(timers::current_for()).await;
+    let is_current = cluster.is_current() || cluster.catch_up(timers::freshness_period()).await;
     is_current.then_some(()).ok_or_else(no_quorum)
 }
 
@@ -104,13 +104,14 @@ mod tests {
 
     #[test]
     fn an_outdated_state_grants_no_change_and_mail_only_to_people_for_a_while() {
-        let granted =
-            |user, age| [Read, Inspect, Audit, Support, Admin].map(|one| one.survives(user, age));
+        let granted = |user, age| {
+            [Read, Inspect, Audit, Support, Admin].map(|one| one.allows_stale_state(user, age))
+        };
         assert_eq!(
             granted(User::Person, Duration::from_hours(3)),
             [true, true, true, false, false]
         );
-        assert_eq!(granted(User::Person, OUTAGE_MAX), [true, false, false, false, false]);
+        assert_eq!(granted(User::Person, STALE_ACCESS_MAX), [true, false, false, false, false]);
         assert_eq!(granted(User::Program, Duration::ZERO), [true, false, false, false, false]);
     }
 }

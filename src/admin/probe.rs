@@ -2,7 +2,7 @@
 
 use clap::Args;
 use mxfleet_base::smtp::Address;
-use mxfleet_base::system::clock::moment;
+use mxfleet_base::system::clock::format_time;
 use mxfleet_cluster::MxStatus;
 use mxfleet_delivery::client::Grade;
 use mxfleet_fleet::peers::QUERY_TIMEOUT;
@@ -73,8 +73,8 @@ pub(super) async fn probe(admin: &Admin, call: &ProbeCall) -> Answer<Vec<ProbeRo
     if call.tool == Tool::Mx {
         let resolvers = admin.probes.local().resolvers();
         let check =
-            MxCheck::look_up(resolvers, &state, row, &request.domain, MxCheck::THOROUGH).await;
-        rows.push(records_row(&admin.node, &check));
+            MxCheck::look_up(resolvers, &state, row, &request.domain, MxCheck::LONG_TIMEOUT).await;
+        rows.push(mx_records_row(&admin.node, &check));
     }
     let mut replies = Vec::new();
     while let Some(reply) = answers.recv().await {
@@ -100,7 +100,7 @@ pub(super) async fn probe(admin: &Admin, call: &ProbeCall) -> Answer<Vec<ProbeRo
     Ok(rows)
 }
 
-fn records_row(node: &str, check: &MxCheck) -> ProbeRow {
+fn mx_records_row(node: &str, check: &MxCheck) -> ProbeRow {
     let grade = check.status.and_then(|status| match status {
         MxStatus::Dead => Some(Grade::Bad),
         MxStatus::Wrong | MxStatus::Elsewhere => Some(Grade::Fair),
@@ -111,7 +111,7 @@ fn records_row(node: &str, check: &MxCheck) -> ProbeRow {
         check.advice.now.iter().map(|(preference, name)| format!("{preference} {name}.")).collect();
     let found =
         if records.is_empty() { String::new() } else { format!(" It has: {}", records.join(" ")) };
-    let text = format!("{} at {}: {}{found}", check.domain, moment(check.at), check.verdict());
+    let text = format!("{} at {}: {}{found}", check.domain, format_time(check.at), check.summary());
     let finding = Some(Finding::new(Details::Records { status: check.status }, grade, &text));
     ProbeRow { node: node.to_owned(), error: None, server: None, address: None, finding }
 }

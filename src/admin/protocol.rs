@@ -47,7 +47,7 @@ pub struct CallOptions {
 impl CallOptions {
     /// Returns the options for the next change of a call that makes several changes. The new
     /// request ID is derived from this one, so that a retry of the call applies no change twice.
-    pub(super) fn next(&self) -> Self {
+    pub(super) fn for_next_change(&self) -> Self {
         let request_id = self.request_id.map(|id| id.wrapping_add(1));
         Self { request_id, expected_version: None, ..self.clone() }
     }
@@ -66,7 +66,7 @@ pub struct OnHost<T> {
 
 /// Returns the name that an enum value has in JSON, so that tables and pages show the same name as
 /// the API.
-pub fn word(state: impl Serialize) -> String {
+pub fn serialized_name(state: impl Serialize) -> String {
     // Serializing into a formatter fails only for a value that is neither a plain string nor a
     // number.
     let mut word = String::new();
@@ -168,7 +168,7 @@ impl ApiError {
 
     /// Creates the error for a caller that has used up its quota of `what`, and may try again after
     /// `wait`.
-    pub(super) fn too_many(what: &str, wait: Duration) -> Self {
+    pub(super) fn quota_exceeded(what: &str, wait: Duration) -> Self {
         let seconds = wait.as_secs() + u64::from(wait.subsec_nanos() > 0);
         let error = format!("too many {what}; try again in {seconds}s");
         Self { retry_after: Some(seconds), ..Self::new(error, ErrorKind::TooManyRequests) }
@@ -186,7 +186,10 @@ impl ApiError {
     /// Attaches the rejected request fields that `find` returns. Does nothing if the error already
     /// names fields, or was not caused by the request's values.
     #[must_use]
-    pub(crate) fn blaming(self, find: impl FnOnce(&Self) -> BTreeMap<String, String>) -> Self {
+    pub(crate) fn with_invalid_fields(
+        self,
+        find: impl FnOnce(&Self) -> BTreeMap<String, String>,
+    ) -> Self {
         let is_refusal =
             matches!(self.kind, ErrorKind::NotFound | ErrorKind::Conflict | ErrorKind::Invalid);
         if is_refusal && self.fields.is_empty() {
@@ -199,8 +202,8 @@ impl ApiError {
     /// Attributes the error to the request field `field`. Does nothing if `field` is empty, the
     /// error already names fields, or the request's values are not the cause.
     #[must_use]
-    pub fn about(self, field: &str) -> Self {
-        self.blaming(|this| {
+    pub fn for_field(self, field: &str) -> Self {
+        self.with_invalid_fields(|this| {
             let named = (!field.is_empty()).then(|| (field.to_owned(), this.error.clone()));
             named.into_iter().collect()
         })

@@ -6,7 +6,7 @@ use std::time::{Duration, Instant};
 
 use mxfleet_base::config::Limits;
 use mxfleet_base::system::quota::Quota;
-use mxfleet_base::system::rate::Rate;
+use mxfleet_base::system::rate::RateLimiter;
 use mxfleet_cluster::{Operator, OperatorRole};
 use parking_lot::Mutex;
 
@@ -43,22 +43,22 @@ impl From<&Operator> for Account {
 
 /// The maximum number of changes by customers that run concurrently. Each change may read a long
 /// recipient list.
-const CHANGES_MAX: usize = 4;
+const CONCURRENT_CHANGES_MAX: usize = 4;
 
 /// This host's rate limiters for requests, changes, searches and failed logins.
 #[derive(Debug)]
 pub struct Quotas {
-    operators: Rate<Account>,
-    customers: Rate<Account>,
-    changes: Rate<Account>,
-    searches: Rate<Account>,
+    operators: RateLimiter<Account>,
+    customers: RateLimiter<Account>,
+    changes: RateLimiter<Account>,
+    searches: RateLimiter<Account>,
     /// Invalid API tokens by client network. They are counted separately from failed logins,
     /// because a program with an expired token may share an IP address with people.
     failed_tokens: Mutex<Quota>,
     failed_logins: Mutex<Quota>,
     /// Limits how often the use of an operator's token is reported while the replicated state does
     /// not show that use yet.
-    pub(super) reports: Rate<[u8; 32]>,
+    pub(super) reports: RateLimiter<[u8; 32]>,
     /// Makes customers take turns at changes and uploads, both from their pages and from the API.
     pub change_turns: Turns,
 }
@@ -68,19 +68,19 @@ impl Quotas {
     pub fn new(limits: &Limits) -> Self {
         let failures = limits.failed_logins_per_minute_max;
         Self {
-            operators: Rate::new(limits.operator_requests_per_minute_max, MINUTE),
-            customers: Rate::new(limits.customer_requests_per_minute_max, MINUTE),
-            changes: Rate::new(limits.customer_changes_per_minute_max, MINUTE),
-            searches: Rate::new(limits.searches_per_minute_max, MINUTE),
+            operators: RateLimiter::new(limits.operator_requests_per_minute_max, MINUTE),
+            customers: RateLimiter::new(limits.customer_requests_per_minute_max, MINUTE),
+            changes: RateLimiter::new(limits.customer_changes_per_minute_max, MINUTE),
+            searches: RateLimiter::new(limits.searches_per_minute_max, MINUTE),
             failed_tokens: Mutex::new(Quota::new(failures, MINUTE, NETWORKS_MAX)),
             failed_logins: Mutex::new(Quota::new(failures, MINUTE, NETWORKS_MAX)),
-            change_turns: Turns::new(CHANGES_MAX),
-            reports: Rate::new(1, MINUTE),
+            change_turns: Turns::new(CONCURRENT_CHANGES_MAX),
+            reports: RateLimiter::new(1, MINUTE),
         }
     }
 
     /// Counts a page view, form submission or API call against the quota of `account`.
-    pub fn request(&self, account: &Account) -> Answer<()> {
+    pub fn count_request(&self, account: &Account) -> Answer<()> {
         match account {
             Account::Operator(_) => take(&self.operators, account, "requests"),
             Account::Customer(_) => take(&self.customers, account, "requests"),
@@ -89,7 +89,7 @@ impl Quotas {
 
     /// Counts a request against a customer's quota of changes. Operators have no separate quota for
     /// changes.
-    pub fn change(&self, account: &Account) -> Answer<()> {
+    pub fn count_change(&self, account: &Account) -> Answer<()> {
         match account {
             Account::Operator(_) => Ok(()),
             Account::Customer(_) => take(&self.changes, account, "changes"),
@@ -97,20 +97,20 @@ impl Quotas {
     }
 
     /// Counts a search of the trace against the quota of `account`.
-    pub fn search(&self, account: &Account) -> Answer<()> {
+    pub fn count_search(&self, account: &Account) -> Answer<()> {
         take(&self.searches, account, "searches")
     }
 
     /// Counts an invalid token or login against the client's network. Valid secrets are never
     /// refused: they cannot be guessed, so refusing them would only let an attacker lock out a
     /// network.
-    pub(super) fn failure(&self, client: IpAddr, is_token: bool) -> Answer<()> {
+    pub(super) fn count_auth_failure(&self, client: IpAddr, is_token: bool) -> Answer<()> {
         let quota = if is_token { &self.failed_tokens } else { &self.failed_logins };
         let is_free = quota.lock().take(client, Instant::now());
-        is_free.then_some(()).ok_or_else(|| ApiError::too_many("failed logins", MINUTE))
+        is_free.then_some(()).ok_or_else(|| ApiError::quota_exceeded("failed logins", MINUTE))
     }
 }
 
-fn take(rate: &Rate<Account>, account: &Account, what: &str) -> Answer<()> {
-    rate.take(account.clone(), Instant::now()).map_err(|wait| ApiError::too_many(what, wait))
+fn take(rate: &RateLimiter<Account>, account: &Account, what: &str) -> Answer<()> {
+    rate.take(account.clone(), Instant::now()).map_err(|wait| ApiError::quota_exceeded(what, wait))
 }

@@ -9,7 +9,7 @@ use futures_util::{StreamExt as _, stream};
 use mxfleet_base::smtp::{Address, canned, command};
 use mxfleet_base::system::clock::wall_time;
 use mxfleet_cluster::{State, UnixTime, domain_of};
-use mxfleet_delivery::route::{RouteFailure, ServerAt};
+use mxfleet_delivery::route::{ResolvedServer, RouteFailure};
 use mxfleet_inbound::filter::blocked_by_rules;
 use mxfleet_inbound::policy::Decision;
 use schemars::JsonSchema;
@@ -88,10 +88,11 @@ pub(super) async fn replay(admin: &Admin, envelopes: &[Envelope]) -> Answer<Vec<
     }
     let (state, now) = (admin.view(), wall_time());
     let mut answers: Vec<Replayed> =
-        envelopes.iter().map(|envelope| one(admin, &state, envelope, now)).collect();
+        envelopes.iter().map(|envelope| replay_one(admin, &state, envelope, now)).collect();
     let domain = |answer: &Replayed| Some(domain_of(answer.recipient.as_ref()?).to_lowercase());
     let until = Instant::now() + LOOKUPS_TIMEOUT;
-    let look_up = |domain: String| async move { (servers(admin, &domain, until).await, domain) };
+    let look_up =
+        |domain: String| async move { (resolve_servers(admin, &domain, until).await, domain) };
     let lookups = stream::iter(BTreeSet::from_iter(answers.iter().filter_map(domain))).map(look_up);
     let found: HashMap<_, _> =
         lookups.buffer_unordered(LOOKUPS_MAX).map(|(servers, of)| (of, servers)).collect().await;
@@ -101,8 +102,8 @@ pub(super) async fn replay(admin: &Admin, envelopes: &[Envelope]) -> Answer<Vec<
     Ok(answers)
 }
 
-async fn servers(admin: &Admin, domain: &str, until: Instant) -> Vec<Server> {
-    let server = |ServerAt { name, addresses }| {
+async fn resolve_servers(admin: &Admin, domain: &str, until: Instant) -> Vec<Server> {
+    let server = |ResolvedServer { name, addresses }| {
         let problem = addresses.as_ref().err().map(RouteFailure::for_operators);
         Server { name, addresses: addresses.unwrap_or_default(), problem }
     };
@@ -114,16 +115,16 @@ async fn servers(admin: &Admin, domain: &str, until: Instant) -> Vec<Server> {
     vec![Server { problem: Some(problem), ..Server::default() }]
 }
 
-fn one(admin: &Admin, state: &State, envelope: &Envelope, now: UnixTime) -> Replayed {
+fn replay_one(admin: &Admin, state: &State, envelope: &Envelope, now: UnixTime) -> Replayed {
     let rejected = |check: &str, reply: String| Replayed {
         rejection: Some(Rejection { check: check.to_owned(), reply }),
         ..Replayed::default()
     };
-    let sender = match command::sender(envelope.sender.as_deref().unwrap_or_default()) {
+    let sender = match command::parse_reverse_path(envelope.sender.as_deref().unwrap_or_default()) {
         Ok(sender) => sender,
         Err(reply) => return rejected("sender_address", reply.to_string()),
     };
-    let address = match command::recipient(&envelope.recipient, true) {
+    let address = match command::parse_forward_path(&envelope.recipient, true) {
         Ok(Some(address)) => address,
         // The bare address `<Postmaster>` is always accepted, and its mail goes to the operators.
         Ok(None) => return Replayed::default(),
@@ -131,7 +132,7 @@ fn one(admin: &Admin, state: &State, envelope: &Envelope, now: UnixTime) -> Repl
     };
     let found = admin.policy.explain(&sender, address, now);
     let client = envelope.client.map(|ip| (ip, envelope.client_name.as_deref()));
-    let blocked = || blocked_by_rules(state, found.recipient.given(), &sender, client);
+    let blocked = || blocked_by_rules(state, found.recipient.given_address(), &sender, client);
     let bytes_max = admin.policy.bytes_max(&found.recipient).unwrap_or(u64::MAX);
     let is_too_large = envelope.bytes > Some(bytes_max.min(admin.policy.message_bytes_max()));
     let replayed = match &found.decision {

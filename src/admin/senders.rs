@@ -10,7 +10,7 @@ use super::page::Page;
 use super::protocol::{ApiError, CallOptions, Changed};
 use super::{Admin, Answer, run_blocking};
 
-const PATTERNS: &str = "Patterns:\n  \
+const PATTERNS_HELP: &str = "Patterns:\n  \
     jane@shop.example        this sender, also with an address extension\n  \
     shop.example             senders in this domain\n  \
     *.shop.example           senders in its subdomains\n  \
@@ -25,7 +25,7 @@ const PATTERNS: &str = "Patterns:\n  \
 #[serde(tag = "verb", rename_all = "snake_case")]
 pub enum SenderCall {
     /// Reject mail from senders or clients; senders are also looked for in the From field
-    #[command(after_help = PATTERNS)]
+    #[command(after_help = PATTERNS_HELP)]
     Block {
         /// Addresses, domains, networks or names of clients
         #[arg(required = true, value_name = "PATTERN")]
@@ -33,7 +33,7 @@ pub enum SenderCall {
     },
     /// Exempt senders or clients from wider rules, DNS lists and Rspamd; for the last two, a sender
     /// must pass SPF
-    #[command(after_help = PATTERNS)]
+    #[command(after_help = PATTERNS_HELP)]
     Allow {
         /// Addresses, domains, networks or names of clients
         #[arg(required = true, value_name = "PATTERN")]
@@ -75,9 +75,9 @@ pub enum RuleName {
 
 answers! {
     SenderCall(admin: &Admin, options: &CallOptions);
-    Block { patterns } => Changed = set(admin, &patterns, Some(SenderRule::Block), options).await?;
-    Allow { patterns } => Changed = set(admin, &patterns, Some(SenderRule::Allow), options).await?;
-    Forget { patterns } => Changed = set(admin, &patterns, None, options).await?;
+    Block { patterns } => Changed = set_rules(admin, &patterns, Some(SenderRule::Block), options).await?;
+    Allow { patterns } => Changed = set_rules(admin, &patterns, Some(SenderRule::Allow), options).await?;
+    Forget { patterns } => Changed = set_rules(admin, &patterns, None, options).await?;
     List { search, page } => Vec<SenderRow> = {
         let (view, search) = (admin.view(), search.unwrap_or_default());
         run_blocking(move || page.rows(|after, count| list(&view, &search, after, count))).await??
@@ -85,7 +85,7 @@ answers! {
 }
 
 /// Sets `rule` for each pattern in `texts`. `None` removes the rules of these patterns.
-async fn set(
+async fn set_rules(
     admin: &Admin,
     texts: &[String],
     rule: Option<SenderRule>,

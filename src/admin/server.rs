@@ -84,9 +84,11 @@ async fn run(admin: &Admin, caller: Caller, headers: &HeaderMap, call: Call) -> 
     let id = headers.get(REQUEST_ID_HEADER).and_then(|value| value.to_str().ok());
     let id = id.map(|text| u128::from_str_radix(text, 16)).transpose();
     let id = id.map_err(|_| ApiError::invalid("a request ID is a hexadecimal number"))?;
-    let options = options(headers, id)?;
-    let actor = caller.at(&admin.node, &options.actor);
-    options.numbered(actor, |options| async move { admin.answer(call, &options).await }).await
+    let options = options_from_headers(headers, id)?;
+    let actor = caller.actor_name(&admin.node, &options.actor);
+    options
+        .run_with_request_id(actor, |options| async move { admin.answer(call, &options).await })
+        .await
 }
 
 /// Converts the result of a call into a JSON response with the matching HTTP status.
@@ -108,7 +110,11 @@ impl CallOptions {
     /// Runs `call` on behalf of `actor`, with a random request ID if the client gave none. A call
     /// that makes several changes derives their IDs from this ID, so the error names this ID for a
     /// retry if the outcome of any change is unknown.
-    pub async fn numbered<F>(self, actor: String, call: impl FnOnce(Self) -> F) -> Answer<Value>
+    pub async fn run_with_request_id<F>(
+        self,
+        actor: String,
+        call: impl FnOnce(Self) -> F,
+    ) -> Answer<Value>
     where
         F: Future<Output = Answer<Value>>,
     {
@@ -126,7 +132,10 @@ impl CallOptions {
 /// # Errors
 ///
 /// Returns an `Invalid` error if the `x-expected-version` header is not a whole number.
-pub fn options(headers: &HeaderMap, request_id: Option<u128>) -> Result<CallOptions, ApiError> {
+pub fn options_from_headers(
+    headers: &HeaderMap,
+    request_id: Option<u128>,
+) -> Result<CallOptions, ApiError> {
     let read = |name: &str| headers.get(name).and_then(|value| value.to_str().ok());
     let expected_version = read(EXPECTED_VERSION_HEADER).map(str::parse);
     Ok(CallOptions {

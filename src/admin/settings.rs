@@ -64,7 +64,7 @@ answers! {
         find(&name).ok_or_else(|| ApiError::no_such("setting", &name, "settings list"))?;
         let command = SettingCommand::Set { name: name.clone(), value: value.clone() };
         let changed = admin.propose(command, options).await?;
-        Changed { changed, warning: admin.filters.problem(&name, &value.unwrap_or_default()).await }
+        Changed { changed, warning: admin.filters.test_setting(&name, &value.unwrap_or_default()).await }
     };
 }
 

@@ -85,7 +85,7 @@ pub struct FleetStats {
 }
 
 impl Counts {
-    fn of(values: &Values) -> Self {
+    fn from_values(values: &Values) -> Self {
         let rejected = Reason::ALL.map(|reason| (reason, values.get(Measure::Rejected(reason))));
         Self {
             accepted: values.get(Measure::Accepted),
@@ -160,17 +160,17 @@ pub async fn gather(hosts: &QueryAll<StatsHandler>, call: &StatsCall) -> FleetSt
     while let Some(reply) = replies.recv().await {
         answers.push(reply);
     }
-    let found = sum(&state, &answers, (scope, period), now);
+    let found = combine_answers(&state, &answers, (scope, period), now);
     // Record the current queue length as a sample, so that a peak that a viewer has seen stays in
     // the graph.
     let (stats, queued) = (hosts.local().stats.clone(), found.queued);
-    drop(tokio::task::spawn_blocking(move || stats.sample([(scope, queued)])));
+    drop(tokio::task::spawn_blocking(move || stats.record_queue_sizes([(scope, queued)])));
     found
 }
 
 /// Combines the hosts' answers into the fleet's statistics. Several hosts may have copies of a row;
 /// the highest values are the latest and are used.
-fn sum(
+fn combine_answers(
     state: &State,
     answers: &[NodeAnswer<StatsAnswer>],
     (scope, period): (Scope, Period),
@@ -194,14 +194,15 @@ fn sum(
     let start_of = |interval| UnixTime::from_periods(interval, period.interval());
     let row = |interval| {
         let values = sums.get(&Key(period, interval, scope)).copied().unwrap_or_default();
-        let (counts, queued) = (Counts::of(&values), values.get(Measure::Queued));
+        let (counts, queued) = (Counts::from_values(&values), values.get(Measure::Queued));
         StatsRow { start: start_of(interval), counts, queued }
     };
-    let mut gaps = removals(state, start_of(*period.intervals(now).start()));
+    let mut gaps = removed_host_gaps(state, start_of(*period.intervals(now).start()));
     if fleet.get(Measure::Dropped) > 0 && scope != Scope::FLEET {
         gaps.push("a host has dropped counts that it could not write".to_owned());
     }
-    let mut problems: Vec<_> = answers.iter().filter_map(|reply| problem(state, reply)).collect();
+    let mut problems: Vec<_> =
+        answers.iter().filter_map(|reply| missing_counts_reason(state, reply)).collect();
     problems.sort();
     let counted_since = Some(fleet.get(Measure::Began)).filter(|at| *at > 0).map(UnixTime::from_ms);
     let rows = period.intervals(now).map(row).collect();
@@ -209,7 +210,7 @@ fn sum(
 }
 
 /// Returns the reason why counts of the host in `reply` are missing, or `None` if none are missing.
-fn problem(state: &State, reply: &NodeAnswer<StatsAnswer>) -> Option<String> {
+fn missing_counts_reason(state: &State, reply: &NodeAnswer<StatsAnswer>) -> Option<String> {
     let name = &reply.node;
     let has_handed_over = || {
         let host = state.hosts().named(name).map(|host| host.id);
@@ -226,7 +227,7 @@ fn problem(state: &State, reply: &NodeAnswer<StatsAnswer>) -> Option<String> {
 
 /// Describes each host that was removed without a drain since `start`, and so may have had counts
 /// that no other host has.
-fn removals(state: &State, start: UnixTime) -> Vec<String> {
+fn removed_host_gaps(state: &State, start: UnixTime) -> Vec<String> {
     let removed = state.trace_log().tenures().filter(|host| state.hosts().get(host.id).is_none());
     let removed = removed.filter(|host| !host.is_drained && host.left_at >= Some(start));
     let gap = |name| format!("{name} was removed without a drain, so its last mail may be missing");

@@ -18,11 +18,11 @@ use super::{Admin, Answer, changed, request, run_blocking};
 
 /// The field name of a step or a validation error that concerns the whole row rather than one
 /// field.
-pub(super) const ROW: &str = "";
+pub(super) const WHOLE_ROW: &str = "";
 
 /// The result of planning the change of one row: the steps to take, or all errors in the row's
 /// values.
-pub(super) type Plan = Result<Vec<Step>, Vec<Fault>>;
+pub(super) type Plan = Result<Vec<Step>, Vec<FieldError>>;
 
 /// One change of the replicated state, with the name of the request field that calls for it.
 #[derive(Debug)]
@@ -48,21 +48,21 @@ enum Action {
 
 /// An error in the value of one request field.
 #[derive(Debug)]
-pub(super) struct Fault {
+pub(super) struct FieldError {
     pub(super) field: &'static str,
     pub(super) error: ApiError,
 }
 
-impl Fault {
+impl FieldError {
     pub(super) fn new(field: &'static str, error: impl Into<ApiError>) -> Self {
-        Self { field, error: error.into().about(field) }
+        Self { field, error: error.into().for_field(field) }
     }
 
     /// Combines `faults` into one error with a line for each. The error has the kind of the first
     /// fault.
     pub(super) fn joined(faults: Vec<Self>) -> ApiError {
         let errors = faults.into_iter().map(|Self { field, error }| match field {
-            ROW => error,
+            WHOLE_ROW => error,
             field => ApiError { error: format!("{field}: {error}"), ..error },
         });
         let all = errors.reduce(|mut all, next| {
@@ -81,7 +81,7 @@ impl Step {
 
     /// Sets the field to report if the fleet refuses this step for a whole row. That is the one
     /// field whose value only the fleet can validate.
-    pub(super) fn suspecting(self, suspect: &'static str) -> Self {
+    pub(super) fn with_suspect_field(self, suspect: &'static str) -> Self {
         Self { suspect, ..self }
     }
 
@@ -95,7 +95,11 @@ impl Step {
         (!state.is_in_effect(&edit.clone().into())).then(|| Self::new(field, edit))
     }
 
-    pub(super) fn list(row: &Domain, entries: Vec<String>, warning: Option<String>) -> Self {
+    pub(super) fn replace_recipient_list(
+        row: &Domain,
+        entries: Vec<String>,
+        warning: Option<String>,
+    ) -> Self {
         Self {
             field: "recipients",
             suspect: "recipients",
@@ -123,14 +127,14 @@ impl Step {
         match &self.action {
             Action::Edit(edit) => vec![edit.clone()],
             Action::List { customer, domain, entries, .. } => {
-                Edit::of_list(customer, domain, entries, upload)
+                Edit::replace_recipients(customer, domain, entries, upload)
             }
         }
     }
 
     /// Returns whether this step may turn on signed return paths, for which the fleet must have a
     /// signing key.
-    fn needs_key(&self) -> bool {
+    fn needs_verp_key(&self) -> bool {
         match &self.action {
             Action::Edit(Edit::Domain(DomainCommand::Add(row))) => {
                 row.options.return_path == ReturnPath::Verp
@@ -145,16 +149,17 @@ impl Step {
 
 /// Applies the steps of one row to a copy of the state, and returns an error for each step that the
 /// fleet would refuse.
-pub(super) fn try_out(copy: &mut State, steps: &[Step]) -> Vec<Fault> {
+pub(super) fn dry_run_steps(copy: &mut State, steps: &[Step]) -> Vec<FieldError> {
     let mut faults = Vec::new();
     for step in steps {
-        let key = (step.needs_key() && copy.return_paths().keys().is_empty())
+        let key = (step.needs_verp_key() && copy.return_paths().keys().is_empty())
             .then(|| ReturnPathCommand::AddKey { number: 1, sealed: Vec::new() }.into());
         let mut commands =
             key.into_iter().chain(step.edits(random_id()).into_iter().map(Command::from));
         if let Err(refusal) = commands.try_for_each(|command| copy.try_out(&command)) {
-            faults.push(Fault::new(step.field, ApiError::from(refusal).about(step.suspect)));
-            if step.field == ROW {
+            faults
+                .push(FieldError::new(step.field, ApiError::from(refusal).for_field(step.suspect)));
+            if step.field == WHOLE_ROW {
                 break; // the other steps may need it
             }
         }
@@ -165,7 +170,7 @@ pub(super) fn try_out(copy: &mut State, steps: &[Step]) -> Vec<Fault> {
 /// Returns the fields that the fleet would refuse, with the reasons. The fleet reports only the
 /// first error of a command, so the caller passes one command per field, in which only that field's
 /// value can be wrong.
-pub(super) fn refused<C: Into<Command>>(
+pub(super) fn refused_fields<C: Into<Command>>(
     state: &State,
     commands: impl IntoIterator<Item = (&'static str, C)>,
 ) -> BTreeMap<String, String> {
@@ -205,35 +210,35 @@ impl Admin {
         if steps.is_empty() {
             return Ok(answer);
         }
-        self.prepare(&steps).await?;
+        self.ensure_verp_key(&steps).await?;
         let edits = steps.iter().flat_map(|step| step.edits(id)).collect();
         let request = |command| Request { id, ..request(command, options) };
         match self.cluster.edit_atomically(edits, &clock(), request).await? {
             Ok(_) => Ok(answer),
-            Err(refusal) => Err(self.blame(steps, refusal.into()).await?),
+            Err(refusal) => Err(self.attribute_refusal(steps, refusal.into()).await?),
         }
     }
 
     /// Repeats the refused `steps` on a copy of the state, to add the offending fields to
     /// `refusal`.
-    async fn blame(&self, steps: Vec<Step>, refusal: ApiError) -> Answer<ApiError> {
+    async fn attribute_refusal(&self, steps: Vec<Step>, refusal: ApiError) -> Answer<ApiError> {
         let mut copy = State::clone(&self.view());
-        let faults = run_blocking(move || try_out(&mut copy, &steps)).await?;
+        let faults = run_blocking(move || dry_run_steps(&mut copy, &steps)).await?;
         let is_same = faults.first().is_some_and(|fault| fault.error.error == refusal.error);
-        Ok(if is_same { Fault::joined(faults) } else { refusal })
+        Ok(if is_same { FieldError::joined(faults) } else { refusal })
     }
 
     /// Applies many steps in batches, so that they need few Raft requests.
     pub(super) async fn take_in_batches(&self, steps: Vec<Step>, actor: &str) -> Answer<()> {
-        self.prepare(&steps).await?;
+        self.ensure_verp_key(&steps).await?;
         let edits = steps.into_iter().flat_map(|step| step.edits(random_id())).collect();
         self.cluster.edit(edits, actor, &clock()).await??;
         Ok(())
     }
 
-    async fn prepare(&self, steps: &[Step]) -> Answer<()> {
-        match steps.iter().any(Step::needs_key) {
-            true => verp::ensure(&self.cluster).await,
+    async fn ensure_verp_key(&self, steps: &[Step]) -> Answer<()> {
+        match steps.iter().any(Step::needs_verp_key) {
+            true => verp::ensure_key(&self.cluster).await,
             false => Ok(()),
         }
         .map_err(|error| ApiError::unavailable(error.to_string()))

@@ -5,11 +5,11 @@ use std::collections::{BTreeMap, BTreeSet};
 use clap::Args;
 use mxfleet_cluster::MxStatus;
 use mxfleet_service::mx::advice::Adviser;
-use mxfleet_service::mx::{Findings, SurveyError};
+use mxfleet_service::mx::{SurveyError, SurveyResults};
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
-use super::names::{holds, leaving};
+use super::names::{holds, retiring_names};
 use super::protocol::ApiError;
 use super::{Admin, Answer};
 
@@ -60,13 +60,13 @@ pub(super) async fn answer(admin: &Admin, call: &SurveyCall) -> Answer<SurveyRep
     let findings = admin.survey().await?;
     let reassigned = admin.surveyor.record(&findings).await?;
     let (state, mut report) = (admin.view(), SurveyReport { reassigned, ..Default::default() });
-    let adviser = Adviser::public(&state);
+    let adviser = Adviser::for_customers(&state);
     for (domain, lookup) in findings.into_values().flatten() {
         report.domains += 1;
-        for host in lookup.iter().flatten().filter_map(|found| adviser.tied_to(found)) {
+        for host in lookup.iter().flatten().filter_map(|found| adviser.direct_host(found)) {
             report.tied.entry(host.name.clone()).or_default().insert(domain.clone());
         }
-        match adviser.reach(&lookup) {
+        match adviser.routing_status(&lookup) {
             MxStatus::Unknown => report.unknown.push(domain),
             MxStatus::Elsewhere => report.elsewhere.push(domain),
             MxStatus::Dead => {
@@ -76,15 +76,15 @@ pub(super) async fn answer(admin: &Admin, call: &SurveyCall) -> Answer<SurveyRep
             MxStatus::Correct | MxStatus::Wrong => {}
         }
     }
-    report.holds = holds(&state, &leaving(&state));
+    report.holds = holds(&state, &retiring_names(&state));
     Ok(SurveyReport { done: report.domains, ..report })
 }
 
 impl Admin {
     /// Looks up the MX records of all domains, including domains that were just added through
     /// another host.
-    pub(super) async fn survey(&self) -> Answer<Findings> {
-        self.current().await?;
+    pub(super) async fn survey(&self) -> Answer<SurveyResults> {
+        self.current_state().await?;
         Ok(self.surveyor.look_up_all().await)
     }
 }

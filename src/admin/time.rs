@@ -14,7 +14,7 @@ const AHEAD_MAX: Duration = days(730);
 
 /// Formats a time for programs, in RFC 3339 to the second. Text for people uses `clock::moment`
 /// instead.
-pub(super) fn render(at: UnixTime) -> String {
+pub(super) fn to_rfc3339(at: UnixTime) -> String {
     timestamp(at.truncate(SECOND)).to_string()
 }
 
@@ -63,7 +63,7 @@ pub fn parse_past(text: &str) -> Result<UnixTime, String> {
     let timestamp = text.parse::<Timestamp>().ok().or_else(civil).ok_or(
         "use `today`, `yesterday`, `2h` (2 hours ago), `2010-05-31` or `2010-05-31 12:00` (UTC)",
     )?;
-    since_1970(timestamp)
+    to_unix_time(timestamp)
 }
 
 fn parse_date(text: &str) -> Result<UnixTime, String> {
@@ -73,10 +73,10 @@ fn parse_date(text: &str) -> Result<UnixTime, String> {
         Ok(timestamp) => timestamp,
         Err(_) => parse_day(text)?,
     };
-    since_1970(timestamp)
+    to_unix_time(timestamp)
 }
 
-fn since_1970(timestamp: Timestamp) -> Result<UnixTime, String> {
+fn to_unix_time(timestamp: Timestamp) -> Result<UnixTime, String> {
     unix_time(timestamp).ok_or_else(|| "it is before 1970".to_owned())
 }
 

@@ -3,7 +3,7 @@
 use std::collections::BTreeMap;
 use std::time::Duration;
 
-use mxfleet_base::telemetry::metrics::{METRICS, counts};
+use mxfleet_base::telemetry::metrics::{METRICS, sum_by_label};
 use mxfleet_cluster::Topic;
 use mxfleet_delivery::queue::DestinationView;
 use mxfleet_delivery::worker::QueueManager;
@@ -74,16 +74,16 @@ impl QueryHandler for LoadHandler {
     async fn answer(&self, (): ()) -> Result<HostLoad, String> {
         let summary = self.queue.summary();
         let mut rejected =
-            counts(&METRICS.policy_decisions_total, "check", Some(("decision", "reject")));
+            sum_by_label(&METRICS.policy_decisions_total, "check", Some(("decision", "reject")));
         rejected.retain(|_, count| *count > 0);
         let accepted =
-            counts(&METRICS.policy_decisions_total, "check", Some(("decision", "accept")));
+            sum_by_label(&METRICS.policy_decisions_total, "check", Some(("decision", "accept")));
         let mut destinations = summary.destinations;
         destinations.truncate(DESTINATIONS_MAX);
         Ok(HostLoad {
             sessions: u64::try_from(METRICS.smtp_sessions.get()).unwrap_or(0),
             accepted: accepted.values().sum(),
-            attempts: counts(&METRICS.delivery_attempts_total, "outcome", None),
+            attempts: sum_by_label(&METRICS.delivery_attempts_total, "outcome", None),
             rejected,
             queued: summary.messages,
             oldest_seconds: summary.oldest_seconds,

@@ -54,13 +54,13 @@ impl Turns {
     ) -> Result<(Turn, T), AcquireError> {
         let (places, own) = match customer {
             None => (&self.operators, None),
-            Some(id) => (&self.customers, Some(self.place_of(id).acquire_owned().await?)),
+            Some(id) => (&self.customers, Some(self.customer_semaphore(id).acquire_owned().await?)),
         };
         let result = first.await;
         Ok((Turn { _shared: Arc::clone(places).acquire_owned().await?, _own: own }, result))
     }
 
-    fn place_of(&self, customer: OwnerId) -> Arc<Semaphore> {
+    fn customer_semaphore(&self, customer: OwnerId) -> Arc<Semaphore> {
         let mut all = self.own.lock();
         all.retain(|_, place| place.strong_count() > 0);
         all.get(&customer).and_then(Weak::upgrade).unwrap_or_else(|| {

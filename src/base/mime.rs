@@ -69,19 +69,19 @@ impl<'a> Entity<'a> {
     }
 
     /// Returns the names of all header fields.
-    pub fn names(&self) -> impl Iterator<Item = &str> {
+    pub fn field_names(&self) -> impl Iterator<Item = &str> {
         self.fields.iter().map(|(name, _)| name.as_str())
     }
 
     /// Returns the undecoded values of the header fields with this name.
-    pub fn values(&self, name: &str) -> impl Iterator<Item = String> {
+    pub fn field_values(&self, name: &str) -> impl Iterator<Item = String> {
         self.raw(name).map(|value| String::from_utf8_lossy(value.trim_ascii()).into_owned())
     }
 
     /// Returns the decoded Subject field (RFC 2047).
     pub fn subject(&self) -> Option<String> {
         Some(
-            parsed(self.raw("Subject").last()?, |field| field.parse_unstructured())
+            parse_field(self.raw("Subject").last()?, |field| field.parse_unstructured())
                 .into_text()?
                 .into(),
         )
@@ -89,13 +89,17 @@ impl<'a> Entity<'a> {
 
     /// Returns the Message-ID, without its angle brackets.
     pub fn message_id(&self) -> Option<String> {
-        Some(parsed(self.raw("Message-ID").last()?, |field| field.parse_id()).into_text()?.into())
+        Some(
+            parse_field(self.raw("Message-ID").last()?, |field| field.parse_id())
+                .into_text()?
+                .into(),
+        )
     }
 
     /// Returns the addresses in the header fields with this name. A mailbox that has only a display
     /// name yields an empty string.
     pub fn addresses(&self, name: &str) -> impl Iterator<Item = Cow<'a, str>> {
-        let fields = self.raw(name).map(|value| parsed(value, |field| field.parse_address()));
+        let fields = self.raw(name).map(|value| parse_field(value, |field| field.parse_address()));
         let mailboxes =
             fields.filter_map(HeaderValue::into_address).flat_map(|all| all.into_list());
         mailboxes.map(|mailbox| mailbox.address.unwrap_or_default())
@@ -126,10 +130,12 @@ impl<'a> Entity<'a> {
         let name = kind.as_ref().map(|kind| (kind.ctype(), kind.subtype().unwrap_or("plain")));
         let target = match name.unwrap_or(("text", "plain")) {
             ("multipart", "digest") => return, // its parts are messages
-            ("multipart", _) => match parameter("boundary").and_then(|at| split(self.body, at)) {
-                Some(parts) => return found.visit(parts, depth + 1),
-                None => &mut found.text.plain, // its boundary is lost
-            },
+            ("multipart", _) => {
+                match parameter("boundary").and_then(|at| split_multipart(self.body, at)) {
+                    Some(parts) => return found.visit(parts, depth + 1),
+                    None => &mut found.text.plain, // its boundary is lost
+                }
+            }
             (_, "plain") => &mut found.text.plain,
             (_, "delivery-status" | "global-delivery-status") => &mut found.text.status,
             ("text", "html") if found.html.is_none() => found.html.insert(String::new()),
@@ -146,7 +152,7 @@ impl<'a> Entity<'a> {
     /// Decodes a base64 or quoted-printable body. A body that cannot be decoded is returned
     /// unchanged.
     fn decoded_body(&self) -> Cow<'a, [u8]> {
-        let encoding = self.values("Content-Transfer-Encoding").last().unwrap_or_default();
+        let encoding = self.field_values("Content-Transfer-Encoding").last().unwrap_or_default();
         let mut stream = MessageStream::new(self.body);
         let (end, decoded) = match encoding.to_ascii_lowercase().as_str() {
             "base64" => stream.decode_base64_mime(b""),
@@ -161,7 +167,7 @@ impl<'a> Entity<'a> {
             .raw("Content-Type")
             .last()
             .filter(|value| value.len() <= CONTENT_TYPE_BYTES_MAX)?;
-        parsed(value, |field| field.parse_content_type()).into_content_type()
+        parse_field(value, |field| field.parse_content_type()).into_content_type()
     }
 
     fn raw(&self, name: &str) -> impl Iterator<Item = &'a [u8]> {
@@ -193,12 +199,12 @@ impl TextCollector {
 pub(crate) fn decode_words(value: &[u8]) -> Option<String> {
     memmem::find(value, b"=?")?;
     let line = [value, b"\n"].concat();
-    Some(parsed(&line, |field| field.parse_unstructured()).into_text()?.into())
+    Some(parse_field(&line, |field| field.parse_unstructured()).into_text()?.into())
 }
 
 /// Parses a field value with `parse`, and contains any panic. Encoded words beyond
 /// `ENCODED_WORDS_MAX` become plain text, so that they cannot hide an address that follows them.
-fn parsed(
+fn parse_field(
     value: &[u8],
     parse: for<'a> fn(&mut MessageStream<'a>) -> HeaderValue<'a>,
 ) -> HeaderValue<'static> {
@@ -211,7 +217,7 @@ fn parsed(
 
 /// Splits a multipart body into its first `PARTS_MAX` parts (RFC 2046 section 5.1.1). Returns
 /// `None` if the boundary does not occur.
-fn split<'a>(body: &'a [u8], boundary: &str) -> Option<Vec<&'a [u8]>> {
+fn split_multipart<'a>(body: &'a [u8], boundary: &str) -> Option<Vec<&'a [u8]>> {
     let delimiter = format!("--{boundary}");
     let after = |at: usize| &body[at + delimiter.len()..];
     let is_last = |at: usize| after(at).starts_with(b"--");

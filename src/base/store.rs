@@ -76,7 +76,7 @@ pub enum StoreError {
 /// can take a minute.
 #[derive(Clone)]
 pub struct Store {
-    requests: mpsc::Sender<Pending>,
+    requests: mpsc::Sender<PendingRequest>,
     clock: Clock,
     bounces_max: usize,
 }
@@ -89,7 +89,7 @@ impl std::fmt::Debug for Store {
 
 /// A request, with the channel for its answer. Dropping the channel signals that the store is
 /// unavailable.
-type Pending = (Request, oneshot::Sender<Outcome>);
+type PendingRequest = (Request, oneshot::Sender<Outcome>);
 
 #[derive(Debug, Serialize, Deserialize)]
 struct Request {
@@ -135,7 +135,7 @@ impl Store {
     #[cfg(any(test, feature = "testing"))]
     #[allow(clippy::unwrap_used, reason = "only tests use this")]
     pub fn temporary(clock: Clock, limits: &Limits) -> Self {
-        let (requests, mut pending) = mpsc::channel::<Pending>(WAITING_MAX);
+        let (requests, mut pending) = mpsc::channel::<PendingRequest>(WAITING_MAX);
         std::thread::spawn(move || {
             let (dir, mut opened) = (tempfile::tempdir().unwrap(), None);
             while let Some((request, caller)) = pending.blocking_recv() {
@@ -299,7 +299,7 @@ impl Database {
         let key = [&[table as u8], &hash.as_ref()[..Self::HASH_BYTES]].concat();
         let entries = &mut self.entries[table as usize];
         let presence = match self.db.get(&key)? {
-            Some(entry) if unexpired(&entry, now)?.is_some() => Presence::Present,
+            Some(entry) if unexpired_value(&entry, now)?.is_some() => Presence::Present,
             None if *entries >= entries_max => Presence::Full,
             Some(_) | None => Presence::Absent,
         };
@@ -319,7 +319,7 @@ impl Database {
     fn list(&self, table: Table, now: UnixTime) -> io::Result<Outcome> {
         let mut outcome = Outcome::default();
         for entry in self.db.scan_prefix([table as u8]).values() {
-            outcome.values.extend(unexpired(&entry?, now)?);
+            outcome.values.extend(unexpired_value(&entry?, now)?);
         }
         Ok(outcome)
     }
@@ -330,7 +330,7 @@ impl Database {
             *entries = 0;
             for found in self.db.scan_prefix([table]) {
                 let (key, entry) = found?;
-                match unexpired(&entry, now)? {
+                match unexpired_value(&entry, now)? {
                     Some(_) => *entries += 1,
                     None => _ = self.db.remove(key)?,
                 }
@@ -342,7 +342,7 @@ impl Database {
 }
 
 /// Decodes a stored entry and returns its value, or `None` if it has expired.
-fn unexpired(entry: &[u8], now: UnixTime) -> io::Result<Option<Value>> {
+fn unexpired_value(entry: &[u8], now: UnixTime) -> io::Result<Option<Value>> {
     let Entry(expires_at, value) = serde_json::from_slice(entry)?;
     Ok((now < expires_at).then_some(value))
 }

@@ -62,7 +62,7 @@ pub fn new_host(n: u8) -> NewHost {
 
 /// Bootstraps a fleet with this host as host 1, adds host 2, and then applies the commands in
 /// `left`, by which host 2 leaves.
-pub async fn with_host_2(cluster: &Cluster, left: &[Command]) {
+pub async fn bootstrap_two_hosts(cluster: &Cluster, left: &[Command]) {
     let (hash, expires_at) = ([7; 32], wall_time() + MINUTE);
     let name = "mx2".to_owned();
     let found = [
@@ -78,9 +78,9 @@ pub async fn with_host_2(cluster: &Cluster, left: &[Command]) {
 
 /// A shared buffer that captures log output in a test.
 #[derive(Clone, Default)]
-pub struct Lines(Arc<Mutex<Vec<u8>>>);
+pub struct CapturedLog(Arc<Mutex<Vec<u8>>>);
 
-impl Write for Lines {
+impl Write for CapturedLog {
     fn write(&mut self, bytes: &[u8]) -> io::Result<usize> {
         self.0.lock().extend_from_slice(bytes);
         Ok(bytes.len())
@@ -91,7 +91,7 @@ impl Write for Lines {
     }
 }
 
-impl Lines {
+impl CapturedLog {
     pub fn text(&self) -> String {
         String::from_utf8(self.0.lock().clone()).unwrap()
     }

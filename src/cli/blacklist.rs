@@ -9,17 +9,17 @@ use mxfleet_admin::client::AdminClient;
 use mxfleet_admin::protocol::Changed;
 
 use super::Output;
-use super::output::{clean, exactly_when, or_dash, when, write_json, write_out};
+use super::output::{display_exact_time, display_time, or_dash, sanitize, write_json, write_out};
 
 pub(super) fn run(call: BlacklistCall, client: &AdminClient, output: Output) -> anyhow::Result<()> {
     let (done, unchanged) = match &call {
         BlacklistCall::List { allowed: true, .. } => {
-            return allowed(&client.call(&Call::Blacklist(call))?, output);
+            return print_allowed(&client.call(&Call::Blacklist(call))?, output);
         }
         BlacklistCall::List { allowed: false, .. } => {
             let rows: Vec<BlacklistRow> = client.call(&Call::Blacklist(call))?;
             return output.print(&rows, &["ADDRESS", "UNTIL"], |rows| {
-                rows.iter().map(|row| vec![row.address.clone(), when(&row.until)]).collect()
+                rows.iter().map(|row| vec![row.address.clone(), display_time(&row.until)]).collect()
             });
         }
         BlacklistCall::Show { .. } => return show(&client.call(&Call::Blacklist(call))?, output),
@@ -49,15 +49,16 @@ pub(super) fn run(call: BlacklistCall, client: &AdminClient, output: Output) -> 
     if let BlacklistCall::Remove { address } | BlacklistCall::Allow { address, .. } = call
         && output == Output::Table
     {
-        super::queue::offer_kept(client, address)?;
+        super::queue::print_requeue_hint(client, address)?;
     }
     Ok(())
 }
 
-fn allowed(rows: &Vec<AllowedRecipientRow>, output: Output) -> anyhow::Result<()> {
+fn print_allowed(rows: &Vec<AllowedRecipientRow>, output: Output) -> anyhow::Result<()> {
     output.print(rows, &["ADDRESS", "UNTIL", "REASON"], |rows| {
-        let until =
-            |row: &AllowedRecipientRow| or_dash(row.allowed.until.as_deref().map(when).as_ref());
+        let until = |row: &AllowedRecipientRow| {
+            or_dash(row.allowed.until.as_deref().map(display_time).as_ref())
+        };
         let row = |row: &AllowedRecipientRow| {
             vec![row.address.clone(), until(row), row.allowed.reason.clone()]
         };
@@ -84,10 +85,11 @@ fn stats(stats: &BlacklistStats, output: Output) -> anyhow::Result<()> {
     write_out("")?;
     output.print(&stats.frozen_domains, &["FROZEN DOMAIN", "SINCE", "UNTIL", "REASON"], |rows| {
         let until = |row: &FrozenRow| {
-            row.until.as_deref().map_or_else(|| "you unfreeze it".to_owned(), when)
+            row.until.as_deref().map_or_else(|| "you unfreeze it".to_owned(), display_time)
         };
-        let row =
-            |r: &FrozenRow| vec![r.domain.clone(), when(&r.since), until(r), r.reason.clone()];
+        let row = |r: &FrozenRow| {
+            vec![r.domain.clone(), display_time(&r.since), until(r), r.reason.clone()]
+        };
         rows.iter().map(row).collect()
     })
 }
@@ -99,7 +101,11 @@ pub(super) fn callout_text(callout: &CalloutRow) -> String {
         Some(false) => "unknown recipient",
         None => "no decision",
     };
-    clean(&format!("last callout at {}: {result}: {}", exactly_when(&callout.at), callout.reply))
+    sanitize(&format!(
+        "last callout at {}: {result}: {}",
+        display_exact_time(&callout.at),
+        callout.reply
+    ))
 }
 
 fn show(entry: &BlacklistEntryRow, output: Output) -> anyhow::Result<()> {
@@ -107,20 +113,22 @@ fn show(entry: &BlacklistEntryRow, output: Output) -> anyhow::Result<()> {
         return write_json(entry);
     }
     let state = match (&entry.until, &entry.allowed, &entry.trusted_until) {
-        (Some(until), ..) => format!("is blacklisted until {}", when(until)),
+        (Some(until), ..) => format!("is blacklisted until {}", display_time(until)),
         (None, Some(allowed), _) => match &allowed.until {
-            Some(until) => format!("is not blacklisted before {}: {}", when(until), allowed.reason),
+            Some(until) => {
+                format!("is not blacklisted before {}: {}", display_time(until), allowed.reason)
+            }
             None => format!("is never blacklisted: {}", allowed.reason),
         },
         (None, None, Some(until)) => {
             format!(
                 "is not blacklisted; it accepted mail recently and is protected until {}",
-                when(until)
+                display_time(until)
             )
         }
         (None, None, None) => "is not blacklisted".to_owned(),
     };
-    write_out(&clean(&format!("{} {state}", entry.address)))?;
+    write_out(&sanitize(&format!("{} {state}", entry.address)))?;
     match &entry.last_check {
         Some(callout) => write_out(&callout_text(callout))?,
         None if entry.listed => {
@@ -135,7 +143,7 @@ fn show(entry: &BlacklistEntryRow, output: Output) -> anyhow::Result<()> {
     }
     output.print(&entry.rejections, &["REJECTED AT", "HOST", "REPLY"], |rows| {
         let row = |r: &RejectionRow| {
-            vec![exactly_when(&r.at), or_dash(r.node.as_ref()), or_dash(r.reply.as_ref())]
+            vec![display_exact_time(&r.at), or_dash(r.node.as_ref()), or_dash(r.reply.as_ref())]
         };
         rows.iter().map(row).collect()
     })

@@ -10,7 +10,7 @@ use mxfleet_admin::protocol::Changed;
 use mxfleet_inbound::connection::{CertificatePair, Pem};
 
 use super::Output;
-use super::output::{clean, or_dash, when, write_out};
+use super::output::{display_time, or_dash, sanitize, write_out};
 
 pub(super) fn run(
     call: CertificateCall,
@@ -20,7 +20,7 @@ pub(super) fn run(
     match call {
         CertificateCall::Add { cert, key, published, .. } => {
             let key_file = Pem::read(&key)?;
-            let pair = CertificatePair::of(&Pem::read(&cert)?, &key_file)?;
+            let pair = CertificatePair::from_pem(&Pem::read(&cert)?, &key_file)?;
             anyhow::ensure!(
                 !pair.names.is_empty(),
                 "the certificate has no DNS name in its subjectAltName; senders ignore the common \
@@ -49,7 +49,12 @@ pub(super) fn run(
             output.print(&rows, &["EXPIRES", "RSA", "NAMES", "WAITS FOR"], |rows| {
                 let row = |row: &CertificateRow| {
                     let rsa = if row.rsa { "yes" } else { "no" }.to_owned();
-                    vec![when(&row.ends), rsa, row.names.join(" "), or_dash(row.waits_for.as_ref())]
+                    vec![
+                        display_time(&row.ends),
+                        rsa,
+                        row.names.join(" "),
+                        or_dash(row.waits_for.as_ref()),
+                    ]
                 };
                 rows.iter().map(row).collect()
             })?;
@@ -68,7 +73,7 @@ pub(super) fn run(
 pub(super) fn write_faults(names: &[NameRow]) -> anyhow::Result<()> {
     for row in names {
         if let Some(fault) = &row.certificate_fault {
-            write_out(&clean(&format!("\nno certificate for {}: {fault}", row.name)))?;
+            write_out(&sanitize(&format!("\nno certificate for {}: {fault}", row.name)))?;
         }
     }
     Ok(())
@@ -89,7 +94,7 @@ fn warn_of_unknown_names(names: &[String], client: &AdminClient) -> anyhow::Resu
         names.iter().filter(|name| !is_known(name)).map(String::as_str).collect();
     if !unknown.is_empty() {
         let warning = format!("warning: the fleet has no MX name {}", unknown.join(", "));
-        eprintln!("{}", clean(&warning));
+        eprintln!("{}", sanitize(&warning));
     }
     Ok(())
 }

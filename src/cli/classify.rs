@@ -67,7 +67,7 @@ pub(super) fn classify(args: &ClassifyArgs) -> anyhow::Result<()> {
     let mut line = Vec::new();
     while input.read_until(b'\n', &mut line)? > 0 {
         let text = String::from_utf8_lossy(&line).into_owned();
-        let (reply, stage) = read(text.trim_end_matches(['\r', '\n']), args.stage)?;
+        let (reply, stage) = parse_line(text.trim_end_matches(['\r', '\n']), args.stage)?;
         let classification = classify_text(stage, &reply);
         let output = Output { class: classification.class.as_str(), why: classification.why };
         write_out(&serde_json::to_string(&output)?)?;
@@ -76,7 +76,7 @@ pub(super) fn classify(args: &ClassifyArgs) -> anyhow::Result<()> {
     Ok(())
 }
 
-fn read(line: &str, default: Stage) -> anyhow::Result<(String, Stage)> {
+fn parse_line(line: &str, default: Stage) -> anyhow::Result<(String, Stage)> {
     if !line.trim_start().starts_with('{') {
         return Ok((line.to_owned(), default));
     }

@@ -11,22 +11,22 @@ use mxfleet_admin::audit::{AuditCall, AuditRow, RECORDS_MAX};
 use mxfleet_admin::call::Call;
 use mxfleet_admin::client::AdminClient;
 use mxfleet_admin::cluster::{BackupRow, ClusterCall, TokenRow};
-use mxfleet_admin::protocol::{Changed, word};
+use mxfleet_admin::protocol::{Changed, serialized_name};
 use mxfleet_base::config::Config;
 use mxfleet_cluster::duration::render_duration;
 use mxfleet_cluster::{
-    Cluster, Difference, DifferingHost, Member, Status, Token, Upgrade, some_of,
+    Cluster, Difference, DifferingHost, Member, Status, Token, Upgrade, abbreviated_list,
 };
 
-use super::output::{brief, exactly_when, or_dash, write_json, write_out};
-use super::run::{in_runtime, load};
+use super::output::{display_exact_time, ellipsize, or_dash, write_json, write_out};
+use super::run::{in_runtime, load_config};
 use super::{Output, input};
 
 /// The maximum number of characters of a change or an error in the table of audit records. JSON
 /// output has the full text.
 const AUDIT_TEXT_CHARS_MAX: usize = 100;
 /// The advice that is printed after each command that works on a stopped node.
-const START: &str = "start the node (with systemd: `systemctl start mxfleet`)";
+const START_NODE_HINT: &str = "start the node (with systemd: `systemctl start mxfleet`)";
 
 /// Members, backup and recovery of the fleet.
 #[derive(Debug, Subcommand)]
@@ -89,7 +89,7 @@ pub(super) fn run_offline(verb: &OfflineVerb) -> ExitCode {
     | OfflineVerb::Join { config, .. }
     | OfflineVerb::Restore { config, .. }
     | OfflineVerb::Recover { config, .. }) = verb;
-    match load(config) {
+    match load_config(config) {
         Ok(config) => in_runtime(async { offline(verb, &config).await }),
         Err(code) => code,
     }
@@ -104,14 +104,14 @@ async fn offline(verb: &OfflineVerb, config: &Config) -> anyhow::Result<()> {
     match verb {
         OfflineVerb::Init { .. } => {
             Cluster::init(&place, name)?;
-            eprintln!("created a fleet with the host {name}; {START}");
+            eprintln!("created a fleet with the host {name}; {START_NODE_HINT}");
         }
         OfflineVerb::Join { peer, token_file, .. } => {
             let token: Token = read_token(token_file.as_deref())?.parse()?;
             eprintln!("asking {peer} to admit {name}");
             Cluster::join(&place, name, *peer, &token).await?;
             eprintln!(
-                "{name} has joined the fleet; {START}. It then receives the replicated state, and \
+                "{name} has joined the fleet; {START_NODE_HINT}. It then receives the replicated state, and \
                  logs its progress"
             );
         }
@@ -120,7 +120,7 @@ async fn offline(verb: &OfflineVerb, config: &Config) -> anyhow::Result<()> {
             let restore = move || Cluster::restore(&place, &file, &name);
             let orphaned = tokio::task::spawn_blocking(restore).await??;
             eprintln!(
-                "created a fleet from the backup; {START}. The fleet is on standby, and does nothing to \
+                "created a fleet from the backup; {START_NODE_HINT}. The fleet is on standby, and does nothing to \
                  the outside world until you run `mxfleet cluster activate`"
             );
             warn_of_orphans(&orphaned);
@@ -128,7 +128,7 @@ async fn offline(verb: &OfflineVerb, config: &Config) -> anyhow::Result<()> {
         OfflineVerb::Recover { .. } => {
             let recovered = tokio::task::spawn_blocking(move || Cluster::recover(&place)).await??;
             write_json(&recovered)?;
-            eprintln!("this host is now the only member; {START}");
+            eprintln!("this host is now the only member; {START_NODE_HINT}");
             warn_of_orphans(&recovered.orphaned);
         }
     }
@@ -147,7 +147,7 @@ fn warn_of_orphans(names: &[String]) {
          stay unchanged. When hosts have joined and have addresses (`mxfleet host set`), run \
          `mxfleet name rebalance` to move the names",
         names.len(),
-        some_of(&shown)
+        abbreviated_list(&shown)
     );
 }
 
@@ -177,7 +177,10 @@ pub(super) fn run(call: ClusterCall, client: &AdminClient, output: Output) -> an
         }
         ClusterCall::Remove { name, compromised: true, .. } => {
             let changed: Changed = client.call(&Call::Cluster(call.clone()))?;
-            return output.changed(&changed, &after_theft(name, changed.warning.is_none()));
+            return output.print_change(
+                &changed,
+                &compromised_host_checklist(name, changed.warning.is_none()),
+            );
         }
         ClusterCall::Remove { name, force, compromised: false } => {
             let queue = if *force {
@@ -192,7 +195,7 @@ pub(super) fn run(call: ClusterCall, client: &AdminClient, output: Output) -> an
         }
         ClusterCall::Activate => {
             let changed: Changed = client.call(&Call::Cluster(call))?;
-            return output.changed_if_any(
+            return output.print_change_or_noop(
                 &changed,
                 "the fleet is in service; check it with `mxfleet doctor`",
             );
@@ -211,12 +214,12 @@ pub(super) fn run(call: ClusterCall, client: &AdminClient, output: Output) -> an
         }
     };
     let changed: Changed = client.call(&Call::Cluster(call))?;
-    output.changed(&changed, &message)
+    output.print_change(&changed, &message)
 }
 
 /// Returns the message after a compromised host was removed: what has been done, and what the
 /// operator must still do.
-fn after_theft(name: &str, is_revoked: bool) -> String {
+fn compromised_host_checklist(name: &str, is_revoked: bool) -> String {
     let revoked = match is_revoked {
         true => "\nAll join tokens, API tokens, login links and sessions are revoked.",
         false => "",
@@ -292,8 +295,8 @@ fn members(members: &Vec<Member>, output: Output) -> anyhow::Result<()> {
             vec![
                 member.name.clone(),
                 member.id.to_string(),
-                word(member.role),
-                word(member.state),
+                serialized_name(member.role),
+                serialized_name(member.state),
                 member.lag_entries.map_or("-".to_owned(), |lag| lag.to_string()),
                 contact.map_or("-".to_owned(), |seconds| format!("{seconds:.0}s ago")),
                 member.address.clone(),
@@ -319,15 +322,15 @@ fn audit(mut call: AuditCall, client: &AdminClient, output: Output) -> anyhow::R
     }
     output.print(&rows, &["ID", "TIME", "KIND", "ACTOR", "HOST", "ACTION"], |rows| {
         let row = |row: &AuditRow| {
-            let what = brief(&row.what, AUDIT_TEXT_CHARS_MAX);
+            let what = ellipsize(&row.what, AUDIT_TEXT_CHARS_MAX);
             let what = match &row.refused {
-                Some(why) => format!("{what} (refused: {})", brief(why, AUDIT_TEXT_CHARS_MAX)),
+                Some(why) => format!("{what} (refused: {})", ellipsize(why, AUDIT_TEXT_CHARS_MAX)),
                 None => what,
             };
             let (id, kind) = (row.id.to_string(), row.kind.as_str().to_owned());
             vec![
                 id,
-                exactly_when(&row.at),
+                display_exact_time(&row.at),
                 kind,
                 row.actor.clone(),
                 or_dash(row.host.as_ref()),

@@ -17,13 +17,13 @@ pub(super) fn confirm(yes: bool, consequence: &str) -> anyhow::Result<()> {
 
 /// Asks the operator to confirm `consequence` only if standard input is a terminal, so that scripts
 /// need no `--yes`.
-pub(super) fn ask_on_a_terminal(consequence: &str) -> anyhow::Result<()> {
+pub(super) fn confirm_if_interactive(consequence: &str) -> anyhow::Result<()> {
     if std::io::stdin().is_terminal() { ask(consequence) } else { Ok(()) }
 }
 
 fn ask(consequence: &str) -> anyhow::Result<()> {
     let mut prompt = std::io::stderr();
-    write!(prompt, "{}. Continue? [y/N] ", super::output::clean(consequence))?;
+    write!(prompt, "{}. Continue? [y/N] ", super::output::sanitize(consequence))?;
     prompt.flush()?;
     let mut answer = String::new();
     std::io::stdin().lock().read_line(&mut answer)?;

@@ -3,9 +3,9 @@
 use mxfleet_admin::call::Call;
 use mxfleet_admin::client::AdminClient;
 use mxfleet_admin::customers::{CustomerArgs, CustomerCall, CustomerFilter, CustomerRow, LinkRow};
-use mxfleet_admin::protocol::{Changed, word};
+use mxfleet_admin::protocol::{Changed, serialized_name};
 
-use super::output::{print_one, when, write_json, write_out};
+use super::output::{display_time, print_one, write_json, write_out};
 use super::{Output, pages};
 
 pub(super) fn run(call: CustomerCall, client: &AdminClient, output: Output) -> anyhow::Result<()> {
@@ -22,7 +22,9 @@ pub(super) fn run(call: CustomerCall, client: &AdminClient, output: Output) -> a
         CustomerCall::Show { .. } => {
             return print_one(client.call(&Call::Customer(call))?, output, list);
         }
-        CustomerCall::Link { .. } => return link(&client.call(&Call::Customer(call))?, output),
+        CustomerCall::Link { .. } => {
+            return print_login_link(&client.call(&Call::Customer(call))?, output);
+        }
         CustomerCall::Add(CustomerArgs { id, .. }) => format!("customer {id} added"),
         CustomerCall::Set(CustomerArgs { id, .. }) => format!("customer {id} changed"),
         CustomerCall::Suspend { id } => {
@@ -32,17 +34,17 @@ pub(super) fn run(call: CustomerCall, client: &AdminClient, output: Output) -> a
         CustomerCall::Remove { id } => format!("customer {id} removed"),
     };
     let changed: Changed = client.call(&Call::Customer(call))?;
-    output.changed_if_any(&changed, &message)
+    output.print_change_or_noop(&changed, &message)
 }
 
 /// Prints a customer's login link. Only the link goes to standard output, so that scripts can use
 /// it.
-fn link(row: &LinkRow, output: Output) -> anyhow::Result<()> {
+fn print_login_link(row: &LinkRow, output: Output) -> anyhow::Result<()> {
     if output == Output::Json {
         return write_json(row);
     }
     write_out(&row.link)?;
-    eprintln!("valid until {}", when(&row.ends));
+    eprintln!("valid until {}", display_time(&row.ends));
     if row.link.starts_with('/') {
         eprintln!("set site.url to get the whole URL, or prepend the address of a status page");
     }
@@ -54,7 +56,7 @@ fn list(customers: &Vec<CustomerRow>, output: Output) -> anyhow::Result<()> {
     output.print(customers, &header, |customers| {
         let row = |c: &CustomerRow| {
             let (contacts, names) = (c.contacts.join(" "), c.names.join(" "));
-            vec![c.id.clone(), word(c.status), c.name.clone(), contacts, names]
+            vec![c.id.clone(), serialized_name(c.status), c.name.clone(), contacts, names]
         };
         customers.iter().map(row).collect()
     })

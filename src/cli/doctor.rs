@@ -8,7 +8,7 @@ use mxfleet_admin::client::AdminClient;
 use mxfleet_admin::doctor::{Diagnosis, DoctorFinding};
 use mxfleet_service::health::{NetworkPath, Severity};
 
-use super::output::{clean, counted, labeled, table, write_json, write_out};
+use super::output::{labeled, pluralize, sanitize, table, write_json, write_out};
 use super::{EXIT_DIFFERS, Output};
 
 pub(super) fn run(client: &AdminClient, output: Output) -> anyhow::Result<ExitCode> {
@@ -31,12 +31,12 @@ fn text(Diagnosis { hosts, findings, paths, omissions }: &Diagnosis) -> String {
         labeled(level, level.len() + 2, &format!("{place}: {}\n{}", problem.cause, problem.remedy))
             + "\n"
     };
-    let omitted = omissions.iter().map(|what| format!("Not checked: {}\n", clean(what)));
+    let omitted = omissions.iter().map(|what| format!("Not checked: {}\n", sanitize(what)));
     let result = match findings.len() {
         0 => "no problem".to_owned(),
-        count => counted(count as u64, "problem"),
+        count => pluralize(count as u64, "problem"),
     };
-    let end = format!("Checked {}: {result} found.", counted(hosts.len() as u64, "host"));
+    let end = format!("Checked {}: {result} found.", pluralize(hosts.len() as u64, "host"));
     let row = |it: &NetworkPath| vec![it.from.clone(), it.to.clone(), it.round_trip(), it.loss()];
     let header = ["FROM", "TO", "ROUND TRIP", "PACKET LOSS"];
     let paths =

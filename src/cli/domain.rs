@@ -6,7 +6,7 @@ use mxfleet_admin::domains::{
     DEFAULTS, DomainCall, DomainFilter, DomainRow, DomainValues, Observed, RecipientFile,
     UncountedRow, WorkaroundRow,
 };
-use mxfleet_admin::own::own;
+use mxfleet_admin::own::explicit_value;
 use mxfleet_admin::protocol::Changed;
 use mxfleet_admin::queue::{Conditions, QueueCall};
 use mxfleet_cluster::{Cause, ProblemKind};
@@ -15,7 +15,7 @@ use mxfleet_service::mx::mta_sts::MtaStsRow;
 use serde_json::Value;
 
 use super::confirm::confirm;
-use super::output::{brief, counted, or_dash, print_one, when, write_out};
+use super::output::{display_time, ellipsize, or_dash, pluralize, print_one, write_out};
 use super::{Output, input, onboarding, pages};
 
 /// The maximum number of allowed or blocked senders that are listed by name. A longer list is shown
@@ -47,15 +47,15 @@ pub(super) fn run(
             let name = name.clone();
             let changed: Changed = client.call(&Call::Domain(call))?;
             let message =
-                format!("{} of {name} added or removed", counted(changed.changed, "recipient"));
+                format!("{} of {name} added or removed", pluralize(changed.changed, "recipient"));
             return output.message(&changed, &message);
         }
         DomainCall::Add(args) => {
-            read(&mut args.list)?;
+            read_recipient_file(&mut args.list)?;
             format!("domain {} added", args.name)
         }
         DomainCall::Set(args) => {
-            read(&mut args.list)?;
+            read_recipient_file(&mut args.list)?;
             format!("domain {} changed", args.name)
         }
         DomainCall::Maintenance { name, over: true, .. } => {
@@ -72,10 +72,10 @@ pub(super) fn run(
         DomainCall::Onboarding { .. } => return onboarding::run(call, client, output),
     };
     let changed: Changed = client.call(&Call::Domain(call))?;
-    output.changed_if_any(&changed, &message)
+    output.print_change_or_noop(&changed, &message)
 }
 
-fn read(recipients: &mut RecipientFile) -> anyhow::Result<()> {
+fn read_recipient_file(recipients: &mut RecipientFile) -> anyhow::Result<()> {
     if let Some(file) = &recipients.file {
         recipients.entries = Some(input::read(file)?.lines().map(str::to_owned).collect());
     }
@@ -94,7 +94,7 @@ fn confirm_removal(name: &str, yes: bool, client: &AdminClient) -> anyhow::Resul
 fn show(domain: DomainRow, output: Output) -> anyhow::Result<()> {
     let Observed { workarounds, ownership, mta_sts_check, uncounted_rejection, .. } =
         domain.observed.clone();
-    let uncounted = uncounted_rejection.map(|row| uncounted(&domain.name, &row));
+    let uncounted = uncounted_rejection.map(|row| uncounted_rejection_hint(&domain.name, &row));
     print_one(domain, output, list)?;
     if output == Output::Json {
         return Ok(());
@@ -117,7 +117,10 @@ fn show(domain: DomainRow, output: Output) -> anyhow::Result<()> {
     uncounted.map_or(Ok(()), |text| write_out(&text))
 }
 
-fn uncounted(name: &str, UncountedRow { reply, count, silent_hosts }: &UncountedRow) -> String {
+fn uncounted_rejection_hint(
+    name: &str,
+    UncountedRow { reply, count, silent_hosts }: &UncountedRow,
+) -> String {
     let without = match &silent_hosts[..] {
         [] => String::new(),
         hosts => format!(", without {}, which did not answer", hosts.join(", ")),
@@ -126,7 +129,7 @@ fn uncounted(name: &str, UncountedRow { reply, count, silent_hosts }: &Uncounted
         "\nThe most frequent rejection that does not count for the blacklist ({}{without}):\n\n    \
          {reply}\n\nIf it always means that the recipient does not exist, declare a part of it:\n\n    \
          mxfleet domain set {name} --unknown-replies 'PHRASE'",
-        counted(*count, "time"),
+        pluralize(*count, "time"),
     )
 }
 
@@ -134,7 +137,9 @@ fn mta_sts(MtaStsRow { records, problems, waits_for }: &MtaStsRow) -> String {
     let mut lines = Vec::new();
     if !records.is_empty() {
         lines.push("\nIts MTA-STS policy needs these records:\n".to_owned());
-        lines.extend(records.iter().map(|row| format!("    {} ; {}", row.record, row.verdict())));
+        lines.extend(
+            records.iter().map(|row| format!("    {} ; {}", row.record, row.status_text())),
+        );
     }
     lines.extend(problems.iter().map(|problem| format!("\nWarning: {problem}")));
     lines.extend(
@@ -149,13 +154,13 @@ fn list(domains: &Vec<DomainRow>, output: Output) -> anyhow::Result<()> {
         let row = |d: &DomainRow| {
             vec![
                 d.name.clone(),
-                or_dash(own(&d.values.customer)),
-                server(d),
-                match own(&d.values.alias_of) {
+                or_dash(explicit_value(&d.values.customer)),
+                server_status(d),
+                match explicit_value(&d.values.alias_of) {
                     Some(target) => format!("alias of {target}"),
-                    None => or_dash(own(&d.values.route)),
+                    None => or_dash(explicit_value(&d.values.route)),
                 },
-                or_dash(own(&d.values.tls)),
+                or_dash(explicit_value(&d.values.tls)),
                 or_dash(Some(&options(d).join(", "))),
             ]
         };
@@ -165,7 +170,7 @@ fn list(domains: &Vec<DomainRow>, output: Output) -> anyhow::Result<()> {
 
 /// Describes the open incident or the maintenance of the domain's servers, or returns `-` if there
 /// is neither.
-fn server(domain: &DomainRow) -> String {
+fn server_status(domain: &DomainRow) -> String {
     if let Some(incident) = &domain.observed.incident {
         let problem = match incident.problem {
             ProblemKind::Down => "down",
@@ -181,11 +186,15 @@ fn server(domain: &DomainRow) -> String {
             Cause::Host => " (cause: our hosts)".to_owned(),
             Cause::Server => String::new(),
         };
-        let (since, reply) = (when(&incident.since), brief(&incident.reply, 80));
+        let (since, reply) = (display_time(&incident.since), ellipsize(&incident.reply, 80));
         return format!("{problem}{cause} since {since}: {reply}");
     }
     match &domain.observed.maintenance {
-        Some(window) => format!("maintenance {} to {}", when(&window.starts), when(&window.ends)),
+        Some(window) => format!(
+            "maintenance {} to {}",
+            display_time(&window.starts),
+            display_time(&window.ends)
+        ),
         None => "-".to_owned(),
     }
 }

@@ -7,15 +7,15 @@ use anyhow::bail;
 use mxfleet_admin::call::Call;
 use mxfleet_admin::client::AdminClient;
 use mxfleet_admin::hosts::{DrainRow, DrainStep, HostCall, HostRow, ServiceState};
-use mxfleet_admin::protocol::word;
+use mxfleet_admin::protocol::serialized_name;
 
 use super::Output;
-use super::output::{StatusLine, clean, counted, when, write_out};
+use super::output::{StatusLine, display_time, pluralize, sanitize, write_out};
 
 const POLL_INTERVAL: Duration = Duration::from_millis(250);
 /// How long the node may fail to answer, for example during a restart, before watching the drain
 /// fails.
-const TIMEOUT: Duration = Duration::from_secs(60);
+const NO_ANSWER_TIMEOUT: Duration = Duration::from_secs(60);
 /// The width of the progress bar, in characters.
 const BAR_CELLS: usize = 20;
 
@@ -34,16 +34,16 @@ pub(super) fn watch(name: &str, client: &AdminClient, output: Output) -> anyhow:
                 }
                 let Some(drain) = &row.drain else {
                     line.clear();
-                    return end(&row, output);
+                    return report_outcome(&row, output);
                 };
                 let before = last.as_ref().and_then(|row: &HostRow| row.drain.as_ref());
                 if is_logged && before != Some(drain) {
-                    eprintln!("{}", clean(&progress(name, drain)));
+                    eprintln!("{}", sanitize(&progress(name, drain)));
                 }
                 line.show(&progress(name, drain));
                 last = Some(row);
             }
-            Err(error) if answered.elapsed() > TIMEOUT => return Err(error),
+            Err(error) if answered.elapsed() > NO_ANSWER_TIMEOUT => return Err(error),
             Err(error) => line.show(&format!("no answer: {error}")),
         }
         std::thread::sleep(POLL_INTERVAL);
@@ -60,11 +60,11 @@ fn progress(name: &str, drain: &DrainRow) -> String {
             let done = first.saturating_sub(left);
             let cells =
                 if left == 0 { BAR_CELLS as u64 } else { BAR_CELLS as u64 * done / first.max(1) };
-            (cells, format!("{done}/{}; ", counted(first, "message")))
+            (cells, format!("{done}/{}; ", pluralize(first, "message")))
         }
     };
     let bar = "#".repeat(usize::try_from(cells).unwrap_or(BAR_CELLS));
-    let deadline = match drain.deadline.as_deref().map(when) {
+    let deadline = match drain.deadline.as_deref().map(display_time) {
         Some(deadline) if drain.late => format!(" (late: deadline {deadline})"),
         Some(deadline) => format!(" (deadline {deadline})"),
         None => String::new(),
@@ -74,9 +74,9 @@ fn progress(name: &str, drain: &DrainRow) -> String {
     format!("{name} [{bar:-<BAR_CELLS$}] {transferred}{verb}{}{deadline}", drain.waits_for)
 }
 
-fn end(row: &HostRow, output: Output) -> anyhow::Result<()> {
+fn report_outcome(row: &HostRow, output: Output) -> anyhow::Result<()> {
     if row.state != ServiceState::Retired {
-        bail!("{} is {} again: the drain was canceled", row.name, word(row.state));
+        bail!("{} is {} again: the drain was canceled", row.name, serialized_name(row.state));
     }
     if output == Output::Table {
         let message = match &row.vote_waits_for {
@@ -87,7 +87,7 @@ fn end(row: &HostRow, output: Output) -> anyhow::Result<()> {
                 row.name
             ),
         };
-        eprintln!("{}", clean(&message));
+        eprintln!("{}", sanitize(&message));
     }
     Ok(())
 }

@@ -6,7 +6,7 @@ use mxfleet_admin::forget::{ForgetCall, ForgetNodeRow, ForgetRow, NOT_ERASED};
 
 use super::Output;
 use super::confirm::confirm;
-use super::output::{clean, counted};
+use super::output::{pluralize, sanitize};
 
 pub(super) fn run(call: ForgetCall, client: &AdminClient, output: Output) -> anyhow::Result<()> {
     confirm(
@@ -31,12 +31,12 @@ pub(super) fn run(call: ForgetCall, client: &AdminClient, output: Output) -> any
     for node in &row.nodes {
         let days = node.erased.map_or(0, |erased| erased.damaged_days);
         if output == Output::Table && days > 0 {
-            let days = counted(days, "damaged day");
-            eprintln!("{}: deleted {days} of the trace with all records", clean(&node.node));
+            let days = pluralize(days, "damaged day");
+            eprintln!("{}: deleted {days} of the trace with all records", sanitize(&node.node));
         }
     }
     if output == Output::Table {
-        let shared = counted(row.shared, "record");
+        let shared = pluralize(row.shared, "record");
         eprintln!("{shared} erased from the replicated state. {NOT_ERASED}");
     }
     let failed = row.nodes.iter().filter(|node| node.erased.is_none());

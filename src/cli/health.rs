@@ -9,7 +9,7 @@ use std::time::Duration;
 use anyhow::{Context as _, bail};
 use clap::Args;
 
-use super::run::load;
+use super::run::load_config;
 use super::{EXIT_FAILED, output};
 
 /// The timeout for connecting, writing and reading. A node that takes longer counts as unhealthy.
@@ -29,19 +29,22 @@ pub(super) struct HealthArgs {
 }
 
 pub(super) fn health(args: &HealthArgs) -> ExitCode {
-    let config = match load(&args.config) {
+    let config = match load_config(&args.config) {
         Ok(config) => config,
         Err(code) => return code,
     };
     let path = if args.ready { "/readyz" } else { "/healthz" };
-    match config.http.context("the configuration has no [http] listener").and_then(|a| ask(a, path))
+    match config
+        .http
+        .context("the configuration has no [http] listener")
+        .and_then(|a| get_health(a, path))
     {
         Ok(answer) => {
-            eprintln!("{}", output::clean(answer.trim()));
+            eprintln!("{}", output::sanitize(answer.trim()));
             ExitCode::SUCCESS
         }
         Err(error) => {
-            eprintln!("mxfleet: {}", output::clean(&output::error_text(&error)));
+            eprintln!("mxfleet: {}", output::sanitize(&output::error_text(&error)));
             ExitCode::from(EXIT_FAILED)
         }
     }
@@ -49,8 +52,8 @@ pub(super) fn health(args: &HealthArgs) -> ExitCode {
 
 /// Requests the health endpoint `path` from the node, and returns the response body if the status
 /// is 200.
-fn ask(listener: SocketAddr, path: &str) -> anyhow::Result<String> {
-    let address = reachable(listener);
+fn get_health(listener: SocketAddr, path: &str) -> anyhow::Result<String> {
+    let address = connect_address(listener);
     let mut stream = TcpStream::connect_timeout(&address, TIMEOUT)
         .with_context(|| format!("the node does not listen on {address}"))?;
     stream.set_read_timeout(Some(TIMEOUT))?;
@@ -68,7 +71,7 @@ fn ask(listener: SocketAddr, path: &str) -> anyhow::Result<String> {
 
 /// Returns the address at which to connect to `listener`. A listener on all addresses is reached on
 /// loopback.
-fn reachable(listener: SocketAddr) -> SocketAddr {
+fn connect_address(listener: SocketAddr) -> SocketAddr {
     let ip = match listener.ip() {
         IpAddr::V4(ip) if ip.is_unspecified() => Ipv4Addr::LOCALHOST.into(),
         IpAddr::V6(ip) if ip.is_unspecified() => Ipv6Addr::LOCALHOST.into(),

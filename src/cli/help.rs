@@ -5,7 +5,7 @@ use std::fmt::Write as _;
 use clap::Command;
 
 /// The headings of `mxfleet --help`, each with its commands. The most frequently used come first.
-pub const TASKS: [(&str, &[&str]); 6] = [
+pub const COMMAND_GROUPS: [(&str, &[&str]); 6] = [
     ("Watch the fleet", &["doctor", "top", "stats", "health"]),
     ("Help with mail", &["trace", "queue", "explain", "blacklist", "probe", "sender", "forget"]),
     ("Serve customers", &["customer", "domain", "notification", "notice"]),
@@ -15,11 +15,11 @@ pub const TASKS: [(&str, &[&str]); 6] = [
 ];
 
 /// Returns `program` with a help text that lists its commands by task.
-pub(super) fn grouped(program: Command) -> Command {
+pub(super) fn with_grouped_help(program: Command) -> Command {
     let (title, literal) = (program.get_styles().get_header(), program.get_styles().get_literal());
     let mut text = "{about-with-newline}\n{usage-heading} {usage}\n".to_owned();
     // Writing to a string cannot fail.
-    for (task, names) in TASKS {
+    for (task, names) in COMMAND_GROUPS {
         let _ = writeln!(text, "\n{title}{task}:{title:#}");
         for command in names.iter().filter_map(|name| program.find_subcommand(name)) {
             let about = command.get_about().map(ToString::to_string).unwrap_or_default();

@@ -8,11 +8,13 @@ use mxfleet_admin::call::Call;
 use mxfleet_admin::client::AdminClient;
 use mxfleet_admin::hosts::{HostCall, HostRow, ServiceState, StopRow, TakeoverRow};
 use mxfleet_admin::names::{NameCall, NameRow};
-use mxfleet_admin::protocol::{Changed, word};
+use mxfleet_admin::protocol::{Changed, serialized_name};
 use mxfleet_cluster::{MemberState, UnixTime};
 use mxfleet_service::health::{HostHealth, Problem};
 
-use super::output::{clean, counted, exactly_when, or_dash, print_one, when, write_out};
+use super::output::{
+    display_exact_time, display_time, or_dash, pluralize, print_one, sanitize, write_out,
+};
 use super::survey::warn_of_tied_domains;
 use super::{Output, drain};
 
@@ -83,7 +85,7 @@ fn ok_to_stop(
             bail!("do not stop {name} now: {objections}");
         }
         if objections != shown {
-            eprintln!("mxfleet: waiting: {}", clean(&objections));
+            eprintln!("mxfleet: waiting: {}", sanitize(&objections));
             shown = objections;
         }
         std::thread::sleep(CHECK_EVERY);
@@ -97,7 +99,7 @@ fn drain(
     client: &AdminClient,
     output: Output,
 ) -> anyhow::Result<()> {
-    let row = not_retired(name, client)?;
+    let row = fetch_unless_retired(name, client)?;
     // Skip the warning about MX records that point directly to the host if the fleet has no MX
     // names: the operator then manages all such records.
     let names: Vec<NameRow> = client.call(&Call::Name(NameCall::List { all: false }))?;
@@ -109,30 +111,30 @@ fn drain(
         let changed: Changed = client.call(&drain)?;
         let message =
             format!("{name} is being drained; `mxfleet host show {name}` shows the progress");
-        return output.changed(&changed, &message);
+        return output.print_change(&changed, &message);
     }
     // If the host is already draining and no new deadline is given, the command only shows the
     // progress.
     if row.drain.is_none() || deadline.is_some() {
         let changed: Changed = client.call(&drain)?;
         if let Some(warning) = changed.warning {
-            eprintln!("warning: {}", clean(&warning));
+            eprintln!("warning: {}", sanitize(&warning));
         }
     }
     drain::watch(name, client, output)
 }
 
-fn not_retired(name: &str, client: &AdminClient) -> anyhow::Result<HostRow> {
+fn fetch_unless_retired(name: &str, client: &AdminClient) -> anyhow::Result<HostRow> {
     let row = show(name, client)?;
-    match retired(&row) {
+    match retirement_note(&row) {
         Some(state) => bail!("{state}; `mxfleet host resume {name}` returns it to service"),
         None => Ok(row),
     }
 }
 
 /// Describes the state of a retired host, or returns `None` if the host is not retired.
-fn retired(row: &HostRow) -> Option<String> {
-    let (name, since) = (&row.name, when(row.retired.as_ref()?));
+fn retirement_note(row: &HostRow) -> Option<String> {
+    let (name, since) = (&row.name, display_time(row.retired.as_ref()?));
     Some(match (row.retired_empty, &row.vote_waits_for) {
         (true, None) => format!("{name} was retired at {since}, is empty and can be switched off"),
         (true, Some(waits_for)) => format!(
@@ -147,9 +149,9 @@ fn retired(row: &HostRow) -> Option<String> {
 }
 
 fn retire(name: &str, force: bool, client: &AdminClient, output: Output) -> anyhow::Result<()> {
-    let row = not_retired(name, client)?;
+    let row = fetch_unless_retired(name, client)?;
     if force {
-        eprintln!("{}", clean(&losses(&row)));
+        eprintln!("{}", sanitize(&forced_retirement_warning(&row)));
     }
     let retire = HostCall::Retire { name: name.to_owned(), force };
     let changed: Changed = client.call(&Call::Host(retire))?;
@@ -162,14 +164,14 @@ fn retire(name: &str, force: bool, client: &AdminClient, output: Output) -> anyh
         _ if row.answers == MemberState::Down => format!("{name} is retired"),
         _ => format!("{name} is retired and can be switched off"),
     };
-    output.changed(&changed, &message)
+    output.print_change(&changed, &message)
 }
 
 /// Describes what happens to the mail and the MX names of a host that is retired by force.
-fn losses(row: &HostRow) -> String {
+fn forced_retirement_warning(row: &HostRow) -> String {
     let name = &row.name;
     let mail = match row.drain.as_ref().and_then(|drain| drain.mail_left) {
-        Some(left) => format!("{} in the queue of {name}", counted(left, "message")),
+        Some(left) => format!("{} in the queue of {name}", pluralize(left, "message")),
         None => format!("the queue of {name}"),
     };
     let names: Vec<&str> = row.names.iter().chain(&row.former_names).map(String::as_str).collect();
@@ -195,11 +197,11 @@ fn list(hosts: &Vec<HostRow>, output: Output) -> anyhow::Result<()> {
                 match (is_down, host.state) {
                     (true, ServiceState::InService) => "down".to_owned(),
                     (true, ServiceState::Draining | ServiceState::Retired) => {
-                        format!("down ({})", word(host.state))
+                        format!("down ({})", serialized_name(host.state))
                     }
-                    (true, ServiceState::Lost) | (false, _) => word(host.state),
+                    (true, ServiceState::Lost) | (false, _) => serialized_name(host.state),
                 },
-                host.health.as_ref().map_or("-", HostHealth::word).to_owned(),
+                host.health.as_ref().map_or("-", HostHealth::status_label).to_owned(),
                 or_dash(host.zone.as_ref()),
                 host.load.to_string(),
                 host.version.clone(),
@@ -215,10 +217,11 @@ fn list(hosts: &Vec<HostRow>, output: Output) -> anyhow::Result<()> {
     if hosts.iter().any(|host| !host.former_names.is_empty()) {
         write_out("\n(in parentheses): MX names that have moved away but may still be cached")?;
     }
-    let notes = hosts.iter().flat_map(|host| [note(host), queue(host)]).flatten();
-    let notes = hosts.iter().flat_map(problems).chain(hosts.iter().flat_map(floods)).chain(notes);
+    let notes = hosts.iter().flat_map(|host| [departure_note(host), queue(host)]).flatten();
+    let notes =
+        hosts.iter().flat_map(problems).chain(hosts.iter().flat_map(flood_notes)).chain(notes);
     for note in notes.chain(hosts.iter().flat_map(|host| &host.takeovers).map(takeover)) {
-        write_out(&clean(&format!("\n{note}")))?;
+        write_out(&sanitize(&format!("\n{note}")))?;
     }
     Ok(())
 }
@@ -233,7 +236,7 @@ fn problems(host: &HostRow) -> impl Iterator<Item = String> {
 
 /// Returns a line for each defense against floods that is active on `host`: load shedding, and
 /// deferring guessed recipients.
-fn floods(host: &HostRow) -> impl Iterator<Item = String> {
+fn flood_notes(host: &HostRow) -> impl Iterator<Item = String> {
     let name = &host.name;
     let notes = move |health: &HostHealth| {
         let shedding = format!("{name} sheds load: some clients get 421, known senders last");
@@ -251,37 +254,37 @@ fn queue(host: &HostRow) -> Option<String> {
         0 => String::new(),
         count => format!(", {count} without a copy on another host"),
     };
-    let messages = counted(queue.messages, "message");
+    let messages = pluralize(queue.messages, "message");
     let kept = match queue.kept {
         0 => String::new(),
-        count => format!("; it alone keeps {}", counted(count, "failed message")),
+        count => format!("; it alone keeps {}", pluralize(count, "failed message")),
     };
     Some(format!("{} has {messages} in its queue{lost}{kept}", host.name))
 }
 
 fn takeover(row: &TakeoverRow) -> String {
     let TakeoverRow { from, by, at, possible_duplicates, .. } = row;
-    let (messages, at) = (counted(row.messages, "message"), exactly_when(at));
+    let (messages, at) = (pluralize(row.messages, "message"), display_exact_time(at));
     format!("{by} took over {messages} from {from} at {at}; {possible_duplicates} may arrive twice")
 }
 
 /// Describes a host that is leaving service: its drain, its retirement, or why it must keep running
 /// as a voter.
-fn note(host: &HostRow) -> Option<String> {
+fn departure_note(host: &HostRow) -> Option<String> {
     if let Some(drain) = &host.drain {
-        let deadline = match drain.deadline.as_deref().map(when) {
+        let deadline = match drain.deadline.as_deref().map(display_time) {
             Some(deadline) if drain.late => format!(", LATE (deadline {deadline})"),
             Some(deadline) => format!(", deadline {deadline}"),
             None => String::new(),
         };
-        let (name, since, waits_for) = (&host.name, when(&drain.since), &drain.waits_for);
+        let (name, since, waits_for) = (&host.name, display_time(&drain.since), &drain.waits_for);
         return Some(format!("{name} has been draining since {since}{deadline}: {waits_for}"));
     }
     let voter = || {
         let (name, waits_for) = (&host.name, host.vote_waits_for.as_ref()?);
         Some(format!("{name} is still a voter: keep it running; its vote waits for {waits_for}"))
     };
-    retired(host).or_else(voter)
+    retirement_note(host).or_else(voter)
 }
 
 /// Lists the MX names that point to `host`, followed by its former names in parentheses.

@@ -6,7 +6,7 @@ use std::path::Path;
 use anyhow::Context as _;
 use mxfleet_base::system::text_file::{Encoding, decode};
 
-use super::output::clean;
+use super::output::sanitize;
 
 /// Reads a text file in any common encoding. The path `-` means standard input.
 pub(super) fn read(path: &Path) -> anyhow::Result<String> {
@@ -28,7 +28,7 @@ pub(super) fn read_at_most(path: &Path, limit: u64) -> anyhow::Result<String> {
     let (text, encoding) = decode(&bytes).with_context(cannot_read)?;
     if encoding == Encoding::Utf16 {
         let note = format!("note: {} is encoded in UTF-16, not UTF-8", path.display());
-        eprintln!("{}", clean(&note));
+        eprintln!("{}", sanitize(&note));
     }
     Ok(text)
 }

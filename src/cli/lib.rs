@@ -53,7 +53,7 @@ use mxfleet_base::store;
 use mxfleet_base::system::private;
 use mxfleet_service::customers::mail::sandbox;
 
-pub use help::TASKS;
+pub use help::COMMAND_GROUPS;
 pub use output::Output;
 
 /// Exit code of a command that failed.
@@ -70,32 +70,32 @@ struct Cli {
     /// Admin socket of the node [env: MXFLEET_ADMIN]
     // `main` reads `MXFLEET_ADMIN` itself: if clap read the variable, usage errors would show
     // `--admin` as required.
-    #[arg(long, global = true, value_name = "PATH", value_parser = path())]
-    #[arg(help_heading = GLOBAL)]
+    #[arg(long, global = true, value_name = "PATH", value_parser = path_parser())]
+    #[arg(help_heading = GLOBAL_OPTIONS_HEADING)]
     admin: Option<PathBuf>,
     /// Output format
     #[arg(long, global = true, value_enum, default_value_t, value_name = "FORMAT")]
-    #[arg(help_heading = GLOBAL)]
+    #[arg(help_heading = GLOBAL_OPTIONS_HEADING)]
     output: Output,
     /// Request ID from an error message, to safely retry a change whose result is unknown: it is
     /// applied only once
     #[arg(long, global = true, value_name = "ID", value_parser = request_id)]
-    #[arg(help_heading = GLOBAL, hide_short_help = true)]
+    #[arg(help_heading = GLOBAL_OPTIONS_HEADING, hide_short_help = true)]
     request_id: Option<u128>,
     /// Change only an object that still has this version, as shown by `--output json`; 0 means that
     /// it must not exist yet
     #[arg(long, global = true, value_name = "VERSION")]
-    #[arg(help_heading = GLOBAL, hide_short_help = true)]
+    #[arg(help_heading = GLOBAL_OPTIONS_HEADING, hide_short_help = true)]
     expect_version: Option<u64>,
     #[command(subcommand)]
     subject: Subject,
 }
 
-const GLOBAL: &str = "Global options";
+const GLOBAL_OPTIONS_HEADING: &str = "Global options";
 
 /// Returns a parser for path arguments. Unlike clap's own parser, it accepts an empty path, which
 /// then counts as absent.
-fn path() -> impl TypedValueParser<Value = PathBuf> {
+fn path_parser() -> impl TypedValueParser<Value = PathBuf> {
     OsStringValueParser::new().map(PathBuf::from)
 }
 
@@ -149,7 +149,7 @@ enum Subject {
 
 /// Returns the clap definition of all commands, with their options and help texts.
 pub fn command() -> clap::Command {
-    help::grouped(Cli::command())
+    help::with_grouped_help(Cli::command())
 }
 
 /// Parses the process's arguments, runs the command, and returns its exit code.
@@ -176,32 +176,38 @@ pub fn main() -> ExitCode {
         Subject::Dev(args) => return run::dev(&args),
         Subject::Health(args) => return health::health(&args),
         Subject::Cluster(cluster::Verb::Offline(verb)) => return cluster::run_offline(&verb),
-        Subject::Classify(args) => return finish(classify::classify(&args)),
-        Subject::ClassifyDsn(args) => return finish(classify::dsn(&args)),
-        Subject::Completions(args) => return finish(generate::completions(command(), &args)),
-        Subject::Man(args) => return finish(generate::man(command(), &args)),
-        Subject::LocalStore { folder } => return finish(store::serve(&folder).map_err(Into::into)),
-        Subject::FillTemplate => return finish(sandbox::serve().map_err(Into::into)),
-        Subject::Export => return finish(client().and_then(|client| desired::export(&client))),
+        Subject::Classify(args) => return report_result(classify::classify(&args)),
+        Subject::ClassifyDsn(args) => return report_result(classify::dsn(&args)),
+        Subject::Completions(args) => {
+            return report_result(generate::completions(command(), &args));
+        }
+        Subject::Man(args) => return report_result(generate::man(command(), &args)),
+        Subject::LocalStore { folder } => {
+            return report_result(store::serve(&folder).map_err(Into::into));
+        }
+        Subject::FillTemplate => return report_result(sandbox::serve().map_err(Into::into)),
+        Subject::Export => {
+            return report_result(client().and_then(|client| desired::export(&client)));
+        }
         Subject::Apply(args) => {
             let applied = client().and_then(|client| desired::apply(&args, &client, cli.output));
-            return applied.unwrap_or_else(|error| finish(Err(error)));
+            return applied.unwrap_or_else(|error| report_result(Err(error)));
         }
         Subject::Import(source) => {
-            return postfix::import(&source).unwrap_or_else(|error| finish(Err(error)));
+            return postfix::import(&source).unwrap_or_else(|error| report_result(Err(error)));
         }
         Subject::Compare(args) => {
             let compared = client().and_then(|client| compare::compare(&args, &client, cli.output));
-            return compared.unwrap_or_else(|error| finish(Err(error)));
+            return compared.unwrap_or_else(|error| report_result(Err(error)));
         }
         Subject::Call(Call::Doctor) => {
             let checked = client().and_then(|client| doctor::run(&client, cli.output));
-            return checked.unwrap_or_else(|error| finish(Err(error)));
+            return checked.unwrap_or_else(|error| report_result(Err(error)));
         }
         Subject::Cluster(cluster::Verb::Call(call)) => Call::Cluster(call),
         Subject::Call(call) => call,
     };
-    finish(client().and_then(|client| run_call(call, &client, cli.output)))
+    report_result(client().and_then(|client| run_call(call, &client, cli.output)))
 }
 
 fn run_call(call: Call, client: &AdminClient, output: Output) -> anyhow::Result<()> {
@@ -232,10 +238,10 @@ fn run_call(call: Call, client: &AdminClient, output: Output) -> anyhow::Result<
     }
 }
 
-fn finish(result: anyhow::Result<()>) -> ExitCode {
+fn report_result(result: anyhow::Result<()>) -> ExitCode {
     let Err(error) = result else { return ExitCode::SUCCESS };
-    eprintln!("mxfleet: {}", output::clean(&output::error_text(&error)));
-    if let Some(command) = retry(&error, std::env::args_os()) {
+    eprintln!("mxfleet: {}", output::sanitize(&output::error_text(&error)));
+    if let Some(command) = retry_command(&error, std::env::args_os()) {
         eprintln!("mxfleet: the change may have been made; to find out, run\n  {command}");
     }
     ExitCode::from(EXIT_FAILED)
@@ -243,7 +249,7 @@ fn finish(result: anyhow::Result<()>) -> ExitCode {
 
 /// Returns the command line that safely repeats a change, if `error` means that the change's result
 /// is unknown.
-fn retry(error: &anyhow::Error, words: impl Iterator<Item = OsString>) -> Option<String> {
+fn retry_command(error: &anyhow::Error, words: impl Iterator<Item = OsString>) -> Option<String> {
     let error = error.chain().next()?.downcast_ref();
     let Some(ClientError::Api(ApiError { request_id: Some(id), .. })) = error else {
         return None;
@@ -254,14 +260,14 @@ fn retry(error: &anyhow::Error, words: impl Iterator<Item = OsString>) -> Option
         // replaces it.
         let is_old = std::mem::take(skip) || word.starts_with("--request-id");
         *skip = word == "--request-id";
-        Some((!is_old).then(|| quoted(&word)))
+        Some((!is_old).then(|| shell_quote(&word)))
     });
     let words: Vec<String> = words.flatten().collect();
     Some(format!("mxfleet {} --request-id {id}", words.join(" ")))
 }
 
 /// Quotes `word` for a POSIX shell, unless it has no special characters.
-fn quoted(word: &str) -> String {
+fn shell_quote(word: &str) -> String {
     let is_plain = |c: char| c.is_ascii_alphanumeric() || "-_./:=,@%+".contains(c);
     if !word.is_empty() && word.chars().all(is_plain) {
         return word.to_owned();
@@ -312,9 +318,9 @@ mod tests {
         let add =
             words("mxfleet|customer|add|gamma|--name|Gamma's shop|--request-id|7|--contact|a@b.c");
         assert_eq!(
-            retry(&error(Some("e094")), add).unwrap(),
+            retry_command(&error(Some("e094")), add).unwrap(),
             r"mxfleet customer add gamma --name 'Gamma'\''s shop' --contact a@b.c --request-id e094"
         );
-        assert_eq!(retry(&error(None), words("mxfleet|x")), None);
+        assert_eq!(retry_command(&error(None), words("mxfleet|x")), None);
     }
 }

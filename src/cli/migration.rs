@@ -7,18 +7,18 @@ use mxfleet_admin::migrations::{
     FinishRow, MigrationCall, MigrationCustomerRow, MigrationRow, MigrationState, MxRecords,
     NotificationState,
 };
-use mxfleet_admin::protocol::{Changed, word};
-use mxfleet_cluster::some_of;
+use mxfleet_admin::protocol::{Changed, serialized_name};
+use mxfleet_cluster::abbreviated_list;
 
 use super::Output;
 use super::name::print_loads;
-use super::output::{clean, counted, when, write_json, write_out};
+use super::output::{display_time, pluralize, sanitize, write_json, write_out};
 use super::survey::with_progress;
 
 /// The maximum number of customers that are listed without `--all`.
 const SHOWN_MAX: usize = 10;
 /// The maximum number of suspended customers that `migration finish` names in its message.
-const LEFT_OUT_MAX: usize = 10;
+const SUSPENDED_SHOWN_MAX: usize = 10;
 
 pub(super) fn run(call: MigrationCall, client: &AdminClient, output: Output) -> anyhow::Result<()> {
     let message = match &call {
@@ -32,8 +32,10 @@ pub(super) fn run(call: MigrationCall, client: &AdminClient, output: Output) -> 
         }
         MigrationCall::Finish { .. } => {
             let row: FinishRow = with_progress(client, &Call::Migration(call))?;
-            let message =
-                format!("the old MX names are removed from DNS{}", left_out(&row.left_out));
+            let message = format!(
+                "the old MX names are removed from DNS{}",
+                suspended_warning(&row.left_out)
+            );
             let warnings = row.warnings.iter().map(|warning| format!("\nwarning: {warning}"));
             return output.message(&row, &(message + &warnings.collect::<String>()));
         }
@@ -62,16 +64,16 @@ pub(super) fn run(call: MigrationCall, client: &AdminClient, output: Output) -> 
 
 /// Returns the warning about suspended customers that may still use the old MX names, or an empty
 /// string if there are none.
-fn left_out(customers: &[String]) -> String {
+fn suspended_warning(customers: &[String]) -> String {
     if customers.is_empty() {
         return String::new();
     }
-    let shown = customers.iter().take(LEFT_OUT_MAX).cloned().collect::<Vec<_>>().join(", ");
-    let more = if customers.len() > LEFT_OUT_MAX { ", ..." } else { "" };
+    let shown = customers.iter().take(SUSPENDED_SHOWN_MAX).cloned().collect::<Vec<_>>().join(", ");
+    let more = if customers.len() > SUSPENDED_SHOWN_MAX { ", ..." } else { "" };
     format!(
         "; {} ({shown}{more}) may still use them. They are notified when they are resumed, and \
          lose mail until they change their MX records (`mxfleet migration status` lists them)",
-        counted(customers.len() as u64, "suspended customer")
+        pluralize(customers.len() as u64, "suspended customer")
     )
 }
 
@@ -79,18 +81,18 @@ fn show(row: &MigrationRow, all: bool, output: Output) -> anyhow::Result<()> {
     if output == Output::Json {
         return write_json(row);
     }
-    write_out(&clean(&summary(row)))?;
+    write_out(&sanitize(&summary(row)))?;
     if !row.wildcards.is_empty() {
-        write_out(&clean(&format!(
+        write_out(&sanitize(&format!(
             "warning: subdomains of {} with MX records of their own cannot be checked; ask these \
              customers yourself\n",
-            some_of(&Vec::from_iter(row.wildcards.iter().map(String::as_str)))
+            abbreviated_list(&Vec::from_iter(row.wildcards.iter().map(String::as_str)))
         )))?;
     }
     print_loads(&row.loads, output)?;
     if !row.rebalance.is_empty() {
         let moves = row.rebalance.iter().map(|step| format!("{} to {}", step.name, step.to));
-        write_out(&clean(&format!(
+        write_out(&sanitize(&format!(
             "\nto balance the load afterwards, `mxfleet name rebalance` would move {}; customers \
              need not change anything for that",
             moves.collect::<Vec<_>>().join(", ")
@@ -123,7 +125,7 @@ fn print_unreached(customers: &[&MigrationCustomerRow], all: bool) -> anyhow::Re
     let line = |row: &&MigrationCustomerRow| {
         let why = match row.notified {
             NotificationState::NoContact => "it has no contact".to_owned(),
-            state => format!("{}: {}", word(state), row.reply.as_ref()?),
+            state => format!("{}: {}", serialized_name(state), row.reply.as_ref()?),
         };
         Some(format!("  {}: {why}", row.customer))
     };
@@ -131,9 +133,9 @@ fn print_unreached(customers: &[&MigrationCustomerRow], all: bool) -> anyhow::Re
     if lines.is_empty() {
         return Ok(());
     }
-    let heading = format!("{} not reached", counted(lines.len() as u64, "customer"));
+    let heading = format!("{} not reached", pluralize(lines.len() as u64, "customer"));
     lines.truncate(if all { usize::MAX } else { SHOWN_MAX });
-    write_out(&clean(&format!(
+    write_out(&sanitize(&format!(
         "\n{heading}; correct the contacts, and run `mxfleet migration remind`:\n{}",
         lines.join("\n")
     )))
@@ -146,12 +148,14 @@ fn summary(row: &MigrationRow) -> String {
     };
     let notified = |state| count(&|customer| customer.notified == state);
     let records = |state| count(&|customer| customer.records == state);
-    let mut lines = vec![format!("migration {} is {}", row.id, word(row.state))];
+    let mut lines = vec![format!("migration {} is {}", row.id, serialized_name(row.state))];
     if !row.retire.is_empty() {
         let fate = match row.state {
-            _ if row.is_overdue => format!("still in DNS, overdue since {}", when(&row.ends)),
+            _ if row.is_overdue => {
+                format!("still in DNS, overdue since {}", display_time(&row.ends))
+            }
             MigrationState::Planned | MigrationState::Announced => {
-                format!("to be removed at {}", when(&row.ends))
+                format!("to be removed at {}", display_time(&row.ends))
             }
             MigrationState::Finished => "removed".to_owned(),
             MigrationState::Canceled => "kept".to_owned(),
@@ -162,13 +166,13 @@ fn summary(row: &MigrationRow) -> String {
         lines.push(format!("new names: {}", row.introduce.join(", ")));
     }
     let moves = count(&|customer| customer.must_act == Some(true));
-    let all = counted(row.customers.len() as u64, "customer");
+    let all = pluralize(row.customers.len() as u64, "customer");
     lines.push(format!("{moves} of {all} must change their MX records"));
     let unknown = count(&|customer| customer.must_act.is_none());
     if unknown > 0 {
         lines.push(format!(
             "{} could not be checked (`mxfleet survey` lists the domains); they get an email",
-            counted(unknown as u64, "customer")
+            pluralize(unknown as u64, "customer")
         ));
     }
     lines.push(format!(
@@ -190,21 +194,21 @@ fn summary(row: &MigrationRow) -> String {
     if disallowed > 0 {
         lines.push(format!(
             "MTA-STS: {} with a policy that does not allow the new names or cannot be read",
-            counted(disallowed as u64, "customer")
+            pluralize(disallowed as u64, "customer")
         ));
     }
     let breaks = count(&|customer| customer.would_break);
     if matches!(row.state, MigrationState::Planned | MigrationState::Announced) {
-        let breaks = counted(breaks as u64, "customer");
+        let breaks = pluralize(breaks as u64, "customer");
         lines.push(format!("{breaks} would lose mail if the old names were removed now"));
     }
     lines.extend(row.holds.iter().map(|hold| format!("the old names must stay while {hold}")));
-    let left_out = count(&is_left_out);
+    let left_out = count(&would_lose_mail_on_resume);
     if left_out > 0 {
         lines.push(format!(
             "{} would lose mail when resumed; they are notified then, and do not delay the \
              removal",
-            counted(left_out as u64, "suspended customer")
+            pluralize(left_out as u64, "suspended customer")
         ));
     }
     lines.extend(
@@ -227,7 +231,7 @@ fn records(customer: &MigrationCustomerRow) -> String {
     }
 }
 
-fn is_left_out(customer: &MigrationCustomerRow) -> bool {
+fn would_lose_mail_on_resume(customer: &MigrationCustomerRow) -> bool {
     customer.suspended && customer.why.is_some()
 }
 
@@ -245,7 +249,7 @@ fn print_customers(
                 customer.customer.clone(),
                 customer.before.join(" "),
                 customer.after.join(" "),
-                word(customer.notified),
+                serialized_name(customer.notified),
                 records(customer),
                 super::output::or_dash(customer.why.as_ref()),
             ]

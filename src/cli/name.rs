@@ -5,9 +5,9 @@ use std::collections::{BTreeMap, BTreeSet};
 use mxfleet_admin::call::Call;
 use mxfleet_admin::client::AdminClient;
 use mxfleet_admin::names::{LoadRow, MoveRow, NameCall, NameRow, RebalanceRow};
-use mxfleet_admin::protocol::{Changed, word};
+use mxfleet_admin::protocol::{Changed, serialized_name};
 
-use super::output::{clean, counted, or_dash, print_one, when, write_json, write_out};
+use super::output::{display_time, or_dash, pluralize, print_one, sanitize, write_json, write_out};
 use super::survey::with_progress;
 use super::{Output, certificate};
 
@@ -33,7 +33,7 @@ pub(super) fn run(call: NameCall, client: &AdminClient, output: Output) -> anyho
         NameCall::Add { name, host, .. } | NameCall::Point { name, host: Some(host), .. } => {
             let (name, host) = (name.clone(), host.clone());
             let changed = client.call(&Call::Name(call))?;
-            return pointed(&name, &host, &changed, client, output);
+            return report_target_host(&name, &host, &changed, client, output);
         }
         NameCall::Point { name, host: None, .. } => format!("the move of {name} is canceled"),
         NameCall::Retire { name, at: Some(_), .. } => {
@@ -43,11 +43,11 @@ pub(super) fn run(call: NameCall, client: &AdminClient, output: Output) -> anyho
         NameCall::Remove { name, .. } => format!("{name} is being removed from DNS"),
     };
     let changed: Changed = with_progress(client, &Call::Name(call))?;
-    output.changed(&changed, &message)
+    output.print_change(&changed, &message)
 }
 
 /// Prints where an MX name points, or will point, after a change, with any warning from `changed`.
-fn pointed(
+fn report_target_host(
     name: &str,
     host: &str,
     changed: &Changed,
@@ -56,16 +56,16 @@ fn pointed(
 ) -> anyhow::Result<()> {
     let row: NameRow = client.call(&Call::Name(NameCall::Show { name: name.to_owned() }))?;
     let message = match (&row.moves_to, &row.moves_from) {
-        (Some(_), Some(date)) => format!("{name} will move to {host} at {}", when(date)),
+        (Some(_), Some(date)) => format!("{name} will move to {host} at {}", display_time(date)),
         (Some(_), None) => format!("{name} will point to {host} once DNS is updated"),
         (None, _) if changed.changed == 0 => format!("{name} already points to {host}"),
         (None, _) => format!("{name} points to {host}"),
     };
-    output.changed(changed, &message)
+    output.print_change(changed, &message)
 }
 
 /// Returns a warning for each host that has two MX names of the same customer.
-fn shared_hosts(names: &[NameRow]) -> Vec<String> {
+fn shared_host_warnings(names: &[NameRow]) -> Vec<String> {
     let mut by_host: BTreeMap<&String, Vec<u64>> = BTreeMap::new();
     for row in names.iter().filter(|row| row.customers_on_one_host > 0) {
         if let Some(host) = row.moves_to.as_ref().or(row.points_at.as_ref()) {
@@ -76,7 +76,7 @@ fn shared_hosts(names: &[NameRow]) -> Vec<String> {
         // With more than two names on the host, each pair may affect different customers, so the
         // highest count is only a lower bound.
         let at_least = if counts.len() > 2 { "at least " } else { "" };
-        let customers = counted(counts.into_iter().max().unwrap_or_default(), "customer");
+        let customers = pluralize(counts.into_iter().max().unwrap_or_default(), "customer");
         format!(
             "warning: {at_least}{customers} will have two MX names on {host}, and mail to them \
              waits when it fails"
@@ -94,16 +94,16 @@ fn list(names: &Vec<NameRow>, output: Output) -> anyhow::Result<()> {
     }
     let faults: BTreeSet<&String> = names.iter().filter_map(|row| row.dns_fault.as_ref()).collect();
     for fault in faults.into_iter().take(FAULTS_SHOWN_MAX) {
-        write_out(&clean(&format!("\nDNS is out of sync: {fault}")))?;
+        write_out(&sanitize(&format!("\nDNS is out of sync: {fault}")))?;
     }
     certificate::write_faults(names)?;
-    for warning in shared_hosts(names) {
-        write_out(&clean(&format!("\n{warning}")))?;
+    for warning in shared_host_warnings(names) {
+        write_out(&sanitize(&format!("\n{warning}")))?;
     }
     for row in names {
         if let Some(waits_for) = &row.certificate_waits_for {
             let note = format!("\na new certificate for {} waits for {waits_for}", row.name);
-            write_out(&clean(&note))?;
+            write_out(&sanitize(&note))?;
         }
     }
     Ok(())
@@ -131,7 +131,7 @@ fn cells(row: &NameRow) -> Vec<String> {
     });
     vec![
         row.name.clone(),
-        word(row.state),
+        serialized_name(row.state),
         row.home.clone(),
         points_to,
         row.customers.to_string(),
@@ -147,12 +147,12 @@ fn rebalance(row: &RebalanceRow, output: Output) -> anyhow::Result<()> {
     }
     print_loads(&row.loads, output)?;
     if row.customers > 0 {
-        let customers = counted(row.customers, "customer");
+        let customers = pluralize(row.customers, "customer");
         let get = if row.done { "have received" } else { "would receive" };
         write_out(&format!("\n{customers} with too few MX names {get} more"))?;
     }
     for why in &row.left_out {
-        write_out(&clean(&format!("\n{why}")))?;
+        write_out(&sanitize(&format!("\n{why}")))?;
     }
     if row.moves.is_empty() {
         let among = if row.left_out.is_empty() { "" } else { " among the other hosts" };

@@ -3,10 +3,10 @@
 use mxfleet_admin::call::Call;
 use mxfleet_admin::client::AdminClient;
 use mxfleet_admin::notices::{NoticeCall, NoticeRow};
-use mxfleet_admin::protocol::{Changed, word};
+use mxfleet_admin::protocol::{Changed, serialized_name};
 
 use super::Output;
-use super::output::{or_dash, when};
+use super::output::{display_time, or_dash};
 
 pub(super) fn run(call: NoticeCall, client: &AdminClient, output: Output) -> anyhow::Result<()> {
     let message = match &call {
@@ -30,10 +30,10 @@ fn list(rows: &Vec<NoticeRow>, output: Output) -> anyhow::Result<()> {
             let latest = row.updates.last().map_or(&row.text, |update| &update.text);
             vec![
                 row.id.to_string(),
-                word(row.state),
+                serialized_name(row.state),
                 or_dash(row.component.as_ref()),
-                when(&row.starts),
-                or_dash(row.resolved.as_deref().or(row.ends.as_deref()).map(when).as_ref()),
+                display_time(&row.starts),
+                or_dash(row.resolved.as_deref().or(row.ends.as_deref()).map(display_time).as_ref()),
                 row.title.clone(),
                 latest.lines().next().unwrap_or_default().to_owned(),
             ]

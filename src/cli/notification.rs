@@ -5,7 +5,7 @@ use mxfleet_admin::client::AdminClient;
 use mxfleet_admin::notifications::{DkimRecordRow, NotificationCall, NotificationRow, PreviewRow};
 use mxfleet_admin::protocol::Changed;
 
-use super::output::{clean, write_json, write_out};
+use super::output::{sanitize, write_json, write_out};
 use super::{Output, input};
 
 /// The maximum length of one string in a TXT record (RFC 1035 section 3.3).
@@ -31,7 +31,9 @@ pub(super) fn run(
         NotificationCall::List => return list(&client.call(&request)?, output),
         NotificationCall::Show { .. } => return show(&client.call(&request)?, output),
         NotificationCall::Preview(_) => return preview(&client.call(&request)?, output),
-        NotificationCall::Dkim { .. } => return dkim(&client.call(&request)?, output),
+        NotificationCall::Dkim { .. } => {
+            return print_dkim_records(&client.call(&request)?, output);
+        }
         NotificationCall::Test { .. } => {
             let row: PreviewRow = client.call(&request)?;
             let (customer, to) = (&row.customer, row.to.join(", "));
@@ -46,7 +48,7 @@ pub(super) fn run(
             format!("{} has its built-in template again", name.name())
         }
     };
-    output.changed_if_any(&client.call::<Changed>(&request)?, &message)
+    output.print_change_or_noop(&client.call::<Changed>(&request)?, &message)
 }
 
 fn list(rows: &Vec<NotificationRow>, output: Output) -> anyhow::Result<()> {
@@ -65,11 +67,11 @@ fn show(row: &NotificationRow, output: Output) -> anyhow::Result<()> {
         return write_json(row);
     }
     let text = row.template.strip_suffix('\n').unwrap_or(&row.template);
-    write_out(&text.split('\t').map(clean).collect::<Vec<_>>().join("\t"))
+    write_out(&text.split('\t').map(sanitize).collect::<Vec<_>>().join("\t"))
 }
 
 /// Prints the DKIM records as lines of a zone file, each with a comment on whether it is published.
-fn dkim(rows: &Vec<DkimRecordRow>, output: Output) -> anyhow::Result<()> {
+fn print_dkim_records(rows: &Vec<DkimRecordRow>, output: Output) -> anyhow::Result<()> {
     if output == Output::Json {
         return write_json(rows);
     }
@@ -81,7 +83,7 @@ fn dkim(rows: &Vec<DkimRecordRow>, output: Output) -> anyhow::Result<()> {
         };
         let strings = text.as_bytes().chunks(TXT_STRING_BYTES_MAX).map(String::from_utf8_lossy);
         let strings = strings.collect::<Vec<_>>().join("\" \"");
-        write_out(&clean(&format!("; {state}\n{name}. IN TXT \"{strings}\"")))?;
+        write_out(&sanitize(&format!("; {state}\n{name}. IN TXT \"{strings}\"")))?;
     }
     Ok(())
 }
@@ -92,9 +94,9 @@ fn preview(row: &PreviewRow, output: Output) -> anyhow::Result<()> {
     }
     let PreviewRow { from, subject, .. } = row;
     let (to, body) = (row.to.join(", "), row.body.trim_end().replace('\t', " "));
-    write_out(&clean(&format!("From: {from}\nTo: {to}\nSubject: {subject}\n\n{body}")))?;
+    write_out(&sanitize(&format!("From: {from}\nTo: {to}\nSubject: {subject}\n\n{body}")))?;
     if let Some(note) = &row.note {
-        eprintln!("\nnote: {}", clean(note));
+        eprintln!("\nnote: {}", sanitize(note));
     }
     Ok(())
 }

@@ -4,16 +4,16 @@
 use mxfleet_admin::call::Call;
 use mxfleet_admin::client::AdminClient;
 use mxfleet_admin::domains::{DomainCall, OnboardingRow};
-use mxfleet_service::customers::onboarding::{conclusion, render, render_guides};
+use mxfleet_service::customers::onboarding::{describe_test_result, render, render_guides};
 use mxfleet_service::probe::TestResult;
 
 use super::Output;
-use super::confirm::ask_on_a_terminal;
-use super::output::{clean, write_json, write_out};
+use super::confirm::confirm_if_interactive;
+use super::output::{sanitize, write_json, write_out};
 
 pub(super) fn run(call: DomainCall, client: &AdminClient, output: Output) -> anyhow::Result<()> {
     if let DomainCall::Onboarding { name, test: Some(recipient), .. } = &call {
-        ask_on_a_terminal(&format!(
+        confirm_if_interactive(&format!(
             "this sends a test message to {recipient} at {name}, which the customer must have \
              agreed to"
         ))?;
@@ -22,10 +22,10 @@ pub(super) fn run(call: DomainCall, client: &AdminClient, output: Output) -> any
     if output == Output::Json {
         write_json(&row)?;
     } else if row.test.is_none() {
-        write_out(clean(&render(&row.domain, &row.hosts, &row.guides)).trim_end())?;
+        write_out(sanitize(&render(&row.domain, &row.hosts, &row.guides)).trim_end())?;
     }
     for warning in &row.warnings {
-        eprintln!("warning: {}", clean(warning));
+        eprintln!("warning: {}", sanitize(warning));
     }
     match &row.test {
         Some(test) => report(test, &row, output),
@@ -37,7 +37,7 @@ pub(super) fn run(call: DomainCall, client: &AdminClient, output: Output) -> any
 /// message.
 fn report(test: &TestResult, row: &OnboardingRow, output: Output) -> anyhow::Result<()> {
     let server = test.server.as_deref().unwrap_or("no server");
-    let conclusion = conclusion(test.obstacle);
+    let conclusion = describe_test_result(test.obstacle);
     if output == Output::Table {
         let mut text = format!(
             "From:    <{}>\nTo:      <{}>\nServer:  {server}\nReply:   {}",
@@ -51,7 +51,7 @@ fn report(test: &TestResult, row: &OnboardingRow, output: Output) -> anyhow::Res
                 render_guides(&row.guides)
             );
         }
-        write_out(clean(&text).trim_end())?;
+        write_out(sanitize(&text).trim_end())?;
     }
     match test.obstacle {
         None => Ok(()),

@@ -10,14 +10,16 @@ use mxfleet_admin::operators::{
 use mxfleet_admin::protocol::Changed;
 
 use super::Output;
-use super::output::{or_dash, when, write_json, write_out};
+use super::output::{display_time, or_dash, write_json, write_out};
 
 /// Runs an `operator` command. A command that creates a secret prints only that secret to standard
 /// output, so that scripts can use it.
 pub(super) fn run(call: OperatorCall, client: &AdminClient, output: Output) -> anyhow::Result<()> {
     let message = match &call {
         OperatorCall::List => return list(&client.call::<Vec<_>>(&Call::Operator(call))?, output),
-        OperatorCall::Add { .. } => return added(&client.call(&Call::Operator(call))?, output),
+        OperatorCall::Add { .. } => {
+            return print_new_operator(&client.call(&Call::Operator(call))?, output);
+        }
         OperatorCall::Token { .. } => return token(&client.call(&Call::Operator(call))?, output),
         OperatorCall::Link { .. } => return link(&client.call(&Call::Operator(call))?, output),
         OperatorCall::Logout { name } => format!("{name} has no sessions and login links any more"),
@@ -26,7 +28,7 @@ pub(super) fn run(call: OperatorCall, client: &AdminClient, output: Output) -> a
         }
     };
     let changed: Changed = client.call(&Call::Operator(call))?;
-    output.changed(&changed, &message)
+    output.print_change(&changed, &message)
 }
 
 fn list(operators: &[OperatorRow], output: Output) -> anyhow::Result<()> {
@@ -36,23 +38,25 @@ fn list(operators: &[OperatorRow], output: Output) -> anyhow::Result<()> {
             let expires = match (&o.expires, o.is_expired) {
                 (None, _) => "never".to_owned(),
                 (Some(_), true) => "expired".to_owned(),
-                (Some(time), false) => when(time),
+                (Some(time), false) => display_time(time),
             };
-            let (used, sessions) =
-                (or_dash(o.last_used.as_deref().map(when).as_ref()), o.sessions.to_string());
-            vec![o.name.clone(), o.role.clone(), when(&o.added), expires, used, sessions]
+            let (used, sessions) = (
+                or_dash(o.last_used.as_deref().map(display_time).as_ref()),
+                o.sessions.to_string(),
+            );
+            vec![o.name.clone(), o.role.clone(), display_time(&o.added), expires, used, sessions]
         };
         operators.iter().map(row).collect()
     })
 }
 
-fn added(new: &NewOperatorRow, output: Output) -> anyhow::Result<()> {
+fn print_new_operator(new: &NewOperatorRow, output: Output) -> anyhow::Result<()> {
     if output == Output::Json {
         return write_json(new);
     }
     token(&new.token, output)?;
     if let Some(link) = &new.link {
-        let (link, advice) = whole_link(link, new.console.as_deref());
+        let (link, advice) = full_login_url(link, new.console.as_deref());
         eprintln!("Login link to the web console: {link}");
         explain_link(&or_dash(new.link_ends.as_ref()), advice);
     }
@@ -70,7 +74,7 @@ fn token(row: &ApiTokenRow, output: Output) -> anyhow::Result<()> {
     let end = row
         .expires
         .as_ref()
-        .map_or_else(|| "forever".into(), |time| format!("until {}", when(time)));
+        .map_or_else(|| "forever".into(), |time| format!("until {}", display_time(time)));
     eprintln!("This token is shown only once. It is valid for the HTTP API {end}.");
     Ok(())
 }
@@ -79,14 +83,14 @@ fn link(row: &LoginLinkRow, output: Output) -> anyhow::Result<()> {
     if output == Output::Json {
         return write_json(row);
     }
-    let (link, advice) = whole_link(&row.link, row.console.as_deref());
+    let (link, advice) = full_login_url(&row.link, row.console.as_deref());
     write_out(&link)?;
     explain_link(&row.ends, advice);
     Ok(())
 }
 
 fn explain_link(ends: &str, advice: Option<String>) {
-    let ends = when(ends);
+    let ends = display_time(ends);
     eprintln!("The link works once, until {ends}. `mxfleet operator link` prints a new one.");
     if let Some(advice) = advice {
         eprintln!("{advice}");
@@ -95,7 +99,7 @@ fn explain_link(ends: &str, advice: Option<String>) {
 
 /// Returns the login URL to print, and any advice on how to open it. Without `console.url`, `link`
 /// is only a path, which is appended to this host's `console` address.
-fn whole_link(link: &str, console: Option<&str>) -> (String, Option<String>) {
+fn full_login_url(link: &str, console: Option<&str>) -> (String, Option<String>) {
     let Some(console) = console else {
         let advice = "warning: this host has no console. Open the link on one that has, or add \
                       this to the configuration file and restart the node:\n  \
@@ -119,14 +123,14 @@ mod tests {
 
     #[test]
     fn a_link_leads_to_a_console_or_comes_with_the_reason() {
-        let (link, advice) = whole_link("/login/x", Some("http://127.0.0.1:81"));
+        let (link, advice) = full_login_url("/login/x", Some("http://127.0.0.1:81"));
         assert_eq!(link, "http://127.0.0.1:81/login/x");
         assert!(advice.unwrap().contains("ssh -N -L 127.0.0.1:81:127.0.0.1:81 "));
-        let (link, advice) = whole_link("/login/x", Some("https://mx1.test:81"));
+        let (link, advice) = full_login_url("/login/x", Some("https://mx1.test:81"));
         assert_eq!(link, "https://mx1.test:81/login/x");
         assert!(!advice.unwrap().contains("ssh"));
         let public = "https://support.test/login/x";
-        assert_eq!(whole_link(public, Some("http://127.0.0.1:81")), (public.to_owned(), None));
-        assert!(whole_link("/login/x", None).1.unwrap().contains("this host has no console"));
+        assert_eq!(full_login_url(public, Some("http://127.0.0.1:81")), (public.to_owned(), None));
+        assert!(full_login_url("/login/x", None).1.unwrap().contains("this host has no console"));
     }
 }

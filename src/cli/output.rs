@@ -6,7 +6,7 @@ use std::os::fd::AsFd;
 use clap::ValueEnum;
 use mxfleet_admin::protocol::Changed;
 use mxfleet_base::smtp::is_unprintable;
-use mxfleet_base::system::clock::{exact_moment, moment, reformat};
+use mxfleet_base::system::clock::{format_exact_time, format_time, reformat};
 use serde::Serialize;
 
 /// The output format.
@@ -34,7 +34,7 @@ impl Output {
     ) -> anyhow::Result<()> {
         let text = match self {
             Self::Json => serde_json::to_string_pretty(data)?,
-            Self::Table => table(header, rows(data), columns(&std::io::stdout())),
+            Self::Table => table(header, rows(data), terminal_width(&std::io::stdout())),
         };
         write_out(&text)
     }
@@ -49,7 +49,7 @@ impl Output {
         match self {
             Self::Json => write_json(data),
             Self::Table => {
-                eprintln!("{}", clean(message));
+                eprintln!("{}", sanitize(message));
                 Ok(())
             }
         }
@@ -63,19 +63,23 @@ impl Output {
     ///
     /// Fails only in JSON mode, if standard output cannot be written. The change itself has already
     /// been made.
-    pub fn changed(self, changed: &Changed, message: &str) -> anyhow::Result<()> {
+    pub fn print_change(self, changed: &Changed, message: &str) -> anyhow::Result<()> {
         self.message(changed, message)?;
         if let (Self::Table, Some(warning)) = (self, &changed.warning) {
-            eprintln!("warning: {}", clean(warning));
+            eprintln!("warning: {}", sanitize(warning));
         }
         Ok(())
     }
 
     /// Prints the result of a change, but replaces `message` with "nothing was changed" if the
     /// change was already in effect.
-    pub(super) fn changed_if_any(self, changed: &Changed, message: &str) -> anyhow::Result<()> {
+    pub(super) fn print_change_or_noop(
+        self,
+        changed: &Changed,
+        message: &str,
+    ) -> anyhow::Result<()> {
         let unchanged = "nothing was changed: this is in effect already";
-        self.changed(changed, if changed.changed == 0 { unchanged } else { message })
+        self.print_change(changed, if changed.changed == 0 { unchanged } else { message })
     }
 }
 
@@ -105,17 +109,17 @@ pub(super) fn write_out(text: &str) -> anyhow::Result<()> {
 }
 
 /// Replaces terminal control characters with `?`, except for newlines.
-pub(super) fn clean(text: &str) -> String {
+pub(super) fn sanitize(text: &str) -> String {
     text.chars().map(|c| if is_unprintable(c) && c != '\n' { '?' } else { c }).collect()
 }
 
 /// Formats a count with its noun in the singular or plural, such as `1 customer` or `7 customers`.
-pub(super) fn counted(count: u64, what: &str) -> String {
+pub(super) fn pluralize(count: u64, what: &str) -> String {
     format!("{count} {what}{}", if count == 1 { "" } else { "s" })
 }
 
 /// Truncates `text` to `chars_max` characters for a table cell, and marks a cut with an ellipsis.
-pub(super) fn brief(text: &str, chars_max: usize) -> String {
+pub(super) fn ellipsize(text: &str, chars_max: usize) -> String {
     match text.char_indices().nth(chars_max) {
         Some((end, _)) => format!("{}…", &text[..end]),
         None => text.to_owned(),
@@ -135,13 +139,13 @@ pub(super) fn error_text(error: &anyhow::Error) -> String {
 }
 
 /// Formats a time from an API answer for display, to the minute.
-pub(super) fn when(time: &str) -> String {
-    reformat(time, moment)
+pub(super) fn display_time(time: &str) -> String {
+    reformat(time, format_time)
 }
 
 /// Formats a time from an API answer for display, to the second.
-pub(super) fn exactly_when(time: &str) -> String {
-    reformat(time, exact_moment)
+pub(super) fn display_exact_time(time: &str) -> String {
+    reformat(time, format_exact_time)
 }
 
 /// Returns `text`, or `-` if it is absent or empty.
@@ -159,12 +163,12 @@ impl StatusLine {
     pub(super) fn new(output: Output) -> Self {
         let stderr = std::io::stderr();
         let is_shown = output == Output::Table && stderr.is_terminal();
-        Self { columns: is_shown.then(|| columns(&stderr).unwrap_or(80)) }
+        Self { columns: is_shown.then(|| terminal_width(&stderr).unwrap_or(80)) }
     }
 
     pub(super) fn show(&self, text: &str) {
         let Some(columns) = self.columns else { return };
-        let text: String = clean(text).chars().take(usize::from(columns) - 1).collect();
+        let text: String = sanitize(text).chars().take(usize::from(columns) - 1).collect();
         eprint!("\r\x1b[K{text}");
     }
 
@@ -175,14 +179,14 @@ impl StatusLine {
 }
 
 /// Returns the terminal's size in columns and rows, or 80 by 24 if the size is unknown.
-pub(super) fn screen() -> (usize, usize) {
+pub(super) fn terminal_size() -> (usize, usize) {
     let size = rustix::termios::tcgetwinsize(std::io::stdout()).ok();
     let size = size.filter(|size| size.ws_col > 0 && size.ws_row > 0);
     size.map_or((80, 24), |size| (usize::from(size.ws_col), usize::from(size.ws_row)))
 }
 
 /// Returns the width of the terminal behind `stream`, or `None` for a file or pipe.
-fn columns(stream: &(impl IsTerminal + AsFd)) -> Option<u16> {
+fn terminal_width(stream: &(impl IsTerminal + AsFd)) -> Option<u16> {
     let size = stream.is_terminal().then(|| rustix::termios::tcgetwinsize(stream).ok());
     size.flatten().map(|size| size.ws_col).filter(|columns| *columns > 0)
 }
@@ -199,7 +203,7 @@ const INDENT: usize = 4;
 pub(super) fn table(header: &[&str], rows: Vec<Vec<String>>, columns: Option<u16>) -> String {
     let names = header.iter().map(|&name| name.to_owned()).collect();
     let rows: Vec<Vec<String>> = std::iter::once(names).chain(rows).collect();
-    let clean_row = |row: &Vec<String>| row.iter().map(|cell| clean(cell)).collect::<Vec<_>>();
+    let clean_row = |row: &Vec<String>| row.iter().map(|cell| sanitize(cell)).collect::<Vec<_>>();
     let rows: Vec<Vec<String>> = rows.iter().map(clean_row).collect();
     let last = header.len().saturating_sub(1);
     let longest = |at: usize, is_end: fn(char) -> bool| {
@@ -237,7 +241,7 @@ fn paragraphs(rows: &[Vec<String>], columns: usize) -> String {
     let indent = header.iter().map(|name| name.chars().count()).max().unwrap_or(0) + 2;
     let paragraph = |row: &Vec<String>| {
         let cells = header.iter().zip(row).filter(|(_, cell)| !cell.is_empty());
-        let lines = cells.map(|(name, cell)| hanging(name, indent, cell, columns));
+        let lines = cells.map(|(name, cell)| hanging_indent(name, indent, cell, columns));
         lines.collect::<Vec<_>>().join("\n")
     };
     rows.iter().map(paragraph).collect::<Vec<_>>().join("\n\n")
@@ -246,15 +250,15 @@ fn paragraphs(rows: &[Vec<String>], columns: usize) -> String {
 /// Formats `text` after a label that is padded to `indent` columns, and wraps it to the width of
 /// the terminal.
 pub(super) fn labeled(label: &str, indent: usize, text: &str) -> String {
-    hanging(
+    hanging_indent(
         label,
         indent,
-        &clean(text),
-        columns(&std::io::stdout()).map_or(usize::MAX, usize::from),
+        &sanitize(text),
+        terminal_width(&std::io::stdout()).map_or(usize::MAX, usize::from),
     )
 }
 
-fn hanging(label: &str, indent: usize, text: &str, columns: usize) -> String {
+fn hanging_indent(label: &str, indent: usize, text: &str, columns: usize) -> String {
     let next = format!("\n{:indent$}", "");
     format!("{label:indent$}{}", wrapped(text, columns.saturating_sub(indent)).join(&next))
 }
@@ -328,7 +332,7 @@ mod tests {
 
     #[test]
     fn a_cell_is_cut_between_characters() {
-        assert_eq!((brief("héé", 3).as_str(), brief("héé", 2).as_str()), ("héé", "hé…"));
+        assert_eq!((ellipsize("héé", 3).as_str(), ellipsize("héé", 2).as_str()), ("héé", "hé…"));
     }
 
     #[test]

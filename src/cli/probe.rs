@@ -5,10 +5,10 @@ use std::collections::HashMap;
 use mxfleet_admin::call::Call;
 use mxfleet_admin::client::AdminClient;
 use mxfleet_admin::probe::{ProbeCall, ProbeRow};
-use mxfleet_admin::protocol::word;
+use mxfleet_admin::protocol::serialized_name;
 use mxfleet_cluster::MxStatus;
 use mxfleet_delivery::client::Grade;
-use mxfleet_service::probe::{Details, Finding, SideBySide, Tool};
+use mxfleet_service::probe::{Details, Finding, GradeTable, Tool};
 
 use super::Output;
 use super::output::write_out;
@@ -26,7 +26,7 @@ pub(super) fn run(call: ProbeCall, client: &AdminClient, output: Output) -> anyh
     let header: Vec<&str> =
         ["SERVER", "ADDRESS", heading(tool)].into_iter().chain(columns).collect();
     output.print(&rows, &header, |_| cells(of_servers, &nodes))?;
-    check(tool, &rows, nodes)
+    check_findings(tool, &rows, nodes)
 }
 
 fn is_about_records(row: &ProbeRow) -> bool {
@@ -43,8 +43,8 @@ fn heading(tool: Tool) -> &'static str {
 }
 
 /// Fails if the findings show that mail does not reach a server, or leave that unknown.
-fn check(tool: Tool, rows: &[ProbeRow], nodes: Vec<String>) -> anyhow::Result<()> {
-    let mut seen = SideBySide::of(nodes);
+fn check_findings(tool: Tool, rows: &[ProbeRow], nodes: Vec<String>) -> anyhow::Result<()> {
+    let mut seen = GradeTable::new(nodes);
     for row in rows {
         let grade = row.finding.as_ref().and_then(|finding| finding.grade);
         if let (Some(server), Some(grade)) = (&row.server, grade) {
@@ -103,8 +103,8 @@ fn cells(rows: &[ProbeRow], nodes: &[String]) -> Vec<Vec<String>> {
 /// Returns the label of a finding in the table, which is the same as in the JSON output.
 fn label(details: &Details) -> String {
     match details {
-        Details::Step { step } => word(step),
-        Details::Line { by } => word(by),
+        Details::Step { step } => serialized_name(step),
+        Details::Line { by } => serialized_name(by),
         Details::Records { .. } => "records".to_owned(),
         Details::Echo { .. } => "echo".to_owned(),
         Details::Port { .. } => "port".to_owned(),

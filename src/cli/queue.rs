@@ -17,7 +17,7 @@ use serde::de::DeserializeOwned;
 
 use super::Output;
 use super::confirm::confirm;
-use super::output::{brief, clean, counted, or_dash, write_json, write_out};
+use super::output::{ellipsize, or_dash, pluralize, sanitize, write_json, write_out};
 
 /// The most characters of a reply in a list; `queue show` and JSON have the whole reply.
 const REPLY_CHARS_MAX: usize = 100;
@@ -27,14 +27,14 @@ pub(super) fn run(call: QueuesCall, client: &AdminClient, output: Output) -> any
     let (done, unchanged) = match &call.call {
         QueueCall::Summary(scope) => {
             let totals = if *scope == Scope::default() { "" } else { "whole queue: " };
-            return summary(&read(client, call)?, totals, output);
+            return print_summary(&read(client, call)?, totals, output);
         }
         QueueCall::List { limit, .. } => {
             let limit = *limit;
-            return list(&read(client, call)?.result, limit, output);
+            return print_list(&read(client, call)?.result, limit, output);
         }
         QueueCall::Show { id, text: true } | QueueCall::Text { id, .. } => {
-            return text(client, host, id);
+            return print_text(client, host, id);
         }
         QueueCall::Kept(_) => return write_json(&read::<KeptSummary>(client, call)?.result),
         QueueCall::Retry(selection) if selection.conditions.failed => {
@@ -71,10 +71,10 @@ pub(super) fn run(call: QueuesCall, client: &AdminClient, output: Output) -> any
         problems.push(format!(
             "the change of {} has not reached every host with a copy; it does when that host \
              answers, and is lost if the owner is lost before",
-            counted(unconfirmed, "message")
+            pluralize(unconfirmed, "message")
         ));
     }
-    let mut message = format!("{} {done}{whom}", counted(changed, "message"));
+    let mut message = format!("{} {done}{whom}", pluralize(changed, "message"));
     if kept > 0 {
         message += &format!("; {kept} unchanged ({unchanged})");
     }
@@ -89,7 +89,7 @@ pub(super) fn run(call: QueuesCall, client: &AdminClient, output: Output) -> any
 
 /// Prints a queued message as its server would receive it. Control characters are removed if the
 /// output is a terminal.
-fn text(client: &AdminClient, host: Option<&str>, id: &str) -> anyhow::Result<()> {
+fn print_text(client: &AdminClient, host: Option<&str>, id: &str) -> anyhow::Result<()> {
     let (mut host, mut next, mut stuffed) = (host.map(str::to_owned), Some(0), Vec::new());
     while let Some(position) = next {
         let call = QueueCall::Text { id: id.to_owned(), position };
@@ -101,7 +101,7 @@ fn text(client: &AdminClient, host: Option<&str>, id: &str) -> anyhow::Result<()
     let text = std::iter::from_fn(|| unstuffer.next(&mut rest)).collect::<Vec<_>>().concat();
     if std::io::stdout().is_terminal() {
         let text = String::from_utf8_lossy(&text).replace('\t', "    ");
-        return text.lines().try_for_each(|line| write_out(&clean(line)));
+        return text.lines().try_for_each(|line| write_out(&sanitize(line)));
     }
     match std::io::stdout().write_all(&text) {
         Err(error) if error.kind() == std::io::ErrorKind::BrokenPipe => Ok(()),
@@ -110,12 +110,12 @@ fn text(client: &AdminClient, host: Option<&str>, id: &str) -> anyhow::Result<()
 }
 
 /// Prints how to requeue any kept mail for `address`, a recipient that can receive mail again.
-pub(super) fn offer_kept(client: &AdminClient, address: String) -> anyhow::Result<()> {
+pub(super) fn print_requeue_hint(client: &AdminClient, address: String) -> anyhow::Result<()> {
     let conditions = Conditions { to: Some(address), ..Conditions::kept() };
-    let (options, call) = (clean(&conditions.options()), QueueCall::Kept(conditions));
+    let (options, call) = (sanitize(&conditions.to_cli_options()), QueueCall::Kept(conditions));
     let KeptSummary { messages, .. } = read(client, QueuesCall { host: None, call })?.result;
     if messages > 0 {
-        let mail = counted(messages, "failed message");
+        let mail = pluralize(messages, "failed message");
         eprintln!("the fleet keeps {mail} for it; to deliver again: mxfleet queue retry{options}");
     }
     Ok(())
@@ -137,7 +137,7 @@ fn read<T: DeserializeOwned + 'static>(
 ) -> anyhow::Result<FromHosts<T>> {
     let found: FromHosts<T> = client.call(&Call::Queues(call))?;
     for problem in &found.problems {
-        eprintln!("mxfleet: incomplete: {}", clean(problem));
+        eprintln!("mxfleet: incomplete: {}", sanitize(problem));
     }
     Ok(found)
 }
@@ -157,7 +157,7 @@ fn confirm_many(
     let (conditions, on) = (&selection.conditions, host.unwrap_or("all hosts"));
     // Only a selection by domain can be counted without reading all messages.
     if (Conditions { domain: None, ..conditions.clone() }) != Conditions::default() {
-        let list = format!("`mxfleet queue list{}`", conditions.options());
+        let list = format!("`mxfleet queue list{}`", conditions.to_cli_options());
         return confirm(false, &format!("this {verb} all mail that {list} selects on {on} {how}"));
     }
     let scope = Scope { domain: conditions.domain.clone(), customer: None };
@@ -173,18 +173,22 @@ fn confirm_many(
     if summary.messages == 0 {
         return Ok(());
     }
-    confirm(false, &format!("this {verb} {}{to} on {on} {how}", counted(count, "message")))
+    confirm(false, &format!("this {verb} {}{to} on {on} {how}", pluralize(count, "message")))
 }
 
-fn summary(found: &FromHosts<QueuesSummary>, totals: &str, output: Output) -> anyhow::Result<()> {
+fn print_summary(
+    found: &FromHosts<QueuesSummary>,
+    totals: &str,
+    output: Output,
+) -> anyhow::Result<()> {
     let FromHosts { result: summary, problems } = found;
     if output == Output::Json {
         return write_json(&WithProblems { result: summary, problems });
     }
     write_out(&format!(
         "{totals}{} to {}, {} held, {}{} bytes, oldest {}, {}{}\n",
-        counted(summary.messages, "message"),
-        counted(summary.recipients, "recipient"),
+        pluralize(summary.messages, "message"),
+        pluralize(summary.recipients, "recipient"),
         summary.held,
         match summary.without_copy {
             0 => String::new(),
@@ -192,10 +196,10 @@ fn summary(found: &FromHosts<QueuesSummary>, totals: &str, output: Output) -> an
         },
         summary.bytes,
         summary.oldest_seconds.map_or("-".to_owned(), abbreviate_seconds),
-        counted(summary.connections as u64, "connection"),
+        pluralize(summary.connections as u64, "connection"),
         match summary.kept {
             0 => String::new(),
-            count => format!("; {} kept", counted(count, "failed message")),
+            count => format!("; {} kept", pluralize(count, "failed message")),
         },
     ))?;
     let header = [
@@ -236,7 +240,11 @@ fn summary(found: &FromHosts<QueuesSummary>, totals: &str, output: Output) -> an
 
 /// Prints a list of queued messages. The notice that the list was cut at `limit` is printed even
 /// with JSON output, which is a bare array.
-fn list(entries: &Vec<OnHost<EntryView>>, limit: usize, output: Output) -> anyhow::Result<()> {
+fn print_list(
+    entries: &Vec<OnHost<EntryView>>,
+    limit: usize,
+    output: Output,
+) -> anyhow::Result<()> {
     if let Some(last) = entries.last().filter(|_| entries.len() >= limit) {
         let last = last.row.id;
         eprintln!(
@@ -272,7 +280,7 @@ fn show(found: &OnHost<EntryView>, output: Output) -> anyhow::Result<()> {
     let OnHost { host, row: entry } = found;
     if output == Output::Table {
         let held = if entry.held { ", held" } else { "" };
-        write_out(&clean(&format!(
+        write_out(&sanitize(&format!(
             "{} on {host}: from <{}>, {} bytes, received {} ago from {}{held}\n",
             entry.id,
             entry.mail_from,
@@ -297,5 +305,5 @@ fn show(found: &OnHost<EntryView>, output: Output) -> anyhow::Result<()> {
 }
 
 fn brief_reply(reply: Option<&String>) -> String {
-    reply.map(|reply| brief(reply, REPLY_CHARS_MAX)).unwrap_or_default()
+    reply.map(|reply| ellipsize(reply, REPLY_CHARS_MAX)).unwrap_or_default()
 }

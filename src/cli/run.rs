@@ -5,12 +5,12 @@ use std::process::ExitCode;
 
 use clap::Args;
 use mxfleet_base::config::{self, Config};
-use mxfleet_base::system::supervisor::Inherited;
+use mxfleet_base::system::supervisor::InheritedSockets;
 use mxfleet_base::system::text_file;
 use mxfleet_base::telemetry::tracing as log;
 use mxfleet_fleet::FleetError;
 
-use super::output::counted;
+use super::output::pluralize;
 use super::{EXIT_CONFIG, EXIT_FAILED};
 use crate::dev;
 
@@ -44,12 +44,12 @@ pub(super) struct DevArgs {
 }
 
 pub(super) fn run(args: &RunArgs) -> ExitCode {
-    let config = match load(&args.config) {
+    let config = match load_config(&args.config) {
         Ok(config) => config,
         Err(code) => return code,
     };
     // Taking the inherited sockets changes the environment, so no other thread may exist yet.
-    let inherited = match Inherited::take() {
+    let inherited = match InheritedSockets::take() {
         Ok(inherited) => inherited,
         Err(error) => {
             eprintln!("mxfleet: cannot use the sockets passed by the supervisor: {error}");
@@ -67,7 +67,7 @@ pub(super) fn run(args: &RunArgs) -> ExitCode {
     if let Err(error) = &ended {
         // The error goes through the log, because a direct write to standard error may block or
         // fail.
-        log.line(&format!("mxfleet: {}", super::output::error_text(error)));
+        log.write_plain_line(&format!("mxfleet: {}", super::output::error_text(error)));
     }
     log.flush();
     match ended {
@@ -76,13 +76,13 @@ pub(super) fn run(args: &RunArgs) -> ExitCode {
         Err(error) if error.downcast_ref().is_some_and(FleetError::is_permanent) => {
             EXIT_CONFIG.into()
         }
-        Err(error) if error.is::<mxfleet_node::Permanent>() => EXIT_CONFIG.into(),
+        Err(error) if error.is::<mxfleet_node::PermanentError>() => EXIT_CONFIG.into(),
         Err(_) => EXIT_FAILED.into(),
     }
 }
 
 pub(super) fn check_config(args: &CheckArgs) -> ExitCode {
-    match load(&args.file) {
+    match load_config(&args.file) {
         Ok(config) => {
             let problems = mxfleet_node::files::problems(&config);
             if problems.is_empty() {
@@ -101,7 +101,7 @@ pub(super) fn dev(args: &DevArgs) -> ExitCode {
 }
 
 /// Reads and checks a configuration file, and prints all its problems.
-pub(super) fn load(path: &Path) -> Result<Config, ExitCode> {
+pub(super) fn load_config(path: &Path) -> Result<Config, ExitCode> {
     let text = text_file::read(path).map_err(|error| {
         eprintln!("mxfleet: cannot read {}: {error}", path.display());
         ExitCode::from(EXIT_CONFIG)
@@ -116,11 +116,11 @@ fn print_problems(path: &Path, problems: &[impl std::fmt::Display]) {
     for problem in problems {
         eprintln!("{}: {problem}", path.display());
     }
-    eprintln!("mxfleet: {} in the configuration", counted(problems.len() as u64, "problem"));
+    eprintln!("mxfleet: {} in the configuration", pluralize(problems.len() as u64, "problem"));
 }
 
 pub(super) fn in_runtime(main: impl Future<Output = anyhow::Result<()>>) -> ExitCode {
-    match complete(main) {
+    match block_on(main) {
         Ok(()) => ExitCode::SUCCESS,
         Err(error) => {
             eprintln!("mxfleet: {}", super::output::error_text(&error));
@@ -130,6 +130,6 @@ pub(super) fn in_runtime(main: impl Future<Output = anyhow::Result<()>>) -> Exit
 }
 
 /// Runs `main` to completion on a new Tokio runtime.
-fn complete(main: impl Future<Output = anyhow::Result<()>>) -> anyhow::Result<()> {
+fn block_on(main: impl Future<Output = anyhow::Result<()>>) -> anyhow::Result<()> {
     tokio::runtime::Builder::new_multi_thread().enable_all().build()?.block_on(main)
 }

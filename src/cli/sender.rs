@@ -2,7 +2,7 @@
 
 use mxfleet_admin::call::Call;
 use mxfleet_admin::client::AdminClient;
-use mxfleet_admin::protocol::{Changed, word};
+use mxfleet_admin::protocol::{Changed, serialized_name};
 use mxfleet_admin::senders::{SenderCall, SenderRow};
 
 use super::{Output, pages};
@@ -17,7 +17,9 @@ pub(super) fn run(call: SenderCall, client: &AdminClient, output: Output) -> any
             let rows: Vec<SenderRow> =
                 pages::read(client, page, call, |row: &SenderRow| &row.pattern)?;
             return output.print(&rows, &["PATTERN", "RULE"], |rows| {
-                rows.iter().map(|row| vec![row.pattern.clone(), word(row.rule)]).collect()
+                rows.iter()
+                    .map(|row| vec![row.pattern.clone(), serialized_name(row.rule)])
+                    .collect()
             });
         }
     };
@@ -27,5 +29,5 @@ pub(super) fn run(call: SenderCall, client: &AdminClient, output: Output) -> any
         1 => format!("1 pattern {done}"),
         count => format!("{count} patterns {done}"),
     };
-    output.changed(&changed, &message)
+    output.print_change(&changed, &message)
 }

@@ -9,7 +9,7 @@ use mxfleet_cluster::duration::{HOUR, parse_duration};
 use mxfleet_cluster::settings;
 
 use super::Output;
-use super::confirm::ask_on_a_terminal;
+use super::confirm::confirm_if_interactive;
 use super::output::{write_json, write_out};
 
 pub(super) fn run(
@@ -36,7 +36,7 @@ pub(super) fn run(
         }
         SettingsCall::Set { name, value: Some(value) } => {
             if name == settings::queue::LIFETIME.setting.name && is_short(value) {
-                ask_on_a_terminal(&format!(
+                confirm_if_interactive(&format!(
                     "all mail that has been queued for more than {value} is bounced now"
                 ))?;
             }
@@ -48,7 +48,7 @@ pub(super) fn run(
         SettingsCall::Set { name, value: None } => format!("{name} is reset to its default"),
     };
     let changed: Changed = client.call(&Call::Settings(call))?;
-    output.changed_if_any(&changed, &message)
+    output.print_change_or_noop(&changed, &message)
 }
 
 /// Returns whether a queue lifetime is below four hours, which outages of customers' servers often

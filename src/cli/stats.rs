@@ -3,10 +3,10 @@
 use mxfleet_admin::call::Call;
 use mxfleet_admin::client::AdminClient;
 use mxfleet_admin::stats::{Counts, FleetStats, StatsCall};
-use mxfleet_web::{interval, stats_gaps};
+use mxfleet_web::{interval_label, stats_gaps};
 
 use super::Output;
-use super::output::clean;
+use super::output::sanitize;
 
 pub(super) fn run(call: StatsCall, client: &AdminClient, output: Output) -> anyhow::Result<()> {
     let stats: FleetStats = client.call(&Call::Stats(call))?;
@@ -19,7 +19,7 @@ pub(super) fn run(call: StatsCall, client: &AdminClient, output: Output) -> anyh
         };
         let rows = stats.rows.iter();
         let peak = rows.clone().map(|row| row.queued).max().unwrap_or(0);
-        rows.map(|row| cells(interval(stats.period, row.start), &row.counts, row.queued))
+        rows.map(|row| cells(interval_label(stats.period, row.start), &row.counts, row.queued))
             .chain([cells("total".to_owned(), &stats.total(), peak)])
             .collect()
     })?;
@@ -28,7 +28,7 @@ pub(super) fn run(call: StatsCall, client: &AdminClient, output: Output) -> anyh
             eprintln!("rejected, {}: {count}", reason.label().to_lowercase());
         }
         for missing in stats.problems.iter().chain(&stats_gaps(&stats)) {
-            eprintln!("warning: {}", clean(missing));
+            eprintln!("warning: {}", sanitize(missing));
         }
     }
     Ok(())

@@ -8,12 +8,12 @@ use std::time::Duration;
 use mxfleet_admin::call::Call;
 use mxfleet_admin::client::AdminClient;
 use mxfleet_admin::survey::{SurveyCall, SurveyReport};
-use mxfleet_cluster::some_of;
+use mxfleet_cluster::abbreviated_list;
 use serde::de::DeserializeOwned;
 
 use super::Output;
-use super::confirm::ask_on_a_terminal;
-use super::output::{StatusLine, clean, counted, write_json, write_out};
+use super::confirm::confirm_if_interactive;
+use super::output::{StatusLine, pluralize, sanitize, write_json, write_out};
 
 /// The interval between progress updates on a terminal.
 const REFRESH: Duration = Duration::from_millis(250);
@@ -40,13 +40,16 @@ pub(super) fn run(call: SurveyCall, client: &AdminClient, output: Output) -> any
     let lists = lists
         .map(|(what, list)| (what.to_owned(), Vec::from_iter(list.iter().map(String::as_str))));
     for (what, list) in lists.into_iter().chain(tied) {
-        let shown =
-            if all { format!("\n  {}", list.join("\n  ")) } else { format!(" {}", some_of(&list)) };
+        let shown = if all {
+            format!("\n  {}", list.join("\n  "))
+        } else {
+            format!(" {}", abbreviated_list(&list))
+        };
         lines.extend((!list.is_empty()).then(|| format!("{what} ({}):{shown}", list.len())));
     }
     lines.extend(report.holds.iter().map(|hold| format!("a removal waits: {hold}")));
-    lines.push(format!("{} got other MX names", counted(*reassigned, "customer")));
-    write_out(&clean(&lines.join("\n")))
+    lines.push(format!("{} got other MX names", pluralize(*reassigned, "customer")));
+    write_out(&sanitize(&lines.join("\n")))
 }
 
 /// Warns of domains whose MX records would still lead to `host` after its drain. On a terminal, the
@@ -58,7 +61,7 @@ pub(super) fn warn_of_tied_domains(host: &str, client: &AdminClient) -> anyhow::
         Err(error) => {
             eprintln!(
                 "{}",
-                clean(&format!("warning: cannot check customers' MX records: {error}"))
+                sanitize(&format!("warning: cannot check customers' MX records: {error}"))
             );
             return Ok(());
         }
@@ -66,13 +69,13 @@ pub(super) fn warn_of_tied_domains(host: &str, client: &AdminClient) -> anyhow::
     if tied.is_empty() {
         return Ok(());
     }
-    let domains = some_of(&Vec::from_iter(tied.iter().map(String::as_str)));
+    let domains = abbreviated_list(&Vec::from_iter(tied.iter().map(String::as_str)));
     let warning = format!(
         "warning: MX records of {domains} lead to {host} without an MX name, so they do not move; \
          `mxfleet survey --all` lists them"
     );
-    eprintln!("{}", clean(&warning));
-    ask_on_a_terminal(&format!("after the drain, {host} rejects the mail that follows them"))
+    eprintln!("{}", sanitize(&warning));
+    confirm_if_interactive(&format!("after the drain, {host} rejects the mail that follows them"))
 }
 
 /// Makes an admin call, and shows the progress of the survey while it waits for the answer.

@@ -13,10 +13,10 @@ use mxfleet_cluster::duration::abbreviate_seconds;
 use mxfleet_delivery::queue::DestinationState;
 
 use super::Output;
-use super::output::{brief, clean, or_dash, screen, write_json, write_out};
+use super::output::{ellipsize, or_dash, sanitize, terminal_size, write_json, write_out};
 
 /// The interval between two queries of the load, over which rates are computed.
-const EVERY: Duration = Duration::from_secs(2);
+const REFRESH_INTERVAL: Duration = Duration::from_secs(2);
 /// The maximum number of rows in each list below the table of hosts.
 const ROWS_MAX: usize = 10;
 /// The maximum number of characters shown of a server's error.
@@ -31,14 +31,14 @@ pub(super) fn run(client: &AdminClient, output: Output) -> anyhow::Result<()> {
     }
     loop {
         let start = Instant::now();
-        std::thread::sleep(EVERY);
+        std::thread::sleep(REFRESH_INTERVAL);
         let now: FleetLoad = client.call(&Call::Top)?;
         let text = render(&before, &now, start.elapsed());
         // A file or pipe gets a single report, without refreshes.
         if !std::io::stdout().is_terminal() {
             return write_out(text.trim_end());
         }
-        let (columns, rows) = screen();
+        let (columns, rows) = terminal_size();
         let lines = ["Press Ctrl-C to stop.", ""].into_iter().chain(text.lines());
         let lines = lines.take(rows.saturating_sub(1));
         let lines = lines.map(|line| line.chars().take(columns).collect::<String>());
@@ -103,17 +103,22 @@ fn render(before: &FleetLoad, now: &FleetLoad, elapsed: Duration) -> String {
         ]);
     }
     for problem in &now.problems {
-        text += &format!("{}\n", clean(problem));
+        text += &format!("{}\n", sanitize(problem));
     }
-    lists(&mut text, now, &rejected, elapsed);
+    write_lists(&mut text, now, &rejected, elapsed);
     text
 }
 
-fn lists(text: &mut String, now: &FleetLoad, rejected: &BTreeMap<&str, u64>, elapsed: Duration) {
+fn write_lists(
+    text: &mut String,
+    now: &FleetLoad,
+    rejected: &BTreeMap<&str, u64>,
+    elapsed: Duration,
+) {
     // Writing to a String cannot fail.
     let _ = writeln!(text, "\nQUEUED BY CUSTOMER");
     for row in now.customers.iter().take(ROWS_MAX) {
-        let _ = writeln!(text, "{:>9}  {}", row.messages, clean(&row.customer));
+        let _ = writeln!(text, "{:>9}  {}", row.messages, sanitize(&row.customer));
     }
     let _ = writeln!(text, "\nSLOW AND FAILING SERVERS");
     let rows = now.hosts.iter().flat_map(|OnHost { host, row }| {
@@ -123,14 +128,14 @@ fn lists(text: &mut String, now: &FleetLoad, rejected: &BTreeMap<&str, u64>, ela
     let mut rows: Vec<_> = rows.collect();
     rows.sort_by_key(|(_, destination)| std::cmp::Reverse(destination.messages));
     for (host, found) in rows.into_iter().take(ROWS_MAX) {
-        let error = brief(&or_dash(found.error.as_ref()), ERROR_CHARS_MAX);
+        let error = ellipsize(&or_dash(found.error.as_ref()), ERROR_CHARS_MAX);
         let _ = writeln!(
             text,
             "{:>9}  {} on {host}, {}: {}",
             found.messages,
-            clean(&found.domain),
+            sanitize(&found.domain),
             found.state.as_str(),
-            clean(&error)
+            sanitize(&error)
         );
     }
     let _ = writeln!(text, "\nREJECTED BY REASON");

@@ -14,7 +14,7 @@ use crate::route::{RouteFailure, Router};
 
 /// The time that a check allows for the connection, the greeting and EHLO. A delivery waits longer.
 const TIMEOUT: Duration = Duration::from_secs(30);
-/// How often `check_patiently` reconnects to a server that fails at once.
+/// How often `check_with_retries` reconnects to a server that fails at once.
 const RETRIES: u32 = 3;
 
 /// Checks whether the servers of a customer's domain accept a connection and greet this host.
@@ -29,7 +29,11 @@ pub struct ServerCheck {
 impl ServerCheck {
     /// Repeats a failed [`ServerCheck::check`] for `patience`, but no longer than a server may take
     /// to greet. So the restart of a server does not count as a problem.
-    pub async fn check_patiently(&self, destination: &Destination, patience: Duration) -> Finding {
+    pub async fn check_with_retries(
+        &self,
+        destination: &Destination,
+        patience: Duration,
+    ) -> Finding {
         let (began, patience) = (Instant::now(), patience.min(TIMEOUT));
         loop {
             let found = self.check(destination).await;

@@ -32,7 +32,7 @@ impl AddressPattern {
     fn matches(&self, address: Option<&Address>) -> bool {
         match (self, address) {
             (Self::Null, None) => true,
-            (Self::Address(wanted), Some(address)) => wanted.is_same(address),
+            (Self::Address(wanted), Some(address)) => wanted.is_same_mailbox(address),
             (Self::Domain(wanted), Some(address)) => wanted == address.domain(),
             (Self::Null, Some(_)) | (Self::Address(_) | Self::Domain(_), None) => false,
         }
@@ -86,7 +86,7 @@ impl Matcher {
         destination: impl Fn() -> Destination,
     ) -> bool {
         let is_meant = |wanted: &AddressPattern| {
-            wanted.matches(Some(&to.address)) || wanted.matches(Some(to.given()))
+            wanted.matches(Some(&to.address)) || wanted.matches(Some(to.given_address()))
         };
         self.to.as_ref().is_none_or(is_meant)
             && self.destination.as_ref().is_none_or(|it| it.includes(&destination()))

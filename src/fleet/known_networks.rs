@@ -30,9 +30,9 @@ const SHARDS_AT_ONCE: usize = 32;
 
 /// Answers another host's query for shards of the table of known networks. The query is the number
 /// of the first shard.
-struct Shards(KnownNetworks);
+struct ShardQueryHandler(KnownNetworks);
 
-impl QueryHandler for Shards {
+impl QueryHandler for ShardQueryHandler {
     const TOPIC: Topic = Topic::KNOWN_NETWORKS;
     type Query = u8;
     type Answer = Vec<KnownNetwork>;
@@ -48,14 +48,18 @@ impl QueryHandler for Shards {
 pub struct NetworkKeeper {
     cluster: Cluster,
     store: Store,
-    hosts: QueryAll<Shards>,
+    hosts: QueryAll<ShardQueryHandler>,
 }
 
 impl NetworkKeeper {
     /// Creates the keeper of `known` for the node `name`. The table stays as it is until
     /// [`NetworkKeeper::run`].
     pub fn new(cluster: Cluster, name: &str, known: KnownNetworks, store: Store) -> Self {
-        Self { hosts: QueryAll::new(cluster.clone(), name, Shards(known)), cluster, store }
+        Self {
+            hosts: QueryAll::new(cluster.clone(), name, ShardQueryHandler(known)),
+            cluster,
+            store,
+        }
     }
 
     /// Loads and fetches the known networks, and saves their changes until `stop` is canceled.

@@ -111,7 +111,9 @@ fn resolver(dns: &Dns) -> Resolver {
     let dns = dns.uncached();
     Arc::new(move |name| {
         let dns = dns.clone();
-        Box::pin(async move { dns.configured_addresses(&name).await.map_err(|e| e.to_string()) })
+        Box::pin(
+            async move { dns.addresses_with_hosts_file(&name).await.map_err(|e| e.to_string()) },
+        )
     })
 }
 

@@ -7,7 +7,7 @@ use std::time::Duration;
 use mxfleet_base::config::Config;
 use mxfleet_base::system::clock::wall_time;
 use mxfleet_base::system::public_address::is_public;
-use mxfleet_base::system::source_address::{routed_from, source_for};
+use mxfleet_base::system::source_address::{effective_source, source_for};
 use mxfleet_cluster::{Cluster, Command, HostCommand};
 use tokio::time::sleep;
 use tokio_util::sync::CancellationToken;
@@ -19,7 +19,7 @@ const CHECK_EVERY: Duration = Duration::from_mins(1);
 const RETRY_AFTER: Duration = Duration::from_secs(2);
 /// Distant addresses (of a root name server). The kernel chooses the source address of a connection
 /// to them; nothing is sent.
-const DISTANT: [&str; 2] = ["198.41.0.4:25", "[2001:503:ba3e::2:30]:25"];
+const ROUTE_PROBE_ADDRESSES: [&str; 2] = ["198.41.0.4:25", "[2001:503:ba3e::2:30]:25"];
 /// The actor that the audit log shows for reports of outgoing addresses.
 const ACTOR: &str = "node";
 
@@ -42,10 +42,10 @@ impl OutboundReporter {
     pub async fn run(self, stop: CancellationToken) {
         stop.run_until_cancelled(async {
             loop {
-                let configured = self.configured();
+                let configured = self.configured_addresses();
                 let pause = if self.report().await { CHECK_EVERY } else { RETRY_AFTER };
                 let changed = async {
-                    while self.configured() == configured {
+                    while self.configured_addresses() == configured {
                         sleep(RETRY_AFTER).await;
                     }
                 };
@@ -60,7 +60,7 @@ impl OutboundReporter {
 
     /// Returns the outgoing addresses that an operator has set. They replace those that the kernel
     /// would choose.
-    fn configured(&self) -> Vec<IpAddr> {
+    fn configured_addresses(&self) -> Vec<IpAddr> {
         let state = self.cluster.view();
         let host = self.cluster.node_id().and_then(|id| state.hosts().get(id));
         host.map(|host| host.outbound.configured().to_vec()).unwrap_or_default()
@@ -102,7 +102,7 @@ impl OutboundReporter {
 fn source_addresses(cluster: &Cluster) -> Vec<IpAddr> {
     let source = |to: &str| {
         let to = to.parse().ok()?;
-        routed_from(source_for(cluster, to), to).filter(|ip| is_public(*ip))
+        effective_source(source_for(cluster, to), to).filter(|ip| is_public(*ip))
     };
-    DISTANT.into_iter().filter_map(source).collect()
+    ROUTE_PROBE_ADDRESSES.into_iter().filter_map(source).collect()
 }

@@ -11,7 +11,7 @@ use std::time::Duration;
 
 use futures_util::FutureExt as _;
 use futures_util::future::BoxFuture;
-use mxfleet_cluster::{Cluster, HostId, HostState, PeerError, PeerHandler, PeerTail, Topic};
+use mxfleet_cluster::{Cluster, HostId, HostState, PeerError, PeerHandler, PeerStream, Topic};
 use serde::de::DeserializeOwned;
 use serde::{Deserialize, Serialize};
 use tokio::sync::mpsc;
@@ -125,7 +125,7 @@ impl<H: QueryHandler> QueryAll<H> {
 
     /// Creates an instance that only sends queries. Other nodes get their answers from the instance
     /// that [`Self::new`] made.
-    pub fn asking(cluster: Cluster, name: &str, handler: H) -> Self {
+    pub fn client_only(cluster: Cluster, name: &str, handler: H) -> Self {
         Self { inner: Arc::new(Inner { cluster, name: name.to_owned(), handler }) }
     }
 
@@ -181,7 +181,7 @@ impl<H: QueryHandler> QueryAll<H> {
                 let answer = match id {
                     Some(id) => tokio::select! {
                         answer = inner.ask_peer(id, &query, within) => answer,
-                        () = inner.cluster.silence(id) => Err(QueryError::Silent),
+                        () = inner.cluster.wait_for_silence(id) => Err(QueryError::Silent),
                     },
                     None => match timeout(within, inner.handler.answer(query)).await {
                         Ok(answer) => answer.map_err(QueryError::Refused),
@@ -258,7 +258,7 @@ impl<H: QueryHandler> PeerHandler for Inner<H> {
         &'a self,
         _from: HostId,
         body: Vec<u8>,
-        _tail: PeerTail,
+        _tail: PeerStream,
     ) -> BoxFuture<'a, Vec<u8>> {
         Box::pin(async move {
             // If serializing fails, the body is empty, which the asking node treats as an invalid

@@ -10,12 +10,12 @@ use mxfleet_base::resolver::Dns;
 use mxfleet_base::system::clock::wall_time;
 use mxfleet_base::system::queue_clock::QueueClock;
 use mxfleet_base::telemetry::delivery_log::{DeliveryLog, Format, Target};
-use mxfleet_base::testing::Lines;
+use mxfleet_base::testing::CapturedLog;
 use mxfleet_cluster::Cluster;
 use mxfleet_delivery::client::{Client, Roots};
 use mxfleet_delivery::route::{HostIdentity, Router};
-use mxfleet_delivery::worker::testing::Absent;
-use mxfleet_delivery::worker::{self, Crashes, QueueManager};
+use mxfleet_delivery::worker::testing::LoneHostStub;
+use mxfleet_delivery::worker::{self, CrashCounts, QueueManager};
 use mxfleet_reports::blacklist::EventRecorder;
 use mxfleet_reports::bounce::verp::{VerpRecords, VerpSender};
 use mxfleet_reports::bounce::{
@@ -43,7 +43,7 @@ pub struct World {
     pub deliveries: QueueManager,
     pub blacklist: EventRecorder,
     pub trace: Trace,
-    lines: Lines,
+    lines: CapturedLog,
     log: DeliveryLog,
 }
 
@@ -54,7 +54,7 @@ impl World {
         let (path, limits) = (|name| dir.path().join(name), Arc::new(limits()));
         let config = SpoolConfig { dir: path("spool"), node_id: 1, limits: Arc::clone(&limits) };
         let (spool, recovered) = Spool::open(config, Arc::new(fs.clone())).unwrap();
-        let lines = Lines::default();
+        let lines = CapturedLog::default();
         let target = Target::Stream(Box::new(lines.clone()));
         let log = DeliveryLog::start(Format::Text, "mx1", target, 10_000).unwrap();
         let bounds = TraceLimits { events_max: 10_000, bytes_max: 1 << 30, reserve_bytes: 0 };
@@ -74,7 +74,7 @@ impl World {
             generated: Arc::clone(&generated),
         }));
         let records = VerpRecords::open(&path("returns"), Arc::new(wall_time));
-        let deliveries = QueueManager::new(worker::Parts {
+        let deliveries = QueueManager::new(worker::QueueManagerParts {
             spool: spool.clone(),
             router: Router::new(cluster.clone(), dns, HostIdentity::default(), 25, &limits)
                 .with_verification(false),
@@ -93,12 +93,12 @@ impl World {
                 domains,
                 generated,
             }),
-            local: Arc::new(Absent),
+            local: Arc::new(LoneHostStub),
             return_paths: Arc::new(VerpSender { notifier, records, blacklist: blacklist.clone() }),
             clock: QueueClock::open(&path("time"), spool.newest_id_time(), cluster.clone()),
             connections: Arc::new(FleetConnections::new(cluster.clone())),
-            holders: Arc::new(Absent),
-            crashes: Crashes::open(&path("crashes"), worker::Exit::Unexplained),
+            holders: Arc::new(LoneHostStub),
+            crashes: CrashCounts::open(&path("crashes"), worker::PreviousExit::Unexplained),
             log: log.clone(),
             limits,
         });

@@ -8,7 +8,7 @@ use mxfleet_admin::Admin;
 use mxfleet_admin::audit::Recorder;
 use mxfleet_admin::desired::Drafts;
 use mxfleet_admin::domains::UncountedHandler;
-use mxfleet_admin::queue::{QueueHandler, retry_for_clients};
+use mxfleet_admin::queue::{QueueHandler, etrn_forwarder};
 use mxfleet_admin::quotas::Quotas;
 use mxfleet_admin::top::LoadHandler;
 use mxfleet_admin::trace::{SEARCHES_MAX, TraceHandler};
@@ -22,8 +22,8 @@ use mxfleet_base::system::public_address::AllowedAddresses;
 use mxfleet_base::telemetry::delivery_log::{DeliveryLog, Format, Target};
 use mxfleet_cluster::{Clock, Cluster, HostId};
 use mxfleet_delivery::client::{self, Client, Roots};
-use mxfleet_delivery::route::{Aliases, HostIdentity, Router, interface_addresses};
-use mxfleet_delivery::worker::{Crashes, QueueManager};
+use mxfleet_delivery::route::{HostIdentity, LoopAddresses, Router, interface_addresses};
+use mxfleet_delivery::worker::{CrashCounts, QueueManager};
 use mxfleet_fleet::JoinedCluster;
 use mxfleet_fleet::copies::{self, Copies};
 use mxfleet_fleet::known_networks::NetworkKeeper;
@@ -31,17 +31,17 @@ use mxfleet_fleet::peers::QueryAll;
 use mxfleet_fleet::stats::StatsHandler;
 use mxfleet_fleet::trace_log::TraceReplicator;
 use mxfleet_inbound::callout::{self, Callout};
-use mxfleet_inbound::connection::{self, Accepted, Admission, Inbound, Serving, TlsIdentity};
+use mxfleet_inbound::connection::{self, Admission, Inbound, OnAccepted, Serving, TlsIdentity};
 use mxfleet_inbound::filter::Filters;
-use mxfleet_inbound::policy::{Guesses, Policy, RejectionMonitor, SpoolShares};
+use mxfleet_inbound::policy::{GuessLimiter, Policy, RejectionMonitor, SpoolShares};
 use mxfleet_reports::blacklist::EventRecorder;
 use mxfleet_reports::trace::Trace;
 use mxfleet_service::customers::mail::Mailer;
 use mxfleet_service::customers::portal::Portal;
 use mxfleet_service::doctor::{self, Doctor};
-use mxfleet_service::health::{self, Listening, Monitor};
+use mxfleet_service::health::{self, ListenAddresses, Monitor};
 use mxfleet_service::incidents::{self, Incidents};
-use mxfleet_service::mx::{self, Acme, MxControllers, TrafficMeter};
+use mxfleet_service::mx::{self, AcmeOptions, MxControllers, TrafficMeter};
 use mxfleet_service::operators::Webhook;
 use mxfleet_service::probe::{self, Prober, Probes};
 use mxfleet_service::retention::Retention;
@@ -52,7 +52,7 @@ use super::delivery::{self, Delivery};
 use super::files::acme_account_file;
 use super::last_exit;
 use super::reload::{ConfigFile, load_certificates};
-use super::stores::{Stores, stats};
+use super::stores::{Stores, open_stats};
 
 /// All components of a node, connected to each other but not yet started.
 pub(super) struct Node {
@@ -95,7 +95,7 @@ impl Node {
         let hostname = &config.node.hostname;
         let fleet = cluster.clone();
         let clock: Clock = Arc::new(move || fleet.settled_time(wall_time()));
-        let stats = stats(&config.node.data_dir, &cluster, &limits);
+        let stats = open_stats(&config.node.data_dir, &cluster, &limits);
         let Stores { spool, recovered, queue_clock, blacklist, trace, verp_records, store } =
             Stores::open(config, node_id, &limits, &cluster, Arc::clone(&clock))?;
         let webhook = webhook(config)?;
@@ -115,18 +115,19 @@ impl Node {
             .with_observer(stats.observer());
         let authenticator =
             Authenticator::new(cluster.clone(), dns.clone(), hostname, Arc::clone(&limits));
-        let (mx_port, own) = (config.delivery.mx_port, own(config));
+        let (mx_port, own) = (config.delivery.mx_port, host_identity(config));
         let router = Router::new(cluster.clone(), dns.clone(), own.clone(), mx_port, &limits)
             .with_verification(config.delivery.verify_domains);
         let tls = Arc::new(TlsIdentity::load(&[])?);
         load_certificates(config, &tls);
-        let client = Client::new(hostname.clone(), Arc::clone(&limits), &roots(config))?
-            .with_certificate(tls.client_certificate())
-            .with_resolver(dns.clone())
-            .with_source_addresses(cluster.clone())
-            .with_login(config.smarthost.clone())
-            .with_store(store.clone())
-            .with_loop_detector(router.clone());
+        let client =
+            Client::new(hostname.clone(), Arc::clone(&limits), &root_certificates(config))?
+                .with_certificate(tls.client_certificate())
+                .with_resolver(dns.clone())
+                .with_source_addresses(cluster.clone())
+                .with_login(config.smarthost.clone())
+                .with_store(store.clone())
+                .with_loop_detector(router.clone());
         let (name, known) = (&config.node.name, KnownNetworks::default());
         let networks = NetworkKeeper::new(cluster.clone(), name, known.clone(), store.clone());
         let delivery = Delivery::new(delivery::Parts {
@@ -142,7 +143,7 @@ impl Node {
             store: store.clone(),
             known: known.clone(),
             holders: Arc::new(copies.clone()),
-            crashes: crashes(config),
+            crashes: open_crash_records(config),
             clock: queue_clock,
             trace: trace.clone(),
             log: log.clone(),
@@ -157,10 +158,10 @@ impl Node {
             store,
             clock,
         };
-        let probes = probes(config, &cluster, router.clone(), &dns)?;
+        let probes = build_probes(config, &cluster, router.clone(), &dns)?;
         let callout =
-            callout(client.clone(), &cluster, router.clone(), &queue, &blacklist, &limits);
-        let policy = policy(&cluster, hostname, &limits, callout, queue.clone());
+            build_callout(client.clone(), &cluster, router.clone(), &queue, &blacklist, &limits);
+        let policy = build_policy(&cluster, hostname, &limits, callout, queue.clone());
         let policy = Arc::new(policy.with_webhook(webhook.is_some()));
         let admission = Admission::new(known, config.smtp.exempt_networks.clone());
         let serving = Serving::default();
@@ -180,7 +181,7 @@ impl Node {
         });
         let dns_command = mx::DnsCommand::new(config);
         let mta_sts = mx::mta_sts::Policies::new(cluster.clone(), dns.clone());
-        let controllers = MxControllers::new(mx::Parts {
+        let controllers = MxControllers::new(mx::MxParts {
             mta_sts: mta_sts.clone(),
             cluster: cluster.clone(),
             mailer: mailer.clone(),
@@ -190,12 +191,12 @@ impl Node {
             node: node_id,
             tsig_key_file: config.tsig_key_file.clone(),
             dns_command: dns_command.clone(),
-            acme: Acme {
+            acme: AcmeOptions {
                 ca_file: config.acme_ca_file.clone(),
                 account_file: acme_account_file(config),
             },
             dns: dns.uncached(),
-            https: client::verified(&roots(config))?,
+            https: client::verifying_tls_config(&root_certificates(config))?,
             allowed: allowed_addresses(config),
             tls: Arc::clone(&tls),
             copies: copies.clone(),
@@ -216,7 +217,7 @@ impl Node {
             admission: admission.clone(),
             policy: Arc::clone(&policy),
             dns: dns.clone(),
-            listening: Listening {
+            listening: ListenAddresses {
                 listeners: own.listeners.clone(),
                 interfaces: own.addresses.clone(),
             },
@@ -238,12 +239,12 @@ impl Node {
             authenticator: Some(authenticator.clone()),
             filters: Some(filters.clone()),
             intake: spool.clone(),
-            accepted: accepted(delivery.clone(), controllers.traffic()),
+            accepted: on_accepted(delivery.clone(), controllers.traffic()),
             tls: Some(Arc::clone(&tls)),
             unlimited_networks: config.smtp.exempt_networks.clone(),
             admission: admission.clone(),
             proxies: config.smtp.proxies.clone(),
-            retry: retry_for_clients(queues.clone()),
+            retry: etrn_forwarder(queues.clone()),
             serving: serving.clone(),
             shares: Some(spool_shares(&cluster, &spool, &limits, queue.clone())),
             log: Some(log.clone()),
@@ -268,7 +269,7 @@ impl Node {
             prober: probes.local().clone(),
             authenticator,
             mailer: mailer.clone(),
-            client: Client::new(hostname.clone(), Arc::clone(&limits), &roots(config))?,
+            client: Client::new(hostname.clone(), Arc::clone(&limits), &root_certificates(config))?,
             reserve_bytes: limits.disk_reserve_bytes,
         };
         let audit = Recorder::new(cluster.clone(), name);
@@ -303,7 +304,7 @@ impl Node {
         };
         let site = Site::new(
             name,
-            site::Parts {
+            site::SiteDependencies {
                 cluster: cluster.clone(),
                 copies: copies.clone(),
                 health,
@@ -349,7 +350,7 @@ impl Node {
 }
 
 /// Returns the callback that counts and queues each message once it is durable in the spool.
-fn accepted(delivery: Delivery, traffic: TrafficMeter) -> Accepted<Queued> {
+fn on_accepted(delivery: Delivery, traffic: TrafficMeter) -> OnAccepted<Queued> {
     Arc::new(move |queued: Queued| {
         traffic.count(&queued.envelope);
         delivery.inbox.count(&queued.envelope);
@@ -357,7 +358,7 @@ fn accepted(delivery: Delivery, traffic: TrafficMeter) -> Accepted<Queued> {
     })
 }
 
-fn callout(
+fn build_callout(
     client: Client,
     cluster: &Cluster,
     router: Router,
@@ -376,21 +377,26 @@ fn callout(
     })
 }
 
-fn probes(config: &Config, cluster: &Cluster, router: Router, dns: &Dns) -> anyhow::Result<Probes> {
-    let prober = Prober::new(probe::Parts {
+fn build_probes(
+    config: &Config,
+    cluster: &Cluster,
+    router: Router,
+    dns: &Dns,
+) -> anyhow::Result<Probes> {
+    let prober = Prober::new(probe::ProberParts {
         cluster: cluster.clone(),
         router,
         dns: dns.clone(),
         hostname: &config.node.hostname,
         limits: &config.limits,
-        roots: &roots(config),
+        roots: &root_certificates(config),
         allow_loopback: config.delivery.allow_loopback_routes,
     })?;
     Ok(Probes::new(cluster.clone(), &config.node.name, prober))
 }
 
 /// Returns this host's names and addresses, by which the router recognizes routing loops.
-fn own(config: &Config) -> HostIdentity {
+fn host_identity(config: &Config) -> HostIdentity {
     HostIdentity {
         names: [config.node.hostname.clone()].into(),
         addresses: interface_addresses(),
@@ -398,7 +404,7 @@ fn own(config: &Config) -> HostIdentity {
         allow_loopback: config.delivery.allow_loopback_routes,
         allowed: allowed_addresses(config),
         protocols: config.delivery.inet_protocols,
-        aliases: Aliases::default(),
+        aliases: LoopAddresses::default(),
     }
 }
 
@@ -407,14 +413,14 @@ fn allowed_addresses(config: &Config) -> AllowedAddresses {
     AllowedAddresses { networks, is_test: config.delivery.allow_loopback_routes }
 }
 
-fn policy(
+fn build_policy(
     cluster: &Cluster,
     hostname: &str,
     limits: &Limits,
     callout: Callout,
     queue: QueueManager,
 ) -> Policy {
-    let guesses = Guesses::new(limits, Box::new(move |to| queue.queued_guesses(to)));
+    let guesses = GuessLimiter::new(limits, Box::new(move |to| queue.queued_guesses(to)));
     let monitor = RejectionMonitor::new(limits.rejections_window, Instant::now());
     let policy = Policy::new(cluster.clone(), vec![hostname.to_owned()]);
     policy.with_monitor(monitor).with_callout(callout).with_guesses(guesses)
@@ -426,7 +432,7 @@ fn spool_shares(
     limits: &Arc<Limits>,
     queue: QueueManager,
 ) -> SpoolShares {
-    let sizes = Box::new(move || queue.schedule(|schedule| schedule.jobs.sizes()));
+    let sizes = Box::new(move || queue.with_schedule(|schedule| schedule.jobs.sizes()));
     SpoolShares::new(cluster.clone(), spool.clone(), Arc::clone(limits), sizes)
 }
 
@@ -436,7 +442,7 @@ fn webhook(config: &Config) -> anyhow::Result<Option<Webhook>> {
     Ok(Some(Webhook::open(file, &roots)?))
 }
 
-fn roots(config: &Config) -> Roots {
+fn root_certificates(config: &Config) -> Roots {
     config.delivery.ca_file.clone().map_or(Roots::System, Roots::File)
 }
 
@@ -453,7 +459,7 @@ fn delivery_log(config: &Config) -> anyhow::Result<DeliveryLog> {
     Ok(log.with_limits(&config.limits, &config.node.data_dir.join("spool"))?)
 }
 
-fn crashes(config: &Config) -> Crashes {
+fn open_crash_records(config: &Config) -> CrashCounts {
     let dir = &config.node.data_dir;
-    Crashes::open(&dir.join("crashes"), last_exit::replace(&dir.join("last-exit")))
+    CrashCounts::open(&dir.join("crashes"), last_exit::read_and_reset(&dir.join("last-exit")))
 }

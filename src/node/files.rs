@@ -17,24 +17,24 @@ use rustix::process::{Gid, Uid};
 /// that other users can access.
 pub fn problems(config: &Config) -> Vec<String> {
     let owner = std::fs::metadata(&config.node.data_dir).map_or(0, |folder| folder.uid());
-    let mut problems = unusable(config);
+    let mut problems = unusable_files(config);
     if problems.is_empty() && owner != 0 && rustix::process::geteuid().is_root() {
-        problems = unusable_for(owner, config).unwrap_or_else(|error| {
+        problems = unusable_files_as_user(owner, config).unwrap_or_else(|error| {
             vec![format!("cannot check the files as the owner of node.data_dir: {error}")]
         });
     }
     let exposed = secret_files(config).into_iter().filter_map(|path| {
         // A missing file was reported above, or is not needed yet.
-        let why = exposed(&std::fs::metadata(&path).ok()?, owner)?;
+        let why = permission_problem(&std::fs::metadata(&path).ok()?, owner)?;
         Some(format!("{} holds a secret and {why}", path.display()))
     });
     problems.extend(exposed);
     problems
 }
 
-/// Runs `unusable` as the user `uid`, because root can read files that the node cannot. The check
+/// Runs `unusable_files` as the user `uid`, because root can read files that the node cannot. The check
 /// runs in a separate thread, since each Linux thread has its own credentials.
-fn unusable_for(uid: u32, config: &Config) -> io::Result<Vec<String>> {
+fn unusable_files_as_user(uid: u32, config: &Config) -> io::Result<Vec<String>> {
     let user = User::from_uid(uid.into())?;
     let (name, groups) = match user {
         Some(user) => (user.name.clone(), getgrouplist(&CString::new(user.name)?, user.gid)?),
@@ -49,20 +49,20 @@ fn unusable_for(uid: u32, config: &Config) -> io::Result<Vec<String>> {
             "the node runs as the user {name}; add that to the group of the file (`adduser {name} \
              GROUP`), and let the group read it"
         );
-        Ok(unusable(config).iter().map(|problem| format!("{problem}; {advice}")).collect())
+        Ok(unusable_files(config).iter().map(|problem| format!("{problem}; {advice}")).collect())
     };
     let checked = std::thread::scope(|scope| scope.spawn(check).join());
     checked.unwrap_or_else(|_| Err(io::Error::other("the check has failed")))
 }
 
 /// Returns a message for each certificate, key, password or program that this process cannot use.
-pub(super) fn unusable(config: &Config) -> Vec<String> {
+pub(super) fn unusable_files(config: &Config) -> Vec<String> {
     let certificates = certificate_files(config).into_iter();
     let faults = certificates.filter_map(|pair| TlsIdentity::read(&[pair]).err());
     let mut problems: Vec<String> =
         faults.map(|fault| format!("smtp.certificates: {fault}")).collect();
-    problems.extend(key_problem(config));
-    problems.extend(mx::DnsCommand::problem(config));
+    problems.extend(tsig_key_problem(config));
+    problems.extend(mx::DnsCommand::config_problem(config));
     problems.extend(config.smarthost.as_ref().and_then(|login| {
         let fault = read_password(&login.password_file).err()?;
         Some(format!("smarthost.password_file: {}: {fault}", login.password_file.display()))
@@ -72,7 +72,7 @@ pub(super) fn unusable(config: &Config) -> Vec<String> {
 
 /// Returns why the TSIG key for DNS updates is unusable, if it is. A node can run without the key,
 /// but cannot move MX names as leader.
-pub(super) fn key_problem(config: &Config) -> Option<String> {
+pub(super) fn tsig_key_problem(config: &Config) -> Option<String> {
     let fault = mx::check_tsig_key(config.tsig_key_file.as_deref()?).err()?;
     Some(format!("dns.tsig_key_file: {fault}"))
 }
@@ -91,7 +91,7 @@ fn secret_files(config: &Config) -> Vec<PathBuf> {
 /// Returns a message with a remedy if other users can access a secret file. `owner` is the node's
 /// user ID. A file of root may be group-readable, which gives a service a key that it cannot
 /// change.
-fn exposed(file: &Metadata, owner: u32) -> Option<String> {
+fn permission_problem(file: &Metadata, owner: u32) -> Option<String> {
     let mode = file.mode() & 0o777;
     let is_service_group = file.uid() == 0 && file.gid() != 0;
     let allowed = if is_service_group { 0o740 } else { 0o700 };

@@ -9,19 +9,19 @@ use std::io::{self, Read as _, Seek as _, Write as _};
 use std::path::Path;
 use std::sync::Arc;
 
-use mxfleet_delivery::worker::Exit;
+use mxfleet_delivery::worker::PreviousExit;
 use signal_hook::consts::SIGABRT;
 
 /// Returns how the previous process ended, and resets the file at `path` to record how this process
 /// ends.
-pub(super) fn replace(path: &Path) -> Exit {
-    try_replace(path).unwrap_or_else(|error| {
+pub(super) fn read_and_reset(path: &Path) -> PreviousExit {
+    try_read_and_reset(path).unwrap_or_else(|error| {
         tracing::warn!(%error, "cannot record crashes, so a poison message is held later");
-        Exit::Unexplained
+        PreviousExit::Unexplained
     })
 }
 
-fn try_replace(path: &Path) -> io::Result<Exit> {
+fn try_read_and_reset(path: &Path) -> io::Result<PreviousExit> {
     let mut file =
         File::options().read(true).write(true).create(true).truncate(false).open(path)?;
     let (mut record, oom_kills) = (Vec::new(), oom_kills().unwrap_or(0));
@@ -32,15 +32,15 @@ fn try_replace(path: &Path) -> io::Result<Exit> {
     file.set_len(size_of::<u64>() as u64)?;
     signal_hook::low_level::pipe::register(SIGABRT, file)?;
     signal_hook::flag::register_conditional_default(SIGABRT, Arc::new(true.into()))?;
-    Ok(judge(&record, oom_kills))
+    Ok(classify_exit(&record, oom_kills))
 }
 
-fn judge(record: &[u8], oom_kills: u64) -> Exit {
+fn classify_exit(record: &[u8], oom_kills: u64) -> PreviousExit {
     match record.split_first_chunk() {
         Some((before, aborts)) if !aborts.is_empty() || oom_kills > u64::from_le_bytes(*before) => {
-            Exit::Crash
+            PreviousExit::Crash
         }
-        Some(_) | None => Exit::Unexplained,
+        Some(_) | None => PreviousExit::Unexplained,
     }
 }
 
@@ -57,10 +57,14 @@ mod tests {
     #[test]
     fn only_an_abort_or_a_new_victim_of_the_oom_killer_is_a_crash() {
         let started = 3_u64.to_le_bytes();
-        assert_eq!(judge(&[&started[..], b"X"].concat(), 3), Exit::Crash);
-        assert_eq!(judge(&started, 4), Exit::Crash);
-        assert_eq!(judge(&started, 3), Exit::Unexplained);
-        assert_eq!(judge(&started, 0), Exit::Unexplained, "the machine has restarted");
-        assert_eq!(judge(b"", 4), Exit::Unexplained);
+        assert_eq!(classify_exit(&[&started[..], b"X"].concat(), 3), PreviousExit::Crash);
+        assert_eq!(classify_exit(&started, 4), PreviousExit::Crash);
+        assert_eq!(classify_exit(&started, 3), PreviousExit::Unexplained);
+        assert_eq!(
+            classify_exit(&started, 0),
+            PreviousExit::Unexplained,
+            "the machine has restarted"
+        );
+        assert_eq!(classify_exit(b"", 4), PreviousExit::Unexplained);
     }
 }

@@ -19,7 +19,7 @@ use futures_util::future::BoxFuture;
 use mxfleet_admin::http::metrics::{self, Sources};
 use mxfleet_admin::http::public::{self, Endpoint, Health};
 use mxfleet_base::config::{Config, Limits};
-use mxfleet_base::system::supervisor::{self, Inherited};
+use mxfleet_base::system::supervisor::{self, InheritedSockets};
 use mxfleet_base::system::{pid_file, private};
 use mxfleet_cluster::{Cluster, tick};
 use mxfleet_fleet::outbound::OutboundReporter;
@@ -38,22 +38,22 @@ use tokio_util::sync::CancellationToken;
 use build::Node;
 use listen::{Listeners, listen};
 use reload::ConfigFile;
-use renewal::Renewal;
+use renewal::CertificateWatcher;
 
 /// How often the spool's disk is checked for a hung write, and tested if Raft has stopped.
-const DISK_TEST_EVERY: Duration = Duration::from_secs(2);
+const DISK_TEST_INTERVAL: Duration = Duration::from_secs(2);
 /// The number of disk tests that must fail in a row before the node exits. Network storage returns
 /// errors for a few seconds during a path failover.
-const DISK_TESTS_MAX: u32 = 5;
+const DISK_FAILURES_MAX: u32 = 5;
 /// The time that the log thread gets to write the reason before the process exits abruptly.
-const LAST_LINE_PAUSE: Duration = Duration::from_secs(1);
+const EXIT_LOG_DELAY: Duration = Duration::from_secs(1);
 
 type Tasks = JoinSet<anyhow::Result<()>>;
 
 /// An error that would recur after a restart, so the supervisor should not restart the node.
 #[derive(Debug, thiserror::Error)]
 #[error("{0}")]
-pub struct Permanent(String);
+pub struct PermanentError(String);
 
 /// Runs a node until SIGTERM or SIGINT, then shuts it down. `file` is the configuration file, and
 /// `inherited` has the sockets that a supervisor has opened.
@@ -64,9 +64,9 @@ pub struct Permanent(String);
 /// # Errors
 ///
 /// Fails if the node cannot start (as with an unusable data folder or listen address), if a task or
-/// the disk fails later, or if the shutdown fails. The error is a `Permanent` if a restart would
+/// the disk fails later, or if the shutdown fails. The error is a `PermanentError` if a restart would
 /// not help.
-pub fn run(config: Config, file: &Path, inherited: Inherited) -> anyhow::Result<()> {
+pub fn run(config: Config, file: &Path, inherited: InheritedSockets) -> anyhow::Result<()> {
     let runtime = |name| Builder::new_multi_thread().thread_name(name).enable_all().build();
     let (main, inbound) = (runtime("main")?, runtime("inbound")?);
     main.block_on(serve(config, file, inherited, inbound.handle()))
@@ -75,7 +75,7 @@ pub fn run(config: Config, file: &Path, inherited: Inherited) -> anyhow::Result<
 async fn serve(
     config: Config,
     file: &Path,
-    inherited: Inherited,
+    inherited: InheritedSockets,
     inbound: &Handle,
 ) -> anyhow::Result<()> {
     let mut file = ConfigFile::new(file)?;
@@ -95,7 +95,7 @@ async fn serve(
         // The failure is polled first, so that a program that is too old for the replicated state
         // does not open the spool.
         biased;
-        error = joined.cluster.failed() => anyhow::bail!(Permanent(error)),
+        error = joined.cluster.wait_for_fatal_error() => anyhow::bail!(PermanentError(error)),
         () = catch_up(&joined.cluster, &config.limits, ) => {}
         () = signals.stop() => return Ok(()),
     }
@@ -112,14 +112,14 @@ async fn serve(
         outbound.run(token).await;
         Ok(())
     });
-    let renewal = Renewal::new(files::certificate_files(&config), Arc::clone(&node.tls));
+    let renewal = CertificateWatcher::new(files::certificate_files(&config), Arc::clone(&node.tls));
     tasks.spawn(renewal.clone().run(stop.clone()));
     tracing::info!(
         smtp = ?config.smtp.listen,
         admin = %config.admin_socket.display(),
         "node {} ({}) accepts mail", config.node.name, config.node.hostname
     );
-    warn_of_gaps(&config, &node.cluster);
+    warn_of_incomplete_setup(&config, &node.cluster);
     supervisor::notify_ready();
     let running = wait_for_signal(&node, &mut signals, &mut tasks, &mut file, &renewal);
     let mut outcome = tokio::select! {
@@ -160,8 +160,8 @@ async fn catch_up(cluster: &Cluster, limits: &Limits) {
 }
 
 /// Logs a message if the key for DNS updates is unusable or `service.operators` is not set.
-fn warn_of_gaps(config: &Config, cluster: &Cluster) {
-    if let Some(problem) = files::key_problem(config) {
+fn warn_of_incomplete_setup(config: &Config, cluster: &Cluster) {
+    if let Some(problem) = files::tsig_key_problem(config) {
         tracing::error!(
             "{problem}; no MX name can move while this node is the leader. The file is read again \
              at the next change"
@@ -297,7 +297,7 @@ impl Node {
         let is_leaving = move || !serving.is_serving() && !fleet.view().hosts().is_standby();
         let (moves, wanted) = tokio::sync::mpsc::channel(Mover::REQUESTS_MAX);
         let health = self.admin.health.clone();
-        let mover = Mover::new(cluster, queue.clone(), move || health.receivers(), moves);
+        let mover = Mover::new(cluster, queue.clone(), move || health.transfer_targets(), moves);
         spawn(Box::pin(stop.clone().run_until_cancelled_owned(mover.run()).map(drop)));
         self.copies.start(queue, Box::new(is_leaving), wanted, stop.clone());
     }
@@ -312,8 +312,8 @@ impl Node {
             log.flush(timeout);
             // Results witnessed for other hosts go into this host's trace, because their owners can
             // no longer be asked whether a replica has them.
-            for owner in trace.witnessed().into_keys() {
-                trace.settle(owner, |_| false, Duration::ZERO);
+            for owner in trace.witnessed_hosts().into_keys() {
+                trace.settle_witnessed(owner, |_| false, Duration::ZERO);
             }
             if !trace.flush(timeout) {
                 tracing::error!("cannot write the last records of the trace");
@@ -345,9 +345,9 @@ async fn wait_for_signal(
     signals: &mut Signals,
     tasks: &mut Tasks,
     file: &mut ConfigFile,
-    renewal: &Renewal,
+    renewal: &CertificateWatcher,
 ) -> anyhow::Result<()> {
-    let mut disk_failure = std::pin::pin!(disk_failure(node));
+    let mut disk_failure = std::pin::pin!(wait_for_disk_failure(node));
     loop {
         tokio::select! {
             _ = signals.terminate.recv() => return Ok(()),
@@ -357,7 +357,7 @@ async fn wait_for_signal(
                 file.reload(renewal, &node.dns, &node.dns_command, &node.log);
                 supervisor::notify_ready();
             }
-            error = node.cluster.failed() => anyhow::bail!(Permanent(error)),
+            error = node.cluster.wait_for_fatal_error() => anyhow::bail!(PermanentError(error)),
             error = &mut disk_failure => anyhow::bail!("Raft and the spool have failed: {error}"),
             Some(ended) = tasks.join_next() => {
                 ended.context("a task panicked")??;
@@ -369,16 +369,16 @@ async fn wait_for_signal(
 
 /// Waits until Raft has stopped and the spool's disk keeps failing too. Such a node cannot deliver
 /// its mail, and other hosts take the mail over only if the node exits.
-async fn disk_failure(node: &Node) -> SpoolError {
+async fn wait_for_disk_failure(node: &Node) -> SpoolError {
     let mut failures = 0;
     loop {
-        tick(DISK_TEST_EVERY).await;
+        tick(DISK_TEST_INTERVAL).await;
         if node.cluster.raft_failure().is_some()
             && node.spool.test_disk().await.is_err()
             && let Err(error @ SpoolError::Disk(_)) = node.spool.flush().await
         {
             failures += 1;
-            if failures == DISK_TESTS_MAX {
+            if failures == DISK_FAILURES_MAX {
                 return error;
             }
         } else {
@@ -391,13 +391,13 @@ async fn disk_failure(node: &Node) -> SpoolError {
 /// no mail while this one answers them. An orderly shutdown would wait for that write.
 async fn exit_if_disk_hangs(spool: Spool, limit: Duration) {
     while spool.busy_for() < limit {
-        tick(DISK_TEST_EVERY).await;
+        tick(DISK_TEST_INTERVAL).await;
     }
     tracing::error!(
         "a write to the spool has hung for {} seconds (limits.disk_hang_timeout); exiting, so that \
          other hosts deliver the mail of this one",
         limit.as_secs()
     );
-    tokio::time::sleep(LAST_LINE_PAUSE).await;
+    tokio::time::sleep(EXIT_LOG_DELAY).await;
     std::process::exit(1);
 }

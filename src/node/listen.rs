@@ -6,13 +6,13 @@ use std::net::{Ipv4Addr, Ipv6Addr, SocketAddr};
 use anyhow::Context as _;
 use mxfleet_admin::http::public::Networks;
 use mxfleet_base::config::Config;
-use mxfleet_base::system::supervisor::Inherited;
+use mxfleet_base::system::supervisor::InheritedSockets;
 use mxfleet_inbound::connection;
 use rustix::io::Errno;
 use tokio::net::{TcpListener, UnixListener};
 use tokio::runtime::Handle;
 
-use super::Permanent;
+use super::PermanentError;
 
 /// All listening sockets of a node, which are bound before its tasks start.
 pub(super) struct Listeners {
@@ -30,14 +30,14 @@ pub(super) struct Listeners {
 /// configured, and is an error otherwise.
 pub(super) fn listen(
     config: &Config,
-    mut inherited: Inherited,
+    mut inherited: InheritedSockets,
     inbound: &Handle,
 ) -> anyhow::Result<Listeners> {
     let console = config.console.as_ref().map(|console| console.listen);
     let others = [config.http, console, config.metrics].into_iter().flatten();
     let all: Vec<SocketAddr> = config.smtp.listen.iter().copied().chain(others).collect();
     if let Some(address) = inherited.addresses().find(|address| !all.contains(address)) {
-        anyhow::bail!(Permanent(format!(
+        anyhow::bail!(PermanentError(format!(
             "the supervisor has passed a socket for {address}, but the configuration has no \
              listener with this address"
         )));

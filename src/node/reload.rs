@@ -15,7 +15,7 @@ use mxfleet_service::health::{Check, Problem, Severity};
 use mxfleet_service::mx::DnsCommand;
 
 use super::files::{self, certificate_files};
-use super::renewal::Renewal;
+use super::renewal::CertificateWatcher;
 
 /// The configuration file and its contents when it was last applied.
 pub(super) struct ConfigFile {
@@ -26,46 +26,46 @@ pub(super) struct ConfigFile {
 impl ConfigFile {
     /// Reads the configuration file that the node was started with.
     pub(super) fn new(path: &Path) -> std::io::Result<Self> {
-        record(true);
+        update_reload_metrics(true);
         Ok(Self { path: path.to_owned(), text: text_file::read(path)? })
     }
 
     /// Returns the health check that reports what the file configures but is not in effect.
     pub(super) fn checker(&self) -> Arc<dyn Fn() -> Vec<Problem> + Send + Sync> {
         let (path, started) = (self.path.clone(), self.text.clone());
-        Arc::new(move || not_in_effect(&path, &started))
+        Arc::new(move || config_problems(&path, &started))
     }
 
     /// Reads and validates the file, and applies the changes that need no restart. If anything is
     /// invalid, nothing changes.
     pub(super) fn reload(
         &mut self,
-        tls: &Renewal,
+        tls: &CertificateWatcher,
         dns: &Dns,
         command: &DnsCommand,
         log: &DeliveryLog,
     ) {
         let applied = self.apply(tls, dns, command, log);
-        record(applied.is_ok());
+        update_reload_metrics(applied.is_ok());
         if let Err(problems) = applied {
             for problem in problems {
                 tracing::error!("{}: {problem}", self.path.display());
             }
             tracing::error!("invalid configuration; the previous one remains in effect");
-            self.reopen(log);
+            self.reopen_delivery_log(log);
         }
     }
 
     /// Reopens the delivery log after a failed reload, because logrotate may have renamed the file
     /// and will delete it.
-    fn reopen(&self, log: &DeliveryLog) {
+    fn reopen_delivery_log(&self, log: &DeliveryLog) {
         let old = config::check(&self.text).ok().and_then(|config| config.log.deliveries);
-        old.into_iter().for_each(|path| log.replace(Target::File(path)));
+        old.into_iter().for_each(|path| log.set_target(Target::File(path)));
     }
 
     fn apply(
         &mut self,
-        tls: &Renewal,
+        tls: &CertificateWatcher,
         dns: &Dns,
         command: &DnsCommand,
         log: &DeliveryLog,
@@ -80,11 +80,11 @@ impl ConfigFile {
         // A failure to reopen the log does not fail the reload, which could leave an expired
         // certificate in use.
         if let Some(path) = &config.log.deliveries {
-            log.replace(Target::File(path.clone()));
+            log.set_target(Target::File(path.clone()));
         }
         let changes = changes(&self.text, &text);
         for change in &changes {
-            let when = if is_applied(change) { "now" } else { "after a restart" };
+            let when = if is_applied_by_reload(change) { "now" } else { "after a restart" };
             tracing::info!("configuration changed, effective {when}: {change}");
         }
         if changes.is_empty() {
@@ -97,8 +97,8 @@ impl ConfigFile {
 
 /// Returns a problem for whatever the file at `path` configures that is invalid, unusable or
 /// waiting for a restart. `started` is the file's text at startup. Blocks on file I/O.
-fn not_in_effect(path: &Path, started: &str) -> Vec<Problem> {
-    let problem = |cause, remedy| Severity::Degraded.of(Check::Configuration, cause, remedy);
+fn config_problems(path: &Path, started: &str) -> Vec<Problem> {
+    let problem = |cause, remedy| Severity::Degraded.problem(Check::Configuration, cause, remedy);
     let read = text_file::read(path).map_err(|error| error.to_string()).and_then(|text| {
         let first = |all: Vec<_>| all.first().map(ToString::to_string).unwrap_or_default();
         Ok((config::check(&text).map_err(first)?, text))
@@ -114,9 +114,10 @@ fn not_in_effect(path: &Path, started: &str) -> Vec<Problem> {
         }
     };
     let remedy = "Correct the file, let the node's user read it, and reload the node.";
-    let unusable = files::unusable(&config).into_iter();
+    let unusable = files::unusable_files(&config).into_iter();
     let unusable = unusable.map(|why| problem(format!("a file cannot be used: {why}"), remedy));
-    let waiting = changes(started, &text).into_iter().filter(|change| !is_applied(change));
+    let waiting =
+        changes(started, &text).into_iter().filter(|change| !is_applied_by_reload(change));
     let waiting: Vec<String> = waiting.map(|change| change.key).collect();
     let restart = (!waiting.is_empty()).then(|| {
         problem(
@@ -128,21 +129,21 @@ fn not_in_effect(path: &Path, started: &str) -> Vec<Problem> {
 }
 
 /// Returns whether `change` takes effect on reload, without a restart.
-fn is_applied(change: &Change) -> bool {
-    change.is_reloaded() || (change.key == "log.deliveries" && change.new.is_some())
+fn is_applied_by_reload(change: &Change) -> bool {
+    change.is_reloadable() || (change.key == "log.deliveries" && change.new.is_some())
 }
 
 /// Loads the certificates at startup. An unusable certificate is skipped, so that the node can
 /// still accept mail, and triggers the alert for failed reloads.
 pub(super) fn load_certificates(config: &Config, tls: &TlsIdentity) {
     for error in tls.renew(&certificate_files(config)) {
-        record(false);
+        update_reload_metrics(false);
         tracing::error!("smtp.certificates: {error}; continuing without this certificate");
     }
 }
 
 /// Records in the metrics whether loading the configuration succeeded.
-fn record(success: bool) {
+fn update_reload_metrics(success: bool) {
     METRICS.config_last_reload_successful.set(success.into());
     if success {
         let now = i64::try_from(wall_time().secs()).unwrap_or(i64::MAX);

@@ -13,16 +13,16 @@ use tokio_util::sync::CancellationToken;
 
 /// How often the certificate files are read. A change is loaded only after two identical reads, so
 /// that a certificate is not loaded before its key and chain are written.
-const CHECK_EVERY: Duration = Duration::from_secs(3);
+const POLL_INTERVAL: Duration = Duration::from_secs(3);
 
 /// Watches the configured certificate files, and reloads them on change. Clones share their state.
 #[derive(Clone)]
-pub(super) struct Renewal {
+pub(super) struct CertificateWatcher {
     files: Arc<Mutex<Vec<CertificateFiles>>>,
     tls: Arc<TlsIdentity>,
 }
 
-impl Renewal {
+impl CertificateWatcher {
     pub(super) fn new(files: Vec<CertificateFiles>, tls: Arc<TlsIdentity>) -> Self {
         Self { files: Arc::new(Mutex::new(files)), tls }
     }
@@ -39,7 +39,7 @@ impl Renewal {
     /// Polls the certificate files for changes until `stop` is canceled.
     pub(super) async fn run(self, stop: CancellationToken) -> anyhow::Result<()> {
         let (mut seen, mut used) = (None, None);
-        while stop.run_until_cancelled(tick(CHECK_EVERY)).await.is_some() {
+        while stop.run_until_cancelled(tick(POLL_INTERVAL)).await.is_some() {
             let files = self.files.lock().clone();
             let read = tokio::task::spawn_blocking(move || (digest(&files), files));
             let Some(read) = stop.run_until_cancelled(read).await else { break };

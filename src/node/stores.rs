@@ -43,7 +43,7 @@ impl Stores {
         spool.use_clock(Arc::clone(&queue_clock));
         let outbox = data_dir.join("outbox");
         let blacklist = EventRecorder::open(&outbox, node_id, &spool.ids(), limits)?;
-        let trace = trace(data_dir, limits).context("cannot write the trace")?;
+        let trace = open_trace(data_dir, limits).context("cannot write the trace")?;
         let store = Store::new(data_dir.join("store"), Arc::clone(&clock), limits);
         let verp_records = VerpRecords::open(&data_dir.join("returns"), clock);
         Ok(Self { spool, recovered, queue_clock, blacklist, trace, verp_records, store })
@@ -51,14 +51,14 @@ impl Stores {
 }
 
 /// The trace may use the disk's size divided by this number, so that it does not displace mail.
-const TRACE_PART: u64 = 10;
+const TRACE_DISK_DIVISOR: u64 = 10;
 
-fn trace(data_dir: &Path, limits: &Limits) -> std::io::Result<Trace> {
+fn open_trace(data_dir: &Path, limits: &Limits) -> std::io::Result<Trace> {
     let disk = rustix::fs::statvfs(data_dir)?;
     let disk_bytes = disk.f_blocks.saturating_mul(disk.f_frsize);
     let limits = TraceLimits {
         events_max: limits.trace_events_max,
-        bytes_max: limits.trace_bytes_max.min(disk_bytes / TRACE_PART),
+        bytes_max: limits.trace_bytes_max.min(disk_bytes / TRACE_DISK_DIVISOR),
         // The spool stops accepting mail at the disk reserve, so the trace must stop writing
         // earlier.
         reserve_bytes: limits.disk_reserve_bytes.saturating_mul(2),
@@ -67,12 +67,12 @@ fn trace(data_dir: &Path, limits: &Limits) -> std::io::Result<Trace> {
 }
 
 /// Creates the statistics. Like the trace, they stop writing before the disk is too full for mail.
-pub(super) fn stats(data_dir: &Path, cluster: &Cluster, limits: &Limits) -> Stats {
+pub(super) fn open_stats(data_dir: &Path, cluster: &Cluster, limits: &Limits) -> Stats {
     let (path, trace) = (data_dir.join("stats.sqlite"), std::fs::read_dir(data_dir.join("trace")));
     let had_mail = !path.exists() && trace.is_ok_and(|mut days| days.next().is_some());
     let stats = Stats::new(cluster.clone(), path, limits.disk_reserve_bytes.saturating_mul(2));
     if had_mail {
-        stats.begin();
+        stats.mark_counting_start();
     }
     stats
 }

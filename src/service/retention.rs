@@ -16,7 +16,7 @@ use serde::{Deserialize, Serialize};
 use tokio_util::sync::CancellationToken;
 
 /// Interval between two deletions of old records.
-const EVERY: Duration = Duration::from_hours(1);
+const EXPIRY_INTERVAL: Duration = Duration::from_hours(1);
 
 /// The stores of this node that hold personal data, for expiry and erasure. Clones share them.
 #[derive(Clone)]
@@ -64,7 +64,7 @@ pub struct Erased {
 impl Retention {
     /// Deletes expired records every hour, until `stop` is canceled.
     pub async fn run(self, stop: CancellationToken) {
-        let mut every = tokio::time::interval(EVERY);
+        let mut every = tokio::time::interval(EXPIRY_INTERVAL);
         while stop.run_until_cancelled(every.tick()).await.is_some() {
             let this = self.clone();
             match tokio::task::spawn_blocking(move || this.expire()).await {

@@ -17,7 +17,7 @@ use super::shared::Shared;
 const BUFFER_KEPT_BYTES: usize = 1024 * 1024;
 
 /// The segment file that is being appended to, with a buffer of unwritten records.
-pub(super) struct Active {
+pub(super) struct ActiveSegment {
     pub(super) segment: u32,
     salt: u64,
     file: Arc<dyn SpoolFile>,
@@ -29,7 +29,7 @@ pub(super) struct Active {
     buffer: Vec<u8>,
 }
 
-impl Active {
+impl ActiveSegment {
     /// Creates a segment file, syncs the file and its directory, and adds the segment to the index.
     pub(super) fn create(shared: &Shared, header: &SegmentHeader) -> io::Result<Self> {
         let path = shared.segment_path(header.segment);
@@ -38,7 +38,7 @@ impl Active {
         let made = (|| {
             match file.preallocate(capacity) {
                 // Preallocation is only an optimization, and a full disk raises its own alert.
-                Err(error) if is_optional(&error) => {}
+                Err(error) if may_skip_preallocation(&error) => {}
                 other => other?,
             }
             file.write_at(0, &header.encode())?;
@@ -55,7 +55,7 @@ impl Active {
         let segment = Segment { salt: header.salt, end, ..Segment::default() };
         index.segments.insert(header.segment, segment);
         for cut in &header.cuts {
-            index.segments.replaced(cut.segment, header.segment);
+            index.segments.note_replaced(cut.segment, header.segment);
         }
         drop(index);
         Ok(Self {
@@ -75,13 +75,13 @@ impl Active {
     }
 
     /// Returns the location that the next record will have.
-    pub(super) fn next(&self) -> Location {
+    pub(super) fn next_location(&self) -> Location {
         Location { segment: self.segment, offset: self.end() }
     }
 
     /// Returns the offset after the last record, including buffered records.
     pub(super) fn end(&self) -> u32 {
-        self.written + super::codec::count(self.buffer.len())
+        self.written + super::codec::stored_len(self.buffer.len())
     }
 
     pub(super) fn synced_end(&self) -> u32 {
@@ -100,7 +100,7 @@ impl Active {
 
     /// Appends a record to the buffer, and returns its location.
     pub(super) fn put(&mut self, header: &RecordHeader, meta: &[u8], text: &[u8]) -> Location {
-        let at = self.next();
+        let at = self.next_location();
         header.encode(self.salt, at.offset, &mut self.buffer);
         self.buffer.extend_from_slice(meta);
         self.buffer.extend_from_slice(text);
@@ -141,10 +141,10 @@ impl Active {
             segment.sealed = true;
             segment.suspect = suspect;
         }
-        shared.housekeeping.ring();
+        shared.housekeeping.notify();
     }
 }
 
-fn is_optional(error: &io::Error) -> bool {
+fn may_skip_preallocation(error: &io::Error) -> bool {
     matches!(error.kind(), io::ErrorKind::StorageFull | io::ErrorKind::Unsupported)
 }

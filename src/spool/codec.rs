@@ -35,21 +35,21 @@ impl<'a> Input<'a> {
     }
 
     /// Reads a byte string that is prefixed with its 32-bit length.
-    pub(super) fn counted(&mut self) -> Option<&'a [u8]> {
+    pub(super) fn length_prefixed(&mut self) -> Option<&'a [u8]> {
         let size = self.u32()?;
         self.bytes(usize::try_from(size).ok()?)
     }
 }
 
-/// Appends `bytes` prefixed with their length, for [`Input::counted`].
-pub(super) fn put_counted(out: &mut Vec<u8>, bytes: &[u8]) {
-    out.extend_from_slice(&count(bytes.len()).to_le_bytes());
+/// Appends `bytes` prefixed with their length, for [`Input::length_prefixed`].
+pub(super) fn put_length_prefixed(out: &mut Vec<u8>, bytes: &[u8]) {
+    out.extend_from_slice(&stored_len(bytes.len()).to_le_bytes());
     out.extend_from_slice(bytes);
 }
 
 /// Converts a length to its stored 32-bit form. All spool data is far below 4 GiB (see
 /// `SpoolError::TooLarge`). A larger length saturates, so it is read back as too long for its
 /// record, never as shorter.
-pub(super) fn count(size: usize) -> u32 {
+pub(super) fn stored_len(size: usize) -> u32 {
     u32::try_from(size).unwrap_or(u32::MAX)
 }

@@ -10,10 +10,10 @@ use tokio::sync::oneshot;
 
 use super::format::{Kind, Location, RecordHeader};
 use super::item::UpdateItem;
-use super::queue::{Copy, CopyOf, Request};
-use super::read::{Care, Fault, Reader, Snapshot};
-use super::record::{self, Part};
-use super::scan::{Depth, Scan, ScannedPart};
+use super::queue::{CompactionRequest, LiveRecord, Request};
+use super::read::{Fault, ReadMode, Reader, Snapshot};
+use super::record::{self, ChunkLocation};
+use super::scan::{Scan, ScanDepth, ScannedPart};
 use super::shared::Shared;
 use super::{EntryId, quarantine};
 
@@ -27,25 +27,25 @@ pub(super) fn compact(shared: &Arc<Shared>, number: u32) -> io::Result<bool> {
     let found = shared.index.lock().segments.get(number).cloned();
     let Some(segment) = found else { return Ok(true) };
     let file = shared.open_segment(number)?;
-    let mut scan = Scan::new(file, segment.salt, u64::from(segment.end), Depth::Meta);
-    let mut run = Run::new(shared, number);
+    let mut scan = Scan::new(file, segment.salt, u64::from(segment.end), ScanDepth::Meta);
+    let mut run = Compaction::new(shared, number);
     while let Some(found) = scan.next()? {
         if shared.housekeeping.is_stopped() {
             return Ok(false);
         }
         match found {
-            ScannedPart::Record { at, header, meta } => run.record(at, &header, meta)?,
+            ScannedPart::Record { at, header, meta } => run.copy_record(at, &header, meta)?,
             // A valid header identifies a damaged record, so that an entry can be quarantined by
             // its ID. Without a header the record is unknown, and the segment must stay.
             ScannedPart::Bad(bad) => match bad.header {
                 Some(header) => {
-                    run.damaged(Location { segment: number, offset: bad.at }, &header)?
+                    run.handle_damaged(Location { segment: number, offset: bad.at }, &header)?
                 }
                 None => run.failed = true,
             },
         }
     }
-    run.settle();
+    run.await_replies();
     let mut index = shared.index.lock();
     let Some(segment) = index.segments.get_mut(number) else { return Ok(true) };
     if run.failed {
@@ -57,7 +57,7 @@ pub(super) fn compact(shared: &Arc<Shared>, number: u32) -> io::Result<bool> {
 }
 
 /// The state of one compaction pass over a segment.
-struct Run<'a> {
+struct Compaction<'a> {
     shared: &'a Arc<Shared>,
     number: u32,
     /// The writer's pending replies. `window` is the total size of their records.
@@ -69,7 +69,7 @@ struct Run<'a> {
     failed: bool,
 }
 
-impl<'a> Run<'a> {
+impl<'a> Compaction<'a> {
     fn new(shared: &'a Arc<Shared>, number: u32) -> Self {
         Self {
             shared,
@@ -82,13 +82,13 @@ impl<'a> Run<'a> {
         }
     }
 
-    fn record(&mut self, at: u32, header: &RecordHeader, meta: Vec<u8>) -> io::Result<()> {
+    fn copy_record(&mut self, at: u32, header: &RecordHeader, meta: Vec<u8>) -> io::Result<()> {
         let here = Location { segment: self.number, offset: at };
         let id = header.id;
         match header.kind {
             Kind::Message | Kind::Commit => {
                 if self.shared.index.lock().get(id).is_some_and(|entry| entry.home == here) {
-                    self.entry(id)?;
+                    self.copy_entry(id)?;
                 }
             }
             Kind::Chunk => {
@@ -100,14 +100,14 @@ impl<'a> Run<'a> {
                     .iter()
                     .any(|part| part.segment == self.number && part.offset == at);
                 if of_entry {
-                    self.entry(id)?;
+                    self.copy_entry(id)?;
                 }
             }
             Kind::Update if !header.ends => {
                 if let Some((_, update)) = record::decode_update_meta(&meta) {
                     let item = UpdateItem::from(&update);
-                    if self.shared.index.lock().needs_update(id, item, here) {
-                        self.send(CopyOf::Update { id, update, from: here }, RECORD_BYTES);
+                    if self.shared.index.lock().is_latest_update(id, item, here) {
+                        self.send(LiveRecord::Update { id, update, from: here }, RECORD_BYTES);
                     }
                 }
             }
@@ -117,7 +117,10 @@ impl<'a> Run<'a> {
                 if exists && home != self.number {
                     // The writer refuses this end record while a newer entry with the same ID is in
                     // the spool.
-                    self.send(CopyOf::Ending { kind: header.kind, id, meta, home }, RECORD_BYTES);
+                    self.send(
+                        LiveRecord::Ending { kind: header.kind, id, meta, home },
+                        RECORD_BYTES,
+                    );
                 }
             }
         }
@@ -125,7 +128,7 @@ impl<'a> Run<'a> {
     }
 
     /// Handles a record with a valid header and a damaged body.
-    fn damaged(&mut self, here: Location, header: &RecordHeader) -> io::Result<()> {
+    fn handle_damaged(&mut self, here: Location, header: &RecordHeader) -> io::Result<()> {
         let is_home =
             self.shared.index.lock().get(header.id).is_some_and(|entry| entry.home == here);
         if is_home {
@@ -139,19 +142,20 @@ impl<'a> Run<'a> {
     /// Copies an entry with its updates folded in. Of a large message, only the chunks in this
     /// segment are copied. Moving all chunks would leave a message that spans two segments in new
     /// sparse segments each time, so it would be moved forever.
-    fn entry(&mut self, id: EntryId) -> io::Result<()> {
+    fn copy_entry(&mut self, id: EntryId) -> io::Result<()> {
         let Some(snapshot) = Snapshot::of(self.shared, id) else { return Ok(()) };
         let mut reader = Reader::new(self.shared);
-        let copied = match reader.stored(&snapshot, Care::Exact) {
+        let copied = match reader.read_entry(&snapshot, ReadMode::Exact) {
             Ok(stored) => {
-                let here = |part: &&Part| part.segment == self.number;
-                let moving: Vec<Part> = stored.parts.iter().filter(here).copied().collect();
+                let here = |part: &&ChunkLocation| part.segment == self.number;
+                let moving: Vec<ChunkLocation> =
+                    stored.parts.iter().filter(here).copied().collect();
                 let sent = moving.iter().try_for_each(|part| {
                     let text = reader.segment(part.segment)?.chunk(id, *part)?;
-                    self.chunk(id, text.into());
+                    self.copy_chunk(id, text.into());
                     Ok(())
                 });
-                sent.map(|()| CopyOf::IndexEntry {
+                sent.map(|()| LiveRecord::IndexEntry {
                     id,
                     ownership: snapshot.ownership,
                     updates: stored.updates,
@@ -166,13 +170,13 @@ impl<'a> Run<'a> {
         };
         match copied {
             Ok(copy) => {
-                let CopyOf::IndexEntry { text, parts, .. } = &copy else { return Ok(()) };
+                let LiveRecord::IndexEntry { text, parts, .. } = &copy else { return Ok(()) };
                 let (bytes, large) = (text.len() as u64, !parts.is_empty());
                 self.send(copy, bytes + RECORD_BYTES);
                 // Wait until the copy is indexed, so that the scan skips the message's other chunks
                 // in this segment.
                 if large {
-                    self.settle();
+                    self.await_replies();
                 }
                 Ok(())
             }
@@ -192,7 +196,7 @@ impl<'a> Run<'a> {
         }
     }
 
-    fn chunk(&mut self, id: EntryId, text: Vec<u8>) {
+    fn copy_chunk(&mut self, id: EntryId, text: Vec<u8>) {
         self.throttle(text.len() as u64);
         let (answer, answered) = oneshot::channel();
         self.shared.queue.push(Request::Chunks {
@@ -206,19 +210,19 @@ impl<'a> Run<'a> {
         let _ = answered.blocking_recv();
     }
 
-    fn send(&mut self, what: CopyOf, bytes: u64) {
+    fn send(&mut self, what: LiveRecord, bytes: u64) {
         self.throttle(bytes);
         let (answer, answered) = mpsc::channel();
-        self.shared.queue.push(Request::Copy(Box::new(Copy { what, answer })));
+        self.shared.queue.push(Request::Copy(Box::new(CompactionRequest { what, answer })));
         self.waiting.push(answered);
         self.window += bytes;
         if self.window >= WINDOW_BYTES {
-            self.settle();
+            self.await_replies();
         }
     }
 
     /// Waits for all pending replies of the writer, and notes any failure.
-    fn settle(&mut self) {
+    fn await_replies(&mut self) {
         for answered in self.waiting.drain(..) {
             if answered.recv() != Ok(true) {
                 self.failed = true;

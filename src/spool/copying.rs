@@ -8,18 +8,18 @@ use super::EntryId;
 use super::codec;
 use super::format::{Kind, Location, RECORD_HEADER_BYTES, RecordHeader};
 use super::item::UpdateItem;
-use super::queue::{Copy, CopyOf};
-use super::record::{self, EntryMeta, Part};
+use super::queue::{CompactionRequest, LiveRecord};
+use super::record::{self, ChunkLocation, EntryMeta};
 use super::writer::{Unsynced, Writer, entry_bytes, entry_kind, release_draft};
 
 /// A record that compaction has encoded and is ready to append.
-struct Ready {
+struct PreparedRecord {
     header: RecordHeader,
     meta: Vec<u8>,
     /// The new locations of the chunks that compaction has copied.
-    moved: Vec<Part>,
+    moved: Vec<ChunkLocation>,
     /// The locations of all chunks of the entry, whether moved or not.
-    parts: Vec<Part>,
+    parts: Vec<ChunkLocation>,
 }
 
 /// Why compaction does not rewrite a record.
@@ -33,19 +33,19 @@ enum Skipped {
 
 impl Writer {
     /// Copies a record for compaction, unless its entry has changed.
-    pub(super) fn copy(&mut self, copy: Copy) {
-        let Copy { what, answer } = copy;
+    pub(super) fn copy(&mut self, copy: CompactionRequest) {
+        let CompactionRequest { what, answer } = copy;
         let id = what.id();
         // Make room first, because doing so can make a segment fail, which changes the index.
-        if self.place(bytes_of(&what)).is_err() {
-            self.give_up(id);
+        if self.reserve(bytes_of(&what)).is_err() {
+            self.abandon_draft(id);
             let _ = answer.send(false);
             return;
         }
-        let ready = match self.ready(&what) {
+        let ready = match self.prepare_copy(&what) {
             Ok(ready) => ready,
             Err(skipped) => {
-                self.give_up(id);
+                self.abandon_draft(id);
                 let _ = answer.send(skipped == Skipped::Obsolete);
                 return;
             }
@@ -58,9 +58,9 @@ impl Writer {
     }
 
     /// Encodes the record that replaces the one in the old segment.
-    fn ready(&mut self, what: &CopyOf) -> Result<Ready, Skipped> {
+    fn prepare_copy(&mut self, what: &LiveRecord) -> Result<PreparedRecord, Skipped> {
         match what {
-            CopyOf::IndexEntry {
+            LiveRecord::IndexEntry {
                 id,
                 snapshot,
                 ownership,
@@ -87,53 +87,64 @@ impl Writer {
                 let meta = EntryMeta { ownership, updates, parts, envelope };
                 let bytes = meta.encode();
                 let header = record::header(entry_kind(meta.parts.len()), *id, &bytes, text);
-                Ok(Ready { header, meta: bytes, moved, parts: meta.parts })
+                Ok(PreparedRecord { header, meta: bytes, moved, parts: meta.parts })
             }
-            CopyOf::Update { id, update, from } => {
+            LiveRecord::Update { id, update, from } => {
                 let index = self.shared.index.lock();
-                let needed = index.needs_update(*id, UpdateItem::from(update), *from);
+                let needed = index.is_latest_update(*id, UpdateItem::from(update), *from);
                 let home = index.get(*id).filter(|_| needed).map(|entry| entry.home.segment);
                 drop(index);
                 let meta = record::encode_update_meta(home.ok_or(Skipped::Obsolete)?, update);
                 let header = record::header(Kind::Update, *id, &meta, &[]);
-                Ok(Ready { header, meta, moved: Vec::new(), parts: Vec::new() })
+                Ok(PreparedRecord { header, meta, moved: Vec::new(), parts: Vec::new() })
             }
             // The entry may have been transferred back since it ended. A copy of the old end record
             // would end the new entry, so the segment with the old entry must be removed first.
-            CopyOf::Ending { id, .. } if self.has(*id) => Err(Skipped::Changed),
-            CopyOf::Ending { kind, id, meta, .. } => {
+            LiveRecord::Ending { id, .. } if self.has_entry(*id) => Err(Skipped::Changed),
+            LiveRecord::Ending { kind, id, meta, .. } => {
                 let header = RecordHeader { ends: true, ..record::header(*kind, *id, meta, &[]) };
-                Ok(Ready { header, meta: meta.clone(), moved: Vec::new(), parts: Vec::new() })
+                Ok(PreparedRecord {
+                    header,
+                    meta: meta.clone(),
+                    moved: Vec::new(),
+                    parts: Vec::new(),
+                })
             }
         }
     }
 
     /// Returns whether an entry with this ID is in the index, or will be after the next sync.
-    fn has(&self, id: EntryId) -> bool {
+    fn has_entry(&self, id: EntryId) -> bool {
         let coming =
             |record: &Unsynced| matches!(record, Unsynced::Commit { id: of, .. } if *of == id);
         self.shared.index.lock().get(id).is_some() || self.unsynced.iter().any(coming)
     }
 
     /// Points the index to a record that compaction has copied, once the copy is synced.
-    pub(super) fn copied(&mut self, copy: CopyOf, moved: &[Part], parts: &[Part], at: Location) {
+    pub(super) fn finish_copy(
+        &mut self,
+        copy: LiveRecord,
+        moved: &[ChunkLocation],
+        parts: &[ChunkLocation],
+        at: Location,
+    ) {
         let mut index = self.shared.index.lock();
         match copy {
-            CopyOf::IndexEntry { id, snapshot, ownership, .. } => {
-                if index.rehome(id, &snapshot, at, parts) {
+            LiveRecord::IndexEntry { id, snapshot, ownership, .. } => {
+                if index.relocate(id, &snapshot, at, parts) {
                     index.ownership_folded(id, ownership);
                 }
                 release_draft(&mut index, moved);
             }
-            CopyOf::Update { id, update, from } => {
+            LiveRecord::Update { id, update, from } => {
                 index.move_update(id, UpdateItem::from(&update), from, at);
             }
-            CopyOf::Ending { home, .. } => index.segments.ended(at.segment, home),
+            LiveRecord::Ending { home, .. } => index.segments.note_ending(at.segment, home),
         }
     }
 }
 
-impl CopyOf {
+impl LiveRecord {
     fn id(&self) -> EntryId {
         match self {
             Self::IndexEntry { id, .. } | Self::Update { id, .. } | Self::Ending { id, .. } => *id,
@@ -149,15 +160,15 @@ impl CopyOf {
 }
 
 /// Returns an upper bound for the size of the copied record.
-fn bytes_of(what: &CopyOf) -> u64 {
+fn bytes_of(what: &LiveRecord) -> u64 {
     match what {
-        CopyOf::IndexEntry { updates, envelope, text, parts, .. } => {
+        LiveRecord::IndexEntry { updates, envelope, text, parts, .. } => {
             let updates: u64 = updates.iter().map(|update| record::update_size(update) + 4).sum();
             updates + entry_bytes(envelope, text, parts.len())
         }
-        CopyOf::Update { update, .. } => record::update_size(update),
-        CopyOf::Ending { meta, .. } => {
-            u64::from(RECORD_HEADER_BYTES) + u64::from(codec::count(meta.len()))
+        LiveRecord::Update { update, .. } => record::update_size(update),
+        LiveRecord::Ending { meta, .. } => {
+            u64::from(RECORD_HEADER_BYTES) + u64::from(codec::stored_len(meta.len()))
         }
     }
 }

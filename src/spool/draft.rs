@@ -10,7 +10,7 @@ use std::time::Duration;
 use bytes::Bytes;
 use mxfleet_base::smtp::Envelope;
 use mxfleet_base::system::clock::micros;
-use mxfleet_base::system::queue_clock::DIFFERENCE_MAX;
+use mxfleet_base::system::queue_clock::DRIFT_MAX;
 use mxfleet_cluster::spawn_blocking;
 use tokio::sync::oneshot;
 
@@ -18,7 +18,7 @@ use super::error::SpoolError;
 use super::format::CHUNK_BYTES;
 use super::fresh::Reservation;
 use super::message::TextReader;
-use super::queue::{Commit, Expected, Receipt, Request};
+use super::queue::{Commit, ExpectedCommit, Receipt, Request};
 use super::replica::{Replica, TextStream};
 use super::shared::Shared;
 use super::state::{MessageCopy, Queued, RecipientState, updates_for};
@@ -38,7 +38,7 @@ pub struct Draft {
     shared: Arc<Shared>,
     /// Announces the coming commit to the writer, which may wait for it so that several messages
     /// share one sync.
-    expected: Option<Expected>,
+    expected: Option<ExpectedCommit>,
     id: EntryId,
     /// The text that the writer has not received yet.
     buffer: Vec<u8>,
@@ -67,7 +67,7 @@ impl Draft {
         replica: Option<Arc<dyn Replica>>,
     ) -> Self {
         Self {
-            expected: Some(shared.queue.draft_begun()),
+            expected: Some(shared.queue.expect_commit()),
             shared: Arc::clone(shared),
             id,
             buffer: Vec::new(),
@@ -215,7 +215,7 @@ impl Draft {
         let replica = self.replica.take();
         let holder = replica.as_ref().and_then(|it| it.holder_for(&envelope, self.stream.as_ref()));
         let ownership = Ownership::new(self.shared.node_id, holder);
-        let storing = replica.as_ref().map(|_| self.shared.storing(self.id, ownership));
+        let storing = replica.as_ref().map(|_| self.shared.begin_storing(self.id, ownership));
         let whole = MessageCopy { envelope, states, ownership };
         let (queued, stored) = self.store(whole).await?;
         let receipt = match replica {
@@ -256,8 +256,7 @@ impl Draft {
     fn correct_date(&self, received_at_us: &mut u64) {
         let Some(clock) = self.shared.clock.get() else { return };
         let date_us = clock.date_us(self.id.time());
-        if date_us != self.id.micros() || date_us.abs_diff(*received_at_us) > micros(DIFFERENCE_MAX)
-        {
+        if date_us != self.id.micros() || date_us.abs_diff(*received_at_us) > micros(DRIFT_MAX) {
             *received_at_us = date_us;
         }
     }
@@ -283,7 +282,7 @@ impl Draft {
         if !is_whole || rest.len() > self.shared.limits.inline_message_bytes_max {
             last_chunks = self.next_chunks(std::mem::take(&mut text)).await?;
         }
-        let room = self.shared.queue.room(rest.len() + json.len()).await?;
+        let room = self.shared.queue.reserve(rest.len() + json.len()).await?;
         let (answer, answered) = oneshot::channel();
         let recipients = envelope.recipients.len();
         self.ended = true;
@@ -306,7 +305,7 @@ impl Draft {
             envelope: Arc::new(envelope),
             text: (kept && is_whole).then_some(rest),
             states,
-            hold: ownership.hold_on(self.shared.node_id),
+            hold: ownership.hold_for(self.shared.node_id),
         };
         let expected = self.expected.take();
         let stored = async move {
@@ -334,7 +333,7 @@ impl Draft {
             self.stream = self.replica.as_ref().and_then(|replica| replica.stream(self.id));
         }
         let (bytes, texts) = (text.len(), self.next_chunks(text).await?);
-        let room = self.shared.queue.room(bytes).await?;
+        let room = self.shared.queue.reserve(bytes).await?;
         let (answer, answered) = oneshot::channel();
         self.in_flight = Some(answered);
         self.chunks += texts.len();

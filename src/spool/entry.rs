@@ -12,7 +12,7 @@ const SECOND_US: u64 = 1_000_000;
 
 /// The delivery state of one recipient, as the index keeps it.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Default)]
-pub(super) struct Slot {
+pub(super) struct RecipientSlot {
     /// The location of the recipient's latest update, or `Location::NONE` if the entry's own record
     /// has the current state.
     pub(super) update: Location,
@@ -23,7 +23,7 @@ pub(super) struct Slot {
     pub(super) warned: bool,
 }
 
-impl Slot {
+impl RecipientSlot {
     pub(super) fn due_us(self) -> u64 {
         u64::from(self.due_s) * SECOND_US
     }
@@ -62,8 +62,8 @@ impl Slot {
 /// The recipient states of an entry, stored inline in the usual case of a single recipient.
 #[derive(Debug, Clone, PartialEq, Eq)]
 enum Slots {
-    One(Slot),
-    Many(Box<[Slot]>),
+    One(RecipientSlot),
+    Many(Box<[RecipientSlot]>),
 }
 
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -82,8 +82,8 @@ impl IndexEntry {
     /// Creates an entry whose record is at `home`, with all recipients undelivered.
     pub(super) fn new(home: Location, bytes: u64, recipients: usize) -> Self {
         let slots = match recipients {
-            1 => Slots::One(Slot::default()),
-            count => Slots::Many(vec![Slot::default(); count].into()),
+            1 => Slots::One(RecipientSlot::default()),
+            count => Slots::Many(vec![RecipientSlot::default(); count].into()),
         };
         let bytes = u32::try_from(bytes).unwrap_or(u32::MAX);
         Self { home, bytes, ownership: Ownership::default(), large: false, slots }
@@ -96,7 +96,7 @@ impl IndexEntry {
     /// Returns what keeps the host `node` from delivering the entry, if anything. Kept mail always
     /// belongs to the host that stores it.
     pub(super) fn hold(&self, node: HostId) -> Hold {
-        self.ownership.hold_on(if self.is_open() { node } else { self.ownership.owner() })
+        self.ownership.hold_for(if self.is_open() { node } else { self.ownership.owner() })
     }
 
     pub(super) fn ownership(&self) -> Ownership {
@@ -111,14 +111,14 @@ impl IndexEntry {
         MessageRecord::new(self.ownership, self.slots().iter().map(|slot| slot.outcome).collect())
     }
 
-    pub(super) fn slots(&self) -> &[Slot] {
+    pub(super) fn slots(&self) -> &[RecipientSlot] {
         match &self.slots {
             Slots::One(slot) => std::slice::from_ref(slot),
             Slots::Many(slots) => slots,
         }
     }
 
-    pub(super) fn slots_mut(&mut self) -> &mut [Slot] {
+    pub(super) fn slots_mut(&mut self) -> &mut [RecipientSlot] {
         match &mut self.slots {
             Slots::One(slot) => std::slice::from_mut(slot),
             Slots::Many(slots) => slots,
@@ -131,12 +131,12 @@ impl IndexEntry {
         if self.large { 0 } else { self.bytes() }
     }
 
-    pub(super) fn slot_mut(&mut self, recipient: u32) -> Option<&mut Slot> {
+    pub(super) fn slot_mut(&mut self, recipient: u32) -> Option<&mut RecipientSlot> {
         self.slots_mut().get_mut(usize::try_from(recipient).ok()?)
     }
 
     /// Applies the ownership and the updates that are stored in the entry's own record.
-    pub(super) fn fold(&mut self, ownership: Ownership, updates: &[UpdateItem]) {
+    pub(super) fn restore_state(&mut self, ownership: Ownership, updates: &[UpdateItem]) {
         self.ownership = ownership;
         for update in updates {
             if let Some(slot) = recipient(*update).and_then(|index| self.slot_mut(index)) {
@@ -159,7 +159,7 @@ impl IndexEntry {
         self.slots().iter().any(|slot| slot.is_kept())
     }
 
-    pub(super) fn pending(&self) -> u64 {
+    pub(super) fn pending_count(&self) -> u64 {
         self.slots().iter().filter(|slot| slot.outcome.is_none()).count() as u64
     }
 }

@@ -11,17 +11,17 @@ use std::time::Instant;
 
 use mxfleet_base::telemetry::metrics::METRICS;
 
-use super::active::Active;
+use super::active::ActiveSegment;
 use super::error::SpoolError;
 use super::format::{CUTS_MAX, Cut};
 use super::item::UpdateItem;
 use super::record::{self, EntryChange};
-use super::writer::{RETRY_AFTER, Redo, Unsynced, Writer, discard_draft};
+use super::writer::{RETRY_AFTER, RedoChange, Unsynced, Writer, discard_draft};
 
 impl Writer {
     /// Abandons the active segment after a disk error, tries to open a new one, and fails all
     /// unsynced requests. `in_sync` means that a sync failed rather than a write.
-    pub(super) fn fail(&mut self, error: &io::Error, in_sync: bool) {
+    pub(super) fn abandon_segment(&mut self, error: &io::Error, in_sync: bool) {
         let Some(active) = self.active.take() else { return };
         let cut = Cut { segment: active.segment, end: active.synced_end() };
         if in_sync {
@@ -33,16 +33,18 @@ impl Writer {
         self.shared.set_writable(false);
         active.seal(&self.shared, in_sync);
         self.cuts.push(cut);
-        self.failure = refusal(error);
+        self.failure = to_spool_error(error);
         self.drop_cut_drafts(cut);
-        let waiting = self.take_back();
+        let waiting = self.take_unsynced();
         self.reopen();
         for record in waiting {
             match record {
-                Unsynced::Commit { answer, .. } => drop(answer.send(Err(refusal(error)))),
-                Unsynced::Chunk { answer: Some(answer) } => drop(answer.send(Err(refusal(error)))),
+                Unsynced::Commit { answer, .. } => drop(answer.send(Err(to_spool_error(error)))),
+                Unsynced::Chunk { answer: Some(answer) } => {
+                    drop(answer.send(Err(to_spool_error(error))))
+                }
                 Unsynced::Copy { answer, .. } => drop(answer.send(false)),
-                Unsynced::Flush(answer) => drop(answer.send(Err(refusal(error)))),
+                Unsynced::Flush(answer) => drop(answer.send(Err(to_spool_error(error)))),
                 Unsynced::Chunk { answer: None } | Unsynced::Change { .. } => {}
             }
         }
@@ -50,12 +52,12 @@ impl Writer {
 
     /// Takes all unsynced records. Status changes are queued to be written again, and the other
     /// records are returned.
-    fn take_back(&mut self) -> Vec<Unsynced> {
+    fn take_unsynced(&mut self) -> Vec<Unsynced> {
         let mut waiting = Vec::new();
         for record in std::mem::take(&mut self.unsynced) {
             match record {
                 Unsynced::Change { id, change, at, home, ends } => {
-                    self.redo.push(Redo::Again { id, change, from: at, home, ends });
+                    self.redo.push(RedoChange::Again { id, change, from: at, home, ends });
                 }
                 Unsynced::Commit { ref parts, .. } | Unsynced::Copy { moved: ref parts, .. } => {
                     discard_draft(&mut self.shared.index.lock(), parts);
@@ -76,7 +78,7 @@ impl Writer {
             .filter(|(_, parts)| parts.iter().any(|part| beyond(part.segment, part.offset)))
             .map(|(id, _)| *id)
             .collect();
-        lost.into_iter().for_each(|id| self.give_up(id));
+        lost.into_iter().for_each(|id| self.abandon_draft(id));
     }
 
     /// Creates a segment if none is active, unless an attempt failed a moment ago.
@@ -93,14 +95,14 @@ impl Writer {
         if self.active.is_some() {
             return;
         }
-        match self.create() {
+        match self.create_segment() {
             Ok(active) => {
                 self.active = Some(active);
                 self.cuts.clear();
                 if self.retry_at.take().is_some() {
                     tracing::info!("created a new segment of the spool; mail is accepted again");
                 }
-                self.shared.space.forget();
+                self.shared.space.invalidate();
                 self.shared.set_writable(true);
                 self.write_again();
             }
@@ -111,14 +113,14 @@ impl Writer {
                     tracing::error!(%error,
                         "cannot create a segment of the spool; rejecting mail until this works");
                 }
-                self.failure = refusal(&error);
+                self.failure = to_spool_error(&error);
                 self.retry_at = Some(Instant::now() + RETRY_AFTER);
                 self.shared.set_writable(false);
             }
         }
     }
 
-    fn create(&mut self) -> io::Result<Active> {
+    fn create_segment(&mut self) -> io::Result<ActiveSegment> {
         if self.cuts.len() > CUTS_MAX {
             return Err(io::Error::other("too many segments have failed in a row"));
         }
@@ -127,35 +129,36 @@ impl Writer {
         self.next_segment = segment
             .checked_add(1)
             .ok_or_else(|| io::Error::other("the segment numbers are used up"))?;
-        let mut header = Active::header(segment, self.shared.node_id, self.shared.ids.floor());
+        let mut header =
+            ActiveSegment::header(segment, self.shared.node_id, self.shared.ids.floor());
         header.cuts.clone_from(&self.cuts);
-        Active::create(&self.shared, &header)
+        ActiveSegment::create(&self.shared, &header)
     }
 
     fn write_again(&mut self) {
         let mut waiting = std::mem::take(&mut self.redo).into_iter();
         while let Some(redo) = waiting.next() {
             let bytes = match &redo {
-                Redo::New { change, .. } | Redo::Again { change, .. } => {
+                RedoChange::New { change, .. } | RedoChange::Again { change, .. } => {
                     record::change_bytes(change)
                 }
             };
             // Making room may fail this segment as well, which queues its changes ahead of the
             // remaining ones.
-            match (self.place(bytes), redo) {
+            match (self.reserve(bytes), redo) {
                 (Err(_), redo) => {
                     self.redo.push(redo);
                     self.redo.extend(waiting);
                     return;
                 }
-                (Ok(_), Redo::New { id, change }) => self.change(id, change),
-                (Ok(at), Redo::Again { id, change, from, home, ends }) => {
+                (Ok(_), RedoChange::New { id, change }) => self.write_change(id, change),
+                (Ok(at), RedoChange::Again { id, change, from, home, ends }) => {
                     let mut index = self.shared.index.lock();
                     match &change {
                         EntryChange::Update(update) if !ends => {
                             index.move_update(id, UpdateItem::from(update), from, at);
                         }
-                        _ => index.segments.ended(at.segment, home),
+                        _ => index.segments.note_ending(at.segment, home),
                     }
                     drop(index);
                     self.put_change(id, change, at, home, ends);
@@ -166,7 +169,7 @@ impl Writer {
 }
 
 /// Converts a disk error to the error that waiting callers receive.
-fn refusal(error: &io::Error) -> SpoolError {
+fn to_spool_error(error: &io::Error) -> SpoolError {
     match error.kind() {
         io::ErrorKind::StorageFull | io::ErrorKind::QuotaExceeded => SpoolError::Full,
         _ => SpoolError::Disk(error.to_string()),

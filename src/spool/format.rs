@@ -20,7 +20,7 @@ pub(super) const SEGMENT_HEADER_BYTES: u32 = 4096;
 /// Size of a record header.
 pub(super) const RECORD_HEADER_BYTES: u32 = 40;
 /// The size of one copy of the segment header. Two copies are stored, to survive a bad sector.
-const COPY_BYTES: usize = 2048;
+const HEADER_COPY_BYTES: usize = 2048;
 /// The maximum number of older segments whose valid end (`Cut`) one segment header records.
 pub(super) const CUTS_MAX: usize = 200;
 
@@ -71,7 +71,7 @@ pub(super) enum HeaderError {
 
 impl SegmentHeader {
     pub(super) fn encode(&self) -> Vec<u8> {
-        let mut copy = Vec::with_capacity(COPY_BYTES);
+        let mut copy = Vec::with_capacity(HEADER_COPY_BYTES);
         copy.extend_from_slice(SEGMENT_MAGIC);
         copy.extend_from_slice(&VERSION.to_le_bytes());
         copy.extend_from_slice(&self.node.to_le_bytes());
@@ -79,18 +79,18 @@ impl SegmentHeader {
         copy.extend_from_slice(&self.salt.to_le_bytes());
         copy.extend_from_slice(&self.id_floor.to_le_bytes());
         let cuts = &self.cuts[..self.cuts.len().min(CUTS_MAX)];
-        copy.extend_from_slice(&super::codec::count(cuts.len()).to_le_bytes());
+        copy.extend_from_slice(&super::codec::stored_len(cuts.len()).to_le_bytes());
         for cut in cuts {
             copy.extend_from_slice(&cut.segment.to_le_bytes());
             copy.extend_from_slice(&cut.end.to_le_bytes());
         }
         copy.extend_from_slice(&crc32fast::hash(&copy).to_le_bytes());
-        copy.resize(COPY_BYTES, 0);
+        copy.resize(HEADER_COPY_BYTES, 0);
         copy.repeat(2)
     }
 
     pub(super) fn decode(bytes: &[u8]) -> Result<Self, HeaderError> {
-        let (first, second) = bytes.split_at(bytes.len().min(COPY_BYTES));
+        let (first, second) = bytes.split_at(bytes.len().min(HEADER_COPY_BYTES));
         Self::decode_copy(first).or_else(|error| Self::decode_copy(second).map_err(|_| error))
     }
 
@@ -276,7 +276,7 @@ mod tests {
         }
         let mut both = bytes;
         both[30] ^= 1;
-        both[30 + COPY_BYTES] ^= 1;
+        both[30 + HEADER_COPY_BYTES] ^= 1;
         assert_eq!(SegmentHeader::decode(&both), Err(HeaderError::Damaged));
         assert_eq!(SegmentHeader::decode(&both[..20]), Err(HeaderError::Damaged));
     }

@@ -27,7 +27,7 @@ impl FreshCache {
     /// counted until the last clone is dropped.
     pub(super) fn wrap(self: &Arc<Self>, text: Vec<u8>) -> (Bytes, bool) {
         let (_reservation, kept) = self.count(text.capacity());
-        (Bytes::from_owner(Fresh { _reservation, text }), kept)
+        (Bytes::from_owner(CachedText { _reservation, text }), kept)
     }
 
     fn count(self: &Arc<Self>, bytes: usize) -> (Reservation, bool) {
@@ -47,12 +47,12 @@ pub(super) struct Reservation {
     bytes: usize,
 }
 
-struct Fresh {
+struct CachedText {
     _reservation: Reservation,
     text: Vec<u8>,
 }
 
-impl AsRef<[u8]> for Fresh {
+impl AsRef<[u8]> for CachedText {
     fn as_ref(&self) -> &[u8] {
         &self.text
     }

@@ -139,13 +139,13 @@ impl SpoolFs for OsFs {
     }
 
     fn lock(&self, path: &Path) -> io::Result<Box<dyn Any + Send + Sync>> {
-        let file = new_file().create(true).open(path)?;
+        let file = private_file_options().create(true).open(path)?;
         rustix::fs::flock(&file, FlockOperation::NonBlockingLockExclusive)?;
         Ok(Box::new(file))
     }
 
     fn create(&self, path: &Path) -> io::Result<Arc<dyn SpoolFile>> {
-        Ok(Arc::new(new_file().create_new(true).open(path)?))
+        Ok(Arc::new(private_file_options().create_new(true).open(path)?))
     }
 
     fn open(&self, path: &Path) -> io::Result<Arc<dyn SpoolFile>> {
@@ -153,7 +153,7 @@ impl SpoolFs for OsFs {
     }
 
     fn open_write(&self, path: &Path) -> io::Result<Arc<dyn SpoolFile>> {
-        Ok(Arc::new(new_file().open(path)?))
+        Ok(Arc::new(private_file_options().open(path)?))
     }
 
     fn rename(&self, from: &Path, to: &Path) -> io::Result<()> {
@@ -189,7 +189,7 @@ impl SpoolFs for OsFs {
 
 /// Returns read-write options that create files with mode 0600, so that only our user can read
 /// mail.
-fn new_file() -> OpenOptions {
+fn private_file_options() -> OpenOptions {
     let mut options = OpenOptions::new();
     options.read(true).write(true).mode(0o600);
     options

@@ -12,7 +12,7 @@ use mxfleet_base::telemetry::metrics::METRICS;
 use super::compact;
 use super::item;
 use super::queue::Request;
-use super::scan::{Depth, Scan, ScannedPart};
+use super::scan::{Scan, ScanDepth, ScannedPart};
 use super::shared::Shared;
 use super::sidecar::Sidecar;
 
@@ -22,7 +22,7 @@ const TICK: Duration = Duration::from_secs(1);
 /// Runs housekeeping until the spool is closed.
 pub(super) fn run(shared: &Arc<Shared>) {
     while shared.housekeeping.wait(TICK) {
-        publish(shared);
+        update_metrics(shared);
         loop {
             match step(shared) {
                 Ok(true) => {}
@@ -39,7 +39,7 @@ pub(super) fn run(shared: &Arc<Shared>) {
 
 /// Does one housekeeping task. Returns `false` if there is none, or if it must wait.
 pub(super) fn step(shared: &Arc<Shared>) -> io::Result<bool> {
-    let done = shared.index.lock().segments.done();
+    let done = shared.index.lock().segments.next_to_remove();
     if let Some(number) = done {
         let is_newest = || shared.index.lock().segments.newest() == Some(number);
         // The newest segment records the latest queue ID. If it were removed without a successor,
@@ -68,7 +68,7 @@ pub(super) fn step(shared: &Arc<Shared>) -> io::Result<bool> {
         Some((number, false)) => return Ok(seal(shared, number)),
         overdue => overdue.map(|(number, _)| number),
     };
-    let wasteful = shared.index.lock().segments.wasteful(shared.limits.compact_live_percent);
+    let wasteful = shared.index.lock().segments.next_to_compact(shared.limits.compact_live_percent);
     let Some(number) = wasteful.or(overdue) else { return Ok(false) };
     let compacted = compact::compact(shared, number);
     if !matches!(compacted, Ok(true)) {
@@ -93,7 +93,7 @@ fn remove(shared: &Shared, number: u32) -> io::Result<()> {
     ignore_missing(shared.fs.remove(&shared.sidecar_path(number)))?;
     shared.fs.sync_dir(&shared.dir)?;
     shared.index.lock().segments.remove(number);
-    shared.space.forget();
+    shared.space.invalidate();
     Ok(())
 }
 
@@ -116,7 +116,7 @@ fn write_sidecar(shared: &Shared, number: u32) -> io::Result<()> {
         (segment.salt, segment.end)
     };
     let file = shared.open_segment(number)?;
-    let mut scan = Scan::new(file, salt, u64::from(end), Depth::Meta);
+    let mut scan = Scan::new(file, salt, u64::from(end), ScanDepth::Meta);
     let mut sidecar = Sidecar::new(number, salt, end);
     while let Some(found) = scan.next()? {
         let ScannedPart::Record { at, header, meta } = found else { return Ok(()) };
@@ -124,7 +124,7 @@ fn write_sidecar(shared: &Shared, number: u32) -> io::Result<()> {
         match item::read(at, &header, &meta) {
             Ok(Some(item)) => sidecar.push(&item),
             Ok(None) => {}
-            Err(item::Invalid) => return Ok(()),
+            Err(item::InvalidRecord) => return Ok(()),
         }
     }
     if scan.tail().end != end || scan.tail().is_torn() {
@@ -134,7 +134,7 @@ fn write_sidecar(shared: &Shared, number: u32) -> io::Result<()> {
 }
 
 /// Updates the metrics of the spool's messages and disk space.
-pub(super) fn publish(shared: &Shared) {
+pub(super) fn update_metrics(shared: &Shared) {
     let stats = shared.index.lock().stats();
     let quarantined = shared.quarantined.load(Ordering::Relaxed);
     let states = [
@@ -147,7 +147,7 @@ pub(super) fn publish(shared: &Shared) {
     }
     METRICS.spool_kept_messages.set(gauge(stats.kept));
     METRICS.spool_bytes.set(gauge(stats.segment_bytes));
-    shared.space.publish();
+    shared.space.update_metrics();
 }
 
 fn gauge(count: u64) -> i64 {

@@ -79,12 +79,12 @@ impl FromStr for EntryId {
             return Err(IdError);
         }
         let (micros, node) = digits.split_at(MICROS_DIGITS);
-        let node = u16::try_from(number(node)?).map_err(|_| IdError)?;
-        Self::new(number(micros)?, node).ok_or(IdError)
+        let node = u16::try_from(parse_base52(node)?).map_err(|_| IdError)?;
+        Self::new(parse_base52(micros)?, node).ok_or(IdError)
     }
 }
 
-fn number(digits: &[u8]) -> Result<u64, IdError> {
+fn parse_base52(digits: &[u8]) -> Result<u64, IdError> {
     digits.iter().try_fold(0_u64, |number, digit| {
         let value = ALPHABET.binary_search(digit).map_err(|_| IdError)?;
         Ok(number * BASE + value as u64)

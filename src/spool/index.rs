@@ -12,7 +12,7 @@ use super::changes::Changes;
 use super::entry::{IndexEntry, recipient};
 use super::format::Location;
 use super::item::UpdateItem;
-use super::record::{EntryChange, Part, RemovalReason};
+use super::record::{ChunkLocation, EntryChange, RemovalReason};
 use super::segments::{ENTRY_BYTES, Segments, UPDATE_BYTES};
 use super::state::{Stats, StatusUpdate};
 use super::totals::Totals;
@@ -36,7 +36,7 @@ pub(super) struct Index {
     pub(super) synced: Location,
     entries: BTreeMap<EntryId, IndexEntry>,
     /// The locations of the chunks of each large message.
-    parts: HashMap<EntryId, Box<[Part]>>,
+    parts: HashMap<EntryId, Box<[ChunkLocation]>>,
     /// The location of the latest ownership update, for entries whose ownership has changed since
     /// their own record was written.
     ownership_updates: HashMap<EntryId, Location>,
@@ -59,7 +59,7 @@ impl Index {
         self.entries.get(&id)
     }
 
-    pub(super) fn parts(&self, id: EntryId) -> &[Part] {
+    pub(super) fn parts(&self, id: EntryId) -> &[ChunkLocation] {
         self.parts.get(&id).map_or(&[], |parts| parts)
     }
 
@@ -85,7 +85,7 @@ impl Index {
         self.totals.count(self.node, id, entry, 1);
         match entry.is_queued(self.node) {
             true => self.oldest = Some(self.oldest.map_or(id, |oldest| oldest.min(id))),
-            false => self.leave_queue(id),
+            false => self.advance_oldest(id),
         }
     }
 
@@ -99,10 +99,10 @@ impl Index {
     }
 
     /// Adds an entry, replacing any older entry with the same ID.
-    pub(super) fn insert(&mut self, id: EntryId, mut entry: IndexEntry, parts: &[Part]) {
+    pub(super) fn insert(&mut self, id: EntryId, mut entry: IndexEntry, parts: &[ChunkLocation]) {
         let new = entry.home.segment;
         if let Some(old) = self.remove(id) {
-            self.segments.replaced(old.home.segment, new);
+            self.segments.note_replaced(old.home.segment, new);
         }
         self.totals.count(self.node, id, &entry, 1);
         self.kept_changes.extend(entry.has_kept().then_some(id));
@@ -144,14 +144,14 @@ impl Index {
             None => self.ownership_updates.insert(id, at).unwrap_or_default(),
         };
         self.segments.release(before.segment, UPDATE_BYTES);
-        self.segments.keep(at.segment, UPDATE_BYTES);
+        self.segments.add_live(at.segment, UPDATE_BYTES);
         let (is_open, has_kept) = (entry.is_open(), entry.has_kept());
         self.kept_changes.extend((had_kept || has_kept).then_some(id));
         if was_open && matches!(update, UpdateItem::Final { .. }) {
             self.changes.add(id, entry.ownership(), !is_open);
         }
         if !is_open {
-            self.leave_queue(id);
+            self.advance_oldest(id);
         }
         let ends = !is_open && !has_kept;
         if ends {
@@ -195,18 +195,18 @@ impl Index {
     /// entry.
     pub(super) fn finish(&mut self, id: EntryId, at: u32) -> Option<u32> {
         let home = self.remove(id)?.home.segment;
-        self.segments.ended(at, home);
+        self.segments.note_ending(at, home);
         Some(home)
     }
 
     /// Points an entry to `home`, where compaction has copied it in the state of `snapshot`. Later
     /// updates still apply. Returns `false` if the entry has ended or moved meanwhile.
-    pub(super) fn rehome(
+    pub(super) fn relocate(
         &mut self,
         id: EntryId,
         snapshot: &IndexEntry,
         home: Location,
-        parts: &[Part],
+        parts: &[ChunkLocation],
     ) -> bool {
         let Some(entry) = self.entries.get(&id).filter(|entry| entry.home == snapshot.home) else {
             return false;
@@ -215,7 +215,7 @@ impl Index {
         moved.home = home;
         let old_parts = self.parts.remove(&id).unwrap_or_default();
         self.release_record(&old, &old_parts);
-        self.segments.replaced(old.home.segment, home.segment);
+        self.segments.note_replaced(old.home.segment, home.segment);
         for (slot, then) in moved.slots_mut().iter_mut().zip(snapshot.slots()) {
             if slot.update == then.update {
                 self.segments.release(slot.update.segment, UPDATE_BYTES);
@@ -259,13 +259,13 @@ impl Index {
         let Some(place) = place.filter(|place| **place == from) else { return false };
         *place = to;
         self.segments.release(from.segment, UPDATE_BYTES);
-        self.segments.keep(to.segment, UPDATE_BYTES);
+        self.segments.add_live(to.segment, UPDATE_BYTES);
         true
     }
 
     /// Returns whether the update at `at` is still the latest for its recipient, or for the entry's
     /// ownership.
-    pub(super) fn needs_update(&self, id: EntryId, update: UpdateItem, at: Location) -> bool {
+    pub(super) fn is_latest_update(&self, id: EntryId, update: UpdateItem, at: Location) -> bool {
         match recipient(update).map(usize::try_from) {
             Some(Ok(index)) => {
                 let slot = self.entries.get(&id).and_then(|entry| entry.slots().get(index));
@@ -293,7 +293,7 @@ impl Index {
         }
     }
 
-    fn leave_queue(&mut self, id: EntryId) {
+    fn advance_oldest(&mut self, id: EntryId) {
         if self.oldest == Some(id) {
             // Entries mostly end in order, so the search for the next oldest is short.
             let mut later = self.entries.range(id..);
@@ -305,7 +305,7 @@ impl Index {
         let entry = self.entries.remove(&id)?;
         self.totals.count(self.node, id, &entry, -1);
         self.kept_changes.extend(entry.has_kept().then_some(id));
-        self.leave_queue(id);
+        self.advance_oldest(id);
         let parts = if entry.large { self.parts.remove(&id) } else { None };
         self.release_record(&entry, &parts.unwrap_or_default());
         for slot in entry.slots() {
@@ -317,19 +317,19 @@ impl Index {
         Some(entry)
     }
 
-    fn keep_record(&mut self, entry: &IndexEntry, parts: &[Part]) {
-        self.segments.keep(entry.home.segment, record_bytes(entry));
+    fn keep_record(&mut self, entry: &IndexEntry, parts: &[ChunkLocation]) {
+        self.segments.add_live(entry.home.segment, record_bytes(entry));
         for part in parts {
-            self.segments.keep(part.segment, u64::from(part.size));
+            self.segments.add_live(part.segment, u64::from(part.size));
         }
     }
 
-    fn release_record(&mut self, entry: &IndexEntry, parts: &[Part]) {
+    fn release_record(&mut self, entry: &IndexEntry, parts: &[ChunkLocation]) {
         self.segments.release(entry.home.segment, record_bytes(entry));
-        self.segments.text_died(entry.home.segment);
+        self.segments.mark_dead_text(entry.home.segment);
         for part in parts {
             self.segments.release(part.segment, u64::from(part.size));
-            self.segments.text_died(part.segment);
+            self.segments.mark_dead_text(part.segment);
         }
     }
 }

@@ -4,9 +4,9 @@ use std::collections::HashSet;
 
 use mxfleet_base::smtp::{Destination, Envelope, Generated};
 
-use super::codec::{Input, count, put_counted};
+use super::codec::{Input, put_length_prefixed, stored_len};
 use super::format::{Kind, RecordHeader};
-use super::record::{self, EntryMeta, Part};
+use super::record::{self, ChunkLocation, EntryMeta};
 use super::state::{Outcome, StatusUpdate};
 use super::{EntryId, Ownership};
 
@@ -16,11 +16,11 @@ pub(super) struct Item {
     pub(super) id: EntryId,
     /// The offset of the record in its segment.
     pub(super) at: u32,
-    pub(super) what: What,
+    pub(super) what: ItemKind,
 }
 
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub(super) enum What {
+pub(super) enum ItemKind {
     IndexEntry(EntryItem),
     /// The record updates an entry that was in segment `home`. `ends` is set if the update ended
     /// the entry.
@@ -61,7 +61,7 @@ pub(super) struct EntryItem {
     pub(super) ownership: Ownership,
     /// The recipients' status updates from before the entry's record was written.
     pub(super) updates: Vec<UpdateItem>,
-    pub(super) parts: Vec<Part>,
+    pub(super) parts: Vec<ChunkLocation>,
     /// The indexes of the recipients in the envelope, grouped by destination.
     pub(super) destinations: Vec<(Destination, Vec<u32>)>,
     /// The details of mail that the relay wrote in response to another message, or `None` for other
@@ -74,7 +74,7 @@ pub(super) struct EntryItem {
 
 impl EntryItem {
     /// Returns the number of recipients at all destinations together.
-    pub(super) fn recipients(&self) -> usize {
+    pub(super) fn recipient_count(&self) -> usize {
         self.destinations.iter().map(|(_, recipients)| recipients.len()).sum()
     }
 }
@@ -83,29 +83,37 @@ impl Item {
     /// Returns whether `chunks` has the offsets of all the entry's chunks in `segment`. Chunks can
     /// be missing after an unfinished sync.
     pub(super) fn is_complete(&self, segment: u32, chunks: &HashSet<u32>) -> bool {
-        let What::IndexEntry(entry) = &self.what else { return true };
+        let ItemKind::IndexEntry(entry) = &self.what else { return true };
         let mut here = entry.parts.iter().filter(|part| part.segment == segment);
         here.all(|part| chunks.contains(&part.offset))
     }
 }
 
 /// Parses the record at offset `at` into an item. Returns `Ok(None)` for a chunk.
-pub(super) fn read(at: u32, header: &RecordHeader, meta: &[u8]) -> Result<Option<Item>, Invalid> {
+pub(super) fn read(
+    at: u32,
+    header: &RecordHeader,
+    meta: &[u8],
+) -> Result<Option<Item>, InvalidRecord> {
     let what = match header.kind {
         Kind::Chunk => return Ok(None),
-        Kind::Message | Kind::Commit => What::IndexEntry(read_entry(header, meta).ok_or(Invalid)?),
-        Kind::Update => {
-            let (home, update) = record::decode_update_meta(meta).ok_or(Invalid)?;
-            What::Update { home, ends: header.ends, update: UpdateItem::from(&update) }
+        Kind::Message | Kind::Commit => {
+            ItemKind::IndexEntry(read_entry(header, meta).ok_or(InvalidRecord)?)
         }
-        Kind::Removal => What::Removal { home: record::decode_removal_meta(meta).ok_or(Invalid)? },
+        Kind::Update => {
+            let (home, update) = record::decode_update_meta(meta).ok_or(InvalidRecord)?;
+            ItemKind::Update { home, ends: header.ends, update: UpdateItem::from(&update) }
+        }
+        Kind::Removal => {
+            ItemKind::Removal { home: record::decode_removal_meta(meta).ok_or(InvalidRecord)? }
+        }
     };
     Ok(Some(Item { id: header.id, at, what }))
 }
 
 /// The error for a record whose checksum is correct, but whose content cannot be decoded.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(super) struct Invalid;
+pub(super) struct InvalidRecord;
 
 fn read_entry(header: &RecordHeader, meta: &[u8]) -> Option<EntryItem> {
     let meta = EntryMeta::decode(meta)?;
@@ -136,23 +144,23 @@ const TAG_REQUEUED: u8 = 5;
 impl Item {
     pub(super) fn encode(&self, out: &mut Vec<u8>) {
         out.push(match self.what {
-            What::IndexEntry(EntryItem { generated: Some(_), .. }) => TAG_GENERATED,
-            What::IndexEntry(EntryItem { requeued_from: Some(_), .. }) => TAG_REQUEUED,
-            What::IndexEntry(_) => TAG_ENTRY,
-            What::Update { .. } => TAG_UPDATE,
-            What::Removal { .. } => TAG_REMOVAL,
+            ItemKind::IndexEntry(EntryItem { generated: Some(_), .. }) => TAG_GENERATED,
+            ItemKind::IndexEntry(EntryItem { requeued_from: Some(_), .. }) => TAG_REQUEUED,
+            ItemKind::IndexEntry(_) => TAG_ENTRY,
+            ItemKind::Update { .. } => TAG_UPDATE,
+            ItemKind::Removal { .. } => TAG_REMOVAL,
         });
         out.extend_from_slice(&self.id.micros().to_le_bytes());
         out.extend_from_slice(&self.id.node().to_le_bytes());
         out.extend_from_slice(&self.at.to_le_bytes());
         match &self.what {
-            What::IndexEntry(entry) => entry.encode(out),
-            What::Update { home, ends, update } => {
+            ItemKind::IndexEntry(entry) => entry.encode(out),
+            ItemKind::Update { home, ends, update } => {
                 out.extend_from_slice(&home.to_le_bytes());
                 out.push(u8::from(*ends));
                 update.encode(out);
             }
-            What::Removal { home } => out.extend_from_slice(&home.to_le_bytes()),
+            ItemKind::Removal { home } => out.extend_from_slice(&home.to_le_bytes()),
         }
     }
 
@@ -162,22 +170,22 @@ impl Item {
         let id = EntryId::new(micros, input.u16()?)?;
         let at = input.u32()?;
         let what = match tag {
-            TAG_ENTRY => What::IndexEntry(EntryItem::decode(input)?),
+            TAG_ENTRY => ItemKind::IndexEntry(EntryItem::decode(input)?),
             TAG_GENERATED => {
                 let entry = EntryItem::decode(input)?;
-                let generated = serde_json::from_slice(input.counted()?).ok()?;
-                What::IndexEntry(EntryItem { generated: Some(generated), ..entry })
+                let generated = serde_json::from_slice(input.length_prefixed()?).ok()?;
+                ItemKind::IndexEntry(EntryItem { generated: Some(generated), ..entry })
             }
             TAG_REQUEUED => {
                 let entry = EntryItem::decode(input)?;
-                let requeued_from = serde_json::from_slice(input.counted()?).ok()?;
-                What::IndexEntry(EntryItem { requeued_from, ..entry })
+                let requeued_from = serde_json::from_slice(input.length_prefixed()?).ok()?;
+                ItemKind::IndexEntry(EntryItem { requeued_from, ..entry })
             }
             TAG_UPDATE => {
                 let (home, ends) = (input.u32()?, input.u8()? != 0);
-                What::Update { home, ends, update: UpdateItem::decode(input)? }
+                ItemKind::Update { home, ends, update: UpdateItem::decode(input)? }
             }
-            TAG_REMOVAL => What::Removal { home: input.u32()? },
+            TAG_REMOVAL => ItemKind::Removal { home: input.u32()? },
             _ => return None,
         };
         Some(Self { id, at, what })
@@ -227,25 +235,25 @@ impl EntryItem {
     fn encode(&self, out: &mut Vec<u8>) {
         out.extend_from_slice(&self.size.to_le_bytes());
         self.ownership.encode(out);
-        out.extend_from_slice(&count(self.updates.len()).to_le_bytes());
+        out.extend_from_slice(&stored_len(self.updates.len()).to_le_bytes());
         self.updates.iter().for_each(|update| update.encode(out));
-        out.extend_from_slice(&count(self.parts.len()).to_le_bytes());
+        out.extend_from_slice(&stored_len(self.parts.len()).to_le_bytes());
         for part in &self.parts {
             for field in [part.segment, part.offset, part.size] {
                 out.extend_from_slice(&field.to_le_bytes());
             }
         }
-        out.extend_from_slice(&count(self.destinations.len()).to_le_bytes());
+        out.extend_from_slice(&stored_len(self.destinations.len()).to_le_bytes());
         for (destination, recipients) in &self.destinations {
-            put_counted(out, destination.to_string().as_bytes());
-            out.extend_from_slice(&count(recipients.len()).to_le_bytes());
+            put_length_prefixed(out, destination.to_string().as_bytes());
+            out.extend_from_slice(&stored_len(recipients.len()).to_le_bytes());
             recipients.iter().for_each(|index| out.extend_from_slice(&index.to_le_bytes()));
         }
         if let Some(generated) = &self.generated {
             // Numbers and strings can always be serialized.
-            put_counted(out, &serde_json::to_vec(generated).unwrap_or_default());
+            put_length_prefixed(out, &serde_json::to_vec(generated).unwrap_or_default());
         } else if let Some(original) = &self.requeued_from {
-            put_counted(out, &serde_json::to_vec(original).unwrap_or_default());
+            put_length_prefixed(out, &serde_json::to_vec(original).unwrap_or_default());
         }
     }
 
@@ -257,10 +265,10 @@ impl EntryItem {
         }
         for _ in 0..input.u32()? {
             let (segment, offset, size) = (input.u32()?, input.u32()?, input.u32()?);
-            entry.parts.push(Part { segment, offset, size });
+            entry.parts.push(ChunkLocation { segment, offset, size });
         }
         for _ in 0..input.u32()? {
-            let destination = Destination::from(str::from_utf8(input.counted()?).ok()?);
+            let destination = Destination::from(str::from_utf8(input.length_prefixed()?).ok()?);
             let mut recipients = Vec::new();
             for _ in 0..input.u32()? {
                 recipients.push(input.u32()?);
@@ -291,10 +299,11 @@ mod tests {
         };
         let update = |warned| {
             let update = UpdateItem::Deferred { recipient: 1, attempts: 2, due_us: 3, warned };
-            What::Update { home: 4, ends: false, update }
+            ItemKind::Update { home: 4, ends: false, update }
         };
         let report = EntryItem { generated: Some(generated), ..entry.clone() };
-        for what in [What::IndexEntry(entry), What::IndexEntry(report), update(false), update(true)]
+        for what in
+            [ItemKind::IndexEntry(entry), ItemKind::IndexEntry(report), update(false), update(true)]
         {
             let item = Item { id: EntryId::new(5, 6).unwrap(), at: 7, what };
             let mut bytes = Vec::new();

@@ -11,7 +11,7 @@ use mxfleet_base::system::clock::wall_us;
 
 use super::{EntryId, Message, Outcome, ReadError, Spool, StatusUpdate, message};
 
-const RELEASED: &str = "no longer kept under this ID; the trace has its history";
+const RELEASED_REPLY: &str = "no longer kept under this ID; the trace has its history";
 
 /// Maps each requeued message to the queue ID and recipient indexes of its kept original.
 pub(super) type Requeued = BTreeMap<EntryId, (String, Vec<u32>)>;
@@ -57,7 +57,7 @@ impl Spool {
         drop(index);
         if slot.is_some_and(|slot| slot.is_kept()) {
             let (outcome, dsn, reply) =
-                (Outcome::Suppressed, Enhanced(5, 0, 0), RELEASED.to_owned());
+                (Outcome::Suppressed, Enhanced(5, 0, 0), RELEASED_REPLY.to_owned());
             self.record(
                 id,
                 vec![StatusUpdate::Final { recipient, outcome, dsn, reply, at_us: wall_us() }],

@@ -133,24 +133,24 @@ impl Spool {
     /// if a segment has an unknown format. Also fails if the files cannot be accessed or a thread
     /// cannot start. Damaged records are quarantined instead.
     pub fn open(config: SpoolConfig, fs: Arc<dyn SpoolFs>) -> Result<(Self, Recovered), OpenError> {
-        let (spool, recovered) = Self::open_quiet(config, fs)?;
+        let (spool, recovered) = Self::open_with_writer(config, fs)?;
         let shared = Arc::clone(&spool.handle.shared);
-        spool.start("spool-housekeeping", move || housekeeping::run(&shared))?;
+        spool.spawn_thread("spool-housekeeping", move || housekeeping::run(&shared))?;
         Ok((spool, recovered))
     }
 
     /// Opens the spool without the housekeeping thread, so that tests can control housekeeping.
-    fn open_quiet(
+    fn open_with_writer(
         config: SpoolConfig,
         fs: Arc<dyn SpoolFs>,
     ) -> Result<(Self, Recovered), OpenError> {
-        let (spool, recovered, writer) = Self::open_stopped(config, fs)?;
-        spool.start("spool-writer", move || writer.run())?;
+        let (spool, recovered, writer) = Self::open_without_threads(config, fs)?;
+        spool.spawn_thread("spool-writer", move || writer.run())?;
         Ok((spool, recovered))
     }
 
     /// Opens the spool without starting any thread, and returns the writer for the caller to run.
-    fn open_stopped(
+    fn open_without_threads(
         config: SpoolConfig,
         fs: Arc<dyn SpoolFs>,
     ) -> Result<(Self, Recovered, Writer), OpenError> {
@@ -178,11 +178,15 @@ impl Spool {
         let handle = Handle { shared, threads: Mutex::default() };
         let spool = Self { handle: Arc::new(handle) };
         spool.release_originals(found.requeued);
-        housekeeping::publish(&spool.handle.shared);
+        housekeeping::update_metrics(&spool.handle.shared);
         Ok((spool, entries, writer))
     }
 
-    fn start(&self, name: &str, run: impl FnOnce() + Send + 'static) -> Result<(), OpenError> {
+    fn spawn_thread(
+        &self,
+        name: &str,
+        run: impl FnOnce() + Send + 'static,
+    ) -> Result<(), OpenError> {
         let thread = thread::Builder::new().name(name.to_owned()).spawn(run);
         let thread = thread.map_err(OpenError::Thread)?;
         self.handle.threads.lock().push(thread);
@@ -270,7 +274,7 @@ impl Spool {
     /// synced; they are written again once the disk works. Returns [`SpoolError::Closed`] if the
     /// spool is closed.
     pub async fn flush(&self) -> Result<(), SpoolError> {
-        self.ask(Request::Flush).await
+        self.ask_writer(Request::Flush).await
     }
 
     /// Returns whether a message can be stored now.
@@ -314,7 +318,7 @@ impl Spool {
     /// Fails if the last updates cannot be made durable, or with [`SpoolError::Closed`] if the
     /// spool was already closed. The directory is unlocked in either case.
     pub async fn close(&self) -> Result<(), SpoolError> {
-        let closed = self.ask(Request::Close).await;
+        let closed = self.ask_writer(Request::Close).await;
         let shared = &self.handle.shared;
         shared.housekeeping.stop();
         let threads = &self.handle.threads;
@@ -325,7 +329,7 @@ impl Spool {
         closed
     }
 
-    async fn ask(
+    async fn ask_writer(
         &self,
         request: impl FnOnce(oneshot::Sender<Result<(), SpoolError>>) -> Request,
     ) -> Result<(), SpoolError> {

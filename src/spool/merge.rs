@@ -45,7 +45,8 @@ impl MessageRecord {
     /// for the same recipient do not count, because a spool keeps the first one.
     pub fn includes(&self, other: &Self) -> bool {
         let merged = self.merge(other);
-        merged.ownership() == self.ownership() && merged.open().eq(self.open())
+        merged.ownership() == self.ownership()
+            && merged.open_recipients().eq(self.open_recipients())
     }
 
     /// Returns the message's ownership, or `None` if the message has ended.
@@ -67,7 +68,7 @@ impl MessageRecord {
     }
 
     /// Returns the indexes in the envelope of the recipients that have no outcome yet.
-    pub(super) fn open(&self) -> impl Iterator<Item = u32> {
+    pub(super) fn open_recipients(&self) -> impl Iterator<Item = u32> {
         (0..).zip(self.outcomes()).filter_map(|(at, outcome)| outcome.is_none().then_some(at))
     }
 

@@ -9,14 +9,14 @@ use mxfleet_cluster::spawn_blocking;
 
 use super::error::ReadError;
 use super::format::CHUNK_BYTES;
-use super::read::{Care, Fault, OpenSegment, Reader, Snapshot, Stored};
-use super::record::{self, Part};
+use super::read::{Fault, OpenSegment, ReadMode, Reader, Snapshot, StoredEntry};
+use super::record::{self, ChunkLocation};
 use super::shared::Shared;
 use super::state::{RecipientState, RecoveredDestination, RecoveredEntry};
 use super::{EntryId, Hold, Ownership, quarantine};
 
 /// How often reading an entry is attempted, since compaction can move the entry during a read.
-const TRIES: usize = 4;
+const READ_ATTEMPTS: usize = 4;
 
 /// A message that has been loaded from the spool, with the state of its delivery.
 #[derive(Clone)]
@@ -41,7 +41,7 @@ pub struct Message {
 #[derive(Clone)]
 enum Body {
     Whole(Bytes),
-    Parts(Arc<[(OpenSegment, Part)]>),
+    Parts(Arc<[(OpenSegment, ChunkLocation)]>),
 }
 
 impl Message {
@@ -93,12 +93,12 @@ impl TextReader {
     pub(super) fn in_parts(
         shared: &Arc<Shared>,
         id: EntryId,
-        parts: Vec<Part>,
+        parts: Vec<ChunkLocation>,
     ) -> Result<Self, ReadError> {
         let mut reader = Reader::new(shared);
-        let open = |part: Part| Ok((reader.segment(part.segment)?, part));
+        let open = |part: ChunkLocation| Ok((reader.segment(part.segment)?, part));
         let parts = parts.into_iter().map(open).collect::<Result<_, Fault>>();
-        let body = Body::Parts(parts.map_err(|fault| report(shared, id, fault))?);
+        let body = Body::Parts(parts.map_err(|fault| handle_fault(shared, id, fault))?);
         Ok(Self { id, body, next_part: 0, shared: Arc::clone(shared) })
     }
 
@@ -130,7 +130,7 @@ impl TextReader {
         let (id, shared) = (self.id, Arc::clone(&self.shared));
         let read = spawn_blocking(move || match segment.chunk(id, part) {
             Ok(text) => Ok(text),
-            Err(fault) => Err(report(&shared, id, fault)),
+            Err(fault) => Err(handle_fault(&shared, id, fault)),
         });
         let text = read.await.map_err(|error| ReadError::Io { id, source: error.into() })??;
         self.next_part += 1;
@@ -140,16 +140,16 @@ impl TextReader {
 
 /// Reads the entry `id`, or returns `None` if the index has no such entry.
 pub(super) fn load(shared: &Arc<Shared>, id: EntryId) -> Result<Option<Message>, ReadError> {
-    for _ in 0..TRIES {
+    for _ in 0..READ_ATTEMPTS {
         let Some(snapshot) = Snapshot::of(shared, id) else { return Ok(None) };
         let mut reader = Reader::new(shared);
         let made = reader
-            .stored(&snapshot, Care::Now)
+            .read_entry(&snapshot, ReadMode::Now)
             .and_then(|s| assemble(shared, &mut reader, &snapshot, s));
         match made {
             Ok(message) => return Ok(Some(message)),
-            Err(_) if moved(shared, &snapshot) => {}
-            Err(fault) => return Err(report(shared, id, fault)),
+            Err(_) if is_stale(shared, &snapshot) => {}
+            Err(fault) => return Err(handle_fault(shared, id, fault)),
         }
     }
     Err(ReadError::Io { id, source: io::ErrorKind::ResourceBusy.into() })
@@ -157,7 +157,7 @@ pub(super) fn load(shared: &Arc<Shared>, id: EntryId) -> Result<Option<Message>,
 
 /// Returns whether the entry has changed since `snapshot`: its record has moved, or an update was
 /// superseded, whose segment may be gone.
-fn moved(shared: &Shared, snapshot: &Snapshot) -> bool {
+fn is_stale(shared: &Shared, snapshot: &Snapshot) -> bool {
     Snapshot::of(shared, snapshot.id).is_none_or(|now| now != *snapshot)
 }
 
@@ -165,14 +165,14 @@ fn assemble(
     shared: &Arc<Shared>,
     reader: &mut Reader<'_>,
     snapshot: &Snapshot,
-    stored: Stored,
+    stored: StoredEntry,
 ) -> Result<Message, Fault> {
     let envelope: Envelope =
         serde_json::from_slice(&stored.envelope).map_err(|_| Fault::Damaged)?;
     let body = if stored.parts.is_empty() {
         Body::Whole(stored.text)
     } else {
-        let open = |part: Part| Ok((reader.segment(part.segment)?, part));
+        let open = |part: ChunkLocation| Ok((reader.segment(part.segment)?, part));
         Body::Parts(stored.parts.into_iter().map(open).collect::<Result<_, Fault>>()?)
     };
     Ok(Message {
@@ -190,7 +190,7 @@ fn assemble(
 
 /// Converts a read fault to the caller's error. A damaged entry is moved to the quarantine, so that
 /// it is not retried forever.
-fn report(shared: &Shared, id: EntryId, fault: Fault) -> ReadError {
+fn handle_fault(shared: &Shared, id: EntryId, fault: Fault) -> ReadError {
     let source = match fault {
         Fault::Io(source) => source,
         Fault::Gone => io::ErrorKind::NotFound.into(),

@@ -107,7 +107,7 @@ impl Ownership {
     }
 
     /// Returns whether the entry on `host` is deliverable, held by an operator, or only a copy.
-    pub fn hold_on(self, host: HostId) -> Hold {
+    pub fn hold_for(self, host: HostId) -> Hold {
         match (self.owner == host, self.is_held()) {
             (true, false) => Hold::No,
             (true, true) => Hold::Operator,

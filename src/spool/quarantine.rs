@@ -15,7 +15,7 @@ use super::record::{EntryChange, RemovalReason};
 use super::shared::{Shared, write_file};
 
 /// The maximum number of bytes that are quarantined of a damaged record of unknown size.
-pub(super) const PLACE_BYTES_MAX: u32 = 1024 * 1024;
+pub(super) const UNSIZED_BYTES_MAX: u32 = 1024 * 1024;
 
 /// Copies the remains of a damaged entry to the quarantine, and removes the entry from the queue.
 pub(super) fn set_aside(shared: &Shared, id: EntryId) -> io::Result<()> {
@@ -26,15 +26,15 @@ pub(super) fn set_aside(shared: &Shared, id: EntryId) -> io::Result<()> {
     };
     let mut kept = Vec::new();
     let mut segments = BTreeSet::from([home.segment]);
-    let guess = u32::try_from(size).unwrap_or(PLACE_BYTES_MAX).min(PLACE_BYTES_MAX);
-    kept.extend(raw(shared, home, guess)?);
+    let guess = u32::try_from(size).unwrap_or(UNSIZED_BYTES_MAX).min(UNSIZED_BYTES_MAX);
+    kept.extend(read_raw(shared, home, guess)?);
     for part in &parts {
         // Damage is rare, so a whole message may be held in memory.
         let at = Location { segment: part.segment, offset: part.offset };
-        kept.extend(raw(shared, at, part.size)?);
+        kept.extend(read_raw(shared, at, part.size)?);
         segments.insert(part.segment);
     }
-    keep(shared.fs.as_ref(), &shared.quarantine_dir(), &id.to_string(), &kept)?;
+    save_record(shared.fs.as_ref(), &shared.quarantine_dir(), &id.to_string(), &kept)?;
     let count = names(shared.fs.as_ref(), &shared.quarantine_dir())?.len();
     shared.quarantined.store(count as u64, Ordering::Relaxed);
     METRICS.spool_quarantined_records_total.inc();
@@ -47,7 +47,7 @@ pub(super) fn set_aside(shared: &Shared, id: EntryId) -> io::Result<()> {
 
 /// Reads a record without verifying its body. If the header is damaged, the body is assumed to have
 /// `guess` bytes.
-fn raw(shared: &Shared, at: Location, guess: u32) -> io::Result<Vec<u8>> {
+fn read_raw(shared: &Shared, at: Location, guess: u32) -> io::Result<Vec<u8>> {
     let salt = shared.index.lock().segments.get(at.segment).map_or(0, |segment| segment.salt);
     let file = match shared.open_segment(at.segment) {
         // If the segment file itself is missing, there is nothing to save.
@@ -67,7 +67,12 @@ fn raw(shared: &Shared, at: Location, guess: u32) -> io::Result<Vec<u8>> {
 }
 
 /// Writes a file to the quarantine and syncs it.
-pub(super) fn keep(fs: &dyn SpoolFs, dir: &Path, name: &str, bytes: &[u8]) -> io::Result<()> {
+pub(super) fn save_record(
+    fs: &dyn SpoolFs,
+    dir: &Path,
+    name: &str,
+    bytes: &[u8],
+) -> io::Result<()> {
     write_file(fs, &dir.join(format!("{name}.rec")), bytes)
 }
 

@@ -16,23 +16,23 @@ use tokio::sync::{OwnedSemaphorePermit, Semaphore, oneshot};
 use super::entry::IndexEntry;
 use super::error::SpoolError;
 use super::format::{Kind, Location};
-use super::record::{EntryChange, Part, RemovalReason};
+use super::record::{ChunkLocation, EntryChange, RemovalReason};
 use super::state::StatusUpdate;
 use super::{EntryId, Ownership};
 
 /// The batch size at which the writer stops waiting for more commits.
-const COMMITS_ENOUGH: usize = 32;
+const BATCH_COMMITS: usize = 32;
 /// The writer stops filling a batch if no commit arrives within this time.
-const GAP: Duration = Duration::from_millis(1);
+const COMMIT_GAP_MAX: Duration = Duration::from_millis(1);
 /// The longest time that the writer waits to fill a batch of commits.
 const LINGER_MAX: Duration = Duration::from_millis(5);
 /// The writer waits to fill a batch only if the average time between commits is shorter than this.
-const FAST: Duration = Duration::from_millis(1);
+const FAST_COMMIT_INTERVAL: Duration = Duration::from_millis(1);
 /// The average batch size that indicates many clients. From this size on, the writer waits even if
 /// no message is being received, because one will probably begin.
-const MANY: usize = 4;
+const CROWDED_COMMITS: usize = 4;
 /// How long the writer waits for another message to begin, when there are many clients.
-const GRACE: Duration = Duration::from_micros(400);
+const NEW_DRAFT_WAIT: Duration = Duration::from_micros(400);
 
 /// A request to the spool's writer thread.
 pub(super) enum Request {
@@ -41,18 +41,18 @@ pub(super) enum Request {
         id: EntryId,
         texts: Vec<Bytes>,
         answer: oneshot::Sender<Result<(), SpoolError>>,
-        room: Room,
+        room: MemoryPermit,
     },
     /// Appends a small message, or the end of a large one.
     Commit(Box<Commit>),
     /// Asks for the locations of the chunks of an uncommitted message.
-    Parts { id: EntryId, answer: oneshot::Sender<Vec<Part>> },
+    Parts { id: EntryId, answer: oneshot::Sender<Vec<ChunkLocation>> },
     /// Discards the chunks of a message that was not committed.
     GiveUp(EntryId),
     /// Appends a status update or the removal of an entry.
     Change { id: EntryId, change: EntryChange },
     /// Copies a record for compaction.
-    Copy(Box<Copy>),
+    Copy(Box<CompactionRequest>),
     /// Seals `segment` if it is the active segment.
     Seal { segment: u32, answer: mpsc::Sender<()> },
     /// Makes all earlier requests durable.
@@ -62,7 +62,7 @@ pub(super) enum Request {
 }
 
 /// A reservation within the memory limit of the writer's queue, released on drop.
-pub(super) type Room = Option<OwnedSemaphorePermit>;
+pub(super) type MemoryPermit = Option<OwnedSemaphorePermit>;
 
 /// A request to the writer to store a complete message.
 pub(super) struct Commit {
@@ -80,7 +80,7 @@ pub(super) struct Commit {
     pub(super) updates: Vec<StatusUpdate>,
     pub(super) ownership: Ownership,
     pub(super) answer: oneshot::Sender<Result<Receipt, SpoolError>>,
-    pub(super) room: Room,
+    pub(super) room: MemoryPermit,
 }
 
 /// Confirms a commit. If the caller is gone and never claims it, the client got no 250 and will
@@ -109,14 +109,14 @@ impl Drop for Receipt {
 }
 
 /// A request from compaction to append a copy of a live record.
-pub(super) struct Copy {
-    pub(super) what: CopyOf,
+pub(super) struct CompactionRequest {
+    pub(super) what: LiveRecord,
     /// Receives whether the copy is on stable storage.
     pub(super) answer: mpsc::Sender<bool>,
 }
 
 /// The record that compaction asks the writer to copy.
-pub(super) enum CopyOf {
+pub(super) enum LiveRecord {
     /// The record is an entry in the state of `snapshot`, with its updates. The entry's `parts` in
     /// segment `from` were sent before as chunks with the same ID.
     IndexEntry {
@@ -126,7 +126,7 @@ pub(super) enum CopyOf {
         updates: Vec<StatusUpdate>,
         envelope: Vec<u8>,
         text: Vec<u8>,
-        parts: Vec<Part>,
+        parts: Vec<ChunkLocation>,
         from: u32,
     },
     /// The record is a status update that no later update has superseded.
@@ -160,9 +160,9 @@ struct State {
 }
 
 /// A guard that counts a message as being received, so that the writer expects its commit.
-pub(super) struct Expected(Arc<Queue>);
+pub(super) struct ExpectedCommit(Arc<Queue>);
 
-impl Drop for Expected {
+impl Drop for ExpectedCommit {
     fn drop(&mut self) {
         self.0.drafts.fetch_sub(1, Ordering::Relaxed);
     }
@@ -185,7 +185,7 @@ impl Queue {
     }
 
     /// Waits until `bytes` of text fit into the queue's memory limit, and reserves them.
-    pub(super) async fn room(&self, bytes: usize) -> Result<Room, SpoolError> {
+    pub(super) async fn reserve(&self, bytes: usize) -> Result<MemoryPermit, SpoolError> {
         let permits = u32::try_from(kib(bytes)).unwrap_or(u32::MAX).min(self.room_max);
         let room = Arc::clone(&self.room).acquire_many_owned(permits).await;
         room.map(Some).map_err(|_| SpoolError::Closed)
@@ -219,9 +219,9 @@ impl Queue {
     }
 
     /// Counts a message as being received, until the returned guard is dropped.
-    pub(super) fn draft_begun(self: &Arc<Self>) -> Expected {
+    pub(super) fn expect_commit(self: &Arc<Self>) -> ExpectedCommit {
         self.drafts.fetch_add(1, Ordering::Relaxed);
-        Expected(Arc::clone(self))
+        ExpectedCommit(Arc::clone(self))
     }
 
     /// Returns the number of messages that are being received.
@@ -263,11 +263,14 @@ impl Queue {
             // A draft counts until its commit is confirmed, so `begun` includes the queued commits.
             let begun = self.drafts.load(Ordering::Relaxed);
             let all_here = before >= begun;
-            if before >= COMMITS_ENOUGH || (all_here && !crowded) || start.elapsed() >= LINGER_MAX {
+            if before >= BATCH_COMMITS || (all_here && !crowded) || start.elapsed() >= LINGER_MAX {
                 return;
             }
-            let (enough, pause) =
-                if all_here { (before + 1, GRACE) } else { (begun.min(COMMITS_ENOUGH), GAP) };
+            let (enough, pause) = if all_here {
+                (before + 1, NEW_DRAFT_WAIT)
+            } else {
+                (begun.min(BATCH_COMMITS), COMMIT_GAP_MAX)
+            };
             self.sleep(state, enough.max(2), Some(pause));
             if state.commits == before
                 && (!all_here || self.drafts.load(Ordering::Relaxed) <= begun)
@@ -317,11 +320,11 @@ impl CommitRate {
     }
 
     fn is_fast(&self) -> bool {
-        self.between < FAST
+        self.between < FAST_COMMIT_INTERVAL
     }
 
     fn is_crowded(&self) -> bool {
-        self.round >= MANY * 16
+        self.round >= CROWDED_COMMITS * 16
     }
 
     fn record_round(&mut self, commits: usize, now: Instant) {
@@ -380,7 +383,7 @@ mod tests {
     #[tokio::test]
     async fn a_text_beyond_the_limit_waits_for_all_permits() {
         let queue = Queue::new(64 * 1024);
-        let all = queue.room(1024 * 1024).await.unwrap();
+        let all = queue.reserve(1024 * 1024).await.unwrap();
         assert_eq!(queue.room.available_permits(), 0);
         drop(all);
         assert_eq!(queue.room.available_permits(), 64);

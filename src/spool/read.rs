@@ -8,10 +8,10 @@ use bytes::Bytes;
 use mxfleet_base::smtp::Enhanced;
 
 use super::EntryId;
-use super::entry::{IndexEntry, Slot};
+use super::entry::{IndexEntry, RecipientSlot};
 use super::format::{Kind, Location, RECORD_HEADER_BYTES, RecordHeader};
 use super::fs::SpoolFile;
-use super::record::{self, EntryMeta, Part};
+use super::record::{self, ChunkLocation, EntryMeta};
 use super::shared::Shared;
 use super::state::StatusUpdate;
 
@@ -62,13 +62,13 @@ pub(super) struct Record {
 }
 
 /// An entry as read from disk, combined with its later updates.
-pub(super) struct Stored {
+pub(super) struct StoredEntry {
     /// The latest update of each recipient that has one.
     pub(super) updates: Vec<StatusUpdate>,
     pub(super) envelope: Bytes,
     /// The text of a small message, which is empty if the message is stored in chunks.
     pub(super) text: Bytes,
-    pub(super) parts: Vec<Part>,
+    pub(super) parts: Vec<ChunkLocation>,
 }
 
 /// Reads entries, and opens each segment once.
@@ -101,7 +101,11 @@ impl<'a> Reader<'a> {
     }
 
     /// Reads the entry of `snapshot` from disk, with the latest update of each recipient.
-    pub(super) fn stored(&mut self, snapshot: &Snapshot, care: Care) -> Result<Stored, Fault> {
+    pub(super) fn read_entry(
+        &mut self,
+        snapshot: &Snapshot,
+        care: ReadMode,
+    ) -> Result<StoredEntry, Fault> {
         let home = snapshot.entry.home;
         let guess = META_GUESS_BYTES + snapshot.entry.inline_bytes();
         let record = self.segment(home.segment)?.record(home.offset, guess)?;
@@ -115,12 +119,12 @@ impl<'a> Reader<'a> {
             if slot.update == Location::NONE {
                 continue;
             }
-            let newest = match self.update(snapshot.id, slot.update) {
+            let newest = match self.read_update(snapshot.id, slot.update) {
                 Ok(update) => update,
-                Err(fault) if care == Care::Exact && !self.is_lost(slot.update, &fault) => {
+                Err(fault) if care == ReadMode::Exact && !self.is_lost(slot.update, &fault) => {
                     return Err(Fault::Gone);
                 }
-                Err(_) => without_reply(recipient, *slot),
+                Err(_) => update_from_slot(recipient, *slot),
             };
             let older = |update: &StatusUpdate| {
                 record::recipient_of(update) != record::recipient_of(&newest)
@@ -129,10 +133,10 @@ impl<'a> Reader<'a> {
             updates.push(newest);
         }
         let envelope = record.meta.slice_ref(meta.envelope);
-        Ok(Stored { updates, envelope, text: record.text, parts: meta.parts })
+        Ok(StoredEntry { updates, envelope, text: record.text, parts: meta.parts })
     }
 
-    fn update(&mut self, id: EntryId, at: Location) -> Result<StatusUpdate, Fault> {
+    fn read_update(&mut self, id: EntryId, at: Location) -> Result<StatusUpdate, Fault> {
         let record = self.segment(at.segment)?.record(at.offset, 0)?;
         let ours = record.header.id == id && record.header.kind == Kind::Update;
         let update = ours.then(|| record::decode_update_meta(&record.meta)).flatten();
@@ -150,7 +154,7 @@ impl<'a> Reader<'a> {
 
 /// When an unreadable status update may be replaced with the state in the index.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(super) enum Care {
+pub(super) enum ReadMode {
     /// Any unreadable update is replaced with the state in the index, which lacks the server's
     /// reply.
     Now,
@@ -160,7 +164,7 @@ pub(super) enum Care {
 }
 
 /// Rebuilds a recipient's status update from the index, which lacks the server's reply.
-fn without_reply(recipient: u32, slot: Slot) -> StatusUpdate {
+fn update_from_slot(recipient: u32, slot: RecipientSlot) -> StatusUpdate {
     let (reply, at_us) = (String::new(), 0);
     match slot.outcome {
         Some(outcome) => {
@@ -212,7 +216,7 @@ impl OpenSegment {
     }
 
     /// Reads and verifies the text of one chunk of message `id`.
-    pub(super) fn chunk(&self, id: EntryId, part: Part) -> Result<Bytes, Fault> {
+    pub(super) fn chunk(&self, id: EntryId, part: ChunkLocation) -> Result<Bytes, Fault> {
         let record = self.record(part.offset, u64::from(part.size))?;
         let ours = record.header.id == id && record.header.kind == Kind::Chunk;
         if ours && record.header.text_bytes == part.size {

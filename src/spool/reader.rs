@@ -6,7 +6,7 @@ use super::EntryId;
 use super::format::{Kind, RECORD_HEADER_BYTES, SEGMENT_HEADER_BYTES, SegmentHeader};
 use super::item;
 use super::record::EntryMeta;
-use super::scan::{Depth, Scan, ScannedPart};
+use super::scan::{Scan, ScanDepth, ScannedPart};
 
 #[derive(Debug, Clone, PartialEq, Eq, Default)]
 pub struct SegmentContent {
@@ -25,7 +25,7 @@ pub struct SegmentContent {
 pub fn read_segment(bytes: &[u8]) -> Option<SegmentContent> {
     let head = &bytes[..bytes.len().min(SEGMENT_HEADER_BYTES as usize)];
     let header = SegmentHeader::decode(head).ok()?;
-    let mut scan = Scan::new(bytes, header.salt, bytes.len() as u64, Depth::Text);
+    let mut scan = Scan::new(bytes, header.salt, bytes.len() as u64, ScanDepth::Text);
     let mut content = SegmentContent::default();
     // Reading from memory does not fail.
     while let Ok(Some(found)) = scan.next() {

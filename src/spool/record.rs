@@ -5,7 +5,7 @@
 
 use mxfleet_base::smtp::{Cause, Enhanced, FailureKind, Stage};
 
-use super::codec::{Input, put_counted};
+use super::codec::{Input, put_length_prefixed};
 use super::format::{Kind, RECORD_HEADER_BYTES, RecordHeader};
 use super::state::{Outcome, RecipientState, StatusUpdate};
 use super::{EntryId, Ownership, codec};
@@ -25,7 +25,7 @@ const TAG_FAILURE: u8 = 5;
 
 /// A chunk of a large message: the position of its record and the size of its text.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(super) struct Part {
+pub(super) struct ChunkLocation {
     pub(super) segment: u32,
     pub(super) offset: u32,
     pub(super) size: u32,
@@ -39,7 +39,7 @@ pub(super) struct EntryMeta<'a> {
     /// from another host have any.
     pub(super) updates: Vec<StatusUpdate>,
     /// The chunks of a large message, in order.
-    pub(super) parts: Vec<Part>,
+    pub(super) parts: Vec<ChunkLocation>,
     /// The envelope as JSON.
     pub(super) envelope: &'a [u8],
 }
@@ -48,14 +48,14 @@ impl<'a> EntryMeta<'a> {
     pub(super) fn encode(&self) -> Vec<u8> {
         let mut out = Vec::with_capacity(self.envelope.len() + 16 + self.parts.len() * 12);
         self.ownership.encode(&mut out);
-        out.extend_from_slice(&codec::count(self.updates.len()).to_le_bytes());
+        out.extend_from_slice(&codec::stored_len(self.updates.len()).to_le_bytes());
         let mut update_bytes = Vec::new();
         for update in &self.updates {
             update_bytes.clear();
             encode_update(update, &mut update_bytes);
-            put_counted(&mut out, &update_bytes);
+            put_length_prefixed(&mut out, &update_bytes);
         }
-        out.extend_from_slice(&codec::count(self.parts.len()).to_le_bytes());
+        out.extend_from_slice(&codec::stored_len(self.parts.len()).to_le_bytes());
         for part in &self.parts {
             for field in [part.segment, part.offset, part.size] {
                 out.extend_from_slice(&field.to_le_bytes());
@@ -71,12 +71,12 @@ impl<'a> EntryMeta<'a> {
         // The counts are untrusted, so no capacity is reserved from them.
         let mut updates = Vec::new();
         for _ in 0..input.u32()? {
-            updates.push(decode_update(input.counted()?)?);
+            updates.push(decode_update(input.length_prefixed()?)?);
         }
         let mut parts = Vec::new();
         for _ in 0..input.u32()? {
             let (segment, offset, size) = (input.u32()?, input.u32()?, input.u32()?);
-            parts.push(Part { segment, offset, size });
+            parts.push(ChunkLocation { segment, offset, size });
         }
         Some(Self { ownership, updates, parts, envelope: input.0 })
     }
@@ -132,11 +132,11 @@ pub(super) fn decode_removal_meta(meta: &[u8]) -> Option<u32> {
 
 /// Builds the header of a record, computing the checksums of `meta` and `text`.
 pub(super) fn header(kind: Kind, id: EntryId, meta: &[u8], text: &[u8]) -> RecordHeader {
-    header_with(kind, id, meta, (codec::count(text.len()), crc32fast::hash(text)))
+    header_with_crc(kind, id, meta, (codec::stored_len(text.len()), crc32fast::hash(text)))
 }
 
 /// Builds the header of a record whose text size and checksum are already known.
-pub(super) fn header_with(
+pub(super) fn header_with_crc(
     kind: Kind,
     id: EntryId,
     meta: &[u8],
@@ -146,7 +146,7 @@ pub(super) fn header_with(
         kind,
         ends: kind == Kind::Removal,
         id,
-        meta_bytes: codec::count(meta.len()),
+        meta_bytes: codec::stored_len(meta.len()),
         text_bytes,
         meta_crc: crc32fast::hash(meta),
         text_crc,
@@ -338,7 +338,7 @@ mod tests {
         let meta = EntryMeta {
             ownership: Ownership::new(2, None),
             updates: updates(),
-            parts: vec![Part { segment: 1, offset: 4096, size: 65_536 }],
+            parts: vec![ChunkLocation { segment: 1, offset: 4096, size: 65_536 }],
             envelope: b"{}",
         };
         assert_eq!(EntryMeta::decode(&meta.encode()), Some(meta));

@@ -22,10 +22,10 @@ use super::error::OpenError;
 use super::format::{Cut, HeaderError, Kind, Location, SEGMENT_HEADER_BYTES, SegmentHeader};
 use super::fs::{SpoolFile, SpoolFs};
 use super::index::Index;
-use super::item::{self, EntryItem, Item, What};
+use super::item::{self, EntryItem, Item, ItemKind};
 use super::kept::Requeued;
 use super::quarantine;
-use super::scan::{Bad, Depth, Scan, ScannedPart, Tail};
+use super::scan::{Damage, Scan, ScanDepth, ScannedPart, SegmentTail};
 use super::segments::Segment;
 use super::shared::{read_file, segment_path, sidecar_path, write_file};
 use super::sidecar::Sidecar;
@@ -52,7 +52,7 @@ pub struct RecoveryReport {
 }
 
 /// The state of the spool after all segments have been replayed.
-pub(super) struct Replayed {
+pub(super) struct RecoveredState {
     pub(super) index: Index,
     pub(super) report: RecoveryReport,
     /// The timestamp of the latest queue ID on the disk, which new IDs must exceed.
@@ -66,7 +66,11 @@ pub(super) struct Replayed {
 }
 
 /// Recovers the spool in `dir`, which must be locked, for the host `node`.
-pub(super) fn recover(fs: &dyn SpoolFs, dir: &Path, node: HostId) -> Result<Replayed, OpenError> {
+pub(super) fn recover(
+    fs: &dyn SpoolFs,
+    dir: &Path,
+    node: HostId,
+) -> Result<RecoveredState, OpenError> {
     let mut recovery = Recovery {
         fs,
         dir,
@@ -81,7 +85,7 @@ pub(super) fn recover(fs: &dyn SpoolFs, dir: &Path, node: HostId) -> Result<Repl
     };
     let numbers = recovery.tidy_up()?;
     let headers = recovery.headers(&numbers)?;
-    recovery.headless = recovery.headless()?;
+    recovery.headless = recovery.quarantined_segments()?;
     let mut ends: BTreeMap<u32, u32> = BTreeMap::new();
     for (number, (header, size)) in &headers {
         let segment = Segment {
@@ -99,10 +103,10 @@ pub(super) fn recover(fs: &dyn SpoolFs, dir: &Path, node: HostId) -> Result<Repl
     let last = headers.last_key_value().map(|(number, _)| *number);
     for (number, (header, size)) in &headers {
         for cut in &header.cuts {
-            recovery.index.segments.replaced(cut.segment, *number);
+            recovery.index.segments.note_replaced(cut.segment, *number);
         }
         let end = ends.get(number).map_or(*size, |end| u64::from(*end).min(*size));
-        let depth = if last == Some(*number) { Depth::Text } else { Depth::Meta };
+        let depth = if last == Some(*number) { ScanDepth::Text } else { ScanDepth::Meta };
         let sidecar = recovery.sidecar(header, end, depth)?;
         recovery.replay(&sidecar);
         recovery.report.position = (*number, sidecar.end);
@@ -110,7 +114,7 @@ pub(super) fn recover(fs: &dyn SpoolFs, dir: &Path, node: HostId) -> Result<Repl
             recovery.index.changes.take();
         }
     }
-    recovery.settle()?;
+    recovery.quarantine_damaged()?;
     // The time when a text became obsolete is unknown, so its segment's creation time is used.
     for (number, (header, _)) in &headers {
         let segment = recovery.index.segments.get_mut(*number);
@@ -118,11 +122,11 @@ pub(super) fn recover(fs: &dyn SpoolFs, dir: &Path, node: HostId) -> Result<Repl
             segment.dead_since_us = Some(header.id_floor);
         }
     }
-    recovery.index.segments.synced();
+    recovery.index.segments.mark_synced();
     let next_segment = numbers.last().map_or(1, |last| last + 1);
     recovery.report.entries = recovery.index.stats().messages;
     recovery.report.segments = headers.len() as u64;
-    Ok(Replayed {
+    Ok(RecoveredState {
         index: recovery.index,
         report: recovery.report,
         id_floor: recovery.id_floor,
@@ -142,7 +146,7 @@ struct Recovery<'a> {
     id_floor: u64,
     cuts: Vec<Cut>,
     /// Damaged entries that no later record has ended or replaced.
-    damaged: HashMap<EntryId, (u32, Bad)>,
+    damaged: HashMap<EntryId, (u32, Damage)>,
     /// Segments moved to the quarantine because of a damaged header.
     headless: BTreeSet<u32>,
     requeued: Requeued,
@@ -191,7 +195,7 @@ impl Recovery<'_> {
                 Err(HeaderError::Version(version)) => {
                     return Err(OpenError::Version { path, version });
                 }
-                Ok(_) | Err(HeaderError::Damaged) => self.without_header(&path)?,
+                Ok(_) | Err(HeaderError::Damaged) => self.handle_bad_header(&path)?,
             }
         }
         Ok(headers)
@@ -199,11 +203,11 @@ impl Recovery<'_> {
 
     /// Handles a segment with a damaged header. Records are written only after the header is
     /// synced, so an empty segment was never used and is removed. Any other is quarantined.
-    fn without_header(&mut self, path: &Path) -> Result<(), OpenError> {
+    fn handle_bad_header(&mut self, path: &Path) -> Result<(), OpenError> {
         let file = self.fs.open(path).map_err(io_error("open", path))?;
         // The salt is unknown, so the scan only finds out whether all bytes are zero.
         let size = file.bytes().map_err(io_error("read", path))?;
-        let mut scan = Scan::new(file, 0, size, Depth::Meta);
+        let mut scan = Scan::new(file, 0, size, ScanDepth::Meta);
         let empty = match scan.next().map_err(io_error("read", path))? {
             None => !scan.tail().garbage,
             Some(_) => false,
@@ -223,7 +227,7 @@ impl Recovery<'_> {
     }
 
     /// Returns the numbers of the segments that are in the quarantine for a damaged header.
-    fn headless(&self) -> Result<BTreeSet<u32>, OpenError> {
+    fn quarantined_segments(&self) -> Result<BTreeSet<u32>, OpenError> {
         let names = self.fs.list(&self.quarantine).map_err(io_error("list", &self.quarantine))?;
         let digits = names.iter().filter_map(|name| name.strip_suffix(".seg.rec"));
         Ok(digits.filter_map(|digits| u32::from_str_radix(digits, 16).ok()).collect())
@@ -231,7 +235,7 @@ impl Recovery<'_> {
 
     /// Returns whether a segment with chunks of `entry` is gone. Segments are removed only when
     /// they are no longer needed, so such an entry has ended, or a newer copy exists.
-    fn has_ended(&self, entry: &EntryItem) -> bool {
+    fn is_obsolete(&self, entry: &EntryItem) -> bool {
         let gone = |number: u32| {
             self.index.segments.get(number).is_none() && !self.headless.contains(&number)
         };
@@ -243,7 +247,7 @@ impl Recovery<'_> {
         &mut self,
         header: &SegmentHeader,
         end: u64,
-        depth: Depth,
+        depth: ScanDepth,
     ) -> Result<Sidecar, OpenError> {
         let number = header.segment;
         let sidecar = match stored_sidecar(self.fs, self.dir, number, header.salt) {
@@ -262,7 +266,7 @@ impl Recovery<'_> {
         &mut self,
         header: &SegmentHeader,
         end: u64,
-        depth: Depth,
+        depth: ScanDepth,
     ) -> Result<Sidecar, OpenError> {
         let number = header.segment;
         let path = segment_path(self.dir, number);
@@ -278,23 +282,23 @@ impl Recovery<'_> {
                     match item::read(at, &header, &meta) {
                         Ok(None) => drop(chunks.insert(at)),
                         Ok(Some(item)) if item.is_complete(number, &chunks) => sidecar.push(&item),
-                        Ok(Some(_)) | Err(item::Invalid) => {
+                        Ok(Some(_)) | Err(item::InvalidRecord) => {
                             let size = u32::try_from(header.record_bytes()).unwrap_or(u32::MAX);
-                            self.bad(
+                            self.handle_damage(
                                 &file,
                                 number,
-                                Bad { at, size, header: Some(header) },
+                                Damage { at, size, header: Some(header) },
                                 &mut sidecar,
                             )?;
                         }
                     }
                 }
-                ScannedPart::Bad(bad) => self.bad(&file, number, bad, &mut sidecar)?,
+                ScannedPart::Bad(bad) => self.handle_damage(&file, number, bad, &mut sidecar)?,
             }
         }
         // Some chunks may belong to a message that was never committed, and must be erased.
         if !chunks.is_empty() {
-            self.index.segments.text_died(number);
+            self.index.segments.mark_dead_text(number);
         }
         let tail = scan.tail().clone();
         sidecar.end = tail.end;
@@ -319,18 +323,18 @@ impl Recovery<'_> {
     }
 
     /// Handles damage that is followed by a valid record, and so is not an unfinished write.
-    fn bad(
+    fn handle_damage(
         &mut self,
         file: &Arc<dyn SpoolFile>,
         segment: u32,
-        bad: Bad,
+        bad: Damage,
         sidecar: &mut Sidecar,
     ) -> Result<(), OpenError> {
         tracing::error!(segment, ?bad, "damaged record in the spool");
         match bad.header {
             // For a record that ends an entry, the valid header has all that is needed.
             Some(header) if header.ends => {
-                let what = What::Removal { home: 0 };
+                let what = ItemKind::Removal { home: 0 };
                 sidecar.push(&Item { id: header.id, at: bad.at, what });
             }
             // The quarantine can wait, because later records may have ended the entry.
@@ -348,7 +352,7 @@ impl Recovery<'_> {
         &mut self,
         file: &Arc<dyn SpoolFile>,
         segment: u32,
-        tail: &Tail,
+        tail: &SegmentTail,
     ) -> Result<(), OpenError> {
         if !tail.is_torn() {
             return Ok(());
@@ -364,7 +368,7 @@ impl Recovery<'_> {
         // An unfinished record was most likely never acknowledged. In case it was, and the disk is
         // damaged, the operator finds it in the quarantine.
         for bad in &tail.unfinished {
-            let bytes = place(file, *bad).map_err(io_error("read", self.dir))?;
+            let bytes = read_damaged(file, *bad).map_err(io_error("read", self.dir))?;
             let name = format!("{segment:08x}-{:08x}.torn", bad.at);
             if let Err(error) = write_file(self.fs, &self.quarantine.join(name), &bytes) {
                 self.keep_segment(segment, &error);
@@ -378,37 +382,37 @@ impl Recovery<'_> {
         while let Some(Item { id, at, what }) = sidecar.item_at(&mut position) {
             let here = Location { segment: number, offset: at };
             match what {
-                What::IndexEntry(entry) if self.has_ended(&entry) => {
+                ItemKind::IndexEntry(entry) if self.is_obsolete(&entry) => {
                     tracing::info!(%id, "obsolete record of a message ignored");
                 }
-                What::IndexEntry(entry) => {
+                ItemKind::IndexEntry(entry) => {
                     self.damaged.remove(&id);
                     self.index.insert(id, indexed(&entry, here), &entry.parts);
                     self.requeued.extend(entry.requeued_from.map(|original| (id, *original)));
                 }
-                What::Update { home, ends, update } => {
+                ItemKind::Update { home, ends, update } => {
                     let applied = self.index.apply(id, update, here);
                     if ends && !applied.is_some_and(|applied| applied.ends) {
-                        self.ended(id, number, home);
+                        self.end_entry(id, number, home);
                         self.index.changes.add(id, Ownership::default(), true);
                     }
                 }
-                What::Removal { home } => self.ended(id, number, home),
+                ItemKind::Removal { home } => self.end_entry(id, number, home),
             }
         }
     }
 
     /// Replays a record in segment `at` that ended the entry `id` of segment `home`.
-    fn ended(&mut self, id: EntryId, at: u32, home: u32) {
+    fn end_entry(&mut self, id: EntryId, at: u32, home: u32) {
         self.damaged.remove(&id);
         // Segment `home` may still exist with a damaged or older record of the entry.
         if self.index.finish(id, at).is_none() {
-            self.index.segments.ended(at, home);
+            self.index.segments.note_ending(at, home);
         }
     }
 
     /// Quarantines the damaged entries that no later record has ended.
-    fn settle(&mut self) -> Result<(), OpenError> {
+    fn quarantine_damaged(&mut self) -> Result<(), OpenError> {
         for (id, (segment, bad)) in std::mem::take(&mut self.damaged) {
             // If the index has the entry, only an unfinished copy by compaction is damaged.
             if self.index.get(id).is_some() {
@@ -425,12 +429,12 @@ impl Recovery<'_> {
         &mut self,
         file: &Arc<dyn SpoolFile>,
         segment: u32,
-        bad: Bad,
+        bad: Damage,
     ) -> Result<(), OpenError> {
         let id = bad.header.map(|header| format!("{}-", header.id)).unwrap_or_default();
         let name = format!("{id}{segment:08x}-{:08x}", bad.at);
-        let kept = place(file, bad)
-            .and_then(|bytes| quarantine::keep(self.fs, &self.quarantine, &name, &bytes));
+        let kept = read_damaged(file, bad)
+            .and_then(|bytes| quarantine::save_record(self.fs, &self.quarantine, &name, &bytes));
         if let Err(error) = kept {
             self.keep_segment(segment, &error);
         }
@@ -463,16 +467,16 @@ pub(super) fn stored_sidecar(
 }
 
 fn indexed(item: &EntryItem, home: Location) -> IndexEntry {
-    let mut entry = IndexEntry::new(home, item.size, item.recipients());
-    entry.fold(item.ownership, &item.updates);
+    let mut entry = IndexEntry::new(home, item.size, item.recipient_count());
+    entry.restore_state(item.ownership, &item.updates);
     entry
 }
 
 /// Reads the raw bytes of a damaged part of a segment.
-fn place(file: &Arc<dyn SpoolFile>, bad: Bad) -> io::Result<Vec<u8>> {
+fn read_damaged(file: &Arc<dyn SpoolFile>, bad: Damage) -> io::Result<Vec<u8>> {
     let size = match bad.header {
         Some(_) => bad.size,
-        None => bad.size.min(quarantine::PLACE_BYTES_MAX),
+        None => bad.size.min(quarantine::UNSIZED_BYTES_MAX),
     };
     let mut bytes = vec![0; size as usize];
     let filled = file.read_at(u64::from(bad.at), &mut bytes)?;

@@ -8,10 +8,10 @@ use mxfleet_base::smtp::Destination;
 use mxfleet_cluster::HostId;
 
 use super::EntryId;
-use super::entry::Slot;
+use super::entry::RecipientSlot;
 use super::error::ReadError;
 use super::format::Location;
-use super::item::{Item, What};
+use super::item::{Item, ItemKind};
 use super::message;
 use super::recover::{RecoveryReport, stored_sidecar};
 use super::shared::Shared;
@@ -77,7 +77,7 @@ impl Recovered {
     /// Converts a sidecar item to a recovered entry, unless the entry has ended or a newer copy
     /// exists.
     fn entry(&self, segment: u32, item: Item) -> Option<RecoveredEntry> {
-        let What::IndexEntry(found) = item.what else { return None };
+        let ItemKind::IndexEntry(found) = item.what else { return None };
         let index = self.shared.index.lock();
         let home = Location { segment, offset: item.at };
         let entry = index.get(item.id).filter(|entry| entry.home == home && entry.is_open())?;
@@ -130,14 +130,14 @@ impl Iterator for Recovered {
 impl Drop for Recovered {
     fn drop(&mut self) {
         self.shared.handing_out.store(false, Ordering::Release);
-        self.shared.housekeeping.ring();
+        self.shared.housekeeping.notify();
     }
 }
 
 /// Returns the undelivered recipients of each destination, with their earliest due time.
 fn destinations(
     by_destination: Vec<(Destination, Vec<u32>)>,
-    slots: &[Slot],
+    slots: &[RecipientSlot],
 ) -> Vec<RecoveredDestination> {
     let slot = |index: &u32| usize::try_from(*index).ok().and_then(|index| slots.get(index));
     let pending = |index: &u32| slot(index).is_some_and(|slot| slot.outcome.is_none());

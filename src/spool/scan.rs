@@ -37,7 +37,7 @@ impl ReadAt for &[u8] {
 
 /// How much of each record a scan verifies.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(super) enum Depth {
+pub(super) enum ScanDepth {
     /// The scan verifies the checksums of the header and the metadata.
     Meta,
     /// The scan verifies the checksums of the header, the metadata and the text.
@@ -50,12 +50,12 @@ pub(super) enum ScannedPart {
     /// The scan found a valid record at offset `at`.
     Record { at: u32, header: RecordHeader, meta: Vec<u8> },
     /// The scan found damaged bytes that are followed by a valid record.
-    Bad(Bad),
+    Bad(Damage),
 }
 
 /// A damaged part of a segment.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(super) struct Bad {
+pub(super) struct Damage {
     pub(super) at: u32,
     pub(super) size: u32,
     /// The header of the damaged record, if the header itself is valid.
@@ -64,17 +64,17 @@ pub(super) struct Bad {
 
 /// What follows the last valid record of a segment.
 #[derive(Debug, Clone, PartialEq, Eq, Default)]
-pub(super) struct Tail {
+pub(super) struct SegmentTail {
     /// The offset at which the last valid record ends.
     pub(super) end: u32,
     /// Records with a valid header and a damaged body. At the end of a segment they come from an
     /// unfinished write.
-    pub(super) unfinished: Vec<Bad>,
+    pub(super) unfinished: Vec<Damage>,
     /// Whether nonzero bytes follow the last recognizable record.
     pub(super) garbage: bool,
 }
 
-impl Tail {
+impl SegmentTail {
     /// Returns whether the segment ends with an unfinished write.
     pub(super) fn is_torn(&self) -> bool {
         self.garbage || !self.unfinished.is_empty()
@@ -85,19 +85,19 @@ impl Tail {
 pub(super) struct Scan<R> {
     window: Window<R>,
     salt: u64,
-    depth: Depth,
+    depth: ScanDepth,
     offset: u64,
     end: u64,
     /// The damaged parts since the last valid record, which count as an unfinished write unless a
     /// valid record follows.
-    doubtful: VecDeque<Bad>,
+    doubtful: VecDeque<Damage>,
     ready: VecDeque<ScannedPart>,
-    tail: Tail,
+    tail: SegmentTail,
 }
 
 impl<R: ReadAt> Scan<R> {
     /// Creates a scan of the segment with `salt`, up to the offset `end`.
-    pub(super) fn new(source: R, salt: u64, end: u64, depth: Depth) -> Self {
+    pub(super) fn new(source: R, salt: u64, end: u64, depth: ScanDepth) -> Self {
         Self {
             window: Window { source, start: 0, data: Vec::new(), filled: 0 },
             salt,
@@ -107,7 +107,7 @@ impl<R: ReadAt> Scan<R> {
             end: end.min(u64::from(u32::MAX)),
             doubtful: VecDeque::new(),
             ready: VecDeque::new(),
-            tail: Tail { end: SEGMENT_HEADER_BYTES, ..Tail::default() },
+            tail: SegmentTail { end: SEGMENT_HEADER_BYTES, ..SegmentTail::default() },
         }
     }
 
@@ -120,8 +120,8 @@ impl<R: ReadAt> Scan<R> {
             let Some((at, header)) = self.header_here()? else {
                 match self.next_header()? {
                     Some(offset) => {
-                        let size = narrow(offset - self.offset);
-                        let bad = Bad { at: narrow(self.offset), size, header: None };
+                        let size = to_u32(offset - self.offset);
+                        let bad = Damage { at: to_u32(self.offset), size, header: None };
                         self.doubtful.push_back(bad);
                         self.offset = offset;
                         continue;
@@ -129,17 +129,17 @@ impl<R: ReadAt> Scan<R> {
                     None => return self.finish(),
                 }
             };
-            let meta = self.good_meta(&header)?;
+            let meta = self.verified_meta(&header)?;
             self.offset += header.record_bytes();
             match meta {
                 Some(meta) => {
-                    self.tail.end = narrow(self.offset);
+                    self.tail.end = to_u32(self.offset);
                     self.ready.extend(self.doubtful.drain(..).map(ScannedPart::Bad));
                     self.ready.push_back(ScannedPart::Record { at, header, meta });
                 }
-                None => self.doubtful.push_back(Bad {
+                None => self.doubtful.push_back(Damage {
                     at,
-                    size: narrow(header.record_bytes()),
+                    size: to_u32(header.record_bytes()),
                     header: Some(header),
                 }),
             }
@@ -148,14 +148,14 @@ impl<R: ReadAt> Scan<R> {
 
     /// Returns what follows the last valid record. The result is complete once [`Scan::next`] has
     /// returned `None`.
-    pub(super) fn tail(&self) -> &Tail {
+    pub(super) fn tail(&self) -> &SegmentTail {
         &self.tail
     }
 
     /// Returns the record header at the current offset, if it is valid and the record fits into the
     /// segment.
     fn header_here(&mut self) -> io::Result<Option<(u32, RecordHeader)>> {
-        let at = narrow(self.offset);
+        let at = to_u32(self.offset);
         let room = self.end.saturating_sub(self.offset);
         let bytes = self.window.get(self.offset, RECORD_HEADER_BYTES as usize)?;
         let header = RecordHeader::decode(bytes, self.salt, at);
@@ -163,7 +163,7 @@ impl<R: ReadAt> Scan<R> {
     }
 
     /// Returns the metadata of the current record, or `None` if a checksum is wrong.
-    fn good_meta(&mut self, header: &RecordHeader) -> io::Result<Option<Vec<u8>>> {
+    fn verified_meta(&mut self, header: &RecordHeader) -> io::Result<Option<Vec<u8>>> {
         let start = self.offset + u64::from(RECORD_HEADER_BYTES);
         let size = header.meta_bytes as usize;
         let meta = self.window.get(start, size)?;
@@ -171,11 +171,11 @@ impl<R: ReadAt> Scan<R> {
             return Ok(None);
         }
         let meta = meta.to_vec();
-        if self.depth == Depth::Text {
+        if self.depth == ScanDepth::Text {
             let mut crc = crc32fast::Hasher::new();
             let (mut at, mut left) = (start + size as u64, header.text_bytes as usize);
             while left > 0 {
-                let piece = self.window.some(at)?;
+                let piece = self.window.piece_at(at)?;
                 let piece = &piece[..left.min(piece.len())];
                 if piece.is_empty() {
                     return Ok(None);
@@ -195,7 +195,7 @@ impl<R: ReadAt> Scan<R> {
     fn next_header(&mut self) -> io::Result<Option<u64>> {
         let mut offset = self.offset + 1;
         while offset < self.end {
-            let piece = self.window.some(offset)?;
+            let piece = self.window.piece_at(offset)?;
             if piece.len() < RECORD_MAGIC.len() {
                 break;
             }
@@ -219,7 +219,7 @@ impl<R: ReadAt> Scan<R> {
         self.tail.unfinished.extend(self.doubtful.drain(..));
         let mut offset = self.offset;
         while offset < self.end && !self.tail.garbage {
-            let piece = self.window.some(offset)?;
+            let piece = self.window.piece_at(offset)?;
             let left = usize::try_from(self.end - offset).unwrap_or(usize::MAX);
             let piece = &piece[..left.min(piece.len())];
             if piece.is_empty() {
@@ -241,7 +241,7 @@ fn is_zero(bytes: &[u8]) -> bool {
 }
 
 /// Converts an offset or record length to 32 bits, which suffice because a scan ends below 4 GiB.
-fn narrow(offset: u64) -> u32 {
+fn to_u32(offset: u64) -> u32 {
     u32::try_from(offset).unwrap_or(u32::MAX)
 }
 
@@ -257,19 +257,19 @@ struct Window<R> {
 impl<R: ReadAt> Window<R> {
     /// Returns `size` bytes at `offset`, or fewer at the end of the source.
     fn get(&mut self, offset: u64, size: usize) -> io::Result<&[u8]> {
-        let rest = self.from(offset, size, RECORD_WINDOW_BYTES)?;
+        let rest = self.fill_from(offset, size, RECORD_WINDOW_BYTES)?;
         Ok(&rest[..size.min(rest.len())])
     }
 
     /// Returns the buffered bytes from `offset` on: at least enough for a record header, except at
     /// the end of the source.
-    fn some(&mut self, offset: u64) -> io::Result<&[u8]> {
-        self.from(offset, RECORD_HEADER_BYTES as usize, WINDOW_BYTES)
+    fn piece_at(&mut self, offset: u64) -> io::Result<&[u8]> {
+        self.fill_from(offset, RECORD_HEADER_BYTES as usize, WINDOW_BYTES)
     }
 
     /// Returns all buffered bytes from `offset` on, after refilling the buffer if it has fewer than
     /// `size`.
-    fn from(&mut self, offset: u64, size: usize, read_min: usize) -> io::Result<&[u8]> {
+    fn fill_from(&mut self, offset: u64, size: usize, read_min: usize) -> io::Result<&[u8]> {
         let skip = offset.checked_sub(self.start).and_then(|skip| usize::try_from(skip).ok());
         let skip =
             skip.filter(|skip| skip.checked_add(size).is_some_and(|needed| needed <= self.filled));

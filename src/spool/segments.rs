@@ -48,18 +48,22 @@ pub(super) struct Segment {
 
 impl Segment {
     /// Returns the bytes that compaction would have to copy.
-    pub(super) fn needed(&self) -> u64 {
+    pub(super) fn needed_bytes(&self) -> u64 {
         let endings = if self.ends.is_empty() { 0 } else { u64::from(self.endings) };
         self.live + endings * UPDATE_BYTES
     }
 
     /// Returns whether the segment can be compacted.
-    fn can_move(&self) -> bool {
-        self.sealed && !self.kept && self.drafts == 0 && self.replaces.is_empty() && !self.is_done()
+    fn can_compact(&self) -> bool {
+        self.sealed
+            && !self.kept
+            && self.drafts == 0
+            && self.replaces.is_empty()
+            && !self.is_removable()
     }
 
     /// Returns whether nothing in the segment is needed, so that it can be removed.
-    pub(super) fn is_done(&self) -> bool {
+    pub(super) fn is_removable(&self) -> bool {
         self.sealed
             && !self.kept
             && self.live == 0
@@ -99,7 +103,7 @@ impl Segments {
     }
 
     /// Counts `bytes` of segment `number` as still needed.
-    pub(super) fn keep(&mut self, number: u32, bytes: u64) {
+    pub(super) fn add_live(&mut self, number: u32, bytes: u64) {
         if let Some(segment) = self.all.get_mut(&number) {
             segment.live += bytes;
         }
@@ -126,7 +130,7 @@ impl Segments {
     }
 
     /// Notes that segment `number` holds message text that is no longer needed.
-    pub(super) fn text_died(&mut self, number: u32) {
+    pub(super) fn mark_dead_text(&mut self, number: u32) {
         if let Some(segment) = self.all.get_mut(&number) {
             segment.has_dead_text = true;
         }
@@ -140,7 +144,7 @@ impl Segments {
             (*segment.dead_since_us.get_or_insert(now_us), *number, segment)
         });
         let overdue = since.filter(|(since, _, segment)| {
-            now_us.saturating_sub(*since) >= age_us && (!segment.sealed || segment.can_move())
+            now_us.saturating_sub(*since) >= age_us && (!segment.sealed || segment.can_compact())
         });
         let oldest = overdue.min_by_key(|(since, number, _)| (*since, *number));
         oldest.map(|(_, number, segment)| (number, segment.sealed))
@@ -156,12 +160,12 @@ impl Segments {
     }
 
     /// Records that all changes so far are on stable storage.
-    pub(super) fn synced(&mut self) {
+    pub(super) fn mark_synced(&mut self) {
         self.syncs += 1;
     }
 
     /// Notes that a record in segment `at` ended an entry in segment `home`.
-    pub(super) fn ended(&mut self, at: u32, home: u32) {
+    pub(super) fn note_ending(&mut self, at: u32, home: u32) {
         let exists = home != at && self.all.contains_key(&home);
         if let Some(segment) = self.all.get_mut(&at) {
             segment.endings += 1;
@@ -173,7 +177,7 @@ impl Segments {
 
     /// Notes that segment `old` must be removed before `new`, which has a copy of one of its
     /// entries, or records its valid end.
-    pub(super) fn replaced(&mut self, old: u32, new: u32) {
+    pub(super) fn note_replaced(&mut self, old: u32, new: u32) {
         if old != new
             && self.all.contains_key(&old)
             && let Some(segment) = self.all.get_mut(&new)
@@ -193,8 +197,8 @@ impl Segments {
 
     /// Returns the oldest segment that can be removed. The records that replaced its content must
     /// be durable first, since the segment may have the only durable proof of a delivery.
-    pub(super) fn done(&self) -> Option<u32> {
-        let may_go = |segment: &Segment| segment.is_done() && segment.released <= self.syncs;
+    pub(super) fn next_to_remove(&self) -> Option<u32> {
+        let may_go = |segment: &Segment| segment.is_removable() && segment.released <= self.syncs;
         self.iter().find(|(_, segment)| may_go(segment)).map(|(number, _)| number)
     }
 
@@ -211,10 +215,10 @@ impl Segments {
     /// Returns the sealed segment to compact next: one whose sync failed, or the one with the
     /// smallest live share, if that is below `percent`. Segments with failed compactions come last,
     /// so that one bad block does not stop all compaction.
-    pub(super) fn wasteful(&self, percent: u64) -> Option<u32> {
-        let candidates = self.iter().filter(|(_, segment)| segment.can_move());
+    pub(super) fn next_to_compact(&self, percent: u64) -> Option<u32> {
+        let candidates = self.iter().filter(|(_, segment)| segment.can_compact());
         let shares = candidates.map(|(number, segment)| {
-            let share = segment.needed() * 100 / u64::from(segment.end.max(1));
+            let share = segment.needed_bytes() * 100 / u64::from(segment.end.max(1));
             (segment.failures, if segment.suspect { 0 } else { share }, number, segment.suspect)
         });
         let wasteful = shares.filter(|(_, share, _, suspect)| *suspect || *share < percent);
@@ -241,45 +245,45 @@ mod tests {
     #[test]
     fn a_segment_goes_only_after_those_whose_entries_it_ended() {
         let mut segments = three(sealed(100), sealed(0), Segment::default());
-        segments.ended(2, 1);
-        assert_eq!(segments.done(), None);
+        segments.note_ending(2, 1);
+        assert_eq!(segments.next_to_remove(), None);
         segments.release(1, 100);
-        assert_eq!(segments.done(), None, "what released it may be forgotten");
-        segments.synced();
-        assert_eq!(segments.done(), Some(1));
+        assert_eq!(segments.next_to_remove(), None, "what released it may be forgotten");
+        segments.mark_synced();
+        assert_eq!(segments.next_to_remove(), Some(1));
         segments.remove(1);
-        assert_eq!(segments.done(), Some(2));
+        assert_eq!(segments.next_to_remove(), Some(2));
     }
 
     #[test]
     fn a_segment_goes_only_after_those_it_replaces() {
         let mut segments = three(sealed(1), sealed(0), Segment::default());
-        segments.replaced(1, 2);
-        assert_eq!(segments.done(), None);
+        segments.note_replaced(1, 2);
+        assert_eq!(segments.next_to_remove(), None);
         segments.remove(1);
-        assert_eq!(segments.done(), Some(2));
+        assert_eq!(segments.next_to_remove(), Some(2));
     }
 
     #[test]
     fn the_smallest_share_is_compacted_first_and_a_suspect_before_all() {
         let mut segments = three(sealed(4000), sealed(3000), sealed(9000));
-        assert_eq!(segments.wasteful(50), Some(2));
+        assert_eq!(segments.next_to_compact(50), Some(2));
         segments.get_mut(3).unwrap().suspect = true;
-        assert_eq!(segments.wasteful(50), Some(3));
+        assert_eq!(segments.next_to_compact(50), Some(3));
         // Where it failed, the others have their turn.
         segments.get_mut(3).unwrap().failures = 1;
-        assert_eq!(segments.wasteful(50), Some(2));
-        assert_eq!(three(sealed(5000), sealed(6000), sealed(1)).wasteful(50), Some(3));
-        assert_eq!(three(sealed(5000), sealed(6000), Segment::default()).wasteful(50), None);
+        assert_eq!(segments.next_to_compact(50), Some(2));
+        assert_eq!(three(sealed(5000), sealed(6000), sealed(1)).next_to_compact(50), Some(3));
+        assert_eq!(three(sealed(5000), sealed(6000), Segment::default()).next_to_compact(50), None);
     }
 
     #[test]
     fn dead_text_is_overdue_after_its_time_and_not_before() {
         let mut segments = three(sealed(9000), sealed(9000), Segment::default());
         assert_eq!(segments.overdue(u64::MAX, 0), None, "nothing has died");
-        segments.text_died(3);
+        segments.mark_dead_text(3);
         assert_eq!(segments.overdue(1000, 50), None);
-        segments.text_died(1);
+        segments.mark_dead_text(1);
         assert_eq!(segments.overdue(1049, 50), None);
         assert_eq!(segments.overdue(1050, 50), Some((3, false)), "the active segment");
         segments.get_mut(3).unwrap().sealed = true;
@@ -297,11 +301,11 @@ mod tests {
     fn updates_that_end_entries_elsewhere_count_as_needed() {
         let mut segments = three(sealed(1), sealed(0), Segment::default());
         for _ in 0..50 {
-            segments.ended(2, 1);
+            segments.note_ending(2, 1);
         }
-        assert_eq!(segments.get(2).unwrap().needed(), 50 * UPDATE_BYTES);
-        assert_eq!(segments.wasteful(50), Some(1));
+        assert_eq!(segments.get(2).unwrap().needed_bytes(), 50 * UPDATE_BYTES);
+        assert_eq!(segments.next_to_compact(50), Some(1));
         segments.remove(1);
-        assert_eq!(segments.get(2).unwrap().needed(), 0);
+        assert_eq!(segments.get(2).unwrap().needed_bytes(), 0);
     }
 }

@@ -20,7 +20,7 @@ use super::id::IdSource;
 use super::index::Index;
 use super::queue::Queue;
 use super::replica::Replica;
-use super::space::Space;
+use super::space::DiskSpace;
 use super::{EntryId, Ownership, STALL_AFTER, SpoolConfig};
 
 /// The maximum segment size. It leaves headroom because offsets have 32 bits, and the last record
@@ -37,7 +37,7 @@ pub(super) struct Shared {
     pub(super) ids: IdSource,
     /// The clock for the timestamps in queue IDs. The wall clock is used until this is set.
     pub(super) clock: OnceLock<Arc<QueueClock>>,
-    pub(super) space: Space,
+    pub(super) space: DiskSpace,
     pub(super) fresh: Arc<FreshCache>,
     pub(super) quarantined: AtomicU64,
     /// The number of writes and syncs that have failed since the spool was opened.
@@ -46,7 +46,7 @@ pub(super) struct Shared {
     pub(super) replica: OnceLock<Weak<dyn Replica>>,
     /// The messages that are being stored on this host and copied to another at the same time.
     storing: Mutex<HashSet<EntryId>>,
-    pub(super) housekeeping: Bell,
+    pub(super) housekeeping: WorkSignal,
     /// Whether an iterator over the recovered entries exists, so that compaction must not move
     /// them.
     pub(super) handing_out: AtomicBool,
@@ -72,13 +72,13 @@ impl Shared {
             queue: Arc::new(Queue::new(limits.spool_queue_bytes_max)),
             ids,
             clock: OnceLock::new(),
-            space: Space::new(Arc::clone(&fs), dir.clone(), limits.disk_reserve_bytes),
+            space: DiskSpace::new(Arc::clone(&fs), dir.clone(), limits.disk_reserve_bytes),
             fresh: FreshCache::new(limits.fresh_cache_bytes_max),
             quarantined: AtomicU64::new(quarantined.len() as u64),
             errors: AtomicU64::new(0),
             replica: OnceLock::new(),
             storing: Mutex::default(),
-            housekeeping: Bell::default(),
+            housekeeping: WorkSignal::default(),
             handing_out: AtomicBool::new(true),
             index: Mutex::new(index),
             writable: AtomicBool::new(false),
@@ -95,9 +95,13 @@ impl Shared {
     }
 
     /// Marks a message as being stored, until the returned guard is dropped.
-    pub(super) fn storing(self: &Arc<Self>, id: EntryId, ownership: Ownership) -> Storing {
+    pub(super) fn begin_storing(
+        self: &Arc<Self>,
+        id: EntryId,
+        ownership: Ownership,
+    ) -> StoringGuard {
         self.storing.lock().insert(id);
-        Storing { shared: Arc::clone(self), id, ownership, is_stored: false }
+        StoringGuard { shared: Arc::clone(self), id, ownership, is_stored: false }
     }
 
     pub(super) fn is_storing(&self, id: EntryId) -> bool {
@@ -152,14 +156,14 @@ impl Shared {
 
 /// A guard for a message that is being stored and copied. If dropped without `is_stored`, it
 /// reports the message as ended.
-pub(super) struct Storing {
+pub(super) struct StoringGuard {
     shared: Arc<Shared>,
     id: EntryId,
     ownership: Ownership,
     pub(super) is_stored: bool,
 }
 
-impl Drop for Storing {
+impl Drop for StoringGuard {
     fn drop(&mut self) {
         if !self.is_stored {
             self.shared.index.lock().changes.add(self.id, self.ownership, true);
@@ -211,19 +215,19 @@ pub fn read_file(fs: &dyn SpoolFs, path: &Path) -> io::Result<Vec<u8>> {
 
 /// Signals a background thread that it has work to do, or must stop.
 #[derive(Default)]
-pub(super) struct Bell {
-    rung: Mutex<Rung>,
+pub(super) struct WorkSignal {
+    rung: Mutex<SignalState>,
     wake: Condvar,
 }
 
 #[derive(Default, Clone, Copy)]
-struct Rung {
+struct SignalState {
     work: bool,
     stop: bool,
 }
 
-impl Bell {
-    pub(super) fn ring(&self) {
+impl WorkSignal {
+    pub(super) fn notify(&self) {
         self.change(|rung| rung.work = true);
     }
 
@@ -249,7 +253,7 @@ impl Bell {
         self.wake.wait_while_for(&mut self.rung.lock(), |rung| !rung.stop, timeout);
     }
 
-    fn change(&self, change: impl FnOnce(&mut Rung)) {
+    fn change(&self, change: impl FnOnce(&mut SignalState)) {
         change(&mut self.rung.lock());
         self.wake.notify_all();
     }

@@ -97,17 +97,17 @@ impl SimFs {
     pub fn crash(&self, seed: u64) -> Self {
         self.0.lock().stopped = true;
         let mut random = Random(seed);
-        self.remains(|bound| random.below(bound))
+        self.after_power_loss(|bound| random.below(bound))
     }
 
     /// Returns a new file system with only the synced content of this one.
     pub fn synced(&self) -> Self {
-        self.remains(|_| 0)
+        self.after_power_loss(|_| 0)
     }
 
     /// Returns what a power loss leaves. `below(n)` picks a number below `n`; always picking 0
     /// drops all unsynced changes.
-    fn remains(&self, mut below: impl FnMut(usize) -> usize) -> Self {
+    fn after_power_loss(&self, mut below: impl FnMut(usize) -> usize) -> Self {
         let disk = self.0.lock();
         let mut after = Disk { next_file: disk.next_file, ..Disk::default() };
         after.durable_names.clone_from(&disk.durable_names);
@@ -196,7 +196,7 @@ impl SimFs {
     }
 
     /// Returns the number of syncs of files whose sync had failed before. Such syncs prove nothing.
-    pub fn vain_syncs(&self) -> u64 {
+    pub fn syncs_after_failure(&self) -> u64 {
         self.0.lock().vain_syncs
     }
 

@@ -39,7 +39,7 @@ impl Spool {
         let found = recover(&fs.synced(), dir, 0)?;
         let (index, node) = (found.index, found.writers.last().copied().unwrap_or_default());
         let durable = |(id, ownership): (EntryId, Ownership)| {
-            let hold = ownership.hold_on(node);
+            let hold = ownership.hold_for(node);
             let is_open =
                 index.get(id)?.slots().iter().map(|slot| slot.outcome.is_none()).collect();
             Some(DurableEntry { id, is_owned: hold.is_ours(), is_held: hold.is_held(), is_open })
@@ -58,7 +58,7 @@ impl Spool {
         fs: Arc<dyn SpoolFs>,
         machine: Arc<dyn Machine>,
     ) -> Result<(Self, Recovered), OpenError> {
-        let (spool, recovered, writer) = Self::open_stopped(config, fs)?;
+        let (spool, recovered, writer) = Self::open_without_threads(config, fs)?;
         tokio::spawn(run(writer, machine));
         Ok((spool, recovered))
     }

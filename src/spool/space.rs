@@ -13,10 +13,10 @@ use super::fs::SpoolFs;
 
 /// How long a measurement of the free space is cached. At a gigabyte of writes per second it is
 /// wrong by 100 MB, which the reserve covers.
-const FRESH_MS: u64 = 100;
+const CACHE_MS: u64 = 100;
 
 /// The free space of the spool's disk.
-pub(super) struct Space {
+pub(super) struct DiskSpace {
     fs: Arc<dyn SpoolFs>,
     dir: PathBuf,
     reserve_bytes: u64,
@@ -27,7 +27,7 @@ pub(super) struct Space {
     free_bytes: AtomicU64,
 }
 
-impl Space {
+impl DiskSpace {
     pub(super) fn new(fs: Arc<dyn SpoolFs>, dir: PathBuf, reserve_bytes: u64) -> Self {
         Self {
             fs,
@@ -57,7 +57,7 @@ impl Space {
     fn free(&self) -> io::Result<u64> {
         let now = u64::try_from(self.epoch.elapsed().as_millis()).unwrap_or(u64::MAX);
         let asked = self.asked_ms.load(Ordering::Acquire);
-        if asked != 0 && now + 1 < asked + FRESH_MS {
+        if asked != 0 && now + 1 < asked + CACHE_MS {
             return Ok(self.free_bytes.load(Ordering::Relaxed));
         }
         let free = self.fs.free_bytes(&self.dir)?;
@@ -68,7 +68,7 @@ impl Space {
     }
 
     /// Updates the metrics of free disk space and inodes.
-    pub(super) fn publish(&self) {
+    pub(super) fn update_metrics(&self) {
         METRICS.spool_reserve_bytes.set(gauge(self.reserve_bytes));
         // On an error the metric keeps its value. A failing disk has its own alert.
         let _ = self.free();
@@ -79,7 +79,7 @@ impl Space {
     }
 
     /// Discards the cached free space, so that the next call measures it again.
-    pub(super) fn forget(&self) {
+    pub(super) fn invalidate(&self) {
         self.asked_ms.store(0, Ordering::Release);
     }
 }

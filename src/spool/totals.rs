@@ -43,7 +43,7 @@ impl Totals {
         if entry.hold(node).is_copy() {
             return add(self.copies.entry(entry.ownership().owner()).or_default(), 1);
         }
-        add(&mut self.recipients, entry.pending());
+        add(&mut self.recipients, entry.pending_count());
         add(&mut self.bytes, entry.bytes());
         add(&mut self.held, u64::from(entry.ownership().is_held()));
     }

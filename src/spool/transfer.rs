@@ -45,7 +45,7 @@ impl Spool {
     /// Returns whether an entry is deliverable, held by an operator, or a copy; `None` if the entry
     /// does not exist or has ended.
     pub fn hold_of(&self, id: EntryId) -> Option<Hold> {
-        Some(self.ownership_of(id)?.hold_on(self.handle.shared.node_id))
+        Some(self.ownership_of(id)?.hold_for(self.handle.shared.node_id))
     }
 
     /// Returns the owner and the holder of an entry; `None` if the entry does not exist or has
@@ -127,7 +127,7 @@ impl Spool {
         // outcomes.
         self.record(
             id,
-            updates_for(states).into_iter().chain(old.open().filter_map(end)).collect(),
+            updates_for(states).into_iter().chain(old.open_recipients().filter_map(end)).collect(),
         );
         self.merge_ownership(&mut index, id, |old| merged.ownership().unwrap_or(old));
         Ok(())
@@ -136,7 +136,7 @@ impl Spool {
     /// Derives a new version of an entry's ownership with `next`, merges it, and returns the
     /// result; `None` if there is no such entry, or no change. The change is durable after
     /// [`Spool::flush`].
-    pub fn revise(
+    pub fn revise_ownership(
         &self,
         id: EntryId,
         next: impl FnOnce(Ownership) -> Ownership,
@@ -177,7 +177,7 @@ impl Spool {
     }
 
     /// Returns the hosts for which this host holds copies, without scanning the index.
-    pub fn owners(&self) -> Vec<HostId> {
+    pub fn copy_owners(&self) -> Vec<HostId> {
         let index = self.handle.shared.index.lock();
         index.totals.copies.iter().filter(|(_, count)| **count > 0).map(|(host, _)| *host).collect()
     }
@@ -191,7 +191,7 @@ impl Spool {
     /// Returns the end of the log on stable storage, as a segment and an offset. Recovery finds an
     /// earlier end only if the disk has lost data. Both values are 0 until the first sync of this
     /// process.
-    pub fn position(&self) -> (u32, u32) {
+    pub fn synced_position(&self) -> (u32, u32) {
         let end = self.handle.shared.index.lock().synced;
         (end.segment, end.offset)
     }

@@ -16,14 +16,14 @@ use std::time::{Duration, Instant};
 use bytes::Bytes;
 use tokio::sync::oneshot;
 
-use super::active::Active;
+use super::active::ActiveSegment;
 use super::entry::IndexEntry;
 use super::error::SpoolError;
 use super::format::{Cut, Kind, Location, RECORD_HEADER_BYTES, RecordHeader};
 use super::index::{Applied, Index};
 use super::item::UpdateItem;
-use super::queue::{Commit, CommitRate, CopyOf, Receipt, Request};
-use super::record::{self, EntryChange, EntryMeta, Part};
+use super::queue::{Commit, CommitRate, LiveRecord, Receipt, Request};
+use super::record::{self, ChunkLocation, EntryChange, EntryMeta};
 use super::shared::Shared;
 use super::state::StatusUpdate;
 use super::{EntryId, codec};
@@ -37,16 +37,16 @@ pub(super) const RETRY_AFTER: Duration = Duration::from_millis(500);
 pub(super) struct Writer {
     pub(super) shared: Arc<Shared>,
     /// The segment to which records are appended; `None` while the disk fails.
-    pub(super) active: Option<Active>,
+    pub(super) active: Option<ActiveSegment>,
     pub(super) next_segment: u32,
     /// The ends of segments whose last write or sync failed, until a new segment header has them.
     pub(super) cuts: Vec<Cut>,
     /// Records that are not synced yet, in order; empty without an active segment.
     pub(super) unsynced: Vec<Unsynced>,
     /// Changes that must be written again after a segment failed.
-    pub(super) redo: Vec<Redo>,
+    pub(super) redo: Vec<RedoChange>,
     /// Chunks of messages that are not committed yet.
-    pub(super) drafts: HashMap<EntryId, Vec<Part>>,
+    pub(super) drafts: HashMap<EntryId, Vec<ChunkLocation>>,
     pub(super) retry_at: Option<Instant>,
     /// The error with which requests are answered while there is no active segment.
     pub(super) failure: SpoolError,
@@ -60,7 +60,7 @@ pub(super) enum Unsynced {
     Commit {
         id: EntryId,
         entry: IndexEntry,
-        parts: Vec<Part>,
+        parts: Vec<ChunkLocation>,
         answer: ReceiptSender,
     },
     Chunk {
@@ -74,9 +74,9 @@ pub(super) enum Unsynced {
         ends: bool,
     },
     Copy {
-        copy: CopyOf,
-        moved: Vec<Part>,
-        parts: Vec<Part>,
+        copy: LiveRecord,
+        moved: Vec<ChunkLocation>,
+        parts: Vec<ChunkLocation>,
         at: Location,
         answer: mpsc::Sender<bool>,
     },
@@ -88,7 +88,7 @@ pub(super) type ReceiptSender = oneshot::Sender<Result<Receipt, SpoolError>>;
 
 /// A change of an entry that must be written to a new segment, because the active segment has
 /// failed.
-pub(super) enum Redo {
+pub(super) enum RedoChange {
     /// The change has not been applied to the index yet.
     New { id: EntryId, change: EntryChange },
     /// The change has been applied to the index, and its first record was at `from`.
@@ -183,20 +183,22 @@ impl Writer {
     /// Handles one request, and adds its records to the write buffer.
     fn accept(&mut self, request: Request) {
         match request {
-            Request::Chunks { id, texts, answer, room: _room } => match self.chunks(id, &texts) {
-                Ok(()) => self.unsynced.push(Unsynced::Chunk { answer: Some(answer) }),
-                Err(error) => drop(answer.send(Err(error))),
-            },
+            Request::Chunks { id, texts, answer, room: _room } => {
+                match self.append_chunks(id, &texts) {
+                    Ok(()) => self.unsynced.push(Unsynced::Chunk { answer: Some(answer) }),
+                    Err(error) => drop(answer.send(Err(error))),
+                }
+            }
             Request::Commit(commit) => self.commit(*commit),
             Request::Parts { id, answer } => {
                 let _ = answer.send(self.drafts.get(&id).cloned().unwrap_or_default());
             }
-            Request::GiveUp(id) => self.give_up(id),
-            Request::Change { id, change } => self.change(id, change),
+            Request::GiveUp(id) => self.abandon_draft(id),
+            Request::Change { id, change } => self.write_change(id, change),
             Request::Copy(copy) => self.copy(*copy),
             Request::Seal { segment, answer } => {
                 if self.active.as_ref().is_none_or(|active| active.segment == segment) {
-                    self.roll();
+                    self.roll_segment();
                     // The header of the new segment keeps the latest queue ID after the other
                     // segments are removed.
                     self.reopen();
@@ -218,17 +220,21 @@ impl Writer {
     }
 
     /// Appends chunks of an uncommitted message. An error discards all chunks of the message.
-    fn chunks(&mut self, id: EntryId, texts: &[Bytes]) -> Result<(), SpoolError> {
-        texts.iter().try_for_each(|text| self.chunk(id, text)).inspect_err(|_| self.give_up(id))
+    fn append_chunks(&mut self, id: EntryId, texts: &[Bytes]) -> Result<(), SpoolError> {
+        texts
+            .iter()
+            .try_for_each(|text| self.append_chunk(id, text))
+            .inspect_err(|_| self.abandon_draft(id))
     }
 
-    fn chunk(&mut self, id: EntryId, text: &[u8]) -> Result<(), SpoolError> {
+    fn append_chunk(&mut self, id: EntryId, text: &[u8]) -> Result<(), SpoolError> {
         let header = record::header(Kind::Chunk, id, &[], text);
-        self.place(header.record_bytes())?;
+        self.reserve(header.record_bytes())?;
         let at = self.put(&header, &[], text);
-        let part = Part { segment: at.segment, offset: at.offset, size: header.text_bytes };
+        let part =
+            ChunkLocation { segment: at.segment, offset: at.offset, size: header.text_bytes };
         let mut index = self.shared.index.lock();
-        index.segments.keep(part.segment, u64::from(part.size));
+        index.segments.add_live(part.segment, u64::from(part.size));
         if let Some(segment) = index.segments.get_mut(part.segment) {
             segment.drafts += 1;
         }
@@ -244,8 +250,10 @@ impl Writer {
         // fail that has chunks of this message.
         let updates_bytes: u64 = updates.iter().map(record::update_size).sum();
         let bytes = entry_bytes(&envelope, &text, chunks) + updates_bytes;
-        if let Err(error) = self.chunks(id, &commit.last_chunks).and_then(|()| self.place(bytes)) {
-            self.give_up(id);
+        if let Err(error) =
+            self.append_chunks(id, &commit.last_chunks).and_then(|()| self.reserve(bytes))
+        {
+            self.abandon_draft(id);
             let _ = answer.send(Err(error));
             return;
         }
@@ -257,43 +265,46 @@ impl Writer {
         }
         let meta = EntryMeta { ownership, updates, parts, envelope: &envelope };
         let bytes = meta.encode();
-        let text_crc = (codec::count(text.len()), text_crc);
-        let header = record::header_with(entry_kind(chunks), id, &bytes, text_crc);
+        let text_crc = (codec::stored_len(text.len()), text_crc);
+        let header = record::header_with_crc(entry_kind(chunks), id, &bytes, text_crc);
         let at = self.put(&header, &bytes, &text);
         let size = match chunks {
             0 => text.len() as u64,
             _ => meta.parts.iter().map(|part| u64::from(part.size)).sum(),
         };
         let mut entry = IndexEntry::new(at, size, recipients);
-        entry.fold(ownership, &meta.updates.iter().map(UpdateItem::from).collect::<Vec<_>>());
+        entry.restore_state(
+            ownership,
+            &meta.updates.iter().map(UpdateItem::from).collect::<Vec<_>>(),
+        );
         self.unsynced.push(Unsynced::Commit { id, entry, parts: meta.parts, answer });
         self.sync_needed = true;
     }
 
     /// Discards the chunks of an uncommitted message.
-    pub(super) fn give_up(&mut self, id: EntryId) {
+    pub(super) fn abandon_draft(&mut self, id: EntryId) {
         if let Some(parts) = self.drafts.remove(&id) {
             discard_draft(&mut self.shared.index.lock(), &parts);
         }
     }
 
     /// Writes a change of an entry, now or after the disk has recovered.
-    pub(super) fn change(&mut self, id: EntryId, change: EntryChange) {
+    pub(super) fn write_change(&mut self, id: EntryId, change: EntryChange) {
         // The changes of an entry must stay in order.
         if !self.redo.is_empty() {
             // To bound memory, updates that only postpone a retry are dropped: after a restart the
             // retry is merely too early.
             let harmless = matches!(change, EntryChange::Update(StatusUpdate::Deferred { .. }));
             if !harmless || self.redo.len() < self.shared.limits.status_updates_waiting_max {
-                self.redo.push(Redo::New { id, change });
+                self.redo.push(RedoChange::New { id, change });
             }
             return;
         }
         if self.shared.index.lock().get(id).is_none() {
             return;
         }
-        let Ok(at) = self.place(record::change_bytes(&change)) else {
-            self.redo.push(Redo::New { id, change });
+        let Ok(at) = self.reserve(record::change_bytes(&change)) else {
+            self.redo.push(RedoChange::New { id, change });
             return;
         };
         let applied = self.shared.index.lock().change(id, &change, at);
@@ -333,10 +344,10 @@ impl Writer {
         let Some(active) = self.active.as_mut() else { return };
         match active.sync() {
             Ok(()) => {
-                self.shared.index.lock().synced = active.next();
-                self.synced();
+                self.shared.index.lock().synced = active.next_location();
+                self.confirm_synced();
             }
-            Err(error) => self.fail(&error, true),
+            Err(error) => self.abandon_segment(&error, true),
         }
     }
 
@@ -347,7 +358,7 @@ impl Writer {
             return true;
         }
         if let Err(error) = active.write() {
-            self.fail(&error, false);
+            self.abandon_segment(&error, false);
             return false;
         }
         let (number, end) = (active.segment, active.end());
@@ -366,7 +377,7 @@ impl Writer {
 
     /// Updates the index and answers the waiting requests, now that all written records are on
     /// stable storage.
-    fn synced(&mut self) {
+    fn confirm_synced(&mut self) {
         let (mut copies, mut flushes) = (Vec::new(), Vec::new());
         for record in std::mem::take(&mut self.unsynced) {
             match record {
@@ -381,7 +392,7 @@ impl Writer {
                     let _ = answer.send(Ok(Receipt::new(&self.shared.queue, id)));
                 }
                 Unsynced::Copy { copy, moved, parts, at, answer } => {
-                    self.copied(copy, &moved, &parts, at);
+                    self.finish_copy(copy, &moved, &parts, at);
                     copies.push(answer);
                 }
                 Unsynced::Flush(answer) => flushes.push(answer),
@@ -390,7 +401,7 @@ impl Writer {
         }
         // Changes that must be written again are not durable yet.
         if self.redo.is_empty() {
-            self.shared.index.lock().segments.synced();
+            self.shared.index.lock().segments.mark_synced();
         }
         // Compactions and flushes are answered last, because only now can their callers remove the
         // segments that the sync has made obsolete.
@@ -403,18 +414,18 @@ impl Writer {
     }
 
     /// Reserves `size` bytes in the active segment, or in a new segment if the active one is full.
-    pub(super) fn place(&mut self, size: u64) -> Result<Location, SpoolError> {
+    pub(super) fn reserve(&mut self, size: u64) -> Result<Location, SpoolError> {
         let batch_bytes_max = self.shared.limits.spool_batch_bytes_max;
         if self.active.as_ref().is_some_and(|active| active.buffered() >= batch_bytes_max) {
             self.write();
         }
         if self.active.as_ref().is_some_and(|active| !active.has_room(size)) {
-            self.roll();
+            self.roll_segment();
         }
         if self.active.is_none() {
             self.open_if_due()?;
         }
-        self.active.as_ref().map(Active::next).ok_or_else(|| self.failure.clone())
+        self.active.as_ref().map(ActiveSegment::next_location).ok_or_else(|| self.failure.clone())
     }
 
     /// Appends a record at the reserved position, and returns that position.
@@ -427,7 +438,7 @@ impl Writer {
     }
 
     /// Syncs and seals the full active segment, so that only the latest segment is ever unsynced.
-    fn roll(&mut self) {
+    fn roll_segment(&mut self) {
         let full = self.active.as_ref().map(|active| active.segment);
         self.sync();
         // A failed sync may have opened a new active segment, which must not be sealed.
@@ -449,13 +460,13 @@ pub(super) fn entry_bytes(envelope: &[u8], text: &[u8], chunks: usize) -> u64 {
 }
 
 /// Discards the chunks of an uncommitted message, and notes that their segments contain dead text.
-pub(super) fn discard_draft(index: &mut Index, parts: &[Part]) {
+pub(super) fn discard_draft(index: &mut Index, parts: &[ChunkLocation]) {
     release_draft(index, parts);
-    parts.iter().for_each(|part| index.segments.text_died(part.segment));
+    parts.iter().for_each(|part| index.segments.mark_dead_text(part.segment));
 }
 
 /// Stops counting the chunks of an uncommitted message as live bytes of their segments.
-pub(super) fn release_draft(index: &mut Index, parts: &[Part]) {
+pub(super) fn release_draft(index: &mut Index, parts: &[ChunkLocation]) {
     for part in parts {
         index.segments.release_draft(part.segment, u64::from(part.size));
     }

@@ -4,4 +4,4 @@ mod components;
 pub mod console;
 pub mod site;
 
-pub use components::{interval, stats_gaps};
+pub use components::{interval_label, stats_gaps};

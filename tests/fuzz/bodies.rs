@@ -159,7 +159,7 @@ fn passed<'a>(input: impl Iterator<Item = &'a [u8]>) -> Vec<u8> {
     let mut header = Normalizer::new(Some(own), &Limits::default());
     let mut kept = Vec::new();
     for piece in input {
-        let rest = header.pass(piece, &mut kept);
+        let rest = header.feed(piece, &mut kept);
         kept.extend_from_slice(rest);
     }
     header.finish(&mut kept);

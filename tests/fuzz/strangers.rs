@@ -48,8 +48,8 @@ pub(crate) fn dkim(data: &[u8]) {
     let key = text(&key[..key.len().min(RESPONSE_BYTES_MAX)]);
     let findings = |size: usize| {
         let mut evidence = Evidence::new("a.test", limits.header_bytes_max, 5);
-        message.chunks(size).for_each(|piece| evidence.see(piece));
-        fuzzing::findings(evidence, &key)
+        message.chunks(size).for_each(|piece| evidence.feed(piece));
+        fuzzing::author_and_dkim_results(evidence, &key)
     };
     let (author, signatures) = findings(usize::MAX);
     assert!(signatures.len() <= 5 && signatures.iter().all(|one| one.domain.len() <= 255));
@@ -62,8 +62,8 @@ pub(crate) fn dmarc(data: &[u8]) {
     std::hint::black_box(fuzzing::has_dmarc_record(&[record]));
     let bytes_max = Limits::default().header_bytes_max;
     let mut evidence = Evidence::new("a.test", bytes_max, 5);
-    evidence.see(&[b"From:", &inflated(data, bytes_max - 16)[..], b"\r\n\r\n"].concat());
-    let author = fuzzing::findings(evidence, "").0.unwrap_or_default();
+    evidence.feed(&[b"From:", &inflated(data, bytes_max - 16)[..], b"\r\n\r\n"].concat());
+    let author = fuzzing::author_and_dkim_results(evidence, "").0.unwrap_or_default();
     let is_plain = |byte: u8| matches!(byte, b'a'..=b'z' | b'0'..=b'9' | b'-' | b'_' | b'.');
     assert!(author.len() <= 255 && author.bytes().all(is_plain), "{author}");
 }

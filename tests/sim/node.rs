@@ -15,8 +15,8 @@ use mxfleet_cluster::{
 };
 use mxfleet_delivery::client::{Client, Roots};
 use mxfleet_delivery::route::{HostIdentity, Router};
-use mxfleet_delivery::worker::testing::Absent;
-use mxfleet_delivery::worker::{self, Crashes, Exit, QueueManager};
+use mxfleet_delivery::worker::testing::LoneHostStub;
+use mxfleet_delivery::worker::{self, CrashCounts, PreviousExit, QueueManager};
 use mxfleet_fleet::copies::{self, Copies};
 use mxfleet_service::customers::mail::Mailer;
 use mxfleet_service::incidents::{self, Incidents, Mover};
@@ -129,19 +129,19 @@ impl Node {
         let client = Client::new(hostname.clone(), Arc::clone(&limits), &Roots::unrelated())?;
         let nowhere = Target::Stream(Box::new(io::sink()));
         let log = DeliveryLog::start(Format::Json, &host.name, nowhere, limits.log_lines_max)?;
-        let queue = QueueManager::new(worker::Parts {
+        let queue = QueueManager::new(worker::QueueManagerParts {
             spool: spool.clone(),
             router: router.clone(),
             client: client.clone(),
             cluster: cluster.clone(),
             reporter: Arc::new(NoReports),
             recovery: Arc::new(NoReports),
-            local: Arc::new(Absent),
+            local: Arc::new(LoneHostStub),
             return_paths: Arc::new(NoReports),
             clock,
             connections: Arc::new(NoReports),
             holders: Arc::new(copies.clone()),
-            crashes: Crashes::open(Path::new("/dev/null"), Exit::Unexplained),
+            crashes: CrashCounts::open(Path::new("/dev/null"), PreviousExit::Unexplained),
             log: log.with_observer(Arc::<Trace>::clone(&trace)),
             limits,
         });

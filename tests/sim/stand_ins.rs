@@ -13,7 +13,7 @@ use mxfleet_cluster::HostCommand;
 use mxfleet_delivery::attempt::{Attempt, LoadedMessage, RecipientResult, ReturnPaths};
 use mxfleet_delivery::verdict::Verdict;
 use mxfleet_delivery::worker::{
-    ConnectionShares, DelayReport, Delayed, Recovery, Reported, Reporter,
+    ConnectionShares, DelayReport, DelayedRecipients, Recovery, ReportOutcome, Reporter,
 };
 use mxfleet_spool::{EntryId, Message, RecoveredEntry, StatusUpdate};
 
@@ -50,34 +50,38 @@ impl Reporter for NoReports {
         matches!(result.verdict, Verdict::Fail { .. })
     }
 
-    fn report<'a>(&'a self, _: &'a Attempt, _: &'a [RecipientResult]) -> BoxFuture<'a, Reported> {
+    fn report<'a>(
+        &'a self,
+        _: &'a Attempt,
+        _: &'a [RecipientResult],
+    ) -> BoxFuture<'a, ReportOutcome> {
         Box::pin(async {
             chance::wait(0..50).await;
-            Reported { no_bounces: Ok(Vec::new()), generated: Vec::new() }
+            ReportOutcome { no_bounces: Ok(Vec::new()), generated: Vec::new() }
         })
     }
 
-    fn attempted(&self, _: &Attempt, _: &RecipientResult) {}
+    fn on_attempt(&self, _: &Attempt, _: &RecipientResult) {}
 
-    fn recorded(&self, _: &Attempt, _: &RecipientResult) {}
+    fn on_record(&self, _: &Attempt, _: &RecipientResult) {}
 
     fn report_delay<'a>(
         &'a self,
         _: &'a Attempt,
-        _: Delayed<'a>,
+        _: DelayedRecipients<'a>,
     ) -> BoxFuture<'a, Option<DelayReport>> {
         Box::pin(async { None })
     }
 }
 
 impl Recovery for NoReports {
-    fn found(&self, _: &RecoveredEntry) {}
+    fn on_found(&self, _: &RecoveredEntry) {}
 
-    fn incomplete(&self) -> BTreeSet<EntryId> {
+    fn incomplete_messages(&self) -> BTreeSet<EntryId> {
         BTreeSet::new()
     }
 
-    fn complete<'a>(&'a self, _: &'a Message) -> BoxFuture<'a, Vec<StatusUpdate>> {
+    fn unrecorded_results<'a>(&'a self, _: &'a Message) -> BoxFuture<'a, Vec<StatusUpdate>> {
         Box::pin(async { Vec::new() })
     }
 
@@ -85,7 +89,7 @@ impl Recovery for NoReports {
         false
     }
 
-    fn removed(&self, _: EntryId, _: &Envelope) {}
+    fn on_removed(&self, _: EntryId, _: &Envelope) {}
 }
 
 impl ReturnPaths for NoReports {

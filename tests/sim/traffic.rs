@@ -101,7 +101,7 @@ async fn carry_out(host: &'static Host, node: Arc<Node>, id: EntryId, order: Ord
         Order::Delete => node.queue.delete(id, &Matcher::default(), OPERATOR).await,
     };
     let answer = match result {
-        Ok(()) if node.copies.confirm(&[id]).await == 0 => Answer::Done,
+        Ok(()) if node.copies.sync_records(&[id]).await == 0 => Answer::Done,
         Ok(()) => Answer::Warning,
         Err(_) => Answer::Error,
     };

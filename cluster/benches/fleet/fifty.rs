@@ -54,7 +54,7 @@ async fn leader_of(nodes: HostId) {
     let tokens = place.join("tokens");
     std::fs::create_dir(&tokens).unwrap();
     for id in 2..=nodes {
-        let token = fleet.node(1).token(&format!("mx{id}"), HOUR, "ops").await.unwrap();
+        let token = fleet.node(1).issue_join_token(&format!("mx{id}"), HOUR, "ops").await.unwrap();
         std::fs::write(tokens.join(id.to_string()), token.to_string()).unwrap();
     }
     let peer = fleet.address(1).to_string();

@@ -65,7 +65,7 @@ fn compressed_data_of_earlier_versions_is_readable() {
     let batch = codec::encode(Kind::Batch, &[Request::new(7, "mx1", at_ms(9), report)]).unwrap();
     let found = codec::pack(Kind::PackedBatch, &batch).unwrap();
     let golden = HEXLOWER.decode(golden("packed_batch", &found).as_bytes()).unwrap();
-    assert!(golden.len() * 2 < batch.len() && codec::is_of(Kind::PackedBatch, &golden));
+    assert!(golden.len() * 2 < batch.len() && codec::has_kind(Kind::PackedBatch, &golden));
     assert_eq!(codec::unpack(Kind::PackedBatch, &golden), Ok(batch));
 }
 
@@ -475,6 +475,6 @@ fn stored_data_keeps_its_format() {
         let _ = state.apply(index, &request); // refusals are part of the state too
     }
     for (at, part) in state.parts().enumerate() {
-        check(&format!("part_{at}"), Kind::SnapshotPart, &part.without_reasons());
+        check(&format!("part_{at}"), Kind::SnapshotPart, &part.without_error_texts());
     }
 }

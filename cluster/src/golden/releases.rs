@@ -141,7 +141,7 @@ fn option(name: &str) -> String {
     let stored = |sample| {
         let mut row = Domain::new("a.test", "acme", crate::Route::Mx);
         row.options.set(name, sample).and(row.check()).ok()?;
-        Some(format!("{sample}={:?}", row.options.own().get(name)))
+        Some(format!("{sample}={:?}", row.options.non_default().get(name)))
     };
     let stored: Vec<String> = SAMPLES.split('|').filter_map(stored).collect();
     let refusal = DomainOptions::default().set(name, "").err();

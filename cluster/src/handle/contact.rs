@@ -18,7 +18,7 @@ use crate::timers;
 const INTRODUCTION_TIMEOUT: Duration = timers::round_trips(10);
 /// How long a starting node waits for the remaining hosts, which may be down, once a majority has
 /// admitted it.
-const REST_TIMEOUT: Duration = Duration::from_millis(250);
+const STRAGGLER_TIMEOUT: Duration = Duration::from_millis(250);
 
 /// Greets all hosts at startup, so that a clone is refused before it accepts or delivers mail. This
 /// host's own address in the table is greeted too, because the original may be the only node that
@@ -40,13 +40,13 @@ pub(crate) async fn introduce(node: &Node) {
             missing = missing.saturating_sub(1);
         }
         if missing == 0 {
-            deadline = deadline.min(Instant::now() + REST_TIMEOUT);
+            deadline = deadline.min(Instant::now() + STRAGGLER_TIMEOUT);
         }
     }
 }
 
 /// Greets the hosts to which this node has no connection.
-pub(crate) async fn keep(cluster: &Cluster) {
+pub(crate) async fn reconnect(cluster: &Cluster) {
     let Ok(node) = cluster.node() else { return };
     let connected = node.endpoint.connected();
     crate::tasks::results_of(greet(node, |id, _| id != node.id() && !connected.contains(&id)))

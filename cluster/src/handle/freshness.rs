@@ -29,7 +29,7 @@ impl Cluster {
     pub fn is_current(&self) -> bool {
         match &self.shared.mode {
             Mode::Node(_) => {
-                self.shared.view.state_age().is_some_and(|ago| ago < timers::current_for())
+                self.shared.view.state_age().is_some_and(|ago| ago < timers::freshness_period())
             }
             Mode::Detached(memory) => !memory.is_outdated.load(Ordering::Relaxed),
         }
@@ -39,7 +39,8 @@ impl Cluster {
     /// The call is cheap.
     pub fn is_stale(&self) -> bool {
         let view = &self.shared.view;
-        !self.is_current() && view.state_age().unwrap_or(view.started.elapsed()) > timers::quorum()
+        !self.is_current()
+            && view.state_age().unwrap_or(view.started.elapsed()) > timers::quorum_timeout()
     }
 
     /// Waits until this node's state includes everything committed before this call. Returns false
@@ -96,15 +97,16 @@ impl Cluster {
 /// acknowledged the leader.
 pub(crate) async fn check(cluster: &Cluster) -> Option<Instant> {
     let (asked, view) = (Instant::now(), &cluster.shared.view);
-    let (length, lease_age) = ask(cluster.node().ok()?, asked + CHECK_TIMEOUT).await?;
-    timeout_at(asked + CHECK_TIMEOUT, view.reached(length)).await.ok()?;
+    let (length, lease_age) =
+        ask_leader_position(cluster.node().ok()?, asked + CHECK_TIMEOUT).await?;
+    timeout_at(asked + CHECK_TIMEOUT, view.wait_for_index(length)).await.ok()?;
     let confirmed = asked.checked_sub(lease_age).filter(|_| !view.replica.differs())?;
     view.set_current(confirmed);
     Some(confirmed)
 }
 
 /// Asks the leader for its last log index, and for the time since a quorum acknowledged it.
-async fn ask(node: &Node, deadline: Instant) -> Option<(u64, Duration)> {
+async fn ask_leader_position(node: &Node, deadline: Instant) -> Option<(u64, Duration)> {
     let local = (node.config.clock)();
     let time = &node.forwarder.view.time;
     let leader = node.forwarder.proposer.leader()?;
@@ -115,7 +117,7 @@ async fn ask(node: &Node, deadline: Instant) -> Option<(u64, Duration)> {
         tokio::select! {
             biased; // keeps simulations repeatable
             answer = timeout_at(deadline, ask) => answer.ok()?.ok()?,
-            () = node.forwarder.another_leads(leader) => return None,
+            () = node.forwarder.wait_for_other_leader(leader) => return None,
         }
     };
     let Answer::Position { last_index, lease_age, time: agreed } = answer else { return None };

@@ -9,7 +9,7 @@ use crate::clocks::UnixTime;
 use crate::events::{Event, Observer};
 use crate::handle::status::{DifferingHost, differing};
 use crate::handle::{Cluster, Detached};
-use crate::identity::authority::NODE_LIFE;
+use crate::identity::authority::NODE_CERT_LIFETIME;
 use crate::node::network::progress;
 use crate::raft::{Metrics, Peer};
 use crate::state::HostId;
@@ -80,7 +80,7 @@ impl Cluster {
                 .iter()
                 .find(|known| known.node == *id)
                 .map(|known| known.lag_entries),
-            round_trip: node.endpoint.path(*id).map(|path| path.round_trip),
+            round_trip: node.endpoint.path_quality(*id).map(|path| path.round_trip),
         };
         Ok(Gauges {
             has_leader: node.forwarder.proposer.leader().is_some(),
@@ -95,7 +95,7 @@ impl Cluster {
             learners: membership.learner_ids().count(),
             state_age: node.forwarder.view.state_age(),
             log_bytes: log_bytes(&node.data_dir.log()),
-            certificate_ends_at: node.data_dir.certified_at().map(|ms| ms + NODE_LIFE),
+            certificate_ends_at: node.data_dir.certified_at().map(|ms| ms + NODE_CERT_LIFETIME),
             peers: membership.nodes().filter(|(id, _)| **id != node.id()).map(peer).collect(),
         })
     }
@@ -108,7 +108,10 @@ fn log_bytes(dir: &Path) -> u64 {
 }
 
 /// Reports every change of the leader to `observer`, until Raft stops.
-pub(crate) async fn follow_leader(mut metrics: watch::Receiver<Metrics>, observer: Observer) {
+pub(crate) async fn report_leader_changes(
+    mut metrics: watch::Receiver<Metrics>,
+    observer: Observer,
+) {
     let mut last = metrics.borrow_and_update().current_leader;
     while metrics.changed().await.is_ok() {
         let now = metrics.borrow_and_update().current_leader;

@@ -11,7 +11,7 @@ use crate::{codec, panics};
 
 /// The number of recipients in each part of an uploaded list. A recipient has about 12 bytes, and
 /// 255 at most.
-const PART_RECIPIENTS: usize = 1500;
+const RECIPIENTS_PER_PART: usize = 1500;
 /// The size limit of a batch of edits. Such a batch is sent within a heartbeat, and applied in a
 /// few milliseconds.
 const BATCH_BYTES: usize = 64 << 10;
@@ -21,7 +21,12 @@ const UPLOADER: &str = "upload";
 impl Edit {
     /// Returns the commands that replace the recipient list of a domain: one to stage each part,
     /// and a commit.
-    pub fn of_list(customer: &str, domain: &str, entries: &[String], upload: u128) -> Vec<Self> {
+    pub fn replace_recipients(
+        customer: &str,
+        domain: &str,
+        entries: &[String],
+        upload: u128,
+    ) -> Vec<Self> {
         let stages = (0..).zip(parts(entries)).map(|(part, entries)| {
             RecipientsCommand::Stage {
                 customer: customer.to_owned(),
@@ -40,7 +45,7 @@ impl Edit {
 
 /// Splits a recipient list into parts for uploading. An empty list yields one empty part.
 fn parts(entries: &[String]) -> impl Iterator<Item = &[String]> {
-    entries.chunks(PART_RECIPIENTS).chain(entries.is_empty().then_some(entries))
+    entries.chunks(RECIPIENTS_PER_PART).chain(entries.is_empty().then_some(entries))
 }
 
 impl Cluster {
@@ -62,7 +67,7 @@ impl Cluster {
         if check().is_ok() {
             return Ok(());
         }
-        self.catch_up(timers::ANSWER).await;
+        self.catch_up(timers::ANSWER_TIMEOUT).await;
         check()
     }
 
@@ -89,7 +94,9 @@ impl Cluster {
                     bytes <= BATCH_BYTES
                 })
             }));
-            if let Err(refusal) = self.decide(actor, clock, Command::Batch(batch)).await? {
+            if let Err(refusal) =
+                self.propose_with_retry(actor, clock, Command::Batch(batch)).await?
+            {
                 return Ok(Err(refusal));
             }
         }
@@ -118,7 +125,7 @@ impl Cluster {
             |edit: &Edit| matches!(edit, Edit::Recipients(RecipientsCommand::Stage { .. }));
         let (parts, rest): (Vec<_>, Vec<_>) = edits.into_iter().partition(is_part);
         for part in parts {
-            if let Err(refusal) = self.decide(UPLOADER, clock, part.into()).await? {
+            if let Err(refusal) = self.propose_with_retry(UPLOADER, clock, part.into()).await? {
                 return Ok(Err(refusal));
             }
         }
@@ -128,7 +135,7 @@ impl Cluster {
 
     /// Proposes a command, and retries once with the same request ID if there is no quorum or the
     /// outcome is unknown.
-    async fn decide(
+    async fn propose_with_retry(
         &self,
         actor: &str,
         clock: &Clock,
@@ -177,7 +184,11 @@ mod tests {
         let upload = async |domain: &str, id: u128| {
             let request = |command| Request::new(id, "ops", UnixTime::from_ms(1), command);
             cluster
-                .edit_atomically(Edit::of_list("acme", domain, &entries, id), &clock, request)
+                .edit_atomically(
+                    Edit::replace_recipients("acme", domain, &entries, id),
+                    &clock,
+                    request,
+                )
                 .await
                 .unwrap()
         };

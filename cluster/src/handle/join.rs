@@ -81,7 +81,7 @@ impl Cluster {
         let fleet = random_id();
         let authority = Authority::create(fleet, now)?;
         let key = authority::new_key()?;
-        let certificate = authority.sign(&authority::request(&key)?, 1, now)?;
+        let certificate = authority.sign(&authority::signing_request(&key)?, 1, now)?;
         data_dir.save_authority_keys(&[authority.key_pem()]).map_err(io)?;
         let identity = Identity {
             fleet: format!("{fleet:032x}"),
@@ -104,7 +104,7 @@ impl Cluster {
     /// Returns [`ManageError::Refused`] if the name is invalid or taken, `lifetime` is zero, or too
     /// many tokens are unused. Also fails if the state is detached or the command cannot be
     /// committed.
-    pub async fn token(
+    pub async fn issue_join_token(
         &self,
         name: &str,
         lifetime: Duration,
@@ -174,7 +174,7 @@ impl Cluster {
                 key
             }
         };
-        let csr = authority::request(&key)?;
+        let csr = authority::signing_request(&key)?;
         let host = NewHost {
             name: name.to_owned(),
             address,
@@ -200,7 +200,7 @@ impl Cluster {
             certified_at: (config.clock)(),
         };
         let authority = CertificateDer::from(joined.authority);
-        let key_pem = joined.keys.iter().find(|pem| authority::belongs(&authority, pem));
+        let key_pem = joined.keys.iter().find(|pem| authority::matches_key(&authority, pem));
         let key_pem = key_pem.ok_or_else(|| {
             JoinError::Refused("it sent no key of its certificate authority".into())
         })?;
@@ -238,7 +238,7 @@ impl Cluster {
     /// mail through an MX name, or is not retired and `force` is false. Also fails if the state is
     /// detached or the command cannot be committed.
     pub async fn remove(&self, name: &str, force: bool, actor: &str) -> Result<(), ManageError> {
-        self.manage(
+        self.apply_command(
             actor,
             Command::Cluster(ClusterCommand::Remove { name: name.to_owned(), force }),
         )
@@ -252,7 +252,7 @@ impl Cluster {
     /// Returns [`ManageError::Refused`] if there is no such host. Also fails if the state is
     /// detached or the command cannot be committed.
     pub async fn prefer_voter(&self, name: &str, actor: &str) -> Result<(), ManageError> {
-        self.manage(
+        self.apply_command(
             actor,
             Command::Cluster(ClusterCommand::PreferVoter {
                 name: name.to_owned(),
@@ -262,7 +262,7 @@ impl Cluster {
         .await
     }
 
-    async fn manage(&self, actor: &str, command: Command) -> Result<(), ManageError> {
+    async fn apply_command(&self, actor: &str, command: Command) -> Result<(), ManageError> {
         let now = (self.node()?.config.clock)();
         self.change(actor, now, command).await??;
         Ok(())
@@ -274,7 +274,7 @@ fn progress(node: &Node) -> String {
     let (hosts, connected) = (node.forwarder.network.admission.newest(), node.endpoint.connected());
     let missing = hosts.hosts.iter().filter(|it| it.id != node.id() && !connected.contains(&it.id));
     let missing: Vec<&str> = missing.map(|host| host.address.as_str()).collect();
-    if node.forwarder.proposer.space.log_waits() {
+    if node.forwarder.proposer.space.is_log_blocked() {
         "there is no disk space for the replicated state".to_owned()
     } else if node.forwarder.proposer.leader().is_some_and(|leader| connected.contains(&leader)) {
         let megabytes = node.endpoint.received_bytes() as f64 / 1e6;

@@ -23,7 +23,7 @@ use parking_lot::Mutex;
 use tokio::sync::watch;
 
 use crate::clocks::UnixTime;
-use crate::events::{Event, Proposed};
+use crate::events::{Event, ProposalResult};
 use crate::node::propose::ProposeError;
 use crate::node::{ClusterConfig, Node};
 use crate::raft::halt::HaltReason;
@@ -49,12 +49,12 @@ pub(crate) enum Mode {
     /// Commands are replicated to the fleet that this node belongs to.
     Node(Box<Node>),
     /// Commands are applied only in the memory of this process.
-    Detached(Memory),
+    Detached(DetachedState),
 }
 
 /// The bookkeeping of a detached state, which is not part of a fleet.
 #[derive(Default)]
-pub(crate) struct Memory {
+pub(crate) struct DetachedState {
     changing: Mutex<()>,
     is_outdated: AtomicBool,
 }
@@ -92,7 +92,7 @@ impl Cluster {
     /// changes.
     pub fn detached() -> Self {
         let view = Arc::new(View::new(State::default()));
-        Self { shared: Arc::new(Shared { view, mode: Mode::Detached(Memory::default()) }) }
+        Self { shared: Arc::new(Shared { view, mode: Mode::Detached(DetachedState::default()) }) }
     }
 
     /// Makes a detached state behave like the state of a host that is cut off from its fleet, for
@@ -149,10 +149,12 @@ impl Cluster {
                     let started = std::time::Instant::now();
                     let answer = node.forwarder.propose(request).await;
                     let result = match &answer {
-                        Ok(Ok(_)) => Proposed::Done,
-                        Err(ProposeError::NoQuorum | ProposeError::Halted) => Proposed::NoQuorum,
-                        Err(ProposeError::Unknown { .. }) => Proposed::Unknown,
-                        Ok(Err(_)) | Err(_) => Proposed::Refused,
+                        Ok(Ok(_)) => ProposalResult::Done,
+                        Err(ProposeError::NoQuorum | ProposeError::Halted) => {
+                            ProposalResult::NoQuorum
+                        }
+                        Err(ProposeError::Unknown { .. }) => ProposalResult::Unknown,
+                        Ok(Err(_)) | Err(_) => ProposalResult::Refused,
                     };
                     (node.config.observer)(Event::Proposed(result, started.elapsed()));
                     answer
@@ -170,21 +172,21 @@ impl Cluster {
 
     /// Waits until this node must not continue: its program is too old, it was removed from the
     /// fleet, or it is a clone. The process must then exit; the text explains why.
-    pub async fn failed(&self) -> String {
+    pub async fn wait_for_fatal_error(&self) -> String {
         let Ok(node) = self.node() else { return std::future::pending().await };
         let (view, mut applied) = (&self.shared.view, self.watch());
         loop {
             let is_halted = view.halt.is_set();
-            if let Some(why) = too_old(view, &node.config) {
+            if let Some(why) = too_old_message(view, &node.config) {
                 return why;
             }
             if self.view().hosts().was_removed(node.id()) {
-                return removed(node);
+                return removal_message(node);
             }
             tokio::select! {
                 _ = view.halt.wait(), if !is_halted => {}
                 Ok(()) = applied.changed() => {}
-                expulsion = node.endpoint.expelled() => return expelled(node, expulsion),
+                expulsion = node.endpoint.expelled() => return expulsion_message(node, expulsion),
             }
         }
     }
@@ -252,21 +254,21 @@ impl Cluster {
 }
 
 /// Returns a message with the reason and the remedy if this program is too old for its fleet.
-pub(crate) fn too_old(view: &View, config: &ClusterConfig) -> Option<String> {
+pub(crate) fn too_old_message(view: &View, config: &ClusterConfig) -> Option<String> {
     match view.halt.reason() {
         Some(reason @ HaltReason::TooOld { .. }) => Some(reason.to_string()),
         Some(HaltReason::Entry { .. } | HaltReason::Raft(_)) | None => {
-            view.state().hosts().too_old(&config.version, config.protocol_version)
+            view.state().hosts().too_old_reason(&config.version, config.protocol_version)
         }
     }
 }
 
 /// Returns the message that explains to the operator why other hosts refuse this node, and what to
 /// do.
-pub(crate) fn expelled(node: &Node, expulsion: &Expulsion) -> String {
+pub(crate) fn expulsion_message(node: &Node, expulsion: &Expulsion) -> String {
     let name = &node.identity.name;
     match expulsion {
-        Expulsion::Removed => removed(node),
+        Expulsion::Removed => removal_message(node),
         Expulsion::CloneOf(original) => format!(
             "another process already runs as {name}, at {original}: this one is a clone, and \
              stops. To move {name} here, stop the other process first and copy its data folder \
@@ -276,7 +278,7 @@ pub(crate) fn expelled(node: &Node, expulsion: &Expulsion) -> String {
 }
 
 /// Returns the instructions for the operator of a node that was removed from the fleet.
-fn removed(node: &Node) -> String {
+fn removal_message(node: &Node) -> String {
     let (name, dir) = (&node.identity.name, node.data_dir.dir().display());
     format!(
         "{name} was removed from the fleet. To deliver the mail that is still in its queue, move \

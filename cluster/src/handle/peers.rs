@@ -12,7 +12,7 @@ use crate::handle::Cluster;
 use crate::node::peers::PeerHandler;
 use crate::state::HostId;
 use crate::transport::wire::{Answer, Ask, Topic};
-use crate::transport::{CallError, PathQuality, Tail};
+use crate::transport::{CallError, OutgoingPayload, PathQuality};
 
 /// Why a call to another node has no answer.
 #[derive(Debug, thiserror::Error)]
@@ -61,7 +61,7 @@ impl Cluster {
         patience: Duration,
     ) -> Result<Vec<u8>, PeerError> {
         let node = self.node().map_err(|error| PeerError::Unreachable(error.to_string()))?;
-        let tail = tail.map_or(Tail::Nothing, Tail::Pieces);
+        let tail = tail.map_or(OutgoingPayload::Nothing, OutgoingPayload::Pieces);
         let ask = Ask::Peer { topic, body };
         match node.forwarder.network.ask_unless_stalled((to, ""), ask, tail, patience).await {
             Ok(Answer::Peer { body }) => Ok(body),
@@ -76,12 +76,12 @@ impl Cluster {
     /// Returns the quality of the network path to node `to`, or `None` if there is no connection.
     /// The call is cheap.
     pub fn path(&self, to: HostId) -> Option<PathQuality> {
-        self.node().ok()?.endpoint.path(to)
+        self.node().ok()?.endpoint.path_quality(to)
     }
 
     /// Waits until node `node` is probably down, for callers that can do without its answer. A
     /// pending call fails only later, because a connection survives short interruptions.
-    pub async fn silence(&self, node: HostId) {
+    pub async fn wait_for_silence(&self, node: HostId) {
         match self.node() {
             Ok(own) => own.endpoint.wait_for_silence(node).await,
             Err(_) => std::future::pending().await, // calls fail, too

@@ -102,7 +102,7 @@ impl Cluster {
     /// Returns [`Detached`] if this state is not part of a fleet.
     pub async fn status(&self) -> Result<Status, Detached> {
         let (node, state) = (self.node()?, self.view());
-        let (leader, members, differing_hosts) = look(node, &state).await;
+        let (leader, members, differing_hosts) = leader_and_members(node, &state).await;
         let term = node.raft.metrics().borrow().current_term;
         Ok(Status {
             node: node.identity.name.clone(),
@@ -110,7 +110,7 @@ impl Cluster {
             term,
             applied_index: state.applied_index(),
             cluster_version: state.hosts().cluster_version(),
-            upgrade: Upgrade::of(state.hosts()),
+            upgrade: Upgrade::in_progress(state.hosts()),
             is_standby: state.hosts().is_standby(),
             state_digest: match self.shared.view.digest(state).await {
                 Ok(digest) => HEXLOWER.encode(&digest.hash),
@@ -130,12 +130,15 @@ impl Cluster {
     ///
     /// Returns [`Detached`] if this state is not part of a fleet.
     pub async fn members(&self) -> Result<Vec<Member>, Detached> {
-        Ok(look(self.node()?, &self.view()).await.1)
+        Ok(leader_and_members(self.node()?, &self.view()).await.1)
     }
 }
 
 /// Returns the leader's name, all members, and the hosts whose state differs.
-async fn look(node: &Node, state: &State) -> (Option<String>, Vec<Member>, Vec<DifferingHost>) {
+async fn leader_and_members(
+    node: &Node,
+    state: &State,
+) -> (Option<String>, Vec<Member>, Vec<DifferingHost>) {
     let metrics = node.raft.metrics().borrow().clone();
     let leader = node.forwarder.proposer.leader();
     let progress = members_progress(node, leader).await;
@@ -159,7 +162,7 @@ async fn look(node: &Node, state: &State) -> (Option<String>, Vec<Member>, Vec<D
         let state = match (&progress, silence) {
             (None, _) if id == node.id() => MemberState::Up,
             (None, _) => MemberState::Unknown,
-            (Some(_), Some(ms)) if ms <= timers::up_for() => MemberState::Up,
+            (Some(_), Some(ms)) if ms <= timers::liveness_timeout() => MemberState::Up,
             (Some(_), _) => MemberState::Down,
         };
         let name = host.map(|h| h.name.clone()).or_else(|| peer.map(|p| p.name.clone()));
@@ -190,7 +193,7 @@ async fn members_progress(node: &Node, leader: Option<HostId>) -> Option<Vec<Pro
     if leader == node.id() {
         return Some(progress(&node.raft, &node.forwarder.network));
     }
-    match timeout(timers::ANSWER, node.forwarder.ask(leader, Ask::Members)).await {
+    match timeout(timers::ANSWER_TIMEOUT, node.forwarder.ask(leader, Ask::Members)).await {
         Ok(Ok(Answer::Members(progress))) => Some(progress),
         _ => None,
     }

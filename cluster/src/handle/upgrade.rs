@@ -25,9 +25,12 @@ pub struct Upgrade {
 impl Upgrade {
     /// Returns the upgrade in progress, or `None` if no host supports more than the current cluster
     /// version.
-    pub fn of(hosts: &Hosts) -> Option<Self> {
+    pub fn in_progress(hosts: &Hosts) -> Option<Self> {
         let newest = hosts.iter().map(|host| host.protocol_version).max();
-        let to = hosts.version_due().or(newest).filter(|to| Some(*to) > hosts.cluster_version())?;
+        let to = hosts
+            .finalizable_version()
+            .or(newest)
+            .filter(|to| Some(*to) > hosts.cluster_version())?;
         let behind = hosts.iter().filter(|host| host.protocol_version < to);
         Some(Self { to, waits_for: behind.map(|host| host.name.clone()).collect() })
     }
@@ -41,9 +44,9 @@ impl Cluster {
     /// Fails if a host has an older program or does not answer, or if the fleet has no quorum.
     pub async fn finalize(&self, actor: &str) -> Result<Option<u16>, ManageError> {
         let node = self.node()?;
-        let is_current = self.catch_up(timers::quorum()).await;
+        let is_current = self.catch_up(timers::quorum_timeout()).await;
         let state = self.view();
-        let Some(Upgrade { to, waits_for }) = Upgrade::of(state.hosts()) else {
+        let Some(Upgrade { to, waits_for }) = Upgrade::in_progress(state.hosts()) else {
             return match is_current {
                 true => Ok(None),
                 false => Err(crate::ProposeError::NoQuorum.into()),
@@ -55,7 +58,7 @@ impl Cluster {
             return Err(CommandError::conflict(why).into());
         }
         confirm_programs(node, state.hosts()).await?;
-        self.change(actor, node.passed(), ClusterCommand::RaiseVersion { to }).await??;
+        self.change(actor, node.earliest_time(), ClusterCommand::RaiseVersion { to }).await??;
         Ok(Some(to))
     }
 }
@@ -74,8 +77,11 @@ async fn confirm_programs(node: &Node, hosts: &Hosts) -> Result<(), CommandError
             } else {
                 // Index 0 fetches only the version, because no host computes the digest of a past
                 // state.
-                match timeout(timers::ANSWER, forwarder.ask(host.id, Ask::Digest { index: 0 }))
-                    .await
+                match timeout(
+                    timers::ANSWER_TIMEOUT,
+                    forwarder.ask(host.id, Ask::Digest { index: 0 }),
+                )
+                .await
                 {
                     Ok(Ok(Answer::Digest(report))) => report.version,
                     Ok(_) | Err(_) => {

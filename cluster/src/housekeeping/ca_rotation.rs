@@ -47,19 +47,19 @@ impl Cluster {
         let ca = Authority::create(fleet, now).map_err(std::io::Error::other)?;
         let pem = ca.key_pem();
         node.keyring.add(std::slice::from_ref(&pem))?;
-        distribute(node, &self.view(), &pem).await?;
+        distribute_key(node, &self.view(), &pem).await?;
         let command = Command::Cluster(ClusterCommand::ReplaceAuthority {
             certificate: ca.certificate().to_vec(),
         });
         self.change(actor, now, command).await??;
-        follow(self).await;
+        adopt_current_ca(self).await;
         Ok(())
     }
 }
 
 /// Stores a new CA key on all hosts. A majority of the voters must succeed, so that each quorum has
 /// the key.
-async fn distribute(node: &Node, state: &State, pem: &str) -> Result<(), CommandError> {
+async fn distribute_key(node: &Node, state: &State, pem: &str) -> Result<(), CommandError> {
     let mut asked = JoinSet::new();
     for id in state.hosts().iter().map(|host| host.id).filter(|id| *id != node.id()) {
         let (forwarder, pem) = (node.forwarder.clone(), pem.to_owned());
@@ -82,7 +82,7 @@ async fn distribute(node: &Node, state: &State, pem: &str) -> Result<(), Command
 }
 
 /// Switches this host to the fleet's current CA, if it still uses an older CA.
-pub(crate) async fn follow(cluster: &Cluster) {
+pub(crate) async fn adopt_current_ca(cluster: &Cluster) {
     let Ok(node) = cluster.node() else { return };
     let state = cluster.view();
     let certificate = node.keyring.current(&state);

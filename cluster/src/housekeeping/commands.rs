@@ -2,7 +2,7 @@
 
 use super::ACTOR;
 use crate::handle::Cluster;
-use crate::node::propose::STAMP_OFF_MAX;
+use crate::node::propose::TIMESTAMP_SKEW_MAX;
 use crate::state::{ClusterCommand, Command, HostCommand, MigrationCommand};
 
 /// Applies the commands that are due, such as the removal of an MX name, if this node is the
@@ -14,13 +14,13 @@ pub(super) async fn apply_due(cluster: &Cluster) {
     if !node.is_leader() || cluster.view().hosts().is_standby() {
         return;
     }
-    let (state, now) = (cluster.view(), node.passed().min(cluster.settled_time(node.now())));
+    let (state, now) = (cluster.view(), node.earliest_time().min(cluster.settled_time(node.now())));
     let membership = node.raft.metrics().borrow().membership_config.membership().clone();
     let votes = |name: &str| {
         let host = state.hosts().named(name);
         host.is_some_and(|host| membership.voter_ids().any(|voter| voter == host.id))
     };
-    for command in state.due(now) {
+    for command in state.due_commands(now) {
         // A host gives up its vote before it is retired.
         if matches!(&command, Command::Host(HostCommand::Retire { name, .. }) if votes(name)) {
             continue;
@@ -41,7 +41,7 @@ pub(super) async fn apply_due(cluster: &Cluster) {
 /// Updates this host's address and version in the replicated state.
 pub(super) async fn announce(cluster: &Cluster) {
     let Ok(node) = cluster.node() else { return };
-    let (now, state) = (node.passed(), cluster.view());
+    let (now, state) = (node.earliest_time(), cluster.view());
     let Some(host) = state.hosts().get(node.id()) else { return };
     let address = node.endpoint.advertised().to_string();
     let (version, protocol_version) = (node.config.version.clone(), node.config.protocol_version);
@@ -61,10 +61,10 @@ pub(super) async fn announce(cluster: &Cluster) {
 /// but delete nothing.
 pub(super) async fn tick(cluster: &Cluster) {
     let Ok(node) = cluster.node() else { return };
-    let is_settled = cluster.settled_time(node.now()) + STAMP_OFF_MAX >= node.now();
+    let is_settled = cluster.settled_time(node.now()) + TIMESTAMP_SKEW_MAX >= node.now();
     if node.is_leader()
         && is_settled
-        && let Err(error) = cluster.change(ACTOR, node.passed(), Command::Tick).await
+        && let Err(error) = cluster.change(ACTOR, node.earliest_time(), Command::Tick).await
     {
         tracing::debug!(%error, "expired rows are deleted a minute later");
     }

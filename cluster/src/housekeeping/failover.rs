@@ -10,7 +10,7 @@ use crate::handle::status::MemberState;
 
 /// The number of one-second rounds for which a new leader waits before any failover. Until it has
 /// contact with all hosts, some would seem to be down.
-const FIRST_ROUNDS: u32 = 4;
+const WARMUP_ROUNDS: u32 = 4;
 
 /// Applies the failover commands that are due. `led` counts the rounds in which this node has been
 /// the leader.
@@ -21,14 +21,14 @@ pub(super) async fn step(cluster: &Cluster, led: &AtomicU32) {
         led.store(0, Ordering::Relaxed);
         return;
     }
-    if !node.is_leader() || led.fetch_add(1, Ordering::Relaxed) < FIRST_ROUNDS {
+    if !node.is_leader() || led.fetch_add(1, Ordering::Relaxed) < WARMUP_ROUNDS {
         return;
     }
     let Ok(members) = cluster.members().await else { return };
     let up = members.iter().filter(|member| member.state == MemberState::Up);
     let up: BTreeSet<_> = up.map(|member| member.id).collect();
-    let now = node.passed();
-    for command in cluster.view().failovers().due(&up, now) {
+    let now = node.earliest_time();
+    for command in cluster.view().failovers().due_commands(&up, now) {
         let summary = command.summary();
         // A step that fails is decided again in the next round.
         match (cluster.change(ACTOR, now, command).await, summary) {

@@ -27,30 +27,32 @@ const ACTOR: &str = "fleet";
 pub(crate) fn start(cluster: &Cluster) {
     let shared = Arc::downgrade(&cluster.shared);
     let seconds = Duration::from_secs;
-    every(&shared, seconds(1), async |cluster| reconcile::run(&cluster).await);
-    every(&shared, timers::heartbeat().min(seconds(1)), async |cluster| {
+    spawn_periodic(&shared, seconds(1), async |cluster| reconcile::run(&cluster).await);
+    spawn_periodic(&shared, timers::heartbeat().min(seconds(1)), async |cluster| {
         freshness::check(&cluster).await;
     });
-    every(&shared, seconds(1), async |cluster| contact::keep(&cluster).await);
-    every(&shared, seconds(1), async |cluster| commands::apply_due(&cluster).await);
-    every(&shared, seconds(1), async |cluster| commands::announce(&cluster).await);
+    spawn_periodic(&shared, seconds(1), async |cluster| contact::reconnect(&cluster).await);
+    spawn_periodic(&shared, seconds(1), async |cluster| commands::apply_due(&cluster).await);
+    spawn_periodic(&shared, seconds(1), async |cluster| commands::announce(&cluster).await);
     let led = Arc::new(AtomicU32::new(0));
-    every(&shared, seconds(1), move |cluster| {
+    spawn_periodic(&shared, seconds(1), move |cluster| {
         let led = Arc::clone(&led);
         async move { failover::step(&cluster, &led).await }
     });
-    every(&shared, seconds(1), async |cluster| comparison::step(&cluster).await);
-    every(&shared, seconds(1), async |cluster| snapshots::save(&cluster).await);
-    every(&shared, seconds(1), async |cluster| ca_rotation::follow(&cluster).await);
-    every(&shared, seconds(2), async |cluster| ca_rotation::reseal(&cluster).await);
-    every(&shared, seconds(60), async |cluster| save_time(&cluster).await);
-    every(&shared, seconds(60), async |cluster| commands::tick(&cluster).await);
-    every(&shared, seconds(3600), async |cluster| {
+    spawn_periodic(&shared, seconds(1), async |cluster| comparison::compare_if_due(&cluster).await);
+    spawn_periodic(&shared, seconds(1), async |cluster| snapshots::save(&cluster).await);
+    spawn_periodic(&shared, seconds(1), async |cluster| {
+        ca_rotation::adopt_current_ca(&cluster).await
+    });
+    spawn_periodic(&shared, seconds(2), async |cluster| ca_rotation::reseal(&cluster).await);
+    spawn_periodic(&shared, seconds(60), async |cluster| save_time(&cluster).await);
+    spawn_periodic(&shared, seconds(60), async |cluster| commands::tick(&cluster).await);
+    spawn_periodic(&shared, seconds(3600), async |cluster| {
         renewal::renew(&cluster);
     });
 }
 
-fn every<F, W>(shared: &Weak<Shared>, period: Duration, work: F)
+fn spawn_periodic<F, W>(shared: &Weak<Shared>, period: Duration, work: F)
 where
     F: Fn(Cluster) -> W + Send + 'static,
     W: Future<Output = ()> + Send,

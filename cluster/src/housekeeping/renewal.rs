@@ -12,7 +12,7 @@ use crate::clocks::UnixTime;
 use crate::duration::HOUR;
 use crate::handle::Cluster;
 use crate::identity::Identity;
-use crate::identity::authority::{self, Authority, NODE_LIFE, RENEW_BEFORE};
+use crate::identity::authority::{self, Authority, NODE_CERT_LIFETIME, RENEW_BEFORE};
 use crate::node::Node;
 
 /// Renews this node's certificate if that is due. Returns whether it was renewed.
@@ -21,7 +21,7 @@ pub(crate) fn renew(cluster: &Cluster) -> bool {
     let (now, certified_at) = (node.now(), *node.certified_at.lock());
     // A certificate that was signed while the clock was ahead is not valid yet.
     let is_valid = certified_at <= now + HOUR;
-    if is_valid && now + RENEW_BEFORE < certified_at + NODE_LIFE {
+    if is_valid && now + RENEW_BEFORE < certified_at + NODE_CERT_LIFETIME {
         return false;
     }
     let Some(ca) = node.keyring.authority(&node.keyring.certificate()) else {
@@ -47,7 +47,7 @@ pub(crate) fn certify(node: &Node, ca: &Authority, now: UnixTime) -> io::Result<
     // The lock is held until the files are written, because a new CA may arrive during a renewal.
     let mut certified_at = node.certified_at.lock();
     let key = KeyPair::from_pem(&node.data_dir.node_key_pem()?).map_err(io::Error::other)?;
-    let csr = authority::request(&key).map_err(io::Error::other)?;
+    let csr = authority::signing_request(&key).map_err(io::Error::other)?;
     let certificate = ca.sign(&csr, node.id(), now).map_err(io::Error::other)?;
     let authority = ca.certificate().clone();
     let replaced =
@@ -114,7 +114,7 @@ mod tests {
     ) -> CertificateDer<'static> {
         let roster = Arc::clone(roster) as Arc<dyn Roster>;
         let endpoint = Endpoint::client((Ipv4Addr::LOCALHOST, 0).into()).unwrap();
-        let client = ClientConfig::new(Arc::new(to.client(roster).unwrap()));
+        let client = ClientConfig::new(Arc::new(to.client_config(roster).unwrap()));
         let connection = endpoint.connect_with(client, by, name).unwrap().await.unwrap();
         let chain = connection.peer_identity().unwrap();
         chain.downcast::<Vec<CertificateDer<'static>>>().unwrap()[0].clone()
@@ -130,7 +130,7 @@ mod tests {
         Cluster::init(&leading, "mx1").unwrap();
         let leader = Cluster::start(leading.clone()).await.unwrap();
         let following = config(&dir.path().join("mx2"), &clock, &ports[1]);
-        let token = leader.token("mx2", MINUTE, "ops").await.unwrap();
+        let token = leader.issue_join_token("mx2", MINUTE, "ops").await.unwrap();
         Cluster::join(&following, "mx2", leading.listen, &token).await.unwrap();
         let follower = Cluster::start(following.clone()).await.unwrap();
         follower.wait_until_joined().await;

@@ -9,7 +9,7 @@ use crate::raft::LogId;
 /// The minimum amount of new log that triggers a snapshot. The threshold rises to a share of the
 /// last snapshot's size, so that a large state is not written again for a few changes.
 const LOG_BYTES_MIN: u64 = 16 << 20;
-const SNAPSHOT_SHARE: u64 = 4;
+const SNAPSHOT_TO_LOG_RATIO: u64 = 4;
 /// A snapshot is taken this often if there is any new log at all.
 const AGE_MAX: Duration = Duration::from_secs(3600);
 /// The pause after a failed snapshot. On a full disk, each attempt uses up the remaining space.
@@ -24,7 +24,7 @@ pub(super) async fn save(cluster: &Cluster) {
     purge(node).await;
     let saved = &cluster.shared.view.saved;
     let bytes = saved.unsaved_bytes();
-    let bytes_max = LOG_BYTES_MIN.max(saved.file_bytes() / SNAPSHOT_SHARE);
+    let bytes_max = LOG_BYTES_MIN.max(saved.file_bytes() / SNAPSHOT_TO_LOG_RATIO);
     let is_due = match saved.failure() {
         Some(_) => saved.since_start() >= RETRY,
         None => bytes >= bytes_max || (bytes > 0 && saved.since_start() >= AGE_MAX),

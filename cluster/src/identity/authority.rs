@@ -23,11 +23,11 @@ use crate::duration::days;
 use crate::state::{Hash, HostId};
 
 /// Certificates are valid from a month ago, because a node's clock may be late.
-const BACKDATED: Duration = days(30);
-pub(crate) const NODE_LIFE: Duration = days(365);
+const BACKDATE_BY: Duration = days(30);
+pub(crate) const NODE_CERT_LIFETIME: Duration = days(365);
 /// A node renews its certificate when it expires within this time.
 pub(crate) const RENEW_BEFORE: Duration = days(120);
-const AUTHORITY_LIFE: Duration = days(20 * 365);
+const CA_CERT_LIFETIME: Duration = days(20 * 365);
 /// The maximum size of a certificate signing request. A normal request has about 300 bytes.
 pub(crate) const CSR_BYTES_MAX: usize = 4096;
 
@@ -41,7 +41,7 @@ pub(crate) fn node_name(id: HostId) -> String {
 
 /// Parses the host ID from a name of the form `n<id>.raft.internal`. Only the exact spelling of
 /// `node_name` is accepted.
-pub(crate) fn node_of(name: &str) -> Option<HostId> {
+pub(crate) fn parse_node_name(name: &str) -> Option<HostId> {
     let id = name.strip_prefix('n')?.strip_suffix(".raft.internal")?.parse().ok()?;
     (node_name(id) == name).then_some(id)
 }
@@ -61,8 +61,8 @@ impl Authority {
     /// Creates a self-signed CA with a new key for `fleet`.
     pub(crate) fn create(fleet: u128, now: UnixTime) -> Result<Self, AuthorityError> {
         let key = KeyPair::generate()?;
-        let mut params = dated(CertificateParams::new(Vec::new())?, now, AUTHORITY_LIFE);
-        params.distinguished_name = named(&format!("mxfleet {fleet:032x}"));
+        let mut params = with_validity(CertificateParams::new(Vec::new())?, now, CA_CERT_LIFETIME);
+        params.distinguished_name = common_name(&format!("mxfleet {fleet:032x}"));
         params.is_ca = IsCa::Ca(BasicConstraints::Constrained(0));
         params.key_usages = vec![KeyUsagePurpose::KeyCertSign, KeyUsagePurpose::DigitalSignature];
         let certificate = params.self_signed(&key)?.der().clone();
@@ -95,8 +95,8 @@ impl Authority {
     ) -> Result<CertificateDer<'static>, AuthorityError> {
         let mut request = parse(csr)?;
         let names = vec![node_name(id), FLEET_NAME.to_owned()];
-        let mut params = dated(CertificateParams::new(names)?, now, NODE_LIFE);
-        params.distinguished_name = named(&node_name(id));
+        let mut params = with_validity(CertificateParams::new(names)?, now, NODE_CERT_LIFETIME);
+        params.distinguished_name = common_name(&node_name(id));
         params.key_usages = vec![KeyUsagePurpose::DigitalSignature];
         params.extended_key_usages =
             vec![ExtendedKeyUsagePurpose::ServerAuth, ExtendedKeyUsagePurpose::ClientAuth];
@@ -113,7 +113,7 @@ pub(crate) fn new_key() -> Result<KeyPair, AuthorityError> {
 
 /// Creates a certificate signing request for `key`, in DER. The request does not contain the
 /// private key.
-pub(crate) fn request(key: &KeyPair) -> Result<Vec<u8>, AuthorityError> {
+pub(crate) fn signing_request(key: &KeyPair) -> Result<Vec<u8>, AuthorityError> {
     Ok(CertificateParams::new(Vec::new())?.serialize_request(key)?.der().to_vec())
 }
 
@@ -129,7 +129,7 @@ pub(crate) fn public_hash(key_pem: &str) -> Result<Hash, AuthorityError> {
 }
 
 /// Returns whether `certificate` was issued for the key pair in `key_pem`.
-pub(crate) fn belongs(certificate: &CertificateDer<'_>, key_pem: &str) -> bool {
+pub(crate) fn matches_key(certificate: &CertificateDer<'_>, key_pem: &str) -> bool {
     let Ok(key) = KeyPair::from_pem(key_pem) else { return false };
     // A certificate contains its public key verbatim. These 65 bytes do not occur by chance.
     certificate.windows(key.der_bytes().len()).any(|window| window == key.der_bytes())
@@ -149,15 +149,19 @@ fn parse(csr: &[u8]) -> Result<CertificateSigningRequestParams, AuthorityError> 
     Ok(CertificateSigningRequestParams::from_der(&CertificateSigningRequestDer::from(csr))?)
 }
 
-fn named(name: &str) -> DistinguishedName {
+fn common_name(name: &str) -> DistinguishedName {
     let mut distinguished = DistinguishedName::new();
     distinguished.push(DnType::CommonName, name);
     distinguished
 }
 
-fn dated(mut params: CertificateParams, now: UnixTime, lifetime: Duration) -> CertificateParams {
+fn with_validity(
+    mut params: CertificateParams,
+    now: UnixTime,
+    lifetime: Duration,
+) -> CertificateParams {
     let epoch = date_time_ymd(1970, 1, 1);
-    params.not_before = epoch + (now - BACKDATED - UnixTime::EPOCH);
+    params.not_before = epoch + (now - BACKDATE_BY - UnixTime::EPOCH);
     params.not_after = epoch + (now + lifetime - UnixTime::EPOCH);
     params
 }
@@ -168,9 +172,9 @@ mod tests {
 
     #[test]
     fn a_node_name_has_one_spelling() {
-        assert_eq!(node_of(&node_name(7)), Some(7));
+        assert_eq!(parse_node_name(&node_name(7)), Some(7));
         for name in ["n07.raft.internal", "n+7.raft.internal", "n7.raft.example", FLEET_NAME, ""] {
-            assert_eq!(node_of(name), None, "{name}");
+            assert_eq!(parse_node_name(name), None, "{name}");
         }
     }
 
@@ -179,7 +183,7 @@ mod tests {
         let authority = Authority::create(1, UnixTime::from_ms(1_700_000_000_000)).unwrap();
         let again = Authority::load(authority.certificate(), &authority.key_pem()).unwrap();
         let key = new_key().unwrap();
-        let csr = request(&key).unwrap();
+        let csr = signing_request(&key).unwrap();
         assert!(again.sign(&csr, 3, UnixTime::from_ms(1_700_000_000_000)).is_ok());
         assert_eq!(key_hash(&csr).unwrap(), hash(&key.subject_public_key_info()));
         let mut forged = csr;

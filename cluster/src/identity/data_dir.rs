@@ -97,7 +97,7 @@ impl DataDir {
 
     /// Returns the path of the Raft log's guard file. It is outside the log's folder, so that the
     /// two are not deleted together.
-    pub(crate) fn guard(&self) -> PathBuf {
+    pub(crate) fn guard_file(&self) -> PathBuf {
         self.dir.join("raft.guard")
     }
 
@@ -148,14 +148,15 @@ impl DataDir {
 
     pub(crate) fn load(&self) -> io::Result<StoredIdentity> {
         let identity = self.identity()?;
-        let fleet =
-            identity.fleet_id().ok_or_else(|| bad(format!("{IDENTITY}: fleet is not an id")))?;
+        let fleet = identity
+            .fleet_id()
+            .ok_or_else(|| invalid_data(format!("{IDENTITY}: fleet is not an id")))?;
         let certificate = |name: &str| {
             CertificateDer::from_pem_file(self.dir.join(name))
-                .map_err(|error| bad(format!("{name}: {error}")))
+                .map_err(|error| invalid_data(format!("{name}: {error}")))
         };
         let key = PrivateKeyDer::from_pem_file(self.dir.join(KEY))
-            .map_err(|error| bad(format!("{KEY}: {error}")))?;
+            .map_err(|error| invalid_data(format!("{KEY}: {error}")))?;
         let (authority, certificate) = (certificate(AUTHORITY)?, certificate(CERTIFICATE)?);
         Ok(StoredIdentity { identity, fleet, authority, certificate, key })
     }
@@ -188,7 +189,8 @@ impl DataDir {
 
     /// Returns the CA's keys in PEM, newest first.
     pub(crate) fn authority_keys(&self) -> io::Result<Vec<String>> {
-        let text = optional(fs::read_to_string(self.dir.join(AUTHORITY_KEY)))?.unwrap_or_default();
+        let text =
+            none_if_missing(fs::read_to_string(self.dir.join(AUTHORITY_KEY)))?.unwrap_or_default();
         Ok(text.split_inclusive(KEY_END).map(str::to_owned).collect())
     }
 
@@ -202,7 +204,7 @@ impl DataDir {
 
     /// Returns this node's key from an unfinished join, in PEM, if there is one.
     pub(crate) fn pending_key(&self) -> io::Result<Option<String>> {
-        optional(fs::read_to_string(self.dir.join(PENDING_KEY)))
+        none_if_missing(fs::read_to_string(self.dir.join(PENDING_KEY)))
     }
 
     pub(crate) fn save_pending_key(&self, pem: &str) -> io::Result<()> {
@@ -226,7 +228,7 @@ impl DataDir {
     }
 }
 
-fn optional(read: io::Result<String>) -> io::Result<Option<String>> {
+fn none_if_missing(read: io::Result<String>) -> io::Result<Option<String>> {
     match read {
         Ok(text) => Ok(Some(text)),
         Err(error) if error.kind() == io::ErrorKind::NotFound => Ok(None),
@@ -234,7 +236,7 @@ fn optional(read: io::Result<String>) -> io::Result<Option<String>> {
     }
 }
 
-fn bad(what: String) -> io::Error {
+fn invalid_data(what: String) -> io::Error {
     io::Error::new(io::ErrorKind::InvalidData, what)
 }
 
@@ -271,7 +273,7 @@ mod tests {
         let fleet = Authority::create(7, UnixTime::EPOCH).unwrap();
         let key = authority::new_key().unwrap();
         let certificate =
-            fleet.sign(&authority::request(&key).unwrap(), 1, UnixTime::EPOCH).unwrap();
+            fleet.sign(&authority::signing_request(&key).unwrap(), 1, UnixTime::EPOCH).unwrap();
         let identity = Identity {
             fleet: format!("{:032x}", 7),
             node: 1,

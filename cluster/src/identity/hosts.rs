@@ -2,7 +2,7 @@
 
 use serde::{Deserialize, Serialize};
 
-use crate::state::{Hash, Host, HostId, Standing, State};
+use crate::state::{Hash, Host, HostId, PeerMembership, State};
 
 /// The hosts of the fleet at one log index.
 #[derive(Debug, Clone, PartialEq, Eq, Default, Serialize, Deserialize)]
@@ -36,12 +36,12 @@ impl HostList {
 
     /// Returns whether the node with this ID and key is a member, was removed, has the wrong key,
     /// or is unknown.
-    pub(crate) fn standing(&self, node: HostId, key: &Hash) -> Standing {
+    pub(crate) fn peer_membership(&self, node: HostId, key: &Hash) -> PeerMembership {
         match self.hosts.iter().find(|host| host.id == node) {
-            Some(host) if host.key == *key => Standing::Member,
-            Some(_) => Standing::OtherKey,
-            None if node <= self.last_id => Standing::Removed,
-            None => Standing::Unknown,
+            Some(host) if host.key == *key => PeerMembership::Member,
+            Some(_) => PeerMembership::OtherKey,
+            None if node <= self.last_id => PeerMembership::Removed,
+            None => PeerMembership::Unknown,
         }
     }
 }

@@ -32,7 +32,7 @@ struct Ring {
 
 impl Ring {
     fn key_of(&self, certificate: &CertificateDer<'_>) -> Option<&String> {
-        self.keys.iter().find(|key| authority::belongs(certificate, key))
+        self.keys.iter().find(|key| authority::matches_key(certificate, key))
     }
 }
 
@@ -52,7 +52,7 @@ impl Keyring {
 
     /// Returns the certificate of the fleet's current CA. This host may still use an older CA.
     pub(crate) fn current(&self, state: &State) -> CertificateDer<'static> {
-        let decided = state.hosts().authority().map(|der| CertificateDer::from(der.to_vec()));
+        let decided = state.hosts().ca_certificate().map(|der| CertificateDer::from(der.to_vec()));
         decided.unwrap_or_else(|| self.certificate())
     }
 
@@ -72,7 +72,7 @@ impl Keyring {
         let mut ring = self.ring.lock();
         let mut keys = new.to_vec();
         keys.extend(ring.keys.iter().filter(|key| !new.contains(key)).cloned());
-        let in_use = keys.iter().position(|key| authority::belongs(&ring.certificate, key));
+        let in_use = keys.iter().position(|key| authority::matches_key(&ring.certificate, key));
         if let Some(in_use) = in_use.filter(|at| *at >= KEYS_MAX) {
             keys.swap(in_use, KEYS_MAX - 1);
         }

@@ -17,11 +17,11 @@ use crate::timers;
 /// Fails if Raft has stopped, or if no other node is elected in time; this node then continues to
 /// lead.
 pub(crate) async fn transfer(proposer: &Proposer) -> Result<(), String> {
-    let _silence = Silence::begin(proposer);
+    let _silence = StepDownGuard::begin(proposer);
     let mut metrics = proposer.raft.metrics();
     let other = |leader| leader != proposer.node;
     let other_leads = metrics.wait_for(|now| now.current_leader.is_some_and(other));
-    match timeout(timers::quorum(), other_leads).await {
+    match timeout(timers::quorum_timeout(), other_leads).await {
         Ok(Ok(_)) => Ok(()),
         Ok(Err(_)) => Err("Raft has stopped".to_owned()),
         Err(_) => Err("no other node was elected in time".to_owned()),
@@ -30,9 +30,9 @@ pub(crate) async fn transfer(proposer: &Proposer) -> Result<(), String> {
 
 /// While this value lives, the node accepts no commands, sends no heartbeats and does not stand for
 /// election.
-struct Silence<'a>(&'a Proposer);
+struct StepDownGuard<'a>(&'a Proposer);
 
-impl<'a> Silence<'a> {
+impl<'a> StepDownGuard<'a> {
     fn begin(proposer: &'a Proposer) -> Self {
         let silence = Self(proposer);
         silence.set(true);
@@ -46,7 +46,7 @@ impl<'a> Silence<'a> {
     }
 }
 
-impl Drop for Silence<'_> {
+impl Drop for StepDownGuard<'_> {
     fn drop(&mut self) {
         self.set(false);
     }

@@ -69,7 +69,7 @@ impl MemberView {
     }
 
     fn is_up(&self) -> bool {
-        self.silence.is_some_and(|ms| ms <= timers::up_for())
+        self.silence.is_some_and(|ms| ms <= timers::liveness_timeout())
     }
 
     fn keeps_vote(&self) -> bool {

@@ -21,7 +21,7 @@ const CHANGE_TIMEOUT: Duration = timers::round_trips(15);
 /// The pause after a step, in which a new learner can catch up.
 const STEP_PAUSE: Duration = Duration::from_millis(250);
 /// A leader whose clock is wrong hands over leadership after this time.
-const WRONG_CLOCK_LEADS: Duration = Duration::from_secs(10);
+const WRONG_CLOCK_GRACE: Duration = Duration::from_secs(10);
 
 /// Makes all changes of the membership that are due, if this node is the leader.
 pub(crate) async fn run(cluster: &Cluster) {
@@ -53,9 +53,9 @@ async fn step(cluster: &Cluster) -> Option<Result<(), String>> {
         let voters_max = usize::try_from(voters_max).unwrap_or(usize::MAX);
         let step = next_step(&views, node.id(), voters_max, leader_for);
         let is_unfit =
-            node.has_wrong_clock() && voters.len() > 1 && leader_for >= WRONG_CLOCK_LEADS;
+            node.has_wrong_clock() && voters.len() > 1 && leader_for >= WRONG_CLOCK_GRACE;
         let step = step.or(is_unfit.then_some(MembershipChange::TransferLeadership))?;
-        take(node, &state, step, voters).await
+        apply_step(node, &state, step, voters).await
     };
     Some(result)
 }
@@ -97,7 +97,7 @@ fn member_views(
     ids.into_iter().map(|id| (id, view(id))).collect()
 }
 
-async fn take(
+async fn apply_step(
     node: &Node,
     state: &State,
     step: MembershipChange,
@@ -145,7 +145,10 @@ async fn require_quorum(node: &Node, voters: &BTreeSet<HostId>) -> Result<(), St
     for id in voters.iter().copied().filter(|id| *id != node.id()) {
         let forwarder = node.forwarder.clone();
         calls.spawn(async move {
-            matches!(timeout(timers::ANSWER, forwarder.ask(id, Ask::Members)).await, Ok(Ok(_)))
+            matches!(
+                timeout(timers::ANSWER_TIMEOUT, forwarder.ask(id, Ask::Members)).await,
+                Ok(Ok(_))
+            )
         });
     }
     let others =

@@ -86,7 +86,7 @@ fn a_leader_that_gives_up_its_vote_transfers_leadership_first() {
         assert!(!matches!(soon, Some(MembershipChange::TransferLeadership)), "{soon:?}");
         assert_eq!(next_step(&nodes, 1, 5), Some(MembershipChange::TransferLeadership));
         let silent = MemberView {
-            silence: Some(crate::timers::up_for() + MILLISECOND),
+            silence: Some(crate::timers::liveness_timeout() + MILLISECOND),
             ..member(Some(Role::Voter))
         };
         nodes.extend([(2, silent), (3, drained)]);

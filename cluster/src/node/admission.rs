@@ -17,7 +17,7 @@ use parking_lot::Mutex;
 
 use crate::identity::hosts::HostList;
 use crate::raft::view::View;
-use crate::state::{Hash, HostId, Standing};
+use crate::state::{Hash, HostId, PeerMembership};
 use crate::transport::Roster;
 
 /// Decides which peers belong to the fleet.
@@ -57,20 +57,20 @@ impl Admission {
 }
 
 impl Roster for Admission {
-    fn standing(&self, node: HostId, key: &Hash) -> Standing {
+    fn peer_membership(&self, node: HostId, key: &Hash) -> PeerMembership {
         let (state, list) = (self.view.state(), self.list.load());
         let standing = if list.applied_index > state.applied_index() {
-            list.standing(node, key)
+            list.peer_membership(node, key)
         } else {
-            state.hosts().standing(node, key)
+            state.hosts().peer_membership(node, key)
         };
-        if standing != Standing::Unknown {
+        if standing != PeerMembership::Unknown {
             return standing;
         }
         match self.members.lock().get(&node) {
-            Some(member) if member == key => Standing::Member,
-            Some(_) => Standing::OtherKey,
-            None => Standing::Unknown,
+            Some(member) if member == key => PeerMembership::Member,
+            Some(_) => PeerMembership::OtherKey,
+            None => PeerMembership::Unknown,
         }
     }
 }
@@ -95,7 +95,7 @@ mod tests {
     use crate::port::Port;
     use crate::state::{Command, Request, SettingCommand, settings};
     use crate::transport::wire::{Answer, Ask, Call};
-    use crate::transport::{CallError, Credentials, Tail};
+    use crate::transport::{CallError, Credentials, OutgoingPayload};
 
     const TIMEOUT: Duration = Duration::from_secs(20);
 
@@ -125,8 +125,8 @@ mod tests {
     struct AcceptAll;
 
     impl Roster for AcceptAll {
-        fn standing(&self, _node: HostId, _key: &Hash) -> Standing {
-            Standing::Member
+        fn peer_membership(&self, _node: HostId, _key: &Hash) -> PeerMembership {
+            PeerMembership::Member
         }
     }
 
@@ -152,7 +152,7 @@ mod tests {
         /// A certificate for any node, with the host's own key or another one.
         fn certify(&self, node: HostId, own_key: bool) -> Arc<Credentials> {
             let key = if own_key { &self.key } else { &authority::new_key().unwrap() };
-            let csr = authority::request(key).unwrap();
+            let csr = authority::signing_request(key).unwrap();
             let certificate = self.authority.sign(&csr, node, now()).unwrap();
             let key = PrivateKeyDer::try_from(key.serialize_der()).unwrap();
             let authority = CertificateDer::clone(self.authority.certificate());
@@ -161,7 +161,7 @@ mod tests {
 
         /// As `node`, try to apply a command on node 1.
         async fn command(&self, to: &ClusterConfig, node: HostId, own_key: bool) -> Connection {
-            let client = self.certify(node, own_key).client(Arc::new(AcceptAll)).unwrap();
+            let client = self.certify(node, own_key).client_config(Arc::new(AcceptAll)).unwrap();
             let endpoint = Endpoint::client((Ipv4Addr::LOCALHOST, 0).into()).unwrap();
             let config = ClientConfig::new(Arc::new(client));
             let connecting = endpoint.connect_with(config, to.listen, &node_name(1)).unwrap();
@@ -201,7 +201,7 @@ mod tests {
         let mut others = Vec::new();
         for (name, port) in [("mx2", &ports[1]), ("mx3", &ports[2])] {
             let config = config(dir.path(), name, port);
-            let token = leader.token(name, MINUTE, "ops").await.unwrap();
+            let token = leader.issue_join_token(name, MINUTE, "ops").await.unwrap();
             Cluster::join(&config, name, first.listen, &token).await.unwrap();
             let node = Cluster::start(config.clone()).await.unwrap();
             node.wait_until_joined().await;
@@ -237,7 +237,8 @@ mod tests {
 
         // Nor can the attacker pretend to be another host.
         let listen = (Ipv4Addr::LOCALHOST, 0).into();
-        let server = ServerConfig::with_crypto(Arc::new(disk.certify(2, false).server().unwrap()));
+        let server =
+            ServerConfig::with_crypto(Arc::new(disk.certify(2, false).server_config().unwrap()));
         let rogue = Endpoint::server(server, listen).unwrap();
         let address = rogue.local_addr().unwrap().to_string();
         tokio::spawn(async move { rogue.accept().await.unwrap().await });
@@ -247,7 +248,8 @@ mod tests {
         while endpoint.connected().contains(&2) {
             tokio::time::sleep(Duration::from_millis(10)).await;
         }
-        let called = endpoint.call(2, &address, ask, Tail::Nothing, &Default::default()).await;
+        let called =
+            endpoint.call(2, &address, ask, OutgoingPayload::Nothing, &Default::default()).await;
         let Err(CallError::Unreachable(why)) = called else { panic!("{called:?}") };
         assert!(why.contains("invalid peer certificate"), "{why}");
         leader.shutdown().await;

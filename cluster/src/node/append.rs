@@ -15,7 +15,7 @@ use crate::raft::{LogId, Types, Vote};
 use crate::state::HostId;
 use crate::timers;
 use crate::transport::wire::{Answer, Ask};
-use crate::transport::{CallError, Tail};
+use crate::transport::{CallError, OutgoingPayload};
 
 /// Raft's connection to another node.
 pub(crate) struct Link {
@@ -23,11 +23,11 @@ pub(crate) struct Link {
     to: HostId,
     address: String,
     /// The append that was sent last, if its arrival is not confirmed yet.
-    sent: Option<Sent>,
+    sent: Option<PendingAppend>,
 }
 
 /// An append that was sent to another node and awaits its answer.
-struct Sent {
+struct PendingAppend {
     vote: Vote,
     /// The entry that precedes the entries sent. These end with `last`, which is `None` for a
     /// heartbeat.
@@ -41,7 +41,7 @@ impl Link {
         Self { network, to, address, sent: None }
     }
 
-    pub(super) async fn ask(&self, ask: Ask, tail: Tail) -> Result<Answer, CallError> {
+    pub(super) async fn ask(&self, ask: Ask, tail: OutgoingPayload) -> Result<Answer, CallError> {
         self.network.ask(self.to, &self.address, ask, tail).await
     }
 
@@ -59,14 +59,14 @@ impl Link {
     ) -> Result<Answer, CallError> {
         let (vote, previous) = (rpc.vote, rpc.prev_log_id);
         let last = rpc.entries.last().map(|entry| entry.log_id);
-        let is_sent = |sent: &Sent| {
+        let is_sent = |sent: &PendingAppend| {
             let has_same_kind = sent.last.is_some() == last.is_some();
             sent.vote == vote && sent.previous == previous && has_same_kind && sent.last <= last
         };
         let earlier = self.sent.take().filter(is_sent).inspect(|_| self.heartbeat(vote));
         let sent = self.sent.insert(earlier.unwrap_or_else(|| {
             let answer = AbortOnDropHandle::new(tokio::spawn(self.send(rpc)));
-            Sent { vote, previous, last, answer }
+            PendingAppend { vote, previous, last, answer }
         }));
         let (answer, arrived) = ((&mut sent.answer).await, sent.last);
         self.sent = None;
@@ -92,7 +92,7 @@ impl Link {
         rpc: AppendEntriesRequest<Types>,
     ) -> impl Future<Output = Result<Answer, CallError>> + use<> {
         let (network, to, address) = (self.network.clone(), self.to, self.address.clone());
-        async move { network.ask(to, &address, Ask::Append(rpc), Tail::Nothing).await }
+        async move { network.ask(to, &address, Ask::Append(rpc), OutgoingPayload::Nothing).await }
     }
 }
 
@@ -132,7 +132,7 @@ mod tests {
             _to: HostId,
             _address: &'a str,
             call: Vec<u8>,
-            _tail: Tail,
+            _tail: OutgoingPayload,
             _: &'a Progress,
         ) -> BoxFuture<'a, Result<Answer, CallError>> {
             let Ask::Append(rpc) = Call::decode(&call).unwrap().ask else { panic!() };
@@ -143,7 +143,7 @@ mod tests {
             })
         }
 
-        fn silence(&self, _node: HostId) -> Option<Duration> {
+        fn time_since_answer(&self, _node: HostId) -> Option<Duration> {
             None
         }
     }

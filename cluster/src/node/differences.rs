@@ -14,11 +14,11 @@ use crate::timers;
 use crate::transport::wire::{Answer, StateReport};
 
 /// How long a node waits for the entry at which its state is compared.
-const APPLY_TIMEOUT: Duration = timers::ANSWER;
+const APPLY_TIMEOUT: Duration = timers::ANSWER_TIMEOUT;
 
 /// The results of the leader's comparisons, and when the next one is due.
 #[derive(Debug, Default)]
-pub(crate) struct Findings {
+pub(crate) struct Comparisons {
     pub(crate) differences: BTreeMap<HostId, Difference>,
     /// When the next comparison is due if a host is known to differ, and when otherwise. `None`
     /// means at once.
@@ -51,7 +51,7 @@ pub(super) async fn append(
 ) -> Answer {
     let ends = [rpc.prev_log_id, rpc.leader_commit].into_iter().flatten();
     let entries: Vec<LogId> = ends.chain(rpc.entries.iter().map(|entry| entry.log_id)).collect();
-    if let Some(refusal) = refuse_other_log(raft, view, rpc.vote, &entries).await {
+    if let Some(refusal) = refuse_diverged_log(raft, view, rpc.vote, &entries).await {
         return refusal;
     }
     if view.replica.differs() {
@@ -63,7 +63,7 @@ pub(super) async fn append(
 /// Returns a refusal if `entries` show that the leader's log lacks an entry that this node has
 /// applied. Raft must not see such entries: it assumes that all committed indexes match, and would
 /// splice two different logs.
-pub(super) async fn refuse_other_log(
+pub(super) async fn refuse_diverged_log(
     raft: &Raft,
     view: &View,
     vote: Vote,
@@ -78,7 +78,7 @@ pub(super) async fn refuse_other_log(
         AppendEntriesRequest { vote, prev_log_id: None, entries: vec![], leader_commit: None };
     match raft.append_entries(heartbeat).await {
         Ok(AppendEntriesResponse::Success) if view.replica.compare_log(entries) => {
-            Some(differs(raft).await)
+            Some(differs_answer(raft).await)
         }
         Ok(AppendEntriesResponse::Success) => None, // its state has just been replaced
         Ok(response) => Some(Answer::Append(response)),
@@ -88,7 +88,7 @@ pub(super) async fn refuse_other_log(
 
 /// Returns the answer of a node whose state differs and that has stopped applying entries, with its
 /// commit index.
-pub(super) async fn differs(raft: &Raft) -> Answer {
+pub(super) async fn differs_answer(raft: &Raft) -> Answer {
     match raft.with_raft_state(|state| state.committed).await {
         Ok(committed) => Answer::Differs { committed_index: committed.map_or(0, |id| id.index) },
         Err(error) => Answer::Refused(error.to_string()),

@@ -26,7 +26,7 @@ use parking_lot::Mutex;
 use tokio::time::Instant;
 use tokio_util::sync::CancellationToken;
 
-use self::peers::Peers;
+use self::peers::PeerHandlers;
 use self::propose::Forwarder;
 use crate::clocks::{FleetClock, UnixTime};
 use crate::events::Observer;
@@ -37,7 +37,7 @@ use crate::raft::time::Clock;
 use crate::raft::version_file::VersionFile;
 use crate::raft::{Metrics, Raft};
 use crate::state::{HostId, NodeAddress};
-use crate::transport::{Credentials, Port, Resolver};
+use crate::transport::{Credentials, NodeEndpoint, Resolver};
 
 /// The configuration with which a node takes part in its fleet.
 #[derive(Clone)]
@@ -82,11 +82,11 @@ pub(crate) struct Node {
     pub(crate) data_dir: DataDir,
     pub(crate) identity: Identity,
     pub(crate) raft: Raft,
-    pub(crate) endpoint: Arc<dyn Port>,
+    pub(crate) endpoint: Arc<dyn NodeEndpoint>,
     pub(crate) forwarder: Forwarder,
     pub(crate) config: ClusterConfig,
     pub(crate) stop: CancellationToken,
-    pub(crate) peers: Arc<Peers>,
+    pub(crate) peers: Arc<PeerHandlers>,
     pub(crate) keyring: Arc<Keyring>,
     /// When this node became the leader, or `None` if it is not the leader.
     pub(crate) leader_since: Mutex<Option<Instant>>,
@@ -108,7 +108,8 @@ impl Node {
         let is_applied = |now: &Metrics| {
             now.last_applied.is_some_and(|id| id.leader_id.term == now.current_term)
         };
-        self.forwarder.proposer.unavailable().is_none() && is_applied(&self.raft.metrics().borrow())
+        self.forwarder.proposer.unavailable_reason().is_none()
+            && is_applied(&self.raft.metrics().borrow())
     }
 
     /// Returns the time of the local clock, or the fleet's agreed time if that clock is wrong.
@@ -117,7 +118,7 @@ impl Node {
     }
 
     /// Returns a time that has certainly passed, even if the local clock is ahead.
-    pub(crate) fn passed(&self) -> UnixTime {
+    pub(crate) fn earliest_time(&self) -> UnixTime {
         FleetClock { wall_time: self.now(), agreed: self.forwarder.view.time.now() }.earliest()
     }
 

@@ -9,20 +9,20 @@ use parking_lot::Mutex;
 use tokio::time::Instant;
 
 use crate::node::admission::Admission;
-use crate::node::differences::Findings;
+use crate::node::differences::Comparisons;
 use crate::raft::Raft;
 use crate::raft::view::View;
 use crate::state::HostId;
 use crate::timers;
 use crate::transport::wire::{Answer, Ask, Call, Progress};
-use crate::transport::{self, CallError, Tail, Transport};
+use crate::transport::{self, CallError, OutgoingPayload, Transport};
 
 /// The time that another node has for its work on a call, such as the digest of a large state.
-const WORK_MAX: Duration = Duration::from_mins(1);
+const WORK_TIMEOUT: Duration = Duration::from_mins(1);
 /// The time that another node has to install a snapshot that it has received.
-const INSTALL_MAX: Duration = Duration::from_mins(10);
+const INSTALL_TIMEOUT: Duration = Duration::from_mins(10);
 /// The number of extra round trips for which a call may stall while QUIC retransmits lost packets.
-const REPAIR_TRIPS: u32 = 8;
+const RETRANSMIT_ROUND_TRIPS: u32 = 8;
 
 /// The client that calls other nodes of this fleet by their host ID.
 #[derive(Clone)]
@@ -32,7 +32,7 @@ pub(crate) struct Network {
     pub(crate) transport: Arc<dyn Transport>,
     pub(crate) view: Arc<View>,
     pub(crate) admission: Arc<Admission>,
-    pub(crate) comparisons: Arc<Mutex<Findings>>,
+    pub(crate) comparisons: Arc<Mutex<Comparisons>>,
     /// The members on which Raft has stopped. They count as down, although they answer.
     halted: Arc<Mutex<BTreeSet<HostId>>>,
 }
@@ -55,9 +55,10 @@ impl Network {
         to: HostId,
         fallback: &str,
         ask: Ask,
-        tail: Tail,
+        tail: OutgoingPayload,
     ) -> Result<Answer, CallError> {
-        let patience = if matches!(ask, Ask::Snapshot { .. }) { INSTALL_MAX } else { WORK_MAX };
+        let patience =
+            if matches!(ask, Ask::Snapshot { .. }) { INSTALL_TIMEOUT } else { WORK_TIMEOUT };
         self.ask_unless_stalled((to, fallback), ask, tail, patience).await
     }
 
@@ -67,7 +68,7 @@ impl Network {
         &self,
         (to, fallback): (HostId, &str),
         ask: Ask,
-        tail: Tail,
+        tail: OutgoingPayload,
         patience: Duration,
     ) -> Result<Answer, CallError> {
         let state = self.view.state();
@@ -76,7 +77,8 @@ impl Network {
         let bytes = call.encode().map_err(|e| CallError::Unreachable(e.to_string()))?;
         let sent = Instant::now();
         let progress = transport::Progress::default();
-        let repair = || (REPAIR_TRIPS * self.transport.round_trip(to)).min(timers::STALL);
+        let repair =
+            || (RETRANSMIT_ROUND_TRIPS * self.transport.round_trip(to)).min(timers::STALL_TIMEOUT);
         let limit = || patience.saturating_add(repair());
         let calling = self.transport.call(to, address, bytes, tail, &progress);
         let answer = progress.unless_stalled(limit, calling).await.ok_or(CallError::Stalled)??;
@@ -84,7 +86,7 @@ impl Network {
             (_, Answer::Halted) => drop(self.halted.lock().insert(to)),
             (Ask::Append(rpc), Answer::Append(response)) if !matches!(response, HigherVote(_)) => {
                 self.halted.lock().remove(&to);
-                self.view.lease.acknowledged(to, rpc.vote, sent);
+                self.view.lease.record_ack(to, rpc.vote, sent);
             }
             _ => {}
         }
@@ -103,7 +105,8 @@ pub(crate) fn progress(raft: &Raft, network: &Network) -> Vec<Progress> {
     let progress_of = |(id, _): (&HostId, _)| {
         let me = *id == network.node;
         let known = if me { last } else { matched.get(id).copied().unwrap_or(0) };
-        let silence = if me { Some(Duration::ZERO) } else { network.transport.silence(*id) };
+        let silence =
+            if me { Some(Duration::ZERO) } else { network.transport.time_since_answer(*id) };
         let silence = silence.filter(|_| !network.halted.lock().contains(id));
         let difference = network.comparisons.lock().differences.get(id).copied();
         Progress { node: *id, lag_entries: last.saturating_sub(known), silence, difference }

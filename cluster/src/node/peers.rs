@@ -9,7 +9,7 @@ use bytes::Bytes;
 use parking_lot::Mutex;
 
 use crate::state::HostId;
-use crate::transport::Rest;
+use crate::transport::IncomingPayload;
 use crate::transport::wire::{Answer, Topic};
 
 /// A handler that answers the calls of other nodes about one topic.
@@ -19,15 +19,15 @@ pub trait PeerHandler: Send + Sync + 'static {
         &'a self,
         from: HostId,
         body: Vec<u8>,
-        tail: PeerTail,
+        tail: PeerStream,
     ) -> Pin<Box<dyn Future<Output = Vec<u8>> + Send + 'a>>;
 }
 
 /// The stream of data that follows the body of a call. The stream may end early, so the body must
 /// state its length.
-pub struct PeerTail(Rest);
+pub struct PeerStream(IncomingPayload);
 
-impl PeerTail {
+impl PeerStream {
     /// Returns the next piece of the stream, at most 64 KiB, or `None` at its end.
     ///
     /// # Errors
@@ -38,30 +38,30 @@ impl PeerTail {
     }
 }
 
-impl From<Bytes> for PeerTail {
+impl From<Bytes> for PeerStream {
     /// Wraps data in memory, for a call that did not come from the network.
     fn from(data: Bytes) -> Self {
-        Self(Rest::Memory(Some(data).filter(|data| !data.is_empty())))
+        Self(IncomingPayload::Memory(Some(data).filter(|data| !data.is_empty())))
     }
 }
 
 /// The registered handlers for calls of other nodes, by topic.
 #[derive(Default)]
-pub(crate) struct Peers {
+pub(crate) struct PeerHandlers {
     handlers: Mutex<BTreeMap<Topic, Weak<dyn PeerHandler>>>,
 }
 
-impl Peers {
+impl PeerHandlers {
     pub(crate) async fn answer(
         &self,
         from: HostId,
         topic: Topic,
         body: Vec<u8>,
-        rest: Rest,
+        rest: IncomingPayload,
     ) -> Answer {
         match self.handler(topic) {
             Some(handler) => {
-                Answer::Peer { body: handler.answer(from, body, PeerTail(rest)).await }
+                Answer::Peer { body: handler.answer(from, body, PeerStream(rest)).await }
             }
             // The topic has no handler if this node is starting or stopping, or has an older
             // version.

@@ -20,7 +20,7 @@ pub(crate) fn answer(
 /// Answers with the last log index if this node leads and a quorum acknowledges it, and otherwise
 /// with the reason why not.
 pub(crate) fn leader_position(proposer: &Proposer, time: &FleetTime, local: UnixTime) -> Answer {
-    if let Some(unavailable) = proposer.unavailable() {
+    if let Some(unavailable) = proposer.unavailable_reason() {
         return unavailable;
     }
     let metrics = proposer.raft.metrics();

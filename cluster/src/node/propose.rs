@@ -14,16 +14,16 @@ use tokio::time::{Instant, sleep, timeout_at};
 
 use crate::codec;
 use crate::node::network::Network;
-use crate::raft::log::Space;
+use crate::raft::log::DiskSpace;
 use crate::raft::time::Clock;
 use crate::raft::view::View;
 use crate::raft::{Batch, Raft};
 use crate::state::{CommandError, HostId, Outcome, Request};
 use crate::timers;
 use crate::transport::wire::{Answer, Ask};
-use crate::transport::{CallError, Tail};
+use crate::transport::{CallError, OutgoingPayload};
 
-const PAUSE: Duration = Duration::from_millis(50);
+const RETRY_PAUSE: Duration = Duration::from_millis(50);
 /// The maximum size of a request. It is limited because other changes wait while a request is sent.
 pub(crate) const REQUEST_BYTES_MAX: usize = 512 << 10;
 const BATCH_BYTES: usize = 48 << 10;
@@ -31,10 +31,10 @@ const BATCH_REQUESTS_MAX: usize = 256;
 const WAITING_MAX: usize = 4096;
 /// The maximum number of uncommitted log entries. While the limit is reached, requests collect for
 /// the next batch.
-const FLIGHTS_MAX: usize = 4;
+const IN_FLIGHT_MAX: usize = 4;
 /// The maximum difference between a request's timestamp and the leader's clock. Beyond it, the
 /// leader substitutes its own time.
-pub(crate) const STAMP_OFF_MAX: Duration = Duration::from_mins(5);
+pub(crate) const TIMESTAMP_SKEW_MAX: Duration = Duration::from_mins(5);
 
 /// Why a proposal has no outcome.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
@@ -64,7 +64,7 @@ pub enum ProposeError {
     Refused(String),
 }
 
-struct Pending {
+struct PendingRequest {
     request: Arc<Request>,
     bytes: usize,
     answer: oneshot::Sender<Answer>,
@@ -75,11 +75,11 @@ struct Pending {
 pub(crate) struct Proposer {
     pub(crate) raft: Raft,
     pub(crate) node: HostId,
-    queue: mpsc::Sender<Pending>,
+    queue: mpsc::Sender<PendingRequest>,
     /// Whether this node is transferring leadership, so that requests must wait for the next
     /// leader.
     is_stepping_down: Arc<AtomicBool>,
-    pub(crate) space: Arc<Space>,
+    pub(crate) space: Arc<DiskSpace>,
     pub(super) view: Arc<View>,
 }
 
@@ -91,11 +91,15 @@ impl Proposer {
         node: HostId,
         view: Arc<View>,
         clock: Clock,
-        space: Arc<Space>,
+        space: Arc<DiskSpace>,
     ) -> Self {
         let (queue, waiting) = mpsc::channel(WAITING_MAX);
         let agreed = Arc::clone(&view);
-        tokio::spawn(gather(raft.clone(), waiting, Arc::new(move || agreed.time.correct(clock()))));
+        tokio::spawn(write_batches(
+            raft.clone(),
+            waiting,
+            Arc::new(move || agreed.time.correct(clock())),
+        ));
         Self { raft, node, queue, is_stepping_down: Arc::default(), space, view }
     }
 
@@ -106,7 +110,7 @@ impl Proposer {
 
     /// Applies a request of host `from`, if this node is the leader.
     pub(crate) async fn submit(&self, mut request: Arc<Request>, from: HostId) -> Answer {
-        if let Some(unavailable) = self.unavailable() {
+        if let Some(unavailable) = self.unavailable_reason() {
             return unavailable;
         }
         // Requests wait until the hosts agree on the time. A wrong timestamp does lasting harm,
@@ -120,12 +124,12 @@ impl Proposer {
         if request.host != Some(from) {
             Arc::make_mut(&mut request).host = Some(from);
         }
-        let bytes = match size(&request) {
+        let bytes = match checked_size(&request) {
             Ok(bytes) => bytes,
             Err(error) => return Answer::Refused(error.to_string()),
         };
         let (answer, wait) = oneshot::channel();
-        match self.queue.try_send(Pending { request, bytes, answer }) {
+        match self.queue.try_send(PendingRequest { request, bytes, answer }) {
             Ok(()) => wait.await.unwrap_or(Answer::Unknown),
             Err(mpsc::error::TrySendError::Full(_)) => Answer::NoQuorum,
             Err(mpsc::error::TrySendError::Closed(_)) => Answer::NotLeader { leader: None },
@@ -133,7 +137,7 @@ impl Proposer {
     }
 
     /// Returns the reason why this node cannot apply requests now, if there is one.
-    pub(crate) fn unavailable(&self) -> Option<Answer> {
+    pub(crate) fn unavailable_reason(&self) -> Option<Answer> {
         let metrics = self.raft.metrics();
         let metrics = metrics.borrow();
         if metrics.state != ServerState::Leader || metrics.current_leader != Some(self.node) {
@@ -141,7 +145,7 @@ impl Proposer {
             return Some(Answer::NotLeader { leader });
         }
         if self.is_stepping_down.load(Ordering::Relaxed)
-            || self.space.log_waits()
+            || self.space.is_log_blocked()
             || self.view.halt.is_set()
         {
             return Some(Answer::NotLeader { leader: None });
@@ -164,7 +168,7 @@ impl Proposer {
     }
 }
 
-fn size(request: &Request) -> Result<usize, ProposeError> {
+fn checked_size(request: &Request) -> Result<usize, ProposeError> {
     let bytes = codec::size(request).unwrap_or(usize::MAX);
     if bytes > REQUEST_BYTES_MAX {
         return Err(ProposeError::TooLarge { bytes, max: REQUEST_BYTES_MAX });
@@ -174,8 +178,8 @@ fn size(request: &Request) -> Result<usize, ProposeError> {
 
 /// Writes waiting requests to the log in batches. While entries are being committed, the next batch
 /// fills.
-async fn gather(raft: Raft, mut waiting: mpsc::Receiver<Pending>, clock: Clock) {
-    let flights = Arc::new(Semaphore::new(FLIGHTS_MAX));
+async fn write_batches(raft: Raft, mut waiting: mpsc::Receiver<PendingRequest>, clock: Clock) {
+    let flights = Arc::new(Semaphore::new(IN_FLIGHT_MAX));
     let mut next = None;
     loop {
         let Ok(flight) = Arc::clone(&flights).acquire_owned().await else { return };
@@ -201,7 +205,7 @@ async fn gather(raft: Raft, mut waiting: mpsc::Receiver<Pending>, clock: Clock) 
         let (mut requests, answers): (Vec<_>, Vec<_>) =
             batch.into_iter().map(|pending| (pending.request, pending.answer)).unzip();
         for request in &mut requests {
-            if request.at.abs_diff(now) > STAMP_OFF_MAX {
+            if request.at.abs_diff(now) > TIMESTAMP_SKEW_MAX {
                 Arc::make_mut(request).at = now;
             }
         }
@@ -237,7 +241,7 @@ pub(crate) struct Forwarder {
 impl Forwarder {
     pub(crate) async fn propose(&self, mut request: Request) -> Result<Outcome, ProposeError> {
         request.host = Some(self.node);
-        size(&request)?;
+        checked_size(&request)?;
         let request = Arc::new(request);
         if self.view.state().hosts().was_removed(self.node) {
             return Err(ProposeError::Refused(CommandError::HostRemoved.to_string()));
@@ -247,7 +251,7 @@ impl Forwarder {
         if let Err(refusal) = self.view.state().hosts().check_version(request.command.since()) {
             return Ok(Err(refusal));
         }
-        let deadline = Instant::now() + timers::quorum();
+        let deadline = Instant::now() + timers::quorum_timeout();
         let mut may_be_applied = false;
         loop {
             let attempt = timeout_at(deadline, self.attempt(Arc::clone(&request))).await;
@@ -271,7 +275,7 @@ impl Forwarder {
                 Ok(Some(Answer::Unknown)) | Err(_) => may_be_applied = true,
                 Ok(_) => {}
             }
-            if Instant::now() + PAUSE >= deadline {
+            if Instant::now() + RETRY_PAUSE >= deadline {
                 let id = request.id;
                 return Err(if may_be_applied {
                     ProposeError::Unknown { id }
@@ -281,7 +285,7 @@ impl Forwarder {
                     ProposeError::NoQuorum
                 });
             }
-            sleep(PAUSE).await;
+            sleep(RETRY_PAUSE).await;
         }
     }
 
@@ -294,7 +298,7 @@ impl Forwarder {
         let asked = tokio::select! {
             biased; // keeps simulations repeatable
             asked = self.ask(leader, Ask::Propose(request)) => asked,
-            () = self.another_leads(leader) => return Some(Answer::Unknown),
+            () = self.wait_for_other_leader(leader) => return Some(Answer::Unknown),
         };
         match asked {
             Ok(answer) => Some(answer),
@@ -304,23 +308,23 @@ impl Forwarder {
     }
 
     /// Waits until a node other than `leader` leads, because the old leader may never answer.
-    pub(crate) async fn another_leads(&self, leader: HostId) {
+    pub(crate) async fn wait_for_other_leader(&self, leader: HostId) {
         // This loop polls, because a watch channel wakes its waiters in random order, which would
         // make simulations unrepeatable.
         while self.raft.metrics().borrow().current_leader.is_none_or(|now| now == leader) {
-            sleep(PAUSE).await;
+            sleep(RETRY_PAUSE).await;
         }
     }
 
     pub(crate) async fn ask(&self, to: HostId, ask: Ask) -> Result<Answer, CallError> {
-        self.ask_with(to, ask, Tail::Nothing).await
+        self.ask_with(to, ask, OutgoingPayload::Nothing).await
     }
 
     pub(crate) async fn ask_with(
         &self,
         to: HostId,
         ask: Ask,
-        tail: Tail,
+        tail: OutgoingPayload,
     ) -> Result<Answer, CallError> {
         let fallback = {
             let metrics = self.raft.metrics();
@@ -334,10 +338,10 @@ impl Forwarder {
     /// Waits until this node has applied the entry at `index`, so that the caller can read its own
     /// write.
     async fn wait_for_view(&self, index: u64, deadline: Instant) {
-        if self.proposer.space.log_waits() {
+        if self.proposer.space.is_log_blocked() {
             return; // nothing is applied until the disk has space
         }
         // After a timeout the outcome is still certain; only this node's view is behind.
-        let _ = timeout_at(deadline, self.view.reached(index)).await;
+        let _ = timeout_at(deadline, self.view.wait_for_index(index)).await;
     }
 }

@@ -20,7 +20,7 @@ use crate::raft::{Peer, Types, Vote};
 use crate::state::HostId;
 use crate::timers;
 use crate::transport::wire::{Answer, Ask};
-use crate::transport::{CallError, Tail};
+use crate::transport::{CallError, OutgoingPayload};
 
 /// The pause before an unreachable member is called again.
 const RETRY: Duration = Duration::from_millis(250);
@@ -77,7 +77,7 @@ impl RaftNetwork<Types> for Link {
         rpc: VoteRequest<HostId>,
         _option: RPCOption,
     ) -> Result<VoteResponse<HostId>, RpcError> {
-        match self.ask(Ask::Vote(rpc), Tail::Nothing).await {
+        match self.ask(Ask::Vote(rpc), OutgoingPayload::Nothing).await {
             Ok(Answer::Vote(response)) => Ok(response),
             Ok(answer) => Err(Unreachable::new(&unexpected(&answer)).into()),
             Err(error) => Err(rpc_error(&error)),
@@ -92,7 +92,7 @@ impl RaftNetwork<Types> for Link {
         _option: RPCOption,
     ) -> Result<SnapshotResponse<HostId>, StreamingError<Types, Fatal<HostId>>> {
         let ask = Ask::Snapshot { vote, meta: snapshot.meta };
-        let mut sending = pin!(self.ask(ask, Tail::File(snapshot.snapshot.path)));
+        let mut sending = pin!(self.ask(ask, OutgoingPayload::File(snapshot.snapshot.path)));
         let mut cancel = pin!(cancel);
         let sent = loop {
             tokio::select! {

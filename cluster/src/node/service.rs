@@ -12,9 +12,9 @@ use tokio::time::{Instant, sleep, timeout};
 use crate::identity::authority;
 use crate::identity::hosts::HostList;
 use crate::identity::keyring::Keyring;
-use crate::node::differences::{self, refuse_other_log};
+use crate::node::differences::{self, refuse_diverged_log};
 use crate::node::network::{Network, progress};
-use crate::node::peers::Peers;
+use crate::node::peers::PeerHandlers;
 use crate::node::position;
 use crate::node::propose::{Forwarder, Proposer};
 use crate::raft::machine::check_snapshot;
@@ -22,16 +22,18 @@ use crate::raft::time::Clock;
 use crate::raft::view::View;
 use crate::raft::{Raft, SnapshotMeta, Vote};
 use crate::random::random_id;
-use crate::state::{ClusterCommand, Command, Hash, HostId, Request, Standing};
+use crate::state::{ClusterCommand, Command, Hash, HostId, PeerMembership, Request};
 use crate::tasks::spawn_blocking;
 use crate::timers;
 use crate::transport::wire::{Answer, Ask, Call, JoinRequest, JoinResponse};
-use crate::transport::{BoxFuture, CallError, Handler, Rest, Roster as _, Tail, save};
+use crate::transport::{
+    BoxFuture, CallError, Handler, IncomingPayload, OutgoingPayload, Roster as _, save,
+};
 
 /// The actor of joins in the audit log.
 const ACTOR: &str = "fleet";
 /// The pause between two requests for host lists.
-const ASK_HOSTS: Duration = Duration::from_secs(1);
+const HOST_LIST_PAUSE: Duration = Duration::from_secs(1);
 /// How long a join waits for a leader that takes commands, which is less than the joining host's
 /// timeout. The wait is needed right after another join, when the leader does not know the new
 /// voter's clock yet.
@@ -49,31 +51,31 @@ pub(crate) struct Service {
     pub(crate) clock: Clock,
     /// The version of the program.
     pub(crate) version: String,
-    pub(crate) peers: Arc<Peers>,
+    pub(crate) peers: Arc<PeerHandlers>,
     /// When this node last asked other hosts for their host lists. The lock is held while it asks.
     pub(crate) asked_hosts: Mutex<Option<Instant>>,
 }
 
 impl Handler for Service {
-    fn confirm(&self, node: HostId, key: Hash) -> BoxFuture<'_, Standing> {
+    fn confirm_membership(&self, node: HostId, key: Hash) -> BoxFuture<'_, PeerMembership> {
         Box::pin(async move {
             self.ask_for_hosts().await;
-            self.network.admission.standing(node, &key)
+            self.network.admission.peer_membership(node, &key)
         })
     }
 
-    fn knows(&self, address: IpAddr) -> bool {
+    fn is_host_address(&self, address: IpAddr) -> bool {
         let at = |text: &str| text.parse::<SocketAddr>().is_ok_and(|host| host.ip() == address);
         self.view.state().hosts().iter().any(|host| at(&host.address))
     }
 
-    fn answer(&self, from: HostId, call: Call, rest: Rest) -> BoxFuture<'_, Answer> {
+    fn answer(&self, from: HostId, call: Call, rest: IncomingPayload) -> BoxFuture<'_, Answer> {
         Box::pin(async move {
             let is_raft = matches!(call.ask, Ask::Append(_) | Ask::Vote(_) | Ask::Snapshot { .. });
             if is_raft && self.view.halt.is_set() {
                 return Answer::Halted;
             }
-            if is_raft && self.proposer.space.log_waits() {
+            if is_raft && self.proposer.space.is_log_blocked() {
                 // Raft waits for disk space, and would keep all of these calls in memory. The
                 // refusal is delayed, because the caller retries as soon as it arrives.
                 drop(call);
@@ -83,7 +85,7 @@ impl Handler for Service {
             match call.ask {
                 Ask::Append(rpc) => differences::append(&self.raft, &self.view, rpc).await,
                 Ask::Vote(rpc) => self.raft.vote(rpc).await.map_or_else(refused, Answer::Vote),
-                Ask::Snapshot { vote, meta } => self.install(vote, meta, rest).await,
+                Ask::Snapshot { vote, meta } => self.install_snapshot(vote, meta, rest).await,
                 Ask::Propose(request) => self.proposer.submit(request, from).await,
                 Ask::Members => self.members(),
                 Ask::KeepKey { pem } => self.keep_key(pem).await,
@@ -143,7 +145,7 @@ impl Service {
     /// trigger this, so it is rate-limited.
     pub(crate) async fn ask_for_hosts(&self) {
         let Ok(mut asked) = self.asked_hosts.try_lock() else { return };
-        if asked.is_some_and(|at| at.elapsed() < ASK_HOSTS) {
+        if asked.is_some_and(|at| at.elapsed() < HOST_LIST_PAUSE) {
             return;
         }
         *asked = Some(Instant::now());
@@ -152,7 +154,11 @@ impl Service {
         for host in others.hosts.iter().filter(|host| host.id != self.network.node) {
             let (network, id, address) = (self.network.clone(), host.id, host.address.clone());
             calls.spawn(async move {
-                timeout(timers::ANSWER, network.ask(id, &address, Ask::Hosts, Tail::Nothing)).await
+                timeout(
+                    timers::ANSWER_TIMEOUT,
+                    network.ask(id, &address, Ask::Hosts, OutgoingPayload::Nothing),
+                )
+                .await
             });
         }
         for answer in crate::tasks::results_of(calls).await {
@@ -167,7 +173,7 @@ impl Service {
     ///
     /// A host that missed the answer may retry with the same key and token, and gets the same ID.
     async fn admit(&self, joining: JoinRequest, through: HostId) -> Answer {
-        if let Some(unavailable) = self.proposer.unavailable() {
+        if let Some(unavailable) = self.proposer.unavailable_reason() {
             return unavailable;
         }
         match authority::key_hash(&joining.csr) {
@@ -195,9 +201,14 @@ impl Service {
     }
 
     /// Receives a snapshot from the leader, and installs it.
-    async fn install(&self, vote: Vote, meta: SnapshotMeta, rest: Rest) -> Answer {
+    async fn install_snapshot(
+        &self,
+        vote: Vote,
+        meta: SnapshotMeta,
+        rest: IncomingPayload,
+    ) -> Answer {
         let last = meta.last_log_id.as_slice();
-        if let Some(refusal) = refuse_other_log(&self.raft, &self.view, vote, last).await {
+        if let Some(refusal) = refuse_diverged_log(&self.raft, &self.view, vote, last).await {
             return refusal;
         }
         let place = match self.raft.begin_receiving_snapshot().await {
@@ -239,7 +250,7 @@ impl Service {
             return Answer::NotLeader { leader };
         }
         self.view.replica.stop_applying();
-        differences::differs(&self.raft).await
+        differences::differs_answer(&self.raft).await
     }
 
     async fn keep_key(&self, pem: String) -> Answer {
@@ -252,7 +263,7 @@ impl Service {
     }
 
     fn members(&self) -> Answer {
-        match self.proposer.unavailable() {
+        match self.proposer.unavailable_reason() {
             Some(Answer::NotLeader { leader }) => Answer::NotLeader { leader },
             _ => Answer::Members(progress(&self.raft, &self.network)),
         }

@@ -22,13 +22,13 @@ pub enum OnFailure {
 
 /// The state and the Raft membership after all log entries applied so far.
 #[derive(Clone)]
-pub(super) struct Applied {
+pub(super) struct AppliedState {
     pub(super) state: State,
     pub(super) last: Option<LogId>,
     pub(super) membership: Membership,
 }
 
-impl Applied {
+impl AppliedState {
     /// Applies `entries` and returns their outcomes. Once Raft is halted, the remaining entries get
     /// empty outcomes instead of an error, with which openraft would refuse to start.
     pub(super) fn apply(
@@ -49,7 +49,9 @@ impl Applied {
         if outcomes.len() < entries.len() {
             *self = before;
             outcomes = self.apply_with(entries, view, |state, index, batch| {
-                carefully(state, index, batch, view, rule).map_err(|why| view.halt.set(why)).ok()
+                apply_isolated(state, index, batch, view, rule)
+                    .map_err(|why| view.halt.set(why))
+                    .ok()
             });
         }
         outcomes.resize(entries.len(), Outcomes::default());
@@ -75,7 +77,7 @@ impl Applied {
             };
             self.state.skip_to(log_id.index);
             self.last = Some(*log_id);
-            view.replica.applied(self.last, &self.state);
+            view.replica.record_applied(self.last, &self.state);
             Some(Outcomes(outcomes))
         };
         entries.iter().map_while(apply).collect()
@@ -98,7 +100,7 @@ fn apply(state: &mut State, index: u64, request: &Request) -> Outcome {
 
 /// Applies each command of an entry to its own copy of the state, so that a panic leaves no partial
 /// change. After an error, `state` is unchanged.
-fn carefully(
+fn apply_isolated(
     state: &mut State,
     index: u64,
     batch: &Batch,

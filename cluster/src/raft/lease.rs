@@ -22,7 +22,7 @@ use crate::timers;
 pub(crate) struct Lease(Mutex<BTreeMap<HostId, (Vote, Instant)>>);
 
 impl Lease {
-    pub(crate) fn acknowledged(&self, member: HostId, vote: Vote, sent: Instant) {
+    pub(crate) fn record_ack(&self, member: HostId, vote: Vote, sent: Instant) {
         let mut all = self.0.lock();
         let known = all.entry(member).or_insert((vote, sent));
         if *known < (vote, sent) {
@@ -74,10 +74,10 @@ mod tests {
     async fn a_lease_runs_out_although_raft_reports_nothing_new() {
         let (lease, metrics, sent) = (Lease::default(), leader_of(&[&[1, 2, 3]]), Instant::now());
         tokio::time::advance(timers::lease() / 2).await;
-        lease.acknowledged(2, metrics.vote, sent);
+        lease.record_ack(2, metrics.vote, sent);
         assert_eq!(lease.age(&metrics), Some(timers::lease() / 2));
         tokio::time::advance(timers::lease() / 2).await;
-        lease.acknowledged(3, metrics.vote, sent);
+        lease.record_ack(3, metrics.vote, sent);
         assert_eq!(lease.age(&metrics), None, "a late answer extends nothing");
         assert_eq!(lease.age(&leader_of(&[&[1]])), Some(Duration::ZERO));
     }
@@ -85,11 +85,11 @@ mod tests {
     #[tokio::test(start_paused = true)]
     async fn only_voters_in_this_term_count_and_each_majority_is_needed() {
         let (lease, joint) = (Lease::default(), leader_of(&[&[1, 2, 3], &[1, 3, 4]]));
-        lease.acknowledged(2, joint.vote, Instant::now());
-        lease.acknowledged(3, Vote::new_committed(5, 1), Instant::now());
-        lease.acknowledged(5, joint.vote, Instant::now());
+        lease.record_ack(2, joint.vote, Instant::now());
+        lease.record_ack(3, Vote::new_committed(5, 1), Instant::now());
+        lease.record_ack(5, joint.vote, Instant::now());
         assert_eq!(lease.age(&joint), None);
-        lease.acknowledged(4, joint.vote, Instant::now());
+        lease.record_ack(4, joint.vote, Instant::now());
         assert_eq!(lease.age(&joint), Some(Duration::ZERO));
     }
 }

@@ -12,9 +12,9 @@ use tokio::runtime::{Handle, RuntimeFlavor};
 use tokio::time::Instant;
 
 use crate::events::{Event, Observer};
-use crate::raft::apply::{Applied, OnFailure};
+use crate::raft::apply::{AppliedState, OnFailure};
 use crate::raft::halt::HaltReason;
-use crate::raft::log::Space;
+use crate::raft::log::DiskSpace;
 use crate::raft::snapshot::{self, SnapshotDir, SnapshotFile};
 use crate::raft::version_file::VersionWriter;
 use crate::raft::view::View;
@@ -26,18 +26,18 @@ use crate::tasks::{block_in_place, spawn_blocking};
 use crate::{codec, panics};
 
 /// The replicated state machine.
-pub(crate) struct Machine {
-    applied: Applied,
+pub(crate) struct StateMachine {
+    applied: AppliedState,
     on_failure: OnFailure,
     view: Arc<View>,
     snapshots: SnapshotDir,
     received: u64,
-    space: Arc<Space>,
+    space: Arc<DiskSpace>,
     observer: Observer,
     version_writer: Option<VersionWriter>,
 }
 
-impl Machine {
+impl StateMachine {
     /// Creates the state machine from the newest snapshot, or with an empty state if there is none.
     pub(crate) fn open(snapshots: SnapshotDir) -> std::io::Result<Self> {
         let newest = snapshots.newest()?;
@@ -50,26 +50,26 @@ impl Machine {
             view.saved.add(&meta, file, 0);
         }
         let (last, membership) = (meta.last_log_id, meta.last_membership);
-        view.replica.applied(last, &state);
+        view.replica.record_applied(last, &state);
         let observer: Observer = Arc::new(|_| ());
         let (received, space, version_writer, on_failure) = Default::default();
-        let applied = Applied { state, last, membership };
+        let applied = AppliedState { state, last, membership };
         Ok(Self { applied, on_failure, view, snapshots, received, space, observer, version_writer })
     }
 
-    /// Shares the log's [`Space`], through which the installation of a snapshot waits for disk
+    /// Shares the log's [`DiskSpace`], through which the installation of a snapshot waits for disk
     /// space.
-    pub(crate) fn waits_for(self, space: Arc<Space>) -> Self {
+    pub(crate) fn with_disk_space(self, space: Arc<DiskSpace>) -> Self {
         Self { space, ..self }
     }
 
     /// Makes the state machine report each written snapshot to `observer`.
-    pub(crate) fn observed(self, observer: &Observer) -> Self {
+    pub(crate) fn with_observer(self, observer: &Observer) -> Self {
         Self { observer: Arc::clone(observer), ..self }
     }
 
     /// Makes the state machine record each new cluster version in the version file.
-    pub(crate) fn stamped(self, version_writer: VersionWriter) -> Self {
+    pub(crate) fn with_version_writer(self, version_writer: VersionWriter) -> Self {
         Self { version_writer: Some(version_writer), ..self }
     }
 
@@ -94,8 +94,8 @@ impl Machine {
     }
 }
 
-impl RaftStateMachine<Types> for Machine {
-    type SnapshotBuilder = Builder;
+impl RaftStateMachine<Types> for StateMachine {
+    type SnapshotBuilder = SnapshotWriter;
 
     async fn applied_state(&mut self) -> Result<(Option<LogId>, Membership), StorageError> {
         Ok((self.applied.last, self.applied.membership.clone()))
@@ -115,7 +115,7 @@ impl RaftStateMachine<Types> for Machine {
         }))
     }
 
-    async fn get_snapshot_builder(&mut self) -> Builder {
+    async fn get_snapshot_builder(&mut self) -> SnapshotWriter {
         let index = self.applied.last.map_or(0, |id| id.index);
         let term = self.applied.last.map_or(0, |id| id.leader_id.term);
         let meta = SnapshotMeta {
@@ -125,12 +125,12 @@ impl RaftStateMachine<Types> for Machine {
         };
         let (snapshots, view) = (self.snapshots.clone(), self.view());
         let observer = Arc::clone(&self.observer);
-        Builder { meta, state: self.applied.state.clone(), snapshots, view, observer }
+        SnapshotWriter { meta, state: self.applied.state.clone(), snapshots, view, observer }
     }
 
     async fn begin_receiving_snapshot(&mut self) -> Result<Box<SnapshotFile>, StorageError> {
         self.received += 1;
-        Ok(Box::new(self.snapshots.receiving(&format!("received-{}", self.received))))
+        Ok(Box::new(self.snapshots.incoming_file(&format!("received-{}", self.received))))
     }
 
     async fn install_snapshot(
@@ -143,7 +143,7 @@ impl RaftStateMachine<Types> for Machine {
             let path = snapshot.path.clone();
             blocking(move || snapshots.install(&path, &meta))
         };
-        let installed = with_space(&self.space, install).await;
+        let installed = retry_while_full(&self.space, install).await;
         let (file, state) = installed.map_err(|error| {
             if codec::is_newer(&error) {
                 let what = "a snapshot from another host".to_owned();
@@ -153,9 +153,9 @@ impl RaftStateMachine<Types> for Machine {
             StorageIOError::read_snapshot(Some(meta.signature()), &error)
         })?;
         let (last, membership) = (meta.last_log_id, meta.last_membership.clone());
-        self.applied = Applied { state, last, membership };
+        self.applied = AppliedState { state, last, membership };
         self.publish();
-        self.view.replica.installed(self.applied.last);
+        self.view.replica.record_installed(self.applied.last);
         self.view.saved.add(meta, file, u64::MAX);
         Ok(())
     }
@@ -166,7 +166,7 @@ impl RaftStateMachine<Types> for Machine {
 }
 
 /// Writes a snapshot of the state at one moment.
-pub(crate) struct Builder {
+pub(crate) struct SnapshotWriter {
     meta: SnapshotMeta,
     state: State,
     snapshots: SnapshotDir,
@@ -174,7 +174,7 @@ pub(crate) struct Builder {
     observer: Observer,
 }
 
-impl RaftSnapshotBuilder<Types> for Builder {
+impl RaftSnapshotBuilder<Types> for SnapshotWriter {
     /// Writes a snapshot. An error would stop Raft, so after a failure this returns the previous
     /// snapshot, or an empty snapshot that Raft ignores. The next attempt then uses the newest
     /// state.
@@ -201,8 +201,8 @@ impl RaftSnapshotBuilder<Types> for Builder {
 }
 
 /// Repeats file work for as long as the disk is full, because Raft stops at the first error.
-async fn with_space<T, F: Future<Output = std::io::Result<T>>>(
-    space: &Space,
+async fn retry_while_full<T, F: Future<Output = std::io::Result<T>>>(
+    space: &DiskSpace,
     work: impl Fn() -> F,
 ) -> std::io::Result<T> {
     loop {

@@ -56,7 +56,7 @@ const LAG_ENTRIES: u64 = 20_000;
 /// The maximum number of entries kept after a snapshot, so that a restarted node catches up without
 /// one. `housekeeping::snapshots` deletes some earlier.
 const KEPT_ENTRIES: u64 = 5_000;
-const PURGE_ENTRIES: u64 = 1024;
+const PURGE_BATCH_ENTRIES: u64 = 1024;
 
 /// Builds and validates openraft's configuration for `fleet`.
 pub(crate) fn config(fleet: &str) -> Result<Arc<openraft::Config>, Box<openraft::ConfigError>> {
@@ -65,7 +65,7 @@ pub(crate) fn config(fleet: &str) -> Result<Arc<openraft::Config>, Box<openraft:
         cluster_name: fleet.to_owned(),
         // openraft sends heartbeats at its ticks, whose period is 1.5 times this value.
         heartbeat_interval: ms(timers::heartbeat() * 2 / 3),
-        election_timeout_min: ms(timers::vote()),
+        election_timeout_min: ms(timers::vote_timeout()),
         // The maximum election timeout is also how long openraft refuses other candidates after a
         // call of the leader.
         election_timeout_max: ms(timers::lease()),
@@ -75,7 +75,7 @@ pub(crate) fn config(fleet: &str) -> Result<Arc<openraft::Config>, Box<openraft:
         // differ a lot in size.
         snapshot_policy: openraft::SnapshotPolicy::Never,
         max_in_snapshot_log_to_keep: KEPT_ENTRIES,
-        purge_batch_size: PURGE_ENTRIES,
+        purge_batch_size: PURGE_BATCH_ENTRIES,
         ..openraft::Config::default()
     };
     config.validate().map(Arc::new).map_err(Box::new)
@@ -117,7 +117,7 @@ impl Batch {
     /// Decodes the requests, and returns them with their encoded size before compression.
     pub(crate) fn read(&self) -> Result<(Vec<Request>, usize), CodecError> {
         let mut bytes = self.0.0.clone();
-        if codec::is_of(Kind::PackedBatch, &bytes) {
+        if codec::has_kind(Kind::PackedBatch, &bytes) {
             bytes = codec::unpack(Kind::PackedBatch, &bytes)?.into();
         }
         Ok((codec::decode(Kind::Batch, &bytes)?, bytes.len()))

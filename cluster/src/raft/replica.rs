@@ -46,7 +46,7 @@ struct Inner {
 impl Replica {
     /// Records that the entry `id` was applied, and sends the resulting `state` to the callers that
     /// wait for it.
-    pub(super) fn applied(&self, id: Option<LogId>, state: &State) {
+    pub(super) fn record_applied(&self, id: Option<LogId>, state: &State) {
         let mut inner = self.0.lock();
         inner.applied = id;
         let index = state.applied_index();
@@ -57,7 +57,7 @@ impl Replica {
     }
 
     /// Records that the leader's snapshot up to the entry `id` has replaced the state.
-    pub(super) fn installed(&self, id: Option<LogId>) {
+    pub(super) fn record_installed(&self, id: Option<LogId>) {
         let mut inner = self.0.lock();
         inner.applied = id;
         if std::mem::take(&mut inner.differs) {
@@ -68,7 +68,7 @@ impl Replica {
 
     /// Returns a channel that receives the state once the entry at `index` is applied. The channel
     /// closes if that index is skipped or past.
-    pub(super) fn expect(&self, index: u64) -> oneshot::Receiver<Arc<State>> {
+    pub(super) fn subscribe_at(&self, index: u64) -> oneshot::Receiver<Arc<State>> {
         let (to, state) = oneshot::channel();
         self.0.lock().waiting.push((index, to));
         state
@@ -154,9 +154,9 @@ mod tests {
     #[test]
     fn the_state_at_an_index_is_kept_only_for_those_who_ask_in_time() {
         let (replica, mut state) = (Replica::default(), State::default());
-        let [mut passed, mut now, mut later] = [4, 5, 6].map(|index| replica.expect(index));
+        let [mut passed, mut now, mut later] = [4, 5, 6].map(|index| replica.subscribe_at(index));
         state.skip_to(5);
-        replica.applied(Some(log_id(1, 1, 5)), &state);
+        replica.record_applied(Some(log_id(1, 1, 5)), &state);
         assert_eq!(passed.try_recv().unwrap_err(), oneshot::error::TryRecvError::Closed);
         assert_eq!(now.try_recv().unwrap().applied_index(), 5);
         assert_eq!(later.try_recv().unwrap_err(), oneshot::error::TryRecvError::Empty);

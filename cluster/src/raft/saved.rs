@@ -13,7 +13,7 @@ use crate::raft::{SnapshotMeta, Types};
 /// The newest snapshot, the amount of log applied since, and the result of the last attempt to save
 /// one.
 #[derive(Debug)]
-pub(crate) struct Saved(Mutex<Inner>);
+pub(crate) struct SnapshotStatus(Mutex<Inner>);
 
 #[derive(Debug)]
 struct Inner {
@@ -24,7 +24,7 @@ struct Inner {
     failure: Option<String>,
 }
 
-impl Saved {
+impl SnapshotStatus {
     pub(super) fn new() -> Self {
         let started = Instant::now();
         Self(Mutex::new(Inner {

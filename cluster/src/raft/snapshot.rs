@@ -35,7 +35,7 @@ struct Head {
 
 /// The last record of a snapshot, with the number of its parts and their digest.
 #[derive(Debug, PartialEq, Eq, Serialize, Deserialize)]
-struct Tail {
+struct Trailer {
     parts: u64,
     digest: Hash,
 }
@@ -119,7 +119,7 @@ impl SnapshotDir {
     }
 
     /// Returns the temporary file into which the snapshot `id` is to be received.
-    pub(crate) fn receiving(&self, id: &str) -> SnapshotFile {
+    pub(crate) fn incoming_file(&self, id: &str) -> SnapshotFile {
         SnapshotFile { path: self.partial(id) }
     }
 
@@ -220,7 +220,7 @@ fn write_records(file: &File, fleet: u128, meta: &SnapshotMeta, state: &State) -
         out.write_all(&bytes)?;
         parts += 1;
     }
-    let tail = Tail { parts, digest: finish(digest) };
+    let tail = Trailer { parts, digest: finish(digest) };
     out.write_all(&codec::encode(Kind::SnapshotTail, &tail)?)?;
     out.into_inner().map_err(io::IntoInnerError::into_error)?.sync_all()
 }
@@ -264,8 +264,8 @@ fn scan(
     loop {
         let bytes = read_bytes(&mut input)?;
         if bytes[5] == Kind::SnapshotTail as u8 {
-            let tail: Tail = codec::decode(Kind::SnapshotTail, &bytes)?;
-            if (tail != Tail { parts, digest: finish(digest) }) || input.read(&mut [0])? != 0 {
+            let tail: Trailer = codec::decode(Kind::SnapshotTail, &bytes)?;
+            if (tail != Trailer { parts, digest: finish(digest) }) || input.read(&mut [0])? != 0 {
                 return Err(damaged("its parts do not match its digest"));
             }
             return Ok(head.meta);
@@ -280,7 +280,7 @@ fn scan(
 pub(crate) fn digest(state: &State) -> io::Result<Hash> {
     let mut digest = Context::new(&SHA256);
     for part in state.parts() {
-        digest.update(&codec::encode(Kind::SnapshotPart, &part.without_reasons())?);
+        digest.update(&codec::encode(Kind::SnapshotPart, &part.without_error_texts())?);
     }
     Ok(finish(digest))
 }
@@ -301,15 +301,15 @@ fn read_record<T: serde::de::DeserializeOwned>(
 
 fn read_bytes(input: &mut impl Read) -> io::Result<Vec<u8>> {
     let mut head = [0; HEAD_BYTES];
-    input.read_exact(&mut head).map_err(short)?;
+    input.read_exact(&mut head).map_err(eof_as_damage)?;
     let (_, length) = codec::read_head(&head)?;
     let mut bytes = head.to_vec();
     bytes.resize(HEAD_BYTES + length, 0);
-    input.read_exact(&mut bytes[HEAD_BYTES..]).map_err(short)?;
+    input.read_exact(&mut bytes[HEAD_BYTES..]).map_err(eof_as_damage)?;
     Ok(bytes)
 }
 
-fn short(error: io::Error) -> io::Error {
+fn eof_as_damage(error: io::Error) -> io::Error {
     match error.kind() {
         io::ErrorKind::UnexpectedEof => damaged("it is cut short"),
         _ => error,

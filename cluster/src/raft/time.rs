@@ -115,7 +115,7 @@ impl FleetTime {
         let mut clocks = self.clocks.lock();
         self.agree(&mut clocks, leader);
         (clocks.is_known, clocks.is_confirmed) = (true, true);
-        self.compare(&mut clocks, local);
+        self.log_skew(&mut clocks, local);
     }
 
     /// Records the time that another host has reported to this leader.
@@ -143,7 +143,7 @@ impl FleetTime {
         shown.sort_unstable();
         // Clocks that are far behind, as after a boot without a clock battery, are ignored.
         let is_plausible = |time: &UnixTime| *time + SET_BACK_MAX >= self.time();
-        let majority = majority(&shown, voters).filter(is_plausible).unwrap_or(UnixTime::MAX);
+        let majority = majority_time(&shown, voters).filter(is_plausible).unwrap_or(UnixTime::MAX);
         let oldest = (self.time() - SKEW_MAX).min(majority);
         if shown.iter().any(|clock| *clock >= oldest) {
             shown.retain(|clock| *clock >= oldest);
@@ -154,7 +154,7 @@ impl FleetTime {
             self.agree(&mut clocks, *median);
             (clocks.is_known, clocks.is_confirmed) = (true, true);
         }
-        self.compare(&mut clocks, local);
+        self.log_skew(&mut clocks, local);
     }
 
     /// Sets the agreed time of a lone host from its clock. A clock that is far ahead of the known
@@ -164,16 +164,16 @@ impl FleetTime {
         if clocks.is_known && local > self.time() + SKEW_MAX {
             let since = *clocks.ahead_since.get_or_insert_with(Instant::now);
             if since.elapsed() < DISTRUSTED_FOR {
-                return self.compare(clocks, local);
+                return self.log_skew(clocks, local);
             }
         }
         (clocks.is_known, clocks.ahead_since) = (true, None);
         self.set(local);
-        self.compare(clocks, local);
+        self.log_skew(clocks, local);
     }
 
     /// Logs once when the local clock becomes wrong, and once when it is right again.
-    fn compare(&self, clocks: &mut Clocks, local: UnixTime) {
+    fn log_skew(&self, clocks: &mut Clocks, local: UnixTime) {
         let is_wrong = self.differs_from(local);
         if is_wrong == clocks.is_warned {
             return;
@@ -217,7 +217,7 @@ impl FleetTime {
 
 /// Returns the earliest of the sorted `clocks` with which a majority of both the clocks and the
 /// voters agrees.
-fn majority(clocks: &[UnixTime], voters: usize) -> Option<UnixTime> {
+fn majority_time(clocks: &[UnixTime], voters: usize) -> Option<UnixTime> {
     clocks.windows(voters.max(clocks.len()) / 2 + 1).find_map(|some| match some {
         [first, .., last] if *last - *first <= SKEW_MAX => Some(*first),
         _ => None,

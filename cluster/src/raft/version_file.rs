@@ -39,7 +39,7 @@ impl VersionFile {
 
     /// Returns a message with the reason and the remedy if the program `own` cannot use the data at
     /// `place`.
-    pub(crate) fn refusal(&self, place: &Path, own: &Self) -> Option<String> {
+    pub(crate) fn incompatibility(&self, place: &Path, own: &Self) -> Option<String> {
         if (1..OLDEST_VERSION).contains(&self.cluster_version) {
             return Some(format!(
                 "{} was written by a development build, whose data mxfleet {} cannot read. Nothing \

@@ -13,7 +13,7 @@ use crate::panics;
 use crate::raft::halt::Halt;
 use crate::raft::lease::Lease;
 use crate::raft::replica::Replica;
-use crate::raft::saved::Saved;
+use crate::raft::saved::SnapshotStatus;
 use crate::raft::snapshot;
 use crate::raft::time::FleetTime;
 use crate::state::{Hash, State};
@@ -36,7 +36,7 @@ pub(crate) struct View {
     /// The signal that the applied index has changed. Unlike a watch channel, it wakes its waiters
     /// in order.
     moved: Notify,
-    pub(crate) saved: Saved,
+    pub(crate) saved: SnapshotStatus,
     /// When the state was last known to be current, in microseconds after `started`, plus 1. Zero
     /// means never.
     current_us: AtomicU64,
@@ -57,7 +57,7 @@ impl View {
             state: ArcSwap::from_pointee(state),
             applied,
             moved: Notify::new(),
-            saved: Saved::new(),
+            saved: SnapshotStatus::new(),
             current_us: AtomicU64::new(0),
             started: Instant::now(),
             time: FleetTime::default(),
@@ -84,7 +84,7 @@ impl View {
     }
 
     /// Waits until the log entry at `index` is applied.
-    pub(crate) async fn reached(&self, index: u64) {
+    pub(crate) async fn wait_for_index(&self, index: u64) {
         loop {
             let moved = self.moved.notified(); // registers before the check, so no change is missed
             if *self.applied.borrow() >= index {
@@ -97,11 +97,11 @@ impl View {
     /// Waits for the state at the log index `index`. Returns `None` if later entries are already
     /// applied.
     pub(crate) async fn state_at(&self, index: u64) -> Option<Arc<State>> {
-        let passing = self.replica.expect(index);
+        let passing = self.replica.subscribe_at(index);
         tokio::select! {
             biased;
             state = passing => state.ok(),
-            () = self.reached(index) => {
+            () = self.wait_for_index(index) => {
                 Some(self.state()).filter(|state| state.applied_index() == index)
             }
         }

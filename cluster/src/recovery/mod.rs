@@ -29,7 +29,7 @@ use crate::identity::{DataDir, Identity};
 use crate::node::ClusterConfig;
 use crate::raft::apply::OnFailure;
 use crate::raft::log::{self, FileDisk, LogDisk, LogStore};
-use crate::raft::machine::Machine;
+use crate::raft::machine::StateMachine;
 use crate::raft::snapshot::{self, SnapshotDir};
 use crate::raft::version_file::VersionFile;
 use crate::raft::{LogId, Membership, Peer, SnapshotMeta, Vote};
@@ -105,7 +105,7 @@ impl Cluster {
     /// has not arrived yet. Also fails if the state is detached.
     pub async fn backup(&self, path: &Path, allow_stale: bool) -> Result<Duration, ManageError> {
         let node = self.node()?;
-        let is_current = self.catch_up(timers::quorum()).await;
+        let is_current = self.catch_up(timers::quorum_timeout()).await;
         let (state, path) = (self.view(), path.to_owned());
         let age = match is_current {
             true => Duration::ZERO,
@@ -176,18 +176,18 @@ impl Cluster {
         let head: Head = serde_json::from_slice(&line).map_err(|e| io(e.into()))?;
         check_version_file(&head.needs, backup, config)?;
         let (_, mut state) = snapshot::read_from(file, None).map_err(io)?;
-        is_new_enough(config, &state)?;
+        check_program_version(config, &state)?;
         let certificate = CertificateDer::from(
             HEXLOWER.decode(head.authority_hex.as_bytes()).unwrap_or_default(),
         );
         let keys = head.authority_keys;
-        let key_pem = keys.iter().find(|pem| authority::belongs(&certificate, pem));
+        let key_pem = keys.iter().find(|pem| authority::matches_key(&certificate, pem));
         let key_pem = key_pem.ok_or(RecoveryError::NoKey)?;
         let authority = Authority::load(&certificate, key_pem).map_err(|e| other(&e))?;
 
         let now = (config.clock)();
         let key = authority::new_key().map_err(|e| other(&e))?;
-        let csr = authority::request(&key).map_err(|e| other(&e))?;
+        let csr = authority::signing_request(&key).map_err(|e| other(&e))?;
         let host = NewHost {
             name: name.to_owned(),
             address: config.advertised().to_string(),
@@ -219,7 +219,7 @@ impl Cluster {
             takeover::finish(&data_dir).map(|_| ())
         };
         install().map_err(io)?;
-        Ok(orphaned(&state, now))
+        Ok(orphaned_names(&state, now))
     }
 
     /// Creates a new fleet from this stopped node, after the permanent loss of a quorum. Commands
@@ -245,13 +245,13 @@ impl Cluster {
         let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build();
         let known =
             runtime.map_err(io)?.block_on(replay(&data_dir, stored.fleet, config.on_failure));
-        let Replayed { mut state, last, uncertain } = known.map_err(|error| other(&error))?;
-        is_new_enough(config, &state)?;
+        let ReplayedState { mut state, last, uncertain } = known.map_err(|error| other(&error))?;
+        check_program_version(config, &state)?;
         let ca = CertificateDer::from(
-            state.hosts().authority().unwrap_or(stored.authority.as_ref()).to_vec(),
+            state.hosts().ca_certificate().unwrap_or(stored.authority.as_ref()).to_vec(),
         );
         let keys = data_dir.authority_keys().map_err(io)?;
-        if !keys.iter().any(|pem| authority::belongs(&ca, pem)) {
+        if !keys.iter().any(|pem| authority::matches_key(&ca, pem)) {
             return Err(RecoveryError::NoKey);
         }
         let me = stored.identity.node;
@@ -265,7 +265,7 @@ impl Cluster {
         let identity = Identity { fleet: format!("{:032x}", random_id()), ..stored.identity };
         let peer = Peer { name: host.name, address: host.address, key: host.key };
         let applied_index = state.applied_index();
-        let orphaned = orphaned(&state, (config.clock)());
+        let orphaned = orphaned_names(&state, (config.clock)());
         let recovered = Recovered { applied_index, uncertain_entries: uncertain, lost, orphaned };
         let install = || {
             let new = takeover::begin(&data_dir)?;
@@ -279,7 +279,7 @@ impl Cluster {
     }
 }
 
-fn orphaned(state: &State, now: UnixTime) -> Vec<String> {
+fn orphaned_names(state: &State, now: UnixTime) -> Vec<String> {
     state.names().orphaned(now).map(|row| row.name.clone()).collect()
 }
 
@@ -289,28 +289,28 @@ fn check_version_file(
     config: &ClusterConfig,
 ) -> Result<(), RecoveryError> {
     version_file
-        .refusal(place, &config.program())
+        .incompatibility(place, &config.program())
         .map_or(Ok(()), |why| Err(RecoveryError::Other(why)))
 }
 
-fn is_new_enough(config: &ClusterConfig, state: &State) -> Result<(), RecoveryError> {
-    let too_old = state.hosts().too_old(&config.version, config.protocol_version);
+fn check_program_version(config: &ClusterConfig, state: &State) -> Result<(), RecoveryError> {
+    let too_old = state.hosts().too_old_reason(&config.version, config.protocol_version);
     too_old.map_or(Ok(()), |why| Err(RecoveryError::Other(why)))
 }
 
-struct Replayed {
+struct ReplayedState {
     state: State,
     last: LogId,
     uncertain: u64,
 }
 
 /// Loads the newest snapshot, and applies all later log entries, committed or not.
-async fn replay(data_dir: &DataDir, fleet: u128, rule: OnFailure) -> io::Result<Replayed> {
+async fn replay(data_dir: &DataDir, fleet: u128, rule: OnFailure) -> io::Result<ReplayedState> {
     let disk: Arc<dyn LogDisk> =
         Arc::new(FileDisk::open(&data_dir.log()).map_err(io::Error::other)?);
     let mut log = LogStore::open(disk, None)?;
-    let snapshots = SnapshotDir::open(data_dir.snapshots(), fleet, log.purged()?)?;
-    let mut machine = Machine::open(snapshots)?.on_failure(rule);
+    let snapshots = SnapshotDir::open(data_dir.snapshots(), fleet, log.last_purged()?)?;
+    let mut machine = StateMachine::open(snapshots)?.on_failure(rule);
     let from = machine.next_index();
     if log.first_kept() > from {
         let why = "its newest snapshot is missing, and its log starts after it";
@@ -326,7 +326,7 @@ async fn replay(data_dir: &DataDir, fleet: u128, rule: OnFailure) -> io::Result<
     }
     let (last, _) = machine.applied_state().await.map_err(io::Error::other)?;
     let last = last.ok_or_else(|| io::Error::other("this node never started in its fleet"))?;
-    Ok(Replayed { state: State::clone(&machine.view().state()), last, uncertain })
+    Ok(ReplayedState { state: State::clone(&machine.view().state()), last, uncertain })
 }
 
 /// Writes the log and the snapshot of a fleet whose only voter is `identity`.

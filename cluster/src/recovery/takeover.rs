@@ -17,7 +17,7 @@ use crate::identity::{DataDir, NEW_FLEET};
 
 const PARTIAL: &str = "new-fleet.partial";
 /// The file that is moved last, because it makes the node a member of the new fleet.
-const LAST: &str = "identity.json";
+const IDENTITY_FILE: &str = "identity.json";
 /// The file with the result of the recovery, which is deleted last.
 const REPORT: &str = "report.json";
 
@@ -72,18 +72,18 @@ pub(crate) fn finish(data_dir: &DataDir) -> io::Result<Option<Vec<u8>>> {
 
 /// Returns the renames that remain to be done, in order, as pairs of source and destination.
 fn moves(data_dir: &DataDir) -> io::Result<Vec<(PathBuf, PathBuf)>> {
-    let (ready, aside) = (data_dir.dir().join(NEW_FLEET), aside(data_dir)?);
+    let (ready, aside) = (data_dir.dir().join(NEW_FLEET), old_files_dir(data_dir)?);
     let mut names = Vec::new();
     for entry in fs::read_dir(&ready)? {
         names.push(entry?.file_name());
     }
     names.retain(|name| name != REPORT);
-    names.sort_by_key(|name| (name == LAST, name.clone()));
+    names.sort_by_key(|name| (name == IDENTITY_FILE, name.clone()));
     let mut moves = Vec::new();
     for name in names {
         let place = data_dir.dir().join(&name);
         // The guard file moves away with the old log, because it would reject the new log.
-        for old in [(place == data_dir.log()).then(|| data_dir.guard()), Some(place.clone())] {
+        for old in [(place == data_dir.log()).then(|| data_dir.guard_file()), Some(place.clone())] {
             let Some(old) = old.filter(|old| old.exists()) else { continue };
             let to = aside.join(old.file_name().unwrap_or_default());
             if to.exists() {
@@ -99,7 +99,7 @@ fn moves(data_dir: &DataDir) -> io::Result<Vec<(PathBuf, PathBuf)>> {
 
 /// Returns the folder for the old files. It is named after the old fleet, or after the new fleet if
 /// there was none.
-fn aside(data_dir: &DataDir) -> io::Result<PathBuf> {
+fn old_files_dir(data_dir: &DataDir) -> io::Result<PathBuf> {
     let old =
         if data_dir.is_member() { data_dir } else { &DataDir::new(data_dir.dir().join(NEW_FLEET)) };
     let fleet = if old.is_member() { old.identity()?.fleet } else { "nothing".to_owned() };
@@ -138,7 +138,7 @@ mod tests {
             data_dir.set_identity(&identity(fleet)).unwrap();
         };
         write(&data_dir, 1);
-        fs::write(data_dir.guard(), "1").unwrap();
+        fs::write(data_dir.guard_file(), "1").unwrap();
         write(&begin(&data_dir).unwrap(), 2);
         commit(&data_dir, b"report").unwrap();
         data_dir
@@ -164,11 +164,11 @@ mod tests {
                 ("2".into(), "2".into())
             );
             assert_eq!(data_dir.identity().unwrap(), identity(2));
-            assert!(!data_dir.guard().exists());
+            assert!(!data_dir.guard_file().exists());
             let old = DataDir::new(data_dir.dir().join(format!("before-{:032x}", 1)));
             assert_eq!((content(old.log()), content(old.snapshots())), ("1".into(), "1".into()));
             assert_eq!(old.identity().unwrap(), identity(1));
-            assert_eq!(fs::read_to_string(old.guard()).unwrap(), "1");
+            assert_eq!(fs::read_to_string(old.guard_file()).unwrap(), "1");
         }
     }
 

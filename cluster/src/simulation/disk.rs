@@ -7,7 +7,7 @@ use parking_lot::Mutex;
 
 use super::Bug;
 use super::runtime::{below, between, chance, disks_fill};
-use crate::raft::log::{Done, Entries, LogDisk, MemoryDisk, MetaKey};
+use crate::raft::log::{Entries, LogDisk, MemoryDisk, MetaKey, SyncCallback};
 
 #[derive(Debug)]
 enum Write {
@@ -174,7 +174,7 @@ impl LogDisk for SimDisk {
         self.write(Write::Meta(key, value.to_vec()))
     }
 
-    fn barrier(&self, done: Done) {
+    fn barrier(&self, done: SyncCallback) {
         let (end, last_is_vote) = {
             let mut inner = self.inner.lock();
             if !inner.started {

@@ -21,7 +21,7 @@ use crate::node::network::Network;
 use crate::node::propose::{Forwarder, Proposer};
 use crate::node::service::Service;
 use crate::raft::log::{LogDisk, LogStore};
-use crate::raft::machine::Machine;
+use crate::raft::machine::StateMachine;
 use crate::raft::snapshot::{self, SnapshotDir};
 use crate::raft::time::Clock;
 use crate::raft::view::View;
@@ -101,7 +101,7 @@ impl Fleet {
         }
         let data_dir = DataDir::new(self.dir.path().join(format!("mx{id}")));
         let snapshots = SnapshotDir::open(data_dir.snapshots(), FLEET, None).unwrap();
-        let machine = Machine::open(snapshots).map_err(|error| error.to_string())?;
+        let machine = StateMachine::open(snapshots).map_err(|error| error.to_string())?;
         let (view, space) = (machine.view(), log.space());
         let transport = SimTransport { world: Arc::clone(&self.world), node: id, incarnation };
         let transport = Arc::new(transport);

@@ -14,7 +14,10 @@ use crate::clocks::UnixTime;
 use crate::raft::{Batch, Vote};
 use crate::state::{Command, HostId, Request};
 use crate::transport::wire::{Answer, Ask, Call};
-use crate::transport::{BoxFuture, CallError, Handler, IDLE, Progress, Rest, Tail, Transport};
+use crate::transport::{
+    BoxFuture, CallError, Handler, IDLE_TIMEOUT, IncomingPayload, OutgoingPayload, Progress,
+    Transport,
+};
 
 /// The state that all nodes share.
 #[derive(Default)]
@@ -62,7 +65,7 @@ impl SimTransport {
             (lost, if world.slow { between(5_000, 90_000) } else { between(100, 3_000) })
         };
         if lost {
-            sleep(IDLE).await;
+            sleep(IDLE_TIMEOUT).await;
             return Err(CallError::Broken("the connection timed out".to_owned()));
         }
         sleep(delay).await;
@@ -104,7 +107,7 @@ impl Transport for SimTransport {
         to: HostId,
         _address: &'a str,
         call: Vec<u8>,
-        tail: Tail,
+        tail: OutgoingPayload,
         _: &'a Progress,
     ) -> BoxFuture<'a, Result<Answer, CallError>> {
         Box::pin(async move {
@@ -118,8 +121,8 @@ impl Transport for SimTransport {
             };
             let from = self.node;
             let file = match tail {
-                Tail::File(file) => std::fs::read(file).ok().map(Into::into),
-                Tail::Nothing | Tail::Pieces(_) => None,
+                OutgoingPayload::File(file) => std::fs::read(file).ok().map(Into::into),
+                OutgoingPayload::Nothing | OutgoingPayload::Pieces(_) => None,
             };
             let mut call = Call::decode(&call).map_err(|e| CallError::Broken(e.to_string()))?;
             if let Some(answer) = self.inject(to, &mut call) {
@@ -131,8 +134,9 @@ impl Transport for SimTransport {
                 self.world.lock().promise(from, vote);
             }
             // The callee continues if the caller gives up, as over a real network.
-            let work =
-                tokio::spawn(async move { handler.answer(from, call, Rest::Memory(file)).await });
+            let work = tokio::spawn(async move {
+                handler.answer(from, call, IncomingPayload::Memory(file)).await
+            });
             let answer = work.await.map_err(|e| CallError::Broken(e.to_string()))?;
             let agreed = match &answer {
                 Answer::Vote(response) => response.vote_granted,
@@ -153,7 +157,7 @@ impl Transport for SimTransport {
         })
     }
 
-    fn silence(&self, _node: HostId) -> Option<Duration> {
+    fn time_since_answer(&self, _node: HostId) -> Option<Duration> {
         None
     }
 }

@@ -29,10 +29,10 @@ impl Cluster {
         Self::start_with(config, substitutes).await.inspect(|_| disk.started())
     }
 
-    /// Like [`Cluster::token`] here, followed by [`Cluster::join`] on a new host.
+    /// Like [`Cluster::issue_join_token`] here, followed by [`Cluster::join`] on a new host.
     pub async fn admit(&self, config: &ClusterConfig, name: &str) -> Result<(), JoinError> {
         let node = self.node().map_err(|error| JoinError::Refused(error.to_string()))?;
-        let token = self.token(name, MINUTE, "simulator").await;
+        let token = self.issue_join_token(name, MINUTE, "simulator").await;
         let token = token.map_err(|error| JoinError::Refused(error.to_string()))?;
         let hash = authority::hash(&token.secret);
         let ask = |host, csr| async move {

@@ -23,8 +23,8 @@ use super::{Stream, machine};
 use crate::state::{HostId, NodeAddress};
 use crate::transport::wire::{Answer, Call};
 use crate::transport::{
-    BoxFuture, CallError, Expulsion, Handler, IDLE, PathQuality, Port, Progress, Refusals, Rest,
-    Tail, Transport,
+    BoxFuture, CallError, Expulsion, Handler, IDLE_TIMEOUT, IncomingPayload, NodeEndpoint,
+    OutgoingPayload, PathQuality, Progress, Refusals, Transport,
 };
 
 const KEEP_ALIVE: Duration = Duration::from_secs(1);
@@ -58,7 +58,7 @@ impl Transport for SimPort {
         to: HostId,
         address: &'a str,
         call: Vec<u8>,
-        tail: Tail,
+        tail: OutgoingPayload,
         _: &'a Progress,
     ) -> BoxFuture<'a, Result<Answer, CallError>> {
         Box::pin(async move {
@@ -82,13 +82,13 @@ impl Transport for SimPort {
         self.round_trips.lock().get(&node).copied().unwrap_or_default()
     }
 
-    fn silence(&self, node: HostId) -> Option<Duration> {
+    fn time_since_answer(&self, node: HostId) -> Option<Duration> {
         self.answered.lock().get(&node).map(Instant::elapsed)
     }
 }
 
 /// Greetings, and with them the detection of clones, belong to QUIC.
-impl Port for SimPort {
+impl NodeEndpoint for SimPort {
     fn local_address(&self) -> SocketAddr {
         self.bound
     }
@@ -125,7 +125,7 @@ impl Port for SimPort {
         Box::pin(pending())
     }
 
-    fn path(&self, node: HostId) -> Option<PathQuality> {
+    fn path_quality(&self, node: HostId) -> Option<PathQuality> {
         let round_trip = *self.round_trips.lock().get(&node)?;
         Some(PathQuality { round_trip, sent_packets: 0, lost_packets: 0 })
     }
@@ -145,14 +145,18 @@ impl Port for SimPort {
 
 async fn connect(address: &str) -> io::Result<Box<dyn Stream>> {
     let machine = machine().ok_or(io::ErrorKind::NetworkDown)?;
-    timeout(IDLE, machine.connect(address.parse().map_err(io::Error::other)?)).await?
+    timeout(IDLE_TIMEOUT, machine.connect(address.parse().map_err(io::Error::other)?)).await?
 }
 
-async fn send_call(mut to: impl AsyncWrite + Unpin, call: &[u8], tail: Tail) -> io::Result<()> {
+async fn send_call(
+    mut to: impl AsyncWrite + Unpin,
+    call: &[u8],
+    tail: OutgoingPayload,
+) -> io::Result<()> {
     match tail {
-        Tail::Nothing => write(&mut to, &[call, &[]]).await,
-        Tail::File(path) => write(&mut to, &[call, &std::fs::read(path)?, &[]]).await,
-        Tail::Pieces(mut pieces) => {
+        OutgoingPayload::Nothing => write(&mut to, &[call, &[]]).await,
+        OutgoingPayload::File(path) => write(&mut to, &[call, &std::fs::read(path)?, &[]]).await,
+        OutgoingPayload::Pieces(mut pieces) => {
             write(&mut to, &[call]).await?;
             while let Some(piece) = pieces.recv().await {
                 write(&mut to, &Vec::from_iter(piece.chunks(64 << 10))).await?;
@@ -186,7 +190,7 @@ async fn answer(
             let _ = pieces.send(piece); // the handler may not want more
         }
     };
-    let work = handler.answer(call.from, call, Rest::Simulated(rest));
+    let work = handler.answer(call.from, call, IncomingPayload::Simulated(rest));
     let mut work = pin!(async { tokio::join!(receive, work).1 });
     loop {
         match timeout(KEEP_ALIVE, &mut work).await {
@@ -209,7 +213,7 @@ async fn write(to: &mut (impl AsyncWrite + Unpin), frames: &[&[u8]]) -> io::Resu
 /// The next frame; `None` if it is empty.
 async fn read(from: &mut (impl AsyncRead + Unpin)) -> io::Result<Option<Bytes>> {
     let mut length = [0; size_of::<usize>()];
-    timeout(IDLE, from.read_exact(&mut length)).await??;
+    timeout(IDLE_TIMEOUT, from.read_exact(&mut length)).await??;
     let mut frame = vec![0; usize::from_le_bytes(length)];
     from.read_exact(&mut frame).await?;
     Ok((!frame.is_empty()).then(|| frame.into()))

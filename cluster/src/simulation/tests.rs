@@ -18,8 +18,8 @@ use crate::clocks::UnixTime;
 use crate::duration::SECOND;
 use crate::node::propose::{Forwarder, ProposeError};
 use crate::state::{
-    ClusterCommand, Command, Customer, CustomerCommand, CustomerStatus, HostId, NewHost, Request,
-    Standing, State,
+    ClusterCommand, Command, Customer, CustomerCommand, CustomerStatus, HostId, NewHost,
+    PeerMembership, Request, State,
 };
 
 const FAULTS: Duration = Duration::from_secs(20);
@@ -356,7 +356,7 @@ fn a_node_with_an_old_hosts_table_accepts_new_hosts() {
         change(Command::Cluster(ClusterCommand::Bootstrap { host: host(1), seed: 1 })).await;
         join(2).await;
         join(3).await;
-        fleet.nodes[&3].view.reached(forwarder.view.state().applied_index()).await;
+        fleet.nodes[&3].view.wait_for_index(forwarder.view.state().applied_index()).await;
         fleet.world.lock().cut.extend([(1, 3), (3, 1), (2, 3), (3, 2)]);
         join(4).await;
         join(5).await;
@@ -365,15 +365,15 @@ fn a_node_with_an_old_hosts_table_accepts_new_hosts() {
 
         let partitioned = Arc::clone(&fleet.world.lock().handlers[&3].1);
         assert_eq!(
-            partitioned.confirm(4, [4; 32]).await,
-            Standing::Unknown,
+            partitioned.confirm_membership(4, [4; 32]).await,
+            PeerMembership::Unknown,
             "no host can be asked"
         );
         fleet.heal();
-        assert_eq!(partitioned.confirm(4, [4; 32]).await, Standing::Member);
-        assert_eq!(partitioned.confirm(4, [9; 32]).await, Standing::OtherKey);
-        assert_eq!(partitioned.confirm(5, [5; 32]).await, Standing::Removed);
-        assert_eq!(partitioned.confirm(60_000, [4; 32]).await, Standing::Unknown);
+        assert_eq!(partitioned.confirm_membership(4, [4; 32]).await, PeerMembership::Member);
+        assert_eq!(partitioned.confirm_membership(4, [9; 32]).await, PeerMembership::OtherKey);
+        assert_eq!(partitioned.confirm_membership(5, [5; 32]).await, PeerMembership::Removed);
+        assert_eq!(partitioned.confirm_membership(60_000, [4; 32]).await, PeerMembership::Unknown);
     };
     runtime::seed(1);
     let mut runtime = tokio::runtime::Builder::new_current_thread();

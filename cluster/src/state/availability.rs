@@ -18,7 +18,7 @@ use crate::clocks::UnixTime;
 const DOWNTIMES_MAX: usize = 450;
 /// The shortest loss of the quorum that is recorded. Anything shorter is the remainder of a loss
 /// that is already known, or that ended as recording began.
-const REMAINDER_MIN: Duration = Duration::from_secs(5);
+const QUORUM_LOSS_MIN: Duration = Duration::from_secs(5);
 
 /// A period in which one host or all hosts were lost or failing, or the fleet had no quorum.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
@@ -62,7 +62,7 @@ impl Availability {
     pub(super) fn add_quorum_loss(&mut self, starts_at: UnixTime, ends_at: UnixTime) -> Outcome {
         let known = self.downtimes().filter(|row| row.host.is_none()).filter_map(|row| row.ends_at);
         let starts_at = known.chain(self.since).fold(starts_at, UnixTime::max);
-        if ends_at - starts_at < REMAINDER_MIN {
+        if ends_at - starts_at < QUORUM_LOSS_MIN {
             return Ok(0);
         }
         self.add(None, starts_at, Some(ends_at));
@@ -88,7 +88,11 @@ impl Availability {
     /// Opens and closes downtimes so that exactly the hosts in `out` have an open one. Each item
     /// has a host, or `None` for the whole service, and the time that it took to detect the
     /// failure.
-    fn follow(&mut self, mut out: Vec<(Option<(HostId, String)>, Duration)>, now: UnixTime) {
+    fn update_downtimes(
+        &mut self,
+        mut out: Vec<(Option<(HostId, String)>, Duration)>,
+        now: UnixTime,
+    ) {
         let since = *self.since.get_or_insert(now);
         for row in Arc::make_mut(&mut self.rows).iter_mut().filter(|row| row.ends_at.is_none()) {
             match out.iter().position(|(host, _)| row.host == *host) {
@@ -125,15 +129,17 @@ impl State {
         // The downtime of a lost host is backdated by the silence after which it was declared lost.
         let silence = self.settings.get(settings::host::LOST_AFTER);
         // A host that has joined but never run has reported no hostname, and gets no downtime.
-        let is_awaited =
-            |host: &super::Host| host.outbound.hostname.is_empty() && self.is_out(host.id);
+        let is_awaited = |host: &super::Host| {
+            host.outbound.hostname.is_empty() && self.is_lost_or_failing(host.id)
+        };
         let hosts = self.hosts.iter().filter(|host| !host.is_retired() && !is_awaited(host));
-        let (out, others): (Vec<_>, Vec<_>) = hosts.partition(|host| self.is_out(host.id));
+        let (out, others): (Vec<_>, Vec<_>) =
+            hosts.partition(|host| self.is_lost_or_failing(host.id));
         let delay = |id| self.losses.epoch(id).map_or(Duration::ZERO, |_| silence);
         let out = out.iter().map(|host| (Some((host.id, host.name.clone())), delay(host.id)));
         let service = others.is_empty().then_some((None, Duration::ZERO));
         let out = out.chain(service).collect();
-        self.availability.follow(out, self.request_time);
+        self.availability.update_downtimes(out, self.request_time);
     }
 }
 
@@ -152,19 +158,19 @@ mod tests {
         let (mut table, mx2) =
             (Availability::default(), || vec![(Some((2, "mx2".to_owned())), 30 * MILLISECOND)]);
         assert_eq!(table.part(), None);
-        table.follow(Vec::new(), at_ms(1000));
-        table.follow(mx2(), at_ms(2000));
-        table.follow(mx2(), at_ms(2500));
+        table.update_downtimes(Vec::new(), at_ms(1000));
+        table.update_downtimes(mx2(), at_ms(2000));
+        table.update_downtimes(mx2(), at_ms(2500));
         assert_eq!(spans(&table), [(1970, None)]);
-        table.follow(Vec::new(), at_ms(3000));
-        table.follow(mx2(), at_ms(4000));
+        table.update_downtimes(Vec::new(), at_ms(3000));
+        table.update_downtimes(mx2(), at_ms(4000));
         assert_eq!(spans(&table), [(1970, Some(3000)), (3970, None)]);
     }
 
     #[test]
     fn a_loss_of_the_quorum_is_recorded_once_and_not_before_the_record_began() {
         let mut table = Availability::default();
-        table.follow(Vec::new(), at_ms(1000));
+        table.update_downtimes(Vec::new(), at_ms(1000));
         assert_eq!(table.add_quorum_loss(at_ms(500), at_ms(20_000)), Ok(1));
         assert_eq!(table.add_quorum_loss(at_ms(1500), at_ms(21_000)), Ok(0));
         assert_eq!(spans(&table), [(1000, Some(20_000))]);
@@ -173,7 +179,7 @@ mod tests {
     #[test]
     fn the_record_begins_after_the_downtimes_that_were_deleted() {
         let mut table = Availability::default();
-        table.follow(vec![(Some((2, "mx2".to_owned())), 30 * MILLISECOND)], EPOCH);
+        table.update_downtimes(vec![(Some((2, "mx2".to_owned())), 30 * MILLISECOND)], EPOCH);
         for start in (1..=DOWNTIMES_MAX as u64).map(|number| UnixTime::from_secs(number * 10)) {
             table.add_quorum_loss(start, start + 6 * SECOND).unwrap();
         }

@@ -16,13 +16,13 @@ pub struct DkimKey {
     /// The public key, as a `SubjectPublicKeyInfo` in DER.
     pub public: Vec<u8>,
     /// The private key as PKCS #8 in DER, sealed by [`crate::Cluster::seal`] for
-    /// [`DkimKey::ABOUT`].
+    /// [`DkimKey::SEAL_CONTEXT`].
     pub sealed: Vec<u8>,
 }
 
 impl DkimKey {
     /// The associated data with which the private key is sealed.
-    pub const ABOUT: &[u8] = b"DKIM key";
+    pub const SEAL_CONTEXT: &[u8] = b"DKIM key";
 
     /// Makes this the fleet's DKIM key if `replaces` is the present selector. If two hosts create a
     /// key at the same time, only the first key takes effect.

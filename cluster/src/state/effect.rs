@@ -3,7 +3,8 @@
 
 use super::{
     Command, CommandError, CustomerCommand, DomainChange, DomainCommand, HostCommand,
-    IncidentCommand, RecipientsCommand, Request, SettingCommand, State, check_row, settings,
+    IncidentCommand, RecipientsCommand, Request, SettingCommand, State, check_row_version,
+    settings,
 };
 
 impl State {
@@ -19,17 +20,17 @@ impl State {
 
     /// Returns whether `request` is new, would succeed and would change nothing. A retried request
     /// never counts, because it must get its original outcome.
-    pub fn is_needless(&self, request: &Request) -> bool {
+    pub fn is_no_op(&self, request: &Request) -> bool {
         self.is_in_effect(&request.command)
             && !self.knows_request(request.id)
-            && check_row(self, request.expected_version, &request.command).is_ok()
+            && check_row_version(self, request.expected_version, &request.command).is_ok()
     }
 
     /// Returns whether the state already has the values that `command` would set. Returns `false`
     /// for commands that set no value.
     pub fn is_in_effect(&self, command: &Command) -> bool {
         match command {
-            Command::Customer(command) => customer_has(self, command),
+            Command::Customer(command) => is_customer_command_in_effect(self, command),
             Command::Domain(DomainCommand::Set { name, change }) => {
                 self.domains.get(name).is_some() && *change == DomainChange::default()
             }
@@ -61,7 +62,7 @@ impl State {
     }
 }
 
-fn customer_has(state: &State, command: &CustomerCommand) -> bool {
+fn is_customer_command_in_effect(state: &State, command: &CustomerCommand) -> bool {
     match command {
         CustomerCommand::Set { id, name, contacts } => state.customers.get(id).is_some_and(|row| {
             name.as_ref().is_none_or(|name| *name == row.name)

@@ -58,7 +58,7 @@ impl Losses {
 impl State {
     /// Returns the epoch of the loss of `host`, even after its removal, until its disk has
     /// returned. Hosts that were lost together with the quorum have epoch 0.
-    pub fn loss(&self, host: HostId) -> Option<u64> {
+    pub fn loss_epoch(&self, host: HostId) -> Option<u64> {
         let has_returned = self.losses.successors.contains_key(&host);
         let is_lost = self.hosts.presence(host) == Presence::RemovedLost && !has_returned;
         self.losses.epoch(host).or(is_lost.then_some(0))

@@ -74,8 +74,8 @@ pub use customers::{Customer, CustomerCommand, CustomerStatus, Customers};
 pub use dkim::DkimKey;
 pub use domains::{
     Claim, Domain, DomainChange, DomainCommand, DomainOptions, Domains, Extension, Extensions,
-    MtaStsMode, NoExtension, OptionValue, OutageRecipients, Proof, ReturnPath, Score, SenderRules,
-    SmtpOptions, Verify, address_of_key, recipient_key, wildcard_parent,
+    MtaStsMode, OptionValue, OutageRecipients, ParseExtensionsError, Proof, ReturnPath, Score,
+    SenderRules, SmtpOptions, Verify, address_of_key, recipient_key, wildcard_parent,
 };
 pub use error::{CommandError, Outcome};
 pub use failover::{FailoverCommand, FailoverWait, FailoversView, Health};
@@ -84,17 +84,17 @@ pub use hosts::{
     Announcement, ClusterCommand, Drain, Host, HostCommand, HostState, Hosts, MovedName, NewHost,
     NodeAddress, NodeAddressError, Outbound, Presence, Resealed,
 };
-pub(crate) use hosts::{Hash, Standing, TOKEN_LIFE_MAX};
+pub(crate) use hosts::{Hash, PeerMembership, TOKEN_LIFE_MAX};
 pub use incidents::{
     Cause, Detour, Finding, Incident, IncidentCommand, IncidentNotifications, IncidentsView,
-    MaintenanceWindow, OUTAGE_DAYS, Outage, OutagesView, OwnReport, ProblemKind, ServerProblem,
-    ServerReport, WaitedMail,
+    MaintenanceWindow, OUTAGE_RETENTION_DAYS, Outage, OutagesView, OwnReport, ProblemKind,
+    ServerProblem, ServerReport, WaitedMail,
 };
 pub use links::{LinkCommand, LinkRequest, LinksView};
 pub use losses::{LossCommand, Losses};
 pub use migrations::{
     Migration, MigrationCommand, MigrationMail, MigrationStage, MigrationStep, MigrationsView,
-    Need, NotificationResult, Notified, Survey, SurveyRow,
+    MxChangeNeed, NotificationResult, Notified, Survey, SurveyRow,
 };
 pub use mta_sts::{MtaStsCommand, MtaStsPolicy, MtaStsView, MtaStsWait};
 pub use names::{
@@ -121,7 +121,7 @@ use settings::ConfiguredFilters;
 pub use settings::{SettingCommand, Settings};
 pub use size::{Size, parse_size};
 pub use sources::{SourceCommand, SourceRow, Sources};
-pub use text::{domain_of, is_host_name, some_of};
+pub use text::{abbreviated_list, domain_of, is_host_name};
 pub use trace_log::{Tenure, TraceLogCommand, TraceLogView};
 
 /// The number that identifies a host in the tables, in Raft, and in queue IDs, which have 16 bits
@@ -135,7 +135,7 @@ pub struct State {
     domains: Domains,
     sources: Sources,
     recipient_lists: recipients::RecipientLists,
-    answers: recipients::CalloutResults,
+    answers: recipients::CalloutCache,
     known: recipients::KnownRecipients,
     blacklist: Blacklist,
     senders: Senders,
@@ -196,7 +196,7 @@ impl State {
     /// another command is refused.
     pub fn apply(&mut self, index: u64, request: &Request) -> Outcome {
         self.applied_index = index;
-        if let Some(outcome) = self.requests.answer(request) {
+        if let Some(outcome) = self.requests.answer_retry(request) {
             return outcome;
         }
         self.request_time = request.at;
@@ -210,7 +210,7 @@ impl State {
             let outcome = self
                 .hosts
                 .check_version(request.command.since())
-                .and_then(|()| check_row(self, request.expected_version, &request.command))
+                .and_then(|()| check_row_version(self, request.expected_version, &request.command))
                 .and_then(|()| self.change(index, &request.command))
                 .map_err(CommandError::clipped);
             self.blacklist.forget_domains(std::mem::take(&mut self.ended));
@@ -254,7 +254,7 @@ impl State {
             Command::Setting(command) => {
                 let published_tlsa = self.certificates().publishes_tlsa();
                 let changed = command.apply(self, at)?;
-                self.read_settings();
+                self.derive_from_settings();
                 self.remember_authserv_ids();
                 certificates::tlsa_setting_changed(self, published_tlsa);
                 Ok(changed)
@@ -356,7 +356,7 @@ impl State {
     }
 
     /// Recomputes the fields that are derived from the settings.
-    fn read_settings(&mut self) {
+    fn derive_from_settings(&mut self) {
         self.default_policy = DefaultPolicy::of(&self.settings);
         self.filters = ConfiguredFilters::of(&self.settings);
         self.domains.budgets.read_settings(&self.settings);
@@ -457,7 +457,11 @@ impl State {
 }
 
 /// Fails if the row that `command` changes no longer has the version that the operator has read.
-fn check_row(state: &State, expected: Option<u64>, command: &Command) -> Result<(), CommandError> {
+fn check_row_version(
+    state: &State,
+    expected: Option<u64>,
+    command: &Command,
+) -> Result<(), CommandError> {
     let Some(expected) = expected else { return Ok(()) };
     let row = command.row().ok_or_else(|| {
         CommandError::invalid("an expected version is not possible with this command")

@@ -97,7 +97,7 @@ pub(crate) enum Part {
 impl Part {
     /// Returns the part without the error texts of refused requests, whose wording may differ
     /// between versions of mxfleet.
-    pub(crate) fn without_reasons(mut self) -> Self {
+    pub(crate) fn without_error_texts(mut self) -> Self {
         let forget = |record: &mut AuditRecord| record.refused.iter_mut().for_each(String::clear);
         match &mut self {
             Self::Requests(requests) => requests.iter_mut().for_each(AppliedRequest::forget_reason),
@@ -175,7 +175,7 @@ impl State {
                 self.clock = clock;
                 self.applied_index = applied_index;
                 self.settings = settings;
-                self.read_settings();
+                self.derive_from_settings();
                 self.hosts = hosts;
             }
             Part::Customers(rows) => self.customers.restore(rows),

@@ -10,9 +10,9 @@ use super::{State, wildcard_parent};
 
 /// The delimiters of address extensions that are also common within names: `mary-ann` need not be
 /// `mary`.
-const AMBIGUOUS: &str = "-._";
+const AMBIGUOUS_DELIMITERS: &str = "-._";
 /// The punctuation that can surround an address in an SMTP reply or a header field.
-const BORDERS: &str = "<>()[],;:";
+const ADDRESS_SEPARATORS: &str = "<>()[],;:";
 
 /// A matcher for all spellings of one mailbox: in any letter case, with or without quotes, with any
 /// extension, and in any alias domain.
@@ -30,7 +30,7 @@ pub struct Person {
 impl State {
     /// Returns the canonical form of `address`: in lowercase, without quotes or extension, and with
     /// an alias domain resolved.
-    pub fn mailbox_of(&self, address: &str) -> String {
+    pub fn canonical_mailbox(&self, address: &str) -> String {
         let (local, domain) = split(address, &self.person_delimiters());
         let domain = idna::domain_to_ascii(&domain).unwrap_or(domain);
         let target = self.row_of(&domain).and_then(|row| row.alias_of());
@@ -39,7 +39,7 @@ impl State {
 
     /// Returns a matcher for all spellings of `address`.
     pub fn person(&self, address: &str) -> Person {
-        let (local, domain) = split(&self.mailbox_of(address), "");
+        let (local, domain) = split(&self.canonical_mailbox(address), "");
         let names = self.domains.aliases_of(&domain).into_iter().chain([domain.as_str()]);
         Person {
             domains: names
@@ -53,13 +53,14 @@ impl State {
     /// Returns the delimiters that begin an address extension. `+` is always included, because
     /// senders use it regardless of the fleet's setting.
     fn person_delimiters(&self) -> String {
-        self.settings.get(recipient::DELIMITER).replace(|c| AMBIGUOUS.contains(c), "") + "+"
+        self.settings.get(recipient::DELIMITER).replace(|c| AMBIGUOUS_DELIMITERS.contains(c), "")
+            + "+"
     }
 }
 
 impl Person {
     /// Returns whether `address` is a spelling of the person's address.
-    pub fn has(&self, address: &str) -> bool {
+    pub fn has_address(&self, address: &str) -> bool {
         let (local, domain) = split(address, &self.delimiters);
         let matches = |name: &String| match wildcard_parent(name) {
             Some(parent) => domain.strip_suffix(parent).is_some_and(|rest| rest.ends_with('.')),
@@ -72,22 +73,22 @@ impl Person {
     /// in a Message-ID.
     pub fn is_named_in(&self, text: &str) -> bool {
         Self::addresses_in(text).any(|word| {
-            let word = plain(word);
+            let word = lowercase_unquoted(word);
             let starts = self.locals.iter().flat_map(|local| word.match_indices(local.as_str()));
-            starts.filter_map(|(at, _)| word.get(at..)).any(|end| self.has(end))
+            starts.filter_map(|(at, _)| word.get(at..)).any(|end| self.has_address(end))
         })
     }
 
     /// Returns whether `text` may contain one of the person's addresses. This quick test for large
     /// texts has no false negatives.
     pub fn may_be_in(&self, text: &str) -> bool {
-        let text = plain(text);
+        let text = lowercase_unquoted(text);
         self.locals.iter().any(|local| text.contains(local.as_str()))
     }
 
     /// Returns the words of `text` that may be email addresses.
     pub fn addresses_in(text: &str) -> impl Iterator<Item = &str> {
-        let words = text.split(|c: char| c.is_whitespace() || BORDERS.contains(c));
+        let words = text.split(|c: char| c.is_whitespace() || ADDRESS_SEPARATORS.contains(c));
         words
             .filter(|word| word.contains('@'))
             .map(|word| word.trim_end_matches(|c: char| !c.is_alphanumeric()))
@@ -99,7 +100,7 @@ impl Person {
 }
 
 /// Returns `text` in lowercase, without double quotes and backslashes.
-fn plain(text: &str) -> String {
+fn lowercase_unquoted(text: &str) -> String {
     let text = text.replace(['"', '\\'], "");
     if text.is_ascii() {
         text.to_ascii_lowercase()
@@ -110,7 +111,7 @@ fn plain(text: &str) -> String {
 
 /// Splits an address into its local part without the extension, and its domain, both in lowercase.
 fn split(address: &str, delimiters: &str) -> (String, String) {
-    let address = plain(address);
+    let address = lowercase_unquoted(address);
     let (local, domain) = address.rsplit_once('@').unwrap_or((&address, ""));
     let mailbox = local.split(|c| delimiters.contains(c)).next().filter(|start| !start.is_empty());
     (mailbox.unwrap_or(local).to_owned(), domain.trim_end_matches('.').to_owned())
@@ -133,12 +134,14 @@ mod tests {
             for other in spellings {
                 let reply = format!("550 '{other}'... unknown");
                 assert!(
-                    person.has(other) && person.is_named_in(&reply) && person.may_be_in(&reply)
+                    person.has_address(other)
+                        && person.is_named_in(&reply)
+                        && person.may_be_in(&reply)
                 );
-                assert_eq!(state.mailbox_of(given), state.mailbox_of(other));
+                assert_eq!(state.canonical_mailbox(given), state.canonical_mailbox(other));
             }
             for other in ["j\u{f6}rg-ann@b\u{fc}cher.test", "j\u{f6}rg@x.b\u{fc}cher.test"] {
-                assert!(!person.has(other) && !person.is_named_in(other), "{other}");
+                assert!(!person.has_address(other) && !person.is_named_in(other), "{other}");
             }
         }
     }

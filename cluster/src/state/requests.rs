@@ -48,7 +48,7 @@ impl Requests {
 
     /// Returns the original outcome if `request` is a retry, an error if its ID was used for
     /// another command, and `None` if it is new.
-    pub(super) fn answer(&self, request: &Request) -> Option<Outcome> {
+    pub(super) fn answer_retry(&self, request: &Request) -> Option<Outcome> {
         let decided = &self.outcomes.get(&request.id)?.value;
         if decided.digest == digest(&request.command) {
             return Some(decided.outcome.clone());
@@ -59,7 +59,7 @@ impl Requests {
         )))
     }
 
-    /// Records the outcome of a new request, for which [`Self::answer`] returned `None`.
+    /// Records the outcome of a new request, for which [`Self::answer_retry`] returned `None`.
     pub(super) fn record(&mut self, request: &Request, index: u64, outcome: &Outcome) {
         let (id, digest) = (request.id, digest(&request.command));
         self.outcomes.put(id, index, Decided { digest, outcome: outcome.clone() });

@@ -194,7 +194,7 @@ fn parse_mx_of(text: &str) -> Result<Route, RouteError> {
 
 impl TlsPolicy {
     /// Returns whether the policy requires a valid server certificate.
-    pub fn verifies(&self) -> bool {
+    pub fn verifies_certificate(&self) -> bool {
         match self {
             Self::Opportunistic | Self::Encrypt => false,
             Self::Require | Self::Pinned(_) => true,
@@ -220,7 +220,7 @@ fn parse_server(text: &str, preference: u16) -> Result<Server, RouteError> {
 
 impl Route {
     /// Formats the route as a command-line option: `--route` or `--alias-of` with its value.
-    pub(super) fn as_option(&self) -> String {
+    pub(super) fn to_cli_option(&self) -> String {
         match self {
             Self::Alias(target) => format!("--alias-of {target}"),
             Self::Servers(_) | Self::Mx | Self::MxOf { .. } => format!("--route {self}"),

@@ -29,10 +29,10 @@ impl State {
     pub(crate) fn visit_secrets(&mut self, visit: &mut dyn FnMut(&[u8], &mut Vec<u8>)) {
         self.certificates.visit_secrets(visit);
         for key in self.return_paths.keys_mut() {
-            visit(&ReturnKey::about(key.number), &mut key.sealed);
+            visit(&ReturnKey::seal_context(key.number), &mut key.sealed);
         }
         if let Some(key) = &mut self.dkim_key {
-            visit(DkimKey::ABOUT, &mut Arc::make_mut(key).sealed);
+            visit(DkimKey::SEAL_CONTEXT, &mut Arc::make_mut(key).sealed);
         }
     }
 }
@@ -66,8 +66,11 @@ mod tests {
         state.visit_secrets(&mut |about, sealed| *sealed = about.to_vec());
         let found = state.sealed_secrets();
         let about: Vec<&[u8]> = found.iter().map(|secret| secret.about.as_slice()).collect();
-        let keys = [2, 1].map(ReturnKey::about);
-        assert_eq!(about, [b"mx-a.relay.test".as_slice(), &keys[0], &keys[1], DkimKey::ABOUT]);
+        let keys = [2, 1].map(ReturnKey::seal_context);
+        assert_eq!(
+            about,
+            [b"mx-a.relay.test".as_slice(), &keys[0], &keys[1], DkimKey::SEAL_CONTEXT]
+        );
         assert!(found.iter().all(|secret| secret.sealed == secret.about));
     }
 }

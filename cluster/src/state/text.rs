@@ -4,7 +4,7 @@
 pub(super) const ADDRESS_BYTES_MAX: usize = 320;
 
 /// The most customers that an error message lists by ID.
-const SHOWN_MAX: usize = 10;
+const CUSTOMERS_SHOWN_MAX: usize = 10;
 const HOST_BYTES_MAX: usize = 253;
 
 /// Returns whether `text` is a host name: labels of letters, digits, hyphens and underscores. The
@@ -36,12 +36,12 @@ pub(super) fn clip(text: &str, max: usize) -> &str {
 }
 
 /// Formats a number of customers, as in `1 customer` or `7 customers`.
-pub(super) fn counted(customers: usize) -> String {
+pub(super) fn format_customer_count(customers: usize) -> String {
     if customers == 1 { "1 customer".to_owned() } else { format!("{customers} customers") }
 }
 
 /// Joins the first ten `customers` with commas, and appends `...` if there are more.
-pub fn some_of(customers: &[&str]) -> String {
-    let shown = customers.iter().take(SHOWN_MAX).copied().collect::<Vec<_>>().join(", ");
-    if customers.len() > SHOWN_MAX { format!("{shown}, ...") } else { shown }
+pub fn abbreviated_list(customers: &[&str]) -> String {
+    let shown = customers.iter().take(CUSTOMERS_SHOWN_MAX).copied().collect::<Vec<_>>().join(", ");
+    if customers.len() > CUSTOMERS_SHOWN_MAX { format!("{shown}, ...") } else { shown }
 }

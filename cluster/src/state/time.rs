@@ -9,14 +9,14 @@ use crate::clocks::UnixTime;
 
 /// How much older than an earlier request a request must be to show that the fleet's time was set
 /// back. The leader lets the time of a request differ from its own by five minutes at most.
-const SET_BACK_MIN: Duration = Duration::from_mins(15);
+const CLOCK_SET_BACK_MIN: Duration = Duration::from_mins(15);
 
 impl State {
     /// Advances the state's clock to the time of a request. The clock goes backward only if the
     /// fleet's time was set back.
     pub(super) fn set_clock(&mut self, now: UnixTime) {
         let before = self.clock;
-        if now + SET_BACK_MIN > before {
+        if now + CLOCK_SET_BACK_MIN > before {
             self.clock = before.max(now);
             return;
         }
@@ -56,7 +56,7 @@ impl State {
 
     /// Returns the automatic commands that are due at `now` and would succeed, such as the
     /// retirement of a drained host.
-    pub fn due(&self, now: UnixTime) -> Vec<Command> {
+    pub fn due_commands(&self, now: UnixTime) -> Vec<Command> {
         let mut future = self.clone();
         future.clock = self.clock.max(now);
         let commands = migrations::due(self, now)

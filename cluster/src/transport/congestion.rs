@@ -23,29 +23,32 @@ const BURST_BYTES: u64 = 12_000;
 const INITIAL_WINDOW: u64 = 1 << 20;
 
 /// Creates the congestion controller of each connection.
-pub(super) struct Factory;
+pub(super) struct TolerantCubicFactory;
 
-impl ControllerFactory for Factory {
+impl ControllerFactory for TolerantCubicFactory {
     fn build(self: Arc<Self>, now: Instant, mtu: u16) -> Box<dyn Controller> {
         let mut config = CubicConfig::default();
         config.initial_window(INITIAL_WINDOW);
-        Box::new(TolerantCubic { cubic: Arc::new(config).build(now, mtu), loss: Loss::default() })
+        Box::new(TolerantCubic {
+            cubic: Arc::new(config).build(now, mtu),
+            loss: LossBucket::default(),
+        })
     }
 }
 
 /// A leaky bucket that detects congestion: lost bytes fill it, and acknowledged bytes drain it.
 #[derive(Debug, Clone, Copy, Default)]
-struct Loss {
+struct LossBucket {
     excess_bytes: u64,
 }
 
-impl Loss {
+impl LossBucket {
     fn acknowledged(&mut self, bytes: u64) {
         self.excess_bytes = self.excess_bytes.saturating_sub(bytes * RANDOM_LOSS_PERCENT / 100);
     }
 
     /// Records lost bytes, and returns whether the loss is high enough to indicate congestion.
-    fn lost(&mut self, bytes: u64) -> bool {
+    fn record_loss(&mut self, bytes: u64) -> bool {
         self.excess_bytes += bytes;
         let overflows = self.excess_bytes > BURST_BYTES;
         if overflows {
@@ -57,7 +60,7 @@ impl Loss {
 
 struct TolerantCubic {
     cubic: Box<dyn Controller>,
-    loss: Loss,
+    loss: LossBucket,
 }
 
 impl Controller for TolerantCubic {
@@ -81,7 +84,7 @@ impl Controller for TolerantCubic {
         lost_bytes: u64,
     ) {
         // An event without lost bytes is a router's explicit congestion notification (RFC 3168).
-        if lost_bytes == 0 || self.loss.lost(lost_bytes) {
+        if lost_bytes == 0 || self.loss.record_loss(lost_bytes) {
             self.cubic.on_congestion_event(now, sent, persists, lost_bytes);
         }
     }
@@ -113,10 +116,10 @@ mod tests {
 
     /// Whether it is congestion if this many packets in a row are lost, of every two hundred.
     fn is_congestion(lost: u64) -> bool {
-        let mut loss = Loss::default();
+        let mut loss = LossBucket::default();
         (0..100).any(|_| {
             loss.acknowledged((200 - lost) * 1400);
-            (0..lost).any(|_| loss.lost(1400))
+            (0..lost).any(|_| loss.record_loss(1400))
         })
     }
 

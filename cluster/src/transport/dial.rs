@@ -51,7 +51,8 @@ impl Dialer {
         name: &str,
         addresses: Vec<NodeAddress>,
     ) -> Result<Connection, String> {
-        first_of(addresses.into_iter().map(|at| self.clone().dial_one(name.to_owned(), at))).await
+        race_attempts(addresses.into_iter().map(|at| self.clone().dial_one(name.to_owned(), at)))
+            .await
     }
 
     async fn dial_one(self, name: String, address: NodeAddress) -> Result<Connection, String> {
@@ -70,13 +71,13 @@ impl Dialer {
             let (dialer, name) = (self.clone(), name.clone());
             async move { connect(&dialer.endpoint, dialer.config, address, &name).await }
         };
-        first_of(addresses.into_iter().map(attempt)).await
+        race_attempts(addresses.into_iter().map(attempt)).await
     }
 }
 
 /// Runs connection attempts with staggered starts. Returns the first connection, or the errors of
 /// all attempts.
-async fn first_of<F>(attempts: impl Iterator<Item = F>) -> Result<Connection, String>
+async fn race_attempts<F>(attempts: impl Iterator<Item = F>) -> Result<Connection, String>
 where
     F: Future<Output = Result<Connection, String>> + Send + 'static,
 {

@@ -16,7 +16,10 @@ use super::refusals::Refusals;
 use super::serve::Server;
 use super::tls::{Credentials, TlsError};
 use super::wire::Answer;
-use super::{BoxFuture, CallError, Handler, PathQuality, Port, Progress, Roster, Tail, Transport};
+use super::{
+    BoxFuture, CallError, Handler, NodeEndpoint, OutgoingPayload, PathQuality, Progress, Roster,
+    Transport,
+};
 use crate::state::{HostId, NodeAddress};
 use crate::timers;
 
@@ -67,10 +70,10 @@ impl QuicEndpoint {
         let EndpointConfig { node, listen, advertise, resolver, segmentation_offload } = config;
         let failed = |source| EndpointError::Listen { address: listen, source };
         let transport = transport_config(segmentation_offload);
-        let mut server = ServerConfig::with_crypto(Arc::new(credentials.server()?));
+        let mut server = ServerConfig::with_crypto(Arc::new(credentials.server_config()?));
         server.transport_config(Arc::clone(&transport)).max_incoming(INCOMING_MAX).migration(false);
         let mut client =
-            quinn::ClientConfig::new(Arc::new(credentials.client(Arc::clone(&roster))?));
+            quinn::ClientConfig::new(Arc::new(credentials.client_config(Arc::clone(&roster))?));
         client.transport_config(transport);
         // The key for QUIC's stateless resets survives restarts, so peers notice a restart at once
         // instead of timing out.
@@ -95,7 +98,7 @@ impl QuicEndpoint {
     }
 }
 
-impl Port for QuicEndpoint {
+impl NodeEndpoint for QuicEndpoint {
     fn local_address(&self) -> SocketAddr {
         self.bound
     }
@@ -129,8 +132,8 @@ impl Port for QuicEndpoint {
         Box::pin(self.greeter.expulsion.wait())
     }
 
-    fn path(&self, node: HostId) -> Option<PathQuality> {
-        self.links.path(node)
+    fn path_quality(&self, node: HostId) -> Option<PathQuality> {
+        self.links.path_quality(node)
     }
 
     fn received_bytes(&self) -> u64 {
@@ -145,7 +148,7 @@ impl Port for QuicEndpoint {
         Box::pin(async {
             self.endpoint.close(VarInt::from_u32(0), b"closed");
             // The wait is bounded: peers that miss the close will notice it by their idle timeout.
-            let _ = tokio::time::timeout(timers::ANSWER, self.endpoint.wait_idle()).await;
+            let _ = tokio::time::timeout(timers::ANSWER_TIMEOUT, self.endpoint.wait_idle()).await;
         })
     }
 }
@@ -166,7 +169,7 @@ impl Transport for QuicEndpoint {
         to: HostId,
         address: &'a str,
         call: Vec<u8>,
-        tail: Tail,
+        tail: OutgoingPayload,
         progress: &'a Progress,
     ) -> BoxFuture<'a, Result<Answer, CallError>> {
         Box::pin(self.links.call(to, address, call, tail, progress))
@@ -176,7 +179,7 @@ impl Transport for QuicEndpoint {
         self.links.round_trip(node)
     }
 
-    fn silence(&self, node: HostId) -> Option<Duration> {
-        self.links.silence(node)
+    fn time_since_answer(&self, node: HostId) -> Option<Duration> {
+        self.links.time_since_answer(node)
     }
 }

@@ -13,11 +13,11 @@ use quinn::{Connection, ConnectionError, ReadToEndError, RecvStream, SendStream}
 use tokio::sync::SetOnce;
 use tokio::time::{Instant, timeout};
 
-use super::addresses::Addresses;
+use super::addresses::PeerAddresses;
 use super::parameters::HOST_WINDOW;
-use super::processes::{Admitted, Process, Processes};
-use super::refusals::{Reason, Refusals, Violation};
-use super::wire::{CLONE, Hello, REMOVED};
+use super::processes::{AdmissionDecision, Process, Processes};
+use super::refusals::{RefusalReason, Refusals, Violation};
+use super::wire::{CLOSE_CLONE, CLOSE_REMOVED, Hello};
 use crate::codec::{self, CodecError, Kind};
 use crate::random::random_id;
 use crate::state::{HostId, NodeAddress};
@@ -55,7 +55,7 @@ pub(super) struct Greeter {
     started: Instant,
     advertised: String,
     pub(super) processes: Processes,
-    addresses: Mutex<Addresses>,
+    addresses: Mutex<PeerAddresses>,
     pub(super) refusals: Refusals,
     pub(super) expulsion: SetOnce<Expulsion>,
 }
@@ -105,12 +105,12 @@ impl Greeter {
     /// Returns the addresses to try for a host, most likely first. `listed` is its address in the
     /// hosts table.
     pub(super) fn addresses_of(&self, node: HostId, listed: &str) -> Vec<NodeAddress> {
-        self.addresses.lock().of(node, listed)
+        self.addresses.lock().candidates(node, listed)
     }
 
     /// Returns whether the last greeting of any host came from this IP address.
-    pub(super) fn knows(&self, ip: IpAddr) -> bool {
-        self.addresses.lock().has(ip)
+    pub(super) fn is_peer_address(&self, ip: IpAddr) -> bool {
+        self.addresses.lock().has_source(ip)
     }
 
     async fn exchange(
@@ -143,15 +143,17 @@ impl Greeter {
     fn note_close(&self, error: &ConnectionError) {
         let ConnectionError::ApplicationClosed(close) = error else { return };
         let expulsion = match close.error_code {
-            code if code == REMOVED => Expulsion::Removed,
-            code if code == CLONE => Expulsion::CloneOf(close.reason.escape_ascii().to_string()),
+            code if code == CLOSE_REMOVED => Expulsion::Removed,
+            code if code == CLOSE_CLONE => {
+                Expulsion::CloneOf(close.reason.escape_ascii().to_string())
+            }
             _ => return,
         };
         let _ = self.expulsion.set(expulsion); // keeps the first reason
     }
 
     async fn send(&self, mut stream: SendStream) -> Result<(), GreetingError> {
-        let own = |node| (node, self.addresses.lock().own(node));
+        let own = |node| (node, self.addresses.lock().seen_directly(node));
         let hello = Hello {
             process: self.process,
             uptime_ms: self.uptime_ms(),
@@ -180,35 +182,43 @@ impl Greeter {
             // A starting process calls its own host's address to detect clones. Of two processes,
             // the older refuses the younger.
             let is_clone = new.id != self.process && new.started_ms > 0;
-            return if is_clone { Err(self.refuse(node, &new, &self.advertised)) } else { Ok(()) };
+            return if is_clone {
+                Err(self.refuse_clone(node, &new, &self.advertised))
+            } else {
+                Ok(())
+            };
         }
         match self.processes.admit(node, &new).await {
-            Admitted::Yes => {}
-            Admitted::InPlaceOf(clone) => drop(self.refuse(node, &clone, &new.address.to_string())),
-            Admitted::CloneOf(at) => return Err(self.refuse(node, &new, &at.to_string())),
-            Admitted::Ended => return Err(closed("its process has ended")),
+            AdmissionDecision::Yes => {}
+            AdmissionDecision::InPlaceOf(clone) => {
+                drop(self.refuse_clone(node, &clone, &new.address.to_string()))
+            }
+            AdmissionDecision::CloneOf(at) => {
+                return Err(self.refuse_clone(node, &new, &at.to_string()));
+            }
+            AdmissionDecision::Ended => return Err(closed("its process has ended")),
         }
         let mut addresses = self.addresses.lock();
-        addresses.saw(node, &hello.advertised, new.address);
+        addresses.record_greeting(node, &hello.advertised, new.address);
         for (peer, seen) in
             hello.peers.iter().filter(|(peer, _)| *peer != node && *peer != self.node)
         {
-            addresses.report(*peer, seen);
+            addresses.record_reported(*peer, seen);
         }
         Ok(())
     }
 
     /// Closes the connections with `clone`, a copy of the process at the address `original`. The
     /// close code makes the clone stop.
-    fn refuse(&self, node: HostId, clone: &Process, original: &str) -> GreetingError {
-        self.refusals.count(Reason::Clone);
+    fn refuse_clone(&self, node: HostId, clone: &Process, original: &str) -> GreetingError {
+        self.refusals.count(RefusalReason::Clone);
         tracing::error!(
             host_id = node,
             clone = %clone.address,
             %original,
             "a clone of a host was refused: two processes run with the same identity"
         );
-        clone.close(CLONE, original);
+        clone.close(CLOSE_CLONE, original);
         closed("it is a clone")
     }
 

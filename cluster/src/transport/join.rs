@@ -43,7 +43,7 @@ pub(crate) async fn join(
     host: &NewHost,
     csr: &[u8],
 ) -> Result<JoinResponse, JoinError> {
-    let mut config = ClientConfig::new(Arc::new(tls::joining(fingerprint)?));
+    let mut config = ClientConfig::new(Arc::new(tls::join_client_config(fingerprint)?));
     config.transport_config(transport_config(true));
     let any: SocketAddr = if address.is_ipv4() {
         (std::net::Ipv4Addr::UNSPECIFIED, 0).into()

@@ -15,10 +15,10 @@ use tokio::time::{Instant, sleep, timeout, timeout_at};
 
 use super::dial::Dialer;
 use super::greeting::{Greeter, GreetingError};
-use super::path::{Meter, PathQuality, Totals};
+use super::path::{PathCounters, PathMeter, PathQuality};
 use super::progress::{Progress, REPORT_EVERY};
 use super::wire::Answer;
-use super::{CallError, Tail};
+use super::{CallError, OutgoingPayload};
 use crate::identity::authority::node_name;
 use crate::state::HostId;
 use crate::ticks::tick;
@@ -33,21 +33,21 @@ const URGENT_BYTES_MAX: usize = 16 << 10;
 /// How often the round-trip time and packet loss of a connection are sampled.
 const SAMPLE_EVERY: Duration = Duration::from_secs(1);
 
-type Connected = Option<Result<Connection, String>>;
+type ConnectResult = Option<Result<Connection, String>>;
 
 /// The state of the connection to one peer.
-enum Slot {
+enum LinkState {
     Down,
-    Connecting(watch::Receiver<Connected>),
+    Connecting(watch::Receiver<ConnectResult>),
     Up(Connection),
 }
 
 struct Link {
-    slot: Mutex<(String, Slot)>,
+    slot: Mutex<(String, LinkState)>,
     /// When the peer last answered, in milliseconds since the creation of [`Links`], plus 1; 0
     /// means never.
     answered: AtomicU64,
-    meter: Mutex<Meter>,
+    meter: Mutex<PathMeter>,
 }
 
 /// The outgoing connections to all peers.
@@ -79,7 +79,7 @@ impl Links {
     fn link(&self, to: HostId) -> Arc<Link> {
         let mut links = self.links.lock();
         Arc::clone(links.entry(to).or_insert_with(|| {
-            let slot = Mutex::new((String::new(), Slot::Down));
+            let slot = Mutex::new((String::new(), LinkState::Down));
             Arc::new(Link { slot, answered: AtomicU64::new(0), meter: Mutex::default() })
         }))
     }
@@ -93,7 +93,7 @@ impl Links {
         Ok(())
     }
 
-    pub(super) fn silence(&self, node: HostId) -> Option<Duration> {
+    pub(super) fn time_since_answer(&self, node: HostId) -> Option<Duration> {
         let links = self.links.lock();
         let answered = links.get(&node)?.answered.load(Ordering::Relaxed).checked_sub(1)?;
         Some(Duration::from_millis(self.now_ms().saturating_sub(answered)))
@@ -103,7 +103,7 @@ impl Links {
         self.established(node).map_or(Duration::ZERO, |connection| connection.rtt())
     }
 
-    pub(super) fn path(&self, node: HostId) -> Option<PathQuality> {
+    pub(super) fn path_quality(&self, node: HostId) -> Option<PathQuality> {
         let connection = self.established(node)?;
         let new = || PathQuality { round_trip: connection.rtt(), sent_packets: 0, lost_packets: 0 };
         Some(self.link(node).meter.lock().quality().unwrap_or_else(new))
@@ -127,7 +127,9 @@ impl Links {
         let link = Arc::clone(links.get(&node)?);
         drop(links);
         match &link.slot.lock().1 {
-            Slot::Up(connection) if connection.close_reason().is_none() => Some(connection.clone()),
+            LinkState::Up(connection) if connection.close_reason().is_none() => {
+                Some(connection.clone())
+            }
             _ => None,
         }
     }
@@ -137,14 +139,14 @@ impl Links {
         to: HostId,
         address: &str,
         call: Vec<u8>,
-        tail: Tail,
+        tail: OutgoingPayload,
         progress: &Progress,
     ) -> Result<Answer, CallError> {
         let link = self.link(to);
         let connection = self.connection(&link, to, address).await?;
-        let opened = timeout(timers::ANSWER, connection.open_bi()).await;
+        let opened = timeout(timers::ANSWER_TIMEOUT, connection.open_bi()).await;
         let (send, receive) = match opened {
-            Ok(Ok((stream, receive))) => (Sending { stream, is_finished: false }, receive),
+            Ok(Ok((stream, receive))) => (CallWriter { stream, is_finished: false }, receive),
             Ok(Err(error)) => return Err(CallError::Unreachable(error.to_string())),
             Err(_) => return Err(CallError::Unreachable("too many calls are open".to_owned())),
         };
@@ -174,14 +176,14 @@ impl Links {
             let mut guard = link.slot.lock();
             let (known, slot) = &mut *guard;
             match slot {
-                Slot::Up(connection) if connection.close_reason().is_none() => {
+                LinkState::Up(connection) if connection.close_reason().is_none() => {
                     return Ok(connection.clone());
                 }
-                Slot::Connecting(connecting) if known == address => connecting.clone(),
+                LinkState::Connecting(connecting) if known == address => connecting.clone(),
                 _ => {
                     let (done, connecting) = watch::channel(None);
                     address.clone_into(known);
-                    *slot = Slot::Connecting(connecting.clone());
+                    *slot = LinkState::Connecting(connecting.clone());
                     self.runtime.spawn(self.connect(
                         Arc::clone(link),
                         to,
@@ -202,7 +204,7 @@ impl Links {
         link: Arc<Link>,
         to: HostId,
         address: String,
-        done: watch::Sender<Connected>,
+        done: watch::Sender<ConnectResult>,
     ) -> impl Future<Output = ()> + use<> {
         let (dialer, greeter) = (self.dialer.clone(), Arc::clone(&self.greeter));
         async move {
@@ -210,13 +212,13 @@ impl Links {
             let is_wanted = {
                 let (wanted, slot) = &mut *link.slot.lock();
                 if *wanted == address {
-                    *slot = result.clone().map_or(Slot::Down, Slot::Up);
+                    *slot = result.clone().map_or(LinkState::Down, LinkState::Up);
                 }
                 *wanted == address
             };
             done.send_replace(Some(result.clone()));
             if let (Ok(connection), true) = (result, is_wanted) {
-                *link.meter.lock() = Meter::default();
+                *link.meter.lock() = PathMeter::default();
                 let received = move || greeter.processes.received_bytes(|host| host == to);
                 tokio::spawn(measure(Arc::downgrade(&link), connection, received));
             }
@@ -230,7 +232,7 @@ async fn measure(link: Weak<Link>, connection: Connection, received: impl Fn() -
         && let Some(link) = link.upgrade()
     {
         let PathStats { rtt, sent_packets, lost_packets, .. } = connection.stats().path;
-        let totals = Totals { sent_packets, lost_packets, received_bytes: received() };
+        let totals = PathCounters { sent_packets, lost_packets, received_bytes: received() };
         link.meter.lock().sample(rtt, totals);
     }
 }
@@ -254,26 +256,31 @@ async fn open(
 /// The stream of a call. If the call fails or is cancelled before everything is sent, the stream is
 /// reset, because quinn finishes streams that are dropped: the peer would take the first part of a
 /// file for all of it.
-struct Sending {
+struct CallWriter {
     stream: SendStream,
     is_finished: bool,
 }
 
-impl Sending {
-    async fn call(mut self, call: &[u8], tail: Tail, progress: &Progress) -> io::Result<()> {
+impl CallWriter {
+    async fn call(
+        mut self,
+        call: &[u8],
+        tail: OutgoingPayload,
+        progress: &Progress,
+    ) -> io::Result<()> {
         let stream = &mut self.stream;
-        if matches!(tail, Tail::Nothing) && call.len() <= URGENT_BYTES_MAX {
+        if matches!(tail, OutgoingPayload::Nothing) && call.len() <= URGENT_BYTES_MAX {
             stream.set_priority(1)?;
         }
         stream.write_all(call).await?;
         match tail {
-            Tail::Nothing => {}
-            Tail::File(path) => {
+            OutgoingPayload::Nothing => {}
+            OutgoingPayload::File(path) => {
                 let file = tokio::fs::File::open(path).await?;
                 tokio::io::copy_buf(&mut BufReader::with_capacity(PIECE_BYTES, file), stream)
                     .await?;
             }
-            Tail::Pieces(mut pieces) => loop {
+            OutgoingPayload::Pieces(mut pieces) => loop {
                 match timeout(REPORT_EVERY, pieces.recv()).await {
                     Ok(Some(piece)) => stream.write_chunk(piece).await?,
                     Ok(None) => break,
@@ -286,7 +293,7 @@ impl Sending {
     }
 }
 
-impl Drop for Sending {
+impl Drop for CallWriter {
     fn drop(&mut self) {
         if !self.is_finished {
             let _ = self.stream.reset(CANCELLED); // the connection may be closed

@@ -1,7 +1,7 @@
 //! Calls between nodes, over QUIC with mutual TLS. Each call has its own stream.
 //!
 //! `wire` defines the messages, `dial` connects, `tls` authenticates, `greeting` refuses cloned
-//! hosts, `link` makes calls and `serve` answers them. The rest of the crate only uses [`Port`] and
+//! hosts, `link` makes calls and `serve` answers them. The rest of the crate only uses [`NodeEndpoint`] and
 //! [`Handler`], so that simulations can replace the network.
 
 mod addresses;
@@ -37,17 +37,17 @@ pub(crate) use self::endpoint::{EndpointConfig, EndpointError, QuicEndpoint};
 pub(crate) use self::greeting::Expulsion;
 pub(crate) use self::join::{JoinError, join};
 #[cfg(any(test, feature = "testing"))]
-pub(crate) use self::parameters::IDLE;
+pub(crate) use self::parameters::IDLE_TIMEOUT;
 pub use self::path::PathQuality;
 pub(crate) use self::progress::Progress;
 pub(crate) use self::refusals::Refusals;
-pub(crate) use self::serve::Rest;
+pub(crate) use self::serve::IncomingPayload;
 pub(crate) use self::tls::Credentials;
 use bytes::Bytes;
 use tokio::sync::mpsc;
 
 use self::wire::{Answer, Call, JoinRequest};
-use crate::state::{Hash, HostId, NodeAddress, Standing};
+use crate::state::{Hash, HostId, NodeAddress, PeerMembership};
 
 /// A boxed future, as the methods of trait objects return it.
 pub(crate) type BoxFuture<'a, T> = Pin<Box<dyn Future<Output = T> + Send + 'a>>;
@@ -68,7 +68,7 @@ pub(crate) enum CallError {
 
 /// The bulk data that is sent after a call, in the same stream.
 #[derive(Debug)]
-pub(crate) enum Tail {
+pub(crate) enum OutgoingPayload {
     Nothing,
     /// The content of this file follows the call.
     File(PathBuf),
@@ -86,7 +86,7 @@ pub(crate) trait Transport: Send + Sync + 'static {
         to: HostId,
         address: &'a str,
         call: Vec<u8>,
-        tail: Tail,
+        tail: OutgoingPayload,
         progress: &'a Progress,
     ) -> BoxFuture<'a, Result<Answer, CallError>>;
 
@@ -97,11 +97,11 @@ pub(crate) trait Transport: Send + Sync + 'static {
     }
 
     /// Returns the time since `node` last answered a call, or `None` if it never did.
-    fn silence(&self, node: HostId) -> Option<Duration>;
+    fn time_since_answer(&self, node: HostId) -> Option<Duration>;
 }
 
 /// This node's network endpoint, which makes and answers calls over QUIC or a simulated network.
-pub(crate) trait Port: Transport {
+pub(crate) trait NodeEndpoint: Transport {
     /// Returns the local address that the endpoint is bound to.
     fn local_address(&self) -> SocketAddr;
     /// Returns the address at which other nodes reach this node.
@@ -120,7 +120,7 @@ pub(crate) trait Port: Transport {
     /// Waits until another host refuses this process permanently.
     fn expelled(&self) -> BoxFuture<'_, &Expulsion>;
     /// Returns the round-trip time and packet loss to a peer, if there is a connection to it.
-    fn path(&self, node: HostId) -> Option<PathQuality>;
+    fn path_quality(&self, node: HostId) -> Option<PathQuality>;
     /// Returns the number of bytes received on all open connections.
     fn received_bytes(&self) -> u64;
     /// Waits until a peer that is being called is probably down. That takes much less time than
@@ -134,19 +134,19 @@ pub(crate) trait Port: Transport {
 pub(crate) trait Roster: std::fmt::Debug + Send + Sync + 'static {
     /// Returns whether the peer with the ID `node` and this key hash is a host of the fleet, and if
     /// not, why.
-    fn standing(&self, node: HostId, key: &Hash) -> Standing;
+    fn peer_membership(&self, node: HostId, key: &Hash) -> PeerMembership;
 }
 
 /// The server side of a node, which answers the calls and join requests of peers.
 pub(crate) trait Handler: Send + Sync + 'static {
     /// Asks other hosts whether a peer that this node does not know belongs to the fleet.
-    fn confirm(&self, node: HostId, key: Hash) -> BoxFuture<'_, Standing>;
+    fn confirm_membership(&self, node: HostId, key: Hash) -> BoxFuture<'_, PeerMembership>;
 
     /// Returns whether a host of the fleet has this IP address.
-    fn knows(&self, address: IpAddr) -> bool;
+    fn is_host_address(&self, address: IpAddr) -> bool;
 
     /// Answers a call from the authenticated node `from`.
-    fn answer(&self, from: HostId, call: Call, rest: Rest) -> BoxFuture<'_, Answer>;
+    fn answer(&self, from: HostId, call: Call, rest: IncomingPayload) -> BoxFuture<'_, Answer>;
 
     /// Returns whether there is a valid join token with this hash.
     fn token_is_good(&self, hash: &Hash) -> bool;
@@ -156,6 +156,6 @@ pub(crate) trait Handler: Send + Sync + 'static {
 }
 
 /// Saves the file that follows a call to `path`, and syncs it to disk.
-pub(crate) async fn save(rest: Rest, path: &Path) -> io::Result<()> {
+pub(crate) async fn save(rest: IncomingPayload, path: &Path) -> io::Result<()> {
     rest.save(path).await
 }

@@ -40,7 +40,7 @@ impl PathQuality {
 
 /// The packet and byte counters of a connection since it was opened.
 #[derive(Debug, Default, Clone, Copy)]
-pub(super) struct Totals {
+pub(super) struct PathCounters {
     pub(super) sent_packets: u64,
     pub(super) lost_packets: u64,
     /// The bytes received on all connections with the peer.
@@ -49,9 +49,9 @@ pub(super) struct Totals {
 
 /// Measures the round-trip time and packet loss of one connection.
 #[derive(Debug, Default)]
-pub(super) struct Meter {
+pub(super) struct PathMeter {
     /// The connection's counters at the last sample.
-    totals: Totals,
+    totals: PathCounters,
     /// How many more samples are still distorted by the last bulk transfer.
     distorted: u32,
     /// The samples, newest first, each with whether it is unaffected by bulk transfers.
@@ -60,9 +60,9 @@ pub(super) struct Meter {
     quality: Option<PathQuality>,
 }
 
-impl Meter {
+impl PathMeter {
     /// Records a sample of the connection's statistics. Must be called once a second.
-    pub(super) fn sample(&mut self, round_trip: Duration, now: Totals) {
+    pub(super) fn sample(&mut self, round_trip: Duration, now: PathCounters) {
         let before = std::mem::replace(&mut self.totals, now);
         let sent_packets = now.sent_packets.saturating_sub(before.sent_packets);
         let lost_packets = now.lost_packets.saturating_sub(before.lost_packets);
@@ -73,10 +73,10 @@ impl Meter {
         self.samples.push_front((PathQuality { round_trip, sent_packets, lost_packets }, is_quiet));
         self.samples.truncate(LOSS_SAMPLES);
         let quiet = self.samples.iter().filter_map(|(sample, is_quiet)| is_quiet.then_some(sample));
-        let quiet = sum(quiet, round_trip);
+        let quiet = summarize(quiet, round_trip);
         let is_always_busy = self.samples.len() == LOSS_SAMPLES && quiet.loss_percent().is_none();
         self.quality = Some(if is_always_busy {
-            sum(self.samples.iter().map(|(sample, _)| sample), round_trip)
+            summarize(self.samples.iter().map(|(sample, _)| sample), round_trip)
         } else {
             quiet
         });
@@ -88,7 +88,7 @@ impl Meter {
     }
 }
 
-fn sum<'a>(
+fn summarize<'a>(
     samples: impl Iterator<Item = &'a PathQuality> + Clone,
     round_trip: Duration,
 ) -> PathQuality {
@@ -107,9 +107,12 @@ mod tests {
 
     #[test]
     fn what_a_transfer_does_to_a_path_is_not_held_against_the_path() {
-        let totals =
-            |sent_packets, lost_packets| Totals { sent_packets, lost_packets, received_bytes: 0 };
-        let mut meter = Meter::default();
+        let totals = |sent_packets, lost_packets| PathCounters {
+            sent_packets,
+            lost_packets,
+            received_bytes: 0,
+        };
+        let mut meter = PathMeter::default();
         (1..=10).for_each(|second| meter.sample(90 * MS, totals(10 * second, second / 5)));
         (1..=10).for_each(|second| meter.sample(600 * MS, totals(1000 * second, 100 * second)));
         let quality = meter.quality().unwrap();

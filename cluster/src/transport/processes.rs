@@ -20,7 +20,7 @@ use tokio::time::timeout;
 
 /// How long a process may take to prove that it is alive. A host that is killed, and restarts at
 /// another address before its old connections time out, waits this long.
-const PROOF_TIMEOUT: Duration = timers::ANSWER;
+const LIVENESS_TIMEOUT: Duration = timers::ANSWER_TIMEOUT;
 /// The close code of connections with a process that has ended.
 const ENDED: VarInt = VarInt::from_u32(0);
 
@@ -40,7 +40,7 @@ pub(super) struct Process {
 
 /// The decision about a peer process that has connected.
 #[derive(Debug)]
-pub(super) enum Admitted {
+pub(super) enum AdmissionDecision {
     /// The new process is admitted as the process of its host.
     Yes,
     /// The new process is admitted, and replaces the given process, which is its clone.
@@ -57,32 +57,32 @@ pub(super) struct Processes(Mutex<BTreeMap<HostId, Process>>);
 
 impl Processes {
     /// Decides whether `new` is the legitimate process of the host `node`, or a clone.
-    pub(super) async fn admit(&self, node: HostId, new: &Process) -> Admitted {
+    pub(super) async fn admit(&self, node: HostId, new: &Process) -> AdmissionDecision {
         loop {
-            let Some(known) = self.add(node, new) else { return Admitted::Yes };
+            let Some(known) = self.add(node, new) else { return AdmissionDecision::Yes };
             // A replaced process that comes back is a clone: two machines with the same address
             // never answer at the same time, but take turns.
             if known.displaced == Some(new.id) {
-                return Admitted::CloneOf(known.address);
+                return AdmissionDecision::CloneOf(known.address);
             }
             let is_younger = new.started_ms > known.started_ms;
             // Two processes cannot bind the same port, so a restart at the same address needs no
             // liveness check of the old process.
-            let runs = !(is_younger && new.address == known.address) && known.runs().await;
-            if (runs || !is_younger) && !new.runs().await {
-                return Admitted::Ended;
+            let runs = !(is_younger && new.address == known.address) && known.is_alive().await;
+            if (runs || !is_younger) && !new.is_alive().await {
+                return AdmissionDecision::Ended;
             }
             if runs && is_younger {
-                return Admitted::CloneOf(known.address);
+                return AdmissionDecision::CloneOf(known.address);
             }
             // A third process of the host may have connected meanwhile, in which case the decision
             // is made again.
             let Some(former) = self.replace(node, known.id, new) else { continue };
             if runs {
-                return Admitted::InPlaceOf(former);
+                return AdmissionDecision::InPlaceOf(former);
             }
             former.close(ENDED, "another process of this host has connected");
-            return Admitted::Yes;
+            return AdmissionDecision::Yes;
         }
     }
 
@@ -131,10 +131,10 @@ impl Process {
 
     /// Returns whether the process is alive, which it proves by acknowledging a new stream. No
     /// other process has the keys of its connections.
-    async fn runs(&self) -> bool {
+    async fn is_alive(&self) -> bool {
         let mut proofs = JoinSet::new();
         for connection in self.connections.clone() {
-            proofs.spawn(timeout(PROOF_TIMEOUT, async move {
+            proofs.spawn(timeout(LIVENESS_TIMEOUT, async move {
                 let mut stream = connection.open_uni().await.ok()?;
                 stream.finish().ok()?;
                 stream.stopped().await.ok()

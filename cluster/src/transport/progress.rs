@@ -58,7 +58,11 @@ impl Progress {
     }
 
     /// Runs the `work` of a call, and meanwhile sends progress reports to the calling node.
-    pub(super) async fn report<T>(&self, to: &mut SendStream, work: impl Future<Output = T>) -> T {
+    pub(super) async fn report_during<T>(
+        &self,
+        to: &mut SendStream,
+        work: impl Future<Output = T>,
+    ) -> T {
         let mut work = pin!(work);
         loop {
             if let Ok(result) = timeout(REPORT_EVERY, &mut work).await {

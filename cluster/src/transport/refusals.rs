@@ -15,7 +15,7 @@ pub(super) const LOG_EVERY: Duration = Duration::from_secs(60);
 
 /// Why a peer was refused.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(crate) enum Reason {
+pub(crate) enum RefusalReason {
     /// Too many handshakes or joins are in progress.
     Busy,
     /// The TLS handshake failed or timed out, usually because of the peer's certificate.
@@ -47,7 +47,7 @@ pub(crate) enum Reason {
     Clone,
 }
 
-impl Reason {
+impl RefusalReason {
     const ALL: [Self; 14] = [
         Self::Busy,
         Self::Handshake,
@@ -85,7 +85,7 @@ impl Reason {
     }
 }
 
-impl From<&CodecError> for Reason {
+impl From<&CodecError> for RefusalReason {
     fn from(error: &CodecError) -> Self {
         match error {
             CodecError::Short | CodecError::Length | CodecError::TooLarge => Self::Length,
@@ -102,24 +102,24 @@ impl From<&CodecError> for Reason {
 /// A violation of the protocol, which closes the connection.
 #[derive(Debug)]
 pub(super) struct Violation {
-    pub(super) reason: Reason,
+    pub(super) reason: RefusalReason,
     pub(super) why: String,
 }
 
 impl Violation {
-    pub(super) fn new(reason: Reason, why: impl Display) -> Self {
+    pub(super) fn new(reason: RefusalReason, why: impl Display) -> Self {
         Self { reason, why: why.to_string() }
     }
 }
 
 impl From<CodecError> for Violation {
     fn from(error: CodecError) -> Self {
-        Self::new(Reason::from(&error), error)
+        Self::new(RefusalReason::from(&error), error)
     }
 }
 
 #[derive(Debug, Default)]
-struct Log {
+struct LogThrottle {
     last: Option<Instant>,
     /// The number of refusals since the last log line.
     unlogged: u64,
@@ -128,13 +128,13 @@ struct Log {
 /// The number of refused peers, by reason.
 #[derive(Debug, Default)]
 pub(crate) struct Refusals {
-    counts: [AtomicU64; Reason::ALL.len()],
-    log: Mutex<Log>,
+    counts: [AtomicU64; RefusalReason::ALL.len()],
+    log: Mutex<LogThrottle>,
 }
 
 impl Refusals {
     /// Counts a refused peer without logging it.
-    pub(super) fn count(&self, reason: Reason) {
+    pub(super) fn count(&self, reason: RefusalReason) {
         self.counts[reason as usize].fetch_add(1, Ordering::Relaxed);
     }
 
@@ -172,9 +172,10 @@ impl Refusals {
 
     /// Returns the label of each reason, with the number of refusals since the node started.
     pub(crate) fn counts(&self) -> impl Iterator<Item = (&'static str, u64)> {
-        let count =
-            |(reason, count): (Reason, &AtomicU64)| (reason.label(), count.load(Ordering::Relaxed));
-        Reason::ALL.into_iter().zip(&self.counts).map(count)
+        let count = |(reason, count): (RefusalReason, &AtomicU64)| {
+            (reason.label(), count.load(Ordering::Relaxed))
+        };
+        RefusalReason::ALL.into_iter().zip(&self.counts).map(count)
     }
 }
 
@@ -185,7 +186,7 @@ mod tests {
     #[tokio::test(start_paused = true)]
     async fn refusals_are_counted_by_reason_and_logged_once_a_minute() {
         let refusals = Refusals::default();
-        for (at, reason) in Reason::ALL.into_iter().enumerate() {
+        for (at, reason) in RefusalReason::ALL.into_iter().enumerate() {
             assert_eq!(reason as usize, at, "the position in the list is the index of its count");
             (0..=at).for_each(|_| refusals.record("x", &Violation::new(reason, "why")));
         }
@@ -195,20 +196,20 @@ mod tests {
         assert_eq!(unlogged(), 104, "the first of 105 was logged");
         refusals.log_summary();
         assert_eq!(unlogged(), 0);
-        refusals.record("x", &Violation::new(Reason::Busy, "why"));
+        refusals.record("x", &Violation::new(RefusalReason::Busy, "why"));
         assert_eq!(unlogged(), 1);
         tokio::time::advance(LOG_EVERY).await;
-        refusals.record("x", &Violation::new(Reason::Busy, "why"));
+        refusals.record("x", &Violation::new(RefusalReason::Busy, "why"));
         assert_eq!(unlogged(), 0);
     }
 
     #[test]
     fn decoding_errors_have_a_reason() {
         for (error, reason) in [
-            (CodecError::TooLarge, Reason::Length),
-            (CodecError::Format(9), Reason::Version),
-            (CodecError::Trailing, Reason::Trailing),
-            (CodecError::Checksum, Reason::Malformed),
+            (CodecError::TooLarge, RefusalReason::Length),
+            (CodecError::Format(9), RefusalReason::Version),
+            (CodecError::Trailing, RefusalReason::Trailing),
+            (CodecError::Checksum, RefusalReason::Malformed),
         ] {
             assert_eq!(Violation::from(error).reason, reason);
         }

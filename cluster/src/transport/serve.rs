@@ -19,15 +19,15 @@ use tokio::sync::Semaphore;
 use tokio::time::timeout;
 
 use super::greeting::{Greeter, GreetingError};
-use super::refusals::{LOG_EVERY, Reason, Violation};
+use super::refusals::{LOG_EVERY, RefusalReason, Violation};
 use super::slots::{Slot, Slots};
-use super::tls::{JOIN_PROTOCOL, NODE_PROTOCOL, peer_in};
-use super::wire::{Answer, Ask, Call, JOIN_BYTES_MAX, JOIN_MAGIC, JoinRequest, REMOVED};
+use super::tls::{JOIN_PROTOCOL, NODE_PROTOCOL, peer_identity};
+use super::wire::{Answer, Ask, CLOSE_REMOVED, Call, JOIN_BYTES_MAX, JOIN_MAGIC, JoinRequest};
 use super::{Handler, Progress, Roster};
 use crate::codec::{self, CodecError, HEAD_BYTES, Kind};
 use crate::identity::authority;
 use crate::raft::snapshot::FILE_BYTES_MAX;
-use crate::state::{Hash, HostId, Standing};
+use crate::state::{Hash, HostId, PeerMembership};
 use crate::timers;
 
 const HANDSHAKE_TIMEOUT: Duration = timers::round_trips(10);
@@ -41,15 +41,15 @@ const READ_BYTES: usize = 64 << 10;
 const FILE_BUFFER_BYTES: usize = 1 << 20;
 const JOIN_TIMEOUT: Duration = timers::round_trips(50);
 /// The maximum number of joining peers that have not sent a token; more displace older ones.
-pub(super) const TOKENS_MAX: usize = 64;
+pub(super) const PENDING_JOINS_MAX: usize = 64;
 /// How long to wait for the join token, which a joining host sends at once.
-const TOKEN_TIMEOUT: Duration = timers::ANSWER;
+const TOKEN_TIMEOUT: Duration = timers::ANSWER_TIMEOUT;
 /// The maximum number of concurrent joins with a valid token.
 const JOINS_MAX: usize = 8;
 const REFUSED: VarInt = VarInt::from_u32(1);
 
 /// The bulk data that follows a received call in its stream.
-pub(crate) enum Rest {
+pub(crate) enum IncomingPayload {
     /// The data is read from the rest of a QUIC stream.
     Stream(RecvStream, Progress),
     /// The data is already in memory.
@@ -59,7 +59,7 @@ pub(crate) enum Rest {
     Simulated(tokio::sync::mpsc::UnboundedReceiver<Bytes>),
 }
 
-impl Rest {
+impl IncomingPayload {
     /// Saves the data to `path` and syncs it to disk. Fails if the peer stalls or the file is too
     /// large.
     pub(super) async fn save(mut self, path: &Path) -> io::Result<()> {
@@ -74,7 +74,7 @@ impl Rest {
         let file = tokio::fs::File::create(path).await?;
         let mut file = tokio::io::BufWriter::with_capacity(FILE_BUFFER_BYTES, file);
         let mut bytes = 0_u64;
-        while let Some(piece) = timeout(timers::STALL, self.next()).await?? {
+        while let Some(piece) = timeout(timers::STALL_TIMEOUT, self.next()).await?? {
             bytes += piece.len() as u64;
             if bytes > FILE_BYTES_MAX {
                 return Err(io::Error::other("the snapshot is too large"));
@@ -105,12 +105,14 @@ impl Rest {
     }
 
     /// Returns whether the stream has no more data, or `None` if the calling node gave up.
-    async fn ends(&mut self) -> Option<bool> {
+    async fn is_at_end(&mut self) -> Option<bool> {
         match self {
-            Self::Stream(stream, _) => match timeout(timers::STALL, stream.read(&mut [0])).await {
-                Ok(Ok(more)) => Some(more.is_none()),
-                Ok(Err(_)) | Err(_) => None,
-            },
+            Self::Stream(stream, _) => {
+                match timeout(timers::STALL_TIMEOUT, stream.read(&mut [0])).await {
+                    Ok(Ok(more)) => Some(more.is_none()),
+                    Ok(Err(_)) | Err(_) => None,
+                }
+            }
             Self::Memory(data) => Some(data.is_none()),
             #[cfg(any(test, feature = "testing"))]
             Self::Simulated(pieces) => Some(pieces.recv().await.is_none()),
@@ -142,7 +144,7 @@ impl Server {
             roster,
             handshakes: Slots::new(HANDSHAKES_MAX),
             host_handshakes: Slots::new(HOST_HANDSHAKES_MAX),
-            tokens: Slots::new(TOKENS_MAX),
+            tokens: Slots::new(PENDING_JOINS_MAX),
             joins: Semaphore::new(JOINS_MAX),
             greeter,
         }
@@ -162,7 +164,12 @@ impl Server {
         }
     }
 
-    fn refuse(&self, peer: impl std::fmt::Display, reason: Reason, why: impl std::fmt::Display) {
+    fn refuse(
+        &self,
+        peer: impl std::fmt::Display,
+        reason: RefusalReason,
+        why: impl std::fmt::Display,
+    ) {
         self.greeter.refusals.record(peer, &Violation::new(reason, why));
     }
 
@@ -175,9 +182,10 @@ impl Server {
             return;
         }
         let address = incoming.remote_address().ip();
-        let of_hosts = self.greeter.knows(address) || self.handler.knows(address);
+        let of_hosts =
+            self.greeter.is_peer_address(address) || self.handler.is_host_address(address);
         let slots = if of_hosts { &self.host_handshakes } else { &self.handshakes };
-        tokio::spawn(Arc::clone(self).connection(incoming, slots.enter(address)));
+        tokio::spawn(Arc::clone(self).connection(incoming, slots.acquire(address)));
     }
 
     async fn connection(self: Arc<Self>, incoming: Incoming, slot: Slot) {
@@ -185,7 +193,7 @@ impl Server {
         let handshake = tokio::select! {
             handshake = timeout(HANDSHAKE_TIMEOUT, incoming) => handshake,
             () = slot.displaced() => {
-                return self.refuse(peer, Reason::Busy, "too many handshakes");
+                return self.refuse(peer, RefusalReason::Busy, "too many handshakes");
             }
         };
         let connection = match handshake {
@@ -195,8 +203,8 @@ impl Server {
             Ok(Err(error)) if has_given_up(&error) => return,
             // A local close means that this node is stopping, so it is not a refusal.
             Ok(Err(ConnectionError::LocallyClosed)) => return,
-            Ok(Err(error)) => return self.refuse(peer, Reason::Handshake, error),
-            Err(_) => return self.refuse(peer, Reason::Handshake, "timeout"),
+            Ok(Err(error)) => return self.refuse(peer, RefusalReason::Handshake, error),
+            Err(_) => return self.refuse(peer, RefusalReason::Handshake, "timeout"),
         };
         drop(slot);
         let protocol = connection
@@ -206,10 +214,12 @@ impl Server {
         match protocol.as_deref() {
             Some(NODE_PROTOCOL) => match certified_peer(&connection) {
                 Some((from, key)) => self.node_connection(&connection, from, key).await,
-                None => self.refuse(peer, Reason::Certificate, "it has no certificate of a node"),
+                None => {
+                    self.refuse(peer, RefusalReason::Certificate, "it has no certificate of a node")
+                }
             },
             Some(JOIN_PROTOCOL) => self.join_connection(&connection).await,
-            _ => self.refuse(peer, Reason::Protocol, "it uses another protocol"),
+            _ => self.refuse(peer, RefusalReason::Protocol, "it uses another protocol"),
         }
         connection.close(REFUSED, b"refused");
     }
@@ -241,15 +251,19 @@ impl Server {
     /// Returns the close code and the reason for refusing a peer with this ID and key, or `None` if
     /// it is a member.
     async fn refusal(&self, from: HostId, key: &Hash) -> Option<(VarInt, Violation)> {
-        let standing = match self.roster.standing(from, key) {
-            Standing::Unknown => self.handler.confirm(from, *key).await,
+        let standing = match self.roster.peer_membership(from, key) {
+            PeerMembership::Unknown => self.handler.confirm_membership(from, *key).await,
             standing => standing,
         };
         let (code, reason, why) = match standing {
-            Standing::Member => return None,
-            Standing::Removed => (REMOVED, Reason::Removed, "it was removed from the fleet"),
-            Standing::OtherKey => (REFUSED, Reason::Identity, "its key is not that of the host"),
-            Standing::Unknown => (REFUSED, Reason::Unknown, "no host has this ID"),
+            PeerMembership::Member => return None,
+            PeerMembership::Removed => {
+                (CLOSE_REMOVED, RefusalReason::Removed, "it was removed from the fleet")
+            }
+            PeerMembership::OtherKey => {
+                (REFUSED, RefusalReason::Identity, "its key is not that of the host")
+            }
+            PeerMembership::Unknown => (REFUSED, RefusalReason::Unknown, "no host has this ID"),
         };
         Some((code, Violation::new(reason, why)))
     }
@@ -278,66 +292,71 @@ impl Server {
         mut receive: RecvStream,
     ) -> Result<(), Violation> {
         let progress = Progress::default();
-        let read = progress.report(&mut send, read_envelope(&mut receive, &progress)).await;
+        let read = progress.report_during(&mut send, read_envelope(&mut receive, &progress)).await;
         let Some(bytes) = read? else { return Ok(()) };
         let call = Call::decode(&bytes)?;
         if call.fleet != self.fleet {
-            return Err(Violation::new(Reason::Fleet, "it belongs to another fleet"));
+            return Err(Violation::new(RefusalReason::Fleet, "it belongs to another fleet"));
         }
         if call.from != from || call.to != self.greeter.node || !call.has_own_vote() {
             let why = "the nodes in the call are not those of the certificates";
-            return Err(Violation::new(Reason::Identity, why));
+            return Err(Violation::new(RefusalReason::Identity, why));
         }
-        let mut rest = Rest::Stream(receive, progress.clone());
+        let mut rest = IncomingPayload::Stream(receive, progress.clone());
         if !matches!(call.ask, Ask::Snapshot { .. } | Ask::Peer { .. }) {
-            match rest.ends().await {
+            match rest.is_at_end().await {
                 Some(true) => {}
                 Some(false) => {
-                    return Err(Violation::new(Reason::Trailing, "there is data after the call"));
+                    return Err(Violation::new(
+                        RefusalReason::Trailing,
+                        "there is data after the call",
+                    ));
                 }
                 None => return Ok(()),
             }
         }
-        let answer = progress.report(&mut send, self.handler.answer(from, call, rest)).await;
+        let answer = progress.report_during(&mut send, self.handler.answer(from, call, rest)).await;
         reply(&mut send, &answer).await;
         Ok(())
     }
 
     async fn join_connection(&self, connection: &Connection) {
         let peer = connection.remote_address();
-        let slot = self.tokens.enter(peer.ip());
+        let slot = self.tokens.acquire(peer.ip());
         let busy = "too many hosts are joining at the same time";
         let sent = tokio::select! {
             sent = timeout(TOKEN_TIMEOUT, read_token(connection)) => sent,
-            () = slot.displaced() => return self.refuse(peer, Reason::Busy, busy),
+            () = slot.displaced() => return self.refuse(peer, RefusalReason::Busy, busy),
         };
         let mut asked = match sent {
             Ok(Ok(Some(asked))) => asked,
             Ok(Ok(None)) => return, // the peer gave up
             Ok(Err(violation)) => return self.greeter.refusals.record(peer, &violation),
-            Err(_) => return self.refuse(peer, Reason::Token, "it did not send a token in time"),
+            Err(_) => {
+                return self.refuse(peer, RefusalReason::Token, "it did not send a token in time");
+            }
         };
         if !self.handler.token_is_good(&asked.token) {
             let why = "the token is unknown, used or expired";
             let refused = asked.answer(connection, Answer::Refused(why.to_owned()));
             tokio::select! {
-                _ = timeout(timers::STALL, refused) => {}
+                _ = timeout(timers::STALL_TIMEOUT, refused) => {}
                 () = slot.displaced() => {}
             }
-            return self.refuse(peer, Reason::Token, why);
+            return self.refuse(peer, RefusalReason::Token, why);
         }
         drop(slot);
         let Ok(_permit) = self.joins.try_acquire() else {
-            return self.refuse(peer, Reason::Busy, busy);
+            return self.refuse(peer, RefusalReason::Busy, busy);
         };
         match timeout(JOIN_TIMEOUT, self.join(connection, asked)).await {
             Ok(Ok(())) => {}
             Ok(Err(violation)) => self.greeter.refusals.record(peer, &violation),
-            Err(_) => self.refuse(peer, Reason::Handshake, "the join timed out"),
+            Err(_) => self.refuse(peer, RefusalReason::Handshake, "the join timed out"),
         }
     }
 
-    async fn join(&self, connection: &Connection, mut asked: Asked) -> Result<(), Violation> {
+    async fn join(&self, connection: &Connection, mut asked: PendingJoin) -> Result<(), Violation> {
         let bytes = match asked.receive.read_to_end(JOIN_BYTES_MAX).await {
             Ok(bytes) => bytes,
             Err(ReadToEndError::TooLong) => return Err(CodecError::TooLarge.into()),
@@ -351,13 +370,13 @@ impl Server {
 }
 
 /// A join request of which only the token has been read so far.
-struct Asked {
+struct PendingJoin {
     token: Hash,
     send: SendStream,
     receive: RecvStream,
 }
 
-impl Asked {
+impl PendingJoin {
     /// Sends `answer`, and waits until the peer has read it and disconnects.
     async fn answer(&mut self, connection: &Connection, answer: Answer) {
         reply(&mut self.send, &answer).await;
@@ -366,22 +385,22 @@ impl Asked {
 }
 
 /// Reads the token at the start of a join request. Returns `None` if the peer gave up.
-async fn read_token(connection: &Connection) -> Result<Option<Asked>, Violation> {
+async fn read_token(connection: &Connection) -> Result<Option<PendingJoin>, Violation> {
     let Ok((send, mut receive)) = connection.accept_bi().await else { return Ok(None) };
     let mut prefix = [0; 40];
     if !read_exact(&mut receive, &mut prefix).await? {
         return Ok(None);
     }
     let Some(secret) = prefix.strip_prefix(&JOIN_MAGIC) else {
-        return Err(Violation::new(Reason::Malformed, "it is not a request to join"));
+        return Err(Violation::new(RefusalReason::Malformed, "it is not a request to join"));
     };
-    Ok(Some(Asked { token: authority::hash(secret), send, receive }))
+    Ok(Some(PendingJoin { token: authority::hash(secret), send, receive }))
 }
 
 fn certified_peer(connection: &Connection) -> Option<(HostId, Hash)> {
     let identity = connection.peer_identity()?;
     let chain = identity.downcast::<Vec<CertificateDer<'static>>>().ok()?;
-    peer_in(chain.first()?)
+    peer_identity(chain.first()?)
 }
 
 /// Returns whether a handshake ended because the peer abandoned it.
@@ -406,7 +425,7 @@ async fn read_envelope(
     progress: &Progress,
 ) -> Result<Option<Vec<u8>>, Violation> {
     let mut head = [0; HEAD_BYTES];
-    if !timeout(timers::STALL, read_exact(stream, &mut head)).await.unwrap_or(Ok(false))? {
+    if !timeout(timers::STALL_TIMEOUT, read_exact(stream, &mut head)).await.unwrap_or(Ok(false))? {
         return Ok(None);
     }
     let (kind, length) = codec::read_head(&head)?;
@@ -417,7 +436,7 @@ async fn read_envelope(
     let mut bytes = head.to_vec();
     while bytes.len() < HEAD_BYTES + length {
         let piece = stream.read_chunk(HEAD_BYTES + length - bytes.len(), true);
-        let Ok(Ok(piece)) = timeout(timers::STALL, piece).await else { return Ok(None) };
+        let Ok(Ok(piece)) = timeout(timers::STALL_TIMEOUT, piece).await else { return Ok(None) };
         bytes.extend_from_slice(&piece.ok_or(CodecError::Short)?.bytes);
         progress.advance();
     }

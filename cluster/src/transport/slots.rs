@@ -35,7 +35,7 @@ impl Slots {
         Arc::new(Self { max, inner: Mutex::default() })
     }
 
-    pub(super) fn enter(self: &Arc<Self>, address: IpAddr) -> Slot {
+    pub(super) fn acquire(self: &Arc<Self>, address: IpAddr) -> Slot {
         let displaced = CancellationToken::new();
         let mut inner = self.inner.lock();
         let number = inner.next;
@@ -104,7 +104,7 @@ mod tests {
     #[test]
     fn a_flood_displaces_only_its_own_network() {
         let slots = Slots::new(3);
-        let enter = |address: &str| slots.enter(address.parse().unwrap());
+        let enter = |address: &str| slots.acquire(address.parse().unwrap());
         let host = enter("192.0.2.1");
         let flood: Vec<_> = (1..=9).map(|n| enter(&format!("2001:db8:7:{n}::1"))).collect();
         let displaced = |slot: &Slot| slot.displaced.is_cancelled();

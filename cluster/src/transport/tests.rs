@@ -15,7 +15,7 @@ use tokio::net::UdpSocket;
 use tokio::sync::mpsc;
 use tokio::time::{sleep, timeout};
 
-use super::serve::{HANDSHAKES_MAX, TOKENS_MAX, has_given_up};
+use super::serve::{HANDSHAKES_MAX, PENDING_JOINS_MAX, has_given_up};
 use super::tls::{self, Credentials};
 use super::wire::{Ask, Hello, Topic};
 use super::*;
@@ -43,26 +43,26 @@ struct Stub;
 const GOOD_TOKEN: [u8; 32] = [3; 32];
 
 impl Roster for Stub {
-    fn standing(&self, node: HostId, _key: &Hash) -> Standing {
+    fn peer_membership(&self, node: HostId, _key: &Hash) -> PeerMembership {
         match node {
-            9 => Standing::Removed,
-            8 => Standing::OtherKey,
-            7 => Standing::Unknown,
-            _ => Standing::Member,
+            9 => PeerMembership::Removed,
+            8 => PeerMembership::OtherKey,
+            7 => PeerMembership::Unknown,
+            _ => PeerMembership::Member,
         }
     }
 }
 
 impl Handler for Stub {
-    fn confirm(&self, _node: HostId, _key: Hash) -> BoxFuture<'_, Standing> {
-        Box::pin(async { Standing::Unknown })
+    fn confirm_membership(&self, _node: HostId, _key: Hash) -> BoxFuture<'_, PeerMembership> {
+        Box::pin(async { PeerMembership::Unknown })
     }
 
-    fn knows(&self, address: IpAddr) -> bool {
+    fn is_host_address(&self, address: IpAddr) -> bool {
         address == IpAddr::from([127, 0, 0, 2])
     }
 
-    fn answer(&self, _from: HostId, call: Call, _rest: Rest) -> BoxFuture<'_, Answer> {
+    fn answer(&self, _from: HostId, call: Call, _rest: IncomingPayload) -> BoxFuture<'_, Answer> {
         match call.ask {
             Ask::Differs => Box::pin(std::future::pending()),
             _ => Box::pin(async { Answer::Done }),
@@ -83,15 +83,20 @@ impl Handler for Stub {
 struct Reader(mpsc::UnboundedSender<bool>);
 
 impl Handler for Reader {
-    fn confirm(&self, node: HostId, key: Hash) -> BoxFuture<'_, Standing> {
-        Stub.confirm(node, key)
+    fn confirm_membership(&self, node: HostId, key: Hash) -> BoxFuture<'_, PeerMembership> {
+        Stub.confirm_membership(node, key)
     }
 
-    fn knows(&self, address: IpAddr) -> bool {
-        Stub.knows(address)
+    fn is_host_address(&self, address: IpAddr) -> bool {
+        Stub.is_host_address(address)
     }
 
-    fn answer(&self, _from: HostId, _call: Call, mut rest: Rest) -> BoxFuture<'_, Answer> {
+    fn answer(
+        &self,
+        _from: HostId,
+        _call: Call,
+        mut rest: IncomingPayload,
+    ) -> BoxFuture<'_, Answer> {
         Box::pin(async move {
             let end = loop {
                 match rest.next().await {
@@ -115,7 +120,8 @@ impl Handler for Reader {
 
 fn credentials(authority: &Authority, node: HostId) -> Arc<Credentials> {
     let key = authority::new_key().unwrap();
-    let certificate = authority.sign(&authority::request(&key).unwrap(), node, now()).unwrap();
+    let certificate =
+        authority.sign(&authority::signing_request(&key).unwrap(), node, now()).unwrap();
     let key = PrivateKeyDer::from(key);
     Credentials::new(authority.certificate().clone(), certificate, key).unwrap()
 }
@@ -137,7 +143,7 @@ impl QuicEndpoint {
         to: HostId,
         at: &str,
         call: Vec<u8>,
-        tail: Tail,
+        tail: OutgoingPayload,
     ) -> Result<Answer, CallError> {
         self.call(to, at, call, tail, &Progress::default()).await
     }
@@ -177,7 +183,7 @@ impl Served {
     }
 
     async fn connect(&self, node: HostId) -> Connection {
-        let client = credentials(&self.authority, node).client(Arc::new(Stub)).unwrap();
+        let client = credentials(&self.authority, node).client_config(Arc::new(Stub)).unwrap();
         connect(self.address, Ipv4Addr::LOCALHOST, ClientConfig::new(Arc::new(client)))
             .await
             .unwrap()
@@ -270,7 +276,7 @@ async fn peers_that_are_not_hosts_are_refused_and_removed_hosts_are_notified() {
     }
 
     let fingerprint = authority::hash(served.authority.certificate());
-    let anonymous = tls::anonymous(fingerprint, tls::NODE_PROTOCOL).unwrap();
+    let anonymous = tls::anonymous_client_config(fingerprint, tls::NODE_PROTOCOL).unwrap();
     let anonymous = ClientConfig::new(Arc::new(anonymous));
     let anonymous = connect(served.address, Ipv4Addr::LOCALHOST, anonymous).await.unwrap();
     anonymous.closed().await;
@@ -293,7 +299,7 @@ async fn a_server_must_be_the_host_that_was_called() {
         let address = server.local_address().to_string();
         let serving = tokio::spawn(async move { server.serve(FLEET, Arc::new(Stub)).await });
         let ask = Call { fleet: FLEET, from: 1, to: called, ask: Ask::Members }.encode().unwrap();
-        let answer = served.endpoint.ask(called, &address, ask, Tail::Nothing).await;
+        let answer = served.endpoint.ask(called, &address, ask, OutgoingPayload::Nothing).await;
         match answer {
             Ok(Answer::Done) => assert!(is_host, "node {called} was accepted"),
             Err(CallError::Unreachable(_)) => assert!(!is_host, "node {called} was refused"),
@@ -318,7 +324,7 @@ async fn data_of_a_cancelled_call_does_not_look_complete() {
         let (pieces, tail) = mpsc::channel(1);
         pieces.send(Bytes::from_static(b"the first part")).await.unwrap();
         let pieces = (!is_complete).then_some(pieces);
-        let call = served.endpoint.ask(2, &address, call(), Tail::Pieces(tail));
+        let call = served.endpoint.ask(2, &address, call(), OutgoingPayload::Pieces(tail));
         let answer = timeout(Duration::from_secs(1), call).await;
         assert_eq!(answer.is_ok(), is_complete);
         drop(pieces);
@@ -330,7 +336,7 @@ async fn data_of_a_cancelled_call_does_not_look_complete() {
         sleep(Duration::from_secs(6)).await;
         drop(pieces);
     };
-    let call = served.endpoint.ask(2, &address, call(), Tail::Pieces(tail));
+    let call = served.endpoint.ask(2, &address, call(), OutgoingPayload::Pieces(tail));
     assert!(tokio::join!(call, pause).0.is_ok());
     assert_eq!(timeout(TIMEOUT, ended.recv()).await.unwrap(), Some(true));
 }
@@ -340,8 +346,8 @@ async fn idle_connections_of_strangers_do_not_prevent_joins() {
     let served = Served::begin();
     let fingerprint = authority::hash(served.authority.certificate());
     let mut held = Vec::new();
-    for _ in 0..TOKENS_MAX + 5 {
-        let config = ClientConfig::new(Arc::new(tls::joining(fingerprint).unwrap()));
+    for _ in 0..PENDING_JOINS_MAX + 5 {
+        let config = ClientConfig::new(Arc::new(tls::join_client_config(fingerprint).unwrap()));
         let endpoint = Endpoint::client((Ipv4Addr::LOCALHOST, 0).into()).unwrap();
         let connecting = endpoint.connect_with(config, served.address, authority::FLEET_NAME);
         let connection = connecting.unwrap().await.unwrap();
@@ -398,18 +404,19 @@ async fn a_second_process_of_a_host_is_refused_while_the_first_one_answers() {
 
     let clone = endpoint(&served.authority, 2);
     let ask = || call(Ask::Members).encode().unwrap();
-    clone.ask(1, &direct, ask(), Tail::Nothing).await.unwrap_err();
+    clone.ask(1, &direct, ask(), OutgoingPayload::Nothing).await.unwrap_err();
     assert!(matches!(clone.expulsion(), Some(Expulsion::CloneOf(_))));
-    original.ask(1, &relayed, ask(), Tail::Nothing).await.unwrap();
+    original.ask(1, &relayed, ask(), OutgoingPayload::Nothing).await.unwrap();
     served.refused(&[("clone", 1)]).await;
 
     // While the original is cut off, another process looks like a restart.
     is_down.store(true, Ordering::Relaxed);
     let clone = endpoint(&served.authority, 2);
-    clone.ask(1, &direct, ask(), Tail::Nothing).await.unwrap();
+    clone.ask(1, &direct, ask(), OutgoingPayload::Nothing).await.unwrap();
     served.refused(&[("clone", 1)]).await;
 
-    let returns = async { while original.ask(1, &direct, ask(), Tail::Nothing).await.is_err() {} };
+    let returns =
+        async { while original.ask(1, &direct, ask(), OutgoingPayload::Nothing).await.is_err() {} };
     timeout(TIMEOUT, returns).await.unwrap();
     assert!(matches!(timeout(TIMEOUT, clone.expelled()).await, Ok(Expulsion::CloneOf(_))));
     assert_eq!(original.expulsion(), None);
@@ -430,7 +437,8 @@ async fn of_two_processes_that_take_turns_the_younger_one_is_refused() {
     for next in [1, 0, 1] {
         turn.store(next, Ordering::Relaxed);
         let (process, line) = &processes[next];
-        let ask = || process.ask(1, line, call(Ask::Members).encode().unwrap(), Tail::Nothing);
+        let ask =
+            || process.ask(1, line, call(Ask::Members).encode().unwrap(), OutgoingPayload::Nothing);
         let ends = async { while ask().await.is_err() && process.expulsion().is_none() {} };
         timeout(TIMEOUT, ends).await.unwrap();
     }
@@ -447,15 +455,20 @@ async fn a_silent_peer_is_noticed_before_its_connection_times_out() {
     let address = proxy(served.address, move |_| !passes.load(Ordering::Relaxed)).await;
     let (address, progress) = (address.to_string(), Progress::default());
     client.greet(1, &address).await.unwrap();
-    let hangs =
-        client.call(1, &address, call(Ask::Differs).encode().unwrap(), Tail::Nothing, &progress);
+    let hangs = client.call(
+        1,
+        &address,
+        call(Ask::Differs).encode().unwrap(),
+        OutgoingPayload::Nothing,
+        &progress,
+    );
     tokio::select! {
         answer = progress.unless_stalled(|| Duration::from_secs(4), hangs) => assert!(answer.is_none()),
         () = client.wait_for_silence(1) => panic!("a peer that works on a call is not silent"),
     }
     is_down.store(true, Ordering::Relaxed);
     timeout(TIMEOUT, client.wait_for_silence(1)).await.unwrap();
-    assert!(client.path(1).is_some(), "the connection is still open");
+    assert!(client.path_quality(1).is_some(), "the connection is still open");
 }
 
 #[tokio::test]
@@ -464,7 +477,7 @@ async fn incomplete_handshakes_are_bounded_and_do_not_keep_hosts_out() {
     let is_retry = |packet: &[u8]| packet[0] & 0xf0 == 0xf0; // RFC 9000, 17.2.5
     let tarpit = proxy(served.address, is_retry).await; // no handshake completes
     let client = || {
-        let client = credentials(&served.authority, 2).client(Arc::new(Stub)).unwrap();
+        let client = credentials(&served.authority, 2).client_config(Arc::new(Stub)).unwrap();
         ClientConfig::new(Arc::new(client))
     };
     let endpoint = Endpoint::client((Ipv4Addr::LOCALHOST, 0).into()).unwrap();

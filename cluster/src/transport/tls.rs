@@ -21,8 +21,8 @@ use rustls::{
 };
 
 use super::Roster;
-use crate::identity::authority::{self, node_of};
-use crate::state::{Hash, HostId, Standing};
+use crate::identity::authority::{self, parse_node_name};
+use crate::state::{Hash, HostId, PeerMembership};
 
 pub(crate) const NODE_PROTOCOL: &[u8] = b"mxfleet/1";
 /// The ALPN protocol name that a joining host uses.
@@ -54,7 +54,7 @@ impl Credentials {
         certificate: CertificateDer<'static>,
         key: PrivateKeyDer<'static>,
     ) -> Result<Arc<Self>, TlsError> {
-        Ok(Arc::new(Self { current: ArcSwap::new(certified(authority, certificate, key)?) }))
+        Ok(Arc::new(Self { current: ArcSwap::new(certified_key(authority, certificate, key)?) }))
     }
 
     /// Replaces the certificate and key that new connections use.
@@ -64,15 +64,15 @@ impl Credentials {
         certificate: CertificateDer<'static>,
         key: PrivateKeyDer<'static>,
     ) -> Result<(), TlsError> {
-        self.current.store(certified(authority, certificate, key)?);
+        self.current.store(certified_key(authority, certificate, key)?);
         Ok(())
     }
 
-    pub(crate) fn server(self: &Arc<Self>) -> Result<QuicServerConfig, TlsError> {
+    pub(crate) fn server_config(self: &Arc<Self>) -> Result<QuicServerConfig, TlsError> {
         let mut config = ServerConfig::builder_with_provider(provider())
             .with_protocol_versions(&[&TLS13])
             .map_err(err)?
-            .with_client_cert_verifier(Arc::new(AnyNode))
+            .with_client_cert_verifier(Arc::new(AnyNodeVerifier))
             .with_cert_resolver(Arc::clone(self) as Arc<dyn ResolvesServerCert>);
         config.alpn_protocols = vec![NODE_PROTOCOL.to_vec(), JOIN_PROTOCOL.to_vec()];
         config.max_early_data_size = 0;
@@ -81,7 +81,7 @@ impl Credentials {
     }
 
     /// Returns the configuration of a TLS client that accepts only hosts of the fleet as servers.
-    pub(crate) fn client(
+    pub(crate) fn client_config(
         self: &Arc<Self>,
         roster: Arc<dyn Roster>,
     ) -> Result<QuicClientConfig, TlsError> {
@@ -98,7 +98,7 @@ impl Credentials {
     }
 }
 
-fn certified(
+fn certified_key(
     authority: CertificateDer<'static>,
     certificate: CertificateDer<'static>,
     key: PrivateKeyDer<'static>,
@@ -126,9 +126,9 @@ impl ResolvesClientCert for Credentials {
 }
 
 /// Returns the ID of the node that a certificate is for, and the hash of its public key.
-pub(crate) fn peer_in(certificate: &CertificateDer<'_>) -> Option<(HostId, Hash)> {
+pub(crate) fn peer_identity(certificate: &CertificateDer<'_>) -> Option<(HostId, Hash)> {
     let certificate = webpki::EndEntityCert::try_from(certificate).ok()?;
-    let mut ids = certificate.valid_dns_names().filter_map(node_of);
+    let mut ids = certificate.valid_dns_names().filter_map(parse_node_name);
     let id = ids.next()?;
     let key = authority::hash(&certificate.subject_public_key_info());
     ids.next().is_none().then_some((id, key))
@@ -137,9 +137,9 @@ pub(crate) fn peer_in(certificate: &CertificateDer<'_>) -> Option<(HostId, Hash)
 /// A verifier that accepts any client that proves the key of a node's certificate. Membership in
 /// the fleet is checked after the handshake, so that a refused client gets a reason.
 #[derive(Debug)]
-struct AnyNode;
+struct AnyNodeVerifier;
 
-impl ClientCertVerifier for AnyNode {
+impl ClientCertVerifier for AnyNodeVerifier {
     fn client_auth_mandatory(&self) -> bool {
         false // a client without a certificate can only ask to join
     }
@@ -154,7 +154,7 @@ impl ClientCertVerifier for AnyNode {
         _intermediates: &[CertificateDer<'_>],
         _now: UnixTime,
     ) -> Result<ClientCertVerified, rustls::Error> {
-        match peer_in(end_entity) {
+        match peer_identity(end_entity) {
             Some(_) => Ok(ClientCertVerified::assertion()),
             None => Err(CertificateError::BadEncoding.into()),
         }
@@ -203,12 +203,12 @@ impl ServerCertVerifier for AcceptedServers {
     ) -> Result<ServerCertVerified, rustls::Error> {
         match self {
             Self::Hosts(roster) => {
-                let (node, key) = peer_in(end_entity).ok_or(CertificateError::BadEncoding)?;
-                if node_of(&server_name.to_str()) != Some(node) {
+                let (node, key) = peer_identity(end_entity).ok_or(CertificateError::BadEncoding)?;
+                if parse_node_name(&server_name.to_str()) != Some(node) {
                     return Err(CertificateError::NotValidForName.into());
                 }
-                match roster.standing(node, &key) {
-                    Standing::Member => Ok(ServerCertVerified::assertion()),
+                match roster.peer_membership(node, &key) {
+                    PeerMembership::Member => Ok(ServerCertVerified::assertion()),
                     _ => Err(CertificateError::ApplicationVerificationFailure.into()),
                 }
             }
@@ -266,12 +266,15 @@ fn verify_signature(
 
 /// Returns the TLS client configuration of a joining host, which trusts the fleet whose CA has this
 /// fingerprint.
-pub(crate) fn joining(fingerprint: Hash) -> Result<QuicClientConfig, TlsError> {
-    anonymous(fingerprint, JOIN_PROTOCOL)
+pub(crate) fn join_client_config(fingerprint: Hash) -> Result<QuicClientConfig, TlsError> {
+    anonymous_client_config(fingerprint, JOIN_PROTOCOL)
 }
 
 /// Returns the configuration of a TLS client without a certificate, for the ALPN name `protocol`.
-pub(super) fn anonymous(fingerprint: Hash, protocol: &[u8]) -> Result<QuicClientConfig, TlsError> {
+pub(super) fn anonymous_client_config(
+    fingerprint: Hash,
+    protocol: &[u8],
+) -> Result<QuicClientConfig, TlsError> {
     let mut config = ClientConfig::builder_with_provider(provider())
         .with_protocol_versions(&[&TLS13])
         .map_err(err)?

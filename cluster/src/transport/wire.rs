@@ -20,10 +20,10 @@ use crate::state::{Hash, HostId, NewHost, Outcome, Request};
 
 /// The QUIC close code for a host that was removed from the fleet. A host that was down at its
 /// removal has no other way to learn of it.
-pub(super) const REMOVED: VarInt = VarInt::from_u32(2);
+pub(super) const CLOSE_REMOVED: VarInt = VarInt::from_u32(2);
 /// The QUIC close code for a second process of a host. The close reason holds the address of the
 /// first process.
-pub(super) const CLONE: VarInt = VarInt::from_u32(3);
+pub(super) const CLOSE_CLONE: VarInt = VarInt::from_u32(3);
 /// The bytes that begin a join request, before the token's secret.
 pub(super) const JOIN_MAGIC: [u8; 8] = *b"mxjoin01";
 pub(super) const JOIN_BYTES_MAX: usize = 8192;

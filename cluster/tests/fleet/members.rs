@@ -30,7 +30,9 @@ async fn hosts_join_under_load_and_a_removed_one_is_refused() {
 
     fleet.node(1).remove("mx5", true, "ops").await.unwrap();
     fleet.eventually("mx5 is out", async |f| f.view(1).hosts().named("mx5").is_none()).await;
-    let why = tokio::time::timeout(Duration::from_secs(20), fleet.node(5).failed()).await.unwrap();
+    let why = tokio::time::timeout(Duration::from_secs(20), fleet.node(5).wait_for_fatal_error())
+        .await
+        .unwrap();
     assert!(why.starts_with("mx5 was removed from the fleet. To deliver the mail"), "{why}");
     fleet.eventually_voters(3).await;
     let error = fleet.node(5).propose(request(Command::Tick)).await.unwrap_err();
@@ -43,11 +45,11 @@ async fn used_tokens_and_those_of_other_fleets_or_hosts_are_refused() {
     let mut fleet = Fleet::of(1).await;
     let stranger = Fleet::of(1).await;
     let peer = fleet.address(1);
-    let foreign = stranger.node(1).token("mx2", HOUR, "ops").await.unwrap();
+    let foreign = stranger.node(1).issue_join_token("mx2", HOUR, "ops").await.unwrap();
     let error = Cluster::join(&fleet.config(2), "mx2", peer, &foreign).await.unwrap_err();
     assert!(matches!(error, JoinError::Unreachable(_)), "{error}: another CA");
 
-    let token = fleet.node(1).token("mx2", HOUR, "ops").await.unwrap();
+    let token = fleet.node(1).issue_join_token("mx2", HOUR, "ops").await.unwrap();
     let error = Cluster::join(&fleet.config(3), "mx3", peer, &token).await.unwrap_err();
     assert!(matches!(error, JoinError::Refused(_)), "{error}");
     Cluster::join(&fleet.config(2), "mx2", peer, &token).await.unwrap();
@@ -62,7 +64,7 @@ async fn used_tokens_and_those_of_other_fleets_or_hosts_are_refused() {
 async fn a_host_that_missed_the_answer_to_its_join_can_retry() {
     let mut fleet = Fleet::of(1).await;
     let (peer, config) = (fleet.address(1), fleet.config(2));
-    let token = fleet.node(1).token("mx2", HOUR, "ops").await.unwrap();
+    let token = fleet.node(1).issue_join_token("mx2", HOUR, "ops").await.unwrap();
     Cluster::join(&config, "mx2", peer, &token).await.unwrap();
     // After a join without an answer, only the key is on the disk.
     let key = std::fs::read(config.dir.join("node.key")).unwrap();
@@ -151,7 +153,7 @@ async fn a_drained_leader_transfers_leadership_before_it_is_retired() {
     // The leader can be removed as well.
     let next = fleet.leader().await;
     fleet.node(leader).remove(&name(next), true, "ops").await.unwrap();
-    let out = fleet.node(next).failed();
+    let out = fleet.node(next).wait_for_fatal_error();
     let why = tokio::time::timeout(Duration::from_secs(20), out).await.unwrap();
     assert!(why.starts_with(&format!("{} was removed from the fleet", name(next))), "{why}");
     fleet.node(leader).propose(customer("after")).await.unwrap().unwrap();

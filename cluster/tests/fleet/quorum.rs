@@ -107,7 +107,7 @@ async fn a_wrong_clock_after_a_restart_does_not_change_the_agreed_time() {
             let off = agreed.abs_diff(support::now());
             // A host without others has to follow a clock that is behind.
             assert!(off < HOUR || (size == 1 && what == "behind"), "{size} {what}: {off:?}");
-            let token = fleet.node(id).token("mx9", HOUR, "ops").await;
+            let token = fleet.node(id).issue_join_token("mx9", HOUR, "ops").await;
             assert!(token.is_ok() || size == 1, "{size} {what}: {token:?}");
             fleet.stop(id).await;
             fleet.start(id).await;

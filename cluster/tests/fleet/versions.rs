@@ -67,7 +67,7 @@ async fn a_new_version_needs_all_nodes_upgraded_and_older_nodes_are_refused() {
     assert!(error.to_string().starts_with(why), "{error}");
 
     fleet.set_protocol_version(4, OLD);
-    let token = fleet.node(1).token("mx4", HOUR, "ops").await.unwrap();
+    let token = fleet.node(1).issue_join_token("mx4", HOUR, "ops").await.unwrap();
     let (config, peer) = (fleet.config(4), fleet.address(1));
     let error = Cluster::join(&config, "mx4", peer, &token).await.unwrap_err();
     assert!(matches!(&error, JoinError::Refused(text) if text.starts_with(why)), "{error}");

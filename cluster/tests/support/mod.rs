@@ -147,7 +147,7 @@ impl Fleet {
     pub(crate) async fn join(&mut self, id: HostId) {
         let name = format!("mx{id}");
         let through = *self.nodes.keys().next_back().unwrap();
-        let token = self.node(through).token(&name, HOUR, "ops").await.unwrap();
+        let token = self.node(through).issue_join_token(&name, HOUR, "ops").await.unwrap();
         self.join_through(id, self.address(through), &token).await;
     }
 

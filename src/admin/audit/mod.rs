@@ -20,7 +20,7 @@ use super::time::parse_past;
 use super::{Admin, Answer, run_blocking};
 
 /// The number of records returned if the call sets no limit.
-const LIMIT: usize = 50;
+const DEFAULT_LIMIT: usize = 50;
 /// The most audit records in one answer. They take about 40 MiB of memory while they are sent.
 pub const RECORDS_MAX: usize = 50_000;
 
@@ -79,7 +79,7 @@ pub struct AuditCall {
     #[arg(long, value_name = "ID")]
     pub before: Option<u64>,
     /// Maximum number of records. A page with fewer is the last one
-    #[arg(long, default_value_t = LIMIT)]
+    #[arg(long, default_value_t = DEFAULT_LIMIT)]
     #[serde(default = "limit")]
     pub limit: usize,
     /// Show all records, to export them
@@ -89,7 +89,7 @@ pub struct AuditCall {
 }
 
 fn limit() -> usize {
-    LIMIT
+    DEFAULT_LIMIT
 }
 
 /// Parses the name of a kind of audit record, such as `failed-login`.
@@ -168,7 +168,7 @@ impl AuditCall {
 
 /// Answers `cluster audit` with the matching records, newest first.
 pub(super) async fn rows(admin: &Admin, call: AuditCall) -> Answer<Vec<AuditRow>> {
-    admin.audit.settled().await;
+    admin.audit.flush().await;
     let state = admin.view();
     let rows = run_blocking(move || {
         let found = call.find(&state)?;

@@ -9,9 +9,9 @@ use mxfleet_cluster::{AuditEvent, AuditKind, UnixTime};
 /// The most events that may wait for a quorum. They take at most 7 MB.
 const WAITING_MAX: usize = 10_000;
 /// The most events of one actor and kind that are accepted until the buffer has been emptied.
-const OF_ACTOR_MAX: usize = 500;
+const EVENTS_PER_ACTOR_MAX: usize = 500;
 /// A search that is repeated within this time, as in `trace --follow`, is not recorded again.
-const REPEAT_AFTER: Duration = Duration::from_mins(1);
+const SEARCH_REPEAT_WINDOW: Duration = Duration::from_mins(1);
 /// The most searches that are remembered to detect repeats. Further searches are recorded each
 /// time.
 const SEARCHES_MAX: usize = 1000;
@@ -23,7 +23,7 @@ const CLIENTS_MAX: usize = 5;
 
 /// The audit events that wait to be replicated, and the counts that will be summarized.
 #[derive(Debug, Default)]
-pub(super) struct Pending {
+pub(super) struct PendingEvents {
     waiting: VecDeque<AuditEvent>,
     /// The numbers of waiting events by kind and actor.
     counts: HashMap<(AuditKind, String), usize>,
@@ -37,7 +37,7 @@ pub(super) struct Pending {
     summarized_at: UnixTime,
 }
 
-impl Pending {
+impl PendingEvents {
     /// Buffers `event`, or only counts it if there is no room.
     pub(super) fn push(&mut self, event: AuditEvent) {
         let key = (event.kind, event.actor.clone());
@@ -46,7 +46,7 @@ impl Pending {
         // addresses.
         let is_stranger = event.kind == AuditKind::FailedLogin;
         let waiting_max = if is_stranger { WAITING_MAX / 4 } else { WAITING_MAX };
-        if count >= OF_ACTOR_MAX || self.waiting.len() >= waiting_max {
+        if count >= EVENTS_PER_ACTOR_MAX || self.waiting.len() >= waiting_max {
             *self.left_out.entry(event.kind).or_default() += 1;
         } else {
             self.counts.insert(key, count + 1);
@@ -75,7 +75,7 @@ impl Pending {
 
     /// Remembers `search`, and returns `false` if its actor has recently made the same search.
     pub(super) fn is_new_search(&mut self, search: &AuditEvent) -> bool {
-        let is_recent = |last_at: UnixTime| last_at.abs_diff(search.at) < REPEAT_AFTER;
+        let is_recent = |last_at: UnixTime| last_at.abs_diff(search.at) < SEARCH_REPEAT_WINDOW;
         let key = (search.actor.clone(), search.what.clone());
         let last_at = self.searches.remove(&key);
         if self.searches.len() >= SEARCHES_MAX {
@@ -88,7 +88,7 @@ impl Pending {
     }
 
     /// Counts a failed login. IPv6 clients are grouped by /64 network.
-    pub(super) fn fail(&mut self, client: IpAddr, reason: &'static str) {
+    pub(super) fn count_failed_login(&mut self, client: IpAddr, reason: &'static str) {
         let client = match client.to_canonical() {
             IpAddr::V6(ip) if !ip.is_loopback() => {
                 IpAddr::V6(Ipv6Addr::from_bits(ip.to_bits() >> 64 << 64))
@@ -104,7 +104,7 @@ impl Pending {
 
     /// Returns the events that summarize failed logins, if a summary is due or `is_last` forces
     /// one.
-    pub(super) fn summary(&mut self, now: UnixTime, is_last: bool) -> Vec<AuditEvent> {
+    pub(super) fn take_login_summary(&mut self, now: UnixTime, is_last: bool) -> Vec<AuditEvent> {
         let is_due = is_last || self.summarized_at.abs_diff(now) >= SUMMARY_INTERVAL;
         if self.failures.is_empty() || !is_due {
             return Vec::new();
@@ -135,19 +135,19 @@ mod tests {
 
     #[test]
     fn a_busy_actor_leaves_room_for_others_and_what_is_left_out_is_counted() {
-        let mut pending = Pending::default();
+        let mut pending = PendingEvents::default();
         (0..WAITING_MAX).for_each(|_| pending.push(search("customer acme", UnixTime::EPOCH)));
         pending.push(search("jane", UnixTime::EPOCH));
         let events = pending.take(usize::MAX, UnixTime::EPOCH);
         let [.., jane, last] = events.as_slice() else { panic!("{events:?}") };
-        assert_eq!((events.len(), jane.actor.as_str()), (OF_ACTOR_MAX + 2, "jane"));
+        assert_eq!((events.len(), jane.actor.as_str()), (EVENTS_PER_ACTOR_MAX + 2, "jane"));
         assert_eq!(last.what, "9500 more records are only in the log of this host");
         assert!(pending.take(usize::MAX, UnixTime::EPOCH).is_empty());
     }
 
     #[test]
     fn a_search_that_goes_on_is_recorded_once() {
-        let mut pending = Pending::default();
+        let mut pending = PendingEvents::default();
         let is_new =
             |second: &u64| pending.is_new_search(&search("jane", UnixTime::from_secs(*second)));
         assert_eq!((0..600).chain([700]).filter(is_new).collect::<Vec<_>>(), [0, 700]);
@@ -156,20 +156,24 @@ mod tests {
 
     #[test]
     fn any_number_of_failed_logins_makes_a_few_records_with_the_right_sum() {
-        let mut pending = Pending::default();
-        (0..1000_u32).for_each(|n| pending.fail(IpAddr::from(n.to_be_bytes()), "unknown token"));
-        let records = pending.summary(UnixTime::EPOCH + SUMMARY_INTERVAL, false);
+        let mut pending = PendingEvents::default();
+        (0..1000_u32).for_each(|n| {
+            pending.count_failed_login(IpAddr::from(n.to_be_bytes()), "unknown token")
+        });
+        let records = pending.take_login_summary(UnixTime::EPOCH + SUMMARY_INTERVAL, false);
         assert_eq!(records.len(), CLIENTS_MAX + 1);
         assert_eq!(records[0].what, "1 failed login: unknown token");
         assert!(records[CLIENTS_MAX].what.starts_with("995 failed logins"));
         for client in ["2001:db8::1", "2001:db8::2"] {
-            pending.fail(client.parse().unwrap(), "unknown token");
+            pending.count_failed_login(client.parse().unwrap(), "unknown token");
         }
         assert!(
-            pending.summary(UnixTime::EPOCH + 2 * SUMMARY_INTERVAL - MILLISECOND, false).is_empty()
+            pending
+                .take_login_summary(UnixTime::EPOCH + 2 * SUMMARY_INTERVAL - MILLISECOND, false)
+                .is_empty()
         );
         assert_eq!(
-            pending.summary(UnixTime::EPOCH + 2 * SUMMARY_INTERVAL, false)[0].actor,
+            pending.take_login_summary(UnixTime::EPOCH + 2 * SUMMARY_INTERVAL, false)[0].actor,
             "2001:db8::"
         );
     }

@@ -20,19 +20,19 @@ use tokio::time::{sleep, timeout};
 use tokio_util::sync::CancellationToken;
 
 use super::Event;
-use super::pending::Pending;
+use super::pending::PendingEvents;
 
 /// The most audit events in one command. They take at most 290 KiB.
 const BATCH_MAX: usize = 250;
 /// The pause between two batches of events, which limits the rate of Raft entries that they cause.
-const PAUSE: Duration = Duration::from_millis(200);
+const BATCH_PAUSE: Duration = Duration::from_millis(200);
 /// How often the records of other hosts are logged, and failed logins are summarized.
 const FOLLOW_EVERY: Duration = Duration::from_secs(1);
 /// The pause before retrying a batch of events that could not be committed.
 const RETRY_PAUSE: Duration = Duration::from_secs(2);
 /// How long a reader of the audit log, or a stopping node, waits for this host's pending events to
 /// be replicated.
-const SETTLE_TIMEOUT: Duration = timers::ANSWER;
+const SETTLE_TIMEOUT: Duration = timers::ANSWER_TIMEOUT;
 const SETTLE_POLL: Duration = Duration::from_millis(20);
 /// The actor of the commands that carry audit events. Each event names its own actor.
 const ACTOR: &str = "node";
@@ -46,7 +46,7 @@ pub struct Recorder {
 
 struct Shared {
     node: String,
-    pending: Mutex<Pending>,
+    pending: Mutex<PendingEvents>,
     /// Whether some events have left `pending` but are not in the audit log yet.
     is_sending: AtomicBool,
     /// The signal that wakes the sender when `pending` has a new event.
@@ -68,28 +68,30 @@ impl Recorder {
     pub fn record(&self, actor: &str, event: Event) {
         let new = |kind, what: &str| AuditEvent::new(kind, wall_time(), actor, what);
         match event {
-            Event::Login => self.add(new(AuditKind::Login, "login")),
-            Event::Logout => self.add(new(AuditKind::Login, "logout")),
+            Event::Login => self.log_and_push(new(AuditKind::Login, "login")),
+            Event::Logout => self.log_and_push(new(AuditKind::Login, "logout")),
             Event::FailedLogin { client, reason } => {
-                self.shared.pending.lock().fail(client, reason);
+                self.shared.pending.lock().count_failed_login(client, reason);
             }
-            Event::Denied { what, why } => self.add(new(AuditKind::Denied, &what).refused(&why)),
-            Event::Search { what } => self.search(actor, &what, ""),
+            Event::Denied { what, why } => {
+                self.log_and_push(new(AuditKind::Denied, &what).refused(&why))
+            }
+            Event::Search { what } => self.record_search(actor, &what, ""),
             // A queue change is not logged here, because the hosts that made it have logged it.
             Event::Change { what } => self.push(new(AuditKind::Change, &what)),
         }
     }
 
     /// Records the search `what` and a note on what it `found`, unless it repeats a recent search.
-    pub(super) fn search(&self, actor: &str, what: &str, found: &str) {
+    pub(super) fn record_search(&self, actor: &str, what: &str, found: &str) {
         let new = |what: &str| AuditEvent::new(AuditKind::Search, wall_time(), actor, what);
         let is_new = self.shared.pending.lock().is_new_search(&new(what));
         if is_new {
-            self.add(new(&format!("{what}{found}")));
+            self.log_and_push(new(&format!("{what}{found}")));
         }
     }
 
-    fn add(&self, event: AuditEvent) {
+    fn log_and_push(&self, event: AuditEvent) {
         log(
             event.kind,
             &event.actor,
@@ -113,7 +115,7 @@ impl Recorder {
 
     /// Waits briefly until the pending events are in the audit log. Gives up if this host is cut
     /// off from the fleet.
-    pub async fn settled(&self) {
+    pub async fn flush(&self) {
         self.summarize(false);
         let settle = async {
             while !self.is_settled() && self.cluster.is_current() {
@@ -124,8 +126,8 @@ impl Recorder {
     }
 
     fn summarize(&self, is_last: bool) {
-        let summary = self.shared.pending.lock().summary(wall_time(), is_last);
-        summary.into_iter().for_each(|event| self.add(event));
+        let summary = self.shared.pending.lock().take_login_summary(wall_time(), is_last);
+        summary.into_iter().for_each(|event| self.log_and_push(event));
     }
 
     /// Replicates this host's events and logs new audit records, until `stop` is canceled.
@@ -139,7 +141,7 @@ impl Recorder {
                     logged = self.log_after(logged);
                 }
                 self.summarize(true);
-                self.settled().await;
+                self.flush().await;
                 self.log_after(logged);
             };
             tokio::select! {
@@ -156,7 +158,7 @@ impl Recorder {
     /// returns.
     async fn send(&self) {
         loop {
-            sleep(PAUSE).await;
+            sleep(BATCH_PAUSE).await;
             let events = {
                 let mut pending = self.shared.pending.lock();
                 let events = pending.take(BATCH_MAX, wall_time());

@@ -2,7 +2,7 @@
 
 use std::collections::BTreeSet;
 
-use mxfleet_cluster::{domain_of, some_of};
+use mxfleet_cluster::{abbreviated_list, domain_of};
 
 use super::Recorder;
 use crate::trace::{FleetTrace, TraceCall};
@@ -13,7 +13,7 @@ const VALUE_CHARS_MAX: usize = 100;
 
 impl Recorder {
     /// Records a search of the trace, with the domains whose mail it has shown.
-    pub fn traced(&self, actor: &str, call: &TraceCall, found: &FleetTrace) {
+    pub fn record_trace_search(&self, actor: &str, call: &TraceCall, found: &FleetTrace) {
         let of_rows = found.rows.iter().filter_map(|found| found.row.to.as_deref());
         let of_message = found.histories.iter().flat_map(|host| &host.row.history.recipients);
         let recipients = of_rows.chain(of_message.map(|to| to.address.as_str()));
@@ -21,14 +21,14 @@ impl Recorder {
         let domains: Vec<&str> = domains.into_iter().filter(|name| !name.is_empty()).collect();
         let found = match domains.as_slice() {
             [] => String::new(),
-            domains => format!(" (mail to {})", some_of(domains)),
+            domains => format!(" (mail to {})", abbreviated_list(domains)),
         };
-        self.search(actor, &command(call), &found);
+        self.record_search(actor, &command_line(call), &found);
     }
 }
 
 /// Formats a search as the equivalent `trace` command line.
-fn command(call: &TraceCall) -> String {
+fn command_line(call: &TraceCall) -> String {
     let status: BTreeSet<&str> = call.status.iter().map(|status| status.as_str()).collect();
     let status = Some(Vec::from_iter(status).join(",")).filter(|status| !status.is_empty());
     let client = call.client.map(|client| client.to_string());

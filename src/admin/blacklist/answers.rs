@@ -10,7 +10,7 @@ use mxfleet_delivery::route::resolve;
 
 use super::super::answer::answers;
 use super::super::protocol::{ApiError, CallOptions, Changed};
-use super::super::time::render;
+use super::super::time::to_rfc3339;
 use super::super::{Admin, domain_name, run_blocking};
 use super::{
     AllowedRecipientRow, AllowedRow, BlacklistCall, BlacklistEntryRow, BlacklistRow,
@@ -27,18 +27,18 @@ answers! {
         let domain = domain.as_deref().map(domain_name).transpose()?;
         allowed_recipients(&admin.view(), domain.as_deref(), limit)
     };
-    Show { address } => BlacklistEntryRow = entry_row(&admin.view(), &key(admin, &address)?);
+    Show { address } => BlacklistEntryRow = entry_row(&admin.view(), &recipient_key(admin, &address)?);
     Stats => BlacklistStats = {
         let (state, unreported) = (admin.view(), admin.blacklist.pending());
         run_blocking(move || stats(&state, unreported)).await?
     };
     Remove { address } => Changed = {
-        let address = key(admin, &address)?;
+        let address = recipient_key(admin, &address)?;
         check_served(&admin.view(), domain_of(&address))?;
         admin.change(BlacklistCommand::Remove { address }, options).await?
     };
     Allow { address, reason, until } => Changed = {
-        let address = key(admin, &address)?;
+        let address = recipient_key(admin, &address)?;
         check_served(&admin.view(), domain_of(&address))?;
         if until.is_some_and(|until| until <= wall_time()) {
             return Err(ApiError::invalid("--until must be a time in the future"));
@@ -46,7 +46,7 @@ answers! {
         admin.change(BlacklistCommand::Allow { address, reason, until }, options).await?
     };
     Disallow { address } => Changed =
-        admin.change(BlacklistCommand::Disallow { address: key(admin, &address)? }, options).await?;
+        admin.change(BlacklistCommand::Disallow { address: recipient_key(admin, &address)? }, options).await?;
     Freeze { domain } => Changed = {
         let domain = domain_name(&domain)?;
         check_served(&admin.view(), &domain)?;
@@ -67,7 +67,7 @@ fn check_served(state: &State, domain: &str) -> Result<(), ApiError> {
     }
 }
 
-fn key(admin: &Admin, text: &str) -> Result<String, ApiError> {
+fn recipient_key(admin: &Admin, text: &str) -> Result<String, ApiError> {
     let address = Address::parse(text, true);
     address
         .map(|address| resolve(&admin.view(), address).key())
@@ -95,15 +95,15 @@ fn entry_row(state: &State, key: &str) -> BlacklistEntryRow {
     let node_name =
         |id| state.hosts().get(id).map_or_else(|| id.to_string(), |host| host.name.clone());
     let row = |(at, note): (&UnixTime, Option<&RejectionNote>)| RejectionRow {
-        at: render(*at),
+        at: to_rfc3339(*at),
         node: note.map(|note| node_name(note.node)),
         reply: note.map(|note| note.reply.clone()),
     };
     BlacklistEntryRow {
         listed,
-        until: entry.listed_until.filter(|_| listed).map(render),
+        until: entry.listed_until.filter(|_| listed).map(to_rfc3339),
         rejections: entry.rejections.iter().zip(notes).map(row).collect(),
-        trusted_until: entry.trusted_until.filter(|until| now < *until).map(render),
+        trusted_until: entry.trusted_until.filter(|until| now < *until).map(to_rfc3339),
         allowed: entry.exemption.as_ref().map(allowed_row),
         last_check,
         address,
@@ -113,14 +113,14 @@ fn entry_row(state: &State, key: &str) -> BlacklistEntryRow {
 /// Returns the last callout for the recipient whose table key is `address`.
 pub(crate) fn last_callout(state: &State, address: &str) -> Option<CalloutRow> {
     state.recipients().last_answer(address).map(|answer| CalloutRow {
-        at: render(answer.at),
+        at: to_rfc3339(answer.at),
         accepted: answer.is_known,
         reply: answer.reply.as_ref().to_owned(),
     })
 }
 
 fn allowed_row(exemption: &Exemption) -> AllowedRow {
-    AllowedRow { reason: exemption.reason.clone(), until: exemption.until.map(render) }
+    AllowedRow { reason: exemption.reason.clone(), until: exemption.until.map(to_rfc3339) }
 }
 
 fn allowed_recipients(
@@ -146,7 +146,7 @@ fn list(state: &State, domain: Option<&str>, limit: usize) -> Vec<BlacklistRow> 
     rows.truncate(limit);
     let row = |(address, until): (&str, UnixTime)| BlacklistRow {
         address: address_of_key(address).into_owned(),
-        until: render(until),
+        until: to_rfc3339(until),
     };
     rows.into_iter().map(row).collect()
 }
@@ -166,8 +166,8 @@ fn stats(state: &State, unreported: usize) -> BlacklistStats {
 fn frozen_row(frozen: FrozenDomain<'_>) -> FrozenRow {
     FrozenRow {
         domain: frozen.domain.to_owned(),
-        since: render(frozen.since),
-        until: frozen.until.map(render),
+        since: to_rfc3339(frozen.since),
+        until: frozen.until.map(to_rfc3339),
         reason: match frozen.signs {
             0 => "frozen by an operator".to_owned(),
             count => format!("its server rejected {count} recipients that it had accepted before"),

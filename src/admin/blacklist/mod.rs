@@ -11,10 +11,10 @@ pub(super) use self::answers::last_callout;
 use super::time::parse;
 
 /// The number of recipients listed if the call sets no limit.
-const LIMIT: usize = 1000;
+const DEFAULT_LIMIT: usize = 1000;
 
 fn limit() -> usize {
-    LIMIT
+    DEFAULT_LIMIT
 }
 
 /// Calls about the blacklist.
@@ -27,7 +27,7 @@ pub enum BlacklistCall {
         #[arg(long)]
         domain: Option<String>,
         /// Maximum number of recipients to show
-        #[arg(long, default_value_t = LIMIT)]
+        #[arg(long, default_value_t = DEFAULT_LIMIT)]
         #[serde(default = "limit")]
         limit: usize,
         /// List the recipients that are exempt from blacklisting instead (see `blacklist allow`)

@@ -19,7 +19,7 @@ use super::super::domains::{self, DEFAULTS, DomainArgs, DomainValues};
 use super::super::notifications;
 use super::super::own::Own;
 use super::super::protocol::ApiError;
-use super::super::steps::{Fault, Plan, ROW, Step, try_out};
+use super::super::steps::{FieldError, Plan, Step, WHOLE_ROW, dry_run_steps};
 use super::{Checked, Difference, Key, Mode, Problem, Row, Table, sources};
 
 /// A copy of the state in which the rows that were checked so far have taken effect.
@@ -63,14 +63,14 @@ impl Draft {
         let (mut checked, mut all_steps, mut waiting) =
             (Checked::default(), Vec::new(), Vec::new());
         for (at, row) in rows.iter().enumerate() {
-            let key = canonical(row);
+            let key = canonical_key(row);
             if let Row::Skipped(_) = row {
                 self.skipped.insert(key);
             } else if self.mentioned.insert(key.clone()) {
                 waiting.push((at, row, key, Vec::new()));
             } else {
                 let text = format!("{} is in the file twice", key.name);
-                checked.problems.push(Problem { row: at, field: ROW.to_owned(), text });
+                checked.problems.push(Problem { row: at, field: WHOLE_ROW.to_owned(), text });
             }
         }
         let mut count = usize::MAX;
@@ -95,12 +95,10 @@ impl Draft {
             // not all fail too.
             if let Row::Customer { .. } = row {
                 let bare = customers::plan_new(&key.name, &CustomerValues::default());
-                try_out(&mut self.state, &bare.unwrap_or_default());
+                dry_run_steps(&mut self.state, &bare.unwrap_or_default());
             }
-            checked.problems.extend(faults.into_iter().map(|Fault { field, error }| Problem {
-                row: at,
-                field: field.to_owned(),
-                text: error.error,
+            checked.problems.extend(faults.into_iter().map(|FieldError { field, error }| {
+                Problem { row: at, field: field.to_owned(), text: error.error }
             }));
         }
         (checked, all_steps)
@@ -114,11 +112,11 @@ impl Draft {
         row: &Row,
         key: &Key,
         mode: &Mode,
-    ) -> Result<Option<(Difference, Vec<Step>)>, Vec<Fault>> {
-        let refused = |error| vec![Fault::new(ROW, error)];
+    ) -> Result<Option<(Difference, Vec<Step>)>, Vec<FieldError>> {
+        let refused = |error| vec![FieldError::new(WHOLE_ROW, error)];
         mode.check_rights(&self.state, row, key).map_err(refused)?;
         let mut steps = self.plan(row, &key.name, mode)?;
-        steps.extend(mode.mark(&self.state, key, &steps).map_err(refused)?);
+        steps.extend(mode.source_step(&self.state, key, &steps).map_err(refused)?);
         let former = self.moved.get(&key.name).cloned();
         if steps.is_empty() && former.is_none() {
             return Ok(None);
@@ -130,7 +128,7 @@ impl Draft {
         {
             let claimed =
                 self.state.check_claim(name, customer, mode.claim(&self.state, name, values));
-            claimed.map_err(|refusal| vec![Fault::new(ROW, refusal)])?;
+            claimed.map_err(|refusal| vec![FieldError::new(WHOLE_ROW, refusal)])?;
         }
         let mut before = values(&self.state, key);
         if let (Some(Values::Domain(before)), Some(customer)) = (&mut before, former) {
@@ -139,7 +137,7 @@ impl Draft {
         let owner = self.state.domains().get(&key.name).map(|row| row.customer.clone());
         // Only several steps need a copy for rollback: a single refused step changes nothing.
         let saved = (steps.len() > 1).then(|| self.state.clone());
-        let faults = try_out(&mut self.state, &steps);
+        let faults = dry_run_steps(&mut self.state, &steps);
         if !faults.is_empty() {
             if let Some(saved) = saved {
                 self.state = saved;
@@ -148,8 +146,9 @@ impl Draft {
         }
         self.note_moved(&key.name, owner);
         let after = values(&self.state, key);
-        let [before, after] = [(&before, &after), (&after, &before)]
-            .map(|(these, others)| these.as_ref().map(|these| these.unlike(others.as_ref())));
+        let [before, after] = [(&before, &after), (&after, &before)].map(|(these, others)| {
+            these.as_ref().map(|these| these.changed_fields(others.as_ref()))
+        });
         Ok(Some((Difference { row: at, before, after }, steps)))
     }
 
@@ -184,20 +183,21 @@ impl Draft {
         match row {
             Row::Setting { value, .. } => {
                 let set = SettingCommand::Set { name: name.to_owned(), value: Some(value.clone()) };
-                Ok(Step::if_needed(state, ROW, set).into_iter().collect())
+                Ok(Step::if_needed(state, WHOLE_ROW, set).into_iter().collect())
             }
             Row::Sender { is_allowed, .. } => {
-                let invalid = |why: String| vec![Fault::new(ROW, ApiError::invalid(why))];
+                let invalid =
+                    |why: String| vec![FieldError::new(WHOLE_ROW, ApiError::invalid(why))];
                 let pattern = sender_pattern(name).map_err(|why| invalid(why.to_string()))?;
                 let rule = Some(if *is_allowed { SenderRule::Allow } else { SenderRule::Block });
                 let differs = state.senders().get(&pattern) != rule;
                 let change = SenderCommand::Change { rules: vec![(pattern, rule)] };
-                Ok(differs.then(|| Step::new(ROW, change)).into_iter().collect())
+                Ok(differs.then(|| Step::new(WHOLE_ROW, change)).into_iter().collect())
             }
             Row::Notification { template, .. } => {
-                let set = notifications::set_named(name, template);
-                let set = set.map_err(|error| vec![Fault::new("template", error)])?;
-                Ok(Step::if_needed(state, ROW, set).into_iter().collect())
+                let set = notifications::template_command_by_name(name, template);
+                let set = set.map_err(|error| vec![FieldError::new("template", error)])?;
+                Ok(Step::if_needed(state, WHOLE_ROW, set).into_iter().collect())
             }
             Row::Customer { id, values } => match state.customers().get(id) {
                 Some(_) => customers::plan_change(state, id, values),
@@ -214,7 +214,7 @@ impl Draft {
                     .zip(sources::customer_of(state, values))
                     .is_some_and(|(old, id)| old.customer != *id)
                 {
-                    steps.insert(0, remember(SourceRow::Domain(name.to_owned())));
+                    steps.insert(0, tombstone_step(SourceRow::Domain(name.to_owned())));
                 }
                 Ok(steps)
             }
@@ -252,24 +252,29 @@ impl Draft {
 fn removal(key: &Key) -> Plan {
     let name = key.name.clone();
     let remove = match key.table {
-        Table::Sender => Step::new(ROW, SenderCommand::Change { rules: vec![(name, None)] }),
-        Table::Notification => Step::new(ROW, NotificationCommand::Set { name, template: None }),
-        Table::Customer => Step::new(ROW, CustomerCommand::Remove { id: name }),
-        Table::Domain => Step::new(ROW, DomainCommand::Remove { name }),
+        Table::Sender => Step::new(WHOLE_ROW, SenderCommand::Change { rules: vec![(name, None)] }),
+        Table::Notification => {
+            Step::new(WHOLE_ROW, NotificationCommand::Set { name, template: None })
+        }
+        Table::Customer => Step::new(WHOLE_ROW, CustomerCommand::Remove { id: name }),
+        Table::Domain => Step::new(WHOLE_ROW, DomainCommand::Remove { name }),
         Table::Setting => {
-            return Err(vec![Fault::new(ROW, ApiError::invalid("a setting always exists"))]);
+            return Err(vec![FieldError::new(
+                WHOLE_ROW,
+                ApiError::invalid("a setting always exists"),
+            )]);
         }
     };
-    Ok(key.source_row().map(remember).into_iter().chain([remove]).collect())
+    Ok(key.source_row().map(tombstone_step).into_iter().chain([remove]).collect())
 }
 
-fn remember(row: SourceRow) -> Step {
-    Step::new(ROW, SourceCommand::Remember(row))
+fn tombstone_step(row: SourceRow) -> Step {
+    Step::new(WHOLE_ROW, SourceCommand::Remember(row))
 }
 
 /// Returns the key of `row` in the form that the tables use. An invalid name is returned unchanged,
 /// for planning to report.
-pub fn canonical(row: &Row) -> Key {
+pub fn canonical_key(row: &Row) -> Key {
     let Key { table, name } = row.key();
     match table {
         Table::Domain => Key { table, name: domain_name(&name).unwrap_or(name) },
@@ -331,7 +336,7 @@ fn values(state: &State, Key { table, name }: &Key) -> Option<Values> {
 impl Values {
     /// Returns the fields that differ from `others`. Without `others`, only a domain's default
     /// values are left out.
-    fn unlike(&self, others: Option<&Self>) -> Map<String, Value> {
+    fn changed_fields(&self, others: Option<&Self>) -> Map<String, Value> {
         match (self, others) {
             (Self::Domain(these), Some(Self::Domain(others))) => fields(&these.unlike(others)),
             (Self::Domain(these), _) => fields(&these.unlike(&DEFAULTS)),

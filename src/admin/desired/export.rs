@@ -5,7 +5,7 @@ use mxfleet_cluster::{SenderRule, State};
 
 use super::super::customers::CustomerValues;
 use super::super::domains::{DEFAULTS, DomainValues};
-use super::super::own::own;
+use super::super::own::explicit_value;
 use super::{Key, Row, Table};
 
 /// The most customers or domains on one page of an export.
@@ -28,7 +28,7 @@ pub(super) fn page(state: &State, after: Option<&Key>) -> Vec<Row> {
 
 fn rows(state: &State, table: Table, after: &str) -> Vec<Row> {
     match table {
-        Table::Setting => own_settings(state)
+        Table::Setting => non_default_settings(state)
             .filter(|(setting, value)| setting.name > after && !has_secret(setting, value))
             .map(|(setting, value)| Row::Setting { name: setting.name.into(), value: value.into() })
             .collect(),
@@ -56,7 +56,8 @@ fn rows(state: &State, table: Table, after: &str) -> Vec<Row> {
             let (mut rows, mut entries) = (Vec::new(), 0);
             for domain in state.domains().page(after, ROWS_MAX, |_| true) {
                 let values = Box::new(DomainValues::with_list(state, domain).unlike(&DEFAULTS));
-                entries += own(&values.recipients).map_or(0, Vec::len) + domain.senders.len();
+                entries +=
+                    explicit_value(&values.recipients).map_or(0, Vec::len) + domain.senders.len();
                 rows.push(Row::Domain { name: domain.name.clone(), values, lines: None });
                 if entries >= ENTRIES_MAX {
                     break;
@@ -68,11 +69,11 @@ fn rows(state: &State, table: Table, after: &str) -> Vec<Row> {
 }
 
 pub(super) fn secret_settings(state: &State) -> Vec<String> {
-    let secret = own_settings(state).filter(|(setting, value)| has_secret(setting, value));
+    let secret = non_default_settings(state).filter(|(setting, value)| has_secret(setting, value));
     secret.map(|(setting, _)| setting.name.to_owned()).collect()
 }
 
-fn own_settings(state: &State) -> impl Iterator<Item = (&'static Setting, &str)> {
+fn non_default_settings(state: &State) -> impl Iterator<Item = (&'static Setting, &str)> {
     let all = SETTINGS.iter().map(|setting| (*setting, state.settings().text(setting)));
     all.filter(|(setting, value)| *value != setting.default)
 }

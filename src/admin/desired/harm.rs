@@ -8,17 +8,19 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::fmt;
 
 use mxfleet_base::smtp::Address;
-use mxfleet_cluster::{Domain, SourceRow, State, UnixTime, Verify, address_of_key, some_of};
+use mxfleet_cluster::{
+    Domain, SourceRow, State, UnixTime, Verify, abbreviated_list, address_of_key,
+};
 use mxfleet_inbound::policy::{PastMail, Refused};
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
 /// The percentage of mail that a run of `apply` may reject without consent. Some loss is normal,
 /// because accounts are closed every day.
-const RUN_PERCENT_MAX: u64 = 10;
+const LOSS_PERCENT_MAX: u64 = 10;
 /// Fewer losses than this are excessive only if they are the majority, so that a small fleet can
 /// remove a customer.
-const SEVERAL: u64 = 5;
+const SIGNIFICANT_COUNT: u64 = 5;
 /// The percentage of a source's domains that must have received mail for that mail to be
 /// representative.
 const ACTIVE_PERCENT_MIN: u64 = 5;
@@ -80,13 +82,13 @@ impl Share {
         2 * self.lost > self.total
     }
 
-    fn is_most(self) -> bool {
-        self.lost >= SEVERAL && self.is_majority()
+    fn is_significant_majority(self) -> bool {
+        self.lost >= SIGNIFICANT_COUNT && self.is_majority()
     }
 
-    fn is_much(self) -> bool {
+    fn is_excessive(self) -> bool {
         self.is_majority()
-            || (self.lost >= SEVERAL && 100 * self.lost > RUN_PERCENT_MAX * self.total)
+            || (self.lost >= SIGNIFICANT_COUNT && 100 * self.lost > LOSS_PERCENT_MAX * self.total)
     }
 }
 
@@ -108,7 +110,7 @@ pub struct HarmedDomain {
 }
 
 /// The states before and after a run of `apply`, with the function that replays mail against them.
-pub(super) struct Run<'a> {
+pub(super) struct HarmCheck<'a> {
     pub(super) before: &'a State,
     pub(super) after: &'a State,
     pub(super) source: Option<&'a str>,
@@ -119,7 +121,7 @@ pub(super) struct Run<'a> {
 }
 
 /// The result of replaying one domain's mail against the new state.
-struct Tally<'a> {
+struct DomainLoss<'a> {
     domain: &'a Domain,
     addresses: Share,
     messages: Share,
@@ -131,10 +133,10 @@ struct Tally<'a> {
     is_moved: bool,
 }
 
-impl Tally<'_> {
+impl DomainLoss<'_> {
     /// Returns this domain's contribution to the count of active domains. It counts if it has
     /// working addresses, and is lost if most of them are.
-    fn as_active(&self) -> Share {
+    fn active_domain_share(&self) -> Share {
         if self.addresses.total == 0 {
             Share::default()
         } else {
@@ -143,7 +145,7 @@ impl Tally<'_> {
     }
 }
 
-impl<'a> Run<'a> {
+impl<'a> HarmCheck<'a> {
     /// Assesses what the new state would reject. `recent` holds the last messages that the fleet
     /// has delivered.
     pub(super) fn harm(&self, recent: &[PastMail]) -> Harm {
@@ -158,19 +160,20 @@ impl<'a> Run<'a> {
         let domains = open_domains(self.before).filter(|row| !self.forced.contains(&row.name));
         let tally =
             |row: &'a Domain| self.tally(row, &by_domain.remove(&*row.name).unwrap_or_default());
-        let all: Vec<Tally<'_>> = domains.map(tally).collect();
-        let whole = self.whole(&Vec::from_iter(&all));
+        let all: Vec<DomainLoss<'_>> = domains.map(tally).collect();
+        let whole = self.overall_harm(&Vec::from_iter(&all));
         let worst = all.iter().max_by_key(|tally| tally.addresses.lost + tally.messages.lost);
         let worst = worst.filter(|tally| whole.is_some() && !tally.rejected.is_empty());
         let outlier = worst.map(|tally| tally.domain.customer.clone()).filter(|id| {
-            self.whole(&Vec::from_iter(all.iter().filter(|it| it.domain.customer != *id))).is_none()
+            self.overall_harm(&Vec::from_iter(all.iter().filter(|it| it.domain.customer != *id)))
+                .is_none()
         });
-        let is_harmed = |tally: &&Tally<'_>| match whole {
+        let is_harmed = |tally: &&DomainLoss<'_>| match whole {
             Some((Measure::Domains, _)) => tally.is_closed,
             Some((Measure::Owners, _)) => tally.is_moved,
             Some(_) => !tally.rejected.is_empty(),
             None => {
-                tally.addresses.is_most()
+                tally.addresses.is_significant_majority()
                     && tally.rejected.values().any(|why| *why == Refused::Recipient)
             }
         };
@@ -182,19 +185,19 @@ impl<'a> Run<'a> {
     }
 
     /// Returns the first measure by which the run would do too much harm to the domains in `all`.
-    fn whole(&self, all: &[&Tally<'_>]) -> Option<(Measure, Share)> {
+    fn overall_harm(&self, all: &[&DomainLoss<'_>]) -> Option<(Measure, Share)> {
         // The source's own domains are judged separately, so that a large fleet does not hide their
         // loss. All domains are judged too, because settings affect every source.
         let own: Vec<_> =
             all.iter().copied().filter(|it| self.is_own(self.before, it.domain)).collect();
         let moved = sum(&own, |tally| Share::of(tally.is_moved));
-        much(&own)
-            .or_else(|| much(all))
-            .or_else(|| self.closed(&own))
-            .or(moved.is_most().then_some((Measure::Owners, moved)))
+        excessive_loss(&own)
+            .or_else(|| excessive_loss(all))
+            .or_else(|| self.idle_source_harm(&own))
+            .or(moved.is_significant_majority().then_some((Measure::Owners, moved)))
     }
 
-    fn tally(&self, domain: &'a Domain, recent: &[&PastMail]) -> Tally<'a> {
+    fn tally(&self, domain: &'a Domain, recent: &[&PastMail]) -> DomainLoss<'a> {
         let known = self.before.recipients().known_sample(&domain.name, self.now, ADDRESSES_MAX);
         let known = known.iter().map(|key| address_of_key(key).into_owned());
         let working: BTreeSet<String> =
@@ -213,28 +216,33 @@ impl<'a> Run<'a> {
         let addresses = empty.fold(Share::default(), |share, mail| count(share, &mail));
         let messages = recent.iter().copied().fold(Share::default(), count);
         let after = self.after.row_of(&domain.name);
-        let is_closed = after.is_none_or(|row| !is_open(self.after, row));
+        let is_closed = after.is_none_or(|row| !accepts_recipients(self.after, row));
         let is_moved = after.is_some_and(|row| row.owner != domain.owner);
-        Tally { domain, addresses, messages, rejected, is_closed, is_moved }
+        DomainLoss { domain, addresses, messages, rejected, is_closed, is_moved }
     }
 
     /// Returns the loss if a source with almost no mail so far would close most or all of its
     /// domains.
-    fn closed(&self, own: &[&Tally<'_>]) -> Option<(Measure, Share)> {
+    fn idle_source_harm(&self, own: &[&DomainLoss<'_>]) -> Option<(Measure, Share)> {
         let share = sum(own, |tally| Share::of(tally.is_closed));
         let is_emptied =
             share.lost > 0 && !open_domains(self.after).any(|row| self.is_own(self.after, row));
-        let is_idle = sum(own, |tally| tally.addresses).total < SEVERAL
-            || 100 * sum(own, |tally| tally.as_active()).total < ACTIVE_PERCENT_MIN * share.total;
-        (is_idle && (share.is_most() || is_emptied)).then_some((Measure::Domains, share))
+        let is_idle = sum(own, |tally| tally.addresses).total < SIGNIFICANT_COUNT
+            || 100 * sum(own, |tally| tally.active_domain_share()).total
+                < ACTIVE_PERCENT_MIN * share.total;
+        (is_idle && (share.is_significant_majority() || is_emptied))
+            .then_some((Measure::Domains, share))
     }
 
     fn is_own(&self, state: &State, domain: &Domain) -> bool {
-        state.sources().of(&SourceRow::Domain(domain.name.clone())) == self.source
+        state.sources().source_of(&SourceRow::Domain(domain.name.clone())) == self.source
     }
 
-    fn describe(&self, Tally { domain, rejected, is_moved, .. }: &Tally<'_>) -> HarmedDomain {
-        let addresses = some_of(&rejected.keys().map(String::as_str).collect::<Vec<_>>());
+    fn describe(
+        &self,
+        DomainLoss { domain, rejected, is_moved, .. }: &DomainLoss<'_>,
+    ) -> HarmedDomain {
+        let addresses = abbreviated_list(&rejected.keys().map(String::as_str).collect::<Vec<_>>());
         let text = match rejected.values().next() {
             Some(why) => format!("mail to {addresses} would be rejected: {why}"),
             None if *is_moved => "it would go to another customer".to_owned(),
@@ -251,25 +259,25 @@ impl<'a> Run<'a> {
 }
 
 /// Returns the first measure by which the domains in `tallies` would lose too much.
-fn much(tallies: &[&Tally<'_>]) -> Option<(Measure, Share)> {
+fn excessive_loss(tallies: &[&DomainLoss<'_>]) -> Option<(Measure, Share)> {
     let shares = [
         (Measure::Addresses, sum(tallies, |tally| tally.addresses)),
         (Measure::Messages, sum(tallies, |tally| tally.messages)),
-        (Measure::ActiveDomains, sum(tallies, |tally| tally.as_active())),
+        (Measure::ActiveDomains, sum(tallies, |tally| tally.active_domain_share())),
     ];
-    shares.into_iter().find(|(_, share)| share.is_much())
+    shares.into_iter().find(|(_, share)| share.is_excessive())
 }
 
-fn sum(tallies: &[&Tally<'_>], share: impl Fn(&Tally<'_>) -> Share) -> Share {
+fn sum(tallies: &[&DomainLoss<'_>], share: impl Fn(&DomainLoss<'_>) -> Share) -> Share {
     tallies.iter().map(|tally| share(tally)).fold(Share::default(), Share::plus)
 }
 
 /// Returns the domains that accept at least one recipient, excluding aliases.
 fn open_domains(state: &State) -> impl Iterator<Item = &Domain> {
-    state.domains().iter().filter(|row| row.alias_of().is_none() && is_open(state, row))
+    state.domains().iter().filter(|row| row.alias_of().is_none() && accepts_recipients(state, row))
 }
 
-fn is_open(state: &State, domain: &Domain) -> bool {
+fn accepts_recipients(state: &State, domain: &Domain) -> bool {
     domain.options.verify == Verify::Callout
         || state.recipients().list(&domain.name).is_none_or(|list| list.iter().next().is_some())
 }

@@ -22,7 +22,7 @@ use serde::{Deserialize, Serialize};
 use serde_json::{Map, Value};
 
 use self::check::Draft;
-pub use self::check::canonical;
+pub use self::check::canonical_key;
 pub use self::drafts::Drafts;
 pub use self::harm::{Harm, HarmedDomain};
 use super::answer::answers;
@@ -35,7 +35,7 @@ use super::{Admin, Answer, changed, domain_name, run_blocking};
 
 /// The number and the maximum age of the recent deliveries that are replayed to find mail that
 /// `apply` would reject.
-const REPLAYED: (usize, &str) = (2000, "7d");
+const REPLAY_LIMITS: (usize, &str) = (2000, "7d");
 
 /// Calls about the desired state. `draft` is the ID that `Begin` returns.
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
@@ -189,7 +189,7 @@ pub struct Problem {
 answers! {
     DesiredCall(admin: &Admin, options: &CallOptions);
     Begin => Begun = {
-        let (is_current, state) = (admin.current().await.is_ok(), admin.view());
+        let (is_current, state) = (admin.current_state().await.is_ok(), admin.view());
         let secret_settings = export::secret_settings(&state);
         let draft = admin.drafts.add(Draft::new(&state, Arc::clone(&admin.own), admin.now().time()));
         Begun { draft, is_current, secret_settings }
@@ -200,7 +200,7 @@ answers! {
         admin.drafts.work_on(draft, move |draft| draft.check(&rows, &mode).0).await?;
     Unmentioned { draft, mode } => Vec<Row> =
         admin.drafts.work_on(draft, move |draft| draft.unmentioned(&mode)).await?;
-    Harm { draft, mode, forced } => Harm = measure(admin, draft, mode, &forced).await?;
+    Harm { draft, mode, forced } => Harm = measure_harm(admin, draft, mode, &forced).await?;
     End { draft } => Vec<(Key, String)> = {
         let moved = admin.drafts.work_on(draft, |draft| draft.check_moved()).await?;
         admin.drafts.remove(draft).await?;
@@ -212,16 +212,16 @@ answers! {
 
 /// Replays recent deliveries against a draft to find the mail that it would reject. A host that
 /// does not answer only makes the sample smaller.
-async fn measure(admin: &Admin, draft: u64, mode: Mode, forced: &[String]) -> Answer<Harm> {
+async fn measure_harm(admin: &Admin, draft: u64, mode: Mode, forced: &[String]) -> Answer<Harm> {
     let forced = forced.iter().map(|name| domain_name(name)).collect::<Answer<_>>()?;
     let (limit, since, status) =
-        (REPLAYED.0, Some(REPLAYED.1.to_owned()), vec![Outcome::Delivered]);
+        (REPLAY_LIMITS.0, Some(REPLAY_LIMITS.1.to_owned()), vec![Outcome::Delivered]);
     let search = TraceCall { limit, since, status, ..TraceCall::default() };
     let rows = trace::search(&admin.trace, &search, None).await?.rows;
     let recent: Vec<_> = rows.into_iter().filter_map(|found| past_mail(found.row)).collect();
     let (policy, now) = (Arc::clone(&admin.policy), admin.now().time());
     let judge = move |draft: &mut Draft| {
-        let run = harm::Run {
+        let run = harm::HarmCheck {
             before: &draft.before,
             after: &draft.state,
             source: mode.source.as_deref(),
@@ -260,7 +260,7 @@ async fn apply(admin: &Admin, rows: Vec<Row>, mode: Mode, actor: &str) -> Answer
     let mut answer = changed(checked.differences.len() as u64);
     for row in &rows {
         if let Row::Setting { name, value } = row {
-            answer.warning = answer.warning.or(admin.filters.problem(name, value).await);
+            answer.warning = answer.warning.or(admin.filters.test_setting(name, value).await);
         }
     }
     let domains = rows.iter().map(Row::key).filter(|key| key.table == Table::Domain);

@@ -6,9 +6,9 @@ use mxfleet_cluster::{Claim, Domain, SourceCommand, SourceRow, State};
 use super::{Key, Mode, Row, Table};
 use crate::customers::{self, CustomerValues};
 use crate::domains::{DEFAULTS, DomainArgs, DomainValues};
-use crate::own::{Own, own};
+use crate::own::{Own, explicit_value};
 use crate::protocol::ApiError;
-use crate::steps::{Plan, ROW, Step, try_out};
+use crate::steps::{Plan, Step, WHOLE_ROW, dry_run_steps};
 use crate::{Answer, domain_name};
 
 impl Key {
@@ -27,7 +27,7 @@ impl Mode {
     /// Returns whether `row` belongs to this run's source. A run without a source owns all rows
     /// without one.
     pub(super) fn owns(&self, state: &State, row: Option<&SourceRow>) -> bool {
-        row.and_then(|row| state.sources().of(row)) == self.source.as_deref()
+        row.and_then(|row| state.sources().source_of(row)) == self.source.as_deref()
     }
 
     /// Fails if the run is `--restricted` and `row` exceeds its rights.
@@ -75,7 +75,12 @@ impl Mode {
     /// Fails if the row has another source and is not adopted. An unchanged row is allowed, so that
     /// an export can be applied and sources can share a customer; but no source may name the domain
     /// of another source.
-    pub(super) fn mark(&self, state: &State, key: &Key, steps: &[Step]) -> Answer<Option<Step>> {
+    pub(super) fn source_step(
+        &self,
+        state: &State,
+        key: &Key,
+        steps: &[Step],
+    ) -> Answer<Option<Step>> {
         let Some(row) = key.source_row() else { return Ok(None) };
         let (exists, is_claim) = match &row {
             SourceRow::Customer(id) => (state.customers().get(id).is_some(), false),
@@ -83,12 +88,12 @@ impl Mode {
         };
         let is_foreign = exists && !self.owns(state, Some(&row));
         if (is_foreign && self.adopt) || (!exists && !steps.is_empty() && self.source.is_some()) {
-            return Ok(Some(Step::new(ROW, SourceCommand::Mark(row, self.source.clone()))));
+            return Ok(Some(Step::new(WHOLE_ROW, SourceCommand::Mark(row, self.source.clone()))));
         }
         if !is_foreign || (steps.is_empty() && !is_claim) {
             return Ok(None);
         }
-        let origin = match state.sources().of(&row) {
+        let origin = match state.sources().source_of(&row) {
             Some(source) => format!("belongs to the source {source}"),
             None => "was added without a source".to_owned(),
         };
@@ -110,8 +115,8 @@ impl Mode {
 
 /// Returns the customer that `values` name for a domain, or else the customer of its alias target.
 pub(super) fn customer_of<'a>(state: &'a State, values: &'a DomainValues) -> Option<&'a String> {
-    let target = || state.domains().get(&domain_name(own(&values.alias_of)?).ok()?);
-    own(&values.customer).or_else(|| Some(&target()?.customer))
+    let target = || state.domains().get(&domain_name(explicit_value(&values.alias_of)?).ok()?);
+    explicit_value(&values.customer).or_else(|| Some(&target()?.customer))
 }
 
 /// Plans the steps for a customer that the fleet lacks. A customer that this source has recently
@@ -131,8 +136,8 @@ pub(super) fn plan_missing(state: &State, id: &str, values: &CustomerValues, mod
         return customers::plan_new(id, values);
     }
     let (mut steps, mut restored) =
-        (vec![Step::new(ROW, SourceCommand::Restore(id.to_owned()))], state.clone());
-    try_out(&mut restored, &steps);
+        (vec![Step::new(WHOLE_ROW, SourceCommand::Restore(id.to_owned()))], state.clone());
+    dry_run_steps(&mut restored, &steps);
     steps.extend(customers::plan_change(&restored, id, values)?);
     Ok(steps)
 }

@@ -4,7 +4,7 @@ mod records;
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use mxfleet_base::system::clock::moment;
+use mxfleet_base::system::clock::format_time;
 use mxfleet_cluster::{Cause, State, UnixTime, Upgrade, settings};
 use mxfleet_fleet::peers::NodeAnswer;
 use mxfleet_service::doctor::examine;
@@ -61,7 +61,7 @@ pub(super) async fn answer(admin: &Admin) -> Diagnosis {
             Err(error) => {
                 let remedy = "Run `systemctl status mxfleet` there, and check that the hosts reach \
                               each other on the UDP port of `cluster.listen`.";
-                vec![Failing.of(Check::Cluster, format!("the node {error}"), remedy)]
+                vec![Failing.problem(Check::Cluster, format!("the node {error}"), remedy)]
             }
         };
         for problem in problems {
@@ -72,20 +72,20 @@ pub(super) async fn answer(admin: &Admin) -> Diagnosis {
     for [one, other] in broken {
         let cause = format!("the path between {one} and {other} is broken, although both run");
         let remedy = "Allow the UDP port of `cluster.listen` between them, in both directions.";
-        found.insert(Degraded.of(Check::Network, cause, remedy), vec![one, other]);
+        found.insert(Degraded.problem(Check::Network, cause, remedy), vec![one, other]);
     }
     let names = names.unwrap_or_else(|error| {
         diagnosis.omissions.push(format!("the MX names: {error}"));
         Vec::new()
     });
     let (state, now) = (admin.view(), admin.now().time());
-    let of_fleet = cluster(&state).chain(names.iter().flat_map(name));
+    let of_fleet = cluster_problems(&state).chain(names.iter().flat_map(mx_name_problems));
     let of_fleet = of_fleet
         .chain(records::problems(&state))
-        .chain(redundancy::problems(&state))
-        .chain(orphans(&state, now))
-        .chain(incidents(admin, &state))
-        .chain(tokens(&state, now));
+        .chain(redundancy::single_points_of_failure(&state))
+        .chain(orphaned_name_problems(&state, now))
+        .chain(incident_problems(admin, &state))
+        .chain(token_problems(&state, now));
     found.extend(of_fleet.map(|problem| (problem, Vec::new())));
     let findings = found.into_iter().map(|(problem, hosts)| DoctorFinding { hosts, problem });
     Diagnosis { findings: findings.collect(), ..diagnosis }
@@ -104,22 +104,22 @@ fn pair(one: &str, other: &str) -> [String; 2] {
     [one.min(other), one.max(other)].map(str::to_owned)
 }
 
-fn cluster(state: &State) -> impl Iterator<Item = Problem> {
-    let upgrade = Upgrade::of(state.hosts()).map(|Upgrade { waits_for, .. }| {
+fn cluster_problems(state: &State) -> impl Iterator<Item = Problem> {
+    let upgrade = Upgrade::in_progress(state.hosts()).map(|Upgrade { waits_for, .. }| {
         let remedy = match waits_for.is_empty() {
             true => "Run `mxfleet cluster finalize`.".to_owned(),
             false => format!("Upgrade {}, too.", waits_for.join(", ")),
         };
-        Degraded.of(Check::Cluster, "an upgrade is unfinished", remedy)
+        Degraded.problem(Check::Cluster, "an upgrade is unfinished", remedy)
     });
     let pilot = (state.settings().get(settings::service::NOTIFICATIONS) != "on").then(|| {
         let remedy = "After the pilot, run `mxfleet settings set service.notifications on`.";
-        Degraded.of(Check::Notification, "customers get no notifications", remedy)
+        Degraded.problem(Check::Notification, "customers get no notifications", remedy)
     });
     [upgrade, pilot].into_iter().flatten()
 }
 
-fn name(row: &NameRow) -> impl Iterator<Item = Problem> {
+fn mx_name_problems(row: &NameRow) -> impl Iterator<Item = Problem> {
     let host = row.points_at.as_deref().unwrap_or(&row.home);
     let down = row.is_down.then(|| format!("it points to {host}, which is down"));
     let faults = [
@@ -134,22 +134,22 @@ fn name(row: &NameRow) -> impl Iterator<Item = Problem> {
         ),
     ];
     faults.into_iter().filter_map(|(fault, remedy)| {
-        Some(Degraded.of(Check::Name, format!("{}: {}", row.name, fault?), remedy))
+        Some(Degraded.problem(Check::Name, format!("{}: {}", row.name, fault?), remedy))
     })
 }
 
-fn orphans(state: &State, now: UnixTime) -> impl Iterator<Item = Problem> {
+fn orphaned_name_problems(state: &State, now: UnixTime) -> impl Iterator<Item = Problem> {
     state.names().orphaned(now).map(|row| {
         let cause = format!("{} points to no host of this fleet", row.name);
         let remedy =
             "Give the hosts addresses (`mxfleet host set`), and run `mxfleet name rebalance`.";
-        Degraded.of(Check::Name, cause, remedy)
+        Degraded.problem(Check::Name, cause, remedy)
     })
 }
 
 /// Returns the open incidents that our hosts or the network cause. A server that fails for all
 /// hosts is the customer's problem.
-fn incidents(admin: &Admin, state: &State) -> Vec<Problem> {
+fn incident_problems(admin: &Admin, state: &State) -> Vec<Problem> {
     let mut open = state.incidents().open(admin.now());
     open.retain(|incident| incident.cause != Cause::Server);
     let remedy = "Check the firewall and the routing of these hosts, and ask the customer to allow \
@@ -159,13 +159,13 @@ fn incidents(admin: &Admin, state: &State) -> Vec<Problem> {
         format!("{} cannot deliver to {}: {}", one.failing.join(", "), one.domain, one.reply)
     });
     let more = (more > 0).then(|| format!("some hosts cannot deliver to {more} more domains"));
-    causes.chain(more).map(|cause| Degraded.of(Check::Delivery, cause, remedy)).collect()
+    causes.chain(more).map(|cause| Degraded.problem(Check::Delivery, cause, remedy)).collect()
 }
 
-fn tokens(state: &State, now: UnixTime) -> impl Iterator<Item = Problem> {
+fn token_problems(state: &State, now: UnixTime) -> impl Iterator<Item = Problem> {
     state.operators().expiring_tokens(now).map(move |token| {
         let (name, verb) = (token.name, if token.ends_at > now { "expires" } else { "expired" });
-        let cause = format!("the API token of {name} {verb} on {}", moment(token.ends_at));
-        Degraded.of(Check::Token, cause, format!("Run `mxfleet operator token {name}`."))
+        let cause = format!("the API token of {name} {verb} on {}", format_time(token.ends_at));
+        Degraded.problem(Check::Token, cause, format!("Run `mxfleet operator token {name}`."))
     })
 }

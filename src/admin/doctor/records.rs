@@ -3,18 +3,18 @@
 
 use std::collections::BTreeMap;
 
-use mxfleet_cluster::{MxStatus, NameHold, State, some_of};
+use mxfleet_cluster::{MxStatus, NameHold, State, abbreviated_list};
 use mxfleet_service::health::Severity::Degraded;
 use mxfleet_service::health::{Check, Problem};
 
-use super::super::names::{leaving, with_time};
+use super::super::names::{describe_hold, retiring_names};
 
 pub(super) fn problems(state: &State) -> Vec<Problem> {
-    let leaving = leaving(state);
+    let leaving = retiring_names(state);
     let names = state.names().iter().filter(|row| !leaving.contains(&row.name));
     let usable: Vec<&str> =
-        names.map(|row| row.name.as_str()).filter(|name| state.names().serves(name)).collect();
-    let change = match some_of(&usable) {
+        names.map(|row| row.name.as_str()).filter(|name| state.names().serves_mail(name)).collect();
+    let change = match abbreviated_list(&usable) {
         names if names.is_empty() => "Change that when another MX name is published.".to_owned(),
         names => format!("Point its MX records to {names}, and run `mxfleet survey`."),
     };
@@ -27,9 +27,9 @@ pub(super) fn problems(state: &State) -> Vec<Problem> {
             }
             NameHold::Caches { .. } => return None,
         };
-        Some(Degraded.of(
+        Some(Degraded.problem(
             Check::Name,
-            format!("an MX name cannot be removed: {}", with_time(hold)),
+            format!("an MX name cannot be removed: {}", describe_hold(hold)),
             remedy,
         ))
     });
@@ -37,7 +37,7 @@ pub(super) fn problems(state: &State) -> Vec<Problem> {
     let dead = own.filter(|domain| state.names().mx_status(domain) == Some(MxStatus::Dead));
     let dead = dead.map(|domain| {
         let cause = format!("the service's own domain {domain} has no working MX record");
-        Degraded.of(Check::Name, cause, change.as_str())
+        Degraded.problem(Check::Name, cause, change.as_str())
     });
     holds.chain(dead).chain(removed_too_early(state)).collect()
 }
@@ -48,7 +48,8 @@ fn removed_too_early(state: &State) -> impl Iterator<Item = Problem> {
     let domains = state.domains().iter().map(|row| row.name.as_str());
     let mut by_name = BTreeMap::<&str, Vec<&str>>::new();
     for domain in state.settings().own_domains().chain(domains) {
-        let found = state.names().surveyed(domain).filter(|(row, _)| row.status == MxStatus::Dead);
+        let found =
+            state.names().survey_result(domain).filter(|(row, _)| row.status == MxStatus::Dead);
         let mut names = found.iter().flat_map(|(row, _)| &row.names);
         if let Some(name) =
             names.find(|name| state.names().get(name).is_some_and(|row| row.is_removed()))
@@ -57,9 +58,11 @@ fn removed_too_early(state: &State) -> impl Iterator<Item = Problem> {
         }
     }
     by_name.into_iter().map(|(name, domains)| {
-        let cause =
-            format!("{name} was removed, so senders return all mail to {}", some_of(&domains));
+        let cause = format!(
+            "{name} was removed, so senders return all mail to {}",
+            abbreviated_list(&domains)
+        );
         let remedy = format!("Restore it with `mxfleet name add {name} --host HOST`.");
-        Degraded.of(Check::Name, cause, remedy)
+        Degraded.problem(Check::Name, cause, remedy)
     })
 }

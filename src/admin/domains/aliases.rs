@@ -1,16 +1,16 @@
 //! Checks and warnings for changes that involve alias domains. This module does no I/O.
 
-use mxfleet_cluster::{Domain, State, some_of};
+use mxfleet_cluster::{Domain, State, abbreviated_list};
 
 use super::super::Answer;
-use super::super::own::own;
+use super::super::own::explicit_value;
 use super::super::protocol::{ApiError, Changed};
 use super::{DEFAULTS, DomainValues};
 
 /// Fails if a domain that has aliases would move to another customer. The aliases would move with
 /// it, although `domain set` names only one domain.
 pub(super) fn check_not_moved(state: &State, old: &Domain, values: &DomainValues) -> Answer<()> {
-    if own(&values.customer).is_none_or(|customer| *customer == old.customer) {
+    if explicit_value(&values.customer).is_none_or(|customer| *customer == old.customer) {
         return Ok(());
     }
     match state.domains().aliases_of(&old.name).as_slice() {
@@ -19,7 +19,7 @@ pub(super) fn check_not_moved(state: &State, old: &Domain, values: &DomainValues
             "{} cannot move to another customer without its aliases; change or remove {} first, \
              or move them together with `mxfleet apply`",
             old.name,
-            some_of(aliases)
+            abbreviated_list(aliases)
         ))),
     }
 }

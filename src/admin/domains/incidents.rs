@@ -5,7 +5,7 @@ use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
 use super::super::protocol::{ApiError, CallOptions, Changed};
-use super::super::time::render;
+use super::super::time::to_rfc3339;
 use super::super::{Admin, Answer};
 
 /// An open incident: a problem that delays delivery to a domain's servers.
@@ -38,7 +38,7 @@ impl IncidentRow {
         Self {
             problem: incident.kind,
             cause: incident.cause,
-            since: render(incident.since),
+            since: to_rfc3339(incident.since),
             reply: incident.reply.to_owned(),
             failing_hosts: names(&incident.failing),
             working_hosts: names(&incident.working),
@@ -48,7 +48,7 @@ impl IncidentRow {
 
 impl MaintenanceRow {
     pub(super) fn new(window: MaintenanceWindow) -> Self {
-        Self { starts: render(window.starts_at), ends: render(window.ends_at) }
+        Self { starts: to_rfc3339(window.starts_at), ends: to_rfc3339(window.ends_at) }
     }
 }
 

@@ -35,11 +35,11 @@ use mxfleet_delivery::client::Hop;
 use mxfleet_delivery::route::{FleetIdentity, RouteFailure};
 
 use super::answer::answers;
-use super::customers::stand_in;
-use super::own::{Own, own};
+use super::customers::placeholder_customer;
+use super::own::{Own, explicit_value};
 use super::page::Page;
 use super::protocol::{ApiError, CallOptions, Changed};
-use super::steps::{Fault, Step, try_out};
+use super::steps::{FieldError, Step, dry_run_steps};
 use super::time::parse;
 use super::{Admin, Answer, domain_name, run_blocking, with_contact_warning};
 
@@ -288,7 +288,7 @@ Onboarding { name, server, test } => OnboardingRow =
 /// Plans the steps that change the domain `old`, or add a new one. Planning runs on a blocking
 /// thread, because parsing a long recipient list takes seconds, in which a runtime thread would
 /// neither relay mail nor answer the leader.
-async fn steps(
+async fn plan_steps(
     admin: &Admin,
     state: Arc<State>,
     old: Option<Domain>,
@@ -300,47 +300,51 @@ async fn steps(
     let args = Arc::clone(args);
     run_blocking(move || {
         let us = FleetIdentity { own: &own, fleet: &state };
-        plan(us, old.as_ref(), &args, claim, now).map_err(Fault::joined)
+        plan(us, old.as_ref(), &args, claim, now).map_err(FieldError::joined)
     })
     .await?
 }
 
 async fn add(admin: &Admin, args: DomainArgs, options: &CallOptions) -> Answer<Changed> {
     let args = &Arc::new(args);
-    let steps = match steps(admin, admin.view(), None, args, options).await {
+    let steps = match plan_steps(admin, admin.view(), None, args, options).await {
         Ok(steps) => steps,
         // Planning is retried on the newest state, because the domain's customer may just have been
         // added on another host.
-        Err(_) => steps(admin, admin.current().await?, None, args, options).await?,
+        Err(_) => plan_steps(admin, admin.current_state().await?, None, args, options).await?,
     };
     let version = admin.view().domains().version(&domain_name(&args.name)?);
     let added = admin.take_steps(steps, version, options).await?;
-    let added =
-        with_contact_warning(admin, own(&args.values.customer).map_or("", String::as_str), added);
+    let added = with_contact_warning(
+        admin,
+        explicit_value(&args.values.customer).map_or("", String::as_str),
+        added,
+    );
     Ok(with_warnings(admin, &domain_name(&args.name)?, args, added).await)
 }
 
 /// Validates the first domain of a customer that does not exist yet, so that the caller adds both
 /// or neither.
-pub fn check_first(admin: &Admin, mut args: DomainArgs) -> Answer<()> {
-    let (mut copy, customer) = (State::clone(&admin.view()), stand_in());
+pub fn check_first_domain(admin: &Admin, mut args: DomainArgs) -> Answer<()> {
+    let (mut copy, customer) = (State::clone(&admin.view()), placeholder_customer());
     args.values.customer = Own::given(customer.id.clone());
     copy.try_out(&CustomerCommand::Add(customer).into())?;
     let us = FleetIdentity { own: &admin.own, fleet: &copy };
-    let steps = plan(us, None, &args, Claim::Admin, admin.now().time()).map_err(Fault::joined)?;
-    let faults = try_out(&mut copy, &steps);
-    if faults.is_empty() { Ok(()) } else { Err(Fault::joined(faults)) }
+    let steps =
+        plan(us, None, &args, Claim::Admin, admin.now().time()).map_err(FieldError::joined)?;
+    let faults = dry_run_steps(&mut copy, &steps);
+    if faults.is_empty() { Ok(()) } else { Err(FieldError::joined(faults)) }
 }
 
 async fn set(admin: &Admin, args: DomainArgs, options: &CallOptions) -> Answer<Changed> {
     let args = &Arc::new(args);
-    let (name, state) = (domain_name(&args.name)?, admin.current().await?);
+    let (name, state) = (domain_name(&args.name)?, admin.current_state().await?);
     let old = state.domains().get(&name).ok_or_else(|| no_such_domain(&name))?;
     aliases::check_not_moved(&state, old, &args.values)?;
     let version = state.domains().version(&name);
-    let steps = steps(admin, Arc::clone(&state), Some(old.clone()), args, options).await?;
+    let steps = plan_steps(admin, Arc::clone(&state), Some(old.clone()), args, options).await?;
     let changed = admin.take_steps(steps, version, options).await?;
-    let changed = changed.warn(ownership::deleted(&state, &admin.view(), old));
+    let changed = changed.warn(ownership::deleted_values_warning(&state, &admin.view(), old));
     Ok(with_warnings(admin, &name, args, changed).await)
 }
 
@@ -398,12 +402,12 @@ async fn show(admin: &Admin, name: &str) -> Answer<DomainRow> {
 }
 
 async fn workarounds(admin: &Admin, domain: &str) -> Vec<WorkaroundRow> {
-    let destination = Destination::of(&admin.view(), domain);
+    let destination = Destination::for_domain(&admin.view(), domain);
     // If the route cannot be resolved, there are no workarounds to show.
     let hops = admin.router.hops(&destination).await.unwrap_or_default();
-    admin.client.health().recall().await;
+    admin.client.health().load_workarounds().await;
     let row = |hop: &Hop| {
-        let (known, left) = admin.client.known(hop)?;
+        let (known, left) = admin.client.learned_workarounds(hop)?;
         let (server, workaround) = (hop.relay(), known.to_string());
         Some(WorkaroundRow { server, workaround, expires_in_seconds: left.as_secs() })
     };

@@ -4,7 +4,9 @@
 use mxfleet_base::smtp::Address;
 use mxfleet_base::system::clock::wall_time;
 use mxfleet_cluster::{Domain, Route, State};
-use mxfleet_service::customers::onboarding::{DeliveryHosts, Guide, guides, likely_first, solving};
+use mxfleet_service::customers::onboarding::{
+    DeliveryHosts, Guide, filter_by_obstacle, guides, sort_likely_first,
+};
 use mxfleet_service::probe::{NotTested, Requester, TestResult, tested_domain};
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
@@ -41,11 +43,12 @@ pub(super) async fn answer(
     let hosts = DeliveryHosts::of(&state, wall_time());
     let mut guides = guides_for(state.domains().target(row), &hosts, server)?;
     let test = match test {
-        Some(recipient) => Some(send(admin, recipient, &domain).await?),
+        Some(recipient) => Some(send_test(admin, recipient, &domain).await?),
         None => None,
     };
     if let Some(test) = &test {
-        guides = test.obstacle.map(|obstacle| solving(guides, obstacle)).unwrap_or_default();
+        guides =
+            test.obstacle.map(|obstacle| filter_by_obstacle(guides, obstacle)).unwrap_or_default();
     }
     let warnings = if test.is_none() { warnings(admin, &state).await } else { Vec::new() };
     Ok(OnboardingRow { domain, hosts, guides, warnings, test })
@@ -67,14 +70,14 @@ fn guides_for(
             return Err(ApiError::invalid(format!("there is no guide for {server}, only {ids}")));
         }
     } else if let Route::Servers(servers) = &row.route
-        && likely_first(&mut all, servers.iter().map(|server| server.host.as_str()))
+        && sort_likely_first(&mut all, servers.iter().map(|server| server.host.as_str()))
     {
         all.truncate(1);
     }
     Ok(all)
 }
 
-async fn send(admin: &Admin, recipient: &str, domain: &str) -> Result<TestResult, ApiError> {
+async fn send_test(admin: &Admin, recipient: &str, domain: &str) -> Result<TestResult, ApiError> {
     let invalid = || {
         ApiError::invalid(format!("{} is not a recipient of {domain}", recipient.escape_debug()))
     };
@@ -94,10 +97,11 @@ async fn send(admin: &Admin, recipient: &str, domain: &str) -> Result<TestResult
 /// customers' servers may distrust.
 async fn warnings(admin: &Admin, state: &State) -> Vec<String> {
     let mut checks = JoinSet::new();
-    for (place, (host, addresses)) in state.hosts().delivering().enumerate() {
+    for (place, (host, addresses)) in state.hosts().with_delivery_addresses().enumerate() {
         for ip in addresses {
             let (prober, hostname) = (admin.probes.local().clone(), host.outbound.hostname.clone());
-            checks.spawn(async move { (place, ip, prober.name_problem(&hostname, ip).await) });
+            checks
+                .spawn(async move { (place, ip, prober.reverse_dns_problem(&hostname, ip).await) });
         }
     }
     let mut found = mxfleet_cluster::results_of(checks).await;

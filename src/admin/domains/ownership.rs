@@ -4,7 +4,7 @@
 use std::collections::{BTreeSet, HashMap};
 use std::time::Duration;
 
-use mxfleet_cluster::{Claim, Domain, Proof, State, some_of};
+use mxfleet_cluster::{Claim, Domain, Proof, State, abbreviated_list};
 use mxfleet_delivery::route::{Ownership, Router};
 use mxfleet_fleet::stats::StatsQuery;
 use mxfleet_reports::stats::Scope;
@@ -13,12 +13,12 @@ use serde::{Deserialize, Serialize};
 use tokio::time::timeout;
 
 use super::DomainArgs;
-use crate::own::own;
+use crate::own::explicit_value;
 use crate::protocol::{ApiError, CallOptions};
 use crate::{Admin, Answer, domain_name};
 
 /// The time limit for the DNS lookups that verify a domain while a user waits.
-const TIMEOUT: Duration = Duration::from_secs(4);
+const DNS_TIMEOUT: Duration = Duration::from_secs(4);
 /// How long a change waits for other hosts to report their queues, in order to warn about mail for
 /// former owners.
 const QUEUES_TIMEOUT: Duration = Duration::from_secs(1);
@@ -39,7 +39,7 @@ pub struct OwnershipRow {
 impl OwnershipRow {
     /// Checks in DNS whether `domain` is verified.
     pub async fn look_up(router: &Router, domain: &Domain) -> Self {
-        let found = match timeout(TIMEOUT, router.ownership(domain)).await {
+        let found = match timeout(DNS_TIMEOUT, router.ownership(domain)).await {
             Ok(found) => found.map_err(|error| error.to_string()),
             Err(_) => Err("the name servers do not answer".to_owned()),
         };
@@ -78,14 +78,15 @@ pub(super) async fn claim(
 ) -> Answer<Claim> {
     let usual = if options.is_restricted { Claim::Order } else { Claim::Admin };
     let customer_of = |name: &str| Some(&state.domains().get(&domain_name(name).ok()?)?.customer);
-    let customer = own(&args.values.customer).or_else(|| customer_of(own(&args.values.alias_of)?));
+    let customer = explicit_value(&args.values.customer)
+        .or_else(|| customer_of(explicit_value(&args.values.alias_of)?));
     // An invalid name or a missing customer is reported later, by planning.
     let (Ok(name), Some(customer)) = (domain_name(&args.name), customer) else { return Ok(usual) };
     // An existing claim is kept, because a repeated request must produce the same command.
     if let Some(row) = state.domains().get(&name).filter(|row| row.customer == *customer) {
         return Ok(row.claim);
     }
-    if own(&args.values.allow_overlap) == Some(&true) {
+    if explicit_value(&args.values.allow_overlap) == Some(&true) {
         let forbidden = || ApiError::forbidden("only an admin can allow an overlap");
         return (!options.is_restricted).then_some(Claim::Override).ok_or_else(forbidden);
     }
@@ -94,13 +95,17 @@ pub(super) async fn claim(
     }
     // If DNS does not answer, the usual claim applies, so the fleet refuses the name and asks for
     // the TXT record.
-    let found = timeout(TIMEOUT, admin.router.is_published(&Proof::new(&name, customer))).await;
+    let found = timeout(DNS_TIMEOUT, admin.router.is_published(&Proof::new(&name, customer))).await;
     Ok(if found == Ok(Ok(true)) { Claim::TxtRecord } else { usual })
 }
 
 /// Returns a warning if a domain has lost its recipient list or sender rules by moving to another
 /// customer.
-pub(super) fn deleted(before: &State, after: &State, old: &Domain) -> Option<String> {
+pub(super) fn deleted_values_warning(
+    before: &State,
+    after: &State,
+    old: &Domain,
+) -> Option<String> {
     let new = after.domains().get(&old.name).filter(|new| new.owner != old.owner)?;
     let [had_list, has_list] = [before, after].map(|at| at.recipients().list(&old.name).is_some());
     ((had_list && !has_list) || new.senders.len() < old.senders.len()).then(|| {
@@ -148,7 +153,7 @@ pub(crate) async fn stranded_mail(admin: &Admin, names: &[String]) -> Vec<String
             "mail is still queued for the former owner of {} (recipients: {recipients}). It fails \
              after queue.lifetime, unless that customer gets the domain back, or an admin gives \
              it to the next one with `mxfleet domain hand-over`",
-            some_of(&Vec::from_iter(found))
+            abbreviated_list(&Vec::from_iter(found))
         )
     }));
     warnings

@@ -30,7 +30,7 @@ pub(super) fn route(us: FleetIdentity<'_>, text: &str) -> Answer<Route> {
         return Err(ApiError::invalid(format!("{name} is this fleet itself, so mail would loop")));
     }
     let Route::Servers(servers) = &route else { return Ok(route) };
-    match servers.iter().find_map(|server| Some((server, objection(us, server)?))) {
+    match servers.iter().find_map(|server| Some((server, why_unusable(us, server)?))) {
         Some((server, why)) => {
             Err(ApiError::invalid(format!("{server} cannot be a customer's server: {why}")))
         }
@@ -39,7 +39,7 @@ pub(super) fn route(us: FleetIdentity<'_>, text: &str) -> Answer<Route> {
 }
 
 /// Returns why `server` cannot be a customer's server, or `None` if it can.
-fn objection(us: FleetIdentity<'_>, server: &Server) -> Option<&'static str> {
+fn why_unusable(us: FleetIdentity<'_>, server: &Server) -> Option<&'static str> {
     const LOOP: &str = "it is this fleet itself, so mail would loop";
     if us.is_named(&server.host) || server.host == "localhost" && !us.own.allow_loopback {
         return Some(LOOP);

@@ -6,17 +6,17 @@ use mxfleet_cluster::{
 };
 use mxfleet_delivery::route::FleetIdentity;
 
-use super::super::own::{Own, own};
+use super::super::own::{Own, explicit_value};
 use super::super::protocol::ApiError;
-use super::super::steps::{Fault, Plan, ROW, Step};
+use super::super::steps::{FieldError, Plan, Step, WHOLE_ROW};
 use super::super::{Answer, domain_name};
 use super::{DomainArgs, DomainValues, no_such_domain, parse, recipients};
 
 /// A domain that receives its new values one at a time, so that all invalid values are reported
 /// together.
-struct Draft {
+struct DomainBuilder {
     domain: Domain,
-    faults: Vec<Fault>,
+    faults: Vec<FieldError>,
 }
 
 /// Plans the steps that change the domain `old` as `args` request, or that add the domain if `old`
@@ -30,9 +30,9 @@ pub(in super::super) fn plan(
 ) -> Plan {
     let (state, values) = (us.fleet, &args.values);
     let mut draft = match old {
-        Some(old) => Draft { domain: old.clone(), faults: Vec::new() },
-        None => Draft::new(us, &args.name, values)
-            .map_err(|error| vec![Fault::new(ROW, error.about("name"))])?,
+        Some(old) => DomainBuilder { domain: old.clone(), faults: Vec::new() },
+        None => DomainBuilder::new(us, &args.name, values)
+            .map_err(|error| vec![FieldError::new(WHOLE_ROW, error.for_field("name"))])?,
     };
     draft.set("customer", &values.customer, |domain, id| {
         let id = id.ok_or_else(|| ApiError::invalid("a domain needs a customer"))?;
@@ -44,12 +44,13 @@ pub(in super::super) fn plan(
         draft.change(name, |domain| Ok(domain.options.set(name, &text)?));
     }
     draft.set_senders(args);
-    let Draft { domain, mut faults } = draft;
+    let DomainBuilder { domain, mut faults } = draft;
     let is_new_period = old.is_none_or(|old| old.customer != domain.customer);
-    let list = list(state, is_new_period, &domain, args, now).unwrap_or_else(|error| {
-        faults.push(Fault::new("recipients", error));
-        None
-    });
+    let list =
+        recipient_list_step(state, is_new_period, &domain, args, now).unwrap_or_else(|error| {
+            faults.push(FieldError::new("recipients", error));
+            None
+        });
     if !faults.is_empty() {
         return Err(faults);
     }
@@ -60,19 +61,19 @@ pub(in super::super) fn plan(
             "name"
         }
         _ if domain.alias_of() != old.and_then(Domain::alias_of) => "alias_of",
-        _ => ROW,
+        _ => WHOLE_ROW,
     };
     let row = match old {
-        None => Some(Step::new(ROW, DomainCommand::Add(Domain { claim, ..domain }))),
+        None => Some(Step::new(WHOLE_ROW, DomainCommand::Add(Domain { claim, ..domain }))),
         Some(old) => {
             let change = DomainChange::between(old, &domain);
-            Step::if_needed(state, ROW, DomainCommand::Set { name: domain.name, change })
+            Step::if_needed(state, WHOLE_ROW, DomainCommand::Set { name: domain.name, change })
         }
     };
-    Ok(row.map(|step| step.suspecting(suspect)).into_iter().chain(list).collect())
+    Ok(row.map(|step| step.with_suspect_field(suspect)).into_iter().chain(list).collect())
 }
 
-impl Draft {
+impl DomainBuilder {
     fn new(us: FleetIdentity<'_>, name: &str, values: &DomainValues) -> Answer<Self> {
         let name = domain_name(name)?;
         if us.is_named(&name) {
@@ -80,11 +81,12 @@ impl Draft {
         }
         let domain = Domain::new(&name, "", Route::Mx);
         domain.check()?;
-        let is_complete = own(&values.alias_of).is_some()
-            || (values.customer.is_some() && own(&values.route).is_some());
+        let is_complete = explicit_value(&values.alias_of).is_some()
+            || (values.customer.is_some() && explicit_value(&values.route).is_some());
         let missing =
             || ApiError::invalid("a new domain needs a customer and a route, or alias_of");
-        let faults = (!is_complete).then(|| Fault::new(ROW, missing())).into_iter().collect();
+        let faults =
+            (!is_complete).then(|| FieldError::new(WHOLE_ROW, missing())).into_iter().collect();
         Ok(Self { domain, faults })
     }
 
@@ -93,7 +95,7 @@ impl Draft {
         let mut domain = self.domain.clone();
         match change(&mut domain).and_then(|()| Ok(domain.check()?)) {
             Ok(()) => self.domain = domain,
-            Err(error) => self.faults.push(Fault::new(field, error)),
+            Err(error) => self.faults.push(FieldError::new(field, error)),
         }
     }
 
@@ -115,11 +117,11 @@ impl Draft {
         let was_alias = old.is_some_and(|old| old.alias_of().is_some());
         let (field, present) =
             if was_alias { ("alias_of", &values.alias_of) } else { ("route", &values.route) };
-        match (own(&values.route), own(&values.alias_of)) {
+        match (explicit_value(&values.route), explicit_value(&values.alias_of)) {
             (None, None) if present.is_none() => {}
             (None, None) | (Some(_), Some(_)) => {
                 let error = ApiError::invalid("a domain needs either a route or alias_of");
-                self.faults.push(Fault::new(field, error));
+                self.faults.push(FieldError::new(field, error));
             }
             // An unchanged route is not validated again, so that a route that has become a loop
             // does not block other changes.
@@ -153,7 +155,7 @@ impl Draft {
         for (field, some, rule) in [
             ("allowed_senders", &senders.allow_senders, Some(SenderRule::Allow)),
             ("blocked_senders", &senders.block_senders, Some(SenderRule::Block)),
-            (ROW, &senders.forget_senders, None),
+            (WHOLE_ROW, &senders.forget_senders, None),
         ] {
             if !some.is_empty() {
                 self.change(field, |domain| set_rules(domain, some, rule));
@@ -176,7 +178,7 @@ fn set_rules(domain: &mut Domain, senders: &[String], rule: Option<SenderRule>) 
 
 /// Returns the step that replaces or removes the recipient list, or `None` if the list stays as it
 /// is.
-fn list(
+fn recipient_list_step(
     state: &State,
     is_new_period: bool,
     row: &Domain,
@@ -189,7 +191,9 @@ fn list(
         match (&args.list.entries, &args.values.recipients, args.no_recipients) {
             (None, None, false) => return Ok(None),
             (Some(lines), None, false) => recipients::parse(domain, lines)?,
-            (None, Some(Own(Some(entries))), false) => (recipients::exact(domain, entries)?, None),
+            (None, Some(Own(Some(entries))), false) => {
+                (recipients::parse_exact(domain, entries)?, None)
+            }
             (None, Some(Own(None)), _) | (None, None, true) => {
                 let remove = RecipientsCommand::Remove { domain: domain.to_owned() };
                 return Ok(old.map(|_| Step::new("recipients", remove)));
@@ -208,5 +212,5 @@ fn list(
         return Ok(None);
     }
     args.list.check((!is_new_period).then_some(state), domain, &entries, now)?;
-    Ok(Some(Step::list(row, entries, warning)))
+    Ok(Some(Step::replace_recipient_list(row, entries, warning)))
 }

@@ -58,15 +58,15 @@ pub(super) fn parse(
     domain: &str,
     lines: &[String],
 ) -> Result<(Vec<String>, Option<String>), ApiError> {
-    let list::Parsed { entries, left_out } =
+    let list::ParsedList { entries, left_out } =
         list::parse(domain, lines).map_err(|error| ApiError::invalid(error.to_string()))?;
     Ok((entries, (!left_out.is_empty()).then(|| format!("recipient list of {domain}: {left_out}"))))
 }
 
 /// Validates entries in the form that `show` returns. Unlike in a file, no entry is taken for a
 /// comment or a heading.
-pub(super) fn exact(domain: &str, entries: &[String]) -> Result<Vec<String>, ApiError> {
-    let read = entries.iter().map(|entry| list::exact(domain, entry));
+pub(super) fn parse_exact(domain: &str, entries: &[String]) -> Result<Vec<String>, ApiError> {
+    let read = entries.iter().map(|entry| list::parse_entry(domain, entry));
     let errors: Vec<String> = read.clone().filter_map(Result::err).take(ERRORS_MAX).collect();
     if errors.is_empty() {
         Ok(read.flatten().collect())
@@ -100,7 +100,8 @@ pub(super) fn change(
         )));
     }
     let entries = |recipients: &[String]| -> Result<Vec<String>, ApiError> {
-        let entries = recipients.iter().filter_map(|recipient| list::entry(&domain, recipient));
+        let entries =
+            recipients.iter().filter_map(|recipient| list::parse_line(&domain, recipient));
         entries.collect::<Result<_, _>>().map_err(ApiError::invalid)
     };
     let (add, remove) = (entries(add)?, entries(remove)?);

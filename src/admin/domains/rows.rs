@@ -83,7 +83,7 @@ pub(super) fn domain_row(
 ) -> DomainRow {
     let name = &domain.name;
     let observed = Observed {
-        source: state.sources().of(&SourceRow::Domain(name.clone())).map(str::to_owned),
+        source: state.sources().source_of(&SourceRow::Domain(name.clone())).map(str::to_owned),
         recipient_list: state.recipients().list(name).map(recipients::row),
         workarounds: Vec::new(),
         uncounted_rejection: None,

@@ -39,7 +39,7 @@ impl QueryHandler for UncountedHandler {
     type Answer = Vec<Wording>;
 
     async fn answer(&self, domain: String) -> Result<Vec<Wording>, String> {
-        Ok(self.0.health().uncounted(&domain))
+        Ok(self.0.health().uncounted_rejections(&domain))
     }
 }
 
@@ -53,6 +53,7 @@ pub(super) async fn most_frequent(admin: &Admin, domain: &str) -> Option<Uncount
         }
     }
     let view = admin.view();
-    let open = sums.into_values().filter(|(_, reply)| !view.is_unknown_reply(domain, reply));
+    let open =
+        sums.into_values().filter(|(_, reply)| !view.is_unknown_recipient_reply(domain, reply));
     open.max().map(|(count, reply)| UncountedRow { reply, count, silent_hosts })
 }

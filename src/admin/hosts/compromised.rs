@@ -11,7 +11,7 @@ use tokio::time::{Instant, sleep};
 use super::super::availability::{POLL_INTERVAL, members};
 use super::super::protocol::{ApiError, CallOptions, Changed};
 use super::super::{Admin, Answer, changed, request};
-use super::moves_from;
+use super::plan_name_moves;
 
 /// The time limit for the removal, which allows for a leader to step down, an election, and a
 /// change of voters.
@@ -27,32 +27,32 @@ pub(crate) async fn remove_compromised(
         return Err(ApiError::invalid(format!("this is {name}; run the command on another host")));
     }
     let deadline = Instant::now() + TIMEOUT;
-    let state = admin.current().await.map_err(with_way_out)?;
+    let state = admin.current_state().await.map_err(with_recovery_hint)?;
     let host = state.hosts().named(&name);
     let host = host.ok_or_else(|| ApiError::no_such("host", &name, "host list"))?;
     if !matches!(host.state, HostState::Retired { .. }) {
-        let moves = moves_from(admin, &name).await.map_err(with_way_out)?;
+        let moves = plan_name_moves(admin, &name).await.map_err(with_recovery_hint)?;
         let retire = HostCommand::Retire { name: name.clone(), force: true, moves };
-        decide(admin, retire.into(), &options.next(), deadline).await?;
+        propose_until(admin, retire.into(), &options.for_next_change(), deadline).await?;
     }
     // The removal needs a quorum without the stolen host. In a fleet of two, the other host cannot
     // even revoke its vote alone.
     while !has_quorum_without(&members(admin).await?, &name) {
         if Instant::now() >= deadline {
-            return Err(with_way_out(ApiError::conflict(format!(
+            return Err(with_recovery_hint(ApiError::conflict(format!(
                 "{name} is retired but not removed, because the fleet has no quorum without it"
             ))));
         }
         sleep(POLL_INTERVAL).await;
     }
     let command = Command::from(ClusterCommand::RemoveCompromised { name });
-    decide(admin, command, options, deadline).await?;
+    propose_until(admin, command, options, deadline).await?;
     Ok(changed(1))
 }
 
 /// Retries `command` until it is applied or refused, or `deadline` passes. If the stolen host is
 /// the leader, it steps down partway through.
-async fn decide(
+async fn propose_until(
     admin: &Admin,
     command: Command,
     options: &CallOptions,
@@ -75,7 +75,7 @@ fn has_quorum_without(members: &[Member], name: &str) -> bool {
     2 * others.count() > voters().count()
 }
 
-fn with_way_out(mut error: ApiError) -> ApiError {
+fn with_recovery_hint(mut error: ApiError) -> ApiError {
     error.error += ". If too few other hosts can be started, block the stolen host in the \
         firewall, and continue with `mxfleet cluster recover`";
     error

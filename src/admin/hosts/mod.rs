@@ -25,10 +25,10 @@ use mxfleet_fleet::copies::Takeover;
 
 use self::votes::{quorum_objection, vote_waits_for};
 use super::answer::answers;
-use super::availability::{Availability, current_availability, members, require_up};
+use super::availability::{Availability, confirmed_availability, members, require_up};
 use super::protocol::{ApiError, CallOptions, Changed};
 use super::queue::{HostQueue, queue_of_host};
-use super::time::{parse, render};
+use super::time::{parse, to_rfc3339};
 use super::{Admin, Answer};
 
 /// Calls about hosts.
@@ -193,7 +193,7 @@ pub struct TakeoverRow {
 impl From<&Takeover> for TakeoverRow {
     fn from(takeover: &Takeover) -> Self {
         let Takeover { from, by, at, messages, possible_duplicates } = takeover.clone();
-        Self { from, by, at: render(at), messages, possible_duplicates }
+        Self { from, by, at: to_rfc3339(at), messages, possible_duplicates }
     }
 }
 
@@ -252,9 +252,9 @@ answers! {
         admin.change(last, options).await?
     };
     Drain { name, deadline, .. } => Changed = {
-        let moves = moves_from(admin, &name).await?;
-        let left = queue_of_host(admin, &name).await.and_then(|queue| queue.left_behind(&name));
-        leave(admin, HostCommand::Drain { name, deadline, moves }, options).await?.warn(left)
+        let moves = plan_name_moves(admin, &name).await?;
+        let left = queue_of_host(admin, &name).await.and_then(|queue| queue.kept_mail_warning(&name));
+        take_out_of_service(admin, HostCommand::Drain { name, deadline, moves }, options).await?.warn(left)
     };
     Resume { name } => Changed = {
         require_up(admin, &name).await?;
@@ -262,17 +262,23 @@ answers! {
     };
     Retire { name, force } => Changed = {
         let moves = match force {
-            true => moves_from(admin, &name).await?,
+            true => plan_name_moves(admin, &name).await?,
             false => require_no_vote(admin, &name).await.map(|()| Vec::new())?,
         };
-        leave(admin, HostCommand::Retire { name, force, moves }, options).await?
+        take_out_of_service(admin, HostCommand::Retire { name, force, moves }, options).await?
     };
 }
 
 /// Takes a host out of service, and warns if the fleet is left with too little redundancy.
-async fn leave(admin: &Admin, command: HostCommand, options: &CallOptions) -> Answer<Changed> {
+async fn take_out_of_service(
+    admin: &Admin,
+    command: HostCommand,
+    options: &CallOptions,
+) -> Answer<Changed> {
     let changed = admin.change(command, options).await?;
-    Ok(changed.warn(super::redundancy::problems(&admin.view()).map(|problem| problem.cause)))
+    Ok(changed.warn(
+        super::redundancy::single_points_of_failure(&admin.view()).map(|problem| problem.cause),
+    ))
 }
 
 async fn show(admin: &Admin, name: &str) -> Answer<HostRow> {
@@ -315,13 +321,13 @@ fn check_addresses(admin: &Admin, addresses: &[IpAddr]) -> Result<(), ApiError> 
 
 /// Plans a new host for each MX name of the leaving `host`. If no plan exists, returns an empty
 /// list, which the state refuses. Fails if the fleet would have no quorum without the host.
-async fn moves_from(admin: &Admin, host: &str) -> Answer<Vec<(String, String)>> {
-    let availability = current_availability(admin, |other| other != host).await?;
+async fn plan_name_moves(admin: &Admin, host: &str) -> Answer<Vec<(String, String)>> {
+    let availability = confirmed_availability(admin, |other| other != host).await?;
     let (state, members) = (admin.view(), members(admin).await?);
     if let Some(objection) = quorum_objection(&state, &members, host) {
         return Err(ApiError::conflict(objection));
     }
-    let fleet = availability.without_down(Fleet::to_drain(&state, host, wall_time()));
+    let fleet = availability.without_down(Fleet::for_drain(&state, host, wall_time()));
     let moves = fleet.drain(host).map(|plan| plan.moves).unwrap_or_default();
     Ok(moves.into_iter().map(|step| (step.name, step.to)).collect())
 }

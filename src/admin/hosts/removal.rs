@@ -5,7 +5,7 @@ use mxfleet_cluster::{HostCommand, HostState, Member, MemberRole, MemberState};
 use tokio::time::{Instant, sleep};
 
 use super::super::Admin;
-use super::super::availability::{DETECTION, POLL_INTERVAL, members, no_leader};
+use super::super::availability::{DETECTION_TIME, POLL_INTERVAL, members, no_leader};
 use super::super::protocol::{ApiError, CallOptions};
 
 /// Refuses to remove a host that could still transfer its mail or its trace, or whose vote may be
@@ -17,11 +17,11 @@ pub(crate) async fn check_removal(admin: &Admin, name: &str, force: bool) -> Res
     if host.is_none() || !force && !is_retired {
         return Ok(()); // the state refuses it, with the reason
     }
-    let deadline = Instant::now() + 2 * DETECTION;
+    let deadline = Instant::now() + 2 * DETECTION_TIME;
     loop {
         let members = members(admin).await?;
         let member = members.iter().find(|member| member.name == name);
-        let mut found = member.and_then(|member| objection(member, is_retired));
+        let mut found = member.and_then(|member| removal_error(member, is_retired));
         if let Some(member) = member.filter(|member| member.state == MemberState::Up)
             && found.is_none()
             && !force
@@ -48,7 +48,7 @@ pub(crate) async fn move_names_of_lost(
             && state.names().leading_to(host.id, wall_time()).next().is_some()
     });
     if has_names {
-        let moves = super::moves_from(admin, name).await?;
+        let moves = super::plan_name_moves(admin, name).await?;
         let retire = HostCommand::Retire { name: name.to_owned(), force: true, moves };
         admin.propose(retire, options).await?;
     }
@@ -60,7 +60,9 @@ async fn trace_objection(admin: &Admin, member: &Member) -> Option<ApiError> {
     let (trace_log, id) = (&admin.trace.local().trace_log, member.id);
     let is_drained =
         admin.view().trace_log().tenures().any(|host| host.id == id && host.is_drained);
-    if is_drained && trace_log.sources(&[id]).await.get(&id).is_some_and(|s| s.coverage.is_some()) {
+    if is_drained
+        && trace_log.best_replicas(&[id]).await.get(&id).is_some_and(|s| s.coverage.is_some())
+    {
         return None;
     }
     let what = trace_log.hand_over(id).await?;
@@ -71,7 +73,7 @@ async fn trace_objection(admin: &Admin, member: &Member) -> Option<ApiError> {
     )))
 }
 
-fn objection(member: &Member, is_retired: bool) -> Option<ApiError> {
+fn removal_error(member: &Member, is_retired: bool) -> Option<ApiError> {
     let name = &member.name;
     let objection = match (member.state, is_retired) {
         (MemberState::Down, _) => return None,

@@ -1,6 +1,6 @@
 //! Builds the admin API's rows for hosts and their drains.
 
-use mxfleet_base::system::clock::{exact_moment, wall_time};
+use mxfleet_base::system::clock::{format_exact_time, wall_time};
 use mxfleet_cluster::{
     Drain, Fleet, Host, HostId, HostState, Member, MemberState, MxName, State, UnixTime,
 };
@@ -8,12 +8,12 @@ use mxfleet_cluster::{
 use super::super::Admin;
 use super::super::availability::Availability;
 use super::super::names::waits_for;
-use super::super::time::render;
+use super::super::time::to_rfc3339;
 use super::votes::vote_waits_for;
 use super::{DrainRow, DrainStep, HostRow, ServiceState};
 
 pub(super) fn rows(admin: &Admin, members: &[Member]) -> Vec<HostRow> {
-    let (state, mut healths) = (&*admin.view(), admin.health.fleet());
+    let (state, mut healths) = (&*admin.view(), admin.health.fleet_health());
     let fleet = Fleet::observed(state, wall_time());
     let load = |host: &Host| {
         let index = fleet.hosts.iter().position(|row| row.name == host.name);
@@ -62,7 +62,7 @@ fn host_row(state: &State, members: &[Member], host: &Host, load: u64) -> HostRo
         load,
         version: host.version.clone(),
         retired: match host.state {
-            HostState::Retired { at, .. } => Some(render(at)),
+            HostState::Retired { at, .. } => Some(to_rfc3339(at)),
             _ => None,
         },
         retired_empty: matches!(host.state, HostState::Retired { empty: true, .. }),
@@ -90,7 +90,7 @@ fn drain_row(
     let (step, waits_for) = match (name, drain.mail_left) {
         (Some((name, Some(until))), _) => {
             let late = if drain.is_late(until) { ", after the deadline" } else { "" };
-            let (name, host, until) = (&name.name, &host.name, exact_moment(until));
+            let (name, host, until) = (&name.name, &host.name, format_exact_time(until));
             (
                 DrainStep::Names,
                 format!("{name} waits for DNS caches of {host} to expire at {until}{late}"),
@@ -103,7 +103,7 @@ fn drain_row(
         (None, Some(0))
             if !is_down
                 && vote_waits_for.is_none()
-                && let Some(what) = state.trace_log().handover(host.id) =>
+                && let Some(what) = state.trace_log().pending_handover(host.id) =>
         {
             (DrainStep::Trace, what.to_owned())
         }
@@ -128,8 +128,8 @@ fn drain_row(
     DrainRow {
         step,
         waits_for,
-        since: render(drain.since),
-        deadline: drain.deadline.map(render),
+        since: to_rfc3339(drain.since),
+        deadline: drain.deadline.map(to_rfc3339),
         late: drain.is_late(now),
         mail_first: drain.mail_first,
         mail_left: drain.mail_left,

@@ -24,7 +24,7 @@ pub struct StopRow {
 pub(super) async fn check(admin: &Admin, name: String) -> Result<StopRow, ApiError> {
     let id = admin.view().hosts().named(&name).map(|host| host.id);
     let id = id.ok_or_else(|| ApiError::no_such("host", &name, "host list"))?;
-    let (members, exposure) = tokio::join!(members(admin), admin.copies.exposure(id));
+    let (members, exposure) = tokio::join!(members(admin), admin.copies.count_unreplicated(id));
     let mut objections = Vec::from_iter(quorum_objection(&members?, id));
     objections.extend(match &exposure {
         Ok(0) => None,

@@ -12,7 +12,7 @@ pub(super) fn quorum_objection(state: &State, members: &[Member], host: &str) ->
         return None; // its vote is already missing
     }
     let stays = |host: &Host| host.state == HostState::InService;
-    let down = missing(state, members, leaving.id, &stays);
+    let down = missing_voters(state, members, leaving.id, &stays);
     let first = down.first()?;
     let is = if down.len() == 1 { "is" } else { "are" };
     Some(format!(
@@ -31,7 +31,7 @@ pub(super) fn vote_waits_for(state: &State, members: &[Member], host: &Host) -> 
     if members.iter().any(|member| member.state == MemberState::Unknown) {
         return Some("a leader".to_owned());
     }
-    let down = missing(state, members, host.id, &|host| !host.state.gives_up_vote());
+    let down = missing_voters(state, members, host.id, &|host| !host.state.gives_up_vote());
     Some(match down.first() {
         None => "another host to become a voter".to_owned(),
         Some(first) => format!(
@@ -42,7 +42,7 @@ pub(super) fn vote_waits_for(state: &State, members: &[Member], host: &Host) -> 
     })
 }
 
-fn missing<'a>(
+fn missing_voters<'a>(
     state: &State,
     members: &'a [Member],
     leaves: HostId,

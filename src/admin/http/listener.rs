@@ -20,7 +20,7 @@ use hyper_util::rt::{TokioIo, TokioTimer};
 use hyper_util::service::TowerToHyperService;
 use ipnet::IpNet;
 use mxfleet_base::config::Limits;
-use mxfleet_base::system::gate::{Gate, Pass, Rules};
+use mxfleet_base::system::gate::{ConnectionPermit, Gate, GateLimits};
 use mxfleet_inbound::connection::TlsIdentity;
 use tokio::io::{AsyncRead, AsyncWrite};
 use tokio::net::TcpListener;
@@ -33,15 +33,15 @@ use super::visitor::{Peer, Visitor};
 /// The maximum size of a request's header, including data that was read ahead.
 const HEADER_BYTES_MAX: usize = 16 * 1024;
 /// One in this many connection slots is reserved, and never held by a request in progress.
-const RESERVED_PART: usize = 8;
+const RESERVED_SLOTS_DIVISOR: usize = 8;
 
 /// Returns the connection limits of an HTTP listener. The per-network limit does not apply to
 /// `exempt` networks.
-pub(super) fn rules(limits: &Limits, exempt: Vec<IpNet>) -> Rules {
-    Rules {
+pub(super) fn rules(limits: &Limits, exempt: Vec<IpNet>) -> GateLimits {
+    GateLimits {
         places_max: limits.http_connections_max,
         per_client_max: limits.http_connections_per_network_max,
-        reserved: limits.http_connections_max.div_ceil(RESERVED_PART),
+        reserved: limits.http_connections_max.div_ceil(RESERVED_SLOTS_DIVISOR),
         // The per-network limits apply even when the listener is not crowded.
         crowded_from: 0,
         exempt,
@@ -55,7 +55,7 @@ pub(super) async fn serve(
     listener: TcpListener,
     tls: Option<Arc<TlsIdentity>>,
     router: Router,
-    rules: Rules,
+    rules: GateLimits,
     limits: &Limits,
     stop: CancellationToken,
 ) {
@@ -98,16 +98,16 @@ async fn accept(
         }
         let (router, stop) = (router.clone(), stop.clone());
         match tls.cloned() {
-            None => connections.spawn(attend(stream, router, pass, header_timeout, stop)),
+            None => connections.spawn(serve_connection(stream, router, pass, header_timeout, stop)),
             Some(tls) => connections.spawn(async move {
                 let handshake = tokio::time::timeout(header_timeout, tls.accept(stream));
                 let accepted = tokio::select! {
                     accepted = handshake => accepted,
-                    () = pass.dismissed() => return,
+                    () = pass.evicted() => return,
                     () = stop.cancelled() => return,
                 };
                 if let Ok(Ok(stream)) = accepted {
-                    attend(stream, router, pass, header_timeout, stop).await;
+                    serve_connection(stream, router, pass, header_timeout, stop).await;
                 }
             }),
         };
@@ -115,17 +115,17 @@ async fn accept(
 }
 
 /// Serves one connection, until it ends or a new connection replaces it.
-async fn attend(
+async fn serve_connection(
     stream: impl AsyncRead + AsyncWrite + Unpin + Send + 'static,
     router: Router,
-    pass: Pass,
+    pass: ConnectionPermit,
     header_timeout: Duration,
     stop: CancellationToken,
 ) {
     let pass = Arc::new(pass);
     let router = TowerToHyperService::new(router);
     let service = service_fn(|request: hyper::Request<Incoming>| {
-        let served = Served(Arc::clone(&pass));
+        let served = RequestGuard(Arc::clone(&pass));
         let mut request = request.map(|body| RequestBody::new(body, &pass));
         request.extensions_mut().insert(Peer(pass.ip()));
         request.extensions_mut().insert(Visitor(pass.ip()));
@@ -149,7 +149,7 @@ async fn attend(
     let mut connection = std::pin::pin!(connection);
     let ended = tokio::select! {
         ended = connection.as_mut() => ended,
-        () = pass.dismissed() => return,
+        () = pass.evicted() => return,
         () = stop.cancelled() => {
             connection.as_mut().graceful_shutdown();
             connection.await
@@ -161,9 +161,9 @@ async fn attend(
 }
 
 /// A guard for a request in progress, which marks the connection as idle on drop.
-struct Served(Arc<Pass>);
+struct RequestGuard(Arc<ConnectionPermit>);
 
-impl Drop for Served {
+impl Drop for RequestGuard {
     fn drop(&mut self) {
         self.0.end_work();
     }
@@ -173,17 +173,17 @@ impl Drop for Served {
 /// therefore cannot hold a slot by announcing a body and sending none.
 struct RequestBody {
     body: Incoming,
-    pass: Arc<Pass>,
+    pass: Arc<ConnectionPermit>,
 }
 
 impl RequestBody {
-    fn new(body: Incoming, pass: &Arc<Pass>) -> Self {
+    fn new(body: Incoming, pass: &Arc<ConnectionPermit>) -> Self {
         let request = Self { body, pass: Arc::clone(pass) };
-        request.note_end();
+        request.mark_busy_if_complete();
         request
     }
 
-    fn note_end(&self) {
+    fn mark_busy_if_complete(&self) {
         if self.body.is_end_stream() {
             self.pass.begin_work();
         }
@@ -200,7 +200,7 @@ impl HttpBody for RequestBody {
     ) -> Poll<Option<Result<Frame<Bytes>, hyper::Error>>> {
         let polled = Pin::new(&mut self.body).poll_frame(cx);
         if polled.is_ready() {
-            self.note_end();
+            self.mark_busy_if_complete();
         }
         polled
     }

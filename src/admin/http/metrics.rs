@@ -28,9 +28,9 @@ use super::public::Health;
 
 /// The most incidents that get a time series. With more, the cause is unlikely to be customers'
 /// servers, and other alerts fire.
-const PROBLEMS_MAX: usize = 50;
+const INCIDENT_SERIES_MAX: usize = 50;
 /// The most poison messages that get a time series. Further ones appear when these are removed.
-const POISON_MAX: usize = 20;
+const POISON_SERIES_MAX: usize = 20;
 
 /// The components of the node that a metrics scrape reads its gauges from.
 pub struct Sources {
@@ -64,7 +64,7 @@ pub fn serve(
     stop: CancellationToken,
 ) -> BoxFuture<'static, ()> {
     Box::pin(async move {
-        telemetry::cluster::begin();
+        telemetry::cluster::create_series();
         let health = sources.health.clone().router();
         let scrapes = Arc::new(Scrapes { sources, one: Mutex::default() });
         let router = Router::new().route("/metrics", get(answer)).with_state(scrapes).merge(health);
@@ -76,7 +76,7 @@ pub fn serve(
 async fn answer(State(scrapes): State<Arc<Scrapes>>) -> Response {
     let rendered = {
         let _one = scrapes.one.lock();
-        scrapes.sources.look();
+        scrapes.sources.update_gauges();
         METRICS.render()
     };
     match rendered {
@@ -88,32 +88,33 @@ async fn answer(State(scrapes): State<Arc<Scrapes>>) -> Response {
 
 impl Sources {
     /// Refreshes every gauge that its own component does not keep up to date.
-    fn look(&self) {
+    fn update_gauges(&self) {
         METRICS.ready.set(self.health.is_ready().into());
         METRICS.spool_writable.set(self.deliveries.spool().is_writable().into());
-        self.look_at_health();
+        self.update_health_gauges();
         METRICS.time_seconds.set((wall_time() - UnixTime::EPOCH).as_secs_f64());
-        self.look_at_queue();
-        self.look_at_refusals();
+        self.update_queue_gauges();
+        self.update_rejection_gauges();
         for (reason, count) in self.cluster.peers_refused() {
             let counter = METRICS.cluster_peers_refused_total.with_label_values(&[reason]);
             counter.inc_by(count.saturating_sub(counter.get()));
         }
         METRICS.raft_stopped.set(self.cluster.raft_failure().is_some().into());
         if let Ok(gauges) = self.cluster.gauges() {
-            look_at_fleet(&gauges);
+            update_cluster_gauges(&gauges);
         }
-        if let Some(ends) = self.tls.first_end() {
+        if let Some(ends) = self.tls.earliest_expiry() {
             METRICS.certificate_expiry_timestamp_seconds.with_label_values(&["smtp"]).set(ends);
         }
         let state = self.cluster.view();
-        look_at_rotation(&state, wall_time());
-        look_at_runtime("main", &Handle::current());
-        look_at_runtime("inbound", &self.inbound);
+        update_mx_gauges(&state, wall_time());
+        update_runtime_gauges("main", &Handle::current());
+        update_runtime_gauges("inbound", &self.inbound);
     }
 
-    fn look_at_health(&self) {
-        let HostHealth { problems, is_shedding_load, attacked_domains } = self.health.monitor.own();
+    fn update_health_gauges(&self) {
+        let HostHealth { problems, is_shedding_load, attacked_domains } =
+            self.health.monitor.own_health();
         METRICS.smtp_shedding_load.set(is_shedding_load.into());
         METRICS.domain_under_attack.reset();
         for domain in attacked_domains {
@@ -127,37 +128,37 @@ impl Sources {
         }
     }
 
-    fn look_at_queue(&self) {
+    fn update_queue_gauges(&self) {
         let gauges = self.deliveries.gauges();
-        METRICS.spool_recipients.set(whole(gauges.recipients));
-        METRICS.spool_oldest_message_age_seconds.set(whole(gauges.oldest_seconds));
+        METRICS.spool_recipients.set(to_i64(gauges.recipients));
+        METRICS.spool_oldest_message_age_seconds.set(to_i64(gauges.oldest_seconds));
         let destinations = gauges.destinations;
-        METRICS.destinations.set(whole(destinations.all as u64));
-        METRICS.destinations_throttled.set(whole(destinations.throttled as u64));
-        METRICS.destinations_stalled.set(whole(destinations.stalled as u64));
+        METRICS.destinations.set(to_i64(destinations.all as u64));
+        METRICS.destinations_throttled.set(to_i64(destinations.throttled as u64));
+        METRICS.destinations_stalled.set(to_i64(destinations.stalled as u64));
         METRICS.spool_poison_message.reset();
-        for id in self.deliveries.poison().iter().take(POISON_MAX) {
+        for id in self.deliveries.poison_ids().iter().take(POISON_SERIES_MAX) {
             METRICS.spool_poison_message.with_label_values(&[id.to_string()]).set(1);
         }
-        self.look_at_customers_servers();
+        self.update_incident_gauges();
     }
 
-    fn look_at_customers_servers(&self) {
+    fn update_incident_gauges(&self) {
         let (state, now) = (self.cluster.view(), self.cluster.clock(wall_time()).agreed());
         let mut incidents = state.incidents().open(now);
         incidents.sort_by_key(|incident| incident.since);
         METRICS.customer_server_problem_seconds.reset();
-        for incident in incidents.iter().take(PROBLEMS_MAX) {
+        for incident in incidents.iter().take(INCIDENT_SERIES_MAX) {
             let (kind, cause) = (incident.kind.as_str(), incident.cause.as_str());
             let labels = &[incident.customer, incident.domain, kind, cause];
             let seconds = (now.time() - incident.since).as_secs();
             let gauge = METRICS.customer_server_problem_seconds.with_label_values(labels);
-            gauge.set(whole(seconds));
+            gauge.set(to_i64(seconds));
         }
-        METRICS.incidents.set(whole(incidents.len() as u64));
+        METRICS.incidents.set(to_i64(incidents.len() as u64));
     }
 
-    fn look_at_refusals(&self) {
+    fn update_rejection_gauges(&self) {
         let monitor = self.policy.monitor();
         for change in monitor.compare(Instant::now()) {
             let (domain, accepted, refused) = (&change.domain, change.accepted, change.rejected);
@@ -167,22 +168,22 @@ impl Sources {
                 tracing::info!(domain, accepted, refused, "rejections are normal again");
             }
         }
-        METRICS.domains_rejected_abnormally.set(whole(monitor.abnormal() as u64));
+        METRICS.domains_rejected_abnormally.set(to_i64(monitor.abnormal_count() as u64));
     }
 }
 
-fn look_at_rotation(state: &mxfleet_cluster::State, now: UnixTime) {
+fn update_mx_gauges(state: &mxfleet_cluster::State, now: UnixTime) {
     METRICS
         .mx_names_without_certificate
-        .set(whole(state.certificates().missing(now).count() as u64));
-    METRICS.certificates_stuck.set(whole(state.certificates().stuck(now).count() as u64));
-    METRICS.mx_names_orphaned.set(whole(state.names().orphaned(now).count() as u64));
-    METRICS.customers_on_one_host.set(whole(state.names().customers_on_one_host().len() as u64));
-    METRICS.mx_names_overdue.set(whole(state.names().overdue(now).count() as u64));
+        .set(to_i64(state.certificates().uncertified_names(now).count() as u64));
+    METRICS.certificates_stuck.set(to_i64(state.certificates().stuck(now).count() as u64));
+    METRICS.mx_names_orphaned.set(to_i64(state.names().orphaned(now).count() as u64));
+    METRICS.customers_on_one_host.set(to_i64(state.names().customers_on_one_host().len() as u64));
+    METRICS.mx_names_overdue.set(to_i64(state.names().overdue(now).count() as u64));
     METRICS
         .migration_overdue_customers
-        .set(whole(state.migrations().overdue_customers(now) as u64));
-    METRICS.drains_overdue.set(whole(drains_late(state, now)));
+        .set(to_i64(state.migrations().overdue_customers(now) as u64));
+    METRICS.drains_overdue.set(to_i64(drains_late(state, now)));
 }
 
 fn drains_late(state: &mxfleet_cluster::State, now: UnixTime) -> u64 {
@@ -193,25 +194,25 @@ fn drains_late(state: &mxfleet_cluster::State, now: UnixTime) -> u64 {
     state.hosts().iter().filter(is_late).count() as u64
 }
 
-fn look_at_fleet(gauges: &Gauges) {
+fn update_cluster_gauges(gauges: &Gauges) {
     METRICS.raft_has_leader.set(gauges.has_leader.into());
     METRICS.raft_is_leader.set(gauges.is_leader.into());
     METRICS.raft_snapshot_failing.set(gauges.is_snapshot_failing.into());
     METRICS.cluster_version.set(gauges.cluster_version.unwrap_or(CLUSTER_VERSION).into());
     METRICS.cluster_version_supported.set(CLUSTER_VERSION.into());
-    METRICS.raft_term.set(whole(gauges.term));
-    METRICS.raft_last_log_index.set(whole(gauges.last_log_index));
-    METRICS.raft_applied_index.set(whole(gauges.applied_index));
-    METRICS.raft_log_bytes.set(whole(gauges.log_bytes));
+    METRICS.raft_term.set(to_i64(gauges.term));
+    METRICS.raft_last_log_index.set(to_i64(gauges.last_log_index));
+    METRICS.raft_applied_index.set(to_i64(gauges.applied_index));
+    METRICS.raft_log_bytes.set(to_i64(gauges.log_bytes));
     for (role, count) in [("voter", gauges.voters), ("learner", gauges.learners)] {
-        METRICS.raft_members.with_label_values(&[role]).set(whole(count as u64));
+        METRICS.raft_members.with_label_values(&[role]).set(to_i64(count as u64));
     }
     // If no quorum has confirmed the state since the start, the state counts as old as the process.
     let process = METRICS.process_age();
     METRICS.cluster_state_age_seconds.set(gauges.state_age.unwrap_or(process).as_secs_f64());
     if let Some(ends_at) = gauges.certificate_ends_at {
         let ends = METRICS.certificate_expiry_timestamp_seconds.with_label_values(&["cluster"]);
-        ends.set(whole(ends_at.secs()));
+        ends.set(to_i64(ends_at.secs()));
     }
     METRICS.cluster_state_differs.reset();
     for host in &gauges.differing_hosts {
@@ -227,7 +228,7 @@ fn look_at_fleet(gauges: &Gauges) {
     for peer in &gauges.peers {
         let name = &[peer.name.as_str()];
         if let Some(lag) = peer.lag_entries {
-            METRICS.raft_peer_lag_entries.with_label_values(name).set(whole(lag));
+            METRICS.raft_peer_lag_entries.with_label_values(name).set(to_i64(lag));
         }
         if let Some(round_trip) = peer.round_trip {
             let gauge = METRICS.raft_peer_round_trip_seconds.with_label_values(name);
@@ -236,21 +237,21 @@ fn look_at_fleet(gauges: &Gauges) {
     }
 }
 
-fn look_at_runtime(name: &str, runtime: &Handle) {
+fn update_runtime_gauges(name: &str, runtime: &Handle) {
     let runtime = runtime.metrics();
     let workers = runtime.num_workers();
-    METRICS.runtime_workers.with_label_values(&[name]).set(whole(workers as u64));
-    METRICS.runtime_tasks.with_label_values(&[name]).set(whole(runtime.num_alive_tasks() as u64));
+    METRICS.runtime_workers.with_label_values(&[name]).set(to_i64(workers as u64));
+    METRICS.runtime_tasks.with_label_values(&[name]).set(to_i64(runtime.num_alive_tasks() as u64));
     METRICS
         .runtime_queued_tasks
         .with_label_values(&[name])
-        .set(whole(runtime.global_queue_depth() as u64));
+        .set(to_i64(runtime.global_queue_depth() as u64));
     let busy: f64 =
         (0..workers).map(|worker| runtime.worker_total_busy_duration(worker).as_secs_f64()).sum();
     let counter = METRICS.runtime_busy_seconds_total.with_label_values(&[name]);
     counter.inc_by((busy - counter.get()).max(0.0));
 }
 
-fn whole(count: u64) -> i64 {
+fn to_i64(count: u64) -> i64 {
     i64::try_from(count).unwrap_or(i64::MAX)
 }

@@ -16,7 +16,7 @@ use futures_util::future::BoxFuture;
 use http_body_util::BodyExt as _;
 use ipnet::IpNet;
 use mxfleet_base::config::Limits;
-use mxfleet_base::system::gate::{Gate, Rules};
+use mxfleet_base::system::gate::{Gate, GateLimits};
 use mxfleet_cluster::Cluster;
 use mxfleet_inbound::connection::{Serving, TlsIdentity};
 use mxfleet_service::health::{Check, HostHealth, Monitor, Problem, Severity};
@@ -28,7 +28,7 @@ use super::listener;
 use super::visitor::Visitor;
 
 /// The security headers that are added to every response.
-const SECURITY: &[(&str, &str)] = &[
+const SECURITY_HEADERS: &[(&str, &str)] = &[
     (
         "content-security-policy",
         "default-src 'none'; style-src 'self'; script-src 'self'; img-src 'self'; \
@@ -68,7 +68,7 @@ pub struct Networks {
 }
 
 /// The trusted proxies, and the limit on concurrent requests of the visitors behind them.
-struct Forwarded {
+struct ProxyLimits {
     proxies: Vec<IpNet>,
     requests: Arc<Gate>,
 }
@@ -94,9 +94,10 @@ pub fn serve_public(
         let Endpoint { listener, networks: Networks { proxies, exempt }, tls } = endpoint;
         // The connection limit bounds the total load. This request limit bounds the share of each
         // visitor behind a proxy.
-        let requests = Rules { replaces_idle: false, ..listener::rules(&limits, exempt.clone()) };
+        let requests =
+            GateLimits { replaces_idle: false, ..listener::rules(&limits, exempt.clone()) };
         let rules = listener::rules(&limits, [exempt, proxies.clone()].concat());
-        let forwarded = Forwarded { proxies, requests: Arc::new(Gate::new(requests, None)) };
+        let forwarded = ProxyLimits { proxies, requests: Arc::new(Gate::new(requests, None)) };
         let router = health.router().merge(pages).layer(map_response(add_security_headers));
         let router = router.layer(from_fn_with_state(Arc::new(forwarded), find_visitor));
         listener::serve(listener, tls, router, rules, &limits, stop).await;
@@ -104,7 +105,7 @@ pub fn serve_public(
 }
 
 async fn add_security_headers(mut response: Response) -> Response {
-    for (name, value) in SECURITY.iter().copied() {
+    for (name, value) in SECURITY_HEADERS.iter().copied() {
         let (name, value) = (HeaderName::from_static(name), HeaderValue::from_static(value));
         response.headers_mut().insert(name, value);
     }
@@ -112,14 +113,14 @@ async fn add_security_headers(mut response: Response) -> Response {
 }
 
 async fn find_visitor(
-    State(forwarded): State<Arc<Forwarded>>,
+    State(forwarded): State<Arc<ProxyLimits>>,
     mut request: Request,
     next: Next,
 ) -> Response {
     let Some(peer) = request.extensions().get::<Visitor>().copied() else {
         return next.run(request).await;
     };
-    let visitor = peer.behind(&forwarded.proxies, request.headers());
+    let visitor = peer.through_proxies(&forwarded.proxies, request.headers());
     request.extensions_mut().insert(visitor);
     if visitor == peer {
         return next.run(request).await;
@@ -144,13 +145,13 @@ impl Health {
 
     /// Returns whether this node accepts mail.
     pub fn is_ready(&self) -> bool {
-        self.state(true).0
+        self.readiness(true).0
     }
 
     /// Returns whether this node accepts mail, and an explanation. With `with_details`, the text
     /// may name files and addresses.
-    fn state(&self, with_details: bool) -> (bool, String) {
-        let health = self.monitor.own();
+    fn readiness(&self, with_details: bool) -> (bool, String) {
+        let health = self.monitor.own_health();
         let (is_ready, why) = if self.draining.is_cancelled() {
             (false, "the node is stopping and accepts no new mail")
         } else if !health.is_failing() && !self.serving.is_serving() {
@@ -200,12 +201,12 @@ fn is_local(request: &Request) -> bool {
 
 /// Handles `/healthz`. The check never fails, because a restart cures none of a host's problems.
 async fn alive(State(health): State<Health>, request: Request) -> String {
-    let problems = describe(&health.monitor.own(), is_local(&request));
+    let problems = describe(&health.monitor.own_health(), is_local(&request));
     format!("{}\n", problems.as_deref().unwrap_or("the process runs"))
 }
 
 async fn ready(State(health): State<Health>, request: Request) -> Response {
-    let (ready, why) = health.state(is_local(&request));
+    let (ready, why) = health.readiness(is_local(&request));
     let status = if ready { StatusCode::OK } else { StatusCode::SERVICE_UNAVAILABLE };
     // The line break helps people who use curl.
     let line = format!("{}\n", serde_json::json!(Ready { ready, why }));

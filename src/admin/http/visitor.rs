@@ -20,7 +20,7 @@ pub struct Peer(pub IpAddr);
 impl Visitor {
     /// Returns the original visitor, following `X-Forwarded-For` back through the trusted
     /// `proxies`.
-    pub(crate) fn behind(self, proxies: &[IpNet], headers: &HeaderMap) -> Self {
+    pub(crate) fn through_proxies(self, proxies: &[IpNet], headers: &HeaderMap) -> Self {
         let is_proxy = |ip: &IpAddr| proxies.iter().any(|network| network.contains(ip));
         let forwarded: Vec<&str> = headers
             .get_all(FORWARDED_FOR)
@@ -32,7 +32,7 @@ impl Visitor {
             if !is_proxy(&visitor) {
                 break;
             }
-            let Some(ip) = address(hop.trim()) else { break };
+            let Some(ip) = parse_forwarded_ip(hop.trim()) else { break };
             visitor = ip;
         }
         Self(visitor)
@@ -40,7 +40,7 @@ impl Visitor {
 }
 
 /// Parses an entry of `X-Forwarded-For`, to which some proxies add a port.
-fn address(text: &str) -> Option<IpAddr> {
+fn parse_forwarded_ip(text: &str) -> Option<IpAddr> {
     let with_port = || text.parse::<SocketAddr>().ok().map(|address| address.ip());
     let ip = text.trim_matches(['[', ']']).parse().ok().or_else(with_port)?;
     Some(IpAddr::to_canonical(&ip))
@@ -69,7 +69,7 @@ mod tests {
             for value in forwarded {
                 headers.append(FORWARDED_FOR, value.parse().unwrap());
             }
-            let found = Visitor(peer.parse().unwrap()).behind(&proxies, &headers);
+            let found = Visitor(peer.parse().unwrap()).through_proxies(&proxies, &headers);
             assert_eq!(found.0.to_string(), visitor, "{peer} {forwarded:?}");
         }
     }

@@ -3,10 +3,10 @@
 mod status;
 
 use clap::Subcommand;
-use mxfleet_base::system::clock::{moment, wall_time};
+use mxfleet_base::system::clock::{format_time, wall_time};
 use mxfleet_cluster::{
-    Migration, MigrationCommand, MigrationStage, MtaStsWait, Need, State, UnixTime, settings,
-    some_of,
+    Migration, MigrationCommand, MigrationStage, MtaStsWait, MxChangeNeed, State, UnixTime,
+    abbreviated_list, settings,
 };
 use mxfleet_service::customers::mail::{are_notifications_on, are_replies_read};
 use schemars::JsonSchema;
@@ -14,7 +14,7 @@ use serde::{Deserialize, Serialize};
 
 use super::answer::answers;
 use super::availability::{host_name, require_up};
-use super::names::{LoadRow, MoveRow, canonical, removal_warnings};
+use super::names::{LoadRow, MoveRow, normalize_mx_name, removal_warnings};
 use super::protocol::{ApiError, CallOptions, Changed};
 use super::time::parse;
 use super::{Admin, Answer, run_blocking};
@@ -200,8 +200,8 @@ answers! {
     MigrationCall(admin: &Admin, options: &CallOptions);
     Status { .. } => MigrationRow = status(admin).await?;
     Plan { retire, introduce, ends_at, text, .. } => MigrationRow = {
-        let retire = retire.iter().map(|name| canonical(name)).collect::<Result<_, _>>()?;
-        let introduce = introduce.into_iter().map(|(name, host)| Ok((canonical(&name)?, host)));
+        let retire = retire.iter().map(|name| normalize_mx_name(name)).collect::<Result<_, _>>()?;
+        let introduce = introduce.into_iter().map(|(name, host)| Ok((normalize_mx_name(&name)?, host)));
         let introduce = introduce.collect::<Result<Vec<_>, ApiError>>()?;
         for (_, host) in &introduce {
             require_up(admin, host).await?;
@@ -228,7 +228,7 @@ async fn change_after_survey(
 ) -> Answer<Changed> {
     // The command is tried on a copy of the state first, so that a mistake is reported without
     // waiting for the survey.
-    let state = admin.current().await?;
+    let state = admin.current_state().await?;
     let is_repeated = options.request_id.is_some_and(|id| state.knows_request(id));
     if !is_repeated {
         State::clone(&state).try_out(&command.clone().into())?;
@@ -236,12 +236,12 @@ async fn change_after_survey(
     let findings = admin.surveyor.look_up_all().await;
     admin.surveyor.record_names(&findings).await?;
     let changed = admin.change(command, options).await?;
-    admin.surveyor.record_steps(&findings).await?;
+    admin.surveyor.record_adoption(&findings).await?;
     Ok(changed)
 }
 
 async fn survey_if_announced(admin: &Admin) -> Answer<()> {
-    let stage = admin.current().await?.migrations().newest().map(|migration| migration.stage);
+    let stage = admin.current_state().await?.migrations().newest().map(|migration| migration.stage);
     if matches!(stage, Some(MigrationStage::Announced { .. })) {
         admin.surveyor.record(&admin.surveyor.look_up_all().await).await?;
     }
@@ -273,7 +273,7 @@ async fn announcement(admin: &Admin) -> Result<MigrationCommand, ApiError> {
             "the emails to {} must wait until cached MTA-STS policies have expired \
              (mta_sts.max_age), which is after the planned end; cancel the plan, and plan it with \
              a later --ends",
-            some_of(&late)
+            abbreviated_list(&late)
         )));
     }
     let (title, text) = notice(migration);
@@ -284,14 +284,14 @@ async fn announcement(admin: &Admin) -> Result<MigrationCommand, ApiError> {
 /// after the migration's end.
 fn notified_too_late<'a>(state: &'a State, migration: &Migration, now: UnixTime) -> Vec<&'a str> {
     let max_age = state.settings().get(settings::mta_sts::MAX_AGE);
-    let is_late = |domain: &str, name: &str| match state.mta_sts().wait(domain, name, now) {
+    let is_late = |domain: &str, name: &str| match state.mta_sts().wait_reason(domain, name, now) {
         Some(MtaStsWait::Caches { until }) => until >= migration.ends_at,
         Some(MtaStsWait::Record | MtaStsWait::Certificate) => now + max_age >= migration.ends_at,
         None => false,
     };
     let steps = state.migrations().steps().filter(|(customer, step)| {
         let mut domains = state.domains().of_customer(customer);
-        state.migrations().need(customer) != Need::Nothing
+        state.migrations().mx_change_need(customer) != MxChangeNeed::Nothing
             && domains.any(|domain| step.after.iter().any(|name| is_late(&domain.name, name)))
     });
     steps.map(|(customer, _)| customer).collect()
@@ -302,7 +302,7 @@ async fn finish(admin: &Admin, force: bool, options: &CallOptions) -> Answer<Fin
     // migration.
     survey_if_announced(admin).await?;
     let state = admin.view();
-    let blockers = state.migrations().blockers();
+    let blockers = state.migrations().blocking_customers();
     let users: Vec<&str> = blockers.iter().map(|(customer, _)| customer.as_str()).collect();
     let names = state.migrations().newest().map_or(&[][..], |row| &row.retire);
     let warnings = removal_warnings(&state, names, &users);
@@ -329,7 +329,7 @@ fn no_migration() -> ApiError {
 /// Returns the title and the text of a migration's notice on the status page.
 fn notice(migration: &Migration) -> (String, String) {
     let (retire, introduce) = (migration.retire.join(", "), migration.introduce.join(", "));
-    let ends = moment(migration.ends_at);
+    let ends = format_time(migration.ends_at);
     let title = match migration.retire.is_empty() {
         true => "New MX names".to_owned(),
         false => format!("Old MX names will be removed on {ends}"),

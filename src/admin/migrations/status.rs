@@ -4,14 +4,14 @@ use std::collections::BTreeMap;
 
 use mxfleet_base::system::clock::wall_time;
 use mxfleet_cluster::{
-    Customer, CustomerStatus, Fleet, FleetHost, Migration, MigrationStage, MigrationStep, Need,
-    NotificationResult, Notified, State, Survey, UnixTime, some_of,
+    Customer, CustomerStatus, Fleet, FleetHost, Migration, MigrationStage, MigrationStep,
+    MxChangeNeed, NotificationResult, Notified, State, Survey, UnixTime, abbreviated_list,
 };
 use mxfleet_service::customers::mail::are_notifications_on;
 use mxfleet_service::mx::mta_sts;
 
 use super::super::names::{LoadRow, holds, move_rows, waits_for};
-use super::super::time::render;
+use super::super::time::to_rfc3339;
 use super::{MigrationCustomerRow, MigrationRow, MigrationState, MxRecords, NotificationState};
 
 pub(super) fn row(state: &State, migration: &Migration) -> MigrationRow {
@@ -20,24 +20,24 @@ pub(super) fn row(state: &State, migration: &Migration) -> MigrationRow {
     let by_customer = |rows: Vec<(String, String)>, is_shown: bool| -> BTreeMap<String, String> {
         rows.into_iter().filter(|_| is_shown).collect()
     };
-    let breaks = by_customer(state.migrations().blockers(), migration.is_open());
+    let breaks = by_customer(state.migrations().blocking_customers(), migration.is_open());
     // Suspended customers lose mail when they are resumed, which may be after the migration has
     // ended.
     let left_out =
         by_customer(state.migrations().suspended_dependents(), migration.is_open() || is_finished);
     let step = |(customer, step): (&str, &MigrationStep)| {
-        let gets_none = !step.is_notified() && !state.migrations().concerns(customer);
+        let gets_none = !step.is_notified() && !state.migrations().should_notify(customer);
         let row = customer_row(customer, step);
         let why = breaks.get(customer).cloned();
         let once_resumed = left_out.get(customer).map(|why| format!("when it is resumed: {why}"));
         let is_active = |row: &Customer| row.status == CustomerStatus::Active;
         MigrationCustomerRow {
             notified: if gets_none { NotificationState::NotNeeded } else { row.notified },
-            must_act: match state.migrations().need(customer) {
+            must_act: match state.migrations().mx_change_need(customer) {
                 _ if migration.is_cancelled() => Some(false),
-                Need::Change => Some(true),
-                Need::Unknown => None,
-                Need::Nothing => Some(false),
+                MxChangeNeed::Change => Some(true),
+                MxChangeNeed::Unknown => None,
+                MxChangeNeed::Nothing => Some(false),
             },
             would_break: why.is_some(),
             why: why.or(once_resumed),
@@ -71,7 +71,7 @@ pub(super) fn row(state: &State, migration: &Migration) -> MigrationRow {
         state: stage,
         retire: migration.retire.clone(),
         introduce: migration.introduce.clone(),
-        ends: render(migration.ends_at),
+        ends: to_rfc3339(migration.ends_at),
         text: migration.text.clone(),
         notice: migration.notice,
         rounds: migration.rounds,
@@ -96,7 +96,7 @@ fn notifications_wait_for(state: &State, migration: &Migration, now: UnixTime) -
         return Some("the setting service.notifications, which is off".to_owned());
     }
     let Some(missing) = state.migrations().unready_name() else {
-        return state.migrations().check_beginning().err().map(|why| format!("you: {why}"));
+        return state.migrations().check_can_begin().err().map(|why| format!("you: {why}"));
     };
     let what = waits_for(state, missing, now).unwrap_or_else(|| "its host to accept mail".into());
     Some(format!("{}, which waits for {what}", missing.name))
@@ -110,11 +110,11 @@ fn policies_wait_for(state: &State, migration: &Migration, now: UnixTime) -> Opt
         .migrations()
         .steps()
         .filter(|(_, step)| is_announced && step.round < migration.rounds)
-        .filter(|(id, _)| state.migrations().concerns(id));
+        .filter(|(id, _)| state.migrations().should_notify(id));
     let waits = steps.filter_map(|(id, _)| Some((id, state.mta_sts().wait_of_customer(id, now)?)));
     let (customers, waits): (Vec<&str>, Vec<_>) = waits.unzip();
-    let what = mta_sts::waits_for(state, waits.into_iter().max()?);
-    Some(format!("{what}; this concerns only {}", some_of(&customers)))
+    let what = mta_sts::describe_wait(state, waits.into_iter().max()?);
+    Some(format!("{what}; this concerns only {}", abbreviated_list(&customers)))
 }
 
 fn customer_row(customer: &str, step: &MigrationStep) -> MigrationCustomerRow {

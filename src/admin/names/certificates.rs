@@ -3,19 +3,19 @@
 use std::path::PathBuf;
 
 use clap::Subcommand;
-use mxfleet_base::system::clock::{exact_moment, wall_time};
+use mxfleet_base::system::clock::{format_exact_time, wall_time};
 use mxfleet_cluster::{
     Certificate, CertificateCommand, MxName, NextCertificate, State, UnixTime, settings,
 };
-use mxfleet_service::mx::certificates::{CertificateError, seal};
+use mxfleet_service::mx::certificates::{CertificateError, seal_certificate};
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
 use super::super::answer::answers;
 use super::super::protocol::{ApiError, CallOptions, Changed};
-use super::super::time::render;
+use super::super::time::to_rfc3339;
 use super::super::{Admin, Answer};
-use super::canonical;
+use super::normalize_mx_name;
 use super::waits::with_dns_fault;
 
 /// Calls about certificates.
@@ -103,7 +103,7 @@ answers! {
     Add { chain_pem, key_pem, published, .. } => CertificateAdded =
         add(admin, &chain_pem, &key_pem, published, options).await?;
     Remove { name, rsa, published } => Changed =
-        remove(admin, id(&admin.view(), &canonical(&name)?, rsa), published, options).await?;
+        remove(admin, certificate_id(&admin.view(), &normalize_mx_name(&name)?, rsa), published, options).await?;
 }
 
 fn list(state: &State) -> Vec<CertificateRow> {
@@ -111,7 +111,7 @@ fn list(state: &State) -> Vec<CertificateRow> {
     let row = |certificate: &Certificate, waits_for| CertificateRow {
         names: certificate.names.clone(),
         rsa: certificate.is_rsa(),
-        ends: render(certificate.ends_at),
+        ends: to_rfc3339(certificate.ends_at),
         waits_for,
     };
     let served = state.certificates().iter().map(|certificate| row(certificate, None));
@@ -129,7 +129,7 @@ async fn add(
     published: bool,
     options: &CallOptions,
 ) -> Answer<CertificateAdded> {
-    let row = seal(&admin.cluster, chain_pem, key_pem.0.as_bytes(), None);
+    let row = seal_certificate(&admin.cluster, chain_pem, key_pem.0.as_bytes(), None);
     let row = row.map_err(|error| match error {
         CertificateError::Vault(error) => ApiError::unavailable(error.to_string()),
         CertificateError::Tls(error) => ApiError::invalid(error.to_string()),
@@ -142,7 +142,7 @@ async fn add(
     };
     if published && admin.view().certificates().waiting().any(|next| is_added(&next)) {
         let seen = CertificateCommand::KeyInDns { name: name.clone(), key_hash, is_in_dns: true };
-        admin.propose(seen, &options.next()).await?;
+        admin.propose(seen, &options.for_next_change()).await?;
     }
     let state = admin.view();
     let next = state.certificates().waiting().find(is_added);
@@ -152,7 +152,7 @@ async fn add(
 
 /// Returns the ID of the certificate with the first name `name`. Picks the RSA certificate if
 /// `is_rsa`, or if there is no other.
-fn id(state: &State, name: &str, is_rsa: bool) -> String {
+fn certificate_id(state: &State, name: &str, is_rsa: bool) -> String {
     let waiting = state.certificates().waiting().map(|next| &next.certificate);
     let all = state.certificates().iter().chain(waiting);
     let named = all.filter(|row| row.names.first().is_some_and(|first| first == name));
@@ -172,7 +172,7 @@ async fn remove(
         let left = state.certificates().names_with_old_tlsa().map(|left| left.name.clone());
         let names = left.filter(|left| row.is_some_and(|row| row.covers(left))).collect();
         let deleted = CertificateCommand::KeysOutOfDns { names };
-        admin.propose(deleted, &options.next()).await?;
+        admin.propose(deleted, &options.for_next_change()).await?;
     }
     let remove = CertificateCommand::Remove { name };
     admin.change(remove, options).await
@@ -187,7 +187,7 @@ pub(super) fn waits_for(state: &State, next: &NextCertificate, now: UnixTime) ->
         Some(starts_at) if starts_at > now => {
             return format!(
                 "DNS caches of the old TLSA records to expire at {}",
-                exact_moment(starts_at)
+                format_exact_time(starts_at)
             );
         }
         Some(_) => return refusal.to_string(),
@@ -196,7 +196,8 @@ pub(super) fn waits_for(state: &State, next: &NextCertificate, now: UnixTime) ->
     let tlsa = state.settings().get(settings::mx::TLSA);
     let names = state.certificates().names_with_tlsa(now);
     let names = names.filter(|row| next.certificate.covers(&row.name));
-    let left = names.max_by_key(|row| row.tlsa_until).filter(|_| tlsa != settings::Tlsa::Publish);
+    let left =
+        names.max_by_key(|row| row.tlsa_until).filter(|_| tlsa != settings::TlsaMode::Publish);
     let by_hand = "repeat the command with --published";
     let Some(row) = left else {
         let mut names = state.certificates().names_with_tlsa(now);
@@ -206,11 +207,11 @@ pub(super) fn waits_for(state: &State, next: &NextCertificate, now: UnixTime) ->
         return with_dns_fault(state, row, "its TLSA records to be published".to_owned(), by_hand);
     };
     if row.tlsa_until < UnixTime::MAX {
-        let until = exact_moment(row.tlsa_until);
+        let until = format_exact_time(row.tlsa_until);
         return format!("cached TLSA records of {} to expire at {until}", row.name);
     }
     let what = format!("the TLSA records of {} to be deleted from DNS", row.name);
-    if tlsa == settings::Tlsa::Ignore {
+    if tlsa == settings::TlsaMode::Ignore {
         return format!("{what}: delete them yourself, or set mx.tlsa to remove");
     }
     with_dns_fault(state, Some(row), what, by_hand)

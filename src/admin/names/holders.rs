@@ -7,7 +7,7 @@ use mxfleet_cluster::{MxName, State};
 
 /// The numbers of customers that use one MX name.
 #[derive(Debug, Clone, Copy, Default)]
-pub(super) struct Holders {
+pub(super) struct CustomerCounts {
     /// The number of customers that the name is assigned to, or whose MX records still contain it.
     pub(super) all: u64,
     /// The number of the name's customers that have another MX name on the same host.
@@ -15,9 +15,9 @@ pub(super) struct Holders {
 }
 
 /// Counts the customers of each MX name.
-pub(super) fn holders(state: &State) -> BTreeMap<&str, Holders> {
+pub(super) fn count_customers(state: &State) -> BTreeMap<&str, CustomerCounts> {
     let host = |name: &String| state.names().get(name).and_then(MxName::desired_host);
-    let mut holders: BTreeMap<&str, Holders> = BTreeMap::new();
+    let mut holders: BTreeMap<&str, CustomerCounts> = BTreeMap::new();
     for (customer, seen) in state.migrations().observed_names() {
         let names = state.names().of_customer(customer);
         let left = seen.iter().filter(|name| !names.contains(name));

@@ -12,13 +12,13 @@ use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
 pub use self::certificates::CertificateCall;
-use self::holders::holders;
+use self::holders::count_customers;
 pub(super) use self::rebalance::move_rows;
 pub use self::rebalance::{LoadRow, MoveRow, RebalanceRow};
-pub(super) use self::waits::{holds, leaving, removal_warnings, waits_for, with_time};
+pub(super) use self::waits::{describe_hold, holds, removal_warnings, retiring_names, waits_for};
 use mxfleet_base::smtp::address::domain_to_ascii;
 use mxfleet_base::system::clock::wall_time;
-use mxfleet_service::mx::records::{records, zone_file};
+use mxfleet_service::mx::records::{desired_records, zone_file};
 
 use super::answer::answers;
 use super::availability::{availability, host_name, require_up};
@@ -176,22 +176,22 @@ answers! {
     NameCall(admin: &Admin, options: &CallOptions);
     List { all } => Vec<NameRow> = list(admin, all).await?;
     Show { name } => NameRow = {
-        let (state, name) = (admin.view(), canonical(&name)?);
+        let (state, name) = (admin.view(), normalize_mx_name(&name)?);
         let row = state.names().get(&name);
         let row = row.ok_or_else(|| ApiError::no_such("MX name", &name, "name list"))?;
-        rows::row(&state, row, &availability(admin).await?, &holders(&state))
+        rows::row(&state, row, &availability(admin).await?, &count_customers(&state))
     };
     Zone => String = zone(admin)?;
     Rebalance { dry_run } => RebalanceRow = rebalance::rebalance(admin, dry_run, options).await?;
     Add { name, host, starts_at, published } => Changed = {
-        let name = canonical(&name)?;
+        let name = normalize_mx_name(&name)?;
         require_up(admin, &host).await?;
         let add = NameCommand::Add { name: name.clone(), host, starts_at };
         change(admin, add, published.then_some(&name), options).await?
     };
     Point { name, host, starts_at, home, published, cancel } => Changed = match (host, cancel) {
         (Some(host), false) => {
-            let name = canonical(&name)?;
+            let name = normalize_mx_name(&name)?;
             require_up(admin, &host).await?;
             let moves = vec![(name.clone(), host)];
             let point = NameCommand::Point { moves, starts_at, rehome: home };
@@ -199,14 +199,14 @@ answers! {
             changed.warn(names_on_one_host(&admin.view()).map(|problem| problem.cause))
         }
         (None, true) => {
-            let name = canonical(&name)?;
+            let name = normalize_mx_name(&name)?;
             require_up_to_cancel(admin, &name).await?;
             admin.change(NameCommand::CancelMove { name }, options).await?
         }
         _ => return Err(ApiError::invalid("give either a host or `cancel`")),
     };
     Retire { name, at, cancel } => Changed = {
-        let name = canonical(&name)?;
+        let name = normalize_mx_name(&name)?;
         match (at, cancel) {
             (Some(at), false) => {
                 admin.surveyor.record(&admin.survey().await?).await?;
@@ -218,12 +218,12 @@ answers! {
         }
     };
     Remove { name, force, published } => Changed = {
-        let name = canonical(&name)?;
+        let name = normalize_mx_name(&name)?;
         if !force && admin.view().names().published_host(&name).is_some() {
             admin.surveyor.record(&admin.survey().await?).await?;
         }
         let state = admin.view();
-        let users = state.names().users(&name);
+        let users = state.names().customers_using(&name);
         let warnings = removal_warnings(&state, std::slice::from_ref(&name), &users);
         let remove = NameCommand::Remove { name: name.clone(), force };
         change(admin, remove, published.then_some(&name), options).await?.warn(warnings)
@@ -246,14 +246,14 @@ async fn change(
         // The normal TTL is assumed, because the zone may have been published with it since the
         // last move.
         let ttls = vec![(row.name.clone(), state.names().ttl().normal_s)];
-        admin.propose(NameCommand::AnnounceTtls { ttls }, &options.next()).await?;
+        admin.propose(NameCommand::AnnounceTtls { ttls }, &options.for_next_change()).await?;
     }
     let wanted = row.desired_record(wall_time(), state.names().ttl());
     let (host, ttl_s) = (wanted.map(|(host, _)| host), wanted.map_or(0, |(_, ttl_s)| ttl_s));
     let addresses = host.and_then(|host| state.hosts().get(host));
     let addresses = addresses.map(|row| row.addresses.clone()).unwrap_or_default();
     let observed = NameCommand::Observed { name: row.name.clone(), host, ttl_s, addresses };
-    admin.propose(observed, &options.next().next()).await?;
+    admin.propose(observed, &options.for_next_change().for_next_change()).await?;
     Ok(changed)
 }
 
@@ -274,11 +274,11 @@ fn zone(admin: &Admin) -> Answer<String> {
             "the zone of the MX names is not set; run `mxfleet settings set mx.zone ZONE`",
         )
     })?;
-    Ok(zone_file(zone, &records(&state, wall_time())))
+    Ok(zone_file(zone, &desired_records(&state, wall_time())))
 }
 
 /// Normalizes an MX name to the key that tables use: lowercase A-labels, without a trailing dot.
-pub(super) fn canonical(text: &str) -> Result<String, ApiError> {
+pub(super) fn normalize_mx_name(text: &str) -> Result<String, ApiError> {
     let name = text.strip_suffix('.').unwrap_or(text);
     let (star, host) = name.strip_prefix("*.").map_or(("", name), |host| ("*.", host));
     domain_to_ascii(host)
@@ -289,7 +289,7 @@ pub(super) fn canonical(text: &str) -> Result<String, ApiError> {
 /// Lists the MX names. Removed names are included only with `all`.
 pub(super) async fn list(admin: &Admin, all: bool) -> Answer<Vec<NameRow>> {
     let (state, availability) = (admin.view(), availability(admin).await?);
-    let holders = holders(&state);
+    let holders = count_customers(&state);
     let names = state.names().iter().filter(|row| all || row.status() != NameStatus::Removed);
     Ok(names.map(|row| rows::row(&state, row, &availability, &holders)).collect())
 }

@@ -1,11 +1,11 @@
 //! Spreads the load over the hosts by moving MX names.
 
-use mxfleet_base::system::clock::{exact_moment, wall_time};
+use mxfleet_base::system::clock::{format_exact_time, wall_time};
 use mxfleet_cluster::{Fleet, Host, HostState, Move, NameCommand, Plan, State};
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
-use super::super::availability::{Availability, current_availability};
+use super::super::availability::{Availability, confirmed_availability};
 use super::super::protocol::{ApiError, CallOptions};
 use super::super::{Admin, Answer};
 
@@ -60,7 +60,7 @@ pub(super) async fn rebalance(
     let serves = |name: &str| {
         state.hosts().named(name).is_some_and(|host| host.state == HostState::InService)
     };
-    let availability = current_availability(admin, serves).await?;
+    let availability = confirmed_availability(admin, serves).await?;
     let fleet = availability.without_down(Fleet::planned(&state, now));
     let plan = fleet.rebalance().ok_or_else(|| {
         ApiError::conflict(
@@ -77,7 +77,7 @@ pub(super) async fn rebalance(
         let moves: Vec<_> = moves.collect();
         if !moves.is_empty() {
             let point = NameCommand::Point { moves, starts_at: None, rehome: true };
-            admin.propose(point, &options.next()).await?;
+            admin.propose(point, &options.for_next_change()).await?;
         }
     }
     let unusable = state.hosts().iter().zip(&fleet.hosts).filter(|(_, host)| !host.usable);
@@ -97,7 +97,7 @@ fn why_left_out(state: &State, host: &Host, availability: &Availability) -> Opti
         format!(
             "customers have until {} to allow its addresses (delivery.address_notice); run this \
              command again then",
-            exact_moment(state.allowed_from(host))
+            format_exact_time(state.address_notice_ends_at(host))
         )
     };
     (host.state == HostState::InService).then(|| format!("{name} gets no MX name now: {why}"))

@@ -2,17 +2,17 @@
 
 use std::time::Duration;
 
-use mxfleet_base::system::clock::exact_moment;
+use mxfleet_base::system::clock::format_exact_time;
 use mxfleet_cluster::{
-    FailoverWait, Host, MxName, NameHold, NameStage, PendingMove, State, UnixTime, settings,
-    some_of,
+    FailoverWait, Host, MxName, NameHold, NameStage, PendingMove, State, UnixTime,
+    abbreviated_list, settings,
 };
 
 use super::super::availability::host_name;
 
 /// A failover that is overdue by this time is reported as blocked, because even a newly elected
 /// leader acts sooner.
-const FAILOVER_STEP: Duration = Duration::from_secs(10);
+const FAILOVER_GRACE: Duration = Duration::from_secs(10);
 
 /// Extends `what`, the description of a wait, with the current DNS error, or with the instruction
 /// `by_hand` if DNS is managed manually.
@@ -26,7 +26,7 @@ pub(super) fn with_dns_fault(
     let is_manual = settings.get(settings::mx::DNS_SERVERS).is_empty()
         && settings.get(settings::mx::DNS_PRIMARY).is_none();
     match row.and_then(|row| row.dns_fault.as_ref()).or(state.names().dns_fault()) {
-        Some(fault) => format!("{what}: {} (since {})", fault.text, exact_moment(fault.since)),
+        Some(fault) => format!("{what}: {} (since {})", fault.text, format_exact_time(fault.since)),
         None if is_manual => format!(
             "{what}: mx.dns_servers is not set; publish the records of `mxfleet name zone` \
              yourself, then {by_hand}"
@@ -44,21 +44,21 @@ pub(crate) fn waits_for(state: &State, row: &MxName, now: UnixTime) -> Option<St
             row.name
         ));
     }
-    let failover = state.failovers().wait(row, now);
+    let failover = state.failovers().next_step(row, now);
     if let Some(wait @ FailoverWait::Leaves { .. }) = failover.filter(|_| !row.is_moving(now)) {
         return Some(failover_waits_for(state, wait, now));
     }
     if let Some(pending) = &row.pending {
         return Some(pending_waits_for(state, row, pending, now));
     }
-    if let Some(host) = state.hosts().readdressed(row) {
+    if let Some(host) = state.hosts().host_with_stale_dns(row) {
         let by_hand = format!("run `mxfleet name point {} {} --published`", row.name, host.name);
         return Some(with_dns_fault(state, Some(row), new_addresses(host), &by_hand));
     }
     if let Some(until) = row.cached_hosts(now).map(|former| former.until).max() {
         let hosts = row.cached_hosts(now).map(|former| host_name(state, former.host));
         let hosts = hosts.collect::<Vec<_>>().join(", ");
-        return Some(format!("DNS caches of {hosts} to expire at {}", exact_moment(until)));
+        return Some(format!("DNS caches of {hosts} to expire at {}", format_exact_time(until)));
     }
     match row.stage {
         NameStage::Planned => Some("its migration to be announced".to_owned()),
@@ -66,7 +66,7 @@ pub(crate) fn waits_for(state: &State, row: &MxName, now: UnixTime) -> Option<St
             let users = state.names().overdue_users(row, now);
             let mut what = holds(state, std::slice::from_ref(&row.name));
             if !users.is_empty() {
-                what.insert(0, some_of(&users));
+                what.insert(0, abbreviated_list(&users));
             }
             let who = if users.is_empty() && !what.is_empty() { "everybody" } else { "customers" };
             let colon = if what.is_empty() { "" } else { ": " };
@@ -77,7 +77,7 @@ pub(crate) fn waits_for(state: &State, row: &MxName, now: UnixTime) -> Option<St
 }
 
 /// Returns the MX names that are retiring, or that a planned or announced migration will retire.
-pub(crate) fn leaving(state: &State) -> Vec<String> {
+pub(crate) fn retiring_names(state: &State) -> Vec<String> {
     let open = state.migrations().newest().filter(|migration| migration.is_open());
     let rows = state.names().iter().filter(|row| {
         matches!(row.stage, NameStage::Retiring { .. })
@@ -88,7 +88,7 @@ pub(crate) fn leaving(state: &State) -> Vec<String> {
 
 /// Describes what keeps the MX names `names` in DNS, apart from customers.
 pub(crate) fn holds(state: &State, names: &[String]) -> Vec<String> {
-    state.names().holds(names).into_iter().map(with_time).collect()
+    state.names().holds(names).into_iter().map(describe_hold).collect()
 }
 
 /// Returns warnings about everything that may lose mail if `names` are removed, including the
@@ -99,25 +99,25 @@ pub(crate) fn removal_warnings(state: &State, names: &[String], customers: &[&st
     let users = (!customers.is_empty()).then(|| {
         format!(
             "these customers may lose mail until `mxfleet name add` restores the name: {}",
-            some_of(customers)
+            abbreviated_list(customers)
         )
     });
     let unseen = (!wildcards.is_empty()).then(|| {
         format!(
             "subdomains of {} with MX records of their own cannot be checked",
-            some_of(&wildcards)
+            abbreviated_list(&wildcards)
         )
     });
     users.into_iter().chain(holds(state, names)).chain(unseen).collect()
 }
 
 /// Describes a hold that keeps an MX name in DNS, with its start or end time.
-pub(crate) fn with_time(hold: NameHold<'_>) -> String {
+pub(crate) fn describe_hold(hold: NameHold<'_>) -> String {
     match hold {
         NameHold::Unknown { since: Some(since), .. } => {
-            format!("{hold} since {}", exact_moment(since))
+            format!("{hold} since {}", format_exact_time(since))
         }
-        NameHold::Caches { until } => format!("{hold} until {}", exact_moment(until)),
+        NameHold::Caches { until } => format!("{hold} until {}", format_exact_time(until)),
         NameHold::Unknown { since: None, .. }
         | NameHold::OwnDomain { .. }
         | NameHold::Hostname { .. }
@@ -128,8 +128,8 @@ pub(crate) fn with_time(hold: NameHold<'_>) -> String {
 fn failover_waits_for(state: &State, wait: FailoverWait, now: UnixTime) -> String {
     let name = |host| host_name(state, host);
     match wait {
-        FailoverWait::Leaves { host, at } if now < at + FAILOVER_STEP => {
-            format!("its failover from lost host {} at {}", name(host), exact_moment(at))
+        FailoverWait::Leaves { host, at } if now < at + FAILOVER_GRACE => {
+            format!("its failover from lost host {} at {}", name(host), format_exact_time(at))
         }
         FailoverWait::Leaves { host, .. } => format!(
             "a quorum, and a healthy host that can take it from lost host {} without getting all \
@@ -138,7 +138,7 @@ fn failover_waits_for(state: &State, wait: FailoverWait, now: UnixTime) -> Strin
         ),
         FailoverWait::Recovery { host } => format!("{} to recover", name(host)),
         FailoverWait::Returns { host, at } => {
-            format!("its return to {} at {}", name(host), exact_moment(at))
+            format!("its return to {} at {}", name(host), format_exact_time(at))
         }
     }
 }
@@ -147,8 +147,8 @@ fn failover_waits_for(state: &State, wait: FailoverWait, now: UnixTime) -> Strin
 fn pending_waits_for(state: &State, row: &MxName, pending: &PendingMove, now: UnixTime) -> String {
     let is_scheduled = pending.starts_at > now;
     if is_scheduled && pending.meanwhile.is_none() {
-        let date = exact_moment(pending.starts_at);
-        return match state.hosts().readdressed(row) {
+        let date = format_exact_time(pending.starts_at);
+        return match state.hosts().host_with_stale_dns(row) {
             Some(host) => {
                 let by_hand = format!("wait until {date}");
                 with_dns_fault(state, Some(row), new_addresses(host), &by_hand)
@@ -156,11 +156,11 @@ fn pending_waits_for(state: &State, row: &MxName, pending: &PendingMove, now: Un
             None => format!("its date, {date}"),
         };
     }
-    if state.certificates().awaits_first(row, now) {
+    if state.certificates().awaits_first_certificate(row, now) {
         let what = "its certificate, from the ACME server or `mxfleet name cert add`";
         return match state.certificates().fault(&row.name) {
             Some(fault) => {
-                format!("{what}: {} (since {})", fault.text, exact_moment(fault.since))
+                format!("{what}: {} (since {})", fault.text, format_exact_time(fault.since))
             }
             None => what.to_owned(),
         };

@@ -6,7 +6,7 @@ use super::{QueueCall, Selection};
 const IDS_MAX: usize = 10;
 
 /// Formats `call` as the equivalent command line, or returns `None` if the call changes nothing.
-pub(super) fn command(call: &QueueCall, host: Option<&str>) -> Option<String> {
+pub(super) fn command_line(call: &QueueCall, host: Option<&str>) -> Option<String> {
     let (verb, selection) = match call {
         QueueCall::Summary(_)
         | QueueCall::List { .. }
@@ -25,7 +25,7 @@ pub(super) fn command(call: &QueueCall, host: Option<&str>) -> Option<String> {
     if ids.len() > IDS_MAX {
         text += &format!(" and {} more", ids.len() - IDS_MAX);
     }
-    text += &conditions.options();
+    text += &conditions.to_cli_options();
     text.extend(host.into_iter().flat_map(|host| [" --host ", host]));
     if *all {
         text += " --all";
@@ -42,12 +42,12 @@ mod tests {
         let conditions = super::super::Conditions::domain("acme.test".to_owned());
         let domain = Selection { conditions, ..Selection::default() };
         let delete = QueueCall::Delete { selection: domain, yes: true };
-        let text = command(&delete, Some("mx2"));
+        let text = command_line(&delete, Some("mx2"));
         assert_eq!(text.as_deref(), Some("queue delete --domain acme.test --host mx2"));
         let ids = (0..12).map(|id| id.to_string()).collect();
         let hold = QueueCall::Hold(Selection { ids, ..Selection::default() });
-        let text = command(&hold, None);
+        let text = command_line(&hold, None);
         assert_eq!(text.as_deref(), Some("queue hold 0 1 2 3 4 5 6 7 8 9 and 2 more"));
-        assert_eq!(command(&QueueCall::Summary(super::super::Scope::default()), None), None);
+        assert_eq!(command_line(&QueueCall::Summary(super::super::Scope::default()), None), None);
     }
 }

@@ -14,7 +14,7 @@ use super::super::protocol::{ApiError, ErrorKind, OnHost};
 use super::super::{Admin, Answer};
 use super::handler::{QueueAnswer, QueueHandler, QueueQuery};
 use super::local::LIST_MAX;
-use super::{Conditions, QueueCall, QueueChanged, Scope, Selection, audit, kept, queue_id};
+use super::{Conditions, QueueCall, QueueChanged, Scope, Selection, audit, kept, parse_queue_id};
 use crate::audit::{Event, Recorder};
 use crate::trace::{self, TraceCall, TraceHandler};
 
@@ -74,7 +74,7 @@ pub struct HostQueue {
 
 impl HostQueue {
     /// Returns a warning if `host` has kept mail, which a drain does not transfer to other hosts.
-    pub(crate) fn left_behind(&self, host: &str) -> Option<String> {
+    pub(crate) fn kept_mail_warning(&self, host: &str) -> Option<String> {
         (self.kept > 0).then(|| {
             format!(
                 "the drain leaves behind the mail that {host} has kept after failures (messages: {}); \
@@ -86,10 +86,10 @@ self.kept
 }
 
 answers! {
-    QueueCall(hosts: &Hosts<'_>);
+    QueueCall(hosts: &FleetQueues<'_>);
     Summary(scope) => FromHosts<QueuesSummary> = summary(hosts, scope).await?;
     List { conditions, after, limit } => FromHosts<Vec<OnHost<EntryView>>> = {
-        let of = conditions.options();
+        let of = conditions.to_cli_options();
         let found = list(hosts, &QueueCall::List { conditions, after, limit }, limit).await?;
         if !found.result.is_empty() {
             hosts.record(Event::Search { what: format!("queue list{of}") });
@@ -97,22 +97,22 @@ answers! {
         found
     };
     Kept(conditions) => FromHosts<KeptSummary> = {
-        let what = format!("queue list{}", conditions.options());
-        let found = hosts.kept(conditions).await?;
+        let what = format!("queue list{}", conditions.to_cli_options());
+        let found = hosts.kept_summary(conditions).await?;
         if found.result.messages > 0 {
             hosts.record(Event::Search { what });
         }
         found
     };
     Text { id, position } => OnHost<TextPart> = {
-        queue_id(&id)?;
-        let found = hosts.find(&QueueCall::Text { id: id.clone(), position }, &id).await?;
+        parse_queue_id(&id)?;
+        let found = hosts.ask_message_owner(&QueueCall::Text { id: id.clone(), position }, &id).await?;
         hosts.record(Event::Search { what: format!("queue show {id} --text") });
         found
     };
     Show { id, text } => OnHost<EntryView> = {
-        queue_id(&id)?;
-        let found = hosts.find(&QueueCall::Show { id: id.clone(), text }, &id).await?;
+        parse_queue_id(&id)?;
+        let found = hosts.ask_message_owner(&QueueCall::Show { id: id.clone(), text }, &id).await?;
         hosts.record(Event::Search { what: format!("queue show {id}") });
         found
     };
@@ -125,7 +125,7 @@ answers! {
         change(hosts, QueueCall::Bounce { selection, yes }).await?;
 }
 
-async fn change(hosts: &Hosts<'_>, mut call: QueueCall) -> Answer<FromHosts<QueueChanged>> {
+async fn change(hosts: &FleetQueues<'_>, mut call: QueueCall) -> Answer<FromHosts<QueueChanged>> {
     let selection = call.selection().map(|selection| selection.clone()).unwrap_or_default();
     match call {
         QueueCall::Retry(_) | QueueCall::Delete { .. } if selection.conditions.failed => {
@@ -133,10 +133,10 @@ async fn change(hosts: &Hosts<'_>, mut call: QueueCall) -> Answer<FromHosts<Queu
         }
         _ => drop(selection.messages()?),
     }
-    let command = audit::command(&call, hosts.host);
+    let command = audit::command_line(&call, hosts.host);
     let changes = match selection.ids.is_empty() {
-        true => change_many(hosts, &call).await?,
-        false => change_each(hosts, call, &selection.ids).await?,
+        true => change_matching(hosts, &call).await?,
+        false => change_by_ids(hosts, call, &selection.ids).await?,
     };
     if let Some(command) = command.filter(|_| changes.result.changed > 0) {
         hosts.record(Event::Change { what: command });
@@ -146,14 +146,14 @@ async fn change(hosts: &Hosts<'_>, mut call: QueueCall) -> Answer<FromHosts<Queu
 
 /// Returns the message counts of the queue of `host`, or `None` if the host does not answer.
 pub(crate) async fn queue_of_host(admin: &Admin, host: &str) -> Option<HostQueue> {
-    let hosts = Hosts::of(admin, Some(host), "");
+    let hosts = FleetQueues::new(admin, Some(host), "");
     let QueuesSummary { messages, kept, without_copy, .. } =
         summary(&hosts, Scope::default()).await.ok()?.result;
     Some(HostQueue { messages, kept, without_copy })
 }
 
 /// Sends calls about queued mail to all hosts, or to one, on behalf of one caller.
-pub struct Hosts<'a> {
+pub struct FleetQueues<'a> {
     /// Sends queries to the queue of each host.
     pub queues: &'a QueryAll<QueueHandler>,
     /// Searches the hosts' traces, to explain what happened to a message that no host has.
@@ -166,8 +166,8 @@ pub struct Hosts<'a> {
     pub actor: &'a str,
 }
 
-impl<'a> Hosts<'a> {
-    pub(crate) fn of(admin: &'a Admin, host: Option<&'a str>, actor: &'a str) -> Self {
+impl<'a> FleetQueues<'a> {
+    pub(crate) fn new(admin: &'a Admin, host: Option<&'a str>, actor: &'a str) -> Self {
         Self { queues: &admin.queues, traces: &admin.trace, audit: &admin.audit, host, actor }
     }
 
@@ -178,8 +178,9 @@ impl<'a> Hosts<'a> {
     ///
     /// Fails if the conditions are invalid, or if a single host is selected and that host is
     /// unknown or does not answer.
-    pub async fn kept(&self, conditions: Conditions) -> Answer<FromHosts<KeptSummary>> {
-        let (answers, problems) = self.values(&QueueCall::Kept(conditions), KEPT_TIMEOUT).await?;
+    pub async fn kept_summary(&self, conditions: Conditions) -> Answer<FromHosts<KeptSummary>> {
+        let (answers, problems) =
+            self.collect_answers(&QueueCall::Kept(conditions), KEPT_TIMEOUT).await?;
         let mut result = KeptSummary::default();
         answers.into_iter().for_each(|(_, one, _)| result.add(one));
         Ok(FromHosts { result, problems })
@@ -221,7 +222,7 @@ impl<'a> Hosts<'a> {
 
     /// Sends `call` to the hosts. Returns their answers as `(host, value, is_truncated)`, sorted by
     /// host, and descriptions of what is missing.
-    async fn values<T: DeserializeOwned>(
+    async fn collect_answers<T: DeserializeOwned>(
         &self,
         call: &QueueCall,
         timeout: Duration,
@@ -259,7 +260,7 @@ impl<'a> Hosts<'a> {
     }
 
     /// Sends `call` to the hosts, and returns the answer of the host that has the message `id`.
-    async fn find<T: DeserializeOwned>(
+    async fn ask_message_owner<T: DeserializeOwned>(
         &self,
         call: &QueueCall,
         id: &str,
@@ -300,7 +301,7 @@ impl<'a> Hosts<'a> {
         if self.host.is_none()
             && conditions.as_ref().is_none_or(|conditions| conditions.failed)
             && let Ok(trace) = trace::search(self.traces, &history, owner).await
-            && let Some(why) = kept::why_gone(&trace, &self.queues.local().queue.state())
+            && let Some(why) = kept::why_no_longer_kept(&trace, &self.queues.local().queue.state())
         {
             return ApiError::not_found(format!("message {id} is no longer kept: {why}"));
         }
@@ -315,7 +316,7 @@ impl<'a> Hosts<'a> {
     }
 }
 
-async fn summary(hosts: &Hosts<'_>, scope: Scope) -> Answer<FromHosts<QueuesSummary>> {
+async fn summary(hosts: &FleetQueues<'_>, scope: Scope) -> Answer<FromHosts<QueuesSummary>> {
     if let Some(id) = scope
         .customer
         .as_ref()
@@ -323,7 +324,8 @@ async fn summary(hosts: &Hosts<'_>, scope: Scope) -> Answer<FromHosts<QueuesSumm
     {
         return Err(ApiError::no_such("customer", id, "customer list"));
     }
-    let (answers, problems) = hosts.values(&QueueCall::Summary(scope), QUERY_TIMEOUT).await?;
+    let (answers, problems) =
+        hosts.collect_answers(&QueueCall::Summary(scope), QUERY_TIMEOUT).await?;
     let mut all = QueuesSummary::default();
     for (host, one, _) in answers {
         let one: QueueSummary = one;
@@ -347,11 +349,12 @@ async fn summary(hosts: &Hosts<'_>, scope: Scope) -> Answer<FromHosts<QueuesSumm
 }
 
 async fn list(
-    hosts: &Hosts<'_>,
+    hosts: &FleetQueues<'_>,
     call: &QueueCall,
     limit: usize,
 ) -> Result<FromHosts<Vec<OnHost<EntryView>>>, ApiError> {
-    let (answers, mut problems) = hosts.values::<Vec<EntryView>>(call, QUERY_TIMEOUT).await?;
+    let (answers, mut problems) =
+        hosts.collect_answers::<Vec<EntryView>>(call, QUERY_TIMEOUT).await?;
     // If a host truncated its list, the merged list is incomplete after that host's last ID, so
     // later messages are left for the next page.
     let ends = answers.iter().filter(|(_, _, is_cut)| *is_cut);
@@ -371,19 +374,19 @@ async fn list(
     Ok(FromHosts { result: all, problems })
 }
 
-async fn change_many(
-    hosts: &Hosts<'_>,
+async fn change_matching(
+    hosts: &FleetQueues<'_>,
     call: &QueueCall,
 ) -> Result<FromHosts<QueueChanged>, ApiError> {
-    let (answers, problems) = hosts.values(call, CHANGE_TIMEOUT).await?;
+    let (answers, problems) = hosts.collect_answers(call, CHANGE_TIMEOUT).await?;
     let mut counts = QueueChanged::default();
     answers.into_iter().for_each(|(_, changed, _)| counts.add(changed));
     Ok(FromHosts { result: counts, problems })
 }
 
 /// Applies `call` to each message in `ids`, on whichever host has the message.
-async fn change_each(
-    hosts: &Hosts<'_>,
+async fn change_by_ids(
+    hosts: &FleetQueues<'_>,
     mut call: QueueCall,
     ids: &[String],
 ) -> Result<FromHosts<QueueChanged>, ApiError> {
@@ -392,7 +395,7 @@ async fn change_each(
         if let Some(selection) = call.selection() {
             selection.ids = vec![id.clone()];
         }
-        match hosts.find::<QueueChanged>(&call, id).await {
+        match hosts.ask_message_owner::<QueueChanged>(&call, id).await {
             Ok(changed) => counts.add(changed.row),
             Err(error) if ids.len() == 1 => return Err(error),
             Err(error) => problems.push(error.to_string()),

@@ -22,7 +22,7 @@ const DESTINATIONS_MAX: usize = 1000;
 /// The maximum size of the list that one host returns. Further rows are left for the next page.
 const LIST_BYTES_MAX: usize = 1 << 20;
 
-const PAUSED: &str = "it delivers nothing while delivery.paused is set";
+const PAUSED_WARNING: &str = "it delivers nothing while delivery.paused is set";
 
 /// Answers queries from other hosts about this host's queue.
 pub struct QueueHandler {
@@ -40,7 +40,7 @@ impl QueueHandler {
     async fn summary(&self, scope: &Scope, caveat: Option<String>) -> Answer<QueueAnswer> {
         let (mut summary, omitted) = local::summary(&self.queue, scope, DESTINATIONS_MAX).await?;
         for row in summary.destinations.iter_mut().filter(|_| self.is_paused) {
-            row.last_reply = Some(format!("this host is paused: {PAUSED}"));
+            row.last_reply = Some(format!("this host is paused: {PAUSED_WARNING}"));
         }
         let omitted = match omitted {
             0 => None,
@@ -61,7 +61,7 @@ impl QueueHandler {
             | QueueCall::List { .. }
             | QueueCall::Text { .. }
             | QueueCall::Kept(_) => return None,
-            QueueCall::Retry(_) if self.is_paused => return Some(PAUSED.to_owned()),
+            QueueCall::Retry(_) if self.is_paused => return Some(PAUSED_WARNING.to_owned()),
             _ if call.is_about_kept() => return None,
             QueueCall::Retry(_) => "`queue retry` ends that wait only on that host, or with --host",
             QueueCall::Summary(_) => "they are missing from its destinations",
@@ -91,7 +91,7 @@ pub enum QueueQuery {
 
 /// Returns the callback that forwards an ETRN command to all hosts. A host that misses the command
 /// retries on its usual schedule.
-pub fn retry_for_clients(queues: QueryAll<QueueHandler>) -> Retry {
+pub fn etrn_forwarder(queues: QueryAll<QueueHandler>) -> Retry {
     Arc::new(move |domain, client| {
         let query = QueueQuery::Etrn { domain, client };
         let mut answers = queues.ask(&query, QUERY_TIMEOUT).receiver;
@@ -144,7 +144,7 @@ impl QueryHandler for QueueHandler {
         });
         Ok(match answer.await.map_err(|error| error.to_string())? {
             Ok(mut value) => {
-                let is_cut = value.as_array_mut().is_some_and(cut);
+                let is_cut = value.as_array_mut().is_some_and(truncate_to_fit);
                 QueueAnswer::Value { value, is_cut, caveat }
             }
             Err(error) => QueueAnswer::Error(error),
@@ -154,7 +154,7 @@ impl QueryHandler for QueueHandler {
 
 /// Truncates `rows` to `LIST_BYTES_MAX` of JSON, but keeps at least one row. Returns whether the
 /// rows exceeded the limit.
-fn cut(rows: &mut Vec<Value>) -> bool {
+fn truncate_to_fit(rows: &mut Vec<Value>) -> bool {
     let mut bytes = 0;
     let fits = |row: &Value| {
         bytes += row.to_string().len();

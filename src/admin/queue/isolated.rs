@@ -8,9 +8,9 @@ use mxfleet_fleet::copies::Copies;
 use mxfleet_spool::EntryId;
 
 use super::super::Answer;
-use super::{Messages, Selection};
+use super::{ParsedSelection, Selection};
 
-const REASON: &str = "isolated: waits for other hosts, which may have delivered it";
+const ISOLATION_REASON: &str = "isolated: waits for other hosts, which may have delivered it";
 
 /// Returns the first `limit` isolated messages that match and whose IDs follow `after`, oldest
 /// first.
@@ -22,20 +22,20 @@ pub(super) async fn list(
     limit: usize,
 ) -> Answer<Vec<EntryView>> {
     let mut entries = Vec::new();
-    for id in matching(queue, copies, matcher, after, limit).await? {
+    for id in matching_ids(queue, copies, matcher, after, limit).await? {
         match queue.show(id).await {
             Err(OperateError::NotFound(_)) => {} // it has just left the queue
-            entry => entries.push(with_reason(entry?)),
+            entry => entries.push(with_isolation_reason(entry?)),
         }
     }
     Ok(entries)
 }
 
 /// Returns `entry` with isolation shown as the reason why each pending recipient waits.
-pub(super) fn with_reason(mut entry: EntryView) -> EntryView {
+pub(super) fn with_isolation_reason(mut entry: EntryView) -> EntryView {
     let state = if entry.held { RecipientStatus::Held } else { RecipientStatus::Waiting };
     for recipient in entry.recipients.iter_mut().filter(|recipient| recipient.is_waiting()) {
-        (recipient.state, recipient.last_reply) = (state, Some(REASON.to_owned()));
+        (recipient.state, recipient.last_reply) = (state, Some(ISOLATION_REASON.to_owned()));
     }
     entry
 }
@@ -47,14 +47,16 @@ pub(super) async fn end_wait(
     selection: &Selection,
 ) -> Answer<()> {
     let ids = match selection.messages()? {
-        Messages::Ids(ids) => ids,
-        Messages::Matching(matcher) => matching(queue, copies, &matcher, None, usize::MAX).await?,
+        ParsedSelection::Ids(ids) => ids,
+        ParsedSelection::Matching(matcher) => {
+            matching_ids(queue, copies, &matcher, None, usize::MAX).await?
+        }
     };
-    copies.end_wait(queue, ids).await;
+    copies.end_isolation(queue, ids).await;
     Ok(())
 }
 
-async fn matching(
+async fn matching_ids(
     queue: &QueueManager,
     copies: &Copies,
     matcher: &Matcher,
@@ -65,7 +67,9 @@ async fn matching(
     for id in copies.suspended().into_iter().filter(|id| Some(*id) > after) {
         if ids.len() == limit {
             break;
-        } else if *matcher == Matcher::default() || queue.read_if(id, matcher).await?.is_some() {
+        } else if *matcher == Matcher::default()
+            || queue.read_matching(id, matcher).await?.is_some()
+        {
             ids.push(id);
         }
     }

@@ -1,7 +1,7 @@
 //! Answers calls about the mail that this node keeps after a failure.
 
 use futures_util::future::join_all;
-use mxfleet_base::system::clock::{exact_moment, wall_time};
+use mxfleet_base::system::clock::{format_exact_time, wall_time};
 use mxfleet_cluster::{State, UnixTime, settings};
 use mxfleet_delivery::kept::KeptFilter;
 use mxfleet_delivery::queue::EntryView;
@@ -10,7 +10,7 @@ use mxfleet_fleet::copies::Copies;
 use mxfleet_reports::trace::Outcome;
 use mxfleet_spool::EntryId;
 
-use super::{Conditions, QueueChanged, Selection, queue_id};
+use super::{Conditions, QueueChanged, Selection, parse_queue_id};
 use crate::Answer;
 use crate::protocol::ApiError;
 use crate::trace::FleetTrace;
@@ -25,7 +25,7 @@ pub(super) async fn list(
     after: Option<&str>,
     limit: usize,
 ) -> Answer<Vec<EntryView>> {
-    let (after, mut entries) = (after.map(queue_id).transpose()?, Vec::new());
+    let (after, mut entries) = (after.map(parse_queue_id).transpose()?, Vec::new());
     let mut ids = queue.kept_ids(&conditions.kept_filter()?).await?.into_iter();
     while entries.len() < limit
         && let Some(id) = ids.find(|id| Some(*id) > after)
@@ -90,7 +90,7 @@ async fn change<F: Future<Output = Result<bool, OperateError>>>(
     // A message that is still queued for other recipients has a copy on another host, which must
     // receive the change too.
     ids.retain(|id| queue.spool().owns(*id));
-    counts.unconfirmed = copies.confirm(&ids).await;
+    counts.unconfirmed = copies.sync_records(&ids).await;
     failure.map_or(Ok(counts), |error| {
         Err(ApiError::unavailable(format!(
             "only {} of its messages were changed: {error}",
@@ -104,7 +104,7 @@ async fn change<F: Future<Output = Result<bool, OperateError>>>(
 ///
 /// The trace does not record when kept mail expires or is displaced, because nearly all such
 /// records would be about junk.
-pub(super) fn why_gone(trace: &FleetTrace, state: &State) -> Option<String> {
+pub(super) fn why_no_longer_kept(trace: &FleetTrace, state: &State) -> Option<String> {
     let recipients = trace.histories.iter().flat_map(|host| {
         host.row.history.recipients.iter().map(move |recipient| (&host.host, &recipient.attempts))
     });
@@ -113,7 +113,7 @@ pub(super) fn why_gone(trace: &FleetTrace, state: &State) -> Option<String> {
     let (host, last) = ends.max_by_key(|(_, last)| last.last_us)?;
     let (at, lifetime) =
         (UnixTime::from_us(last.last_us), state.settings().get(settings::queue::KEEP_FAILED));
-    let (when, end) = (exact_moment(at), exact_moment(at + lifetime));
+    let (when, end) = (format_exact_time(at), format_exact_time(at + lifetime));
     let is_in_fleet = state.hosts().named(host).is_some_and(|row| !row.is_retired());
     Some(if last.status != Outcome::Failed {
         format!("on {when}, it was {}", last.reply)

@@ -12,7 +12,8 @@ use super::super::Answer;
 use super::super::answer::answers;
 use super::super::protocol::{ApiError, ErrorKind};
 use super::{
-    Messages, QueueCall, QueueChanged, Scope, Selection, destination, isolated, kept, queue_id,
+    ParsedSelection, QueueCall, QueueChanged, Scope, Selection, isolated, kept, parse_destination,
+    parse_queue_id,
 };
 
 /// The maximum number of messages in one answer to `queue list`.
@@ -41,10 +42,10 @@ answers! {
         kept::requeue(queue, copies, &selection, actor).await?;
     Delete { selection, .. } if selection.conditions.failed => QueueChanged =
         kept::delete(queue, copies, &selection, actor).await?;
-    Text { id, position } => TextPart = queue.text(queue_id(&id)?, position).await?;
+    Text { id, position } => TextPart = queue.text(parse_queue_id(&id)?, position).await?;
     List { conditions, after, limit } => Vec<EntryView> = {
-        let matcher = conditions.parse()?;
-        let after = after.as_deref().map(queue_id).transpose()?;
+        let matcher = conditions.queued_matcher()?;
+        let after = after.as_deref().map(parse_queue_id).transpose()?;
         let limit = limit.min(LIST_MAX);
         let mut entries = queue.list(&matcher, after, limit).await?;
         entries.extend(isolated::list(queue, copies, &matcher, after, limit).await?);
@@ -54,18 +55,18 @@ answers! {
         entries
     };
     Show { id, .. } => EntryView = {
-        let entry = queue.show(queue_id(&id)?).await?;
-        if copies.suspended().contains(&entry.id) { isolated::with_reason(entry) } else { entry }
+        let entry = queue.show(parse_queue_id(&id)?).await?;
+        if copies.suspended().contains(&entry.id) { isolated::with_isolation_reason(entry) } else { entry }
     };
     Retry(selection) => QueueChanged = retry(queue, &selection, actor).await?;
     Hold(selection) => QueueChanged =
-        operate(queue, copies, &selection, Operation::Hold, actor).await?;
+        change_and_confirm(queue, copies, &selection, Operation::Hold, actor).await?;
     Release(selection) => QueueChanged =
-        operate(queue, copies, &selection, Operation::Release, actor).await?;
+        change_and_confirm(queue, copies, &selection, Operation::Release, actor).await?;
     Delete { selection, .. } => QueueChanged =
-        operate(queue, copies, &selection, Operation::Delete, actor).await?;
+        change_and_confirm(queue, copies, &selection, Operation::Delete, actor).await?;
     Bounce { selection, .. } => QueueChanged =
-        operate(queue, copies, &selection, Operation::Bounce, actor).await?;
+        change_and_confirm(queue, copies, &selection, Operation::Bounce, actor).await?;
 }
 
 /// Returns the summary of this node's queue, and the number of destinations that were omitted
@@ -75,7 +76,8 @@ pub(super) async fn summary(
     scope: &Scope,
     destinations_max: usize,
 ) -> Answer<(QueueSummary, usize)> {
-    let (state, domain) = (queue.state(), scope.domain.as_deref().map(destination).transpose()?);
+    let (state, domain) =
+        (queue.state(), scope.domain.as_deref().map(parse_destination).transpose()?);
     let is_wanted = |to: &Destination| {
         let row = || to.row(&state);
         let is_named = |name: &Destination| {
@@ -90,7 +92,7 @@ pub(super) async fn summary(
 
 /// Applies `operation` to the selected messages, and waits until their copies on other hosts have
 /// the change.
-async fn operate(
+async fn change_and_confirm(
     queue: &QueueManager,
     copies: &Copies,
     selection: &Selection,
@@ -99,7 +101,7 @@ async fn operate(
 ) -> Answer<QueueChanged> {
     let mut selected = Vec::new();
     let counts = change(queue, selection, operation, actor, &mut selected).await;
-    let unconfirmed = copies.confirm(&selected).await;
+    let unconfirmed = copies.sync_records(&selected).await;
     Ok(QueueChanged { unconfirmed, ..counts? })
 }
 
@@ -109,11 +111,13 @@ async fn retry(
     actor: &str,
 ) -> Result<QueueChanged, ApiError> {
     let (due, held) = match selection.messages()? {
-        Messages::Matching(matcher) if !matcher.needs_envelope() => match matcher.destination {
-            None => queue.retry_all(actor),
-            Some(destination) => queue.retry_destination(&destination, actor),
-        },
-        Messages::Matching(_) | Messages::Ids(_) => {
+        ParsedSelection::Matching(matcher) if !matcher.needs_envelope() => {
+            match matcher.destination {
+                None => queue.retry_all(actor),
+                Some(destination) => queue.retry_destination(&destination, actor),
+            }
+        }
+        ParsedSelection::Matching(_) | ParsedSelection::Ids(_) => {
             return change(queue, selection, Operation::Retry, actor, &mut Vec::new()).await;
         }
     };
@@ -131,17 +135,17 @@ async fn change(
 ) -> Result<QueueChanged, ApiError> {
     let mut counts = QueueChanged::default();
     let (ids, matcher) = match selection.messages()? {
-        Messages::Ids(ids) => {
+        ParsedSelection::Ids(ids) => {
             for id in ids {
                 counts.count(change_one(queue, id, &Matcher::default(), operation, actor).await?);
                 done.push(id);
             }
             return Ok(counts);
         }
-        Messages::Matching(matcher) => (queue.ids(matcher.destination.as_ref()), matcher),
+        ParsedSelection::Matching(matcher) => (queue.ids(matcher.destination.as_ref()), matcher),
     };
     for id in ids {
-        if matcher.needs_envelope() && queue.read_if(id, &matcher).await?.is_none() {
+        if matcher.needs_envelope() && queue.read_matching(id, &matcher).await?.is_none() {
             continue;
         }
         // A bounce by conditions skips held messages, because the operator who held a message wants

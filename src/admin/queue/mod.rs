@@ -27,17 +27,17 @@ use super::protocol::ApiError;
 use super::time;
 
 pub(super) use fleet::queue_of_host;
-pub use fleet::{FromHosts, HostQueue, Hosts, QueuesSummary};
-pub use handler::{QueueAnswer, QueueHandler, QueueQuery, retry_for_clients};
+pub use fleet::{FleetQueues, FromHosts, HostQueue, QueuesSummary};
+pub use handler::{QueueAnswer, QueueHandler, QueueQuery, etrn_forwarder};
 
 /// The number of messages that a list returns if the call sets no limit.
-const LIMIT: usize = 100;
+const DEFAULT_LIST_LIMIT: usize = 100;
 
 /// The command-line options that select messages by a condition instead of by queue ID.
-const CONDITIONS: [&str; 5] = ["domain", "from", "to", "client", "since"];
+const CONDITION_ARGS: [&str; 5] = ["domain", "from", "to", "client", "since"];
 
 fn limit() -> usize {
-    LIMIT
+    DEFAULT_LIST_LIMIT
 }
 
 /// A call about the queues of all hosts, or of one.
@@ -68,7 +68,7 @@ pub enum QueueCall {
         #[arg(long, value_name = "ID")]
         after: Option<String>,
         /// Maximum number of messages to show
-        #[arg(long, default_value_t = LIMIT)]
+        #[arg(long, default_value_t = DEFAULT_LIST_LIMIT)]
         #[serde(default = "limit")]
         limit: usize,
     },
@@ -100,10 +100,10 @@ pub enum QueueCall {
     )]
     Retry(Selection),
     /// Stop delivery of messages, to all their recipients, until you release them
-    #[command(mut_args(only_queued), mut_group("messages", |_| queued_messages()))]
+    #[command(mut_args(only_queued), mut_group("messages", |_| selection_arg_group()))]
     Hold(Selection),
     /// Resume delivery of held messages
-    #[command(mut_args(only_queued), mut_group("messages", |_| queued_messages()))]
+    #[command(mut_args(only_queued), mut_group("messages", |_| selection_arg_group()))]
     Release(Selection),
     /// Delete messages without notifying anyone
     Delete {
@@ -121,7 +121,7 @@ pub enum QueueCall {
         after_help = "As with every bounce, a sender is notified only if it passes SPF or DKIM. \
         Held messages stay in the queue, unless you name their IDs."
     )]
-    #[command(mut_args(only_queued), mut_group("messages", |_| queued_messages()))]
+    #[command(mut_args(only_queued), mut_group("messages", |_| selection_arg_group()))]
     Bounce {
         /// The messages
         #[command(flatten)]
@@ -136,7 +136,7 @@ pub enum QueueCall {
 
 /// Returns the group of command-line options that select queued messages. A command that changes
 /// the queue needs at least one of them.
-fn queued_messages() -> ArgGroup {
+fn selection_arg_group() -> ArgGroup {
     let options = ["ids", "domain", "from", "to", "client", "all"];
     ArgGroup::new("messages").required(true).multiple(true).args(options)
 }
@@ -222,9 +222,9 @@ impl Conditions {
     }
 
     /// Formats the conditions as command-line options, each preceded by a space.
-    pub fn options(&self) -> String {
+    pub fn to_cli_options(&self) -> String {
         let Self { domain, from, to, client, failed, since, owner: _ } = self;
-        let since = &since.map(time::render);
+        let since = &since.map(time::to_rfc3339);
         let all =
             [("domain", domain), ("from", from), ("to", to), ("client", client), ("since", since)];
         let option =
@@ -235,7 +235,7 @@ impl Conditions {
 
     /// Converts the conditions into a matcher for queued mail. Conditions that apply only to kept
     /// mail are rejected.
-    fn parse(&self) -> Result<Matcher, ApiError> {
+    fn queued_matcher(&self) -> Result<Matcher, ApiError> {
         if self.failed || self.since.is_some() || self.owner.is_some() {
             return Err(ApiError::invalid(
                 "only `list`, `retry` and `delete` select kept mail, and they need --failed for that",
@@ -264,7 +264,7 @@ impl Conditions {
             parsed.map_err(|_| invalid(text, "an IP address or a network"))
         };
         Ok(Matcher {
-            destination: self.domain.as_deref().map(destination).transpose()?,
+            destination: self.domain.as_deref().map(parse_destination).transpose()?,
             from: self.from.as_deref().map(address).transpose()?,
             to: self.to.as_deref().map(address).transpose()?,
             client: self.client.as_deref().map(network).transpose()?,
@@ -274,10 +274,10 @@ impl Conditions {
 
 /// Messages: by their IDs, by conditions, or all.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema, Args)]
-#[command(group = queued_messages().arg("failed"))]
+#[command(group = selection_arg_group().arg("failed"))]
 pub struct Selection {
     /// Queue IDs
-    #[arg(value_name = "ID", conflicts_with = "all", conflicts_with_all = CONDITIONS)]
+    #[arg(value_name = "ID", conflicts_with = "all", conflicts_with_all = CONDITION_ARGS)]
     #[serde(rename = "id", default, deserialize_with = "one_or_several")]
     #[schemars(extend("type" = ["array", "string", "null"]))]
     pub ids: Vec<String>,
@@ -286,7 +286,7 @@ pub struct Selection {
     #[serde(flatten)]
     pub conditions: Conditions,
     /// All messages
-    #[arg(long, conflicts_with_all = CONDITIONS)]
+    #[arg(long, conflicts_with_all = CONDITION_ARGS)]
     #[serde(default, deserialize_with = "is_set")]
     pub all: bool,
 }
@@ -345,37 +345,37 @@ impl QueueChanged {
 }
 
 /// A [`Selection`] of queued messages after validation: either conditions or queue IDs.
-enum Messages {
+enum ParsedSelection {
     Matching(Matcher),
     Ids(Vec<EntryId>),
 }
 
 impl Selection {
     fn kept_filter(&self) -> Result<KeptFilter, ApiError> {
-        let ids = self.ids.iter().map(|id| queue_id(id)).collect::<Result<_, _>>()?;
+        let ids = self.ids.iter().map(|id| parse_queue_id(id)).collect::<Result<_, _>>()?;
         Ok(KeptFilter { ids, ..self.conditions.kept_filter()? })
     }
 
-    fn messages(&self) -> Result<Messages, ApiError> {
-        let matcher = self.conditions.parse()?;
+    fn messages(&self) -> Result<ParsedSelection, ApiError> {
+        let matcher = self.conditions.queued_matcher()?;
         match (self.ids.as_slice(), self.conditions != Conditions::default(), self.all) {
-            ([], true, false) | ([], false, true) => Ok(Messages::Matching(matcher)),
+            ([], true, false) | ([], false, true) => Ok(ParsedSelection::Matching(matcher)),
             ([_, ..], false, false) => {
-                let ids = self.ids.iter().map(|id| queue_id(id));
-                Ok(Messages::Ids(ids.collect::<Result<_, _>>()?))
+                let ids = self.ids.iter().map(|id| parse_queue_id(id));
+                Ok(ParsedSelection::Ids(ids.collect::<Result<_, _>>()?))
             }
             _ => Err(ApiError::invalid("select messages by queue ID, by conditions, or all")),
         }
     }
 }
 
-fn queue_id(text: &str) -> Result<EntryId, ApiError> {
+fn parse_queue_id(text: &str) -> Result<EntryId, ApiError> {
     text.parse()
         .map_err(|_| ApiError::invalid(format!("{} is not a queue ID", text.escape_debug())))
 }
 
 /// Parses a destination in the form in which `queue summary` shows it.
-fn destination(text: &str) -> Result<Destination, ApiError> {
+fn parse_destination(text: &str) -> Result<Destination, ApiError> {
     Ok(match Destination::from(text) {
         Destination::Relayed(domain, owner) => {
             Destination::Relayed(domain_name(&domain)?.into(), owner)

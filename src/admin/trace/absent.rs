@@ -5,7 +5,7 @@ use futures_util::future::join_all;
 use mxfleet_base::system::clock::wall_time;
 use mxfleet_cluster::{State, Tenure, settings};
 use mxfleet_fleet::peers::{NodeAnswer, QUERY_TIMEOUT, QueryAll, QueryError};
-use mxfleet_fleet::trace_log::Source;
+use mxfleet_fleet::trace_log::BestReplica;
 use mxfleet_reports::trace::first_kept_us;
 
 use super::gaps::Gap;
@@ -15,7 +15,7 @@ const REMOVED: &str = "was removed";
 
 /// The records that are missing from the result of a trace search.
 #[derive(Debug, Default)]
-pub(super) struct Missing {
+pub(super) struct MissingRecords {
     /// The periods without records, each with a description for people.
     pub(super) gaps: Vec<(Gap, String)>,
     /// Reasons other than gaps why records may be missing. These reasons may be temporary.
@@ -24,12 +24,12 @@ pub(super) struct Missing {
 
 /// Replaces the errors in `answers` with answers from the replicas of the absent hosts, and returns
 /// what is still missing. `only` names the host if just one was asked.
-pub(super) async fn complete(
+pub(super) async fn fill_from_replicas(
     traces: &QueryAll<TraceHandler>,
     query: &TraceQuery,
     only: Option<&str>,
     answers: &mut Vec<NodeAnswer<TraceAnswer>>,
-) -> Missing {
+) -> MissingRecords {
     let state = traces.local().cluster.view();
     let first_us = first_kept_us(wall_time(), state.settings().get(settings::trace::RETENTION));
     let period_us = match &query.subject {
@@ -37,18 +37,18 @@ pub(super) async fn complete(
         // Any host may have had the message at any time since its arrival, so the period has no
         // end.
         Subject::History(id) => (traces.local().queue.clock().date_us(id.time()), None),
-        Subject::Follow { .. } => return Missing::default(),
+        Subject::Follow { .. } => return MissingRecords::default(),
     };
     let is_asked = |name: &str| only.is_none_or(|only| only == name);
     let mut absent = take_absent(&state, answers);
     absent.retain(|(host, _)| is_asked(&host.name));
     let ids: Vec<_> = absent.iter().map(|(host, _)| host.id).collect();
-    let sources = traces.local().trace_log.sources(&ids).await;
+    let sources = traces.local().trace_log.best_replicas(&ids).await;
     let asked = ids.iter().map(|id| {
         let query = TraceQuery { origin: Some(*id), ..query.clone() };
-        ask(traces, &state, query, sources.get(id).copied())
+        ask_replica(traces, &state, query, sources.get(id).copied())
     });
-    let mut missing = Missing::default();
+    let mut missing = MissingRecords::default();
     for ((host, error), kept) in absent.into_iter().zip(join_all(asked).await) {
         let (node, mut coverage) = (host.name.clone(), None);
         match kept {
@@ -60,8 +60,8 @@ pub(super) async fn complete(
             None => {}
         }
         let why = error.as_ref().map_or(REMOVED.to_owned(), QueryError::to_string);
-        let mut gaps = Gap::of(&host, error.is_none(), coverage, first_us);
-        gaps.retain(|gap| gap.touches(period_us.0, period_us.1));
+        let mut gaps = Gap::for_absent_host(&host, error.is_none(), coverage, first_us);
+        gaps.retain(|gap| gap.overlaps(period_us.0, period_us.1));
         if gaps.is_empty() && error.is_some() && !host.is_drained {
             missing.problems.push(format!("{} {why}", host.name)); // it may have later results
         }
@@ -90,12 +90,12 @@ fn take_absent(
 
 /// Sends `query` to the replica that keeps an absent host's records, or returns `None` if there is
 /// no replica. An error text begins with the replica's name.
-async fn ask(
+async fn ask_replica(
     traces: &QueryAll<TraceHandler>,
     state: &State,
     query: TraceQuery,
-    source: Option<Source>,
-) -> Option<Result<(TraceAnswer, Source), String>> {
+    source: Option<BestReplica>,
+) -> Option<Result<(TraceAnswer, BestReplica), String>> {
     let source = source?;
     let replica = &state.hosts().get(source.replica)?.name;
     let reply = traces.ask_host(replica, &query, QUERY_TIMEOUT)?.receiver.recv().await?;

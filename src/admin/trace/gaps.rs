@@ -1,7 +1,7 @@
 //! Computes the periods for which a trace search lacks the records of an absent host. This module
 //! does no I/O.
 
-use mxfleet_base::system::clock::exact_moment;
+use mxfleet_base::system::clock::format_exact_time;
 use mxfleet_cluster::json_time::{self, Rfc3339};
 use mxfleet_cluster::{Tenure, UnixTime};
 use mxfleet_reports::trace::Coverage;
@@ -10,7 +10,7 @@ use serde::{Deserialize, Serialize};
 
 /// How long before a drained host's retirement its replicated records may end and still count as
 /// complete. The host confirms its records only every few seconds.
-const RETIREMENT_US: u64 = 60_000_000;
+const RETIREMENT_TOLERANCE_US: u64 = 60_000_000;
 
 /// A period for which the trace records of a host are missing.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
@@ -35,7 +35,7 @@ pub struct Gap {
 impl Gap {
     /// Returns the periods since `first_us` for which no replica has all records of the absent
     /// `host`.
-    pub(super) fn of(
+    pub(super) fn for_absent_host(
         host: &Tenure,
         is_removed: bool,
         coverage: Option<Coverage>,
@@ -52,7 +52,8 @@ impl Gap {
             None => gaps.push(gap(0, left_us, false)),
             Some(Coverage { since_us, until_us }) => {
                 gaps.extend((since_us > start_us).then(|| gap(0, Some(since_us), false)));
-                let is_current = left_us.is_some_and(|left_us| left_us < until_us + RETIREMENT_US);
+                let is_current =
+                    left_us.is_some_and(|left_us| left_us < until_us + RETIREMENT_TOLERANCE_US);
                 if !(host.is_drained && is_current) {
                     gaps.push(gap(until_us, left_us.map(|left_us| left_us.max(until_us)), true));
                 }
@@ -63,7 +64,7 @@ impl Gap {
     }
 
     /// Returns whether the gap overlaps the given period, which has no end if `until_us` is `None`.
-    pub(super) fn touches(&self, since_us: u64, until_us: Option<u64>) -> bool {
+    pub(super) fn overlaps(&self, since_us: u64, until_us: Option<u64>) -> bool {
         self.until_us.is_none_or(|end_us| end_us >= since_us)
             && until_us.is_none_or(|until_us| until_us >= self.since_us)
     }
@@ -71,11 +72,11 @@ impl Gap {
     /// Describes the gap in a sentence. `why` states why the host is absent, such as
     /// `did not answer`.
     pub(super) fn describe(&self, why: &str) -> String {
-        let since = time(self.since_us);
+        let since = format_time_us(self.since_us);
         let period = match self.until_us {
             // Round the end up to the next second, so that the period includes all of the missing
             // records.
-            Some(until_us) => format!("from {since} to {}", time(until_us + 999_999)),
+            Some(until_us) => format!("from {since} to {}", format_time_us(until_us + 999_999)),
             None => format!("since {since}"),
         };
         let except = if self.has_outcomes {
@@ -88,8 +89,8 @@ impl Gap {
 }
 
 /// Formats a time to the second, such as `2010-05-31 14:00:00 UTC`.
-pub fn time(at_us: u64) -> String {
-    exact_moment(UnixTime::from_us(at_us))
+pub fn format_time_us(at_us: u64) -> String {
+    format_exact_time(UnixTime::from_us(at_us))
 }
 
 #[cfg(test)]
@@ -114,7 +115,7 @@ mod tests {
             since_us: since * MINUTE_US,
             until_us: until * MINUTE_US,
         });
-        let gaps = Gap::of(&host, true, coverage, first * MINUTE_US).into_iter();
+        let gaps = Gap::for_absent_host(&host, true, coverage, first * MINUTE_US).into_iter();
         gaps.map(|gap| (gap.since_us / MINUTE_US, gap.until_us.map(|us| us / MINUTE_US))).collect()
     }
 

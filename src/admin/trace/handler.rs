@@ -18,7 +18,7 @@ use serde::{Deserialize, Serialize};
 use crate::turns::Turns;
 
 /// The size to which a search result is trimmed. Other hosts refuse answers of more than 2 MiB.
-const ANSWER_BYTES: usize = 3 << 19;
+const ANSWER_BYTES_MAX: usize = 3 << 19;
 
 /// Searches the trace and the queue of this host.
 pub struct TraceHandler {
@@ -119,14 +119,14 @@ impl QueryHandler for TraceHandler {
                 let mut found = self.search(origin, customer, filter.clone()).await?;
                 // Search again if a message is neither finished nor queued: its delivery may have
                 // ended between the search and the check of the queue.
-                if origin.is_none() && found.rows.iter().any(is_unknown) {
+                if origin.is_none() && found.rows.iter().any(lacks_outcome) {
                     found = self.search(origin, customer, filter).await?;
                 }
                 Ok(TraceAnswer::SearchResult(found))
             }
             Subject::History(id) => {
                 let mut known = self.history(origin, id, customer).await?;
-                if origin.is_none() && known.as_ref().is_some_and(KnownMessage::is_unknown) {
+                if origin.is_none() && known.as_ref().is_some_and(KnownMessage::lacks_outcome) {
                     known = self.history(origin, id, customer).await?;
                 }
                 Ok(TraceAnswer::History(known))
@@ -142,7 +142,7 @@ impl QueryHandler for TraceHandler {
 impl KnownMessage {
     /// Returns whether the message has left this host's queue without a final outcome for some
     /// recipient.
-    fn is_unknown(&self) -> bool {
+    fn lacks_outcome(&self) -> bool {
         self.next.is_empty()
             && self.history.recipients.iter().any(|recipient| !recipient.status.is_final())
     }
@@ -156,7 +156,7 @@ fn redact(status: Outcome, reply: &mut String) {
 }
 
 /// Returns whether the row's message has left this host's queue without a final outcome.
-fn is_unknown(row: &TraceRow) -> bool {
+fn lacks_outcome(row: &TraceRow) -> bool {
     !row.status.is_final() && !row.is_queued
 }
 
@@ -186,12 +186,12 @@ impl TraceHandler {
     ) -> Result<SearchResult, String> {
         let search = move |trace: &Trace| match origin {
             None => trace.search(&filter),
-            Some(origin) => trace.search_of(origin, &filter),
+            Some(origin) => trace.search_replica(origin, &filter),
         };
         let mut found = self.read(customer, search).await?;
         for row in &mut found.rows {
             let id = row.id.as_ref().and_then(|id| id.parse().ok());
-            row.is_queued = id.is_some_and(|id| self.queue.has(id));
+            row.is_queued = id.is_some_and(|id| self.queue.has_message(id));
             row.is_held = !row.status.is_final() && id.is_some_and(|id| self.queue.is_held(id));
             if customer.is_some()
                 && let Some(reply) = &mut row.reply
@@ -199,7 +199,7 @@ impl TraceHandler {
                 redact(row.status, reply);
             }
         }
-        found.fit(ANSWER_BYTES);
+        found.truncate_to_bytes(ANSWER_BYTES_MAX);
         Ok(found)
     }
 
@@ -212,7 +212,7 @@ impl TraceHandler {
         let date_us = self.queue.clock().date_us(id.time());
         let find = move |trace: &Trace| match origin {
             None => trace.history(id),
-            Some(origin) => trace.history_of(origin, id, date_us),
+            Some(origin) => trace.replica_history(origin, id, date_us),
         };
         let read = self.read(customer, find).await?;
         let Some(mut history) = read.map_err(|error| error.to_string())? else { return Ok(None) };
@@ -224,7 +224,8 @@ impl TraceHandler {
                 return Ok(None);
             }
         }
-        let next = if origin.is_none() { self.next(id, &history).await? } else { Vec::new() };
+        let next =
+            if origin.is_none() { self.next_attempts(id, &history).await? } else { Vec::new() };
         Ok(Some(KnownMessage { history, accepted_by: Some(self.accepted_by(id)), next }))
     }
 
@@ -237,7 +238,7 @@ impl TraceHandler {
         known.map_or_else(|| format!("host {host}"), |known| known.name)
     }
 
-    async fn next(
+    async fn next_attempts(
         &self,
         id: EntryId,
         history: &MessageHistory,
@@ -253,7 +254,7 @@ impl TraceHandler {
         let waiting = entry.recipients.into_iter().filter(|one| one.is_waiting());
         let next = waiting.map(|recipient| NextAttempt {
             is_held: recipient.state == RecipientStatus::Held,
-            is_poison: self.queue.poison().contains(&id),
+            is_poison: self.queue.poison_ids().contains(&id),
             lacks_copy: self.copies.lacks_copy(id),
             seconds: recipient.due_seconds,
             address: stored_address(&recipient.address).into_owned(),

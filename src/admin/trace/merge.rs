@@ -7,13 +7,13 @@ use mxfleet_fleet::peers::NodeAnswer;
 use mxfleet_reports::trace::{CountedOnly, Events, Outcome, TraceRow, portable_address};
 
 use super::super::protocol::OnHost;
-use super::absent::Missing;
+use super::absent::MissingRecords;
 use super::{FleetTrace, TraceAnswer, TraceCall};
 
 /// Merges the hosts' `replies` into one result with at most `limit` rows.
 pub(super) fn merge(
     replies: Vec<NodeAnswer<TraceAnswer>>,
-    missing: Missing,
+    missing: MissingRecords,
     call: &TraceCall,
     limit: usize,
 ) -> FleetTrace {
@@ -50,18 +50,18 @@ pub(super) fn merge(
     add_missing(&mut fleet, missing);
     fleet.first_day = fleet.first_days.values().flatten().min().cloned();
     fleet.histories.sort_by_key(|OnHost { host, row }| {
-        let first_us = row.history.first_us();
+        let first_us = row.history.first_attempt_us();
         (row.accepted_by.as_ref() != Some(host), first_us.is_none(), first_us)
     });
-    let from = call.from.as_deref().map(super::address);
-    fleet.rows = newest(fleet.rows, from.as_deref());
+    let from = call.from.as_deref().map(super::strip_angle_brackets);
+    fleet.rows = dedup_newest_first(fleet.rows, from.as_deref());
     fleet.is_complete = call.host.is_none() && fleet.problems.is_empty();
     let is_lost = |found: &OnHost<TraceRow>| !found.row.status.is_final() && !found.row.is_queued;
     if !call.status.is_empty() {
         // Drop rows that are neither final nor queued: the message was finished on another host,
         // with a status that the search excludes.
         fleet.rows.retain(|found| !is_lost(found));
-    } else if call.host.is_none() && !fleet.may_change() {
+    } else if call.host.is_none() && !fleet.retry_may_find_more() {
         let lost = fleet.rows.iter_mut().filter(|found| is_lost(found));
         lost.for_each(|found| found.row.status = Outcome::Unknown);
     }
@@ -73,7 +73,7 @@ pub(super) fn merge(
     fleet.similar.sort();
     fleet.similar.dedup();
     let is_match = |found: &OnHost<TraceRow>| {
-        call.status.contains(&Outcome::Rejected) || !found.row.is_vague(from.as_deref())
+        call.status.contains(&Outcome::Rejected) || !found.row.may_be_other_sender(from.as_deref())
     };
     fleet.is_found = fleet.rows.iter().any(is_match);
     if fleet.is_found {
@@ -83,7 +83,7 @@ pub(super) fn merge(
     fleet
 }
 
-fn add_missing(fleet: &mut FleetTrace, missing: Missing) {
+fn add_missing(fleet: &mut FleetTrace, missing: MissingRecords) {
     let recipients = || fleet.histories.iter().flat_map(|host| &host.row.history.recipients);
     let is_final =
         |address: &String| recipients().any(|to| to.address == *address && to.status.is_final());
@@ -99,7 +99,7 @@ fn add_missing(fleet: &mut FleetTrace, missing: Missing) {
 
 /// Sorts the rows, newest first, and merges duplicates. For a message that was transferred between
 /// hosts, the row with the latest result is kept.
-fn newest(rows: Vec<OnHost<TraceRow>>, from: Option<&str>) -> Vec<OnHost<TraceRow>> {
+fn dedup_newest_first(rows: Vec<OnHost<TraceRow>>, from: Option<&str>) -> Vec<OnHost<TraceRow>> {
     let version =
         |row: &TraceRow| (row.status.is_final(), row.updated_us, row.status != Outcome::Queued);
     let mut positions = HashMap::new();
@@ -128,7 +128,7 @@ fn newest(rows: Vec<OnHost<TraceRow>>, from: Option<&str>) -> Vec<OnHost<TraceRo
             None => merged.push(found),
         }
     }
-    merged.sort_by_key(|found| (found.row.is_vague(from), Reverse(found.row.at_us)));
+    merged.sort_by_key(|found| (found.row.may_be_other_sender(from), Reverse(found.row.at_us)));
     merged
 }
 
@@ -174,7 +174,7 @@ mod tests {
         let silent = NodeAnswer { node: "mx3".to_owned(), answer: Err(QueryError::Silent) };
         let replies =
             vec![reply("mx2", two, "2010-05-31"), reply("mx1", one, "2010-05-30"), silent];
-        let fleet = merge(replies, Missing::default(), &TraceCall::default(), 10);
+        let fleet = merge(replies, MissingRecords::default(), &TraceCall::default(), 10);
         let rows: Vec<_> = fleet
             .rows
             .iter()
@@ -183,10 +183,10 @@ mod tests {
         assert_eq!(rows, [("mx1", 5, Outcome::Delivered), ("mx2", 1, Outcome::Delivered)]);
         assert_eq!(fleet.problems, ["mx3 did not answer"]);
         let records = "the records begin on 2010-05-30, on mx2 on 2010-05-31";
-        assert_eq!(fleet.records().as_deref(), Some(records));
+        assert_eq!(fleet.describe_first_days().as_deref(), Some(records));
         let silent = NodeAnswer { node: "mx3".to_owned(), answer: Err(QueryError::Silent) };
-        let fleet = merge(vec![silent], Missing::default(), &TraceCall::default(), 10);
-        assert_eq!(fleet.records(), None, "nothing is known about them");
+        let fleet = merge(vec![silent], MissingRecords::default(), &TraceCall::default(), 10);
+        assert_eq!(fleet.describe_first_days(), None, "nothing is known about them");
     }
 
     #[test]
@@ -202,7 +202,7 @@ mod tests {
             let call = TraceCall { from: Some(from.to_owned()), ..TraceCall::default() };
             merge(
                 vec![NodeAnswer { node: "mx1".to_owned(), answer }],
-                Missing::default(),
+                MissingRecords::default(),
                 &call,
                 10,
             )
@@ -227,11 +227,11 @@ mod tests {
         for first in 0..rows.len() {
             let order = rows.iter().cycle().skip(first).take(rows.len());
             let on_host = |row: &TraceRow| OnHost { host: String::new(), row: row.clone() };
-            let merged = newest(order.clone().map(on_host).collect(), None);
+            let merged = dedup_newest_first(order.clone().map(on_host).collect(), None);
             assert_eq!(merged[0].row, rows[1]);
             // The host that delivered it does not answer.
             let others = order.filter(|row| row.server.is_none()).map(on_host);
-            let merged = newest(others.collect(), None);
+            let merged = dedup_newest_first(others.collect(), None);
             assert_eq!((merged.len(), &merged[0].row), (1, &rows[2]));
         }
     }

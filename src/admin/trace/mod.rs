@@ -35,7 +35,7 @@ const MESSAGE_ID_BYTES_MAX: usize = 998;
 /// The maximum number of hosts in the `after` cursor of a call. No fleet has this many hosts.
 const HOSTS_MAX: usize = 1000;
 /// The maximum number of results in one answer.
-const LIMIT_MAX: usize = 5000;
+const RESULTS_MAX: usize = 5000;
 
 /// What to search for. All conditions must hold.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema, Args)]
@@ -133,7 +133,7 @@ pub struct FleetTrace {
 impl FleetTrace {
     /// Returns a phrase that states on which day the trace records begin, or `None` if no host
     /// answered.
-    pub fn records(&self) -> Option<String> {
+    pub fn describe_first_days(&self) -> Option<String> {
         let Some(first) = &self.first_day else {
             return (!self.first_days.is_empty()).then(|| "there are no records yet".to_owned());
         };
@@ -149,14 +149,14 @@ impl FleetTrace {
 
     /// Returns whether repeating the search may find more, because something other than the records
     /// of removed hosts is missing.
-    pub fn may_change(&self) -> bool {
+    pub fn retry_may_find_more(&self) -> bool {
         self.problems.len() > self.gaps.iter().filter(|gap| gap.is_removed).count()
     }
 
     /// Returns a phrase such as " on the hosts that answered" to append to a sentence about an
     /// incomplete result. The phrase is empty if nothing is missing.
-    pub fn scope(&self) -> &'static str {
-        match (self.problems.is_empty(), self.may_change()) {
+    pub fn scope_suffix(&self) -> &'static str {
+        match (self.problems.is_empty(), self.retry_may_find_more()) {
             (true, _) => "",
             (false, true) => " on the hosts that answered",
             (false, false) => " in the remaining records",
@@ -164,9 +164,9 @@ impl FleetTrace {
     }
 
     /// Returns the error that explains why no history of the message `id` was found.
-    pub fn no_history(&self, id: &str) -> ApiError {
+    pub fn no_history_error(&self, id: &str) -> ApiError {
         let (id, problems) = (id.escape_debug(), self.problems.join("; "));
-        match (self.problems.is_empty(), self.may_change()) {
+        match (self.problems.is_empty(), self.retry_may_find_more()) {
             (true, _) => ApiError::not_found(format!("no host has a record of message {id}")),
             (false, true) => ApiError::unavailable(format!(
                 "no host that answered has a record of message {id}, but {problems}; try again \
@@ -192,8 +192,8 @@ pub async fn search(
     call: &TraceCall,
     customer: Option<OwnerId>,
 ) -> Result<FleetTrace, ApiError> {
-    let limit = call.limit.clamp(1, LIMIT_MAX);
-    let query = TraceQuery { customer, origin: None, subject: subject(call, limit)? };
+    let limit = call.limit.clamp(1, RESULTS_MAX);
+    let query = TraceQuery { customer, origin: None, subject: parse_query(call, limit)? };
     let mut replies = match &call.host {
         None => Some(traces.ask(&query, QUERY_TIMEOUT)),
         Some(host) => traces.ask_host(host, &query, QUERY_TIMEOUT),
@@ -211,7 +211,8 @@ pub async fn search(
     {
         answers.push(reply);
     }
-    let missing = absent::complete(traces, &query, call.host.as_deref(), &mut answers).await;
+    let missing =
+        absent::fill_from_replicas(traces, &query, call.host.as_deref(), &mut answers).await;
     Ok(merge::merge(answers, missing, call, limit))
 }
 
@@ -221,13 +222,13 @@ pub fn is_queue_id(text: &str) -> bool {
 }
 
 /// Returns an address without the angle brackets that it has in a header or log line.
-fn address(text: &str) -> String {
+fn strip_angle_brackets(text: &str) -> String {
     let text = text.trim();
     let inner = text.strip_prefix('<').and_then(|text| text.strip_suffix('>'));
     inner.unwrap_or(text).to_owned()
 }
 
-fn subject(call: &TraceCall, limit: usize) -> Result<Subject, ApiError> {
+fn parse_query(call: &TraceCall, limit: usize) -> Result<Subject, ApiError> {
     if let Some(id) = &call.id {
         let id = id.parse().map_err(|_| {
             ApiError::invalid(format!(
@@ -260,13 +261,13 @@ fn subject(call: &TraceCall, limit: usize) -> Result<Subject, ApiError> {
     status.sort_unstable_by_key(|outcome| outcome.as_str());
     status.dedup();
     let filter = Filter {
-        from: call.from.as_deref().map(address),
+        from: call.from.as_deref().map(strip_angle_brackets),
         // A wildcard such as `*.acme.test` becomes a search for addresses that contain
         // `.acme.test`.
         to: call
             .to
             .as_deref()
-            .map(address)
+            .map(strip_angle_brackets)
             .map(|to| to.strip_prefix("*.").map_or(to.clone(), |rest| format!(".{rest}"))),
         owner: None,
         message_id: call.message_id.clone(),

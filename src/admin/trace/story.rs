@@ -8,7 +8,7 @@ use std::time::Duration;
 use mxfleet_cluster::duration::round_duration;
 
 use super::super::protocol::OnHost;
-pub use super::gaps::time;
+pub use super::gaps::format_time_us;
 use mxfleet_base::smtp::{Cause, DsnKind, FailureKind, Stage};
 use mxfleet_reports::trace::{MessageHistory, Notification, Outcome, PastAttempt};
 
@@ -16,7 +16,7 @@ use super::{FleetTrace, KnownMessage, NextAttempt};
 
 /// The history of a message in plain sentences.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
-pub struct Story {
+pub struct MessageNarrative {
     /// The sentences that describe how the message was accepted.
     pub message: Vec<String>,
     /// Each recipient's address, with what has happened for that recipient and what happens next.
@@ -29,14 +29,14 @@ pub struct Event {
     /// The outcome, if the event is a delivery attempt.
     pub outcome: Option<Outcome>,
     /// When the event happened, or `None` for a remark or a future step.
-    pub times: Option<Times>,
+    pub times: Option<Occurrences>,
     /// The sentence that describes the event, without the time.
     pub what: String,
 }
 
 /// The first and last time of a possibly repeated event, in microseconds since 1970, UTC.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub struct Times {
+pub struct Occurrences {
     pub first_us: u64,
     pub last_us: u64,
     /// How many times the event happened; at least 1.
@@ -53,16 +53,23 @@ impl fmt::Display for Event {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         match self.times {
             None => {}
-            Some(Times { first_us, count: 1, .. }) => write!(f, "On {}, ", time(first_us))?,
-            Some(Times { first_us, last_us, count }) => {
-                write!(f, "{count} times from {} to {}, ", time(first_us), time(last_us))?;
+            Some(Occurrences { first_us, count: 1, .. }) => {
+                write!(f, "On {}, ", format_time_us(first_us))?
+            }
+            Some(Occurrences { first_us, last_us, count }) => {
+                write!(
+                    f,
+                    "{count} times from {} to {}, ",
+                    format_time_us(first_us),
+                    format_time_us(last_us)
+                )?;
             }
         }
         f.write_str(&self.what)
     }
 }
 
-impl Story {
+impl MessageNarrative {
     /// Builds the description of a message from the histories that the hosts returned in `found`.
     pub fn new(found: &FleetTrace) -> Self {
         let hosts = found.histories.as_slice();
@@ -70,11 +77,13 @@ impl Story {
         let mut recipients: BTreeMap<&str, Vec<Event>> = BTreeMap::new();
         for OnHost { host, row } in hosts {
             for recipient in &row.history.recipients {
-                let is_new = |one: &&PastAttempt| !is_reported(hosts, &recipient.address, one);
+                let is_new =
+                    |one: &&PastAttempt| !is_duplicate_result(hosts, &recipient.address, one);
                 let attempts = recipient.attempts.iter().filter(is_new);
-                let attempts = attempts.map(|one| attempted(host, one));
+                let attempts = attempts.map(|one| describe_attempt(host, one));
 
-                let notifications = recipient.notifications.iter().filter_map(notified);
+                let notifications =
+                    recipient.notifications.iter().filter_map(describe_notification);
                 let events = recipients.entry(&recipient.address).or_default();
                 let alias = |to| {
                     Event::remark(format!("It was sent to {to}, which is in an alias domain."))
@@ -91,7 +100,7 @@ impl Story {
             let next = hosts.iter().find_map(|OnHost { host, row }| {
                 let next = row.next.iter().find(|next| next.address == address)?;
                 let risk = if next.lacks_copy { " No other host has a copy of it." } else { "" };
-                Some(Event::remark(next_step(host, next) + risk))
+                Some(Event::remark(describe_next_step(host, next) + risk))
             });
             let mut states = hosts.iter().flat_map(|host| &host.row.history.recipients);
             let is_final = states.any(|one| one.address == address && one.status.is_final());
@@ -107,7 +116,7 @@ impl Story {
             (address.to_owned(), events)
         });
         Self {
-            message: accepted(
+            message: describe_acceptance(
                 first.row.accepted_by.as_ref().unwrap_or(&first.host),
                 &first.row.history,
             ),
@@ -118,7 +127,11 @@ impl Story {
 
 /// Returns whether `result` was learned from another host whose own record of the attempt is also
 /// in `hosts`.
-fn is_reported(hosts: &[OnHost<KnownMessage>], address: &str, result: &PastAttempt) -> bool {
+fn is_duplicate_result(
+    hosts: &[OnHost<KnownMessage>],
+    address: &str,
+    result: &PastAttempt,
+) -> bool {
     let recipients = hosts.iter().flat_map(|host| &host.row.history.recipients);
     let mut attempts =
         recipients.filter(|one| one.address == address).flat_map(|one| &one.attempts);
@@ -126,13 +139,13 @@ fn is_reported(hosts: &[OnHost<KnownMessage>], address: &str, result: &PastAttem
     result.count == 0 && attempts.any(|one| one.count > 0 && one.status.is_final() == is_final)
 }
 
-fn accepted(host: &str, message: &MessageHistory) -> Vec<String> {
+fn describe_acceptance(host: &str, message: &MessageHistory) -> Vec<String> {
     let from = match message.from.as_str() {
         "" => "without a sender (such as a bounce)".to_owned(),
         from => format!("from {from}"),
     };
     let size = message.bytes.map_or(String::new(), |bytes| format!(", {bytes} bytes"));
-    let (at, id) = (time(message.at_us), &message.id);
+    let (at, id) = (format_time_us(message.at_us), &message.id);
     let mut text = vec![format!("On {at}, {host} accepted message {id} {from}{size}.")];
     if let Some(client) = message.client {
         let name = message.helo.as_deref().unwrap_or("a client");
@@ -159,7 +172,7 @@ fn accepted(host: &str, message: &MessageHistory) -> Vec<String> {
     text
 }
 
-fn attempted(host: &str, attempt: &PastAttempt) -> Event {
+fn describe_attempt(host: &str, attempt: &PastAttempt) -> Event {
     let PastAttempt { first_us, last_us, count, status, server, reply, failure, .. } = attempt;
     let reply = format!("{reply}{}", failure.map_or("", in_reply_to));
     let server = server.as_deref();
@@ -188,7 +201,7 @@ fn attempted(host: &str, attempt: &PastAttempt) -> Event {
         Outcome::Removed | Outcome::Requeued => format!("it was {reply}."),
         Outcome::Rejected | Outcome::Unknown => format!("it was rejected: {reply}"),
     };
-    let times = Times { first_us: *first_us, last_us: *last_us, count: (*count).max(1) };
+    let times = Occurrences { first_us: *first_us, last_us: *last_us, count: (*count).max(1) };
     Event { outcome: Some(*status), times: Some(times), what }
 }
 
@@ -210,7 +223,7 @@ fn in_reply_to(failure: FailureKind) -> &'static str {
 
 /// Describes a DSN to the sender. Returns `None` if no DSN was sent, because the last reply already
 /// gives the reason.
-fn notified(notification: &Notification) -> Option<Event> {
+fn describe_notification(notification: &Notification) -> Option<Event> {
     let Notification { at_us, kind, dsn, .. } = notification;
     let what = match kind {
         DsnKind::Failed => "the failure",
@@ -218,11 +231,11 @@ fn notified(notification: &Notification) -> Option<Event> {
         DsnKind::Relayed => "the delivery",
     };
     let what = format!("the sender was notified of {what} (message {}).", dsn.as_ref()?);
-    let times = Times { first_us: *at_us, last_us: *at_us, count: 1 };
+    let times = Occurrences { first_us: *at_us, last_us: *at_us, count: 1 };
     Some(Event { outcome: None, times: Some(times), what })
 }
 
-fn next_step(host: &str, next: &NextAttempt) -> String {
+fn describe_next_step(host: &str, next: &NextAttempt) -> String {
     match next {
         NextAttempt { is_poison: true, .. } => {
             let why = "a node ended three times while processing it";
@@ -329,7 +342,7 @@ mod tests {
             },
         };
         let histories = vec![one, two];
-        let story = Story::new(&FleetTrace { histories, ..FleetTrace::default() });
+        let story = MessageNarrative::new(&FleetTrace { histories, ..FleetTrace::default() });
         assert_eq!(
             story.message,
             [
@@ -373,7 +386,11 @@ mod tests {
         };
         let events = |histories| {
             let is_complete = true;
-            let story = Story::new(&FleetTrace { histories, is_complete, ..FleetTrace::default() });
+            let story = MessageNarrative::new(&FleetTrace {
+                histories,
+                is_complete,
+                ..FleetTrace::default()
+            });
             assert!(story.message[0].contains("UTC, mx2 accepted message"), "{story:?}");
             story.recipients[0].1.iter().map(Event::to_string).collect::<Vec<_>>()
         };

@@ -1,6 +1,6 @@
 //! Decides whether SPF and DKIM are checked when a message arrives, or only if its delivery fails.
 
-use mxfleet_cluster::settings::NonCustomers;
+use mxfleet_cluster::settings::NonCustomerBounces;
 
 use crate::smtp::{Notify, Recipient};
 
@@ -12,12 +12,12 @@ use crate::smtp::{Notify, Recipient};
 /// encode whether the sender is notified.
 pub(super) fn must_check(
     is_customer: bool,
-    non_customers: NonCustomers,
+    non_customers: NonCustomerBounces,
     reports_later: bool,
     recipients: &[Recipient],
 ) -> bool {
     let wants_any = |recipient: &Recipient| recipient.notify != Some(Notify::NEVER);
-    let is_needed = is_customer || (reports_later && non_customers == NonCustomers::Verified);
+    let is_needed = is_customer || (reports_later && non_customers == NonCustomerBounces::Verified);
     is_needed && recipients.iter().any(wants_any)
 }
 
@@ -35,13 +35,13 @@ mod tests {
     fn mail_is_checked_on_arrival_if_the_result_is_needed_before_a_failure() {
         let (plain, never) = (recipient(None), recipient(Some(Notify::NEVER)));
         for (is_customer, non_customers, reports_later, recipients, expected) in [
-            (true, NonCustomers::Suppress, false, vec![never.clone(), plain.clone()], true),
-            (true, NonCustomers::Suppress, true, vec![never.clone()], false),
-            (false, NonCustomers::Suppress, true, vec![plain.clone()], false),
-            (false, NonCustomers::Send, true, vec![plain.clone()], false),
-            (false, NonCustomers::Verified, false, vec![plain.clone()], false),
-            (false, NonCustomers::Verified, true, vec![plain], true),
-            (false, NonCustomers::Verified, true, vec![never], false),
+            (true, NonCustomerBounces::Suppress, false, vec![never.clone(), plain.clone()], true),
+            (true, NonCustomerBounces::Suppress, true, vec![never.clone()], false),
+            (false, NonCustomerBounces::Suppress, true, vec![plain.clone()], false),
+            (false, NonCustomerBounces::Send, true, vec![plain.clone()], false),
+            (false, NonCustomerBounces::Verified, false, vec![plain.clone()], false),
+            (false, NonCustomerBounces::Verified, true, vec![plain], true),
+            (false, NonCustomerBounces::Verified, true, vec![never], false),
         ] {
             let found = must_check(is_customer, non_customers, reports_later, &recipients);
             assert_eq!(found, expected, "{is_customer} {non_customers:?} {reports_later}");

@@ -27,7 +27,7 @@ pub(super) fn domain(header: &[u8]) -> Option<String> {
     let mut found: Option<Vec<u8>> = None;
     for field in fields(header).filter(|field| field.is("From")) {
         let (mut rest, mut has_address) = (field.value, false);
-        while let Some(byte) = next(&mut rest)? {
+        while let Some(byte) = next_byte(&mut rest)? {
             if byte == b'@' {
                 let domain = take_domain(&mut rest)?;
                 if *found.get_or_insert_with(|| domain.clone()) != domain {
@@ -81,7 +81,7 @@ pub(super) fn to_ascii(domain: &str) -> Option<String> {
 
 /// Consumes the next byte of a field. A comment counts as a space, and a quoted string as one quote
 /// (RFC 5322 section 3.2). Returns `Some(None)` at the end, and `None` if the text is malformed.
-fn next(rest: &mut &[u8]) -> Option<Option<u8>> {
+fn next_byte(rest: &mut &[u8]) -> Option<Option<u8>> {
     let Some(&first) = rest.split_off_first() else { return Some(None) };
     let (closing, meaning) = match first {
         b'"' => (b'"', b'"'),
@@ -109,7 +109,7 @@ fn take_domain(rest: &mut &[u8]) -> Option<Vec<u8>> {
     let (mut domain, mut is_after_blank) = (Vec::new(), false);
     loop {
         let mut ahead = *rest;
-        let Some(byte) = next(&mut ahead)? else { break };
+        let Some(byte) = next_byte(&mut ahead)? else { break };
         let is_blank = byte.is_ascii_whitespace();
         if !is_blank {
             let is_at_dot = byte == b'.' || domain.last().is_none_or(|last| *last == b'.');

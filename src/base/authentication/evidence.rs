@@ -5,8 +5,8 @@
 use std::collections::BTreeSet;
 
 use super::author;
-use super::dkim::Signed;
-use super::dmarc::Records;
+use super::dkim::DkimVerifier;
+use super::dmarc::RecordCache;
 use crate::smtp::authentication::Finding;
 use crate::smtp::dots::Unstuffer;
 
@@ -24,21 +24,21 @@ pub struct Evidence {
 enum Stage {
     /// The header is still arriving, and these are its bytes so far.
     Header(Vec<u8>),
-    Body(Box<Sealed>),
+    Body(Box<ParsedHeader>),
 }
 
 /// The author and the DKIM signatures of a message whose header is complete.
 #[derive(Debug)]
-pub(super) struct Sealed {
+pub(super) struct ParsedHeader {
     /// The domain of the From field; `None` unless there is exactly one.
     pub(super) author: Option<String>,
     /// The domains that a reader may take for the author's if `author` is `None`. `None` if they
     /// could not be determined.
     pub(super) candidates: Option<BTreeSet<String>>,
-    pub(super) signed: Signed,
+    pub(super) signed: DkimVerifier,
     /// The SPF result and the DMARC records, or `None` until these and the DKIM keys have been
     /// looked up.
-    pub(super) found: Option<(Finding, Records)>,
+    pub(super) found: Option<(Finding, RecordCache)>,
 }
 
 impl Evidence {
@@ -55,29 +55,30 @@ impl Evidence {
     }
 
     /// Adds the next piece of the message text, dot-stuffed as in SMTP.
-    pub fn see(&mut self, mut piece: &[u8]) {
+    pub fn feed(&mut self, mut piece: &[u8]) {
         while let Some(mut text) = self.dots.next(&mut piece) {
             if let Stage::Header(header) = &mut self.stage {
                 let is_complete = take_header(header, &mut text, self.header_bytes_max);
                 if is_complete {
                     let header = std::mem::take(header);
-                    self.stage =
-                        Stage::Body(read(header, &self.sender_domain, self.signatures_max).into());
-                } else if !text.is_empty() {
-                    let signed = Signed::unreadable();
                     self.stage = Stage::Body(
-                        Sealed { author: None, candidates: None, signed, found: None }.into(),
+                        parse_header(header, &self.sender_domain, self.signatures_max).into(),
+                    );
+                } else if !text.is_empty() {
+                    let signed = DkimVerifier::unreadable();
+                    self.stage = Stage::Body(
+                        ParsedHeader { author: None, candidates: None, signed, found: None }.into(),
                     );
                 }
             }
             if let Stage::Body(sealed) = &mut self.stage {
-                sealed.signed.see(text);
+                sealed.signed.hash_body(text);
             }
         }
     }
 
     /// Returns the parsed header, or `None` while it is still arriving.
-    pub(super) fn header(&mut self) -> Option<&mut Sealed> {
+    pub(super) fn header(&mut self) -> Option<&mut ParsedHeader> {
         match &mut self.stage {
             Stage::Header(_) => None,
             Stage::Body(sealed) => Some(sealed),
@@ -85,10 +86,10 @@ impl Evidence {
     }
 
     /// Ends the message text, and returns the parsed header with the body hashes.
-    pub(super) fn seal(self) -> Sealed {
+    pub(super) fn finish(self) -> ParsedHeader {
         match self.stage {
             // A message without a body may also lack the empty line that ends the header.
-            Stage::Header(header) => read(header, &self.sender_domain, self.signatures_max),
+            Stage::Header(header) => parse_header(header, &self.sender_domain, self.signatures_max),
             Stage::Body(sealed) => *sealed,
         }
     }
@@ -108,9 +109,14 @@ fn take_header(header: &mut Vec<u8>, text: &mut &[u8], bytes_max: usize) -> bool
     false
 }
 
-fn read(header: Vec<u8>, sender_domain: &str, signatures_max: usize) -> Sealed {
+fn parse_header(header: Vec<u8>, sender_domain: &str, signatures_max: usize) -> ParsedHeader {
     let author = author::domain(&header);
     let candidates = author.is_none().then(|| author::candidates(&header)).flatten();
     let domains = [author.as_deref().unwrap_or_default(), sender_domain];
-    Sealed { signed: Signed::new(header, domains, signatures_max), author, candidates, found: None }
+    ParsedHeader {
+        signed: DkimVerifier::new(header, domains, signatures_max),
+        author,
+        candidates,
+        found: None,
+    }
 }

@@ -40,9 +40,9 @@ use crate::telemetry::metrics::METRICS;
 
 use arrival::must_check;
 pub use evidence::Evidence;
-use evidence::Sealed;
-use silence::Silence;
-use spf::Subject;
+use evidence::ParsedHeader;
+use silence::DnsOutageDetector;
+use spf::SpfQuery;
 
 /// The SMTP client that sent the message that is being authenticated.
 #[derive(Debug, Clone, Copy)]
@@ -56,7 +56,7 @@ pub struct Client<'a> {
 /// The service that checks messages with SPF, DKIM and DMARC. Each node has one.
 #[derive(Clone)]
 pub struct Authenticator {
-    silence: Silence,
+    silence: DnsOutageDetector,
     cluster: Cluster,
     hostname: Arc<str>,
     limits: Arc<Limits>,
@@ -70,13 +70,17 @@ impl Authenticator {
     /// authserv-id.
     pub fn new(cluster: Cluster, dns: Dns, hostname: &str, limits: Arc<Limits>) -> Self {
         let spare_lookups = Arc::new(Semaphore::new(limits.authentication_parallel_lookups_max));
-        let silence = Silence::new(dns);
+        let silence = DnsOutageDetector::new(dns);
         Self { silence, cluster, hostname: hostname.into(), limits, spare_lookups }
     }
 
     /// Starts checking an arriving message. Returns `None` if the check can wait until a delivery
     /// fails.
-    pub fn arrival(&self, sender: &ReversePath, recipients: &[Recipient]) -> Option<Evidence> {
+    pub fn begin_on_arrival(
+        &self,
+        sender: &ReversePath,
+        recipients: &[Recipient],
+    ) -> Option<Evidence> {
         let view = self.cluster.view();
         let checks_all = view.filters().authentication && is_for_customer(&view, recipients);
         let Some(sender) = sender else {
@@ -85,7 +89,7 @@ impl Authenticator {
         let is_customer = view.row_of(sender.domain()).is_some();
         let non_customers = view.settings().get(settings::bounce::NON_CUSTOMER);
         let reports_later = view.domains().any_uses_verp()
-            && recipients.iter().any(|to| view.domains().uses_verp(to.row()));
+            && recipients.iter().any(|to| view.domains().uses_verp(to.domain_or_wildcard()));
         let needed =
             checks_all || must_check(is_customer, non_customers, reports_later, recipients);
         needed.then(|| self.evidence(sender))
@@ -94,7 +98,7 @@ impl Authenticator {
     /// Returns an empty result for an unchecked message that goes to a customer. Without our
     /// `Authentication-Results` field, the first one that the customer's server finds would be the
     /// sender's.
-    pub fn unchecked(&self, recipients: &[Recipient]) -> Option<Authentication> {
+    pub fn unchecked_result(&self, recipients: &[Recipient]) -> Option<Authentication> {
         is_for_customer(&self.cluster.view(), recipients).then(|| self.no_results())
     }
 
@@ -106,8 +110,8 @@ impl Authenticator {
 
     /// Starts checking a message that arrived earlier. Returns `None` while the DNS servers are
     /// down.
-    pub fn later(&self, sender: &Address) -> Option<Evidence> {
-        (!self.silence.lasts()).then(|| self.evidence(sender))
+    pub fn begin_for_stored(&self, sender: &Address) -> Option<Evidence> {
+        (!self.silence.is_down()).then(|| self.evidence(sender))
     }
 
     /// Starts checking a message from `sender`. The caller feeds the text to the returned
@@ -125,7 +129,7 @@ impl Authenticator {
 
     /// Returns the client's name in reverse DNS, as [`Self::client_name`] does. If the header is
     /// complete, the lookups for [`Self::check`] are made at the same time.
-    pub async fn prepare(
+    pub async fn resolve_client_and_prefetch(
         &self,
         evidence: &mut Evidence,
         client: Client<'_>,
@@ -144,16 +148,16 @@ impl Authenticator {
     /// Checks SPF, and looks up the DKIM keys and the DMARC policy, all within one timeout.
     async fn look_up(
         &self,
-        header: &mut Sealed,
+        header: &mut ParsedHeader,
         client: Client<'_>,
         sender: Option<&Address>,
-    ) -> (Finding, dmarc::Records) {
+    ) -> (Finding, dmarc::RecordCache) {
         let domain = &spf_domain(client, sender);
         let local_part = sender.map_or("postmaster", Address::local_part);
-        let subject = Subject { ip: client.ip, helo: client.helo, local_part, domain };
+        let subject = SpfQuery { ip: client.ip, helo: client.helo, local_part, domain };
         let (dns, until, mut records) =
-            (self.silence.dns(), self.deadline(), dmarc::Records::default());
-        let keys = header.signed.look_up(&dns, until, &self.spare_lookups);
+            (self.silence.dns(), self.deadline(), dmarc::RecordCache::default());
+        let keys = header.signed.look_up_keys(&dns, until, &self.spare_lookups);
         let policy = async {
             if let Some(author) = &header.author
                 && self.cluster.view().filters().authentication
@@ -164,7 +168,7 @@ impl Authenticator {
         };
         let (spf, (), ()) = tokio::join!(self.spf(&dns, subject, until), keys, policy);
         if Instant::now() >= until {
-            self.silence.suspect();
+            self.silence.start_test();
         }
         (spf, records)
     }
@@ -177,16 +181,16 @@ impl Authenticator {
         client: Client<'_>,
         sender: Option<&Address>,
     ) -> Authentication {
-        let mut header = evidence.seal();
+        let mut header = evidence.finish();
         let (spf, records) = match header.found.take() {
             Some(found) => found,
             None => self.look_up(&mut header, client, sender).await,
         };
-        let Sealed { author, candidates, signed, .. } = header;
+        let ParsedHeader { author, candidates, signed, .. } = header;
         let (dns, domain, dkim) = (self.silence.dns(), spf_domain(client, sender), signed.verify());
         count("spf", spf);
         dkim.iter().for_each(|signature| count("dkim", signature.result));
-        let identity = dmarc::Identity { sender: &domain, spf, dkim: &dkim };
+        let identity = dmarc::SpfDkimResults { sender: &domain, spf, dkim: &dkim };
         let dmarc = match author {
             _ if !self.cluster.view().filters().authentication => None,
             Some(author) => Some(self.dmarc(&dns, &author, identity, records).await),
@@ -199,9 +203,9 @@ impl Authenticator {
 
     /// Returns whether SPF confirms that `client` may send for `sender`. The message text is not
     /// needed.
-    pub async fn confirms(&self, client: Client<'_>, sender: &Address) -> bool {
+    pub async fn passes_spf(&self, client: Client<'_>, sender: &Address) -> bool {
         let (local_part, domain) = (sender.local_part(), sender.domain());
-        let subject = Subject { ip: client.ip, helo: client.helo, local_part, domain };
+        let subject = SpfQuery { ip: client.ip, helo: client.helo, local_part, domain };
         self.spf(&self.silence.dns(), subject, self.deadline()).await == Finding::Pass
     }
 
@@ -213,8 +217,8 @@ impl Authenticator {
         let dns = self.silence.dns();
         let own = dns.clone();
         let lookup = Box::pin(async move { own.confirmed_name(client).await.ok().flatten() });
-        let Some(name) = dns.within(self.limits.authentication_timeout, lookup).await else {
-            self.silence.suspect();
+        let Some(name) = dns.wait_at_most(self.limits.authentication_timeout, lookup).await else {
+            self.silence.start_test();
             return None;
         };
         // Names with unusual characters are dropped: brackets could look like another address to a
@@ -228,7 +232,7 @@ impl Authenticator {
         Instant::now() + self.limits.authentication_timeout
     }
 
-    async fn spf(&self, dns: &Dns, subject: Subject<'_>, until: Instant) -> Finding {
+    async fn spf(&self, dns: &Dns, subject: SpfQuery<'_>, until: Instant) -> Finding {
         let checked = spf::check(dns, subject, self.limits.authentication_lookups_max);
         timeout_at(until, checked).await.unwrap_or(Finding::TempError)
     }
@@ -237,12 +241,12 @@ impl Authenticator {
         &self,
         dns: &Dns,
         author: &str,
-        identity: dmarc::Identity<'_>,
-        known: dmarc::Records,
+        identity: dmarc::SpfDkimResults<'_>,
+        known: dmarc::RecordCache,
     ) -> Dmarc {
         let checked = dmarc::check(dns, author, identity, known);
         timeout(self.limits.authentication_timeout, checked).await.unwrap_or_else(|_| {
-            self.silence.suspect();
+            self.silence.start_test();
             Dmarc { result: Finding::TempError, policy: None, from: author.to_owned() }
         })
     }
@@ -254,12 +258,12 @@ impl Authenticator {
         &self,
         dns: &Dns,
         candidates: Option<BTreeSet<String>>,
-        identity: dmarc::Identity<'_>,
+        identity: dmarc::SpfDkimResults<'_>,
     ) -> Dmarc {
         let checks = candidates
             .iter()
             .flatten()
-            .map(|one| self.dmarc(dns, one, identity, dmarc::Records::default()));
+            .map(|one| self.dmarc(dns, one, identity, dmarc::RecordCache::default()));
         let failed = join_all(checks).await.into_iter().filter(|one| one.result == Finding::Fail);
         let policy = match candidates {
             Some(_) => failed.filter_map(|one| one.policy).max(),
@@ -280,7 +284,7 @@ fn spf_domain(client: Client<'_>, sender: Option<&Address>) -> String {
 /// Returns whether any recipient belongs to a customer. Only customers' servers read our
 /// authentication results.
 fn is_for_customer(view: &State, recipients: &[Recipient]) -> bool {
-    recipients.iter().any(|to| view.domains().get(to.row()).is_some())
+    recipients.iter().any(|to| view.domains().get(to.domain_or_wildcard()).is_some())
 }
 
 fn count(method: &str, finding: Finding) {

@@ -21,7 +21,7 @@ use crate::system::clock::wall_time;
 
 /// The header fields that are signed. Listing a field twice keeps anybody from adding a second
 /// instance of it (RFC 6376 section 8.15).
-const FIELDS: [&str; 13] = [
+const SIGNED_FIELDS: [&str; 13] = [
     "From",
     "From",
     "To",
@@ -51,7 +51,7 @@ pub enum SigningError {
     Key(String),
 }
 
-fn failed(error: impl std::fmt::Display) -> SigningError {
+fn key_error(error: impl std::fmt::Display) -> SigningError {
     SigningError::Key(format!("{error}"))
 }
 
@@ -70,13 +70,13 @@ pub async fn create_key(
 ) -> Result<(), SigningError> {
     // The key is generated on a blocking thread, because the search for primes can take a second.
     let pair = tokio::task::spawn_blocking(|| KeyPair::generate(KeySize::Rsa2048));
-    let pair = pair.await.map_err(failed)?.map_err(failed)?;
-    let public = pair.public_key().as_der().map_err(failed)?.as_ref().to_vec();
-    let sealed = cluster.seal(DkimKey::ABOUT, pair.as_der().map_err(failed)?.as_ref())?;
+    let pair = pair.await.map_err(key_error)?.map_err(key_error)?;
+    let public = pair.public_key().as_der().map_err(key_error)?.as_ref().to_vec();
+    let sealed = cluster.seal(DkimKey::SEAL_CONTEXT, pair.as_der().map_err(key_error)?.as_ref())?;
     // The selector includes a hash of the key, because another fleet may sign for the same domain.
     let selector = format!("mxfleet-{}", HEXLOWER.encode(&digest(&SHA256, &public).as_ref()[..4]));
     let command = Command::DkimKey { key: DkimKey { selector, public, sealed }, replaces };
-    cluster.change(actor, wall_time(), command).await?.map(drop).map_err(failed)
+    cluster.change(actor, wall_time(), command).await?.map(drop).map_err(key_error)
 }
 
 /// Returns the domain for which generated mail is signed: that of the sender of notifications, or
@@ -87,14 +87,14 @@ pub fn signing_domain(state: &State, hostname: &str) -> String {
 }
 
 /// Returns the name and the text of the TXT record that publishes `key` (RFC 6376 section 3.6).
-pub fn record(key: &DkimKey, domain: &str) -> (String, String) {
+pub fn key_txt_record(key: &DkimKey, domain: &str) -> (String, String) {
     let name = format!("{}._domainkey.{domain}", key.selector);
     (name, format!("v=DKIM1; k=rsa; p={}", BASE64.encode(&key.public)))
 }
 
 /// Prepends a DKIM signature to `text`, a dot-stuffed message with CRLF line ends. Without a usable
 /// key, returns the message unchanged, because unsigned mail may still arrive.
-pub fn signed(cluster: &Cluster, hostname: &str, text: Vec<u8>) -> Vec<u8> {
+pub fn sign_message(cluster: &Cluster, hostname: &str, text: Vec<u8>) -> Vec<u8> {
     let state = cluster.view();
     let Some(key) = state.dkim_key() else { return text };
     match signature(cluster, key, signing_domain(&state, hostname), &text) {
@@ -112,10 +112,11 @@ fn signature(
     domain: String,
     mut text: &[u8],
 ) -> Result<String, SigningError> {
-    let secret = PrivateKeyDer::Pkcs8(cluster.open_sealed(DkimKey::ABOUT, &key.sealed)?.into());
-    let secret = RsaKey::<Sha256>::from_key_der(secret).map_err(failed)?;
+    let secret =
+        PrivateKeyDer::Pkcs8(cluster.open_sealed(DkimKey::SEAL_CONTEXT, &key.sealed)?.into());
+    let secret = RsaKey::<Sha256>::from_key_der(secret).map_err(key_error)?;
     let mut dots = Unstuffer::default();
     let message = std::iter::from_fn(|| dots.next(&mut text)).collect::<Vec<_>>().concat();
     let signer = DkimSigner::from_key(secret).domain(domain).selector(&key.selector);
-    Ok(signer.headers(FIELDS).sign(&message).map_err(failed)?.to_header())
+    Ok(signer.headers(SIGNED_FIELDS).sign(&message).map_err(key_error)?.to_header())
 }

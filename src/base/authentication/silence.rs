@@ -15,29 +15,29 @@ use crate::resolver::Dns;
 const TEST_EVERY: Duration = Duration::from_secs(2);
 
 #[derive(Debug, Clone)]
-pub(super) struct Silence {
+pub(super) struct DnsOutageDetector {
     dns: Dns,
     state: Arc<Mutex<State>>,
 }
 
 #[derive(Debug, Default)]
 struct State {
-    /// The value of [`Dns::replies`] before the last failed test. The DNS servers count as down
+    /// The value of [`Dns::reply_count`] before the last failed test. The DNS servers count as down
     /// until that counter changes.
     failed_after: Option<u64>,
     tested: Option<Instant>,
 }
 
-impl Silence {
+impl DnsOutageDetector {
     pub(super) fn new(dns: Dns) -> Self {
         Self { dns, state: Arc::default() }
     }
 
     /// Returns whether the DNS servers are down, and if so, tests them again in the background.
-    pub(super) fn lasts(&self) -> bool {
-        let lasts = self.state.lock().failed_after == Some(self.dns.replies());
+    pub(super) fn is_down(&self) -> bool {
+        let lasts = self.state.lock().failed_after == Some(self.dns.reply_count());
         if lasts {
-            self.suspect();
+            self.start_test();
         }
         lasts
     }
@@ -45,12 +45,12 @@ impl Silence {
     /// Returns the resolver for a check. While the DNS servers are down, the resolver uses only its
     /// cache.
     pub(super) fn dns(&self) -> Dns {
-        if self.lasts() { self.dns.offline() } else { self.dns.clone() }
+        if self.is_down() { self.dns.cache_only() } else { self.dns.clone() }
     }
 
     /// Starts a background test of the DNS servers, as after a timeout, unless one has started
     /// recently.
-    pub(super) fn suspect(&self) {
+    pub(super) fn start_test(&self) {
         let mut state = self.state.lock();
         if state.tested.is_none_or(|tested| tested.elapsed() >= TEST_EVERY) {
             state.tested = Some(Instant::now());
@@ -59,8 +59,8 @@ impl Silence {
     }
 
     pub(super) async fn test(self) {
-        let before = self.dns.replies();
-        if self.dns.responds().await || self.dns.replies() != before {
+        let before = self.dns.reply_count();
+        if self.dns.is_responsive().await || self.dns.reply_count() != before {
             return;
         }
         if self.state.lock().failed_after.replace(before) != Some(before) {

@@ -61,7 +61,7 @@ impl World {
     async fn check_in(&self, text: &str, ip: &str, from: &str, size: usize) -> Authentication {
         let sender = address(from);
         let mut evidence = self.authenticator.evidence(&sender);
-        text.as_bytes().chunks(size).for_each(|piece| evidence.see(piece));
+        text.as_bytes().chunks(size).for_each(|piece| evidence.feed(piece));
         let client = Client { ip: ip.parse().unwrap(), helo: "client.test" };
         self.authenticator.check(evidence, client, Some(&sender)).await
     }
@@ -140,7 +140,7 @@ async fn spf_confirms_allowed_clients() {
     ] {
         let found = world.check(MESSAGE, ip, from).await;
         assert_eq!(found.spf, expected, "{ip} {from}");
-        assert_eq!(found.is_of(address(from).domain()), expected == Finding::Pass);
+        assert_eq!(found.confirms_sender(address(from).domain()), expected == Finding::Pass);
         assert!(found.dkim.is_empty() && found.by == "mx1.relay.test");
     }
 }
@@ -156,15 +156,15 @@ async fn a_signature_fails_if_anything_was_changed() {
             let expected =
                 vec![Signature { result: Finding::Pass, domain: "acme.test".to_owned() }];
             assert_eq!(found.dkim, expected, "{form:?} in pieces of {size}");
-            assert!(found.is_of("acme.test") && found.is_of("sub.acme.test"));
-            assert!(!found.is_of("bravo.test") && !found.is_by_spf());
+            assert!(found.confirms_sender("acme.test") && found.confirms_sender("sub.acme.test"));
+            assert!(!found.confirms_sender("bravo.test") && !found.has_spf_pass());
         }
         for (a, b) in [("hello", "hallo"), ("body", "bodies"), ("..dots", "..dot")] {
             let changed = signed.replacen(a, b, 1);
             assert_ne!(changed, signed);
             let found = world.check(&changed, "192.0.2.9", "a@acme.test").await;
             assert_eq!(found.dkim[0].result, Finding::Fail, "{form:?} {a}");
-            assert!(!found.is_of("acme.test"));
+            assert!(!found.confirms_sender("acme.test"));
         }
     }
 }
@@ -216,7 +216,7 @@ async fn signatures_of_the_author_and_the_sender_are_verified_first() {
     let message = format!("DKIM-Signature: nonsense\r\n{}{list}{acme}{MESSAGE}", other.repeat(20));
     let found = world.check(&on_the_wire(&message), "192.0.2.9", "a@list.test").await;
     assert_eq!(found.dkim.len(), Limits::default().authentication_signatures_max);
-    assert!(found.is_of("acme.test") && found.is_of("list.test"), "{found:?}");
+    assert!(found.confirms_sender("acme.test") && found.confirms_sender("list.test"), "{found:?}");
     // SPF, the domain and its parent for DMARC, and each key.
     assert!(world.asked.load(std::sync::atomic::Ordering::Relaxed) < 20);
 }
@@ -288,7 +288,7 @@ async fn slow_dns_servers_of_a_domain_delay_only_its_own_mail() {
     let world = World::with(zones, limits).await;
     assert_eq!(world.check(MESSAGE, "192.0.2.1", "a@slow.test").await.spf, Finding::TempError);
     world.authenticator.silence.clone().test().await;
-    assert!(!world.authenticator.silence.lasts());
+    assert!(!world.authenticator.silence.is_down());
 }
 
 #[tokio::test]
@@ -297,9 +297,9 @@ async fn no_message_waits_while_our_dns_servers_are_down() {
     // Nothing reads from this socket, so lookups time out.
     let silent = std::net::UdpSocket::bind("127.0.0.1:0").unwrap();
     let dns = Dns::new(&[silent.local_addr().unwrap()], &Limits::default());
-    world.authenticator.silence = Silence::new(dns.clone());
+    world.authenticator.silence = DnsOutageDetector::new(dns.clone());
     world.authenticator.silence.clone().test().await;
-    assert!(world.authenticator.later(&address("a@acme.test")).is_none());
+    assert!(world.authenticator.begin_for_stored(&address("a@acme.test")).is_none());
     let text = on_the_wire(&signed(RELAXED));
     let check = world.check(&text, "192.0.2.1", "a@acme.test");
     let found = futures_util::FutureExt::now_or_never(check).unwrap();
@@ -307,7 +307,7 @@ async fn no_message_waits_while_our_dns_servers_are_down() {
     assert_eq!(results, [Finding::TempError; 3]);
     // The first reply to any lookup ends it.
     dns.configure(&[serve(HashMap::new()).await.0]);
-    dns.exchangers("bravo.test").await.unwrap();
+    dns.mx_records("bravo.test").await.unwrap();
     assert_eq!(world.check(MESSAGE, "192.0.2.1", "a@acme.test").await.spf, Finding::None);
 }
 
@@ -316,7 +316,7 @@ async fn messages_that_need_no_result_are_not_checked() {
     let world = World::new(Vec::new()).await;
     let never = recipient(Some(crate::smtp::Notify::NEVER));
     let matters = |sender: Option<&str>, recipients: &[Recipient]| {
-        world.authenticator.arrival(&sender.map(address), recipients).is_some()
+        world.authenticator.begin_on_arrival(&sender.map(address), recipients).is_some()
     };
     assert!(matters(Some("a@acme.test"), &[never.clone(), recipient(None)]));
     assert!(!matters(Some("a@acme.test"), &[never]));
@@ -360,17 +360,17 @@ async fn no_lookup_of_a_message_waits_for_the_answer_to_another() {
     let (sender, client) =
         (address("a@acme.test"), Client { ip: [192, 0, 2, 9].into(), helo: "client.test" });
     let mut evidence = authenticator.evidence(&sender);
-    evidence.see(on_the_wire(&signed(RELAXED)).as_bytes());
+    evidence.feed(on_the_wire(&signed(RELAXED)).as_bytes());
     let all_asked = async {
         let (mut missing, mut packet) = (BTreeSet::from(names), [0; 512]);
         while !missing.is_empty() {
             let length = silent.recv(&mut packet).await.unwrap();
             let query = hickory_proto::op::Message::from_vec(&packet[..length]).unwrap();
-            missing.remove(&*crate::resolver::name::text(query.queries[0].name()));
+            missing.remove(&*crate::resolver::name::to_text(query.queries[0].name()));
         }
     };
     tokio::select! {
-        _ = authenticator.prepare(&mut evidence, client, Some(&sender)) => panic!("nobody answers"),
+        _ = authenticator.resolve_client_and_prefetch(&mut evidence, client, Some(&sender)) => panic!("nobody answers"),
         asked = timeout(never / 60, all_asked) => asked.unwrap(),
     }
 }

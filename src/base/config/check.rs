@@ -5,7 +5,7 @@ use std::path::PathBuf;
 
 use ipnet::IpNet;
 
-use super::read::{Problem, Section, Source};
+use super::read::{Problem, Section, TomlReader};
 use super::{
     Certificate, Cluster, Config, Console, ConsoleAccess, Delivery, InetProtocols, Limits, Log,
     LogFormat, Node, Service, SmarthostLogin, Smtp,
@@ -21,7 +21,7 @@ const NODE_NAME_BYTES_MAX: usize = 63;
 /// Returns every unknown, missing or invalid option, ordered by line. A text that is not valid TOML
 /// yields only the syntax error.
 pub fn check(text: &str) -> Result<Config, Vec<Problem>> {
-    let source = Source::parse(text).map_err(|problem| vec![problem])?;
+    let source = TomlReader::parse(text).map_err(|problem| vec![problem])?;
     let config = read(&source);
     let problems = source.into_problems();
     match config {
@@ -30,9 +30,9 @@ pub fn check(text: &str) -> Result<Config, Vec<Problem>> {
     }
 }
 
-fn read(source: &Source<'_>) -> Option<Config> {
+fn read(source: &TomlReader<'_>) -> Option<Config> {
     let root = source.root();
-    root.only(&[
+    root.allow_only(&[
         "node",
         "smtp",
         "admin",
@@ -48,22 +48,22 @@ fn read(source: &Source<'_>) -> Option<Config> {
         "limits",
     ]);
     let limits = Limits::read(&root.section("limits"));
-    let smtp = smtp(&root.section("smtp"));
-    let (http, http_proxies) = http(&root.section("http"));
-    let console = console(&root.section("console"));
+    let smtp = read_smtp(&root.section("smtp"));
+    let (http, http_proxies) = read_http(&root.section("http"));
+    let console = read_console(&root.section("console"));
     let metrics = root.section("metrics");
-    metrics.only(&["listen"]);
-    let cluster = cluster(&root.section("cluster"));
+    metrics.allow_only(&["listen"]);
+    let cluster = read_cluster(&root.section("cluster"));
     let dns = root.section("dns");
-    dns.only(&["servers", "tsig_key_file", "command", "acme_ca_file"]);
+    dns.allow_only(&["servers", "tsig_key_file", "command", "acme_ca_file"]);
     let dns_servers = dns.texts("servers", name_server).unwrap_or_default();
-    let delivery = delivery(&root.section("delivery"));
-    let smarthost = smarthost(&root.section("smarthost"));
-    let service = service(&root.section("service"));
-    let log = log(&root.section("log"));
-    let node = node(&root.section("node"));
+    let delivery = read_delivery(&root.section("delivery"));
+    let smarthost = read_smarthost(&root.section("smarthost"));
+    let service = read_service(&root.section("service"));
+    let log = read_log(&root.section("log"));
+    let node = read_node(&root.section("node"));
     let admin = root.section("admin");
-    admin.only(&["socket"]);
+    admin.allow_only(&["socket"]);
     let admin_socket = admin.text("socket", path);
     let metrics_listen = metrics.text("listen", socket_address);
     if let Some(smtp) = &smtp {
@@ -101,7 +101,7 @@ fn read(source: &Source<'_>) -> Option<Config> {
 }
 
 /// Reports listeners whose addresses overlap on the same port.
-fn check_listeners(source: &Source<'_>, listeners: &[(&str, SocketAddr)]) {
+fn check_listeners(source: &TomlReader<'_>, listeners: &[(&str, SocketAddr)]) {
     let overlap = |one: SocketAddr, other: SocketAddr| {
         let is_any = one.ip().is_unspecified() || other.ip().is_unspecified();
         one.port() != 0
@@ -113,25 +113,25 @@ fn check_listeners(source: &Source<'_>, listeners: &[(&str, SocketAddr)]) {
         for (before, taken) in &listeners[..at] {
             if overlap(*address, *taken) {
                 let text = format!("{key} {address} is already used by {before} {taken}");
-                source.problem(0, text);
+                source.add_problem(0, text);
             }
         }
     }
 }
 
-fn node(section: &Section<'_>) -> Option<Node> {
-    section.only(&["name", "hostname", "data_dir"]);
+fn read_node(section: &Section<'_>) -> Option<Node> {
+    section.allow_only(&["name", "hostname", "data_dir"]);
     let name = section.required("name", node_name);
     let hostname = section.required("hostname", host_name);
     let data_dir = section.required("data_dir", path);
     Some(Node { name: name?, hostname: hostname?, data_dir: data_dir? })
 }
 
-fn smtp(section: &Section<'_>) -> Option<Smtp> {
-    section.only(&["listen", "exempt_networks", "proxies", "certificates"]);
+fn read_smtp(section: &Section<'_>) -> Option<Smtp> {
+    section.allow_only(&["listen", "exempt_networks", "proxies", "certificates"]);
     let mut listen = section.texts("listen", socket_address);
     if listen.as_ref().is_some_and(Vec::is_empty) {
-        section.problem("listen", "needs at least one address");
+        section.add_problem("listen", "needs at least one address");
     }
     if !section.has("listen") {
         // By default SMTP listens only on loopback, so that nothing becomes public unless it is
@@ -142,7 +142,7 @@ fn smtp(section: &Section<'_>) -> Option<Smtp> {
     let proxies = section.texts("proxies", network).unwrap_or_default();
     let mut certificates = Vec::new();
     for section in section.sections("certificates") {
-        section.only(&["cert", "key"]);
+        section.allow_only(&["cert", "key"]);
         let (cert, key) = (section.required("cert", path), section.required("key", path));
         if let (Some(cert), Some(key)) = (cert, key) {
             certificates.push(Certificate { cert, key });
@@ -151,44 +151,47 @@ fn smtp(section: &Section<'_>) -> Option<Smtp> {
     Some(Smtp { listen: listen?, exempt_networks, proxies, certificates })
 }
 
-fn cluster(section: &Section<'_>) -> Cluster {
-    section.only(&["listen", "advertise", "segmentation_offload", "skip_failed_commands"]);
+fn read_cluster(section: &Section<'_>) -> Cluster {
+    section.allow_only(&["listen", "advertise", "segmentation_offload", "skip_failed_commands"]);
     let listen = section.text("listen", socket_address);
     let advertise = section.text("advertise", node_address);
     if section.has("advertise") && !section.has("listen") {
-        section.problem("advertise", "needs cluster.listen");
+        section.add_problem("advertise", "needs cluster.listen");
     }
     let unreachable = |address: SocketAddr| address.ip().is_unspecified() || address.port() == 0;
     if !section.has("advertise") && listen.is_some_and(unreachable) {
-        section.problem("listen", "is no address that others can reach; add cluster.advertise");
+        section.add_problem("listen", "is no address that others can reach; add cluster.advertise");
     }
     let segmentation_offload = section.flag("segmentation_offload").unwrap_or(true);
     let skip_failed_commands = section.flag("skip_failed_commands").unwrap_or(false);
     Cluster { listen, advertise, segmentation_offload, skip_failed_commands }
 }
 
-fn http(section: &Section<'_>) -> (Option<SocketAddr>, Vec<IpNet>) {
-    section.only(&["listen", "proxies"]);
+fn read_http(section: &Section<'_>) -> (Option<SocketAddr>, Vec<IpNet>) {
+    section.allow_only(&["listen", "proxies"]);
     let proxies = section.texts("proxies", network).unwrap_or_default();
     (section.text("listen", socket_address), proxies)
 }
 
-fn console(section: &Section<'_>) -> Option<Console> {
-    section.only(&["listen", "https", "proxies", "identity_header"]);
+fn read_console(section: &Section<'_>) -> Option<Console> {
+    section.allow_only(&["listen", "https", "proxies", "identity_header"]);
     let listen = section.text("listen", socket_address);
     for option in ["https", "proxies", "identity_header"] {
         if section.has(option) && !section.has("listen") {
-            section.problem(option, "needs console.listen");
+            section.add_problem(option, "needs console.listen");
         }
     }
     let https = section.flag("https");
     let proxies = section.texts("proxies", network).unwrap_or_default();
     let identity_header = section.text("identity_header", header_name);
     if identity_header.is_some() && proxies.is_empty() {
-        section.problem("identity_header", "needs console.proxies, the addresses that may send it");
+        section.add_problem(
+            "identity_header",
+            "needs console.proxies, the addresses that may send it",
+        );
     }
     if identity_header.is_some() && proxies.iter().any(|network| network.prefix_len() == 0) {
-        section.problem("proxies", "would let everybody log in under any name");
+        section.add_problem("proxies", "would let everybody log in under any name");
     }
     let listen = listen?;
     // HTTPS is the default except on loopback, because tokens must not cross a network in plain
@@ -212,7 +215,8 @@ fn dns_command(section: &Section<'_>) -> Vec<String> {
     let is_program =
         |name: &String| name.starts_with('/') || !name.is_empty() && !name.contains('/');
     if !words.first().is_some_and(is_program) {
-        section.problem("command", "must begin with the absolute path or the name of a program");
+        section
+            .add_problem("command", "must begin with the absolute path or the name of a program");
     }
     words
 }
@@ -224,8 +228,8 @@ fn network(text: &str) -> Result<IpNet, String> {
         .map_err(|_| "is not a network such as 192.0.2.0/24".to_owned())
 }
 
-fn delivery(section: &Section<'_>) -> Delivery {
-    section.only(&[
+fn read_delivery(section: &Section<'_>) -> Delivery {
+    section.allow_only(&[
         "allow_loopback_routes",
         "allowed_networks",
         "inet_protocols",
@@ -236,7 +240,7 @@ fn delivery(section: &Section<'_>) -> Delivery {
     ]);
     let mx_port = section.number("mx_port").unwrap_or(25);
     if mx_port == 0 {
-        section.problem("mx_port", "must be a port, 1 to 65535");
+        section.add_problem("mx_port", "must be a port, 1 to 65535");
     }
     let inet_protocols = section.text("inet_protocols", |text| match text {
         "all" => Ok(InetProtocols::All),
@@ -255,9 +259,9 @@ fn delivery(section: &Section<'_>) -> Delivery {
     }
 }
 
-fn smarthost(section: &Section<'_>) -> Option<SmarthostLogin> {
+fn read_smarthost(section: &Section<'_>) -> Option<SmarthostLogin> {
     let options = ["server", "user", "password_file"];
-    section.only(&options);
+    section.allow_only(&options);
     if !options.iter().any(|option| section.has(option)) {
         return None;
     }
@@ -278,10 +282,10 @@ fn smarthost(section: &Section<'_>) -> Option<SmarthostLogin> {
     Some(SmarthostLogin { server: server?, user: user?, password_file: password_file? })
 }
 
-fn service(section: &Section<'_>) -> Service {
-    section.only(&["webhook_url_file", "webhook_ca_file"]);
+fn read_service(section: &Section<'_>) -> Service {
+    section.allow_only(&["webhook_url_file", "webhook_ca_file"]);
     if section.has("webhook_ca_file") && !section.has("webhook_url_file") {
-        section.problem("webhook_ca_file", "needs service.webhook_url_file");
+        section.add_problem("webhook_ca_file", "needs service.webhook_url_file");
     }
     Service {
         webhook_url_file: section.text("webhook_url_file", path),
@@ -289,8 +293,8 @@ fn service(section: &Section<'_>) -> Service {
     }
 }
 
-fn log(section: &Section<'_>) -> Log {
-    section.only(&["format", "deliveries"]);
+fn read_log(section: &Section<'_>) -> Log {
+    section.allow_only(&["format", "deliveries"]);
     let format = section.text("format", |text| match text {
         "text" => Ok(LogFormat::Text),
         "json" => Ok(LogFormat::Json),

@@ -34,7 +34,7 @@ macro_rules! limits {
         impl Limits {
             /// Reads the `[limits]` section. Missing and invalid limits get their defaults.
             pub(super) fn read(section: &Section<'_>) -> Self {
-                section.only(&[$(stringify!($name),)*]);
+                section.allow_only(&[$(stringify!($name),)*]);
                 Self { $($name: read(section, stringify!($name), $default, $allowed),)* }
             }
         }
@@ -462,6 +462,6 @@ fn read<T: Value>(
         (_, Bound::Included(max)) if value > *max => format!("must be at most {max:?}"),
         _ => return value,
     };
-    section.problem(name, &bound);
+    section.add_problem(name, &bound);
     default
 }

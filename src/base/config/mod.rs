@@ -15,7 +15,7 @@ use ipnet::IpNet;
 
 pub use check::check;
 pub use limits::Limits;
-pub use read::{Problem, hint};
+pub use read::{Problem, suggest_option};
 
 /// The validated contents of a host's configuration file.
 #[derive(Debug, Clone, PartialEq, Eq)]

@@ -27,13 +27,13 @@ impl fmt::Display for Problem {
 }
 
 /// A parsed TOML file, with the problems that have been found while reading its values.
-pub(super) struct Source<'t> {
+pub(super) struct TomlReader<'t> {
     text: &'t str,
     document: Document<&'t str>,
     problems: RefCell<Vec<Problem>>,
 }
 
-impl<'t> Source<'t> {
+impl<'t> TomlReader<'t> {
     /// Parses `text` as TOML. Only the first syntax error is reported.
     pub(super) fn parse(text: &'t str) -> Result<Self, Problem> {
         match Document::parse(text) {
@@ -50,7 +50,7 @@ impl<'t> Source<'t> {
         Section { source: self, table: Some(self.document.as_table()), path: String::new() }
     }
 
-    pub(super) fn problem(&self, line: usize, text: impl Into<String>) {
+    pub(super) fn add_problem(&self, line: usize, text: impl Into<String>) {
         self.problems.borrow_mut().push(Problem { line, text: text.into() });
     }
 
@@ -63,7 +63,7 @@ impl<'t> Source<'t> {
 }
 
 /// Returns a hint for the unknown option `name`: the most similar of `options`, or a list of all.
-pub fn hint(name: &str, options: &[&str]) -> String {
+pub fn suggest_option(name: &str, options: &[&str]) -> String {
     let nearest = options
         .iter()
         .map(|option| (strsim::damerau_levenshtein(option, name), option))
@@ -78,14 +78,14 @@ pub fn hint(name: &str, options: &[&str]) -> String {
 /// A table of the TOML file. A missing table behaves like an empty one.
 #[derive(Clone)]
 pub(super) struct Section<'s> {
-    source: &'s Source<'s>,
+    source: &'s TomlReader<'s>,
     table: Option<&'s dyn TableLike>,
     path: String,
 }
 
 impl<'s> Section<'s> {
     /// Reports every key that is not in `options`, and suggests the most similar option.
-    pub(super) fn only(&self, options: &[&str]) {
+    pub(super) fn allow_only(&self, options: &[&str]) {
         let Some(table) = self.table else { return };
         for (key, item) in table.iter() {
             if options.contains(&key) {
@@ -97,10 +97,10 @@ impl<'s> Section<'s> {
                 "message_bytes_max" | "message_size_max" | "message_size_limit" => {
                     "use `mxfleet settings set smtp.message_size_max`".to_owned()
                 }
-                _ => hint(key, options),
+                _ => suggest_option(key, options),
             };
             let text = format!("there is no option {}; {hint}", join(&self.path, key));
-            self.source.problem(self.line(key, item), text);
+            self.source.add_problem(self.line(key, item), text);
         }
     }
 
@@ -110,7 +110,8 @@ impl<'s> Section<'s> {
         let item = self.table.and_then(|table| table.get(key));
         let table = item.and_then(Item::as_table_like);
         if let (Some(item), None) = (item, table) {
-            self.source.problem(self.line(key, item), format!("{path} must be a section [{path}]"));
+            self.source
+                .add_problem(self.line(key, item), format!("{path} must be a section [{path}]"));
         }
         Section { source: self.source, table, path }
     }
@@ -127,7 +128,7 @@ impl<'s> Section<'s> {
             };
             return tables.iter().map(section).collect();
         }
-        self.source.problem(self.line(key, item), format!("{path} must be written [[{path}]]"));
+        self.source.add_problem(self.line(key, item), format!("{path} must be written [[{path}]]"));
         Vec::new()
     }
 
@@ -143,10 +144,10 @@ impl<'s> Section<'s> {
     ) -> Option<T> {
         let (_, item) = self.find(option)?;
         let Some(text) = item.as_str() else {
-            self.problem(option, "must be a string in quotes");
+            self.add_problem(option, "must be a string in quotes");
             return None;
         };
-        parse(text).map_err(|why| self.problem(option, &format!("= {text:?}: {why}"))).ok()
+        parse(text).map_err(|why| self.add_problem(option, &format!("= {text:?}: {why}"))).ok()
     }
 
     /// Reads a string option like [`Section::text`], but reports a problem if the option is
@@ -157,7 +158,7 @@ impl<'s> Section<'s> {
         parse: impl Fn(&str) -> Result<T, String>,
     ) -> Option<T> {
         if !self.has(option) {
-            self.problem(option, "is missing");
+            self.add_problem(option, "is missing");
         }
         self.text(option, parse)
     }
@@ -174,10 +175,10 @@ impl<'s> Section<'s> {
             array.iter().map(toml_edit::Value::as_str).collect::<Option<Vec<_>>>()
         });
         let Some(texts) = texts else {
-            self.problem(option, "must be a list of strings, for example [\"a\", \"b\"]");
+            self.add_problem(option, "must be a list of strings, for example [\"a\", \"b\"]");
             return None;
         };
-        let report = |text, why| self.problem(option, &format!("{text:?}: {why}"));
+        let report = |text, why| self.add_problem(option, &format!("{text:?}: {why}"));
         let parse = |text| parse(text).map_err(|why| report(text, why)).ok();
         Some(texts.into_iter().filter_map(parse).collect())
     }
@@ -185,7 +186,7 @@ impl<'s> Section<'s> {
     pub(super) fn flag(&self, option: &str) -> Option<bool> {
         let (_, item) = self.find(option)?;
         if item.as_bool().is_none() {
-            self.problem(option, "must be true or false");
+            self.add_problem(option, "must be true or false");
         }
         item.as_bool()
     }
@@ -193,7 +194,7 @@ impl<'s> Section<'s> {
     pub(super) fn number<T: TryFrom<u64>>(&self, option: &str) -> Option<T> {
         let (_, item) = self.find(option)?;
         if item.as_integer().is_none() {
-            self.problem(option, "must be a whole number without quotes");
+            self.add_problem(option, "must be a whole number without quotes");
         }
         self.in_range(option, u64::try_from(item.as_integer()?).ok())
     }
@@ -222,15 +223,15 @@ impl<'s> Section<'s> {
     fn in_range<T: TryFrom<u64>>(&self, option: &str, number: Option<u64>) -> Option<T> {
         let number = number.and_then(|number| T::try_from(number).ok());
         if number.is_none() {
-            self.problem(option, "is out of range");
+            self.add_problem(option, "is out of range");
         }
         number
     }
 
     /// Reports a problem with the value of an option.
-    pub(super) fn problem(&self, option: &str, text: &str) {
+    pub(super) fn add_problem(&self, option: &str, text: &str) {
         let line = self.find(option).map_or(0, |(key, item)| self.line(key, item));
-        self.source.problem(line, format!("{} {text}", join(&self.path, option)));
+        self.source.add_problem(line, format!("{} {text}", join(&self.path, option)));
     }
 
     /// Returns the key and value of an option, if this section sets it.

@@ -6,7 +6,7 @@ use std::fmt;
 use toml_edit::{Document, Item, Value};
 
 /// Options that a reload applies; all others require a restart.
-const RELOADED: &[&str] =
+const RELOADABLE_OPTIONS: &[&str] =
     &["smtp.certificates", "dns.servers", "dns.command", "limits.dns_command_timeout"];
 
 /// An option whose value differs between two configuration files.
@@ -22,8 +22,8 @@ pub struct Change {
 
 impl Change {
     /// Returns whether a reload applies the change, so that no restart is needed.
-    pub fn is_reloaded(&self) -> bool {
-        RELOADED.iter().any(|section| self.key.starts_with(section))
+    pub fn is_reloadable(&self) -> bool {
+        RELOADABLE_OPTIONS.iter().any(|section| self.key.starts_with(section))
     }
 }
 
@@ -62,7 +62,7 @@ fn collect(text: &str, path: &str, item: &Item, found: &mut BTreeMap<String, Str
     let inside = |key: &str| if path.is_empty() { key.into() } else { format!("{path}.{key}") };
     match item {
         Item::None => {}
-        Item::Value(value) => drop(found.insert(path.to_owned(), written(text, value))),
+        Item::Value(value) => drop(found.insert(path.to_owned(), source_text(text, value))),
         Item::Table(table) => {
             for (key, item) in table {
                 collect(text, &inside(key), item, found);
@@ -79,7 +79,7 @@ fn collect(text: &str, path: &str, item: &Item, found: &mut BTreeMap<String, Str
 }
 
 /// Returns a value as it is written in the file, joined into one line.
-fn written(text: &str, value: &Value) -> String {
+fn source_text(text: &str, value: &Value) -> String {
     let written = value.span().and_then(|span| text.get(span)).unwrap_or_default();
     written.split_whitespace().collect::<Vec<_>>().join(" ")
 }
@@ -108,7 +108,7 @@ recipients_max = 200
         assert_eq!(changes(OLD, &same), []);
         let new = OLD.replace("a.pem", "b.pem").replace("recipients_max = 200", "hops_max = 9");
         let shown: Vec<_> =
-            changes(OLD, &new).iter().map(|c| (c.to_string(), c.is_reloaded())).collect();
+            changes(OLD, &new).iter().map(|c| (c.to_string(), c.is_reloadable())).collect();
         assert_eq!(
             shown,
             [

@@ -6,7 +6,7 @@ use std::time::Duration;
 use hickory_proto::op::ResponseCode;
 use hickory_proto::rr::RecordType;
 
-use super::wire::{Data, Response};
+use super::wire::{RecordData, Response};
 
 /// The longest time that an answer is cached, so that the repair of a zone takes effect within this
 /// time.
@@ -21,14 +21,14 @@ const NEGATIVE_TTL_MIN: Duration = Duration::from_secs(5);
 /// yields no records.
 const ALIASES_MAX: usize = 16;
 /// The estimated allocator overhead for each string.
-const ALLOCATION_BYTES: usize = 32;
+const ALLOCATION_OVERHEAD_BYTES: usize = 32;
 
 /// The DNS records of one name and type.
 #[derive(Debug, Default, PartialEq, Eq)]
 pub(super) struct Answer {
     /// The targets of the CNAME records that were followed to reach the records.
     pub(super) aliases: Vec<String>,
-    pub(super) records: Vec<Data>,
+    pub(super) records: Vec<RecordData>,
     /// Whether the name does not exist at all (NXDOMAIN).
     pub(super) is_missing: bool,
 }
@@ -51,7 +51,7 @@ impl Answer {
                 return None;
             }
             let target = response.answers.iter().find_map(|record| match &record.data {
-                Data::Alias(target) if record.owner == name => Some(target),
+                RecordData::Alias(target) if record.owner == name => Some(target),
                 _ => None,
             });
             let Some(target) = target else { break };
@@ -65,25 +65,27 @@ impl Answer {
     }
 
     pub(super) fn addresses(&self) -> Vec<IpAddr> {
-        self.select(|data| if let Data::Address(ip) = data { Some(*ip) } else { None })
+        self.select(|data| if let RecordData::Address(ip) = data { Some(*ip) } else { None })
     }
 
     /// Returns the values that `wanted` extracts from the records.
-    pub(super) fn select<T>(&self, wanted: impl Fn(&Data) -> Option<T>) -> Vec<T> {
+    pub(super) fn select<T>(&self, wanted: impl Fn(&RecordData) -> Option<T>) -> Vec<T> {
         self.records.iter().filter_map(wanted).collect()
     }
 
     /// Estimates the heap memory that this answer uses.
-    pub(super) fn bytes(&self) -> usize {
+    pub(super) fn heap_bytes(&self) -> usize {
         let texts = self.records.iter().filter_map(|data| match data {
-            Data::Alias(text) | Data::Exchanger(_, text) | Data::Name(text) | Data::Text(text) => {
-                Some(text)
-            }
-            Data::Address(_) | Data::Authority(_) | Data::Other => None,
+            RecordData::Alias(text)
+            | RecordData::Exchanger(_, text)
+            | RecordData::Name(text)
+            | RecordData::Text(text) => Some(text),
+            RecordData::Address(_) | RecordData::Authority(_) | RecordData::Other => None,
         });
-        let texts = texts.chain(&self.aliases).map(|text| text.capacity() + ALLOCATION_BYTES);
+        let texts =
+            texts.chain(&self.aliases).map(|text| text.capacity() + ALLOCATION_OVERHEAD_BYTES);
         texts.sum::<usize>()
-            + self.records.capacity() * size_of::<Data>()
+            + self.records.capacity() * size_of::<RecordData>()
             + self.aliases.capacity() * size_of::<String>()
     }
 }
@@ -101,7 +103,7 @@ pub(super) fn ttl(response: &Response) -> Duration {
 /// Returns the TTL of a negative answer, in seconds, from its SOA record (RFC 2308 section 5).
 fn negative_ttl(response: &Response) -> Option<u32> {
     response.authorities.iter().find_map(|record| match record.data {
-        Data::Authority(minimum) => Some(record.ttl.min(minimum)),
+        RecordData::Authority(minimum) => Some(record.ttl.min(minimum)),
         _ => None,
     })
 }

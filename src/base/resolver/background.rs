@@ -10,22 +10,22 @@ use tokio::sync::Semaphore;
 
 /// Runs `work`. If this future is dropped early, a background task finishes the work, provided that
 /// a permit is free.
-pub(super) async fn finish<T: 'static>(
+pub(super) async fn run_to_completion<T: 'static>(
     work: BoxFuture<'static, T>,
     permits: Option<&Arc<Semaphore>>,
 ) -> T {
-    let mut unfinished = Unfinished { work, permits };
+    let mut unfinished = SpawnOnDrop { work, permits };
     let result = (&mut unfinished.work).await;
     unfinished.permits = None;
     result
 }
 
-struct Unfinished<'a, T: 'static> {
+struct SpawnOnDrop<'a, T: 'static> {
     work: BoxFuture<'static, T>,
     permits: Option<&'a Arc<Semaphore>>,
 }
 
-impl<T> Drop for Unfinished<'_, T> {
+impl<T> Drop for SpawnOnDrop<'_, T> {
     fn drop(&mut self) {
         if let Some(permits) = self.permits.filter(|_| !std::thread::panicking())
             && let Ok(permit) = Arc::clone(permits).try_acquire_owned()
@@ -48,7 +48,7 @@ mod tests {
         let permits = Arc::new(Semaphore::new(1));
         let [first, second] = [(); 2].map(|()| {
             let (sender, receiver) = oneshot::channel::<()>();
-            assert_eq!(finish(receiver.boxed(), Some(&permits)).now_or_never(), None);
+            assert_eq!(run_to_completion(receiver.boxed(), Some(&permits)).now_or_never(), None);
             sender
         });
         assert!(second.is_closed());

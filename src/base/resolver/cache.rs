@@ -15,17 +15,17 @@ use super::answer::Answer;
 const ENTRY_BYTES: usize = 1024;
 
 pub(super) type Key = (Name, RecordType);
-pub(super) type Outcome = Result<Arc<Answer>, LookupError>;
+pub(super) type LookupResult = Result<Arc<Answer>, LookupError>;
 type ServerList = Arc<Vec<SocketAddr>>;
 
 /// A lookup result from the cache, and whether its TTL has passed.
 pub(super) enum Cached {
-    Valid(Outcome),
-    Expired(Outcome),
+    Valid(LookupResult),
+    Expired(LookupResult),
 }
 
 #[derive(Debug)]
-pub(super) struct Cache(quick_cache::sync::Cache<Key, CachedLookup, Bytes>);
+pub(super) struct Cache(quick_cache::sync::Cache<Key, CachedLookup, ByteWeighter>);
 
 #[derive(Debug, Clone)]
 struct CachedLookup {
@@ -33,14 +33,14 @@ struct CachedLookup {
     /// answers.
     servers: ServerList,
     until: Instant,
-    outcome: Outcome,
+    outcome: LookupResult,
     bytes: usize,
 }
 
 #[derive(Debug, Clone)]
-struct Bytes;
+struct ByteWeighter;
 
-impl Weighter<Key, CachedLookup> for Bytes {
+impl Weighter<Key, CachedLookup> for ByteWeighter {
     fn weight(&self, _: &Key, entry: &CachedLookup) -> u64 {
         entry.bytes as u64
     }
@@ -49,7 +49,7 @@ impl Weighter<Key, CachedLookup> for Bytes {
 impl Cache {
     pub(super) fn new(bytes_max: usize) -> Self {
         let entries = (bytes_max / ENTRY_BYTES).max(1);
-        Self(quick_cache::sync::Cache::with_weighter(entries, bytes_max as u64, Bytes))
+        Self(quick_cache::sync::Cache::with_weighter(entries, bytes_max as u64, ByteWeighter))
     }
 
     pub(super) fn get(&self, servers: &ServerList, key: &Key) -> Option<Cached> {
@@ -58,9 +58,15 @@ impl Cache {
         Some(if Instant::now() < until { Cached::Valid(outcome) } else { Cached::Expired(outcome) })
     }
 
-    pub(super) fn insert(&self, servers: ServerList, key: Key, outcome: Outcome, ttl: Duration) {
+    pub(super) fn insert(
+        &self,
+        servers: ServerList,
+        key: Key,
+        outcome: LookupResult,
+        ttl: Duration,
+    ) {
         let bytes = match &outcome {
-            Ok(answer) => ENTRY_BYTES + answer.bytes(),
+            Ok(answer) => ENTRY_BYTES + answer.heap_bytes(),
             Err(error) => ENTRY_BYTES + error.name.len() + error.why.len(),
         };
         self.0.insert(key, CachedLookup { servers, until: Instant::now() + ttl, outcome, bytes });

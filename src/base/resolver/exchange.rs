@@ -11,7 +11,7 @@ use tokio::net::{TcpStream, UdpSocket};
 use tokio::time::timeout;
 
 use super::name;
-use super::wire::{self, Flaw, Response};
+use super::wire::{self, Response, ResponseParseError};
 
 /// The time limit for repeating a truncated query over TCP, which some networks block. After a
 /// timeout, a larger answer is requested over UDP.
@@ -23,7 +23,7 @@ const TRUNCATED: u8 = 0b10;
 
 /// Why a query to one name server produced no usable answer.
 #[derive(Debug, thiserror::Error)]
-pub(super) enum Fault {
+pub(super) enum ExchangeError {
     /// The name server cannot be reached, or does not reply.
     #[error("{0}")]
     Unreachable(#[from] io::Error),
@@ -31,58 +31,66 @@ pub(super) enum Fault {
     #[error("{0}")]
     Unusable(String),
     /// The answer is too large, as it would be from any other name server.
-    #[error("{}", Flaw::TooLarge)]
+    #[error("{}", ResponseParseError::TooLarge)]
     TooLarge,
 }
 
-impl From<Flaw> for Fault {
-    fn from(flaw: Flaw) -> Self {
+impl From<ResponseParseError> for ExchangeError {
+    fn from(flaw: ResponseParseError) -> Self {
         match flaw {
-            Flaw::Invalid => Self::Unusable(flaw.to_string()),
-            Flaw::TooLarge => Self::TooLarge,
+            ResponseParseError::Invalid => Self::Unusable(flaw.to_string()),
+            ResponseParseError::TooLarge => Self::TooLarge,
         }
     }
 }
 
 /// Queries a name server over TCP, for when it does not answer over UDP. The caller must set the
 /// timeout.
-pub(super) async fn ask_over_tcp(server: SocketAddr, query: Query) -> Result<Response, Fault> {
-    usable(over_tcp(server, &query).await?)
+pub(super) async fn ask_over_tcp(
+    server: SocketAddr,
+    query: Query,
+) -> Result<Response, ExchangeError> {
+    check_response(over_tcp(server, &query).await?)
 }
 
 /// Queries a name server over UDP, and over TCP if the answer is truncated. The caller must set the
 /// timeout.
-pub(super) async fn ask(server: SocketAddr, query: Query) -> Result<Response, Fault> {
+pub(super) async fn ask(server: SocketAddr, query: Query) -> Result<Response, ExchangeError> {
     if let Some(answer) = over_udp(server, &query, None).await? {
-        return usable(answer);
+        return check_response(answer);
     }
     let late = |_| Err(io::Error::from(io::ErrorKind::TimedOut).into());
     match timeout(TCP_TIMEOUT, over_tcp(server, &query)).await.unwrap_or_else(late) {
-        Ok(answer) => usable(answer),
-        Err(Fault::TooLarge) => Err(Fault::TooLarge),
+        Ok(answer) => check_response(answer),
+        Err(ExchangeError::TooLarge) => Err(ExchangeError::TooLarge),
         Err(fault) => {
             let answer = over_udp(server, &query, Some(UDP_BYTES_MAX)).await?;
-            answer.map_or(Err(fault), usable)
+            answer.map_or(Err(fault), check_response)
         }
     }
 }
 
 /// Returns the response if it is final, or an error if the next name server must be tried. The
 /// rules are those of glibc.
-fn usable(answer: Response) -> Result<Response, Fault> {
+fn check_response(answer: Response) -> Result<Response, ExchangeError> {
     match answer.code {
         // This response is a referral from a server that does not resolve names for us.
         ResponseCode::NoError if answer.answers.is_empty() && !answer.is_competent => {
-            Err(Fault::Unusable("it does not answer recursive queries".to_owned()))
+            Err(ExchangeError::Unusable("it does not answer recursive queries".to_owned()))
         }
         ResponseCode::NoError | ResponseCode::NXDomain => Ok(answer),
-        ResponseCode::ServFail => Err(Fault::Unusable("server failure (SERVFAIL)".to_owned())),
-        ResponseCode::Refused => Err(Fault::Unusable("query refused (REFUSED)".to_owned())),
-        other => Err(Fault::Unusable(other.to_string())),
+        ResponseCode::ServFail => {
+            Err(ExchangeError::Unusable("server failure (SERVFAIL)".to_owned()))
+        }
+        ResponseCode::Refused => Err(ExchangeError::Unusable("query refused (REFUSED)".to_owned())),
+        other => Err(ExchangeError::Unusable(other.to_string())),
     }
 }
 
-fn message(query: &Query, udp_bytes_max: Option<u16>) -> Result<(Message, Vec<u8>), Fault> {
+fn encode_query(
+    query: &Query,
+    udp_bytes_max: Option<u16>,
+) -> Result<(Message, Vec<u8>), ExchangeError> {
     let mut message = Message::query();
     message.metadata.recursion_desired = true;
     message.add_query(query.clone());
@@ -91,7 +99,7 @@ fn message(query: &Query, udp_bytes_max: Option<u16>) -> Result<(Message, Vec<u8
         edns.set_max_payload(bytes);
         message.set_edns(edns);
     }
-    let bytes = message.to_vec().map_err(|error| Fault::Unusable(error.to_string()))?;
+    let bytes = message.to_vec().map_err(|error| ExchangeError::Unusable(error.to_string()))?;
     Ok((message, bytes))
 }
 
@@ -100,8 +108,8 @@ async fn over_udp(
     server: SocketAddr,
     query: &Query,
     udp_bytes_max: Option<u16>,
-) -> Result<Option<Response>, Fault> {
-    let (asked, bytes) = message(query, udp_bytes_max)?;
+) -> Result<Option<Response>, ExchangeError> {
+    let (asked, bytes) = encode_query(query, udp_bytes_max)?;
     let any = if server.is_ipv4() { "0.0.0.0:0" } else { "[::]:0" };
     // A new port for each question makes forged answers unlikely.
     let socket = UdpSocket::bind(any).await?;
@@ -123,23 +131,23 @@ async fn over_udp(
     }
 }
 
-async fn over_tcp(server: SocketAddr, query: &Query) -> Result<Response, Fault> {
-    let (_, bytes) = message(query, None)?;
+async fn over_tcp(server: SocketAddr, query: &Query) -> Result<Response, ExchangeError> {
+    let (_, bytes) = encode_query(query, None)?;
     let mut stream = TcpStream::connect(server).await?;
     let length = u16::try_from(bytes.len()).unwrap_or(u16::MAX);
     stream.write_all(&[&length.to_be_bytes(), &bytes[..]].concat()).await?;
     let length = usize::from(stream.read_u16().await?);
     if length > wire::BYTES_MAX {
-        return Err(Fault::TooLarge);
+        return Err(ExchangeError::TooLarge);
     }
     let mut answer = vec![0; length];
     stream.read_exact(&mut answer).await?;
     parse(&answer, query)
 }
 
-fn parse(bytes: &[u8], query: &Query) -> Result<Response, Fault> {
+fn parse(bytes: &[u8], query: &Query) -> Result<Response, ExchangeError> {
     let answer = wire::parse(bytes)?;
-    let asked = (name::text(query.name()), query.query_type());
+    let asked = (name::to_text(query.name()), query.query_type());
     let is_ours = answer.question.as_ref().is_none_or(|question| *question == asked);
-    if is_ours { Ok(answer) } else { Err(Flaw::Invalid.into()) }
+    if is_ours { Ok(answer) } else { Err(ResponseParseError::Invalid.into()) }
 }

@@ -10,5 +10,5 @@ pub fn cached_bytes(response: &[u8]) -> Option<usize> {
     let (name, kind) = response.question.clone()?;
     let mut answer = Answer::default();
     answer.add(response, name, kind);
-    Some(answer.bytes())
+    Some(answer.heap_bytes())
 }

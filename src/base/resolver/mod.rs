@@ -29,25 +29,25 @@ use crate::config::Limits;
 use crate::telemetry::metrics::METRICS;
 
 use answer::{Answer, ttl};
-use cache::{Cache, Cached, Key, Outcome};
-use servers::{Failure, Servers};
+use cache::{Cache, Cached, Key, LookupResult};
+use servers::{NameServers, QueryFailure};
 use system::Hosts;
-use watched::Watched;
-use wire::Data;
+use watched::WatchedFile;
+use wire::RecordData;
 
 /// The maximum number of queries for one lookup, if the name server does not follow CNAME records
 /// itself.
 const QUERIES_MAX: usize = 8;
 /// The maximum number of an address's PTR names that are checked with a forward lookup.
-const CONFIRMED_MAX: usize = 5;
+const PTR_NAMES_MAX: usize = 5;
 /// How long to wait for IPv6 addresses after IPv4 addresses were found. Some name servers never
 /// answer questions for them.
 const AAAA_TIMEOUT: Duration = Duration::from_millis(300);
 /// How long a failed lookup is cached. RFC 9520 section 3.2 requires at least one second.
-const FAILED_FOR: Duration = Duration::from_secs(1);
+const FAILURE_TTL: Duration = Duration::from_secs(1);
 /// How long a failure is cached if the name itself is slow to resolve. Mail to a healthy server
 /// must not wait each time for the name of a backup server.
-const FAILED_SLOWLY_FOR: Duration = Duration::from_secs(60);
+const SLOW_FAILURE_TTL: Duration = Duration::from_secs(60);
 /// How long to wait for a slow name after its cached failure has expired. The lookup continues in
 /// the background.
 const RETRY_TIMEOUT: Duration = Duration::from_millis(300);
@@ -55,7 +55,7 @@ const RETRY_TIMEOUT: Duration = Duration::from_millis(300);
 const ROOT_TIMEOUT: Duration = Duration::from_secs(1);
 /// How long name servers are not asked again after they did not answer for the IPv6 addresses of a
 /// host, or for the name of an address.
-const ASSUMED_FOR: Duration = Duration::from_secs(60);
+const UNANSWERED_TTL: Duration = Duration::from_secs(60);
 
 /// Returns the name servers in `/etc/resolv.conf`, or the local host if the file names none.
 pub fn system_name_servers() -> Vec<SocketAddr> {
@@ -79,8 +79,8 @@ pub struct LookupError {
 /// A DNS stub resolver. Clones share the cache and the list of name servers.
 #[derive(Debug, Clone)]
 pub struct Dns {
-    servers: Arc<Servers>,
-    hosts: Arc<Watched<Hosts>>,
+    servers: Arc<NameServers>,
+    hosts: Arc<WatchedFile<Hosts>>,
     cache: Option<Arc<Cache>>,
     /// Whether a cache miss queries the name servers. If not, the lookup fails at once.
     asks: bool,
@@ -100,8 +100,8 @@ impl Dns {
             }
         }
         Self {
-            servers: Arc::new(Servers::new(name_servers)),
-            hosts: Arc::new(Watched::new("/etc/hosts", system::hosts)),
+            servers: Arc::new(NameServers::new(name_servers)),
+            hosts: Arc::new(WatchedFile::new("/etc/hosts", system::parse_hosts)),
             cache: Some(Arc::new(Cache::new(limits.dns_cache_bytes_max))),
             asks: true,
             background: Arc::new(Semaphore::new(limits.dns_background_lookups_max)),
@@ -115,13 +115,13 @@ impl Dns {
     }
 
     /// Returns a resolver without a cache that queries only `name_server`.
-    pub fn only(&self, name_server: SocketAddr) -> Self {
-        Self { servers: Arc::new(Servers::new(&[name_server])), ..self.uncached() }
+    pub fn with_server(&self, name_server: SocketAddr) -> Self {
+        Self { servers: Arc::new(NameServers::new(&[name_server])), ..self.uncached() }
     }
 
     /// Returns a copy of this resolver that answers only from its cache. Other lookups fail at
     /// once.
-    pub fn offline(&self) -> Self {
+    pub fn cache_only(&self) -> Self {
         Self { asks: false, ..self.clone() }
     }
 
@@ -132,20 +132,20 @@ impl Dns {
 
     /// Returns whether any name server replies, even with an error, to a root NS query, which all
     /// can answer at once.
-    pub async fn responds(&self) -> bool {
+    pub async fn is_responsive(&self) -> bool {
         let root = Query::query(Name::root(), RecordType::NS);
         let answer = self.servers.ask(&root, ROOT_TIMEOUT).await;
         answer.map_or_else(|why| !why.is_silence(), |_| true)
     }
 
     /// Returns a counter that increases whenever a name server replies.
-    pub fn replies(&self) -> u64 {
+    pub fn reply_count(&self) -> u64 {
         self.servers.replies()
     }
 
     /// Waits up to `wait_max` for `lookup`. After a timeout, the lookup continues in the background
     /// to fill the cache, unless `dns_background_lookups_max` is reached.
-    pub async fn within<T: Send + 'static>(
+    pub async fn wait_at_most<T: Send + 'static>(
         &self,
         wait_max: Duration,
         lookup: impl Future<Output = T> + Send + 'static,
@@ -176,9 +176,9 @@ impl Dns {
     /// # Errors
     ///
     /// Fails if no name server gives a usable answer in time, as with SERVFAIL.
-    pub async fn exchangers(&self, domain: &str) -> Result<Vec<(u16, String)>, LookupError> {
+    pub async fn mx_records(&self, domain: &str) -> Result<Vec<(u16, String)>, LookupError> {
         Ok(self.records(domain, RecordType::MX).await?.select(|data| match data {
-            Data::Exchanger(preference, host) => Some((*preference, host.clone())),
+            RecordData::Exchanger(preference, host) => Some((*preference, host.clone())),
             _ => None,
         }))
     }
@@ -188,13 +188,13 @@ impl Dns {
     /// # Errors
     ///
     /// Fails if no name server gives a usable answer in time, or the answer is too large.
-    pub async fn texts(&self, name: &str) -> Result<Vec<String>, LookupError> {
+    pub async fn txt_records(&self, name: &str) -> Result<Vec<String>, LookupError> {
         Ok(self.records(name, RecordType::TXT).await?.select(text))
     }
 
     /// Looks up TXT records without the cache, and returns them with their TTL. Returns `None` if
     /// the lookup fails.
-    pub async fn fresh_texts(&self, name: &str) -> Option<(Vec<String>, Duration)> {
+    pub async fn uncached_txt_records(&self, name: &str) -> Option<(Vec<String>, Duration)> {
         let (answer, ttl) = self.ask((name::parse(name).ok()?, RecordType::TXT)).await.ok()?;
         Some((answer.select(text), ttl))
     }
@@ -204,10 +204,10 @@ impl Dns {
     /// # Errors
     ///
     /// Fails if no name server gives a usable answer in time. A missing record is not an error.
-    pub async fn names_of(&self, ip: IpAddr) -> Result<Vec<String>, LookupError> {
-        let answer = self.records(&name::text(&Name::from(ip)), RecordType::PTR).await?;
+    pub async fn ptr_records(&self, ip: IpAddr) -> Result<Vec<String>, LookupError> {
+        let answer = self.records(&name::to_text(&Name::from(ip)), RecordType::PTR).await?;
         Ok(answer.select(|data| match data {
-            Data::Name(name) => Some(name.clone()),
+            RecordData::Name(name) => Some(name.clone()),
             _ => None,
         }))
     }
@@ -231,14 +231,14 @@ impl Dns {
         // The failure is cached, so that the next message of this client does not wait for it
         // again.
         let keep =
-            |error: &LookupError| cache.insert(servers, key, Err(error.clone()), ASSUMED_FOR);
+            |error: &LookupError| cache.insert(servers, key, Err(error.clone()), UNANSWERED_TTL);
         self.confirm_name(ip).await.inspect_err(keep)
     }
 
     async fn confirm_name(&self, ip: IpAddr) -> Result<Option<String>, LookupError> {
         let mut failure = None;
-        let mut names = self.names_of(ip).await?;
-        names.truncate(CONFIRMED_MAX);
+        let mut names = self.ptr_records(ip).await?;
+        names.truncate(PTR_NAMES_MAX);
         for name in names {
             match self.addresses_of_family(&name, ip.is_ipv4()).await {
                 Ok(found) if found.contains(&ip) => return Ok(Some(name)),
@@ -273,7 +273,7 @@ impl Dns {
         if let Ok(ip) = host.parse() {
             return Ok(vec![ip]);
         }
-        Ok(self.leads_to(host).await?.1)
+        Ok(self.aliases_and_addresses(host).await?.1)
     }
 
     /// Returns the addresses of `host` from `/etc/hosts`, or else from DNS, as other programs on
@@ -282,15 +282,15 @@ impl Dns {
     /// # Errors
     ///
     /// Fails if `host` is not in `/etc/hosts`, and a DNS failure leaves it without any address.
-    pub async fn configured_addresses(&self, host: &str) -> Result<Vec<IpAddr>, LookupError> {
-        match self.written_addresses(host) {
+    pub async fn addresses_with_hosts_file(&self, host: &str) -> Result<Vec<IpAddr>, LookupError> {
+        match self.static_addresses(host) {
             Some(addresses) => Ok(addresses),
             None => self.addresses(host).await,
         }
     }
 
     /// Resolves `host` without DNS, if it is an IP address or is listed in `/etc/hosts`.
-    pub fn written_addresses(&self, host: &str) -> Option<Vec<IpAddr>> {
+    pub fn static_addresses(&self, host: &str) -> Option<Vec<IpAddr>> {
         let listed = || self.hosts.get().get(host.trim_end_matches('.')).cloned();
         host.parse().map(|ip| vec![ip]).ok().or_else(listed)
     }
@@ -300,7 +300,10 @@ impl Dns {
     /// # Errors
     ///
     /// Fails if no address was found, and the A or the AAAA lookup has failed.
-    pub async fn leads_to(&self, host: &str) -> Result<(Vec<String>, Vec<IpAddr>), LookupError> {
+    pub async fn aliases_and_addresses(
+        &self,
+        host: &str,
+    ) -> Result<(Vec<String>, Vec<IpAddr>), LookupError> {
         let (v6, v4) = (self.records(host, RecordType::AAAA), self.records(host, RecordType::A));
         tokio::pin!(v6, v4);
         let (v6, v4) = tokio::select! {
@@ -308,7 +311,7 @@ impl Dns {
             v4 = &mut v4 => {
                 let is_enough = v4.as_ref().is_ok_and(|found| !found.addresses().is_empty());
                 let wait_max = if is_enough { AAAA_TIMEOUT } else { self.timeout };
-                let late = |_| Ok(self.assume_none(host, RecordType::AAAA));
+                let late = |_| Ok(self.cache_empty_answer(host, RecordType::AAAA));
                 (tokio::time::timeout(wait_max, v6).await.unwrap_or_else(late), v4)
             }
         };
@@ -325,16 +328,16 @@ impl Dns {
     }
 
     /// Caches and returns an empty answer for a query that was not answered in time.
-    fn assume_none(&self, host: &str, kind: RecordType) -> Arc<Answer> {
+    fn cache_empty_answer(&self, host: &str, kind: RecordType) -> Arc<Answer> {
         if let (true, Some(cache), Ok(name)) = (self.asks, &self.cache, name::parse(host)) {
-            cache.insert(self.servers.list(), (name, kind), Ok(Arc::default()), ASSUMED_FOR);
+            cache.insert(self.servers.list(), (name, kind), Ok(Arc::default()), UNANSWERED_TTL);
         }
         Arc::default()
     }
 
     /// Returns the records of type `kind` at `name` and the aliases that lead to them, from the
     /// cache if possible.
-    async fn records(&self, name: &str, kind: RecordType) -> Outcome {
+    async fn records(&self, name: &str, kind: RecordType) -> LookupResult {
         // An invalid name counts as nonexistent. An error would let a forger force `temperror` with
         // an overlong name.
         let Ok(parsed) = name::parse(name) else {
@@ -344,7 +347,7 @@ impl Dns {
         match self.cache.as_ref().and_then(|cache| cache.get(&self.servers.list(), &key)) {
             Some(Cached::Valid(answer)) => answer,
             _ if !self.asks => {
-                let (name, why) = (name.to_owned(), Failure::default().to_string());
+                let (name, why) = (name.to_owned(), QueryFailure::default().to_string());
                 Err(LookupError { name, why, is_silence: true, is_slow_name: false })
             }
             Some(Cached::Expired(Err(error))) if error.is_slow_name => {
@@ -357,19 +360,19 @@ impl Dns {
 
     /// Runs [`Self::look_up`] so that it still fills the cache if the caller stops waiting.
     /// Otherwise a name whose server is slower than the caller's deadline would never be found.
-    fn look_up_to_end<'a>(&'a self, name: &'a str, key: Key) -> BoxFuture<'a, Outcome> {
+    fn look_up_to_end<'a>(&'a self, name: &'a str, key: Key) -> BoxFuture<'a, LookupResult> {
         Box::pin(async move {
             let (dns, name) = (self.clone(), name.to_owned());
             // The future is boxed, because it is large and would otherwise be copied even for
             // cached answers.
             let lookup = Box::pin(async move { dns.look_up(&name, key).await });
             let background = self.cache.is_some().then_some(&self.background);
-            background::finish(lookup, background).await
+            background::run_to_completion(lookup, background).await
         })
     }
 
     /// Queries the name servers, and caches the answer or the failure.
-    async fn look_up(&self, name: &str, key: Key) -> Outcome {
+    async fn look_up(&self, name: &str, key: Key) -> LookupResult {
         let (servers, kind) = (self.servers.list(), key.1);
         let asked = Instant::now();
         let found = self.ask(key.clone()).await;
@@ -392,9 +395,9 @@ impl Dns {
                 let is_address = matches!(kind, RecordType::A | RecordType::AAAA);
                 let is_slow = is_address && asked.elapsed() > self.timeout / 4;
                 let (name, is_silence) = (name.to_owned(), why.is_silence());
-                let is_slow_name = is_slow && (!is_silence || self.responds().await);
+                let is_slow_name = is_slow && (!is_silence || self.is_responsive().await);
                 let error = LookupError { name, why: why.to_string(), is_silence, is_slow_name };
-                (Err(error), if is_slow_name { FAILED_SLOWLY_FOR } else { FAILED_FOR })
+                (Err(error), if is_slow_name { SLOW_FAILURE_TTL } else { FAILURE_TTL })
             }
         };
         if let Some(cache) = &self.cache {
@@ -405,7 +408,7 @@ impl Dns {
 
     /// Queries the name servers, and follows any CNAME that they leave unresolved. Returns the
     /// answer and its TTL.
-    async fn ask(&self, key: Key) -> Result<(Answer, Duration), Failure> {
+    async fn ask(&self, key: Key) -> Result<(Answer, Duration), QueryFailure> {
         let deadline = Instant::now() + self.timeout;
         let (mut name, kind) = key;
         let (mut found, mut valid) = (Answer::default(), Duration::MAX);
@@ -413,7 +416,7 @@ impl Dns {
             let within = deadline.saturating_duration_since(Instant::now());
             let response = self.servers.ask(&Query::query(name.clone(), kind), within).await?;
             valid = valid.min(ttl(&response));
-            let target = found.add(response, name::text(&name), kind);
+            let target = found.add(response, name::to_text(&name), kind);
             let Some(Ok(target)) = target.as_deref().map(name::parse) else { break };
             name = target;
         }
@@ -421,9 +424,9 @@ impl Dns {
     }
 }
 
-fn text(data: &Data) -> Option<String> {
+fn text(data: &RecordData) -> Option<String> {
     match data {
-        Data::Text(text) => Some(text.clone()),
+        RecordData::Text(text) => Some(text.clone()),
         _ => None,
     }
 }

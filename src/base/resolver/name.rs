@@ -23,18 +23,18 @@ pub(crate) fn parse(text: &str) -> Result<Name, ProtoError> {
     let mut bytes = text.bytes();
     while let Some(byte) = bytes.next() {
         match byte {
-            b'.' => name = name.append_label(encoded(std::mem::take(&mut label)).as_slice())?,
-            b'\\' => label.push(escaped(&mut bytes).ok_or("invalid escape sequence")?),
+            b'.' => name = name.append_label(to_a_label(std::mem::take(&mut label)).as_slice())?,
+            b'\\' => label.push(unescape_byte(&mut bytes).ok_or("invalid escape sequence")?),
             _ => label.push(byte),
         }
     }
-    name = name.append_label(encoded(label).as_slice())?;
+    name = name.append_label(to_a_label(label).as_slice())?;
     name.set_fqdn(true);
     Ok(name)
 }
 
 /// Decodes the escape sequence after a backslash: a literal character, or three decimal digits.
-fn escaped(bytes: &mut std::str::Bytes<'_>) -> Option<u8> {
+fn unescape_byte(bytes: &mut std::str::Bytes<'_>) -> Option<u8> {
     let digit = |byte: u8| byte.is_ascii_digit().then(|| u32::from(byte - b'0'));
     let first = bytes.next()?;
     let Some(hundreds) = digit(first) else { return Some(first) };
@@ -42,7 +42,7 @@ fn escaped(bytes: &mut std::str::Bytes<'_>) -> Option<u8> {
     u8::try_from(number).ok()
 }
 
-fn encoded(label: Vec<u8>) -> Vec<u8> {
+fn to_a_label(label: Vec<u8>) -> Vec<u8> {
     if label.is_ascii() {
         return label;
     }
@@ -53,7 +53,7 @@ fn encoded(label: Vec<u8>) -> Vec<u8> {
 
 /// Formats a name so that [`parse`] can read it: in lowercase, without a final dot, and with
 /// unusual bytes escaped. The root is the empty string.
-pub(crate) fn text(name: &Name) -> String {
+pub(crate) fn to_text(name: &Name) -> String {
     let mut text = String::new();
     name.iter().for_each(|label| push_label(&mut text, label));
     text
@@ -92,10 +92,10 @@ mod tests {
             ("", ""),
             (".", ""),
         ] {
-            assert_eq!(text(&parse(written).unwrap()), read, "{written}");
+            assert_eq!(to_text(&parse(written).unwrap()), read, "{written}");
         }
         let long = [&"a".repeat(63), "b", &"c".repeat(63), &"d".repeat(63), &"e".repeat(58)];
-        assert_eq!(text(&parse(&long.join(".")).unwrap()), long.join("."));
+        assert_eq!(to_text(&parse(&long.join(".")).unwrap()), long.join("."));
     }
 
     #[test]

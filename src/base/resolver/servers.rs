@@ -11,9 +11,9 @@ use hickory_proto::op::Query;
 use parking_lot::Mutex;
 use tokio::task::JoinSet;
 
-use super::exchange::{self, Fault};
+use super::exchange::{self, ExchangeError};
 use super::system;
-use super::watched::Watched;
+use super::watched::WatchedFile;
 use super::wire::Response;
 
 /// How many times each name server is queried in one lookup, since datagrams get lost.
@@ -28,10 +28,10 @@ const PREFERRED_FOR: Duration = Duration::from_secs(30);
 
 /// The configured name servers, or those of the system.
 #[derive(Debug)]
-pub(super) struct Servers {
+pub(super) struct NameServers {
     /// The name servers from the configuration file. The list is empty if the system's are used.
     configured: Mutex<Arc<Vec<SocketAddr>>>,
-    system: Watched<Vec<SocketAddr>>,
+    system: WatchedFile<Vec<SocketAddr>>,
     preferred: Mutex<Option<(SocketAddr, Instant)>>,
     /// The number of queries that got any reply, even an error.
     replies: AtomicU64,
@@ -39,13 +39,13 @@ pub(super) struct Servers {
 
 /// The errors of the individual name servers in a query that got no usable answer.
 #[derive(Debug, Default)]
-pub(super) struct Failure(Vec<(SocketAddr, Fault)>);
+pub(super) struct QueryFailure(Vec<(SocketAddr, ExchangeError)>);
 
-impl Servers {
+impl NameServers {
     pub(super) fn new(configured: &[SocketAddr]) -> Self {
         Self {
             configured: Mutex::new(Arc::new(configured.to_vec())),
-            system: Watched::new("/etc/resolv.conf", system::name_servers),
+            system: WatchedFile::new("/etc/resolv.conf", system::name_servers),
             preferred: Mutex::default(),
             replies: AtomicU64::new(0),
         }
@@ -76,22 +76,30 @@ impl Servers {
 
     /// Returns the first usable answer that any name server gives in time. A server that has
     /// replied with an error is not asked again.
-    pub(super) async fn ask(&self, query: &Query, within: Duration) -> Result<Response, Failure> {
+    pub(super) async fn ask(
+        &self,
+        query: &Query,
+        within: Duration,
+    ) -> Result<Response, QueryFailure> {
         let answer = self.ask_in_order(query, within).await;
-        if !answer.as_ref().is_err_and(Failure::is_silence) {
+        if !answer.as_ref().is_err_and(QueryFailure::is_silence) {
             self.replies.fetch_add(1, Ordering::Relaxed);
         }
         answer
     }
 
-    async fn ask_in_order(&self, query: &Query, within: Duration) -> Result<Response, Failure> {
+    async fn ask_in_order(
+        &self,
+        query: &Query,
+        within: Duration,
+    ) -> Result<Response, QueryFailure> {
         let servers = self.in_order();
         let queries = ROUNDS * u32::try_from(servers.len()).unwrap_or(u32::MAX);
         let wait_max = TIMEOUT.min(within / queries.max(1));
         let turns =
             (0..ROUNDS).flat_map(|round| servers.iter().map(move |server| (round, *server)));
         let mut turns = turns.collect::<Vec<_>>().into_iter();
-        let (mut asked, mut failure) = (JoinSet::new(), Failure::default());
+        let (mut asked, mut failure) = (JoinSet::new(), QueryFailure::default());
         let deadline = tokio::time::sleep(within);
         tokio::pin!(deadline);
         loop {
@@ -115,8 +123,8 @@ impl Servers {
                         }
                         return Ok(answer);
                     }
-                    Some(Ok((server, Err(Fault::TooLarge)))) => {
-                        return Err(Failure(vec![(server, Fault::TooLarge)]));
+                    Some(Ok((server, Err(ExchangeError::TooLarge)))) => {
+                        return Err(QueryFailure(vec![(server, ExchangeError::TooLarge)]));
                     }
                     Some(Ok((server, Err(fault)))) => failure.0.push((server, fault)),
                     Some(Err(_)) => {}
@@ -129,18 +137,20 @@ impl Servers {
     }
 }
 
-impl Failure {
+impl QueryFailure {
     fn has_error_of(&self, server: SocketAddr) -> bool {
-        self.0.iter().any(|(at, fault)| *at == server && matches!(fault, Fault::Unusable(_)))
+        self.0
+            .iter()
+            .any(|(at, fault)| *at == server && matches!(fault, ExchangeError::Unusable(_)))
     }
 
     /// Returns whether no name server has replied at all.
     pub(super) fn is_silence(&self) -> bool {
-        self.0.iter().all(|(_, fault)| matches!(fault, Fault::Unreachable(_)))
+        self.0.iter().all(|(_, fault)| matches!(fault, ExchangeError::Unreachable(_)))
     }
 }
 
-impl fmt::Display for Failure {
+impl fmt::Display for QueryFailure {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         let mut shown = Vec::new();
         for (server, fault) in &self.0 {

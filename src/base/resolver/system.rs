@@ -33,7 +33,7 @@ fn name_server(text: &str) -> Option<SocketAddr> {
 pub(super) type Hosts = HashMap<String, Vec<IpAddr>>;
 
 /// Parses the text of `/etc/hosts`.
-pub(super) fn hosts(text: &str) -> Hosts {
+pub(super) fn parse_hosts(text: &str) -> Hosts {
     let mut hosts = Hosts::new();
     for line in lines(text) {
         let mut words = line.split_whitespace();
@@ -75,8 +75,9 @@ mod tests {
 
     #[test]
     fn names_are_read_from_the_hosts_file() {
-        let hosts =
-            hosts("127.0.0.1 localhost\n192.0.2.1\tMail.Acme.test mail # 2\nx y\n::1 localhost");
+        let hosts = parse_hosts(
+            "127.0.0.1 localhost\n192.0.2.1\tMail.Acme.test mail # 2\nx y\n::1 localhost",
+        );
         assert_eq!(hosts.len(), 3);
         assert_eq!(hosts["mail.acme.test"], hosts["mail"]);
         assert_eq!(hosts["localhost"].len(), 2);

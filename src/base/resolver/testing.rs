@@ -86,7 +86,7 @@ pub(super) fn answer(zones: &HashMap<String, Zone>, query: Message) -> Option<Me
     response.metadata.recursion_available = true;
     let mut name = question.name().clone();
     loop {
-        let data = match zones.get(&super::name::text(&name)) {
+        let data = match zones.get(&super::name::to_text(&name)) {
             Some(Zone::Has(data)) => data,
             Some(Zone::ServFail) => {
                 response.metadata.response_code = ResponseCode::ServFail;

@@ -80,7 +80,8 @@ async fn the_next_name_server_is_asked_if_one_fails() {
             assert_eq!(found.unwrap(), ["192.0.2.1".parse::<IpAddr>().unwrap()], "{what}");
             assert!(dns.addresses("missing.acme.test").await.unwrap().is_empty(), "{what}");
         }
-        let error = dns(&[bad], Duration::from_millis(100)).texts("acme.test").await.unwrap_err();
+        let error =
+            dns(&[bad], Duration::from_millis(100)).txt_records("acme.test").await.unwrap_err();
         let is_silence = ["closed port", "no answer", "truncated without TCP"].contains(&what);
         assert_eq!(error.is_silence, is_silence, "{what}: {error}");
     }
@@ -111,7 +112,7 @@ async fn a_truncated_answer_is_repeated_over_tcp() {
         Some(if protocol == Protocol::Udp { bytes[..bytes.len().min(512)].to_vec() } else { bytes })
     })
     .await;
-    let texts = dns(&[server], Duration::from_secs(3)).texts("long.acme.test").await.unwrap();
+    let texts = dns(&[server], Duration::from_secs(3)).txt_records("long.acme.test").await.unwrap();
     assert_eq!((texts.len(), texts[7].len()), (40, 100));
 }
 
@@ -119,7 +120,7 @@ async fn a_truncated_answer_is_repeated_over_tcp() {
 async fn names_may_contain_any_byte() {
     let (server, _) = serve(zones()).await;
     let dns = dns(&[server], Duration::from_secs(3));
-    let exchangers = dns.exchangers("ACME.test.").await.unwrap();
+    let exchangers = dns.mx_records("ACME.test.").await.unwrap();
     assert_eq!(exchangers, [(10, r"a\032b.acme.test".to_owned())]);
     assert_eq!(dns.addresses(&exchangers[0].1).await.unwrap().len(), 1);
 }
@@ -133,7 +134,7 @@ async fn the_target_of_an_alias_is_looked_up_if_it_is_missing() {
     })
     .await;
     let dns = dns(&[server], Duration::from_secs(3));
-    let (aliases, addresses) = dns.leads_to("alias.acme.test").await.unwrap();
+    let (aliases, addresses) = dns.aliases_and_addresses("alias.acme.test").await.unwrap();
     assert!(aliases.contains(&"mail_1.acme.test".to_owned()));
     assert_eq!(addresses, ["192.0.2.1".parse::<IpAddr>().unwrap()]);
 }
@@ -179,7 +180,8 @@ async fn a_longer_answer_over_udp_is_requested_if_tcp_is_silent() {
         (protocol == Protocol::Udp).then(|| response.to_vec().unwrap())
     })
     .await;
-    let texts = dns(&[server], Duration::from_secs(10)).texts("long.acme.test").await.unwrap();
+    let texts =
+        dns(&[server], Duration::from_secs(10)).txt_records("long.acme.test").await.unwrap();
     assert_eq!(texts.len(), 40);
 }
 
@@ -191,7 +193,7 @@ async fn a_name_without_an_answer_is_not_looked_up_each_time() {
     let dns = dns(&[server], Duration::from_millis(300));
     assert!(dns.addresses("dead.acme.test").await.unwrap_err().is_silence);
     let before = asked.load(Ordering::Relaxed);
-    tokio::time::sleep(FAILED_FOR).await;
+    tokio::time::sleep(FAILURE_TTL).await;
     assert!(dns.addresses("dead.acme.test").await.unwrap_err().is_silence);
     assert_eq!(asked.load(Ordering::Relaxed), before);
 }
@@ -202,7 +204,7 @@ async fn an_outage_of_the_name_servers_is_forgotten_soon() {
     let dns = dns(&[server], Duration::from_millis(300));
     dns.addresses("mail_1.acme.test").await.unwrap_err();
     let before = asked.load(Ordering::Relaxed);
-    tokio::time::sleep(FAILED_FOR).await;
+    tokio::time::sleep(FAILURE_TTL).await;
     dns.addresses("mail_1.acme.test").await.unwrap_err();
     assert!(asked.load(Ordering::Relaxed) > before);
 }
@@ -244,11 +246,11 @@ async fn the_cache_has_a_budget_of_bytes() {
     let (server, _) = serve(zones).await;
     let dns = Dns::new(&[server], &Limits { dns_cache_bytes_max: 200_000, ..Limits::default() });
     for name in &names {
-        assert_eq!(dns.texts(name).await.unwrap(), ["x".repeat(10_000)]);
+        assert_eq!(dns.txt_records(name).await.unwrap(), ["x".repeat(10_000)]);
     }
     let mut cached = 0;
     for name in &names {
-        cached += usize::from(dns.offline().texts(name).await.is_ok());
+        cached += usize::from(dns.cache_only().txt_records(name).await.is_ok());
     }
     assert!((1..=10).contains(&cached), "{cached}");
 }
@@ -256,7 +258,7 @@ async fn the_cache_has_a_budget_of_bytes() {
 #[tokio::test]
 async fn an_answer_that_is_too_large_is_an_error() {
     let (server, _) = serve(HashMap::from([("a.test".to_owned(), large_text(60_000))])).await;
-    let error = dns(&[server], Duration::from_secs(30)).texts("a.test").await.unwrap_err();
+    let error = dns(&[server], Duration::from_secs(30)).txt_records("a.test").await.unwrap_err();
     assert!(error.why.contains("larger than") && !error.is_silence, "{error}");
 }
 
@@ -271,7 +273,7 @@ async fn a_loop_of_aliases_and_an_impossible_name_have_no_records() {
     })
     .await;
     let dns = dns(&[server], Duration::from_secs(30));
-    assert_eq!(dns.texts("loop.test").await, Ok(Vec::new()));
+    assert_eq!(dns.txt_records("loop.test").await, Ok(Vec::new()));
     assert_eq!(dns.exists("loop.test").await, Ok(true));
     assert_eq!(dns.exists(&format!("{}.test", "a".repeat(64))).await, Ok(false));
 }
@@ -286,8 +288,8 @@ async fn only_few_lookups_go_on_when_nobody_waits() {
             std::future::pending::<()>().await;
             drop(held);
         };
-        assert_eq!(dns.within(Duration::ZERO, endless).await, None);
+        assert_eq!(dns.wait_at_most(Duration::ZERO, endless).await, None);
     }
     assert_eq!(Arc::strong_count(&running), 1 + 3);
-    assert_eq!(dns.within(Duration::ZERO, async { 7 }).await, Some(7));
+    assert_eq!(dns.wait_at_most(Duration::ZERO, async { 7 }).await, Some(7));
 }

@@ -13,21 +13,21 @@ const CHECK_EVERY: Duration = Duration::from_secs(1);
 /// The parsed content of a file, which is read again after a change. A missing file counts as
 /// empty.
 #[derive(Debug)]
-pub(super) struct Watched<T> {
+pub(super) struct WatchedFile<T> {
     path: &'static Path,
     parse: fn(&str) -> T,
-    last: Mutex<Option<Last<T>>>,
+    last: Mutex<Option<FileSnapshot<T>>>,
 }
 
 #[derive(Debug)]
-struct Last<T> {
+struct FileSnapshot<T> {
     checked: Instant,
     /// The file's inode, size and modification time, or `None` if the file is missing.
     version: Option<(u64, u64, Option<SystemTime>)>,
     content: Arc<T>,
 }
 
-impl<T> Watched<T> {
+impl<T> WatchedFile<T> {
     pub(super) fn new(path: &'static str, parse: fn(&str) -> T) -> Self {
         Self { path: Path::new(path), parse, last: Mutex::default() }
     }
@@ -47,7 +47,7 @@ impl<T> Watched<T> {
                 Arc::new((self.parse)(&String::from_utf8_lossy(&bytes)))
             }
         };
-        *last = Some(Last { checked, version, content: Arc::clone(&content) });
+        *last = Some(FileSnapshot { checked, version, content: Arc::clone(&content) });
         content
     }
 

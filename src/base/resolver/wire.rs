@@ -21,7 +21,7 @@ const SUBSTITUTE: u8 = 0x1a;
 
 /// Why a DNS response cannot be parsed.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, thiserror::Error)]
-pub(super) enum Flaw {
+pub(super) enum ResponseParseError {
     #[error("invalid answer")]
     Invalid,
     #[error("the answer is larger than {BYTES_MAX} bytes")]
@@ -30,7 +30,7 @@ pub(super) enum Flaw {
 
 /// The data of a DNS record. Names are in the form that [`name::text`] produces.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub(super) enum Data {
+pub(super) enum RecordData {
     /// An A or AAAA record holds this address.
     Address(IpAddr),
     /// A CNAME record points to this name.
@@ -51,7 +51,7 @@ pub(super) struct Record {
     pub(super) owner: String,
     pub(super) kind: RecordType,
     pub(super) ttl: u32,
-    pub(super) data: Data,
+    pub(super) data: RecordData,
 }
 
 /// A DNS response, without its additional section.
@@ -68,17 +68,17 @@ pub(super) struct Response {
     pub(super) authorities: Vec<Record>,
 }
 
-pub(super) fn parse(message: &[u8]) -> Result<Response, Flaw> {
+pub(super) fn parse(message: &[u8]) -> Result<Response, ResponseParseError> {
     let mut reader = Reader { message, at: 0, room: BYTES_MAX };
     let [_, _, first, second] = reader.array()?;
     let (is_response, is_authoritative) = (first & 0x80 != 0, first & 0x04 != 0);
     let (is_recursive, code) = (second & 0x80 != 0, second & 0x0f);
     let [questions, answers, authorities, _] =
-        [reader.number()?, reader.number()?, reader.number()?, reader.number()?];
+        [reader.read_u16()?, reader.read_u16()?, reader.read_u16()?, reader.read_u16()?];
     let question = match (is_response, questions) {
         (true, 0) => None,
-        (true, 1) => Some((reader.name()?, reader.kind()?)),
-        _ => return Err(Flaw::Invalid),
+        (true, 1) => Some((reader.name()?, reader.read_type()?)),
+        _ => return Err(ResponseParseError::Invalid),
     };
     Ok(Response {
         code: ResponseCode::from_low(code),
@@ -98,28 +98,29 @@ struct Reader<'a> {
 }
 
 impl<'a> Reader<'a> {
-    fn bytes(&mut self, count: usize) -> Result<&'a [u8], Flaw> {
-        let bytes = self.message.get(self.at..self.at + count).ok_or(Flaw::Invalid)?;
-        self.room = self.room.checked_sub(count).ok_or(Flaw::TooLarge)?;
+    fn bytes(&mut self, count: usize) -> Result<&'a [u8], ResponseParseError> {
+        let bytes =
+            self.message.get(self.at..self.at + count).ok_or(ResponseParseError::Invalid)?;
+        self.room = self.room.checked_sub(count).ok_or(ResponseParseError::TooLarge)?;
         self.at += count;
         Ok(bytes)
     }
 
-    fn array<const N: usize>(&mut self) -> Result<[u8; N], Flaw> {
-        self.bytes(N)?.try_into().map_err(|_| Flaw::Invalid)
+    fn array<const N: usize>(&mut self) -> Result<[u8; N], ResponseParseError> {
+        self.bytes(N)?.try_into().map_err(|_| ResponseParseError::Invalid)
     }
 
-    fn number(&mut self) -> Result<u16, Flaw> {
+    fn read_u16(&mut self) -> Result<u16, ResponseParseError> {
         self.array().map(u16::from_be_bytes)
     }
 
     /// Reads a record type, and skips the class that follows it.
-    fn kind(&mut self) -> Result<RecordType, Flaw> {
-        let (kind, _class) = (self.number()?, self.number()?);
+    fn read_type(&mut self) -> Result<RecordType, ResponseParseError> {
+        let (kind, _class) = (self.read_u16()?, self.read_u16()?);
         Ok(kind.into())
     }
 
-    fn name(&mut self) -> Result<String, Flaw> {
+    fn name(&mut self) -> Result<String, ResponseParseError> {
         let (mut text, mut bytes, mut end) = (String::new(), 1, None);
         loop {
             match self.array()? {
@@ -133,43 +134,49 @@ impl<'a> Reader<'a> {
                     end.get_or_insert(self.at);
                     self.at = u16::from_be_bytes([high & !POINTER, low]).into();
                 }
-                _ => return Err(Flaw::Invalid),
+                _ => return Err(ResponseParseError::Invalid),
             }
             if bytes > Name::MAX_LENGTH {
-                return Err(Flaw::Invalid);
+                return Err(ResponseParseError::Invalid);
             }
         }
         self.at = end.unwrap_or(self.at);
         Ok(text)
     }
 
-    fn records(&mut self, count: u16) -> Result<Vec<Record>, Flaw> {
+    fn records(&mut self, count: u16) -> Result<Vec<Record>, ResponseParseError> {
         (0..count).map(|_| self.record()).collect()
     }
 
-    fn record(&mut self) -> Result<Record, Flaw> {
-        let (owner, kind) = (self.name()?, self.kind()?);
-        let (ttl, length) = (u32::from_be_bytes(self.array()?), usize::from(self.number()?));
+    fn record(&mut self) -> Result<Record, ResponseParseError> {
+        let (owner, kind) = (self.name()?, self.read_type()?);
+        let (ttl, length) = (u32::from_be_bytes(self.array()?), usize::from(self.read_u16()?));
         let end = self.at + length;
         let data = match kind {
-            RecordType::A => Data::Address(self.array::<4>()?.into()),
-            RecordType::AAAA => Data::Address(self.array::<16>()?.into()),
-            RecordType::CNAME => Data::Alias(self.name()?),
-            RecordType::MX => Data::Exchanger(self.number()?, self.name()?),
-            RecordType::PTR => Data::Name(self.name()?),
-            RecordType::TXT => Data::Text(joined(self.bytes(length)?).ok_or(Flaw::Invalid)?),
+            RecordType::A => RecordData::Address(self.array::<4>()?.into()),
+            RecordType::AAAA => RecordData::Address(self.array::<16>()?.into()),
+            RecordType::CNAME => RecordData::Alias(self.name()?),
+            RecordType::MX => RecordData::Exchanger(self.read_u16()?, self.name()?),
+            RecordType::PTR => RecordData::Name(self.name()?),
+            RecordType::TXT => RecordData::Text(
+                join_txt_strings(self.bytes(length)?).ok_or(ResponseParseError::Invalid)?,
+            ),
             RecordType::SOA => {
                 let _ = (self.name()?, self.name()?, self.bytes(16)?);
-                Data::Authority(u32::from_be_bytes(self.array()?))
+                RecordData::Authority(u32::from_be_bytes(self.array()?))
             }
-            _ => self.bytes(length).map(|_| Data::Other)?,
+            _ => self.bytes(length).map(|_| RecordData::Other)?,
         };
-        if self.at == end { Ok(Record { owner, kind, ttl, data }) } else { Err(Flaw::Invalid) }
+        if self.at == end {
+            Ok(Record { owner, kind, ttl, data })
+        } else {
+            Err(ResponseParseError::Invalid)
+        }
     }
 }
 
 /// Joins the length-prefixed strings of a TXT record into one text (RFC 7208 section 3.3).
-fn joined(mut strings: &[u8]) -> Option<String> {
+fn join_txt_strings(mut strings: &[u8]) -> Option<String> {
     let mut text = Vec::with_capacity(strings.len());
     while let Some((length, rest)) = strings.split_first() {
         let (string, rest) = rest.split_at_checked(usize::from(*length))?;
@@ -187,7 +194,12 @@ mod tests {
     use super::*;
 
     /// A response to a question for `name`, whose answers belong to this name.
-    fn response(name: &[u8], kind: u8, data: &[u8], count: u16) -> Result<Response, Flaw> {
+    fn response(
+        name: &[u8],
+        kind: u8,
+        data: &[u8],
+        count: u16,
+    ) -> Result<Response, ResponseParseError> {
         let length = u16::try_from(data.len()).unwrap().to_be_bytes();
         let record = [&[POINTER, 12, 0, kind, 0, 1, 0, 0, 0, 60], &length[..], data].concat();
         let head = [&[0, 0, 0x80, 0x80, 0, 1], &count.to_be_bytes()[..], &[0; 4]].concat();
@@ -198,17 +210,30 @@ mod tests {
     fn compressed_names_count_with_their_whole_length() {
         let long = [&b"\x01a".repeat(120)[..], b"\0"].concat();
         assert_eq!(response(b"\x01A\0", 12, &[POINTER, 12], 1000).unwrap().answers.len(), 1000);
-        assert_eq!(response(&long, 12, &[POINTER, 12], 1000).unwrap_err(), Flaw::TooLarge);
-        assert_eq!(response(&[POINTER, 12], 12, b"\0", 1).unwrap_err(), Flaw::TooLarge);
-        assert_eq!(response(&[1, b'a', POINTER, 12], 12, b"\0", 1).unwrap_err(), Flaw::Invalid);
+        assert_eq!(
+            response(&long, 12, &[POINTER, 12], 1000).unwrap_err(),
+            ResponseParseError::TooLarge
+        );
+        assert_eq!(
+            response(&[POINTER, 12], 12, b"\0", 1).unwrap_err(),
+            ResponseParseError::TooLarge
+        );
+        assert_eq!(
+            response(&[1, b'a', POINTER, 12], 12, b"\0", 1).unwrap_err(),
+            ResponseParseError::Invalid
+        );
     }
 
     #[test]
     fn data_must_have_its_declared_length() {
         for (kind, data) in [(1, &b"12345"[..]), (28, b"1234"), (16, b"\x05a"), (5, b"\0\0")] {
-            assert_eq!(response(b"\0", kind, data, 2).unwrap_err(), Flaw::Invalid, "{kind}");
+            assert_eq!(
+                response(b"\0", kind, data, 2).unwrap_err(),
+                ResponseParseError::Invalid,
+                "{kind}"
+            );
         }
         let text = response(b"\0", 16, b"\x01a\0\x02b\xff", 1).unwrap().answers.remove(0);
-        assert_eq!(text.data, Data::Text("ab\x1a".to_owned()));
+        assert_eq!(text.data, RecordData::Text("ab\x1a".to_owned()));
     }
 }

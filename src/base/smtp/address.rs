@@ -85,7 +85,7 @@ impl Address {
                 })
             })
         };
-        parse(text).or_else(|error| parse(&with_quotes(text).ok_or(error)?))
+        parse(text).or_else(|error| parse(&quote_local_part(text).ok_or(error)?))
     }
 
     /// Parses an address with the given length limit and domain conversion. A trailing dot, as in
@@ -96,7 +96,7 @@ impl Address {
         to_ascii: impl Fn(&str) -> Result<Box<str>, AddressError>,
     ) -> Result<Self, AddressError> {
         let text = text.strip_suffix('.').unwrap_or(text);
-        let at = split(text)?;
+        let at = find_at_sign(text)?;
         let (local, domain) = (&text[..at], &text[at + 1..]);
         if local.is_empty() || domain.is_empty() {
             return Err(AddressError::Incomplete);
@@ -118,7 +118,7 @@ impl Address {
     /// Returns the local part with quotes and backslashes only where they are needed. Quoting does
     /// not change the mailbox (RFC 5321 section 4.1.2).
     pub fn plain_local_part(&self) -> Cow<'_, str> {
-        self.unquoted(is_unquoted)
+        self.unquoted(is_valid_unquoted)
     }
 
     /// Returns the local part, without its quotes if `is_plain` accepts the unquoted text.
@@ -144,7 +144,7 @@ impl Address {
 
     /// Returns an address with the same local part in `domain`, or `None` if that address is
     /// invalid.
-    pub(crate) fn in_domain(&self, domain: &str) -> Option<Self> {
+    pub(crate) fn with_domain(&self, domain: &str) -> Option<Self> {
         Self::parse(&format!("{}@{domain}", self.local_part()), true).ok()
     }
 
@@ -185,7 +185,7 @@ impl Address {
     }
 
     /// Returns whether both addresses have the same canonical form.
-    pub fn is_same(&self, other: &Self) -> bool {
+    pub fn is_same_mailbox(&self, other: &Self) -> bool {
         let (one, two) = (self.plain_local_part(), other.plain_local_part());
         let is_same = one == two || (one.is_ascii() && one.eq_ignore_ascii_case(&two));
         is_same && self.domain == other.domain
@@ -274,7 +274,7 @@ fn is_loose_host_name(text: &str) -> bool {
 /// Returns the address with its local part quoted, or `None` if that part has spaces or angle
 /// brackets. The client must quote those itself: a server that does not know quoted strings could
 /// take what follows them for parameters.
-fn with_quotes(text: &str) -> Option<String> {
+fn quote_local_part(text: &str) -> Option<String> {
     let (local, domain) = text.rsplit_once('@')?;
     let is_safe = !local.is_empty() && !local.contains([' ', '<', '>']);
     is_safe.then(|| format!("{}@{domain}", quoted_string(local)))
@@ -285,7 +285,7 @@ fn quoted_string(plain: &str) -> String {
 }
 
 /// Returns the index of the `@` that ends the local part.
-fn split(text: &str) -> Result<usize, AddressError> {
+fn find_at_sign(text: &str) -> Result<usize, AddressError> {
     if !text.starts_with('"') {
         return text.find('@').ok_or(AddressError::Incomplete);
     }
@@ -311,14 +311,14 @@ fn check_local_part(local: &str) -> Result<(), AddressError> {
             let ascii_ok = |c: char| !c.is_ascii() || (' '..='~').contains(&c);
             quoted.chars().all(|c| ascii_ok(c) && !is_invisible(c))
         }
-        _ => is_unquoted(local),
+        _ => is_valid_unquoted(local),
     };
     if ok { Ok(()) } else { Err(AddressError::LocalPart) }
 }
 
 /// Returns whether a local part is acceptable without quotes. `a/../b` is not, since some servers
 /// have a file for each mailbox.
-fn is_unquoted(local: &str) -> bool {
+fn is_valid_unquoted(local: &str) -> bool {
     !local.is_empty()
         && local.chars().all(|c| c == '.' || (is_atext(c) && !is_invisible(c)))
         && local.split('/').all(|part| part != "..")
@@ -327,7 +327,7 @@ fn is_unquoted(local: &str) -> bool {
 /// Returns whether a local part is a strict `Dot-string` of RFC 5321, without leading, trailing or
 /// double dots.
 fn is_dot_string(local: &str) -> bool {
-    is_unquoted(local) && local.split('.').all(|atom| !atom.is_empty())
+    is_valid_unquoted(local) && local.split('.').all(|atom| !atom.is_empty())
 }
 
 fn is_atext(c: char) -> bool {

@@ -126,20 +126,20 @@ impl Finding {
 impl Authentication {
     /// Returns whether the message is proven to come from the sender's `domain` (a lowercase
     /// A-label): by SPF, or by a signature of the domain or a parent domain.
-    pub fn is_of(&self, domain: &str) -> bool {
-        self.is_by_spf() || self.dkim.iter().any(|signature| signature.is_valid_for(domain))
+    pub fn confirms_sender(&self, domain: &str) -> bool {
+        self.has_spf_pass() || self.dkim.iter().any(|signature| signature.is_valid_for(domain))
     }
 
     /// Returns whether the message is proven to come from `author`, the domain of its From field.
     /// SPF verifies `sender`, the domain of MAIL FROM, and counts only if both are the same.
-    pub fn is_of_author(&self, author: &str, sender: &str) -> bool {
+    pub fn confirms_author(&self, author: &str, sender: &str) -> bool {
         let is_signed = self.dkim.iter().any(|signature| signature.is_valid_for(author));
-        is_signed || (self.is_by_spf() && author == sender)
+        is_signed || (self.has_spf_pass() && author == sender)
     }
 
     /// Returns whether SPF allows the client to send for the sender's domain. Unlike a DKIM
     /// signature, an SPF pass cannot be replayed by somebody who resends the message.
-    pub fn is_by_spf(&self) -> bool {
+    pub fn has_spf_pass(&self) -> bool {
         self.spf == Finding::Pass
     }
 
@@ -152,18 +152,20 @@ impl Authentication {
 
     /// Formats the `Authentication-Results` field, folded and ending in CRLF. `sender_domain` is
     /// the A-label of the sender's domain.
-    pub fn field(&self, sender_domain: &str) -> String {
+    pub fn header_field(&self, sender_domain: &str) -> String {
         let identity = match &self.checked {
             // `none` states that no check was made (RFC 8601 section 2.2).
             Checked::Nothing => return format!("{RESULTS_FIELD}: {}; none\r\n", self.by),
-            Checked::Sender if is_plain(sender_domain) => format!(" smtp.mailfrom={sender_domain}"),
+            Checked::Sender if needs_no_quotes(sender_domain) => {
+                format!(" smtp.mailfrom={sender_domain}")
+            }
             // OpenDMARC ignores `smtp.helo`. It trusts a pass only if one `smtp.mailfrom` is that
             // of the envelope, and takes the domain from the last one. The authres parser needs
             // the comment.
-            Checked::Helo(name) if is_plain(name) && self.spf == Finding::Pass => {
+            Checked::Helo(name) if needs_no_quotes(name) && self.spf == Finding::Pass => {
                 format!(" smtp.helo={name} smtp.mailfrom=\"\" (null) smtp.mailfrom={name}")
             }
-            Checked::Helo(name) if is_plain(name) => format!(" smtp.helo={name}"),
+            Checked::Helo(name) if needs_no_quotes(name) => format!(" smtp.helo={name}"),
             Checked::Sender | Checked::Helo(_) => String::new(),
         };
         let (by, spf) = (&self.by, self.spf.as_str());
@@ -173,7 +175,7 @@ impl Authentication {
         }
         for signature in &self.dkim {
             let _ = write!(field, ";\r\n\tdkim={}", signature.result.as_str()); // cannot fail
-            if is_plain(&signature.domain) {
+            if needs_no_quotes(&signature.domain) {
                 let _ = write!(field, " header.d={}", signature.domain);
             }
         }
@@ -185,7 +187,7 @@ impl Authentication {
                 Some(DmarcPolicy::Quarantine) => field.push_str(" (p=quarantine)"),
                 Some(DmarcPolicy::Reject) => field.push_str(" (p=reject)"),
             }
-            if is_plain(from) {
+            if needs_no_quotes(from) {
                 let _ = write!(field, " header.from={from}");
             }
         }
@@ -196,18 +198,18 @@ impl Authentication {
 
 impl Signature {
     fn is_valid_for(&self, domain: &str) -> bool {
-        self.result == Finding::Pass && covers(&self.domain, domain)
+        self.result == Finding::Pass && signer_covers_domain(&self.domain, domain)
     }
 }
 
 /// Returns whether `signer` is `domain` or one of its parents, other than the top-level domain.
-pub fn covers(signer: &str, domain: &str) -> bool {
+pub fn signer_covers_domain(signer: &str, domain: &str) -> bool {
     let above = || domain.strip_suffix(signer).is_some_and(|rest| rest.ends_with('.'));
     signer.contains('.') && (signer == domain || above())
 }
 
 /// Returns whether a domain can be written in `Authentication-Results` without quotes.
-fn is_plain(domain: &str) -> bool {
+fn needs_no_quotes(domain: &str) -> bool {
     let ok = |b: u8| b.is_ascii_alphanumeric() || matches!(b, b'-' | b'.' | b'_');
     (1..=255).contains(&domain.len()) && domain.bytes().all(ok)
 }
@@ -229,11 +231,11 @@ mod tests {
     fn spf_does_not_prove_an_author_in_another_domain() {
         use Finding::{Fail, Pass};
         let by_spf = found(Pass, Vec::new());
-        assert!(by_spf.is_of_author("acme.test", "acme.test"));
-        assert!(!by_spf.is_of_author("acme.test", "evil.test"));
+        assert!(by_spf.confirms_author("acme.test", "acme.test"));
+        assert!(!by_spf.confirms_author("acme.test", "evil.test"));
         let signed = found(Fail, vec![signed(Pass, "acme.test")]);
-        assert!(signed.is_of_author("acme.test", "list.test"));
-        assert!(!signed.is_of_author("evil.test", "acme.test"));
+        assert!(signed.confirms_author("acme.test", "list.test"));
+        assert!(!signed.confirms_author("evil.test", "acme.test"));
     }
 
     #[test]
@@ -250,7 +252,7 @@ mod tests {
             (Fail, Fail, "acme.test", false),
         ] {
             let found = found(spf, vec![signed(result, signer)]);
-            assert_eq!(found.is_of("mail.acme.test"), expected, "{found:?}");
+            assert_eq!(found.confirms_sender("mail.acme.test"), expected, "{found:?}");
         }
     }
 
@@ -258,13 +260,13 @@ mod tests {
     fn the_field_has_all_results_and_no_invalid_names() {
         use Finding::{Neutral, Pass, TempError};
         assert_eq!(
-            found(Pass, Vec::new()).field("acme.test"),
+            found(Pass, Vec::new()).header_field("acme.test"),
             "Authentication-Results: mx1.relay.test;\r\n\tspf=pass smtp.mailfrom=acme.test;\r\n\
              \tdkim=none\r\n"
         );
         let odd = vec![signed(Neutral, "a;b\r\nX: y"), signed(Pass, "acme.test")];
         assert_eq!(
-            found(TempError, odd).field("acme.test"),
+            found(TempError, odd).header_field("acme.test"),
             "Authentication-Results: mx1.relay.test;\r\n\
              \tspf=temperror smtp.mailfrom=acme.test;\r\n\
              \tdkim=neutral;\r\n\tdkim=pass header.d=acme.test\r\n"
@@ -273,7 +275,8 @@ mod tests {
 
     #[test]
     fn the_field_shows_what_was_checked() {
-        let field = |checked, spf| Authentication { checked, ..found(spf, Vec::new()) }.field("");
+        let field =
+            |checked, spf| Authentication { checked, ..found(spf, Vec::new()) }.header_field("");
         let helo = |name: &str| Checked::Helo(name.to_owned());
         assert!(field(helo("a.test"), Finding::Fail).contains("spf=fail smtp.helo=a.test;"));
         assert!(field(helo("a.test"), Finding::Pass).contains(" smtp.mailfrom=a.test;"));

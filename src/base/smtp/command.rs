@@ -85,10 +85,10 @@ pub fn parse(line: &[u8], utf8: bool) -> Result<Command, Canned> {
     }
     // Trailing white space is allowed (RFC 5321 section 4.1.1).
     let line = line.trim_ascii_end();
-    if let Some(name) = after(line, b"EHLO ") {
+    if let Some(name) = strip_verb(line, b"EHLO ") {
         return helo_name(name).map(Command::Ehlo);
     }
-    if let Some(name) = after(line, b"HELO ") {
+    if let Some(name) = strip_verb(line, b"HELO ") {
         return helo_name(name).map(Command::Helo);
     }
     let Ok(line) = str::from_utf8(line) else {
@@ -128,20 +128,20 @@ pub fn parse(line: &[u8], utf8: bool) -> Result<Command, Canned> {
     } else if is("HELP") {
         Ok(Command::Help)
     } else {
-        other(verb)
+        classify_other_verb(verb)
     }
 }
 
 /// Classifies a verb that we do not implement as unsupported SMTP, as HTTP, or as unknown.
-fn other(verb: &str) -> Result<Command, Canned> {
+fn classify_other_verb(verb: &str) -> Result<Command, Canned> {
     const UNSUPPORTED: &[&str] =
         &["EXPN", "TURN", "ATRN", "AUTH", "XCLIENT", "XFORWARD", "SEND", "SOML", "SAML"];
-    const FOREIGN: &[&str] =
+    const HTTP_METHODS: &[&str] =
         &["GET", "POST", "HEAD", "PUT", "DELETE", "CONNECT", "OPTIONS", "PATCH", "TRACE", "PRI"];
     let is_in = |list: &[&str]| list.iter().any(|name| verb.eq_ignore_ascii_case(name));
     if is_in(UNSUPPORTED) {
         Ok(Command::Unsupported)
-    } else if is_in(FOREIGN) {
+    } else if is_in(HTTP_METHODS) {
         Ok(Command::Foreign)
     } else {
         Err(canned::UNKNOWN)
@@ -161,15 +161,15 @@ fn helo_name(name: &[u8]) -> Result<String, Canned> {
 }
 
 fn mail(rest: &str) -> Result<Mail, Canned> {
-    let (path, parameters) = path(rest, "FROM:").ok_or(canned::MAIL_SYNTAX)?;
+    let (path, parameters) = split_path(rest, "FROM:").ok_or(canned::MAIL_SYNTAX)?;
     let parameters = MailParameters::parse(parameters)?;
-    Ok(Mail { from: sender(path)?, parameters })
+    Ok(Mail { from: parse_reverse_path(path)?, parameters })
 }
 
 fn rcpt(rest: &str, utf8: bool) -> Result<Rcpt, Canned> {
-    let (path, parameters) = path(rest, "TO:").ok_or(canned::RCPT_SYNTAX)?;
+    let (path, parameters) = split_path(rest, "TO:").ok_or(canned::RCPT_SYNTAX)?;
     let parameters = RcptParameters::parse(parameters, utf8)?;
-    Ok(Rcpt { to: recipient(path, utf8)?, parameters })
+    Ok(Rcpt { to: parse_forward_path(path, utf8)?, parameters })
 }
 
 /// Parses the address of MAIL FROM; `None` is the null reverse-path. A source route is ignored
@@ -182,7 +182,7 @@ fn rcpt(rest: &str, utf8: bool) -> Result<Rcpt, Canned> {
 /// # Errors
 ///
 /// Returns the reply `BAD_SENDER` if the address is malformed.
-pub fn sender(path: &str) -> Result<ReversePath, Canned> {
+pub fn parse_reverse_path(path: &str) -> Result<ReversePath, Canned> {
     let is_routed = path.starts_with('@');
     let address = path.split_once(':').filter(|_| is_routed).map_or(path, |(_, rest)| rest);
     if address.bytes().all(|b| b.is_ascii_alphanumeric() || b"-_.+$\\".contains(&b)) {
@@ -197,7 +197,7 @@ pub fn sender(path: &str) -> Result<ReversePath, Canned> {
 ///
 /// Returns the reply to send if the address is malformed, has a source route or an address literal,
 /// or is not ASCII although `utf8` is false.
-pub fn recipient(path: &str, utf8: bool) -> Result<Option<Address>, Canned> {
+pub fn parse_forward_path(path: &str, utf8: bool) -> Result<Option<Address>, Canned> {
     if path.eq_ignore_ascii_case("postmaster") {
         return Ok(None);
     }
@@ -213,7 +213,7 @@ pub fn recipient(path: &str, utf8: bool) -> Result<Option<Address>, Canned> {
 
 /// Splits the argument of MAIL or RCPT, which begins with `keyword`, into the address and the
 /// parameters.
-fn path<'a>(rest: &'a str, keyword: &str) -> Option<(&'a str, &'a str)> {
+fn split_path<'a>(rest: &'a str, keyword: &str) -> Option<(&'a str, &'a str)> {
     let rest = rest.trim_start();
     let head = rest.get(..keyword.len()).filter(|head| head.eq_ignore_ascii_case(keyword))?;
     let rest = rest[head.len()..].trim_start();
@@ -265,11 +265,11 @@ pub fn is_rcpt(line: &[u8]) -> bool {
 }
 
 fn starts_with(line: &[u8], verb: &[u8]) -> bool {
-    after(line, verb).is_some()
+    strip_verb(line, verb).is_some()
 }
 
 /// Returns the rest of a line that starts with `verb`, ignoring case.
-fn after<'a>(line: &'a [u8], verb: &[u8]) -> Option<&'a [u8]> {
+fn strip_verb<'a>(line: &'a [u8], verb: &[u8]) -> Option<&'a [u8]> {
     let (head, rest) = line.split_at_checked(verb.len())?;
     head.eq_ignore_ascii_case(verb).then_some(rest)
 }

@@ -26,12 +26,12 @@ pub enum Destination {
     Webhook,
 }
 
-const GENERATED: &str = "generated:";
+const GENERATED_PREFIX: &str = "generated:";
 const WEBHOOK: &str = "webhook:";
 
 impl Destination {
     /// Returns the destination of new mail for the domain `name`, under its current owner.
-    pub fn of(state: &State, name: &str) -> Self {
+    pub fn for_domain(state: &State, name: &str) -> Self {
         Self::Relayed(name.into(), state.domains().get(name).map(|row| row.owner))
     }
 
@@ -43,7 +43,7 @@ impl Destination {
 
     /// Returns whether this destination's relayed mail waits because its domain now has another
     /// owner.
-    pub fn has_changed_hands(&self, state: &State) -> bool {
+    pub fn has_new_owner(&self, state: &State) -> bool {
         self.row(state).is_none()
             && self.relayed_domain().and_then(|name| state.row_of(name)).is_some()
     }
@@ -119,7 +119,7 @@ impl fmt::Display for Destination {
         match self {
             Self::Relayed(domain, _) => f.write_str(domain),
             Self::Subdomain(names, _) => write!(f, "{}:{}", names.0, names.1),
-            Self::Generated(domain, _) => write!(f, "{GENERATED}{domain}"),
+            Self::Generated(domain, _) => write!(f, "{GENERATED_PREFIX}{domain}"),
             Self::Webhook => f.write_str(WEBHOOK),
         }?;
         self.owner().map_or(Ok(()), |owner| write!(f, "#{owner}"))
@@ -131,7 +131,7 @@ impl From<&str> for Destination {
         let owned =
             |(name, owner): (_, &str)| Some((name, Some(OwnerId::new(owner.parse().ok()?)?)));
         let (text, owner) = text.split_once('#').and_then(owned).unwrap_or((text, None));
-        match text.strip_prefix(GENERATED) {
+        match text.strip_prefix(GENERATED_PREFIX) {
             Some(domain) => Self::Generated(domain.into(), owner),
             None if text == WEBHOOK => Self::Webhook,
             None => match text.split_once(':') {
@@ -145,7 +145,7 @@ impl From<&str> for Destination {
 impl Recipient {
     /// Returns the destination of mail that is relayed to this recipient.
     pub fn destination(&self) -> Destination {
-        match self.queue() {
+        match self.destination_key() {
             (row, Some(name), owner) => {
                 Destination::Subdomain(Arc::new((row.into(), name.into())), owner)
             }
@@ -154,8 +154,8 @@ impl Recipient {
     }
 
     /// Returns a key that is equal for the recipients of a message that have the same destination.
-    pub fn queue(&self) -> (&str, Option<&str>, Option<OwnerId>) {
-        (self.row(), self.has_own_mx.then(|| self.address.domain()), self.owner)
+    pub fn destination_key(&self) -> (&str, Option<&str>, Option<OwnerId>) {
+        (self.domain_or_wildcard(), self.has_own_mx.then(|| self.address.domain()), self.owner)
     }
 }
 
@@ -177,8 +177,10 @@ impl Envelope {
     pub fn by_destination(&self, is_wanted: impl Fn(u32) -> bool) -> Vec<(Destination, Vec<u32>)> {
         let recipients = (0_u32..).zip(&self.recipients).filter(|(index, _)| is_wanted(*index));
         let mut wanted: Vec<(u32, &Recipient)> = recipients.collect();
-        wanted.sort_by_key(|(_, recipient)| recipient.queue());
-        let is_same = |a: &(u32, &Recipient), b: &(u32, &Recipient)| a.1.queue() == b.1.queue();
+        wanted.sort_by_key(|(_, recipient)| recipient.destination_key());
+        let is_same = |a: &(u32, &Recipient), b: &(u32, &Recipient)| {
+            a.1.destination_key() == b.1.destination_key()
+        };
         let groups = wanted.chunk_by(is_same).map(|group| {
             let indexes = group.iter().map(|(index, _)| *index).collect();
             (self.destination(group[0].1), indexes)
@@ -194,7 +196,7 @@ mod tests {
 
     #[test]
     fn generated_mail_has_separate_destinations() {
-        let mut envelope = Envelope::question(&Address::parse("a@b.test", false).unwrap());
+        let mut envelope = Envelope::for_callout(&Address::parse("a@b.test", false).unwrap());
         let destination = |envelope: &Envelope| envelope.destination(&envelope.recipients[0]);
         assert_eq!(destination(&envelope), Destination::Relayed("b.test".into(), None));
         for (part, expected) in [
@@ -216,7 +218,7 @@ mod tests {
 
     #[test]
     fn recipients_are_grouped_by_destination_in_the_order_of_the_envelope() {
-        let mut envelope = Envelope::question(&Address::parse("a@b.test", false).unwrap());
+        let mut envelope = Envelope::for_callout(&Address::parse("a@b.test", false).unwrap());
         let recipient = |text: &str| {
             let address = Address::parse(text, false).unwrap();
             Recipient::new(address)

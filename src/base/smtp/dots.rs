@@ -82,7 +82,7 @@ impl TextScanner {
             text.len()
         };
         while !end && consumed < input.len() {
-            let regular = self.regular_lines(&input[consumed..]);
+            let regular = self.skip_unchanged(&input[consumed..]);
             append(&input[consumed..consumed + regular]);
             consumed += regular;
             let Some(byte) = input.get(consumed) else { break };
@@ -107,7 +107,7 @@ impl TextScanner {
     }
 
     /// Advances over the prefix of `input` that can be stored unchanged, and returns its length.
-    fn regular_lines(&mut self, input: &[u8]) -> usize {
+    fn skip_unchanged(&mut self, input: &[u8]) -> usize {
         let mut at = 0;
         while self.crs == 0 && at < input.len() {
             match (self.position, &input[at..]) {
@@ -133,7 +133,7 @@ impl TextScanner {
         (self.position, self.crs, byte) == (Position::Dot { after_crlf: true }, 1, b'\n')
     }
 
-    /// Handles a byte at which [`Self::regular_lines`] has stopped. Returns the bytes to store, and
+    /// Handles a byte at which [`Self::skip_unchanged`] has stopped. Returns the bytes to store, and
     /// whether the byte is consumed.
     fn step(&mut self, byte: u8) -> (&'static [u8], bool) {
         let before = std::mem::replace(&mut self.position, Position::Inside);

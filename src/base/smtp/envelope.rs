@@ -69,7 +69,7 @@ impl Envelope {
     /// Returns the `Authentication-Results` field, if the envelope has results.
     pub(crate) fn results_field(&self) -> Option<String> {
         let domain = self.mail_from.as_ref().map_or("", Address::domain);
-        Some(self.authentication.as_ref()?.field(domain))
+        Some(self.authentication.as_ref()?.header_field(domain))
     }
 
     /// Returns the header fields that this relay puts in front of the stored text.
@@ -90,16 +90,16 @@ impl Envelope {
 
     /// Returns the index of the first recipient with the same mailbox as the recipient at `index`.
     /// A client may repeat a mailbox in several spellings, and its result counts only once.
-    pub fn first_spelling(&self, index: u32) -> u32 {
+    pub fn first_with_same_mailbox(&self, index: u32) -> u32 {
         let Some(recipient) = self.recipients.get(index as usize) else { return index };
-        let is_same = |other: &Recipient| other.address.is_same(&recipient.address);
+        let is_same = |other: &Recipient| other.address.is_same_mailbox(&recipient.address);
         let first = self.recipients.iter().position(is_same);
         first.and_then(|first| u32::try_from(first).ok()).unwrap_or(index)
     }
 
     /// Creates the envelope of a generated message, which has no sender and causes no bounces
     /// (RFC 3461 section 6.2, RFC 5321 section 4.5.5).
-    pub fn own<'a>(
+    pub fn for_generated<'a>(
         to: impl IntoIterator<Item = &'a Address>,
         host: &str,
         received_at_us: u64,
@@ -143,7 +143,7 @@ impl Envelope {
     }
 
     /// Creates the envelope of a callout, which verifies `recipient` without sending a message.
-    pub fn question(recipient: &Address) -> Self {
+    pub fn for_callout(recipient: &Address) -> Self {
         let recipient = Recipient::new(recipient.clone());
         Self {
             mail_from: None,
@@ -169,7 +169,7 @@ impl Envelope {
         let domain = self.mail_from.as_ref().map_or("", Address::domain);
         let is_confirmed = self.authentication.as_ref().is_none_or(|found| {
             found.checked == Checked::Nothing
-                || found.is_of(domain)
+                || found.confirms_sender(domain)
                 || found.dmarc.as_ref().is_some_and(|dmarc| dmarc.result == Finding::Pass)
         });
         is_confirmed && !self.added_fields().contains(SPAM_FLAG)
@@ -265,7 +265,7 @@ mod tests {
             (Checked::Sender, Finding::None, "", false),
             (Checked::Nothing, Finding::None, "", true),
         ] {
-            let mut envelope = Envelope::question(&Address::parse("a@b.test", false).unwrap());
+            let mut envelope = Envelope::for_callout(&Address::parse("a@b.test", false).unwrap());
             let (by, dkim) = (String::new(), Vec::new());
             envelope.authentication = Some(Authentication { by, checked, spf, dkim, dmarc: None });
             (envelope.origin.ip, envelope.filter_fields) = (Some([1; 4].into()), fields.into());
@@ -291,7 +291,7 @@ mod tests {
             recipients: vec![0],
         };
         let text = r#""generated":{"kind":"failed","id":"1","recipients":[0]}"#;
-        let question = Envelope::question(&Address::parse("a@b.test", false).unwrap());
+        let question = Envelope::for_callout(&Address::parse("a@b.test", false).unwrap());
         let envelope = Envelope { generated: Some(about), ..question };
         assert!(serde_json::to_string(&envelope).unwrap().contains(text));
     }

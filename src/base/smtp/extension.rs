@@ -5,11 +5,11 @@
 use super::Recipient;
 
 /// The local parts that are never split at a delimiter, as in Postfix.
-const WHOLE: [&str; 3] = ["postmaster", "mailer-daemon", "double-bounce"];
+const UNSPLIT_LOCAL_PARTS: [&str; 3] = ["postmaster", "mailer-daemon", "double-bounce"];
 /// Delimiters that are also common within the name of a mailbox, as in `mary-ann`.
-const AMBIGUOUS: [char; 3] = ['-', '.', '_'];
+const AMBIGUOUS_DELIMITERS: [char; 3] = ['-', '.', '_'];
 /// An address extension that nobody has set up. A server that accepts it accepts any extension.
-const SAMPLE: &str = "mxfleet7any7extension";
+const PROBE_EXTENSION: &str = "mxfleet7any7extension";
 
 /// Splits a local part at the first of any of the `delimiters`. Returns the mailbox and the
 /// delimiter, or `None` if there is no extension.
@@ -22,7 +22,7 @@ pub fn split<'a>(local: &'a str, delimiters: &str) -> Option<(&'a str, char)> {
     let is_of_list = is(local.get(.."owner-".len()), "owner-") || is(end, "-request");
     let is_whole = at == 0
         || local.starts_with('"')
-        || WHOLE.iter().any(|whole| local.eq_ignore_ascii_case(whole))
+        || UNSPLIT_LOCAL_PARTS.iter().any(|whole| local.eq_ignore_ascii_case(whole))
         || (is_of_list && delimiters.contains('-'));
     (!is_whole).then(|| (&local[..at], delimiter))
 }
@@ -31,18 +31,18 @@ impl Recipient {
     /// Returns the recipient without its extension, such as `jane` for `jane+shop`. Returns `None`
     /// if there is no extension or the delimiter is ambiguous: `mary-ann` may well exist without
     /// `mary`.
-    pub fn mailbox(&self, delimiters: &str) -> Option<Self> {
+    pub fn without_extension(&self, delimiters: &str) -> Option<Self> {
         let local = self.address.plain_local_part();
         let (mailbox, delimiter) = split(&local, delimiters)?;
-        if AMBIGUOUS.contains(&delimiter) { None } else { self.with_local_part(mailbox) }
+        if AMBIGUOUS_DELIMITERS.contains(&delimiter) { None } else { self.with_local_part(mailbox) }
     }
 
     /// Returns the recipient with a made-up extension, which tests whether its server accepts all
     /// extensions. Returns `None` if the recipient has no extension.
-    pub fn with_any_extension(&self, delimiters: &str) -> Option<Self> {
+    pub fn with_probe_extension(&self, delimiters: &str) -> Option<Self> {
         let local = self.address.plain_local_part();
         let (mailbox, delimiter) = split(&local, delimiters)?;
-        self.with_local_part(&format!("{mailbox}{delimiter}{SAMPLE}"))
+        self.with_local_part(&format!("{mailbox}{delimiter}{PROBE_EXTENSION}"))
     }
 }
 

@@ -119,7 +119,7 @@ impl Failure {
     }
 
     /// Creates a failure from a server's negative reply.
-    pub fn reply(stage: Stage, reply: Reply) -> Self {
+    pub fn from_reply(stage: Stage, reply: Reply) -> Self {
         let (status, text) = (status_of(stage, &reply), reply.to_string());
         Self { stage, cause: Cause::Reply, status, reply: Some(reply), text }
     }
@@ -160,16 +160,16 @@ impl Failure {
 
 impl fmt::Display for Failure {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        const TWICE: &str = "the message may be delivered twice";
+        const DUPLICATE_WARNING: &str = "the message may be delivered twice";
         let Self { stage, cause, text, .. } = self;
         let tls = if *cause == Cause::BrokenOverTls { " over TLS" } else { "" };
         match (stage, cause) {
             _ if !cause.is_broken() => f.write_str(text),
             (Stage::Connect, Cause::Refused) => f.write_str(text),
             (Stage::FinalDot, Cause::Garbled) => {
-                write!(f, "{TWICE}, since the reply to it is unclear: {text}")
+                write!(f, "{DUPLICATE_WARNING}, since the reply to it is unclear: {text}")
             }
-            (Stage::FinalDot, _) => write!(f, "{TWICE}: {text}{tls} (at {stage})"),
+            (Stage::FinalDot, _) => write!(f, "{DUPLICATE_WARNING}: {text}{tls} (at {stage})"),
             _ => write!(f, "{text}{tls} (at {stage})"),
         }
     }
@@ -220,10 +220,10 @@ pub enum Response {
 
 impl Response {
     /// Creates the response for a transaction that ended with `reply` at `stage`.
-    pub fn reply(stage: Stage, reply: Reply) -> Self {
+    pub fn from_reply(stage: Stage, reply: Reply) -> Self {
         match reply.is_positive() && matches!(stage, Stage::Rcpt | Stage::FinalDot) {
             true => Self::Accepted { stage, reply },
-            false => Self::Failed(Failure::reply(stage, reply)),
+            false => Self::Failed(Failure::from_reply(stage, reply)),
         }
     }
 

@@ -15,7 +15,7 @@ const VALUE_BYTES_MAX: usize = 2000;
 const WIRE_LINE_BYTES_MAX: usize = 900;
 /// The bytes of text in one encoded word, which may have at most 75 characters (RFC 2047 section
 /// 2).
-const WORD_BYTES_MAX: usize = 42;
+const ENCODED_WORD_BYTES_MAX: usize = 42;
 
 /// The header fields that every generated message has.
 pub struct Header<'a> {
@@ -41,7 +41,8 @@ impl Header<'_> {
         let utf8 = self.utf8;
         write(out, "From", self.from, utf8);
         // Each address gets its own line, so that a long list is not truncated.
-        let to: Vec<String> = self.to.iter().map(|to| format!("<{}>", clean(to, utf8))).collect();
+        let to: Vec<String> =
+            self.to.iter().map(|to| format!("<{}>", sanitize(to, utf8))).collect();
         let _ = write!(out, "To: {}\r\n", to.join(",\r\n "));
         write(out, "Subject", self.subject, utf8);
         write(out, "Date", &date(self.at_us), utf8);
@@ -58,8 +59,8 @@ pub fn write(out: &mut String, name: &str, value: &str, utf8: bool) {
     let start = out.len();
     let _ = write!(out, "{name}:"); // writing to a String cannot fail
     let mut column = out.len() - start;
-    for word in clean(value, utf8).split_ascii_whitespace() {
-        for piece in pieces(word) {
+    for word in sanitize(value, utf8).split_ascii_whitespace() {
+        for piece in split_long_word(word) {
             if column > name.len() + 1 && column + 1 + piece.len() > LINE_BYTES {
                 out.push_str("\r\n");
                 column = 0;
@@ -75,17 +76,17 @@ pub fn write(out: &mut String, name: &str, value: &str, utf8: bool) {
 /// Appends `text` as body lines in wire format: dot-stuffed, with CRLF, wrapped if too long, and
 /// without control characters.
 pub fn write_lines(out: &mut String, text: &str) {
-    for line in text.lines().flat_map(wrapped) {
+    for line in text.lines().flat_map(wrap_line) {
         if line.starts_with('.') {
             out.push('.');
         }
-        out.push_str(&clean(line, true));
+        out.push_str(&sanitize(line, true));
         out.push_str("\r\n");
     }
 }
 
 /// Splits a line into pieces short enough for RFC 5322 section 2.1.1, at spaces where possible.
-fn wrapped(line: &str) -> Vec<&str> {
+fn wrap_line(line: &str) -> Vec<&str> {
     let (mut pieces, mut rest) = (Vec::new(), line);
     while rest.len() > WIRE_LINE_BYTES_MAX {
         let most = rest.floor_char_boundary(WIRE_LINE_BYTES_MAX);
@@ -100,7 +101,7 @@ fn wrapped(line: &str) -> Vec<&str> {
 
 /// Turns untrusted text into one line of bounded length without control characters. Non-ASCII
 /// characters become `?` unless `utf8` allows them.
-pub fn clean(text: &str, utf8: bool) -> String {
+pub fn sanitize(text: &str, utf8: bool) -> String {
     let mut cleaned = String::with_capacity(text.len().min(VALUE_BYTES_MAX));
     for c in text.chars() {
         let c = match c {
@@ -117,7 +118,7 @@ pub fn clean(text: &str, utf8: bool) -> String {
 }
 
 /// Splits an overlong word into pieces, so that no header line becomes too long.
-fn pieces(word: &str) -> impl Iterator<Item = &str> {
+fn split_long_word(word: &str) -> impl Iterator<Item = &str> {
     let mut rest = word;
     std::iter::from_fn(move || {
         if rest.is_empty() {
@@ -137,7 +138,7 @@ fn pieces(word: &str) -> impl Iterator<Item = &str> {
 pub fn encoded_words(text: &str) -> String {
     let (mut words, mut rest) = (Vec::new(), text);
     while !rest.is_empty() {
-        let (word, more) = rest.split_at(rest.floor_char_boundary(WORD_BYTES_MAX));
+        let (word, more) = rest.split_at(rest.floor_char_boundary(ENCODED_WORD_BYTES_MAX));
         words.push(format!("=?utf-8?B?{}?=", BASE64.encode(word.as_bytes())));
         rest = more;
     }
@@ -178,7 +179,7 @@ mod tests {
     #[test]
     fn long_lines_are_cut_at_spaces_and_lose_nothing() {
         for text in ["ä".repeat(2000), "word ".repeat(700), String::new(), "short".to_owned()] {
-            let pieces = wrapped(&text);
+            let pieces = wrap_line(&text);
             assert_eq!(pieces.concat(), text);
             assert!(pieces.iter().all(|piece| piece.len() <= WIRE_LINE_BYTES_MAX));
             let cut = pieces.iter().rev().skip(1);

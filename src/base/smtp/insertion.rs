@@ -51,7 +51,7 @@ impl Inserter {
     }
 
     /// Returns the complete `stored` text with all fields inserted.
-    pub fn whole(mut self, mut stored: Bytes) -> Bytes {
+    pub fn insert_all(mut self, mut stored: Bytes) -> Bytes {
         if self.pending.is_empty() {
             return stored;
         }
@@ -75,6 +75,6 @@ mod tests {
             }
             assert_eq!(sent, b"ab12c345d");
         }
-        assert_eq!(inserter.whole("12345".into()), "ab12c345d");
+        assert_eq!(inserter.insert_all("12345".into()), "ab12c345d");
     }
 }

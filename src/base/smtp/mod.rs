@@ -33,7 +33,7 @@ pub use envelope::{BodyType, Envelope, HeaderFields, Origin, Ret, ReversePath};
 pub use failure::{Cause, Failure, FailureKind, Response, without_errno};
 pub use generated::{DsnKind, Generated, GeneratedKind, OperatorMail};
 pub use insertion::{Inserter, Insertion};
-pub use parse::{Garbage, ReplyParser};
+pub use parse::{ReplyParseError, ReplyParser};
 pub use recipient::{Notify, Recipient};
 pub use rejections::{RejectionKind, RejectionLog};
 pub use reply::{Enhanced, Reply, is_unprintable};

@@ -45,9 +45,9 @@ impl MailParameters {
         let mut found = Self::default();
         for (name, value) in split(text) {
             if name.eq_ignore_ascii_case("SIZE") {
-                put(&mut found.size, size(value).ok_or(canned::BAD_SIZE)?)?;
+                set_once(&mut found.size, size(value).ok_or(canned::BAD_SIZE)?)?;
             } else if name.eq_ignore_ascii_case("BODY") {
-                put(&mut found.body, body(value).ok_or(canned::BAD_BODY)?)?;
+                set_once(&mut found.body, body(value).ok_or(canned::BAD_BODY)?)?;
             } else if name.eq_ignore_ascii_case("SMTPUTF8") {
                 match value {
                     Some(_) => return Err(canned::BAD_SMTPUTF8),
@@ -55,7 +55,7 @@ impl MailParameters {
                     None => found.smtputf8 = true,
                 }
             } else if name.eq_ignore_ascii_case("RET") {
-                put(&mut found.ret, ret(value).ok_or(canned::BAD_RET)?)?;
+                set_once(&mut found.ret, ret(value).ok_or(canned::BAD_RET)?)?;
             } else if name.eq_ignore_ascii_case("ENVID") {
                 found.envid = envid(value);
             } else if name.eq_ignore_ascii_case("AUTH") {
@@ -80,7 +80,7 @@ impl RcptParameters {
         let mut found = Self::default();
         for (name, value) in split(text) {
             if name.eq_ignore_ascii_case("NOTIFY") {
-                put(&mut found.notify, notify(value).ok_or(canned::BAD_NOTIFY)?)?;
+                set_once(&mut found.notify, notify(value).ok_or(canned::BAD_NOTIFY)?)?;
             } else if name.eq_ignore_ascii_case("ORCPT") {
                 found.orcpt = orcpt(value, utf8);
             } else {
@@ -99,7 +99,7 @@ fn split(text: &str) -> impl Iterator<Item = (&str, Option<&str>)> {
     })
 }
 
-fn put<T>(place: &mut Option<T>, value: T) -> Result<(), Canned> {
+fn set_once<T>(place: &mut Option<T>, value: T) -> Result<(), Canned> {
     if place.replace(value).is_some() { Err(canned::TWICE) } else { Ok(()) }
 }
 

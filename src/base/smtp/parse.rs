@@ -16,7 +16,7 @@ const NOISE_CHARS_MAX: usize = 200;
 
 /// Why a server's output is not an SMTP reply. The connection must be closed after this error.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
-pub enum Garbage {
+pub enum ReplyParseError {
     /// The server sent this line, which does not start with a reply code.
     #[error("the server's reply is not SMTP: {0}")]
     NotAReply(String),
@@ -56,8 +56,8 @@ impl ReplyParser {
     ///
     /// # Errors
     ///
-    /// Returns [`Garbage::TooLong`] if the reply exceeds 1 MiB. The connection must then be closed.
-    pub fn push(&mut self, bytes: &[u8]) -> Result<(usize, Option<Reply>), Garbage> {
+    /// Returns [`ReplyParseError::TooLong`] if the reply exceeds 1 MiB. The connection must then be closed.
+    pub fn push(&mut self, bytes: &[u8]) -> Result<(usize, Option<Reply>), ReplyParseError> {
         let mut taken = 0;
         while let Some(end) = memchr::memchr(b'\n', &bytes[taken..]) {
             let piece = &bytes[taken..taken + end];
@@ -80,7 +80,7 @@ impl ReplyParser {
     }
 
     /// Returns whether a reply has begun to arrive, and has not ended.
-    pub fn is_midway(&self) -> bool {
+    pub fn has_partial_reply(&self) -> bool {
         self.size > 0
     }
 
@@ -95,18 +95,18 @@ impl ReplyParser {
     }
 
     /// Returns the first line without a reply code that the server has sent since its last reply.
-    pub fn noise(&self) -> Option<&str> {
+    pub fn stray_line(&self) -> Option<&str> {
         self.noise.as_deref()
     }
 
     /// Returns the first line without a reply code that preceded the last complete reply.
-    pub fn last_noise(&self) -> Option<&str> {
+    pub fn last_stray_line(&self) -> Option<&str> {
         self.last_noise.as_deref()
     }
 
     /// Ends the current reply because the server sends no more, and returns it if its code is
     /// known. The parser then expects a new reply.
-    pub fn interrupt(&mut self) -> Option<Reply> {
+    pub fn take_partial_reply(&mut self) -> Option<Reply> {
         let line = std::mem::take(&mut self.line);
         if !line.is_empty() {
             self.end_line(&line);
@@ -115,7 +115,7 @@ impl ReplyParser {
     }
 
     /// Discards an incomplete reply, unless the parser is in the middle of a line.
-    pub fn drop_lines(&mut self) {
+    pub fn discard_partial_reply(&mut self) {
         if self.line.is_empty() {
             self.end_reply();
         }
@@ -126,9 +126,9 @@ impl ReplyParser {
         self.unfinished.take()
     }
 
-    fn count(&mut self, size: usize) -> Result<(), Garbage> {
+    fn count(&mut self, size: usize) -> Result<(), ReplyParseError> {
         self.size += size;
-        if self.size > TOTAL_BYTES_MAX { Err(Garbage::TooLong) } else { Ok(()) }
+        if self.size > TOTAL_BYTES_MAX { Err(ReplyParseError::TooLong) } else { Ok(()) }
     }
 
     fn extend_line(&mut self, piece: &[u8]) {
@@ -188,9 +188,9 @@ impl ReplyParser {
 ///
 /// # Errors
 ///
-/// Returns [`Garbage::TooLong`] if the reply exceeds 1 MiB.
+/// Returns [`ReplyParseError::TooLong`] if the reply exceeds 1 MiB.
 #[cfg(any(test, feature = "testing"))]
-pub fn parse_reply(bytes: &[u8]) -> Result<Option<Reply>, Garbage> {
+pub fn parse_reply(bytes: &[u8]) -> Result<Option<Reply>, ReplyParseError> {
     ReplyParser::new(64 * 1024, 1024).push(bytes).map(|(_, reply)| reply)
 }
 

@@ -65,25 +65,25 @@ impl Recipient {
 
     /// Returns the address that the client gave, before any alias domain was rewritten. Replies
     /// name this address.
-    pub fn given(&self) -> &Address {
+    pub fn given_address(&self) -> &Address {
         self.original.as_deref().unwrap_or(&self.address)
     }
 
     /// Returns the name of the recipient's row in the domain table: the matching wildcard, or else
     /// its own domain.
-    pub fn row(&self) -> &str {
+    pub fn domain_or_wildcard(&self) -> &str {
         self.wildcard.as_deref().unwrap_or(self.address.domain())
     }
 
     /// Returns the recipient's key in the blacklist and in the results of callouts.
     pub fn key(&self) -> String {
-        recipient_key(self.address.canonical(), self.row())
+        recipient_key(self.address.canonical(), self.domain_or_wildcard())
     }
 
     /// Rewrites the address from an alias domain to `target`, and remembers the original. The
     /// replicated state has already checked that `target` is a domain name.
-    pub fn rewrite(&mut self, target: &str) {
-        if let Some(rewritten) = self.address.in_domain(target) {
+    pub fn rewrite_domain(&mut self, target: &str) {
+        if let Some(rewritten) = self.address.with_domain(target) {
             let given = std::mem::replace(&mut self.address, rewritten);
             self.original.get_or_insert_with(|| Box::new(given));
         }

@@ -31,12 +31,12 @@ pub struct RejectionLog {
 impl RejectionLog {
     /// Notes that a recipient was rejected, so that follow-up errors such as "no valid recipients"
     /// are not logged.
-    pub fn recipient(&mut self) {
+    pub fn note_rejected_recipient(&mut self) {
         self.has_recipients = true;
     }
 
     /// Records `reply` if it is the first rejection of its kind.
-    pub fn reply(&mut self, reply: Canned) {
+    pub fn record_reply(&mut self, reply: Canned) {
         let is_known = |known: &Canned| kind(*known) == kind(reply);
         if reply.code() >= 400 && !self.replies.iter().any(is_known) {
             self.replies.push(reply);
@@ -101,11 +101,11 @@ mod tests {
             canned::TOO_BIG,
             canned::NO_RECIPIENTS,
         ] {
-            rejections.reply(reply);
+            rejections.record_reply(reply);
         }
         let replies: Vec<Canned> = rejections.replies().collect();
         assert_eq!(replies, [canned::NEED_HELO, canned::TOO_BIG, canned::NO_RECIPIENTS]);
-        rejections.recipient();
+        rejections.note_rejected_recipient();
         assert_eq!(rejections.replies().count(), 2, "the recipient has a line of its own");
     }
 }

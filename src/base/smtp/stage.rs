@@ -61,13 +61,13 @@ impl fmt::Display for Stage {
 /// The error for a text that is not the name of an SMTP stage.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, thiserror::Error)]
 #[error("the stage must be connect, banner, helo, starttls, mail, rcpt, data or final-dot")]
-pub struct NoStage;
+pub struct ParseStageError;
 
 impl FromStr for Stage {
-    type Err = NoStage;
+    type Err = ParseStageError;
 
     /// Parses the name of a stage, or a common synonym, ignoring case.
-    fn from_str(text: &str) -> Result<Self, NoStage> {
+    fn from_str(text: &str) -> Result<Self, ParseStageError> {
         let name = text.trim().to_ascii_lowercase();
         let name = match name.as_str() {
             "conn" => "connect",
@@ -77,7 +77,11 @@ impl FromStr for Stage {
             "dot" | "end of data" | "end-of-data" | "bdat" => "final-dot",
             other => other,
         };
-        NAMES.iter().find(|(_, known)| *known == name).map(|(stage, _)| *stage).ok_or(NoStage)
+        NAMES
+            .iter()
+            .find(|(_, known)| *known == name)
+            .map(|(stage, _)| *stage)
+            .ok_or(ParseStageError)
     }
 }
 
@@ -93,6 +97,6 @@ mod tests {
             assert_eq!(Stage::from_number(stage as u8), Some(stage));
         }
         assert_eq!("EHLO".parse(), Ok(Stage::Helo));
-        assert_eq!("vrfy".parse::<Stage>(), Err(NoStage));
+        assert_eq!("vrfy".parse::<Stage>(), Err(ParseStageError));
     }
 }

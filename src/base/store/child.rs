@@ -2,7 +2,7 @@
 //! fail.
 //!
 //! To the parent, every failure looks the same: no answer in time. The parent then tries a new
-//! process, then an empty folder, and finally gives up for [`PAUSE`].
+//! process, then an empty folder, and finally gives up for [`FAILURE_PAUSE`].
 
 use std::io;
 use std::path::{Path, PathBuf};
@@ -14,7 +14,7 @@ use tokio::process::{ChildStdin, ChildStdout, Command};
 use tokio::sync::mpsc;
 use tokio::time::timeout;
 
-use super::{Action, Outcome, Pending, Request};
+use super::{Action, Outcome, PendingRequest, Request};
 use crate::system::subprocess;
 
 /// The time limit for one answer of the child process, which may include opening and sweeping a
@@ -25,7 +25,7 @@ const ANSWER_TIMEOUT: Duration = Duration::from_secs(20);
 const IDLE_TIMEOUT: Duration = Duration::from_mins(1);
 /// How long requests fail immediately after the store has failed, so that messages do not each wait
 /// for a timeout.
-const PAUSE: Duration = Duration::from_mins(1);
+const FAILURE_PAUSE: Duration = Duration::from_mins(1);
 /// The memory limit of the child process. sled trusts the lengths in a damaged file, and would
 /// allocate that much.
 const MEMORY_BYTES_MAX: u64 = 512 << 20;
@@ -35,7 +35,7 @@ const FILE_BYTES_MAX: u64 = 512 << 20;
 
 /// Forwards requests to the child process, starting and stopping it as needed, until the last
 /// handle of the store is dropped.
-pub(super) async fn supervise(dir: PathBuf, mut pending: mpsc::Receiver<Pending>) {
+pub(super) async fn supervise(dir: PathBuf, mut pending: mpsc::Receiver<PendingRequest>) {
     let mut running: Option<Child> = None;
     let mut failed: Option<Instant> = None;
     loop {
@@ -53,7 +53,7 @@ pub(super) async fn supervise(dir: PathBuf, mut pending: mpsc::Receiver<Pending>
             },
         };
         let Some((request, caller)) = next else { return };
-        if failed.is_some_and(|failed| failed.elapsed() < PAUSE) {
+        if failed.is_some_and(|failed| failed.elapsed() < FAILURE_PAUSE) {
             continue;
         }
         match answer(&dir, &mut running, &request).await {

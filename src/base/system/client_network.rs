@@ -10,14 +10,14 @@ use ipnet::IpNet;
 
 /// The IPv4 prefix lengths at which limits apply, longest first, each with its multiple of the
 /// limit for one client.
-const IPV4: &[(u8, usize)] = &[(32, 1), (24, 2), (16, 16)];
-const IPV6: &[(u8, usize)] = &[(64, 1), (56, 2), (48, 4), (32, 16)];
+const IPV4_LIMIT_MULTIPLES: &[(u8, usize)] = &[(32, 1), (24, 2), (16, 16)];
+const IPV6_LIMIT_MULTIPLES: &[(u8, usize)] = &[(64, 1), (56, 2), (48, 4), (32, 16)];
 
 /// Returns the networks that contain a client, smallest first, each with its multiple of the
 /// per-client limit. IPv4-mapped addresses count as IPv4.
 pub(crate) fn client_networks(ip: IpAddr) -> impl Iterator<Item = (IpNet, usize)> {
     let ip = ip.to_canonical();
-    let levels = if ip.is_ipv4() { IPV4 } else { IPV6 };
+    let levels = if ip.is_ipv4() { IPV4_LIMIT_MULTIPLES } else { IPV6_LIMIT_MULTIPLES };
     levels.iter().map(move |(prefix, multiple)| (network(ip, *prefix), *multiple))
 }
 

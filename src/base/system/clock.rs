@@ -52,15 +52,15 @@ pub fn unix_time(at: Timestamp) -> Option<UnixTime> {
 
 /// Formats a time as all pages, commands and notifications show it to people:
 /// `2010-04-28 14:00 UTC`. Programs get RFC 3339 instead.
-pub fn moment(at: UnixTime) -> String {
-    timestamp(at).strftime(MOMENT).to_string()
+pub fn format_time(at: UnixTime) -> String {
+    timestamp(at).strftime(TIME_FORMAT).to_string()
 }
 
-/// The `strftime` pattern that [`moment`] uses.
-pub const MOMENT: &str = "%Y-%m-%d %H:%M UTC";
+/// The `strftime` pattern that [`format_time`] uses.
+pub const TIME_FORMAT: &str = "%Y-%m-%d %H:%M UTC";
 
 /// Formats a time for people, including the seconds: `2010-04-28 14:00:05 UTC`.
-pub fn exact_moment(at: UnixTime) -> String {
+pub fn format_exact_time(at: UnixTime) -> String {
     timestamp(at).strftime("%Y-%m-%d %H:%M:%S UTC").to_string()
 }
 

@@ -20,13 +20,13 @@ use super::clock;
 
 /// How long a busy connection is protected from eviction. The protection ends so that no client can
 /// keep a slot forever.
-const PROTECTED_US: u64 = 30_000_000;
+const BUSY_PROTECTION_US: u64 = 30_000_000;
 /// The age at which a stranger's only connection may be evicted for another stranger.
-const STRANGER_US: u64 = 10_000_000;
+const STRANGER_PROTECTION_US: u64 = 10_000_000;
 
 /// The connection limits that a gate enforces.
 #[derive(Debug)]
-pub struct Rules {
+pub struct GateLimits {
     /// The maximum number of connections of all clients together.
     pub places_max: usize,
     /// The maximum number of connections of one client while the gate is crowded. See
@@ -47,7 +47,7 @@ pub struct Rules {
 
 /// Why a client's connection is refused.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub enum Busy {
+pub enum LimitReached {
     /// All connection slots are in use, and no connection may be evicted for this client.
     Everywhere,
     /// The client or its network has reached its limit.
@@ -57,35 +57,35 @@ pub enum Busy {
 /// A limiter that admits connections, and evicts others when slots are scarce.
 #[derive(Debug)]
 pub struct Gate {
-    rules: Rules,
+    rules: GateLimits,
     epoch: Instant,
     /// The metric that reports the number of connections.
     gauge: Option<IntGauge>,
     crowded: AtomicBool,
     /// The number of busy connections that are protected from eviction.
     protected: AtomicUsize,
-    inside: Mutex<Inside>,
+    inside: Mutex<ConnectionTable>,
 }
 
 #[derive(Debug, Default)]
-struct Inside {
+struct ConnectionTable {
     all: usize,
     /// The number of connections of each network, at every prefix length. Exempt clients are not
     /// counted.
     networks: HashMap<IpNet, usize>,
     /// The connections that may be evicted, by site (IPv4 /24 or IPv6 /48).
-    sites: HashMap<IpNet, Vec<Arc<Seat>>>,
+    sites: HashMap<IpNet, Vec<Arc<ConnectionSlot>>>,
     /// The keys of `sites`, ordered by their number of connections.
     sizes: BTreeSet<(usize, IpNet)>,
     /// The connections of clients that are neither known senders nor exempt, by start time.
-    strangers: BTreeMap<u64, Arc<Seat>>,
+    strangers: BTreeMap<u64, Arc<ConnectionSlot>>,
     /// When the newest connection began, in microseconds since the gate was created.
     newest_us: u64,
 }
 
 /// The gate's record of one admitted connection.
 #[derive(Debug)]
-struct Seat {
+struct ConnectionSlot {
     ip: IpAddr,
     is_exempt: bool,
     is_known: bool,
@@ -106,14 +106,14 @@ struct Seat {
 
 /// A guard that holds one connection slot until it is dropped.
 #[derive(Debug)]
-pub struct Pass {
+pub struct ConnectionPermit {
     gate: Arc<Gate>,
-    seat: Arc<Seat>,
+    seat: Arc<ConnectionSlot>,
 }
 
 impl Gate {
     /// Creates a gate without connections. `gauge`, if given, reports the number of connections.
-    pub fn new(rules: Rules, gauge: Option<IntGauge>) -> Self {
+    pub fn new(rules: GateLimits, gauge: Option<IntGauge>) -> Self {
         Self {
             rules,
             epoch: clock::now(),
@@ -128,9 +128,9 @@ impl Gate {
     ///
     /// # Errors
     ///
-    /// Returns [`Busy::Network`] if the client's network is at its limit, and [`Busy::Everywhere`]
+    /// Returns [`LimitReached::Network`] if the client's network is at its limit, and [`LimitReached::Everywhere`]
     /// if no slot is free and no connection may be evicted.
-    pub fn enter(self: &Arc<Self>, ip: IpAddr) -> Result<Pass, Busy> {
+    pub fn enter(self: &Arc<Self>, ip: IpAddr) -> Result<ConnectionPermit, LimitReached> {
         self.enter_as(ip, false)
     }
 
@@ -139,9 +139,13 @@ impl Gate {
     ///
     /// # Errors
     ///
-    /// Returns [`Busy::Network`] if the client's network is at its limit, and [`Busy::Everywhere`]
+    /// Returns [`LimitReached::Network`] if the client's network is at its limit, and [`LimitReached::Everywhere`]
     /// if no slot is free and no connection may be evicted.
-    pub fn enter_as(self: &Arc<Self>, ip: IpAddr, is_known: bool) -> Result<Pass, Busy> {
+    pub fn enter_as(
+        self: &Arc<Self>,
+        ip: IpAddr,
+        is_known: bool,
+    ) -> Result<ConnectionPermit, LimitReached> {
         let ip = ip.to_canonical();
         let is_exempt = self.rules.exempt.iter().any(|network| network.contains(&ip));
         let mut inside = self.inside.lock();
@@ -152,7 +156,7 @@ impl Gate {
         self.make_room(&mut inside, ip, is_exempt, is_known)?;
         let now_us = self.now_us();
         inside.newest_us = now_us.max(inside.newest_us + 1);
-        let seat = Arc::new(Seat {
+        let seat = Arc::new(ConnectionSlot {
             ip,
             is_exempt,
             is_known,
@@ -165,13 +169,17 @@ impl Gate {
         });
         self.add(&mut inside, &seat);
         drop(inside);
-        Ok(Pass { gate: Arc::clone(self), seat })
+        Ok(ConnectionPermit { gate: Arc::clone(self), seat })
     }
 
     /// Enforces the per-network limits for a new connection. They apply only while slots are
     /// scarce, because large providers send from a single network. They never apply to a site's
     /// first connection, because others may have filled the network around that site.
-    fn make_room_in_networks(&self, inside: &mut Inside, ip: IpAddr) -> Result<(), Busy> {
+    fn make_room_in_networks(
+        &self,
+        inside: &mut ConnectionTable,
+        ip: IpAddr,
+    ) -> Result<(), LimitReached> {
         if inside.all < self.rules.crowded_from || !inside.sites.contains_key(&site_network(ip)) {
             return Ok(());
         }
@@ -181,20 +189,20 @@ impl Gate {
         };
         let Some((network, _)) = client_networks(ip).find(is_full) else { return Ok(()) };
         if !self.rules.replaces_idle {
-            return Err(Busy::Network);
+            return Err(LimitReached::Network);
         }
-        let idle = self.idlest(inside, site_network(ip), |seat| network.contains(&seat.ip));
-        self.dismiss(inside, &idle.ok_or(Busy::Network)?);
+        let idle = self.longest_idle(inside, site_network(ip), |seat| network.contains(&seat.ip));
+        self.evict(inside, &idle.ok_or(LimitReached::Network)?);
         Ok(())
     }
 
     fn make_room(
         &self,
-        inside: &mut Inside,
+        inside: &mut ConnectionTable,
         ip: IpAddr,
         is_exempt: bool,
         is_known: bool,
-    ) -> Result<(), Busy> {
+    ) -> Result<(), LimitReached> {
         let rules = &self.rules;
         let own = inside.sites.get(&site_network(ip)).map_or(0, Vec::len);
         let may_use_all = is_exempt || own == 0;
@@ -209,53 +217,59 @@ impl Gate {
         // A known site keeps its connections while it is within its limit.
         let spare = larger().find_map(|(size, site)| {
             let is_too_large = *size > rules.per_client_max.saturating_mul(2);
-            self.idlest(inside, *site, |seat| is_too_large || !seat.is_known)
+            self.longest_idle(inside, *site, |seat| is_too_large || !seat.is_known)
         });
         let oldest = || match is_known {
             // Known clients leave strangers at least the reserved number of slots.
-            true if is_exempt || inside.strangers.len() > rules.reserved => self.oldest(inside, 0),
-            false if own == 0 => self.oldest(inside, STRANGER_US),
+            true if is_exempt || inside.strangers.len() > rules.reserved => {
+                self.oldest_stranger(inside, 0)
+            }
+            false if own == 0 => self.oldest_stranger(inside, STRANGER_PROTECTION_US),
             true | false => None,
         };
-        let any = || larger().find_map(|(_, site)| self.idlest(inside, *site, |_| true));
+        let any = || larger().find_map(|(_, site)| self.longest_idle(inside, *site, |_| true));
         let may_replace_any = is_known || rules.replaces_idle || inside.strangers.is_empty();
         let replaced = spare.or_else(oldest).or_else(|| may_replace_any.then(any)?);
-        self.dismiss(inside, &replaced.ok_or(Busy::Everywhere)?);
+        self.evict(inside, &replaced.ok_or(LimitReached::Everywhere)?);
         Ok(())
     }
 
     /// Returns the oldest connection of a stranger that is at least `age_us` old and may be
     /// evicted.
-    fn oldest(&self, inside: &Inside, age_us: u64) -> Option<Arc<Seat>> {
+    fn oldest_stranger(
+        &self,
+        inside: &ConnectionTable,
+        age_us: u64,
+    ) -> Option<Arc<ConnectionSlot>> {
         let now_us = self.now_us().max(inside.newest_us);
         let mut old = inside.strangers.range(..=now_us.checked_sub(age_us)?).map(|(_, seat)| seat);
         old.find(|seat| !seat.is_protected(now_us)).cloned()
     }
 
     /// Returns the longest-idle connection of `site` that `qualifies` and may be evicted.
-    fn idlest(
+    fn longest_idle(
         &self,
-        inside: &Inside,
+        inside: &ConnectionTable,
         site: IpNet,
-        qualifies: impl Fn(&Seat) -> bool,
-    ) -> Option<Arc<Seat>> {
+        qualifies: impl Fn(&ConnectionSlot) -> bool,
+    ) -> Option<Arc<ConnectionSlot>> {
         let now_us = self.now_us();
         let seats = inside.sites.get(&site)?.iter();
         let idle = seats.filter(|seat| qualifies(seat) && !seat.is_protected(now_us));
         idle.min_by_key(|seat| seat.active_us.load(Ordering::Relaxed)).cloned()
     }
 
-    fn dismiss(&self, inside: &mut Inside, seat: &Arc<Seat>) {
+    fn evict(&self, inside: &mut ConnectionTable, seat: &Arc<ConnectionSlot>) {
         self.remove(inside, seat);
         seat.dismissal.notify_one();
     }
 
     /// Returns whether a connection can ever be evicted, and so is listed under its site.
-    fn is_listed(&self, seat: &Seat) -> bool {
+    fn is_evictable(&self, seat: &ConnectionSlot) -> bool {
         !seat.is_exempt || self.rules.replaces_idle
     }
 
-    fn add(&self, inside: &mut Inside, seat: &Arc<Seat>) {
+    fn add(&self, inside: &mut ConnectionTable, seat: &Arc<ConnectionSlot>) {
         inside.all += 1;
         if !seat.is_known {
             inside.strangers.insert(seat.since_us, Arc::clone(seat));
@@ -265,7 +279,7 @@ impl Gate {
                 *inside.networks.entry(network).or_default() += 1;
             }
         }
-        if self.is_listed(seat) {
+        if self.is_evictable(seat) {
             let site = site_network(seat.ip);
             let seats = inside.sites.entry(site).or_default();
             seat.index.store(seats.len(), Ordering::Relaxed);
@@ -277,7 +291,7 @@ impl Gate {
     }
 
     /// Removes a connection from the counts. A second call has no effect.
-    fn remove(&self, inside: &mut Inside, seat: &Seat) {
+    fn remove(&self, inside: &mut ConnectionTable, seat: &ConnectionSlot) {
         if seat.is_dismissed.swap(true, Ordering::Relaxed) {
             return;
         }
@@ -294,7 +308,7 @@ impl Gate {
             }
         }
         let site = site_network(seat.ip);
-        if self.is_listed(seat)
+        if self.is_evictable(seat)
             && let Some(seats) = inside.sites.get_mut(&site)
         {
             inside.sizes.remove(&(seats.len(), site));
@@ -311,7 +325,7 @@ impl Gate {
         self.publish(inside);
     }
 
-    fn publish(&self, inside: &Inside) {
+    fn publish(&self, inside: &ConnectionTable) {
         self.crowded.store(inside.all > self.rules.crowded_from, Ordering::Relaxed);
         if let Some(gauge) = &self.gauge {
             gauge.set(i64::try_from(inside.all).unwrap_or(i64::MAX));
@@ -323,14 +337,14 @@ impl Gate {
     }
 }
 
-impl Seat {
+impl ConnectionSlot {
     fn is_protected(&self, now_us: u64) -> bool {
         let busy_us = self.busy_us.load(Ordering::Relaxed);
-        busy_us != 0 && now_us < busy_us + PROTECTED_US
+        busy_us != 0 && now_us < busy_us + BUSY_PROTECTION_US
     }
 }
 
-impl Pass {
+impl ConnectionPermit {
     /// Returns the IP address of the connection's client.
     pub fn ip(&self) -> IpAddr {
         self.seat.ip
@@ -342,7 +356,7 @@ impl Pass {
     }
 
     /// Completes when the connection has been evicted and must close.
-    pub async fn dismissed(&self) {
+    pub async fn evicted(&self) {
         self.seat.dismissal.notified().await;
     }
 
@@ -374,7 +388,7 @@ impl Pass {
     }
 }
 
-impl Drop for Pass {
+impl Drop for ConnectionPermit {
     fn drop(&mut self) {
         self.end_work();
         let mut inside = self.gate.inside.lock();

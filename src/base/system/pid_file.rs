@@ -36,7 +36,7 @@ pub fn remove(dir: &Path) -> io::Result<()> {
 
 /// Returns the ID of the process that uses `dir`, or `None` if there is no PID file or the process
 /// has ended.
-pub fn running(dir: &Path) -> Option<u32> {
+pub fn running_pid(dir: &Path) -> Option<u32> {
     let text = std::fs::read_to_string(dir.join(PID_FILE)).ok()?;
     let pid: u32 = text.trim().parse().ok()?;
     let stat = std::fs::read_to_string(format!("/proc/{pid}/stat")).ok()?;

@@ -12,12 +12,12 @@ use serde::Serialize;
 /// The permissions of a file that only the service's user may read and write.
 pub const MODE: u32 = 0o600;
 /// The mask of all permission bits for the group and for others.
-const SHARED: u32 = 0o077;
+const GROUP_AND_OTHER_BITS: u32 = 0o077;
 
 /// Sets the umask so that this process creates all files without permissions for the group or
 /// others.
 pub fn restrict_new_files() {
-    rustix::process::umask(Mode::from_raw_mode(SHARED));
+    rustix::process::umask(Mode::from_raw_mode(GROUP_AND_OTHER_BITS));
 }
 
 /// Recursively removes the permissions of the group and others, which an earlier umask or a copy
@@ -33,8 +33,8 @@ pub fn restrict(path: &Path) -> io::Result<()> {
         return Ok(());
     }
     let mode = found.permissions().mode();
-    if mode & SHARED != 0 {
-        std::fs::set_permissions(path, Permissions::from_mode(mode & !SHARED))?;
+    if mode & GROUP_AND_OTHER_BITS != 0 {
+        std::fs::set_permissions(path, Permissions::from_mode(mode & !GROUP_AND_OTHER_BITS))?;
     }
     let entries = match found.is_dir().then(|| std::fs::read_dir(path)) {
         Some(Ok(entries)) => entries,

@@ -25,13 +25,13 @@ use super::private;
 
 /// The largest difference at which the queue clock follows the wall clock without recording a jump.
 /// A short restart therefore counts toward the age of messages.
-pub const DIFFERENCE_MAX: Duration = Duration::from_mins(1);
+pub const DRIFT_MAX: Duration = Duration::from_mins(1);
 /// How far the wall clock may lag behind the queue clock, beyond what all jumps explain. A wall
 /// clock that lags further is assumed not to have been set.
 const BEHIND_MAX: Duration = days(30);
 /// How far another host's queue clock must be ahead before this host adopts its time. A few minutes
 /// are negligible in the lifetime of a message.
-const FOLLOWED_FROM: Duration = Duration::from_mins(10);
+const PEER_SKEW_MAX: Duration = Duration::from_mins(10);
 /// The number of clock jumps that are remembered. Beyond this number, the oldest two are merged.
 const JUMPS_MAX: usize = 100;
 
@@ -57,7 +57,7 @@ pub struct Timeline {
 impl Timeline {
     fn advance(&mut self, elapsed: Duration, wall_us: u64) {
         let next_us = self.now_us.saturating_add(micros(elapsed));
-        if next_us.abs_diff(wall_us) <= micros(DIFFERENCE_MAX) {
+        if next_us.abs_diff(wall_us) <= micros(DRIFT_MAX) {
             self.now_us = self.now_us.max(wall_us);
         } else {
             self.now_us = next_us;
@@ -68,7 +68,7 @@ impl Timeline {
     /// Moves the timeline forward to `later_us`, never backward. A large step is recorded as a
     /// jump.
     fn skip_to(&mut self, later_us: u64) {
-        if self.now_us > 0 && later_us > self.now_us.saturating_add(micros(DIFFERENCE_MAX)) {
+        if self.now_us > 0 && later_us > self.now_us.saturating_add(micros(DRIFT_MAX)) {
             self.jumps.push((self.now_us, later_us));
             if self.jumps.len() > JUMPS_MAX {
                 let (begin, _) = self.jumps.remove(0);
@@ -80,11 +80,11 @@ impl Timeline {
 
     /// Returns how far this timeline is ahead of the wall clock, in whole seconds. The result is
     /// zero if the difference is at most a minute, or implausibly large.
-    fn lead(&self, wall_us: u64) -> Duration {
+    fn offset_from_wall_clock(&self, wall_us: u64) -> Duration {
         let skipped: u64 = self.jumps.iter().map(|(begin, end)| end - begin).sum();
         let lead = Duration::from_micros(self.now_us.saturating_sub(wall_us));
         let is_plausible = lead <= Duration::from_micros(skipped) + BEHIND_MAX;
-        match lead > DIFFERENCE_MAX && is_plausible {
+        match lead > DRIFT_MAX && is_plausible {
             true => Duration::from_secs(lead.as_secs()),
             false => Duration::ZERO,
         }
@@ -98,7 +98,7 @@ impl Timeline {
     }
 
     /// Returns the latest time at which a message can have been accepted to be at least `age` old.
-    pub fn before(&self, age: Duration) -> QueueTime {
+    pub fn cutoff_for_age(&self, age: Duration) -> QueueTime {
         let (mut end_us, mut left_us) = (self.now_us, micros(age));
         for (begin, end) in self.jumps.iter().rev() {
             let ran_us = end_us.saturating_sub(*end);
@@ -135,32 +135,32 @@ impl QueueClock {
     /// Converts a queue time to wall-clock time, in microseconds since 1970, UTC. Different queue
     /// times give different results.
     pub fn date_us(&self, time: QueueTime) -> u64 {
-        let lead = self.advanced().0.lead(corrected_us(&self.cluster));
+        let lead = self.lock_and_advance().0.offset_from_wall_clock(corrected_us(&self.cluster));
         time.us.saturating_sub(micros(lead))
     }
 
     /// Returns the current queue time. Call this at least every few seconds, so that a change of
     /// the wall clock is noticed.
     pub fn now(&self) -> QueueTime {
-        QueueTime { us: self.advanced().0.now_us }
+        QueueTime { us: self.lock_and_advance().0.now_us }
     }
 
     /// Returns the age of a message, given the time in its queue ID.
     pub fn age(&self, accepted: QueueTime) -> Duration {
-        self.advanced().0.age(accepted)
+        self.lock_and_advance().0.age(accepted)
     }
 
     /// Moves the clock forward to `later`, never backward. Messages from other hosts must not be
     /// dated in the future, because they would not age.
     pub fn skip_to(&self, later: QueueTime) {
-        self.advanced().0.skip_to(later.us);
+        self.lock_and_advance().0.skip_to(later.us);
     }
 
     /// Adopts the queue time of another host if it is far ahead. Without this, this host's messages
     /// would seem old on that host, and expire early after a transfer.
     pub fn follow(&self, other: QueueTime) {
-        let timeline = &mut self.advanced().0;
-        if other.us > timeline.now_us.saturating_add(micros(FOLLOWED_FROM)) {
+        let timeline = &mut self.lock_and_advance().0;
+        if other.us > timeline.now_us.saturating_add(micros(PEER_SKEW_MAX)) {
             timeline.skip_to(other.us);
         }
     }
@@ -173,7 +173,7 @@ impl QueueClock {
 
     /// Returns a snapshot of the clock, which computes ages without locking.
     pub fn timeline(&self) -> Timeline {
-        self.advanced().0.clone()
+        self.lock_and_advance().0.clone()
     }
 
     /// Writes the clock to its file. After a crash, the time since the last save may not count
@@ -186,7 +186,7 @@ impl QueueClock {
         private::write_json(&self.path, &self.timeline())
     }
 
-    fn advanced(&self) -> MutexGuard<'_, (Timeline, Instant)> {
+    fn lock_and_advance(&self) -> MutexGuard<'_, (Timeline, Instant)> {
         let mut state = self.state.lock();
         let now = clock::now();
         let elapsed = now.saturating_duration_since(state.1);
@@ -230,8 +230,8 @@ mod tests {
             }
         }
         for (accepted, age) in accepted.iter().zip([119, 59]) {
-            assert!(timeline.before(SECOND * (age - 2)) >= *accepted);
-            assert!(timeline.before(SECOND * (age + 2)) < *accepted);
+            assert!(timeline.cutoff_for_age(SECOND * (age - 2)) >= *accepted);
+            assert!(timeline.cutoff_for_age(SECOND * (age + 2)) < *accepted);
         }
         [timeline.age(accepted[0]), timeline.age(accepted[1])]
     }
@@ -267,11 +267,11 @@ mod tests {
     #[test]
     fn a_corrected_clock_dates_messages_and_one_that_was_never_set_does_not() {
         let mut timeline = Timeline { now_us: START_US, jumps: Vec::new() };
-        assert_eq!(timeline.lead(START_US - micros(30 * SECOND)), Duration::ZERO);
+        assert_eq!(timeline.offset_from_wall_clock(START_US - micros(30 * SECOND)), Duration::ZERO);
         timeline.advance(Duration::ZERO, START_US + micros(400 * DAY));
         timeline.advance(SECOND, START_US + micros(SECOND));
-        assert_eq!(timeline.lead(START_US + micros(SECOND)), 400 * DAY);
-        assert_eq!(timeline.lead(micros(DAY)), Duration::ZERO);
+        assert_eq!(timeline.offset_from_wall_clock(START_US + micros(SECOND)), 400 * DAY);
+        assert_eq!(timeline.offset_from_wall_clock(micros(DAY)), Duration::ZERO);
     }
 
     #[test]

@@ -10,9 +10,9 @@ use super::client_network::client_networks;
 
 /// A sliding-window rate limiter, which stores the times of recent uses.
 #[derive(Debug, Clone, Default)]
-pub struct Window(VecDeque<Instant>);
+pub struct SlidingWindow(VecDeque<Instant>);
 
-impl Window {
+impl SlidingWindow {
     /// Counts one use and returns `true`, unless there already were `most` uses within `period`.
     pub fn take(&mut self, most: usize, period: Duration, now: Instant) -> bool {
         let is_free = self.has_room(most, period, now);
@@ -47,7 +47,7 @@ pub struct Quota {
     uses_max: usize,
     period: Duration,
     networks_max: usize,
-    uses: HashMap<IpNet, Window>,
+    uses: HashMap<IpNet, SlidingWindow>,
 }
 
 impl Quota {

@@ -10,7 +10,7 @@ use parking_lot::Mutex;
 /// A token bucket for each key. A bucket allows a burst of uses, and refills evenly over one
 /// period.
 #[derive(Debug)]
-pub struct Rate<K> {
+pub struct RateLimiter<K> {
     period: Duration,
     /// The time in which a bucket regains one token.
     interval: Duration,
@@ -24,7 +24,7 @@ struct Buckets<K> {
     swept: Option<Instant>,
 }
 
-impl<K: Eq + Hash> Rate<K> {
+impl<K: Eq + Hash> RateLimiter<K> {
     /// Creates a rate limiter that allows each user `uses` uses per `period`.
     pub fn new(uses: u32, period: Duration) -> Self {
         let buckets = Mutex::new(Buckets { full_at: HashMap::new(), swept: None });
@@ -59,7 +59,7 @@ mod tests {
 
     #[test]
     fn a_user_has_a_burst_and_then_an_even_rate() {
-        let (rate, start) = (Rate::new(6, Duration::from_mins(1)), Instant::now());
+        let (rate, start) = (RateLimiter::new(6, Duration::from_mins(1)), Instant::now());
         let at = |seconds| start + Duration::from_secs(seconds);
         let taken = |user, now| (0..100).filter(|_| rate.take(user, now).is_ok()).count();
         assert_eq!(taken("acme", at(0)), 6);

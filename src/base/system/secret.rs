@@ -9,11 +9,11 @@ use ring::digest::{SHA256, digest};
 use super::random;
 
 /// The length of a secret: 160 bits, which cannot be guessed.
-const BYTES: usize = 20;
+const SECRET_BYTES: usize = 20;
 
 /// A secret in a link or a token. `Debug` does not show it.
 #[derive(Clone, PartialEq, Eq)]
-pub struct Secret([u8; BYTES]);
+pub struct Secret([u8; SECRET_BYTES]);
 
 /// The error of parsing a secret from a text that is not 40 lowercase hexadecimal digits.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, thiserror::Error)]

@@ -29,22 +29,22 @@ pub fn source_for(cluster: &Cluster, to: SocketAddr) -> Option<IpAddr> {
     let fits = |from: &IpAddr| {
         from.is_ipv4() == to.is_ipv4()
             && scope(*from) == scope(to.ip())
-            && routed_from(Some(*from), to).is_some()
-            && (scope(*from) != Scope::Site || is_on_the_way(*from, to))
+            && effective_source(Some(*from), to).is_some()
+            && (scope(*from) != Scope::Site || is_on_outgoing_interface(*from, to))
     };
     configured.iter().copied().find(fits)
 }
 
 /// Returns the source address that a connection to `to` would have, without sending a packet.
 /// Returns `None` if `from` is not an address of this machine, or there is no route.
-pub fn routed_from(from: Option<IpAddr>, to: SocketAddr) -> Option<IpAddr> {
-    let socket = UdpSocket::bind((from.unwrap_or(any(to.ip())), 0)).ok()?;
+pub fn effective_source(from: Option<IpAddr>, to: SocketAddr) -> Option<IpAddr> {
+    let socket = UdpSocket::bind((from.unwrap_or(unspecified_like(to.ip())), 0)).ok()?;
     socket.connect(to).ok()?;
     Some(socket.local_addr().ok()?.ip())
 }
 
 /// Returns the unspecified address (`0.0.0.0` or `::`) of the same family as `like`.
-pub fn any(like: IpAddr) -> IpAddr {
+pub fn unspecified_like(like: IpAddr) -> IpAddr {
     if like.is_ipv4() { Ipv4Addr::UNSPECIFIED.into() } else { Ipv6Addr::UNSPECIFIED.into() }
 }
 
@@ -78,7 +78,7 @@ fn scope(ip: IpAddr) -> Scope {
 
 /// Returns whether `from` belongs to the same interface as the source address that the kernel would
 /// choose for `to`.
-fn is_on_the_way(from: IpAddr, to: SocketAddr) -> bool {
+fn is_on_outgoing_interface(from: IpAddr, to: SocketAddr) -> bool {
     let ip_of = |address: &SockaddrStorage| {
         let v4 = address.as_sockaddr_in().map(|v4| IpAddr::from(v4.ip()));
         v4.or_else(|| address.as_sockaddr_in6().map(|v6| v6.ip().into()))
@@ -89,5 +89,5 @@ fn is_on_the_way(from: IpAddr, to: SocketAddr) -> bool {
         // A secondary address of an interface may have a label such as `eth0:1`.
         found.interface_name.split(':').next()
     };
-    interface(from).is_some_and(|own| routed_from(None, to).and_then(interface) == Some(own))
+    interface(from).is_some_and(|own| effective_source(None, to).and_then(interface) == Some(own))
 }

@@ -11,9 +11,9 @@ use sd_notify::NotifyState;
 
 /// The listening sockets that the supervisor has passed to this process, by local address.
 #[derive(Debug, Default)]
-pub struct Inherited(BTreeMap<std::net::SocketAddr, TcpListener>);
+pub struct InheritedSockets(BTreeMap<std::net::SocketAddr, TcpListener>);
 
-impl Inherited {
+impl InheritedSockets {
     /// Takes ownership of the sockets that the supervisor has passed. Call this once, before other
     /// threads exist.
     ///

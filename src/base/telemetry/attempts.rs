@@ -24,49 +24,49 @@ const PROVIDERS: &[(&str, &[&str])] = &[
     ("ionos", &["kundenserver.de", "1and1.com"]),
 ];
 /// The provider label of a server that is not in `PROVIDERS`.
-const OTHER: &str = "other";
+const OTHER_PROVIDER: &str = "other";
 /// The provider label of an attempt that reached no server.
-const NONE: &str = "none";
+const NO_PROVIDER: &str = "none";
 
 /// Counts a delivery to one recipient. `relay` is the next hop, as `name[ip]:port`.
 pub fn count_delivered(relay: Option<&str>, delays: &Delays) {
-    match relay.map_or(NONE, provider) {
-        OTHER => COUNTERS.delivered.inc(),
-        provider => attempts("delivered", "none", provider).inc(),
+    match relay.map_or(NO_PROVIDER, provider) {
+        OTHER_PROVIDER => COUNTERS.delivered.inc(),
+        provider => attempt_counter("delivered", "none", provider).inc(),
     }
-    COUNTERS.delays(delays);
+    COUNTERS.observe_delays(delays);
 }
 
 /// Counts a deferral of one recipient, with a reason label derived from `dsn`.
 pub fn count_deferred(relay: Option<&str>, dsn: Enhanced) {
-    attempts("deferred", deferral(dsn), relay.map_or(NONE, provider)).inc();
+    attempt_counter("deferred", deferral_reason(dsn), relay.map_or(NO_PROVIDER, provider)).inc();
 }
 
 /// Counts a recipient whose server received the message and did not confirm it.
 pub fn count_unconfirmed(relay: Option<&str>) {
-    attempts("deferred", "unconfirmed", relay.map_or(NONE, provider)).inc();
+    attempt_counter("deferred", "unconfirmed", relay.map_or(NO_PROVIDER, provider)).inc();
 }
 
 /// Counts a permanent failure of one recipient. `reason` must come from a fixed set of labels.
 pub fn count_failed(relay: Option<&str>, reason: &'static str) {
-    attempts("failed", reason, relay.map_or(NONE, provider)).inc();
+    attempt_counter("failed", reason, relay.map_or(NO_PROVIDER, provider)).inc();
 }
 
 /// Creates the common time series, so that they are exported as zero before the first attempt.
 pub fn create_series() {
     LazyLock::force(&COUNTERS);
     for reason in ["unknown_user", "other_permanent"] {
-        attempts("failed", reason, OTHER);
+        attempt_counter("failed", reason, OTHER_PROVIDER);
     }
-    attempts("failed", "expired", NONE);
-    attempts("failed", "unconfirmed", OTHER);
-    attempts("deferred", "unconfirmed", OTHER);
+    attempt_counter("failed", "expired", NO_PROVIDER);
+    attempt_counter("failed", "unconfirmed", OTHER_PROVIDER);
+    attempt_counter("deferred", "unconfirmed", OTHER_PROVIDER);
     for dsn in [Enhanced(4, 2, 0), Enhanced(4, 3, 0), Enhanced(4, 4, 1)] {
-        attempts("deferred", deferral(dsn), OTHER);
+        attempt_counter("deferred", deferral_reason(dsn), OTHER_PROVIDER);
     }
 }
 
-fn attempts(outcome: &str, reason: &str, provider: &str) -> IntCounter {
+fn attempt_counter(outcome: &str, reason: &str, provider: &str) -> IntCounter {
     METRICS.delivery_attempts_total.with_label_values(&[outcome, reason, provider])
 }
 
@@ -76,11 +76,11 @@ fn provider(relay: &str) -> &'static str {
         name.strip_suffix(*end).is_some_and(|rest| rest.is_empty() || rest.ends_with('.'))
     };
     let found = PROVIDERS.iter().find(|(_, ends)| ends.iter().any(is_of));
-    found.map_or(OTHER, |(provider, _)| provider)
+    found.map_or(OTHER_PROVIDER, |(provider, _)| provider)
 }
 
 /// Returns the reason label for the status code of a temporary failure (RFC 3463 section 3).
-fn deferral(Enhanced(_, subject, detail): Enhanced) -> &'static str {
+fn deferral_reason(Enhanced(_, subject, detail): Enhanced) -> &'static str {
     match (subject, detail) {
         (1, _) => "address",
         (2, _) => "mailbox",
@@ -104,7 +104,7 @@ struct Counters {
 }
 
 impl Counters {
-    fn delays(&self, delays: &Delays) {
+    fn observe_delays(&self, delays: &Delays) {
         let queue_us = delays.due_us.saturating_add(delays.queued_us);
         let times = [queue_us, delays.connect_us, delays.transmit_us, delays.total_us()];
         for (stage, micros) in self.stages.iter().zip(times) {
@@ -114,7 +114,7 @@ impl Counters {
 }
 
 static COUNTERS: LazyLock<Counters> = LazyLock::new(|| Counters {
-    delivered: attempts("delivered", "none", OTHER),
+    delivered: attempt_counter("delivered", "none", OTHER_PROVIDER),
     stages: ["queue", "connect", "transmit", "total"]
         .map(|stage| METRICS.delivery_delay_seconds.with_label_values(&[stage])),
 });
@@ -128,10 +128,10 @@ mod tests {
         for (relay, expected) in [
             ("aspmx.l.google.com[192.0.2.1]:25", "google"),
             ("acme-test.mail.protection.outlook.com.[2001:db8::1]:25", "microsoft"),
-            ("mx.notgoogle.com[192.0.2.1]:25", OTHER),
-            ("google.com.evil.test[192.0.2.1]:25", OTHER),
-            ("mail.acme.test[192.0.2.1]:25", OTHER),
-            ("", OTHER),
+            ("mx.notgoogle.com[192.0.2.1]:25", OTHER_PROVIDER),
+            ("google.com.evil.test[192.0.2.1]:25", OTHER_PROVIDER),
+            ("mail.acme.test[192.0.2.1]:25", OTHER_PROVIDER),
+            ("", OTHER_PROVIDER),
         ] {
             assert_eq!(provider(relay), expected, "{relay}");
         }

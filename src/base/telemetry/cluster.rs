@@ -2,7 +2,7 @@
 
 use std::sync::LazyLock;
 
-use mxfleet_cluster::{Event, Proposed};
+use mxfleet_cluster::{Event, ProposalResult};
 use prometheus::IntCounter;
 
 use super::metrics::METRICS;
@@ -20,20 +20,20 @@ pub fn observe(event: Event) {
         Event::Proposed(came, took) => {
             let [done, refused, no_quorum, unknown] = &*PROPOSALS;
             match came {
-                Proposed::Done => {
+                ProposalResult::Done => {
                     METRICS.raft_proposal_duration_seconds.observe(took.as_secs_f64());
                     done.inc();
                 }
-                Proposed::Refused => refused.inc(),
-                Proposed::NoQuorum => no_quorum.inc(),
-                Proposed::Unknown => unknown.inc(),
+                ProposalResult::Refused => refused.inc(),
+                ProposalResult::NoQuorum => no_quorum.inc(),
+                ProposalResult::Unknown => unknown.inc(),
             }
         }
     }
 }
 
 /// Creates the proposal counters, so that they are exported as zero before the first proposal.
-pub fn begin() {
+pub fn create_series() {
     LazyLock::force(&PROPOSALS);
 }
 

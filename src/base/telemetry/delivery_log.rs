@@ -28,7 +28,7 @@ use parking_lot::Mutex;
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
-use self::budget::{Budget, Fate, Omitted};
+use self::budget::{Budget, LogDecision, OmittedRejections};
 use self::postfix::PostfixFormat;
 use super::line_writer::LineWriter;
 pub use super::line_writer::Target;
@@ -268,7 +268,7 @@ impl DeliveryLog {
     /// Fails if the folder `spool` is missing or inaccessible.
     pub fn with_limits(self, limits: &Limits, spool: &Path) -> io::Result<Self> {
         *self.budget.lock() = Budget::new(limits.rejections_logged_max, Instant::now());
-        self.writer.reserve(spool, limits.disk_reserve_bytes)?;
+        self.writer.set_disk_reserve(spool, limits.disk_reserve_bytes)?;
         Ok(self)
     }
 
@@ -340,11 +340,11 @@ impl DeliveryLog {
 
     /// Logs the queue operation `what` of the operator `by`. `id` is `None` if the operation
     /// concerns several messages.
-    pub fn operated(&self, id: Option<&str>, what: &str, by: &str) {
+    pub fn operator_action(&self, id: Option<&str>, what: &str, by: &str) {
         let time = Time(wall_us());
         self.writer.send(match &self.postfix {
-            Some(postfix) => postfix.operated(id, what, by, time),
-            None => json::operated(id, what, by, time),
+            Some(postfix) => postfix.operator_action(id, what, by, time),
+            None => json::operator_action(id, what, by, time),
         });
     }
 
@@ -352,15 +352,19 @@ impl DeliveryLog {
     pub fn rejected(&self, rejection: &Rejection<'_>) {
         let (check, domain) = (rejection.kind.name, rejection.domain.map_or("", |row| row.0));
         let (mut budget, now) = (self.budget.lock(), Instant::now());
-        if budget.has_ended(now) {
-            budget.renew(now).iter().for_each(|omitted| self.omitted(omitted));
+        if budget.period_has_ended(now) {
+            budget.renew(now).iter().for_each(|omitted| self.log_omitted_rejections(omitted));
         }
         let fate = budget.count(check, domain);
         drop(budget);
-        if fate == Fate::FirstCounted {
-            self.omitted(&Omitted { check, domain: domain.to_owned(), count: None });
+        if fate == LogDecision::FirstCounted {
+            self.log_omitted_rejections(&OmittedRejections {
+                check,
+                domain: domain.to_owned(),
+                count: None,
+            });
         }
-        if fate != Fate::Recorded {
+        if fate != LogDecision::Recorded {
             return self.observers.iter().for_each(|observer| observer.counted(rejection));
         }
         for observer in &self.observers {
@@ -373,7 +377,7 @@ impl DeliveryLog {
         });
     }
 
-    fn omitted(&self, omitted: &Omitted) {
+    fn log_omitted_rejections(&self, omitted: &OmittedRejections) {
         let time = Time(wall_us());
         self.writer.send_rejection(|| match &self.postfix {
             Some(postfix) => postfix.omitted(omitted, time),
@@ -382,13 +386,17 @@ impl DeliveryLog {
     }
 
     /// Switches the log to `target`, for example after log rotation.
-    pub fn replace(&self, target: Target) {
-        self.writer.replace(target);
+    pub fn set_target(&self, target: Target) {
+        self.writer.set_target(target);
     }
 
     /// Blocks until all lines are written. Lines that remain after `within` are counted as dropped.
     pub fn flush(&self, within: Duration) {
-        self.budget.lock().renew(Instant::now()).iter().for_each(|omitted| self.omitted(omitted));
+        self.budget
+            .lock()
+            .renew(Instant::now())
+            .iter()
+            .for_each(|omitted| self.log_omitted_rejections(omitted));
         let lost = self.writer.flush(within);
         if lost > 0 {
             METRICS.log_lines_dropped_total.inc_by(lost);
@@ -398,15 +406,15 @@ impl DeliveryLog {
 }
 
 /// Truncates `text` to at most [`REPLY_BYTES_MAX`] bytes, at a character boundary.
-fn cut(text: &str) -> &str {
+fn truncate_reply(text: &str) -> &str {
     &text[..text.floor_char_boundary(REPLY_BYTES_MAX)]
 }
 
 /// Untrusted text that is displayed with control characters escaped, so that it cannot forge log
 /// lines.
-struct Clean<'a>(&'a str);
+struct Escaped<'a>(&'a str);
 
-impl fmt::Display for Clean<'_> {
+impl fmt::Display for Escaped<'_> {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         if !self.0.contains(is_unprintable) {
             return f.write_str(self.0);

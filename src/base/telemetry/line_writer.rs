@@ -19,15 +19,15 @@ use super::metrics::METRICS;
 
 /// The permissions of a new log file. Only the node's user and group may read the file, because it
 /// names senders and recipients.
-const MODE: u32 = 0o640;
+const FILE_MODE: u32 = 0o640;
 /// How long the writer thread waits for more lines, so that a busy node wakes it less often.
-const GATHER: Duration = Duration::from_millis(20);
+const BATCH_DELAY: Duration = Duration::from_millis(20);
 /// The maximum number of lines that the writer thread handles before it checks for a new target.
 const BATCH_LINES_MAX: usize = 4096;
 /// The maximum size of one write to the log, unless a single line is longer.
 const WRITE_BYTES_MAX: usize = 64 * 1024;
 /// The minimum time between two attempts to reopen the log file.
-const OPEN_PAUSE: Duration = Duration::from_secs(1);
+const REOPEN_INTERVAL: Duration = Duration::from_secs(1);
 
 /// The file or stream that a log is written to.
 pub enum Target {
@@ -106,7 +106,7 @@ impl LineWriter {
         if self.items.try_send(Item::Line(line)).is_ok() {
             self.shared.sent.fetch_add(1, Ordering::Relaxed);
         } else {
-            self.lose();
+            self.count_overflow();
         }
     }
 
@@ -120,25 +120,25 @@ impl LineWriter {
             self.shared.sent.fetch_add(1, Ordering::Relaxed);
         } else {
             rejections.fetch_sub(1, Ordering::Relaxed);
-            self.lose();
+            self.count_overflow();
         }
     }
 
-    fn lose(&self) {
-        if self.shared.lose(1) == 0 {
+    fn count_overflow(&self) {
+        if self.shared.count_dropped(1) == 0 {
             (self.too_slow)();
         }
     }
 
     /// Makes the log leave more than `bytes` free if it shares a disk with the folder `spool`.
-    pub(super) fn reserve(&self, spool: &Path, bytes: u64) -> io::Result<()> {
+    pub(super) fn set_disk_reserve(&self, spool: &Path, bytes: u64) -> io::Result<()> {
         let device = spool.metadata()?.dev();
         self.shared.reserve.get_or_init(|| (device, bytes));
         Ok(())
     }
 
     /// Switches to `target` after the lines that are being written.
-    pub(super) fn replace(&self, target: Target) {
+    pub(super) fn set_target(&self, target: Target) {
         *self.shared.next.lock() = Some(target);
         // If the channel is full, the thread is awake and will check for a new target.
         let _ = self.items.try_send(Item::Wake);
@@ -155,7 +155,7 @@ impl LineWriter {
 
 impl Shared {
     /// Adds `lines` to the count of dropped lines, and returns the previous count.
-    fn lose(&self, lines: u64) -> u64 {
+    fn count_dropped(&self, lines: u64) -> u64 {
         METRICS.log_lines_dropped_total.inc_by(lines);
         self.lost.fetch_add(lines, Ordering::Relaxed)
     }
@@ -163,17 +163,17 @@ impl Shared {
 
 fn write_lines(items: &Receiver<Item>, shared: &Shared, output: &mut Output<'_>) {
     while let Ok(first) = items.recv() {
-        thread::sleep(GATHER);
+        thread::sleep(BATCH_DELAY);
         let (mut lines, room) = (0, output.room());
         for item in std::iter::once(first).chain(items.try_iter()).take(BATCH_LINES_MAX) {
             let (line, needs) = match item {
-                Item::Line(line) => (line, Room::ForMail),
+                Item::Line(line) => (line, DiskRoom::ForMail),
                 Item::Rejection(line) => {
                     shared.rejections.fetch_sub(1, Ordering::Relaxed);
-                    (line, Room::ForAll)
+                    (line, DiskRoom::ForAll)
                 }
                 Item::Wake => {
-                    output.follow();
+                    output.apply_new_target();
                     continue;
                 }
             };
@@ -184,20 +184,20 @@ fn write_lines(items: &Receiver<Item>, shared: &Shared, output: &mut Output<'_>)
         *shared.done.lock() += lines;
         shared.done_changed.notify_all();
         // Check for a new target here too, because `Item::Wake` is lost if the channel was full.
-        output.follow();
+        output.apply_new_target();
     }
 }
 
 /// The kinds of log lines for which the spool's disk still has enough free space.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
-enum Room {
+enum DiskRoom {
     None,
     ForMail,
     ForAll,
 }
 
-impl Room {
-    fn with(free: u64, reserve: u64) -> Self {
+impl DiskRoom {
+    fn from_free_bytes(free: u64, reserve: u64) -> Self {
         match free.saturating_sub(reserve) {
             spare if spare >= reserve => Self::ForAll,
             spare if spare >= reserve / 16 => Self::ForMail,
@@ -222,7 +222,7 @@ struct Output<'a> {
     lines: Vec<u8>,
     /// Whether the last write ended in the middle of a line.
     is_torn: bool,
-    room: Room,
+    room: DiskRoom,
 }
 
 enum Sink {
@@ -242,13 +242,13 @@ impl<'a> Output<'a> {
             write_failed: false,
             lines: Vec::new(),
             is_torn: false,
-            room: Room::ForAll,
+            room: DiskRoom::ForAll,
         }
     }
 
     /// Returns which lines the free disk space allows. If the space cannot be measured, all lines
     /// are allowed, and a broken disk shows when the write fails.
-    fn room(&mut self) -> Room {
+    fn room(&mut self) -> DiskRoom {
         let measured = || {
             let (Sink::File(file), (device, reserve)) =
                 (self.sink.as_ref()?, self.shared.reserve.get()?)
@@ -257,11 +257,11 @@ impl<'a> Output<'a> {
             };
             file.metadata().ok().filter(|found| found.is_file() && found.dev() == *device)?;
             let disk = rustix::fs::fstatvfs(file).ok()?;
-            Some(Room::with(disk.f_bavail.saturating_mul(disk.f_frsize), *reserve))
+            Some(DiskRoom::from_free_bytes(disk.f_bavail.saturating_mul(disk.f_frsize), *reserve))
         };
-        let room = measured().unwrap_or(Room::ForAll);
+        let room = measured().unwrap_or(DiskRoom::ForAll);
         if room < std::mem::replace(&mut self.room, room) {
-            let which = if room == Room::None { "all lines" } else { "rejections" };
+            let which = if room == DiskRoom::None { "all lines" } else { "rejections" };
             tracing::error!("the disk of the spool is nearly full, so {} drops {which}", self.name);
         }
         room
@@ -275,7 +275,7 @@ impl<'a> Output<'a> {
     }
 
     /// Switches to the new target, if one has been set.
-    fn follow(&mut self) {
+    fn apply_new_target(&mut self) {
         let next = self.shared.next.lock().take();
         if let Some(next) = next {
             self.write();
@@ -324,7 +324,7 @@ impl<'a> Output<'a> {
             _ => false,
         };
         if (is_deleted || self.open_failed)
-            && self.opened_at.is_none_or(|at| at.elapsed() >= OPEN_PAUSE)
+            && self.opened_at.is_none_or(|at| at.elapsed() >= REOPEN_INTERVAL)
         {
             self.open();
         }
@@ -340,7 +340,7 @@ impl<'a> Output<'a> {
             lines.insert(0, b'\n');
         }
         let (written, result) = match &mut self.sink {
-            Some(sink) => write_most(sink, &lines),
+            Some(sink) => write_until_error(sink, &lines),
             None => (0, Ok(())),
         };
         if let Some(last) = written.checked_sub(1) {
@@ -348,7 +348,7 @@ impl<'a> Output<'a> {
         }
         let dropped = memchr::memchr_iter(b'\n', &lines[written..]).count() as u64;
         if dropped > 0 {
-            self.shared.lose(dropped);
+            self.shared.count_dropped(dropped);
         }
         match result {
             Err(error) if !std::mem::replace(&mut self.write_failed, true) => {
@@ -369,7 +369,7 @@ impl<'a> Output<'a> {
 }
 
 /// Writes `bytes` until an error occurs. Returns the number of bytes written, even on failure.
-fn write_most(sink: &mut Sink, bytes: &[u8]) -> (usize, io::Result<()>) {
+fn write_until_error(sink: &mut Sink, bytes: &[u8]) -> (usize, io::Result<()>) {
     let target: &mut dyn Write = match sink {
         Sink::File(file) => file,
         Sink::Stream(stream) => stream,
@@ -393,12 +393,12 @@ fn write_most(sink: &mut Sink, bytes: &[u8]) -> (usize, io::Result<()>) {
 fn open(path: &Path) -> io::Result<File> {
     let is_fifo = std::fs::metadata(path).is_ok_and(|found| found.file_type().is_fifo());
     let mut options = File::options();
-    options.append(true).read(is_fifo).mode(MODE);
+    options.append(true).read(is_fifo).mode(FILE_MODE);
     match options.clone().create_new(true).open(path) {
         // A new file needs its mode set explicitly, because the umask removes the group's
         // permissions.
         Ok(new) => {
-            new.set_permissions(Permissions::from_mode(MODE))?;
+            new.set_permissions(Permissions::from_mode(FILE_MODE))?;
             Ok(new)
         }
         // An existing file keeps the mode that logrotate or the operator has set.

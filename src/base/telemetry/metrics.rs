@@ -96,11 +96,11 @@ declare! {
          or of sessions";
     smtp_sessions: gauge(), "Open SMTP sessions";
     smtp_replies_total: counters(&["code"]), "SMTP replies sent, by code";
-    smtp_transaction_duration_seconds: histogram(TRANSACTION_SECONDS),
+    smtp_transaction_duration_seconds: histogram(TRANSACTION_BUCKETS),
         "Time from MAIL to the reply to the end of data";
     tls_handshakes_total: counters(&["direction", "version", "result"]),
         "TLS handshakes by direction (in, out), version and result (ok, failed)";
-    message_size_bytes: histogram(SIZE_BYTES), "Size of accepted messages";
+    message_size_bytes: histogram(SIZE_BUCKETS), "Size of accepted messages";
     policy_decisions_total: counters(&["check", "decision"]),
         "Recipients by decision (accept, reject) and the check that made it";
     domains_rejected_abnormally: gauge(),
@@ -130,7 +130,7 @@ declare! {
     spool_free_inodes: gauge(), "Free inodes on the spool's file system";
     spool_inodes: gauge(), "Inodes on the spool's file system; 0 if it has no limit";
     spool_writable: gauge(), "1 if the spool can store mail, 0 if its disk is full or failing";
-    spool_fsync_duration_seconds: histogram(SYNC_SECONDS), "Duration of a sync of the spool";
+    spool_fsync_duration_seconds: histogram(SYNC_BUCKETS), "Duration of a sync of the spool";
     spool_fsync_errors_total: counter(), "Failed syncs of the spool";
     spool_quarantined_records_total: counter(), "Spool records quarantined for a wrong checksum";
     spool_torn_tails_total: counter(), "Incomplete records removed from the spool at startup";
@@ -140,7 +140,7 @@ declare! {
     delivery_attempts_total: counters(&["outcome", "reason", "provider"]),
         "Delivery attempts, one for each recipient, by outcome (delivered, deferred, failed), \
          reason, and mail provider";
-    delivery_delay_seconds: histograms(DELAY_SECONDS, &["stage"]),
+    delivery_delay_seconds: histograms(DELAY_BUCKETS, &["stage"]),
         "Delay of delivered recipients by stage: queue, connect, transmit, total";
     delivery_connections: gauge(), "Open connections to customers' servers";
     destinations: gauge(), "Destinations with queued mail or a connection";
@@ -171,7 +171,7 @@ declare! {
     trace_files_evicted_total: counter(),
         "Days of the trace deleted early to stay below its size limit";
     trace_files_damaged_total: counter(), "Days of the trace that were damaged and set aside";
-    dns_lookup_duration_seconds: histograms(LOOKUP_SECONDS, &["type", "result"]),
+    dns_lookup_duration_seconds: histograms(LOOKUP_BUCKETS, &["type", "result"]),
         "Duration of DNS lookups by record type and result (found, none, failed)";
 
     // The blacklist.
@@ -220,12 +220,12 @@ declare! {
     raft_peer_round_trip_seconds: seconds_by(&["peer"]), "Round-trip time to a peer";
     raft_proposals_total: counters(&["result"]),
         "Changes proposed by this node, by result: done, refused, no_quorum, unknown";
-    raft_proposal_duration_seconds: histogram(PROPOSAL_SECONDS),
+    raft_proposal_duration_seconds: histogram(PROPOSAL_BUCKETS),
         "Time from proposing a change until it is applied";
-    raft_log_sync_duration_seconds: histogram(SYNC_SECONDS),
+    raft_log_sync_duration_seconds: histogram(SYNC_BUCKETS),
         "Time from appending to the Raft log until the entry is durable";
     raft_log_bytes: gauge(), "Size of the Raft log on disk";
-    raft_snapshot_duration_seconds: histogram(SNAPSHOT_SECONDS), "Time to write a snapshot";
+    raft_snapshot_duration_seconds: histogram(SNAPSHOT_BUCKETS), "Time to write a snapshot";
     raft_snapshot_failing: gauge(), "1 if the last snapshot could not be written or read back";
     cluster_peers_refused_total: counters(&["reason"]),
         "Connections refused on the cluster port, by reason";
@@ -296,26 +296,26 @@ declare! {
 }
 
 /// The histogram buckets for disk syncs: 0.1 ms to 4 s.
-const SYNC_SECONDS: &[f64] =
+const SYNC_BUCKETS: &[f64] =
     &[0.0001, 0.00025, 0.0005, 0.001, 0.0025, 0.005, 0.01, 0.025, 0.05, 0.1, 0.25, 0.5, 1.0, 4.0];
 /// The histogram buckets for Raft proposals: 1 ms to 5 s, the timeout of a proposal.
-const PROPOSAL_SECONDS: &[f64] =
+const PROPOSAL_BUCKETS: &[f64] =
     &[0.001, 0.0025, 0.005, 0.01, 0.02, 0.05, 0.1, 0.25, 0.5, 1.0, 2.0, 5.0];
 /// The histogram buckets for writing a Raft snapshot: 5 ms to 2 minutes.
-const SNAPSHOT_SECONDS: &[f64] = &[0.005, 0.02, 0.1, 0.5, 1.0, 2.5, 5.0, 15.0, 60.0, 120.0];
+const SNAPSHOT_BUCKETS: &[f64] = &[0.005, 0.02, 0.1, 0.5, 1.0, 2.5, 5.0, 15.0, 60.0, 120.0];
 /// The histogram buckets for DNS lookups: 0.1 ms (from the cache) to 10 s.
-const LOOKUP_SECONDS: &[f64] =
+const LOOKUP_BUCKETS: &[f64] =
     &[0.0001, 0.001, 0.005, 0.01, 0.05, 0.1, 0.25, 0.5, 1.0, 2.5, 5.0, 10.0];
 /// The histogram buckets for inbound SMTP transactions: 0.5 ms to 300 s.
-const TRANSACTION_SECONDS: &[f64] =
+const TRANSACTION_BUCKETS: &[f64] =
     &[0.0005, 0.001, 0.005, 0.01, 0.05, 0.1, 0.5, 1.0, 5.0, 15.0, 60.0, 300.0];
 /// The histogram buckets for delivery delays: 5 ms to 5 days.
-const DELAY_SECONDS: &[f64] = &[
+const DELAY_BUCKETS: &[f64] = &[
     0.005, 0.01, 0.05, 0.1, 0.5, 1.0, 5.0, 30.0, 60.0, 300.0, 900.0, 3600.0, 14_400.0, 43_200.0,
     86_400.0, 259_200.0, 432_000.0,
 ];
 /// The histogram buckets for message sizes: 1 KiB to 64 MiB.
-const SIZE_BYTES: &[f64] = &[
+const SIZE_BUCKETS: &[f64] = &[
     1024.0,
     4096.0,
     16_384.0,
@@ -329,7 +329,7 @@ const SIZE_BYTES: &[f64] = &[
 
 /// Returns the sum of `counter` for each value of `label`. If `only` is set, just the series with
 /// that label name and value are included.
-pub fn counts(
+pub fn sum_by_label(
     counter: &IntCounterVec,
     label: &str,
     only: Option<(&str, &str)>,

@@ -73,7 +73,7 @@ pub fn start(format: LogFormat, lines_max: usize) -> io::Result<NodeLog> {
 
 impl NodeLog {
     /// Writes the error message `text` to the log without a timestamp or level.
-    pub fn line(&self, text: &str) {
+    pub fn write_plain_line(&self, text: &str) {
         self.send(format!("{text}\n"));
     }
 

@@ -26,7 +26,7 @@ pub(super) struct Delivery {
 
 /// The classification of a logged delivery: inbound mail to compare, or mail to skip.
 #[derive(Debug, PartialEq, Eq)]
-pub(super) enum Seen {
+pub(super) enum ClassifiedDelivery {
     Inbound(Delivery),
     /// The mail came from Postfix or its own users, or a content filter did not pass it on.
     Skipped,
@@ -35,39 +35,48 @@ pub(super) enum Seen {
 /// A logged delivery that may be only one leg of a message's way: into a content filter, or onward
 /// from it.
 #[derive(Debug)]
-pub(super) struct Part {
+pub(super) struct DeliveryLeg {
     pub(super) delivery: Delivery,
     /// Whether this leg, taken alone, looks like mail from Postfix or its own users.
     pub(super) is_own: bool,
 }
 
-impl Part {
-    pub(super) fn seen(self) -> Seen {
-        if self.is_own { Seen::Skipped } else { Seen::Inbound(self.delivery) }
+impl DeliveryLeg {
+    pub(super) fn classify(self) -> ClassifiedDelivery {
+        if self.is_own {
+            ClassifiedDelivery::Skipped
+        } else {
+            ClassifiedDelivery::Inbound(self.delivery)
+        }
     }
 }
 
 /// The deliveries into a filter and onward from it that have the same host, sender and recipient.
 #[derive(Debug, Default)]
-struct Parts {
-    entered: Vec<Part>,
-    returned: Vec<Part>,
+struct MatchingLegs {
+    entered: Vec<DeliveryLeg>,
+    returned: Vec<DeliveryLeg>,
 }
 
 /// Pairs the deliveries into content filters with the deliveries of the mail that the filters
 /// returned.
 #[derive(Debug, Default)]
-pub(super) struct Filters {
-    waiting: HashMap<String, Parts>,
+pub(super) struct FilterTracker {
+    waiting: HashMap<String, MatchingLegs>,
     count: usize,
     /// The next hops that have returned mail to Postfix, and so are known to be filters.
     known: HashSet<String>,
 }
 
-impl Filters {
+impl FilterTracker {
     /// Adds a delivery to a possible filter or, if `is_returned`, of a message that may have come
     /// back from one. Returns all waiting deliveries once `WAITING_MAX` is reached.
-    pub(super) fn add(&mut self, host: &str, part: Part, is_returned: bool) -> Vec<Seen> {
+    pub(super) fn add(
+        &mut self,
+        host: &str,
+        part: DeliveryLeg,
+        is_returned: bool,
+    ) -> Vec<ClassifiedDelivery> {
         let Delivery { envelope, to, .. } = &part.delivery;
         let (sender, to) =
             (envelope.sender.as_deref(), if is_returned { &envelope.recipient } else { to });
@@ -79,20 +88,20 @@ impl Filters {
     }
 
     /// Pairs up and classifies all waiting deliveries, and returns them.
-    pub(super) fn finish(&mut self) -> Vec<Seen> {
+    pub(super) fn finish(&mut self) -> Vec<ClassifiedDelivery> {
         let (mut waiting, mut seen) = (std::mem::take(&mut self.waiting), Vec::new());
         self.count = 0;
-        for Parts { entered, returned } in waiting.values_mut() {
+        for MatchingLegs { entered, returned } in waiting.values_mut() {
             // A next hop that receives both deliveries is not a filter, so the two are different
             // messages.
             let last: HashSet<_> = returned.iter().map(|part| &part.delivery.relay).collect();
             let direct = entered.extract_if(.., |part| last.contains(&part.delivery.relay));
-            seen.extend(direct.map(Part::seen));
+            seen.extend(direct.map(DeliveryLeg::classify));
         }
         let joined = waiting.values().filter(|parts| !parts.returned.is_empty());
         self.known
             .extend(joined.flat_map(|parts| &parts.entered).map(|p| p.delivery.relay.clone()));
-        for Parts { entered, returned } in waiting.into_values() {
+        for MatchingLegs { entered, returned } in waiting.into_values() {
             let followed = returned.len();
             for (at, mut part) in returned.into_iter().enumerate() {
                 // An alias that is expanded after the filter turns one delivery into several, so
@@ -101,11 +110,13 @@ impl Filters {
                     part.delivery.envelope = first.delivery.envelope.clone();
                     part.is_own = first.is_own;
                 }
-                seen.push(part.seen());
+                seen.push(part.classify());
             }
-            let is_kept = |part: &Part| self.known.contains(&part.delivery.relay);
+            let is_kept = |part: &DeliveryLeg| self.known.contains(&part.delivery.relay);
             let rest = entered.into_iter().skip(followed);
-            seen.extend(rest.map(|part| if is_kept(&part) { Seen::Skipped } else { part.seen() }));
+            seen.extend(rest.map(|part| {
+                if is_kept(&part) { ClassifiedDelivery::Skipped } else { part.classify() }
+            }));
         }
         seen
     }

@@ -9,7 +9,7 @@ use anyhow::{Context as _, bail};
 
 /// The magic bytes of each compression format, with the program that decompresses it. A host with
 /// such a log also has the program, and a child process can use another core.
-const FORMATS: [(&[u8], &str); 4] = [
+const COMPRESSION_FORMATS: [(&[u8], &str); 4] = [
     (b"\x1f\x8b", "gzip"),
     (b"\xfd7zXZ\0", "xz"),
     (b"BZh", "bzip2"),
@@ -34,7 +34,7 @@ pub(super) fn each_line(
     };
     let mut start = Vec::new();
     file.by_ref().take(MAGIC_BYTES_MAX).read_to_end(&mut start).with_context(cannot_read)?;
-    let format = FORMATS.iter().find(|(magic, _)| start.starts_with(magic));
+    let format = COMPRESSION_FORMATS.iter().find(|(magic, _)| start.starts_with(magic));
     let mut file = Cursor::new(start).chain(file);
     let Some((_, program)) = format else { return lines(file, path, visit) };
     let mut child = Command::new(program)

@@ -10,10 +10,10 @@ use super::filters::Delivery;
 
 /// The cause of a difference in the next hop. Unlike the causes of rejections, this cause and the
 /// next three are not names of policy checks.
-pub(super) const ROUTE: &str = "route";
-pub(super) const UNREACHABLE: &str = "unusable_route";
-pub(super) const RECIPIENT: &str = "recipient";
-pub(super) const OUTGOING: &str = "outgoing";
+pub(super) const CAUSE_ROUTE: &str = "route";
+pub(super) const CAUSE_UNUSABLE_ROUTE: &str = "unusable_route";
+pub(super) const CAUSE_RECIPIENT: &str = "recipient";
+pub(super) const CAUSE_OUTGOING: &str = "outgoing";
 
 /// The result of comparing one of Postfix's deliveries with what the fleet would do.
 #[derive(Debug, PartialEq, Eq)]
@@ -38,7 +38,7 @@ pub(super) fn judge(delivery: &Delivery, fleet: &Replayed, trusted: &[IpNet]) ->
         };
         if is_outgoing && rejection.check == "served_domain" {
             let client = client.map_or("an unknown client".to_owned(), |ip| ip.to_string());
-            return Judgment::Differs(OUTGOING, format!("from {client}"));
+            return Judgment::Differs(CAUSE_OUTGOING, format!("from {client}"));
         }
         return Judgment::Rejected(rejection.check.clone(), rejection.reply.clone());
     }
@@ -50,10 +50,11 @@ pub(super) fn judge(delivery: &Delivery, fleet: &Replayed, trusted: &[IpNet]) ->
     if !is_same_address(recipient, &delivery.to) {
         let detail =
             format!("Postfix delivered to {}, the fleet would to {recipient}", delivery.to);
-        return Judgment::Differs(RECIPIENT, detail);
+        return Judgment::Differs(CAUSE_RECIPIENT, detail);
     }
-    let route_differs =
-        || Judgment::Differs(ROUTE, format!("Postfix used {relay}, the fleet would use {route}"));
+    let route_differs = || {
+        Judgment::Differs(CAUSE_ROUTE, format!("Postfix used {relay}, the fleet would use {route}"))
+    };
     let Some((name, address, port)) = next_hop(relay) else { return route_differs() };
     let is_used = |server: &&Server| {
         let is_named = server.name.eq_ignore_ascii_case(name);
@@ -66,7 +67,7 @@ pub(super) fn judge(delivery: &Delivery, fleet: &Replayed, trusted: &[IpNet]) ->
     match (fleet.servers.iter().find(is_used), named.find_map(|server| server.problem.clone())) {
         (Some(_), _) if fleet.needs_callout => Judgment::SameByCallout,
         (Some(_), _) => Judgment::Same,
-        (None, Some(problem)) => Judgment::Differs(UNREACHABLE, problem),
+        (None, Some(problem)) => Judgment::Differs(CAUSE_UNUSABLE_ROUTE, problem),
         (None, None) => route_differs(),
     }
 }
@@ -111,16 +112,16 @@ pub(super) fn explanation(cause: &str) -> (&'static str, &'static str) {
             "Review the rules of the fleet and of the domain in `mxfleet export`.",
         ),
         "role_address" => ("nobody reads this role address", "Set service.operators."),
-        RECIPIENT => (
+        CAUSE_RECIPIENT => (
             "the envelope recipient differs",
             "Create these aliases on the customer's server, or set alias_of for a whole domain.",
         ),
-        ROUTE => (
+        CAUSE_ROUTE => (
             "the next hop differs",
             "Correct the domain's route, unless you have changed it on purpose. The fleet has no \
              routes for single addresses, and delivers only with SMTP.",
         ),
-        UNREACHABLE => (
+        CAUSE_UNUSABLE_ROUTE => (
             "the mail would wait, because this host cannot use the server",
             "List private networks in delivery.allowed_networks on each host, or correct the route.",
         ),
@@ -128,7 +129,7 @@ pub(super) fn explanation(cause: &str) -> (&'static str, &'static str) {
             "the message is too large",
             "Raise the domain's message_size_max, or the setting smtp.message_size_max.",
         ),
-        OUTGOING => (
+        CAUSE_OUTGOING => (
             "Postfix has relayed it from your own clients to strangers",
             "The fleet relays no outgoing mail. Keep a server for these clients. If one of these \
              domains is a customer's, add it.",

@@ -49,7 +49,7 @@ pub(super) struct Sent<'a> {
 }
 
 /// Returns whether a line looks like it is from Postfix, even if [`parse`] ignores the line.
-pub(super) fn is_of_postfix(line: &str) -> bool {
+pub(super) fn is_postfix_line(line: &str) -> bool {
     line.contains("postfix") || line.contains("NOQUEUE: ")
 }
 
@@ -57,26 +57,26 @@ pub(super) fn parse(line: &str) -> Option<Line<'_>> {
     let (head, rest) = line.split_once(": ")?;
     let mut words = head.rsplit(' ');
     let last = words.next()?;
-    let (host, program, id, text) = match rest.split_once(": ").filter(|(id, _)| is_id(id)) {
+    let (host, program, id, text) = match rest.split_once(": ").filter(|(id, _)| is_queue_id(id)) {
         Some((id, text)) => (words.next().unwrap_or_default(), last, id, text),
-        None => ("", "", Some(last).filter(|id| is_id(id))?, rest),
+        None => ("", "", Some(last).filter(|id| is_queue_id(id))?, rest),
     };
     let program = program.split('[').next()?;
     let event = if let Some(rest) = text.strip_prefix("to=<") {
-        Event::Sent(sent(rest, program)?)
+        Event::Sent(parse_delivery(rest, program)?)
     } else if let Some(rest) = text.strip_prefix("from=<") {
         let (sender, rest) = rest.split_once(">, ")?;
         let size = rest.strip_prefix("size=").and_then(|rest| rest.split(',').next()?.parse().ok());
         Event::Sender(sender, size)
     } else if let Some(rest) = text.strip_prefix("client=") {
-        received(rest)?
+        parse_client(rest)?
     } else {
         text.starts_with("uid=").then_some(Event::PickedUp)?
     };
     Some(Line { host, id, event })
 }
 
-fn is_id(text: &str) -> bool {
+fn is_queue_id(text: &str) -> bool {
     text.len() <= ID_BYTES_MAX
         && text.bytes().all(|byte| byte.is_ascii_alphanumeric())
         && !text.bytes().all(|byte| byte.is_ascii_lowercase())
@@ -84,7 +84,7 @@ fn is_id(text: &str) -> bool {
 
 /// Parses the rest of a `client=` line. For mail from a content filter, `orig_client` names the
 /// real external client.
-fn received(text: &str) -> Option<Event<'_>> {
+fn parse_client(text: &str) -> Option<Event<'_>> {
     if text.contains(", sasl_username=") {
         return Some(Event::Submitted);
     }
@@ -94,7 +94,7 @@ fn received(text: &str) -> Option<Event<'_>> {
     Some(event(name, rest.split_once(']')?.0.parse().ok()))
 }
 
-fn sent<'a>(text: &'a str, program: &'a str) -> Option<Sent<'a>> {
+fn parse_delivery<'a>(text: &'a str, program: &'a str) -> Option<Sent<'a>> {
     let (recipients, rest) = text.split_once(">, relay=")?;
     let (relay, rest) = rest.split_once(", ")?;
     let reply = rest.split_once("status=")?.1.strip_prefix("sent")?;

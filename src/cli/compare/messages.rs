@@ -5,7 +5,7 @@ use std::net::{IpAddr, Ipv4Addr, Ipv6Addr};
 
 use mxfleet_admin::replay::Envelope;
 
-use super::filters::{Delivery, Filters, Part, Seen};
+use super::filters::{ClassifiedDelivery, Delivery, DeliveryLeg, FilterTracker};
 use super::line::{Event, Line, Sent};
 
 /// The number of messages in each of the two generations that are remembered. Later deliveries of a
@@ -27,11 +27,11 @@ struct Message {
 
 /// Tracks the recent messages of the log, to connect each delivery with its sender and client.
 #[derive(Debug, Default)]
-pub(super) struct Messages {
+pub(super) struct MessageTracker {
     /// The current generation of messages, keyed by host and queue ID.
     recent: HashMap<String, Message>,
     older: HashMap<String, Message>,
-    pub(super) filters: Filters,
+    pub(super) filters: FilterTracker,
 }
 
 impl Message {
@@ -47,9 +47,12 @@ impl Message {
     }
 }
 
-impl Messages {
+impl MessageTracker {
     /// Processes one log line, and returns the deliveries that it completes.
-    pub(super) fn see(&mut self, Line { host, id, event }: Line<'_>) -> Vec<Seen> {
+    pub(super) fn process_line(
+        &mut self,
+        Line { host, id, event }: Line<'_>,
+    ) -> Vec<ClassifiedDelivery> {
         let key = [host, " ", id].concat();
         let known = self.recent.remove(&key).or_else(|| self.older.remove(&key));
         let (mut message, mut seen) = (known.unwrap_or_default(), Vec::new());
@@ -72,7 +75,7 @@ impl Messages {
                 message.envelope.sender = Some(sender.to_owned());
                 message.envelope.bytes = bytes.or(message.envelope.bytes);
             }
-            Event::Sent(sent) => seen = self.sent(host, &message, &sent),
+            Event::Sent(sent) => seen = self.record_delivery(host, &message, &sent),
         }
         if self.recent.len() >= MESSAGES_MAX {
             self.older = std::mem::take(&mut self.recent);
@@ -81,7 +84,12 @@ impl Messages {
         seen
     }
 
-    fn sent(&mut self, host: &str, message: &Message, sent: &Sent<'_>) -> Vec<Seen> {
+    fn record_delivery(
+        &mut self,
+        host: &str,
+        message: &Message,
+        sent: &Sent<'_>,
+    ) -> Vec<ClassifiedDelivery> {
         let kind = if sent.program.ends_with("/lmtp") { "lmtp:" } else { "" };
         let delivery = Delivery {
             envelope: Envelope { recipient: sent.original.to_owned(), ..message.envelope.clone() },
@@ -89,7 +97,7 @@ impl Messages {
             relay: [kind, sent.relay].concat(),
             is_relay_domain: sent.program.ends_with("/relay/smtp"),
         };
-        let part = Part { delivery, is_own: message.is_own };
+        let part = DeliveryLeg { delivery, is_own: message.is_own };
         // A filter on another host can be recognized only by its reply, which contains the queue ID
         // of the returned message.
         let next = sent.next_id.and_then(|id| self.recent.get_mut(&[host, " ", id].concat()));
@@ -102,7 +110,7 @@ impl Messages {
         } else if has_returned || is_here || is_pipe {
             self.filters.add(host, part, false)
         } else {
-            vec![part.seen()]
+            vec![part.classify()]
         }
     }
 }
@@ -119,19 +127,22 @@ mod tests {
 
     /// The client, the recipient and the next hop of each delivery.
     fn deliveries(log: &[&str]) -> Vec<String> {
-        let (mut messages, mut seen) = (Messages::default(), Vec::new());
+        let (mut messages, mut seen) = (MessageTracker::default(), Vec::new());
         for (program, text) in log.join("\n").lines().filter_map(|l| l.trim().split_once(' ')) {
             seen.extend(
-                messages.see(parse(&format!("old1 postfix/{program}[1]: {text}")).unwrap()),
+                messages
+                    .process_line(parse(&format!("old1 postfix/{program}[1]: {text}")).unwrap()),
             );
         }
         let text = |seen| match seen {
-            Seen::Inbound(Delivery {
-                envelope: Envelope { client, recipient, .. }, relay, ..
+            ClassifiedDelivery::Inbound(Delivery {
+                envelope: Envelope { client, recipient, .. },
+                relay,
+                ..
             }) => {
                 format!("{client:?} {recipient} {relay}")
             }
-            Seen::Skipped => "skipped".to_owned(),
+            ClassifiedDelivery::Skipped => "skipped".to_owned(),
         };
         let mut all: Vec<_> = seen.into_iter().chain(messages.filters.finish()).map(text).collect();
         all.sort();

@@ -24,10 +24,10 @@ use mxfleet_admin::explain::ExplainCall;
 use mxfleet_admin::replay::{ENVELOPES_MAX, Replayed};
 use serde::Deserialize;
 
-use self::filters::{Delivery, Seen};
-use self::messages::Messages;
+use self::filters::{ClassifiedDelivery, Delivery};
+use self::messages::MessageTracker;
 use self::report::Tally;
-use super::output::{StatusLine, clean, write_json, write_out};
+use super::output::{StatusLine, sanitize, write_json, write_out};
 use super::{EXIT_DIFFERS, Output};
 
 /// The options of `compare`.
@@ -44,14 +44,14 @@ pub(super) struct CompareArgs {
     logs: Vec<PathBuf>,
     /// Clients that send outgoing mail through Postfix. Without this, mail from a domain of the
     /// fleet to another domain counts as outgoing
-    #[arg(long, value_name = "NETWORK,...", value_delimiter = ',', value_parser = network)]
+    #[arg(long, value_name = "NETWORK,...", value_delimiter = ',', value_parser = parse_network)]
     mynetworks: Vec<IpNet>,
     /// Maximum number of domains and recipients to show for each cause
     #[arg(long, value_name = "COUNT", default_value_t = 20)]
     examples: usize,
 }
 
-fn network(text: &str) -> Result<IpNet, &'static str> {
+fn parse_network(text: &str) -> Result<IpNet, &'static str> {
     let text = text.trim().replace(['[', ']'], "");
     let address = || text.parse::<IpAddr>().ok().map(IpNet::from);
     text.parse().ok().or_else(address).ok_or("expected an address or a network")
@@ -71,7 +71,7 @@ struct Comparison<'a> {
     args: &'a CompareArgs,
     client: &'a AdminClient,
     status: StatusLine,
-    messages: Messages,
+    messages: MessageTracker,
     /// The distinct deliveries that have not been replayed on the node yet, each with the number of
     /// times it occurred.
     waiting: HashMap<Delivery, u64>,
@@ -84,7 +84,7 @@ pub(super) fn compare(
     output: Output,
 ) -> anyhow::Result<ExitCode> {
     let (status, messages, tally) =
-        (StatusLine::new(output), Messages::default(), Tally::default());
+        (StatusLine::new(output), MessageTracker::default(), Tally::default());
     let mut comparison =
         Comparison { args, client, status, messages, waiting: HashMap::new(), tally };
     let read = args.logs.iter().try_for_each(|path| comparison.read(path));
@@ -95,7 +95,7 @@ pub(super) fn compare(
     ensure!(report.lines > 0, "the log is empty, so nothing was compared");
     match output {
         Output::Json => write_json(&report)?,
-        Output::Table => write_out(&clean(&report.text()))?,
+        Output::Table => write_out(&sanitize(&report.text()))?,
     }
     if report.compared == 0 {
         eprintln!("warning: the log has no delivery of mail from strangers, so it proves nothing");
@@ -115,8 +115,8 @@ impl Comparison<'_> {
             let text = entry.as_deref().unwrap_or(text);
             self.tally.report.lines += 1;
             let line = line::parse(text);
-            is_usable = is_usable || line.is_some() || line::is_of_postfix(text);
-            let seen = line.map(|line| self.messages.see(line)).unwrap_or_default();
+            is_usable = is_usable || line.is_some() || line::is_postfix_line(text);
+            let seen = line.map(|line| self.messages.process_line(line)).unwrap_or_default();
             self.add(seen)
         })?;
         // An empty file is not an error, because the newest log is empty just after a rotation.
@@ -125,14 +125,16 @@ impl Comparison<'_> {
         Ok(())
     }
 
-    fn add(&mut self, seen: Vec<Seen>) -> anyhow::Result<()> {
+    fn add(&mut self, seen: Vec<ClassifiedDelivery>) -> anyhow::Result<()> {
         for seen in seen {
             match seen {
-                Seen::Skipped => self.tally.report.skipped += 1,
-                Seen::Inbound(delivery) => *self.waiting.entry(delivery).or_default() += 1,
+                ClassifiedDelivery::Skipped => self.tally.report.skipped += 1,
+                ClassifiedDelivery::Inbound(delivery) => {
+                    *self.waiting.entry(delivery).or_default() += 1
+                }
             }
             if self.waiting.len() >= ENVELOPES_MAX {
-                self.ask()?;
+                self.replay_batch()?;
             }
         }
         Ok(())
@@ -141,10 +143,10 @@ impl Comparison<'_> {
     fn finish(&mut self) -> anyhow::Result<()> {
         let rest = self.messages.filters.finish();
         self.add(rest)?;
-        self.ask()
+        self.replay_batch()
     }
 
-    fn ask(&mut self) -> anyhow::Result<()> {
+    fn replay_batch(&mut self) -> anyhow::Result<()> {
         let deliveries: Vec<(Delivery, u64)> = self.waiting.drain().collect();
         let envelopes = deliveries.iter().map(|(delivery, _)| delivery.envelope.clone()).collect();
         let answers: Vec<Replayed> =

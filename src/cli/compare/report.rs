@@ -6,8 +6,8 @@ use std::collections::{BTreeMap, HashMap, HashSet};
 use mxfleet_cluster::domain_of;
 use serde::Serialize;
 
-use super::judge::{Judgment, OUTGOING, explanation};
-use crate::output::counted;
+use super::judge::{CAUSE_OUTGOING, Judgment, explanation};
+use crate::output::pluralize;
 
 /// The maximum number of distinct recipients, and of domains, that are remembered for each cause.
 /// Further deliveries count only toward the total.
@@ -72,14 +72,16 @@ pub(super) struct Tally {
 impl Tally {
     pub(super) fn add(&mut self, recipient: &str, judgment: Judgment, deliveries: u64) {
         let report = &mut self.report;
-        if !matches!(judgment, Judgment::Differs(OUTGOING, _)) {
+        if !matches!(judgment, Judgment::Differs(CAUSE_OUTGOING, _)) {
             report.compared += deliveries;
         }
         let (counter, is_rejected, cause, detail) = match judgment {
             Judgment::Same => return,
             Judgment::SameByCallout => return report.by_callout += deliveries,
             Judgment::Rejected(cause, reply) => (&mut report.rejected, true, cause, reply),
-            Judgment::Differs(OUTGOING, how) => (&mut report.skipped, false, OUTGOING.into(), how),
+            Judgment::Differs(CAUSE_OUTGOING, how) => {
+                (&mut report.skipped, false, CAUSE_OUTGOING.into(), how)
+            }
             Judgment::Differs(cause, how) => (&mut report.different, false, cause.into(), how),
         };
         *counter += deliveries;
@@ -137,7 +139,7 @@ impl Report {
             "Compared {} in {}: the fleet would reject {rejected}, and deliver {different} \
              differently.",
             deliveries(*compared),
-            counted(self.lines, "line"),
+            pluralize(self.lines, "line"),
         ));
         for (count, what) in [
             (self.skipped, "of outgoing, local or filtered mail, or of bounces: not compared"),
@@ -154,7 +156,7 @@ impl Cause {
     fn lines(&self) -> Vec<String> {
         let kind = match self.cause.as_str() {
             _ if self.rejected => "Would be rejected",
-            OUTGOING => "Not compared",
+            CAUSE_OUTGOING => "Not compared",
             _ => "Would be delivered differently",
         };
         let more = |all: usize, shown: usize| {

@@ -13,16 +13,16 @@ use mxfleet_admin::protocol::Changed;
 use serde::Serialize;
 
 use super::super::confirm::confirm;
-use super::super::output::{StatusLine, clean, counted, error_text, write_json, write_out};
+use super::super::output::{StatusLine, error_text, pluralize, sanitize, write_json, write_out};
 use super::super::{EXIT_DIFFERS, Output, input};
-use super::check::{Check, Plan, parts};
-use super::file::{self, Read, Refusal};
+use super::check::{Checker, Plan, batches};
+use super::file::{self, ParsedFile, Refusal};
 use super::report::{Action, Item, counts};
 use super::{call, guard};
 
 /// The line with which a file for `--restricted` must end. Without this marker, a broken connection
 /// would look like the end of the file.
-const END: &str = "# end";
+const END_MARKER: &str = "# end";
 /// The maximum size of a file for `--restricted`: about 25,000 domains with ten addresses each.
 /// Parsing a hostile file takes a hundred times its size in memory.
 const RESTRICTED_BYTES_MAX: u64 = 8 << 20;
@@ -79,20 +79,20 @@ pub(crate) fn apply(
     let status = StatusLine::new(output);
     let (mode, forced, name) =
         (args.mode.clone(), args.force.clone(), args.file.display().to_string());
-    let mut check = Check { client, status: &status, mode, forced, skipped: HashSet::new() };
+    let mut check = Checker { client, status: &status, mode, forced, skipped: HashSet::new() };
     status.show(&format!("reading {name}"));
     let settled = read(args)
-        .and_then(|mut file| guard::settle(&mut check, &mut file, &name, args.keep_going));
+        .and_then(|mut file| guard::find_safe_plan(&mut check, &mut file, &name, args.keep_going));
     status.clear();
     let (Plan { rows, items, unmentioned, .. }, skipped) = settled?;
     let deletions = items.iter().filter(|item| item.deletes).count();
     if output == Output::Table {
         let is_shown = |item: &&Item| args.dry_run || items.len() <= ITEMIZED_MAX || item.deletes;
-        items.iter().filter(is_shown).try_for_each(|item| write_out(&clean(&item.text)))?;
+        items.iter().filter(is_shown).try_for_each(|item| write_out(&sanitize(&item.text)))?;
     }
     if !args.dry_run {
         if check.mode.prune && deletions > 0 {
-            confirm(args.yes, &consequence(&items))?;
+            confirm(args.yes, &describe_removals(&items))?;
         }
         let sent = send(client, &rows, &check.mode, &status);
         status.clear();
@@ -108,7 +108,7 @@ pub(crate) fn apply(
     } else {
         summarize(&items, args.dry_run, unmentioned);
     }
-    skipped.iter().for_each(|refusal| eprintln!("skipped: {}", clean(&refusal.to_string())));
+    skipped.iter().for_each(|refusal| eprintln!("skipped: {}", sanitize(&refusal.to_string())));
     if args.mode.prune && !check.mode.prune {
         eprintln!("nothing is pruned while so much mail would be rejected");
     }
@@ -116,7 +116,7 @@ pub(crate) fn apply(
     Ok(if differs { EXIT_DIFFERS.into() } else { ExitCode::SUCCESS })
 }
 
-fn read(args: &ApplyArgs) -> anyhow::Result<Read> {
+fn read(args: &ApplyArgs) -> anyhow::Result<ParsedFile> {
     if !args.mode.restricted {
         return Ok(file::read(
             &input::read(&args.file)?,
@@ -125,8 +125,8 @@ fn read(args: &ApplyArgs) -> anyhow::Result<Read> {
     }
     let text = input::read_at_most(&args.file, RESTRICTED_BYTES_MAX)?;
     ensure!(
-        text.lines().next_back() == Some(END),
-        "nothing was changed: the file is incomplete, since its last line is not `{END}`"
+        text.lines().next_back() == Some(END_MARKER),
+        "nothing was changed: the file is incomplete, since its last line is not `{END_MARKER}`"
     );
     Ok(file::read(&text, None))
 }
@@ -138,11 +138,13 @@ fn send(
     status: &StatusLine,
 ) -> anyhow::Result<()> {
     let mut done = 0;
-    for part in parts(rows, |row| row) {
+    for part in batches(rows, |row| row) {
         let apply = DesiredCall::Apply { rows: part.to_vec(), mode: mode.clone() };
         match call::<Changed>(client, apply) {
             Ok(Changed { warning: None, .. }) => {}
-            Ok(Changed { warning: Some(warning), .. }) => eprintln!("warning: {}", clean(&warning)),
+            Ok(Changed { warning: Some(warning), .. }) => {
+                eprintln!("warning: {}", sanitize(&warning))
+            }
             Err(error) => bail!(
                 "{}\nAt least {done} of {} changes were made. Repeat the command to make the \
                  others",
@@ -156,7 +158,7 @@ fn send(
     Ok(())
 }
 
-fn consequence(items: &[Item]) -> String {
+fn describe_removals(items: &[Item]) -> String {
     let removed = |table| {
         items.iter().filter(|item| item.table == table && item.action == Action::Remove).count()
     };
@@ -172,8 +174,8 @@ fn consequence(items: &[Item]) -> String {
     format!(
         "this removes {} and {}; new mail to removed domains is rejected, and queued mail is not \
          delivered",
-        counted(customers as u64, "customer"),
-        counted(domains as u64, "domain")
+        pluralize(customers as u64, "customer"),
+        pluralize(domains as u64, "domain")
     )
 }
 
@@ -184,7 +186,7 @@ fn summarize(items: &[Item], is_dry_run: bool, unmentioned: usize) {
         (false, false) => eprintln!("{}", counts(items, ["added", "changed", "removed"])),
     }
     if unmentioned > 0 {
-        let rows = counted(unmentioned as u64, "row");
+        let rows = pluralize(unmentioned as u64, "row");
         eprintln!("the fleet keeps {rows} that the file lacks; see --dry-run --prune");
     }
 }

@@ -4,21 +4,23 @@ use std::collections::HashSet;
 
 use anyhow::ensure;
 use mxfleet_admin::client::AdminClient;
-use mxfleet_admin::desired::{Begun, Checked, DesiredCall, Harm, Key, Mode, Row, Table, canonical};
-use mxfleet_admin::own::own;
+use mxfleet_admin::desired::{
+    Begun, Checked, DesiredCall, Harm, Key, Mode, Row, Table, canonical_key,
+};
+use mxfleet_admin::own::explicit_value;
 
 use super::super::output::StatusLine;
 use super::call;
-use super::file::{Placed, Read, Refusal};
+use super::file::{LocatedRow, ParsedFile, Refusal};
 use super::report::Item;
 
 /// The maximum number of rows that are sent in one admin call.
-const PART_ROWS: usize = 1000;
+const BATCH_ROWS_MAX: usize = 1000;
 /// The number of recipients and senders after which no more rows are added to one admin call.
-const PART_ENTRIES: usize = 50_000;
+const BATCH_ENTRIES: usize = 50_000;
 
 /// Checks the rows of an `apply` file against the fleet's state, without changing that state.
-pub(super) struct Check<'a> {
+pub(super) struct Checker<'a> {
     pub(super) client: &'a AdminClient,
     pub(super) status: &'a StatusLine,
     pub(super) mode: Mode,
@@ -43,10 +45,10 @@ pub(super) struct Plan {
     pub(super) unmentioned: usize,
 }
 
-impl Check<'_> {
+impl Checker<'_> {
     /// Checks all rows of `file` on a draft of the state. The file's syntax problems are moved into
     /// the returned plan.
-    pub(super) fn run(&self, file: &mut Read) -> anyhow::Result<Plan> {
+    pub(super) fn run(&self, file: &mut ParsedFile) -> anyhow::Result<Plan> {
         let Begun { draft, is_current, .. } = call(self.client, DesiredCall::Begin)?;
         ensure!(
             is_current,
@@ -56,16 +58,16 @@ impl Check<'_> {
         // batch.
         file.rows.sort_by_key(|placed| is_alias(&placed.row));
         let mut plan = Plan { problems: std::mem::take(&mut file.problems), ..Plan::default() };
-        self.rows(draft, &file.rows, &mut plan)?;
+        self.check_rows(draft, &file.rows, &mut plan)?;
         let skipped = self.skipped.iter().cloned().map(Row::Skipped);
-        self.rows(draft, &unplaced(skipped), &mut plan)?;
+        self.check_rows(draft, &without_location(skipped), &mut plan)?;
         let mode = self.mode.clone();
         let mut absent: Vec<Row> = call(self.client, DesiredCall::Unmentioned { draft, mode })?;
         absent.retain(|row| file.has_senders || row.key().table != Table::Sender);
         // Prune only if there are no problems, because rows that could not be read would look
         // absent from the file.
         if self.mode.prune && plan.problems.is_empty() {
-            self.rows(draft, &unplaced(absent.drain(..)), &mut plan)?;
+            self.check_rows(draft, &without_location(absent.drain(..)), &mut plan)?;
         }
         if plan.problems.is_empty() && !plan.rows.is_empty() {
             let (mode, forced) = (self.mode.clone(), self.forced.clone());
@@ -83,19 +85,19 @@ impl Check<'_> {
         Ok(Plan { unmentioned: absent.len(), ..plan })
     }
 
-    fn rows(&self, draft: u64, all: &[Placed], plan: &mut Plan) -> anyhow::Result<()> {
-        let is_wanted = |Placed { row, .. }: &&Placed| {
+    fn check_rows(&self, draft: u64, all: &[LocatedRow], plan: &mut Plan) -> anyhow::Result<()> {
+        let is_wanted = |LocatedRow { row, .. }: &&LocatedRow| {
             self.skipped.is_empty()
                 || matches!(row, Row::Skipped(_))
-                || !self.skipped.contains(&canonical(row))
+                || !self.skipped.contains(&canonical_key(row))
         };
-        let (all, mut done): (Vec<&Placed>, _) = (all.iter().filter(is_wanted).collect(), 0);
-        for part in parts(&all, |placed| &placed.row) {
+        let (all, mut done): (Vec<&LocatedRow>, _) = (all.iter().filter(is_wanted).collect(), 0);
+        for part in batches(&all, |placed| &placed.row) {
             let rows = part.iter().map(|placed| placed.row.clone()).collect();
             let check = DesiredCall::Check { draft, rows, mode: self.mode.clone() };
             let Checked { differences, problems } = call(self.client, check)?;
             for difference in differences {
-                let Some(Placed { row, .. }) = part.get(difference.row) else { continue };
+                let Some(LocatedRow { row, .. }) = part.get(difference.row) else { continue };
                 plan.rows.push(row.clone());
                 plan.items.push(Item::new(row.key(), difference)?);
             }
@@ -109,7 +111,7 @@ impl Check<'_> {
                     }
                     None => (placed.line, format!("{}: {text}", key.name)),
                 };
-                plan.problems.push(Refusal { line, text, row: Some(canonical(&placed.row)) });
+                plan.problems.push(Refusal { line, text, row: Some(canonical_key(&placed.row)) });
             }
             done += part.len();
             self.status.show(&format!("{done} of {} checked", all.len()));
@@ -118,17 +120,17 @@ impl Check<'_> {
     }
 }
 
-fn unplaced(rows: impl Iterator<Item = Row>) -> Vec<Placed> {
-    rows.map(|row| Placed { row, line: 0, fields: Vec::new() }).collect()
+fn without_location(rows: impl Iterator<Item = Row>) -> Vec<LocatedRow> {
+    rows.map(|row| LocatedRow { row, line: 0, fields: Vec::new() }).collect()
 }
 
 /// Splits the rows into batches that each fit into one admin call.
-pub(super) fn parts<T>(mut all: &[T], row: impl Fn(&T) -> &Row) -> impl Iterator<Item = &[T]> {
+pub(super) fn batches<T>(mut all: &[T], row: impl Fn(&T) -> &Row) -> impl Iterator<Item = &[T]> {
     std::iter::from_fn(move || {
         let mut sum = 0;
-        let fitting = all.iter().take(PART_ROWS).take_while(|each| {
-            let has_room = sum < PART_ENTRIES;
-            sum += entries(row(each));
+        let fitting = all.iter().take(BATCH_ROWS_MAX).take_while(|each| {
+            let has_room = sum < BATCH_ENTRIES;
+            sum += list_entry_count(row(each));
             has_room
         });
         let part;
@@ -138,11 +140,11 @@ pub(super) fn parts<T>(mut all: &[T], row: impl Fn(&T) -> &Row) -> impl Iterator
 }
 
 fn is_alias(row: &Row) -> bool {
-    matches!(row, Row::Domain { values, .. } if own(&values.alias_of).is_some())
+    matches!(row, Row::Domain { values, .. } if explicit_value(&values.alias_of).is_some())
 }
 
-fn entries(row: &Row) -> usize {
+fn list_entry_count(row: &Row) -> usize {
     let Row::Domain { values, lines, .. } = row else { return 0 };
     let lists = [&values.recipients, &values.allowed_senders, &values.blocked_senders];
-    lists.into_iter().filter_map(own).chain(lines).map(Vec::len).sum()
+    lists.into_iter().filter_map(explicit_value).chain(lines).map(Vec::len).sum()
 }

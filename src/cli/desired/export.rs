@@ -9,7 +9,7 @@ use serde::Serialize;
 use serde_json::Value;
 
 use super::super::output::write_out;
-use super::{SENDER_LISTS, TEMPLATE, call, fields, section};
+use super::{SENDER_LISTS, TEMPLATE_FIELD, call, fields, section};
 
 const HEADER: &str = "# The desired state of a fleet. `mxfleet apply FILE` lets it take effect.";
 /// The maximum length of a list on one line. A longer list is written with one entry per line.
@@ -47,12 +47,17 @@ fn text(rows: &[Row]) -> anyhow::Result<String> {
     for row in rows {
         match row {
             Row::Setting { name, value } => {
-                write!(settings, "\n{} = {}", key(name), toml(&value.as_str().into()))?;
+                write!(settings, "\n{} = {}", toml_key(name), toml_value(&value.as_str().into()))?;
             }
             Row::Sender { pattern, is_allowed } => senders.push((pattern.as_str(), *is_allowed)),
             Row::Notification { name, template } => {
-                let (section, template) = (section(Table::Notification), lines(template));
-                write!(sections, "\n\n[{section}.{}]\n{TEMPLATE} = {template}", key(name))?;
+                let (section, template) =
+                    (section(Table::Notification), multiline_string(template));
+                write!(
+                    sections,
+                    "\n\n[{section}.{}]\n{TEMPLATE_FIELD} = {template}",
+                    toml_key(name)
+                )?;
             }
             Row::Customer { id, values } => write_row(&mut sections, Table::Customer, id, values)?,
             Row::Domain { name, values, .. } => {
@@ -69,7 +74,11 @@ fn text(rows: &[Row]) -> anyhow::Result<String> {
         write!(text, "\n\n[{}]", section(Table::Sender))?;
         for (name, wanted) in SENDER_LISTS {
             let list = senders.iter().filter(|(_, is_allowed)| *is_allowed == wanted);
-            write!(text, "\n{name} = {}", toml(&list.map(|(pattern, _)| *pattern).collect()))?;
+            write!(
+                text,
+                "\n{name} = {}",
+                toml_value(&list.map(|(pattern, _)| *pattern).collect())
+            )?;
         }
     }
     Ok(text + &sections)
@@ -82,32 +91,32 @@ fn write_row(
     values: &impl Serialize,
 ) -> anyhow::Result<()> {
     let values = serde_json::to_value(values)?;
-    write!(text, "\n\n[{}.{}]", section(table), key(name))?;
+    write!(text, "\n\n[{}.{}]", section(table), toml_key(name))?;
     for field in fields(table).iter().filter(|field| !values[field].is_null()) {
-        write!(text, "\n{field} = {}", toml(&values[field]))?;
+        write!(text, "\n{field} = {}", toml_value(&values[field]))?;
     }
     Ok(())
 }
 
 /// Formats `text` as a TOML multiline literal string, or as an escaped string if a literal cannot
 /// hold it.
-fn lines(text: &str) -> String {
+fn multiline_string(text: &str) -> String {
     let is_literal = !text.contains("'''") && text.chars().all(|c| c == '\n' || !c.is_control());
     // JSON leaves the control character DEL unescaped, but TOML requires an escape for it.
-    let escaped = || toml(&text.into()).replace('\u{7f}', "\\u007f");
+    let escaped = || toml_value(&text.into()).replace('\u{7f}', "\\u007f");
     if is_literal { format!("'''\n{text}'''") } else { escaped() }
 }
 
 /// Formats `name` as a TOML key, with quotes if necessary.
-pub(crate) fn key(name: &str) -> String {
+pub(crate) fn toml_key(name: &str) -> String {
     let is_bare = name.bytes().all(|byte| byte.is_ascii_alphanumeric() || b"-_".contains(&byte));
-    if is_bare { name.to_owned() } else { toml(&name.into()) }
+    if is_bare { name.to_owned() } else { toml_value(&name.into()) }
 }
 
 /// Formats a JSON value as TOML. Strings, numbers and booleans have the same syntax in both.
-pub(crate) fn toml(value: &Value) -> String {
+pub(crate) fn toml_value(value: &Value) -> String {
     let Value::Array(entries) = value else { return value.to_string() };
-    let entries: Vec<String> = entries.iter().map(toml).collect();
+    let entries: Vec<String> = entries.iter().map(toml_value).collect();
     match entries.iter().map(|entry| entry.len() + 2).sum::<usize>() > LINE_BYTES_MAX {
         true => format!("[\n    {},\n]", entries.join(",\n    ")),
         false => format!("[{}]", entries.join(", ")),

@@ -4,9 +4,9 @@
 use std::collections::HashSet;
 use std::path::Path;
 
-use mxfleet_admin::desired::{Key, Row, Table, canonical};
+use mxfleet_admin::desired::{Key, Row, Table, canonical_key};
 use mxfleet_admin::domains::DomainValues;
-use mxfleet_base::config::hint;
+use mxfleet_base::config::suggest_option;
 use serde::Serialize;
 use serde::de::DeserializeOwned;
 use serde_json::{Map, Value};
@@ -14,8 +14,8 @@ use toml_edit::{Item, TableLike};
 
 use super::super::input;
 use super::super::output::error_text;
-use super::pieces::pieces;
-use super::{SENDER_LISTS, TEMPLATE, fields, section};
+use super::pieces::parse_in_pieces;
+use super::{SENDER_LISTS, TEMPLATE_FIELD, fields, section};
 
 const TABLES: [Table; 5] =
     [Table::Setting, Table::Sender, Table::Notification, Table::Customer, Table::Domain];
@@ -23,7 +23,7 @@ const RECIPIENTS: &str = "recipients";
 const RECIPIENTS_FILE: &str = "recipients_file";
 
 /// A row of the desired state, with its location in the file.
-pub(super) struct Placed {
+pub(super) struct LocatedRow {
     pub(super) row: Row,
     /// The line number of the row's name, starting at 1; 0 for a row that is not in the file.
     pub(super) line: usize,
@@ -55,8 +55,8 @@ impl std::fmt::Display for Refusal {
 /// A parsed `apply` file: its rows, in an order in which they can be applied, and its errors. A
 /// field with an error is left out of its row.
 #[derive(Default)]
-pub(super) struct Read {
-    pub(super) rows: Vec<Placed>,
+pub(super) struct ParsedFile {
+    pub(super) rows: Vec<LocatedRow>,
     pub(super) problems: Vec<Refusal>,
     /// Whether the file has a `[senders]` section. Without one, the fleet's sender rules are left
     /// unchanged.
@@ -73,21 +73,21 @@ struct Reader<'a> {
     /// The sections that have been seen so far. The TOML parser detects a repeated section only
     /// within one piece of the file.
     sections: HashSet<(Table, String)>,
-    read: Read,
+    read: ParsedFile,
 }
 
-pub(super) fn read(text: &str, folder: Option<&Path>) -> Read {
+pub(super) fn read(text: &str, folder: Option<&Path>) -> ParsedFile {
     let line_ends = memchr::memchr_iter(b'\n', text.as_bytes()).collect();
     let (sections, read) = Default::default();
     let mut reader = Reader { folder, line_ends, offset: 0, sections, read };
-    for (offset, piece) in pieces(text) {
+    for (offset, piece) in parse_in_pieces(text) {
         reader.offset = offset;
         match piece {
             Ok(document) => reader.document(document.as_table()),
             Err(error) => {
                 // Discard the rows of earlier pieces, because they may depend on rows that cannot
                 // be parsed.
-                reader.read = Read::default();
+                reader.read = ParsedFile::default();
                 let line = reader.line(error.span());
                 reader.problem(line, format!("not valid TOML: {}", error.message()));
             }
@@ -125,7 +125,7 @@ impl Reader<'_> {
                 (None, _) => {
                     let hint = match name {
                         "letters" => "its name is now notifications".to_owned(),
-                        _ => hint(name, &TABLES.map(section)),
+                        _ => suggest_option(name, &TABLES.map(section)),
                     };
                     self.problem(line, format!("there is no section {name}; {hint}"));
                 }
@@ -138,7 +138,7 @@ impl Reader<'_> {
     fn settings(&mut self, prefix: &str, table: &dyn TableLike) {
         for (name, line, item) in self.entries(table) {
             let name = format!("{prefix}{name}");
-            let value = match (item.as_table_like(), json(item)) {
+            let value = match (item.as_table_like(), toml_to_json(item)) {
                 (Some(table), _) => {
                     self.settings(&format!("{name}."), table);
                     continue;
@@ -151,7 +151,7 @@ impl Reader<'_> {
                 }
             };
             let row = Row::Setting { name, value };
-            self.read.rows.push(Placed { row, line, fields: Vec::new() });
+            self.read.rows.push(LocatedRow { row, line, fields: Vec::new() });
         }
     }
 
@@ -167,7 +167,7 @@ impl Reader<'_> {
             for entry in entries {
                 let pattern = entry.as_str().unwrap_or_default().to_owned();
                 let (row, line) = (Row::Sender { pattern, is_allowed }, self.line(entry.span()));
-                self.read.rows.push(Placed { row, line, fields: Vec::new() });
+                self.read.rows.push(LocatedRow { row, line, fields: Vec::new() });
             }
         }
     }
@@ -193,9 +193,9 @@ impl Reader<'_> {
         let (mut values, mut places, mut lines) = (Map::new(), Vec::new(), None);
         let earlier = self.read.problems.len();
         for (field, line, item) in self.entries(table) {
-            let value = match (kind, field, json(item)) {
+            let value = match (kind, field, toml_to_json(item)) {
                 (Table::Domain, RECIPIENTS_FILE, _) => {
-                    match self.recipients(item, table.contains_key(RECIPIENTS)) {
+                    match self.read_recipients_file(item, table.contains_key(RECIPIENTS)) {
                         Ok(found) => lines = Some(found),
                         Err(why) => self.problem(line, format!("{name}: {field}: {why}")),
                     }
@@ -205,9 +205,10 @@ impl Reader<'_> {
                 // TOML has no `null`, so `recipients = false` means that the domain has no
                 // recipient list.
                 (Table::Domain, RECIPIENTS, Some(Value::Bool(false))) => Ok(Value::Null),
-                (_, _, _) if !fields(kind).contains(&field) => {
-                    Err(format!("there is no option {field}; {}", hint(field, fields(kind))))
-                }
+                (_, _, _) if !fields(kind).contains(&field) => Err(format!(
+                    "there is no option {field}; {}",
+                    suggest_option(field, fields(kind))
+                )),
                 (_, _, value) => {
                     value.ok_or_else(|| format!("{field} cannot be a {}", item.type_name()))
                 }
@@ -222,24 +223,29 @@ impl Reader<'_> {
         }
         let row = match kind {
             Table::Domain => {
-                let values = Box::<DomainValues>::new(self.typed(&name, values, &places));
+                let values =
+                    Box::<DomainValues>::new(self.deserialize_fields(&name, values, &places));
                 Row::Domain { name, values, lines }
             }
-            Table::Notification => match values.remove(TEMPLATE) {
+            Table::Notification => match values.remove(TEMPLATE_FIELD) {
                 Some(Value::String(template)) => Row::Notification { name, template },
-                _ => return self.problem(line, format!("{name}: {TEMPLATE} must be a string")),
+                _ => {
+                    return self.problem(line, format!("{name}: {TEMPLATE_FIELD} must be a string"));
+                }
             },
-            _ => Row::Customer { values: self.typed(&name, values, &places), id: name },
+            _ => {
+                Row::Customer { values: self.deserialize_fields(&name, values, &places), id: name }
+            }
         };
         for problem in self.read.problems.iter_mut().skip(earlier) {
-            problem.row = Some(canonical(&row));
+            problem.row = Some(canonical_key(&row));
         }
-        self.read.rows.push(Placed { row, line, fields: places });
+        self.read.rows.push(LocatedRow { row, line, fields: places });
     }
 
     /// Deserializes the fields of a row. A field of the wrong type is reported as a problem and
     /// left out.
-    fn typed<T: DeserializeOwned + Default>(
+    fn deserialize_fields<T: DeserializeOwned + Default>(
         &mut self,
         name: &str,
         mut values: Map<String, Value>,
@@ -263,7 +269,7 @@ impl Reader<'_> {
         T::deserialize(&values).unwrap_or_default()
     }
 
-    fn recipients(&self, item: &Item, has_list: bool) -> Result<Vec<String>, String> {
+    fn read_recipients_file(&self, item: &Item, has_list: bool) -> Result<Vec<String>, String> {
         if has_list {
             return Err(format!("a domain has either this or {RECIPIENTS}"));
         }
@@ -274,8 +280,8 @@ impl Reader<'_> {
     }
 }
 
-fn json(item: &Item) -> Option<Value> {
-    fn of(value: &toml_edit::Value) -> Option<Value> {
+fn toml_to_json(item: &Item) -> Option<Value> {
+    fn convert(value: &toml_edit::Value) -> Option<Value> {
         match value {
             toml_edit::Value::String(text) => Some(text.value().as_str().into()),
             toml_edit::Value::Integer(number) => Some((*number.value()).into()),
@@ -283,9 +289,9 @@ fn json(item: &Item) -> Option<Value> {
                 serde_json::Number::from_f64(*number.value()).map(Value::Number)
             }
             toml_edit::Value::Boolean(is_true) => Some((*is_true.value()).into()),
-            toml_edit::Value::Array(entries) => entries.iter().map(of).collect(),
+            toml_edit::Value::Array(entries) => entries.iter().map(convert).collect(),
             toml_edit::Value::Datetime(_) | toml_edit::Value::InlineTable(_) => None,
         }
     }
-    of(item.as_value()?)
+    convert(item.as_value()?)
 }

@@ -5,18 +5,18 @@ use std::fmt::Write as _;
 use anyhow::ensure;
 use mxfleet_admin::desired::{Harm, HarmedDomain, Key, Table};
 
-use super::super::output::counted;
-use super::check::{Check, Plan};
-use super::file::{Read, Refusal};
+use super::super::output::pluralize;
+use super::check::{Checker, Plan};
+use super::file::{ParsedFile, Refusal};
 
 /// The maximum number of harmed domains that a refusal lists by name.
 const NAMED_MAX: usize = 20;
 
 /// Checks the file `name` repeatedly, skipping refused rows if `keep_going` is set, until the
 /// remaining plan may be applied. Returns that plan and the reasons for the skipped rows.
-pub(super) fn settle(
-    check: &mut Check<'_>,
-    file: &mut Read,
+pub(super) fn find_safe_plan(
+    check: &mut Checker<'_>,
+    file: &mut ParsedFile,
     name: &str,
     keep_going: bool,
 ) -> anyhow::Result<(Plan, Vec<Refusal>)> {
@@ -31,11 +31,11 @@ pub(super) fn settle(
             ensure!(
                 keep_going && are_rows && check.skipped.len() > skipped,
                 "nothing was changed: {name} has {}:\n{}",
-                counted(plan.problems.len() as u64, "problem"),
+                pluralize(plan.problems.len() as u64, "problem"),
                 plan.problems.iter().map(ToString::to_string).collect::<Vec<_>>().join("\n")
             );
             refusals.extend(plan.problems);
-        } else if plan.harm.domains.is_empty() || check.forced.contains(&code(&plan)) {
+        } else if plan.harm.domains.is_empty() || check.forced.contains(&force_code(&plan)) {
             return Ok((plan, refusals));
         } else {
             let Harm { whole, outlier, domains } = &plan.harm;
@@ -46,7 +46,7 @@ pub(super) fn settle(
                 .filter(|it| whole.is_none() || outlier.as_ref() == Some(&it.customer));
             check.skipped.extend(refused.clone().flat_map(rows_of));
             ensure!(keep_going && check.skipped.len() > skipped, explain(&plan));
-            refusals.extend(refused.map(skip));
+            refusals.extend(refused.map(harm_refusal));
             // Do not prune if the run exceeds the fleet-wide limit: the skipped customer may be
             // merely the one with mail among many that are missing from the file.
             check.mode.prune &= whole.is_none();
@@ -56,7 +56,7 @@ pub(super) fn settle(
 
 /// Returns the `--force` code that identifies the changes of `plan`, so that consent to these
 /// changes allows no others.
-fn code(plan: &Plan) -> String {
+fn force_code(plan: &Plan) -> String {
     let mut hash = crc32fast::Hasher::new();
     plan.items.iter().for_each(|item| hash.update(item.json.as_bytes()));
     format!("run-{:08x}", hash.finalize())
@@ -70,7 +70,7 @@ fn rows_of(domain: &HarmedDomain) -> impl Iterator<Item = Key> {
     domains.chain([Key { table: Table::Customer, name: domain.customer.clone() }])
 }
 
-fn skip(HarmedDomain { name, text, .. }: &HarmedDomain) -> Refusal {
+fn harm_refusal(HarmedDomain { name, text, .. }: &HarmedDomain) -> Refusal {
     let row = Some(Key { table: Table::Domain, name: name.clone() });
     Refusal {
         line: 0,
@@ -92,11 +92,11 @@ fn explain(plan: &Plan) -> String {
         _ = write!(text, "\n{}: {}", domain.name, domain.text);
     }
     if domains.len() > NAMED_MAX {
-        _ = write!(text, "\nand {}", counted((domains.len() - NAMED_MAX) as u64, "more domain"));
+        _ = write!(text, "\nand {}", pluralize((domains.len() - NAMED_MAX) as u64, "more domain"));
     }
     format!(
         "{text}\nIf the file is complete and this is intended, add --force DOMAIN for each domain, or \
          --force {} for exactly these changes",
-        code(plan)
+        force_code(plan)
     )
 }

@@ -11,7 +11,7 @@ mod report;
 use serde::de::DeserializeOwned;
 
 pub(super) use self::apply::{ApplyArgs, apply};
-pub(super) use self::export::{export, key, toml};
+pub(super) use self::export::{export, toml_key, toml_value};
 use mxfleet_admin::call::Call;
 use mxfleet_admin::client::AdminClient;
 use mxfleet_admin::customers::CustomerValues;
@@ -22,7 +22,7 @@ use mxfleet_admin::domains::DomainValues;
 const SENDER_LISTS: [(&str, bool); 2] = [("allowed", true), ("blocked", false)];
 
 /// The TOML key that holds the template of a notification.
-const TEMPLATE: &str = "template";
+const TEMPLATE_FIELD: &str = "template";
 
 fn call<T: DeserializeOwned + 'static>(
     client: &AdminClient,
@@ -46,7 +46,7 @@ fn section(table: Table) -> &'static str {
 fn fields(table: Table) -> &'static [&'static str] {
     match table {
         Table::Setting | Table::Sender => &["value"],
-        Table::Notification => &[TEMPLATE],
+        Table::Notification => &[TEMPLATE_FIELD],
         Table::Customer => CustomerValues::FIELDS,
         Table::Domain => DomainValues::FIELDS,
     }

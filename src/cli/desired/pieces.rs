@@ -8,7 +8,7 @@ const PIECE_BYTES: usize = 1 << 20;
 
 /// Parses `text` piece by piece, and yields each piece with its byte offset. Every piece but the
 /// first begins with a section header. An error covers the rest of the file, and is the last item.
-pub(super) fn pieces(
+pub(super) fn parse_in_pieces(
     text: &str,
 ) -> impl Iterator<Item = (usize, Result<Document<&str>, TomlError>)> {
     let mut next = Some(0);
@@ -45,9 +45,11 @@ mod tests {
         let keys = |(_, piece): (usize, Result<Document<&str>, _>)| {
             piece.unwrap()["a"].as_table().unwrap().len()
         };
-        assert_eq!(pieces(&text).map(keys).collect::<Vec<_>>(), [1, 1, 1]);
-        let (offset, error) =
-            pieces(&(text.clone() + "=")).last().map(|(at, it)| (at, it.unwrap_err())).unwrap();
+        assert_eq!(parse_in_pieces(&text).map(keys).collect::<Vec<_>>(), [1, 1, 1]);
+        let (offset, error) = parse_in_pieces(&(text.clone() + "="))
+            .last()
+            .map(|(at, it)| (at, it.unwrap_err()))
+            .unwrap();
         assert_eq!(offset + error.span().unwrap().start, text.len());
     }
 }

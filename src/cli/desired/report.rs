@@ -4,11 +4,11 @@ use std::collections::{BTreeMap, HashSet};
 use std::fmt::Write as _;
 
 use mxfleet_admin::desired::{Difference, Key, Table};
-use mxfleet_admin::protocol::word;
+use mxfleet_admin::protocol::serialized_name;
 use serde::Serialize;
 use serde_json::Value;
 
-use super::{TEMPLATE, fields};
+use super::{TEMPLATE_FIELD, fields};
 
 /// The maximum number of entries of a list that are printed. The remaining entries are counted.
 const ENTRIES_SHOWN: usize = 10;
@@ -99,18 +99,21 @@ impl Details {
             Action::Change => '~',
             Action::Remove => '-',
         };
-        let mut text = format!("{sign} {} {}", word(self.table), self.name);
+        let mut text = format!("{sign} {} {}", serialized_name(self.table), self.name);
         for field in fields(self.table) {
             let change = match self.fields.get(field) {
                 None => continue,
-                Some(Change::Value { to, .. }) if self.action == Action::Add => shown(field, to),
+                Some(Change::Value { to, .. }) if self.action == Action::Add => {
+                    display_value(field, to)
+                }
                 Some(Change::Value { from, to }) => {
-                    format!("{} -> {}", shown(field, from), shown(field, to))
+                    format!("{} -> {}", display_value(field, from), display_value(field, to))
                 }
                 Some(Change::List { added, removed }) => {
                     let parts = [("add", added), ("remove", removed)];
                     let parts = parts.iter().filter(|(_, entries)| !entries.is_empty());
-                    let parts = parts.map(|(verb, entries)| format!("{verb} {}", listed(entries)));
+                    let parts =
+                        parts.map(|(verb, entries)| format!("{verb} {}", display_list(entries)));
                     parts.collect::<Vec<_>>().join("; ")
                 }
             };
@@ -141,21 +144,23 @@ impl Change {
     }
 }
 
-fn shown(field: &str, value: &Value) -> String {
+fn display_value(field: &str, value: &Value) -> String {
     match value {
         Value::Null if field == "recipients" => "(no list)".to_owned(),
         Value::Null if matches!(field, "route" | "alias_of") => "(none)".to_owned(),
         Value::Null => "(default)".to_owned(),
         Value::String(text) if text.is_empty() => "(empty)".to_owned(),
-        Value::String(text) if field == TEMPLATE => format!("({} lines)", text.lines().count()),
+        Value::String(text) if field == TEMPLATE_FIELD => {
+            format!("({} lines)", text.lines().count())
+        }
         Value::String(text) => text.clone(),
         Value::Array(entries) if entries.is_empty() => "(empty)".to_owned(),
-        Value::Array(entries) => listed(entries),
+        Value::Array(entries) => display_list(entries),
         Value::Bool(_) | Value::Number(_) | Value::Object(_) => value.to_string(),
     }
 }
 
-fn listed(entries: &[Value]) -> String {
+fn display_list(entries: &[Value]) -> String {
     let first: Vec<&str> = entries.iter().take(ENTRIES_SHOWN).filter_map(Value::as_str).collect();
     match entries.len() - first.len() {
         0 => first.join(", "),

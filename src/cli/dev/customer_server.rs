@@ -12,10 +12,10 @@ use serde::Serialize;
 use tokio::io::{AsyncBufReadExt as _, AsyncWriteExt as _, BufReader};
 use tokio::net::{TcpListener, TcpStream};
 
-use super::fleet_file::kept_address;
+use super::fleet_file::persistent_address;
 
 /// The port on which the simulated server listens, unless the port is taken at the first start.
-const FIRST_PORT: u16 = 2600;
+const PREFERRED_PORT: u16 = 2600;
 
 struct Mailbox {
     dir: PathBuf,
@@ -35,7 +35,8 @@ struct Delivery {
 /// address.
 pub(super) async fn start(mailbox: &Path) -> anyhow::Result<SocketAddr> {
     std::fs::create_dir_all(mailbox)?;
-    let address = kept_address(&mailbox.with_file_name("customer-server.port"), FIRST_PORT)?;
+    let address =
+        persistent_address(&mailbox.with_file_name("customer-server.port"), PREFERRED_PORT)?;
     let listener = TcpListener::bind(address).await.with_context(|| {
         format!("{address} of the simulated customer server is in use by another program")
     })?;
@@ -50,7 +51,7 @@ async fn accept(listener: TcpListener, mailbox: Arc<Mailbox>) {
             Ok((stream, _)) => {
                 let mailbox = Arc::clone(&mailbox);
                 tokio::spawn(async move {
-                    if let Err(error) = converse(stream, &mailbox).await {
+                    if let Err(error) = serve_session(stream, &mailbox).await {
                         tracing::debug!("simulated customer server: {error}");
                     }
                 });
@@ -63,7 +64,7 @@ async fn accept(listener: TcpListener, mailbox: Arc<Mailbox>) {
     }
 }
 
-async fn converse(stream: TcpStream, mailbox: &Mailbox) -> std::io::Result<()> {
+async fn serve_session(stream: TcpStream, mailbox: &Mailbox) -> std::io::Result<()> {
     stream.set_nodelay(true)?;
     let mut stream = BufReader::new(stream);
     let mut replies: Vec<u8> = Vec::new();
@@ -101,7 +102,7 @@ async fn converse(stream: TcpStream, mailbox: &Mailbox) -> std::io::Result<()> {
                 stream.write_all(&replies).await?;
                 replies.clear();
                 let message = read_message(&mut stream).await?;
-                mailbox.keep(&message, &delivery)?;
+                mailbox.store(&message, &delivery)?;
                 delivery.rcpt_to.clear();
                 "250 2.0.0 kept"
             }
@@ -155,7 +156,7 @@ async fn read_message(stream: &mut BufReader<TcpStream>) -> std::io::Result<Vec<
 impl Mailbox {
     /// Stores a message and its envelope. The message is written under a temporary name first, so
     /// that readers see only complete messages.
-    fn keep(&self, message: &[u8], delivery: &Delivery) -> std::io::Result<()> {
+    fn store(&self, message: &[u8], delivery: &Delivery) -> std::io::Result<()> {
         let name = self.next.fetch_add(1, Ordering::Relaxed).to_string();
         let place = |ending: &str| self.dir.join(format!("{name}{ending}"));
         std::fs::write(place(".env"), serde_json::to_vec(delivery)?)?;

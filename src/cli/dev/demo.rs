@@ -19,7 +19,7 @@ use mxfleet_service::mx::records::preferences;
 use tokio::time::{Instant, sleep};
 
 use super::fleet_file::NodeEntry;
-use super::{LOOK_PAUSE, START_TIMEOUT, retry};
+use super::{POLL_INTERVAL, START_TIMEOUT, retry};
 
 pub(super) const OPERATOR: &str = "dev";
 const DEMO_CUSTOMER: &str = "demo";
@@ -27,7 +27,7 @@ pub(super) const DEMO_DOMAIN: &str = "example.test";
 
 pub(super) const ZONE: &str = "relay.test";
 /// The MX names of the first three hosts. The demo customer uses the first two names.
-pub(super) const NAMES: [&str; 3] = ["mx-a.relay.test", "mx-b.relay.test", "mx-c.relay.test"];
+pub(super) const MX_NAMES: [&str; 3] = ["mx-a.relay.test", "mx-b.relay.test", "mx-c.relay.test"];
 /// The `/24` prefixes of the IPv4 networks that are reserved for documentation (RFC 5737).
 const NETWORKS: [[u8; 3]; 3] = [[192, 0, 2], [198, 51, 100], [203, 0, 113]];
 /// The initial settings of a trial fleet. They shorten to seconds what takes hours or days in a
@@ -45,8 +45,8 @@ const SETTINGS: [(&str, &str); 9] = [
 ];
 
 /// Returns the MX names that customers are initially assigned in a fleet of this size.
-pub(super) fn first_names(nodes: usize) -> &'static [&'static str] {
-    &NAMES[..nodes.min(2)]
+pub(super) fn initial_mx_names(nodes: usize) -> &'static [&'static str] {
+    &MX_NAMES[..nodes.min(2)]
 }
 
 /// Formats the MX records that point `domain` to `names`, as lines of a zone file.
@@ -57,9 +57,9 @@ pub(super) fn mx_records(domain: &str, names: &[&str]) -> String {
 
 /// Returns the initial MX records of the demo domain and of `acme.test`, for a fleet of this size.
 pub(super) fn records(nodes: usize) -> String {
-    let names = &NAMES[..nodes.min(NAMES.len())];
+    let names = &MX_NAMES[..nodes.min(MX_NAMES.len())];
     let last = &names[names.len().saturating_sub(2)..];
-    [mx_records(DEMO_DOMAIN, first_names(nodes)), mx_records("acme.test", last)].concat()
+    [mx_records(DEMO_DOMAIN, initial_mx_names(nodes)), mx_records("acme.test", last)].concat()
 }
 
 /// Adds the settings, MX names and demo customer through the node `entry`. A later start keeps the
@@ -119,7 +119,7 @@ async fn add_addresses(admin: &AdminClient) -> anyhow::Result<()> {
 
 /// Adds an MX name for each of the first hosts, and waits until the names are in DNS.
 async fn add_names(admin: &AdminClient, nodes: &[NodeEntry]) -> anyhow::Result<()> {
-    for (name, node) in NAMES.iter().zip(nodes) {
+    for (name, node) in MX_NAMES.iter().zip(nodes) {
         let (name, host) = ((*name).to_owned(), node.name.clone());
         change(admin, Call::Name(NameCall::Add { name, host, starts_at: None, published: false }))
             .await?;
@@ -129,7 +129,7 @@ async fn add_names(admin: &AdminClient, nodes: &[NodeEntry]) -> anyhow::Result<(
         if Instant::now() > deadline {
             bail!("the MX names do not appear in the simulated DNS; see the file node.log of mx1");
         }
-        sleep(LOOK_PAUSE).await;
+        sleep(POLL_INTERVAL).await;
     }
     Ok(())
 }
@@ -145,11 +145,11 @@ pub(super) async fn add_customer(
     let values = CustomerValues {
         name: Some(name.to_owned()),
         contacts: Some(vec![format!("{contact}@{DEMO_DOMAIN}")]),
-        names: Some(first_names(nodes).iter().map(ToString::to_string).collect()),
+        names: Some(initial_mx_names(nodes).iter().map(ToString::to_string).collect()),
         ..CustomerValues::default()
     };
     let customer = CustomerArgs { id: id.to_owned(), values, version: None };
-    unless_there(change(admin, Call::Customer(CustomerCall::Add(customer))).await)
+    ignore_conflict(change(admin, Call::Customer(CustomerCall::Add(customer))).await)
 }
 
 /// Adds a domain for `customer`, unless the domain exists.
@@ -161,7 +161,7 @@ pub(super) async fn add_domain(
 ) -> Result<(), ClientError> {
     let values = DomainValues { customer: Own::given(customer.to_owned()), ..values };
     let new = DomainArgs { name: name.to_owned(), values, ..DomainArgs::default() };
-    unless_there(change(admin, Call::Domain(DomainCall::Add(new.into()))).await)
+    ignore_conflict(change(admin, Call::Domain(DomainCall::Add(new.into()))).await)
 }
 
 /// Creates the customer `demo` with the domain `example.test`, whose mail goes to the simulated
@@ -180,12 +180,12 @@ async fn add_demo(admin: &AdminClient, smtp: SocketAddr, nodes: usize) -> anyhow
 pub(super) async fn login_link(admin: &AdminClient) -> Result<String, ClientError> {
     let (name, role) = (OPERATOR.to_owned(), "admin".to_owned());
     let add = Call::Operator(OperatorCall::Add { name: name.clone(), role, expires_at: None });
-    unless_there(retry(|| admin.call_async::<NewOperatorRow>(&add)).await)?;
+    ignore_conflict(retry(|| admin.call_async::<NewOperatorRow>(&add)).await)?;
     let link = Call::Operator(OperatorCall::Link { name });
     Ok(retry(|| admin.call_async::<LoginLinkRow>(&link)).await?.link)
 }
 
-fn unless_there<T>(added: Result<T, ClientError>) -> Result<(), ClientError> {
+fn ignore_conflict<T>(added: Result<T, ClientError>) -> Result<(), ClientError> {
     match added {
         Err(ClientError::Api(ApiError { kind: ErrorKind::Conflict, .. })) | Ok(_) => Ok(()),
         Err(error) => Err(error),

@@ -104,7 +104,7 @@ impl NodeEntry {
             let (smtp, http) = (address(FIRST_SMTP_PORT)?, address(FIRST_HTTP_PORT)?);
             let (console, metrics) = (address(FIRST_CONSOLE_PORT)?, address(FIRST_METRICS_PORT)?);
             let cluster = free_udp_address(FIRST_CLUSTER_PORT + id - 1)?;
-            let text = render(&name, &data, [smtp, http, console, metrics, cluster, dns]);
+            let text = render_config(&name, &data, [smtp, http, console, metrics, cluster, dns]);
             std::fs::write(&config, text)?;
         }
         let checked = read_config(&config)?;
@@ -131,7 +131,7 @@ impl NodeEntry {
 
     /// Returns the ID of the process that uses this node's data directory, if one is running.
     pub(super) fn running_pid(&self) -> Option<u32> {
-        pid_file::running(&self.data)
+        pid_file::running_pid(&self.data)
     }
 }
 
@@ -143,7 +143,7 @@ fn read_config(path: &Path) -> anyhow::Result<Config> {
     })
 }
 
-fn render(
+fn render_config(
     name: &str,
     data: &Path,
     [smtp, http, console, metrics, cluster, dns]: [SocketAddr; 6],
@@ -168,7 +168,7 @@ fn render(
 
 /// Returns the loopback address of a simulated server. Routes and configuration files contain the
 /// address, so its port is saved in `file` and reused.
-pub(super) fn kept_address(file: &Path, preferred_port: u16) -> anyhow::Result<SocketAddr> {
+pub(super) fn persistent_address(file: &Path, preferred_port: u16) -> anyhow::Result<SocketAddr> {
     if !file.exists() {
         std::fs::write(file, free_address(preferred_port)?.port().to_string())?;
     }

@@ -32,7 +32,7 @@ use fleet_file::{CustomerServer, FleetFile, NodeEntry};
 /// How long to wait for a step of the startup, such as a node answering on its admin socket.
 const START_TIMEOUT: Duration = Duration::from_secs(30);
 /// The interval at which the state of a node is polled.
-const LOOK_PAUSE: Duration = Duration::from_millis(200);
+const POLL_INTERVAL: Duration = Duration::from_millis(200);
 /// Time that nodes have to stop before they are killed.
 const STOP_TIMEOUT: Duration = Duration::from_secs(40);
 
@@ -52,7 +52,7 @@ const VOTERS_MAX: usize = 5;
 pub async fn run(dir: &Path, nodes: u16, has_traffic: bool) -> anyhow::Result<()> {
     std::fs::create_dir_all(dir).with_context(|| format!("cannot create {}", dir.display()))?;
     let dir = dir.canonicalize()?;
-    let mut signals = Stop::new()?;
+    let mut signals = ShutdownSignals::new()?;
     let mut children = Vec::new();
     let outcome = tokio::select! {
         outcome = serve(&dir, nodes, has_traffic, &mut children) => outcome,
@@ -104,7 +104,7 @@ async fn serve(
     file.refresh();
     file.write()?;
     print(&tour::cheat_sheet(&file, &link, has_traffic));
-    let mut ticks = Ticks::new(LOOK_PAUSE);
+    let mut ticks = Ticks::new(POLL_INTERVAL);
     loop {
         ticks.tick().await;
         for child in children.iter_mut() {
@@ -138,7 +138,7 @@ async fn start_all<'a>(
     }
     let mut through = settled.first().copied();
     for entry in new {
-        enter_fleet(entry, through).await?;
+        init_or_join(entry, through).await?;
         let mut child = start(entry)?;
         let answered = wait_until_it_answers(entry, &mut child).await;
         children.push(child);
@@ -150,7 +150,7 @@ async fn start_all<'a>(
 
 /// Makes the node `entry` join the fleet through a running node, or creates the fleet if `through`
 /// is `None`.
-async fn enter_fleet(entry: &NodeEntry, through: Option<&NodeEntry>) -> anyhow::Result<()> {
+async fn init_or_join(entry: &NodeEntry, through: Option<&NodeEntry>) -> anyhow::Result<()> {
     let config = entry.read_config()?;
     let (place, name) = (mxfleet_fleet::config(&config), &entry.name);
     let Some(through) = through else {
@@ -181,7 +181,7 @@ where
             Err(ClientError::Api(ApiError { kind: ErrorKind::Unavailable, .. }))
                 if Instant::now() < deadline =>
             {
-                sleep(LOOK_PAUSE).await;
+                sleep(POLL_INTERVAL).await;
             }
             answered => return answered,
         }
@@ -224,7 +224,7 @@ async fn wait_until_it_answers(entry: &NodeEntry, child: &mut Child) -> anyhow::
         if Instant::now() > deadline {
             bail!("node {} does not answer; see {}", entry.name, log.display());
         }
-        sleep(LOOK_PAUSE / 4).await;
+        sleep(POLL_INTERVAL / 4).await;
     }
 }
 
@@ -251,7 +251,7 @@ async fn wait_until_all_vote(entry: &NodeEntry, nodes: usize) -> anyhow::Result<
         if Instant::now() > deadline {
             bail!("only {votes} of {nodes} nodes vote, not {wanted}; see `mxfleet cluster status`");
         }
-        sleep(LOOK_PAUSE).await;
+        sleep(POLL_INTERVAL).await;
     }
 }
 
@@ -270,12 +270,12 @@ async fn stop(mut child: Child) {
 }
 
 /// The listeners for Ctrl-C and SIGTERM, either of which stops the trial fleet.
-struct Stop {
+struct ShutdownSignals {
     interrupt: Signal,
     terminate: Signal,
 }
 
-impl Stop {
+impl ShutdownSignals {
     fn new() -> std::io::Result<Self> {
         Ok(Self {
             interrupt: signal(SignalKind::interrupt())?,

@@ -3,7 +3,7 @@
 
 /// How the mail server of a sample domain behaves.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(super) enum Server {
+pub(super) enum ServerBehavior {
     /// The server works, and the fleet has a list of its recipients.
     Listed,
     /// The server works, and the fleet learns from its replies which recipients do not exist.
@@ -15,32 +15,39 @@ pub(super) enum Server {
 pub(super) struct Customer {
     pub(super) id: &'static str,
     pub(super) name: &'static str,
-    pub(super) domains: &'static [(&'static str, Server)],
+    pub(super) domains: &'static [(&'static str, ServerBehavior)],
 }
 
 pub(super) const CUSTOMERS: [Customer; 3] = [
     Customer {
         id: "hillside",
         name: "Hillside Bakery",
-        domains: &[("hillside.test", Server::Listed), ("hillside-shop.test", Server::Unlisted)],
+        domains: &[
+            ("hillside.test", ServerBehavior::Listed),
+            ("hillside-shop.test", ServerBehavior::Unlisted),
+        ],
     },
     Customer {
         id: "riverside",
         name: "Riverside Clinic",
-        domains: &[("riverside.test", Server::Listed)],
+        domains: &[("riverside.test", ServerBehavior::Listed)],
     },
-    Customer { id: "harbor", name: "Harbor Logistics", domains: &[("harbor.test", Server::Down)] },
+    Customer {
+        id: "harbor",
+        name: "Harbor Logistics",
+        domains: &[("harbor.test", ServerBehavior::Down)],
+    },
 ];
 
 /// The local parts of the recipients that exist in each sample domain.
-pub(super) const PEOPLE: [&str; 5] = ["info", "billing", "jane", "omar", "mei"];
+pub(super) const VALID_RECIPIENTS: [&str; 5] = ["info", "billing", "jane", "omar", "mei"];
 /// The local parts that the simulated server rejects. There are only a few, so that they are
 /// blacklisted soon.
-const STRANGERS: [&str; 3] = ["unknown-sales", "unknown-john", "unknown-office"];
+const UNKNOWN_RECIPIENTS: [&str; 3] = ["unknown-sales", "unknown-john", "unknown-office"];
 const PARTNERS: [&str; 3] = ["orders@supplier.test", "alex@partner.test", "invoices@bank.test"];
 const SPAMMERS: [&str; 2] = ["deals@bulk.test", "winner@lottery.test"];
 /// One in this many messages is for a recipient that exists.
-const WANTED_ONE_IN: u64 = 5;
+const VALID_RECIPIENT_ONE_IN: u64 = 5;
 
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(super) struct Envelope {
@@ -54,14 +61,14 @@ pub(super) fn domains() -> impl Iterator<Item = &'static str> {
 }
 
 /// Returns the domains of all sample senders.
-pub(super) fn senders() -> impl Iterator<Item = &'static str> {
+pub(super) fn sender_domains() -> impl Iterator<Item = &'static str> {
     PARTNERS.into_iter().chain(SPAMMERS).filter_map(|address| address.rsplit('@').next())
 }
 
 /// Picks the sender and recipient of a sample message from the random number `chance`.
 pub(super) fn envelope(chance: u64) -> Envelope {
-    let is_wanted = chance.is_multiple_of(WANTED_ONE_IN);
-    let mut rest = chance / WANTED_ONE_IN;
+    let is_wanted = chance.is_multiple_of(VALID_RECIPIENT_ONE_IN);
+    let mut rest = chance / VALID_RECIPIENT_ONE_IN;
     let mut pick = |choices: &[&'static str]| {
         let count = choices.len() as u64;
         let chosen = (0..count).zip(choices).find(|(at, _)| *at == rest % count);
@@ -70,8 +77,8 @@ pub(super) fn envelope(chance: u64) -> Envelope {
     };
     let domain = pick(&domains().collect::<Vec<_>>());
     let (from, local) = match is_wanted {
-        true => (pick(&PARTNERS), pick(&PEOPLE)),
-        false => (pick(&SPAMMERS), pick(&STRANGERS)),
+        true => (pick(&PARTNERS), pick(&VALID_RECIPIENTS)),
+        false => (pick(&SPAMMERS), pick(&UNKNOWN_RECIPIENTS)),
     };
     Envelope { from, to: format!("{local}@{domain}") }
 }

@@ -2,12 +2,12 @@
 
 use std::path::Path;
 
-use super::demo::{DEMO_DOMAIN, NAMES, OPERATOR};
+use super::demo::{DEMO_DOMAIN, MX_NAMES, OPERATOR};
 use super::fleet_file::{FleetFile, NodeEntry};
 
 /// Quotes `path` as one word of a shell command.
-fn word(path: &Path) -> String {
-    crate::quoted(&path.to_string_lossy())
+fn quote_path(path: &Path) -> String {
+    crate::shell_quote(&path.to_string_lossy())
 }
 
 /// Returns the `export PATH` command that makes `mxfleet` run this executable in another terminal,
@@ -17,7 +17,7 @@ fn path_line() -> Option<String> {
     let path = std::env::var_os("PATH").unwrap_or_default();
     let mut named = std::env::split_paths(&path).map(|folder| folder.join("mxfleet"));
     let found = named.find(|file| file.is_file()).and_then(|file| file.canonicalize().ok());
-    let folder = word(program.parent()?);
+    let folder = quote_path(program.parent()?);
     (found.as_ref() != Some(&program)).then(|| format!("export PATH={folder}:$PATH"))
 }
 
@@ -28,13 +28,13 @@ type Step = (&'static str, Vec<String>);
 /// the console.
 pub(super) fn cheat_sheet(file: &FleetFile, link: &str, has_traffic: bool) -> String {
     let Some(node) = file.nodes.first() else { return String::new() };
-    let admin = format!("export MXFLEET_ADMIN={}", word(&node.admin));
+    let admin = format!("export MXFLEET_ADMIN={}", quote_path(&node.admin));
     let setup = path_line().into_iter().chain([admin]).collect();
     let mut steps = vec![("Choose the program and the node that the commands below use", setup)];
-    steps.extend(mail(file, node));
-    steps.extend(customers(file));
-    if file.nodes.len() >= NAMES.len() {
-        steps.extend(moves(file));
+    steps.extend(mail_steps(file, node));
+    steps.extend(customer_steps(file));
+    if file.nodes.len() >= MX_NAMES.len() {
+        steps.extend(mx_move_steps(file));
     }
     let mut lines =
         vec!["\nThe fleet is running. Try these commands in another terminal:".to_owned()];
@@ -50,7 +50,7 @@ pub(super) fn cheat_sheet(file: &FleetFile, link: &str, has_traffic: bool) -> St
         ));
     }
     if let Some(NodeEntry { name, pid: Some(pid), config, .. }) = file.nodes.last() {
-        let config = word(config);
+        let config = quote_path(config);
         lines.push(format!("\nTo stop {name}: kill {pid}"));
         lines.push(format!("To start it again: mxfleet run --config {config}"));
     }
@@ -65,11 +65,11 @@ pub(super) fn cheat_sheet(file: &FleetFile, link: &str, has_traffic: bool) -> St
     lines.join("\n")
 }
 
-fn mail(file: &FleetFile, node: &NodeEntry) -> [Step; 2] {
+fn mail_steps(file: &FleetFile, node: &NodeEntry) -> [Step; 2] {
     let swaks = |local| {
         format!("swaks --server {} --from me@sender.test --to {local}@{DEMO_DOMAIN}", node.smtp)
     };
-    let mailbox = format!("grep -rl me@sender.test {}", word(&file.customer_server.mailbox));
+    let mailbox = format!("grep -rl me@sender.test {}", quote_path(&file.customer_server.mailbox));
     [
         ("Send a message, and find it in the customer's mailbox", vec![swaks("anybody"), mailbox]),
         (
@@ -84,7 +84,7 @@ fn mail(file: &FleetFile, node: &NodeEntry) -> [Step; 2] {
     ]
 }
 
-fn customers(file: &FleetFile) -> [Step; 2] {
+fn customer_steps(file: &FleetFile) -> [Step; 2] {
     let route = &file.customer_server.smtp;
     [
         (
@@ -109,9 +109,9 @@ fn customers(file: &FleetFile) -> [Step; 2] {
 
 /// Returns the steps of the tour that drain a host and retire an MX name. These steps need three
 /// hosts.
-fn moves(file: &FleetFile) -> [Step; 3] {
-    let [old, _, new] = NAMES;
-    let zone = word(&file.dns.customers_file);
+fn mx_move_steps(file: &FleetFile) -> [Step; 3] {
+    let [old, _, new] = MX_NAMES;
+    let zone = quote_path(&file.dns.customers_file);
     let owned = |commands: &[&str]| commands.iter().map(ToString::to_string).collect();
     [
         (

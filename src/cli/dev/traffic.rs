@@ -15,13 +15,13 @@ use tokio::net::TcpStream;
 use tokio::time::{sleep, timeout};
 
 use super::demo;
-use super::samples::{self, CUSTOMERS, Envelope, PEOPLE, Server};
+use super::samples::{self, CUSTOMERS, Envelope, ServerBehavior, VALID_RECIPIENTS};
 
 /// A route on which nothing listens: the port of the obsolete discard service.
-const DOWN: &str = "127.0.0.1:9";
+const UNREACHABLE_ROUTE: &str = "127.0.0.1:9";
 /// The number of messages that are first sent without a pause, so that the web pages have something
 /// to show.
-const FIRST_MESSAGES: u64 = 300;
+const INITIAL_BURST: u64 = 300;
 /// The pause between messages after the initial burst. At this rate, the mailbox grows by about 50
 /// MB a day.
 const PAUSE: Duration = Duration::from_secs(1);
@@ -38,11 +38,11 @@ pub(super) fn add_records(zone_file: &Path, nodes: usize) -> io::Result<()> {
     }
     zone.push_str(TITLE);
     zone.extend(
-        samples::domains().map(|domain| demo::mx_records(domain, demo::first_names(nodes))),
+        samples::domains().map(|domain| demo::mx_records(domain, demo::initial_mx_names(nodes))),
     );
     // Give the senders SPF records, because the nodes would otherwise query the Internet for each
     // sender.
-    zone.extend(samples::senders().map(|domain| format!("{domain}. TXT \"v=spf1 ?all\"\n")));
+    zone.extend(samples::sender_domains().map(|domain| format!("{domain}. TXT \"v=spf1 ?all\"\n")));
     std::fs::write(zone_file, zone)
 }
 
@@ -56,11 +56,11 @@ pub(super) async fn add_customers(
     for customer in CUSTOMERS {
         demo::add_customer(admin, customer.id, customer.name, nodes).await?;
         for (name, server) in customer.domains {
-            let list = || Own::given(PEOPLE.map(str::to_owned).to_vec());
+            let list = || Own::given(VALID_RECIPIENTS.map(str::to_owned).to_vec());
             let (route, recipients) = match server {
-                Server::Listed => (smtp.to_string(), list()),
-                Server::Unlisted => (smtp.to_string(), None),
-                Server::Down => (DOWN.to_owned(), list()),
+                ServerBehavior::Listed => (smtp.to_string(), list()),
+                ServerBehavior::Unlisted => (smtp.to_string(), None),
+                ServerBehavior::Down => (UNREACHABLE_ROUTE.to_owned(), list()),
             };
             let route = Own::given(route);
             let values = DomainValues { route, recipients, ..DomainValues::default() };
@@ -79,7 +79,7 @@ pub(super) async fn run(nodes: Vec<String>) {
         if let Err(error) = sent.unwrap_or_else(|late| Err(late.into())) {
             tracing::debug!("sample message to {node}: {error}");
         }
-        if number >= FIRST_MESSAGES {
+        if number >= INITIAL_BURST {
             sleep(PAUSE).await;
         }
     }
@@ -104,19 +104,19 @@ async fn send(node: &str, Envelope { from, to }: &Envelope) -> io::Result<()> {
         "DATA".to_owned(),
         text,
     ];
-    let mut goes_on = is_positive(&mut stream).await?;
+    let mut goes_on = read_reply_is_positive(&mut stream).await?;
     for command in commands {
         if goes_on {
             stream.write_all(format!("{command}\r\n").as_bytes()).await?;
-            goes_on = is_positive(&mut stream).await?;
+            goes_on = read_reply_is_positive(&mut stream).await?;
         }
     }
     stream.write_all(b"QUIT\r\n").await?;
-    is_positive(&mut stream).await.map(drop)
+    read_reply_is_positive(&mut stream).await.map(drop)
 }
 
 /// Reads an SMTP reply from one of our own nodes, and returns whether its code is 2xx or 3xx.
-async fn is_positive(stream: &mut BufReader<TcpStream>) -> io::Result<bool> {
+async fn read_reply_is_positive(stream: &mut BufReader<TcpStream>) -> io::Result<bool> {
     loop {
         let mut line = String::new();
         if stream.read_line(&mut line).await? == 0 {

@@ -45,7 +45,7 @@ impl Config {
         config.values.insert("inet_interfaces".to_owned(), programs.interfaces()?);
         if programs.folder.join("master.cf").exists() {
             config.services =
-                Some(programs.postconf(&["-Mx"])?.lines().filter_map(service).collect());
+                Some(programs.postconf(&["-Mx"])?.lines().filter_map(parse_service).collect());
         }
         Ok(config)
     }
@@ -57,25 +57,29 @@ impl Config {
     }
 
     /// Returns the value of a parameter for `service`: its `-o` override, or else the global value.
-    pub(super) fn of<'a>(&'a self, service: Option<&'a Service>, name: &str) -> &'a str {
+    pub(super) fn get_for_service<'a>(
+        &'a self,
+        service: Option<&'a Service>,
+        name: &str,
+    ) -> &'a str {
         let own = service.and_then(|service| service.overrides.get(name));
         own.map_or_else(|| self.get(name), String::as_str)
     }
 
     /// Returns the value of a parameter for the `smtpd` that receives mail from the Internet.
-    pub(super) fn of_server(&self, name: &str) -> &str {
-        self.of(self.server(), name)
+    pub(super) fn get_for_smtpd(&self, name: &str) -> &str {
+        self.get_for_service(self.smtpd(), name)
     }
 
     /// Returns whether the list parameter `name` contains `word`, ignoring case.
-    pub(super) fn lists(&self, name: &str, word: &str) -> bool {
-        words(self.get(name)).iter().any(|listed| listed.eq_ignore_ascii_case(word))
+    pub(super) fn list_contains(&self, name: &str, word: &str) -> bool {
+        split_list(self.get(name)).iter().any(|listed| listed.eq_ignore_ascii_case(word))
     }
 
     /// Returns whether the key `example.com` also matches subdomains in the tables of `feature`. If
     /// not, `.example.com` matches them.
     pub(super) fn matches_subdomains(&self, feature: &str) -> bool {
-        self.lists("parent_domain_matches_subdomains", feature)
+        self.list_contains("parent_domain_matches_subdomains", feature)
     }
 
     pub(super) fn all_services(&self) -> impl Iterator<Item = &Service> {
@@ -104,12 +108,12 @@ impl Config {
 
     /// Returns the `smtpd` service that handles the connections to [`Config::listener`], possibly
     /// behind `postscreen`.
-    pub(super) fn server(&self) -> Option<&Service> {
+    pub(super) fn smtpd(&self) -> Option<&Service> {
         let listener = self.listener()?;
         if listener.program == "smtpd" {
             return Some(listener);
         }
-        let name = self.of(Some(listener), "smtpd_service_name");
+        let name = self.get_for_service(Some(listener), "smtpd_service_name");
         self.all_services().find(|service| service.kind == "pass" && service.name == name)
     }
 }
@@ -123,7 +127,7 @@ fn assignment(text: &str) -> Option<(String, String)> {
     Some((name.trim().to_owned(), value.trim().to_owned()))
 }
 
-fn service(line: &str) -> Option<Service> {
+fn parse_service(line: &str) -> Option<Service> {
     let fields = split(line, char::is_whitespace);
     let [name, kind, _, _, _, _, _, program, arguments @ ..] = &fields[..] else { return None };
     let options = arguments.windows(2).filter(|pair| pair[0] == "-o");
@@ -137,7 +141,7 @@ fn service(line: &str) -> Option<Service> {
 
 /// Splits a Postfix list into its items. Commas and whitespace separate the items, except within
 /// braces.
-pub(super) fn words(text: &str) -> Vec<&str> {
+pub(super) fn split_list(text: &str) -> Vec<&str> {
     split(text, |c| c == ',' || c.is_whitespace())
 }
 

@@ -11,16 +11,16 @@ use mxfleet_cluster::wildcard_parent;
 use super::domains::Rows;
 use super::notes::{Notes, Place, Risk};
 
-/// The maximum length of a customer ID. If two IDs collide, the last `NUMBER_BYTES` are used for a
+/// The maximum length of a customer ID. If two IDs collide, the last `ID_SUFFIX_BYTES` are used for a
 /// numeric suffix.
 const ID_BYTES_MAX: usize = 64;
-const NUMBER_BYTES: usize = 7;
+const ID_SUFFIX_BYTES: usize = 7;
 const NAME_BYTES_MAX: usize = 200;
 const CONTACTS_MAX: usize = 20;
 
 /// The content of the `--customers` CSV file, which maps domains to customers and their contacts.
 #[derive(Debug, Default)]
-pub(super) struct Billing {
+pub(super) struct CustomerFile {
     /// The name of the CSV file, or an empty string if none was given.
     file: String,
     /// The customer's name for each domain, as the file spells it.
@@ -41,7 +41,7 @@ pub(super) struct Customers {
     pub(super) of_row: BTreeMap<String, String>,
 }
 
-impl Billing {
+impl CustomerFile {
     /// Parses the CSV file. Each line has a domain, a customer and any number of contacts. The
     /// first line may be a header.
     pub(super) fn parse(file: &str, text: &str) -> anyhow::Result<Self> {
@@ -125,7 +125,9 @@ impl Billing {
                 );
             } else if billed.is_some() && billed != owner {
                 notes.insert(
-                    place.note(Risk::Other, "an alias gets the customer of its target").with(main),
+                    place
+                        .note(Risk::Other, "an alias gets the customer of its target")
+                        .with_detail(main),
                 );
             }
             owners.insert(name, owner.map_or(main, String::as_str));
@@ -133,11 +135,11 @@ impl Billing {
         // Assign IDs first to the names that are already valid IDs, so that those names get no
         // suffix.
         let mut names = Vec::from_iter(owners.values().copied().collect::<BTreeSet<_>>());
-        names.sort_by_key(|name| id_of(name) != *name);
+        names.sort_by_key(|name| customer_id_from_name(name) != *name);
         let (mut customers, mut ids) = (Customers::default(), BTreeMap::new());
         for name in names {
-            let wanted = id_of(name);
-            let start = &wanted[..wanted.len().min(ID_BYTES_MAX - NUMBER_BYTES)];
+            let wanted = customer_id_from_name(name);
+            let start = &wanted[..wanted.len().min(ID_BYTES_MAX - ID_SUFFIX_BYTES)];
             let (mut id, mut number) = (wanted.clone(), 1);
             while customers.all.contains_key(&id) {
                 number += 1;
@@ -155,7 +157,7 @@ impl Billing {
     }
 }
 
-fn id_of(name: &str) -> String {
+fn customer_id_from_name(name: &str) -> String {
     let id = name.to_ascii_lowercase().replace(|c: char| !c.is_ascii_alphanumeric(), "-");
     match id.trim_start_matches('-') {
         "" => "customer".to_owned(),

@@ -6,11 +6,11 @@
 
 use std::collections::BTreeSet;
 
-use super::address::parts;
-use super::config::{is_yes, words};
+use super::address::split_address;
+use super::config::{is_yes, split_list};
 use super::notes::Place;
 use super::restrictions::Probe;
-use super::site::{Class, Rewriting, Site};
+use super::site::{AddressClass, Rewriting, Site};
 use super::step::Step;
 use super::table::{Maps, TableEntry};
 
@@ -54,7 +54,7 @@ pub(super) struct Transport {
 impl Site {
     /// Returns Postfix's address class for `domain`, and the entry that puts the domain in that
     /// class.
-    pub(super) fn class(&self, domain: &str) -> Option<(&Class, Place)> {
+    pub(super) fn class(&self, domain: &str) -> Option<(&AddressClass, Place)> {
         self.classes.iter().find_map(|class| Some((class, class.domains.find(domain)?)))
     }
 
@@ -68,10 +68,10 @@ impl Site {
     /// Returns what Postfix does with mail from an untrusted client to `address`, which must be in
     /// lowercase.
     pub(super) fn disposition(&self, address: &str) -> Disposition {
-        let class = self.class(parts(address).1).map(|(class, _)| class);
+        let class = self.class(split_address(address).1).map(|(class, _)| class);
         let probe =
             if class.is_some() { Probe::Recipient(address) } else { Probe::Foreign(address) };
-        let walk = self.restrictions.walk(probe);
+        let walk = self.restrictions.evaluate(probe);
         match (class, walk.rejected_by) {
             // A domain outside all address classes is rejected, unless an access table permits
             // relaying to it.
@@ -81,7 +81,7 @@ impl Site {
             (_, Some(place)) => return Disposition::Rejected(place),
             (_, None) => {}
         }
-        let is_checked = is_yes(self.config.of_server("smtpd_reject_unlisted_recipient"))
+        let is_checked = is_yes(self.config.get_for_smtpd("smtpd_reject_unlisted_recipient"))
             || walk.reached.contains_key(&Step::RejectUnlisted);
         let is_alias =
             self.rewritings.iter().any(|table| self.find(&table.maps, address).is_some());
@@ -92,7 +92,7 @@ impl Site {
             } else if transport.service == "error" {
                 return Disposition::Rejected(transport.place);
             }
-            let is_missing = |class: &Class| {
+            let is_missing = |class: &AddressClass| {
                 !class.recipients.0.is_empty()
                     && self.find(&class.recipients_in_files, address).is_none()
             };
@@ -104,7 +104,7 @@ impl Site {
     }
 
     pub(super) fn transport(&self, address: &str) -> Transport {
-        let (_, domain) = parts(address);
+        let (_, domain) = split_address(address);
         let error = |place| Transport {
             service: "error".to_owned(),
             next_hop: String::new(),
@@ -112,8 +112,8 @@ impl Site {
             is_own: true,
         };
         let parameter = match self.class(domain) {
-            Some((Class { transport: None, .. }, place)) => return error(place),
-            Some((Class { transport: Some(parameter), .. }, _)) => parameter,
+            Some((AddressClass { transport: None, .. }, place)) => return error(place),
+            Some((AddressClass { transport: Some(parameter), .. }, _)) => parameter,
             None => "default_transport",
         };
         if let Some(found) = self.find(&self.relocated, address) {
@@ -121,13 +121,13 @@ impl Site {
         }
         let is_remote = ["relay_transport", "default_transport"].contains(&parameter);
         let relayhost = if is_remote { self.config.get("relayhost") } else { "" };
-        let (mut service, next_hop) = halves(self.config.get(parameter));
+        let (mut service, next_hop) = split_transport(self.config.get(parameter));
         let mut next_hop = [next_hop, relayhost].into_iter().find(|hop| !hop.is_empty());
         let parent_matches = self.config.matches_subdomains("transport_maps");
         let own = self.transports.find(&self.addresses.transport_keys(address, parent_matches));
         let is_own = own.is_some();
         let found = own.or_else(|| self.transports.find(&["*"]));
-        match found.as_ref().map(|found| halves(&found.value)) {
+        match found.as_ref().map(|found| split_transport(&found.value)) {
             None | Some(("", "")) => {}
             Some(("", other)) => next_hop = Some(other),
             // A `transport_maps` entry that names a transport also overrides `relayhost`.
@@ -144,7 +144,7 @@ impl Site {
         if maps.0.is_empty() {
             return None;
         }
-        maps.find(&self.addresses.map_keys(address, self.is_local(parts(address).1)))
+        maps.find(&self.addresses.map_keys(address, self.is_local(split_address(address).1)))
     }
 
     fn rewrite(&self, address: &str) -> Rewritten {
@@ -158,8 +158,10 @@ impl Site {
                 let is_new = seen.len() < REWRITES_MAX && seen.insert(address.clone());
                 match self.find(&table.maps, &address).filter(|_| is_new) {
                     Some(found) => {
-                        let results = self.results(table, &address, &found);
-                        rewritten.through.extend(results.iter().map(|to| parts(to).1.to_owned()));
+                        let results = self.expand_entry(table, &address, &found);
+                        rewritten
+                            .through
+                            .extend(results.iter().map(|to| split_address(to).1.to_owned()));
                         waiting.extend(results);
                         rewritten.by.get_or_insert(found.place);
                     }
@@ -172,14 +174,15 @@ impl Site {
     }
 
     /// Returns the addresses that the table entry `found` rewrites `address` to.
-    fn results(&self, table: &Rewriting, address: &str, found: &TableEntry) -> Vec<String> {
-        let (local, _) = parts(address);
+    fn expand_entry(&self, table: &Rewriting, address: &str, found: &TableEntry) -> Vec<String> {
+        let (local, _) = split_address(address);
         let key = &found.place.key;
         let matched = key.rsplit_once('@').map_or(key.as_str(), |(user, _)| user);
-        let user = self.addresses.user(local).filter(|user| *user == matched).unwrap_or(local);
+        let user =
+            self.addresses.strip_extension(local).filter(|user| *user == matched).unwrap_or(local);
         let extension = local.strip_prefix(user).filter(|_| table.keeps_extension).unwrap_or("");
         let value = found.value.to_lowercase();
-        let results = words(&value).into_iter().map(|result| {
+        let results = split_list(&value).into_iter().map(|result| {
             let result = result.trim_matches(['<', '>']);
             let (name, domain) = result.rsplit_once('@').unwrap_or((result, &self.origin));
             let name = if name.is_empty() { user } else { name };
@@ -190,7 +193,7 @@ impl Site {
 }
 
 /// Splits a value of the form `transport:nexthop` into its two parts.
-fn halves(value: &str) -> (&str, &str) {
+fn split_transport(value: &str) -> (&str, &str) {
     let (service, next_hop) = value.split_once(':').unwrap_or((value, ""));
     (service.trim(), next_hop.trim())
 }

@@ -7,10 +7,10 @@ use std::net::IpAddr;
 use mxfleet_admin::domain_name;
 use mxfleet_cluster::{Route, wildcard_parent};
 
-use super::address::UNKNOWN;
+use super::address::UNLISTED_NAME;
 use super::notes::{Notes, Place, Risk};
 use super::site::{Names, Site};
-use super::survey::{Row, Survey, Way};
+use super::survey::{Routing, Row, Survey};
 
 /// The converted domains, by the domain name or wildcard that each has in the fleet.
 pub(super) type Rows = BTreeMap<String, Row>;
@@ -27,12 +27,14 @@ pub(super) fn rows(site: &Site, names: &Names, notes: &mut Notes) -> Rows {
         let Some(key) = row_name(&name) else {
             if row.is_some() {
                 notes.insert(
-                    origin(site, &name).note(Risk::Mail, "the fleet has no such domains").on(&name),
+                    accepting_entry(site, &name)
+                        .note(Risk::Mail, "the fleet has no such domains")
+                        .affecting(&name),
                 );
             }
             continue;
         };
-        let cover = cover(&rows, &key);
+        let cover = covering_wildcard(&rows, &key);
         match (row, cover) {
             (Some(row), Some(cover)) if row == *cover && wildcard_parent(&key).is_some() => {}
             (Some(row), _) => add(site, &mut rows, (&name, key), row, notes),
@@ -40,7 +42,7 @@ pub(super) fn rows(site: &Site, names: &Names, notes: &mut Notes) -> Rows {
             // Without a row that rejects all recipients, the wildcard above this name would accept
             // its mail.
             (None, Some(cover)) => {
-                let row = closed(cover.way.clone());
+                let row = rejecting_row(cover.way.clone());
                 if row != *cover && !rows.contains_key(&key) {
                     refused.push(key.clone());
                     rows.insert(key, row);
@@ -60,19 +62,19 @@ fn row_name(name: &str) -> Option<String> {
 }
 
 /// Returns a row with an empty recipient list, which rejects all recipients.
-fn closed(way: Way) -> Row {
+fn rejecting_row(way: Routing) -> Row {
     Row { way, recipients: Some(BTreeSet::new()), has_callouts: false }
 }
 
 /// Returns the row of the most specific wildcard above `name`.
-fn cover<'a>(rows: &'a Rows, name: &str) -> Option<&'a Row> {
+fn covering_wildcard<'a>(rows: &'a Rows, name: &str) -> Option<&'a Row> {
     let domain = wildcard_parent(name).unwrap_or(name);
     domain.match_indices('.').find_map(|(at, _)| rows.get(&format!("*{}", domain.get(at..)?)))
 }
 
 /// Returns the configuration entry that makes Postfix accept mail for a domain or wildcard.
-fn origin(site: &Site, name: &str) -> Place {
-    let class = site.class(&name.replacen('*', UNKNOWN, 1));
+fn accepting_entry(site: &Site, name: &str) -> Place {
+    let class = site.class(&name.replacen('*', UNLISTED_NAME, 1));
     class.map_or_else(|| Place::parameter("smtpd_recipient_restrictions"), |(_, place)| place)
 }
 
@@ -81,7 +83,7 @@ fn origin(site: &Site, name: &str) -> Place {
 fn add(site: &Site, rows: &mut Rows, (name, key): (&str, String), row: Row, notes: &mut Notes) {
     if key.contains("xn--") {
         let cause = "the fleet treats both spellings of an international domain as one";
-        notes.insert(origin(site, name).note(Risk::Other, cause));
+        notes.insert(accepting_entry(site, name).note(Risk::Other, cause));
     }
     let is_itself = |row: &Row| {
         row.way.alias_of.as_ref().is_some_and(|to| row_name(to).is_some_and(|to| to == key))
@@ -105,12 +107,16 @@ fn link_aliases(site: &Site, rows: &mut Rows, refused: &[String], notes: &mut No
         Some((name.clone(), row.way.alias_of.clone()?, row.way.hop.clone(), row.has_callouts))
     });
     for (name, spelled, hop, has_callouts) in aliases.collect::<Vec<_>>() {
-        let way = Way { alias_of: None, hop };
+        let way = Routing { alias_of: None, hop };
         let target = row_name(&spelled).filter(|target| {
             // Postfix may know the target only as a next hop, or only by a wildcard.
             if !rows.contains_key(target) || refused.contains(target) {
-                let inherited = cover(rows, target).filter(|_| !refused.contains(target)).cloned();
-                rows.insert(target.clone(), inherited.unwrap_or_else(|| closed(way.clone())));
+                let inherited =
+                    covering_wildcard(rows, target).filter(|_| !refused.contains(target)).cloned();
+                rows.insert(
+                    target.clone(),
+                    inherited.unwrap_or_else(|| rejecting_row(way.clone())),
+                );
             }
             rows.get(target).is_some_and(|row| row.way.alias_of.is_none())
         });
@@ -128,7 +134,10 @@ fn link_aliases(site: &Site, rows: &mut Rows, refused: &[String], notes: &mut No
             )),
             Some(_) => None,
         };
-        notes.extend(difference.map(|(risk, why)| origin(site, &name).note(risk, why).on(&name)));
+        notes.extend(
+            difference
+                .map(|(risk, why)| accepting_entry(site, &name).note(risk, why).affecting(&name)),
+        );
         rows.entry(name).and_modify(|row| row.way.alias_of = target);
     }
 }

@@ -28,7 +28,9 @@ pub(super) type Criteria = BTreeSet<Criterion>;
 impl Criterion {
     pub(super) fn of_key(subject: Subject, key: &str) -> Self {
         match subject {
-            Subject::Client if networks::of_key(key).or(networks::parse(key)).is_some() => {
+            Subject::Client
+                if networks::from_access_key(key).or(networks::parse(key)).is_some() =>
+            {
                 Self::Network
             }
             Subject::Client => Self::ClientName,
@@ -40,7 +42,11 @@ impl Criterion {
 
 /// Returns the criteria by which an access table exempts mail from later restrictions. `permits`
 /// returns whether a value in the table may end the restriction list with success.
-pub(super) fn of_table(subject: Subject, maps: &Maps, permits: impl Fn(&str) -> bool) -> Criteria {
+pub(super) fn criteria_of_table(
+    subject: Subject,
+    maps: &Maps,
+    permits: impl Fn(&str) -> bool,
+) -> Criteria {
     let mut found = Criteria::new();
     for table in maps.members() {
         match &table.content {
@@ -71,12 +77,12 @@ pub(super) fn of_table(subject: Subject, maps: &Maps, permits: impl Fn(&str) -> 
 /// access table result that consists of restrictions.
 pub(super) fn may_permit(text: &str) -> bool {
     let word = |word: &str| word.starts_with("permit") || word.starts_with("check_");
-    Action::of(text) == Action::Permit || text.to_lowercase().split([' ', ',', '\t']).any(word)
+    Action::parse(text) == Action::Permit || text.to_lowercase().split([' ', ',', '\t']).any(word)
 }
 
 /// Returns the kinds of exemption that the fleet honors for a restriction without a table, or
 /// `None` if exemptions do not matter for that restriction.
-pub(super) fn kept_for(step: &Step) -> Option<&'static [Criterion]> {
+pub(super) fn supported_for(step: &Step) -> Option<&'static [Criterion]> {
     use Criterion::{ClientName, DnsList, Network, Sender};
     match step {
         // An allowed sender skips DNS lists only if SPF confirms it.

@@ -14,11 +14,11 @@ use super::report;
 use super::senders::Rules;
 use super::settings::Values;
 use super::survey::Row;
-use crate::desired::{key, toml};
+use crate::desired::{toml_key, toml_value};
 
 /// The result of a Postfix import: the desired state, and notes on what was not converted exactly.
 #[derive(Debug)]
-pub(super) struct Converted {
+pub(super) struct Conversion {
     pub(super) settings: Values,
     pub(super) senders: Rules,
     pub(super) customers: Customers,
@@ -26,30 +26,30 @@ pub(super) struct Converted {
     pub(super) notes: Notes,
 }
 
-impl Converted {
-    pub(super) fn text(&self) -> Result<String, fmt::Error> {
+impl Conversion {
+    pub(super) fn to_toml(&self) -> Result<String, fmt::Error> {
         let mut text = "# Made by `mxfleet import postfix`, for `mxfleet apply`.".to_owned();
         for line in report::full(&self.notes) {
             write!(text, "\n{}", format!("# {line}").trim_end())?;
         }
         let settings = self.settings.iter().map(|(name, value)| (*name, json!(value)));
-        section(&mut text, "settings", settings)?;
+        write_section(&mut text, "settings", settings)?;
         let patterns = |wanted| {
             let rules = self.senders.iter().filter(|(_, rule)| **rule == wanted);
             rules.map(|(pattern, _)| pattern.as_str()).collect::<Value>()
         };
         let lists = [("blocked", SenderRule::Block), ("allowed", SenderRule::Allow)];
-        section(&mut text, "senders", lists.map(|(name, rule)| (name, patterns(rule))))?;
+        write_section(&mut text, "senders", lists.map(|(name, rule)| (name, patterns(rule))))?;
         for (id, customer) in &self.customers.all {
             let contacts = (!customer.contacts.is_empty()).then_some(&customer.contacts);
             let values = [("name", json!(customer.name)), ("contacts", json!(contacts))];
-            section(&mut text, &format!("customers.{}", key(id)), values)?;
+            write_section(&mut text, &format!("customers.{}", toml_key(id)), values)?;
         }
         let overlapping = self.overlapping();
         for (name, row) in &self.rows {
             let mut values = self.values(name, row);
             values.push(("allow_overlap", json!(overlapping.contains(name).then_some(true))));
-            section(&mut text, &format!("domains.{}", key(name)), values)?;
+            write_section(&mut text, &format!("domains.{}", toml_key(name)), values)?;
         }
         Ok(text)
     }
@@ -98,12 +98,13 @@ impl Converted {
 }
 
 /// Appends the TOML table `name` to `text`, omitting null values.
-fn section<'a>(
+fn write_section<'a>(
     text: &mut String,
     name: &str,
     values: impl IntoIterator<Item = (&'a str, Value)>,
 ) -> fmt::Result {
     write!(text, "\n\n[{name}]")?;
     let mut values = values.into_iter().filter(|(_, value)| !value.is_null());
-    values.try_for_each(|(name, value)| write!(text, "\n{} = {}", key(name), toml(&value)))
+    values
+        .try_for_each(|(name, value)| write!(text, "\n{} = {}", toml_key(name), toml_value(&value)))
 }

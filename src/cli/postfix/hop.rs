@@ -7,15 +7,16 @@ use mxfleet_base::smtp::address::domain_to_ascii;
 use mxfleet_cluster::{Extension, Extensions, Route, TlsPolicy};
 use serde_json::{Value, json};
 
-use super::address::{UNKNOWN, domain_keys};
-use super::config::{Service, is_yes, words};
+use super::address::{UNLISTED_NAME, domain_keys};
+use super::config::{Service, is_yes, split_list};
 use super::disposition::Transport;
 use super::notes::{Note, Place, Risk};
 use super::site::Site;
 
 const SMTP_PORT: u16 = 25;
 /// The transports of a standard `master.cf` that have a program of the same name.
-const STANDARD: [&str; 7] = ["smtp", "lmtp", "local", "virtual", "error", "retry", "discard"];
+const STANDARD_TRANSPORTS: [&str; 7] =
+    ["smtp", "lmtp", "local", "virtual", "error", "retry", "discard"];
 
 /// The route and the delivery options with which the fleet sends a domain's mail.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -49,7 +50,7 @@ impl Site {
         match program {
             "smtp" => {}
             "relay" if self.config.services.is_none() => {}
-            _ if service.is_none() && !STANDARD.contains(&program) => {
+            _ if service.is_none() && !STANDARD_TRANSPORTS.contains(&program) => {
                 return Err(format!("master.cf does not define the transport {name}"));
             }
             "error" if name == "retry" => return Err("Postfix defers the mail".to_owned()),
@@ -57,9 +58,9 @@ impl Site {
             "discard" => return Err("Postfix discards the mail".to_owned()),
             _ => return Err(format!("Postfix delivers with {program}, the fleet only with SMTP")),
         }
-        let fallback = words(self.config.of(service, "smtp_fallback_relay"));
-        let own = words(next_hop);
-        let all = own.iter().chain(&fallback).map(|text| self.destination(service, text));
+        let fallback = split_list(self.config.get_for_service(service, "smtp_fallback_relay"));
+        let own = split_list(next_hop);
+        let all = own.iter().chain(&fallback).map(|text| self.parse_destination(service, text));
         let mut all = all.collect::<Result<Vec<_>, _>>()?;
         // A route has either servers or the MX records of one name.
         let used = all.iter().position(|one| one.is_domain).map_or(all.len(), |at| at.max(1));
@@ -68,11 +69,12 @@ impl Site {
             let place =
                 if is_own { place.clone() } else { Place::parameter("smtp_fallback_relay") };
             let cause = "a next hop is left out, since a route cannot combine it with MX records";
-            notes.push(place.note(Risk::Mail, cause).with(unused.text));
+            notes.push(place.note(Risk::Mail, cause).with_detail(unused.text));
         }
         let route =
             route(&all, domain).ok_or(format!("{next_hop} cannot be written as a route"))?;
-        let mut policies = all.iter().map(|one| self.tls(service, one, notes)).collect::<Vec<_>>();
+        let mut policies =
+            all.iter().map(|one| self.tls_policy(service, one, notes)).collect::<Vec<_>>();
         policies.dedup();
         let tls = match &policies[..] {
             [only] => only.clone(),
@@ -96,7 +98,7 @@ impl Site {
         service: Option<&Service>,
         tls: &TlsPolicy,
     ) -> Vec<(&'static str, Value)> {
-        let get = |name| self.config.of(service, name);
+        let get = |name| self.config.get_for_service(service, name);
         let limit = |kind: &str, most: u32| {
             let (own, all) = (format!("{name}_{kind}"), format!("default_{kind}"));
             let value = [&own, &all].map(|name| self.config.get(name));
@@ -104,9 +106,9 @@ impl Site {
             let is_default = self.config.defaults.get(&all).is_some_and(|usual| usual == value);
             value.parse().ok().filter(|count: &u32| !is_default && (1..=most).contains(count))
         };
-        let keywords = words(get("smtp_discard_ehlo_keywords")).into_iter();
+        let keywords = split_list(get("smtp_discard_ehlo_keywords")).into_iter();
         let mut without =
-            keywords.flat_map(str::parse).fold(Extensions::default(), Extensions::and);
+            keywords.flat_map(str::parse).fold(Extensions::default(), Extensions::union);
         if is_yes(get("smtp_never_send_ehlo")) {
             without = without.with(Extension::Ehlo);
         }
@@ -125,7 +127,7 @@ impl Site {
 
     /// Parses a next hop of the form `domain:port` or `[host]:port`. The port may be a service
     /// name, or absent.
-    fn destination<'a>(
+    fn parse_destination<'a>(
         &self,
         service: Option<&Service>,
         text: &'a str,
@@ -135,15 +137,16 @@ impl Site {
             Some(rest) => rest.split_once(']').ok_or_else(invalid)?,
             None => text.split_at(text.find(':').unwrap_or(text.len())),
         };
-        let port = port.strip_prefix(':').unwrap_or(self.config.of(service, "smtp_tcp_port"));
+        let port =
+            port.strip_prefix(':').unwrap_or(self.config.get_for_service(service, "smtp_tcp_port"));
         let port = port.parse().ok().or(self.ports.get(port).copied()).ok_or_else(invalid)?;
         let host = host.to_lowercase();
         let host = host.trim_start_matches("ipv6:").trim_end_matches('.');
         if host.parse::<IpAddr>().is_ok() {
             return Ok(Destination { text, host: host.to_owned(), port, is_domain: false });
         }
-        let uses_dns = match self.config.of(service, "smtp_dns_support_level") {
-            "" => !is_yes(self.config.of(service, "disable_dns_lookups")),
+        let uses_dns = match self.config.get_for_service(service, "smtp_dns_support_level") {
+            "" => !is_yes(self.config.get_for_service(service, "disable_dns_lookups")),
             level => level != "disabled",
         };
         let host = domain_to_ascii(host).map_or_else(|_| host.to_owned(), String::from);
@@ -152,13 +155,13 @@ impl Site {
 
     /// Returns the fleet's TLS policy that is closest to Postfix's for the next hop `to`. The keys
     /// of `smtp_tls_policy_maps` are next hops, exactly as they are written.
-    fn tls(
+    fn tls_policy(
         &self,
         service: Option<&Service>,
         to: &Destination<'_>,
         notes: &mut Vec<Note>,
     ) -> TlsPolicy {
-        let get = |name| self.config.of(service, name);
+        let get = |name| self.config.get_for_service(service, name);
         let text = to.text.to_lowercase();
         let keys = if text.contains(['[', ':']) { vec![&*text] } else { domain_keys(&text, false) };
         let found = self.tls_policies.get(get("smtp_tls_policy_maps")).and_then(|m| m.find(&keys));
@@ -172,11 +175,11 @@ impl Site {
             (None, "" | "none") => return TlsPolicy::Opportunistic,
             (None, level) => (Place::parameter("smtp_tls_security_level"), level.to_lowercase()),
         };
-        let policy = words(&policy);
+        let policy = split_list(&policy);
         let (level, attributes) = policy.split_first().unwrap_or((&"may", &[]));
         let mut inexact = |policy: TlsPolicy, what: &str| {
             let note = place.note(Risk::Other, "the fleet has no such TLS policy");
-            notes.push(note.with(format!("{what}; it uses tls = {policy}")));
+            notes.push(note.with_detail(format!("{what}; it uses tls = {policy}")));
             policy
         };
         let names = attributes.iter().filter_map(|attribute| attribute.strip_prefix("match="));
@@ -188,9 +191,9 @@ impl Site {
                 if names.is_empty() {
                     let verify = *level == "verify";
                     let default = ["smtp_tls_secure_cert_match", "smtp_tls_verify_cert_match"];
-                    names = words(get(default[usize::from(verify)]));
+                    names = split_list(get(default[usize::from(verify)]));
                 }
-                certificate_names(&names, to).unwrap_or_else(|| {
+                tls_policy_for_names(&names, to).unwrap_or_else(|| {
                     inexact(TlsPolicy::Encrypt, "patterns for the names in certificates")
                 })
             }
@@ -206,7 +209,7 @@ impl Site {
 
 /// Returns the TLS policy that requires one of `names` in the server's certificate, or `None` if
 /// the fleet cannot express that.
-fn certificate_names(names: &[&str], to: &Destination<'_>) -> Option<TlsPolicy> {
+fn tls_policy_for_names(names: &[&str], to: &Destination<'_>) -> Option<TlsPolicy> {
     let is_server = |name: &&str| {
         *name == "hostname" || !to.is_domain && ["nexthop", "dot-nexthop"].contains(name)
     };
@@ -233,7 +236,7 @@ fn route(destinations: &[Destination<'_>], domain: &str) -> Option<Route> {
             servers.collect::<Vec<_>>().join(",")
         }
     };
-    // If the route contains the placeholder `UNKNOWN`, each subdomain of a wildcard has a different
+    // If the route contains the placeholder `UNLISTED_NAME`, each subdomain of a wildcard has a different
     // next hop, which one route cannot express.
-    text.parse().ok().filter(|_| !text.contains(UNKNOWN))
+    text.parse().ok().filter(|_| !text.contains(UNLISTED_NAME))
 }

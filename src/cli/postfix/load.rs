@@ -5,12 +5,12 @@ use std::rc::Rc;
 
 use anyhow::Context as _;
 
-use super::config::{logical_lines, unbraced, words};
+use super::config::{logical_lines, split_list, unbraced};
 use super::networks;
 use super::notes::{Note, Place, Risk};
 use super::programs::Programs;
-use super::reach::Reach;
-use super::table::{Content, DomainList, Maps, Queried, Table};
+use super::reach::PossibleKeys;
+use super::table::{Content, DomainList, Maps, QueriedTable, Table};
 
 /// The maximum depth to which the files of a domain list include other files. It stops a file that
 /// includes itself.
@@ -37,12 +37,12 @@ impl<'a> Loader<'a> {
 
     /// Loads the lookup tables that the value of a Postfix parameter names.
     pub(super) fn maps(&mut self, value: &str) -> Maps {
-        Maps(words(value).into_iter().map(|word| self.table(word)).collect())
+        Maps(split_list(value).into_iter().map(|word| self.table(word)).collect())
     }
 
     /// Loads the domain list in `value`, the value of the parameter `name`, with the files and
     /// tables that it names.
-    pub(super) fn list(
+    pub(super) fn domain_list(
         &mut self,
         name: &str,
         value: &str,
@@ -101,7 +101,11 @@ impl<'a> Loader<'a> {
         let mut warning = None;
         let content = self.content(kind, argument, &mut warning).unwrap_or_else(|error| {
             let failure = Some(format!("{error:#}")).into();
-            Content::Queried(Queried { reach: Reach::everything(), failure, ..Queried::default() })
+            Content::Queried(QueriedTable {
+                reach: PossibleKeys::everything(),
+                failure,
+                ..QueriedTable::default()
+            })
         });
         let table = Rc::new(Table { name, content, warning });
         self.tables.insert(specification.to_owned(), Rc::clone(&table));
@@ -117,18 +121,23 @@ impl<'a> Loader<'a> {
         let specification = format!("{kind}:{argument}");
         let (has_patterns, reach) = match kind {
             "hash" | "btree" | "lmdb" | "cdb" | "dbm" | "sdbm" => {
-                return self.indexed(kind, argument, warning).map(Content::Entries);
+                return self.indexed_entries(kind, argument, warning).map(Content::Entries);
             }
             "texthash" | "inline" => return self.entries(&specification).map(Content::Entries),
             "static" => return Ok(Content::Static(unbraced(argument).to_owned())),
-            "cidr" => return Ok(Content::Networks(networks::rules(&lines(argument)?))),
+            "cidr" => return Ok(Content::Networks(networks::parse_rules(&lines(argument)?))),
             "unionmap" => return Ok(Content::Union(self.maps(unbraced(argument)))),
-            "regexp" | "pcre" => (true, Reach::of_patterns(&lines(argument)?)),
+            "regexp" | "pcre" => (true, PossibleKeys::of_patterns(&lines(argument)?)),
             "ldap" | "mysql" | "pgsql" | "sqlite" => (false, reach_of_database(argument)),
-            "tcp" | "socketmap" | "randmap" => (true, Reach::everything()),
-            _ => (false, Reach::everything()),
+            "tcp" | "socketmap" | "randmap" => (true, PossibleKeys::everything()),
+            _ => (false, PossibleKeys::everything()),
         };
-        Ok(Content::Queried(Queried { specification, has_patterns, reach, ..Queried::default() }))
+        Ok(Content::Queried(QueriedTable {
+            specification,
+            has_patterns,
+            reach,
+            ..QueriedTable::default()
+        }))
     }
 
     fn entries(&self, specification: &str) -> anyhow::Result<HashMap<String, String>> {
@@ -137,7 +146,7 @@ impl<'a> Loader<'a> {
 
     /// Returns the entries of a table's indexed file, which Postfix uses, or of its source file if
     /// the indexed file cannot be read.
-    fn indexed(
+    fn indexed_entries(
         &self,
         kind: &str,
         path: &str,
@@ -165,7 +174,7 @@ impl<'a> Loader<'a> {
             (Err(error), Ok(source)) => {
                 let cause = "the source is used, because the indexed file cannot be read";
                 let note = Place::new("tables", &specification).note(Risk::Other, cause);
-                *warning = Some(note.with(format!("{error:#}")));
+                *warning = Some(note.with_detail(format!("{error:#}")));
                 Ok(source)
             }
             (Err(error), Err(_)) => Err(error),
@@ -181,7 +190,9 @@ fn read(path: &str) -> anyhow::Result<String> {
 /// Returns the logical lines of a file, or of an inline table of the form `{ {line}, {line} }`.
 fn lines(argument: &str) -> anyhow::Result<Vec<String>> {
     Ok(match argument.starts_with('{') {
-        true => words(unbraced(argument)).into_iter().map(|l| unbraced(l).to_owned()).collect(),
+        true => {
+            split_list(unbraced(argument)).into_iter().map(|l| unbraced(l).to_owned()).collect()
+        }
         false => logical_lines(&read(argument)?),
     })
 }
@@ -196,7 +207,7 @@ fn expand(
 ) -> anyhow::Result<()> {
     anyhow::ensure!(depth > 0, "files name each other without end");
     for line in text.lines() {
-        for word in words(line).into_iter().take_while(|word| !word.starts_with('#')) {
+        for word in split_list(line).into_iter().take_while(|word| !word.starts_with('#')) {
             let item = word.trim_start_matches('!');
             let is_negated = is_negated != ((word.len() - item.len()) % 2 == 1);
             match item.starts_with('/') {
@@ -211,13 +222,15 @@ fn expand(
 /// Returns the keys that an LDAP or SQL table may have, from the `domain` option in its
 /// configuration file. That file is often unreadable because it contains a password; the table may
 /// then have any key.
-fn reach_of_database(path: &str) -> Reach {
+fn reach_of_database(path: &str) -> PossibleKeys {
     let lines = lines(path).unwrap_or_default();
     let options = lines.iter().filter_map(|line| line.split_once('='));
     let domains = options.rev().find(|(name, _)| name.trim() == "domain");
     match domains.map(|(_, value)| value).filter(|value| !value.contains([':', '/', '!'])) {
-        Some(domains) if !domains.trim().is_empty() => Reach::of_domains(&words(domains)),
-        _ => Reach::everything(),
+        Some(domains) if !domains.trim().is_empty() => {
+            PossibleKeys::of_domains(&split_list(domains))
+        }
+        _ => PossibleKeys::everything(),
     }
 }
 

@@ -38,13 +38,13 @@ use anyhow::{Context as _, bail};
 use clap::Subcommand;
 
 use self::config::Config;
-use self::customers::Billing;
-use self::file::Converted;
+use self::customers::CustomerFile;
+use self::file::Conversion;
 use self::load::Loader;
 use self::notes::{Notes, Risk};
 use self::programs::Programs;
 use self::site::Site;
-use super::output::{counted, write_out};
+use super::output::{pluralize, write_out};
 use super::{EXIT_DIFFERS, input};
 
 /// The maximum number of conversion rounds. Each round follows aliases one step further through
@@ -74,18 +74,18 @@ pub(super) enum Source {
 pub(super) fn import(source: &Source) -> anyhow::Result<ExitCode> {
     let Source::Postfix { config_dir, customers } = source;
     let billing = match customers {
-        Some(path) => Billing::parse(&path.display().to_string(), &input::read(path)?)?,
-        None => Billing::default(),
+        Some(path) => CustomerFile::parse(&path.display().to_string(), &input::read(path)?)?,
+        None => CustomerFile::default(),
     };
     let converted = convert(config_dir, &billing)?;
-    write_out(&converted.text()?)?;
+    write_out(&converted.to_toml()?)?;
     report::summary(&converted.notes).iter().for_each(|line| eprintln!("{line}"));
     let inexact = report::inexact_domains(&converted.notes).len() as u64;
     eprintln!(
         "converted {} of {}; {} inexact or left out; the top of the file has all differences",
-        counted(converted.rows.len() as u64, "domain"),
-        counted(converted.customers.all.len() as u64, "customer"),
-        counted(inexact, "domain"),
+        pluralize(converted.rows.len() as u64, "domain"),
+        pluralize(converted.customers.all.len() as u64, "customer"),
+        pluralize(inexact, "domain"),
     );
     if converted.rows.is_empty() {
         eprintln!("warning: no domain was found whose mail Postfix relays with SMTP");
@@ -95,7 +95,7 @@ pub(super) fn import(source: &Source) -> anyhow::Result<ExitCode> {
     Ok(if is_exact { ExitCode::SUCCESS } else { EXIT_DIFFERS.into() })
 }
 
-fn convert(folder: &Path, billing: &Billing) -> anyhow::Result<Converted> {
+fn convert(folder: &Path, billing: &CustomerFile) -> anyhow::Result<Conversion> {
     let main = folder.join("main.cf");
     std::fs::File::open(&main).with_context(|| format!("cannot read {}", main.display()))?;
     let programs = Programs { folder: std::path::absolute(folder)? };
@@ -111,9 +111,9 @@ fn convert(folder: &Path, billing: &Billing) -> anyhow::Result<Converted> {
         }
         let settings = settings::values(&site, &mut notes);
         let customers = billing.customers(&rows, &mut notes);
-        parameters::list(&site.config, &mut notes);
-        site.list_tables(&mut notes)?;
-        return Ok(Converted { settings, senders, customers, rows, notes });
+        parameters::note_unconverted(&site.config, &mut notes);
+        site.check_tables(&mut notes)?;
+        return Ok(Conversion { settings, senders, customers, rows, notes });
     }
     bail!("a table that cannot be listed rewrites addresses without end")
 }

@@ -28,15 +28,15 @@ impl NetworkRule {
 }
 
 /// Parses the rules of a `cidr` table, in order. Invalid lines are skipped, as in Postfix.
-pub(super) fn rules(lines: &[String]) -> Vec<NetworkRule> {
+pub(super) fn parse_rules(lines: &[String]) -> Vec<NetworkRule> {
     let (mut rules, mut enclosing) = (Vec::new(), Vec::new());
     for line in lines {
         let (key, value) = line.split_once(char::is_whitespace).unwrap_or((line, ""));
         if key.eq_ignore_ascii_case("endif") {
             enclosing.pop();
         } else if key.eq_ignore_ascii_case("if") {
-            enclosing.extend(condition(value.trim()));
-        } else if let Some(own) = condition(key).filter(|_| !value.trim().is_empty()) {
+            enclosing.extend(parse_condition(value.trim()));
+        } else if let Some(own) = parse_condition(key).filter(|_| !value.trim().is_empty()) {
             let conditions = enclosing.iter().copied().chain([own]).collect();
             let (key, value) = (key.to_owned(), value.trim().to_owned());
             rules.push(NetworkRule { key, conditions, value });
@@ -45,7 +45,7 @@ pub(super) fn rules(lines: &[String]) -> Vec<NetworkRule> {
     rules
 }
 
-fn condition(text: &str) -> Option<(IpNet, bool)> {
+fn parse_condition(text: &str) -> Option<(IpNet, bool)> {
     let pattern = text.trim_start_matches('!');
     Some((parse(pattern)?, (text.len() - pattern.len()) % 2 == 1))
 }
@@ -59,7 +59,7 @@ pub(super) fn parse(text: &str) -> Option<IpNet> {
 
 /// Returns the network that an access table key such as `192.0.2` or `2001:db8` stands for. Such a
 /// key is the first groups of an address.
-pub(super) fn of_key(key: &str) -> Option<IpNet> {
+pub(super) fn from_access_key(key: &str) -> Option<IpNet> {
     if let Ok(address) = key.parse::<IpAddr>() {
         return Some(address.into());
     }
@@ -74,7 +74,7 @@ pub(super) fn of_key(key: &str) -> Option<IpNet> {
 }
 
 /// Returns the access table keys that match all addresses of `network`, longest first.
-pub(super) fn keys(network: IpNet) -> Vec<String> {
+pub(super) fn access_keys(network: IpNet) -> Vec<String> {
     let (groups, separator, bits): (Vec<String>, _, _) = match network.addr() {
         IpAddr::V4(v4) => (v4.octets().map(|group| group.to_string()).into(), ".", 8),
         IpAddr::V6(v6) => (v6.segments().map(|group| format!("{group:x}")).into(), ":", 16),
@@ -94,7 +94,7 @@ mod tests {
     fn the_first_rule_that_matches_decides() {
         let table = "if 10.0.0.0/8\n!10.1.0.0/16 a\nendif\n10.0.0.1/8 invalid\n10.0.0.0/8 b\n\
                      10.1.1.1 hidden\n[2001:db8::]/32 c";
-        let rules = rules(&table.lines().map(str::to_owned).collect::<Vec<_>>());
+        let rules = parse_rules(&table.lines().map(str::to_owned).collect::<Vec<_>>());
         let value = |network| {
             let network = parse(network).unwrap();
             rules.iter().find(|rule| rule.matches(network)).map_or("-", |rule| &rule.value)
@@ -106,8 +106,8 @@ mod tests {
     #[test]
     fn a_key_is_the_first_groups_of_an_address() {
         for key in ["10", "192.0.2", "192.0.2.1", "2001:db8:1", "2001:db8::1"] {
-            assert_eq!(keys(of_key(key).unwrap())[0], key);
+            assert_eq!(access_keys(from_access_key(key).unwrap())[0], key);
         }
-        assert_eq!(["a.test", "1.2.3.4.5", "10.0.0.0/8"].map(of_key), [None; 3]);
+        assert_eq!(["a.test", "1.2.3.4.5", "10.0.0.0/8"].map(from_access_key), [None; 3]);
     }
 }

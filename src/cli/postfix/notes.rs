@@ -57,11 +57,11 @@ impl Place {
 }
 
 impl Note {
-    pub(super) fn with(self, detail: impl Into<String>) -> Self {
+    pub(super) fn with_detail(self, detail: impl Into<String>) -> Self {
         Self { detail: detail.into(), ..self }
     }
 
-    pub(super) fn on(self, affected: &str) -> Self {
+    pub(super) fn affecting(self, affected: &str) -> Self {
         Self { affected: Some(affected.to_owned()), ..self }
     }
 }

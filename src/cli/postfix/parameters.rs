@@ -6,12 +6,12 @@
 
 use std::net::IpAddr;
 
-use super::config::{Config, Service, words};
+use super::config::{Config, Service, split_list};
 use super::networks;
 use super::notes::{MASTER_CF, Notes, Place, Risk};
 
 /// The parameters that are converted only if they are set in `main.cf`.
-const CONVERTED: &str = "\
+const GLOBAL_PARAMETERS: &str = "\
     mydestination myorigin relay_domains relayhost virtual_maps virtual_alias_domains \
     virtual_alias_maps virtual_mailbox_domains transport_maps relocated_maps canonical_maps \
     canonical_classes recipient_canonical_maps recipient_canonical_classes local_transport \
@@ -23,7 +23,7 @@ const CONVERTED: &str = "\
 
 /// The parameters that are converted both from `main.cf` and from the SMTP server's options in
 /// `master.cf`.
-const OF_SERVER: &str = "\
+const SERVER_PARAMETERS: &str = "\
     smtpd_client_restrictions smtpd_helo_restrictions smtpd_sender_restrictions \
     smtpd_recipient_restrictions smtpd_relay_restrictions smtpd_data_restrictions \
     smtpd_end_of_data_restrictions smtpd_restriction_classes smtpd_reject_unlisted_recipient \
@@ -35,7 +35,7 @@ const OF_SERVER: &str = "\
 
 /// The parameters that are converted both from `main.cf` and from an SMTP client's options in
 /// `master.cf`.
-const OF_CLIENT: &str = "\
+const CLIENT_PARAMETERS: &str = "\
     smtp_fallback_relay smtp_tcp_port smtp_dns_support_level disable_dns_lookups \
     smtp_tls_policy_maps smtp_tls_security_level smtp_enforce_tls smtp_tls_enforce_peername \
     smtp_tls_secure_cert_match smtp_tls_verify_cert_match smtp_tls_wrappermode \
@@ -73,11 +73,13 @@ fn has(list: &str, name: &str) -> bool {
     list.split(' ').any(|item| item == name)
 }
 
-pub(super) fn list(config: &Config, notes: &mut Notes) {
+pub(super) fn note_unconverted(config: &Config, notes: &mut Notes) {
     for (name, value) in &config.written {
-        let is_converted = [CONVERTED, OF_SERVER, OF_CLIENT].iter().any(|list| has(list, name));
+        let is_converted = [GLOBAL_PARAMETERS, SERVER_PARAMETERS, CLIENT_PARAMETERS]
+            .iter()
+            .any(|list| has(list, name));
         let differs = config.defaults.get(name).is_some_and(|default| !is_same(default, value));
-        let reason = reason(name, value).filter(|_| differs && !is_converted);
+        let reason = risk_and_cause(name, value).filter(|_| differs && !is_converted);
         notes.extend(reason.map(|(risk, why)| Place::parameter(name).note(risk, why)));
     }
     if !config.get("relayhost").is_empty() {
@@ -88,12 +90,16 @@ pub(super) fn list(config: &Config, notes: &mut Notes) {
     }
     for address in source_addresses(config.get("inet_interfaces")) {
         let why = "Postfix delivers from this address; run `mxfleet host set --outbound`";
-        notes.insert(Place::parameter("inet_interfaces").note(Risk::Setup, why).with(address));
+        notes.insert(
+            Place::parameter("inet_interfaces").note(Risk::Setup, why).with_detail(address),
+        );
     }
     for service in config.all_services() {
         let is = |other: Option<&Service>| other.is_some_and(|other| std::ptr::eq(other, service));
         let converted = match service.program.as_str() {
-            "smtpd" | "postscreen" if is(config.listener()) || is(config.server()) => OF_SERVER,
+            "smtpd" | "postscreen" if is(config.listener()) || is(config.smtpd()) => {
+                SERVER_PARAMETERS
+            }
             "smtpd" | "postscreen" => {
                 notes.insert(Place::new(MASTER_CF, &service.name).note(
                     Risk::Other,
@@ -101,13 +107,13 @@ pub(super) fn list(config: &Config, notes: &mut Notes) {
                 ));
                 continue;
             }
-            "smtp" => OF_CLIENT,
+            "smtp" => CLIENT_PARAMETERS,
             "cleanup" | "trivial-rewrite" | "qmgr" => "",
             _ => continue,
         };
         for (name, value) in &service.overrides {
             let differs = config.defaults.contains_key(name) && !is_same(config.get(name), value);
-            let reason = reason(name, value).filter(|_| differs && !has(converted, name));
+            let reason = risk_and_cause(name, value).filter(|_| differs && !has(converted, name));
             let place = Place::new(MASTER_CF, &format!("{} -o {name}", service.name));
             notes.extend(reason.map(|(risk, why)| place.note(risk, why)));
         }
@@ -118,7 +124,7 @@ pub(super) fn list(config: &Config, notes: &mut Notes) {
 /// `inet_interfaces` (postconf(5)). Hostnames are included, since they may stand for such an
 /// address.
 fn source_addresses(interfaces: &str) -> Vec<&str> {
-    let words = words(interfaces);
+    let words = split_list(interfaces);
     let address = |word: &str| word.trim_matches(['[', ']']).parse::<IpAddr>().ok();
     let is_source = |word: &&str| match address(word) {
         Some(own) => {
@@ -131,18 +137,18 @@ fn source_addresses(interfaces: &str) -> Vec<&str> {
 }
 
 fn is_same(one: &str, other: &str) -> bool {
-    words(&one.to_lowercase()) == words(&other.to_lowercase())
+    split_list(&one.to_lowercase()) == split_list(&other.to_lowercase())
 }
 
 /// Returns the risk and the cause to report for an unconverted parameter, or `None` if the
 /// parameter does not matter.
-fn reason(name: &str, value: &str) -> Option<(Risk, &'static str)> {
+fn risk_and_cause(name: &str, value: &str) -> Option<(Risk, &'static str)> {
     let is_loopback = |word: &&str| {
         networks::parse(word).is_some_and(|network| network.addr().to_canonical().is_loopback())
     };
     let setup = |cause| Some((Risk::Setup, cause));
     match name {
-        "mynetworks" if words(value).iter().all(is_loopback) => None,
+        "mynetworks" if split_list(value).iter().all(is_loopback) => None,
         "smtpd_tls_security_level" if value != "encrypt" => None,
         "smtpd_forbid_bare_newline" if ["yes", "normalize"].contains(&value) => None,
         "smtp_tls_CApath" if value == "/etc/ssl/certs" => None,

@@ -10,41 +10,45 @@ use regex_syntax::ParserBuilder;
 use regex_syntax::hir::literal::{ExtractKind, Extractor};
 use regex_syntax::hir::{Class, Hir, HirKind, Look};
 
-use super::address::parts;
+use super::address::split_address;
 use super::step::Action;
 
 /// The keys that may exist in a lookup table that cannot be listed.
 #[derive(Debug, Default)]
-pub(super) struct Reach {
+pub(super) struct PossibleKeys {
     /// Keys that are worth a query: `user@domain`, `user@` in any domain, `@domain` and `domain`.
     pub(super) keys: BTreeSet<String>,
     /// The scopes in which the table may have addresses that are not among `keys`.
-    open: Vec<Open>,
+    open: Vec<AddressScope>,
     /// The scopes of `open` in which a pattern may match some unknown addresses and not others.
-    partial: Vec<Open>,
+    partial: Vec<AddressScope>,
     /// Whether all entries of the table are known to reject mail, so that the table exempts nobody.
     pub(super) only_rejects: bool,
 }
 
 #[derive(Debug, Clone)]
-enum Open {
+enum AddressScope {
     /// The scope covers the addresses that end with this text.
     Ending(String),
     /// The scope covers the domains that begin with this text.
     Beginning(String),
 }
 
-impl Reach {
+impl PossibleKeys {
     /// Returns the estimate for a table that may have any key.
     pub(super) fn everything() -> Self {
-        Self { open: vec![Open::Ending(String::new())], ..Self::default() }
+        Self { open: vec![AddressScope::Ending(String::new())], ..Self::default() }
     }
 
     /// Returns the estimate for a table that may have any address in `domains`.
     pub(super) fn of_domains(domains: &[&str]) -> Self {
         let keys: BTreeSet<String> =
             domains.iter().map(|domain| format!("@{}", domain.to_lowercase())).collect();
-        Self { open: keys.iter().cloned().map(Open::Ending).collect(), keys, ..Self::default() }
+        Self {
+            open: keys.iter().cloned().map(AddressScope::Ending).collect(),
+            keys,
+            ..Self::default()
+        }
     }
 
     /// Estimates the keys that the lines of a `regexp` or `pcre` table may match.
@@ -58,25 +62,25 @@ impl Reach {
                 (reach.open.len(), parse(line).unwrap_or_default());
             match &expression {
                 Some(expression) => reach.add(expression),
-                None => reach.open.push(Open::Ending(String::new())),
+                None => reach.open.push(AddressScope::Ending(String::new())),
             }
-            if !conditions.is_empty() || !expression.as_ref().is_some_and(ignores_names) {
+            if !conditions.is_empty() || !expression.as_ref().is_some_and(ignores_local_part) {
                 reach.partial.extend_from_slice(&reach.open[before..]);
             }
-            reach.only_rejects &= Action::of(result) == Action::Reject;
+            reach.only_rejects &= Action::parse(result) == Action::Reject;
         }
         reach
     }
 
     /// Returns whether the table may have addresses in `domain` that are not among its known keys.
-    pub(super) fn is_open(&self, domain: &str) -> bool {
+    pub(super) fn may_have_unlisted(&self, domain: &str) -> bool {
         self.open.iter().any(|open| open.covers(domain))
     }
 
     /// Returns whether the table may match some unknown addresses in the domain of `key`, and not
     /// others.
     pub(super) fn is_partial(&self, key: &str) -> bool {
-        self.partial.iter().any(|open| open.covers(parts(key).1))
+        self.partial.iter().any(|open| open.covers(split_address(key).1))
     }
 
     fn add(&mut self, expression: &Hir) {
@@ -98,14 +102,14 @@ impl Reach {
             let domain = text.rsplit_once('@').map(|(_, domain)| domain.to_owned());
             self.keys.insert(format!("@{}", domain.as_deref().unwrap_or(&text)));
             self.open.push(match has_end {
-                true => Open::Ending(text),
-                false => Open::Beginning(domain.unwrap_or_default()),
+                true => AddressScope::Ending(text),
+                false => AddressScope::Beginning(domain.unwrap_or_default()),
             });
         }
     }
 }
 
-impl Open {
+impl AddressScope {
     fn covers(&self, domain: &str) -> bool {
         let end = format!("@{domain}");
         match self {
@@ -134,7 +138,7 @@ fn parse(line: &str) -> Option<(Option<Hir>, &str)> {
 /// Returns whether an expression matches either all unknown local parts of a domain or none. That
 /// is certain if it has only wildcards such as `.+`, and literals that belong to the domain:
 /// `^(.+)@.*\.acme\.test$`.
-fn ignores_names(expression: &Hir) -> bool {
+fn ignores_local_part(expression: &Hir) -> bool {
     let is_domain = |(text, is_whole): &(String, bool)| {
         let is_in_domain = text.contains('.') && !text.contains('@');
         *is_whole && (text.is_empty() || text.starts_with('@') || is_in_domain)
@@ -145,21 +149,27 @@ fn ignores_names(expression: &Hir) -> bool {
     };
     match expression.kind() {
         HirKind::Concat(parts) => parts.split(is_wildcard).all(is_of_domain),
-        _ => is_wildcard(expression) || is_any(expression) || is_of_domain(from_ref(expression)),
+        _ => {
+            is_wildcard(expression)
+                || matches_any_char(expression)
+                || is_of_domain(from_ref(expression))
+        }
     }
 }
 
 fn is_wildcard(part: &Hir) -> bool {
     match part.kind() {
         HirKind::Capture(group) => is_wildcard(&group.sub),
-        HirKind::Repetition(many) => many.min <= 1 && many.max.is_none() && is_any(&many.sub),
+        HirKind::Repetition(many) => {
+            many.min <= 1 && many.max.is_none() && matches_any_char(&many.sub)
+        }
         _ => false,
     }
 }
 
 /// Returns whether `part` is a character class that matches every printable character of a local
 /// part.
-fn is_any(part: &Hir) -> bool {
+fn matches_any_char(part: &Hir) -> bool {
     let HirKind::Class(Class::Bytes(class)) = part.kind() else { return false };
     let has = |byte| class.iter().any(|range| (range.start()..=range.end()).contains(&byte));
     (b'!'..=b'~').all(|byte| byte == b'@' || has(byte))
@@ -193,8 +203,9 @@ mod tests {
             (r"!/@acme\.test$/ OK", "1111", ""),
             (r"/^(?!x).*@acme\.test$/ OK", "1111", ""),
         ] {
-            let reach = Reach::of_patterns(&[line.to_owned()]);
-            let found = domains.map(|domain| if reach.is_open(domain) { "1" } else { "0" });
+            let reach = PossibleKeys::of_patterns(&[line.to_owned()]);
+            let found =
+                domains.map(|domain| if reach.may_have_unlisted(domain) { "1" } else { "0" });
             assert_eq!(found.concat(), open, "{line}");
             assert_eq!(Vec::from_iter(reach.keys).join(" "), keys, "{line}");
         }
@@ -204,7 +215,7 @@ mod tests {
     fn an_answer_for_one_name_counts_only_if_the_pattern_treats_all_names_alike() {
         let is_partial = |lines: &str| {
             let lines: Vec<String> = lines.lines().map(|line| format!("{line} REJECT")).collect();
-            Reach::of_patterns(&lines).is_partial("anybody@x.acme.test")
+            PossibleKeys::of_patterns(&lines).is_partial("anybody@x.acme.test")
         };
         for all in [r"/@x\.acme\.test$/", r"/^(.+)@.*\.(acme|b)\.test$/", r"/acme\.test/", "/./"] {
             assert!(!is_partial(all), "{all}");

@@ -3,14 +3,14 @@
 
 use std::collections::BTreeSet;
 
-use super::address::parts;
+use super::address::split_address;
 use super::notes::{Note, Notes, Risk};
-use crate::output::{brief, clean, counted};
+use crate::output::{ellipsize, pluralize, sanitize};
 
 /// The maximum number of lines in the summary, which fill about two screens.
 const LINES_MAX: usize = 44;
 /// The maximum number of characters of an example in the summary.
-const WIDTH: usize = 160;
+const EXAMPLE_CHARS_MAX: usize = 160;
 /// The maximum number of entries that the summary shows for a cause that puts mail at risk.
 const EXAMPLES_MAX: usize = 2;
 /// The maximum number of domains and addresses that the report names for one entry.
@@ -42,8 +42,8 @@ impl Group<'_> {
             let mut affected: Vec<&str> =
                 same.iter().filter_map(|n| n.affected.as_deref()).collect();
             affected.retain(|name| same.len() > 1 || *name != place.key);
-            let affected =
-                (!affected.is_empty()).then(|| format!("for {}", some(&affected, AFFECTED_MAX)));
+            let affected = (!affected.is_empty())
+                .then(|| format!("for {}", join_at_most(&affected, AFFECTED_MAX)));
             let fields = [&place.source, &place.key].into_iter().chain(&affected).chain([detail]);
             let fields: Vec<&str> = fields.map(String::as_str).filter(|f| !f.is_empty()).collect();
             fields.join(": ")
@@ -53,16 +53,18 @@ impl Group<'_> {
     fn summary(&self) -> Vec<String> {
         if self.0[0].risk != Risk::Mail {
             let keys = Vec::from_iter(BTreeSet::from_iter(self.0.iter().map(|n| &*n.place.key)));
-            return vec![format!("{} ({})", self.heading(), some(&keys, 4))];
+            return vec![format!("{} ({})", self.heading(), join_at_most(&keys, 4))];
         }
-        let count = counted(self.entries().count() as u64, "difference");
-        let examples =
-            self.entries().take(EXAMPLES_MAX).map(|line| format!("    {}", brief(&line, WIDTH)));
+        let count = pluralize(self.entries().count() as u64, "difference");
+        let examples = self
+            .entries()
+            .take(EXAMPLES_MAX)
+            .map(|line| format!("    {}", ellipsize(&line, EXAMPLE_CHARS_MAX)));
         [format!("{} ({count})", self.heading())].into_iter().chain(examples).collect()
     }
 }
 
-fn some(names: &[&str], most: usize) -> String {
+fn join_at_most(names: &[&str], most: usize) -> String {
     match names.split_at_checked(most).filter(|(_, rest)| !rest.is_empty()) {
         Some((shown, rest)) => format!("{} and {} more", shown.join(", "), rest.len()),
         None => names.join(", "),
@@ -71,12 +73,12 @@ fn some(names: &[&str], most: usize) -> String {
 
 /// Returns `line` without control characters, which table keys and error messages may contain.
 fn printable(line: &str) -> String {
-    clean(&line.replace(['\n', '\t'], " "))
+    sanitize(&line.replace(['\n', '\t'], " "))
 }
 
 /// Returns the domains that the fleet lacks, or treats differently than Postfix does.
 pub(super) fn inexact_domains(notes: &Notes) -> BTreeSet<&str> {
-    notes.iter().filter_map(|note| Some(parts(note.affected.as_deref()?).1)).collect()
+    notes.iter().filter_map(|note| Some(split_address(note.affected.as_deref()?).1)).collect()
 }
 
 /// Returns the lines of the short report that is printed on the terminal.
@@ -85,7 +87,7 @@ pub(super) fn summary(notes: &Notes) -> Vec<String> {
     for (shown, summary) in groups(&notes).map(|group| group.summary()).enumerate() {
         if lines.len() + summary.len() > LINES_MAX {
             let rest = (groups(&notes).count() - shown) as u64;
-            lines.push(format!("not exact: {} that only the file has", counted(rest, "cause")));
+            lines.push(format!("not exact: {} that only the file has", pluralize(rest, "cause")));
             break;
         }
         lines.extend(summary.iter().map(|line| printable(line)));
@@ -117,11 +119,13 @@ mod tests {
     fn a_large_table_neither_fills_the_report_nor_hides_the_mail_at_risk() {
         let alias = |(key, domain)| {
             let place = Place::new("hash:/aliases", &format!("user{key}"));
-            place.note(Risk::Other, "an alias").on(&format!("user{key}@d{domain}.test"))
+            place.note(Risk::Other, "an alias").affecting(&format!("user{key}@d{domain}.test"))
         };
         let mut notes: Notes =
             (0..300).flat_map(|key| (0..30).map(move |of| (key, of))).map(alias).collect();
-        notes.insert(Place::new("transport", "z.test").note(Risk::Mail, "left out").on("z.test"));
+        notes.insert(
+            Place::new("transport", "z.test").note(Risk::Mail, "left out").affecting("z.test"),
+        );
         let expected = [
             "not exact, MAIL AT RISK: left out (1 difference)",
             "    transport: z.test",

@@ -5,8 +5,8 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use ipnet::IpNet;
 
-use super::address::{Addresses, domain_keys};
-use super::config::{Config, is_yes, unbraced, words};
+use super::address::{AddressRules, domain_keys};
+use super::config::{Config, is_yes, split_list, unbraced};
 use super::exemptions::{self, Criteria, Criterion};
 use super::networks;
 use super::notes::Place;
@@ -31,7 +31,7 @@ pub(super) struct Restrictions {
     /// Whether `reject` in the access list of postscreen has an effect.
     has_denylist: bool,
     parent_matches: bool,
-    addresses: Addresses,
+    addresses: AddressRules,
 }
 
 /// The one part of an SMTP transaction for which the restrictions are evaluated. Access tables are
@@ -50,7 +50,7 @@ pub(super) enum Probe<'a> {
 
 /// The result of evaluating all restriction lists for one transaction.
 #[derive(Debug, Default)]
-pub(super) struct Walk<'a> {
+pub(super) struct Evaluation<'a> {
     /// The restriction or table entry that rejects the mail, if any.
     pub(super) rejected_by: Option<Place>,
     /// The first entry of an access table that applies.
@@ -68,7 +68,7 @@ pub(super) struct Walk<'a> {
 }
 
 /// The decision that ends the evaluation of a restriction list.
-enum End {
+enum Decision {
     Permit,
     /// Only certain clients or senders may send mail. The import reports this, and does not convert
     /// it.
@@ -80,17 +80,17 @@ impl Restrictions {
     /// Parses the restriction lists in `config`, calling `load` to read each access table.
     pub(super) fn new(config: &Config, mut load: impl FnMut(&str) -> Maps) -> Self {
         let mut names = ["client", "helo", "sender", "recipient", "relay", "data", "end_of_data"];
-        if is_yes(config.of_server("smtpd_relay_before_recipient_restrictions")) {
+        if is_yes(config.get_for_smtpd("smtpd_relay_before_recipient_restrictions")) {
             names.swap(3, 4);
         }
-        let steps = |name: &str, implied| parse(&words(config.of_server(name)), implied);
+        let steps = |name: &str, implied| parse(&split_list(config.get_for_smtpd(name)), implied);
         let list = |name: &str| {
             let parameter = format!("smtpd_{name}_restrictions");
-            let steps = steps(&parameter, Subject::named(name));
+            let steps = steps(&parameter, Subject::from_name(name));
             (parameter, steps)
         };
         let lists: Vec<_> = [postscreen(config)].into_iter().chain(names.map(list)).collect();
-        let classes = words(config.of_server("smtpd_restriction_classes")).into_iter();
+        let classes = split_list(config.get_for_smtpd("smtpd_restriction_classes")).into_iter();
         let classes: BTreeMap<_, _> =
             classes.map(|name| (name.to_owned(), steps(name, None))).collect();
         let mut tables = BTreeMap::new();
@@ -101,33 +101,36 @@ impl Restrictions {
                 tables.extend(name.map(|name| ((*subject, table.clone()), load(unbraced(&name)))));
             }
         }
-        let permits = |value: &str| match Action::of(value) {
+        let permits = |value: &str| match Action::parse(value) {
             Action::Permit => true,
             Action::Reject | Action::Dunno | Action::Divert | Action::Unsupported => false,
             Action::Restrictions => {
-                let of_classes = words(value).into_iter().map(|class| config.of_server(class));
+                let of_classes =
+                    split_list(value).into_iter().map(|class| config.get_for_smtpd(class));
                 of_classes.chain([value]).any(exemptions::may_permit)
             }
         };
         let of_table = |(name, maps): (&(Subject, String), _)| {
-            (name.clone(), exemptions::of_table(name.0, maps, permits))
+            (name.clone(), exemptions::criteria_of_table(name.0, maps, permits))
         };
         Self {
             exemptions: tables.iter().map(of_table).collect(),
             has_denylist: is_enforced(config, "postscreen_denylist_action"),
             parent_matches: config.matches_subdomains("smtpd_access_maps"),
-            addresses: Addresses::new(config),
+            addresses: AddressRules::new(config),
             lists,
             classes,
             tables,
         }
     }
 
-    pub(super) fn walk(&self, probe: Probe<'_>) -> Walk<'_> {
-        let mut walk = Walk::default();
+    pub(super) fn evaluate(&self, probe: Probe<'_>) -> Evaluation<'_> {
+        let mut walk = Evaluation::default();
         for (name, steps) in &self.lists {
             walk.exemptions.clear();
-            if let Some(End::Reject(place)) = self.run(name, steps, probe, &mut walk, NESTING_MAX) {
+            if let Some(Decision::Reject(place)) =
+                self.evaluate_list(name, steps, probe, &mut walk, NESTING_MAX)
+            {
                 walk.rejected_by = Some(place);
                 break;
             }
@@ -135,46 +138,49 @@ impl Restrictions {
         walk
     }
 
-    fn run<'a>(
+    fn evaluate_list<'a>(
         &'a self,
         list: &'a str,
         steps: &[Step],
         probe: Probe<'_>,
-        walk: &mut Walk<'a>,
+        walk: &mut Evaluation<'a>,
         depth: usize,
-    ) -> Option<End> {
+    ) -> Option<Decision> {
         let depth = depth.checked_sub(1)?;
         let is_foreign = matches!(probe, Probe::Foreign(_));
         let is_recipient = is_foreign || matches!(probe, Probe::Recipient(_));
         // If the list permits other recipients and nobody else, `reject` concerns recipients.
         let mut selects_recipients = false;
         for step in steps {
-            if exemptions::kept_for(step).is_some_and(|kept| !walk.keeps(kept)) {
+            if exemptions::supported_for(step).is_some_and(|kept| !walk.exempts_only_by(kept)) {
                 walk.unconverted.insert(Place::new(list, &step.to_string()));
                 continue;
             }
             let is_selecting = matches!(step, Step::Access(Subject::Recipient, _));
             selects_recipients |= is_selecting || *step == Step::PermitOwnDomains;
-            let reject = || Some(End::Reject(Place::new(list, &step.to_string())));
+            let reject = || Some(Decision::Reject(Place::new(list, &step.to_string())));
             let end = match step {
-                Step::Permit => return Some(End::Permit),
+                Step::Permit => return Some(Decision::Permit),
                 Step::Reject
-                    if is_foreign || selects_recipients && walk.keeps(&[Criterion::Recipient]) =>
+                    if is_foreign
+                        || selects_recipients && walk.exempts_only_by(&[Criterion::Recipient]) =>
                 {
                     return if is_recipient { reject() } else { None };
                 }
                 Step::Reject if walk.entry.is_some() && steps.len() == 1 => reject(),
-                Step::Reject => Some(End::Exclusive),
-                Step::PermitOwnDomains if !is_foreign => Some(End::Permit),
+                Step::Reject => Some(Decision::Exclusive),
+                Step::PermitOwnDomains if !is_foreign => Some(Decision::Permit),
                 Step::RejectOtherDomains { .. } if is_foreign => reject(),
                 Step::Access(subject, table) => {
-                    self.access(list, (*subject, table), probe, walk, depth)
+                    self.check_access(list, (*subject, table), probe, walk, depth)
                 }
                 Step::Other(name) => match self.classes.get_key_value(name) {
-                    Some((name, steps)) => match self.run(name, steps, probe, walk, depth) {
-                        None => continue,
-                        end => return end,
-                    },
+                    Some((name, steps)) => {
+                        match self.evaluate_list(name, steps, probe, walk, depth) {
+                            None => continue,
+                            end => return end,
+                        }
+                    }
                     None => {
                         let is_exempting = exemptions::may_permit(name);
                         walk.exemptions.extend(is_exempting.then_some(Criterion::Unknown));
@@ -202,30 +208,31 @@ impl Restrictions {
 
     /// Looks up `probe` in an access table and applies the action found. Returns the decision if
     /// the action ends the list.
-    fn access<'a>(
+    fn check_access<'a>(
         &'a self,
         list: &'a str,
         (subject, table): (Subject, &str),
         probe: Probe<'_>,
-        walk: &mut Walk<'a>,
+        walk: &mut Evaluation<'a>,
         depth: usize,
-    ) -> Option<End> {
+    ) -> Option<Decision> {
         let found = self.find(subject, table, probe);
         // Within a table, a client's name is looked up before its address.
         let is_first = |one: &&Criterion| **one != Criterion::Network;
         let unknown = Criteria::from([Criterion::Unknown]);
         let own = self.exemptions.get(&(subject, table.to_owned())).unwrap_or(&unknown);
         walk.exemptions.extend(own.iter().filter(is_first));
-        let is_kept =
-            |found: &TableEntry| walk.keeps(&[Criterion::of_key(subject, &found.place.key)]);
+        let is_kept = |found: &TableEntry| {
+            walk.exempts_only_by(&[Criterion::of_key(subject, &found.place.key)])
+        };
         let is_kept = found.as_ref().is_some_and(is_kept);
         walk.exemptions.extend(own);
         let TableEntry { place, value } = found?;
         walk.entry.get_or_insert_with(|| place.clone());
-        let end = match Action::of(&value) {
-            Action::Permit => Some(End::Permit),
+        let end = match Action::parse(&value) {
+            Action::Permit => Some(Decision::Permit),
             Action::Reject if list == POSTSCREEN && !self.has_denylist => None,
-            Action::Reject if is_kept => Some(End::Reject(place)),
+            Action::Reject if is_kept => Some(Decision::Reject(place)),
             Action::Reject => {
                 walk.unconverted.insert(Place::new(list, table));
                 None
@@ -236,15 +243,15 @@ impl Restrictions {
                 None
             }
             Action::Unsupported => {
-                let action = words(&value).first()?.to_ascii_uppercase();
+                let action = split_list(&value).first()?.to_ascii_uppercase();
                 walk.reached.insert(Step::Other(format!("the action {action}")), list);
                 None
             }
             Action::Restrictions => {
-                self.run(list, &parse(&words(&value), None), probe, walk, depth)
+                self.evaluate_list(list, &parse(&split_list(&value), None), probe, walk, depth)
             }
         };
-        walk.is_permitted |= matches!(end, Some(End::Permit));
+        walk.is_permitted |= matches!(end, Some(Decision::Permit));
         end
     }
 
@@ -270,16 +277,16 @@ impl Restrictions {
                 let mut tables = maps.members();
                 tables
                     .retain(|table| is_address || !table.queried().is_some_and(|q| q.has_patterns));
-                in_cidr.or_else(|| Maps(tables).find(&networks::keys(network)))
+                in_cidr.or_else(|| Maps(tables).find(&networks::access_keys(network)))
             }
             _ => None,
         }
     }
 }
 
-impl Walk<'_> {
+impl Evaluation<'_> {
     /// Returns whether all exemptions so far in the current list are of the kinds in `kept`.
-    fn keeps(&self, kept: &[Criterion]) -> bool {
+    fn exempts_only_by(&self, kept: &[Criterion]) -> bool {
         self.exemptions.iter().all(|criterion| kept.contains(criterion))
     }
 }
@@ -287,12 +294,14 @@ impl Walk<'_> {
 /// Returns whether postscreen runs and its parameter `action` is `enforce` or `drop`.
 pub(super) fn is_enforced(config: &Config, action: &str) -> bool {
     let screen = config.listener().filter(|service| service.program == "postscreen");
-    screen.is_some() && ["enforce", "drop"].contains(&config.of(screen, action))
+    screen.is_some() && ["enforce", "drop"].contains(&config.get_for_service(screen, action))
 }
 
 fn postscreen(config: &Config) -> (String, Vec<Step>) {
     let screen = config.listener().filter(|service| service.program == "postscreen");
-    let get = |name| if screen.is_some() { words(config.of(screen, name)) } else { Vec::new() };
+    let get = |name| {
+        if screen.is_some() { split_list(config.get_for_service(screen, name)) } else { Vec::new() }
+    };
     let mut steps = parse(&get(POSTSCREEN), Some(Subject::Client));
     if is_enforced(config, "postscreen_dnsbl_action") {
         steps.extend(get("postscreen_dnsbl_sites").into_iter().map(|l| Step::Blocklist(l.into())));
@@ -309,6 +318,6 @@ fn mynetworks(config: &Config) -> Option<String> {
         let is_trusted = !word.starts_with('!') && !network.addr().to_canonical().is_loopback();
         Some(format!("{{{network} {}}}", if is_trusted { "OK" } else { "DUNNO" }))
     };
-    let lines: Option<Vec<String>> = words(written).into_iter().map(line).collect();
+    let lines: Option<Vec<String>> = split_list(written).into_iter().map(line).collect();
     Some(format!("cidr:{{{}}}", lines?.join(",")))
 }

@@ -10,16 +10,16 @@ use std::collections::{BTreeMap, BTreeSet};
 use ipnet::IpNet;
 use mxfleet_cluster::{SenderRule, sender_pattern};
 
-use super::address::{UNKNOWN, parts};
+use super::address::{UNLISTED_NAME, split_address};
 use super::networks;
 use super::notes::{Note, Notes, Place, Risk};
-use super::restrictions::{Probe, Walk};
+use super::restrictions::{Evaluation, Probe};
 use super::site::Site;
 use super::step::{Step, Subject};
 use super::table::Content;
 
 /// The prefix of a pattern that matches the hostname of a client.
-const CLIENT: &str = "client:";
+const CLIENT_PREFIX: &str = "client:";
 
 /// The converted sender rules, by the pattern that each matches.
 pub(super) type Rules = BTreeMap<String, SenderRule>;
@@ -36,7 +36,7 @@ pub(super) fn rules(site: &Site, notes: &mut Notes) -> Rules {
     let Keys { networks, names } = keys(site, notes);
     let mut converter = Converter {
         site,
-        usual: site.restrictions.walk(Probe::Nobody),
+        usual: site.restrictions.evaluate(Probe::Nobody),
         rules: Rules::new(),
         notes,
     };
@@ -49,18 +49,23 @@ pub(super) fn rules(site: &Site, notes: &mut Notes) -> Rules {
     }
     let mut names = Vec::from_iter(names);
     names.sort_by_key(|(_, name)| {
-        (name.contains('@'), parts(name).1.matches('.').count(), !name.starts_with('*'), name.len())
+        (
+            name.contains('@'),
+            split_address(name).1.matches('.').count(),
+            !name.starts_with('*'),
+            name.len(),
+        )
     });
     for (subject, name) in names {
-        let (local, domain) = parts(&name);
-        let example = domain.replacen('*', UNKNOWN, 1);
-        let address = format!("{}@{example}", if local.is_empty() { UNKNOWN } else { local });
+        let (local, domain) = split_address(&name);
+        let example = domain.replacen('*', UNLISTED_NAME, 1);
+        let address = format!("{}@{example}", if local.is_empty() { UNLISTED_NAME } else { local });
         let (probe, kind) = match subject {
-            Subject::Client => (Probe::ClientName(&example), CLIENT),
+            Subject::Client => (Probe::ClientName(&example), CLIENT_PREFIX),
             Subject::Sender => (Probe::Sender(&address), ""),
             Subject::Recipient => (Probe::Recipient(&address), ""),
         };
-        let user = site.addresses.user(local).map(|user| format!("{user}@{domain}"));
+        let user = site.addresses.strip_extension(local).map(|user| format!("{user}@{domain}"));
         let parents = domain.match_indices('.').filter_map(|(at, _)| domain.get(at..));
         let above = user.into_iter().chain([domain.to_owned()]);
         let above = above.chain(parents.map(|parent| format!("*{parent}")));
@@ -71,7 +76,7 @@ pub(super) fn rules(site: &Site, notes: &mut Notes) -> Rules {
             above.map(|n| format!("{kind}{n}")),
         );
     }
-    converter.notes.extend(unconverted(&converter.usual));
+    converter.notes.extend(unconverted_notes(&converter.usual));
     converter.rules
 }
 
@@ -84,33 +89,36 @@ fn keys(site: &Site, notes: &mut Notes) -> Keys {
             keys.networks.extend(conditions.map(|(network, _)| network));
             keys.networks.extend(["0.0.0.0/0", "::/0"].into_iter().filter_map(networks::parse));
         }
-        maps.visit(|table, key, value| match (subject, networks::of_key(key), parts(key)) {
-            (Subject::Client, Some(network), _) => drop(keys.networks.insert(network)),
-            (Subject::Recipient, _, (local, "")) => {
-                keys.names.insert((*subject, format!("{local}@*")));
+        maps.visit(|table, key, value| {
+            match (subject, networks::from_access_key(key), split_address(key)) {
+                (Subject::Client, Some(network), _) => drop(keys.networks.insert(network)),
+                (Subject::Recipient, _, (local, "")) => {
+                    keys.names.insert((*subject, format!("{local}@*")));
+                }
+                (_, _, (_, "" | "<>" | "unknown")) if !value.eq_ignore_ascii_case("dunno") => {
+                    notes.insert(Place::new(table, key).note(Risk::Other, CAUSE_NO_PATTERN));
+                }
+                (_, _, ("", domain)) => {
+                    let domain = domain.trim_start_matches('.');
+                    keys.names
+                        .extend([domain.to_owned(), format!("*.{domain}")].map(|n| (*subject, n)));
+                }
+                _ => drop(keys.names.insert((*subject, key.to_owned()))),
             }
-            (_, _, (_, "" | "<>" | "unknown")) if !value.eq_ignore_ascii_case("dunno") => {
-                notes.insert(Place::new(table, key).note(Risk::Other, NO_PATTERN));
-            }
-            (_, _, ("", domain)) => {
-                let domain = domain.trim_start_matches('.');
-                keys.names
-                    .extend([domain.to_owned(), format!("*.{domain}")].map(|n| (*subject, n)));
-            }
-            _ => drop(keys.names.insert((*subject, key.to_owned()))),
         });
     }
     keys
 }
 
-const NO_PATTERN: &str = "the fleet has no rules for such a key";
-const EXEMPTED: &str = "a check is left out, because the fleet lacks some exemptions before it";
-const DIVERTED: &str = "the fleet has no actions FILTER, REDIRECT and BCC";
+const CAUSE_NO_PATTERN: &str = "the fleet has no rules for such a key";
+const CAUSE_EXEMPTED: &str =
+    "a check is left out, because the fleet lacks some exemptions before it";
+const CAUSE_DIVERTED: &str = "the fleet has no actions FILTER, REDIRECT and BCC";
 
 struct Converter<'a> {
     site: &'a Site,
     /// The result of the restrictions for mail that matches no entry of any access table.
-    usual: Walk<'a>,
+    usual: Evaluation<'a>,
     rules: Rules,
     notes: &'a mut Notes,
 }
@@ -125,9 +133,9 @@ impl Converter<'_> {
         pattern: &str,
         above: impl Iterator<Item = String>,
     ) {
-        let walk = self.site.restrictions.walk(probe);
+        let walk = self.site.restrictions.evaluate(probe);
         let is_blocked = walk.rejected_by.is_some();
-        self.notes.extend(unconverted(&walk));
+        self.notes.extend(unconverted_notes(&walk));
         let mut above = above.filter_map(|pattern| sender_pattern(&pattern).ok());
         let inherited = above.find_map(|pattern| self.rules.get(&pattern)).copied();
         // An allow rule skips DNS blocklists and the check of the sender domain, so `OK` gets such
@@ -147,13 +155,13 @@ impl Converter<'_> {
         if !is_blocked {
             let is_allowed = rule.or(inherited) == Some(SenderRule::Allow);
             let is_domain = subject == Subject::Recipient && !pattern.contains('@');
-            let skipped = self.skipped(&walk, is_allowed, is_domain);
+            let skipped = self.skipped_restrictions(&walk, is_allowed, is_domain);
             let note = place.note(Risk::Other, "Postfix applies more checks here than the fleet");
-            self.notes.extend(skipped.into_iter().map(|step| note.clone().with(step)));
+            self.notes.extend(skipped.into_iter().map(|step| note.clone().with_detail(step)));
         }
         match (rule.filter(|_| rule != inherited), sender_pattern(pattern)) {
             (Some(rule), Ok(pattern)) => drop(self.rules.insert(pattern, rule)),
-            (Some(_), Err(_)) => drop(self.notes.insert(place.note(Risk::Other, NO_PATTERN))),
+            (Some(_), Err(_)) => drop(self.notes.insert(place.note(Risk::Other, CAUSE_NO_PATTERN))),
             (None, _) => {}
         }
     }
@@ -161,7 +169,12 @@ impl Converter<'_> {
     /// Returns the restrictions that Postfix applies after an entry, and the fleet does not.
     /// `is_domain` is true if the entry covers all recipients of a domain, which has its own option
     /// for callouts.
-    fn skipped(&self, walk: &Walk<'_>, is_allowed: bool, is_domain: bool) -> Vec<String> {
+    fn skipped_restrictions(
+        &self,
+        walk: &Evaluation<'_>,
+        is_allowed: bool,
+        is_domain: bool,
+    ) -> Vec<String> {
         let is_skipped = |step: &&Step| {
             let is_usual = self.usual.reached.contains_key(step);
             match step {
@@ -179,7 +192,7 @@ impl Converter<'_> {
     }
 }
 
-fn unconverted(walk: &Walk<'_>) -> impl Iterator<Item = Note> {
-    let diverted = walk.diverted.iter().map(|place| place.note(Risk::Mail, DIVERTED));
-    diverted.chain(walk.unconverted.iter().map(|place| place.note(Risk::Other, EXEMPTED)))
+fn unconverted_notes(walk: &Evaluation<'_>) -> impl Iterator<Item = Note> {
+    let diverted = walk.diverted.iter().map(|place| place.note(Risk::Mail, CAUSE_DIVERTED));
+    diverted.chain(walk.unconverted.iter().map(|place| place.note(Risk::Other, CAUSE_EXEMPTED)))
 }

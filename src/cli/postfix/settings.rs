@@ -5,10 +5,10 @@ use std::collections::BTreeMap;
 
 use mxfleet_cluster::settings::{self, Setting, SettingKind};
 
-use super::address::UNKNOWN;
-use super::config::{Config, unbraced, words};
+use super::address::UNLISTED_NAME;
+use super::config::{Config, split_list, unbraced};
 use super::notes::{Notes, Place, Risk};
-use super::restrictions::{POSTSCREEN, Probe, Walk, is_enforced};
+use super::restrictions::{Evaluation, POSTSCREEN, Probe, is_enforced};
 use super::site::Site;
 use super::step::{Step, without_keys};
 
@@ -32,13 +32,13 @@ pub(super) fn values(site: &Site, notes: &mut Notes) -> Values {
     let lifetime = duration(config.get("maximal_queue_lifetime"));
     converter.set(settings::queue::LIFETIME.setting, "maximal_queue_lifetime", &lifetime);
     converter.set(settings::sender::BLOCK_SCOPE.setting, "smtpd_sender_restrictions", "envelope");
-    converter.message_size();
-    converter.milters();
-    let usual = site.restrictions.walk(Probe::Nobody);
-    converter.restrictions(&usual);
-    converter.dns_lists(&usual);
-    let foreign = format!("{UNKNOWN}@{UNKNOWN}.invalid");
-    let walk = site.restrictions.walk(Probe::Foreign(&foreign));
+    converter.convert_message_size();
+    converter.convert_milters();
+    let usual = site.restrictions.evaluate(Probe::Nobody);
+    converter.convert_restrictions(&usual);
+    converter.convert_dns_lists(&usual);
+    let foreign = format!("{UNLISTED_NAME}@{UNLISTED_NAME}.invalid");
+    let walk = site.restrictions.evaluate(Probe::Foreign(&foreign));
     let deferral = Step::RejectOtherDomains { is_temporary: true };
     if let Some(place) = walk.rejected_by.filter(|_| walk.reached.contains_key(&deferral)) {
         let reason = "Postfix answers 454 for domains that it does not serve; the fleet 550";
@@ -54,7 +54,7 @@ impl Converter<'_> {
             Err(error) => {
                 let note =
                     Place::parameter(parameter).note(Risk::Setup, "the fleet has no such value");
-                self.notes.insert(note.with(error.to_string()));
+                self.notes.insert(note.with_detail(error.to_string()));
             }
         }
     }
@@ -65,9 +65,9 @@ impl Converter<'_> {
 
     /// Converts `message_size_limit` to the nearest size that the fleet allows. In Postfix, 0 means
     /// no limit.
-    fn message_size(&mut self) {
+    fn convert_message_size(&mut self) {
         let (setting, parameter) = (settings::smtp::MESSAGE_SIZE_MAX.setting, "message_size_limit");
-        let text = self.config.of_server(parameter);
+        let text = self.config.get_for_smtpd(parameter);
         let (SettingKind::Size { min, max }, Ok(theirs)) = (setting.kind, text.parse::<u64>())
         else {
             return self.set(setting, parameter, text);
@@ -79,14 +79,14 @@ impl Converter<'_> {
         self.set(setting, parameter, &ours.to_string());
     }
 
-    fn milters(&mut self) {
+    fn convert_milters(&mut self) {
         let config = self.config;
-        let milters = words(config.of_server("smtpd_milters"));
+        let milters = split_list(config.get_for_smtpd("smtpd_milters"));
         if milters.is_empty() {
             return;
         }
         let socket = |milter: &&str| {
-            let socket = words(unbraced(milter)).first().copied().unwrap_or_default();
+            let socket = split_list(unbraced(milter)).first().copied().unwrap_or_default();
             match socket.strip_prefix("unix:").or(socket.strip_prefix("local:")) {
                 Some(path) if path.starts_with('/') => format!("unix:{path}"),
                 Some(path) => format!("unix:{}/{path}", config.get("queue_directory")),
@@ -100,7 +100,7 @@ impl Converter<'_> {
             Risk::Setup,
             "each host must reach these sockets as the user mxfleet; their options are left out",
         );
-        let action = config.of_server("milter_default_action");
+        let action = config.get_for_smtpd("milter_default_action");
         let on_failure = if action == "accept" { "accept" } else { "defer" };
         self.set(settings::filter::ON_FAILURE.setting, "milter_default_action", on_failure);
         if !["accept", "tempfail"].contains(&action) {
@@ -112,9 +112,9 @@ impl Converter<'_> {
         }
     }
 
-    fn restrictions(&mut self, usual: &Walk<'_>) {
+    fn convert_restrictions(&mut self, usual: &Evaluation<'_>) {
         let config = self.config;
-        let is_permanent = |parameter| config.of_server(parameter).starts_with('5');
+        let is_permanent = |parameter| config.get_for_smtpd(parameter).starts_with('5');
         for (step, list) in &usual.reached {
             let reason = match step {
                 Step::RejectUnknownSenderDomain => {
@@ -153,10 +153,10 @@ impl Converter<'_> {
 
     /// Converts the DNS lists. The lists of postscreen keep their weights, and each blocklist of
     /// `smtpd` gets enough weight to reject mail alone.
-    fn dns_lists(&mut self, usual: &Walk<'_>) {
+    fn convert_dns_lists(&mut self, usual: &Evaluation<'_>) {
         let config = self.config;
         let threshold = match is_enforced(config, "postscreen_dnsbl_action") {
-            true => config.of(config.listener(), "postscreen_dnsbl_threshold"),
+            true => config.get_for_service(config.listener(), "postscreen_dnsbl_threshold"),
             false => "1",
         };
         let (mut plain, mut lacks_allowlist) = (Vec::new(), false);

@@ -5,8 +5,8 @@ use std::rc::Rc;
 
 use anyhow::Context as _;
 
-use super::address::{Addresses, parts};
-use super::config::{Config, words};
+use super::address::{AddressRules, split_address};
+use super::config::{Config, split_list};
 use super::load::Loader;
 use super::notes::{Notes, Place, Risk};
 use super::restrictions::Restrictions;
@@ -15,7 +15,7 @@ use super::table::{Content, DomainList, Maps, Table};
 
 /// An address class of Postfix, such as the relay domains (see its `ADDRESS_CLASS_README`).
 #[derive(Debug)]
-pub(super) struct Class {
+pub(super) struct AddressClass {
     pub(super) domains: DomainList,
     /// The parameter that names the transport of the class, or `None` for virtual alias domains,
     /// which have no transport.
@@ -43,12 +43,12 @@ pub(super) struct Rewriting {
 #[derive(Debug)]
 pub(super) struct Site {
     pub(super) config: Config,
-    pub(super) addresses: Addresses,
+    pub(super) addresses: AddressRules,
     /// The domain in Postfix's parameter `myorigin`.
     pub(super) origin: String,
     /// The address classes, in the order in which Postfix searches them for a domain. The local
     /// class is first.
-    pub(super) classes: Vec<Class>,
+    pub(super) classes: Vec<AddressClass>,
     /// The stages of recipient rewriting, in the order in which Postfix applies them.
     pub(super) rewritings: Vec<Rewriting>,
     pub(super) transports: Maps,
@@ -83,31 +83,36 @@ impl Site {
             ("relay_domains", Some("relay_transport"), "relay_recipient_maps"),
         ] {
             let parent_matches = (name == "relay_domains").then(|| config.matches_subdomains(name));
-            let domains = loader.list(name, config.get(name), parent_matches)?;
-            classes.push(Class::new(domains, transport, loader.maps(config.of_server(recipients))));
+            let domains = loader.domain_list(name, config.get(name), parent_matches)?;
+            classes.push(AddressClass::new(
+                domains,
+                transport,
+                loader.maps(config.get_for_smtpd(recipients)),
+            ));
         }
         let rewritings = ["recipient_canonical", "canonical", "virtual_alias"].map(|name| {
             let feature = if name == "virtual_alias" { "virtual" } else { "canonical" };
             Rewriting {
                 maps: loader.maps(config.get(&format!("{name}_maps"))),
-                keeps_extension: config.lists("propagate_unmatched_extensions", feature),
+                keeps_extension: config.list_contains("propagate_unmatched_extensions", feature),
                 changes_envelope: feature == "virtual"
-                    || config.lists(&format!("{name}_classes"), "envelope_recipient"),
+                    || config.list_contains(&format!("{name}_classes"), "envelope_recipient"),
             }
         });
         let services = config.all_services().map(Some).chain([None]);
-        let policies = services.map(|service| config.of(service, "smtp_tls_policy_maps"));
+        let policies =
+            services.map(|service| config.get_for_service(service, "smtp_tls_policy_maps"));
         let tls_policies = policies.map(|value| (value.to_owned(), loader.maps(value))).collect();
         let transports = loader.maps(config.get("transport_maps"));
         let relocated = loader.maps(config.get("relocated_maps"));
         let restrictions = Restrictions::new(&config, |table| loader.maps(table));
         // The default tables of local users exist on few hosts, and matter on fewer.
         let tables = loader.tables();
-        let Class { domains, transport, .. } = classes.remove(0);
-        let users = loader.maps(config.of_server("local_recipient_maps"));
-        classes.insert(0, Class::new(domains, transport, users));
+        let AddressClass { domains, transport, .. } = classes.remove(0);
+        let users = loader.maps(config.get_for_smtpd("local_recipient_maps"));
+        classes.insert(0, AddressClass::new(domains, transport, users));
         Ok(Self {
-            addresses: Addresses::new(&config),
+            addresses: AddressRules::new(&config),
             origin: origin(config.get("myorigin"))?,
             rewritings: rewritings.into(),
             ports: ports(),
@@ -145,7 +150,7 @@ impl Site {
     ///
     /// # Errors
     /// Fails if a table cannot be read, because any of its entries could change any answer.
-    pub(super) fn list_tables(&self, notes: &mut Notes) -> anyhow::Result<()> {
+    pub(super) fn check_tables(&self, notes: &mut Notes) -> anyhow::Result<()> {
         let access: Vec<_> = self.restrictions.tables.values().flat_map(Maps::members).collect();
         for table in &self.tables {
             if let Some(why) = table.queried().and_then(|queried| queried.failure.take()) {
@@ -164,7 +169,7 @@ impl Site {
     }
 }
 
-impl Class {
+impl AddressClass {
     fn new(domains: DomainList, transport: Option<&'static str>, recipients: Maps) -> Self {
         let mut files = recipients.members();
         files.retain(|table| table.queried().is_none_or(|queried| queried.has_patterns));
@@ -175,7 +180,7 @@ impl Class {
 impl Names {
     fn add(&mut self, key: &str) {
         let key = key.to_lowercase();
-        let (local, domain) = parts(&key);
+        let (local, domain) = split_address(&key);
         let users = match domain.trim_start_matches('.') {
             "*" => return,
             "" => &mut self.everywhere,
@@ -193,7 +198,7 @@ fn origin(value: &str) -> anyhow::Result<String> {
             .with_context(|| format!("myorigin: cannot read {value}"))?,
         false => value.to_owned(),
     };
-    Ok(words(&text).first().map(|name| name.to_lowercase()).unwrap_or_default())
+    Ok(split_list(&text).first().map(|name| name.to_lowercase()).unwrap_or_default())
 }
 
 /// Returns the TCP port of each name in `/etc/services`. Small containers lack that file, so the
@@ -203,7 +208,7 @@ fn ports() -> BTreeMap<String, u16> {
     let text = usual + &std::fs::read_to_string("/etc/services").unwrap_or_default();
     let mut ports = BTreeMap::new();
     for line in text.lines() {
-        let names = words(line.split('#').next().unwrap_or_default());
+        let names = split_list(line.split('#').next().unwrap_or_default());
         if let Some(Ok(port)) = names.iter().find_map(|n| n.strip_suffix("/tcp")).map(str::parse) {
             ports.extend(names.into_iter().map(|name| (name.to_owned(), port)));
         }

@@ -16,7 +16,7 @@ pub(super) enum Subject {
 }
 
 impl Subject {
-    pub(super) fn named(name: &str) -> Option<Self> {
+    pub(super) fn from_name(name: &str) -> Option<Self> {
         [Self::Client, Self::Sender, Self::Recipient].into_iter().find(|one| one.name() == name)
     }
 
@@ -43,7 +43,7 @@ pub(super) enum Action {
 }
 
 impl Action {
-    pub(super) fn of(value: &str) -> Self {
+    pub(super) fn parse(value: &str) -> Self {
         let first = value.split([' ', '\t', ',']).next().unwrap_or_default().to_ascii_uppercase();
         let is_number = |text: &str| text.bytes().all(|byte| byte.is_ascii_digit());
         match first.as_str() {
@@ -116,7 +116,7 @@ pub(super) fn parse(words: &[&str], implied: Option<Subject>) -> Vec<Step> {
         let name = word.to_ascii_lowercase();
         let mut argument = || words.next().unwrap_or_default().to_owned();
         let subject = name.strip_prefix("check_").and_then(|rest| rest.strip_suffix("_access"));
-        let step = match (name.as_str(), subject.and_then(Subject::named), implied) {
+        let step = match (name.as_str(), subject.and_then(Subject::from_name), implied) {
             ("warn_if_reject", ..) => {
                 only_warns = true;
                 continue;

@@ -5,10 +5,10 @@ use std::cell::RefCell;
 use std::collections::{BTreeSet, HashMap};
 use std::rc::Rc;
 
-use super::address::{UNKNOWN, domain_keys};
+use super::address::{UNLISTED_NAME, domain_keys};
 use super::networks::NetworkRule;
 use super::notes::{Note, Place};
-use super::reach::Reach;
+use super::reach::PossibleKeys;
 
 /// A Postfix lookup table, such as `hash:/etc/postfix/transport`.
 #[derive(Debug)]
@@ -28,19 +28,19 @@ pub(super) enum Content {
     Networks(Vec<NetworkRule>),
     /// A lookup returns the values from all these tables, joined with commas (`unionmap`).
     Union(Maps),
-    Queried(Queried),
+    Queried(QueriedTable),
 }
 
 /// A table that cannot be listed. A key without an answer counts as absent and is noted in
 /// `wanted`, so that the conversion can be repeated with the answer.
 #[derive(Debug, Default)]
-pub(super) struct Queried {
+pub(super) struct QueriedTable {
     /// The table's `type:name`, as it is passed to `postmap`.
     pub(super) specification: String,
     /// Whether the table matches patterns. Postfix looks up only whole addresses and names in such
     /// a table.
     pub(super) has_patterns: bool,
-    pub(super) reach: Reach,
+    pub(super) reach: PossibleKeys,
     pub(super) answers: RefCell<HashMap<String, Option<String>>>,
     pub(super) wanted: RefCell<BTreeSet<String>>,
     /// The error message, if the table could not be read or queried.
@@ -55,7 +55,7 @@ pub(super) struct TableEntry {
 }
 
 impl Table {
-    pub(super) fn queried(&self) -> Option<&Queried> {
+    pub(super) fn queried(&self) -> Option<&QueriedTable> {
         match &self.content {
             Content::Queried(queried) => Some(queried),
             Content::Entries(_) | Content::Static(_) | Content::Networks(_) | Content::Union(_) => {
@@ -78,7 +78,11 @@ impl Table {
             Content::Queried(table) if table.has_patterns && !is_whole => None,
             // The table matches only some unknown names, so its answer for the placeholder would
             // prove nothing about the others.
-            Content::Queried(table) if key.contains(UNKNOWN) && table.reach.is_partial(key) => None,
+            Content::Queried(table)
+                if key.contains(UNLISTED_NAME) && table.reach.is_partial(key) =>
+            {
+                None
+            }
             Content::Queried(table) => {
                 table.answers.borrow().get(key).cloned().unwrap_or_else(|| {
                     if table.failure.borrow().is_none() {
@@ -145,8 +149,9 @@ impl Maps {
     }
 
     /// Returns the name of a table that may have unknown addresses in `domain`.
-    pub(super) fn open_table(&self, domain: &str) -> Option<String> {
-        let is_open = |table: &Rc<Table>| table.queried().is_some_and(|q| q.reach.is_open(domain));
+    pub(super) fn table_with_unlisted(&self, domain: &str) -> Option<String> {
+        let is_open =
+            |table: &Rc<Table>| table.queried().is_some_and(|q| q.reach.may_have_unlisted(domain));
         self.members().into_iter().find(is_open).map(|table| table.name.clone())
     }
 }

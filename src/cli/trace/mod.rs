@@ -5,12 +5,12 @@ mod follow;
 use mxfleet_admin::call::Call;
 use mxfleet_admin::client::AdminClient;
 use mxfleet_admin::protocol::OnHost;
-use mxfleet_admin::trace::story::{Story, time};
+use mxfleet_admin::trace::story::{MessageNarrative, format_time_us};
 use mxfleet_admin::trace::{FleetTrace, TraceCall};
 use mxfleet_reports::trace::TraceRow;
 
 use super::Output;
-use super::output::{brief, counted, or_dash, write_json, write_out};
+use super::output::{ellipsize, or_dash, pluralize, write_json, write_out};
 
 /// The most characters of a reply in a list.
 const REPLY_CHARS_MAX: usize = 100;
@@ -22,7 +22,7 @@ pub(super) fn run(call: TraceCall, client: &AdminClient, output: Output) -> anyh
     let found: FleetTrace = client.call(&Call::Trace(call.clone()))?;
     if output == Output::Table {
         for problem in &found.problems {
-            eprintln!("mxfleet: incomplete: {}", super::output::clean(problem));
+            eprintln!("mxfleet: incomplete: {}", super::output::sanitize(problem));
         }
     }
     if output == Output::Table && found.rows.len() >= call.limit.max(1) {
@@ -32,7 +32,7 @@ pub(super) fn run(call: TraceCall, client: &AdminClient, output: Output) -> anyh
     match output {
         Output::Json => write_json(&found)?,
         Output::Table if !found.histories.is_empty() => {
-            write_out(&super::output::clean(&text(&Story::new(&found))))?;
+            write_out(&super::output::sanitize(&format_story(&MessageNarrative::new(&found))))?;
         }
         Output::Table if found.rows.is_empty() => {}
         Output::Table => {
@@ -46,7 +46,7 @@ pub(super) fn run(call: TraceCall, client: &AdminClient, output: Output) -> anyh
         }
         return Ok(());
     }
-    anyhow::bail!(nothing(&call, &found))
+    anyhow::bail!(not_found_message(&call, &found))
 }
 
 fn cells(found: &OnHost<TraceRow>) -> Vec<String> {
@@ -57,10 +57,10 @@ fn cells(found: &OnHost<TraceRow>) -> Vec<String> {
             None => to.clone(),
         },
         (Some(to), count) => format!("{to} ({count} times)"),
-        (None, count) => counted(count, "recipient"),
+        (None, count) => pluralize(count, "recipient"),
     };
     vec![
-        time(row.at_us),
+        format_time_us(row.at_us),
         found.host.clone(),
         or_dash(row.id.as_ref()),
         match row.from.as_str() {
@@ -70,18 +70,18 @@ fn cells(found: &OnHost<TraceRow>) -> Vec<String> {
         },
         to,
         if row.is_held { "held" } else { row.status.as_str() }.to_owned(),
-        row.reply.as_deref().map_or("-".to_owned(), |reply| brief(reply, REPLY_CHARS_MAX)),
+        row.reply.as_deref().map_or("-".to_owned(), |reply| ellipsize(reply, REPLY_CHARS_MAX)),
     ]
 }
 
 /// Returns a sentence stating that no mail was found, with the conditions of the search.
-fn searched(call: &TraceCall, found: &FleetTrace) -> String {
+fn describe_empty_search(call: &TraceCall, found: &FleetTrace) -> String {
     if let Some(id) = &call.id {
         return match &call.host {
             Some(host) if found.problems.is_empty() => {
                 format!("{host} has no record of message {id}")
             }
-            _ => found.no_history(id).to_string(),
+            _ => found.no_history_error(id).to_string(),
         };
     }
     let status: Vec<&str> = call.status.iter().map(|status| status.as_str()).collect();
@@ -106,13 +106,13 @@ fn searched(call: &TraceCall, found: &FleetTrace) -> String {
             text += &format!(" {word} {value}");
         }
     }
-    text + " was found" + found.scope()
+    text + " was found" + found.scope_suffix()
 }
 
 /// Returns the message for a search without results, with possible reasons and what to try next.
-fn nothing(call: &TraceCall, found: &FleetTrace) -> String {
-    let mut text = searched(call, found);
-    if let Some(records) = found.records() {
+fn not_found_message(call: &TraceCall, found: &FleetTrace) -> String {
+    let mut text = describe_empty_search(call, found);
+    if let Some(records) = found.describe_first_days() {
         text += &format!("; {records}");
     }
     if !found.rows.is_empty() {
@@ -127,7 +127,7 @@ fn nothing(call: &TraceCall, found: &FleetTrace) -> String {
     text
 }
 
-fn text(story: &Story) -> String {
+fn format_story(story: &MessageNarrative) -> String {
     let mut text = story.message.join("\n");
     for (address, events) in &story.recipients {
         text += &format!("\n\nFor {address}:");
@@ -156,7 +156,7 @@ mod tests {
             ..FleetTrace::default()
         };
         assert_eq!(
-            nothing(&call, &found),
+            not_found_message(&call, &found),
             "no delivered mail from carol@partner.test to inof@acme.test was found; the records \
              begin on 2026-11-24. Similar addresses: info@acme.test"
         );

@@ -7,23 +7,23 @@ use mxfleet_base::smtp::{Failure, Reply, Stage};
 
 use super::LoadedMessage;
 use crate::client::Text;
-use crate::verdict::names_a_recipient;
+use crate::verdict::may_concern_one_recipient;
 
 /// The number of deferrals of a message's text after which long lines are the suspected cause.
 /// Greylisting ends sooner.
-const DEFERRALS_MAX: u32 = 3;
+const FOLD_AFTER_DEFERRALS: u32 = 3;
 
 /// How a message is offered to one server: unchanged, with long lines folded, or separately for
 /// each mailbox. The form changes at most twice.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
-pub struct Form {
+pub struct MessageForm {
     /// The number of bytes that folding long lines adds; `None` until folding is tried.
     growth: Option<u64>,
     /// Whether each mailbox gets a transaction of its own.
     pub(crate) is_separate: bool,
 }
 
-impl Form {
+impl MessageForm {
     /// Returns the text of `message` in this form, and its size in bytes.
     pub(super) fn text(self, message: &LoadedMessage) -> (Text, u64) {
         match self.growth {
@@ -34,9 +34,9 @@ impl Form {
 
     /// Folds long lines if the earlier attempts for `recipient` suggest it. Some servers hang up at
     /// a long line, or defer the message without a reason.
-    pub(super) async fn recall(&mut self, message: &LoadedMessage, recipient: u32) {
+    pub(super) async fn adapt_to_history(&mut self, message: &LoadedMessage, recipient: u32) {
         let last = message.last_failure(recipient).filter(|last| last.stage >= Stage::Data);
-        let has_waited = message.attempts(recipient) >= DEFERRALS_MAX;
+        let has_waited = message.attempts(recipient) >= FOLD_AFTER_DEFERRALS;
         if last.is_some_and(|last| last.cause.is_broken() || has_waited) {
             self.fold(message).await;
         }
@@ -51,8 +51,8 @@ impl Form {
         mailboxes: usize,
     ) -> bool {
         let Some(reply) = &failure.reply else { return false };
-        let is_about_recipient = reply.is_permanent() && names_a_recipient(reply);
-        let may_be_lines = names_lines(reply) || reply.is_permanent() && !is_about_recipient;
+        let is_about_recipient = reply.is_permanent() && may_concern_one_recipient(reply);
+        let may_be_lines = mentions_lines(reply) || reply.is_permanent() && !is_about_recipient;
         if may_be_lines && self.fold(message).await {
             return true;
         }
@@ -69,7 +69,7 @@ impl Form {
     }
 }
 
-fn names_lines(reply: &Reply) -> bool {
+fn mentions_lines(reply: &Reply) -> bool {
     let text = reply.text().to_ascii_lowercase();
     text.split(|c: char| !c.is_ascii_alphabetic()).any(|word| matches!(word, "line" | "lines"))
 }

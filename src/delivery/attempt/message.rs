@@ -120,7 +120,7 @@ impl LoadedMessage {
     /// one of the `delimiters`.
     pub(crate) fn mailbox(&self, recipient: u32, delimiters: &str) -> Option<String> {
         let to = self.envelope.recipients.get(recipient as usize)?;
-        Some(to.mailbox(delimiters).map_or_else(|| to.key(), |mailbox| mailbox.key()))
+        Some(to.without_extension(delimiters).map_or_else(|| to.key(), |mailbox| mailbox.key()))
     }
 
     /// Returns whether TLS may have broken the last attempt for one of these recipients.
@@ -163,7 +163,7 @@ impl LoadedMessage {
         let added = self.added.clone();
         let rest = match &self.body {
             Body::Memory(text) if text.len() <= PIECE_BYTES => {
-                return Text::Whole(added.whole(text.clone()));
+                return Text::Whole(added.insert_all(text.clone()));
             }
             Body::Memory(text) => Unread::Memory(text.clone()),
             Body::Spool(message) => Unread::Spool(message.text()),

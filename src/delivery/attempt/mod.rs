@@ -13,13 +13,13 @@ use mxfleet_base::system::clock::micros;
 use mxfleet_base::telemetry::delivery_log::Delays;
 use mxfleet_spool::{EntryId, Outcome, Queued};
 
-use crate::health::Standing;
-use crate::verdict::{Control, FailureContext, Scope, Verdict, judge};
+use crate::health::RejectionContext;
+use crate::verdict::{ControlOutcome, DeferralScope, FailureContext, Verdict, judge};
 
-pub use form::Form;
+pub use form::MessageForm;
 pub use message::LoadedMessage;
 pub use progress::{NextStep, Progress};
-pub(crate) use send::plan;
+pub(crate) use send::pipeline_envelope;
 pub use send::{ReturnPaths, send};
 
 /// An attempt to deliver a message to the recipients at one destination.
@@ -39,10 +39,10 @@ pub struct Attempt {
     /// What was known about the server before this attempt. Later knowledge would mislead: a
     /// delivery on another connection may follow a repair of the server that came too late for this
     /// attempt.
-    pub(crate) standing: Standing,
+    pub(crate) standing: RejectionContext,
     /// How the server answered the control envelope, a neutral MAIL and RCPT that shows whether it
     /// refuses this relay.
-    pub control: Option<Control>,
+    pub control: Option<ControlOutcome>,
     /// How long each step of the attempt took.
     pub delays: Delays,
 }
@@ -58,7 +58,7 @@ impl Attempt {
             domain: None,
             offers_dsn: false,
             is_smarthost: false,
-            standing: Standing::default(),
+            standing: RejectionContext::default(),
             control: None,
             delays,
         }
@@ -99,7 +99,7 @@ impl RecipientResult {
 
     /// Returns whether the server received the whole message, but did not confirm it.
     pub(crate) fn is_unconfirmed(&self) -> bool {
-        self.verdict.scope() == Some(Scope::Unconfirmed)
+        self.verdict.scope() == Some(DeferralScope::Unconfirmed)
     }
 
     /// Returns whether the server deferred this recipient at RCPT, and may accept others.
@@ -118,10 +118,11 @@ impl RecipientResult {
 
     /// Returns whether the other recipients must wait for the next attempt, because the server
     /// rejects this relay, or has timed out and could do so for each of them.
-    fn stops_others(&self, control: Option<Control>) -> bool {
+    fn stops_others(&self, control: Option<ControlOutcome>) -> bool {
         let is_timeout = self.verdict.failure().is_some_and(|it| it.cause == Cause::Timeout);
         is_timeout
-            || (self.verdict.scope() == Some(Scope::Relay) && control == Some(Control::Refused))
+            || (self.verdict.scope() == Some(DeferralScope::Relay)
+                && control == Some(ControlOutcome::Refused))
     }
 }
 
@@ -170,7 +171,7 @@ impl AttemptResults {
     }
 
     /// Creates results that give all `recipients` the same verdict.
-    pub fn same(recipients: &[u32], verdict: &Verdict) -> Self {
+    pub fn with_verdict(recipients: &[u32], verdict: &Verdict) -> Self {
         let result = |recipient: &u32| RecipientResult::new(*recipient, verdict.clone());
         Self { results: recipients.iter().map(result).collect(), ..Self::default() }
     }
@@ -196,7 +197,7 @@ mod tests {
     pub(super) fn replies(codes: &[u16], untried: &[u32]) -> AttemptResults {
         let response = |code: &u16| {
             let stage = if *code < 400 { Stage::FinalDot } else { Stage::Rcpt };
-            Response::reply(stage, Reply::plain(*code, "text"))
+            Response::from_reply(stage, Reply::plain(*code, "text"))
         };
         let untried = untried.iter().map(|recipient| (*recipient, Response::NotTried));
         AttemptResults::judge(

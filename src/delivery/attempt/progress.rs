@@ -3,8 +3,8 @@
 
 use std::collections::BTreeSet;
 
-use super::{AttemptResults, Form, RecipientResult};
-use crate::verdict::{Control, Scope};
+use super::{AttemptResults, MessageForm, RecipientResult};
+use crate::verdict::{ControlOutcome, DeferralScope};
 
 /// The most servers that may reject this relay before the attempt ends.
 const REJECTIONS_MAX: u32 = 2;
@@ -36,12 +36,12 @@ pub struct Progress {
     deferred: BTreeSet<u32>,
     /// The number of servers that have rejected this relay in this attempt.
     rejections: u32,
-    server: Observed,
+    server: CurrentServer,
 }
 
 /// What the replies of the current server have shown.
 #[derive(Debug, Default)]
-struct Observed {
+struct CurrentServer {
     /// The position of the server in the route.
     position: usize,
     /// How many recipients the server accepts in one transaction, if it has shown a limit.
@@ -53,7 +53,7 @@ struct Observed {
     /// The number of recipients at which the server has closed the connection since its last final
     /// reply.
     hang_ups: u32,
-    form: Form,
+    form: MessageForm,
 }
 
 impl Progress {
@@ -66,7 +66,7 @@ impl Progress {
             open,
             deferred: BTreeSet::new(),
             rejections: 0,
-            server: Observed::default(),
+            server: CurrentServer::default(),
         }
     }
 
@@ -74,14 +74,14 @@ impl Progress {
     /// route, and the recipients that follow later.
     pub fn recipients(&mut self, position: usize) -> (&[u32], &[u32]) {
         if position != self.server.position {
-            self.server = Observed { position, ..Observed::default() };
+            self.server = CurrentServer { position, ..CurrentServer::default() };
             self.left.clone_from(&self.open);
         }
         self.left.split_at(self.left.len().min(self.server.recipients_max.unwrap_or(usize::MAX)))
     }
 
     /// Returns the form in which the current server gets the message.
-    pub fn form(&mut self) -> &mut Form {
+    pub fn form(&mut self) -> &mut MessageForm {
         &mut self.server.form
     }
 
@@ -98,17 +98,27 @@ impl Progress {
     }
 
     /// Records the results of a transaction, and decides how the attempt continues.
-    pub fn advance(&mut self, judged: &AttemptResults, control: Option<Control>) -> NextStep {
+    pub fn advance(
+        &mut self,
+        judged: &AttemptResults,
+        control: Option<ControlOutcome>,
+    ) -> NextStep {
         self.server.recipients_max = recipients_max(judged).or(self.server.recipients_max);
         let mut rejects_relay = false;
         for RecipientResult { recipient, verdict, .. } in &judged.results {
             match verdict.scope() {
-                None | Some(Scope::Unconfirmed) => self.open.retain(|open| open != recipient),
-                Some(Scope::Unsupported) => {}
+                None | Some(DeferralScope::Unconfirmed) => {
+                    self.open.retain(|open| open != recipient)
+                }
+                Some(DeferralScope::Unsupported) => {}
                 Some(scope) => {
                     self.deferred.insert(*recipient);
-                    rejects_relay |=
-                        matches!(scope, Scope::Relay | Scope::Unclear | Scope::Authentication);
+                    rejects_relay |= matches!(
+                        scope,
+                        DeferralScope::Relay
+                            | DeferralScope::Unclear
+                            | DeferralScope::Authentication
+                    );
                 }
             }
         }
@@ -119,7 +129,7 @@ impl Progress {
         step
     }
 
-    fn step(&mut self, judged: &AttemptResults, control: Option<Control>) -> NextStep {
+    fn step(&mut self, judged: &AttemptResults, control: Option<ControlOutcome>) -> NextStep {
         let AttemptResults { results, untried, .. } = judged;
         let is_open = |result: &RecipientResult| result.verdict.may_try_next_server();
         if self.open.is_empty() || results.iter().any(RecipientResult::is_unconfirmed) {

@@ -6,8 +6,8 @@ use futures_util::future::BoxFuture;
 use mxfleet_base::smtp::{Envelope, Response, Stage};
 use mxfleet_spool::{EntryId, Spool};
 
-use super::{Form, LoadedMessage};
-use crate::client::{Connection, Outgoing, Request};
+use super::{LoadedMessage, MessageForm};
+use crate::client::{Connection, OutgoingMessage, Request};
 
 /// Replaces the return path of messages to domains whose servers send bounces later (VERP).
 pub trait ReturnPaths: Send + Sync + 'static {
@@ -41,7 +41,7 @@ pub async fn send(
     (spool, id): (&Spool, EntryId),
     message: &LoadedMessage,
     recipients: &[u32],
-    (form, delimiters): (&mut Form, &str),
+    (form, delimiters): (&mut MessageForm, &str),
 ) -> Vec<(u32, Response)> {
     let (mut responses, mut untried) = (Vec::new(), recipients.to_vec());
     let has_own_path = return_paths.applies(message);
@@ -50,7 +50,7 @@ pub async fn send(
         let mailbox = |recipient: &u32| message.mailbox(*recipient, delimiters);
         let count = match (has_own_path, form.is_separate) {
             (true, _) => 1,
-            (false, true) => gather_first(&mut untried, mailbox).min(most),
+            (false, true) => group_first_mailbox(&mut untried, mailbox).min(most),
             (false, false) => untried.len().min(most),
         };
         let asked: Vec<u32> = untried.drain(..count).collect();
@@ -62,12 +62,12 @@ pub async fn send(
         if let Some(target) = &connection.hop().alias_of {
             // Rewriting all recipients is harmless, because the recipients of other destinations
             // are not sent.
-            envelope.to_mut().recipients.iter_mut().for_each(|to| to.rewrite(target));
+            envelope.to_mut().recipients.iter_mut().for_each(|to| to.rewrite_domain(target));
         }
-        form.recall(message, first).await;
+        form.adapt_to_history(message, first).await;
         let (text, bytes) = form.text(message);
         let spool = spool.clone();
-        let outgoing = Outgoing {
+        let outgoing = OutgoingMessage {
             envelope: &envelope,
             recipients: if has_own_path { &[0] } else { &asked },
             bytes,
@@ -80,7 +80,7 @@ pub async fn send(
         let mut answered = connection.deliver(outgoing).await;
         let refused = asked.iter().zip(&answered).filter(|(_, one)| is_refused_text(one));
         let mailboxes = refused.map(|(to, _)| mailbox(to)).collect::<HashSet<_>>().len();
-        let is_adapted = adapt(form, id, message, &mut answered, mailboxes).await;
+        let is_adapted = adapt_form(form, id, message, &mut answered, mailboxes).await;
         let (left, tried): (Vec<_>, Vec<_>) =
             asked.into_iter().zip(answered).partition(|(_, one)| *one == Response::NotTried);
         untried.splice(..0, left.iter().map(|(recipient, _)| *recipient));
@@ -101,7 +101,7 @@ pub async fn send(
 
 /// Moves the recipients that have the same `mailbox` as the first recipient to the front. Returns
 /// their number.
-fn gather_first<M: Eq>(recipients: &mut Vec<u32>, mailbox: impl Fn(&u32) -> M) -> usize {
+fn group_first_mailbox<M: Eq>(recipients: &mut Vec<u32>, mailbox: impl Fn(&u32) -> M) -> usize {
     let first = recipients.first().map(&mailbox);
     let same: Vec<u32> = recipients.extract_if(.., |to| Some(mailbox(to)) == first).collect();
     let count = same.len();
@@ -116,8 +116,8 @@ fn is_refused_text(response: &Response) -> bool {
 /// Changes `form` if the server may accept the refused text in another form, and resets the
 /// refusals to `NotTried`. `mailboxes` is the number of refused mailboxes. Returns whether the form
 /// has changed.
-async fn adapt(
-    form: &mut Form,
+async fn adapt_form(
+    form: &mut MessageForm,
     id: EntryId,
     message: &LoadedMessage,
     responses: &mut [Response],
@@ -137,7 +137,7 @@ async fn adapt(
 
 /// Arranges that the envelope of `message` is pipelined right behind the next text on the
 /// connection. Messages whose envelope [`send`] would change wait for their own round trip.
-pub(crate) fn plan(
+pub(crate) fn pipeline_envelope(
     connection: &mut Connection,
     return_paths: &dyn ReturnPaths,
     message: &LoadedMessage,
@@ -158,5 +158,5 @@ pub(crate) fn plan(
     }
     let mut recipients = recipients.to_vec();
     recipients.sort_by_key(|recipient| message.rank(*recipient));
-    connection.plan(Request { envelope, recipients: &recipients, bytes: message.bytes });
+    connection.plan_ahead(Request { envelope, recipients: &recipients, bytes: message.bytes });
 }

@@ -26,12 +26,12 @@ pub(crate) struct Request<'a> {
 
 /// Checks that the server accepts the size of the message, and offers SMTPUTF8 if the message needs
 /// it.
-pub(crate) fn check_fit(request: &Request<'_>, server: &Capabilities) -> Result<(), Failure> {
+pub(crate) fn check_supported(request: &Request<'_>, server: &Capabilities) -> Result<(), Failure> {
     let unsupported =
         |enhanced, text: &str| Err(Failure::new(Stage::Mail, Cause::Unsupported, enhanced, text));
     let envelope = request.envelope;
     if !server.smtputf8 && (envelope.smtputf8 || recipients(request).all(is_utf8)) {
-        return Err(needs_smtputf8(server));
+        return Err(smtputf8_failure(server));
     }
     match server.size {
         Some(limit) if limit > 0 && request.bytes > limit => unsupported(
@@ -44,13 +44,17 @@ pub(crate) fn check_fit(request: &Request<'_>, server: &Capabilities) -> Result<
 
 /// Returns whether this recipient's address needs SMTPUTF8 and the server lacks it (RFC 6531
 /// section 3.4). Other recipients may still get the message.
-pub(crate) fn is_unspeakable(envelope: &Envelope, index: u32, server: &Capabilities) -> bool {
+pub(crate) fn is_unsupported_recipient(
+    envelope: &Envelope,
+    index: u32,
+    server: &Capabilities,
+) -> bool {
     !server.smtputf8 && recipient(envelope, index).is_some_and(is_utf8)
 }
 
 /// Returns the failure for a message or a recipient that needs SMTPUTF8, which the server does not
 /// offer.
-pub(crate) fn needs_smtputf8(server: &Capabilities) -> Failure {
+pub(crate) fn smtputf8_failure(server: &Capabilities) -> Failure {
     let (class, text) = match server.are_unknown {
         true => (4, "the message needs SMTPUTF8, and the server deferred EHLO"),
         false => (5, "the server does not offer SMTPUTF8"),
@@ -75,7 +79,11 @@ fn recipient(envelope: &Envelope, index: u32) -> Option<&Recipient> {
 
 /// Returns the extensions whose parameters [`write_mail`] or [`write_rcpt`] sends at `stage`,
 /// except those that the message cannot do without.
-pub(crate) fn parameters(request: &Request<'_>, server: &Capabilities, stage: Stage) -> Extensions {
+pub(crate) fn optional_parameters(
+    request: &Request<'_>,
+    server: &Capabilities,
+    stage: Stage,
+) -> Extensions {
     let envelope = request.envelope;
     let used: &[(bool, Extension)] = match stage {
         Stage::Mail => &[
@@ -266,7 +274,7 @@ mod tests {
         envelope.mail_from = Some(Address::parse_sender("grün@bücher.test").unwrap());
         for server in [full(), Capabilities::default()] {
             let request = Request { envelope: &envelope, recipients: &[0], bytes: 77 };
-            assert!(check_fit(&request, &server).is_ok());
+            assert!(check_supported(&request, &server).is_ok());
             let mail = mail(&envelope, &server);
             assert!(mail.starts_with("MAIL FROM:<gr?n@xn--bcher-kva.test>"), "{mail}");
             assert!(!mail.contains("SMTPUTF8"), "{mail}");
@@ -291,7 +299,7 @@ mod tests {
         let mut envelope = envelope(&["a@b.test"]);
         let check = |envelope: &Envelope, server: &Capabilities, bytes| {
             let request = Request { envelope, recipients: &[0], bytes };
-            check_fit(&request, server).err().map(|failure| failure.status)
+            check_supported(&request, server).err().map(|failure| failure.status)
         };
         let plain = Capabilities::default();
         assert_eq!(check(&envelope, &plain, u64::MAX), None);

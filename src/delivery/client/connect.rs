@@ -23,7 +23,7 @@ use crate::health::Workarounds;
 
 /// How long a server that sends extra replies late must be silent before all of them count as
 /// received.
-const SILENCE: Duration = Duration::from_secs(1);
+const LATE_REPLY_TIMEOUT: Duration = Duration::from_secs(1);
 /// The most extra replies that are awaited after the banner or the reply to EHLO.
 const LATE_REPLIES_MAX: usize = 50;
 
@@ -65,7 +65,7 @@ pub(super) struct Opened {
 }
 
 /// An event while a connection is being opened, as it is reported to an observer.
-pub(super) enum Progress<'a> {
+pub(super) enum ConnectEvent<'a> {
     /// The client has sent this command line.
     Sent(&'a str),
     /// The server replied.
@@ -83,22 +83,22 @@ pub(super) enum Progress<'a> {
 }
 
 /// A callback that receives each event while a connection is being opened.
-pub(super) type Observer<'w> = &'w (dyn Fn(Progress<'_>) + Sync);
+pub(super) type Observer<'w> = &'w (dyn Fn(ConnectEvent<'_>) + Sync);
 
 /// An observer that ignores all events of opening a connection.
-pub(super) const IGNORE: Observer<'static> = &|_| ();
+pub(super) const NO_OBSERVER: Observer<'static> = &|_| ();
 
 impl Client {
     /// Returns the workarounds that have helped with this server before. They may come from a
     /// domain with another TLS policy, so EHLO stays on if this hop requires TLS.
     pub(super) fn known_workarounds(&self, hop: &Hop) -> Workarounds {
-        let known = self.known(hop).map(|(known, _)| known).unwrap_or_default();
+        let known = self.learned_workarounds(hop).map(|(known, _)| known).unwrap_or_default();
         if hop.tls == TlsPolicy::Opportunistic { known } else { known.with(Ehlo) }
     }
 
     /// Connects with the workarounds `first`, and adds others that prove necessary. `client` is the
     /// original client, for servers that want its address.
-    pub(super) fn open_any<'a>(
+    pub(super) fn open_with_fallbacks<'a>(
         &'a self,
         hop: &'a Hop,
         first: Workarounds,
@@ -111,7 +111,7 @@ impl Client {
             loop {
                 match self.open(hop, workarounds, client, observer).await {
                     Ok(opened) => {
-                        let no_tls = no_tls.filter(|_| workarounds.lacks(StartTls));
+                        let no_tls = no_tls.filter(|_| workarounds.disables(StartTls));
                         return Ok(Opened { no_tls, is_trial: workarounds != first, ..opened });
                     }
                     Err(OpenError::Ehlo(failure)) if is_opportunistic && no_ehlo.is_none() => {
@@ -121,7 +121,7 @@ impl Client {
                     // HELO has failed, so EHLO is tried again: it may have failed only once, and
                     // some servers do not accept HELO.
                     Err(OpenError::Final(Failure { stage: Stage::Helo, .. }))
-                        if workarounds.lacks(Ehlo) && no_ehlo.is_none() =>
+                        if workarounds.disables(Ehlo) && no_ehlo.is_none() =>
                     {
                         self.health.forget_workarounds(&hop.key());
                         workarounds = workarounds.with(Ehlo);
@@ -131,7 +131,7 @@ impl Client {
                         // has ended. So the untried workarounds are kept for the next attempt.
                         let is_new = client.is_none() && workarounds != self.known_workarounds(hop);
                         if failure.stage <= Stage::Banner && is_new {
-                            self.health.suppose(&hop.key(), workarounds, clock::now());
+                            self.health.remember_untried(&hop.key(), workarounds, clock::now());
                         }
                         return Err(no_ehlo.unwrap_or(failure));
                     }
@@ -144,7 +144,7 @@ impl Client {
                             workarounds.old_tls = true;
                         } else if is_opportunistic {
                             tracing::debug!(server = %hop.name, why, "TLS failed; retrying without it");
-                            observer(Progress::TlsFailed(&why));
+                            observer(ConnectEvent::TlsFailed(&why));
                             workarounds =
                                 Workarounds { old_tls: false, ..workarounds.without(StartTls) };
                         } else {
@@ -167,11 +167,11 @@ impl Client {
         client: Option<IpAddr>,
         observer: Observer<'_>,
     ) -> Result<Opened, OpenError> {
-        let mut wire = self.begin(hop, client, observer).await?;
+        let mut wire = self.open_transport(hop, client, observer).await?;
         wire.has_late_replies = workarounds.waits;
         let banner = self.read(&mut wire, Stage::Banner, observer).await?;
         if !banner.is_positive() {
-            return Err(OpenError::Final(Failure::reply(Stage::Banner, banner)));
+            return Err(OpenError::Final(Failure::from_reply(Stage::Banner, banner)));
         }
         let greeting = banner.lines.first().map_or("", String::as_str);
         if self.loops.as_ref().is_some_and(|loops| loops.detect(hop.address, greeting)) {
@@ -183,10 +183,10 @@ impl Client {
                 text,
             )));
         }
-        observer(Progress::Banner(&banner));
-        let without = workarounds.without.and(hop.smtp.without);
+        observer(ConnectEvent::Banner(&banner));
+        let without = workarounds.without.union(hop.smtp.without);
         let mut capabilities = self.greet(&mut wire, &self.hostname, without, observer).await?;
-        observer(Progress::Extensions(&capabilities));
+        observer(ConnectEvent::Extensions(&capabilities));
         let must = hop.tls != TlsPolicy::Opportunistic;
         let is_plain = !hop.has_implicit_tls();
         if is_plain && capabilities.starttls && (must || !without.contains(StartTls)) {
@@ -199,7 +199,7 @@ impl Client {
                 },
             )?;
             wire.has_late_replies = workarounds.waits;
-            observer(Progress::Encrypted(&wire));
+            observer(ConnectEvent::Encrypted(&wire));
             // The extensions before the handshake are void (RFC 3207 section 4.2).
             let greeted = self.greet(&mut wire, &self.hostname, without, observer).await;
             capabilities = greeted.map_err(|error| match error {
@@ -221,25 +221,25 @@ impl Client {
 
     /// Opens the TCP connection, and does what comes before the banner: the PROXY header and
     /// implicit TLS.
-    async fn begin(
+    async fn open_transport(
         &self,
         hop: &Hop,
         client: Option<IpAddr>,
         observer: Observer<'_>,
     ) -> Result<Wire, Failure> {
         let socket = self.dial(hop.address).await?;
-        observer(Progress::Connected);
+        observer(ConnectEvent::Connected);
         let mut wire = Wire::new(socket, &self.limits);
         if hop.smtp.proxy_protocol {
             let header = proxy_header(client, hop.address);
             let sent = wire.write(&header[..], self.limits.reply_timeout).await;
-            sent.map_err(|error| error.at(Stage::Connect))?;
+            sent.map_err(|error| error.to_failure(Stage::Connect))?;
         }
         if !hop.has_implicit_tls() {
             return Ok(wire);
         }
         // With implicit TLS, there is no plaintext to fall back to.
-        self.secure(wire, hop, false)
+        self.tls_handshake(wire, hop, false)
             .await
             .map_err(|fault| tls_required(hop, Enhanced(4, 7, 5), &fault.why))
     }
@@ -278,13 +278,15 @@ impl Client {
         let mut are_unknown = false;
         if !without.contains(Ehlo) {
             let ehlo = format!("EHLO {name}\r\n");
-            let hello =
-                self.ask(wire, &ehlo, Stage::Helo, observer).await.map_err(OpenError::Ehlo)?;
+            let hello = self
+                .send_command(wire, &ehlo, Stage::Helo, observer)
+                .await
+                .map_err(OpenError::Ehlo)?;
             if hello.is_positive() {
                 return Ok(Capabilities::parse(&hello));
             }
             if hello.code == 421 {
-                return Err(OpenError::Final(Failure::reply(Stage::Helo, hello)));
+                return Err(OpenError::Final(Failure::from_reply(Stage::Helo, hello)));
             }
             // Some servers hang up after they have rejected EHLO (RFC 1869 section 4.7).
             if hello.is_permanent() {
@@ -293,11 +295,11 @@ impl Client {
             are_unknown = hello.is_transient();
         }
         let helo = format!("HELO {name}\r\n");
-        let hello = self.ask(wire, &helo, Stage::Helo, observer).await.map_err(error)?;
+        let hello = self.send_command(wire, &helo, Stage::Helo, observer).await.map_err(error)?;
         if hello.is_positive() {
             return Ok(Capabilities { are_unknown, ..Capabilities::default() });
         }
-        Err(OpenError::Final(Failure::reply(Stage::Helo, hello)))
+        Err(OpenError::Final(Failure::from_reply(Stage::Helo, hello)))
     }
 
     async fn start_tls(
@@ -307,10 +309,10 @@ impl Client {
         is_old: bool,
         observer: Observer<'_>,
     ) -> Result<Wire, OpenError> {
-        let reply = self.ask(&mut wire, "STARTTLS\r\n", Stage::StartTls, observer).await;
+        let reply = self.send_command(&mut wire, "STARTTLS\r\n", Stage::StartTls, observer).await;
         match reply {
             Ok(reply) if reply.is_positive() => {
-                self.secure(wire, hop, is_old).await.map_err(OpenError::Tls)
+                self.tls_handshake(wire, hop, is_old).await.map_err(OpenError::Tls)
             }
             Ok(reply) => {
                 Err(OpenError::Tls(format!("the server rejected STARTTLS: {reply}").into()))
@@ -320,7 +322,7 @@ impl Client {
     }
 
     /// Performs the TLS handshake, after STARTTLS or for implicit TLS.
-    async fn secure(&self, wire: Wire, hop: &Hop, is_old: bool) -> Result<Wire, TlsFault> {
+    async fn tls_handshake(&self, wire: Wire, hop: &Hop, is_old: bool) -> Result<Wire, TlsFault> {
         let socket = wire.into_socket().map_err(str::to_owned)?;
         let Socket::Plain(stream) = socket else {
             return Err("the connection is already encrypted".to_owned().into());
@@ -336,7 +338,7 @@ impl Client {
         Ok(Wire::new(socket, &self.limits))
     }
 
-    pub(super) async fn ask(
+    pub(super) async fn send_command(
         &self,
         wire: &mut Wire,
         command: &str,
@@ -344,8 +346,8 @@ impl Client {
         observer: Observer<'_>,
     ) -> Result<Reply, Failure> {
         let within = self.limits.reply_timeout;
-        observer(Progress::Sent(command.trim_end()));
-        wire.write(command.as_bytes(), within).await.map_err(|error| error.at(stage))?;
+        observer(ConnectEvent::Sent(command.trim_end()));
+        wire.write(command.as_bytes(), within).await.map_err(|error| error.to_failure(stage))?;
         self.read(wire, stage, observer).await
     }
 
@@ -356,22 +358,22 @@ impl Client {
         observer: Observer<'_>,
     ) -> Result<Reply, Failure> {
         let within = self.limits.reply_timeout;
-        let mut reply = wire.read_reply(within).await.map_err(|error| error.at(stage))?;
+        let mut reply = wire.read_reply(within).await.map_err(|error| error.to_failure(stage))?;
         // Further replies that have already arrived are joined to this one, except after STARTTLS:
         // data before the handshake could be injected.
         while stage != Stage::StartTls
-            && let Some(more) = wire.received()
+            && let Some(more) = wire.take_buffered_reply()
         {
             reply.code = more.code;
             reply.lines.extend(more.lines);
         }
         if wire.has_late_replies && matches!(stage, Stage::Banner | Stage::Helo) {
             for _ in 0..LATE_REPLIES_MAX {
-                let Ok(more) = wire.read_reply(SILENCE).await else { break };
+                let Ok(more) = wire.read_reply(LATE_REPLY_TIMEOUT).await else { break };
                 reply.lines.extend(more.lines);
             }
         }
-        observer(Progress::Received(&reply));
+        observer(ConnectEvent::Received(&reply));
         Ok(reply)
     }
 }

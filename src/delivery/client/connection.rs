@@ -14,15 +14,15 @@ use mxfleet_base::smtp::{Address, Envelope, Failure, Response};
 use mxfleet_base::telemetry::metrics::METRICS;
 use mxfleet_cluster::TlsPolicy;
 
-use self::ahead::Ahead;
+use self::ahead::SendAhead;
 use super::capabilities::Capabilities;
 use super::commands::Request;
-use super::connect::{IGNORE, Opened};
-use super::dialog::{Before, Ending, Transaction};
+use super::connect::{NO_OBSERVER, Opened};
+use super::dialog::{EndState, StartState, Transaction};
 use super::echo::remove_addresses;
-use super::introduce::{Introduction, require_xclient};
+use super::introduce::{ForwardedClient, require_xclient};
 use super::wire::Wire;
-use super::{Client, Hop, Outgoing, Text};
+use super::{Client, Hop, OutgoingMessage, Text};
 use crate::health::Workarounds;
 
 /// An open connection to one server.
@@ -36,8 +36,8 @@ pub struct Connection {
     workarounds: Workarounds,
     /// Whether the workarounds are new, and not yet proven to help.
     is_trial: bool,
-    before: Before,
-    ahead: Ahead,
+    before: StartState,
+    ahead: SendAhead,
     transactions: u32,
     /// The number of commands that the server has rejected or deferred on this connection.
     refusals: usize,
@@ -45,16 +45,16 @@ pub struct Connection {
     /// Whether the server has accepted a message on this connection.
     has_delivered: bool,
     /// How the last transaction ended.
-    ending: Ending,
+    ending: EndState,
     /// The original client that the server sees on this connection, through XCLIENT or the PROXY
     /// protocol.
-    introduced: Option<Introduction>,
+    introduced: Option<ForwardedClient>,
     has_sent_xclient: bool,
     /// Why the connection is not encrypted although the server offers TLS.
     no_tls: Option<String>,
     /// A buffer for commands, kept to avoid allocations.
     out: Vec<u8>,
-    _counted: Counted,
+    _counted: ConnectionGaugeGuard,
 }
 
 impl Client {
@@ -66,10 +66,10 @@ impl Client {
     /// fleet, or lacks the TLS or XCLIENT that the hop requires. The failure applies to every
     /// recipient of the message.
     pub async fn connect(&self, hop: &Hop) -> Result<Connection, Failure> {
-        self.health.recall().await;
+        self.health.load_workarounds().await;
         let verified = self.login_for(hop).map(|_| Hop { tls: TlsPolicy::Require, ..hop.clone() });
         let hop = verified.as_ref().unwrap_or(hop);
-        let opening = self.open_any(hop, self.known_workarounds(hop), None, IGNORE);
+        let opening = self.open_with_fallbacks(hop, self.known_workarounds(hop), None, NO_OBSERVER);
         let connection = Connection::new(self.clone(), hop.clone(), opening.await?);
         if hop.smtp.xclient
             && let Err(failure) = require_xclient(connection.capabilities.xclient.as_deref())
@@ -97,18 +97,18 @@ impl Connection {
             capabilities,
             workarounds,
             is_trial,
-            before: Before::Fresh,
-            ahead: Ahead::default(),
+            before: StartState::Fresh,
+            ahead: SendAhead::default(),
             transactions: 0,
             refusals: 0,
             closed: false,
             has_delivered: false,
-            ending: Ending::Clean,
+            ending: EndState::Clean,
             introduced: None,
             has_sent_xclient: false,
             no_tls,
             out: Vec::new(),
-            _counted: Counted::new(),
+            _counted: ConnectionGaugeGuard::new(),
         }
     }
 
@@ -116,8 +116,8 @@ impl Connection {
     /// request. `NotTried` recipients were not sent to the server, or only on a connection that it
     /// had closed. They can go into another transaction at once, on another connection if this one
     /// is no longer usable.
-    pub async fn deliver(&mut self, outgoing: Outgoing<'_>) -> Vec<Response> {
-        let Outgoing { envelope, recipients, bytes, text, broke_over_tls } = outgoing;
+    pub async fn deliver(&mut self, outgoing: OutgoingMessage<'_>) -> Vec<Response> {
+        let OutgoingMessage { envelope, recipients, bytes, text, broke_over_tls } = outgoing;
         let (request, mut text) = (Request { envelope, recipients, bytes }, Some(text));
         // The future of `try_plaintext` is boxed, because it is large and rarely needed.
         if broke_over_tls
@@ -159,7 +159,7 @@ impl Connection {
         sender: Option<Address>,
         recipient: &Address,
     ) -> Response {
-        let envelope = Envelope { mail_from: sender, ..Envelope::question(recipient) };
+        let envelope = Envelope { mail_from: sender, ..Envelope::for_callout(recipient) };
         let request = Request { envelope: &envelope, recipients: &[0], bytes: 0 };
 
         self.transact(request, None).await.pop().unwrap_or(Response::NotTried)
@@ -175,11 +175,11 @@ impl Connection {
         // The connection counts as closed until the transaction ends, because its state is unknown
         // if the caller drops this future.
         let was_closed = std::mem::replace(&mut self.closed, true);
-        self.ending = Ending::Clean;
+        self.ending = EndState::Clean;
         let capabilities = self.capabilities.clone();
         let begun = match is_callout {
             false => Transaction::new(request, &capabilities, batch_max, before),
-            true => Transaction::question(request, &capabilities, batch_max, before),
+            true => Transaction::callout(request, &capabilities, batch_max, before),
         };
         match begun {
             Err(failure) => {
@@ -187,13 +187,13 @@ impl Connection {
                 vec![Response::Failed(failure); request.recipients.len()]
             }
             Ok(transaction) => {
-                let mut transaction = self.cautious(transaction);
-                if before == Before::Fresh {
+                let mut transaction = self.limit_rejections(transaction);
+                if before == StartState::Fresh {
                     self.wire.skip_lines();
                 }
                 let is_ahead = self.ahead.sent.is_some();
                 if was_closed || !is_ahead && !self.wire.is_quiet() {
-                    let (cause, why) = self.wire.disturbance();
+                    let (cause, why) = self.wire.unusable_reason();
                     transaction.fail(cause, &why);
                 }
                 let mut responses = self.run(transaction, text).await;
@@ -204,9 +204,9 @@ impl Connection {
     }
 
     /// Limits a transaction to the number of rejections that this connection may still have.
-    fn cautious<'a>(&self, transaction: Transaction<'a>) -> Transaction<'a> {
+    fn limit_rejections<'a>(&self, transaction: Transaction<'a>) -> Transaction<'a> {
         let refusals_left = self.limits.rejections_per_connection_max.saturating_sub(self.refusals);
-        transaction.cautious(refusals_left.max(1), self.refusals > 0)
+        transaction.with_rejection_limit(refusals_left.max(1), self.refusals > 0)
     }
 
     /// Returns whether another message can be sent: the connection is open and in sync, and below
@@ -216,7 +216,10 @@ impl Connection {
         let worn = max.is_some_and(|max| self.transactions >= max)
             || self.refusals >= self.limits.rejections_per_connection_max;
         let is_ahead = self.ahead.sent.is_some();
-        !self.closed && !worn && !self.wire.is_in_doubt() && (is_ahead || self.wire.is_quiet())
+        !self.closed
+            && !worn
+            && !self.wire.had_incomplete_reply()
+            && (is_ahead || self.wire.is_quiet())
     }
 
     /// Returns the server as logs show it: `name[ip]:port`.
@@ -258,16 +261,16 @@ impl Connection {
 
 /// Counts one open connection in the gauge `delivery_connections` until it is dropped.
 #[derive(Debug)]
-struct Counted(());
+struct ConnectionGaugeGuard(());
 
-impl Counted {
+impl ConnectionGaugeGuard {
     fn new() -> Self {
         METRICS.delivery_connections.inc();
         Self(())
     }
 }
 
-impl Drop for Counted {
+impl Drop for ConnectionGaugeGuard {
     fn drop(&mut self) {
         METRICS.delivery_connections.dec();
     }

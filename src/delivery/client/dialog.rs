@@ -13,7 +13,7 @@ use super::commands::{self, Request};
 
 /// The most extra replies, which belong to no command, that are read before the connection is given
 /// up.
-const SURPLUS_MAX: usize = 50;
+const SURPLUS_REPLIES_MAX: usize = 50;
 
 /// The failure text for a transaction whose replies cannot be matched to its commands.
 pub(crate) const MISMATCH: &str = "the server's replies do not match the commands";
@@ -23,10 +23,10 @@ pub(crate) const MISMATCH: &str = "the server's replies do not match the command
 pub(crate) enum Action {
     /// The connection writes the commands in the buffer.
     Send,
-    /// The connection reads one reply and passes it to [`Transaction::answer`].
+    /// The connection reads one reply and passes it to [`Transaction::handle_reply`].
     Read(Stage),
     /// The connection reads a further reply, if one comes soon, and passes it to
-    /// [`Transaction::surplus`]. After a deferral, missing that reply does no harm.
+    /// [`Transaction::handle_surplus_reply`]. After a deferral, missing that reply does no harm.
     ReadSurplus { is_deferred: bool },
     /// The connection writes the text of the message and the final dot.
     SendText,
@@ -36,7 +36,7 @@ pub(crate) enum Action {
 
 /// The state of the connection before a transaction.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(crate) enum Before {
+pub(crate) enum StartState {
     /// The connection has had no transaction yet.
     Fresh,
     /// The connection was used before. The server may have closed it since, which is no failure.
@@ -47,7 +47,7 @@ pub(crate) enum Before {
 
 /// The state of the connection after a transaction.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(crate) enum Ending {
+pub(crate) enum EndState {
     /// The connection is ready for the next MAIL.
     Clean,
     /// The server still has an open transaction, so RSET must come before the next MAIL.
@@ -88,7 +88,7 @@ impl Command {
 pub(crate) struct Transaction<'a> {
     request: Request<'a>,
     capabilities: &'a Capabilities,
-    before: Before,
+    before: StartState,
     /// Maximum number of commands that are sent together.
     batch_max: usize,
     /// Commands that are not sent yet, in order.
@@ -112,7 +112,7 @@ pub(crate) struct Transaction<'a> {
     open: bool,
     closed: bool,
     /// The state that `finish` reports if the connection is closed.
-    closing: Ending,
+    closing: EndState,
     /// A reply to DATA that may belong to an earlier command.
     doubtful: Option<Reply>,
     /// The number of times that an extra reply was awaited after the reply to DATA.
@@ -127,19 +127,19 @@ impl<'a> Transaction<'a> {
         request: Request<'a>,
         capabilities: &'a Capabilities,
         batch_max: usize,
-        before: Before,
+        before: StartState,
     ) -> Result<Self, Failure> {
-        commands::check_fit(&request, capabilities)?;
+        commands::check_supported(&request, capabilities)?;
         let count = request.recipients.len();
         let taken = count.min(capabilities.recipients_max.unwrap_or(count));
         let mut script = VecDeque::with_capacity(taken + 3);
-        let reset = before == Before::Unfinished;
+        let reset = before == StartState::Unfinished;
         script.extend(reset.then_some(Command::Rset));
         script.push_back(Command::Mail);
         let mut responses = vec![Response::NotTried; count];
         for (at, index) in request.recipients.iter().enumerate().take(taken) {
-            if commands::is_unspeakable(request.envelope, *index, capabilities) {
-                responses[at] = Response::Failed(commands::needs_smtputf8(capabilities));
+            if commands::is_unsupported_recipient(request.envelope, *index, capabilities) {
+                responses[at] = Response::Failed(commands::smtputf8_failure(capabilities));
             } else {
                 script.push_back(Command::Rcpt(at));
             }
@@ -161,7 +161,7 @@ impl<'a> Transaction<'a> {
             mail_refused: None,
             open: reset,
             closed: false,
-            closing: Ending::Closed,
+            closing: EndState::Closed,
             doubtful: None,
             surplus: 0,
             text_sent: false,
@@ -169,11 +169,11 @@ impl<'a> Transaction<'a> {
     }
 
     /// Starts a callout: a transaction that asks about the recipients without sending a message.
-    pub(crate) fn question(
+    pub(crate) fn callout(
         request: Request<'a>,
         capabilities: &'a Capabilities,
         batch_max: usize,
-        before: Before,
+        before: StartState,
     ) -> Result<Self, Failure> {
         let mut question = Self::new(request, capabilities, batch_max, before)?;
         question.script.retain(|command| *command != Command::Data);
@@ -185,7 +185,7 @@ impl<'a> Transaction<'a> {
     /// down or disconnect clients that try many unknown recipients, which would delay mail for the
     /// valid ones. If the connection `was_refused` before, DATA waits until a recipient is
     /// accepted, to avoid another error.
-    pub(crate) fn cautious(mut self, refusals_max: usize, was_refused: bool) -> Self {
+    pub(crate) fn with_rejection_limit(mut self, refusals_max: usize, was_refused: bool) -> Self {
         self.refusals_max = refusals_max;
         self.hold_data = was_refused;
         self
@@ -249,7 +249,7 @@ impl<'a> Transaction<'a> {
     }
 
     /// Processes the reply to the oldest pending command.
-    pub(crate) fn answer(&mut self, reply: Reply) {
+    pub(crate) fn handle_reply(&mut self, reply: Reply) {
         let Some(command) = self.pending.pop_front() else { return };
         self.refusals += usize::from(reply.code >= 400);
         if reply.code == 421 {
@@ -262,31 +262,31 @@ impl<'a> Transaction<'a> {
             Command::Mail if reply.is_positive() => self.open = true,
             // This rejection of MAIL may be about the previous message, so it counts only on a new
             // connection.
-            Command::Mail if self.before != Before::Fresh && is_about_connection(&reply) => {
-                (self.closed, self.closing) = (true, Ending::Confused);
+            Command::Mail if self.before != StartState::Fresh && is_about_connection(&reply) => {
+                (self.closed, self.closing) = (true, EndState::Confused);
             }
             Command::Mail => self.mail_refused = Some(reply),
             // A 354 is the reply to DATA, so the reply to an earlier command is missing.
-            Command::Rcpt(_) if reply.code == 354 && self.before == Before::Kept => {
-                self.out_of_step(MISMATCH);
+            Command::Rcpt(_) if reply.code == 354 && self.before == StartState::Kept => {
+                self.fail_out_of_step(MISMATCH);
             }
-            Command::Rcpt(index) => self.recipient(index, reply),
-            Command::Data => self.data(reply),
+            Command::Rcpt(index) => self.handle_rcpt_reply(index, reply),
+            Command::Data => self.handle_data_reply(reply),
             Command::Text => {
                 self.open = false;
-                self.settle(Stage::FinalDot, &Response::reply(Stage::FinalDot, reply));
+                self.fill_responses(Stage::FinalDot, &Response::from_reply(Stage::FinalDot, reply));
             }
         }
     }
 
     /// Returns whether the replies to several pipelined commands are outstanding.
-    pub(crate) fn is_grouped(&self) -> bool {
+    pub(crate) fn has_several_pending(&self) -> bool {
         self.pending.len() > 1
     }
 
     /// Processes what followed a reply to DATA other than 354. If the server has sent an extra
     /// reply earlier, each later reply was mistaken for the reply to the next command.
-    pub(crate) fn surplus(&mut self, next: Option<Reply>) {
+    pub(crate) fn handle_surplus_reply(&mut self, next: Option<Reply>) {
         let Some(last) = self.doubtful.take() else { return };
         // 221 announces the end of the connection, and is no reply to a command.
         let next = next.filter(|reply| reply.code != 221);
@@ -294,25 +294,29 @@ impl<'a> Transaction<'a> {
         // If nothing was rejected, it does not matter which reply belongs to which command.
         let all_accepted = self.refusals == 0 && self.accepted.contains(&true);
         match next {
-            None if last.code >= 400 => self.settle_as(Failure::reply(Stage::Data, last)),
+            None if last.code >= 400 => self.fail_remaining(Failure::from_reply(Stage::Data, last)),
             Some(next) if next.code / 100 == 3 && all_accepted => {
                 self.script.push_back(Command::Text);
             }
-            Some(next) if self.surplus < SURPLUS_MAX && next.is_positive() && all_accepted => {
+            Some(next)
+                if self.surplus < SURPLUS_REPLIES_MAX && next.is_positive() && all_accepted =>
+            {
                 self.doubtful = Some(next);
             }
-            Some(next) if self.surplus < SURPLUS_MAX && next.code >= 400 && last.code >= 400 => {
+            Some(next)
+                if self.surplus < SURPLUS_REPLIES_MAX && next.code >= 400 && last.code >= 400 =>
+            {
                 self.doubtful = Some(last);
             }
-            _ => self.out_of_step(MISMATCH),
+            _ => self.fail_out_of_step(MISMATCH),
         }
     }
 
     /// Fails the transaction because it is unknown which reply belongs to which command, so that no
     /// reply counts.
-    pub(crate) fn out_of_step(&mut self, why: &str) {
+    pub(crate) fn fail_out_of_step(&mut self, why: &str) {
         let stage = self.pending.front().map_or(Stage::Data, |command| command.stage());
-        (self.closed, self.closing, self.mail_refused) = (true, Ending::OutOfStep, None);
+        (self.closed, self.closing, self.mail_refused) = (true, EndState::OutOfStep, None);
         for response in &mut self.responses {
             if response.failure().is_none_or(|failure| failure.cause != Cause::Unsupported) {
                 *response = Response::Failed(Failure::broken(stage, Cause::Garbled, why));
@@ -323,7 +327,7 @@ impl<'a> Transaction<'a> {
     /// Fails the transaction because the server has closed the connection, or has not replied to
     /// the only pending command.
     pub(crate) fn hang_up(&mut self, cause: Cause, why: &str) {
-        self.note_recipient(self.pending.front().copied());
+        self.note_closed_at(self.pending.front().copied());
         self.fail(cause, why);
     }
 
@@ -336,8 +340,8 @@ impl<'a> Transaction<'a> {
             command => command.map_or(Stage::Mail, |command| command.stage()),
         };
         self.closed = true;
-        if self.mail_refused.is_none() && !self.is_untouched(stage) {
-            self.settle_as(Failure::broken(stage, cause, why));
+        if self.mail_refused.is_none() && !self.was_closed_while_idle(stage) {
+            self.fail_remaining(Failure::broken(stage, cause, why));
         }
     }
 
@@ -345,19 +349,19 @@ impl<'a> Transaction<'a> {
     /// final dot.
     pub(crate) fn abandon(&mut self, enhanced: Enhanced, text: &str) {
         self.closed = true;
-        self.settle_as(Failure::new(Stage::Data, Cause::Local, enhanced, text));
+        self.fail_remaining(Failure::new(Stage::Data, Cause::Local, enhanced, text));
     }
 
     /// Returns the response for each recipient, in the order of the request, and the state of the
     /// connection.
-    pub(crate) fn finish(mut self) -> (Vec<Response>, Ending) {
+    pub(crate) fn finish(mut self) -> (Vec<Response>, EndState) {
         if let Some(reply) = self.mail_refused.take() {
-            self.settle_as(Failure::reply(Stage::Mail, reply));
+            self.fail_remaining(Failure::from_reply(Stage::Mail, reply));
         }
         let ending = match (self.closed, self.open) {
             (true, _) => self.closing,
-            (false, true) => Ending::NeedsReset,
-            (false, false) => Ending::Clean,
+            (false, true) => EndState::NeedsReset,
+            (false, false) => EndState::Clean,
         };
         (self.responses, ending)
     }
@@ -375,24 +379,24 @@ impl<'a> Transaction<'a> {
         }
     }
 
-    fn recipient(&mut self, index: usize, reply: Reply) {
+    fn handle_rcpt_reply(&mut self, index: usize, reply: Reply) {
         if self.mail_refused.is_some() {
             return; // the server has no transaction
         }
         if self.is_question {
-            self.responses[index] = Response::reply(Stage::Rcpt, reply);
+            self.responses[index] = Response::from_reply(Stage::Rcpt, reply);
         } else if reply.is_positive() {
             self.accepted[index] = true;
-        } else if is_too_many(&reply) && self.accepted.contains(&true) {
+        } else if is_too_many_recipients(&reply) && self.accepted.contains(&true) {
             // The server has reached its limit of recipients, so the remaining ones go into another
             // transaction at once (RFC 5321 section 4.5.3.1.10).
             self.script.retain(|command| !matches!(command, Command::Rcpt(_)));
         } else {
-            self.responses[index] = Response::reply(Stage::Rcpt, reply);
+            self.responses[index] = Response::from_reply(Stage::Rcpt, reply);
         }
     }
 
-    fn data(&mut self, reply: Reply) {
+    fn handle_data_reply(&mut self, reply: Reply) {
         let any = self.accepted.contains(&true);
         match reply.code / 100 {
             3 if any => self.script.push_back(Command::Text),
@@ -409,32 +413,32 @@ impl<'a> Transaction<'a> {
     /// Handles a 421 reply, with which the server closes the connection (RFC 5321 section 3.8).
     fn close(&mut self, command: Command, reply: &Reply) {
         self.closed = true;
-        self.note_recipient(Some(command));
+        self.note_closed_at(Some(command));
         let stage = command.stage();
-        if self.mail_refused.is_none() && !self.is_untouched(stage) {
-            self.settle_as(Failure::reply(stage, reply.clone()));
+        if self.mail_refused.is_none() && !self.was_closed_while_idle(stage) {
+            self.fail_remaining(Failure::from_reply(stage, reply.clone()));
         }
     }
 
     /// Notes at which recipient the server has closed the connection, because that may be one
     /// recipient too many.
-    fn note_recipient(&mut self, last: Option<Command>) {
+    fn note_closed_at(&mut self, last: Option<Command>) {
         if let Some(Command::Rcpt(index)) = last
             && self.mail_refused.is_none()
         {
-            self.closing = Ending::ClosedAt(index);
+            self.closing = EndState::ClosedAt(index);
         }
     }
 
     /// Returns whether the server closed an idle connection before it received MAIL. That shows
     /// nothing about the message or the server, so the caller uses a new connection.
-    fn is_untouched(&self, stage: Stage) -> bool {
-        self.before != Before::Fresh && stage == Stage::Mail
+    fn was_closed_while_idle(&self, stage: Stage) -> bool {
+        self.before != StartState::Fresh && stage == Stage::Mail
     }
 
     /// Sets the response of all recipients that have none yet. From DATA on, the response applies
     /// only to accepted recipients.
-    fn settle(&mut self, stage: Stage, response: &Response) {
+    fn fill_responses(&mut self, stage: Stage, response: &Response) {
         for (slot, is_accepted) in self.responses.iter_mut().zip(&self.accepted) {
             if *slot == Response::NotTried && (stage < Stage::Data || *is_accepted) {
                 slot.clone_from(response);
@@ -442,8 +446,8 @@ impl<'a> Transaction<'a> {
         }
     }
 
-    fn settle_as(&mut self, failure: Failure) {
-        self.settle(failure.stage, &Response::Failed(failure));
+    fn fail_remaining(&mut self, failure: Failure) {
+        self.fill_responses(failure.stage, &Response::Failed(failure));
     }
 }
 
@@ -458,7 +462,7 @@ fn is_about_connection(reply: &Reply) -> bool {
 
 /// Returns whether a reply means "too many recipients": 452 or its old form 552, with the status
 /// X.5.3 or with such a text.
-fn is_too_many(reply: &Reply) -> bool {
+fn is_too_many_recipients(reply: &Reply) -> bool {
     let code = matches!(reply.code, 452 | 552);
     code && match reply.enhanced {
         Some(Enhanced(_, 5, 3)) => true,

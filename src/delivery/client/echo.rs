@@ -9,8 +9,8 @@ use super::commands::Request;
 
 /// The placeholder for an address in a reply. Like the placeholder for a domain, it occurs in no
 /// phrase by which replies are classified.
-const ADDRESS: &str = "x@x.invalid";
-const DOMAIN: &str = "x.invalid";
+const ADDRESS_PLACEHOLDER: &str = "x@x.invalid";
+const DOMAIN_PLACEHOLDER: &str = "x.invalid";
 
 /// Replaces the sender and the recipient by placeholders in the replies that will be classified.
 /// The failure texts that people see stay unchanged.
@@ -36,8 +36,8 @@ fn remove(line: &mut String, address: &Address) {
         format!("\"{local}\""),
         format!("'{local}'"),
     ];
-    spellings.iter().for_each(|spelling| replace(line, spelling, ADDRESS));
-    replace(line, domain, DOMAIN);
+    spellings.iter().for_each(|spelling| replace(line, spelling, ADDRESS_PLACEHOLDER));
+    replace(line, domain, DOMAIN_PLACEHOLDER);
 }
 
 /// Replaces `old` by `new` in `line`, ignoring case, except inside a longer word.

@@ -10,7 +10,7 @@ use serde::{Deserialize, Serialize};
 use tokio::sync::mpsc;
 
 use super::capabilities::Capabilities;
-use super::connect::{OpenError, Progress};
+use super::connect::{ConnectEvent, OpenError};
 use super::connection::Connection;
 use super::socket::Socket;
 use super::tls::old_chain;
@@ -19,7 +19,7 @@ use super::{Client, Hop};
 use crate::health::Workarounds;
 
 /// The most characters of a server's reply that a finding shows.
-const WORDS_MAX: usize = 300;
+const FINDING_CHARS_MAX: usize = 300;
 
 /// The remark about a server that rejects `MAIL FROM:<>`.
 pub(super) const BOUNCES_REJECTED: &str =
@@ -71,14 +71,15 @@ pub struct Finding {
 impl Finding {
     /// Creates a finding. Long text is truncated, and unprintable characters are replaced.
     pub fn new(step: DialogStep, grade: Grade, text: &str) -> Self {
-        let plain = text.chars().take(WORDS_MAX).map(|c| if is_unprintable(c) { '?' } else { c });
+        let plain =
+            text.chars().take(FINDING_CHARS_MAX).map(|c| if is_unprintable(c) { '?' } else { c });
         Self { step, grade, text: plain.collect() }
     }
 }
 
 /// The recipient that the test of a server asks about, and how the response is graded.
 #[derive(Clone, Copy)]
-pub struct Question<'a> {
+pub struct RecipientProbe<'a> {
     /// The recipient of RCPT TO.
     pub recipient: &'a Address,
     /// Grades the server's response, and adds a remark if the reply does not explain the grade.
@@ -91,7 +92,7 @@ impl Client {
     pub async fn examine(
         &self,
         hop: &Hop,
-        question: &Question<'_>,
+        question: &RecipientProbe<'_>,
         within: Duration,
         findings: &mpsc::Sender<Finding>,
     ) {
@@ -119,20 +120,20 @@ impl Examination<'_> {
         self.hop.tls != TlsPolicy::Opportunistic
     }
 
-    async fn run(&self, question: &Question<'_>) {
+    async fn run(&self, question: &RecipientProbe<'_>) {
         // The connection accepts any certificate so that the test can continue. The certificate is
         // examined separately.
         let any = Hop { tls: TlsPolicy::Opportunistic, ..self.hop.clone() };
         let mut workarounds = Workarounds::default();
         let opened = loop {
             let is_first = workarounds == Workarounds::default();
-            let observer = |progress: Progress<'_>| {
-                if is_first || matches!(progress, Progress::Encrypted(_)) {
+            let observer = |progress: ConnectEvent<'_>| {
+                if is_first || matches!(progress, ConnectEvent::Encrypted(_)) {
                     self.observe(&progress);
                 }
             };
             match self.client.open(&any, workarounds, None, &observer).await {
-                Err(OpenError::Ehlo(failure)) if !workarounds.lacks(Ehlo) => {
+                Err(OpenError::Ehlo(failure)) if !workarounds.disables(Ehlo) => {
                     let why = format!("{}: mail is sent after HELO", failure.text);
                     self.report(DialogStep::Helo, Grade::Fair, &why);
                     workarounds = workarounds.without(Ehlo);
@@ -142,7 +143,7 @@ impl Examination<'_> {
                     workarounds.old_tls = true;
                 }
                 Err(OpenError::Tls(fault))
-                    if !self.must_be_secure() && !workarounds.lacks(StartTls) =>
+                    if !self.must_be_secure() && !workarounds.disables(StartTls) =>
                 {
                     let why = format!("{}: mail is sent without encryption", fault.why);
                     self.report(DialogStep::StartTls, Grade::Fair, &why);
@@ -164,16 +165,16 @@ impl Examination<'_> {
         }
     }
 
-    fn observe(&self, progress: &Progress<'_>) {
+    fn observe(&self, progress: &ConnectEvent<'_>) {
         match progress {
-            Progress::Connected => {
+            ConnectEvent::Connected => {
                 self.report(DialogStep::Connect, Grade::Good, &self.hop.address.to_string());
             }
-            Progress::Banner(banner) => {
+            ConnectEvent::Banner(banner) => {
                 self.report(DialogStep::Banner, Grade::Good, &banner.to_string())
             }
-            Progress::Extensions(capabilities) => {
-                let (grade, offers) = extensions(capabilities);
+            ConnectEvent::Extensions(capabilities) => {
+                let (grade, offers) = describe_extensions(capabilities);
                 self.report(DialogStep::Helo, grade, &offers);
                 match (capabilities.starttls, self.must_be_secure()) {
                     (true, _) => {}
@@ -184,8 +185,8 @@ impl Examination<'_> {
                     }
                 }
             }
-            Progress::Encrypted(wire) => self.examine_tls(wire),
-            Progress::Sent(_) | Progress::Received(_) | Progress::TlsFailed(_) => {}
+            ConnectEvent::Encrypted(wire) => self.examine_tls(wire),
+            ConnectEvent::Sent(_) | ConnectEvent::Received(_) | ConnectEvent::TlsFailed(_) => {}
         }
     }
 
@@ -195,24 +196,24 @@ impl Examination<'_> {
             #[cfg(feature = "testing")]
             Socket::Simulated(_) => return,
             Socket::Tls(stream) => {
-                self.report(DialogStep::StartTls, Grade::Good, &version(wire));
+                self.report(DialogStep::StartTls, Grade::Good, &describe_tls_version(wire));
                 stream.get_ref().1.peer_certificates().unwrap_or_default().to_vec()
             }
             Socket::OldTls(stream) => {
-                let what = format!("{} with an outdated cipher", version(wire));
+                let what = format!("{} with an outdated cipher", describe_tls_version(wire));
                 self.report(DialogStep::StartTls, Grade::Fair, &what);
                 old_chain(stream)
             }
         };
         let (grade, finding) = match self.client.tls.verify(&chain, self.hop) {
             Ok(name) => (Grade::Good, format!("valid for {name}")),
-            Err(why) if self.hop.tls.verifies() => (Grade::Bad, why),
+            Err(why) if self.hop.tls.verifies_certificate() => (Grade::Bad, why),
             Err(why) => (Grade::Fair, why),
         };
         self.report(DialogStep::Certificate, grade, &finding);
     }
 
-    async fn ask(&self, mut connection: Connection, question: &Question<'_>) {
+    async fn ask(&self, mut connection: Connection, question: &RecipientProbe<'_>) {
         let mut response = connection.verify(question.recipient).await;
         let stage = |response: &Response| response.failure().map_or(Stage::Rcpt, |one| one.stage);
         if response.failure().is_some_and(rejects_sender) {
@@ -252,7 +253,7 @@ pub(super) fn grade_of(reply: &Reply) -> Grade {
 }
 
 /// Grades and lists the offered extensions that matter for mail.
-fn extensions(capabilities: &Capabilities) -> (Grade, String) {
+fn describe_extensions(capabilities: &Capabilities) -> (Grade, String) {
     let mut offers = Vec::new();
     for (offered, word) in [
         (capabilities.starttls, "STARTTLS"),
@@ -282,6 +283,6 @@ fn step(stage: Stage) -> DialogStep {
 }
 
 /// Returns the TLS version of the connection as text, or "no TLS".
-pub(super) fn version(wire: &Wire) -> String {
+pub(super) fn describe_tls_version(wire: &Wire) -> String {
     wire.socket().tls_version().map_or("no TLS".to_owned(), |version| format!("TLS {version}"))
 }

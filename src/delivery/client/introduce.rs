@@ -14,8 +14,8 @@ const UNAVAILABLE: &str = "[UNAVAILABLE]";
 
 /// The constant beginning of a header of the PROXY protocol, version 2.
 const SIGNATURE: [u8; 12] = *b"\r\n\r\n\0\r\nQUIT\n";
-const LOCAL: u8 = 0x20;
-const PROXY: u8 = 0x21;
+const COMMAND_LOCAL: u8 = 0x20;
+const COMMAND_PROXY: u8 = 0x21;
 const TCP4: u8 = 0x11;
 const TCP6: u8 = 0x21;
 
@@ -24,7 +24,7 @@ const TCP6: u8 = 0x21;
 pub(crate) fn proxy_header(client: Option<IpAddr>, server: SocketAddr) -> Vec<u8> {
     let mut header = SIGNATURE.to_vec();
     let Some(client) = client.map(|ip| ip.to_canonical()) else {
-        header.extend([LOCAL, 0, 0, 0]);
+        header.extend([COMMAND_LOCAL, 0, 0, 0]);
         return header;
     };
     // Both addresses must have the same family.
@@ -34,7 +34,7 @@ pub(crate) fn proxy_header(client: Option<IpAddr>, server: SocketAddr) -> Vec<u8
         (_, ip) => ip,
     };
     let (family, length) = if client.is_ipv4() { (TCP4, 12) } else { (TCP6, 36) };
-    header.extend([PROXY, family, 0, length]);
+    header.extend([COMMAND_PROXY, family, 0, length]);
     for ip in [client, server_ip] {
         match ip {
             IpAddr::V4(ip) => header.extend(ip.octets()),
@@ -49,7 +49,7 @@ pub(crate) fn proxy_header(client: Option<IpAddr>, server: SocketAddr) -> Vec<u8
 /// The identity of an original client, as XCLIENT or the PROXY protocol passes it to a server. Only
 /// messages with equal identities share a connection.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub(crate) struct Introduction {
+pub(crate) struct ForwardedClient {
     pub(crate) ip: IpAddr,
     /// The hostname of the client when its message arrived.
     pub(crate) name: Option<String>,
@@ -67,7 +67,7 @@ pub(crate) enum ClientName {
     Unknown,
 }
 
-impl Introduction {
+impl ForwardedClient {
     /// Returns the identity of the client in `origin`; `None` if the server wants none, or if this
     /// relay generated the message.
     pub(crate) fn of(origin: &Origin, options: SmtpOptions) -> Option<Self> {
@@ -75,7 +75,7 @@ impl Introduction {
         if !options.xclient {
             return options.proxy_protocol.then_some(Self { ip, name: None, helo: None });
         }
-        let helo = is_plain(&origin.helo).then(|| origin.helo.clone());
+        let helo = is_xtext_safe(&origin.helo).then(|| origin.helo.clone());
         Some(Self { ip, name: origin.name.clone(), helo })
     }
 
@@ -132,7 +132,7 @@ fn supports(attributes: &str, attribute: &str) -> bool {
 }
 
 /// Returns whether a name needs no encoding as xtext.
-fn is_plain(name: &str) -> bool {
+fn is_xtext_safe(name: &str) -> bool {
     let plain = |b: u8| b.is_ascii_alphanumeric() || b"-._:[]".contains(&b);
     (1..=255).contains(&name.len()) && name.bytes().all(plain)
 }
@@ -171,9 +171,10 @@ mod tests {
         bytes.iter().map(|byte| format!("{byte:02x}")).collect()
     }
 
-    fn client(ip: &str, helo: &str) -> Introduction {
+    fn client(ip: &str, helo: &str) -> ForwardedClient {
         let origin = Origin { ip: ip.parse().ok(), helo: helo.to_owned(), ..Origin::default() };
-        Introduction::of(&origin, SmtpOptions { xclient: true, ..SmtpOptions::default() }).unwrap()
+        ForwardedClient::of(&origin, SmtpOptions { xclient: true, ..SmtpOptions::default() })
+            .unwrap()
     }
 
     #[test]

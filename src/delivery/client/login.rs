@@ -13,7 +13,7 @@ use mxfleet_base::smtp::{Cause, Enhanced, Failure, Stage};
 use mxfleet_cluster::TlsPolicy;
 
 use super::capabilities::Capabilities;
-use super::connect::IGNORE;
+use super::connect::NO_OBSERVER;
 use super::wire::Wire;
 use super::{Client, Hop};
 
@@ -63,15 +63,16 @@ impl Client {
         // The password file is read at each login, so that a new password needs no restart.
         let password = read_password(&login.password_file)
             .map_err(|error| format!("smarthost.password_file: {error}"))?;
-        let lines = dialog(offered, &login.user, &password)
+        let lines = auth_lines(offered, &login.user, &password)
             .ok_or("it offers neither AUTH PLAIN nor AUTH LOGIN")?;
         let mut last = String::new();
         for line in &lines {
             let command = format!("{line}\r\n");
-            let reply = self.ask(wire, &command, Stage::Helo, IGNORE).await;
+            let reply = self.send_command(wire, &command, Stage::Helo, NO_OBSERVER).await;
             // The text of a failure may quote the server, which may have repeated the password.
-            let reply = reply.map_err(|failure| hide(&failure.to_string(), &lines, &password))?;
-            last = hide(&reply.to_string(), &lines, &password);
+            let reply = reply
+                .map_err(|failure| redact_password(&failure.to_string(), &lines, &password))?;
+            last = redact_password(&reply.to_string(), &lines, &password);
             match reply.code {
                 SUCCESS => return Ok(()),
                 CHALLENGE => {}
@@ -84,7 +85,7 @@ impl Client {
 
 /// Returns the lines that the client sends to log in; `None` if the server offers neither PLAIN nor
 /// LOGIN.
-fn dialog(offered: &Capabilities, user: &str, password: &str) -> Option<Vec<String>> {
+fn auth_lines(offered: &Capabilities, user: &str, password: &str) -> Option<Vec<String>> {
     let encode = |text: &str| BASE64.encode(text.as_bytes());
     if offered.auth_plain {
         let response = encode(&format!("\0{user}\0{password}"));
@@ -97,7 +98,7 @@ fn dialog(offered: &Capabilities, user: &str, password: &str) -> Option<Vec<Stri
 
 /// Returns a server's text with the password masked. Some servers repeat a command that they
 /// reject.
-fn hide(text: &str, lines: &[String], password: &str) -> String {
+fn redact_password(text: &str, lines: &[String], password: &str) -> String {
     let encoded = lines.last().and_then(|line| line.rsplit(' ').next());
     [encoded.unwrap_or(password), password]
         .into_iter()
@@ -129,10 +130,13 @@ mod tests {
     #[test]
     fn a_reply_that_repeats_the_password_is_not_logged_with_it() {
         let offered = Capabilities { auth_plain: true, ..Capabilities::default() };
-        let lines = dialog(&offered, "tim", "tanstaaftanstaaf").unwrap();
+        let lines = auth_lines(&offered, "tim", "tanstaaftanstaaf").unwrap();
         // The example of RFC 4616 section 4.
         assert_eq!(lines, ["AUTH PLAIN AHRpbQB0YW5zdGFhZnRhbnN0YWFm"]);
         let reply = format!("500 unknown: {} (tanstaaftanstaaf)", lines[0]);
-        assert_eq!(hide(&reply, &lines, "tanstaaftanstaaf"), "500 unknown: AUTH PLAIN *** (***)");
+        assert_eq!(
+            redact_password(&reply, &lines, "tanstaaftanstaaf"),
+            "500 unknown: AUTH PLAIN *** (***)"
+        );
     }
 }

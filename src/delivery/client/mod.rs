@@ -45,9 +45,9 @@ use rustls::client::ResolvesClientCert;
 use crate::health::{ServerHealth, ServerName, Workarounds};
 pub(crate) use commands::Request;
 pub use connection::Connection;
-pub use examine::{DialogStep, Finding, Grade, Question};
+pub use examine::{DialogStep, Finding, Grade, RecipientProbe};
 pub use login::read_password;
-pub use tls::verified;
+pub use tls::verifying_tls_config;
 pub use transcript::{Speaker, TranscriptLine};
 
 /// A server to deliver to.
@@ -134,9 +134,9 @@ pub trait LoopDetector: std::fmt::Debug + Send + Sync {
 
 /// Looks up the source address for outgoing connections in the replicated state.
 #[derive(Clone)]
-struct Sources(Cluster);
+struct SourceAddresses(Cluster);
 
-impl std::fmt::Debug for Sources {
+impl std::fmt::Debug for SourceAddresses {
     fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
         f.write_str("Sources")
     }
@@ -154,7 +154,7 @@ pub struct Client {
     loops: Option<Arc<dyn LoopDetector>>,
     /// The resolver that looks up the hostnames of original clients for XCLIENT.
     dns: Option<Dns>,
-    sources: Option<Sources>,
+    sources: Option<SourceAddresses>,
     login: Option<Arc<SmarthostLogin>>,
 }
 
@@ -212,7 +212,7 @@ impl Client {
     /// Makes the client connect from the outbound addresses that this host has in the fleet.
     #[must_use]
     pub fn with_source_addresses(self, cluster: Cluster) -> Self {
-        Self { sources: Some(Sources(cluster)), ..self }
+        Self { sources: Some(SourceAddresses(cluster)), ..self }
     }
 
     /// Sets the credentials for the smarthost. They are used only with the server that `login`
@@ -229,7 +229,7 @@ impl Client {
 
     /// Returns the workarounds that this node has learned for a server, and how much longer it will
     /// use them.
-    pub fn known(&self, hop: &Hop) -> Option<(Workarounds, Duration)> {
+    pub fn learned_workarounds(&self, hop: &Hop) -> Option<(Workarounds, Duration)> {
         let now = clock::now();
         self.health.workarounds(&hop.key(), now).map(|(found, until)| (found, until - now))
     }
@@ -237,7 +237,7 @@ impl Client {
 
 /// A message to be sent in one transaction, to some of its recipients.
 #[derive(Debug)]
-pub struct Outgoing<'a> {
+pub struct OutgoingMessage<'a> {
     pub envelope: &'a Envelope,
     /// The indexes in the envelope of the recipients of this transaction.
     pub recipients: &'a [u32],

@@ -14,7 +14,7 @@ use tokio::time::timeout;
 use tokio_openssl::SslStream;
 use tokio_rustls::TlsAcceptor;
 
-use super::{Client, Hop, Outgoing, Roots, Text};
+use super::{Client, Hop, OutgoingMessage, Roots, Text};
 use mxfleet_base::config::Limits;
 use mxfleet_base::smtp::{Cause, Envelope, Failure, Response, Stage};
 pub(crate) use mxfleet_base::testing::{acceptor, envelope, self_signed};
@@ -217,9 +217,15 @@ pub(crate) fn outgoing<'a>(
     envelope: &'a Envelope,
     recipients: &'a [u32],
     text: &'static str,
-) -> Outgoing<'a> {
+) -> OutgoingMessage<'a> {
     let bytes = u64::try_from(text.len()).unwrap();
-    Outgoing { envelope, recipients, bytes, text: Text::Whole(text.into()), broke_over_tls: false }
+    OutgoingMessage {
+        envelope,
+        recipients,
+        bytes,
+        text: Text::Whole(text.into()),
+        broke_over_tls: false,
+    }
 }
 
 /// Responses in short: `rcpt 550`, `final-dot broken`, `mail unsupported 5.6.7`, `untried`.

@@ -240,7 +240,7 @@ async fn a_message_whose_final_dot_was_not_sent_can_go_elsewhere() {
     let pieces = (0..200).map(|_| Ok(Some(Bytes::from("x\r\n".repeat(20_000))))).collect();
     let envelope = envelope(&["a@example.test"]);
     let text = Text::Pieces(Box::new(Pieces(pieces)));
-    let outgoing = Outgoing { text, ..outgoing(&envelope, &[0], "x") };
+    let outgoing = OutgoingMessage { text, ..outgoing(&envelope, &[0], "x") };
     assert_eq!(short(&connection.deliver(outgoing).await), ["data broken"]);
 }
 
@@ -361,7 +361,7 @@ async fn a_large_text_is_sent_in_pieces() {
     let pieces = (0..3).map(|_| Ok(Some(piece.clone()))).collect();
     let envelope = envelope(&["a@example.test"]);
     let text = Text::Pieces(Box::new(Pieces(pieces)));
-    let outgoing = Outgoing { text, ..outgoing(&envelope, &[0], "x") };
+    let outgoing = OutgoingMessage { text, ..outgoing(&envelope, &[0], "x") };
     assert_eq!(short(&connection.deliver(outgoing).await), ["final-dot 250"]);
     assert_eq!(server.seen().await.texts, [format!("{}.\r\n", line.repeat(60_000))]);
 }
@@ -378,7 +378,7 @@ async fn a_text_that_is_incomplete_or_taken_over_gets_no_final_dot() {
         let server = Server::start(&[&script(&format!("{ACCEPTING}silence"))]).await;
         let mut connection = client().connect(&server.hop(Opportunistic)).await.unwrap();
         let envelope = envelope(&["a@example.test"]);
-        let outgoing = Outgoing { text, ..outgoing(&envelope, &[0], "x") };
+        let outgoing = OutgoingMessage { text, ..outgoing(&envelope, &[0], "x") };
         let responses = connection.deliver(outgoing).await;
         let failure = responses[0].failure().unwrap();
         assert_eq!((failure.cause, failure.status), (Cause::Local, Enhanced(4, 3, 0)));
@@ -400,7 +400,7 @@ async fn a_rejection_during_the_text_is_read() {
     let pieces = (0..200).map(|_| Ok(Some(Bytes::from("x\r\n".repeat(20_000))))).collect();
     let envelope = envelope(&["a@example.test"]);
     let text = Text::Pieces(Box::new(Pieces(pieces)));
-    let outgoing = Outgoing { text, ..outgoing(&envelope, &[0], "x") };
+    let outgoing = OutgoingMessage { text, ..outgoing(&envelope, &[0], "x") };
     let responses = connection.deliver(outgoing).await;
     // After RST the kernel may drop received data, so both results are correct.
     assert!(["final-dot 552", "data broken"].contains(&short(&responses)[0].as_str()));
@@ -430,7 +430,7 @@ async fn what_a_server_does_before_the_final_dot_is_no_result_of_the_message() {
         let mut connection = client().connect(&server.hop(Opportunistic)).await.unwrap();
         let envelope = envelope(&["a@example.test"]);
         let text = Text::Pieces(Box::new(Slow(Some(Bytes::from("x\r\n")))));
-        let outgoing = Outgoing { text, ..outgoing(&envelope, &[0], "x") };
+        let outgoing = OutgoingMessage { text, ..outgoing(&envelope, &[0], "x") };
         assert_eq!(short(&connection.deliver(outgoing).await), [expected], "{after_354}");
     }
 }

@@ -57,7 +57,7 @@ impl Tls {
     pub(crate) fn new(roots: &Roots) -> Result<Self, ClientError> {
         let provider = crypto::provider();
         let opportunistic =
-            config(&provider, Asks::Nothing.verifier(&provider), RESUMED_SERVERS_MAX)?;
+            config(&provider, CertRequirement::Nothing.verifier(&provider), RESUMED_SERVERS_MAX)?;
         let roots = load(roots)?;
         let verified = if roots.is_empty() {
             None
@@ -85,7 +85,7 @@ impl Tls {
         if is_old {
             let must_be_secure = hop.tls != TlsPolicy::Opportunistic;
             let stream = self.old.connect(name, must_be_secure, stream).await?;
-            if hop.tls.verifies() {
+            if hop.tls.verifies_certificate() {
                 self.verify(&old_chain(&stream), hop)?;
             }
             return Ok(Socket::OldTls(Box::new(stream)));
@@ -116,7 +116,7 @@ impl Tls {
                     return Ok(Arc::clone(config));
                 }
                 let valid = names.iter().filter_map(|n| ServerName::try_from(n.clone()).ok());
-                let pinned = Asks::OneOf(valid.collect(), Arc::clone(verifier));
+                let pinned = CertRequirement::OneOf(valid.collect(), Arc::clone(verifier));
                 let new =
                     config(&self.provider, pinned.verifier(&self.provider), PINNED_SERVERS_MAX);
                 let new = new.map_err(|error| error.to_string())?;
@@ -149,7 +149,9 @@ impl Tls {
             let Ok(server) = ServerName::try_from(name.trim_end_matches('.')) else { continue };
             match verifier.verify_server_cert(leaf, between, &server, &[], UnixTime::now()) {
                 Ok(_) => return Ok(name),
-                Err(Error::InvalidCertificate(fault)) => why = fault::certificate(&fault),
+                Err(Error::InvalidCertificate(fault)) => {
+                    why = fault::explain_certificate_error(&fault)
+                }
                 Err(error) => why = error.to_string(),
             }
         }
@@ -184,7 +186,7 @@ fn config(
 ///
 /// Returns [`ClientError::Roots`] if the file of `roots` is unreadable, invalid or empty, and
 /// [`ClientError::Tls`] if rustls rejects the protocol versions.
-pub fn verified(roots: &Roots) -> Result<Arc<ClientConfig>, ClientError> {
+pub fn verifying_tls_config(roots: &Roots) -> Result<Arc<ClientConfig>, ClientError> {
     let provider = crypto::provider();
     let config = ClientConfig::builder_with_provider(provider)
         .with_protocol_versions(&[&rustls::version::TLS13, &rustls::version::TLS12])
@@ -232,20 +234,20 @@ fn read_file(path: &Path) -> Result<RootCertStore, ClientError> {
 /// and short keys (X.509 version 1, RSA with 1024 bits).
 #[derive(Debug)]
 struct Verifier {
-    asks: Asks,
+    asks: CertRequirement,
     provider: Arc<CryptoProvider>,
 }
 
 /// What a server's certificate must fulfill.
 #[derive(Debug)]
-enum Asks {
+enum CertRequirement {
     /// Any certificate is accepted (opportunistic TLS).
     Nothing,
     /// The certificate must have a valid chain for one of these names.
     OneOf(Vec<ServerName<'static>>, Arc<WebPkiServerVerifier>),
 }
 
-impl Asks {
+impl CertRequirement {
     fn verifier(self, provider: &Arc<CryptoProvider>) -> Arc<Verifier> {
         Arc::new(Verifier { asks: self, provider: Arc::clone(provider) })
     }
@@ -260,7 +262,7 @@ impl ServerCertVerifier for Verifier {
         ocsp_response: &[u8],
         now: UnixTime,
     ) -> Result<ServerCertVerified, Error> {
-        let Asks::OneOf(names, chain) = &self.asks else {
+        let CertRequirement::OneOf(names, chain) = &self.asks else {
             return Ok(ServerCertVerified::assertion());
         };
         let mut result = Err(Error::InvalidCertificate(CertificateError::NotValidForName));
@@ -279,7 +281,7 @@ impl ServerCertVerifier for Verifier {
         cert: &CertificateDer<'_>,
         dss: &DigitallySignedStruct,
     ) -> Result<HandshakeSignatureValid, Error> {
-        if matches!(self.asks, Asks::Nothing) {
+        if matches!(self.asks, CertRequirement::Nothing) {
             return Ok(HandshakeSignatureValid::assertion());
         }
         let algorithms = &self.provider.signature_verification_algorithms;
@@ -292,7 +294,7 @@ impl ServerCertVerifier for Verifier {
         cert: &CertificateDer<'_>,
         dss: &DigitallySignedStruct,
     ) -> Result<HandshakeSignatureValid, Error> {
-        if matches!(self.asks, Asks::Nothing) {
+        if matches!(self.asks, CertRequirement::Nothing) {
             return Ok(HandshakeSignatureValid::assertion());
         }
         let algorithms = &self.provider.signature_verification_algorithms;
@@ -301,7 +303,7 @@ impl ServerCertVerifier for Verifier {
 
     fn supported_verify_schemes(&self) -> Vec<SignatureScheme> {
         let mut schemes = self.provider.signature_verification_algorithms.supported_schemes();
-        if matches!(self.asks, Asks::Nothing) {
+        if matches!(self.asks, CertRequirement::Nothing) {
             schemes.extend([SignatureScheme::RSA_PKCS1_SHA1, SignatureScheme::ECDSA_SHA1_Legacy]);
         }
         schemes

@@ -8,8 +8,8 @@ use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 use tokio::time::timeout;
 
-use super::connect::{Observer, Progress};
-use super::examine::{BOUNCES_REJECTED, Grade, Question, grade_of, version};
+use super::connect::{ConnectEvent, Observer};
+use super::examine::{BOUNCES_REJECTED, Grade, RecipientProbe, describe_tls_version, grade_of};
 use super::{Client, Hop};
 
 /// Maximum number of recorded lines.
@@ -43,12 +43,12 @@ impl Client {
     pub async fn transcript(
         &self,
         hop: &Hop,
-        question: &Question<'_>,
+        question: &RecipientProbe<'_>,
         within: Duration,
     ) -> Vec<TranscriptLine> {
-        let dialog = Dialog::default();
-        let observer = |progress: Progress<'_>| dialog.observe(&progress);
-        match timeout(within, self.talk(hop, question, &dialog, &observer)).await {
+        let dialog = TranscriptRecorder::default();
+        let observer = |progress: ConnectEvent<'_>| dialog.observe(&progress);
+        match timeout(within, self.run_dialog(hop, question, &dialog, &observer)).await {
             Ok(Ok(())) => {}
             // The reply that caused the failure is already in the transcript.
             Ok(Err(Failure { reply: Some(_), .. })) => {}
@@ -61,33 +61,37 @@ impl Client {
         dialog.lines.into_inner()
     }
 
-    async fn talk(
+    async fn run_dialog(
         &self,
         hop: &Hop,
-        question: &Question<'_>,
-        dialog: &Dialog,
+        question: &RecipientProbe<'_>,
+        dialog: &TranscriptRecorder,
         observer: Observer<'_>,
     ) -> Result<(), Failure> {
-        let mut wire = self.open_any(hop, self.known_workarounds(hop), None, observer).await?.wire;
+        let mut wire =
+            self.open_with_fallbacks(hop, self.known_workarounds(hop), None, observer).await?.wire;
         let own = format!("postmaster@{}", self.hostname);
         for sender in ["", own.as_str()] {
             let mail = format!("MAIL FROM:<{sender}>\r\n");
-            let reply = self.ask(&mut wire, &mail, Stage::Mail, observer).await?;
+            let reply = self.send_command(&mut wire, &mail, Stage::Mail, observer).await?;
             if reply.is_positive() {
                 let rcpt = format!("RCPT TO:<{}>\r\n", question.recipient);
-                let reply = self.ask(&mut wire, &rcpt, Stage::Rcpt, observer).await?;
-                dialog.judge((question.judge)(&Response::reply(Stage::Rcpt, reply)));
+                let reply = self.send_command(&mut wire, &rcpt, Stage::Rcpt, observer).await?;
+                dialog.regrade_last_reply((question.judge)(&Response::from_reply(
+                    Stage::Rcpt,
+                    reply,
+                )));
                 break;
             }
             if !reply.is_permanent() {
                 break;
             }
             if sender.is_empty() {
-                dialog.judge((Grade::Fair, Some(BOUNCES_REJECTED)));
+                dialog.regrade_last_reply((Grade::Fair, Some(BOUNCES_REJECTED)));
             }
         }
         // Some servers close the connection instead of replying, which does not matter.
-        let _ = self.ask(&mut wire, "QUIT\r\n", Stage::Rcpt, observer).await;
+        let _ = self.send_command(&mut wire, "QUIT\r\n", Stage::Rcpt, observer).await;
         wire.close().await;
         Ok(())
     }
@@ -95,24 +99,24 @@ impl Client {
 
 /// Collects the lines of a transcript while the dialog runs.
 #[derive(Default)]
-struct Dialog {
+struct TranscriptRecorder {
     lines: Mutex<Vec<TranscriptLine>>,
 }
 
-impl Dialog {
-    fn observe(&self, progress: &Progress<'_>) {
+impl TranscriptRecorder {
+    fn observe(&self, progress: &ConnectEvent<'_>) {
         match progress {
-            Progress::Sent(line) => self.add(Speaker::Node, line, None),
-            Progress::Received(reply) => self.add_reply(reply),
-            Progress::Encrypted(wire) => {
-                let text = format!("{} from now on", version(wire));
+            ConnectEvent::Sent(line) => self.add(Speaker::Node, line, None),
+            ConnectEvent::Received(reply) => self.add_reply(reply),
+            ConnectEvent::Encrypted(wire) => {
+                let text = format!("{} from now on", describe_tls_version(wire));
                 self.add(Speaker::Note, &text, Some(Grade::Good));
             }
-            Progress::TlsFailed(why) => {
+            ConnectEvent::TlsFailed(why) => {
                 let text = format!("{why}: retrying without encryption");
                 self.add(Speaker::Note, &text, Some(Grade::Fair));
             }
-            Progress::Connected | Progress::Banner(_) | Progress::Extensions(_) => {}
+            ConnectEvent::Connected | ConnectEvent::Banner(_) | ConnectEvent::Extensions(_) => {}
         }
     }
 
@@ -124,7 +128,7 @@ impl Dialog {
     }
 
     /// Replaces the grade of the last reply, and adds the remark as a note.
-    fn judge(&self, (grade, remark): (Grade, Option<&'static str>)) {
+    fn regrade_last_reply(&self, (grade, remark): (Grade, Option<&'static str>)) {
         let mut lines = self.lines.lock();
         if let Some(last) = lines.last_mut() {
             last.grade = Some(grade);
@@ -162,7 +166,7 @@ mod tests {
         let postmaster = Address::parse("postmaster@example.test", false).unwrap();
         let within = Duration::from_secs(20);
         let judge = |_: &Response| (Grade::Fair, Some("a remark"));
-        let question = Question { recipient: &postmaster, judge: &judge };
+        let question = RecipientProbe { recipient: &postmaster, judge: &judge };
         let lines = client().transcript(&server.hop(tls), &question, within).await;
         lines.into_iter().map(|line| (line.by, line.line, line.grade)).collect()
     }

@@ -9,7 +9,7 @@ use std::time::Duration;
 use bytes::{Buf, BytesMut};
 use mxfleet_base::config::Limits;
 use mxfleet_base::smtp::parse::reply_without_code;
-use mxfleet_base::smtp::{Cause, Failure, Garbage, Reply, ReplyParser, Stage};
+use mxfleet_base::smtp::{Cause, Failure, Reply, ReplyParseError, ReplyParser, Stage};
 use tokio::io::{AsyncRead as _, AsyncReadExt as _, AsyncWrite as _, AsyncWriteExt as _, ReadBuf};
 use tokio::time::{Instant, timeout, timeout_at};
 
@@ -19,7 +19,7 @@ use super::socket::Socket;
 const READ_BYTES: usize = 4096;
 /// How long the rest of an incomplete reply is awaited if the reply is malformed, or if it answers
 /// the final dot and its code is known.
-const REST_TIMEOUT: Duration = Duration::from_secs(10);
+const PARTIAL_REPLY_TIMEOUT: Duration = Duration::from_secs(10);
 /// How long the rest of an incomplete reply to the final dot is awaited if the result is still
 /// open. The server may be scanning the text.
 const RESULT_TIMEOUT: Duration = Duration::from_mins(2);
@@ -37,7 +37,7 @@ pub(crate) enum WireError {
     Timeout,
     /// The data is not SMTP.
     #[error(transparent)]
-    Garbage(#[from] Garbage),
+    Garbage(#[from] ReplyParseError),
 }
 
 impl WireError {
@@ -50,7 +50,7 @@ impl WireError {
     }
 
     /// Converts this error into a delivery failure at `stage`.
-    pub(crate) fn at(&self, stage: Stage) -> Failure {
+    pub(crate) fn to_failure(&self, stage: Stage) -> Failure {
         Failure::broken(stage, self.cause(), self.to_string())
     }
 }
@@ -98,7 +98,7 @@ impl Wire {
     /// before the handshake: such data is not protected, and means an attack or a broken server
     /// (CVE-2011-0411).
     pub(crate) fn into_socket(self) -> Result<Socket, &'static str> {
-        if self.inbox.trim_ascii().is_empty() && !self.parser.is_midway() {
+        if self.inbox.trim_ascii().is_empty() && !self.parser.has_partial_reply() {
             Ok(self.socket)
         } else {
             Err("the server sent data between its reply to STARTTLS and the handshake")
@@ -113,13 +113,13 @@ impl Wire {
 
     /// Reads the reply to one of several pipelined commands. A line without a code is an error: it
     /// may be meant as a reply, and then the next reply belongs to the next command.
-    pub(crate) async fn read_one_of_several(
+    pub(crate) async fn read_pipelined_reply(
         &mut self,
         within: Duration,
     ) -> Result<Reply, WireError> {
         let reply = self.read(within, false).await?;
-        match self.parser.last_noise() {
-            Some(text) => Err(Garbage::NotAReply(text.to_owned()).into()),
+        match self.parser.last_stray_line() {
+            Some(text) => Err(ReplyParseError::NotAReply(text.to_owned()).into()),
             None => Ok(reply),
         }
     }
@@ -155,12 +155,12 @@ impl Wire {
                 Err(_) => break WireError::Timeout,
             }
         };
-        self.is_in_doubt |= self.parser.is_midway();
-        let noise = self.parser.noise().map(str::to_owned);
-        match (self.parser.interrupt(), noise) {
+        self.is_in_doubt |= self.parser.has_partial_reply();
+        let noise = self.parser.stray_line().map(str::to_owned);
+        match (self.parser.take_partial_reply(), noise) {
             (Some(reply), _) => Ok(reply),
             (None, Some(text)) => {
-                reply_without_code(&text).ok_or_else(|| Garbage::NotAReply(text).into())
+                reply_without_code(&text).ok_or_else(|| ReplyParseError::NotAReply(text).into())
             }
             (None, None) => Err(error),
         }
@@ -191,7 +191,7 @@ impl Wire {
         loop {
             let blank = self.inbox.iter().take_while(|byte| byte.is_ascii_whitespace()).count();
             self.inbox.advance(blank);
-            if !self.inbox.is_empty() || self.parser.is_midway() {
+            if !self.inbox.is_empty() || self.parser.has_partial_reply() {
                 return false;
             }
             match self.receive_now() {
@@ -217,7 +217,7 @@ impl Wire {
 
     /// Returns a further reply that is already in the buffer. Some servers mark each line of a
     /// reply as the last one.
-    pub(crate) fn received(&mut self) -> Option<Reply> {
+    pub(crate) fn take_buffered_reply(&mut self) -> Option<Reply> {
         self.parse().ok().flatten()
     }
 
@@ -225,7 +225,7 @@ impl Wire {
     pub(crate) fn skip_surplus(&mut self) -> bool {
         while self.inbox.len() < READ_BYTES && self.receive_now() == Poll::Ready(true) {}
         let mut has_surplus = false;
-        while self.inbox.first() == Some(&b'2') && self.received().is_some() {
+        while self.inbox.first() == Some(&b'2') && self.take_buffered_reply().is_some() {
             has_surplus = true;
         }
         self.has_had_surplus |= has_surplus;
@@ -240,7 +240,7 @@ impl Wire {
     /// Drops complete lines that belong to no command, such as a welcome after the reply to EHLO.
     /// Rejections are kept.
     pub(crate) fn skip_lines(&mut self) {
-        self.parser.drop_lines();
+        self.parser.discard_partial_reply();
         while !self.is_quiet()
             && let Some(end) = memchr::memchr(b'\n', &self.inbox)
             && !matches!(self.inbox[..], [b'4' | b'5', b'0'..=b'9', b'0'..=b'9', ..])
@@ -251,16 +251,18 @@ impl Wire {
 
     /// Returns why no command can be sent: the server has sent something unexpected, or has closed
     /// the connection.
-    pub(crate) fn disturbance(&mut self) -> (Cause, String) {
-        match self.received() {
+    pub(crate) fn unusable_reason(&mut self) -> (Cause, String) {
+        match self.take_buffered_reply() {
             Some(reply) => (Cause::Garbled, format!("unexpected reply: {reply}")),
-            None if self.parser.is_midway() => (Cause::Garbled, "unexpected data".to_owned()),
+            None if self.parser.has_partial_reply() => {
+                (Cause::Garbled, "unexpected data".to_owned())
+            }
             None => (Cause::Closed, WireError::Closed.to_string()),
         }
     }
 
     /// Returns whether a reply was incomplete, so that the next data may belong to it.
-    pub(crate) fn is_in_doubt(&self) -> bool {
+    pub(crate) fn had_incomplete_reply(&self) -> bool {
         self.is_in_doubt
     }
 
@@ -278,7 +280,7 @@ impl Wire {
         .await;
     }
 
-    fn parse(&mut self) -> Result<Option<Reply>, Garbage> {
+    fn parse(&mut self) -> Result<Option<Reply>, ReplyParseError> {
         if self.inbox.is_empty() {
             return Ok(None);
         }
@@ -290,11 +292,12 @@ impl Wire {
 
 /// Returns how long to wait for the rest of an incomplete reply; `None` for the whole timeout.
 fn rest_timeout(parser: &ReplyParser, is_final: bool) -> Option<Duration> {
-    let is_warning = parser.noise().is_some_and(|text| reply_without_code(text).is_none());
+    let is_warning = parser.stray_line().is_some_and(|text| reply_without_code(text).is_none());
     if is_final && (parser.expects_line() || (is_warning && !parser.has_code())) {
         return Some(RESULT_TIMEOUT);
     }
-    (parser.noise().is_some() || (is_final && parser.has_code())).then_some(REST_TIMEOUT)
+    (parser.stray_line().is_some() || (is_final && parser.has_code()))
+        .then_some(PARTIAL_REPLY_TIMEOUT)
 }
 
 #[cfg(test)]
@@ -307,8 +310,8 @@ mod tests {
             ("", None),
             ("250-scanning\r\n", Some(RESULT_TIMEOUT)),
             ("WARNING: the virus database is old\r\n", Some(RESULT_TIMEOUT)),
-            ("250 ok", Some(REST_TIMEOUT)),
-            ("Ok: queued\r\n", Some(REST_TIMEOUT)),
+            ("250 ok", Some(PARTIAL_REPLY_TIMEOUT)),
+            ("Ok: queued\r\n", Some(PARTIAL_REPLY_TIMEOUT)),
         ] {
             let mut parser = ReplyParser::new(1000, 10);
             parser.push(received.as_bytes()).unwrap();

@@ -11,7 +11,7 @@ use crate::health::Workarounds;
 
 /// The facts about a transaction that failed before its text was sent.
 #[derive(Debug, Clone, Copy)]
-pub(crate) struct Tried<'a> {
+pub(crate) struct FailedTransaction<'a> {
     /// The failure of the first recipient that was tried.
     pub(crate) failure: &'a Failure,
     /// The extensions whose parameters were sent with the command that failed.
@@ -29,7 +29,7 @@ pub(crate) struct Tried<'a> {
 }
 
 /// Returns the workarounds to try next, if the server may accept the same message with them.
-pub(crate) fn suggest(tried: &Tried<'_>) -> Option<Workarounds> {
+pub(crate) fn suggest(tried: &FailedTransaction<'_>) -> Option<Workarounds> {
     let Failure { stage, cause, status, reply, .. } = tried.failure;
     let now = tried.workarounds;
     let with_tls = now.with(Extension::StartTls).with(Extension::Ehlo);
@@ -41,9 +41,9 @@ pub(crate) fn suggest(tried: &Tried<'_>) -> Option<Workarounds> {
         None if cause.is_broken() => without_tls,
         None if *cause != Cause::Unsupported => None,
         // EHLO may have failed only once, and the server may have the missing extension.
-        None if now.lacks(Extension::Ehlo) => Some(now.with(Extension::Ehlo)),
+        None if now.disables(Extension::Ehlo) => Some(now.with(Extension::Ehlo)),
         // The server may offer the missing extension only with TLS.
-        None if matches!(status, Enhanced(5, 6, _)) && now.lacks(Extension::StartTls) => {
+        None if matches!(status, Enhanced(5, 6, _)) && now.disables(Extension::StartTls) => {
             (!tried.did_tls_fail).then_some(with_tls)
         }
         // TLS is also retried if relaying is denied, because a server may identify this relay by
@@ -52,12 +52,12 @@ pub(crate) fn suggest(tried: &Tried<'_>) -> Option<Workarounds> {
             (with_tls != now && !tried.did_tls_fail).then_some(with_tls)
         }
         Some(reply) if tried.may_drop_tls && is_tls_failure(*stage, reply) => without_tls,
-        Some(reply) if tried.was_grouped && is_about_order(*stage, reply) => {
+        Some(reply) if tried.was_grouped && is_pipelining_failure(*stage, reply) => {
             Some(now.without(Extension::Pipelining))
         }
         Some(reply) if is_about_parameters(reply) => {
-            let rejected = rejected(tried.parameters, reply);
-            let without = now.without.and(rejected);
+            let rejected = rejected_extensions(tried.parameters, reply);
+            let without = now.without.union(rejected);
             (!rejected.is_empty()).then_some(Workarounds { without, ..now })
         }
         Some(_) | None => None,
@@ -99,7 +99,7 @@ fn mentions(reply: &Reply, phrases: &[&str]) -> bool {
 
 /// Returns whether a reply shows that the server has lost pipelined commands, or objects to
 /// pipelining.
-fn is_about_order(stage: Stage, reply: &Reply) -> bool {
+fn is_pipelining_failure(stage: Stage, reply: &Reply) -> bool {
     (reply.code == 503 && stage >= Stage::Rcpt) || objects_to_pipelining(reply)
 }
 
@@ -122,7 +122,7 @@ pub(crate) fn is_about_parameters(reply: &Reply) -> bool {
 
 /// Returns the extensions among `parameters` that a rejection names, or else all of them. Returns
 /// none if the reply names SMTPUTF8, which the message cannot do without.
-fn rejected(parameters: Extensions, reply: &Reply) -> Extensions {
+fn rejected_extensions(parameters: Extensions, reply: &Reply) -> Extensions {
     let text = reply.text().to_ascii_uppercase();
     if text.contains("SMTPUTF8") {
         return Extensions::default();

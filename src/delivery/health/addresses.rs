@@ -39,7 +39,7 @@ impl FailedAddresses {
     }
 
     /// Notes whether a connection to `address` was opened or has failed.
-    pub(crate) fn connected(&mut self, address: SocketAddr, is_open: bool, now: Instant) {
+    pub(crate) fn record_result(&mut self, address: SocketAddr, is_open: bool, now: Instant) {
         if is_open {
             self.0.remove(&address);
         } else {
@@ -66,14 +66,14 @@ mod tests {
         };
         assert_eq!([first(&mut failed, 0), first(&mut failed, 2)], [v6, v6]);
         assert_eq!(first(&mut failed, 3), v4, "the first one takes too long");
-        failed.connected(v4, true, start);
-        failed.connected(v6, false, start + Duration::from_secs(30));
+        failed.record_result(v4, true, start);
+        failed.record_result(v6, false, start + Duration::from_secs(30));
         assert_eq!(first(&mut failed, 31), v4);
-        failed.connected(v4, false, start + Duration::from_secs(32));
+        failed.record_result(v4, false, start + Duration::from_secs(32));
         assert_eq!(first(&mut failed, 33), v6, "both fail, and it has been longer");
-        failed.connected(v4, true, start);
+        failed.record_result(v4, true, start);
         assert_eq!([first(&mut failed, 330), first(&mut failed, 330)], [v6, v4]);
-        failed.connected(v6, true, start);
+        failed.record_result(v6, true, start);
         assert_eq!(first(&mut failed, 331), v6);
     }
 }

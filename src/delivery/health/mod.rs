@@ -34,16 +34,16 @@ use parking_lot::{Mutex, MutexGuard};
 
 use self::addresses::FailedAddresses;
 use self::recipients::RecipientHistory;
+pub(crate) use self::relay::RejectionContext;
 use self::relay::RelayHistory;
-pub(crate) use self::relay::Standing;
-use self::saved::Saved;
-use self::uncounted::Uncounted;
+use self::saved::WorkaroundStore;
+use self::uncounted::UncountedRejections;
 use self::unknown::UnknownResults;
-use self::workarounds::Known;
+use self::workarounds::WorkaroundCache;
 use crate::verdict::{Reason, Verdict};
 
 pub use recipients::Observation;
-pub(crate) use recipients::{problem_kind, suspicion};
+pub(crate) use recipients::{problem_kind, suspected_problem};
 pub use uncounted::Wording;
 pub use workarounds::{ServerName, Workarounds};
 
@@ -60,8 +60,8 @@ pub struct ServerHealth {
     /// customers' domains.
     domains: Mutex<HashMap<String, DomainHistory>>,
     addresses: Mutex<FailedAddresses>,
-    workarounds: Mutex<Known>,
-    saved: Option<Saved>,
+    workarounds: Mutex<WorkaroundCache>,
+    saved: Option<WorkaroundStore>,
 }
 
 #[derive(Debug, Default)]
@@ -71,7 +71,7 @@ struct DomainHistory {
     last_at: UnixTime,
     relay: RelayHistory,
     recipients: RecipientHistory,
-    uncounted: Uncounted,
+    uncounted: UncountedRejections,
     unknown: UnknownResults,
 }
 
@@ -86,15 +86,17 @@ impl DomainHistory {
 impl ServerHealth {
     /// Returns what the earlier replies of a domain's server mean for a rejection of `sender`, on a
     /// connection that was opened at `connected_at`.
-    pub(crate) fn standing(
+    pub(crate) fn rejection_context(
         &self,
         domain: &str,
         sender: Option<&Address>,
         connected_at: UnixTime,
-    ) -> Standing {
-        self.domains.lock().get(domain).map_or_else(Standing::default, |row| Standing {
-            watched_since: Some(row.first_at),
-            ..row.relay.standing(sender, connected_at)
+    ) -> RejectionContext {
+        self.domains.lock().get(domain).map_or_else(RejectionContext::default, |row| {
+            RejectionContext {
+                watched_since: Some(row.first_at),
+                ..row.relay.rejection_context(sender, connected_at)
+            }
         })
     }
 
@@ -142,7 +144,7 @@ impl ServerHealth {
 
     /// Returns the most frequent rejections of a domain's recipients that do not count for the
     /// blacklist.
-    pub fn uncounted(&self, domain: &str) -> Vec<Wording> {
+    pub fn uncounted_rejections(&self, domain: &str) -> Vec<Wording> {
         self.domains.lock().get(domain).map(|row| row.uncounted.0.clone()).unwrap_or_default()
     }
 
@@ -153,7 +155,7 @@ impl ServerHealth {
     }
 
     /// Returns the domains whose servers reject this relay, each with its problem.
-    pub fn rejecting(&self) -> HashMap<String, ServerProblem> {
+    pub fn rejecting_domains(&self) -> HashMap<String, ServerProblem> {
         let domains = self.domains.lock();
         let rejecting = |(domain, row): (&String, &DomainHistory)| {
             row.relay.problem().map(|problem| (domain.clone(), problem))
@@ -236,8 +238,8 @@ impl ServerHealth {
     }
 
     /// Remembers untried workarounds that may help, for the next attempt.
-    pub(super) fn suppose(&self, server: &ServerName, untried: Workarounds, now: Instant) {
-        self.workarounds.lock().suppose(server, untried, now);
+    pub(super) fn remember_untried(&self, server: &ServerName, untried: Workarounds, now: Instant) {
+        self.workarounds.lock().remember_untried(server, untried, now);
     }
 
     /// Forgets the workarounds for a server, so that it gets the usual dialog again.

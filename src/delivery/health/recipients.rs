@@ -11,8 +11,8 @@ use mxfleet_cluster::{Finding, ProblemKind, ServerProblem, UnixTime};
 
 use super::streak::Streak;
 use crate::verdict::{
-    Class, Control, Grounds, Reason, Scope, Verdict, classify_deferral, is_about_setup,
-    names_greylisting,
+    ControlOutcome, DeferralScope, Reason, RejectionClass, RejectionGrounds, Verdict,
+    classify_deferral, is_setup_problem, mentions_greylisting,
 };
 
 /// The number of different recipients that a server must refuse before the problem is taken to
@@ -20,20 +20,20 @@ use crate::verdict::{
 const RECIPIENTS_MIN: usize = 3;
 /// The factors by which deferrals must last longer than usual to be a problem, if they concern only
 /// one recipient or only two. A single message may be the cause.
-const TIMEOUT: [u32; 2] = [15, 5];
+const FEW_RECIPIENTS_WAIT_FACTORS: [u32; 2] = [15, 5];
 /// How long after the last refusal a server's refusals are forgotten. Messages are retried more
 /// often than this.
 const REFUSAL_LIFETIME: Duration = Duration::from_hours(2);
 /// A server counts as working if it has accepted a message within this time.
-const RECENT: Duration = Duration::from_hours(1);
+const RECENT_DELIVERY_WINDOW: Duration = Duration::from_hours(1);
 /// Greylisting ends within this time.
-const GREYLISTING: Duration = Duration::from_mins(15);
+const GREYLISTING_DELAY_MAX: Duration = Duration::from_mins(15);
 /// The number of slow deliveries in a row after which a server counts as slow.
-const SLOW_MIN: u32 = 3;
+const SLOW_DELIVERIES_MIN: u32 = 3;
 /// A delivery is slow if it takes this long, plus the time to transmit its text.
-const SLOW: Duration = Duration::from_secs(30);
+const SLOW_DELIVERY_AFTER: Duration = Duration::from_secs(30);
 /// The lowest transfer rate that is not counted against the server, in bytes per second.
-const LINE_BYTES: u64 = 64 << 10;
+const BYTES_PER_SECOND_MIN: u64 = 64 << 10;
 
 /// The result of an attempt for one recipient.
 #[derive(Debug, Clone, Copy)]
@@ -48,7 +48,7 @@ pub struct Observation<'a> {
     pub verdict: &'a Verdict,
     /// How the server answered the control envelope, a neutral MAIL and RCPT that shows whether it
     /// refuses this relay.
-    pub control: Option<Control>,
+    pub control: Option<ControlOutcome>,
     /// How the previous attempt for this recipient has failed.
     pub earlier: Option<(FailureKind, Enhanced)>,
     /// Whether this attempt is a retry and the fleet is the only MX. Other mail should then have
@@ -70,12 +70,12 @@ pub(super) struct RecipientHistory {
     /// The recipients that the server has refused since it last accepted a message, and what the
     /// last refusal means.
     refused: Option<(Streak, ProblemKind)>,
-    slow: Option<Slow>,
+    slow: Option<SlowStreak>,
 }
 
 /// A series of slow deliveries, without a quick one in between.
 #[derive(Debug, Clone, Copy)]
-struct Slow {
+struct SlowStreak {
     since: UnixTime,
     count: u32,
     last: Duration,
@@ -91,7 +91,7 @@ impl RecipientHistory {
         };
         self.refused
             .take_if(|(streak, _)| streak.is_ended_by(seen.verdict, seen.control, seen.earlier));
-        if let Some(kind) = refusal(seen, is_credible) {
+        if let Some(kind) = problem_from_refusal(seen, is_credible) {
             let before = self.refused.take().map(|(streak, _)| streak);
             self.refused =
                 Some((Streak::extend(before, seen.recipient.as_str(), failure, now), kind));
@@ -103,11 +103,12 @@ impl RecipientHistory {
     }
 
     fn record_duration(&mut self, seen: &Observation<'_>, now: UnixTime) {
-        if seen.took < SLOW + Duration::from_secs(seen.bytes / LINE_BYTES) {
+        if seen.took < SLOW_DELIVERY_AFTER + Duration::from_secs(seen.bytes / BYTES_PER_SECOND_MIN)
+        {
             self.slow = None;
             return;
         }
-        let slow = self.slow.get_or_insert(Slow { since: now, count: 0, last: seen.took });
+        let slow = self.slow.get_or_insert(SlowStreak { since: now, count: 0, last: seen.took });
         slow.since = slow.since.min(now - seen.took);
         (slow.count, slow.last) = (slow.count + 1, seen.took);
     }
@@ -120,7 +121,7 @@ impl RecipientHistory {
         is_frozen: bool,
         now: UnixTime,
     ) -> Option<Finding> {
-        let recent = self.accepted_at.filter(|at| now < *at + RECENT);
+        let recent = self.accepted_at.filter(|at| now < *at + RECENT_DELIVERY_WINDOW);
         let works = recent.map(|at| Finding::Works { at });
         self.problem(after, is_frozen, now).map(Finding::Fails).or(works)
     }
@@ -133,7 +134,7 @@ impl RecipientHistory {
             let times = match refused.count() {
                 RECIPIENTS_MIN.. => Some(1),
                 _ if refused.last.status.0 == 5 => is_frozen.then_some(1),
-                count => Some(TIMEOUT[count.clamp(1, 2) - 1]),
+                count => Some(FEW_RECIPIENTS_WAIT_FACTORS[count.clamp(1, 2) - 1]),
             };
             now < refused.last_at + REFUSAL_LIFETIME
                 && times.is_some_and(|times| lasts(refused.since, times))
@@ -141,19 +142,20 @@ impl RecipientHistory {
         if let Some((refused, kind)) = self.refused.as_ref().filter(is_lasting) {
             return Some(refused.problem(*kind));
         }
-        let slow = self.slow.filter(|slow| slow.count >= SLOW_MIN && lasts(slow.since, 1))?;
+        let slow =
+            self.slow.filter(|slow| slow.count >= SLOW_DELIVERIES_MIN && lasts(slow.since, 1))?;
         let reply = format!("the last message took {} seconds", slow.last.as_secs());
         Some(ServerProblem { kind: ProblemKind::Slow, since: slow.since, reply })
     }
 }
 
 /// Returns the problem that a refusal indicates, if the refusal is likely to concern all mail.
-fn refusal(seen: &Observation<'_>, is_credible: bool) -> Option<ProblemKind> {
+fn problem_from_refusal(seen: &Observation<'_>, is_credible: bool) -> Option<ProblemKind> {
     match seen.verdict {
         Verdict::Fail { reason: Reason::UnknownUser, .. } => {
             seen.is_valid.then_some(ProblemKind::RejectsRecipients)
         }
-        Verdict::Retry { scope: Scope::Client, .. } => None,
+        Verdict::Retry { scope: DeferralScope::Client, .. } => None,
         // A failure before MAIL comes from a second connection for one message, and is ignored. The
         // schedule detects whether the server stays down.
         Verdict::Retry { failure, .. }
@@ -162,8 +164,8 @@ fn refusal(seen: &Observation<'_>, is_credible: bool) -> Option<ProblemKind> {
             None
         }
         Verdict::Retry { failure, .. } => {
-            suspicion(failure, seen.age).filter(|_| match seen.control {
-                Some(control) => control == Control::Refused,
+            suspected_problem(failure, seen.age).filter(|_| match seen.control {
+                Some(control) => control == ControlOutcome::Refused,
                 None => is_credible || failure.stage < Stage::Mail,
             })
         }
@@ -173,7 +175,7 @@ fn refusal(seen: &Observation<'_>, is_credible: bool) -> Option<ProblemKind> {
 
 /// Returns the problem that the deferral of a message of this age would indicate if it concerned
 /// all mail.
-pub(crate) fn suspicion(failure: &Failure, age: Duration) -> Option<ProblemKind> {
+pub(crate) fn suspected_problem(failure: &Failure, age: Duration) -> Option<ProblemKind> {
     let Some(reply) = &failure.reply else {
         // If the reply to the final dot is garbled, the message has probably arrived.
         let has_arrived = failure.kind().is_unconfirmed() && failure.cause == Cause::Garbled;
@@ -190,19 +192,22 @@ pub(crate) fn suspicion(failure: &Failure, age: Duration) -> Option<ProblemKind>
     let Enhanced(_, subject, detail) = failure.status;
     // Postfix denies relaying with 454 by default, and 4.7.25 is about our PTR record (RFC 7372).
     let found = classify_deferral(reply);
-    let is_lasting = found.class == Class::RelayRejected
-        && (is_about_setup(reply) || (subject, detail) == (7, 25));
-    let may_be_greylisting = (age < GREYLISTING && !is_lasting) || names_greylisting(reply);
+    let is_lasting = found.class == RejectionClass::RelayRejected
+        && (is_setup_problem(reply) || (subject, detail) == (7, 25));
+    let may_be_greylisting =
+        (age < GREYLISTING_DELAY_MAX && !is_lasting) || mentions_greylisting(reply);
     if !reply.is_transient() || (may_be_greylisting && !matches!(subject, 3 | 4)) {
         return None;
     }
     let is_system = subject == 3 && detail != 4; // 4.3.4: the message is too large
     match (found.class, found.grounds) {
-        (Class::RelayRejected, _) => Some(ProblemKind::RejectsRelay),
-        (Class::UnknownUser, _) => None,
+        (RejectionClass::RelayRejected, _) => Some(ProblemKind::RejectsRelay),
+        (RejectionClass::UnknownUser, _) => None,
         // "Insufficient storage" may also be about a mailbox.
-        (_, Some(Grounds::Message)) if !is_system => None,
-        (Class::OtherPermanent | Class::Temporary, _) => Some(ProblemKind::RejectsRecipients),
+        (_, Some(RejectionGrounds::Message)) if !is_system => None,
+        (RejectionClass::OtherPermanent | RejectionClass::Temporary, _) => {
+            Some(ProblemKind::RejectsRecipients)
+        }
     }
 }
 
@@ -216,7 +221,8 @@ pub(crate) fn problem_kind(failure: &Failure) -> ProblemKind {
             ProblemKind::Incompatible
         }
         Some(reply)
-            if reply.is_permanent() || classify_deferral(reply).class == Class::RelayRejected =>
+            if reply.is_permanent()
+                || classify_deferral(reply).class == RejectionClass::RelayRejected =>
         {
             ProblemKind::RejectsRelay
         }
@@ -262,7 +268,7 @@ mod tests {
             let reply = Reply { code, enhanced: Some(enhanced), lines: vec![text.to_owned()] };
             let verdict = match code {
                 250 => Verdict::Delivered { reply },
-                _ => judge(Failure::reply(Stage::Rcpt, reply), &FailureContext::NONE),
+                _ => judge(Failure::from_reply(Stage::Rcpt, reply), &FailureContext::NONE),
             };
             let is_valid = !recipient.starts_with("unknown");
             let recipient = &address(recipient);
@@ -305,20 +311,20 @@ mod tests {
         }
         let blocked = all("450 4.7.1 Client host rejected: cannot find your hostname");
         assert_eq!(problems(&blocked, Duration::ZERO), [None; 3]);
-        assert_eq!(problems(&blocked, GREYLISTING), expected(ProblemKind::RejectsRelay));
+        assert_eq!(problems(&blocked, GREYLISTING_DELAY_MAX), expected(ProblemKind::RejectsRelay));
         for reply in
             ["454 4.7.1 <a@acme.test>: Relay access denied", "450 4.7.25 Client host rejected"]
         {
             assert_eq!(problems(&all(reply), Duration::ZERO), expected(ProblemKind::RejectsRelay));
         }
         let greylisted = all("450 4.2.0 Greylisted");
-        assert_eq!(problems(&greylisted, GREYLISTING), [None; 3]);
+        assert_eq!(problems(&greylisted, GREYLISTING_DELAY_MAX), [None; 3]);
     }
 
     #[test]
     fn a_short_outage_is_over_although_only_junk_follows() {
         let now = UnixTime::from_ms(1);
-        let has_problem = |steps: &[(Stage, Option<Control>)]| {
+        let has_problem = |steps: &[(Stage, Option<ControlOutcome>)]| {
             let mut health = RecipientHistory::default();
             for &(stage, control) in steps {
                 let failure = Failure::broken(stage, Cause::Closed, "lost connection");
@@ -330,9 +336,9 @@ mod tests {
             }
             health.problem(MINUTE, false, now + MINUTE).is_some()
         };
-        let outage = (Stage::Rcpt, Some(Control::Refused));
+        let outage = (Stage::Rcpt, Some(ControlOutcome::Refused));
         assert!(has_problem(&[outage]));
-        assert!(!has_problem(&[outage, (Stage::Rcpt, Some(Control::Accepted))]));
+        assert!(!has_problem(&[outage, (Stage::Rcpt, Some(ControlOutcome::Accepted))]));
         assert!(!has_problem(&[(Stage::Banner, None)]));
     }
 

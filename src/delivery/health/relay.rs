@@ -14,18 +14,18 @@ use mxfleet_spool::EntryId;
 
 use super::recipients::{Observation, problem_kind};
 use super::streak::Streak;
-use crate::verdict::{Control, Scope, Verdict, names_relay};
+use crate::verdict::{ControlOutcome, DeferralScope, Verdict, blames_relay};
 
 /// The number of different senders that a server must reject before it seems to reject everybody.
 /// With fewer, a few unwanted messages in a row would look the same.
-const REJECTED_MIN: usize = 5;
+const REJECTED_SENDERS_MIN: usize = 5;
 /// The number of recently accepted senders that are remembered for each domain. Their hashes take 1
 /// KiB.
 const CORRESPONDENTS_MAX: usize = 256;
 
 /// What the earlier replies of a server mean for its rejection of a message.
 #[derive(Debug, Clone, Copy, Default)]
-pub(crate) struct Standing {
+pub(crate) struct RejectionContext {
     /// Since when the server's replies are remembered; `None` if no reply is.
     pub(crate) watched_since: Option<UnixTime>,
     /// When the server last accepted a message.
@@ -64,7 +64,7 @@ struct Rejections {
 enum Evidence {
     /// The sender is authentic, but so are many senders of spam.
     Weak,
-    /// Such rejections are an incident once they concern [`REJECTED_MIN`] different senders.
+    /// Such rejections are an incident once they concern [`REJECTED_SENDERS_MIN`] different senders.
     Strong,
     /// A single such rejection is an incident.
     Proof,
@@ -72,7 +72,7 @@ enum Evidence {
 
 impl RelayHistory {
     pub(super) fn record(&mut self, seen: &Observation<'_>, now: UnixTime) {
-        if seen.control == Some(Control::Accepted) && self.refuses_envelopes() {
+        if seen.control == Some(ControlOutcome::Accepted) && self.refuses_envelopes() {
             self.repaired_at = now;
         }
         self.rejections
@@ -108,15 +108,20 @@ impl RelayHistory {
 
     /// Returns how strongly a deferral indicates that the server rejects this relay; `None` if the
     /// deferral is no rejection, or the message may well be junk.
-    fn evidence(&self, seen: &Observation<'_>, scope: Scope, why: &Failure) -> Option<Evidence> {
-        let (is_known, is_named) = (self.has_accepted(seen.sender), names_relay(why));
+    fn evidence(
+        &self,
+        seen: &Observation<'_>,
+        scope: DeferralScope,
+        why: &Failure,
+    ) -> Option<Evidence> {
+        let (is_known, is_named) = (self.has_accepted(seen.sender), blames_relay(why));
         match scope {
             // Only authenticated mail is proof: if DNS failed on this host, a message waits
             // although it may be forged.
-            Scope::Authentication => seen.is_reputable.then_some(Evidence::Proof),
-            Scope::Relay | Scope::Unclear => match seen.control {
-                Some(Control::Refused) => Some(Evidence::Proof),
-                Some(Control::Accepted) => None,
+            DeferralScope::Authentication => seen.is_reputable.then_some(Evidence::Proof),
+            DeferralScope::Relay | DeferralScope::Unclear => match seen.control {
+                Some(ControlOutcome::Refused) => Some(Evidence::Proof),
+                Some(ControlOutcome::Accepted) => None,
                 // The rejection of a previously accepted sender is no proof without authentication,
                 // because anybody can forge the address.
                 _ if !seen.is_reputable => is_known.then_some(Evidence::Strong),
@@ -127,11 +132,11 @@ impl RelayHistory {
                 _ if self.correspondents.is_empty() && seen.is_overdue => Some(Evidence::Strong),
                 _ => Some(Evidence::Weak),
             },
-            Scope::Recipient
-            | Scope::Message
-            | Scope::Unconfirmed
-            | Scope::Unsupported
-            | Scope::Client => None,
+            DeferralScope::Recipient
+            | DeferralScope::Message
+            | DeferralScope::Unconfirmed
+            | DeferralScope::Unsupported
+            | DeferralScope::Client => None,
         }
     }
 
@@ -142,11 +147,15 @@ impl RelayHistory {
 
     /// Returns what a rejection of `sender` would mean, on a connection that was opened at
     /// `connected_at`.
-    pub(super) fn standing(&self, sender: Option<&Address>, connected_at: UnixTime) -> Standing {
+    pub(super) fn rejection_context(
+        &self,
+        sender: Option<&Address>,
+        connected_at: UnixTime,
+    ) -> RejectionContext {
         // A connection from before the server's repair may still be rejected, because servers keep
         // their old configuration for open sessions.
         let is_outdated = connected_at < self.repaired_at;
-        Standing {
+        RejectionContext {
             watched_since: None,
             accepted_at: if is_outdated { UnixTime::EPOCH } else { self.accepted_at },
             is_suspect: is_outdated || self.has_accepted(sender) || self.rejects_everybody(),
@@ -161,7 +170,7 @@ impl RelayHistory {
 
     fn rejects_everybody(&self) -> bool {
         self.rejections.as_ref().is_some_and(|all| {
-            all.evidence == Evidence::Proof || all.senders.count() >= REJECTED_MIN
+            all.evidence == Evidence::Proof || all.senders.count() >= REJECTED_SENDERS_MIN
         })
     }
 
@@ -171,7 +180,7 @@ impl RelayHistory {
         let Rejections { senders, evidence, .. } = self.rejections.as_ref()?;
         let is_certain = match evidence {
             Evidence::Weak => false,
-            Evidence::Strong => senders.count() >= REJECTED_MIN,
+            Evidence::Strong => senders.count() >= REJECTED_SENDERS_MIN,
             Evidence::Proof => true,
         };
         is_certain.then(|| senders.problem(problem_kind(&senders.last)))

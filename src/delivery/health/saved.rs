@@ -16,7 +16,7 @@ use super::{ServerHealth, ServerName, Workarounds};
 
 /// How long the first connections after a start wait for the saved workarounds. Loading them
 /// usually takes milliseconds.
-const RECALL_TIMEOUT: Duration = Duration::from_secs(5);
+const LOAD_TIMEOUT: Duration = Duration::from_secs(5);
 
 #[derive(Debug, Serialize, Deserialize)]
 struct Entry {
@@ -27,7 +27,7 @@ struct Entry {
 
 /// Access to the workarounds that are saved in the local store.
 #[derive(Debug)]
-pub(super) struct Saved {
+pub(super) struct WorkaroundStore {
     store: Store,
     recalled: OnceCell<()>,
     /// The lock that orders the writes, so that the last write has the newest workarounds.
@@ -37,16 +37,16 @@ pub(super) struct Saved {
 impl ServerHealth {
     /// Creates an empty record of server health whose workarounds survive a restart in `store`.
     pub fn with_store(store: Store) -> Self {
-        let saved = Saved { store, recalled: OnceCell::new(), writing: Mutex::new(()) };
+        let saved = WorkaroundStore { store, recalled: OnceCell::new(), writing: Mutex::new(()) };
         Self { saved: Some(saved), ..Self::default() }
     }
 
     /// Loads the workarounds that were saved before the last restart. Later calls do nothing.
-    pub async fn recall(&self) {
-        let Some(Saved { store, recalled, .. }) = &self.saved else { return };
+    pub async fn load_workarounds(&self) {
+        let Some(WorkaroundStore { store, recalled, .. }) = &self.saved else { return };
         let read = async || {
             // Errors are ignored here, because the store logs its own failures.
-            let entries = tokio::time::timeout(RECALL_TIMEOUT, store.values(Table::Servers)).await;
+            let entries = tokio::time::timeout(LOAD_TIMEOUT, store.values(Table::Servers)).await;
             for Entry { server, workarounds, until } in entries.into_iter().flatten().flatten() {
                 let left = until - wall_time();
                 self.workarounds.lock().restore(&server, workarounds, clock::now(), left);
@@ -64,7 +64,7 @@ impl ServerHealth {
     }
 
     async fn write(&self, server: ServerName) {
-        let Some(Saved { store, writing, .. }) = &self.saved else { return };
+        let Some(WorkaroundStore { store, writing, .. }) = &self.saved else { return };
         let _turn = writing.lock().await;
         let (key, now) = (format!("{} {}", server.0, server.1), clock::now());
         let written = match self.workarounds(&server, now) {

@@ -3,11 +3,11 @@
 use mxfleet_base::smtp::{Enhanced, Failure, FailureKind, Stage};
 use mxfleet_cluster::{ProblemKind, ServerProblem, UnixTime};
 
-use crate::verdict::{Control, Verdict};
+use crate::verdict::{ControlOutcome, Verdict};
 
 /// The most different senders or recipients that a streak of failures remembers. No rule needs
 /// more.
-const WITNESSES_MAX: usize = 5;
+const DISTINCT_ADDRESSES_MAX: usize = 5;
 
 /// Failures without a success in between. One sender or recipient may be the reason for all of
 /// them, so only different ones count.
@@ -31,7 +31,9 @@ impl Streak {
     ) -> Self {
         let (since, mut witnesses) =
             before.map_or((now, Vec::new()), |one| (one.since, one.witnesses));
-        if witnesses.len() < WITNESSES_MAX && !witnesses.iter().any(|known| known == witness) {
+        if witnesses.len() < DISTINCT_ADDRESSES_MAX
+            && !witnesses.iter().any(|known| known == witness)
+        {
             witnesses.push(witness.to_owned());
         }
         Self { since, last_at: now, last: failure.clone(), witnesses }
@@ -43,7 +45,7 @@ impl Streak {
     pub(super) fn is_ended_by(
         &self,
         verdict: &Verdict,
-        control: Option<Control>,
+        control: Option<ControlOutcome>,
         earlier: Option<(FailureKind, Enhanced)>,
     ) -> bool {
         let failure = verdict.failure().filter(|failure| failure.stage >= Stage::Mail);
@@ -52,7 +54,7 @@ impl Streak {
                 failure.is_some()
             }
             Stage::Mail | Stage::Rcpt => match control {
-                Some(control) => control == Control::Accepted,
+                Some(control) => control == ControlOutcome::Accepted,
                 // The streak ends if a recipient that failed in the same way before gets a
                 // different reply now.
                 None => {

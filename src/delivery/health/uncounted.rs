@@ -30,9 +30,9 @@ pub struct Wording {
 
 /// The most frequent wordings among one domain's rejections that do not count for the blacklist.
 #[derive(Debug, Clone, Default)]
-pub(super) struct Uncounted(pub(super) Vec<Wording>);
+pub(super) struct UncountedRejections(pub(super) Vec<Wording>);
 
-impl Uncounted {
+impl UncountedRejections {
     pub(super) fn record(&mut self, reply: &str, now: UnixTime) {
         let mut hasher = DefaultHasher::new();
         normalize(reply).hash(&mut hasher);
@@ -69,7 +69,7 @@ mod tests {
 
     #[test]
     fn a_frequent_wording_is_found_among_rare_ones_whatever_it_quotes() {
-        let mut uncounted = Uncounted::default();
+        let mut uncounted = UncountedRejections::default();
         for (number, rare) in ["one", "two", "three", "four", "five", "six"].iter().enumerate() {
             uncounted.record(&format!("550 {rare}"), UnixTime::EPOCH);
             let reply =

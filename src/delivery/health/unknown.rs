@@ -55,7 +55,7 @@ mod tests {
             let reply = Reply::plain(code, text);
             let verdict = match code {
                 250 => Verdict::Delivered { reply },
-                _ => judge(Failure::reply(Stage::Rcpt, reply), &FailureContext::NONE),
+                _ => judge(Failure::from_reply(Stage::Rcpt, reply), &FailureContext::NONE),
             };
             (0..count).for_each(|_| results.record(&verdict, now));
             assert_eq!(results.are_rejected(now + LIFETIME), None);

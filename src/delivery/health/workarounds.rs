@@ -40,11 +40,11 @@ pub struct Workarounds {
 
 impl Workarounds {
     fn lifetime_max(self) -> Duration {
-        let allows_tls = !self.lacks(Extension::StartTls) && !self.lacks(Extension::Ehlo);
+        let allows_tls = !self.disables(Extension::StartTls) && !self.disables(Extension::Ehlo);
         if allows_tls { LIFETIME } else { FIRST_LIFETIME }
     }
 
-    pub(crate) fn lacks(self, extension: Extension) -> bool {
+    pub(crate) fn disables(self, extension: Extension) -> bool {
         self.without.contains(extension)
     }
 
@@ -80,9 +80,9 @@ pub type ServerName = (String, SocketAddr);
 
 /// The workarounds that have helped with each server, and until when they are used.
 #[derive(Debug, Default)]
-pub(super) struct Known(HashMap<ServerName, (Workarounds, Instant)>);
+pub(super) struct WorkaroundCache(HashMap<ServerName, (Workarounds, Instant)>);
 
-impl Known {
+impl WorkaroundCache {
     pub(super) fn get(&self, server: &ServerName, now: Instant) -> Option<(Workarounds, Instant)> {
         self.0.get(server).copied().filter(|(_, until)| *until > now)
     }
@@ -93,7 +93,12 @@ impl Known {
         self.keep(server, helped, now, lifetime);
     }
 
-    pub(super) fn suppose(&mut self, server: &ServerName, untried: Workarounds, now: Instant) {
+    pub(super) fn remember_untried(
+        &mut self,
+        server: &ServerName,
+        untried: Workarounds,
+        now: Instant,
+    ) {
         self.keep(server, untried, now, UNTRIED_LIFETIME);
     }
 
@@ -141,7 +146,7 @@ mod tests {
 
     #[test]
     fn workarounds_are_remembered_for_a_limited_number_of_servers_and_time() {
-        let mut known = Known::default();
+        let mut known = WorkaroundCache::default();
         let hop = |n: u16| ("mx.example.test".to_owned(), SocketAddr::from(([192, 0, 2, 1], n)));
         let now = Instant::now();
         let (slow, plain) =

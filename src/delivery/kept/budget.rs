@@ -10,7 +10,7 @@ const FREED_FRACTION: u64 = 16;
 
 /// The priority of a kept message when the budget is full, the highest first.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
-enum Claim {
+enum KeepPriority {
     /// The message fits into its customer's equal part of half the budget. No other customer can
     /// displace it, which matters to a new customer, none of whose addresses has worked yet.
     Reserved,
@@ -22,7 +22,7 @@ enum Claim {
 
 /// Returns the recipients that must be evicted so that the others fit into `budget` bytes. At equal
 /// priority, the customer who uses most loses its oldest mail.
-pub(crate) fn displaced(mut kept: Vec<&KeptRecipient>, budget: u64) -> Vec<&KeptRecipient> {
+pub(crate) fn select_evictions(mut kept: Vec<&KeptRecipient>, budget: u64) -> Vec<&KeptRecipient> {
     if kept.iter().map(|row| row.bytes).sum::<u64>() <= budget {
         return Vec::new();
     }
@@ -35,9 +35,9 @@ pub(crate) fn displaced(mut kept: Vec<&KeptRecipient>, budget: u64) -> Vec<&Kept
         for row in rows {
             used += row.bytes;
             let claim = match (used <= reserved, row.to.is_unknown) {
-                (true, _) => Claim::Reserved,
-                (false, false) => Claim::Known,
-                (false, true) => Claim::Unknown,
+                (true, _) => KeepPriority::Reserved,
+                (false, false) => KeepPriority::Known,
+                (false, true) => KeepPriority::Unknown,
             };
             ranked.push(((claim, used), *row));
         }

@@ -18,7 +18,7 @@ use mxfleet_spool::{EntryId, Message, Outcome};
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
-pub(crate) use budget::displaced;
+pub(crate) use budget::select_evictions;
 
 use crate::matcher::Matcher;
 
@@ -47,7 +47,7 @@ pub(crate) struct KeptRecipient {
 
 impl KeptRecipient {
     /// Returns the failed recipients for which this host keeps `message`.
-    pub(crate) fn all(message: &Message, now: UnixTime) -> Vec<Self> {
+    pub(crate) fn from_message(message: &Message, now: UnixTime) -> Vec<Self> {
         let envelope = &message.envelope;
         let all = (0..).zip(envelope.recipients.iter().zip(&message.states));
         let kept = all.filter(|(_, (_, state))| {
@@ -72,8 +72,8 @@ impl KeptRecipient {
 
     /// Returns whether `person` is the envelope sender, the author or the recipient.
     pub(crate) fn concerns(&self, person: &Person) -> bool {
-        let mut addresses = self.from.iter().chain([&self.to.address, self.to.given()]);
-        addresses.any(|address| person.has(address.as_str()))
+        let mut addresses = self.from.iter().chain([&self.to.address, self.to.given_address()]);
+        addresses.any(|address| person.has_address(address.as_str()))
             || self.author.as_ref().is_some_and(|field| person.is_named_in(field))
     }
 }

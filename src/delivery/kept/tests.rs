@@ -25,7 +25,9 @@ fn survivors<const N: usize>(groups: [(u64, bool, usize, u64); N]) -> [usize; N]
         all.extend(vec![row; count]);
     }
     let mut left = groups.map(|group| group.2);
-    displaced(all.iter().collect(), 1600).iter().for_each(|row| left[row.index as usize] -= 1);
+    select_evictions(all.iter().collect(), 1600)
+        .iter()
+        .for_each(|row| left[row.index as usize] -= 1);
     left
 }
 

@@ -32,8 +32,8 @@ impl QueueManager {
         after: Duration,
         wall_time: UnixTime,
     ) -> Vec<(String, ServerProblem)> {
-        let (mut rejecting, now) = (self.health().rejecting(), clock::now());
-        self.schedule(|schedule| {
+        let (mut rejecting, now) = (self.health().rejecting_domains(), clock::now());
+        self.with_schedule(|schedule| {
             let queued = schedule::summary(schedule).filter(|row| row.messages > 0);
             let problems = queued.filter_map(|row| {
                 let domain = row.destination.row(state).and(row.destination.relayed_domain())?;
@@ -71,15 +71,15 @@ pub fn add_problems(
 /// Detects deliveries that hang. For each domain with a delivery in progress, it stores since when
 /// there has been no result, and the time of the last result.
 #[derive(Debug, Default)]
-pub struct Silence(HashMap<String, (Instant, UnixTime)>);
+pub struct StallDetector(HashMap<String, (Instant, UnixTime)>);
 
-impl Silence {
+impl StallDetector {
     /// Returns the domains to which a delivery has been in progress without any result for `after`.
     /// SMTP timeouts are much longer than people want to wait.
-    pub fn domains(&mut self, queue: &QueueManager, after: Duration) -> Vec<String> {
+    pub fn stalled_domains(&mut self, queue: &QueueManager, after: Duration) -> Vec<String> {
         let now = clock::now();
-        let domains: HashSet<String> = queue.schedule(|schedule| {
-            schedule::running(schedule)
+        let domains: HashSet<String> = queue.with_schedule(|schedule| {
+            schedule::running_destinations(schedule)
                 .filter_map(|to| to.relayed_domain().map(str::to_owned))
                 .collect()
         });

@@ -37,7 +37,7 @@ impl QueueManager {
     ///
     /// Fails if this host owns no such message, cannot read it, or is stopping.
     pub async fn text(&self, id: EntryId, position: usize) -> Result<TextPart, OperateError> {
-        let message = self.read_any(id).await?;
+        let message = self.read_queued_or_kept(id).await?;
         let (mut reader, mut text, mut next) = (message.text(), Vec::new(), position);
         reader.skip(position);
         while text.len() < PART_BYTES
@@ -48,7 +48,7 @@ impl QueueManager {
         }
         let next = (text.len() >= PART_BYTES).then_some(next);
         if position == 0 {
-            text = message.envelope.inserter().whole(text.into()).into();
+            text = message.envelope.inserter().insert_all(text.into()).into();
         }
         Ok(TextPart { base64: BASE64.encode(&text), next })
     }

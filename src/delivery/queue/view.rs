@@ -13,13 +13,13 @@ use serde::{Deserialize, Serialize};
 
 use crate::matcher::Matcher;
 use crate::route::RouteFailure;
-use crate::schedule::{self, Census, DestinationSummary, JobState, ServerSummary};
+use crate::schedule::{self, DestinationCounts, DestinationSummary, JobState, ServerSummary};
 use crate::worker::{OperateError, QueueManager};
 
 /// The most messages that are listed while the schedule is locked once.
-const PAGE: usize = 10_000;
+const PAGE_SIZE: usize = 10_000;
 /// How many unknown recipients count as one address guess until their server answers clearly.
-const DOUBTFUL_PER_GUESS: u64 = 10;
+const UNANSWERED_PER_GUESS: u64 = 10;
 
 /// The totals of a host's queue, and the state of its destinations.
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize, JsonSchema)]
@@ -51,7 +51,7 @@ pub struct QueueGauges {
     /// Age of the oldest message; 0 when there is none.
     pub oldest_seconds: u64,
     /// The number of destinations in each state.
-    pub destinations: Census,
+    pub destinations: DestinationCounts,
 }
 
 /// The queued mail and the delivery state of one destination.
@@ -224,7 +224,7 @@ impl RecipientView {
 impl QueueManager {
     /// Returns whether this destination failed at the last attempt.
     pub fn is_failing(&self, destination: &Destination) -> bool {
-        self.schedule(|schedule| schedule.error_of(destination).is_some())
+        self.with_schedule(|schedule| schedule.last_error(destination).is_some())
     }
 
     /// Returns how many of a destination's unknown recipients count as guessed addresses while they
@@ -233,10 +233,10 @@ impl QueueManager {
     /// All unknown recipients count if the server rejects most of them. If it is slow, like a
     /// tarpit, they may be real, so a tenth counts. None counts while the server is down.
     pub fn queued_guesses(&self, to: &Destination) -> u64 {
-        let (queued, is_tried) = self.schedule(|schedule| schedule.unknown_recipients(to));
+        let (queued, is_tried) = self.with_schedule(|schedule| schedule.unknown_recipients(to));
         match self.health().rejects_unknown(to.domain(), clock::wall_time()) {
             Some(true) => queued,
-            None if is_tried => queued / DOUBTFUL_PER_GUESS,
+            None if is_tried => queued / UNANSWERED_PER_GUESS,
             Some(false) | None => 0,
         }
     }
@@ -248,7 +248,7 @@ impl QueueManager {
 
     fn summary_of(&self, is_wanted: impl Fn(&Destination) -> bool) -> QueueSummary {
         let (stats, timeline) = (self.spool().stats(), self.timeline());
-        let connections = self.schedule(|schedule| schedule.counts().connections);
+        let connections = self.with_schedule(|schedule| schedule.counts().connections);
         QueueSummary {
             messages: stats.messages,
             recipients: stats.recipients,
@@ -274,8 +274,9 @@ impl QueueManager {
         destinations_max: usize,
         replies_max: usize,
     ) -> Result<(QueueSummary, usize), OperateError> {
-        let (largest, omitted) =
-            self.schedule(|schedule| schedule::largest(schedule, is_wanted, destinations_max));
+        let (largest, omitted) = self.with_schedule(|schedule| {
+            schedule::largest_destinations(schedule, is_wanted, destinations_max)
+        });
         let mut summary = self.summary_of(|to| largest.contains(to));
         let answering = summary.destinations.iter_mut().filter(|found| found.error.is_none());
         for destination in answering.take(replies_max) {
@@ -293,14 +294,14 @@ impl QueueManager {
     pub fn destinations(&self, is_wanted: impl Fn(&Destination) -> bool) -> Vec<DestinationView> {
         let (now, timeline) = (clock::now(), self.timeline());
         let after = self.limits().stalled_after;
-        let mut found: Vec<DestinationView> = self.schedule(|schedule| {
-            let wanted = schedule::summary_of(schedule, is_wanted);
+        let mut found: Vec<DestinationView> = self.with_schedule(|schedule| {
+            let wanted = schedule::summary_where(schedule, is_wanted);
             wanted.map(|summary| view(summary, now, &timeline, after)).collect()
         });
-        let (mut rejecting, state) = (self.health().rejecting(), self.state());
+        let (mut rejecting, state) = (self.health().rejecting_domains(), self.state());
         for view in &mut found {
             let to = view.destination();
-            if to.has_changed_hands(&state) {
+            if to.has_new_owner(&state) {
                 (view.domain, view.state) = (to.to_string(), DestinationState::Failing);
                 view.error = Some(RouteFailure::EarlierOwner(to.domain().into()).to_string());
             } else if view.messages > 0
@@ -323,8 +324,8 @@ impl QueueManager {
     pub fn gauges(&self) -> QueueGauges {
         let (stats, timeline) = (self.spool().stats(), self.timeline());
         let after = self.limits().stalled_after;
-        let destinations =
-            self.schedule(|schedule| schedule::census(schedule, clock::now(), after));
+        let destinations = self
+            .with_schedule(|schedule| schedule::count_destinations(schedule, clock::now(), after));
         QueueGauges {
             recipients: stats.recipients,
             oldest_seconds: stats.oldest.map_or(0, |oldest| timeline.age(oldest).as_secs()),
@@ -345,8 +346,8 @@ impl QueueManager {
     ) -> Result<Vec<EntryView>, OperateError> {
         let (mut entries, destination) = (Vec::new(), matcher.destination.as_ref());
         while entries.len() < limit {
-            let page = if matcher.needs_envelope() { PAGE } else { limit - entries.len() };
-            let jobs = self.schedule(|schedule| schedule.jobs.list(destination, after, page));
+            let page = if matcher.needs_envelope() { PAGE_SIZE } else { limit - entries.len() };
+            let jobs = self.with_schedule(|schedule| schedule.jobs.list(destination, after, page));
             let is_end = jobs.len() < page;
             // IDs can repeat, because a message has a job for each of its destinations.
             let mut ids: Vec<EntryId> = jobs.into_iter().map(|job| job.id).collect();
@@ -354,7 +355,9 @@ impl QueueManager {
             after = ids.last().copied().or(after);
             for id in ids {
                 if entries.len() < limit {
-                    entries.extend(self.read_if(id, matcher).await?.map(|one| entry(self, &one)));
+                    entries.extend(
+                        self.read_matching(id, matcher).await?.map(|one| entry(self, &one)),
+                    );
                 }
             }
             if is_end {
@@ -369,7 +372,7 @@ impl QueueManager {
     /// # Errors
     ///
     /// Returns [`OperateError::Unreadable`] if the message is damaged or cannot be read.
-    pub async fn read_if(
+    pub async fn read_matching(
         &self,
         id: EntryId,
         matcher: &Matcher,
@@ -382,8 +385,9 @@ impl QueueManager {
         let mut ids: Vec<EntryId> = Vec::new();
         loop {
             let after = ids.last().copied();
-            let page = self.schedule(|schedule| schedule.jobs.list(destination, after, PAGE));
-            let is_end = page.len() < PAGE;
+            let page =
+                self.with_schedule(|schedule| schedule.jobs.list(destination, after, PAGE_SIZE));
+            let is_end = page.len() < PAGE_SIZE;
             ids.extend(page.into_iter().map(|job| job.id));
             ids.dedup();
             if is_end {
@@ -398,7 +402,7 @@ impl QueueManager {
     ///
     /// Fails if this host owns no such message, cannot read it, or is stopping.
     pub async fn show(&self, id: EntryId) -> Result<EntryView, OperateError> {
-        Ok(entry(self, &self.read_any(id).await?))
+        Ok(entry(self, &self.read_queued_or_kept(id).await?))
     }
 }
 
@@ -427,8 +431,8 @@ fn recipient(queue: &QueueManager, message: &Message, index: usize) -> Option<Re
     let recipient = message.envelope.recipients.get(index)?;
     let state = message.states.get(index)?;
     let destination = message.envelope.destination(recipient);
-    let (job, error) = queue.schedule(|schedule| {
-        let error = schedule.error_of(&destination);
+    let (job, error) = queue.with_schedule(|schedule| {
+        let error = schedule.last_error(&destination);
         (schedule.jobs.state(message.id, &destination), error)
     });
     let name = match (state.outcome, job) {

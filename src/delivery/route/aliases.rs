@@ -17,9 +17,9 @@ const ALIASES_MAX: usize = 1000;
 ///
 /// A server that imitates the greeting stops only the mail that is routed to its own address.
 #[derive(Debug, Clone, Default)]
-pub struct Aliases(Arc<Mutex<HashMap<SocketAddr, Instant>>>);
+pub struct LoopAddresses(Arc<Mutex<HashMap<SocketAddr, Instant>>>);
 
-impl Aliases {
+impl LoopAddresses {
     /// Adds an address that leads back to the fleet. If there are too many, the oldest is
     /// forgotten.
     pub(super) fn insert(&self, address: SocketAddr, until: Instant) {
@@ -45,7 +45,7 @@ mod tests {
 
     #[test]
     fn aliases_expire_and_their_number_is_limited() {
-        let (aliases, now) = (Aliases::default(), Instant::now());
+        let (aliases, now) = (LoopAddresses::default(), Instant::now());
         let at = |port| SocketAddr::from(([192, 0, 2, 1], port));
         for port in 1..=2000 {
             aliases.insert(at(port), now + Duration::from_secs(port.into()));

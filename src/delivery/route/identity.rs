@@ -7,10 +7,10 @@ use std::time::Instant;
 use mxfleet_base::config::InetProtocols;
 use mxfleet_base::smtp::GREETING;
 use mxfleet_base::system::public_address::AllowedAddresses;
-use mxfleet_base::system::source_address::routed_from;
+use mxfleet_base::system::source_address::effective_source;
 use mxfleet_cluster::{HostState, NameStatus, State};
 
-use super::aliases::Aliases;
+use super::aliases::LoopAddresses;
 
 /// The names and addresses of this node.
 #[derive(Debug, Clone, Default)]
@@ -29,7 +29,7 @@ pub struct HostIdentity {
     /// The IP versions over which this host delivers mail.
     pub protocols: InetProtocols,
     /// Other addresses that have turned out to lead to the fleet.
-    pub aliases: Aliases,
+    pub aliases: LoopAddresses,
 }
 
 /// The port on which a host accepts mail.
@@ -108,7 +108,7 @@ impl FleetIdentity<'_> {
 
     /// Returns whether the text of a `220` from this port comes from a host of the fleet. As in
     /// Postfix, the hostname is enough only on port 25: other programs on a host use its name, too.
-    pub(crate) fn is_greeting(&self, text: &str, port: u16) -> bool {
+    pub(crate) fn is_own_greeting(&self, text: &str, port: u16) -> bool {
         let (name, rest) = text.split_once(' ').unwrap_or((text, ""));
         (port == SMTP_PORT || rest == GREETING) && self.is_hostname(name)
     }
@@ -131,7 +131,7 @@ impl FleetIdentity<'_> {
 /// Returns whether this host has a network route to `address`, without sending a packet. A host
 /// without IPv6 has no route to IPv6 addresses.
 pub(super) fn has_route(address: SocketAddr) -> bool {
-    routed_from(None, address).is_some()
+    effective_source(None, address).is_some()
 }
 
 /// Returns the addresses of this host's interfaces, from `/proc/net`.
@@ -237,7 +237,7 @@ mod tests {
             ("mail.acme.test ESMTP behind mx1.relay.example", false, false),
             ("", false, false),
         ] {
-            assert_eq!([25, 10025].map(|port| us.is_greeting(text, port)), [on_25, on_others]);
+            assert_eq!([25, 10025].map(|port| us.is_own_greeting(text, port)), [on_25, on_others]);
         }
     }
 

@@ -35,7 +35,7 @@ use tokio::task::JoinSet;
 
 use crate::client::{Hop, LoopDetector};
 
-pub use aliases::Aliases;
+pub use aliases::LoopAddresses;
 pub use change::RouteInUse;
 pub(crate) use change::{affects_deliveries, has_same_smarthost, is_unchanged};
 pub use identity::{FleetIdentity, HostIdentity, interface_addresses};
@@ -148,7 +148,7 @@ impl From<&RouteFailure> for Failure {
 
 /// A customer's server with its addresses.
 #[derive(Debug, Clone)]
-pub struct ServerAt {
+pub struct ResolvedServer {
     /// The hostname of the server, or its IP address if the route has no name.
     pub name: String,
     /// The usable addresses of the server, none of which belongs to the fleet.
@@ -314,7 +314,7 @@ impl Router {
     /// # Errors
     ///
     /// Fails if no customer has the domain, or its MX lookup fails or finds a null MX or a loop.
-    pub async fn servers(&self, domain: &str) -> Result<Vec<ServerAt>, RouteFailure> {
+    pub async fn servers(&self, domain: &str) -> Result<Vec<ResolvedServer>, RouteFailure> {
         let view = self.cluster.view();
         let row = view.row_of(domain).ok_or_else(|| RouteFailure::NotServed(domain.to_owned()))?;
         let mut located = match self.source(row, domain, &view) {
@@ -363,7 +363,7 @@ impl Router {
         FleetIdentity { own: &self.own, fleet }
     }
 
-    fn server_at(&self, located: Located, us: FleetIdentity<'_>) -> ServerAt {
+    fn server_at(&self, located: Located, us: FleetIdentity<'_>) -> ResolvedServer {
         let Exchanger { host, port, .. } = located.exchanger;
         let most = self.bounds.addresses_per_host_max;
         let addresses = located.addresses.and_then(|found| {
@@ -377,7 +377,7 @@ impl Router {
                 _ => Ok(addresses),
             }
         });
-        ServerAt { name: host, addresses }
+        ResolvedServer { name: host, addresses }
     }
 
     async fn fixed(
@@ -414,7 +414,7 @@ impl Router {
         port: u16,
         us: FleetIdentity<'_>,
     ) -> Result<Vec<Located>, RouteFailure> {
-        let records = self.dns.exchangers(domain).await?;
+        let records = self.dns.mx_records(domain).await?;
         let named = plan::exchangers(domain, records, port)?;
         let mut better = plan::better_than_us(named, |e| e.preference, |e| us.is_named(&e.host))?;
         plan::sort(&mut better, random_u64());
@@ -438,19 +438,19 @@ impl Router {
         let mut located = mxfleet_cluster::results_of(lookups).await;
         located.sort_by_key(|(place, _)| *place);
         let located = located.into_iter().map(|(_, located)| located).collect();
-        plan::routable(located, self.has_route)
+        plan::filter_routable(located, self.has_route)
     }
 
     async fn addresses(&self, of: &Exchanger, by: Lookup) -> Result<Vec<IpAddr>, RouteFailure> {
         let configured = match by {
             Lookup::Dns => None,
-            Lookup::Configured => self.dns.written_addresses(&of.host),
+            Lookup::Configured => self.dns.static_addresses(&of.host),
         };
         let mut addresses = match configured {
             Some(addresses) => addresses,
             None => {
                 let found = self.dns.addresses(&of.host).await?;
-                plan::allowed(of, found, self.us(&self.cluster.view()))?
+                plan::filter_allowed(of, found, self.us(&self.cluster.view()))?
             }
         };
         let had_any = !addresses.is_empty();
@@ -466,7 +466,7 @@ impl Router {
 /// that are not preferred to that address get no mail either (RFC 5321 section 5.1).
 impl LoopDetector for Router {
     fn detect(&self, address: SocketAddr, greeting: &str) -> bool {
-        let is_ours = self.us(&self.cluster.view()).is_greeting(greeting, address.port());
+        let is_ours = self.us(&self.cluster.view()).is_own_greeting(greeting, address.port());
         if is_ours {
             tracing::debug!(%address, greeting, "this address leads back to the fleet");
             self.own.aliases.insert(address, Instant::now() + self.alias_lifetime);

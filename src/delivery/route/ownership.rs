@@ -68,7 +68,7 @@ impl Router {
     ///
     /// Returns [`RouteFailure::Dns`] if the TXT lookup fails, so that the answer is unknown.
     pub async fn is_published(&self, proof: &Proof) -> Result<bool, RouteFailure> {
-        Ok(self.dns.texts(&proof.name).await?.iter().any(|text| text.trim() == proof.text))
+        Ok(self.dns.txt_records(&proof.name).await?.iter().any(|text| text.trim() == proof.text))
     }
 
     async fn ownership_by_mx(
@@ -77,7 +77,7 @@ impl Router {
         name: &str,
         fleet: &State,
     ) -> Result<Ownership, RouteFailure> {
-        let (records, us) = (self.dns.exchangers(name).await?, self.us(fleet));
+        let (records, us) = (self.dns.mx_records(name).await?, self.us(fleet));
         let has_records = !records.is_empty();
         let Ok(mut exchangers) = plan::exchangers(name, records, self.mx_port) else {
             return Ok(Ownership::Unverified); // a null MX
@@ -101,7 +101,7 @@ impl Router {
                 Ok(_) | Err(_) => {}
             }
         }
-        if is_absent && is_made_up(domain, name, fleet) {
+        if is_absent && is_trial_domain(domain, name, fleet) {
             return Ok(Ownership::Assumed);
         }
         failure.map_or(Ok(Ownership::Unverified), Err)
@@ -110,7 +110,7 @@ impl Router {
 
 /// Returns whether a domain without DNS records exists only to try the fleet out: nobody can
 /// register it (RFC 6761 section 6.2), and no operator and no other customer has an address in it.
-fn is_made_up(domain: &Domain, name: &str, fleet: &State) -> bool {
+fn is_trial_domain(domain: &Domain, name: &str, fleet: &State) -> bool {
     if !domain.name.ends_with(".test") {
         return false;
     }

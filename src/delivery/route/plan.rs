@@ -78,12 +78,12 @@ pub(super) fn better_than_us<T>(
 /// Sorts servers by preference. `entropy` decides the order of servers with equal preference.
 pub(super) fn sort(exchangers: &mut [Exchanger], entropy: u64) {
     exchangers.sort_by_cached_key(|exchanger| {
-        (exchanger.preference, rank(entropy, (&exchanger.host, exchanger.port)))
+        (exchanger.preference, shuffle_key(entropy, (&exchanger.host, exchanger.port)))
     });
 }
 
 /// Returns the sort key of `value` in the random order that `entropy` selects.
-fn rank(entropy: u64, value: impl Hash) -> u64 {
+fn shuffle_key(entropy: u64, value: impl Hash) -> u64 {
     let mut hasher = DefaultHasher::new();
     (entropy, value).hash(&mut hasher);
     hasher.finish()
@@ -98,7 +98,7 @@ pub(super) fn is_us(located: &Located, us: FleetIdentity<'_>) -> bool {
 
 /// Removes the addresses from DNS to which this host may not deliver, and fails if that leaves
 /// none. Addresses of the fleet are kept, so that loops are recognized; they get no mail anyway.
-pub(super) fn allowed(
+pub(super) fn filter_allowed(
     exchanger: &Exchanger,
     mut addresses: Vec<IpAddr>,
     us: FleetIdentity<'_>,
@@ -116,7 +116,7 @@ pub(super) fn allowed(
 /// Removes the addresses to which there is no network route, such as IPv6 addresses on a host
 /// without IPv6. If none would remain, all are kept, so that the error of the connection is
 /// reported.
-pub(super) fn routable(
+pub(super) fn filter_routable(
     mut located: Vec<Located>,
     has_route: impl Fn(SocketAddr) -> bool,
 ) -> Vec<Located> {
@@ -155,7 +155,7 @@ pub(super) fn targets(
         let before = targets.len();
         let lowest = addresses.iter().map(IpAddr::to_canonical).min();
         if addresses.iter().collect::<HashSet<_>>().len() > bounds.addresses_per_host_max {
-            addresses.sort_by_cached_key(|ip| rank(entropy, ip));
+            addresses.sort_by_cached_key(|ip| shuffle_key(entropy, ip));
         }
         for ip in interleave(&addresses, bounds.addresses_per_host_max) {
             let address = SocketAddr::new(ip, exchanger.port);

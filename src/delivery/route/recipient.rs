@@ -13,7 +13,7 @@ pub fn resolve(state: &State, address: Address) -> Recipient {
     let Some(row) = state.row_of(to.address.domain()) else { return to };
     to.owner = Some(row.owner);
     if let Some(target) = row.alias_of() {
-        to.rewrite(target);
+        to.rewrite_domain(target);
     } else if row.is_wildcard() {
         (to.wildcard, to.has_own_mx) = (Some(row.name.as_str().into()), row.route == Route::Mx);
     }
@@ -25,9 +25,11 @@ impl Router {
     /// wildcard in DNS (RFC 4592). Anybody can make up such subdomains, so they must not get a
     /// queue each. If DNS does not answer, the subdomain keeps its own queue, which is still
     /// correct.
-    pub async fn share_queue(&self, to: &mut Recipient) {
-        let (own, shared) =
-            tokio::join!(self.dns.exchangers(to.address.domain()), self.dns.exchangers(to.row()));
+    pub async fn share_wildcard_queue(&self, to: &mut Recipient) {
+        let (own, shared) = tokio::join!(
+            self.dns.mx_records(to.address.domain()),
+            self.dns.mx_records(to.domain_or_wildcard())
+        );
         if let (Ok(mut own), Ok(mut shared)) = (own, shared) {
             own.sort();
             shared.sort();

@@ -72,7 +72,7 @@ async fn router(
 async fn hops(route: &str, zones: &[(&str, Zone)]) -> Result<Vec<String>, RouteFailure> {
     let (router, _, _dir) = router(route, zones).await;
     Ok(router
-        .hops(&Destination::of(&router.cluster.view(), "acme.test"))
+        .hops(&Destination::for_domain(&router.cluster.view(), "acme.test"))
         .await?
         .iter()
         .map(Hop::relay)
@@ -211,7 +211,7 @@ async fn answers_are_cached_for_their_ttl() {
     ];
     let (router, asked, _dir) = router("mx", &zones).await;
     for _ in 0..100 {
-        router.hops(&Destination::of(&router.cluster.view(), "acme.test")).await.unwrap();
+        router.hops(&Destination::for_domain(&router.cluster.view(), "acme.test")).await.unwrap();
     }
     assert_eq!(asked.load(Ordering::Relaxed), 3, "MX, AAAA and A");
 }
@@ -250,7 +250,8 @@ async fn other_hosts_of_the_fleet_are_no_better_servers() {
     ];
     let (router, _, _dir) = router("mx", &zones).await;
     add_host(&router).await;
-    let hops = router.hops(&Destination::of(&router.cluster.view(), "acme.test")).await.unwrap();
+    let hops =
+        router.hops(&Destination::for_domain(&router.cluster.view(), "acme.test")).await.unwrap();
     assert_eq!(hops.iter().map(|hop| hop.name.as_str()).collect::<Vec<_>>(), ["mail.acme.test"]);
 }
 
@@ -267,7 +268,10 @@ async fn addresses_of_other_hosts_are_loops() {
         let (router, _, _dir) = router(route, &zones).await;
         add_host(&router).await;
         assert_eq!(
-            router.hops(&Destination::of(&router.cluster.view(), "acme.test")).await.unwrap_err(),
+            router
+                .hops(&Destination::for_domain(&router.cluster.view(), "acme.test"))
+                .await
+                .unwrap_err(),
             failure,
             "{route}"
         );
@@ -318,7 +322,7 @@ async fn a_host_can_be_limited_to_one_version_of_ip() {
     ] {
         let (mut router, ..) = router(route, &zones).await;
         Arc::make_mut(&mut router.own).protocols = mxfleet_base::config::InetProtocols::Ipv4;
-        let hops = router.hops(&Destination::of(&router.cluster.view(), "acme.test")).await;
+        let hops = router.hops(&Destination::for_domain(&router.cluster.view(), "acme.test")).await;
         assert_eq!(hops.map(|hops| Vec::from_iter(hops.iter().map(|hop| hop.address))), expected);
     }
 }

@@ -26,9 +26,9 @@ pub(crate) fn avoid_failing<I: Id>(
     if !fails(schedule, destination.server) {
         return;
     }
-    let numbers = schedule.servers.find(servers, destination, share);
+    let numbers = schedule.servers.find_or_add(servers, destination, share);
     if let Some(working) = numbers.iter().find(|number| !fails(schedule, **number)) {
-        schedule.lead(permit.number, *working, now);
+        schedule.assign_server(permit.number, *working, now);
     }
     schedule.update(permit.number, now);
     numbers.into_iter().for_each(|number| schedule.servers.update(number, now));

@@ -18,12 +18,12 @@ use std::time::Duration;
 use mxfleet_base::smtp::Failure;
 
 use super::retry;
-use super::terms::Limit;
+use super::terms::ConnectionLimit;
 use super::time::ScheduleTime;
 
 /// The number of failures after which a server is dead. Its mail may then expire without an
 /// attempt.
-const DEAD_AFTER: u32 = 3;
+const DEAD_AFTER_FAILURES: u32 = 3;
 
 /// How long the window does not grow after the server has refused a connection.
 const GROWTH_PAUSE: Duration = Duration::from_mins(1);
@@ -59,7 +59,7 @@ pub(super) struct ConcurrencyWindow {
     /// When the server last refused a connection while others worked, unless mail has arrived since.
     refused_at: Option<ScheduleTime>,
     /// The configured maximum of connections to the server, for the whole fleet.
-    limit: Limit,
+    limit: ConnectionLimit,
     /// The part of the fleet's connection limit that this host may use.
     share: u32,
     /// The number of current connections, whether opening, busy or idle.
@@ -73,12 +73,12 @@ pub(super) struct ConcurrencyWindow {
     is_stuck: bool,
     /// Since when connections have waited for the server's greeting without any receiving it.
     ungreeted_since: Option<ScheduleTime>,
-    failing: Option<Failing>,
+    failing: Option<FailureStreak>,
 }
 
 /// The failures of a server since its last success.
 #[derive(Debug)]
-pub(super) struct Failing {
+pub(super) struct FailureStreak {
     /// The number of consecutive failures. Connections that fail together count as one.
     count: u32,
     pub(super) since: ScheduleTime,
@@ -94,9 +94,9 @@ pub(super) struct Failing {
     pub(super) error: Failure,
 }
 
-impl Failing {
+impl FailureStreak {
     pub(super) fn is_dead(&self) -> bool {
-        self.count >= DEAD_AFTER
+        self.count >= DEAD_AFTER_FAILURES
     }
 
     pub(super) fn is_being_probed(&self) -> bool {
@@ -109,7 +109,7 @@ impl Failing {
 }
 
 impl ConcurrencyWindow {
-    pub(super) fn new(bounds: &WindowBounds, limit: Limit) -> Self {
+    pub(super) fn new(bounds: &WindowBounds, limit: ConnectionLimit) -> Self {
         let window = bounds.window_start.max(1);
         Self {
             window,
@@ -128,22 +128,22 @@ impl ConcurrencyWindow {
     }
 
     /// Creates a window without a limit, in which this number of connections is already open.
-    pub(super) fn in_use(bounds: &WindowBounds, connections: u32) -> Self {
-        let concurrency = Self::new(bounds, Limit::Default(u32::MAX));
+    pub(super) fn with_connections(bounds: &WindowBounds, connections: u32) -> Self {
+        let concurrency = Self::new(bounds, ConnectionLimit::Default(u32::MAX));
         Self { connections, window: concurrency.window.max(connections), ..concurrency }
     }
 
-    pub(super) fn failing(&self) -> Option<&Failing> {
+    pub(super) fn failing(&self) -> Option<&FailureStreak> {
         self.failing.as_ref()
     }
 
     pub(super) fn is_dead(&self) -> bool {
-        self.failing().is_some_and(Failing::is_dead)
+        self.failing().is_some_and(FailureStreak::is_dead)
     }
 
     /// Returns whether a connection other than the probe is open, which may yet succeed.
     pub(super) fn is_in_use(&self) -> bool {
-        self.connections > u32::from(self.failing().is_some_and(Failing::is_being_probed))
+        self.connections > u32::from(self.failing().is_some_and(FailureStreak::is_being_probed))
     }
 
     /// Returns how many connections are allowed now, provided that the server works.
@@ -161,7 +161,7 @@ impl ConcurrencyWindow {
         self.limit.connections()
     }
 
-    pub(super) fn set_limit(&mut self, limit: Limit) {
+    pub(super) fn set_limit(&mut self, limit: ConnectionLimit) {
         self.limit = limit;
     }
 
@@ -175,13 +175,13 @@ impl ConcurrencyWindow {
 
     /// Returns whether this host has used up its share although the server would accept more
     /// connections, or has no share while the server needs a probe.
-    pub(super) fn is_short(&self) -> bool {
+    pub(super) fn needs_larger_share(&self) -> bool {
         let useful = if self.failing.is_some() { 1 } else { self.window };
         self.connections >= self.share && self.share < useful.min(self.limit.connections())
     }
 
     /// Adds the limit of another destination that uses this server. The strictest limit applies.
-    pub(super) fn add_limit(&mut self, limit: Limit) {
+    pub(super) fn add_limit(&mut self, limit: ConnectionLimit) {
         self.limit = self.limit.min(limit);
     }
 
@@ -195,7 +195,7 @@ impl ConcurrencyWindow {
     /// Returns when an extra connection may be started although the window is full, because the
     /// others may hang. If the limit is reached, the extra connection can only go to another
     /// server.
-    pub(super) fn extra_at(&self) -> Option<ScheduleTime> {
+    pub(super) fn extra_connection_at(&self) -> Option<ScheduleTime> {
         let is_possible = self.failing.is_none() && self.connections > 0;
         let paused_until = self.refused_at.map(|_| self.growth_at);
         is_possible.then(|| paused_until.map_or(self.extra_at, |at| at.max(self.extra_at)))
@@ -214,7 +214,7 @@ impl ConcurrencyWindow {
     /// Counts a new connection. While the server fails, that connection is the probe.
     pub(super) fn open(&mut self, serial: u64, now: ScheduleTime) {
         if self.connections == 0 {
-            self.answered(now); // what hung before is over
+            self.record_answer(now); // what hung before is over
         }
         let is_extra = self.connections >= self.window();
         self.connections += 1;
@@ -235,15 +235,15 @@ impl ConcurrencyWindow {
     /// Notes that a connection no longer waits for its greeting, and returns whether the server has
     /// thereby recovered. A greeting is enough, because the result of a probe may take minutes if
     /// its message is junk.
-    pub(super) fn greeted(&mut self, serial: u64, is_up: bool, now: ScheduleTime) -> bool {
+    pub(super) fn record_greeting(&mut self, serial: u64, is_up: bool, now: ScheduleTime) -> bool {
         self.ungreeted_since = None;
         let is_probe = self.failing().is_some_and(|failing| failing.prober == Some(serial));
-        is_up && is_probe && self.success(serial, now)
+        is_up && is_probe && self.record_success(serial, now)
     }
 
     /// Notes that a transaction or a connection has ended with a result, so the server does not
     /// hang.
-    pub(super) fn answered(&mut self, now: ScheduleTime) {
+    pub(super) fn record_answer(&mut self, now: ScheduleTime) {
         (self.answered_at, self.extra_at) = (now, now + RESULT_TIMEOUT);
         self.is_stuck = false;
         self.ungreeted_since = None;
@@ -279,8 +279,8 @@ impl ConcurrencyWindow {
 
     /// Records that the server works, and adapts the window. Returns whether the server was failing
     /// before.
-    pub(super) fn success(&mut self, serial: u64, now: ScheduleTime) -> bool {
-        self.answered(now);
+    pub(super) fn record_success(&mut self, serial: u64, now: ScheduleTime) -> bool {
+        self.record_answer(now);
         let failing = self.failing.take();
         match &failing {
             Some(failing) if serial > failing.last_serial => {
@@ -302,9 +302,14 @@ impl ConcurrencyWindow {
 
     /// Records that the connection `serial` failed because of the server, shrinks the window, and
     /// schedules the next probe.
-    pub(super) fn failure(&mut self, serial: u64, newest_serial: u64, event: &Setback<'_>) {
-        let Setback { bounds, error, now, entropy } = *event;
-        self.answered(now);
+    pub(super) fn record_failure(
+        &mut self,
+        serial: u64,
+        newest_serial: u64,
+        event: &ConnectionFailure<'_>,
+    ) {
+        let ConnectionFailure { bounds, error, now, entropy } = *event;
+        self.record_answer(now);
         self.window = self.window.min(self.connections.saturating_sub(1)).max(1);
         if let Some(failing) = &self.failing
             && serial <= failing.last_serial
@@ -318,8 +323,8 @@ impl ConcurrencyWindow {
         // The pause is capped by the duration of the failure, so that the early probes for new mail
         // do not make it grow faster.
         let most = bounds.probe_pause_max.min(now - since + bounds.probe_pause_min);
-        let pause = retry::pause(count, bounds.probe_pause_min, most, entropy);
-        self.failing = Some(Failing {
+        let pause = retry::backoff(count, bounds.probe_pause_min, most, entropy);
+        self.failing = Some(FailureStreak {
             count,
             since,
             last_at: now,
@@ -333,7 +338,7 @@ impl ConcurrencyWindow {
 
     /// Shortens the pause before the next probe to the minimum if mail has arrived since the last
     /// failure.
-    pub(super) fn hasten(&mut self, arrived_at: ScheduleTime, bounds: &WindowBounds) {
+    pub(super) fn hasten_probe(&mut self, arrived_at: ScheduleTime, bounds: &WindowBounds) {
         self.refused_at.take_if(|at| *at < arrived_at);
         if let Some(failing) = self.failing.as_mut().filter(|it| it.last_at < arrived_at) {
             failing.probe_at = failing.probe_at.min(failing.last_at + bounds.probe_pause_min);
@@ -355,7 +360,7 @@ impl ConcurrencyWindow {
 }
 
 /// The failure of a connection, with what is needed to schedule the next probe.
-pub(super) struct Setback<'a> {
+pub(super) struct ConnectionFailure<'a> {
     pub(super) bounds: &'a WindowBounds,
     pub(super) error: &'a Failure,
     pub(super) now: ScheduleTime,

@@ -6,13 +6,13 @@ use std::time::Instant;
 
 use mxfleet_base::smtp::Failure;
 
-use super::concurrency::{ConcurrencyWindow, Setback};
+use super::concurrency::{ConcurrencyWindow, ConnectionFailure};
 use super::destination::DestinationQueue;
-use super::priority::set_doubtful;
+use super::priority::set_non_reputable;
 use super::server::Server;
-use super::suspension::entropy;
+use super::suspension::jitter_seed;
 use super::time::ScheduleTime;
-use super::{Id, Next, Permit, Schedule, Start, Ticket};
+use super::{AfterJob, ConnectionAction, Id, Permit, Schedule, Ticket};
 
 /// The most messages that a connection delivers while other destinations wait for a connection.
 const SHARED_MESSAGES_MAX: u32 = 20;
@@ -38,7 +38,7 @@ impl<I: Id> Schedule<I> {
     /// for its turn. From now on, the jobs of the destination wait for the chosen server, unless
     /// this connection only probes it. If `servers` is empty, the destination leaves the server
     /// that it had.
-    pub fn enter(
+    pub fn choose_server(
         &mut self,
         permit: &Permit,
         servers: &[SocketAddr],
@@ -48,7 +48,7 @@ impl<I: Id> Schedule<I> {
         let now = self.epoch.floor(now);
         let old = server_at(&self.open, permit)?;
         let queue = self.jobs.destinations.get(permit.number)?;
-        let (limit, numbers) = (queue.limit, self.servers.find(servers, queue, share));
+        let (limit, numbers) = (queue.limit, self.servers.find_or_add(servers, queue, share));
         let mut in_order: Vec<(usize, u32)> = numbers.iter().copied().enumerate().collect();
         let hangs = |server: &Server| server.concurrency.hangs(now);
         in_order.sort_by_key(|(_, number)| self.servers.rows.get(*number).is_some_and(hangs));
@@ -76,22 +76,27 @@ impl<I: Id> Schedule<I> {
         let number = chosen.map(|(_, number)| number).or(full).or(failing);
         let number = number.unwrap_or_else(|| {
             let current = self.jobs.destinations.get(permit.number).map_or(old, |row| row.server);
-            self.servers.unknown(current, limit)
+            self.servers.placeholder(current, limit)
         });
         if number != old && (chosen.is_some() || servers.is_empty()) {
-            self.servers.occupy(number, permit.serial, now);
+            self.servers.add_connection(number, permit.serial, now);
             let connection = Connection { destination: permit.number, server: number };
-            let is_doubtful = set_doubtful(self, permit.serial, false);
+            let is_doubtful = set_non_reputable(self, permit.serial, false);
             self.open.insert(permit.serial, connection);
-            set_doubtful(self, permit.serial, is_doubtful);
-            self.servers.vacate(old, |server| server.concurrency.leave(permit.serial), now);
+            set_non_reputable(self, permit.serial, is_doubtful);
+            self.servers.remove_connection(
+                old,
+                |server| server.concurrency.leave(permit.serial),
+                now,
+            );
         }
         if let Some(server) = self.servers.rows.get_mut(number).filter(|_| chosen.is_some()) {
             server.concurrency.await_greeting(now);
         }
         let is_failing = self.servers.rows.get(number).is_some_and(Server::is_failing);
-        let next = self.servers.soonest(&numbers).filter(|_| is_failing).unwrap_or(number);
-        self.lead(permit.number, next, now);
+        let next =
+            self.servers.earliest_available(&numbers).filter(|_| is_failing).unwrap_or(number);
+        self.assign_server(permit.number, next, now);
         self.update(permit.number, now);
         numbers.into_iter().for_each(|number| self.servers.update(number, now));
         chosen.map(|(at, _)| at)
@@ -99,14 +104,14 @@ impl<I: Id> Schedule<I> {
 
     /// Decides whether a connection that has delivered `carried` messages takes another job, idles
     /// or closes.
-    pub fn take(&mut self, permit: &Permit, carried: u32, now: Instant) -> Next<I> {
+    pub fn take_next(&mut self, permit: &Permit, carried: u32, now: Instant) -> AfterJob<I> {
         let now = self.epoch.floor(now);
         let number = permit.number;
-        set_doubtful(self, permit.serial, false);
+        set_non_reputable(self, permit.serial, false);
         let scarce = self.open.len() >= self.connections_max;
-        let Some(destination) = self.jobs.destinations.get(number) else { return Next::Close };
+        let Some(destination) = self.jobs.destinations.get(number) else { return AfterJob::Close };
         let server = server_at(&self.open, permit).and_then(|at| self.servers.rows.get(at));
-        let Some(server) = server else { return Next::Close };
+        let Some(server) = server else { return AfterJob::Close };
         let concurrency = &server.concurrency;
         let is_full = concurrency.connections >= concurrency.window();
         let rivals_wait = is_full && server.waiting.len() > usize::from(destination.is_waiting);
@@ -135,17 +140,17 @@ impl<I: Id> Schedule<I> {
                         > self.servers.fair_share(self.connections_max)))
             || (rivals_wait && has_its_turn)
         {
-            return Next::Close;
+            return AfterJob::Close;
         }
         if let Some(ticket) = self.start(number, now) {
-            set_doubtful(self, permit.serial, !ticket.is_reputable);
-            return Next::Deliver(ticket);
+            set_non_reputable(self, permit.serial, !ticket.is_reputable);
+            return AfterJob::Deliver(ticket);
         }
         if others_wait || rivals_wait {
-            return Next::Close;
+            return AfterJob::Close;
         }
         self.idle(permit);
-        Next::Idle
+        AfterJob::Idle
     }
 
     /// Starts the job that a connection will deliver after its current job, if its destination has
@@ -163,17 +168,17 @@ impl<I: Id> Schedule<I> {
         if queue.due() < BACKLOG_MIN || (is_doubtful && !queue.preferred.is_empty()) {
             return None;
         }
-        match self.take(permit, carried + 1, now) {
-            Next::Deliver(ticket) => Some(ticket),
-            Next::Idle | Next::Close => {
-                set_doubtful(self, permit.serial, is_doubtful);
+        match self.take_next(permit, carried + 1, now) {
+            AfterJob::Deliver(ticket) => Some(ticket),
+            AfterJob::Idle | AfterJob::Close => {
+                set_non_reputable(self, permit.serial, is_doubtful);
                 None
             }
         }
     }
 
     /// Returns whether other jobs wait for the server of a connection.
-    pub(crate) fn has_rivals(&self, permit: &Permit) -> bool {
+    pub(crate) fn has_waiting_jobs(&self, permit: &Permit) -> bool {
         let server = server_at(&self.open, permit).and_then(|at| self.servers.rows.get(at));
         server.is_some_and(|server| !server.waiting.is_empty())
     }
@@ -205,7 +210,7 @@ impl<I: Id> Schedule<I> {
 
     /// Returns the idle connection to close first, if a server waits for a connection and the node
     /// is at its limit.
-    pub(crate) fn idle_in_the_way(&self) -> Option<u64> {
+    pub(crate) fn idle_to_close(&self) -> Option<u64> {
         let is_short = self.open.len() >= self.connections_max && !self.servers.ready.is_empty();
         self.idle.first().copied().filter(|_| is_short)
     }
@@ -213,7 +218,12 @@ impl<I: Id> Schedule<I> {
     /// Records that an address of the connection's server has greeted (`is_up`), or is down.
     pub(crate) fn record_greeting(&mut self, permit: &Permit, is_up: bool, now: Instant) {
         let now = self.epoch.floor(now);
-        record(self, permit, |concurrency| concurrency.greeted(permit.serial, is_up, now), now);
+        record(
+            self,
+            permit,
+            |concurrency| concurrency.record_greeting(permit.serial, is_up, now),
+            now,
+        );
     }
 
     /// Records that the server has taken commands for this destination, whatever it replied. If the
@@ -222,10 +232,10 @@ impl<I: Id> Schedule<I> {
         let now = self.epoch.floor(now);
         let queue = self.jobs.destinations.get_mut(permit.number);
         let own = queue.and_then(DestinationQueue::concurrency_mut);
-        if own.is_some_and(|concurrency| concurrency.success(permit.serial, now)) {
+        if own.is_some_and(|concurrency| concurrency.record_success(permit.serial, now)) {
             self.dead.remove(&permit.number);
         }
-        record(self, permit, |concurrency| concurrency.success(permit.serial, now), now);
+        record(self, permit, |concurrency| concurrency.record_success(permit.serial, now), now);
     }
 
     /// Records that the server has greeted, although this destination cannot use it. If the server
@@ -233,8 +243,8 @@ impl<I: Id> Schedule<I> {
     pub(crate) fn record_answer(&mut self, permit: &Permit, now: Instant) {
         let now = self.epoch.floor(now);
         let answered = |concurrency: &mut ConcurrencyWindow| {
-            concurrency.answered(now);
-            concurrency.failing().is_some() && concurrency.success(permit.serial, now)
+            concurrency.record_answer(now);
+            concurrency.failing().is_some() && concurrency.record_success(permit.serial, now)
         };
         record(self, permit, answered, now);
     }
@@ -253,12 +263,12 @@ impl<I: Id> Schedule<I> {
     /// may see `error`, so it must not contain the name that one of them has for the server.
     pub(crate) fn record_failure(&mut self, permit: &Permit, error: &Failure, now: Instant) {
         let now = self.epoch.floor(now);
-        let entropy = entropy(self, permit);
+        let entropy = jitter_seed(self, permit);
         let Some(number) = server_at(&self.open, permit) else { return };
         let newest = self.serial;
-        self.servers.record(number, |concurrency, bounds| {
-            let failure = Setback { bounds, error, now, entropy };
-            concurrency.failure(permit.serial, newest, &failure);
+        self.servers.update_window(number, |concurrency, bounds| {
+            let failure = ConnectionFailure { bounds, error, now, entropy };
+            concurrency.record_failure(permit.serial, newest, &failure);
         });
         // Destination and server are updated separately, because the destination may be assigned to
         // another server by now.
@@ -268,7 +278,7 @@ impl<I: Id> Schedule<I> {
 
     /// Releases the permit of a connection that was closed.
     #[expect(clippy::needless_pass_by_value, reason = "a permit is used once")]
-    pub fn closed(&mut self, permit: Permit, now: Instant) {
+    pub fn record_close(&mut self, permit: Permit, now: Instant) {
         let now = self.epoch.floor(now);
         let Some(Connection { server, .. }) = self.open.remove(&permit.serial) else { return };
         if let Some(destination) = self.jobs.destinations.get_mut(permit.number) {
@@ -282,39 +292,43 @@ impl<I: Id> Schedule<I> {
             server.closing.retain(|serial| *serial != permit.serial);
             server.concurrency.close(permit.serial, now);
         };
-        self.servers.vacate(server, close, now);
+        self.servers.remove_connection(server, close, now);
         self.update(permit.number, now);
     }
 
     /// Starts a connection to the server `number`, or closes an idle connection to make room.
-    pub(super) fn start_at(&mut self, number: u32, now: ScheduleTime) -> Option<Start<I>> {
+    pub(super) fn start_at(
+        &mut self,
+        number: u32,
+        now: ScheduleTime,
+    ) -> Option<ConnectionAction<I>> {
         let server = self.servers.rows.get_mut(number)?;
         server.is_ready = false;
-        if let Some(serial) = server.excess() {
+        if let Some(serial) = server.excess_connection() {
             return Some(self.close_idle(number, serial, now));
         }
-        let destination = self.servers.first_waiting(number, &mut self.jobs, now)?;
+        let destination = self.servers.pick_destination(number, &mut self.jobs, now)?;
         let server = self.servers.rows.get_mut(number)?;
         if server.may_open(now) {
             server.waiting.pop_front();
             self.jobs.destinations.get_mut(destination)?.is_waiting = false;
             let ticket = self.start(destination, now)?;
             let permit = open_at(self, destination, number, now)?;
-            set_doubtful(self, permit.serial, !ticket.is_reputable);
+            set_non_reputable(self, permit.serial, !ticket.is_reputable);
             self.update(destination, now);
-            return Some(Start::Open(permit, ticket));
+            return Some(ConnectionAction::Open(permit, ticket));
         }
-        let serial = server.in_the_way()?;
+        let serial = server.evictable_connection()?;
         Some(self.close_idle(number, serial, now))
     }
 
-    fn close_idle(&mut self, number: u32, serial: u64, now: ScheduleTime) -> Start<I> {
+    fn close_idle(&mut self, number: u32, serial: u64, now: ScheduleTime) -> ConnectionAction<I> {
         if let Some(server) = self.servers.rows.get_mut(number) {
             server.closing.push(serial);
         }
         self.stop_idling(serial);
         self.servers.update(number, now);
-        Start::Close(serial)
+        ConnectionAction::Close(serial)
     }
 }
 
@@ -327,10 +341,10 @@ fn record<I: Id>(
     now: ScheduleTime,
 ) {
     let Some(number) = server_at(&schedule.open, permit) else { return };
-    if schedule.servers.record(number, |concurrency, _| change(concurrency)) == Some(true) {
+    if schedule.servers.update_window(number, |concurrency, _| change(concurrency)) == Some(true) {
         // The destination returns to the recovered server. During the probe it waited for the next
         // server, which may fail as well.
-        schedule.lead(permit.number, number, now);
+        schedule.assign_server(permit.number, number, now);
     }
     // Destination and server are updated separately, because the destination may be assigned to
     // another server by now.
@@ -353,7 +367,7 @@ fn open_at<I: Id>(
     }
     let (serial, destination) = (schedule.serial, destination.destination.clone());
     schedule.open.insert(serial, Connection { destination: number, server });
-    schedule.servers.occupy(server, serial, now);
+    schedule.servers.add_connection(server, serial, now);
     Some(Permit { number, serial, destination })
 }
 

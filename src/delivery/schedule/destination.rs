@@ -10,7 +10,7 @@ use mxfleet_cluster::HostId;
 use super::concurrency::ConcurrencyWindow;
 use super::heap::{Heap, Order};
 use super::job::{Lane, Slab};
-use super::terms::{Addressing, Limit};
+use super::terms::{Addressing, ConnectionLimit};
 use super::time::ScheduleTime;
 use super::turns::Turns;
 
@@ -35,7 +35,7 @@ pub(super) struct DestinationQueue {
     pub(super) destination: Destination,
     /// The number of the server to which the destination's connections lead.
     pub(super) server: u32,
-    pub(super) limit: Limit,
+    pub(super) limit: ConnectionLimit,
     pub(super) addressing: Addressing,
     /// The destination's own concurrency window; `None` until the destination is first suspended.
     pub(super) throttle: Option<Box<Throttle>>,
@@ -79,7 +79,7 @@ pub(super) struct DestinationQueue {
 }
 
 impl DestinationQueue {
-    pub(super) fn new(destination: Destination, server: u32, limit: Limit) -> Self {
+    pub(super) fn new(destination: Destination, server: u32, limit: ConnectionLimit) -> Self {
         Self {
             destination,
             server,
@@ -112,7 +112,7 @@ impl DestinationQueue {
     }
 
     /// Adds a job to `lane`. The job must not be in any lane.
-    pub(super) fn enter<K: Copy + Ord + Hash>(
+    pub(super) fn enter_lane<K: Copy + Ord + Hash>(
         &mut self,
         slab: &mut Slab<K>,
         slot: u32,
@@ -134,11 +134,11 @@ impl DestinationQueue {
                 return; // the heap has stored the position
             }
         }
-        slab[slot].place = super::job::Place::new(lane, 0);
+        slab[slot].place = super::job::LanePosition::new(lane, 0);
     }
 
     /// Removes a job from its lane.
-    pub(super) fn leave<K: Copy + Ord + Hash>(&mut self, slab: &mut Slab<K>, slot: u32) {
+    pub(super) fn leave_lane<K: Copy + Ord + Hash>(&mut self, slab: &mut Slab<K>, slot: u32) {
         match slab[slot].place.lane() {
             Lane::Held => self.held -= 1,
             Lane::Running | Lane::RunningToHold => self.running -= 1,

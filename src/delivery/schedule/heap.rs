@@ -3,7 +3,7 @@
 use std::cmp::{Ordering, Reverse};
 use std::collections::BinaryHeap;
 
-use super::job::{Lane, Place, Slab};
+use super::job::{Lane, LanePosition, Slab};
 use super::time::ScheduleTime;
 
 /// The order of a heap, which also selects the position that a job stores for it.
@@ -85,10 +85,10 @@ impl Heap {
                 break;
             }
             self.slots.swap(at, parent);
-            self.note(slab, at);
+            self.store_position(slab, at);
             at = parent;
         }
-        self.note(slab, at);
+        self.store_position(slab, at);
     }
 
     fn sift_down<K: Ord>(&mut self, slab: &mut Slab<K>, mut at: usize) {
@@ -105,10 +105,10 @@ impl Heap {
                 break;
             }
             self.slots.swap(at, child);
-            self.note(slab, at);
+            self.store_position(slab, at);
             at = child;
         }
-        self.note(slab, at);
+        self.store_position(slab, at);
     }
 
     fn compare<K: Ord>(&self, slab: &Slab<K>, a: usize, b: usize) -> Ordering {
@@ -126,10 +126,10 @@ impl Heap {
 
     /// Stores the heap position `at` in the job that is at this position.
     #[expect(clippy::cast_possible_truncation, reason = "a heap has no more entries than the slab")]
-    fn note<K>(&self, slab: &mut Slab<K>, at: usize) {
+    fn store_position<K>(&self, slab: &mut Slab<K>, at: usize) {
         let job = &mut slab[self.slots[at]];
         match self.order {
-            Order::Lane(lane) => job.place = Place::new(lane, at as u32),
+            Order::Lane(lane) => job.place = LanePosition::new(lane, at as u32),
             Order::Age => job.age_position = at as u32,
         }
     }

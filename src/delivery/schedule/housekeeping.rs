@@ -7,7 +7,7 @@ use mxfleet_base::smtp::Destination;
 use super::destination::DestinationQueue;
 use super::obstacle::Obstacle;
 use super::time::ScheduleTime;
-use super::{Id, Limit, Schedule};
+use super::{ConnectionLimit, Id, Schedule};
 
 impl<I: Id> Schedule<I> {
     /// Updates a destination after a change: queues it for a connection if it needs one, sets its
@@ -63,7 +63,7 @@ impl<I: Id> Schedule<I> {
 
     /// Assigns the destination `number` to `server`, for whose connections its jobs wait from now
     /// on.
-    pub(super) fn lead(&mut self, number: u32, server: u32, now: ScheduleTime) {
+    pub(super) fn assign_server(&mut self, number: u32, server: u32, now: ScheduleTime) {
         let Some(destination) = self.jobs.destinations.get_mut(number) else { return };
         let old = std::mem::replace(&mut destination.server, server);
         if old != server {
@@ -74,7 +74,7 @@ impl<I: Id> Schedule<I> {
     }
 
     /// Returns the number of a destination, and adds the destination if it is new.
-    pub(super) fn intern(&mut self, destination: &Destination, limit: Limit) -> u32 {
+    pub(super) fn intern(&mut self, destination: &Destination, limit: ConnectionLimit) -> u32 {
         if let Some(number) = self.jobs.numbers.get(destination) {
             return *number;
         }

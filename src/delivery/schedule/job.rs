@@ -73,9 +73,9 @@ const POSITION_BITS: u32 = 29;
 
 /// The lane of a job and its position in that lane's heap, packed into four bytes.
 #[derive(Debug, Clone, Copy)]
-pub(super) struct Place(u32);
+pub(super) struct LanePosition(u32);
 
-impl Place {
+impl LanePosition {
     pub(super) fn new(lane: Lane, position: u32) -> Self {
         debug_assert!(position < 1 << POSITION_BITS, "the slab has at most 2^29 rows");
         Self(((lane as u32) << POSITION_BITS) | position)
@@ -97,9 +97,9 @@ pub(super) struct Job<K> {
     /// When the job became due, or when it will be due.
     pub(super) due_at: ScheduleTime,
     pub(super) destination: u32,
-    /// The index in the envelope of the job's only recipient, or [`MANY`].
+    /// The index in the envelope of the job's only recipient, or [`MANY_RECIPIENTS`].
     recipient: u32,
-    pub(super) place: Place,
+    pub(super) place: LanePosition,
     /// The position of the job in its destination's heap by age.
     pub(super) age_position: u32,
     /// The size of the message. Messages larger than 4 GiB are not accepted.
@@ -109,7 +109,7 @@ pub(super) struct Job<K> {
 
 /// The marker for a job with several recipients, which are in [`Slab::many`]. No real index is this
 /// high.
-const MANY: u32 = u32::MAX;
+const MANY_RECIPIENTS: u32 = u32::MAX;
 
 /// All jobs, by slot. The `slab` crate would add a tag of 8 bytes to each job of 48.
 #[derive(Debug)]
@@ -129,7 +129,7 @@ impl<K> Slab<K> {
     }
 
     /// Returns the number of slots, including the free ones. Every slot is lower than this number.
-    pub(super) fn rows(&self) -> u32 {
+    pub(super) fn slot_count(&self) -> u32 {
         u32::try_from(self.rows.len()).unwrap_or(u32::MAX)
     }
 
@@ -142,9 +142,9 @@ impl<K> Slab<K> {
         bytes: u64,
         due_at: ScheduleTime,
     ) -> u32 {
-        let place = Place::new(Lane::Running, 0);
+        let place = LanePosition::new(Lane::Running, 0);
         let bytes = u32::try_from(bytes).unwrap_or(u32::MAX);
-        let (recipient, turn) = (MANY, Turn::default());
+        let (recipient, turn) = (MANY_RECIPIENTS, Turn::default());
         let row = Job { id, due_at, destination, recipient, place, age_position: 0, bytes, turn };
         let slot = match self.free.pop() {
             Some(slot) => {
@@ -175,7 +175,7 @@ impl<K> Slab<K> {
     /// Removes a job, and frees its slot for reuse.
     pub(super) fn remove(&mut self, slot: u32) {
         self.many.remove(&slot);
-        self[slot].place = Place::new(Lane::Vacant, 0);
+        self[slot].place = LanePosition::new(Lane::Vacant, 0);
         self.free.push(slot);
         if self.free.len() == self.rows.len() {
             // An empty slab is replaced, which frees the memory of a large backlog.
@@ -185,14 +185,18 @@ impl<K> Slab<K> {
 
     pub(super) fn recipients(&self, slot: u32) -> Recipients {
         match self[slot].recipient {
-            MANY => self.many.get(&slot).cloned().map_or(Recipients::One(MANY), Recipients::Many),
+            MANY_RECIPIENTS => self
+                .many
+                .get(&slot)
+                .cloned()
+                .map_or(Recipients::One(MANY_RECIPIENTS), Recipients::Many),
             index => Recipients::One(index),
         }
     }
 
     pub(super) fn recipient_count(&self, slot: u32) -> u64 {
         match self[slot].recipient {
-            MANY => self.many.get(&slot).map_or(1, |indexes| indexes.len() as u64),
+            MANY_RECIPIENTS => self.many.get(&slot).map_or(1, |indexes| indexes.len() as u64),
             _ => 1,
         }
     }
@@ -204,7 +208,7 @@ impl<K> Slab<K> {
                 self.many.remove(&slot);
             }
             Recipients::Many(indexes) => {
-                self[slot].recipient = MANY;
+                self[slot].recipient = MANY_RECIPIENTS;
                 self.many.insert(slot, indexes);
             }
         }
@@ -238,7 +242,7 @@ mod tests {
     #[test]
     fn a_place_stores_lane_and_position() {
         for lane in LANES {
-            let place = Place::new(lane, (1 << POSITION_BITS) - 1);
+            let place = LanePosition::new(lane, (1 << POSITION_BITS) - 1);
             assert_eq!((place.lane(), place.position()), (lane, (1 << POSITION_BITS) - 1));
         }
     }

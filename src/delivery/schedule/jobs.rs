@@ -8,11 +8,11 @@ use mxfleet_cluster::HostId;
 
 use super::destination::DestinationQueue;
 use super::index::Index;
-use super::job::{Lane, Place, Recipients, Slab};
+use super::job::{Lane, LanePosition, Recipients, Slab};
 use super::summary::{JobState, JobSummary};
 use super::table::Table;
 use super::time::ScheduleTime;
-use super::{Arrival, Epoch, Id, Ticket};
+use super::{Epoch, Id, NewJob, Ticket};
 
 /// All jobs of the schedule, and the queue of each destination.
 #[derive(Debug)]
@@ -58,11 +58,11 @@ impl<I: Id> Jobs<I> {
     pub(super) fn add(
         &mut self,
         number: u32,
-        arrival: Arrival<'_, I>,
+        arrival: NewJob<'_, I>,
         lane: Lane,
         due_at: ScheduleTime,
     ) -> bool {
-        let Arrival { id, recipients, bytes, flow, is_reputable, .. } = arrival;
+        let NewJob { id, recipients, bytes, flow, is_reputable, .. } = arrival;
         if self.index.find(&self.slab, &id, number).is_some() {
             return false;
         }
@@ -76,14 +76,14 @@ impl<I: Id> Jobs<I> {
         destination.bytes += u64::from(self.slab[slot].bytes);
         self.index.insert(&self.slab, slot);
         self.slab[slot].turn = turn;
-        destination.enter(&mut self.slab, slot, lane);
-        self.count_recipients(slot, u64::saturating_add);
+        destination.enter_lane(&mut self.slab, slot, lane);
+        self.update_recipient_counts(slot, u64::saturating_add);
         true
     }
 
     /// Adds the recipients of a job to the counts of its destination, or subtracts them, as
     /// `change` determines.
-    fn count_recipients(&mut self, slot: u32, change: fn(u64, u64) -> u64) {
+    fn update_recipient_counts(&mut self, slot: u32, change: fn(u64, u64) -> u64) {
         let (job, count) = (&self.slab[slot], self.slab.recipient_count(slot));
         let Some(queue) = self.destinations.get_mut(job.destination) else { return };
         queue.recipients = change(queue.recipients, count);
@@ -93,19 +93,19 @@ impl<I: Id> Jobs<I> {
     }
 
     /// Moves a job to another lane, without changing its due time.
-    pub(super) fn place(&mut self, slot: u32, lane: Lane) {
-        self.place_due(slot, lane, self.slab[slot].due_at);
+    pub(super) fn set_lane(&mut self, slot: u32, lane: Lane) {
+        self.reschedule(slot, lane, self.slab[slot].due_at);
     }
 
     /// Moves a job to another lane, and sets the time at which the job is due.
-    pub(super) fn place_due(&mut self, slot: u32, lane: Lane, due_at: ScheduleTime) {
+    pub(super) fn reschedule(&mut self, slot: u32, lane: Lane, due_at: ScheduleTime) {
         let number = self.slab[slot].destination;
         let Some(destination) = self.destinations.get_mut(number) else { return };
-        destination.leave(&mut self.slab, slot);
+        destination.leave_lane(&mut self.slab, slot);
         // `due_at` may change only after the job has left its old lane, which is sorted by this
         // time.
         self.slab[slot].due_at = due_at;
-        destination.enter(&mut self.slab, slot, lane);
+        destination.enter_lane(&mut self.slab, slot, lane);
     }
 
     pub(super) fn start(&mut self, slot: u32) -> Ticket<I> {
@@ -119,7 +119,7 @@ impl<I: Id> Jobs<I> {
             is_reputable: job.turn.is_reputable(),
             is_separate: self.separate.contains(&slot),
         };
-        self.place(slot, Lane::Running);
+        self.set_lane(slot, Lane::Running);
         self.running.insert(slot);
 
         ticket
@@ -137,7 +137,7 @@ impl<I: Id> Jobs<I> {
     }
 
     /// Returns whether a running job must be retried as soon as its attempt ends.
-    pub(super) fn is_repeated(&self, slot: u32) -> bool {
+    pub(super) fn must_repeat(&self, slot: u32) -> bool {
         self.repeated.contains(&slot)
     }
 
@@ -151,24 +151,24 @@ impl<I: Id> Jobs<I> {
         self.running.remove(&slot);
         self.repeated.remove(&slot);
         let is_held = self.slab[slot].place.lane() == Lane::RunningToHold;
-        self.place_due(slot, if is_held { Lane::Held } else { lane }, due_at);
+        self.reschedule(slot, if is_held { Lane::Held } else { lane }, due_at);
     }
 
     /// Replaces the recipients that a job still has to deliver to. `is_deferred` is true if the
     /// server has deferred them, and false if the job has only yielded to other jobs.
     pub(super) fn set_recipients(&mut self, slot: u32, recipients: Recipients, is_deferred: bool) {
-        self.count_recipients(slot, u64::saturating_sub);
+        self.update_recipient_counts(slot, u64::saturating_sub);
         if is_deferred {
-            self.slab[slot].turn = self.slab[slot].turn.deferred();
+            self.slab[slot].turn = self.slab[slot].turn.without_guess_flag();
         }
         self.slab.set_recipients(slot, recipients);
-        self.count_recipients(slot, u64::saturating_add);
+        self.update_recipient_counts(slot, u64::saturating_add);
     }
 
     pub(super) fn remove(&mut self, slot: u32) {
-        self.count_recipients(slot, u64::saturating_sub);
+        self.update_recipient_counts(slot, u64::saturating_sub);
         if let Some(destination) = self.destinations.get_mut(self.slab[slot].destination) {
-            destination.leave(&mut self.slab, slot);
+            destination.leave_lane(&mut self.slab, slot);
             destination.bytes -= u64::from(self.slab[slot].bytes);
             destination.origins.retain_mut(|(host, messages)| {
                 *messages -= u32::from(*host == self.slab[slot].id.origin());
@@ -187,9 +187,9 @@ impl<I: Id> Jobs<I> {
     pub fn hold(&mut self, id: I, destination: &Destination) -> bool {
         let Some(slot) = self.find(id, destination) else { return false };
         match self.slab[slot].place.lane() {
-            Lane::Running => self.slab[slot].place = Place::new(Lane::RunningToHold, 0),
+            Lane::Running => self.slab[slot].place = LanePosition::new(Lane::RunningToHold, 0),
             Lane::RunningToHold | Lane::Held => return false,
-            _ => self.place(slot, Lane::Held),
+            _ => self.set_lane(slot, Lane::Held),
         }
         true
     }
@@ -208,8 +208,9 @@ impl<I: Id> Jobs<I> {
     }
 
     /// Counts the messages that are queued for a destination, by the host that accepted them.
-    pub fn by_origin(&self, wanted: &Destination) -> BTreeMap<HostId, u32> {
-        let queues = self.numbers_of(wanted).into_iter().filter_map(|n| self.destinations.get(n));
+    pub fn count_by_origin(&self, wanted: &Destination) -> BTreeMap<HostId, u32> {
+        let queues =
+            self.matching_destinations(wanted).into_iter().filter_map(|n| self.destinations.get(n));
         let mut sums = BTreeMap::new();
         for (host, messages) in queues.flat_map(|queue| &queue.origins) {
             *sums.entry(*host).or_default() += messages;
@@ -219,7 +220,7 @@ impl<I: Id> Jobs<I> {
 
     /// Returns the row numbers of the destinations that match `wanted`. A wildcard matches all of
     /// its subdomains, and a name without an owner matches all owners.
-    pub(super) fn numbers_of(&self, wanted: &Destination) -> BTreeSet<u32> {
+    pub(super) fn matching_destinations(&self, wanted: &Destination) -> BTreeSet<u32> {
         match wanted.is_pattern() {
             true => {
                 self.numbers.iter().filter(|(to, _)| wanted.includes(to)).map(|(_, n)| *n).collect()
@@ -242,7 +243,7 @@ impl<I: Id> Jobs<I> {
         after: Option<I>,
         limit: usize,
     ) -> Vec<JobSummary<I>> {
-        let numbers = destination.map(|wanted| self.numbers_of(wanted));
+        let numbers = destination.map(|wanted| self.matching_destinations(wanted));
         if numbers.as_ref().is_some_and(BTreeSet::is_empty) {
             return Vec::new();
         }

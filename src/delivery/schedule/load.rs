@@ -9,7 +9,7 @@ use super::time::ScheduleTime;
 use super::{Id, Jobs, Schedule};
 
 /// The number of scanned destinations that adds one `SCAN_PAUSE`. Scanning them takes about 2 ms.
-const SCAN_DESTINATIONS: u32 = 500;
+const DESTINATIONS_PER_PAUSE: u32 = 500;
 const SCAN_PAUSE: Duration = Duration::from_millis(100);
 /// The longest pause between scans. Changed routes and limits take effect within this time.
 const SCAN_PAUSE_MAX: Duration = Duration::from_secs(5);
@@ -18,7 +18,7 @@ const SCAN_PAUSE_MAX: Duration = Duration::from_secs(5);
 /// fraction of a CPU. A queue of usual size needs no pause.
 pub fn scan_pause<I: Id>(schedule: &Schedule<I>) -> Duration {
     let count = u32::try_from(schedule.jobs.numbers.len()).unwrap_or(u32::MAX);
-    SCAN_PAUSE_MAX.min(SCAN_PAUSE * (count / SCAN_DESTINATIONS))
+    SCAN_PAUSE_MAX.min(SCAN_PAUSE * (count / DESTINATIONS_PER_PAUSE))
 }
 
 /// The connections to a server that this host needs.
@@ -39,7 +39,7 @@ pub struct ServerLoad {
 }
 
 /// Returns the load of each customer's server that has queued mail or open connections.
-pub fn loads<I: Id>(schedule: &Schedule<I>, now: Instant) -> Vec<ServerLoad> {
+pub fn server_loads<I: Id>(schedule: &Schedule<I>, now: Instant) -> Vec<ServerLoad> {
     let now = schedule.epoch.floor(now);
     let all = schedule.servers.rows.iter().filter_map(|row| load(&schedule.jobs, row, now));
     let mut by_address = BTreeMap::<SocketAddr, ServerLoad>::new();
@@ -80,6 +80,6 @@ fn load<I: Id>(jobs: &Jobs<I>, server: &Server, now: ScheduleTime) -> Option<Ser
         share: concurrency.share(),
         connections: concurrency.connections,
         needed: u32::try_from(needed).unwrap_or(most).min(most),
-        is_short: needed > busy && concurrency.is_short(),
+        is_short: needed > busy && concurrency.needs_larger_share(),
     })
 }

@@ -58,19 +58,22 @@ use time::{Epoch, ScheduleTime};
 pub(crate) use backup::avoid_failing;
 pub use job::Recipients;
 pub use jobs::Jobs;
-pub use load::{ServerLoad, loads, scan_pause};
+pub use load::{ServerLoad, scan_pause, server_loads};
 pub use operate::Removal;
 pub use summary::{
-    Census, Counts, DestinationSummary, FailingSummary, JobState, JobSummary, ServerSummary,
-    recipients, summary,
+    Counts, DestinationCounts, DestinationSummary, FailingSummary, JobState, JobSummary,
+    ServerSummary, recipients, summary,
 };
-pub(crate) use summary::{census, largest, running, summary_of};
-pub use suspended::Suspended;
+pub(crate) use summary::{
+    count_destinations, largest_destinations, running_destinations, summary_where,
+};
+pub use suspended::SuspendedJob;
 pub(crate) use suspension::set_addressing;
 pub use suspension::suspend;
-pub use sweep::Swept;
+pub use sweep::SweepResult;
 pub use terms::{
-    Addressing, Arrival, Bounds, DeferredBy, Due, Id, Limit, Next, Permit, Rest, Start, Ticket,
+    Addressing, AfterJob, ConnectionAction, ConnectionLimit, DeferredBy, DeferredJob, Due, Id,
+    NewJob, Permit, ScheduleLimits, Ticket,
 };
 pub use turns::Flow;
 
@@ -95,14 +98,14 @@ pub struct Schedule<I> {
     resumable: VecDeque<u32>,
     /// The times at which a job or a probe becomes due, each with the number of its destination.
     alarms: BinaryHeap<Reverse<(ScheduleTime, u32)>>,
-    /// The destination at which [`Schedule::expired`] continues.
+    /// The destination at which [`Schedule::take_expired`] continues.
     expiry_cursor: u32,
 }
 
 impl<I: Id> Schedule<I> {
     /// Creates an empty schedule. `epoch` must be before all times that are passed later; `seed`
     /// determines the jitter.
-    pub fn new(bounds: &Bounds, epoch: Instant, seed: u64) -> Self {
+    pub fn new(bounds: &ScheduleLimits, epoch: Instant, seed: u64) -> Self {
         let epoch = Epoch(epoch);
         Self {
             epoch,
@@ -125,7 +128,7 @@ impl<I: Id> Schedule<I> {
     }
 
     /// Adds a job. Returns `false` if the message is already queued for this destination.
-    pub fn add(&mut self, arrival: Arrival<'_, I>, now: Instant) -> bool {
+    pub fn add(&mut self, arrival: NewJob<'_, I>, now: Instant) -> bool {
         let now = self.epoch.floor(now);
         let number = self.intern(arrival.destination, arrival.limit);
         let due_at = match arrival.due {
@@ -143,7 +146,7 @@ impl<I: Id> Schedule<I> {
             self.jobs.destinations.get_mut(number).filter(|_| arrival.due == Due::Fresh)
         {
             queue.arrived_at = now;
-            self.servers.hasten(queue);
+            self.servers.probe_sooner(queue);
         }
         let is_new = self.jobs.add(number, arrival, lane, due_at);
         self.update(number, now);
@@ -152,7 +155,7 @@ impl<I: Id> Schedule<I> {
 
     /// Returns the next connection to open, reuse or close. Call this after each change until it
     /// returns `None`.
-    pub fn next(&mut self, now: Instant) -> Option<Start<I>> {
+    pub fn next(&mut self, now: Instant) -> Option<ConnectionAction<I>> {
         let now = self.epoch.floor(now);
         self.fire_alarms(now);
         while let Some(number) = self.resumable.pop_front() {
@@ -163,9 +166,9 @@ impl<I: Id> Schedule<I> {
             let Some(serial) = destination.idle.last().copied() else { continue };
             if let Some(ticket) = self.start(number, now) {
                 self.stop_idling(serial);
-                priority::set_doubtful(self, serial, !ticket.is_reputable);
+                priority::set_non_reputable(self, serial, !ticket.is_reputable);
                 self.update(number, now);
-                return Some(Start::Resume(serial, ticket));
+                return Some(ConnectionAction::Resume(serial, ticket));
             }
         }
         while self.open.len() < self.connections_max {
@@ -180,14 +183,14 @@ impl<I: Id> Schedule<I> {
 
     /// Ends the attempt of a job: removes the job, or queues it again for the recipients in `rest`.
     #[expect(clippy::needless_pass_by_value, reason = "a ticket is used once")]
-    pub fn finish(&mut self, ticket: Ticket<I>, rest: Option<Rest>, now: Instant) {
+    pub fn finish(&mut self, ticket: Ticket<I>, rest: Option<DeferredJob>, now: Instant) {
         let is_deferred = rest.as_ref().is_some_and(|rest| rest.due > now);
         let (number, now) = (self.jobs.slab[ticket.slot].destination, self.epoch.floor(now));
         if let Some(queue) = self.jobs.destinations.get_mut(number) {
             queue.attempted_at = now;
         }
-        if let Some(Rest { recipients, due, deferred_by }) = rest {
-            let is_repeated = self.jobs.is_repeated(ticket.slot);
+        if let Some(DeferredJob { recipients, due, deferred_by }) = rest {
+            let is_repeated = self.jobs.must_repeat(ticket.slot);
             let (lane, due_at) = match deferred_by {
                 DeferredBy::Unconfirmed => {
                     let due_at = self.epoch.ceil(due);
@@ -205,7 +208,7 @@ impl<I: Id> Schedule<I> {
                 false => self.jobs.separate.remove(&ticket.slot),
             };
             self.jobs.set_recipients(ticket.slot, recipients, is_deferred);
-            self.stop(ticket.slot, lane, due_at, now);
+            self.stop_job(ticket.slot, lane, due_at, now);
         } else {
             self.jobs.remove(ticket.slot);
             self.update(number, now);
@@ -227,13 +230,13 @@ impl<I: Id> Schedule<I> {
     #[expect(clippy::needless_pass_by_value, reason = "a ticket is used once")]
     fn put_back(&mut self, ticket: Ticket<I>, lane: Lane, now: Instant) {
         let due_at = self.jobs.slab[ticket.slot].due_at;
-        self.stop(ticket.slot, lane, due_at, self.epoch.floor(now));
+        self.stop_job(ticket.slot, lane, due_at, self.epoch.floor(now));
     }
 
     /// Moves a running job back into `lane` after its attempt has ended.
-    fn stop(&mut self, slot: u32, lane: Lane, due_at: ScheduleTime, now: ScheduleTime) {
+    fn stop_job(&mut self, slot: u32, lane: Lane, due_at: ScheduleTime, now: ScheduleTime) {
         let number = self.jobs.slab[slot].destination;
-        if self.jobs.is_repeated(slot)
+        if self.jobs.must_repeat(slot)
             && let Some(queue) = self.jobs.destinations.get_mut(number)
         {
             self.servers.probe_now(queue, now);
@@ -251,7 +254,7 @@ impl<I: Id> Schedule<I> {
 
     /// Starts the jobs that have expired, so that they can be ended. Looks at up to `budget`
     /// destinations or jobs; the next call continues there.
-    pub fn expired(
+    pub fn take_expired(
         &mut self,
         is_expired: impl Fn(&Destination, I) -> bool,
         budget: usize,

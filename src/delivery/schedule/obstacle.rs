@@ -1,6 +1,6 @@
 //! Why the mail of a destination waits, in words that its customer may see.
 
-use super::concurrency::{ConcurrencyWindow, Failing};
+use super::concurrency::{ConcurrencyWindow, FailureStreak};
 use super::destination::{DestinationQueue, Throttle};
 use super::server::Server;
 use super::table::Table;
@@ -8,7 +8,7 @@ use super::table::Table;
 /// The failure that delays the mail of a destination: its server is failing, or the destination
 /// itself is suspended.
 pub(super) struct Obstacle<'a> {
-    pub(super) failing: &'a Failing,
+    pub(super) failing: &'a FailureStreak,
     pub(super) concurrency: &'a ConcurrencyWindow,
     /// The name of the failing server in the destination's route.
     relay: Option<&'a str>,

@@ -6,8 +6,8 @@ use std::time::Instant;
 
 use mxfleet_base::smtp::Destination;
 
-use super::job::{Lane, Place, Recipients};
-use super::{Id, Limit, Schedule};
+use super::job::{Lane, LanePosition, Recipients};
+use super::{ConnectionLimit, Id, Schedule};
 
 /// The result of [`Schedule::remove`].
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -40,7 +40,7 @@ impl<I: Id> Schedule<I> {
     /// rejected become due.
     pub(crate) fn retry_for_client(&mut self, wanted: &Destination, now: Instant) {
         let (instant, now) = (now, self.epoch.floor(now));
-        for number in self.jobs.numbers_of(wanted) {
+        for number in self.jobs.matching_destinations(wanted) {
             let Some(queue) = self.jobs.destinations.get_mut(number) else { continue };
             if queue.unconfirmed_until <= now {
                 let destination = queue.destination.clone();
@@ -79,7 +79,7 @@ impl<I: Id> Schedule<I> {
         let Some(slot) = self.jobs.find(id, destination) else { return false };
         match self.jobs.slab[slot].place.lane() {
             Lane::Held | Lane::RunningToHold => return false,
-            Lane::Waiting | Lane::Blocked => self.jobs.place_due(slot, Lane::Backlog, now),
+            Lane::Waiting | Lane::Blocked => self.jobs.reschedule(slot, Lane::Backlog, now),
             Lane::Running => self.jobs.repeat(slot),
             Lane::Fresh | Lane::Backlog | Lane::Vacant => {}
         }
@@ -97,8 +97,8 @@ impl<I: Id> Schedule<I> {
         let now = self.epoch.floor(now);
         let Some(slot) = self.jobs.find(id, destination) else { return false };
         match self.jobs.slab[slot].place.lane() {
-            Lane::Held => self.jobs.place_due(slot, Lane::Backlog, now),
-            Lane::RunningToHold => self.jobs.slab[slot].place = Place::new(Lane::Running, 0),
+            Lane::Held => self.jobs.reschedule(slot, Lane::Backlog, now),
+            Lane::RunningToHold => self.jobs.slab[slot].place = LanePosition::new(Lane::Running, 0),
             _ => return false,
         }
         self.update(self.jobs.slab[slot].destination, now);
@@ -122,11 +122,11 @@ impl<I: Id> Schedule<I> {
     /// host's connection share from a server's address and fleet-wide limit.
     pub(crate) fn set_limits(
         &mut self,
-        limit: impl Fn(&Destination) -> Limit,
+        limit: impl Fn(&Destination) -> ConnectionLimit,
         share: impl Fn(SocketAddr, u32) -> u32,
         now: Instant,
     ) {
-        let mut limits: HashMap<u32, Limit> = HashMap::new();
+        let mut limits: HashMap<u32, ConnectionLimit> = HashMap::new();
         for queue in self.jobs.destinations.iter_mut() {
             queue.limit = limit(&queue.destination);
             let strictest = limits.entry(queue.server).or_insert(queue.limit);

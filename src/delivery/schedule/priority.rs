@@ -27,7 +27,11 @@ impl Server {
 }
 
 /// Records whether a connection carries a job that is not reputable. Returns the previous value.
-pub(super) fn set_doubtful<I>(schedule: &mut Schedule<I>, serial: u64, is_doubtful: bool) -> bool {
+pub(super) fn set_non_reputable<I>(
+    schedule: &mut Schedule<I>,
+    serial: u64,
+    is_doubtful: bool,
+) -> bool {
     let connection = schedule.open.get(&serial);
     let server = connection.and_then(|connection| schedule.servers.rows.get_mut(connection.server));
     server.is_some_and(|server| match is_doubtful {

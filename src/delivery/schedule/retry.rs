@@ -5,7 +5,7 @@ use std::time::Duration;
 /// Returns the pause after `failures` failed attempts. The first pause is `least`, and each further
 /// failure doubles it, up to `most`. Jitter of up to 20% either way keeps messages that failed
 /// together from being retried together.
-pub fn pause(failures: u32, least: Duration, most: Duration, entropy: u64) -> Duration {
+pub fn backoff(failures: u32, least: Duration, most: Duration, entropy: u64) -> Duration {
     // More than 20 doublings would exceed any sensible maximum pause.
     let doublings = failures.saturating_sub(1).min(20);
     let plain = least.saturating_mul(1 << doublings).min(most.max(least));
@@ -13,13 +13,13 @@ pub fn pause(failures: u32, least: Duration, most: Duration, entropy: u64) -> Du
     if mxfleet_base::system::simulated::wall_us().is_some() {
         return plain;
     }
-    let spread = mix(entropy) % 401; // 0 ..= 400, in thousandths
+    let spread = splitmix64(entropy) % 401; // 0 ..= 400, in thousandths
     let thousandths = u32::try_from(800 + spread).unwrap_or(1000);
     plain.saturating_mul(thousandths) / 1000
 }
 
 /// Mixes the bits of a counter or an ID (the finalizer of SplitMix64).
-pub fn mix(entropy: u64) -> u64 {
+pub fn splitmix64(entropy: u64) -> u64 {
     let z = entropy.wrapping_add(0x9e37_79b9_7f4a_7c15);
     let z = (z ^ (z >> 30)).wrapping_mul(0xbf58_476d_1ce4_e5b9);
     let z = (z ^ (z >> 27)).wrapping_mul(0x94d0_49bb_1331_11eb);
@@ -37,7 +37,7 @@ mod tests {
         for (failures, plain) in [(1, 5), (2, 10), (3, 20), (4, 40), (5, 60), (50, 60)] {
             let plain = MINUTE * plain;
             for entropy in 0..200 {
-                let pause = pause(failures, MINUTE * 5, MINUTE * 60, entropy);
+                let pause = backoff(failures, MINUTE * 5, MINUTE * 60, entropy);
                 assert!(
                     pause >= plain * 8 / 10 && pause <= plain * 12 / 10,
                     "{failures} {pause:?}"
@@ -48,7 +48,7 @@ mod tests {
 
     #[test]
     fn the_jitter_covers_its_whole_range() {
-        let pauses: Vec<_> = (0..1000).map(|n| pause(1, MINUTE, MINUTE, n)).collect();
+        let pauses: Vec<_> = (0..1000).map(|n| backoff(1, MINUTE, MINUTE, n)).collect();
         assert!(pauses.iter().any(|p| *p < MINUTE * 81 / 100));
         assert!(pauses.iter().any(|p| *p > MINUTE * 119 / 100));
         let mean = pauses.iter().sum::<Duration>() / 1000;
@@ -57,12 +57,12 @@ mod tests {
 
     #[test]
     fn a_maximum_below_the_minimum_is_ignored() {
-        assert!(pause(9, MINUTE, Duration::ZERO, 1) >= MINUTE * 8 / 10);
+        assert!(backoff(9, MINUTE, Duration::ZERO, 1) >= MINUTE * 8 / 10);
     }
 
     #[test]
     fn extreme_values_do_not_overflow() {
-        pause(u32::MAX, Duration::MAX, Duration::MAX, u64::MAX);
-        assert_eq!(pause(0, Duration::ZERO, Duration::ZERO, 0), Duration::ZERO);
+        backoff(u32::MAX, Duration::MAX, Duration::MAX, u64::MAX);
+        assert_eq!(backoff(0, Duration::ZERO, Duration::ZERO, 0), Duration::ZERO);
     }
 }

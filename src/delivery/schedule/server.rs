@@ -4,7 +4,7 @@ use std::collections::{BTreeSet, VecDeque};
 use std::net::SocketAddr;
 
 use super::concurrency::{ConcurrencyWindow, WindowBounds};
-use super::terms::Limit;
+use super::terms::ConnectionLimit;
 use super::time::ScheduleTime;
 
 /// The identity of a server in the schedule. Generated mail has separate connections, so that it
@@ -43,7 +43,11 @@ pub(super) struct Server {
 }
 
 impl Server {
-    pub(super) fn new(key: Option<ServerKey>, bounds: &WindowBounds, limit: Limit) -> Self {
+    pub(super) fn new(
+        key: Option<ServerKey>,
+        bounds: &WindowBounds,
+        limit: ConnectionLimit,
+    ) -> Self {
         Self {
             key,
             concurrency: ConcurrencyWindow::new(bounds, limit),
@@ -70,32 +74,32 @@ impl Server {
     }
 
     /// Returns an idle connection to close, if more connections are open than allowed.
-    pub(super) fn excess(&self) -> Option<u64> {
+    pub(super) fn excess_connection(&self) -> Option<u64> {
         let open = (self.concurrency.connections as usize).saturating_sub(self.closing.len());
         self.idle.first().copied().filter(|_| open > self.concurrency.connections_max() as usize)
     }
 
     /// Returns an idle connection that can be closed to make room for a waiting destination.
-    pub(super) fn in_the_way(&self) -> Option<u64> {
+    pub(super) fn evictable_connection(&self) -> Option<u64> {
         let is_needed = self.waiting.len() > self.closing.len() && !self.is_failing();
         self.idle.first().copied().filter(|_| is_needed)
     }
 
     /// Returns whether a new connection to the server may be opened now.
     pub(super) fn may_open(&self, now: ScheduleTime) -> bool {
-        self.concurrency.may_open(now) || self.extra_at().is_some_and(|at| at <= now)
+        self.concurrency.may_open(now) || self.extra_connection_at().is_some_and(|at| at <= now)
     }
 
     /// Returns when an extra connection may be opened although the concurrency window is full.
     /// Returns `None` while a connection is idle, because closing it makes room.
-    fn extra_at(&self) -> Option<ScheduleTime> {
-        self.concurrency.extra_at().filter(|_| self.idle.is_empty())
+    fn extra_connection_at(&self) -> Option<ScheduleTime> {
+        self.concurrency.extra_connection_at().filter(|_| self.idle.is_empty())
     }
 
     /// Returns whether a connection to the server should be opened or closed now.
     pub(super) fn has_work(&self, now: ScheduleTime) -> bool {
-        let can_start = self.may_open(now) || self.in_the_way().is_some();
-        (!self.waiting.is_empty() && can_start) || self.excess().is_some()
+        let can_start = self.may_open(now) || self.evictable_connection().is_some();
+        (!self.waiting.is_empty() && can_start) || self.excess_connection().is_some()
     }
 
     /// Returns whether the server can be forgotten: nothing uses it, and its concurrency window
@@ -114,7 +118,7 @@ impl Server {
         }
         match self.concurrency.failing() {
             Some(failing) => (!failing.is_being_probed()).then_some(failing.probe_at),
-            None => self.extra_at(),
+            None => self.extra_connection_at(),
         }
     }
 

@@ -9,7 +9,7 @@ use super::destination::DestinationQueue;
 use super::server::{Server, ServerKey};
 use super::table::Table;
 use super::time::ScheduleTime;
-use super::{Id, Jobs, Limit};
+use super::{ConnectionLimit, Id, Jobs};
 
 /// The servers of the schedule. Destinations and connections refer to a server by its row number.
 #[derive(Debug)]
@@ -41,7 +41,7 @@ impl Servers {
 
     /// Returns the row numbers of a destination's servers at `addresses`, and adds the missing
     /// rows. `share` computes how many connections to a server this host may use.
-    pub(super) fn find(
+    pub(super) fn find_or_add(
         &mut self,
         addresses: &[SocketAddr],
         queue: &DestinationQueue,
@@ -57,7 +57,7 @@ impl Servers {
             if let Some(server) = self.rows.get_mut(number) {
                 server.concurrency.add_limit(limit);
                 server.update_share(&share);
-                server.concurrency.hasten(queue.arrived_at, &self.bounds);
+                server.concurrency.hasten_probe(queue.arrived_at, &self.bounds);
             }
             found.push(number);
         }
@@ -66,14 +66,14 @@ impl Servers {
 
     /// Returns a placeholder row for a destination whose server is unknown: `current` if that row
     /// is a placeholder, or else a new row.
-    pub(super) fn unknown(&mut self, current: u32, limit: Limit) -> u32 {
+    pub(super) fn placeholder(&mut self, current: u32, limit: ConnectionLimit) -> u32 {
         let is_unknown = self.rows.get(current).is_some_and(|server| server.key.is_none());
         if is_unknown { current } else { self.add(None, limit) }
     }
 
     /// Adds a server and returns its row number. A row without a `key` is the placeholder for one
     /// destination whose server is unknown.
-    pub(super) fn add(&mut self, key: Option<ServerKey>, limit: Limit) -> u32 {
+    pub(super) fn add(&mut self, key: Option<ServerKey>, limit: ConnectionLimit) -> u32 {
         let number = self.rows.insert(Server::new(key, &self.bounds, limit));
         if let Some(key) = key {
             self.numbers.insert(key, number);
@@ -103,7 +103,7 @@ impl Servers {
     }
 
     /// Records a new connection to the server with this `number`.
-    pub(super) fn occupy(&mut self, number: u32, serial: u64, now: ScheduleTime) {
+    pub(super) fn add_connection(&mut self, number: u32, serial: u64, now: ScheduleTime) {
         if let Some(server) = self.rows.get_mut(number) {
             self.connected += usize::from(server.concurrency.connections == 0);
             server.concurrency.open(serial, now);
@@ -112,7 +112,7 @@ impl Servers {
 
     /// Records the end of a connection. `leave` must remove the connection from the server's own
     /// counts.
-    pub(super) fn vacate(
+    pub(super) fn remove_connection(
         &mut self,
         number: u32,
         leave: impl FnOnce(&mut Server),
@@ -127,7 +127,7 @@ impl Servers {
 
     /// Returns the first server in `numbers` that is not failing, or else the server with the
     /// earliest probe. Skips servers that are being probed, because a probe may take minutes.
-    pub(super) fn soonest(&self, numbers: &[u32]) -> Option<u32> {
+    pub(super) fn earliest_available(&self, numbers: &[u32]) -> Option<u32> {
         let probe_at = |number: u32| match self.rows.get(number)?.concurrency.failing() {
             Some(failing) => (!failing.is_being_probed()).then_some(failing.probe_at),
             None => Some(ScheduleTime::EPOCH),
@@ -142,7 +142,7 @@ impl Servers {
     /// Destinations with a preferred job go first (`priority.rs`), then destinations without a
     /// connection, because the connections of others may hang. A destination whose jobs have
     /// meanwhile gone to idle connections is removed from the list.
-    pub(super) fn first_waiting<I: Id>(
+    pub(super) fn pick_destination<I: Id>(
         &mut self,
         number: u32,
         jobs: &mut Jobs<I>,
@@ -182,15 +182,17 @@ impl Servers {
 
     /// Brings forward the next probe of a failing destination or server, because new mail has
     /// arrived for the destination.
-    pub(super) fn hasten(&mut self, queue: &mut DestinationQueue) {
+    pub(super) fn probe_sooner(&mut self, queue: &mut DestinationQueue) {
         let (at, server) = (queue.arrived_at, self.rows.get_mut(queue.server));
         let windows = server.map(|server| &mut server.concurrency).into_iter();
-        windows.chain(queue.concurrency_mut()).for_each(|window| window.hasten(at, &self.bounds));
+        windows
+            .chain(queue.concurrency_mut())
+            .for_each(|window| window.hasten_probe(at, &self.bounds));
     }
 
     /// Records a success or failure by applying `change` to a server's concurrency window, and
     /// updates the count of dead destinations.
-    pub(super) fn record<R>(
+    pub(super) fn update_window<R>(
         &mut self,
         number: u32,
         change: impl FnOnce(&mut ConcurrencyWindow, &WindowBounds) -> R,

@@ -59,7 +59,7 @@ pub struct ServerSummary {
 
 /// The number of destinations in each state.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
-pub struct Census {
+pub struct DestinationCounts {
     /// The number of destinations that have jobs or connections.
     pub all: usize,
     /// The number of destinations that are suspended, or whose server is failing.
@@ -141,7 +141,7 @@ impl<I: Id> Schedule<I> {
     }
 
     /// Returns the last error of a destination, if it is suspended or its server is failing.
-    pub(crate) fn error_of(&self, destination: &Destination) -> Option<String> {
+    pub(crate) fn last_error(&self, destination: &Destination) -> Option<String> {
         let number = *self.jobs.numbers.get(destination)?;
         self.obstacle(number).map(|obstacle| obstacle.error())
     }
@@ -157,7 +157,7 @@ impl<I: Id> Schedule<I> {
 
 /// Returns a summary of every destination, in no particular order.
 pub fn summary<I: Id>(schedule: &Schedule<I>) -> impl Iterator<Item = DestinationSummary<I>> + '_ {
-    summary_of(schedule, |_| true)
+    summary_where(schedule, |_| true)
 }
 
 /// Returns the number of recipients at each destination, in no particular order. This is much
@@ -168,7 +168,7 @@ pub fn recipients<I: Id>(schedule: &Schedule<I>) -> impl Iterator<Item = (&Desti
 
 /// Returns the `count` destinations with the most messages among those that match `is_wanted`, and
 /// how many other matching destinations have mail.
-pub(crate) fn largest<I: Id>(
+pub(crate) fn largest_destinations<I: Id>(
     schedule: &Schedule<I>,
     is_wanted: impl Fn(&Destination) -> bool,
     count: usize,
@@ -185,12 +185,14 @@ pub(crate) fn largest<I: Id>(
 }
 
 /// Returns the destinations with a delivery in progress, in no particular order.
-pub(crate) fn running<I: Id>(schedule: &Schedule<I>) -> impl Iterator<Item = &Destination> {
+pub(crate) fn running_destinations<I: Id>(
+    schedule: &Schedule<I>,
+) -> impl Iterator<Item = &Destination> {
     schedule.jobs.destinations.iter().filter(|it| it.running > 0).map(|it| &it.destination)
 }
 
 /// Returns a summary of each destination that matches `is_wanted`, in no particular order.
-pub(crate) fn summary_of<I: Id>(
+pub(crate) fn summary_where<I: Id>(
     schedule: &Schedule<I>,
     is_wanted: impl Fn(&Destination) -> bool,
 ) -> impl Iterator<Item = DestinationSummary<I>> {
@@ -226,13 +228,13 @@ pub(crate) fn summary_of<I: Id>(
 
 /// Counts the destinations by state. A destination is stalled if its due mail has had no attempt
 /// for `stalled_after`.
-pub(crate) fn census<I: Id>(
+pub(crate) fn count_destinations<I: Id>(
     schedule: &Schedule<I>,
     now: Instant,
     stalled_after: Duration,
-) -> Census {
+) -> DestinationCounts {
     let now = schedule.epoch.floor(now);
-    let mut census = Census::default();
+    let mut census = DestinationCounts::default();
     for queue in schedule.jobs.destinations.iter() {
         census.all += 1;
         if let Some(obstacle) = Obstacle::of(queue, &schedule.servers.rows) {

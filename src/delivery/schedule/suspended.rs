@@ -5,7 +5,7 @@ use super::{Id, Jobs, Schedule};
 
 /// A job that gets no first attempt, because its destination is failing.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub struct Suspended<I> {
+pub struct SuspendedJob<I> {
     /// The ID of the job's message.
     pub id: I,
     /// The message's recipients at the failing destination.
@@ -17,7 +17,7 @@ pub struct Suspended<I> {
 impl<I: Id> Schedule<I> {
     /// Returns up to `most` jobs that were accepted while their destination worked, and get no
     /// attempt because it is failing now. The jobs move to the backlog, so each is returned once.
-    pub fn suspended(&mut self, most: usize) -> Vec<Suspended<I>> {
+    pub fn newly_suspended_jobs(&mut self, most: usize) -> Vec<SuspendedJob<I>> {
         let mut found = Vec::new();
         for number in 0..self.jobs.destinations.end() {
             let first = |jobs: &Jobs<I>| jobs.destinations.get(number)?.first_fresh();
@@ -27,9 +27,9 @@ impl<I: Id> Schedule<I> {
                 if found.len() >= most {
                     return found;
                 }
-                self.jobs.place(slot, Lane::Backlog);
+                self.jobs.set_lane(slot, Lane::Backlog);
                 let (id, recipients) = (self.jobs.slab[slot].id, self.jobs.slab.recipients(slot));
-                found.push(Suspended { id, recipients, error: error.clone() });
+                found.push(SuspendedJob { id, recipients, error: error.clone() });
             }
         }
         found

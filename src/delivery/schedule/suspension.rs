@@ -10,7 +10,7 @@ use std::time::Instant;
 
 use mxfleet_base::smtp::Failure;
 
-use super::concurrency::{ConcurrencyWindow, Setback};
+use super::concurrency::{ConcurrencyWindow, ConnectionFailure};
 use super::destination::Throttle;
 use super::{Addressing, Id, Permit, Schedule};
 
@@ -35,15 +35,15 @@ pub fn suspend<I: Id>(
     now: Instant,
 ) {
     let now = schedule.epoch.floor(now);
-    let (entropy, bounds) = (entropy(schedule, permit), schedule.servers.bounds);
+    let (entropy, bounds) = (jitter_seed(schedule, permit), schedule.servers.bounds);
     let Some(destination) = schedule.jobs.destinations.get_mut(permit.number) else { return };
     let new = || Throttle {
-        concurrency: ConcurrencyWindow::in_use(&bounds, destination.connections),
+        concurrency: ConcurrencyWindow::with_connections(&bounds, destination.connections),
         relay: None,
     };
     let mut throttle = destination.throttle.take().unwrap_or_else(|| Box::new(new()));
-    let failure = Setback { bounds: &bounds, error, now, entropy };
-    throttle.concurrency.failure(permit.serial, schedule.serial, &failure);
+    let failure = ConnectionFailure { bounds: &bounds, error, now, entropy };
+    throttle.concurrency.record_failure(permit.serial, schedule.serial, &failure);
     throttle.relay = relay;
     if throttle.concurrency.is_dead() {
         schedule.dead.insert(permit.number);
@@ -53,6 +53,6 @@ pub fn suspend<I: Id>(
 }
 
 /// Returns the seed for the jitter of the pause that follows a failure of this connection.
-pub(super) fn entropy<I>(schedule: &Schedule<I>, permit: &Permit) -> u64 {
+pub(super) fn jitter_seed<I>(schedule: &Schedule<I>, permit: &Permit) -> u64 {
     schedule.seed ^ schedule.serial.rotate_left(32) ^ permit.serial
 }

@@ -7,7 +7,7 @@ use super::{Id, Jobs, Ticket};
 
 /// The result of [`Jobs::sweep`].
 #[derive(Debug)]
-pub struct Swept<I> {
+pub struct SweepResult<I> {
     /// The matching jobs that the sweep has marked as running, with their destinations.
     pub taken: Vec<(Destination, Ticket<I>)>,
     /// The message IDs of the matching jobs that were already running.
@@ -24,13 +24,13 @@ impl<I: Id> Jobs<I> {
         wanted: impl Fn(I) -> bool,
         rows: usize,
         most: usize,
-    ) -> Swept<I> {
-        let mut swept = Swept { taken: Vec::new(), running: Vec::new(), is_end: false };
+    ) -> SweepResult<I> {
+        let mut swept = SweepResult { taken: Vec::new(), running: Vec::new(), is_end: false };
         for _ in 0..rows {
             if swept.taken.len() >= most {
                 return swept;
             }
-            if self.sweep_cursor >= self.slab.rows() {
+            if self.sweep_cursor >= self.slab.slot_count() {
                 self.sweep_cursor = 0;
                 swept.is_end = true;
                 return swept;

@@ -12,7 +12,7 @@ use super::{Flow, Recipients};
 
 /// The schedule's limits on connections and on the pauses between probes.
 #[derive(Debug, Clone, Copy)]
-pub struct Bounds {
+pub struct ScheduleLimits {
     /// The maximum number of connections to all servers together.
     pub connections_max: usize,
     /// The initial concurrency window: the connections allowed to a server of which nothing is
@@ -41,14 +41,14 @@ impl Id for EntryId {
 /// destinations share gets the lowest explicit limit, or else the default. `Own` sorts before
 /// `Default`, so that `min` implements this rule.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
-pub enum Limit {
+pub enum ConnectionLimit {
     /// The destination has set this limit explicitly.
     Own(u32),
     /// The destination sets no limit, so this default applies.
     Default(u32),
 }
 
-impl Limit {
+impl ConnectionLimit {
     pub(super) fn connections(self) -> u32 {
         match self {
             Self::Own(connections) | Self::Default(connections) => connections.max(1),
@@ -69,7 +69,7 @@ pub enum Due {
 
 /// A job to add to the schedule.
 #[derive(Debug)]
-pub struct Arrival<'a, I> {
+pub struct NewJob<'a, I> {
     /// The ID of the job's message.
     pub id: I,
     pub destination: &'a Destination,
@@ -85,7 +85,7 @@ pub struct Arrival<'a, I> {
     /// When the job is due.
     pub due: Due,
     /// The maximum number of connections to the destination's server.
-    pub limit: Limit,
+    pub limit: ConnectionLimit,
 }
 
 /// The handle of a running job. Return it with [`Schedule::finish`] or [`Schedule::give_back`].
@@ -109,7 +109,7 @@ pub struct Ticket<I> {
 
 /// The part of a job that remains to be delivered after an attempt.
 #[derive(Debug, Clone)]
-pub struct Rest {
+pub struct DeferredJob {
     /// The recipients that were deferred.
     pub recipients: Recipients,
     /// The time of the next attempt.
@@ -154,7 +154,7 @@ impl Permit {
 
 /// An action on a connection that the schedule asks the worker to carry out.
 #[derive(Debug)]
-pub enum Start<I> {
+pub enum ConnectionAction<I> {
     /// The worker opens a new connection for a job.
     Open(Permit, Ticket<I>),
     /// The worker passes a job to the idle connection with this serial number.
@@ -166,7 +166,7 @@ pub enum Start<I> {
 
 /// What a connection does after a job.
 #[derive(Debug)]
-pub enum Next<I> {
+pub enum AfterJob<I> {
     /// The connection delivers another message.
     Deliver(Ticket<I>),
     /// The connection stays open and waits for another message.

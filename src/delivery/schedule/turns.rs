@@ -45,7 +45,8 @@ impl Flow {
             return Self::Unknown(hash % UNKNOWN_FLOWS);
         }
         let hash = |to: &Recipient| {
-            let mailbox = to.mailbox(delimiters).map_or_else(|| to.key(), |mailbox| mailbox.key());
+            let mailbox =
+                to.without_extension(delimiters).map_or_else(|| to.key(), |mailbox| mailbox.key());
             let [low, high, ..] = crc32fast::hash(mailbox.as_bytes()).to_le_bytes();
             u16::from_le_bytes([low, high])
         };
@@ -79,7 +80,7 @@ impl Turn {
     }
 
     /// Returns this turn with the `is_guess` flag cleared, for a job that the server has deferred.
-    pub(super) fn deferred(self) -> Self {
+    pub(super) fn without_guess_flag(self) -> Self {
         Self(self.0 & !1)
     }
 }

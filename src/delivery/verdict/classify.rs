@@ -25,13 +25,13 @@
 
 use mxfleet_base::smtp::{Enhanced, Reply, Stage};
 
-use super::grounds::{Grounds, grounds};
+use super::grounds::{RejectionGrounds, grounds};
 use super::normalize::normalize;
 use super::patterns::PATTERNS;
 
 /// What a server's negative reply means for retries and for the blacklist.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Hash)]
-pub enum Class {
+pub enum RejectionClass {
     /// The mailbox does not exist. The rejection counts toward the blacklist.
     UnknownUser,
     /// The server rejects the relay, not the message: our address, our connection, or relayed mail.
@@ -43,7 +43,7 @@ pub enum Class {
     Temporary,
 }
 
-impl Class {
+impl RejectionClass {
     /// Returns the name of the class, as the command line prints it.
     pub fn as_str(self) -> &'static str {
         match self {
@@ -58,23 +58,25 @@ impl Class {
 /// The class of a rejection, and the rule that decided it.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Classification {
-    pub class: Class,
+    pub class: RejectionClass,
     /// What the server objects to in a 5xx reply. `None` if the reply is about an unknown mailbox.
-    pub grounds: Option<Grounds>,
+    pub grounds: Option<RejectionGrounds>,
     /// The rule that decided the class, explained for operators.
     pub why: String,
 }
 
 impl Classification {
-    pub(crate) fn new(class: Class, why: impl Into<String>) -> Self {
+    pub(crate) fn new(class: RejectionClass, why: impl Into<String>) -> Self {
         Self { class, grounds: None, why: why.into() }
     }
 
     /// Creates the classification of a 5xx reply that is not about an unknown mailbox.
-    fn based_on(grounds: Grounds, why: impl Into<String>) -> Self {
+    fn from_grounds(grounds: RejectionGrounds, why: impl Into<String>) -> Self {
         let class = match grounds {
-            Grounds::Client | Grounds::Authentication => Class::RelayRejected,
-            Grounds::Message | Grounds::Unclear => Class::OtherPermanent,
+            RejectionGrounds::Client | RejectionGrounds::Authentication => {
+                RejectionClass::RelayRejected
+            }
+            RejectionGrounds::Message | RejectionGrounds::Unclear => RejectionClass::OtherPermanent,
         };
         Self { class, grounds: Some(grounds), why: why.into() }
     }
@@ -82,17 +84,17 @@ impl Classification {
 
 /// The reply codes that never mean an unknown mailbox: they concern the SMTP dialog,
 /// authentication, or a host that accepts no mail.
-const CODES_NEVER: [std::ops::RangeInclusive<u16>; 7] =
+const NON_MAILBOX_CODES: [std::ops::RangeInclusive<u16>; 7] =
     [500..=500, 502..=504, 521..=521, 523..=525, 530..=538, 541..=541, 555..=556];
 
 /// The reply codes with which status 5.1.1 means an unknown mailbox, even if the text does not
 /// confirm that.
-const CODES_USUAL: [u16; 5] = [511, 550, 551, 553, 554];
+const UNKNOWN_USER_CODES: [u16; 5] = [511, 550, 551, 553, 554];
 
 /// Classifies a server's reply to the SMTP command of `stage`.
 pub fn classify(stage: Stage, reply: &Reply) -> Classification {
     let text = reply.text();
-    interpret(stage, Some(reply.code), reply.enhanced, &text)
+    classify_parts(stage, Some(reply.code), reply.enhanced, &text)
 }
 
 /// Classifies a 4xx reply as if it were permanent: some servers defer what others reject, with the
@@ -102,20 +104,24 @@ pub fn classify_deferral(reply: &Reply) -> Classification {
     let text = reply.text();
     let found = classify_mailbox(Stage::Rcpt, Some(550), enhanced, &text);
     match found.class {
-        Class::OtherPermanent => find_grounds(Stage::Rcpt, reply.code, enhanced, &text, found),
-        Class::UnknownUser | Class::RelayRejected | Class::Temporary => found,
+        RejectionClass::OtherPermanent => {
+            find_grounds(Stage::Rcpt, reply.code, enhanced, &text, found)
+        }
+        RejectionClass::UnknownUser | RejectionClass::RelayRejected | RejectionClass::Temporary => {
+            found
+        }
     }
 }
 
 /// Returns whether a reply gives greylisting as its reason.
-pub fn names_greylisting(reply: &Reply) -> bool {
+pub fn mentions_greylisting(reply: &Reply) -> bool {
     let text = reply.text().to_ascii_lowercase();
     ["greylist", "graylist", "postgrey"].iter().any(|word| text.contains(word))
 }
 
 /// Returns whether a rejection after DATA may concern only some of the message's recipients. The
 /// recipient filter of Exchange rejects the whole message if one recipient is unknown.
-pub(crate) fn names_a_recipient(reply: &Reply) -> bool {
+pub(crate) fn may_concern_one_recipient(reply: &Reply) -> bool {
     let text = reply.text().to_ascii_lowercase();
     // These RFC 3463 codes concern a destination address, a mailbox, or too many recipients. X.2.3
     // is left out, because Google uses it to reject a large message for all recipients.
@@ -129,13 +135,13 @@ pub(crate) fn names_a_recipient(reply: &Reply) -> bool {
 /// line end may be escaped as a backslash and `n`. A text without a reply code never counts as an
 /// unknown mailbox.
 pub fn classify_text(stage: Stage, raw: &str) -> Classification {
-    let (code, enhanced, text) = split(&raw.replace("\\n", "\n"));
-    interpret(stage, code, enhanced, &text)
+    let (code, enhanced, text) = split_reply(&raw.replace("\\n", "\n"));
+    classify_parts(stage, code, enhanced, &text)
 }
 
 /// Splits a reply into the code and enhanced code of its first line, and the text of all lines
 /// without those codes.
-fn split(raw: &str) -> (Option<u16>, Option<Enhanced>, String) {
+fn split_reply(raw: &str) -> (Option<u16>, Option<Enhanced>, String) {
     let mut code = None;
     let mut enhanced = None;
     let mut text = String::with_capacity(raw.len());
@@ -170,20 +176,21 @@ fn leading_code(line: &str) -> Option<(u16, &str)> {
     }
 }
 
-fn interpret(
+fn classify_parts(
     stage: Stage,
     code: Option<u16>,
     enhanced: Option<Enhanced>,
     text: &str,
 ) -> Classification {
     let classification = classify_mailbox(stage, code, enhanced, text);
-    let Some(code @ 500..=599) = code.filter(|_| classification.class == Class::OtherPermanent)
+    let Some(code @ 500..=599) =
+        code.filter(|_| classification.class == RejectionClass::OtherPermanent)
     else {
         return classification;
     };
     if stage < Stage::Mail {
         let why = format!("a rejection at {stage} comes before any message");
-        return Classification::based_on(Grounds::Client, why);
+        return Classification::from_grounds(RejectionGrounds::Client, why);
     }
     find_grounds(stage, code, enhanced, text, classification)
 }
@@ -198,12 +205,12 @@ fn find_grounds(
     classification: Classification,
 ) -> Classification {
     let Some(words) = normalize(text) else {
-        return Classification::based_on(Grounds::Unclear, classification.why);
+        return Classification::from_grounds(RejectionGrounds::Unclear, classification.why);
     };
     let (grounds, why) =
         grounds(stage, code, enhanced.or_else(|| embedded_code(text)), text, &words);
-    let why = if grounds == Grounds::Unclear { classification.why } else { why };
-    Classification::based_on(grounds, why)
+    let why = if grounds == RejectionGrounds::Unclear { classification.why } else { why };
+    Classification::from_grounds(grounds, why)
 }
 
 /// Classifies a reply by whether it means that the mailbox does not exist.
@@ -213,7 +220,7 @@ fn classify_mailbox(
     enhanced: Option<Enhanced>,
     text: &str,
 ) -> Classification {
-    use Class::{OtherPermanent, Temporary};
+    use RejectionClass::{OtherPermanent, Temporary};
     let other = |why: &str| Classification::new(OtherPermanent, why);
     let code = match (code, enhanced) {
         (Some(code @ 400..=499), _) => {
@@ -229,7 +236,7 @@ fn classify_mailbox(
     if stage != Stage::Rcpt {
         return other(&format!("a refusal at {stage} is not about one recipient"));
     }
-    if CODES_NEVER.iter().any(|codes| codes.contains(&code)) {
+    if NON_MAILBOX_CODES.iter().any(|codes| codes.contains(&code)) {
         return other(&format!("code {code} is never about an unknown mailbox"));
     }
     let enhanced = enhanced.or_else(|| embedded_code(text));
@@ -244,22 +251,22 @@ fn classify_mailbox(
 /// Decides from the text and the enhanced code whether the mailbox is unknown (rules 4 to 6 of this
 /// module).
 fn classify_words(code: u16, enhanced: Option<Enhanced>, text: &str) -> Classification {
-    use Class::{OtherPermanent, UnknownUser};
+    use RejectionClass::{OtherPermanent, UnknownUser};
     let Some(words) = normalize(text) else {
         return Classification::new(OtherPermanent, "the text is too long to be classified");
     };
-    if let Some(why) = provider_reply(code, enhanced, text) {
+    if let Some(why) = match_provider_reply(code, enhanced, text) {
         return Classification::new(UnknownUser, why);
     }
     if let Some(veto) = PATTERNS.veto.find(&PATTERNS.harmless.remove_from(&words)) {
         return Classification::new(OtherPermanent, format!("the text speaks of \"{veto}\""));
     }
-    match weight(enhanced) {
-        Weight::UnknownUser if CODES_USUAL.contains(&code) => {
+    match status_meaning(enhanced) {
+        StatusMeaning::UnknownUser if UNKNOWN_USER_CODES.contains(&code) => {
             return Classification::new(UnknownUser, "5.1.1, and nothing in the text against it");
         }
-        Weight::UnknownUser | Weight::Text => {}
-        Weight::Other => {
+        StatusMeaning::UnknownUser | StatusMeaning::Text => {}
+        StatusMeaning::Other => {
             let code = enhanced.map(|e| e.to_string()).unwrap_or_default();
             return Classification::new(
                 OtherPermanent,
@@ -276,7 +283,7 @@ fn classify_words(code: u16, enhanced: Option<Enhanced>, text: &str) -> Classifi
     }
 }
 
-enum Weight {
+enum StatusMeaning {
     /// The enhanced code means an unknown mailbox.
     UnknownUser,
     /// The enhanced code is missing or ambiguous, so the text of the reply decides.
@@ -287,9 +294,9 @@ enum Weight {
 
 /// Returns what an enhanced code implies about the existence of the mailbox (rule 5 of this
 /// module).
-fn weight(enhanced: Option<Enhanced>) -> Weight {
+fn status_meaning(enhanced: Option<Enhanced>) -> StatusMeaning {
     match enhanced {
-        Some(Enhanced(_, 1, 1)) => Weight::UnknownUser,
+        Some(Enhanced(_, 1, 1)) => StatusMeaning::UnknownUser,
         None
         | Some(
             Enhanced(_, 0, _)
@@ -297,19 +304,19 @@ fn weight(enhanced: Option<Enhanced>) -> Weight {
             | Enhanced(_, 2, 0 | 1)
             | Enhanced(_, 3 | 5, 0)
             | Enhanced(_, 7, 0 | 1 | 17),
-        ) => Weight::Text,
-        Some(_) => Weight::Other,
+        ) => StatusMeaning::Text,
+        Some(_) => StatusMeaning::Other,
     }
 }
 
 /// Returns whether a status code can stand for an unknown mailbox at all.
 pub(crate) fn may_be_unknown_user(status: Enhanced) -> bool {
-    !matches!(weight(Some(status)), Weight::Other)
+    !matches!(status_meaning(Some(status)), StatusMeaning::Other)
 }
 
 /// Recognizes the replies in which large providers report an unknown mailbox with words that
 /// usually mean something else. Returns an explanation for operators.
-fn provider_reply(code: u16, enhanced: Option<Enhanced>, text: &str) -> Option<&'static str> {
+fn match_provider_reply(code: u16, enhanced: Option<Enhanced>, text: &str) -> Option<&'static str> {
     let text = text.to_ascii_lowercase();
     let has = |part: &str| text.contains(part);
     match enhanced {

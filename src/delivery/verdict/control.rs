@@ -7,13 +7,13 @@
 
 use mxfleet_base::smtp::{Failure, Response, Stage};
 
-use super::classify::{Class, classify};
-use super::grounds::Grounds;
+use super::classify::{RejectionClass, classify};
+use super::grounds::RejectionGrounds;
 
 /// How a server has answered the control envelope, a harmless MAIL and RCPT that is sent after an
 /// ambiguous refusal.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub enum Control {
+pub enum ControlOutcome {
     /// The server has accepted the control envelope, so it refused the message because of the
     /// sender or the recipient.
     Accepted,
@@ -22,7 +22,7 @@ pub enum Control {
     Refused,
 }
 
-impl Control {
+impl ControlOutcome {
     /// Compares the response to the control envelope with the `failure` of a message. Returns
     /// `None` if the response is inconclusive, as after greylisting.
     pub(crate) fn of(response: &Response, failure: &Failure) -> Option<Self> {
@@ -43,17 +43,17 @@ impl Control {
 
 /// Returns whether a failure is a rejection that may concern this relay. From the smarthost, every
 /// rejection may, except that of an unknown mailbox.
-pub(crate) fn is_doubtful(failure: &Failure, is_smarthost: bool) -> bool {
+pub(crate) fn may_concern_relay(failure: &Failure, is_smarthost: bool) -> bool {
     let Some(reply) = failure.reply.as_ref().filter(|reply| reply.is_permanent()) else {
         return false;
     };
     let found = classify(failure.stage, reply);
-    matches!(found.grounds, Some(Grounds::Client | Grounds::Unclear))
-        || (is_smarthost && found.class != Class::UnknownUser)
+    matches!(found.grounds, Some(RejectionGrounds::Client | RejectionGrounds::Unclear))
+        || (is_smarthost && found.class != RejectionClass::UnknownUser)
 }
 
 /// Returns whether a failure is a rejection that gives this relay as its reason.
-pub(crate) fn names_relay(failure: &Failure) -> bool {
+pub(crate) fn blames_relay(failure: &Failure) -> bool {
     let grounds = failure.reply.as_ref().and_then(|reply| classify(failure.stage, reply).grounds);
-    grounds == Some(Grounds::Client)
+    grounds == Some(RejectionGrounds::Client)
 }

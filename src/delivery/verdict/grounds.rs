@@ -26,7 +26,7 @@ use super::patterns::PATTERNS;
 
 /// What a server objects to in a permanent rejection.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Hash)]
-pub enum Grounds {
+pub enum RejectionGrounds {
     /// The server objects to the message, its sender or its recipient.
     Message,
     /// The server objects to this relay as its client, and would reject any message from us.
@@ -39,7 +39,7 @@ pub enum Grounds {
 }
 
 /// Substrings of URLs that look up an IP address in a blocklist.
-const ADDRESS_LOOKUPS: [&str; 6] = ["?ip=", "&ip=", "/ip/", "dnsbl", "/bl?", "-lookup?"];
+const BLOCKLIST_LINKS: [&str; 6] = ["?ip=", "&ip=", "/ip/", "dnsbl", "/bl?", "-lookup?"];
 /// Substrings of URLs that explain an SPF result.
 const SPF_LINKS: [&str; 2] = ["openspf.", "spf.pobox."];
 
@@ -51,9 +51,9 @@ pub(super) fn grounds(
     enhanced: Option<Enhanced>,
     text: &str,
     words: &[String],
-) -> (Grounds, String) {
-    use Grounds::{Authentication, Client, Message, Unclear};
-    if let Some((grounds, what)) = by_code(code, enhanced) {
+) -> (RejectionGrounds, String) {
+    use RejectionGrounds::{Authentication, Client, Message, Unclear};
+    if let Some((grounds, what)) = grounds_from_code(code, enhanced) {
         return (grounds, what);
     }
     let contains = |what: &str| format!("the text contains \"{what}\"");
@@ -71,7 +71,7 @@ pub(super) fn grounds(
     if let Some(phrase) = PATTERNS.client.find(words) {
         return (Client, contains(phrase));
     }
-    if link(&ADDRESS_LOOKUPS) {
+    if link(&BLOCKLIST_LINKS) {
         return (Client, "the text links to a blocklist of addresses".to_owned());
     }
     if let Some(phrase) = PATTERNS.sender.find(words) {
@@ -97,8 +97,8 @@ pub(super) fn grounds(
 
 /// Returns the grounds of a rejection whose code is unambiguous whatever its text, with an
 /// explanation.
-fn by_code(code: u16, enhanced: Option<Enhanced>) -> Option<(Grounds, String)> {
-    use Grounds::{Authentication, Client, Message};
+fn grounds_from_code(code: u16, enhanced: Option<Enhanced>) -> Option<(RejectionGrounds, String)> {
+    use RejectionGrounds::{Authentication, Client, Message};
     let found = match (code, enhanced) {
         // These codes mean that authentication or TLS is required, or that the host accepts no mail
         // (RFC 4954, RFC 7504).

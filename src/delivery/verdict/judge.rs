@@ -26,16 +26,16 @@ use std::time::Duration;
 
 use mxfleet_base::smtp::{Cause, Enhanced, Failure, FailureKind, Reply, Stage};
 
-use super::classify::{Class, Classification, classify};
-use super::control::Control;
-use super::grounds::Grounds;
+use super::classify::{Classification, RejectionClass, classify};
+use super::control::ControlOutcome;
+use super::grounds::RejectionGrounds;
 use super::normalize::normalize;
 use super::patterns::PATTERNS;
-use super::{Reason, Scope, Verdict};
+use super::{DeferralScope, Reason, Verdict};
 
 /// The factor by which the retry pause grows after each unconfirmed delivery. A server that never
 /// confirms receives six copies in five days instead of 120.
-const UNCONFIRMED_FACTOR: u32 = 6;
+const UNCONFIRMED_BACKOFF_FACTOR: u32 = 6;
 
 /// The facts about the server and earlier attempts that are needed to judge a failure.
 #[derive(Debug, Clone, Copy)]
@@ -43,7 +43,7 @@ pub struct FailureContext {
     /// How the previous attempt failed, if there was one.
     pub last: Option<FailureKind>,
     /// How the server answered the control envelope, if one was sent right after this failure.
-    pub control: Option<Control>,
+    pub control: Option<ControlOutcome>,
     /// Whether the server has accepted other mail since it last rejected this message.
     pub has_accepted_since: bool,
     /// Whether the server has accepted this message for another recipient, or belongs to no
@@ -86,8 +86,8 @@ impl FailureContext {
 }
 
 /// The decision to retry or to fail, which becomes a `Verdict` once the failure is attached.
-enum Ruling {
-    Retry(Scope),
+enum RetryOrFail {
+    Retry(DeferralScope),
     Fail(Reason),
 }
 
@@ -96,94 +96,101 @@ enum Ruling {
 pub fn judge(mut failure: Failure, facts: &FailureContext) -> Verdict {
     let ruling = match &failure.reply {
         _ if lacks_extension(&failure) => match facts.has_other_server {
-            true => Ruling::Retry(Scope::Unsupported), // 6
-            false => Ruling::Fail(Reason::Unsupported),
+            true => RetryOrFail::Retry(DeferralScope::Unsupported), // 6
+            false => RetryOrFail::Fail(Reason::Unsupported),
         },
         Some(reply) if reply.is_permanent() && failure.stage >= Stage::Mail => {
             let found = match facts.is_declared_unknown {
-                true => Classification::new(Class::UnknownUser, "an operator has declared it"),
+                true => {
+                    Classification::new(RejectionClass::UnknownUser, "an operator has declared it")
+                }
                 false => classify(failure.stage, reply),
             };
             // A reply without an enhanced code gets one from its class (RFC 3463 sections 3.2 and
             // 3.8).
             failure.status = match (reply.enhanced, found.class, failure.status) {
-                (None, Class::UnknownUser, _) => Enhanced(5, 1, 1),
-                (None, Class::RelayRejected, Enhanced(_, 0, 0)) => Enhanced(5, 7, 1),
+                (None, RejectionClass::UnknownUser, _) => Enhanced(5, 1, 1),
+                (None, RejectionClass::RelayRejected, Enhanced(_, 0, 0)) => Enhanced(5, 7, 1),
                 (_, _, status) => status,
             };
-            rejection(reply, &found, facts)
+            judge_rejection(reply, &found, facts)
         }
-        Some(_) | None => deferral(&failure, facts),
+        Some(_) | None => judge_deferral(&failure, facts),
     };
     match ruling {
-        Ruling::Retry(scope) => Verdict::Retry { scope, failure },
-        Ruling::Fail(reason) => Verdict::Fail { reason, failure },
+        RetryOrFail::Retry(scope) => Verdict::Retry { scope, failure },
+        RetryOrFail::Fail(reason) => Verdict::Fail { reason, failure },
     }
 }
 
 /// Judges a 4xx reply, a missing reply or a garbled reply (rules 3 to 5 of this module).
-fn deferral(failure: &Failure, facts: &FailureContext) -> Ruling {
+fn judge_deferral(failure: &Failure, facts: &FailureContext) -> RetryOrFail {
     let kind = failure.kind();
-    Ruling::Retry(match kind.stage {
+    RetryOrFail::Retry(match kind.stage {
         // The server has probably delivered the message twice, so it does not get a third copy.
         Stage::FinalDot if kind.cause == Cause::Garbled && facts.last == Some(kind) => {
-            return Ruling::Fail(Reason::Unconfirmed); // 4
+            return RetryOrFail::Fail(Reason::Unconfirmed); // 4
         }
-        Stage::FinalDot if kind.is_unconfirmed() => Scope::Unconfirmed, // 3, 4
+        Stage::FinalDot if kind.is_unconfirmed() => DeferralScope::Unconfirmed, // 3, 4
         // Servers check the client before they take the text, so a deferral this late concerns the
         // message.
-        Stage::FinalDot => Scope::Message,
+        Stage::FinalDot => DeferralScope::Message,
         // The server has refused the XCLIENT command itself, so it has not seen the original
         // client.
-        Stage::Banner if kind.cause == Cause::Unsupported => Scope::Message,
-        _ if facts.sees_client && !failure.reply.as_ref().is_some_and(is_about_system) => {
-            Scope::Client
+        Stage::Banner if kind.cause == Cause::Unsupported => DeferralScope::Message,
+        _ if facts.sees_client && !failure.reply.as_ref().is_some_and(is_server_fault) => {
+            DeferralScope::Client
         }
-        _ if failure.ends_connection() && facts.control == Some(Control::Refused) => Scope::Relay,
-        Stage::Rcpt => Scope::Recipient,
-        Stage::Mail | Stage::Data => Scope::Message,
+        _ if failure.ends_connection() && facts.control == Some(ControlOutcome::Refused) => {
+            DeferralScope::Relay
+        }
+        Stage::Rcpt => DeferralScope::Recipient,
+        Stage::Mail | Stage::Data => DeferralScope::Message,
         // A failure before MAIL gets here only from a connection that was reopened, or opened for
         // another client. The first connection worked.
         Stage::Queue | Stage::Connect | Stage::Banner | Stage::Helo | Stage::StartTls => {
-            Scope::Message
+            DeferralScope::Message
         }
     })
 }
 
 /// Judges a 5xx reply to MAIL or a later command (rules 7 to 11 of this module).
-fn rejection(reply: &Reply, found: &Classification, facts: &FailureContext) -> Ruling {
-    use Ruling::{Fail, Retry};
+fn judge_rejection(reply: &Reply, found: &Classification, facts: &FailureContext) -> RetryOrFail {
+    use RetryOrFail::{Fail, Retry};
     match found.grounds {
-        None if found.class == Class::UnknownUser => Fail(Reason::UnknownUser), // 7
-        _ if facts.is_smarthost && is_by_policy(reply, found) => doubtful(true, facts),
-        None | Some(Grounds::Message) => Fail(Reason::OtherPermanent), // 10
-        Some(_) if facts.sees_client && is_about_setup(reply) => Retry(Scope::Client), // 11
-        Some(_) if facts.sees_client => Fail(Reason::OtherPermanent),  // 11
-        Some(Grounds::Authentication) => Retry(Scope::Authentication), // 9
-        Some(Grounds::Client) => doubtful(true, facts),
-        Some(Grounds::Unclear) => doubtful(false, facts),
+        None if found.class == RejectionClass::UnknownUser => Fail(Reason::UnknownUser), // 7
+        _ if facts.is_smarthost && is_policy_rejection(reply, found) => {
+            judge_relay_rejection(true, facts)
+        }
+        None | Some(RejectionGrounds::Message) => Fail(Reason::OtherPermanent), // 10
+        Some(_) if facts.sees_client && is_setup_problem(reply) => Retry(DeferralScope::Client), // 11
+        Some(_) if facts.sees_client => Fail(Reason::OtherPermanent), // 11
+        Some(RejectionGrounds::Authentication) => Retry(DeferralScope::Authentication), // 9
+        Some(RejectionGrounds::Client) => judge_relay_rejection(true, facts),
+        Some(RejectionGrounds::Unclear) => judge_relay_rejection(false, facts),
     }
 }
 
 /// Judges a 5xx reply that may concern this relay instead of the message (rule 8 of this module).
 /// `is_named` means that the reply gives this relay as its reason.
-fn doubtful(is_named: bool, facts: &FailureContext) -> Ruling {
-    let (fails, waits) = (Ruling::Fail(Reason::OtherPermanent), Ruling::Retry(Scope::Relay));
+fn judge_relay_rejection(is_named: bool, facts: &FailureContext) -> RetryOrFail {
+    let (fails, waits) =
+        (RetryOrFail::Fail(Reason::OtherPermanent), RetryOrFail::Retry(DeferralScope::Relay));
     match facts.control {
         // The server may have stopped blocking this relay between the message and the control
         // envelope.
-        Some(Control::Accepted) if facts.was_blocking => waits,
-        Some(Control::Accepted) => fails,
+        Some(ControlOutcome::Accepted) if facts.was_blocking => waits,
+        Some(ControlOutcome::Accepted) => fails,
         // The message waits even if the server has accepted other mail meanwhile: the server may
         // limit our rate, or exempt some mailboxes.
-        Some(Control::Refused) if is_named => waits,
+        Some(ControlOutcome::Refused) if is_named => waits,
         _ if facts.has_accepted_since => fails,
         _ if is_named => waits,
         _ if facts.accepts_relay => fails,
-        Some(Control::Refused) => waits,
+        Some(ControlOutcome::Refused) => waits,
         None if facts.is_suspect => waits,
         None if facts.is_repeated => fails,
-        None => Ruling::Retry(Scope::Unclear),
+        None => RetryOrFail::Retry(DeferralScope::Unclear),
     }
 }
 
@@ -211,13 +218,13 @@ pub(crate) fn pause_after_unconfirmed(
     usual: Duration,
 ) -> Duration {
     let last = last.filter(|(failure, _)| failure.is_unconfirmed());
-    last.map_or(usual, |(_, pause)| usual.max(pause.saturating_mul(UNCONFIRMED_FACTOR)))
+    last.map_or(usual, |(_, pause)| usual.max(pause.saturating_mul(UNCONFIRMED_BACKOFF_FACTOR)))
 }
 
 /// A fact that can change a verdict. It needs DNS or the disk, and so is known only after the last
 /// server has replied.
 #[derive(Debug, Clone, Copy)]
-pub enum Later<'a> {
+pub enum RevisionCause<'a> {
     /// The message did not pass SPF or DMARC at this relay either.
     Forged,
     /// The message has been queued for longer than `queue.lifetime`.
@@ -228,20 +235,21 @@ pub enum Later<'a> {
 
 /// Revises a verdict for a fact that became known after the attempt (rules 9, 12 and 13 of this
 /// module). A verdict changes in no other way.
-pub(crate) fn revise(verdict: &mut Verdict, later: Later<'_>) {
+pub(crate) fn revise(verdict: &mut Verdict, later: RevisionCause<'_>) {
     *verdict = match (&*verdict, later) {
-        (Verdict::Retry { scope: Scope::Authentication, failure }, Later::Forged) => {
-            Verdict::Fail { reason: Reason::OtherPermanent, failure: failure.clone() }
-        }
-        (Verdict::Retry { failure, .. }, Later::Expired) => {
+        (
+            Verdict::Retry { scope: DeferralScope::Authentication, failure },
+            RevisionCause::Forged,
+        ) => Verdict::Fail { reason: Reason::OtherPermanent, failure: failure.clone() },
+        (Verdict::Retry { failure, .. }, RevisionCause::Expired) => {
             Verdict::Fail { reason: Reason::Expired, failure: failure.clone() }
         }
-        (Verdict::Fail { .. }, Later::NotReported(why)) => {
+        (Verdict::Fail { .. }, RevisionCause::NotReported(why)) => {
             let text =
                 format!("{} (trying again: the bounce was not stored: {why})", verdict.text());
             // 4.3.1 means "mail system full" (RFC 3463 section 3.4).
             let failure = Failure::local(Enhanced(4, 3, 1), text);
-            Verdict::Retry { scope: Scope::Message, failure }
+            Verdict::Retry { scope: DeferralScope::Message, failure }
         }
         _ => return,
     };
@@ -265,14 +273,14 @@ fn lacks_extension(failure: &Failure) -> bool {
 /// Returns whether a rejection cites security or policy (RFC 3463 section 3.8), or gives no reason.
 /// Without a login, the submission port of Postfix replies
 /// `5.7.1 Recipient address rejected: Access denied`.
-fn is_by_policy(reply: &Reply, found: &Classification) -> bool {
+fn is_policy_rejection(reply: &Reply, found: &Classification) -> bool {
     matches!(reply.enhanced, Some(Enhanced(_, 7, _)))
-        || matches!(found.grounds, Some(Grounds::Unclear))
+        || matches!(found.grounds, Some(RejectionGrounds::Unclear))
 }
 
 /// Returns whether the reply shows that the server does not know the domain, or requires TLS or a
 /// login. The server's administrator can fix that, so the message waits.
-pub(crate) fn is_about_setup(reply: &Reply) -> bool {
+pub(crate) fn is_setup_problem(reply: &Reply) -> bool {
     let words = normalize(&reply.text()).unwrap_or_default();
     reply.code == 530
         || [&PATTERNS.setup, &PATTERNS.domain].iter().any(|l| l.find(&words).is_some())
@@ -280,7 +288,7 @@ pub(crate) fn is_about_setup(reply: &Reply) -> bool {
 
 /// Returns whether the server reports a fault of its own (RFC 3463 section 3.4), such as a full
 /// disk. 421 and 4.3.2 do not count, because servers also use them to turn away single clients.
-fn is_about_system(reply: &Reply) -> bool {
+fn is_server_fault(reply: &Reply) -> bool {
     reply.code != 421 && matches!(reply.enhanced, Some(Enhanced(4, 3, 0 | 1 | 5)))
 }
 

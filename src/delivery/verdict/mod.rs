@@ -1,7 +1,7 @@
 //! Decides what a server's response means for one recipient, without any I/O.
 //!
 //! `judge.rs` has all the rules, as a table and as one function. [`classify()`] interprets the text
-//! of a rejection, and [`dsn`] interprets the text of a bounce.
+//! of a rejection, and [`enhanced_status`] interprets the text of a bounce.
 
 pub mod classify;
 mod control;
@@ -14,16 +14,17 @@ mod patterns;
 use mxfleet_base::smtp::failure::status_of;
 use mxfleet_base::smtp::{Enhanced, Failure, Reply, Stage};
 
-pub(crate) use classify::names_a_recipient;
+pub(crate) use classify::may_concern_one_recipient;
 pub use classify::{
-    Class, Classification, classify, classify_deferral, classify_text, names_greylisting,
+    Classification, RejectionClass, classify, classify_deferral, classify_text,
+    mentions_greylisting,
 };
-pub use control::Control;
-pub(crate) use control::{is_doubtful, names_relay};
+pub use control::ControlOutcome;
+pub(crate) use control::{blames_relay, may_concern_relay};
 pub use dsn::{DsnRecipient, classify_dsn};
-pub use grounds::Grounds;
-pub use judge::{FailureContext, Later, judge};
-pub(crate) use judge::{is_about_setup, is_server_down, pause_after_unconfirmed, revise};
+pub use grounds::RejectionGrounds;
+pub use judge::{FailureContext, RevisionCause, judge};
+pub(crate) use judge::{is_server_down, is_setup_problem, pause_after_unconfirmed, revise};
 pub(crate) use normalize::normalize;
 
 /// The outcome of a delivery attempt for one recipient.
@@ -32,7 +33,7 @@ pub enum Verdict {
     /// The server accepted the message, with this reply to the final dot.
     Delivered { reply: Reply },
     /// The recipient is deferred, and there will be another attempt.
-    Retry { scope: Scope, failure: Failure },
+    Retry { scope: DeferralScope, failure: Failure },
     /// The recipient has failed permanently.
     Fail { reason: Reason, failure: Failure },
 }
@@ -40,7 +41,7 @@ pub enum Verdict {
 impl Verdict {
     /// Returns the enhanced status code for the delivery log and for bounces. The code's class (2,
     /// 4 or 5) follows the verdict.
-    pub fn dsn(&self) -> Enhanced {
+    pub fn enhanced_status(&self) -> Enhanced {
         let with_class = |class, Enhanced(_, subject, detail)| Enhanced(class, subject, detail);
         match self {
             Self::Delivered { reply } => status_of(Stage::FinalDot, reply),
@@ -75,7 +76,7 @@ impl Verdict {
     }
 
     /// Returns what a deferral applies to, or `None` if the verdict is not a deferral.
-    pub fn scope(&self) -> Option<Scope> {
+    pub fn scope(&self) -> Option<DeferralScope> {
         match self {
             Self::Retry { scope, .. } => Some(*scope),
             Self::Delivered { .. } | Self::Fail { .. } => None,
@@ -85,14 +86,14 @@ impl Verdict {
     /// Returns whether the next server of the route may be tried without the risk that the
     /// recipient gets the message twice.
     pub(crate) fn may_try_next_server(&self) -> bool {
-        self.scope().is_some_and(|scope| scope != Scope::Unconfirmed)
+        self.scope().is_some_and(|scope| scope != DeferralScope::Unconfirmed)
     }
 }
 
 /// What a deferral applies to. The scope determines what the `health` module concludes about the
 /// server.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Hash)]
-pub enum Scope {
+pub enum DeferralScope {
     /// The deferral applies only to this recipient. The server works.
     Recipient,
     /// The deferral appears to apply only to this message.

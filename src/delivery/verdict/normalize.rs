@@ -9,7 +9,7 @@ pub(crate) const WORDS_MAX: usize = 600;
 
 /// The token that replaces an email address at the beginning of a reply. Other addresses are
 /// removed, because it is unclear whose they are.
-pub(crate) const ADDRESS: &str = "@";
+pub(crate) const ADDRESS_TOKEN: &str = "@";
 
 /// Splits a text into normalized words. Returns `None` if there are more than [`WORDS_MAX`].
 pub(crate) fn normalize(text: &str) -> Option<Vec<String>> {
@@ -46,7 +46,7 @@ impl Words {
                 self.end_sentence();
             }
             for piece in sentence.split_inclusive([':', '=', '/']) {
-                self.add_piece(piece.trim_matches(|c: char| !is_word(c) && c != '@'));
+                self.add_piece(piece.trim_matches(|c: char| !is_word_char(c) && c != '@'));
                 // The `=` is kept, so that a label such as `relay=` does not match phrases about
                 // relaying.
                 if piece.ends_with('=')
@@ -61,7 +61,7 @@ impl Words {
 
     fn add_piece(&mut self, piece: &str) {
         if piece.contains('@') && self.0.is_empty() {
-            return self.0.push(ADDRESS.to_owned());
+            return self.0.push(ADDRESS_TOKEN.to_owned());
         }
         if piece.contains('@') || is_name_or_number(piece) {
             return;
@@ -70,14 +70,14 @@ impl Words {
             if number > 0 {
                 self.end_sentence();
             }
-            for word in label.split(|c: char| !is_word(c)) {
+            for word in label.split(|c: char| !is_word_char(c)) {
                 self.add_word(word);
             }
         }
     }
 
     fn add_word(&mut self, word: &str) {
-        let word = fold(word);
+        let word = normalize_word(word);
         // "e-mail" is joined into "email", also at the start of a longer word.
         if word.starts_with("mail") && self.0.last().is_some_and(|last| last == "e") {
             self.0.pop();
@@ -109,12 +109,12 @@ fn ends_sentence_inside(c: char) -> bool {
 
 /// Returns whether `c` can be part of a word. That includes apostrophes (`doesn't`) and the
 /// replacement for a byte that was not UTF-8.
-fn is_word(c: char) -> bool {
-    c.is_alphanumeric() || matches!(c, '\'' | '’' | '´' | '\u{fffd}') || is_mark(c)
+fn is_word_char(c: char) -> bool {
+    c.is_alphanumeric() || matches!(c, '\'' | '’' | '´' | '\u{fffd}') || is_combining_mark(c)
 }
 
 /// Returns whether `c` is a combining diacritical mark, such as a decomposed accent.
-fn is_mark(c: char) -> bool {
+fn is_combining_mark(c: char) -> bool {
     matches!(c, '\u{300}'..='\u{36f}')
 }
 
@@ -144,17 +144,17 @@ fn is_name_or_number(piece: &str) -> bool {
 }
 
 /// Converts a word to lowercase, and removes its apostrophes and accents.
-pub(crate) fn fold(word: &str) -> String {
+pub(crate) fn normalize_word(word: &str) -> String {
     let mut folded = String::with_capacity(word.len());
-    for c in word.chars().filter(|c| !is_mark(*c)) {
+    for c in word.chars().filter(|c| !is_combining_mark(*c)) {
         for c in c.to_lowercase() {
             match c {
                 '\'' | '’' | '´' => {}
                 'ß' => folded.push_str("ss"),
                 'æ' => folded.push_str("ae"),
                 'œ' => folded.push_str("oe"),
-                c if is_mark(c) => {}
-                c => folded.push(plain(c)),
+                c if is_combining_mark(c) => {}
+                c => folded.push(strip_accent(c)),
             }
         }
     }
@@ -162,7 +162,7 @@ pub(crate) fn fold(word: &str) -> String {
 }
 
 /// Returns a lowercase Latin letter without its accent, and any other character unchanged.
-fn plain(c: char) -> char {
+fn strip_accent(c: char) -> char {
     match c {
         'à' | 'á' | 'â' | 'ã' | 'ä' | 'å' | 'ā' | 'ă' | 'ą' => 'a',
         'ç' | 'ć' | 'č' => 'c',

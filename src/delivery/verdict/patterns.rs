@@ -4,7 +4,7 @@
 use std::collections::HashMap;
 use std::sync::LazyLock;
 
-use super::normalize::{ADDRESS, fold};
+use super::normalize::{ADDRESS_TOKEN, normalize_word};
 
 /// The phrase lists of `patterns.txt`, parsed on first use.
 pub(crate) static PATTERNS: LazyLock<Patterns> = LazyLock::new(|| {
@@ -27,39 +27,39 @@ pub(crate) struct PatternError {
 #[derive(Debug)]
 pub(crate) struct Patterns {
     /// Phrases that are removed from a reply before it is searched for `veto` phrases.
-    pub(crate) harmless: List,
+    pub(crate) harmless: PhraseList,
     /// Phrases that show that a rejection is not about an unknown mailbox.
-    pub(crate) veto: List,
+    pub(crate) veto: PhraseList,
     /// Phrases that speak to the client directly. They are removed from a reply before it is
     /// searched for `doubt` phrases.
-    pub(crate) addressed: List,
+    pub(crate) addressed: PhraseList,
     /// Phrases that suggest that the unknown mailbox is the sender's, not the recipient's.
-    pub(crate) doubt: List,
+    pub(crate) doubt: PhraseList,
     /// Phrases for a mailbox that does not exist.
-    pub(crate) unknown_user: List,
+    pub(crate) unknown_user: PhraseList,
     /// Phrases that blame a rejection on the content, the size or the mailbox.
-    pub(crate) message: List,
+    pub(crate) message: PhraseList,
     /// Phrases that blame a rejection on SPF or DMARC.
-    pub(crate) authentication: List,
+    pub(crate) authentication: PhraseList,
     /// Phrases about the client: its address, name, connection, login, rate, or relaying.
-    pub(crate) client: List,
+    pub(crate) client: PhraseList,
     /// Phrases about what a server demands of any client: local recipients, TLS, a login.
-    pub(crate) setup: List,
+    pub(crate) setup: PhraseList,
     /// Phrases that blame a rejection on the sender, or on spam.
-    pub(crate) sender: List,
+    pub(crate) sender: PhraseList,
     /// Phrases for a recipient domain that the server does not know.
-    pub(crate) domain: List,
+    pub(crate) domain: PhraseList,
     /// Phrases that blame a rejection on the recipient.
-    pub(crate) recipient: List,
+    pub(crate) recipient: PhraseList,
     /// Phrases that deny access without naming a reason.
-    pub(crate) denied: List,
+    pub(crate) denied: PhraseList,
     /// Phrases for a server that offers no service.
-    pub(crate) unavailable: List,
+    pub(crate) unavailable: PhraseList,
 }
 
 /// The sections of `patterns.txt` that are phrase lists. All other sections are named sets that
 /// phrases refer to.
-const LISTS: [&str; 14] = [
+const LIST_SECTIONS: [&str; 14] = [
     "harmless",
     "veto",
     "addressed",
@@ -78,7 +78,7 @@ const LISTS: [&str; 14] = [
 
 /// A list of phrases to search for, indexed by the first letter of their first word.
 #[derive(Debug, Default)]
-pub(crate) struct List {
+pub(crate) struct PhraseList {
     by_letter: HashMap<char, Vec<Phrase>>,
     /// Phrases that may begin in the middle of a word.
     anywhere: Vec<Phrase>,
@@ -88,25 +88,25 @@ pub(crate) struct List {
 struct Phrase {
     /// The phrase as it is written in `patterns.txt`.
     source: String,
-    parts: Vec<Part>,
+    parts: Vec<PhrasePart>,
 }
 
 #[derive(Debug, Clone)]
-enum Part {
+enum PhrasePart {
     Word(String),
     Prefix(String),
     /// Matches a word that contains all of these substrings, in this order.
     Inside(Vec<String>),
     /// Matches any one of several phrases.
-    OneOf(Vec<Vec<Part>>),
+    OneOf(Vec<Vec<PhrasePart>>),
     /// Skips up to this number of words within one sentence.
     Gap(usize),
 }
 
 impl Patterns {
     fn parse(text: &str) -> Result<Self, PatternError> {
-        let mut sets: HashMap<&str, Vec<Vec<Part>>> = HashMap::new();
-        let mut lists: HashMap<&str, List> = HashMap::new();
+        let mut sets: HashMap<&str, Vec<Vec<PhrasePart>>> = HashMap::new();
+        let mut lists: HashMap<&str, PhraseList> = HashMap::new();
         let mut current = "";
         for (number, line) in text.lines().enumerate() {
             let error = |why| PatternError { line: number + 1, why };
@@ -120,7 +120,7 @@ impl Patterns {
             }
             for phrase in line.split(',').map(str::trim).filter(|phrase| !phrase.is_empty()) {
                 let parts = parse_parts(phrase, &sets).map_err(error)?;
-                if LISTS.contains(&current) {
+                if LIST_SECTIONS.contains(&current) {
                     lists.entry(current).or_default().add(phrase, parts);
                 } else {
                     sets.entry(current).or_default().push(parts);
@@ -149,37 +149,41 @@ impl Patterns {
 
 fn parse_parts(
     line: &str,
-    sets: &HashMap<&str, Vec<Vec<Part>>>,
-) -> Result<Vec<Part>, &'static str> {
+    sets: &HashMap<&str, Vec<Vec<PhrasePart>>>,
+) -> Result<Vec<PhrasePart>, &'static str> {
     let part = |word: &str| {
         if word == ".." {
-            return Ok(Part::Gap(GAP_WORDS));
+            return Ok(PhrasePart::Gap(GAP_WORDS));
         }
         if let Some(count) = word.strip_prefix('~') {
-            return count.parse().map(Part::Gap).map_err(|_| "~ wants a number");
+            return count.parse().map(PhrasePart::Gap).map_err(|_| "~ wants a number");
         }
         if let Some(name) = word.strip_prefix('<').and_then(|rest| rest.strip_suffix('>')) {
-            return sets.get(name).cloned().map(Part::OneOf).ok_or("no such set above this line");
+            return sets
+                .get(name)
+                .cloned()
+                .map(PhrasePart::OneOf)
+                .ok_or("no such set above this line");
         }
-        if word == ADDRESS {
-            return Ok(Part::Word(word.to_owned()));
+        if word == ADDRESS_TOKEN {
+            return Ok(PhrasePart::Word(word.to_owned()));
         }
-        let bare = fold(word.trim_matches('*'));
+        let bare = normalize_word(word.trim_matches('*'));
         let pieces: Vec<String> = bare.split('*').map(str::to_owned).collect();
         if !pieces.iter().all(|p| !p.is_empty() && p.chars().all(char::is_alphanumeric)) {
             return Err("a word has letters and digits only");
         }
         match (word.starts_with('*'), word.ends_with('*'), pieces.len()) {
-            (false, false, 1) => Ok(Part::Word(bare)),
-            (false, true, 1) => Ok(Part::Prefix(bare)),
-            (true, _, _) => Ok(Part::Inside(pieces)),
+            (false, false, 1) => Ok(PhrasePart::Word(bare)),
+            (false, true, 1) => Ok(PhrasePart::Prefix(bare)),
+            (true, _, _) => Ok(PhrasePart::Inside(pieces)),
             (false, ..) => Err("a word with a * inside begins with one"),
         }
     };
     line.split_whitespace().map(part).collect()
 }
 
-impl List {
+impl PhraseList {
     /// Returns the first phrase that occurs in `words`, as it is written in `patterns.txt`.
     pub(crate) fn find(&self, words: &[String]) -> Option<&str> {
         (0..words.len()).find_map(|at| self.find_at(words, at)).map(|(phrase, _)| &*phrase.source)
@@ -226,15 +230,15 @@ impl List {
 
     /// Adds a phrase to the list. A phrase that begins with a set is added once for each member of
     /// the set, so that each can be indexed by its first letter.
-    fn add(&mut self, source: &str, parts: Vec<Part>) {
-        if let Some((Part::OneOf(members), rest)) = parts.split_first() {
+    fn add(&mut self, source: &str, parts: Vec<PhrasePart>) {
+        if let Some((PhrasePart::OneOf(members), rest)) = parts.split_first() {
             for member in members {
                 self.add(source, [member, rest].concat());
             }
             return;
         }
         let list = match parts.first() {
-            Some(Part::Word(word) | Part::Prefix(word)) => {
+            Some(PhrasePart::Word(word) | PhrasePart::Prefix(word)) => {
                 self.by_letter.entry(word.chars().next().unwrap_or_default()).or_default()
             }
             _ => &mut self.anywhere,
@@ -246,37 +250,37 @@ impl List {
 /// Returns whether `parts` match the words from index `at` on, and `then` accepts the index at
 /// which the match ends.
 fn matches(
-    parts: &[Part],
+    parts: &[PhrasePart],
     words: &[String],
     at: usize,
     then: &mut dyn FnMut(usize) -> bool,
 ) -> bool {
     let Some((part, rest)) = parts.split_first() else { return then(at) };
     match part {
-        Part::Gap(most) => {
+        PhrasePart::Gap(most) => {
             let sentence = words[at..].iter().take_while(|word| !word.is_empty()).count();
             (0..=sentence.min(*most)).any(|gap| matches(rest, words, at + gap, then))
         }
-        Part::OneOf(members) => members
+        PhrasePart::OneOf(members) => members
             .iter()
             .any(|member| matches(member, words, at, &mut |end| matches(rest, words, end, then))),
-        Part::Word(text) => {
+        PhrasePart::Word(text) => {
             words.get(at).is_some_and(|word| starts_with(word, text, true))
                 && matches(rest, words, at + 1, then)
         }
-        Part::Prefix(text) => {
+        PhrasePart::Prefix(text) => {
             words.get(at).is_some_and(|word| starts_with(word, text, false))
                 && matches(rest, words, at + 1, then)
         }
-        Part::Inside(pieces) => {
-            words.get(at).is_some_and(|word| has_inside(word, pieces))
+        PhrasePart::Inside(pieces) => {
+            words.get(at).is_some_and(|word| contains_in_order(word, pieces))
                 && matches(rest, words, at + 1, then)
         }
     }
 }
 
 /// Returns whether `word` contains all `pieces`, in order and without overlap.
-fn has_inside(word: &str, pieces: &[String]) -> bool {
+fn contains_in_order(word: &str, pieces: &[String]) -> bool {
     let mut rest = word;
     pieces.iter().all(|piece| match rest.split_once(&**piece) {
         Some((_, after)) => {

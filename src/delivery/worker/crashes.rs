@@ -26,9 +26,9 @@ use parking_lot::Mutex;
 
 /// The amount that a crash adds to a message's count. Any other death of the process adds 1, since
 /// it may be a crash that left no sign.
-pub(super) const CRASH: u8 = 5;
+pub(super) const CRASH_WEIGHT: u8 = 5;
 /// The crash count at which a message is considered poison.
-pub(super) const POISON: u8 = 3 * CRASH;
+pub(super) const POISON_THRESHOLD: u8 = 3 * CRASH_WEIGHT;
 /// The size of a slot in the file, which holds a queue ID, a count, a zero byte and a CRC-32.
 const SLOT_BYTES: usize = 16;
 /// The file space that is allocated in advance, so that counting works on a full disk.
@@ -36,7 +36,7 @@ const RESERVED_BYTES: u64 = 64 << 10;
 
 /// How the previous `mxfleet` process on this host ended.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub enum Exit {
+pub enum PreviousExit {
     /// The process aborted, or ran out of memory.
     Crash,
     /// The process was most likely stopped or killed, or the machine lost power.
@@ -45,13 +45,13 @@ pub enum Exit {
 
 /// The crash count of each suspect message, as counted on this host or reported by other hosts.
 #[derive(Debug)]
-pub struct Crashes {
+pub struct CrashCounts {
     /// The file that stores the counts, or `None` if it could not be opened.
     file: Option<File>,
     has_failed: AtomicBool,
     /// The index of the file's slots. Every delivery needs it, so it is never locked during a
     /// write, which may hang.
-    table: Mutex<Table>,
+    table: Mutex<SlotTable>,
     /// The lock that keeps file writes in the same order as the changes to a suspect's count.
     changing: Mutex<()>,
     turn: tokio::sync::Mutex<()>,
@@ -60,14 +60,14 @@ pub struct Crashes {
 /// The in-memory index of the slots in the crash file. If a message has several slots, the highest
 /// count applies.
 #[derive(Debug, Default)]
-struct Table {
+struct SlotTable {
     /// The crash count and the file slot of each suspect message.
     suspects: HashMap<EntryId, (u8, u64)>,
     free: Vec<u64>,
     slots: u64,
 }
 
-impl Table {
+impl SlotTable {
     fn allocate(&mut self) -> u64 {
         self.free.pop().unwrap_or_else(|| {
             self.slots += 1;
@@ -76,10 +76,10 @@ impl Table {
     }
 }
 
-impl Crashes {
+impl CrashCounts {
     /// Opens or creates the file of crash counts. If that fails, mail is still delivered, but
     /// crashes are not counted.
-    pub fn open(path: &Path, exit: Exit) -> Self {
+    pub fn open(path: &Path, exit: PreviousExit) -> Self {
         let mut bytes = Vec::new();
         let file = File::options().read(true).write(true).create(true).truncate(false).open(path);
         let file = file.and_then(|mut file| file.read_to_end(&mut bytes).map(|_| file));
@@ -91,7 +91,7 @@ impl Crashes {
             let _ =
                 rustix::fs::fallocate(file, rustix::fs::FallocateFlags::empty(), 0, RESERVED_BYTES);
         }
-        let mut table = Table::default();
+        let mut table = SlotTable::default();
         for (slot, bytes) in (0..).zip(bytes.as_chunks().0) {
             table.slots += 1;
             let Some((id, count)) = decode(bytes) else {
@@ -102,8 +102,8 @@ impl Crashes {
                 let ((lower, unused), (mut count, slot)) =
                     (other.min((count, slot)), other.max((count, slot)));
                 let was_running = count - lower == 1;
-                if was_running && exit == Exit::Crash {
-                    count = lower.saturating_add(CRASH);
+                if was_running && exit == PreviousExit::Crash {
+                    count = lower.saturating_add(CRASH_WEIGHT);
                     crashes.write(slot, &encode(id, count));
                 }
                 table.suspects.insert(id, (count, slot));
@@ -116,10 +116,14 @@ impl Crashes {
 
     /// Runs `work` so that a crash during it counts against the message `id`. Calls must not be
     /// nested.
-    pub(super) async fn watch<F: Future>(&self, id: EntryId, mut work: Pin<&mut F>) -> F::Output {
+    pub(super) async fn run_tracked<F: Future>(
+        &self,
+        id: EntryId,
+        mut work: Pin<&mut F>,
+    ) -> F::Output {
         let count = self.count(id);
         if count == 0 {
-            let _mark = self.mark(id, CRASH);
+            let _mark = self.mark(id, CRASH_WEIGHT);
             return work.await;
         }
         loop {
@@ -150,7 +154,7 @@ impl Crashes {
     /// Lowers the count of a poison message that an operator has released, so that one more crash
     /// holds it again.
     pub fn release(&self, id: EntryId) {
-        self.change(id, |count| count.min(POISON - CRASH));
+        self.change(id, |count| count.min(POISON_THRESHOLD - CRASH_WEIGHT));
     }
 
     /// Deletes the crash count of a message that has left the spool.
@@ -175,10 +179,10 @@ impl Crashes {
         }
     }
 
-    fn mark(&self, id: EntryId, count: u8) -> Mark<'_> {
+    fn mark(&self, id: EntryId, count: u8) -> ProvisionalCount<'_> {
         let slot = self.table.lock().allocate();
         self.write(slot, &encode(id, count));
-        Mark { crashes: self, slot }
+        ProvisionalCount { crashes: self, slot }
     }
 
     fn clear(&self, slot: u64) {
@@ -203,12 +207,12 @@ impl Crashes {
 }
 
 /// A guard for a crash count that applies only if the process dies before the guard is dropped.
-struct Mark<'a> {
-    crashes: &'a Crashes,
+struct ProvisionalCount<'a> {
+    crashes: &'a CrashCounts,
     slot: u64,
 }
 
-impl Drop for Mark<'_> {
+impl Drop for ProvisionalCount<'_> {
     fn drop(&mut self) {
         self.crashes.clear(self.slot);
     }
@@ -242,25 +246,31 @@ mod tests {
         let file = |run: u8| dir.path().join(run.to_string());
         let [poison, waiting, finished] = [1, 2, 3].map(|us| EntryId::new(us, 1).unwrap());
         for run in 0..3 {
-            let crashes = Crashes::open(&file(run), Exit::Crash);
-            crashes.watch(finished, pin!(async {})).await;
+            let crashes = CrashCounts::open(&file(run), PreviousExit::Crash);
+            crashes.run_tracked(finished, pin!(async {})).await;
             let slow_server = pin!(std::future::pending::<()>());
             let crash = pin!(async {
                 tokio::task::yield_now().await;
                 std::fs::copy(file(run), file(run + 1)).unwrap();
             });
             tokio::select! {
-                () = crashes.watch(waiting, slow_server) => {}
-                () = crashes.watch(poison, crash) => {}
+                () = crashes.run_tracked(waiting, slow_server) => {}
+                () = crashes.run_tracked(poison, crash) => {}
             }
         }
         std::fs::copy(file(3), file(4)).unwrap();
-        assert!(Crashes::open(&file(4), Exit::Unexplained).count(poison) < POISON, "after a kill");
-        let reopened = || Crashes::open(&file(3), Exit::Crash);
-        assert_eq!([poison, waiting, finished].map(|id| reopened().count(id)), [POISON, CRASH, 0]);
+        assert!(
+            CrashCounts::open(&file(4), PreviousExit::Unexplained).count(poison) < POISON_THRESHOLD,
+            "after a kill"
+        );
+        let reopened = || CrashCounts::open(&file(3), PreviousExit::Crash);
+        assert_eq!(
+            [poison, waiting, finished].map(|id| reopened().count(id)),
+            [POISON_THRESHOLD, CRASH_WEIGHT, 0]
+        );
         reopened().merge(poison, 1);
         reopened().release(poison);
         reopened().forget(waiting);
-        assert_eq!(reopened().suspects(), [(poison, POISON - CRASH)]);
+        assert_eq!(reopened().suspects(), [(poison, POISON_THRESHOLD - CRASH_WEIGHT)]);
     }
 }

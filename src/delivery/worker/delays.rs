@@ -16,23 +16,23 @@ use tokio_util::sync::CancellationToken;
 
 use super::Engine;
 use super::delivery::LoadError;
-use super::interface::{DelayReport, Delayed};
+use super::interface::{DelayReport, DelayedRecipients};
 use super::state::Job;
 use crate::attempt::Attempt;
 
 /// How often a part of the queue is searched for delayed messages.
 const INTERVAL: Duration = Duration::from_secs(1);
 /// The maximum number of jobs that are checked each time the queue is locked.
-const CHECKED_MAX: usize = 4096;
+const JOBS_PER_LOCK: usize = 4096;
 /// The maximum number of times that the search locks the queue in each interval.
-const LOCKS_MAX: usize = 64;
+const LOCKS_PER_INTERVAL: usize = 64;
 /// The maximum number of delayed messages that are processed in each interval. Each must be read
 /// from the spool.
 const MESSAGES_MAX: usize = 200;
 
 /// The messages that one pass through the queue considers for a delay warning.
 #[derive(Debug, Default)]
-struct Pass {
+struct SearchPass {
     /// The exclusive lower bound for the arrival time of the messages in this pass.
     after_us: u64,
     /// The inclusive upper bound for the arrival time of the messages in this pass.
@@ -42,7 +42,7 @@ struct Pass {
     missed: HashSet<EntryId>,
 }
 
-impl Pass {
+impl SearchPass {
     fn covers(&self, id: EntryId) -> bool {
         (id.micros() > self.after_us && id.micros() <= self.up_to_us) || self.missed.contains(&id)
     }
@@ -60,25 +60,25 @@ impl DelaySearch {
     /// Searches for delayed messages every second, until `stop` is canceled.
     pub(super) async fn run(self, stop: CancellationToken) {
         let mut ticks = Ticks::new(INTERVAL);
-        let mut pass = Pass::default();
+        let mut pass = SearchPass::default();
         while stop.run_until_cancelled(ticks.tick()).await.is_some() {
             self.search(&mut pass, &stop).await;
         }
     }
 
-    async fn search(&self, pass: &mut Pass, stop: &CancellationToken) {
+    async fn search(&self, pass: &mut SearchPass, stop: &CancellationToken) {
         let engine = &self.0;
         let warn_after = engine.parts.cluster.view().settings().get(settings::queue::WARN_AFTER);
-        let newest_us = engine.parts.clock.timeline().before(warn_after).us;
+        let newest_us = engine.parts.clock.timeline().cutoff_for_age(warn_after).us;
         let mut left = MESSAGES_MAX;
-        for _ in 0..LOCKS_MAX {
+        for _ in 0..LOCKS_PER_INTERVAL {
             if left == 0 || stop.is_cancelled() {
                 return;
             }
             let (jobs, running, is_end) = engine.update(|state, now| {
-                let swept = state.schedule.jobs.sweep(|id| pass.covers(id), CHECKED_MAX, left);
+                let swept = state.schedule.jobs.sweep(|id| pass.covers(id), JOBS_PER_LOCK, left);
                 let job = |(destination, ticket)| {
-                    let error = state.schedule.error_of(&destination);
+                    let error = state.schedule.last_error(&destination);
                     (state.job(ticket, now), error)
                 };
                 let jobs: Vec<_> = swept.taken.into_iter().map(job).collect();
@@ -88,7 +88,7 @@ impl DelaySearch {
             for (job, error) in jobs {
                 let id = job.ticket.id;
                 pass.missed.remove(&id);
-                if !engine.parts.crashes.watch(id, pin!(self.report(job, error))).await {
+                if !engine.parts.crashes.run_tracked(id, pin!(self.report(job, error))).await {
                     pass.missed.insert(id);
                 }
             }
@@ -118,7 +118,8 @@ impl DelaySearch {
         let attempt = Attempt::without_server(id, message, engine.parts.clock.age(id.time()));
         let wait = job.ticket.due.saturating_duration_since(clock::now());
         let due_us = wall_us().saturating_add(clock::micros(wait));
-        let late = Delayed { recipients: job.ticket.recipients.as_slice(), due_us, error };
+        let late =
+            DelayedRecipients { recipients: job.ticket.recipients.as_slice(), due_us, error };
         let report = engine.parts.reporter.report_delay(&attempt, late).await;
         if let Some(DelayReport { updates, .. }) = &report {
             engine.parts.spool.record(id, updates.clone());

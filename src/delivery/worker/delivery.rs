@@ -16,22 +16,22 @@ use mxfleet_cluster::{panics, settings};
 use mxfleet_spool::ReadError;
 use tokio::sync::oneshot;
 
-use super::maintenance::maintenance;
-use super::servers::{Open, Servers, Tried};
-use super::state::{Job, Next};
+use super::maintenance::current_maintenance;
+use super::servers::{RouteServers, ServerConnection, TriedServers};
+use super::state::{ConnectionStep, Job};
 use super::{Engine, QueueManager};
 use crate::attempt::{self, Attempt, AttemptResults, LoadedMessage, NextStep, Progress};
 use crate::client::Hop;
 use crate::route::RouteInUse;
-use crate::schedule::{self, DeferredBy, Permit, Rest};
-use crate::verdict::{Reason, Scope, Verdict};
+use crate::schedule::{self, DeferredBy, DeferredJob, Permit};
+use crate::verdict::{DeferralScope, Reason, Verdict};
 
 /// The relay name that the delivery log shows for mail that is not sent by SMTP.
 const LOCAL_RELAY: &str = "local";
 
 /// How long a message waits after `declare_intent` has refused its delivery, because another host
 /// may deliver it.
-const UNANNOUNCED_PAUSE: Duration = Duration::from_secs(5);
+const INTENT_REFUSED_PAUSE: Duration = Duration::from_secs(5);
 
 /// Why a job's message cannot be loaded for delivery.
 pub(super) enum LoadError {
@@ -48,24 +48,26 @@ impl Engine {
     /// `permit` allows.
     pub(super) async fn deliver(self: &Arc<Self>, permit: Permit, mut job: Job) {
         let (id, crashes) = (job.ticket.id, &self.parts.crashes);
-        if let Some(maintenance) = maintenance(&self.parts.cluster, permit.destination()) {
-            crashes.watch(id, pin!(self.wait_for_maintenance(&permit, job, maintenance))).await;
+        if let Some(maintenance) = current_maintenance(&self.parts.cluster, permit.destination()) {
+            crashes
+                .run_tracked(id, pin!(self.wait_for_maintenance(&permit, job, maintenance)))
+                .await;
         } else if self.is_local(permit.destination(), &mut job).await {
-            crashes.watch(id, pin!(self.deliver_locally(&permit, job))).await;
+            crashes.run_tracked(id, pin!(self.deliver_locally(&permit, job))).await;
         } else {
             let route = RouteInUse::new(self.parts.cluster.view());
             match self.parts.router.hops(permit.destination()).await {
                 Ok(hops) => self.deliver_to_hops(&permit, route, hops, job).await,
                 Err(failure) => {
-                    self.enter(&permit, &[]);
+                    self.choose_server(&permit, &[]);
                     let failure = Failure::from(&failure);
-                    crashes.watch(id, pin!(self.fail_route(&permit, job, failure))).await;
+                    crashes.run_tracked(id, pin!(self.fail_route(&permit, job, failure))).await;
                 }
             }
         }
         self.update(|state, now| {
-            state.release_ahead(&permit, now);
-            state.schedule.closed(permit, now);
+            state.release_next_job(&permit, now);
+            state.schedule.record_close(permit, now);
         });
     }
 
@@ -94,27 +96,31 @@ impl Engine {
         hops: Vec<Hop>,
         first: Job,
     ) {
-        let mut servers = Servers::new(self, permit, hops);
+        let mut servers = RouteServers::new(self, permit, hops);
         let mut next = Some(first);
         while let Some(job) = next.take() {
             let is_current = route.is_current(permit.destination(), self.parts.cluster.view());
-            if !is_current || maintenance(&self.parts.cluster, permit.destination()).is_some() {
+            if !is_current
+                || current_maintenance(&self.parts.cluster, permit.destination()).is_some()
+            {
                 self.update(|state, now| state.give_back(job, now));
                 break;
             }
-            self.look_ahead(permit, &mut servers).await;
+            self.prefetch_next_job(permit, &mut servers).await;
             let (id, crashes) = (job.ticket.id, &self.parts.crashes);
-            let after = crashes.watch(id, pin!(self.offer(permit, &mut servers, job))).await;
-            next = self.follow(permit, after).await;
+            let after = crashes.run_tracked(id, pin!(self.offer(permit, &mut servers, job))).await;
+            next = self.next_job(permit, after).await;
         }
         servers.close().await;
     }
 
     /// Reserves the next job of a backlog early, so that its envelope can be pipelined behind the
     /// text of the current message.
-    async fn look_ahead(self: &Arc<Self>, permit: &Permit, servers: &mut Servers) {
+    async fn prefetch_next_job(self: &Arc<Self>, permit: &Permit, servers: &mut RouteServers) {
         let messages_max = self.parts.limits.messages_per_connection_max;
-        let Some(open) = servers.pipelining().filter(|open| open.sent + 1 < messages_max) else {
+        let Some(open) =
+            servers.pipelining_connection().filter(|open| open.sent + 1 < messages_max)
+        else {
             return;
         };
         let taken = self.update(|state, now| {
@@ -124,74 +130,80 @@ impl Engine {
         let Some(mut job) = taken else { return };
         // A load error is ignored here, and handled when the message gets its own attempt.
         let id = job.ticket.id;
-        let loaded = self.parts.crashes.watch(id, pin!(self.load(&mut job))).await;
+        let loaded = self.parts.crashes.run_tracked(id, pin!(self.load(&mut job))).await;
         job.message = loaded.ok();
         if let Some(message) = &job.message {
             let (paths, recipients) = (&*self.parts.return_paths, job.ticket.recipients.as_slice());
-            attempt::plan(&mut open.connection, paths, message, recipients);
+            attempt::pipeline_envelope(&mut open.connection, paths, message, recipients);
         }
-        self.lock().keep_ahead(permit, job);
+        self.lock().reserve_next_job(permit, job);
     }
 
     /// Offers a message to the servers of its route in order, until no recipient is left that the
     /// next server may accept.
-    async fn offer(self: &Arc<Self>, permit: &Permit, servers: &mut Servers, mut job: Job) -> Next {
-        let mut tried = Tried::default();
+    async fn offer(
+        self: &Arc<Self>,
+        permit: &Permit,
+        servers: &mut RouteServers,
+        mut job: Job,
+    ) -> ConnectionStep {
+        let mut tried = TriedServers::default();
         let messages_max = self.parts.limits.messages_per_connection_max;
         let message = match self.load(&mut job).await {
             Ok(message) => message,
             Err(error) => {
-                let sent = servers.reusable(&tried, messages_max);
-                return self.skip(permit, job, &error, sent);
+                let sent = servers.sent_if_reusable(&tried, messages_max);
+                return self.skip_job(permit, job, &error, sent);
             }
         };
         let mut progress = Progress::new(job.ticket.recipients.as_slice(), |one| message.rank(one));
         progress.form().is_separate = job.ticket.is_separate;
         let mut last: Option<(Attempt, AttemptResults)> = None;
         let origin = &message.envelope.origin;
-        while let Some(server) = servers.next(self, permit, origin, &mut tried).await {
+        while let Some(server) = servers.next_connection(self, permit, origin, &mut tried).await {
             if last.is_none() && !self.declare_intent(permit, &job).await {
-                let sent = servers.reusable(&tried, messages_max);
-                return self.skip(permit, job, &LoadError::NoPermit, sent);
+                let sent = servers.sent_if_reusable(&tried, messages_max);
+                return self.skip_job(permit, job, &LoadError::NoPermit, sent);
             }
             panics::failpoint("deliver", || format!("{:?}", message.envelope.recipients));
             let (before, standing) =
-                (*progress.form(), self.standing(permit.destination(), server, &message));
-            let (responses, later) = self.transact(server, &job, &message, &mut progress).await;
+                (*progress.form(), self.reply_history(permit.destination(), server, &message));
+            let (responses, later) =
+                self.send_transaction(server, &job, &message, &mut progress).await;
             if responses.iter().all(|(_, response)| *response == Response::NotTried) {
                 // A server that hangs up after refusing one form of the message has not failed, so
                 // the refusal counts as a transaction.
                 server.sent += u32::from(*progress.form() != before);
-                self.update(|state, now| state.release_ahead(permit, now));
-                servers.reopen(&mut tried).await;
+                self.update(|state, now| state.release_next_job(permit, now));
+                servers.handle_disconnect(&mut tried).await;
                 continue;
             }
             server.sent += 1;
-            let sees_client = server.connection.is_introduced();
+            let sees_client = server.connection.has_forwarded_client();
             let mut attempt =
-                Attempt { standing, ..self.attempt_at(permit, server, &job, &message) };
-            attempt.control = self.control(server, &attempt, &responses).await;
-            let has_other = |one| servers.has_unasked(&tried) || progress.is_deferred(one);
+                Attempt { standing, ..self.describe_smtp_attempt(permit, server, &job, &message) };
+            attempt.control = self.try_control_envelopes(server, &attempt, &responses).await;
+            let has_other = |one| servers.has_other_server(&tried) || progress.is_deferred(one);
             let mut judged = self.judge(&attempt, responses, sees_client, has_other);
             judged.untried.extend(later);
             judged.is_separate = progress.form().is_separate;
             let goes_on = match progress.advance(&judged, attempt.control) {
                 NextStep::Finish => false,
                 NextStep::SameServer => {
-                    !(progress.can_pause() && self.gives_way(permit, servers, &judged, &tried))
+                    !(progress.can_pause() && self.should_yield(permit, servers, &judged, &tried))
                 }
-                NextStep::NextServer => servers.leave(&mut tried).await,
+                NextStep::NextServer => servers.move_to_next_server(&mut tried).await,
             };
             if let Some((_, earlier)) = last.take() {
                 judged.merge(earlier);
             }
-            let goes_on = goes_on && self.settle(&attempt, &mut judged).await;
+            let goes_on = goes_on && self.record_final_results(&attempt, &mut judged).await;
             if goes_on {
                 // This server's success is recorded now, because the next connection may go to
                 // another server, or fail.
                 self.update(|state, now| {
                     state.schedule.record_success(permit, now);
-                    state.release_ahead(permit, now);
+                    state.release_next_job(permit, now);
                 });
             }
             last = Some((attempt, AttemptResults { is_interrupted: goes_on, ..judged }));
@@ -205,7 +217,7 @@ impl Engine {
             let has_new = judged.untried.iter().any(|one| message.attempts(*one) == 0);
             judged.has_progress |= judged.is_interrupted && !tried.has_moved && has_new;
 
-            let sent = servers.reusable(&tried, messages_max);
+            let sent = servers.sent_if_reusable(&tried, messages_max);
             return self.finish(permit, job, attempt, judged, sent).await;
         }
         job.message = Some(message);
@@ -214,9 +226,9 @@ impl Engine {
 
     /// Sends a message to its next batch of recipients. Returns the server's response for each, and
     /// the recipients that are left for later transactions.
-    async fn transact(
+    async fn send_transaction(
         &self,
-        server: &mut Open,
+        server: &mut ServerConnection,
         job: &Job,
         message: &LoadedMessage,
         progress: &mut Progress,
@@ -233,15 +245,15 @@ impl Engine {
     /// Returns whether a message should let other mail go first before it opens another connection
     /// or sends its text again. With a thousand recipients, it may have to do either a hundred
     /// times.
-    fn gives_way(
+    fn should_yield(
         &self,
         permit: &Permit,
-        servers: &mut Servers,
+        servers: &mut RouteServers,
         judged: &AttemptResults,
-        tried: &Tried,
+        tried: &TriedServers,
     ) -> bool {
-        let is_costly = judged.is_separate || servers.reusable(tried, u32::MAX).is_none();
-        is_costly && !tried.has_moved && self.lock().schedule.has_rivals(permit)
+        let is_costly = judged.is_separate || servers.sent_if_reusable(tried, u32::MAX).is_none();
+        is_costly && !tried.has_moved && self.lock().schedule.has_waiting_jobs(permit)
     }
 
     /// Returns a job to the schedule when its message could not be offered to any server.
@@ -249,8 +261,8 @@ impl Engine {
         self: &Arc<Self>,
         permit: &Permit,
         job: Job,
-        tried: Tried,
-    ) -> Next {
+        tried: TriedServers,
+    ) -> ConnectionStep {
         if let Some((relay, failure)) = tried.own_error {
             suspend(self, permit, Some(relay), &failure);
         }
@@ -258,16 +270,16 @@ impl Engine {
             Some((relay, why)) => self.postpone(permit, job, Some(relay), why).await,
             None => self.update(|state, now| state.give_back(job, now)),
         }
-        Next::Close
+        ConnectionStep::Close
     }
 
     async fn deliver_locally(self: &Arc<Self>, permit: &Permit, mut job: Job) {
         let message = match self.load(&mut job).await {
             Ok(message) => message,
-            Err(error) => return drop(self.skip(permit, job, &error, None)),
+            Err(error) => return drop(self.skip_job(permit, job, &error, None)),
         };
         if !self.declare_intent(permit, &job).await {
-            return drop(self.skip(permit, job, &LoadError::NoPermit, None));
+            return drop(self.skip_job(permit, job, &LoadError::NoPermit, None));
         }
         let (began, id) = (clock::now(), job.ticket.id);
         let queue = QueueManager { engine: Arc::clone(self) };
@@ -275,7 +287,7 @@ impl Engine {
         let relay = Some(Arc::from(LOCAL_RELAY));
         match self.parts.local.deliver(&queue, id, &message, recipients).await {
             Ok(judged) => {
-                let attempt = self.attempt_of(&job, message, relay, began);
+                let attempt = self.describe_attempt(&job, message, relay, began);
                 self.finish(permit, job, attempt, judged, None).await;
             }
             Err(why) => {
@@ -288,11 +300,11 @@ impl Engine {
 
     /// Returns the next job for this connection, waiting for one if the connection is idle. `None`
     /// means that the connection should close.
-    async fn follow(&self, permit: &Permit, next: Next) -> Option<Job> {
+    async fn next_job(&self, permit: &Permit, next: ConnectionStep) -> Option<Job> {
         match next {
-            Next::Deliver(job) => Some(job),
-            Next::Wait(job) => self.wait(permit, job).await,
-            Next::Close => None,
+            ConnectionStep::Deliver(job) => Some(job),
+            ConnectionStep::Wait(job) => self.wait(permit, job).await,
+            ConnectionStep::Close => None,
         }
     }
 
@@ -300,7 +312,7 @@ impl Engine {
         let timeout = self.parts.limits.connection_idle_timeout;
         match tokio::time::timeout(timeout, &mut job).await {
             Ok(job) => job.ok(),
-            Err(_) if self.lock().stop_waiting(permit.serial()) => None,
+            Err(_) if self.lock().close_idle(permit.serial()) => None,
             // A job was handed to this connection just as its idle timeout expired.
             Err(_) => job.await.ok(),
         }
@@ -334,23 +346,23 @@ impl Engine {
 
     /// Postpones a job whose message cannot be loaded, or drops it if the message is gone. Returns
     /// what the connection does next.
-    pub(super) fn skip(
+    pub(super) fn skip_job(
         self: &Arc<Self>,
         permit: &Permit,
         job: Job,
         error: &LoadError,
         sent: Option<u32>,
-    ) -> Next {
+    ) -> ConnectionStep {
         let pause = match error {
             LoadError::Gone => None,
             LoadError::Unreadable => {
                 Some(self.parts.cluster.view().settings().get(settings::queue::RETRY_MIN))
             }
-            LoadError::NoPermit => Some(UNANNOUNCED_PAUSE),
+            LoadError::NoPermit => Some(INTENT_REFUSED_PAUSE),
         };
         self.update(|state, now| {
             let recipients = job.ticket.recipients.clone();
-            let retry = pause.map(|pause| Rest {
+            let retry = pause.map(|pause| DeferredJob {
                 recipients,
                 due: now + pause,
                 deferred_by: DeferredBy::Message,
@@ -371,12 +383,12 @@ impl Engine {
     ) {
         let message = match self.load(&mut job).await {
             Ok(message) => message,
-            Err(error) => return drop(self.skip(permit, job, &error, None)),
+            Err(error) => return drop(self.skip_job(permit, job, &error, None)),
         };
-        let attempt = self.attempt_of(&job, message, relay, clock::now());
-        let verdict = Verdict::Retry { scope: Scope::Message, failure };
+        let attempt = self.describe_attempt(&job, message, relay, clock::now());
+        let verdict = Verdict::Retry { scope: DeferralScope::Message, failure };
         let recipients = job.ticket.recipients.as_slice();
-        AttemptResults::same(recipients, &verdict)
+        AttemptResults::with_verdict(recipients, &verdict)
             .results
             .iter()
             .for_each(|r| self.log(&attempt, r));
@@ -393,22 +405,22 @@ impl Engine {
         }
         let message = match self.load(&mut job).await {
             Ok(message) => message,
-            Err(error) => return drop(self.skip(permit, job, &error, None)),
+            Err(error) => return drop(self.skip_job(permit, job, &error, None)),
         };
         let reason = Reason::Unroutable;
-        let judged = AttemptResults::same(
+        let judged = AttemptResults::with_verdict(
             job.ticket.recipients.as_slice(),
             &Verdict::Fail { reason, failure },
         );
-        let attempt = self.attempt_of(&job, message, None, clock::now());
+        let attempt = self.describe_attempt(&job, message, None, clock::now());
         self.finish(permit, job, attempt, judged, None).await;
     }
 
     /// Describes the attempt that has just ended on the connection to `server`.
-    fn attempt_at(
+    fn describe_smtp_attempt(
         &self,
         permit: &Permit,
-        server: &Open,
+        server: &ServerConnection,
         job: &Job,
         message: &Arc<LoadedMessage>,
     ) -> Attempt {
@@ -424,13 +436,13 @@ impl Engine {
             domain,
             offers_dsn,
             is_smarthost,
-            ..self.attempt_of(job, Arc::clone(message), relay, began)
+            ..self.describe_attempt(job, Arc::clone(message), relay, began)
         }
     }
 
     /// Describes an attempt that has just ended. `began` is when the server was ready for the
     /// message.
-    pub(super) fn attempt_of(
+    pub(super) fn describe_attempt(
         &self,
         job: &Job,
         message: Arc<LoadedMessage>,

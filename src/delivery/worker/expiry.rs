@@ -17,18 +17,18 @@ use tokio_util::sync::CancellationToken;
 
 use super::Engine;
 use super::delivery::LoadError;
-use super::maintenance::maintenance;
+use super::maintenance::current_maintenance;
 use super::state::Job;
 use crate::attempt::{Attempt, LoadedMessage};
-use crate::schedule::{DeferredBy, Rest};
+use crate::schedule::{DeferredBy, DeferredJob};
 
 /// How often the queue is searched for expired messages.
 const INTERVAL: Duration = Duration::from_secs(1);
 /// The maximum number of destinations and jobs that are checked each time the queue is locked.
-const CHECKED_MAX: usize = 256;
+const CHECKS_PER_LOCK: usize = 256;
 /// How often one search may lock the queue without expiring anything. A node with very many
 /// destinations needs several searches.
-const LOCKS_MAX: usize = 64;
+const LOCKS_PER_SEARCH: usize = 64;
 /// The maximum number of messages that are expired in parallel. Their bounces may wait for DNS
 /// lookups.
 const PARALLEL_MAX: usize = 16;
@@ -39,9 +39,9 @@ const UNREADABLE_PAUSE: Duration = Duration::from_mins(1);
 const EVIDENCE_AGE_MAX: Duration = Duration::from_secs(10);
 
 /// The background task that searches the queue for expired messages.
-pub(super) struct Expiry(pub(super) Arc<Engine>);
+pub(super) struct ExpirySearch(pub(super) Arc<Engine>);
 
-impl Expiry {
+impl ExpirySearch {
     /// Expires queued mail and releases old kept mail every second, until `stop` is canceled.
     pub(super) async fn run(self, stop: CancellationToken) {
         let mut ticks = Ticks::new(INTERVAL);
@@ -64,24 +64,29 @@ impl Expiry {
             return; // the fleet may have extended the lifetime meanwhile
         }
         let timeline = engine.parts.clock.timeline();
-        let newest = timeline.before(lifetime);
+        let newest = timeline.cutoff_for_age(lifetime);
         if engine.parts.spool.stats().oldest.is_some_and(|oldest| oldest > newest) {
             return;
         }
         let is_expired = |destination: &Destination, id: EntryId| {
             // A domain's own lifetime is never shorter than `queue.lifetime`, so it is looked up
             // only for mail older than that.
-            let lifetime = || view.incidents().lifetime(destination.row(&view));
+            let lifetime = || view.incidents().queue_lifetime(destination.row(&view));
             id.time() <= newest
-                && id.time() <= timeline.before(lifetime())
-                && maintenance(&engine.parts.cluster, destination).is_none()
+                && id.time() <= timeline.cutoff_for_age(lifetime())
+                && current_maintenance(&engine.parts.cluster, destination).is_none()
         };
-        let mut locks =
-            engine.lock().schedule.counts().destinations.div_ceil(CHECKED_MAX).min(LOCKS_MAX);
+        let mut locks = engine
+            .lock()
+            .schedule
+            .counts()
+            .destinations
+            .div_ceil(CHECKS_PER_LOCK)
+            .min(LOCKS_PER_SEARCH);
         while locks > 0 && !stop.is_cancelled() {
             locks -= 1;
             let expired = engine.update(|state, now| {
-                let expired = state.schedule.expired(is_expired, CHECKED_MAX).into_iter();
+                let expired = state.schedule.take_expired(is_expired, CHECKS_PER_LOCK).into_iter();
                 expired.map(|(destination, ticket)| (state.job(ticket, now), destination)).collect()
             });
             // If some jobs have expired, there may be more, so this round is not counted. Jobs that
@@ -113,7 +118,7 @@ async fn expire(engine: Arc<Engine>, mut job: Job, destination: Destination) -> 
         Err(error) => {
             let is_gone = matches!(error, LoadError::Gone);
             engine.update(|state, now| {
-                let rest = (!is_gone).then(|| Rest {
+                let rest = (!is_gone).then(|| DeferredJob {
                     recipients: job.ticket.recipients.clone(),
                     due: now + UNREADABLE_PAUSE,
                     deferred_by: DeferredBy::Message,
@@ -126,11 +131,11 @@ async fn expire(engine: Arc<Engine>, mut job: Job, destination: Destination) -> 
     let id = job.ticket.id;
     let age = engine.parts.clock.age(id.time());
     let view = engine.parts.cluster.view();
-    let lifetime = view.incidents().lifetime(destination.row(&view));
+    let lifetime = view.incidents().queue_lifetime(destination.row(&view));
     let window = age.saturating_sub(lifetime).min(EVIDENCE_AGE_MAX);
     let destination_error = engine.update(|state, now| {
         let failed = state.schedule.last_failure(&destination)?;
-        state.schedule.error_of(&destination).filter(|_| now.duration_since(failed) <= window)
+        state.schedule.last_error(&destination).filter(|_| now.duration_since(failed) <= window)
     });
     if destination_error.is_none() && !was_deferred_within(window, &job, &message) {
         engine.update(|state, now| {
@@ -145,7 +150,11 @@ async fn expire(engine: Arc<Engine>, mut job: Job, destination: Destination) -> 
         let reply = message.state(recipient).and_then(|state| state.last_reply.clone());
         reply.or_else(|| destination_error.clone()).unwrap_or_default()
     };
-    engine.parts.crashes.watch(id, pin!(engine.expire_recipients(job.ticket, attempt, error))).await
+    engine
+        .parts
+        .crashes
+        .run_tracked(id, pin!(engine.expire_recipients(job.ticket, attempt, error)))
+        .await
 }
 
 /// Returns whether an attempt has failed for each recipient of a job within the last `window`.

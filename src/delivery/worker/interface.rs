@@ -30,24 +30,24 @@ pub trait Reporter: Send + Sync + 'static {
         &'a self,
         attempt: &'a Attempt,
         results: &'a [RecipientResult],
-    ) -> BoxFuture<'a, Reported>;
+    ) -> BoxFuture<'a, ReportOutcome>;
 
     /// Counts the result of an attempt, or of a delivery that could not be attempted.
-    fn attempted(&self, attempt: &Attempt, result: &RecipientResult);
+    fn on_attempt(&self, attempt: &Attempt, result: &RecipientResult);
 
     /// Notifies the reporter that a result is being recorded in the spool.
-    fn recorded(&self, attempt: &Attempt, result: &RecipientResult);
+    fn on_record(&self, attempt: &Attempt, result: &RecipientResult);
 
     /// Warns the sender that a message is still queued. Returns `None` if the call must be retried.
     fn report_delay<'a>(
         &'a self,
         attempt: &'a Attempt,
-        delayed: Delayed<'a>,
+        delayed: DelayedRecipients<'a>,
     ) -> BoxFuture<'a, Option<DelayReport>>;
 }
 
 /// The outcome of notifying a sender of delivery results.
-pub struct Reported {
+pub struct ReportOutcome {
     /// The recipients that failed without a bounce, each with the reason. `Err` explains why the
     /// bounce could not be stored.
     pub no_bounces: Result<Vec<(u32, &'static str)>, String>,
@@ -56,7 +56,7 @@ pub struct Reported {
 }
 
 /// The recipients of a message that have waited for longer than `queue.warn_after`.
-pub struct Delayed<'a> {
+pub struct DelayedRecipients<'a> {
     /// The indexes of the delayed recipients in the envelope.
     pub recipients: &'a [u32],
     /// The time of the next attempt, in microseconds since the Unix epoch.
@@ -77,21 +77,21 @@ pub struct DelayReport {
 /// recorded, so that after a crash the reports may exist without the record.
 pub trait Recovery: Send + Sync + 'static {
     /// Notes a message that was found in the spool at startup, or came from another host.
-    fn found(&self, entry: &RecoveredEntry);
+    fn on_found(&self, entry: &RecoveredEntry);
 
     /// Returns the messages whose results may be missing from the spool. Call this after all
     /// messages have been found.
-    fn incomplete(&self) -> BTreeSet<EntryId>;
+    fn incomplete_messages(&self) -> BTreeSet<EntryId>;
 
     /// Returns the results of a message that were reported, but not recorded in the spool.
-    fn complete<'a>(&'a self, message: &'a Message) -> BoxFuture<'a, Vec<StatusUpdate>>;
+    fn unrecorded_results<'a>(&'a self, message: &'a Message) -> BoxFuture<'a, Vec<StatusUpdate>>;
 
     /// Returns whether the message must not be transferred, because only this host can recover its
     /// missing results.
     fn must_stay(&self, message: &Message) -> bool;
 
     /// Notes that a message has left the queue.
-    fn removed(&self, id: EntryId, envelope: &Envelope);
+    fn on_removed(&self, id: EntryId, envelope: &Envelope);
 }
 
 /// Delivers what is not sent by SMTP: mail to this host's own addresses and alerts to the webhook.

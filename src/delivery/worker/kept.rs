@@ -12,18 +12,18 @@ use mxfleet_spool::{EntryId, Outcome, ReadError, Spool, StatusUpdate};
 use parking_lot::Mutex;
 
 use super::{Engine, OperateError, QueueManager};
-use crate::kept::{KeptFilter, KeptRecipient, KeptSummary, displaced};
+use crate::kept::{KeptFilter, KeptRecipient, KeptSummary, select_evictions};
 
 /// Kept mail may use at most the free disk space divided by this number, so that it gives way to
 /// queued mail.
-const ROOM_FRACTION: u64 = 4;
+const FREE_SPACE_DIVISOR: u64 = 4;
 /// Kept mail may overstay by `queue.keep_failed` divided by this number, seven minutes by default,
 /// so that it is released in batches that share a sync.
-const GRACE_FRACTION: u32 = 1000;
+const GRACE_DIVISOR: u32 = 1000;
 
 /// The queue manager's state for kept mail, which has failed without a bounce and can be requeued.
 #[derive(Default)]
-pub(super) struct Kept {
+pub(super) struct KeptMailState {
     /// The index of kept mail. The disk is read under this lock, so only blocking threads may wait
     /// for it.
     index: Mutex<KeptIndex>,
@@ -54,7 +54,7 @@ impl KeptIndex {
             self.messages.remove(&id);
             match spool.load_any(id) {
                 Ok(Some(message)) => {
-                    let rows = KeptRecipient::all(&message, wall_time());
+                    let rows = KeptRecipient::from_message(&message, wall_time());
                     self.messages.extend((!rows.is_empty()).then_some((id, rows)));
                 }
                 Ok(None) | Err(ReadError::Quarantined(_)) => {}
@@ -105,7 +105,7 @@ impl QueueManager {
     /// Returns [`OperateError::NotStored`] if the deletion cannot be synced to disk, and
     /// [`OperateError::Stopping`] if the node is shutting down.
     pub async fn erase_kept(&self, person: Person) -> Result<u64, OperateError> {
-        let erase = self.engine.with_kept(move |engine, kept| {
+        let erase = self.engine.with_kept_index(move |engine, kept| {
             kept.release(&engine.parts.spool, |all| {
                 all.rows().filter(|row| row.concerns(&person)).collect()
             })
@@ -124,7 +124,9 @@ impl QueueManager {
     ) -> Result<T, OperateError> {
         let filter = filter.clone();
         self.engine
-            .with_kept(move |_, kept| read(kept.rows().filter(|row| filter.matches(row)).collect()))
+            .with_kept_index(move |_, kept| {
+                read(kept.rows().filter(|row| filter.matches(row)).collect())
+            })
             .await
     }
 }
@@ -156,7 +158,7 @@ impl Engine {
     pub(super) async fn sweep_kept(self: &Arc<Self>) {
         let is_empty = self.kept.index.try_lock().is_some_and(|index| index.is_empty());
         if (!is_empty || self.parts.spool.has_kept_changes())
-            && let Err(error) = self.with_kept(Self::sweep).await
+            && let Err(error) = self.with_kept_index(Self::sweep).await
         {
             tracing::warn!(%error, "cannot release kept mail");
         }
@@ -166,14 +168,14 @@ impl Engine {
         let (spool, lifetime) = (&self.parts.spool, self.keep_failed());
         // The age is also checked on the queue clock, which does not jump, so a wrong wall clock
         // releases no recent mail.
-        let (now, newest) = (wall_time(), self.parts.clock.timeline().before(lifetime));
+        let (now, newest) = (wall_time(), self.parts.clock.timeline().cutoff_for_age(lifetime));
         let is_older =
             |row: &KeptRecipient, age| row.id.time() <= newest && row.failed_at + age <= now;
-        if kept.rows().any(|row| is_older(row, lifetime + lifetime / GRACE_FRACTION)) {
+        if kept.rows().any(|row| is_older(row, lifetime + lifetime / GRACE_DIVISOR)) {
             kept.release(spool, |all| all.rows().filter(|row| is_older(row, lifetime)).collect());
         }
-        let budget = self.parts.limits.kept_bytes_max.min(spool.room_bytes() / ROOM_FRACTION);
-        kept.release(spool, |all| displaced(all.rows().collect(), budget));
+        let budget = self.parts.limits.kept_bytes_max.min(spool.room_bytes() / FREE_SPACE_DIVISOR);
+        kept.release(spool, |all| select_evictions(all.rows().collect(), budget));
     }
 
     fn keep_failed(&self) -> Duration {
@@ -181,7 +183,7 @@ impl Engine {
     }
 
     /// Refreshes the index of kept mail and runs `work` on it, on a blocking thread.
-    async fn with_kept<T: Send + 'static>(
+    async fn with_kept_index<T: Send + 'static>(
         self: &Arc<Self>,
         work: impl FnOnce(&Self, &mut KeptIndex) -> T + Send + 'static,
     ) -> Result<T, OperateError> {

@@ -4,14 +4,14 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use mxfleet_base::smtp::{Destination, Enhanced, Failure};
-use mxfleet_base::system::clock::{self, moment, wall_time};
+use mxfleet_base::system::clock::{self, format_time, wall_time};
 use mxfleet_cluster::{Cluster, UnixTime};
 
 use super::Engine;
 use super::state::Job;
 use crate::attempt::AttemptResults;
-use crate::schedule::{DeferredBy, Permit, Recipients, Rest};
-use crate::verdict::{Scope, Verdict};
+use crate::schedule::{DeferredBy, DeferredJob, Permit, Recipients};
+use crate::verdict::{DeferralScope, Verdict};
 
 /// The longest that a message waits before it is checked again, since maintenance may end early.
 const WAIT_MAX: Duration = Duration::from_mins(15);
@@ -20,7 +20,7 @@ const NOT_ACCEPTING: Enhanced = Enhanced(4, 3, 2);
 
 /// Returns the remaining duration and the end of a destination's maintenance, if any is in
 /// progress.
-pub(super) fn maintenance(
+pub(super) fn current_maintenance(
     cluster: &Cluster,
     destination: &Destination,
 ) -> Option<(Duration, UnixTime)> {
@@ -40,18 +40,24 @@ impl Engine {
     ) {
         let message = match self.load(&mut job).await {
             Ok(message) => message,
-            Err(error) => return drop(self.skip(permit, job, &error, None)),
+            Err(error) => return drop(self.skip_job(permit, job, &error, None)),
         };
-        let attempt = self.attempt_of(&job, message, None, clock::now());
-        let text = format!("the customer announced maintenance until {}", moment(ends_at));
-        let why =
-            Verdict::Retry { scope: Scope::Message, failure: Failure::local(NOT_ACCEPTING, text) };
+        let attempt = self.describe_attempt(&job, message, None, clock::now());
+        let text = format!("the customer announced maintenance until {}", format_time(ends_at));
+        let why = Verdict::Retry {
+            scope: DeferralScope::Message,
+            failure: Failure::local(NOT_ACCEPTING, text),
+        };
         let recipients = job.ticket.recipients.as_slice();
-        AttemptResults::same(recipients, &why).results.iter().for_each(|r| self.log(&attempt, r));
+        AttemptResults::with_verdict(recipients, &why)
+            .results
+            .iter()
+            .for_each(|r| self.log(&attempt, r));
         let remaining = Recipients::new(recipients);
         self.update(|state, now| {
             let due = now + left.min(WAIT_MAX);
-            let rest = |recipients| Rest { recipients, due, deferred_by: DeferredBy::Message };
+            let rest =
+                |recipients| DeferredJob { recipients, due, deferred_by: DeferredBy::Message };
             state.schedule.finish(job.ticket, remaining.map(rest), now);
         });
     }

@@ -60,16 +60,19 @@ use crate::attempt::ReturnPaths;
 use crate::client::Client;
 use crate::health::ServerHealth;
 use crate::route::{Router, affects_deliveries, has_same_smarthost, is_unchanged};
-use crate::schedule::{Arrival, Bounds, Due, Flow, Limit, Permit, Recipients, Schedule};
+use crate::schedule::{
+    ConnectionLimit, Due, Flow, NewJob, Permit, Recipients, Schedule, ScheduleLimits,
+};
 use delays::DelaySearch;
-use expiry::Expiry;
+use expiry::ExpirySearch;
 
-pub use crashes::{Crashes, Exit};
+pub use crashes::{CrashCounts, PreviousExit};
 pub use interface::{
-    ConnectionShares, DelayReport, Delayed, Holders, LocalDelivery, Recovery, Reported, Reporter,
+    ConnectionShares, DelayReport, DelayedRecipients, Holders, LocalDelivery, Recovery,
+    ReportOutcome, Reporter,
 };
 pub use operate::OperateError;
-pub use results::excerpt;
+pub use results::truncate_reply;
 use state::{Job, QueueState};
 use suspended::{SuspendedSearch, log_suspended};
 pub use transfer::TakeError;
@@ -80,7 +83,7 @@ const REREAD_PAUSE: Duration = Duration::from_mins(1);
 const GENERATED_CONNECTIONS_MAX: u32 = 2;
 
 /// The components that the queue manager depends on.
-pub struct Parts {
+pub struct QueueManagerParts {
     pub spool: Spool,
     /// The router, which finds the servers of a destination.
     pub router: Router,
@@ -103,7 +106,7 @@ pub struct Parts {
     /// The interface to the hosts that hold copies of this host's messages.
     pub holders: Arc<dyn Holders>,
     /// The crash count of each message, by which poison messages are found.
-    pub crashes: Crashes,
+    pub crashes: CrashCounts,
     pub log: DeliveryLog,
     pub limits: Arc<Limits>,
 }
@@ -115,9 +118,9 @@ pub struct QueueManager {
 }
 
 struct Engine {
-    parts: Parts,
+    parts: QueueManagerParts,
     state: Mutex<QueueState>,
-    kept: kept::Kept,
+    kept: kept::KeptMailState,
     /// The signal that wakes the main loop when something is due earlier than planned.
     alarm: Notify,
     /// The token that is canceled when shutdown begins, so that no new attempts start.
@@ -137,10 +140,10 @@ impl QueueManager {
     }
 
     /// Creates the manager, within a Tokio runtime. Deliveries begin with [`QueueManager::run`].
-    pub fn new(parts: Parts) -> Self {
+    pub fn new(parts: QueueManagerParts) -> Self {
         attempts::create_series();
         let limits = &parts.limits;
-        let bounds = Bounds {
+        let bounds = ScheduleLimits {
             connections_max: limits.outbound_connections_max,
             window_start: limits.initial_destination_concurrency,
             probe_pause_min: limits.probe_pause_min,
@@ -151,7 +154,7 @@ impl QueueManager {
         let engine = Engine {
             parts,
             state: Mutex::new(QueueState::new(schedule)),
-            kept: kept::Kept::default(),
+            kept: kept::KeptMailState::default(),
             alarm: Notify::new(),
             stopping: CancellationToken::new(),
             aborting: CancellationToken::new(),
@@ -174,7 +177,7 @@ impl QueueManager {
             self.report_suspects().await;
             self.complete_interrupted().await;
             engine.update(|state, _| (state.is_running, state.is_recovered) = (true, true));
-            let expiry = tokio::spawn(Expiry(Arc::clone(engine)).run(stop.clone()));
+            let expiry = tokio::spawn(ExpirySearch(Arc::clone(engine)).run(stop.clone()));
             let delays = tokio::spawn(DelaySearch(Arc::clone(engine)).run(stop.clone()));
             let suspended = tokio::spawn(SuspendedSearch(Arc::clone(engine)).run(stop.clone()));
             let mut tables = engine.parts.cluster.watch();
@@ -183,13 +186,14 @@ impl QueueManager {
             let mut scan_at = clock::now();
             loop {
                 let may_scan = scan_at <= clock::now();
-                let alarm = engine.lock().arm().unwrap_or_else(|| clock::now() + REREAD_PAUSE);
+                let alarm =
+                    engine.lock().arm_timer().unwrap_or_else(|| clock::now() + REREAD_PAUSE);
                 tokio::select! {
                     () = stop.cancelled() => break,
                     () = tokio::time::sleep_until(alarm.into()) => engine.update(|_, _| ()),
                     () = engine.alarm.notified() => {}
                     _ = reread.tick() => {
-                        self.reread().await;
+                        self.retry_unreadable().await;
                         self.forget_suspects();
                         engine.health().expire(wall_time());
                         self.save_clock().await;
@@ -200,7 +204,7 @@ impl QueueManager {
                         if affects_deliveries(&old, &known) {
                             engine.apply_limits();
                             engine.retry_rerouted(&old, &known);
-                            scan_at = clock::now() + self.schedule(crate::schedule::scan_pause);
+                            scan_at = clock::now() + self.with_schedule(crate::schedule::scan_pause);
                         }
                     }
                 }
@@ -215,7 +219,7 @@ impl QueueManager {
 
     /// Runs in place of [`QueueManager::run`], and delivers nothing until `stop`. Operators can
     /// still list, hold and delete messages.
-    pub async fn pause(&self, stop: CancellationToken) {
+    pub async fn run_paused(&self, stop: CancellationToken) {
         self.report_suspects().await;
         let mut ticks = Ticks::new(REREAD_PAUSE);
         while stop.run_until_cancelled(ticks.tick()).await.is_some() {
@@ -239,7 +243,7 @@ impl QueueManager {
     }
 
     /// Calls `read` with the schedule. The queue is locked meanwhile, so `read` must be quick.
-    pub fn schedule<R>(&self, read: impl FnOnce(&Schedule<EntryId>) -> R) -> R {
+    pub fn with_schedule<R>(&self, read: impl FnOnce(&Schedule<EntryId>) -> R) -> R {
         read(&self.engine.lock().schedule)
     }
 
@@ -329,17 +333,17 @@ impl Engine {
         let suspended = self.update(|state, now| {
             let (mut jobs, mut suspended) = (0, Vec::new());
             for ((destination, recipients), flow) in destinations.iter().zip(flows) {
-                let error = state.schedule.error_of(destination);
+                let error = state.schedule.last_error(destination);
                 if let Some(error) = error.filter(|_| !queued.hold.is_held()) {
                     suspended.push((recipients, error));
                 }
                 let Some(recipients) = Recipients::new(recipients) else { continue };
-                let limit = limit(&view, destination);
+                let limit = connection_limit(&view, destination);
                 let arrival =
-                    Arrival { id, destination, recipients, bytes, flow, is_reputable, due, limit };
+                    NewJob { id, destination, recipients, bytes, flow, is_reputable, due, limit };
                 jobs += u32::from(state.schedule.add(arrival, now));
             }
-            state.keep_fresh(queued, jobs, &destinations, now);
+            state.cache_message(queued, jobs, &destinations, now);
             suspended
         });
         for (recipients, error) in suspended {
@@ -354,7 +358,7 @@ impl Engine {
     fn apply_limits(self: &Arc<Self>) {
         self.update(|state, now| {
             let view = self.parts.cluster.view();
-            let limit = |destination: &Destination| limit(&view, destination);
+            let limit = |destination: &Destination| connection_limit(&view, destination);
             let share = |server, limit| self.parts.connections.share(server, limit);
             state.schedule.set_limits(limit, share, now);
         });
@@ -385,9 +389,9 @@ impl Engine {
 
     /// Returns the index in `servers` of the server that the connection may be opened to now. An
     /// empty `servers` records that the destination has no server.
-    fn enter(self: &Arc<Self>, permit: &Permit, servers: &[SocketAddr]) -> Option<usize> {
+    fn choose_server(self: &Arc<Self>, permit: &Permit, servers: &[SocketAddr]) -> Option<usize> {
         let share = |server, limit| self.parts.connections.share(server, limit);
-        self.update(|state, now| state.schedule.enter(permit, servers, share, now))
+        self.update(|state, now| state.schedule.choose_server(permit, servers, share, now))
     }
 
     /// Changes the state under the lock, then starts the deliveries that have become possible.
@@ -395,8 +399,8 @@ impl Engine {
         let mut state = self.lock();
         let now = clock::now();
         let result = change(&mut state, now);
-        let starts = state.starts(now);
-        let must_arm = state.must_arm();
+        let starts = state.dispatch_due_jobs(now);
+        let must_arm = state.must_rearm_timer();
         METRICS
             .destinations_dead
             .set(i64::try_from(state.schedule.counts().dead).unwrap_or(i64::MAX));
@@ -428,7 +432,7 @@ impl Engine {
         let dismissed = {
             let mut state = self.lock();
             state.is_running = false;
-            state.dismiss_all()
+            state.close_all_idle()
         };
         tracing::debug!(dismissed, "closing idle connections");
         self.tasks.close();
@@ -483,17 +487,17 @@ impl Engine {
 }
 
 /// Returns the maximum number of connections to the server of a destination.
-fn limit(view: &State, destination: &Destination) -> Limit {
+fn connection_limit(view: &State, destination: &Destination) -> ConnectionLimit {
     if destination.relayed_domain().is_none() {
-        return Limit::Default(GENERATED_CONNECTIONS_MAX);
+        return ConnectionLimit::Default(GENERATED_CONNECTIONS_MAX);
     }
     let own =
         destination.row(view).and_then(|row| view.domains().target(row).options.connections_max);
     own.map_or_else(
         || {
             let default = view.settings().get(settings::delivery::CONNECTIONS_MAX);
-            Limit::Default(u32::try_from(default).unwrap_or(u32::MAX))
+            ConnectionLimit::Default(u32::try_from(default).unwrap_or(u32::MAX))
         },
-        Limit::Own,
+        ConnectionLimit::Own,
     )
 }

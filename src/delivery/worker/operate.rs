@@ -17,8 +17,8 @@ use crate::matcher::Matcher;
 use crate::schedule::{JobState, Removal};
 use crate::verdict::{Reason, Verdict};
 
-pub(super) const REMOVED: &str = "removed by an operator";
-const RETURNED: &str = "canceled by an operator";
+pub(super) const REMOVED_BY_OPERATOR: &str = "removed by an operator";
+const CANCELED_BY_OPERATOR: &str = "canceled by an operator";
 
 /// Why an operator's action on a message failed.
 #[derive(Debug, thiserror::Error)]
@@ -55,14 +55,14 @@ impl QueueManager {
     /// Makes all waiting messages due. Returns the numbers of due and of held messages, where a
     /// message counts once for each of its destinations.
     pub fn retry_all(&self, by: &str) -> (usize, usize) {
-        self.engine.parts.log.operated(None, "retry of everything", by);
+        self.engine.parts.log.operator_action(None, "retry of everything", by);
         self.engine.update(|state, now| state.schedule.retry_all(now))
     }
 
     /// Makes the waiting messages of one destination due. Returns the numbers of due and of held
     /// messages.
     pub fn retry_destination(&self, destination: &Destination, by: &str) -> (usize, usize) {
-        self.engine.parts.log.operated(
+        self.engine.parts.log.operator_action(
             None,
             &format!("retry of {}", destination.with_owner(None)),
             by,
@@ -76,8 +76,8 @@ impl QueueManager {
     /// Retries a domain at the request of a client (ETRN). Anybody can ask, so unconfirmed
     /// deliveries, which could become duplicates, are not retried early.
     pub fn retry_for_client(&self, domain: &str, by: &str) {
-        self.engine.parts.log.operated(None, &format!("retry of {domain}"), by);
-        let destination = Destination::of(&self.state(), domain);
+        self.engine.parts.log.operator_action(None, &format!("retry of {domain}"), by);
+        let destination = Destination::for_domain(&self.state(), domain);
         self.engine.update(|state, now| state.schedule.retry_for_client(&destination, now));
     }
 
@@ -104,7 +104,7 @@ impl QueueManager {
     /// Fails if the message is not in this host's queue, cannot be read, or is being transferred.
     pub async fn hold(&self, id: EntryId, by: &str) -> Result<bool, OperateError> {
         let each = |state: &mut QueueState, to: &Destination, _| {
-            state.drop_fresh(id);
+            state.evict_cached(id);
             state.schedule.jobs.hold(id, to)
         };
         let is_changed = self.engine.for_each_destination(id, Some(true), each).await?;
@@ -144,7 +144,7 @@ impl QueueManager {
     /// recipient. Also fails if it cannot be read, or is being delivered or transferred.
     pub async fn delete(&self, id: EntryId, meant: &Matcher, by: &str) -> Result<(), OperateError> {
         let (message, recipients, others) = self.engine.remove_jobs(id, meant).await?;
-        let text = format!("{REMOVED}: {by}");
+        let text = format!("{REMOVED_BY_OPERATOR}: {by}");
         for recipient in &recipients {
             self.engine.log_status(
                 &message,
@@ -158,10 +158,14 @@ impl QueueManager {
             recipient,
             outcome: Outcome::Removed,
             dsn: Enhanced(5, 0, 0),
-            reply: REMOVED.to_owned(),
+            reply: REMOVED_BY_OPERATOR.to_owned(),
             at_us: wall_us(),
         };
-        self.engine.remove(&message, recipients.into_iter().map(update).collect(), &others);
+        self.engine.finish_recipients(
+            &message,
+            recipients.into_iter().map(update).collect(),
+            &others,
+        );
         Ok(())
     }
 
@@ -175,7 +179,7 @@ impl QueueManager {
     /// read, or is being delivered or transferred.
     pub async fn bounce(&self, id: EntryId, meant: &Matcher, by: &str) -> Result<(), OperateError> {
         let (message, recipients, others) = self.engine.remove_jobs(id, meant).await?;
-        let failure = Failure::local(Enhanced(5, 0, 0), RETURNED);
+        let failure = Failure::local(Enhanced(5, 0, 0), CANCELED_BY_OPERATOR);
         let verdict = Verdict::Fail { reason: Reason::Operator, failure };
         let result = |recipient: &u32| RecipientResult::new(*recipient, verdict.clone());
         let mut results: Vec<_> = recipients.iter().map(result).collect();
@@ -185,25 +189,26 @@ impl QueueManager {
         let generated = self.engine.report(&attempt, &mut results).await;
         let failed = results.iter().find(|result| result.outcome().is_none());
         if let Some(failed) = failed {
-            self.engine.schedule(&only(message.pending(), &[recipients, others].concat()));
+            self.engine
+                .schedule(&retain_recipients(message.pending(), &[recipients, others].concat()));
             return Err(OperateError::NotReported(id, failed.verdict.text()));
         }
         self.log(id, "returned", by);
         let updates = results.iter().filter_map(|result| {
             self.engine.log(&attempt, result);
-            let (recipient, dsn) = (result.recipient, result.verdict.dsn());
+            let (recipient, dsn) = (result.recipient, result.verdict.enhanced_status());
             let (reply, at_us) = (result.verdict.text(), wall_us());
             let outcome = result.outcome()?;
             Some(StatusUpdate::Final { recipient, outcome, dsn, reply, at_us })
         });
         let updates = updates.collect();
-        self.engine.remove(&message, updates, &others);
+        self.engine.finish_recipients(&message, updates, &others);
         generated.into_iter().for_each(|message| self.accept(message));
         Ok(())
     }
 
     fn log(&self, id: EntryId, action: &str, by: &str) {
-        self.engine.parts.log.operated(Some(&id.to_string()), action, by);
+        self.engine.parts.log.operator_action(Some(&id.to_string()), action, by);
     }
 }
 
@@ -255,7 +260,7 @@ impl Engine {
             if states.flatten().any(|state| state == JobState::Running) {
                 return Err(OperateError::Running(id));
             }
-            state.drop_fresh(id);
+            state.evict_cached(id);
             let mut removed = Vec::new();
             for (destination, _) in &destinations {
                 if let Removal::Removed(recipients) = state.schedule.remove(id, destination, now) {
@@ -278,25 +283,30 @@ impl Engine {
         };
         let (meant, others): (Vec<u32>, Vec<u32>) = removed.into_iter().partition(is_meant);
         if meant.is_empty() {
-            self.schedule(&only(message.pending(), &others));
+            self.schedule(&retain_recipients(message.pending(), &others));
             return Err(OperateError::NotFound(id));
         }
         Ok((message, meant, others))
     }
 
     /// Records the final outcomes in `updates`, and reschedules the remaining recipients, `others`.
-    fn remove(self: &Arc<Self>, message: &Message, updates: Vec<StatusUpdate>, others: &[u32]) {
+    fn finish_recipients(
+        self: &Arc<Self>,
+        message: &Message,
+        updates: Vec<StatusUpdate>,
+        others: &[u32],
+    ) {
         self.store_results(message.id, &message.envelope, updates);
         if !others.is_empty() {
-            return self.schedule(&only(message.pending(), others));
+            return self.schedule(&retain_recipients(message.pending(), others));
         }
-        self.parts.recovery.removed(message.id, &message.envelope);
+        self.parts.recovery.on_removed(message.id, &message.envelope);
         self.parts.log.removed(&message.id.to_string());
     }
 }
 
 /// Returns `entry` reduced to the given recipients.
-fn only(mut entry: RecoveredEntry, recipients: &[u32]) -> RecoveredEntry {
+fn retain_recipients(mut entry: RecoveredEntry, recipients: &[u32]) -> RecoveredEntry {
     for destination in &mut entry.destinations {
         destination.recipients.retain(|recipient| recipients.contains(recipient));
     }

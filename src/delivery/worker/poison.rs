@@ -7,23 +7,23 @@ use mxfleet_base::smtp::Enhanced;
 use mxfleet_base::telemetry::delivery_log::Status;
 use mxfleet_spool::EntryId;
 
-use super::crashes::{CRASH, Crashes, POISON};
+use super::crashes::{CRASH_WEIGHT, CrashCounts, POISON_THRESHOLD};
 use super::{Engine, QueueManager};
 
 /// The status code for "other or undefined mail system status" (RFC 3463 section 3.4).
-const MAIL_SYSTEM: Enhanced = Enhanced(4, 3, 0);
+const POISON_STATUS: Enhanced = Enhanced(4, 3, 0);
 const REASON: &str = "held as a poison message: a node ended three times while processing it";
 
 impl QueueManager {
-    pub fn crashes(&self) -> &Crashes {
+    pub fn crashes(&self) -> &CrashCounts {
         &self.engine.parts.crashes
     }
 
     /// Returns the IDs of the poison messages in this host's queue, oldest first.
-    pub fn poison(&self) -> Vec<EntryId> {
+    pub fn poison_ids(&self) -> Vec<EntryId> {
         let suspects = self.crashes().suspects().into_iter().map(|(id, _)| id);
         let mut ids: Vec<_> =
-            suspects.filter(|id| self.engine.is_poison(*id) && self.has(*id)).collect();
+            suspects.filter(|id| self.engine.is_poison(*id) && self.has_message(*id)).collect();
         ids.sort_unstable();
         ids
     }
@@ -32,9 +32,10 @@ impl QueueManager {
     /// message can crash this node again.
     pub(super) async fn report_suspects(&self) {
         let mut suspects = self.crashes().suspects();
-        suspects.retain(|(id, _)| self.has(*id));
-        for (id, _) in suspects.iter().filter(|(_, count)| (POISON - CRASH..POISON).contains(count))
-        {
+        suspects.retain(|(id, _)| self.has_message(*id));
+        for (id, _) in suspects.iter().filter(|(_, count)| {
+            (POISON_THRESHOLD - CRASH_WEIGHT..POISON_THRESHOLD).contains(count)
+        }) {
             tracing::warn!(%id, "the node has ended repeatedly while processing a message");
         }
         if !suspects.is_empty() {
@@ -54,7 +55,7 @@ impl QueueManager {
 
 impl Engine {
     pub(super) fn is_poison(&self, id: EntryId) -> bool {
-        self.parts.crashes.count(id) >= POISON
+        self.parts.crashes.count(id) >= POISON_THRESHOLD
     }
 
     /// Puts a message that is about to be scheduled on hold if it is poison. Returns whether it is
@@ -77,7 +78,7 @@ impl Engine {
                     engine.log_status(
                         &message,
                         *recipient,
-                        (Status::Deferred, MAIL_SYSTEM),
+                        (Status::Deferred, POISON_STATUS),
                         REASON,
                         None,
                     );

@@ -11,8 +11,8 @@ use mxfleet_spool::{
     EntryId, Message, Outcome, ReadError, RecoveredDestination, RecoveredEntry, StatusUpdate,
 };
 
-use super::{Engine, QueueManager, limit};
-use crate::schedule::{Arrival, Due, Flow, Recipients, Removal};
+use super::{Engine, QueueManager, connection_limit};
+use crate::schedule::{Due, Flow, NewJob, Recipients, Removal};
 
 /// Generated mail waits this long at startup if the message that it responds to is still queued.
 /// That message is completed first, so that another crash does not generate the mail again.
@@ -47,11 +47,11 @@ impl QueueManager {
     /// begins.
     pub(super) async fn complete_interrupted(&self) {
         let engine = &self.engine;
-        for id in engine.parts.recovery.incomplete() {
+        for id in engine.parts.recovery.incomplete_messages() {
             match engine.read(id).await {
                 // A message without jobs stays unscheduled, because another host may have taken it
                 // over.
-                Ok(Some(message)) => self.complete(message, false).await,
+                Ok(Some(message)) => self.recover_message(message, false).await,
                 Ok(None) => {}
                 Err(error) => tracing::debug!(%id, %error, "reading it again later"),
             }
@@ -59,12 +59,12 @@ impl QueueManager {
     }
 
     /// Tries again to read and schedule the messages that could not be read at startup.
-    pub(super) async fn reread(&self) {
+    pub(super) async fn retry_unreadable(&self) {
         let engine = &self.engine;
         let ids = std::mem::take(&mut engine.lock().unread);
         for id in ids {
             match engine.read(id).await {
-                Ok(Some(message)) => self.complete(message, true).await,
+                Ok(Some(message)) => self.recover_message(message, true).await,
                 Ok(None) | Err(ReadError::Quarantined(_)) => {}
                 Err(ReadError::Io { .. }) => engine.lock().unread.push_back(id),
             }
@@ -73,12 +73,16 @@ impl QueueManager {
 
     /// Records the results of a message that are missing from the spool. Schedules its remaining
     /// recipients if the message was scheduled before, or `is_new` is set.
-    pub async fn complete(&self, mut message: Message, is_new: bool) {
+    pub async fn recover_message(&self, mut message: Message, is_new: bool) {
         let engine = &self.engine;
         let id = message.id;
         let updates = match engine.is_poison(id) {
             true => Vec::new(),
-            false => self.crashes().watch(id, pin!(engine.parts.recovery.complete(&message))).await,
+            false => {
+                self.crashes()
+                    .run_tracked(id, pin!(engine.parts.recovery.unrecorded_results(&message)))
+                    .await
+            }
         };
         for update in &updates {
             let StatusUpdate::Final { recipient, outcome, dsn, reply, .. } = update else {
@@ -103,7 +107,7 @@ impl QueueManager {
             removals.iter().any(|removal| *removal != Removal::Absent)
         });
         if remaining.destinations.is_empty() {
-            engine.parts.recovery.removed(id, &message.envelope);
+            engine.parts.recovery.on_removed(id, &message.envelope);
             engine.parts.log.removed(&id.to_string());
         } else if is_new || was_scheduled {
             engine.schedule(&remaining);
@@ -116,7 +120,7 @@ impl Engine {
         if !entry.hold.is_ours() {
             return; // another host delivers it
         }
-        self.parts.recovery.found(entry);
+        self.parts.recovery.on_found(entry);
         self.parts.clock.skip_to(entry.id.time());
         let view = self.parts.cluster.view();
         let now_us = wall_us();
@@ -135,9 +139,10 @@ impl Engine {
                     true => Due::Held,
                     false => Due::At(now + wait.min(retry_max.saturating_mul(2)).max(pause)),
                 };
-                let (id, bytes, limit) = (entry.id, entry.bytes, limit(&view, destination));
+                let (id, bytes, limit) =
+                    (entry.id, entry.bytes, connection_limit(&view, destination));
                 let flow = Flow::Recovered;
-                let arrival = Arrival {
+                let arrival = NewJob {
                     id,
                     destination,
                     recipients,

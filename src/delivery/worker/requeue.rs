@@ -11,15 +11,15 @@ use mxfleet_base::telemetry::delivery_log::Status;
 use mxfleet_cluster::spawn_blocking;
 use mxfleet_spool::{EntryId, Message, Queued, SpoolError};
 
-use super::kept::Kept;
-use super::operate::REMOVED;
+use super::kept::KeptMailState;
+use super::operate::REMOVED_BY_OPERATOR;
 use super::{OperateError, QueueManager};
 use crate::kept::{KeptFilter, KeptRecipient};
 
 /// The exclusive right to change a kept message, so that two requests cannot both queue it.
-struct Claim<'a>(&'a Kept, EntryId);
+struct KeptMessageGuard<'a>(&'a KeptMailState, EntryId);
 
-impl Drop for Claim<'_> {
+impl Drop for KeptMessageGuard<'_> {
     fn drop(&mut self) {
         self.0.busy.lock().remove(&self.1);
     }
@@ -30,7 +30,7 @@ impl QueueManager {
     ///
     /// # Errors
     /// Fails if this host does not own such a message, cannot read it, or is stopping.
-    pub async fn read_any(&self, id: EntryId) -> Result<Message, OperateError> {
+    pub async fn read_queued_or_kept(&self, id: EntryId) -> Result<Message, OperateError> {
         let spool = self.spool().clone();
         let read = spawn_blocking(move || spool.load_any(id)).await;
         let message = read.map_err(|_| OperateError::Stopping)??;
@@ -49,13 +49,13 @@ impl QueueManager {
         filter: &KeptFilter,
         by: &str,
     ) -> Result<bool, OperateError> {
-        let (_claim, message, mut rows) = self.claim(id, filter).await?;
+        let (_claim, message, mut rows) = self.lock_kept_message(id, filter).await?;
         rows.retain(|row| row.to.destination().row(&self.state()).is_some());
         if rows.is_empty() {
             return Ok(false);
         }
         let queued = self.store_again(&message, &rows).await?;
-        self.engine.parts.log.operated(Some(&id.to_string()), "requeued", by);
+        self.engine.parts.log.operator_action(Some(&id.to_string()), "requeued", by);
         let text = format!("queued again as message {}", queued.id);
         self.release_rows(&message, &rows, Status::Requeued, &text);
         self.accept(queued);
@@ -74,24 +74,29 @@ impl QueueManager {
         filter: &KeptFilter,
         by: &str,
     ) -> Result<(), OperateError> {
-        let (_claim, message, rows) = self.claim(id, filter).await?;
-        self.release_rows(&message, &rows, Status::Discarded, &format!("{REMOVED}: {by}"));
+        let (_claim, message, rows) = self.lock_kept_message(id, filter).await?;
+        self.release_rows(
+            &message,
+            &rows,
+            Status::Discarded,
+            &format!("{REMOVED_BY_OPERATOR}: {by}"),
+        );
         Ok(self.spool().flush().await?)
     }
 
     /// Locks a kept message, and returns it with its recipients that match `filter`. Keep the guard
     /// until the spool is flushed, because a release is visible only then.
-    async fn claim(
+    async fn lock_kept_message(
         &self,
         id: EntryId,
         filter: &KeptFilter,
-    ) -> Result<(Claim<'_>, Message, Vec<KeptRecipient>), OperateError> {
+    ) -> Result<(KeptMessageGuard<'_>, Message, Vec<KeptRecipient>), OperateError> {
         if !self.engine.kept.busy.lock().insert(id) {
             return Err(OperateError::Running(id));
         }
-        let claim = Claim(&self.engine.kept, id);
-        let message = self.read_any(id).await?;
-        let mut rows = KeptRecipient::all(&message, wall_time());
+        let claim = KeptMessageGuard(&self.engine.kept, id);
+        let message = self.read_queued_or_kept(id).await?;
+        let mut rows = KeptRecipient::from_message(&message, wall_time());
         rows.retain(|row| filter.matches(row));
         if rows.is_empty() { Err(OperateError::NotFound(id)) } else { Ok((claim, message, rows)) }
     }

@@ -16,11 +16,13 @@ use mxfleet_cluster::settings;
 use mxfleet_spool::{EntryId, Queued, StatusUpdate};
 
 use super::Engine;
-use super::state::{Job, Next, QueueState};
+use super::state::{ConnectionStep, Job, QueueState};
 use super::verdicts::{is_blocked, is_junk};
 use crate::attempt::{Attempt, AttemptResults, LoadedMessage, RecipientResult};
-use crate::schedule::{DeferredBy, Permit, Recipients, Rest, Ticket, retry};
-use crate::verdict::{Control, Later, Reason, Scope, Verdict, pause_after_unconfirmed, revise};
+use crate::schedule::{DeferredBy, DeferredJob, Permit, Recipients, Ticket, retry};
+use crate::verdict::{
+    ControlOutcome, DeferralScope, Reason, RevisionCause, Verdict, pause_after_unconfirmed, revise,
+};
 
 /// The maximum length of a server's reply as it is stored in the spool.
 const REPLY_BYTES_MAX: usize = 512;
@@ -28,7 +30,7 @@ const REPLY_BYTES_MAX: usize = 512;
 const REPLY_LOGGED_MAX: usize = 300;
 
 /// When the deferred recipients of a job are tried next, and why they were deferred.
-struct Retry {
+struct RetryPlan {
     deferred_by: DeferredBy,
     attempts: u32,
     due: Instant,
@@ -36,10 +38,10 @@ struct Retry {
 }
 
 /// The results of an attempt while they are being reported and recorded in the spool.
-struct Unrecorded {
+struct PendingResults {
     ticket: Ticket<EntryId>,
     attempt: Attempt,
-    retry: Retry,
+    retry: RetryPlan,
     /// The results that are already recorded in the spool.
     recorded: Vec<RecipientResult>,
     /// The results that must be reported, for example in a bounce, before they are recorded.
@@ -64,9 +66,9 @@ impl Engine {
         attempt: Attempt,
         judged: AttemptResults,
         sent: Option<u32>,
-    ) -> Next {
+    ) -> ConnectionStep {
         let (is_recorded, unblocks) =
-            (judged.is_interrupted, self.unblocks(&job, &attempt, &judged));
+            (judged.is_interrupted, self.should_unblock(&job, &attempt, &judged));
         let mut ticket = job.ticket;
         ticket.is_separate = judged.is_separate && !judged.untried.is_empty();
         let unrecorded = self.begin_recording(ticket, attempt, judged);
@@ -80,7 +82,7 @@ impl Engine {
         };
         let select = |state: &mut QueueState, now: Instant| state.next(permit, sent, now);
         if unrecorded.unreported.is_empty() {
-            return self.conclude(unrecorded, record, select).1;
+            return self.conclude_job(unrecorded, record, select).1;
         }
         let turn = Arc::clone(&self.reporting).acquire_owned().await;
         let engine = Arc::clone(self);
@@ -90,7 +92,7 @@ impl Engine {
                 biased;
                 // At shutdown the message stays queued as if it had not been tried.
                 () = engine.aborting.cancelled() => {}
-                _ = engine.parts.crashes.watch(id, work) => {}
+                _ = engine.parts.crashes.run_tracked(id, work) => {}
             }
             drop(turn);
         };
@@ -103,9 +105,9 @@ impl Engine {
 
     /// Returns whether the messages that the server has rejected should be retried now: the server
     /// has accepted mail, or no longer turns away the message that probes it.
-    fn unblocks(&self, job: &Job, attempt: &Attempt, judged: &AttemptResults) -> bool {
+    fn should_unblock(&self, job: &Job, attempt: &Attempt, judged: &AttemptResults) -> bool {
         let is_turned_away =
-            |result: &RecipientResult| result.verdict.scope() == Some(Scope::Relay);
+            |result: &RecipientResult| result.verdict.scope() == Some(DeferralScope::Relay);
         let is_rejecting = |domain: &str| self.health().is_rejecting(domain);
         judged.results.iter().any(RecipientResult::is_delivered)
             || (job.ticket.is_blocked
@@ -115,7 +117,7 @@ impl Engine {
 
     /// Records the final results from one server before the message goes to the next server, and
     /// leaves the other results in `judged`. Returns `false` if a bounce could not be stored.
-    pub(super) async fn settle(
+    pub(super) async fn record_final_results(
         self: &Arc<Self>,
         attempt: &Attempt,
         judged: &mut AttemptResults,
@@ -124,7 +126,7 @@ impl Engine {
         let (left, done): (Vec<_>, Vec<_>) =
             results.into_iter().partition(|result| result.verdict.may_try_next_server());
         judged.results = left;
-        let retry = self.retry(attempt, &done);
+        let retry = self.plan_retry(attempt, &done);
         let (mut unreported, recorded) = self.record_ready(attempt, done, &retry);
         judged.has_progress |= !recorded.is_empty();
         if unreported.is_empty() {
@@ -166,14 +168,16 @@ impl Engine {
         ticket: Ticket<EntryId>,
         attempt: Attempt,
         judged: AttemptResults,
-    ) -> Unrecorded {
+    ) -> PendingResults {
         let AttemptResults { mut results, untried, has_progress, generated, .. } = judged;
-        let retry = self.retry(&attempt, &results);
+        let retry = self.plan_retry(&attempt, &results);
         if self.is_expired(&attempt, &results) {
-            results.iter_mut().for_each(|result| revise(&mut result.verdict, Later::Expired));
+            results
+                .iter_mut()
+                .for_each(|result| revise(&mut result.verdict, RevisionCause::Expired));
         }
         let (unreported, recorded) = self.record_ready(&attempt, results, &retry);
-        Unrecorded {
+        PendingResults {
             ticket,
             attempt,
             retry,
@@ -187,14 +191,14 @@ impl Engine {
 
     /// Reports and records the remaining results, and finishes the job. Returns whether every
     /// recipient of the job has a final outcome.
-    async fn report_and_conclude(self: &Arc<Self>, mut unrecorded: Unrecorded) -> bool {
+    async fn report_and_conclude(self: &Arc<Self>, mut unrecorded: PendingResults) -> bool {
         let mut results = std::mem::take(&mut unrecorded.unreported);
         let attempt = &unrecorded.attempt;
         let generated = self.report(attempt, &mut results).await;
         self.record_reported(attempt, &results, &unrecorded.retry);
         unrecorded.recorded.extend(results);
         unrecorded.generated.extend(generated);
-        self.conclude(unrecorded, |_, _| (), |_, _| ()).0
+        self.conclude_job(unrecorded, |_, _| (), |_, _| ()).0
     }
 
     /// Finishes a job whose results are all recorded: queues the generated messages, and returns
@@ -204,13 +208,13 @@ impl Engine {
     /// `record` runs before the job returns to the schedule, because a job that must be repeated at
     /// once does not wait for a server that has just failed. `select` runs afterward, under the
     /// same lock.
-    fn conclude<R>(
+    fn conclude_job<R>(
         self: &Arc<Self>,
-        unrecorded: Unrecorded,
+        unrecorded: PendingResults,
         record: impl FnOnce(&mut QueueState, Instant),
         select: impl FnOnce(&mut QueueState, Instant) -> R,
     ) -> (bool, R) {
-        let Unrecorded {
+        let PendingResults {
             ticket,
             attempt,
             retry,
@@ -231,7 +235,7 @@ impl Engine {
         let due = if is_due { clock::now() } else { retry.due };
         untried.extend(deferred.iter().map(|result| result.recipient));
         untried.sort_unstable();
-        let remaining = Recipients::new(&untried).map(|recipients| Rest {
+        let remaining = Recipients::new(&untried).map(|recipients| DeferredJob {
             recipients,
             due,
             deferred_by: retry.deferred_by,
@@ -239,7 +243,9 @@ impl Engine {
         let is_done = remaining.is_none();
         // Most messages have a single destination, so there are no other jobs to look for.
         let recipients = &attempt.message.envelope.recipients;
-        let has_others = recipients.iter().any(|other| other.queue() != recipients[0].queue());
+        let has_others = recipients
+            .iter()
+            .any(|other| other.destination_key() != recipients[0].destination_key());
         let destinations = match is_done && has_others {
             true => attempt.message.envelope.by_destination(|_| true),
             false => Vec::new(),
@@ -253,7 +259,7 @@ impl Engine {
             (is_done && !destinations.iter().any(is_queued), select(state, now))
         });
         if is_removed {
-            self.parts.recovery.removed(id, &attempt.message.envelope);
+            self.parts.recovery.on_removed(id, &attempt.message.envelope);
             self.parts.log.removed(&id.to_string());
         }
         (is_done, result)
@@ -265,7 +271,7 @@ impl Engine {
         &self,
         attempt: &Attempt,
         results: Vec<RecipientResult>,
-        retry: &Retry,
+        retry: &RetryPlan,
     ) -> (Vec<RecipientResult>, Vec<RecipientResult>) {
         let must_report = |result: &RecipientResult| self.must_report(attempt, result);
         let (unreported, ready): (Vec<_>, Vec<_>) = results.into_iter().partition(must_report);
@@ -276,7 +282,7 @@ impl Engine {
 
     /// Records results after they have been reported, except successful deliveries, which are
     /// already recorded.
-    fn record_reported(&self, attempt: &Attempt, results: &[RecipientResult], retry: &Retry) {
+    fn record_reported(&self, attempt: &Attempt, results: &[RecipientResult], retry: &RetryPlan) {
         self.record(attempt, results.iter().filter(|result| !result.is_delivered()), retry);
     }
 
@@ -284,13 +290,13 @@ impl Engine {
         &self,
         attempt: &Attempt,
         results: impl Iterator<Item = &'a RecipientResult>,
-        retry: &Retry,
+        retry: &RetryPlan,
     ) {
         let updates: Vec<StatusUpdate> = results
             .map(|result| {
                 self.log(attempt, result);
-                self.observe(attempt, result);
-                self.parts.reporter.recorded(attempt, result);
+                self.update_server_health(attempt, result);
+                self.parts.reporter.on_record(attempt, result);
                 status_update(&attempt.message, result, retry)
             })
             .collect();
@@ -308,11 +314,11 @@ impl Engine {
             return false;
         };
         let view = self.parts.cluster.view();
-        let lifetime = view.incidents().lifetime(destination.row(&view));
+        let lifetime = view.incidents().queue_lifetime(destination.row(&view));
         self.parts.cluster.is_current() && self.parts.clock.age(attempt.id.time()) >= lifetime
     }
 
-    fn retry(&self, attempt: &Attempt, results: &[RecipientResult]) -> Retry {
+    fn plan_retry(&self, attempt: &Attempt, results: &[RecipientResult]) -> RetryPlan {
         let made = results.iter().map(|result| attempt.message.attempts(result.recipient)).max();
         let attempts = made.unwrap_or(0).saturating_add(1);
         let view = self.parts.cluster.view();
@@ -322,7 +328,7 @@ impl Engine {
         let is_all_junk = scopes.peek().is_some() && scopes.all(|scope| is_junk(attempt, scope));
         // Probable junk is offered again after the next delivery, or after the longest pause.
         let least = if is_all_junk && !self.rejects_everybody(attempt) { max } else { min };
-        let pause = retry::pause(attempts, least, max, attempt.id.micros() ^ u64::from(attempts));
+        let pause = retry::backoff(attempts, least, max, attempt.id.micros() ^ u64::from(attempts));
         let (deferred_by, pause) = if results.iter().any(RecipientResult::is_unconfirmed) {
             (DeferredBy::Unconfirmed, unconfirmed_pause(&attempt.message, results, pause))
         } else if results.iter().any(|result| is_blocked(attempt, result)) {
@@ -331,7 +337,7 @@ impl Engine {
             (DeferredBy::Message, pause)
         };
         let due_us = wall_us().saturating_add(clock::micros(pause));
-        Retry { deferred_by, attempts, due: clock::now() + pause, due_us }
+        RetryPlan { deferred_by, attempts, due: clock::now() + pause, due_us }
     }
 
     /// Returns the pause before a refused message is retried, if that message is chosen to probe
@@ -339,13 +345,14 @@ impl Engine {
     fn probe_pause(&self, attempt: &Attempt) -> Option<Duration> {
         let bounds = (self.parts.limits.probe_pause_min, self.parts.limits.probe_pause_max);
         let (health, domain) = (self.health(), attempt.domain.as_deref()?);
-        let is_general = attempt.control == Some(Control::Refused) || health.is_rejecting(domain);
+        let is_general =
+            attempt.control == Some(ControlOutcome::Refused) || health.is_rejecting(domain);
         is_general.then(|| health.claim_probe(domain, attempt.id, bounds, clock::wall_time()))?
     }
 
     /// Writes a result to the delivery log, and counts it in the metrics.
     pub(super) fn log(&self, attempt: &Attempt, result: &RecipientResult) {
-        self.parts.reporter.attempted(attempt, result);
+        self.parts.reporter.on_attempt(attempt, result);
         let (verdict, relay) = (&result.verdict, attempt.relay.as_deref());
         let (status, reply) = match (verdict, result.no_bounce) {
             (Verdict::Delivered { .. }, _) => {
@@ -354,8 +361,8 @@ impl Engine {
             }
             (Verdict::Retry { scope, .. }, _) => {
                 match scope {
-                    Scope::Unconfirmed => attempts::count_unconfirmed(relay),
-                    _ => attempts::count_deferred(relay, verdict.dsn()),
+                    DeferralScope::Unconfirmed => attempts::count_unconfirmed(relay),
+                    _ => attempts::count_deferred(relay, verdict.enhanced_status()),
                 }
                 (Status::Deferred, verdict.text())
             }
@@ -379,7 +386,7 @@ impl Engine {
             recipient: result.recipient,
             relay,
             delays: attempt.delays,
-            dsn: verdict.dsn(),
+            dsn: verdict.enhanced_status(),
             status,
             reply: &reply,
             is_unknown_user: matches!(verdict, Verdict::Fail { reason: Reason::UnknownUser, .. }),
@@ -407,9 +414,13 @@ fn unconfirmed_pause(
     pauses.max().unwrap_or(usual)
 }
 
-fn status_update(message: &LoadedMessage, result: &RecipientResult, retry: &Retry) -> StatusUpdate {
-    let (recipient, dsn) = (result.recipient, result.verdict.dsn());
-    let (reply, at_us) = (excerpt(result.verdict.text()), wall_us());
+fn status_update(
+    message: &LoadedMessage,
+    result: &RecipientResult,
+    retry: &RetryPlan,
+) -> StatusUpdate {
+    let (recipient, dsn) = (result.recipient, result.verdict.enhanced_status());
+    let (reply, at_us) = (truncate_reply(result.verdict.text()), wall_us());
     match result.outcome() {
         Some(outcome) => StatusUpdate::Final { recipient, outcome, dsn, reply, at_us },
         None => StatusUpdate::Deferred {
@@ -426,7 +437,7 @@ fn status_update(message: &LoadedMessage, result: &RecipientResult, retry: &Retr
 }
 
 /// Truncates a reply to the length that is stored in the spool.
-pub fn excerpt(mut reply: String) -> String {
+pub fn truncate_reply(mut reply: String) -> String {
     reply.truncate(reply.floor_char_boundary(REPLY_BYTES_MAX));
     reply
 }

@@ -16,13 +16,13 @@ use crate::schedule::{self, Addressing, Permit};
 use crate::verdict::is_server_down;
 
 /// The servers in the route of a destination, with at most one open connection at a time.
-pub(super) struct Servers {
+pub(super) struct RouteServers {
     hops: Vec<Hop>,
-    open: Option<Open>,
+    open: Option<ServerConnection>,
 }
 
 /// An open SMTP connection to one server of a route.
-pub(super) struct Open {
+pub(super) struct ServerConnection {
     /// The position of the server in the route.
     pub(super) server: usize,
     pub(super) connection: Connection,
@@ -34,7 +34,7 @@ pub(super) struct Open {
 
 /// The servers that one message was offered to.
 #[derive(Default)]
-pub(super) struct Tried {
+pub(super) struct TriedServers {
     servers: BTreeSet<usize>,
     /// Whether a server has answered, and the message has then moved on to the next server.
     pub(super) has_moved: bool,
@@ -48,7 +48,7 @@ pub(super) struct Tried {
     down: BTreeMap<SocketAddr, Failure>,
 }
 
-impl Tried {
+impl TriedServers {
     fn add(&mut self, server: usize, relay: Arc<str>, failure: Failure) {
         tracing::debug!(%relay, %failure, "server unavailable");
         self.servers.insert(server);
@@ -63,12 +63,12 @@ impl Tried {
 }
 
 /// Records in the server health and in the schedule whether an address has answered or is down.
-fn note_connected(engine: &Arc<Engine>, permit: &Permit, hop: &Hop, is_up: bool) {
-    engine.health().addresses().connected(hop.address, is_up, clock::now());
+fn record_connect_result(engine: &Arc<Engine>, permit: &Permit, hop: &Hop, is_up: bool) {
+    engine.health().addresses().record_result(hop.address, is_up, clock::now());
     engine.update(|state, now| state.schedule.record_greeting(permit, is_up, now));
 }
 
-impl Servers {
+impl RouteServers {
     pub(super) fn new(engine: &Engine, permit: &Permit, hops: Vec<Hop>) -> Self {
         let relay = |hop: &Hop| (hop.server, Hop { address: hop.server, ..hop.clone() }.relay());
         let addressing = Addressing {
@@ -81,14 +81,14 @@ impl Servers {
 
     /// Returns the open connection, or connects to the next server that answers. Returns `None` if
     /// the message was offered to all servers, or must wait for a free connection.
-    pub(super) async fn next(
+    pub(super) async fn next_connection(
         &mut self,
         engine: &Arc<Engine>,
         permit: &Permit,
         origin: &Origin,
-        tried: &mut Tried,
-    ) -> Option<&mut Open> {
-        let suits = |open: &mut Open| {
+        tried: &mut TriedServers,
+    ) -> Option<&mut ServerConnection> {
+        let suits = |open: &mut ServerConnection| {
             open.connection.is_usable() && !open.connection.is_for_other_client(origin)
         };
         if !self.open.as_mut().is_some_and(suits) {
@@ -102,8 +102,8 @@ impl Servers {
         &self,
         engine: &Arc<Engine>,
         permit: &Permit,
-        tried: &mut Tried,
-    ) -> Option<Open> {
+        tried: &mut TriedServers,
+    ) -> Option<ServerConnection> {
         loop {
             let untried = self.untried(engine, tried);
             if untried.is_empty() {
@@ -113,7 +113,7 @@ impl Servers {
                 untried.iter().map(|server| self.hops[*server].server).collect();
             let chosen = engine.update(|state, now| {
                 let share = |server, limit| engine.parts.connections.share(server, limit);
-                let chosen = state.schedule.enter(permit, &servers, share, now);
+                let chosen = state.schedule.choose_server(permit, &servers, share, now);
                 self.avoid_failing(engine, state, permit, tried, now);
                 chosen
             });
@@ -126,10 +126,16 @@ impl Servers {
             let uses_ehlo = !hop.smtp.without.contains(Extension::Ehlo);
             let is_up =
                 !connected.as_ref().is_err_and(|failure| is_server_down(failure, uses_ehlo));
-            note_connected(engine, permit, hop, is_up);
+            record_connect_result(engine, permit, hop, is_up);
             match connected {
                 Ok(connection) => {
-                    return Some(Open { server, connection, relay, since: clock::now(), sent: 0 });
+                    return Some(ServerConnection {
+                        server,
+                        connection,
+                        relay,
+                        since: clock::now(),
+                        sent: 0,
+                    });
                 }
                 // The router now knows that this address causes a mail loop, and leaves it out of
                 // the next route.
@@ -164,7 +170,7 @@ impl Servers {
         engine: &Arc<Engine>,
         permit: &Permit,
         server: SocketAddr,
-        tried: &mut Tried,
+        tried: &mut TriedServers,
     ) {
         let mut addresses = self.hops.iter().filter(|hop| hop.server == server);
         let are_down = addresses.all(|hop| tried.down.contains_key(&hop.address));
@@ -180,7 +186,7 @@ impl Servers {
 
     /// Returns the indexes of the hops that the message has not been offered to, in order. Among
     /// the addresses of one server, those that failed recently come last.
-    fn untried(&self, engine: &Engine, tried: &Tried) -> Vec<usize> {
+    fn untried(&self, engine: &Engine, tried: &TriedServers) -> Vec<usize> {
         let mut untried: Vec<usize> =
             (0..self.hops.len()).filter(|server| !tried.servers.contains(server)).collect();
         let (mut failed, now) = (engine.health().addresses(), clock::now());
@@ -193,7 +199,7 @@ impl Servers {
 
     /// Discards a connection that the server has closed without a reply. If the connection had
     /// carried other messages, the server is not blamed and gets a new connection.
-    pub(super) async fn reopen(&mut self, tried: &mut Tried) {
+    pub(super) async fn handle_disconnect(&mut self, tried: &mut TriedServers) {
         if let Some(open) = self.open.as_ref().filter(|open| open.sent == 0) {
             let failure =
                 Failure::broken(Stage::Mail, Cause::Closed, "the server closed the connection");
@@ -204,7 +210,7 @@ impl Servers {
     }
 
     /// Returns whether the route has another server that has not been tried, or did not answer.
-    pub(super) fn has_unasked(&self, tried: &Tried) -> bool {
+    pub(super) fn has_other_server(&self, tried: &TriedServers) -> bool {
         tried.servers.len() + 1 < self.hops.len()
             || tried.has_skipped
             || tried.unavailable.is_some()
@@ -212,7 +218,7 @@ impl Servers {
 
     /// Moves on from a server that did not accept the message for all recipients. Returns whether
     /// there is another server to try.
-    pub(super) async fn leave(&mut self, tried: &mut Tried) -> bool {
+    pub(super) async fn move_to_next_server(&mut self, tried: &mut TriedServers) -> bool {
         tried.servers.extend(self.open.as_ref().map(|open| open.server));
         let has_next = tried.servers.len() < self.hops.len();
         if has_next {
@@ -229,7 +235,7 @@ impl Servers {
         engine: &Engine,
         state: &mut QueueState,
         permit: &Permit,
-        tried: &Tried,
+        tried: &TriedServers,
         now: Instant,
     ) {
         if tried.has_moved {
@@ -242,14 +248,18 @@ impl Servers {
     /// Returns the number of messages sent over the connection, or `None` if it cannot be reused. A
     /// connection is not reused after a message has moved on to it from another server, so that
     /// other mail begins with the first server.
-    pub(super) fn reusable(&mut self, tried: &Tried, messages_max: u32) -> Option<u32> {
+    pub(super) fn sent_if_reusable(
+        &mut self,
+        tried: &TriedServers,
+        messages_max: u32,
+    ) -> Option<u32> {
         let open = self.open.as_mut().filter(|_| !tried.has_moved)?;
         (open.sent < messages_max && open.connection.is_usable()).then_some(open.sent)
     }
 
     /// Returns the open connection, if another message's envelope may be pipelined behind its next
     /// text.
-    pub(super) fn pipelining(&mut self) -> Option<&mut Open> {
+    pub(super) fn pipelining_connection(&mut self) -> Option<&mut ServerConnection> {
         self.open.as_mut().filter(|open| open.connection.can_send_ahead())
     }
 

@@ -9,7 +9,7 @@ use mxfleet_spool::{EntryId, Hold, Queued};
 use tokio::sync::oneshot;
 
 use crate::attempt::LoadedMessage;
-use crate::schedule::{self, Permit, Schedule, Start, Ticket};
+use crate::schedule::{self, ConnectionAction, Permit, Schedule, Ticket};
 
 /// A message to be delivered to the recipients at one destination.
 pub(super) struct Job {
@@ -21,7 +21,7 @@ pub(super) struct Job {
 }
 
 /// What a connection does after it has finished a job.
-pub(super) enum Next {
+pub(super) enum ConnectionStep {
     /// The connection delivers this job.
     Deliver(Job),
     /// The connection stays idle until a job arrives on this channel.
@@ -31,7 +31,7 @@ pub(super) enum Next {
 }
 
 /// A new message whose text is kept in memory.
-struct Fresh {
+struct CachedMessage {
     message: Arc<LoadedMessage>,
     /// The number of the message's jobs that have not started yet.
     jobs: u32,
@@ -39,7 +39,7 @@ struct Fresh {
 
 /// How long the text of a new message stays in memory. If its delivery has not started by then, the
 /// destination is slow or fails.
-const FRESH_FOR: Duration = Duration::from_secs(5);
+const CACHE_LIFETIME: Duration = Duration::from_secs(5);
 
 pub(super) struct QueueState {
     pub(super) schedule: Schedule<EntryId>,
@@ -50,7 +50,7 @@ pub(super) struct QueueState {
     pub(super) is_recovered: bool,
     /// Messages that could not be read at startup.
     pub(super) unread: VecDeque<EntryId>,
-    fresh: HashMap<EntryId, Fresh>,
+    fresh: HashMap<EntryId, CachedMessage>,
     /// The arrival times and IDs of cached messages, oldest first. Most have since been delivered.
     fresh_since: VecDeque<(Instant, EntryId)>,
     /// The channel to each idle connection, by serial number. Dropping a sender closes its
@@ -81,7 +81,7 @@ impl QueueState {
 
     /// Caches a new message in memory until all its `jobs` have started, unless all its
     /// destinations are failing.
-    pub(super) fn keep_fresh(
+    pub(super) fn cache_message(
         &mut self,
         queued: Queued,
         jobs: u32,
@@ -93,17 +93,17 @@ impl QueueState {
             return;
         };
         let mut destinations = destinations.iter().map(|(destination, _)| destination);
-        if jobs > 0 && !destinations.all(|found| self.schedule.error_of(found).is_some()) {
+        if jobs > 0 && !destinations.all(|found| self.schedule.last_error(found).is_some()) {
             let message = Arc::new(LoadedMessage::in_memory(envelope, states, bytes, text));
-            self.fresh.insert(id, Fresh { message, jobs });
+            self.fresh.insert(id, CachedMessage { message, jobs });
             self.fresh_since.push_back((now, id));
         }
     }
 
-    /// Evicts the cached messages whose delivery has not started within `FRESH_FOR`.
+    /// Evicts the cached messages whose delivery has not started within `CACHE_LIFETIME`.
     pub(super) fn drop_stale(&mut self, now: Instant) {
         while let Some((since, id)) = self.fresh_since.front().copied() {
-            if now.saturating_duration_since(since) < FRESH_FOR {
+            if now.saturating_duration_since(since) < CACHE_LIFETIME {
                 break;
             }
             self.fresh_since.pop_front();
@@ -113,7 +113,7 @@ impl QueueState {
     }
 
     /// Evicts a message from the in-memory cache.
-    pub(super) fn drop_fresh(&mut self, id: EntryId) {
+    pub(super) fn evict_cached(&mut self, id: EntryId) {
         self.fresh.remove(&id);
     }
 
@@ -134,7 +134,7 @@ impl QueueState {
     pub(super) fn give_back(&mut self, job: Job, now: Instant) {
         let id = job.ticket.id;
         if let Some(message) = job.message.filter(|message| message.is_in_memory()) {
-            let fresh = self.fresh.entry(id).or_insert(Fresh { message, jobs: 0 });
+            let fresh = self.fresh.entry(id).or_insert(CachedMessage { message, jobs: 0 });
             fresh.jobs += 1;
             self.fresh_since.push_back((now, id));
         }
@@ -143,15 +143,17 @@ impl QueueState {
 
     /// Passes due jobs to idle connections. Returns the new connections to open, each with its
     /// first job.
-    pub(super) fn starts(&mut self, now: Instant) -> Vec<(Permit, Job)> {
+    pub(super) fn dispatch_due_jobs(&mut self, now: Instant) -> Vec<(Permit, Job)> {
         let mut opened = Vec::new();
         if !self.is_running {
             return opened;
         }
         while let Some(start) = self.schedule.next(now) {
             match start {
-                Start::Open(permit, ticket) => opened.push((permit, self.job(ticket, now))),
-                Start::Resume(connection, ticket) => {
+                ConnectionAction::Open(permit, ticket) => {
+                    opened.push((permit, self.job(ticket, now)))
+                }
+                ConnectionAction::Resume(connection, ticket) => {
                     let job = self.job(ticket, now);
                     let returned = match self.idle.remove(&connection) {
                         Some(idle) => idle.send(job).err(),
@@ -161,45 +163,50 @@ impl QueueState {
                         self.give_back(job, now);
                     }
                 }
-                Start::Close(connection) => drop(self.idle.remove(&connection)),
+                ConnectionAction::Close(connection) => drop(self.idle.remove(&connection)),
             }
         }
-        if let Some(connection) = self.schedule.idle_in_the_way() {
-            self.stop_waiting(connection);
+        if let Some(connection) = self.schedule.idle_to_close() {
+            self.close_idle(connection);
         }
         opened
     }
 
     /// Decides what a connection does after a message. `sent` is the number of messages that the
     /// connection has sent, or `None` if it cannot send more.
-    pub(super) fn next(&mut self, permit: &Permit, sent: Option<u32>, now: Instant) -> Next {
+    pub(super) fn next(
+        &mut self,
+        permit: &Permit,
+        sent: Option<u32>,
+        now: Instant,
+    ) -> ConnectionStep {
         let ahead = self.ahead.get(&permit.serial());
         let is_held = ahead.is_some_and(|job| self.schedule.jobs.is_held(&job.ticket));
         let Some(sent) = sent.filter(|_| self.is_running && !is_held) else {
-            self.release_ahead(permit, now);
-            return Next::Close;
+            self.release_next_job(permit, now);
+            return ConnectionStep::Close;
         };
         if let Some(job) = self.ahead.remove(&permit.serial()) {
-            return Next::Deliver(Job { started: now, ..job });
+            return ConnectionStep::Deliver(Job { started: now, ..job });
         }
-        match self.schedule.take(permit, sent, now) {
-            schedule::Next::Deliver(ticket) => Next::Deliver(self.job(ticket, now)),
-            schedule::Next::Idle => {
+        match self.schedule.take_next(permit, sent, now) {
+            schedule::AfterJob::Deliver(ticket) => ConnectionStep::Deliver(self.job(ticket, now)),
+            schedule::AfterJob::Idle => {
                 let (sender, job) = oneshot::channel();
                 self.idle.insert(permit.serial(), sender);
-                Next::Wait(job)
+                ConnectionStep::Wait(job)
             }
-            schedule::Next::Close => Next::Close,
+            schedule::AfterJob::Close => ConnectionStep::Close,
         }
     }
 
     /// Reserves `job` for a connection to deliver after its current job.
-    pub(super) fn keep_ahead(&mut self, permit: &Permit, job: Job) {
+    pub(super) fn reserve_next_job(&mut self, permit: &Permit, job: Job) {
         self.ahead.insert(permit.serial(), job);
     }
 
     /// Returns the job that a connection has reserved, if any, to the schedule.
-    pub(super) fn release_ahead(&mut self, permit: &Permit, now: Instant) {
+    pub(super) fn release_next_job(&mut self, permit: &Permit, now: Instant) {
         if let Some(job) = self.ahead.remove(&permit.serial()) {
             self.give_back(job, now);
         }
@@ -207,7 +214,7 @@ impl QueueState {
 
     /// Closes an idle connection. Returns `false` if it has just received a job, or is already
     /// closing.
-    pub(super) fn stop_waiting(&mut self, connection: u64) -> bool {
+    pub(super) fn close_idle(&mut self, connection: u64) -> bool {
         let is_idle = self.idle.remove(&connection).is_some();
         if is_idle {
             self.schedule.stop_idling(connection);
@@ -216,9 +223,9 @@ impl QueueState {
     }
 
     /// Closes all idle connections, and returns their number.
-    pub(super) fn dismiss_all(&mut self) -> usize {
+    pub(super) fn close_all_idle(&mut self) -> usize {
         let idle: Vec<u64> = self.idle.keys().copied().collect();
-        idle.into_iter().filter(|connection| self.stop_waiting(*connection)).count()
+        idle.into_iter().filter(|connection| self.close_idle(*connection)).count()
     }
 
     #[cfg(feature = "testing")]
@@ -228,13 +235,13 @@ impl QueueState {
 
     /// Returns when the main loop must wake up next, and records that its timer is set to that
     /// time.
-    pub(super) fn arm(&mut self) -> Option<Instant> {
+    pub(super) fn arm_timer(&mut self) -> Option<Instant> {
         self.armed = self.schedule.next_wake();
         self.armed
     }
 
     /// Returns whether something is now due before the main loop's timer would fire.
-    pub(super) fn must_arm(&self) -> bool {
+    pub(super) fn must_rearm_timer(&self) -> bool {
         match (self.schedule.next_wake(), self.armed) {
             (Some(wake), Some(armed)) => wake < armed,
             (Some(_), None) => true,

@@ -10,7 +10,7 @@ use mxfleet_spool::EntryId;
 use tokio_util::sync::CancellationToken;
 
 use super::Engine;
-use crate::schedule::Suspended;
+use crate::schedule::SuspendedJob;
 
 /// How often the queue is searched for messages that wait for a failing server.
 const INTERVAL: Duration = Duration::from_secs(1);
@@ -27,8 +27,8 @@ impl SuspendedSearch {
         let engine = &self.0;
         let mut ticks = Ticks::new(INTERVAL);
         while stop.run_until_cancelled(ticks.tick()).await.is_some() {
-            let jobs = engine.lock().schedule.suspended(MESSAGES_MAX);
-            for Suspended { id, recipients, error } in jobs {
+            let jobs = engine.lock().schedule.newly_suspended_jobs(MESSAGES_MAX);
+            for SuspendedJob { id, recipients, error } in jobs {
                 // An unreadable message is reported by its next attempt.
                 if let Ok(Some(message)) = engine.read(id).await {
                     let recipients = recipients.as_slice();

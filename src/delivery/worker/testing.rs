@@ -9,9 +9,9 @@ use super::interface::{Holders, LocalDelivery};
 use crate::attempt::{AttemptResults, LoadedMessage};
 
 /// A test double for a fleet without other hosts and without local addresses.
-pub struct Absent;
+pub struct LoneHostStub;
 
-impl Holders for Absent {
+impl Holders for LoneHostStub {
     fn declare_intent<'a>(
         &'a self,
         _: &'a QueueManager,
@@ -26,7 +26,7 @@ impl Holders for Absent {
     }
 }
 
-impl LocalDelivery for Absent {
+impl LocalDelivery for LoneHostStub {
     fn accepts(&self, _: &Destination) -> bool {
         false
     }

@@ -15,7 +15,7 @@ use super::{Engine, QueueManager};
 use crate::schedule::{JobState, Removal};
 
 /// The status code for "other or undefined mail system status" (RFC 3463 section 3.4).
-const MAIL_SYSTEM: Enhanced = Enhanced(4, 3, 0);
+const MAIL_SYSTEM_STATUS: Enhanced = Enhanced(4, 3, 0);
 /// The status code for "no answer from host" (RFC 3463 section 3.5).
 const NO_ANSWER: Enhanced = Enhanced(4, 4, 1);
 
@@ -44,7 +44,7 @@ impl QueueManager {
     /// Fails if the message is busy or unreadable, still needs crash recovery on this host, or has
     /// results that cannot be synced. The message then stays with this host, and the caller may try
     /// again later.
-    pub async fn take(&self, id: EntryId) -> Result<Option<Message>, TakeError> {
+    pub async fn take_for_transfer(&self, id: EntryId) -> Result<Option<Message>, TakeError> {
         let engine = &self.engine;
         let Some(message) = engine.read(id).await.map_err(OperateError::from)? else {
             return Ok(None);
@@ -76,14 +76,14 @@ impl QueueManager {
     pub fn log_move(&self, message: &Message, host: &str) {
         let text = format!("moved to {host}, because this host cannot deliver it");
         for recipient in message.pending().destinations.iter().flat_map(|to| &to.recipients) {
-            let status = (Status::Deferred, MAIL_SYSTEM);
+            let status = (Status::Deferred, MAIL_SYSTEM_STATUS);
             self.engine.log_status(message, *recipient, status, &text, None);
         }
     }
 
     /// Returns whether a message is still queued on this host. A copy for another host does not
     /// count.
-    pub fn has(&self, id: EntryId) -> bool {
+    pub fn has_message(&self, id: EntryId) -> bool {
         self.spool().hold_of(id).is_some_and(|hold| !hold.is_copy())
     }
 
@@ -115,15 +115,21 @@ impl QueueManager {
     }
 
     /// Records that the pending recipients of a message may receive it twice.
-    pub fn mark(&self, message: &Message, cause: DuplicateCause) {
+    pub fn mark_possible_duplicate(&self, message: &Message, cause: DuplicateCause) {
         for to in message.pending().destinations {
-            mark(&self.engine, message.id, &message.envelope, &to.recipients, cause);
+            log_possible_duplicate(
+                &self.engine,
+                message.id,
+                &message.envelope,
+                &to.recipients,
+                cause,
+            );
         }
     }
 }
 
 /// Records in the delivery log and the trace that `recipients` may receive a message twice.
-fn mark(
+fn log_possible_duplicate(
     engine: &Engine,
     id: EntryId,
     envelope: &Arc<Envelope>,
@@ -140,7 +146,7 @@ fn mark(
     let due_us = micros(engine.parts.clock.age(id.time()));
     let (id, delays) = (&id.to_string(), Delays { due_us, ..Delays::default() });
     for recipient in recipients.iter().copied() {
-        let (relay, dsn, status) = (None, MAIL_SYSTEM, Status::Deferred);
+        let (relay, dsn, status) = (None, MAIL_SYSTEM_STATUS, Status::Deferred);
         let mark = Attempt {
             id,
             envelope,
@@ -188,7 +194,7 @@ fn unschedule(engine: &Arc<Engine>, message: &Message) -> Result<(), OperateErro
         if states.contains(&JobState::Running) {
             return Err(OperateError::Running(id));
         }
-        state.drop_fresh(id);
+        state.evict_cached(id);
         for (destination, _) in &destinations {
             let removal = state.schedule.remove(id, destination, now);
             debug_assert_ne!(removal, Removal::Running, "checked under the same lock");

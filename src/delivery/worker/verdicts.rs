@@ -9,10 +9,12 @@ use mxfleet_cluster::{Route, State, UnixTime, domain_of};
 use mxfleet_spool::Queued;
 
 use super::Engine;
-use super::servers::Open;
+use super::servers::ServerConnection;
 use crate::attempt::{Attempt, AttemptResults, LoadedMessage, RecipientResult};
-use crate::health::{Observation, Standing};
-use crate::verdict::{Control, FailureContext, Later, Reason, Scope, Verdict, revise};
+use crate::health::{Observation, RejectionContext};
+use crate::verdict::{
+    ControlOutcome, DeferralScope, FailureContext, Reason, RevisionCause, Verdict, revise,
+};
 
 impl Engine {
     /// Turns the responses of one server into verdicts. `sees_client` and `has_other_server` supply
@@ -25,7 +27,8 @@ impl Engine {
         has_other_server: impl Fn(u32) -> bool,
     ) -> AttemptResults {
         let (message, domain) = (&attempt.message, attempt.domain.as_deref());
-        let Standing { watched_since, accepted_at, is_suspect, was_blocking } = attempt.standing;
+        let RejectionContext { watched_since, accepted_at, is_suspect, was_blocking } =
+            attempt.standing;
         let is_accepted = |(to, response): &(u32, Response)| {
             let to = message.envelope.recipients.get(*to as usize);
             matches!(response, Response::Accepted { .. })
@@ -36,7 +39,7 @@ impl Engine {
         let accepts_relay = domain.is_none() || responses.iter().any(is_accepted);
         AttemptResults::judge(responses, |recipient, failure| {
             let (rejection, view) = (failure.rejection_of_recipient(), self.parts.cluster.view());
-            let before = refused_before(attempt, recipient, failure);
+            let before = previous_refusal_at(attempt, recipient, failure);
             FailureContext {
                 last: message.last_failure(recipient),
                 control: attempt.control,
@@ -50,27 +53,27 @@ impl Engine {
                 is_smarthost: attempt.is_smarthost,
                 is_declared_unknown: domain
                     .zip(rejection)
-                    .is_some_and(|(row, reply)| view.is_unknown_reply(row, reply)),
+                    .is_some_and(|(row, reply)| view.is_unknown_recipient_reply(row, reply)),
             }
         })
     }
 
     /// Returns what is known from a server's earlier replies, for judging a rejection of `message`.
-    pub(super) fn standing(
+    pub(super) fn reply_history(
         &self,
         to: &Destination,
-        server: &Open,
+        server: &ServerConnection,
         message: &LoadedMessage,
-    ) -> Standing {
+    ) -> RejectionContext {
         let (sender, age) = (message.envelope.mail_from.as_ref(), clock::now() - server.since);
-        let of = |domain| self.health().standing(domain, sender, wall_time() - age);
+        let of = |domain| self.health().rejection_context(domain, sender, wall_time() - age);
         to.relayed_domain().map(of).unwrap_or_default()
     }
 
     /// Returns whether the server now seems to reject all senders, counting attempts that ran in
     /// parallel.
     pub(super) fn rejects_everybody(&self, attempt: &Attempt) -> bool {
-        let of = |domain| self.health().standing(domain, None, wall_time()).is_suspect;
+        let of = |domain| self.health().rejection_context(domain, None, wall_time()).is_suspect;
         attempt.domain.as_deref().is_some_and(of)
     }
 
@@ -89,7 +92,9 @@ impl Engine {
     ) -> Vec<Queued> {
         let reporter = &self.parts.reporter;
         if results.iter().any(is_spf_rejection) && reporter.is_forged(&attempt.message).await {
-            results.iter_mut().for_each(|result| revise(&mut result.verdict, Later::Forged));
+            results
+                .iter_mut()
+                .for_each(|result| revise(&mut result.verdict, RevisionCause::Forged));
         }
         let reported = reporter.report(attempt, results).await;
         for result in results {
@@ -98,14 +103,14 @@ impl Engine {
                     let own = reasons.iter().find(|(recipient, _)| *recipient == result.recipient);
                     result.no_bounce = own.map(|(_, why)| *why);
                 }
-                Err(why) => revise(&mut result.verdict, Later::NotReported(why)),
+                Err(why) => revise(&mut result.verdict, RevisionCause::NotReported(why)),
             }
         }
         reported.generated
     }
 
     /// Records a recipient's result in the server health, from which incidents are detected.
-    pub(super) fn observe(&self, attempt: &Attempt, result: &RecipientResult) {
+    pub(super) fn update_server_health(&self, attempt: &Attempt, result: &RecipientResult) {
         let Attempt { message, delays, domain: Some(domain), control, .. } = attempt else {
             return;
         };
@@ -126,7 +131,8 @@ impl Engine {
             control: *control,
             earlier: message.state(result.recipient).and_then(|state| state.failure.zip(state.dsn)),
             is_overdue: message.attempts(result.recipient) > 0 && !is_backup(),
-            is_valid: !is_unknown || is_valid(&self.parts.cluster.view(), &recipient.key(), now),
+            is_valid: !is_unknown
+                || is_valid_recipient(&self.parts.cluster.view(), &recipient.key(), now),
             verdict: &result.verdict,
             age: Duration::from_micros(delays.total_us()),
             bytes: message.bytes,
@@ -141,20 +147,20 @@ impl Engine {
 
 /// Returns whether a deferral stands for the rejection of a message that is probably junk, rather
 /// than for a problem of the server.
-pub(super) fn is_junk(attempt: &Attempt, scope: Scope) -> bool {
-    let is_credible = attempt.control == Some(Control::Refused)
+pub(super) fn is_junk(attempt: &Attempt, scope: DeferralScope) -> bool {
+    let is_credible = attempt.control == Some(ControlOutcome::Refused)
         || attempt.standing.is_suspect
         || attempt.message.envelope.is_reputable();
-    scope == Scope::Unclear || (scope == Scope::Relay && !is_credible)
+    scope == DeferralScope::Unclear || (scope == DeferralScope::Relay && !is_credible)
 }
 
 /// Returns whether a recipient should be retried as soon as the server accepts other mail. If it
 /// was rejected again after such a delivery, the next delivery will not help either.
 pub(super) fn is_blocked(attempt: &Attempt, result: &RecipientResult) -> bool {
     let Verdict::Retry { scope, failure } = &result.verdict else { return false };
-    let may_be_server =
-        matches!(scope, Scope::Relay | Scope::Unclear) || attempt.control == Some(Control::Refused);
-    let before = refused_before(attempt, result.recipient, failure);
+    let may_be_server = matches!(scope, DeferralScope::Relay | DeferralScope::Unclear)
+        || attempt.control == Some(ControlOutcome::Refused);
+    let before = previous_refusal_at(attempt, result.recipient, failure);
     may_be_server
         && attempt.domain.is_some()
         && before.is_none_or(|at| attempt.standing.accepted_at <= at)
@@ -162,18 +168,18 @@ pub(super) fn is_blocked(attempt: &Attempt, result: &RecipientResult) -> bool {
 
 /// Returns the time of a recipient's previous attempt, if that attempt failed at the same stage and
 /// in the same way as `failure`.
-fn refused_before(attempt: &Attempt, recipient: u32, failure: &Failure) -> Option<UnixTime> {
+fn previous_refusal_at(attempt: &Attempt, recipient: u32, failure: &Failure) -> Option<UnixTime> {
     let state = attempt.message.state(recipient)?;
     state.at_us.filter(|_| state.failure == Some(failure.kind())).map(UnixTime::from_us)
 }
 
 fn is_spf_rejection(result: &RecipientResult) -> bool {
-    result.verdict.scope() == Some(Scope::Authentication)
+    result.verdict.scope() == Some(DeferralScope::Authentication)
 }
 
 /// Returns whether a recipient exists as far as the fleet knows: its domain has a recipient list,
 /// or its server has recently accepted mail for it.
-fn is_valid(view: &State, address: &str, now: UnixTime) -> bool {
+fn is_valid_recipient(view: &State, address: &str, now: UnixTime) -> bool {
     let entry = || view.blacklist().entry(address, now);
     let is_trusted = || entry().is_some_and(|entry| entry.trusted_until > Some(now));
     view.recipients().list(domain_of(address)).is_some() || is_trusted()

@@ -61,7 +61,7 @@ impl FleetConnections {
             }
             if is_current {
                 self.adapt(host, queue).await;
-                let pause = queue.schedule(schedule::scan_pause);
+                let pause = queue.with_schedule(schedule::scan_pause);
                 if !pause.is_zero() {
                     stop.run_until_cancelled(tokio::time::sleep(pause)).await;
                 }
@@ -71,7 +71,8 @@ impl FleetConnections {
 
     async fn adapt(&self, host: HostId, queue: &QueueManager) {
         let step = || {
-            let loads = queue.schedule(|schedule| schedule::loads(schedule, Instant::now()));
+            let loads =
+                queue.with_schedule(|schedule| schedule::server_loads(schedule, Instant::now()));
             self.shares.lock().step(&self.cluster.view(), host, &loads, Instant::now())
         };
         let mut step_result = step();

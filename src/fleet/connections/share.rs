@@ -12,7 +12,7 @@ use mxfleet_cluster::{ConnectionReport, ConnectionShare, HostId, State, UnixTime
 use mxfleet_delivery::schedule::ServerLoad;
 
 /// A host asks for more connections after mail has waited for this time.
-const SHORT_FOR: Duration = Duration::from_secs(1);
+const ASK_MORE_AFTER: Duration = Duration::from_secs(1);
 /// A host gives up connections that it has not needed for this time.
 const UNNEEDED_FOR: Duration = Duration::from_secs(5);
 /// The pause between two reports about a server, unless connections are given up.
@@ -25,7 +25,7 @@ const RENEWAL_PAUSE: Duration = Duration::from_secs(45);
 
 /// This host's demand for connections, for each server.
 #[derive(Debug, Default)]
-pub(super) struct HostShares(HashMap<SocketAddr, Need>);
+pub(super) struct HostShares(HashMap<SocketAddr, ConnectionDemand>);
 
 /// The result of comparing this host's demand for connections with its shares.
 #[derive(Debug, Default)]
@@ -38,19 +38,19 @@ pub(super) struct ShareUpdate {
 
 /// The connections to one server that this host needs.
 #[derive(Debug)]
-struct Need {
+struct ConnectionDemand {
     short_since: Option<Instant>,
     /// The highest number of connections that were needed since `peak_since`.
     peak: u32,
     peak_since: Instant,
     reported: Option<Instant>,
-    pledge: Option<Pledge>,
+    pledge: Option<ConnectionCap>,
 }
 
 /// This host's promise to use at most `held` connections to a server, whatever its share is, until
 /// the share has changed.
 #[derive(Debug, Clone, Copy)]
-struct Pledge {
+struct ConnectionCap {
     held: u32,
     /// The Raft index of the last change of the share that is to be lowered.
     since: u64,
@@ -97,16 +97,16 @@ impl HostShares {
             let load = loads.get(&server).copied();
             let limit = load.map_or(1, |load| load.limit);
             let share = view.connections().share(server, host, limit);
-            let need = self.0.entry(server).or_insert_with(|| Need::new(now));
+            let need = self.0.entry(server).or_insert_with(|| ConnectionDemand::new(now));
             need.observe(load, now);
             step.reports.extend(need.report(server, load, &share, now));
-            step.is_lowered |= need.lower(&share);
+            step.is_lowered |= need.lower_to_target(&share);
         }
         step
     }
 }
 
-impl Need {
+impl ConnectionDemand {
     fn new(now: Instant) -> Self {
         Self { short_since: None, peak: 0, peak_since: now, reported: None, pledge: None }
     }
@@ -122,7 +122,7 @@ impl Need {
         let current = share.current;
         let needed = load.map_or(0, |load| load.needed);
         let short_for = self.short_since.map(|since| now.saturating_duration_since(since));
-        if short_for.is_some_and(|short| short >= SHORT_FOR || current.held == 0) {
+        if short_for.is_some_and(|short| short >= ASK_MORE_AFTER || current.held == 0) {
             return needed.max(current.wanted);
         }
         if now.saturating_duration_since(self.peak_since) < UNNEEDED_FOR {
@@ -144,7 +144,7 @@ impl Need {
         let current = share.current;
         let wanted = self.wanted(load, share, now);
         let limit = load.map_or(current.limit, |load| load.limit);
-        let is_closed = |pledge: &&mut Pledge| {
+        let is_closed = |pledge: &&mut ConnectionCap| {
             pledge.since == current.since
                 && load.is_none_or(|l| l.share <= pledge.held && l.connections <= pledge.held)
         };
@@ -172,9 +172,9 @@ impl Need {
 
     /// Promises to close the connections that another host should have. Returns whether the promise
     /// is new.
-    fn lower(&mut self, share: &ConnectionShare) -> bool {
+    fn lower_to_target(&mut self, share: &ConnectionShare) -> bool {
         let current = share.current;
-        let is_due = |pledge: &Pledge| pledge.since == current.since;
+        let is_due = |pledge: &ConnectionCap| pledge.since == current.since;
         match self.pledge.filter(is_due) {
             Some(pledge) if pledge.is_reported => false,
             Some(pledge) if pledge.held == share.target => false,
@@ -184,7 +184,7 @@ impl Need {
             }
             _ => {
                 let (held, since) = (share.target, current.since);
-                self.pledge = Some(Pledge { held, since, is_reported: false });
+                self.pledge = Some(ConnectionCap { held, since, is_reported: false });
                 true
             }
         }

@@ -2,7 +2,7 @@
 
 use mxfleet_cluster::{ClusterCommand, HostCommand, HostId, NewHost, Request, UnixTime};
 use mxfleet_delivery::schedule::ServerLoad;
-use mxfleet_delivery::schedule::retry::mix;
+use mxfleet_delivery::schedule::retry::splitmix64;
 
 use super::*;
 
@@ -94,7 +94,7 @@ impl World {
 
     fn is_delayed(&mut self) -> bool {
         self.numbers += 1;
-        mix(self.numbers) % 100 < self.delayed
+        splitmix64(self.numbers) % 100 < self.delayed
     }
 
     fn allowed(&self, at: usize) -> u32 {
@@ -158,8 +158,8 @@ fn the_hosts_together_never_exceed_the_limit() {
         let mut world = World::new(limit, 30, seed);
         for step in 0..1500 {
             if step % 40 == 0 {
-                let at = usize::try_from(mix(seed ^ step)).unwrap() % HOSTS;
-                world.hosts[at].queue += limit * u32::try_from(mix(step) % 60).unwrap();
+                let at = usize::try_from(splitmix64(seed ^ step)).unwrap() % HOSTS;
+                world.hosts[at].queue += limit * u32::try_from(splitmix64(step) % 60).unwrap();
             }
             world.step();
         }

@@ -18,8 +18,8 @@ use tokio::time::{sleep, timeout};
 use tokio_util::task::AbortOnDropHandle;
 
 use super::error::{CopyError, CopyRefusal};
-use super::messages::{Call, Copied, Ends, Refusals, fitting};
-use super::texts::{PIECES, SentMessage, send_text};
+use super::messages::{Call, Copied, Ends, Refusals, count_fitting_call};
+use super::texts::{BUFFERED_PIECES_MAX, SentMessage, send_text};
 
 /// The most message text in one batched call. Sending this much takes 0.4 seconds on the slowest
 /// supported path.
@@ -33,16 +33,16 @@ const MEDIUM_CALLS_MAX: usize = 8;
 const LARGE_CALLS_MAX: usize = 2;
 /// How long new messages wait for the end of the previous call. If a call takes longer, the holder
 /// is far away, and several calls run at the same time.
-const GATHER: Duration = Duration::from_millis(2);
+const BATCH_WAIT: Duration = Duration::from_millis(2);
 /// A holder with more running calls than this is slow. New messages then wait longer, so that they
 /// need fewer calls.
-const CALLS_MANY: usize = 32;
-const GATHER_MANY: Duration = Duration::from_millis(50);
+const SLOW_HOLDER_CALLS: usize = 32;
+const SLOW_BATCH_WAIT: Duration = Duration::from_millis(50);
 /// The most messages in one batched call.
 const MESSAGES_MAX: usize = 64;
 
 /// Where the text of a message is read from when its copy is sent.
-pub(crate) enum Source {
+pub(crate) enum CopyText {
     Memory(Bytes),
     Spool(Arc<Message>),
     /// The text, or its beginning, was already streamed to the holder while it arrived from the
@@ -67,13 +67,13 @@ pub(crate) struct Batcher {
     /// The runtime that sends the copies. On the runtime of the SMTP sessions, every holder would
     /// seem to time out during a flood.
     runtime: Handle,
-    outgoing: Mutex<HashMap<HostId, Outgoing>>,
+    outgoing: Mutex<HashMap<HostId, HolderQueue>>,
 }
 
 /// The copies that wait to be sent to one holder, and the limits on concurrent calls to that
 /// holder.
-struct Outgoing {
-    pending: Vec<Pending>,
+struct HolderQueue {
+    pending: Vec<PendingCopy>,
     /// Whether a task is sending the pending copies.
     is_sending: bool,
     small: Arc<Semaphore>,
@@ -81,7 +81,7 @@ struct Outgoing {
     large: Arc<Semaphore>,
 }
 
-impl Default for Outgoing {
+impl Default for HolderQueue {
     fn default() -> Self {
         let calls = [SMALL_CALLS_MAX, MEDIUM_CALLS_MAX, LARGE_CALLS_MAX];
         let [small, medium, large] = calls.map(Semaphore::new).map(Arc::new);
@@ -89,17 +89,17 @@ impl Default for Outgoing {
     }
 }
 
-impl Outgoing {
+impl HolderQueue {
     /// Removes and returns the pending copies that fit into the next call.
-    fn next_batch(&mut self) -> Vec<Pending> {
+    fn next_batch(&mut self) -> Vec<PendingCopy> {
         self.pending.retain(|one| !one.result.is_closed());
         let mut bytes = 0;
-        let fits = |one: &&Pending| {
+        let fits = |one: &&PendingCopy| {
             bytes += one.copied.message.bytes;
             bytes <= BATCH_BYTES_MAX
         };
         let most = self.pending.iter().take(MESSAGES_MAX).take_while(fits).count();
-        let count = fitting(self.pending[..most].iter().map(|one| &one.copied));
+        let count = count_fitting_call(self.pending[..most].iter().map(|one| &one.copied));
         let batch = Vec::from_iter(self.pending.drain(..count));
         self.is_sending = !batch.is_empty();
         batch
@@ -107,15 +107,15 @@ impl Outgoing {
 }
 
 /// A copy that waits for the next call to its holder.
-struct Pending {
+struct PendingCopy {
     copied: Copied,
-    source: Source,
+    source: CopyText,
     result: oneshot::Sender<Result<(), NotStored>>,
 }
 
 /// The result of a call that stores copies: the messages that the holder has refused, with the
 /// reasons, or the error of the whole call.
-type Refused = Result<Refusals, Arc<CopyError>>;
+type StoreResult = Result<Refusals, Arc<CopyError>>;
 
 impl Batcher {
     pub(crate) fn new(cluster: Cluster) -> Arc<Self> {
@@ -128,17 +128,17 @@ impl Batcher {
         holder: HostId,
         message: SentMessage,
         ends: Ends,
-        source: Source,
+        source: CopyText,
     ) -> Result<(), NotStored> {
         let stops = || Err(NotStored::Message(CopyRefusal::Stopping));
-        let copied = Copied { message, has_text: matches!(source, Source::Stream(..)), ends };
+        let copied = Copied { message, has_text: matches!(source, CopyText::Stream(..)), ends };
         if copied.has_text || copied.message.bytes > BATCH_BYTES_MAX {
             let call = self.runtime.spawn(Arc::clone(self).send_alone(holder, copied, source));
             return AbortOnDropHandle::new(call).await.unwrap_or_else(|_| stops());
         }
         let (result, stored) = oneshot::channel();
-        let is_sending = self.to(holder, |outgoing| {
-            outgoing.pending.push(Pending { copied, source, result });
+        let is_sending = self.with_holder_queue(holder, |outgoing| {
+            outgoing.pending.push(PendingCopy { copied, source, result });
             std::mem::replace(&mut outgoing.is_sending, true)
         });
         if !is_sending {
@@ -147,7 +147,7 @@ impl Batcher {
         stored.await.unwrap_or_else(|_| stops())
     }
 
-    fn to<T>(&self, holder: HostId, work: impl FnOnce(&mut Outgoing) -> T) -> T {
+    fn with_holder_queue<T>(&self, holder: HostId, work: impl FnOnce(&mut HolderQueue) -> T) -> T {
         work(self.outgoing.lock().entry(holder).or_default())
     }
 
@@ -155,19 +155,21 @@ impl Batcher {
         self: Arc<Self>,
         holder: HostId,
         copied: Copied,
-        source: Source,
+        source: CopyText,
     ) -> Result<(), NotStored> {
         let (id, is_large) = (copied.message.id, copied.message.bytes > MEDIUM_BYTES_MAX);
         // Only a few larger messages are sent at a time, so that the first ones of a burst are
         // complete while their clients wait.
-        let calls = self.to(holder, |to| Arc::clone(if is_large { &to.large } else { &to.medium }));
+        let calls = self.with_holder_queue(holder, |to| {
+            Arc::clone(if is_large { &to.large } else { &to.medium })
+        });
         let is_sent =
-            matches!(&source, Source::Stream(text, whole) if text.sent_bytes == whole.bytes);
+            matches!(&source, CopyText::Stream(text, whole) if text.sent_bytes == whole.bytes);
         let _turn = if is_sent { None } else { Some(calls.acquire().await) };
         let refused = match source {
-            Source::Stream(stream, message) => self.finish(stream, &message, copied).await,
-            Source::Memory(_) | Source::Spool(_) => {
-                self.call(holder, vec![(copied, source)], timers::STALL).await
+            CopyText::Stream(stream, message) => self.finish_stream(stream, &message, copied).await,
+            CopyText::Memory(_) | CopyText::Spool(_) => {
+                self.call(holder, vec![(copied, source)], timers::STALL_TIMEOUT).await
             }
         };
         result_of(id, &refused)
@@ -175,7 +177,12 @@ impl Batcher {
 
     /// Sends the rest of a streamed text. `Call::Store` is sent meanwhile, which saves a round
     /// trip, and waits at the holder for as long as the text advances.
-    async fn finish(&self, stream: TextStream, message: &Message, copied: Copied) -> Refused {
+    async fn finish_stream(
+        &self,
+        stream: TextStream,
+        message: &Message,
+        copied: Copied,
+    ) -> StoreResult {
         let TextStream { to, pieces, sent_bytes, call } = stream;
         let text = async move {
             if sent_bytes < message.bytes {
@@ -183,7 +190,7 @@ impl Batcher {
             }
             drop(pieces);
             call.await.map_err(std::io::Error::from)??;
-            sleep(timers::STALL).await;
+            sleep(timers::STALL_TIMEOUT).await;
             Err(CopyError::Network(PeerError::Stalled))
         };
         let store = Call::Store(vec![copied]);
@@ -197,10 +204,11 @@ impl Batcher {
     async fn send_pending(self: Arc<Self>, holder: HostId) {
         // Yielding lets other tasks add their messages to the first batch.
         tokio::task::yield_now().await;
-        let calls = self.to(holder, |outgoing| Arc::clone(&outgoing.small));
+        let calls = self.with_holder_queue(holder, |outgoing| Arc::clone(&outgoing.small));
         loop {
             let turn = Arc::clone(&calls).acquire_owned().await;
-            let (batch, is_last) = self.to(holder, |to| (to.next_batch(), to.pending.is_empty()));
+            let (batch, is_last) =
+                self.with_holder_queue(holder, |to| (to.next_batch(), to.pending.is_empty()));
             if batch.is_empty() {
                 return;
             }
@@ -210,16 +218,17 @@ impl Batcher {
                 drop(turn);
             });
             if is_last {
-                let are_many = SMALL_CALLS_MAX - calls.available_permits() > CALLS_MANY;
-                let _ = timeout(if are_many { GATHER_MANY } else { GATHER }, sent).await;
+                let are_many = SMALL_CALLS_MAX - calls.available_permits() > SLOW_HOLDER_CALLS;
+                let _ = timeout(if are_many { SLOW_BATCH_WAIT } else { BATCH_WAIT }, sent).await;
             }
         }
     }
 
-    async fn send_batch(&self, holder: HostId, batch: Vec<Pending>) {
-        let split = |one: Pending| ((one.copied.message.id, one.result), (one.copied, one.source));
+    async fn send_batch(&self, holder: HostId, batch: Vec<PendingCopy>) {
+        let split =
+            |one: PendingCopy| ((one.copied.message.id, one.result), (one.copied, one.source));
         let (results, copies): (Vec<_>, _) = batch.into_iter().map(split).unzip();
-        let refused = self.call(holder, copies, timers::ANSWER).await;
+        let refused = self.call(holder, copies, timers::ANSWER_TIMEOUT).await;
         for (id, result) in results {
             let _ = result.send(result_of(id, &refused)); // the client may be gone
         }
@@ -228,19 +237,19 @@ impl Batcher {
     async fn call(
         &self,
         holder: HostId,
-        copies: Vec<(Copied, Source)>,
+        copies: Vec<(Copied, CopyText)>,
         patience: Duration,
-    ) -> Refused {
+    ) -> StoreResult {
         let (messages, sources): (_, Vec<_>) = copies.into_iter().unzip();
-        let (pieces, tail) = mpsc::channel(PIECES);
+        let (pieces, tail) = mpsc::channel(BUFFERED_PIECES_MAX);
         let send = async move {
             for source in sources {
                 match source {
                     // Sending fails only if the call has ended, and the error of the call is
                     // returned below.
-                    Source::Memory(text) => drop(pieces.send(text).await),
-                    Source::Spool(message) => send_text(&message, 0, &pieces).await?,
-                    Source::Stream(..) => {}
+                    CopyText::Memory(text) => drop(pieces.send(text).await),
+                    CopyText::Spool(message) => send_text(&message, 0, &pieces).await?,
+                    CopyText::Stream(..) => {}
                 }
             }
             Ok(())
@@ -250,7 +259,7 @@ impl Batcher {
     }
 }
 
-fn result_of(id: EntryId, refused: &Refused) -> Result<(), NotStored> {
+fn result_of(id: EntryId, refused: &StoreResult) -> Result<(), NotStored> {
     let refused = refused.as_ref().map_err(|why| NotStored::Host(Arc::clone(why)))?;
     let own = refused.iter().find(|(of, _)| *of == id);
     own.map_or(Ok(()), |(_, why)| Err(NotStored::Message(why.clone())))

@@ -22,7 +22,7 @@ use super::batch::Batcher;
 use super::disk::folder::Folder;
 use super::disk::tombstones::Tombstones;
 use super::error::CopyError;
-use super::exclusive::Exclusive;
+use super::exclusive::MessageLocks;
 use super::messages::{Call, Heartbeat};
 use super::placement::{Candidate, candidates};
 use super::trace::TraceSink;
@@ -31,7 +31,7 @@ use super::tracker::Tracker;
 /// How long a call that carries no message text may make no progress before it fails.
 pub(crate) const CALL_TIMEOUT: Duration = timers::round_trips(12);
 /// A host that takes longer than this to answer a heartbeat counts as silent.
-pub(crate) const STATUS_TIMEOUT: Duration = timers::ANSWER;
+pub(crate) const STATUS_TIMEOUT: Duration = timers::ANSWER_TIMEOUT;
 /// The ID of the third host to join. With fewer than three hosts, no quorum can declare a host lost
 /// while it is cut off.
 const THIRD_HOST: HostId = 3;
@@ -52,7 +52,7 @@ pub(crate) struct Context {
     pub(crate) cluster: Cluster,
     pub(crate) batcher: Arc<Batcher>,
     /// The locks of the messages that are being copied to another host.
-    pub(crate) copying: Arc<Exclusive>,
+    pub(crate) copying: Arc<MessageLocks>,
     /// Locked while messages are verified, so that each is scheduled once.
     pub(crate) verifying: tokio::sync::Mutex<()>,
     pub(crate) spool: Spool,
@@ -66,7 +66,7 @@ pub(crate) struct Context {
 pub(crate) struct Wakers {
     /// Ends every [`Context::pause`] of an idle host.
     pub(crate) work: Notify,
-    /// Lets every [`Context::until`] check its condition.
+    /// Lets every [`Context::wait_until`] check its condition.
     pub(crate) progress: Notify,
     /// Wakes the repair task, because messages may need a copy.
     pub(crate) repair: Notify,
@@ -104,7 +104,7 @@ impl Context {
     }
 
     /// Waits for a condition of the tracker that a call or a verification can bring about.
-    pub(crate) async fn until(&self, is_reached: impl Fn(&mut Tracker) -> bool) {
+    pub(crate) async fn wait_until(&self, is_reached: impl Fn(&mut Tracker) -> bool) {
         loop {
             let progress = self.wake.progress.notified();
             if self.track(&is_reached) {
@@ -120,9 +120,10 @@ impl Context {
         let (work, mut state) = (self.wake.work.notified(), self.cluster.watch());
         state.mark_unchanged();
         tick(time).await;
-        let (stats, others) = (self.spool.stats(), self.others());
-        let agrees =
-            |host: &HostId| self.track(|it| !it.peer(*host).is_silent() && it.peer(*host).agrees());
+        let (stats, others) = (self.spool.stats(), self.live_peers());
+        let agrees = |host: &HostId| {
+            self.track(|it| !it.peer(*host).is_silent() && it.peer(*host).is_in_sync())
+        };
         let has_mail = stats.messages + stats.copies > 0 || !self.track(|it| it.active.is_empty());
         if !has_mail && self.is_sole_owner() && others.iter().all(agrees) {
             tokio::select! {
@@ -134,7 +135,7 @@ impl Context {
     }
 
     /// Returns the messages that this host owns and that `is_wanted` accepts, oldest first.
-    pub(crate) fn own(&self, is_wanted: impl Fn(Ownership) -> bool) -> Vec<EntryId> {
+    pub(crate) fn own_messages(&self, is_wanted: impl Fn(Ownership) -> bool) -> Vec<EntryId> {
         let own = self.spool.select(|_, it| it.owner() == self.node && is_wanted(it));
         own.into_iter().map(|(id, _)| id).collect()
     }
@@ -145,8 +146,9 @@ impl Context {
         self.track(|tracker| {
             let changes = self.spool.take_changes();
             self.tombstones.add(changes.iter().filter(|it| it.has_ended).map(|it| it.id));
-            let unwitnessed =
-                Vec::from_iter(changes.iter().filter(|it| tracker.changed(**it)).map(|it| it.id));
+            let unwitnessed = Vec::from_iter(
+                changes.iter().filter(|it| tracker.note_change(**it)).map(|it| it.id),
+            );
             if !unwitnessed.is_empty() {
                 tracker.send_to_witness(&unwitnessed, &self.candidates());
             }
@@ -159,7 +161,7 @@ impl Context {
         // this host.
         let is_current = self.cluster.is_current();
         let state = self.cluster.view();
-        state.loss(self.node).is_none()
+        state.loss_epoch(self.node).is_none()
             && (is_current || !self.can_be_outvoted() || !wants_copies(&state))
     }
 
@@ -181,7 +183,7 @@ impl Context {
     }
 
     /// Returns all hosts of the fleet except this host.
-    pub(crate) fn members(&self) -> Vec<HostId> {
+    pub(crate) fn other_members(&self) -> Vec<HostId> {
         self.cluster
             .view()
             .hosts()
@@ -192,7 +194,7 @@ impl Context {
     }
 
     /// Returns the other hosts, except those that are lost or may be switched off.
-    pub(crate) fn others(&self) -> Vec<HostId> {
+    pub(crate) fn live_peers(&self) -> Vec<HostId> {
         let state = self.cluster.view();
         let ids = state.hosts().iter().filter(|host| !has_left(host)).map(|host| host.id);
         ids.filter(|id| *id != self.node && state.losses().epoch(*id).is_none()).collect()

@@ -9,20 +9,20 @@ use tokio::sync::Notify;
 
 /// A set of asynchronous locks, one for each queue ID.
 #[derive(Default)]
-pub(crate) struct Exclusive {
+pub(crate) struct MessageLocks {
     ids: Mutex<HashSet<EntryId>>,
     unlocked: Notify,
 }
 
 /// The lock on one message, which is released when the guard is dropped.
-pub(crate) struct Guard(Arc<Exclusive>, EntryId);
+pub(crate) struct MessageGuard(Arc<MessageLocks>, EntryId);
 
-impl Exclusive {
-    pub(crate) async fn lock(self: &Arc<Self>, id: EntryId) -> Guard {
+impl MessageLocks {
+    pub(crate) async fn lock(self: &Arc<Self>, id: EntryId) -> MessageGuard {
         loop {
             let unlocked = self.unlocked.notified();
             if self.ids.lock().insert(id) {
-                return Guard(Arc::clone(self), id);
+                return MessageGuard(Arc::clone(self), id);
             }
             unlocked.await;
         }
@@ -33,7 +33,7 @@ impl Exclusive {
     }
 }
 
-impl Drop for Guard {
+impl Drop for MessageGuard {
     fn drop(&mut self) {
         self.0.ids.lock().remove(&self.1);
         self.0.unlocked.notify_waiters();

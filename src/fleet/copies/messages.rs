@@ -169,7 +169,7 @@ impl Call {
 }
 
 /// Returns how many of the first `items` fit into one call: at least one, if there is any.
-pub(crate) fn fitting(items: impl ExactSizeIterator<Item: Serialize>) -> usize {
+pub(crate) fn count_fitting_call(items: impl ExactSizeIterator<Item: Serialize>) -> usize {
     if items.len() <= 1 {
         return items.len();
     }
@@ -185,7 +185,8 @@ mod tests {
 
     #[test]
     fn a_call_is_limited_by_its_encoded_size() {
-        let count = |text: &str| fitting(vec![text.repeat(CALL_BYTES_MAX / 5); 9].iter());
+        let count =
+            |text: &str| count_fitting_call(vec![text.repeat(CALL_BYTES_MAX / 5); 9].iter());
         assert_eq!([count(""), count("x"), count("\""), count("too large")], [9, 4, 2, 1]);
     }
 }

@@ -44,12 +44,12 @@ use self::tasks::transfer::Transfer;
 use self::tasks::{
     Responder, anti_entropy, isolation, parking, probe, repair, report, surplus, takeover,
 };
-use self::tracker::{Cause, Jobs};
+use self::tracker::{JobStatus, VerifyCause};
 
 pub use self::error::{CopyError, CopyRefusal};
 pub use self::messages::Takeover;
 pub use self::tasks::status::CopyStatus;
-pub use self::tasks::transfer::Move;
+pub use self::tasks::transfer::TransferRequest;
 pub use self::trace::TraceSink;
 
 /// Copies this host's messages to other hosts, and holds copies of their messages. Clones share the
@@ -105,12 +105,17 @@ impl Copies {
     pub fn recover(&self, queue: &QueueManager, recovered: Recovered) {
         let cx = &self.cx;
         let (was_lost, is_alone) =
-            (cx.track(|tracker| tracker.losses.is_some()), cx.members().is_empty());
-        let jobs = if cx.is_sole_owner() && !was_lost { Jobs::Scheduled } else { Jobs::Withdrawn };
-        let ids = cx.own(|it| !(is_alone && it.is_parked() && jobs == Jobs::Scheduled));
-        let cause = if was_lost { Cause::Loss } else { Cause::Start };
-        cx.track(|tracker| ids.iter().for_each(|id| _ = tracker.doubt(*id, cause, jobs)));
-        if jobs == Jobs::Scheduled {
+            (cx.track(|tracker| tracker.losses.is_some()), cx.other_members().is_empty());
+        let jobs = if cx.is_sole_owner() && !was_lost {
+            JobStatus::Scheduled
+        } else {
+            JobStatus::Withdrawn
+        };
+        let ids =
+            cx.own_messages(|it| !(is_alone && it.is_parked() && jobs == JobStatus::Scheduled));
+        let cause = if was_lost { VerifyCause::Loss } else { VerifyCause::Start };
+        cx.track(|tracker| ids.iter().for_each(|id| _ = tracker.mark_unverified(*id, cause, jobs)));
+        if jobs == JobStatus::Scheduled {
             queue.recover(recovered);
         } else if !ids.is_empty() {
             tracing::warn!("{} messages wait until this host has reached the fleet", ids.len());
@@ -132,9 +137,10 @@ impl Copies {
     /// then, an empty queue does not show that this host can leave.
     pub fn is_settled(&self) -> bool {
         self.cx.collect_changes();
-        let others = self.cx.others();
-        self.cx
-            .track(|it| others.iter().all(|host| it.peer(*host).is_down || it.peer(*host).agrees()))
+        let others = self.cx.live_peers();
+        self.cx.track(|it| {
+            others.iter().all(|host| it.peer(*host).is_down || it.peer(*host).is_in_sync())
+        })
     }
 
     /// Starts the background tasks. The messages of lost hosts are added to `queue`. Until `stop`,
@@ -147,7 +153,7 @@ impl Copies {
         &self,
         queue: QueueManager,
         is_leaving: Box<dyn Fn() -> bool + Send + Sync>,
-        moves: mpsc::Receiver<Move>,
+        moves: mpsc::Receiver<TransferRequest>,
         stop: CancellationToken,
     ) {
         // Reporting has a task of its own, because deliveries wait for reports, and the other loops

@@ -8,7 +8,7 @@ use mxfleet_cluster::HostId;
 use mxfleet_spool::{MessageRecord, Ownership};
 use rustc_hash::FxHashMap;
 
-use super::rules::{self, Claim, Decision, Replies, Reply, Vacancy};
+use super::rules::{self, Decision, Replies, Reply, TakeoverFacts, VerificationFacts};
 
 const HOSTS: [HostId; 3] = [0, 1, 2];
 
@@ -17,7 +17,7 @@ struct Host {
     /// The record of the message, which implies its text.
     record: Option<Ownership>,
     has_tombstone: bool,
-    /// `Some` if the message must be verified, with `Claim::is_contested`.
+    /// `Some` if the message must be verified, with `VerificationFacts::is_contested`.
     unverified: Option<bool>,
     /// What the hosts have replied to the present record.
     replies: [Option<Reply>; 3],
@@ -178,8 +178,12 @@ impl Fleet {
     fn take_over(&mut self, at: HostId, record: Ownership, replies: &Replies) {
         let (is_lost, is_promise_valid) =
             (self.lost == Some(record.owner()), record.holder() == Some(at));
-        let vacancy =
-            Vacancy { is_lost, is_promise_valid, is_overdue: is_lost, is_holder_overdue: false };
+        let vacancy = TakeoverFacts {
+            is_lost,
+            is_promise_valid,
+            is_overdue: is_lost,
+            is_holder_overdue: false,
+        };
         let decision = rules::take_over(record, vacancy, replies);
         if decision != Decision::Wait && self.lost != Some(at) {
             self.write(at, record.with_owner(at));
@@ -189,7 +193,12 @@ impl Fleet {
     }
 
     fn verify(&mut self, at: HostId, record: Ownership, is_contested: bool, replies: &Replies) {
-        let claim = Claim { is_contested, lost_at: None, may_be_lost: false, is_overdue: false };
+        let claim = VerificationFacts {
+            is_contested,
+            lost_at: None,
+            may_be_lost: false,
+            is_overdue: false,
+        };
         let decision = rules::verify(record, claim, replies);
         let is_asked =
             replies.iter().all(|(host, it)| *it != Reply::Unknown || self.lost == Some(*host));

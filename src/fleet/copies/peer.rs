@@ -122,38 +122,42 @@ impl Peer {
     }
 
     /// Returns whether a call to the peer in this lane would probably fail.
-    pub(crate) fn fails(&self, lane: Lane) -> bool {
+    pub(crate) fn is_failing(&self, lane: Lane) -> bool {
         self.is_silent() || self.outboxes[lane as usize].is_failing
     }
 
     /// Returns whether the peer has yet to confirm the record of a message.
-    pub(crate) fn lacks(&self, id: EntryId) -> bool {
+    pub(crate) fn lacks_record(&self, id: EntryId) -> bool {
         self.outboxes.iter().any(|outbox| outbox.contains(id))
     }
 
     /// Returns whether the peer has received all changed records and ended messages, or cannot
     /// receive them now.
     pub(crate) fn is_informed(&self) -> bool {
-        let is_done = |lane| self.fails(lane) || self.outboxes[lane as usize].is_empty();
+        let is_done = |lane| self.is_failing(lane) || self.outboxes[lane as usize].is_empty();
         is_done(Lane::Changes) && is_done(Lane::Ends)
     }
 
     /// Returns whether this host and the peer have the same message records.
-    pub(crate) fn agrees(&self) -> bool {
+    pub(crate) fn is_in_sync(&self) -> bool {
         self.compared_at.is_some()
             && self.difference.is_empty()
             && self.outboxes.iter().all(Outbox::is_empty)
     }
 
     /// Notes that the peer has not answered the heartbeat from the time `sent`.
-    pub(crate) fn missed(&mut self, sent: Instant, now: Instant) {
+    pub(crate) fn note_missed_heartbeat(&mut self, sent: Instant, now: Instant) {
         self.is_down = now - *self.silent_since.get_or_insert(sent) >= DOWN_AFTER;
     }
 
     /// Notes that the peer has answered a heartbeat. Returns whether the answer ends an
     /// interruption, and the digest buckets to compare. Calls in progress cause differences too, so
     /// without an interruption a difference counts only if it lasts for two heartbeats.
-    pub(crate) fn answer(&mut self, process: u64, difference: Digest) -> (bool, Digest) {
+    pub(crate) fn note_heartbeat_answer(
+        &mut self,
+        process: u64,
+        difference: Digest,
+    ) -> (bool, Digest) {
         let has_restarted = self.process.replace(process) != Some(process);
         let before = std::mem::replace(&mut self.difference, difference.clone());
         if self.silent_since.take().is_some() || has_restarted {
@@ -169,7 +173,7 @@ impl Peer {
 
     /// Forces a new comparison of records. This host was lost, so the peer may have changed records
     /// in its absence.
-    pub(crate) fn distrust(&mut self) {
+    pub(crate) fn reset_comparison(&mut self) {
         (self.process, self.compared_at) = (None, None);
     }
 

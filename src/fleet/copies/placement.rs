@@ -15,10 +15,10 @@ use mxfleet_cluster::{Host, HostId, State};
 const ROOM_FACTOR: u64 = 4;
 /// A host is too far away to be chosen if its round trip is longer by this time than that of the
 /// nearest candidate.
-const FAR: Duration = Duration::from_millis(15);
+const LATENCY_MARGIN: Duration = Duration::from_millis(15);
 /// How long a host is avoided before its first test, while other hosts store the copies. The wait
 /// is needed because a host may pass tests and fail with real messages.
-const PAUSE: Duration = Duration::from_secs(30);
+const AVOID_FOR: Duration = Duration::from_secs(30);
 
 /// A host that may store copies.
 #[derive(Debug, Clone, Copy)]
@@ -42,11 +42,11 @@ pub(crate) enum Fault {
 /// What recent calls have shown about the ability of the other hosts to store copies.
 #[derive(Debug, Default)]
 pub(crate) struct Placement {
-    hosts: BTreeMap<HostId, Fitness>,
+    hosts: BTreeMap<HostId, HolderHealth>,
 }
 
 #[derive(Debug, Default)]
-struct Fitness {
+struct HolderHealth {
     room_bytes: Option<u64>,
     /// The host's process (`Status::process`) in its last answer to a heartbeat.
     process: Option<u64>,
@@ -89,7 +89,7 @@ pub(crate) fn candidates(
 
 /// Returns whether a host that has been avoided for `avoided_for` must be tested now.
 fn is_test_due(avoided_for: Duration, has_restarted: bool, has_other: bool) -> bool {
-    avoided_for >= PAUSE || has_restarted || !has_other
+    avoided_for >= AVOID_FOR || has_restarted || !has_other
 }
 
 impl Placement {
@@ -112,24 +112,24 @@ impl Placement {
         let enough = hosts.iter().filter_map(room).max().unwrap_or(0) / ROOM_FACTOR;
         hosts.retain(|host| room(host).is_none_or(|room| room >= enough));
         let nearest = hosts.iter().map(latency).min()?;
-        Some(hosts.iter().find(|host| latency(host) - nearest < FAR)?.id)
+        Some(hosts.iter().find(|host| latency(host) - nearest < LATENCY_MARGIN)?.id)
     }
 
     /// Notes the free space and the process that a host has reported in its answer to a heartbeat.
-    pub(crate) fn measured(&mut self, host: HostId, room_bytes: u64, process: u64) {
-        let fitness = self.fitness(host);
+    pub(crate) fn note_status(&mut self, host: HostId, room_bytes: u64, process: u64) {
+        let fitness = self.health_mut(host);
         (fitness.room_bytes, fitness.process) = (Some(room_bytes), Some(process));
     }
 
     /// Requests a test of a host that took long to store a copy.
-    pub(crate) fn doubt(&mut self, host: HostId) {
-        self.fitness(host).is_doubted = true;
+    pub(crate) fn request_test(&mut self, host: HostId) {
+        self.health_mut(host).is_doubted = true;
     }
 
     /// Notes that a host has failed to store a copy, so that other hosts are tried first. Returns
     /// whether the host was not avoided before.
     pub(crate) fn avoid(&mut self, host: HostId, now: Instant) -> bool {
-        let (fault, peer) = (self.fault(host).unwrap_or(Fault::Slow), self.fitness(host));
+        let (fault, peer) = (self.fault(host).unwrap_or(Fault::Slow), self.health_mut(host));
         peer.avoided.replace(Avoided { fault, since: now, process: peer.process }).is_none()
     }
 
@@ -149,8 +149,8 @@ impl Placement {
 
     /// Records the result of a host's test; `fault` is `None` if it has passed. Returns whether the
     /// host was avoided before.
-    pub(crate) fn tested(&mut self, host: HostId, fault: Option<Fault>, now: Instant) -> bool {
-        let peer = self.fitness(host);
+    pub(crate) fn finish_test(&mut self, host: HostId, fault: Option<Fault>, now: Instant) -> bool {
+        let peer = self.health_mut(host);
         let before = peer.avoided;
         let (since, process) = before.map_or((now, peer.process), |it| (it.since, it.process));
         peer.avoided = fault.map(|fault| Avoided { fault, since, process });
@@ -163,7 +163,7 @@ impl Placement {
         hosts.iter().any(|host| self.fault(host.id).is_some())
     }
 
-    fn fitness(&mut self, host: HostId) -> &mut Fitness {
+    fn health_mut(&mut self, host: HostId) -> &mut HolderHealth {
         self.hosts.entry(host).or_default()
     }
 
@@ -184,7 +184,7 @@ mod tests {
         let best = |hosts: &[(u64, u64)]| {
             let (mut placement, mut candidates) = (Placement::default(), Vec::new());
             for (id, (room, ms)) in (0..).zip(hosts) {
-                placement.measured(id, *room, 1);
+                placement.note_status(id, *room, 1);
                 candidates.push(Candidate {
                     id,
                     is_in_same_zone: false,
@@ -203,12 +203,15 @@ mod tests {
     fn a_message_is_a_reason_for_a_test_and_only_a_test_excludes_a_host() {
         let (mut placement, now) = (Placement::default(), Instant::now());
         let chosen = |placement: &Placement| placement.choose_holder(HOSTS, &[], CopyRule::Prefer);
-        placement.doubt(3);
+        placement.request_test(3);
         assert_eq!(placement.begin_tests(HOSTS, now), [3]);
-        assert!(!placement.tested(3, None, now), "a slow copy does not make it an avoided host");
+        assert!(
+            !placement.finish_test(3, None, now),
+            "a slow copy does not make it an avoided host"
+        );
         placement.avoid(3, now);
         assert_eq!((chosen(&placement), placement.begin_tests(HOSTS, now)), (Some(3), vec![3]));
-        placement.tested(3, Some(Fault::Failed), now);
+        placement.finish_test(3, Some(Fault::Failed), now);
         assert_eq!(chosen(&placement), None);
     }
 }

@@ -39,7 +39,7 @@ pub(crate) enum Decision {
 
 /// What an owner knows about a message that it verifies.
 #[derive(Debug, Clone, Copy)]
-pub(crate) struct Claim {
+pub(crate) struct VerificationFacts {
     /// Whether another host may have taken the message over, because this host was lost or has just
     /// received the message.
     pub(crate) is_contested: bool,
@@ -53,7 +53,7 @@ pub(crate) struct Claim {
 }
 
 /// Decides whether an owner may deliver a message of which another host may have a newer record.
-pub(crate) fn verify(record: Ownership, claim: Claim, replies: &Replies) -> Decision {
+pub(crate) fn verify(record: Ownership, claim: VerificationFacts, replies: &Replies) -> Decision {
     let holder = record.holder().map(|host| replies.get(&host).copied());
     // A host that was lost before this host cannot have taken the message over.
     let was_lost_first = |reply| matches!(reply, Reply::Lost(at) if claim.lost_at > Some(at));
@@ -66,7 +66,7 @@ pub(crate) fn verify(record: Ownership, claim: Claim, replies: &Replies) -> Deci
     if !claim.is_overdue && replies.values().any(|reply| *reply == Reply::Changing) {
         Decision::Wait
     } else if holder == Some(Some(Reply::Same)) {
-        unless_sent(record.is_parked())
+        deliver_or_mark(record.is_parked())
     } else if !claim.is_overdue && (has_rival || claim.may_be_lost) {
         Decision::Wait
     } else {
@@ -74,13 +74,13 @@ pub(crate) fn verify(record: Ownership, claim: Claim, replies: &Replies) -> Deci
         // written by this host, before its disk was rolled back.
         let is_received = claim.lost_at.is_none();
         let lacks_holder = holder.map_or(is_received, |reply| !reply.is_some_and(was_lost_first));
-        unless_sent(record.is_parked() && !has_rival && !(claim.is_contested && lacks_holder))
+        deliver_or_mark(record.is_parked() && !has_rival && !(claim.is_contested && lacks_holder))
     }
 }
 
 /// What a host with a copy knows about the owner of the message when it considers a takeover.
 #[derive(Debug, Clone, Copy)]
-pub(crate) struct Vacancy {
+pub(crate) struct TakeoverFacts {
     /// Whether the owner is lost in the replicated state.
     pub(crate) is_lost: bool,
     /// Whether `parked` in the record is reliable: the owner cannot have unparked the message
@@ -96,7 +96,7 @@ pub(crate) struct Vacancy {
 ///
 /// **Invariant:** the silence of the owner never permits a takeover. The owner must be lost or gone
 /// in the replicated state, or answer that it lacks the message.
-pub(crate) fn take_over(record: Ownership, vacancy: Vacancy, replies: &Replies) -> Decision {
+pub(crate) fn take_over(record: Ownership, vacancy: TakeoverFacts, replies: &Replies) -> Decision {
     let has_owner =
         !vacancy.is_lost && replies.get(&record.owner()).is_some_and(|it| *it != Reply::Missing);
     let holder = record.holder().and_then(|host| replies.get(&host));
@@ -107,7 +107,7 @@ pub(crate) fn take_over(record: Ownership, vacancy: Vacancy, replies: &Replies) 
     {
         Decision::Wait
     } else {
-        unless_sent(
+        deliver_or_mark(
             record.is_parked() && vacancy.is_lost && vacancy.is_promise_valid && is_complete,
         )
     }
@@ -121,7 +121,7 @@ pub(crate) fn may_delete(record: Ownership, needs_copy: bool, replies: &Replies)
     has_text(record.owner()) && (!needs_copy || record.holder().is_some_and(has_text))
 }
 
-fn unless_sent(is_unsent: bool) -> Decision {
+fn deliver_or_mark(is_unsent: bool) -> Decision {
     if is_unsent { Decision::Deliver } else { Decision::MarkAndDeliver }
 }
 
@@ -138,16 +138,20 @@ mod tests {
 
     #[test]
     fn a_silent_host_delays_only_mail_that_it_may_have_taken_over() {
-        let started =
-            Claim { is_contested: false, lost_at: None, may_be_lost: false, is_overdue: false };
-        let returned = Claim { is_contested: true, lost_at: Some(10), ..started };
+        let started = VerificationFacts {
+            is_contested: false,
+            lost_at: None,
+            may_be_lost: false,
+            is_overdue: false,
+        };
+        let returned = VerificationFacts { is_contested: true, lost_at: Some(10), ..started };
         for (claim, holder, third, expected) in [
             (started, Unknown, Unknown, Deliver),
             (started, Same, Changing, Wait),
-            (Claim { may_be_lost: true, ..started }, Unknown, Missing, Wait),
+            (VerificationFacts { may_be_lost: true, ..started }, Unknown, Missing, Wait),
             (returned, Same, Unknown, Deliver),
             (returned, Unknown, Missing, Wait),
-            (Claim { is_overdue: true, ..returned }, Unknown, Missing, MarkAndDeliver),
+            (VerificationFacts { is_overdue: true, ..returned }, Unknown, Missing, MarkAndDeliver),
             (returned, Lost(9), Missing, Deliver),
             (returned, Lost(11), Missing, Wait),
             (returned, Missing, Missing, MarkAndDeliver),
@@ -160,30 +164,40 @@ mod tests {
 
     #[test]
     fn an_own_promise_that_comes_back_without_a_holder_is_not_trusted() {
-        let received =
-            Claim { is_contested: true, lost_at: None, may_be_lost: false, is_overdue: false };
+        let received = VerificationFacts {
+            is_contested: true,
+            lost_at: None,
+            may_be_lost: false,
+            is_overdue: false,
+        };
         let (record, replies) = (parked().with_holder(None), [(2, Missing), (3, Same)].into());
         assert_eq!(verify(record, received, &replies), MarkAndDeliver);
-        assert_eq!(verify(record, Claim { is_contested: false, ..received }, &replies), Deliver);
-        assert_eq!(verify(record, Claim { lost_at: Some(10), ..received }, &replies), Deliver);
+        assert_eq!(
+            verify(record, VerificationFacts { is_contested: false, ..received }, &replies),
+            Deliver
+        );
+        assert_eq!(
+            verify(record, VerificationFacts { lost_at: Some(10), ..received }, &replies),
+            Deliver
+        );
     }
 
     #[test]
     fn a_takeover_needs_more_than_silence_and_marks_all_but_a_valid_promise() {
-        let lost = Vacancy {
+        let lost = TakeoverFacts {
             is_lost: true,
             is_promise_valid: true,
             is_overdue: false,
             is_holder_overdue: false,
         };
-        let late = Vacancy { is_overdue: true, is_holder_overdue: true, ..lost };
+        let late = TakeoverFacts { is_overdue: true, is_holder_overdue: true, ..lost };
         for (vacancy, owner, third, expected) in [
             (lost, Unknown, Missing, Deliver),
-            (Vacancy { is_promise_valid: false, ..lost }, Unknown, Missing, MarkAndDeliver),
+            (TakeoverFacts { is_promise_valid: false, ..lost }, Unknown, Missing, MarkAndDeliver),
             (lost, Unknown, Unknown, Wait),
             (late, Unknown, Unknown, MarkAndDeliver),
-            (Vacancy { is_lost: false, ..late }, Unknown, Missing, Wait),
-            (Vacancy { is_lost: false, ..lost }, Missing, Missing, MarkAndDeliver),
+            (TakeoverFacts { is_lost: false, ..late }, Unknown, Missing, Wait),
+            (TakeoverFacts { is_lost: false, ..lost }, Missing, Missing, MarkAndDeliver),
         ] {
             let replies = [(1, owner), (3, third)].into();
             assert_eq!(take_over(parked(), vacancy, &replies), expected, "{vacancy:?} {replies:?}");

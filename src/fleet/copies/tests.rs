@@ -4,7 +4,7 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use mxfleet_base::system::clock::wall_time;
-use mxfleet_base::testing::{envelope, with_host_2};
+use mxfleet_base::testing::{bootstrap_two_hosts, envelope};
 use mxfleet_cluster::{Command, HostCommand, HostId, PeerHandler as _, Request};
 use mxfleet_spool::sim_fs::{EIO, SimFs};
 use mxfleet_spool::{MessageRecord, Outcome, Ownership, RecipientState};
@@ -30,7 +30,7 @@ impl Holder {
     async fn with(numbers: &[u64]) -> Self {
         let fs = SimFs::new();
         let world = World::on(&fs);
-        with_host_2(&world.cluster, &[]).await;
+        bootstrap_two_hosts(&world.cluster, &[]).await;
         let this = Self {
             responder: Responder::new(world.copies().cx, world.deliveries.clone()),
             world,
@@ -178,7 +178,7 @@ async fn a_takeover_keeps_the_history_and_marks_all_but_a_promise_to_this_host()
         Command::Host(HostCommand::Retire { name: "mx2".into(), force: true, moves: Vec::new() });
     world.cluster.propose(Request::new(7, "test", wall_time(), retire)).await.unwrap().unwrap();
     takeover::take_over(cx, &world.deliveries, 2, &ids, Duration::ZERO).await;
-    assert_eq!(cx.own(|_| true), ids);
+    assert_eq!(cx.own_messages(|_| true), ids);
     assert_eq!(world.spool.load(id(1)).unwrap().unwrap().states[0].attempts, 2);
     let log = world.log();
     let is_marked = |id: EntryId| {

@@ -4,7 +4,7 @@ use std::sync::Arc;
 
 use bytes::Bytes;
 use mxfleet_base::smtp::Envelope;
-use mxfleet_cluster::PeerTail;
+use mxfleet_cluster::PeerStream;
 use mxfleet_spool::{
     Draft, EntryId, Message, MessageCopy, MessageRecord, Ownership, Queued, ReadError,
     RecipientState, Spool,
@@ -15,7 +15,7 @@ use tokio::sync::mpsc;
 use super::error::CopyRefusal;
 
 /// The most pieces of message text that wait to be sent in one call.
-pub(crate) const PIECES: usize = 4;
+pub(crate) const BUFFERED_PIECES_MAX: usize = 4;
 
 /// The description of a message that is sent to another host. The text is sent separately.
 #[derive(Debug, Clone, Serialize, Deserialize)]
@@ -79,15 +79,15 @@ pub(crate) async fn send_text(
 }
 
 /// Reads the message texts that follow a call from another host.
-pub(crate) struct Texts {
-    tail: PeerTail,
+pub(crate) struct IncomingTexts {
+    tail: PeerStream,
     /// The part of the last received piece that belongs to the next text.
     rest: Bytes,
 }
 
-impl Texts {
+impl IncomingTexts {
     /// Creates a reader for the message texts in `tail`, the data that follows a call.
-    pub(crate) fn new(tail: PeerTail) -> Self {
+    pub(crate) fn new(tail: PeerStream) -> Self {
         Self { tail, rest: Bytes::new() }
     }
 
@@ -130,7 +130,7 @@ impl Texts {
     }
 
     /// Checks that no data follows the last text.
-    pub(crate) async fn end(mut self) -> Result<(), CopyRefusal> {
+    pub(crate) async fn expect_end(mut self) -> Result<(), CopyRefusal> {
         match self.next(u64::MAX).await? {
             None => Ok(()),
             Some(_) => Err(CopyRefusal::Text),

@@ -27,7 +27,7 @@ pub(crate) struct Tracker {
     pub(crate) peers: BTreeMap<HostId, Peer>,
     pub(crate) placement: Placement,
     /// The messages that this process has accepted or unparked, and not parked since.
-    pub(crate) active: HashMap<EntryId, Active>,
+    pub(crate) active: HashMap<EntryId, ActiveMessage>,
     /// The approximate number of deliveries in the last second, for each destination.
     pub(crate) pace: HashMap<Destination, usize>,
     /// The messages that must not be delivered until the other hosts have been asked about them.
@@ -65,17 +65,17 @@ pub(crate) struct Tracker {
 
 /// The progress of a message that is not parked, because it is being delivered or is about to be.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(crate) struct Active {
+pub(crate) struct ActiveMessage {
     /// When the message was accepted or unparked.
     pub(crate) since: Instant,
     /// When the message was last being delivered, or about to be.
     pub(crate) used: Instant,
-    pub(crate) stage: Stage,
+    pub(crate) stage: UnparkStage,
 }
 
 /// How far a message is on its way from being parked to being sent.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
-pub(crate) enum Stage {
+pub(crate) enum UnparkStage {
     Unparked,
     /// The record on this host's disk no longer has the message as parked.
     Synced,
@@ -88,15 +88,15 @@ pub(crate) enum Stage {
 /// A message of which another host may have a newer record.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) struct Unverified {
-    pub(crate) jobs: Jobs,
-    pub(crate) cause: Cause,
+    pub(crate) jobs: JobStatus,
+    pub(crate) cause: VerifyCause,
     /// The value of [`Tracker::uptime`] when the message began to wait for its verification.
     pub(crate) since: Duration,
 }
 
 /// Why a message must be verified, the weakest reason first.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
-pub(crate) enum Cause {
+pub(crate) enum VerifyCause {
     /// The record of the message has changed, or the holder has not confirmed that record.
     Record,
     /// The message was in the spool when this process started.
@@ -109,7 +109,7 @@ pub(crate) enum Cause {
 
 /// The state of an unverified message's delivery jobs in the schedule.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(crate) enum Jobs {
+pub(crate) enum JobStatus {
     /// The scheduled jobs match the record of the message.
     Scheduled,
     /// The jobs match the record of the message, but are withdrawn as soon as none of them runs.
@@ -128,19 +128,27 @@ impl Tracker {
 
     /// Stops the delivery of a message until it is verified. `jobs` takes effect if the message was
     /// not unverified yet, or if the new state leads to a withdrawal of its jobs.
-    pub(crate) fn doubt(&mut self, id: EntryId, cause: Cause, jobs: Jobs) -> &mut Unverified {
+    pub(crate) fn mark_unverified(
+        &mut self,
+        id: EntryId,
+        cause: VerifyCause,
+        jobs: JobStatus,
+    ) -> &mut Unverified {
         self.doubted.notify_one();
         let entry =
             self.unverified.entry(id).or_insert(Unverified { jobs, cause, since: self.uptime });
         entry.cause = entry.cause.max(cause);
-        if matches!((entry.jobs, jobs), (_, Jobs::Outdated) | (Jobs::Scheduled, Jobs::Suspended)) {
+        if matches!(
+            (entry.jobs, jobs),
+            (_, JobStatus::Outdated) | (JobStatus::Scheduled, JobStatus::Suspended)
+        ) {
             entry.jobs = jobs;
         }
         entry
     }
 
     /// Returns the ownership of a message if this host owns the message and has verified it.
-    pub(crate) fn owned(&self, spool: &Spool, id: EntryId) -> Option<Ownership> {
+    pub(crate) fn verified_ownership(&self, spool: &Spool, id: EntryId) -> Option<Ownership> {
         spool
             .ownership_of(id)
             .filter(|it| it.owner() == self.node && !self.unverified.contains_key(&id))
@@ -154,7 +162,9 @@ impl Tracker {
         id: EntryId,
         next: impl FnOnce(Ownership) -> Ownership,
     ) {
-        let Some((old, new)) = spool.ownership_of(id).zip(spool.revise(id, next)) else { return };
+        let Some((old, new)) = spool.ownership_of(id).zip(spool.revise_ownership(id, next)) else {
+            return;
+        };
         if let Some(former) = old.holder().filter(|host| new.hosts().all(|it| it != *host)) {
             self.peer(former).surplus.insert(id);
         }
@@ -182,7 +192,7 @@ impl Tracker {
 
     /// Queues a change in the spool for the hosts that have the message. Returns whether the
     /// message has ended and needs a witness for its tombstone.
-    pub(crate) fn changed(&mut self, change: RecordChange) -> bool {
+    pub(crate) fn note_change(&mut self, change: RecordChange) -> bool {
         let RecordChange { id, ownership, has_ended } = change;
         // An unverified message counts as this host's, because a delivery may outlast the
         // ownership. All other changes of a copy have come from other hosts.
@@ -203,7 +213,7 @@ impl Tracker {
                 || is_own && ownership.hosts().any(|it| it == *host)
             {
                 peer.outbox(Lane::Ends).add(id);
-                needs_witness &= peer.fails(Lane::Ends);
+                needs_witness &= peer.is_failing(Lane::Ends);
             }
         }
         needs_witness
@@ -225,7 +235,7 @@ impl Tracker {
     /// Reports ended messages that have no reachable holder to one of `hosts`, so that each
     /// tombstone is on two disks.
     pub(crate) fn send_to_witness(&mut self, ids: &[EntryId], hosts: &[Candidate]) {
-        let failing = self.peers.iter().filter(|(_, peer)| peer.fails(Lane::Ends));
+        let failing = self.peers.iter().filter(|(_, peer)| peer.is_failing(Lane::Ends));
         let failing = Vec::from_iter(failing.map(|(host, _)| *host));
         if let Some(witness) = self.placement.choose_holder(hosts, &failing, CopyRule::Require) {
             ids.iter().for_each(|id| self.peer(witness).outbox(Lane::Ends).add(*id));

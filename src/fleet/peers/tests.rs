@@ -54,7 +54,7 @@ async fn fleet(dir: &std::path::Path, names: &[&str]) -> Vec<Cluster> {
         let config = config(dir, name);
         let token = loop {
             // A fleet that has just changed may need a moment.
-            match fleet[0].token(name, MINUTE, "test").await {
+            match fleet[0].issue_join_token(name, MINUTE, "test").await {
                 Ok(token) => break token,
                 Err(_) => tokio::time::sleep(Duration::from_millis(50)).await,
             }

@@ -114,7 +114,7 @@ impl StatsHandler {
                     answer.rows.extend(self.stats.read(scope, period, now)?);
                 }
                 let host = self.cluster.node_id();
-                let queued = self.queue.schedule(|all| {
+                let queued = self.queue.with_schedule(|all| {
                     let wanted =
                         schedule::recipients(all).filter(|(to, _)| subject.includes(to, host));
                     wanted.map(|(_, recipients)| recipients).sum()
@@ -138,7 +138,7 @@ impl StatsHandler {
 
     fn sample(&self) -> Vec<(Scope, u64)> {
         let mut sums = HashMap::<Scope, u64>::new();
-        let all: Vec<_> = self.queue.schedule(|all| {
+        let all: Vec<_> = self.queue.with_schedule(|all| {
             schedule::recipients(all).map(|(to, count)| (to.clone(), count)).collect()
         });
         for (to, recipients) in

@@ -30,7 +30,7 @@ const COPY_EVERY: Duration = Duration::from_secs(5);
 const CATCH_UP_PAUSE: Duration = Duration::from_millis(100);
 /// The number of hosts in service from which a host copies statistics. One is not enough, because
 /// it may be cut off from the others.
-const SOURCES: usize = 2;
+const SOURCE_HOSTS: usize = 2;
 /// How often the queues are measured. The pause grows by `SAMPLE_PAUSE_EACH` for each domain and
 /// customer with queued mail, so that measuring takes a fixed share of a processor.
 const SAMPLE_EVERY: Duration = Duration::from_secs(5);
@@ -49,7 +49,7 @@ pub fn run(
     stop: CancellationToken,
 ) -> BoxFuture<'static, ()> {
     Box::pin(async move {
-        let work = async { tokio::join!(write(&hosts), copy(&hosts, node), sample(&hosts)) };
+        let work = async { tokio::join!(write(&hosts), copy(&hosts, node), sample_queues(&hosts)) };
         stop.run_until_cancelled(work).await;
     })
 }
@@ -82,7 +82,7 @@ async fn copy(hosts: &QueryAll<StatsHandler>, node: HostId) {
                 }
                 Err(error) => tracing::debug!(%error, "cannot copy statistics of {}", host.name),
             }
-            if sources == SOURCES {
+            if sources == SOURCE_HOSTS {
                 break;
             }
         }
@@ -110,7 +110,7 @@ async fn copy_from(hosts: &QueryAll<StatsHandler>, host: &Host, by: HostId) -> i
 /// Periodically adds up the queues of all hosts at one moment, because the sum of their separate
 /// peaks would count transferred mail twice. The leader does this; without a leader, every host
 /// does.
-async fn sample(hosts: &QueryAll<StatsHandler>) {
+async fn sample_queues(hosts: &QueryAll<StatsHandler>) {
     let cluster = &hosts.local().cluster;
     let mut scopes = 0;
     loop {
@@ -130,7 +130,9 @@ async fn sample(hosts: &QueryAll<StatsHandler>) {
         }
         scopes = u32::try_from(sums.len()).unwrap_or(u32::MAX);
         let stats = hosts.local().stats.clone();
-        if let Err(error) = tokio::task::spawn_blocking(move || stats.sample(sums)).await {
+        if let Err(error) =
+            tokio::task::spawn_blocking(move || stats.record_queue_sizes(sums)).await
+        {
             tracing::warn!(%error, "cannot record the length of the queues");
         }
     }

@@ -6,8 +6,8 @@ use std::time::{Duration, Instant};
 use bytes::Bytes;
 use data_encoding::BASE64;
 use futures_util::future::BoxFuture;
-use mxfleet_cluster::{HostId, PeerError, PeerHandler, PeerTail, Topic, timers};
-use mxfleet_reports::trace::{Coverage, Holding, LINES_BYTES_MAX, Piece, Stream};
+use mxfleet_cluster::{HostId, PeerError, PeerHandler, PeerStream, Topic, timers};
+use mxfleet_reports::trace::{Coverage, LINES_BYTES_MAX, Piece, Stream, TraceLogSummary};
 use serde::{Deserialize, Serialize};
 use tokio::sync::mpsc;
 use tokio::time::{sleep, timeout};
@@ -69,7 +69,7 @@ impl CallAnswer {
 }
 
 impl PeerHandler for Inner {
-    fn answer<'a>(&'a self, _: HostId, body: Vec<u8>, tail: PeerTail) -> BoxFuture<'a, Vec<u8>> {
+    fn answer<'a>(&'a self, _: HostId, body: Vec<u8>, tail: PeerStream) -> BoxFuture<'a, Vec<u8>> {
         Box::pin(async move {
             let reply = async {
                 let call = serde_json::from_slice(&body).map_err(|error| error.to_string())?;
@@ -82,7 +82,7 @@ impl PeerHandler for Inner {
     }
 }
 
-async fn read(mut tail: PeerTail) -> Result<Vec<u8>, String> {
+async fn read(mut tail: PeerStream) -> Result<Vec<u8>, String> {
     let mut data = Vec::new();
     while let Some(piece) = tail.next().await.map_err(|error| error.to_string())? {
         data.extend_from_slice(&piece);
@@ -104,7 +104,9 @@ impl Inner {
     ) -> Result<CallAnswer, String> {
         let silent = || "it does not answer".to_owned();
         if host == self.node {
-            return timeout(timers::STALL, self.reply(call, data)).await.map_err(|_| silent())?;
+            return timeout(timers::STALL_TIMEOUT, self.reply(call, data))
+                .await
+                .map_err(|_| silent())?;
         }
         let body = serde_json::to_vec(&call).map_err(|error| error.to_string())?;
         let tail = (!data.is_empty()).then(|| {
@@ -112,10 +114,11 @@ impl Inner {
             let _ = pieces.try_send(Bytes::from(data)); // the channel is empty
             tail
         });
-        let asked = self.cluster.ask_peer(host, Topic::TRACE_LOG, body, tail, timers::STALL);
+        let asked =
+            self.cluster.ask_peer(host, Topic::TRACE_LOG, body, tail, timers::STALL_TIMEOUT);
         let answer = tokio::select! {
             answer = asked => answer,
-            () = self.cluster.silence(host) => return Err(silent()),
+            () = self.cluster.wait_for_silence(host) => return Err(silent()),
         };
         let answer = answer.map_err(|error| match error {
             PeerError::Refused(why) => why,
@@ -131,7 +134,7 @@ impl Inner {
         match call {
             Call::Compare { origin, lengths, coverage } => {
                 self.check_replica(origin)?;
-                let other = Holding { lengths: lengths.into_iter().collect(), coverage };
+                let other = TraceLogSummary { lengths: lengths.into_iter().collect(), coverage };
                 let compared = self.blocking(move |trace| trace.logs().compare(origin, &other));
                 let (first_us, lengths) = compared.await?;
                 Ok(CallAnswer::Compared { first_us, lengths: lengths.into_iter().collect() })
@@ -150,7 +153,7 @@ impl Inner {
                 Ok(CallAnswer::Lines { piece, packed: BASE64.encode(&packed) })
             }
             Call::Holdings => {
-                let all = self.blocking(|trace| Ok(trace.logs().holdings())).await?.into_iter();
+                let all = self.blocking(|trace| Ok(trace.logs().summaries())).await?.into_iter();
                 let all = all.map(|(of, one)| (of, one.coverage, one.lengths.values().sum()));
                 Ok(CallAnswer::Holdings { trace_logs: all.collect() })
             }
@@ -161,10 +164,11 @@ impl Inner {
             }
             Call::HandOver => {
                 let since = Instant::now();
-                while self.waits_for(since).is_some() && since.elapsed() < HANDOVER_TIMEOUT {
+                while self.handover_obstacle(since).is_some() && since.elapsed() < HANDOVER_TIMEOUT
+                {
                     sleep(HANDOVER_POLL).await;
                 }
-                Ok(CallAnswer::Waiting { waits_for: self.waits_for(since) })
+                Ok(CallAnswer::Waiting { waits_for: self.handover_obstacle(since) })
             }
         }
     }

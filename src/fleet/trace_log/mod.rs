@@ -27,7 +27,7 @@ use tokio_util::sync::CancellationToken;
 use self::calls::{Call, CallAnswer};
 
 /// The pause between two rounds of each task that replicates trace logs.
-const EVERY: Duration = Duration::from_secs(2);
+const ROUND_EVERY: Duration = Duration::from_secs(2);
 
 /// Exchanges the trace logs with other hosts. Clones share the same state.
 #[derive(Clone)]
@@ -43,11 +43,11 @@ struct Inner {
     node: HostId,
     /// The start of this process: microseconds since 1970, UTC.
     started_us: u64,
-    progress: Mutex<Progress>,
+    progress: Mutex<ReplicationProgress>,
 }
 
 #[derive(Default)]
-struct Progress {
+struct ReplicationProgress {
     /// The time up to which a replica has this host's records, in microseconds since 1970, UTC.
     kept_us: u64,
     /// The latest time for which the replicas have confirmed all records that this host had then.
@@ -60,7 +60,7 @@ struct Progress {
 
 /// The replica that has the most trace records of an absent host.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub struct Source {
+pub struct BestReplica {
     /// The ID of the host that has the records.
     pub replica: HostId,
     /// The period for which the replica has all records; `None` if it has only some.
@@ -85,7 +85,7 @@ impl TraceReplicator {
             let work = async {
                 tokio::join!(
                     round::run(inner),
-                    housekeeping::watch_owners(inner),
+                    housekeeping::settle_witnessed_results(inner),
                     housekeeping::tidy(inner)
                 )
             };
@@ -95,8 +95,8 @@ impl TraceReplicator {
 
     /// Describes what must still happen before other hosts have all trace records and statistics
     /// that this host had at `since`; `None` if they have them.
-    pub fn waits_for(&self, since: Instant) -> Option<String> {
-        self.inner.waits_for(since)
+    pub fn handover_obstacle(&self, since: Instant) -> Option<String> {
+        self.inner.handover_obstacle(since)
     }
 
     /// Asks `host` to send its trace logs to their replicas now. Returns what the host still waits
@@ -111,7 +111,7 @@ impl TraceReplicator {
 
     /// Returns the best replica of each trace log, by the ID of its origin. The `absent` hosts are
     /// not asked, and the result is empty if no host is absent.
-    pub async fn sources(&self, absent: &[HostId]) -> BTreeMap<HostId, Source> {
+    pub async fn best_replicas(&self, absent: &[HostId]) -> BTreeMap<HostId, BestReplica> {
         let (inner, state) = (&self.inner, self.inner.cluster.view());
         if absent.is_empty() {
             return BTreeMap::new();
@@ -126,13 +126,13 @@ impl TraceReplicator {
             }
         }
         all.sort_by_key(|(_, (_, coverage, lines))| (coverage.map(Coverage::rank), *lines));
-        let source = |(replica, (origin, coverage, _))| (origin, Source { replica, coverage });
+        let source = |(replica, (origin, coverage, _))| (origin, BestReplica { replica, coverage });
         all.into_iter().map(source).collect()
     }
 }
 
 impl Inner {
-    fn waits_for(&self, since: Instant) -> Option<String> {
+    fn handover_obstacle(&self, since: Instant) -> Option<String> {
         let (mut progress, state) = (self.progress.lock(), self.cluster.view());
         if progress.handed_over >= Some(since) {
             let lacks_stats =

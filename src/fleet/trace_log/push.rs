@@ -5,7 +5,7 @@ use std::time::{Duration, Instant};
 
 use data_encoding::BASE64;
 use mxfleet_cluster::HostId;
-use mxfleet_reports::trace::{Holding, Lengths};
+use mxfleet_reports::trace::{StreamLengths, TraceLogSummary};
 
 use super::Inner;
 use super::calls::{Call, CallAnswer};
@@ -16,13 +16,13 @@ use super::calls::{Call, CallAnswer};
 const COMPARE_AFTER: Duration = Duration::from_secs(3);
 /// The longest time spent on sending in one round, so that a large trace log leaves capacity for
 /// mail.
-const SENDING_MAX: Duration = Duration::from_secs(2);
+const SEND_TIME_MAX: Duration = Duration::from_secs(2);
 
 /// How much of a trace log a replica is known to have.
-pub(super) struct Known {
+pub(super) struct ReplicaProgress {
     /// The start of the first day that the replica wants, in microseconds since 1970, UTC.
     first_us: u64,
-    lengths: Lengths,
+    lengths: StreamLengths,
     compared: Instant,
 }
 
@@ -32,7 +32,7 @@ pub(super) struct Push<'a> {
     pub(super) origin: HostId,
     pub(super) replica: HostId,
     /// The part of the trace log that this host has.
-    pub(super) holding: &'a Holding,
+    pub(super) holding: &'a TraceLogSummary,
 }
 
 impl Push<'_> {
@@ -41,32 +41,32 @@ impl Push<'_> {
     /// the number of lines that it still lacks.
     pub(super) async fn run(
         &self,
-        known: Option<Known>,
+        known: Option<ReplicaProgress>,
         is_thorough: bool,
-    ) -> Result<(Known, u64), String> {
+    ) -> Result<(ReplicaProgress, u64), String> {
         let is_new = known.is_none();
         let mut known = match known {
             Some(known) => known,
             None => self.compare().await?,
         };
         let start = Instant::now();
-        let has_sent = self.lacking(&known) > 0;
-        while start.elapsed() < SENDING_MAX && self.send(&mut known).await? {}
-        while start.elapsed() < SENDING_MAX && self.recover(&known).await? {}
+        let has_sent = self.missing_lines(&known) > 0;
+        while start.elapsed() < SEND_TIME_MAX && self.send(&mut known).await? {}
+        while start.elapsed() < SEND_TIME_MAX && self.recover(&known).await? {}
         let is_due = is_thorough || known.compared.elapsed() >= COMPARE_AFTER;
         if if is_new { has_sent } else { is_due } {
             known = self.compare().await?;
         }
-        let lacking = self.lacking(&known);
+        let lacking = self.missing_lines(&known);
         Ok((known, lacking))
     }
 
-    fn lacking(&self, known: &Known) -> u64 {
-        let streams = self.holding.beyond(known.first_us, &known.lengths);
+    fn missing_lines(&self, known: &ReplicaProgress) -> u64 {
+        let streams = self.holding.missing_from(known.first_us, &known.lengths);
         streams.map(|(_, lines)| lines.end - lines.start).sum()
     }
 
-    async fn compare(&self) -> Result<Known, String> {
+    async fn compare(&self) -> Result<ReplicaProgress, String> {
         let (origin, coverage) = (self.origin, self.holding.coverage);
         let lengths = self.holding.lengths.clone().into_iter().collect();
         let call = Call::Compare { origin, lengths, coverage };
@@ -74,15 +74,16 @@ impl Push<'_> {
         let CallAnswer::Compared { first_us, lengths } = reply else {
             return Err(reply.unexpected());
         };
-        let lengths: Lengths = lengths.into_iter().collect();
+        let lengths: StreamLengths = lengths.into_iter().collect();
         self.check(lengths.clone()).await?;
-        Ok(Known { first_us, lengths, compared: Instant::now() })
+        Ok(ReplicaProgress { first_us, lengths, compared: Instant::now() })
     }
 
     /// Sends the next piece of the trace log that the replica lacks. Returns `false` if it lacks
     /// nothing.
-    async fn send(&self, known: &mut Known) -> Result<bool, String> {
-        let Some((stream, lines)) = self.holding.beyond(known.first_us, &known.lengths).next()
+    async fn send(&self, known: &mut ReplicaProgress) -> Result<bool, String> {
+        let Some((stream, lines)) =
+            self.holding.missing_from(known.first_us, &known.lengths).next()
         else {
             return Ok(false);
         };
@@ -98,12 +99,15 @@ impl Push<'_> {
 
     /// Fetches from the replica the next piece of the trace log that this host has lost. Returns
     /// `false` if nothing is lost.
-    async fn recover(&self, known: &Known) -> Result<bool, String> {
+    async fn recover(&self, known: &ReplicaProgress) -> Result<bool, String> {
         let (origin, lengths) = (self.origin, known.lengths.clone());
         if !self.may_have_lost(&lengths) {
             return Ok(false);
         }
-        let lost = self.inner.blocking(move |trace| Ok(trace.logs().lost(&lengths))).await?;
+        let lost = self
+            .inner
+            .blocking(move |trace| Ok(trace.logs().find_truncated_stream(&lengths)))
+            .await?;
         let Some((stream, first)) = lost else { return Ok(false) };
         let call = Call::Read { origin, stream, first };
         let reply = self.inner.ask(self.replica, call, Vec::new()).await?;
@@ -115,17 +119,17 @@ impl Push<'_> {
 
     /// Returns whether this host is the origin of the trace log, and had fewer lines at the start
     /// of the round than the replica has.
-    fn may_have_lost(&self, theirs: &Lengths) -> bool {
+    fn may_have_lost(&self, theirs: &StreamLengths) -> bool {
         let is_longer = |(stream, length)| self.holding.lengths.get(stream) < Some(length);
         self.origin == self.inner.node && theirs.iter().any(is_longer)
     }
 
-    async fn check(&self, lengths: Lengths) -> Result<(), String> {
+    async fn check(&self, lengths: StreamLengths) -> Result<(), String> {
         if !self.may_have_lost(&lengths) {
             return Ok(());
         }
         let check = self.inner.blocking(move |trace| {
-            trace.logs().check_lengths(&lengths);
+            trace.logs().detect_rollback(&lengths);
             Ok(())
         });
         check.await

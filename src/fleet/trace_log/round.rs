@@ -5,14 +5,14 @@ use std::time::{Duration, Instant};
 
 use futures_util::future::join_all;
 use mxfleet_cluster::{Host, HostId, State, tick};
-use mxfleet_reports::trace::{Holding, Trace, address_hash};
+use mxfleet_reports::trace::{Trace, TraceLogSummary, address_hash};
 
-use super::push::{Known, Push};
-use super::{EVERY, Inner};
+use super::push::{Push, ReplicaProgress};
+use super::{Inner, ROUND_EVERY};
 use crate::peers::QUERY_TIMEOUT;
 
 /// The longest time in one round for exporting earlier records from the databases to the trace log.
-const EXPORT_MAX: Duration = Duration::from_secs(1);
+const EXPORT_TIME_MAX: Duration = Duration::from_secs(1);
 /// How long a handover waits until the last rejections are written.
 const FLUSH_TIMEOUT: Duration = Duration::from_secs(5);
 /// A failure to replicate is logged when it has lasted this long, which is longer than the restart
@@ -23,7 +23,7 @@ const LOG_AFTER: Duration = Duration::from_mins(1);
 struct Rounds<'a> {
     inner: &'a Inner,
     /// What each replica has of each trace log, by origin and replica.
-    known: HashMap<(HostId, HostId), Known>,
+    known: HashMap<(HostId, HostId), ReplicaProgress>,
     /// When this host was last up to date with all erasures of addresses; `None` before the first
     /// time.
     erased: Option<Instant>,
@@ -54,7 +54,7 @@ pub(super) async fn run(inner: &Inner) {
             }
             progress.obstacle = obstacle;
         }
-        tick(EVERY).await;
+        tick(ROUND_EVERY).await;
     }
 }
 
@@ -66,10 +66,14 @@ impl Rounds<'_> {
         if state.trace_log().tenures().nth(1).is_none() {
             return Ok(());
         }
-        let is_witness = !inner.trace.witnessed().is_empty();
+        let is_witness = !inner.trace.witnessed_hosts().is_empty();
         let node = inner.node;
         let local = inner.blocking(move |trace| {
-            Ok((prepare(trace, node, is_thorough), trace.logs().erased(), trace.logs().holdings()))
+            Ok((
+                complete_own_log(trace, node, is_thorough),
+                trace.logs().last_erasure(),
+                trace.logs().summaries(),
+            ))
         });
         let (prepared, last_erased, holdings) = local.await?;
         let erased = self.erase(&state, last_erased, prepared.is_ok()).await;
@@ -99,14 +103,16 @@ impl Rounds<'_> {
             let hashes: HashSet<_> = state.trace_log().erased_after(done).collect();
             let state = state.clone();
             let erase = self.inner.blocking(move |trace| {
-                let is_erased =
-                    |address: &str| hashes.contains(&address_hash(&state.mailbox_of(address)));
-                let found = trace.logs().find(is_erased)?;
-                for mailbox in found.iter().map(|one| state.mailbox_of(one)).collect::<HashSet<_>>()
+                let is_erased = |address: &str| {
+                    hashes.contains(&address_hash(&state.canonical_mailbox(address)))
+                };
+                let found = trace.logs().find_addresses(is_erased)?;
+                for mailbox in
+                    found.iter().map(|one| state.canonical_mailbox(one)).collect::<HashSet<_>>()
                 {
                     trace.erase(&state.person(&mailbox), None)?;
                 }
-                trace.logs().set_erased(last)
+                trace.logs().set_last_erasure(last)
             });
             erase.await.map_err(|why| format!("an address to be erased: {why}"))?;
         }
@@ -117,7 +123,7 @@ impl Rounds<'_> {
     async fn push(
         &mut self,
         state: &State,
-        holdings: &BTreeMap<HostId, Holding>,
+        holdings: &BTreeMap<HostId, TraceLogSummary>,
         is_thorough: bool,
     ) -> Result<(), String> {
         let (inner, mut before) = (self.inner, std::mem::take(&mut self.known));
@@ -160,7 +166,7 @@ impl Rounds<'_> {
         result
     }
 
-    async fn discard(&self, origin: HostId, holding: Holding) {
+    async fn discard(&self, origin: HostId, holding: TraceLogSummary) {
         let inner = self.inner;
         // The check is repeated, because the replicas may have changed during the round, and may
         // include this host now.
@@ -173,15 +179,15 @@ impl Rounds<'_> {
 }
 
 /// Brings this host's own trace log up to date with its trace. This function blocks.
-fn prepare(trace: &Trace, node: HostId, is_thorough: bool) -> Result<(), String> {
+fn complete_own_log(trace: &Trace, node: HostId, is_thorough: bool) -> Result<(), String> {
     let complete = || -> std::io::Result<bool> {
-        trace.share(node)?;
+        trace.enable_replication(node)?;
         if is_thorough && !trace.flush(FLUSH_TIMEOUT) {
             return Ok(false);
         }
         let (until_us, start) = (trace.sync()?, Instant::now());
-        while !trace.logs().export()? && start.elapsed() < EXPORT_MAX {}
-        Ok(trace.logs().cover(until_us))
+        while !trace.logs().export()? && start.elapsed() < EXPORT_TIME_MAX {}
+        Ok(trace.logs().advance_coverage(until_us))
     };
     match complete() {
         Ok(true) => Ok(()),

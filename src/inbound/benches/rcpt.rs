@@ -22,7 +22,7 @@ use mxfleet_cluster::{
     BlacklistCommand, Cluster, Command, Customer, CustomerCommand, CustomerStatus, Domain,
     DomainCommand, MessageKey, RecipientEvent, Request, Route, random_id,
 };
-use mxfleet_inbound::filter::{Arrived, Filters, Pieces, Screening, Source};
+use mxfleet_inbound::filter::{ArrivedMessage, Filters, PieceReader, RereadableText, Screening};
 use mxfleet_inbound::policy::{Decision, Policy};
 
 /// The allocator that the `mxfleet` program uses, so that the measurements apply to it.
@@ -33,7 +33,7 @@ static ALLOCATOR: tikv_jemallocator::Jemalloc = tikv_jemallocator::Jemalloc;
 const DOMAINS: usize = 10_000;
 const EVENTS: usize = 5_000;
 const LISTED_ONE_IN: usize = 100;
-const ASKED: usize = 1_000_000;
+const ITERATIONS: usize = 1_000_000;
 
 #[tokio::main(flavor = "current_thread")]
 async fn main() {
@@ -44,20 +44,20 @@ async fn main() {
     let given = arguments.iter().position(|argument| argument == "--keys");
     let keys = given.map_or(10_000_000, |at| arguments[at + 1].parse().unwrap());
     let cluster = Cluster::detached();
-    tables(&cluster).await;
+    add_domains(&cluster).await;
     let before = resident_bytes();
     let start = Instant::now();
-    fill(&cluster, keys).await;
+    fill_blacklist(&cluster, keys).await;
     println!(
         "{keys} recipients: {:.1} s to record them, {:.0} bytes each",
         start.elapsed().as_secs_f64(),
         (resident_bytes() - before) as f64 / keys as f64
     );
-    filter(&cluster).await;
+    measure_filters(&cluster).await;
     let policy = Policy::new(cluster, Vec::new());
-    ask(&policy, "listed", keys, |n| n / LISTED_ONE_IN * LISTED_ONE_IN);
-    ask(&policy, "with a rejection", keys, |n| n / LISTED_ONE_IN * LISTED_ONE_IN + 1);
-    ask(&policy, "without rejections", keys, |n| n + keys);
+    measure_decisions(&policy, "listed", keys, |n| n / LISTED_ONE_IN * LISTED_ONE_IN);
+    measure_decisions(&policy, "with a rejection", keys, |n| n / LISTED_ONE_IN * LISTED_ONE_IN + 1);
+    measure_decisions(&policy, "without rejections", keys, |n| n + keys);
 }
 
 fn address(n: usize) -> String {
@@ -69,7 +69,7 @@ async fn propose(cluster: &Cluster, command: Command) {
     cluster.propose(request).await.unwrap().unwrap();
 }
 
-async fn tables(cluster: &Cluster) {
+async fn add_domains(cluster: &Cluster) {
     let (id, name, contacts) = ("acme".to_owned(), "Acme".to_owned(), Vec::new());
     let status = CustomerStatus::Active;
     propose(
@@ -82,7 +82,7 @@ async fn tables(cluster: &Cluster) {
     propose(cluster, Command::Batch(domains)).await;
 }
 
-async fn fill(cluster: &Cluster, keys: usize) {
+async fn fill_blacklist(cluster: &Cluster, keys: usize) {
     let at = wall_time();
     for (sequence, first) in (1..).zip((0..keys).step_by(EVENTS / 2)) {
         let rejected = |n| RecipientEvent::Rejected {
@@ -104,8 +104,8 @@ async fn fill(cluster: &Cluster, keys: usize) {
     }
 }
 
-fn ask(policy: &Policy, what: &str, keys: usize, which: impl Fn(usize) -> usize) {
-    let asked: Vec<Recipient> = (0..ASKED)
+fn measure_decisions(policy: &Policy, what: &str, keys: usize, which: impl Fn(usize) -> usize) {
+    let asked: Vec<Recipient> = (0..ITERATIONS)
         .map(|n| Recipient::new(Address::parse(&address(which(n * 7919 % keys)), false).unwrap()))
         .collect();
     let now = wall_time();
@@ -116,39 +116,39 @@ fn ask(policy: &Policy, what: &str, keys: usize, which: impl Fn(usize) -> usize)
             matches!(black_box(policy.rcpt(&None, address, now)), Decision::Reject { .. })
         })
         .count();
-    let each = start.elapsed() / u32::try_from(ASKED).unwrap();
+    let each = start.elapsed() / u32::try_from(ITERATIONS).unwrap();
     println!(
-        "a decision about recipients {what}: {} ns, {refused} of {ASKED} refused",
+        "a decision about recipients {what}: {} ns, {refused} of {ITERATIONS} refused",
         each.as_nanos()
     );
 }
 
 /// A stand-in for the message text, which is never opened because no filter is configured.
-struct Unread;
+struct UnreadText;
 
-impl Source for Unread {
-    fn open(&mut self) -> BoxFuture<'_, std::io::Result<Box<dyn Pieces>>> {
+impl RereadableText for UnreadText {
+    fn open(&mut self) -> BoxFuture<'_, std::io::Result<Box<dyn PieceReader>>> {
         unreachable!("no filter is configured")
     }
 }
 
-async fn filter(cluster: &Cluster) {
+async fn measure_filters(cluster: &Cluster) {
     let dns = Dns::new(&["127.0.0.1:53".parse().unwrap()], &Limits::default());
     let filters = Filters::new(cluster.clone(), dns, None, "mx1.relay.example", Default::default());
     let client = Client { ip: "192.0.2.9".parse().unwrap(), helo: "client.example" };
     let sender = Some(Address::parse("someone@sender.example", false).unwrap());
     let to = Address::parse(&address(1), false).unwrap();
-    let mut envelope = Envelope::question(&to);
+    let mut envelope = Envelope::for_callout(&to);
     let start = Instant::now();
-    for _ in 0..ASKED {
+    for _ in 0..ITERATIONS {
         let mut screening = Screening::default();
-        let refusal = filters.recipient(&mut screening, client, &sender, &[], &to).await;
+        let refusal = filters.check_recipient(&mut screening, client, &sender, &[], &to).await;
         assert!(black_box(refusal).is_none() && !black_box(filters.checks_text()));
-        let (id, text) = ("0bVxK2pqzr001", &mut Unread);
-        let arrived = Arrived { id, envelope: &mut envelope, text, bytes: None };
-        assert!(black_box(filters.message(screening, arrived).await).is_ok());
+        let (id, text) = ("0bVxK2pqzr001", &mut UnreadText);
+        let arrived = ArrivedMessage { id, envelope: &mut envelope, text, bytes: None };
+        assert!(black_box(filters.check_message(screening, arrived).await).is_ok());
     }
-    let each = start.elapsed() / u32::try_from(ASKED).unwrap();
+    let each = start.elapsed() / u32::try_from(ITERATIONS).unwrap();
     println!("filters that are not configured: {} ns for each message", each.as_nanos());
 }
 

@@ -20,10 +20,10 @@ const DOMAINS_MAX: usize = 500;
 
 /// The recipients that may be wrongly blacklisted, by domain. One task per domain rechecks them.
 #[derive(Debug, Default)]
-pub(super) struct Doubts(HashMap<String, OfDomain>);
+pub(super) struct Doubts(HashMap<String, DomainDoubts>);
 
 #[derive(Debug, Default)]
-struct OfDomain {
+struct DomainDoubts {
     /// The keys of the recipients that were rejected, and may be blacklisted by now.
     rejected: VecDeque<String>,
     /// The key of the recipient whose callout is in progress.
@@ -34,7 +34,7 @@ impl Doubts {
     /// Returns whether the callout for `key` only checks a doubtful blacklist entry. A rejection in
     /// such a callout is not reported, because it would postpone the recheck that the next message
     /// starts.
-    pub(super) fn is_asked(&self, domain: &str, key: &str) -> bool {
+    pub(super) fn is_being_checked(&self, domain: &str, key: &str) -> bool {
         self.0.get(domain).is_some_and(|doubts| doubts.asked.as_deref() == Some(key))
     }
 
@@ -74,8 +74,8 @@ impl Doubts {
 impl Callout {
     /// Schedules background callouts for a recipient whose rejection may get it blacklisted. Does
     /// nothing if the domain has trusted recipients or uses VERP.
-    pub(super) fn doubt(&self, recipient: &Recipient) {
-        let (parts, domain) = (&self.inner.parts, recipient.row());
+    pub(super) fn doubt_rejection(&self, recipient: &Recipient) {
+        let (parts, domain) = (&self.inner.parts, recipient.domain_or_wildcard());
         let view = parts.cluster.view();
         if view.blacklist().has_trusted(domain) || view.domains().uses_verp(domain) {
             return;

@@ -32,7 +32,7 @@ use mxfleet_base::telemetry::metrics::METRICS;
 use mxfleet_cluster::{Cluster, RecipientObservation, Verification, settings};
 use mxfleet_delivery::client::Client;
 use mxfleet_delivery::route::Router;
-use mxfleet_reports::blacklist::{Observations, Trigger};
+use mxfleet_reports::blacklist::{CalloutTrigger, Observations};
 use parking_lot::Mutex;
 
 use doubts::Doubts;
@@ -108,7 +108,7 @@ enum Finding {
 }
 
 impl Finding {
-    fn of(is_known: bool) -> Self {
+    fn from_known(is_known: bool) -> Self {
         if is_known { Self::Valid } else { Self::Unknown }
     }
 
@@ -150,11 +150,11 @@ impl Callout {
         };
         let inner = Arc::new(inner);
         let weak = Arc::downgrade(&inner);
-        inner.parts.observations.verify_with(move |recipient, trigger| {
+        inner.parts.observations.set_verifier(move |recipient, trigger| {
             let Some(callout) = weak.upgrade().map(|inner| Self { inner }) else { return };
             match trigger {
-                Trigger::Extension => callout.recheck(recipient),
-                Trigger::Rejection => callout.doubt(recipient),
+                CalloutTrigger::Extension => callout.recheck(recipient),
+                CalloutTrigger::Rejection => callout.doubt_rejection(recipient),
             }
         });
         Self { inner }
@@ -164,7 +164,9 @@ impl Callout {
     pub(crate) async fn share_queue(&self, recipient: &mut Recipient) {
         let Parts { router, limits, .. } = &self.inner.parts;
         // After a timeout the recipient keeps a queue of its own.
-        let _ = tokio::time::timeout(limits.callout_timeout, router.share_queue(recipient)).await;
+        let _ =
+            tokio::time::timeout(limits.callout_timeout, router.share_wildcard_queue(recipient))
+                .await;
     }
 
     /// Asks the customer's server whether `recipient` exists, unless the answer is cached. Waits at
@@ -175,23 +177,23 @@ impl Callout {
     /// [`Answer::AcceptsAll`].
     pub async fn ask(&self, recipient: &Recipient, needs_proof: bool) -> Answer {
         let key = recipient.key();
-        let (result, finding) = match self.cached(&key, recipient.row()) {
-            Some(is_known) => ("cached", Finding::of(is_known)),
+        let (result, finding) = match self.cached_result(&key, recipient.domain_or_wildcard()) {
+            Some(is_known) => ("cached", Finding::from_known(is_known)),
             None => {
-                let finding = self.verify_briefly(recipient, key).await;
+                let finding = self.verify_with_timeout(recipient, key).await;
                 if finding == Finding::Valid {
                     self.try_any_extension(recipient);
                 }
                 if finding == Finding::Valid && !needs_proof {
                     let (callout, valid) = (self.clone(), recipient.clone());
-                    tokio::spawn(async move { callout.ask_about_anybody(&valid).await });
+                    tokio::spawn(async move { callout.probe_catch_all(&valid).await });
                 }
                 (finding.as_str(), finding)
             }
         };
         METRICS.callouts_total.with_label_values(&[result]).inc();
         let is_proof = needs_proof && finding == Finding::Valid;
-        let finding = if is_proof { self.ask_about_anybody(recipient).await } else { finding };
+        let finding = if is_proof { self.probe_catch_all(recipient).await } else { finding };
         match (finding, is_proof) {
             (Finding::Valid, true) => Answer::AcceptsAll,
             (Finding::Valid, false) | (Finding::Unknown, true) => Answer::Exists,
@@ -206,21 +208,21 @@ impl Callout {
     /// Returns how the server answers for a random recipient. If no answer is cached, the callout
     /// uses the domain of the `valid` recipient, because the server may not know other subdomains
     /// of a wildcard.
-    async fn ask_about_anybody(&self, valid: &Recipient) -> Finding {
-        let (parts, row) = (&self.inner.parts, valid.row());
+    async fn probe_catch_all(&self, valid: &Recipient) -> Finding {
+        let (parts, row) = (&self.inner.parts, valid.domain_or_wildcard());
         // Read the pending observation before the state, because it is removed once the state has
         // it.
         let (pending, view) = (parts.observations.get(row), parts.cluster.view());
         if let Some(RecipientObservation::CatchAll { is_catch_all, version, .. }) = pending
             && version == view.domains().version(row)
         {
-            return Finding::of(is_catch_all);
+            return Finding::from_known(is_catch_all);
         }
         if let Some(is_catch_all) = view.recipients().is_catch_all(row, clock::wall_time()) {
-            return Finding::of(is_catch_all);
+            return Finding::from_known(is_catch_all);
         }
         match valid.with_local_part(&format!("{:016x}-nobody", random_u64())) {
-            Some(random) => self.verify_briefly(&random, row.to_owned()).await,
+            Some(random) => self.verify_with_timeout(&random, row.to_owned()).await,
             None => Finding::Unclear,
         }
     }
@@ -230,12 +232,12 @@ impl Callout {
     fn try_any_extension(&self, recipient: &Recipient) {
         let view = self.inner.parts.cluster.view();
         let delimiters = view.settings().get(settings::recipient::DELIMITER);
-        recipient.with_any_extension(delimiters).iter().for_each(|any| self.recheck(any));
+        recipient.with_probe_extension(delimiters).iter().for_each(|any| self.recheck(any));
     }
 
     /// Returns whether the recipient `key` exists, according to an earlier callout of any node.
     /// Returns `None` if no result is cached, or the domain has changed since.
-    pub(crate) fn cached(&self, key: &str, row: &str) -> Option<bool> {
+    pub(crate) fn cached_result(&self, key: &str, row: &str) -> Option<bool> {
         let parts = &self.inner.parts;
         let (pending, view) = (parts.observations.get(key), parts.cluster.view());
         if let Some(RecipientObservation::Answered { is_known, version, .. }) = pending
@@ -252,7 +254,7 @@ impl Callout {
 
     /// Calls [`Self::verify`], but waits at most `callout_timeout`, because a client is waiting.
     /// The callout continues after the timeout.
-    async fn verify_briefly(&self, recipient: &Recipient, key: String) -> Finding {
+    async fn verify_with_timeout(&self, recipient: &Recipient, key: String) -> Finding {
         let (wait, domain) = (self.inner.parts.limits.callout_timeout, recipient.destination());
         let is_stalled =
             self.inner.queue.lock().is_stalled(&domain.to_string(), wait, Instant::now());

@@ -10,7 +10,7 @@ use std::time::{Duration, Instant};
 
 use mxfleet_base::smtp::Recipient;
 use mxfleet_base::system::clock::wall_time;
-use mxfleet_base::system::quota::Window;
+use mxfleet_base::system::quota::SlidingWindow;
 use mxfleet_cluster::{Finding, settings};
 use mxfleet_delivery::check::ServerCheck;
 use tokio::sync::watch;
@@ -23,16 +23,16 @@ const HOUR: Duration = Duration::from_hours(1);
 /// The rate limits of the domains that had unknown recipients in the last hours. Does no I/O.
 #[derive(Debug)]
 pub(super) struct Outages {
-    domains: HashMap<String, Watched>,
+    domains: HashMap<String, DomainState>,
     /// How long a server counts as down after a failed connection check.
     pause: Duration,
     swept: Instant,
 }
 
 #[derive(Debug, Default)]
-struct Watched {
+struct DomainState {
     /// The unknown recipients that were accepted since the last successful check of the server.
-    accepted: Window,
+    accepted: SlidingWindow,
     /// When the last check of the server ended, if that check failed.
     failed: Option<Instant>,
     /// The start time of the server check in progress, and the channel that announces its success.
@@ -83,13 +83,13 @@ impl Outages {
         Admission::Check { since: *since, works: works.subscribe(), is_new }
     }
 
-    fn finish(&mut self, domain: &str, works: bool, now: Instant) {
+    fn finish_check(&mut self, domain: &str, works: bool, now: Instant) {
         let Some(watched) = self.domains.get_mut(domain) else { return };
         if let Some((_, waiting)) = watched.running.take() {
             waiting.send_replace(works);
         }
         match works {
-            true => *watched = Watched::default(),
+            true => *watched = DomainState::default(),
             false => watched.failed = Some(now),
         }
     }
@@ -108,8 +108,12 @@ impl Callout {
         let most = parts.cluster.view().settings().get(settings::outage::UNKNOWN_PER_HOUR);
         let most = usize::try_from(most).unwrap_or(usize::MAX);
         let is_failing = (parts.is_failing)(&recipient.destination());
-        let admission =
-            self.inner.outages.lock().admit(recipient.row(), most, is_failing, Instant::now());
+        let admission = self.inner.outages.lock().admit(
+            recipient.domain_or_wildcard(),
+            most,
+            is_failing,
+            Instant::now(),
+        );
         match admission {
             Admission::Accept => true,
             Admission::Defer => false,
@@ -130,13 +134,13 @@ impl Callout {
     pub fn is_down(&self, recipient: &Recipient) -> bool {
         let (inner, now) = (&self.inner, Instant::now());
         let (cluster, destination) = (&inner.parts.cluster, recipient.destination().to_string());
-        let has_failed = inner.outages.lock().is_down(recipient.row(), now);
+        let has_failed = inner.outages.lock().is_down(recipient.domain_or_wildcard(), now);
         has_failed
             || inner.queue.lock().is_unreachable(&destination, now)
             || cluster
                 .view()
                 .incidents()
-                .is_down(recipient.row(), cluster.clock(wall_time()).agreed())
+                .is_down(recipient.domain_or_wildcard(), cluster.clock(wall_time()).agreed())
             || (inner.parts.is_failing)(&recipient.destination())
     }
 
@@ -147,7 +151,7 @@ impl Callout {
         let works = match check.check(&recipient.destination()).await {
             Finding::Works { .. } | Finding::Greets { .. } => true,
             Finding::Fails(problem) => {
-                let (domain, error) = (recipient.row(), problem.reply);
+                let (domain, error) = (recipient.domain_or_wildcard(), problem.reply);
                 tracing::info!(
                     domain,
                     error,
@@ -156,7 +160,11 @@ impl Callout {
                 false
             }
         };
-        self.inner.outages.lock().finish(recipient.row(), works, Instant::now());
+        self.inner.outages.lock().finish_check(
+            recipient.domain_or_wildcard(),
+            works,
+            Instant::now(),
+        );
     }
 }
 
@@ -181,13 +189,13 @@ mod tests {
         let now = Instant::now();
         let mut outages = Outages::new(PAUSE, now);
         assert_eq!(admit(&mut outages, 4, now), "aaCc");
-        outages.finish("acme.test", true, now);
+        outages.finish_check("acme.test", true, now);
         assert_eq!(admit(&mut outages, 3, now), "aaC");
-        outages.finish("acme.test", false, now);
+        outages.finish_check("acme.test", false, now);
         assert_eq!(admit(&mut outages, 2, now), "dd");
         assert!(matches!(outages.admit("bolt.test", 2, true, now), Admission::Accept));
         assert_eq!(admit(&mut outages, 2, now + PAUSE), "Cc");
-        outages.finish("acme.test", false, now + HOUR);
+        outages.finish_check("acme.test", false, now + HOUR);
         assert_eq!(admit(&mut outages, 3, now + HOUR), "aad");
         assert_eq!(outages.domains.len(), 1, "idle domains are removed");
     }

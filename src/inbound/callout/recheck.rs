@@ -33,7 +33,7 @@ const RECENT_MAX: usize = 250_000;
 /// The recipients that wait for a recheck, grouped by server. Does no I/O.
 #[derive(Debug)]
 pub(super) struct RecheckQueue {
-    waiting: HashMap<u64, VecDeque<Waiting>>,
+    waiting: HashMap<u64, VecDeque<PendingRecheck>>,
     /// Hashes of the recipients that were added in the last `again_after`.
     recent: HashSet<u64>,
     recent_order: VecDeque<(Instant, u64)>,
@@ -44,7 +44,7 @@ pub(super) struct RecheckQueue {
 
 /// A recipient that waits for a recheck, identified by its key.
 #[derive(Debug)]
-pub(super) struct Waiting {
+pub(super) struct PendingRecheck {
     address: String,
     since: Instant,
 }
@@ -97,7 +97,7 @@ impl RecheckQueue {
             return false;
         }
         self.recent_order.push_back((now, hash));
-        let waiting = Waiting { address, since: now };
+        let waiting = PendingRecheck { address, since: now };
         match self.waiting.entry(server) {
             Entry::Occupied(mut others) => {
                 others.get_mut().push_back(waiting);
@@ -111,7 +111,7 @@ impl RecheckQueue {
     }
 
     /// Takes the next recipient to verify. After `None`, the task for `server` must end.
-    fn next(&mut self, server: u64, now: Instant) -> Option<Waiting> {
+    fn next(&mut self, server: u64, now: Instant) -> Option<PendingRecheck> {
         let waiting = self.waiting.get_mut(&server)?;
         while let Some(next) = waiting.pop_front() {
             if now.saturating_duration_since(next.since) < self.again_after {
@@ -124,7 +124,7 @@ impl RecheckQueue {
 
     /// Requeues a recipient for which the server did not answer. The recipient goes to the end of
     /// the queue, because the failure may concern only its domain.
-    fn put_back(&mut self, server: u64, recipient: Waiting) {
+    fn put_back(&mut self, server: u64, recipient: PendingRecheck) {
         self.waiting.entry(server).or_default().push_back(recipient);
     }
 }
@@ -134,7 +134,7 @@ impl Callout {
     /// just rejected. Returns at once, and is cheap when the server's queue is full.
     pub(crate) fn recheck(&self, recipient: &Recipient) {
         let view = self.inner.parts.cluster.view();
-        let Some(domain) = view.domains().get(recipient.row()) else { return };
+        let Some(domain) = view.domains().get(recipient.domain_or_wildcard()) else { return };
         // The server of a VERP domain accepts any recipient and reports failures later.
         if view.domains().uses_verp(&domain.name) {
             return;
@@ -162,7 +162,7 @@ impl Callout {
         loop {
             let next = self.inner.rechecks.lock().next(server, Instant::now());
             let Some(waiting) = next else { return };
-            tokio::time::sleep(self.delay(&waiting.address)).await;
+            tokio::time::sleep(self.remaining_delay(&waiting.address)).await;
             let finding = self.verify_again(&waiting.address).await;
             let is_reply =
                 |finding| matches!(finding, Finding::Valid | Finding::Unknown | Finding::Unclear);
@@ -177,7 +177,7 @@ impl Callout {
     }
 
     /// Returns how much of `blacklist_check_delay` remains since the last rejection of `address`.
-    fn delay(&self, address: &str) -> Duration {
+    fn remaining_delay(&self, address: &str) -> Duration {
         let delay = self.inner.parts.limits.blacklist_check_delay;
         let rejected_at = self.inner.parts.cluster.view().blacklist().last_rejection(address);
         (rejected_at.unwrap_or_default() + delay - clock::wall_time()).min(delay)

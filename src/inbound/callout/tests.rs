@@ -88,7 +88,7 @@ fn an_unreachable_server_is_not_asked_for_a_while() {
 fn only_unknown_user_replies_reject_a_recipient() {
     let finding = |stage, code, enhanced, text: &str| {
         let reply = Reply { code, enhanced, lines: vec![text.to_owned()] };
-        verifier::interpret(&Response::reply(stage, reply))
+        verifier::interpret(&Response::from_reply(stage, reply))
     };
     let unknown = Some(Enhanced(5, 1, 1));
     let rcpt = Stage::Rcpt;

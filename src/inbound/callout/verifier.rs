@@ -9,7 +9,7 @@ use mxfleet_base::telemetry::metrics::METRICS;
 use mxfleet_cluster::RecipientObservation;
 use mxfleet_delivery::client::Connection;
 use mxfleet_delivery::route::RouteInUse;
-use mxfleet_delivery::verdict::{Class, classify};
+use mxfleet_delivery::verdict::{RejectionClass, classify};
 use mxfleet_reports::blacklist::excerpt;
 use tokio::time::timeout;
 
@@ -55,15 +55,16 @@ impl Verifier {
     async fn verify(&mut self, key: &str, recipient: &Recipient) {
         // The result is valid for the domain as it was configured before the callout.
         let view = self.inner.parts.cluster.view();
-        let version = view.domains().version(recipient.row());
+        let version = view.domains().version(recipient.domain_or_wildcard());
         let (finding, reply) = self.ask(&recipient.address).await;
-        let is_declared = reply.starts_with('5') && view.is_unknown_reply(recipient.row(), &reply);
+        let is_declared = reply.starts_with('5')
+            && view.is_unknown_recipient_reply(recipient.domain_or_wildcard(), &reply);
         let finding =
             if finding == Finding::Unclear && is_declared { Finding::Unknown } else { finding };
         let (is_known, at) = (finding.is_known(), clock::wall_time());
         // An unclear reply is recorded to show operators why a recipient is still blacklisted.
         let explains = || finding == Finding::Unclear && view.blacklist().is_listed(key, at);
-        let observation = if key == recipient.row() {
+        let observation = if key == recipient.domain_or_wildcard() {
             METRICS.callouts_total.with_label_values(&["random"]).inc();
             is_known.map(|is_catch_all| RecipientObservation::CatchAll {
                 domain: key.to_owned(),
@@ -80,8 +81,8 @@ impl Verifier {
                 reply: excerpt(&reply),
             })
         };
-        let is_quiet =
-            finding != Finding::Valid && self.inner.doubts.lock().is_asked(recipient.row(), key);
+        let is_quiet = finding != Finding::Valid
+            && self.inner.doubts.lock().is_being_checked(recipient.domain_or_wildcard(), key);
         if let Some(observation) = observation.filter(|_| !is_quiet) {
             self.inner.parts.observations.report(observation);
         }
@@ -183,8 +184,10 @@ pub(super) fn interpret(response: &Response) -> Finding {
     match (&failure.reply, failure.cause) {
         (Some(reply), _) if failure.stage == Stage::Rcpt => {
             match classify(Stage::Rcpt, reply).class {
-                Class::UnknownUser => Finding::Unknown,
-                Class::RelayRejected | Class::OtherPermanent | Class::Temporary => Finding::Unclear,
+                RejectionClass::UnknownUser => Finding::Unknown,
+                RejectionClass::RelayRejected
+                | RejectionClass::OtherPermanent
+                | RejectionClass::Temporary => Finding::Unclear,
             }
         }
         // A server that hangs up at one recipient may answer about others.

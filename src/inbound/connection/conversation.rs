@@ -14,7 +14,7 @@ use mxfleet_base::smtp::canned::{self, Canned};
 use mxfleet_base::smtp::command::Rcpt;
 use mxfleet_base::smtp::{Recipient, Reply};
 use mxfleet_base::system::clock::wall_time;
-use mxfleet_base::system::gate::Pass;
+use mxfleet_base::system::gate::ConnectionPermit;
 use tokio::io::{AsyncRead, AsyncReadExt as _, AsyncWrite, AsyncWriteExt as _};
 use tokio::time::Instant;
 use tokio_util::sync::CancellationToken;
@@ -25,11 +25,11 @@ use super::deadline::{Deadline, Interrupt};
 use super::intake::Intake;
 use super::message::Message;
 use super::turn::Turn;
-use super::wire::Wire;
+use super::wire::MaybeTlsStream;
 use super::{Inbound, proxy};
-use crate::filter::{Link, Screening};
+use crate::filter::{ConnectionInfo, Screening};
 use crate::policy::{Decision, GUESSES, PendingGuess};
-use crate::session::{Framed, LineContext, LineReader, Outbox, Session, SessionAction};
+use crate::session::{Framed, LineContext, LineReader, ReplyBuffer, Session, SessionAction};
 
 /// Size of the read buffer for commands.
 const INPUT_BYTES_MIN: usize = 8 * 1024;
@@ -41,7 +41,7 @@ const OUTBOX_BYTES_MAX: usize = 16 * 1024;
 const LINGER_BYTES_MAX: u64 = 64 * 1024 * 1024;
 
 /// The check name under which the log shows a rejected `<Postmaster>` without a domain.
-const NO_POSTMASTER: &str = "role_address";
+const POSTMASTER_CHECK: &str = "role_address";
 
 /// How a conversation ends.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -60,8 +60,8 @@ pub(super) enum End {
 pub(super) async fn converse<S, I>(
     inbound: &Inbound<I>,
     stream: S,
-    link: Link,
-    (pass, ticket): (&Pass, Ticket),
+    link: ConnectionInfo,
+    (pass, ticket): (&ConnectionPermit, Ticket),
     stop: &CancellationToken,
 ) where
     S: AsyncRead + AsyncWrite + Unpin,
@@ -76,12 +76,12 @@ pub(super) async fn converse<S, I>(
     let stop = pin!(stop.cancelled());
     let mut conversation = Conversation {
         inbound,
-        wire: Wire::Clear(stream),
+        wire: MaybeTlsStream::Clear(stream),
         input: BytesMut::with_capacity(INPUT_BYTES_MIN),
         input_bytes: INPUT_BYTES_MIN,
         is_tls_offered: inbound.offers_tls(client),
         lines: LineReader::default(),
-        out: Outbox::default(),
+        out: ReplyBuffer::default(),
         session: Session::new(Arc::clone(&inbound.server), client),
         ticket,
         turn: inbound.turns.first_turn(ticket.is_known),
@@ -97,11 +97,11 @@ pub(super) async fn converse<S, I>(
             Ok(never) => match never {},
             Err(end) => end,
         },
-        () = pass.dismissed() => End::Replaced,
+        () = pass.evicted() => End::Replaced,
     };
     // Log before the last reply, because a client may keep the connection open for a long time.
     if end == End::Replaced {
-        conversation.out.rejections.reply(canned::BUSY);
+        conversation.out.rejections.record_reply(canned::BUSY);
     }
     inbound.log_rejections(&conversation.session, &conversation.out.rejections);
     conversation.close_connection(end).await;
@@ -109,13 +109,13 @@ pub(super) async fn converse<S, I>(
 
 pub(super) struct Conversation<'a, 'p, 't, S, I: Intake> {
     pub(super) inbound: &'a Inbound<I>,
-    pub(super) wire: Wire<S>,
+    pub(super) wire: MaybeTlsStream<S>,
     pub(super) input: BytesMut,
     /// The number of bytes to make room for in the next socket read.
     input_bytes: usize,
     is_tls_offered: bool,
     lines: LineReader,
-    pub(super) out: Outbox,
+    pub(super) out: ReplyBuffer,
     pub(super) session: Session,
     ticket: Ticket,
     turn: Turn<'a>,
@@ -123,7 +123,7 @@ pub(super) struct Conversation<'a, 'p, 't, S, I: Intake> {
     guesses: Vec<PendingGuess>,
     /// The BDAT message in progress, while more chunks are expected.
     pub(super) message: Option<Message<I::Draft>>,
-    pub(super) link: Link,
+    pub(super) link: ConnectionInfo,
     /// What filters know about the current transaction.
     pub(super) screening: Screening,
     pub(super) deadline: Deadline<'p, 't>,
@@ -147,7 +147,7 @@ where
                 limits.command_discard_bytes_max,
             );
             match framed {
-                Framed::Line(bytes) => self.line(bytes).await?,
+                Framed::Line(bytes) => self.handle_line(bytes).await?,
                 Framed::More { discard } => {
                     self.input.advance(discard);
                     self.read_command().await?;
@@ -169,7 +169,7 @@ where
     async fn greet(&mut self, untested: Option<IpAddr>) -> Result<(), End> {
         let reading = self.wire.read_buf(&mut self.input);
         let read = match untested {
-            Some(_) => self.deadline.or_stop(reading).await,
+            Some(_) => self.deadline.timeout_or_stop(reading).await,
             None => match poll!(pin!(reading)) {
                 Poll::Ready(read) => Ok(read),
                 Poll::Pending => Err(Interrupt::Late),
@@ -206,7 +206,7 @@ where
     }
 
     /// Handles the command line in the first `bytes` bytes of the input, including its line ending.
-    async fn line(&mut self, bytes: usize) -> Result<(), End> {
+    async fn handle_line(&mut self, bytes: usize) -> Result<(), End> {
         let now = self.start_command_timeout();
         let context = LineContext {
             now: now.into_std(),
@@ -218,25 +218,25 @@ where
         };
         let line = &self.input[..bytes - 1];
         let line = line.strip_suffix(b"\r").unwrap_or(line);
-        if !self.inbound.admission.allows(&mut self.ticket, line) {
+        if !self.inbound.admission.allows_command(&mut self.ticket, line) {
             return self.close(self.inbound.shed());
         }
-        let step = self.session.line(line, &context, &mut self.out);
+        let step = self.session.handle_line(line, &context, &mut self.out);
         self.input.advance(bytes);
         if !self.session.is_chunking() {
             self.message = None;
         }
         match step {
-            SessionAction::Rcpt(rcpt) => self.rcpt(rcpt).await?,
+            SessionAction::Rcpt(rcpt) => self.handle_rcpt(rcpt).await?,
             SessionAction::Etrn(domain) => {
                 let (view, client) = (self.inbound.policy.view(), self.session.ip());
                 let result = self.inbound.etrn.request(&view, &domain, client);
-                let step = self.session.retried(result, &mut self.out);
+                let step = self.session.answer_etrn(result, &mut self.out);
                 self.check_end(&step)?;
             }
             SessionAction::StartTls => self.start_tls().await?,
-            SessionAction::Data(incoming) => self.data(incoming).await?,
-            SessionAction::Chunk(chunk, incoming) => self.chunk(chunk, incoming).await?,
+            SessionAction::Data(incoming) => self.receive_data(incoming).await?,
+            SessionAction::Chunk(chunk, incoming) => self.receive_chunk(chunk, incoming).await?,
             SessionAction::Discard(bytes, reply) => {
                 self.discard(bytes).await?;
                 let step = self.session.reject(reply, &mut self.out);
@@ -262,7 +262,7 @@ where
         }
     }
 
-    async fn rcpt(&mut self, rcpt: Rcpt) -> Result<(), End> {
+    async fn handle_rcpt(&mut self, rcpt: Rcpt) -> Result<(), End> {
         let Rcpt { to, parameters } = rcpt;
         let policy = &self.inbound.policy;
         let decision = match policy.target(to) {
@@ -286,7 +286,7 @@ where
                 {
                     decision = Decision::Reject { reply, check: GUESSES };
                 }
-                let address = to.given();
+                let address = to.given_address();
                 let rejection = match decision {
                     Decision::OnlyBounces => {
                         let step = self.session.accept_without_message(&mut self.out);
@@ -309,12 +309,12 @@ where
                 self.ask_milters(Recipient { notify, orcpt, ..to }, rejection).await
             }
             Err(reply) => {
-                self.out.rejections.recipient();
-                self.inbound.log_recipient(&self.session, None, NO_POSTMASTER, &reply);
+                self.out.rejections.note_rejected_recipient();
+                self.inbound.log_rejected_recipient(&self.session, None, POSTMASTER_CHECK, &reply);
                 Err(reply)
             }
         };
-        let step = self.session.decide(decision, &mut self.out);
+        let step = self.session.answer_rcpt(decision, &mut self.out);
         self.check_end(&step)
     }
 
@@ -330,8 +330,8 @@ where
             rejection = inbound.ask_milters(session, screening, link, &to).await;
         }
         let Some((reply, check)) = rejection else { return Ok(to) };
-        self.out.rejections.recipient();
-        self.inbound.log_recipient(&self.session, Some(&to), check, &reply);
+        self.out.rejections.note_rejected_recipient();
+        self.inbound.log_rejected_recipient(&self.session, Some(&to), check, &reply);
         Err(reply)
     }
 
@@ -342,7 +342,7 @@ where
             return self.close(canned::STOPPING);
         }
         self.make_room();
-        match self.deadline.or_stop(self.wire.read_buf(&mut self.input)).await {
+        match self.deadline.timeout_or_stop(self.wire.read_buf(&mut self.input)).await {
             Ok(Ok(bytes)) if bytes > 0 => Ok(()),
             Ok(_) => Err(End::Gone),
             Err(Interrupt::Late) => self.close(canned::TIMED_OUT),
@@ -359,10 +359,10 @@ where
         let idle = now + limits.data_idle_timeout;
         self.deadline.set(now, idle.min(*due));
         self.make_room();
-        match self.deadline.or_stop(self.wire.read_buf(&mut self.input)).await {
+        match self.deadline.timeout_or_stop(self.wire.read_buf(&mut self.input)).await {
             Ok(Ok(bytes)) if bytes > 0 => {
                 if !self.deadline.is_stopping() {
-                    *due = extended(*due, bytes, limits.data_rate_min, limits.data_timeout);
+                    *due = extend_deadline(*due, bytes, limits.data_rate_min, limits.data_timeout);
                 }
                 self.turn.count_bytes(bytes).await;
                 if self.input.len() >= self.input_bytes {
@@ -417,14 +417,14 @@ where
             self.wire.write_all(self.out.bytes()).await?;
             self.wire.flush().await
         };
-        let sent = self.deadline.or_late(work).await;
+        let sent = self.deadline.timeout(work).await;
         self.count_replies();
         if matches!(sent, Some(Ok(()))) { Ok(()) } else { Err(End::Gone) }
     }
 
     fn count_replies(&mut self) {
         for code in self.out.codes() {
-            COUNTERS.reply(*code);
+            COUNTERS.count_reply(*code);
         }
         self.out.clear();
     }
@@ -450,10 +450,12 @@ where
         let timeout = self.inbound.limits().linger_timeout;
         self.deadline.set(now, now + timeout);
         // Buffering the reply lets the TLS `close_notify` go out in the same packet.
-        if self.wire.buffer(self.out.bytes()) {
+        if self.wire.try_buffer(self.out.bytes()) {
             self.count_replies();
         }
-        if self.send().await.is_err() || (end == End::Quit && matches!(self.wire, Wire::Clear(_))) {
+        if self.send().await.is_err()
+            || (end == End::Quit && matches!(self.wire, MaybeTlsStream::Clear(_)))
+        {
             return;
         }
         let farewell = async {
@@ -469,13 +471,18 @@ where
             }
             Ok::<(), std::io::Error>(())
         };
-        let _ = self.deadline.or_late(farewell).await;
+        let _ = self.deadline.timeout(farewell).await;
     }
 }
 
 /// Returns `due` extended by the time that `bytes` take at the given rate, but at most `timeout`
 /// from now.
-fn extended(due: Instant, bytes: usize, bytes_per_second: u64, timeout: Duration) -> Instant {
+fn extend_deadline(
+    due: Instant,
+    bytes: usize,
+    bytes_per_second: u64,
+    timeout: Duration,
+) -> Instant {
     let earned_us = (bytes as u64).saturating_mul(1_000_000) / bytes_per_second;
     (due + Duration::from_micros(earned_us)).min(Instant::now() + timeout)
 }

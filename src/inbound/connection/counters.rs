@@ -47,24 +47,24 @@ impl Counters {
             bad_proxy: connections("bad_proxy"),
             tls_ok: [tls("1.2", "ok"), tls("1.3", "ok")],
             tls_failed: tls("none", "failed"),
-            replies: CODES.map(counter),
+            replies: CODES.map(reply_counter),
         }
     }
 
     /// Counts a successful handshake with TLS 1.2 or 1.3.
-    pub(super) fn tls_ok(&self, version: Option<ProtocolVersion>) {
+    pub(super) fn count_handshake(&self, version: Option<ProtocolVersion>) {
         self.tls_ok[usize::from(version == Some(ProtocolVersion::TLSv1_3))].inc();
     }
 
     /// Counts an SMTP reply with this code.
-    pub(super) fn reply(&self, code: u16) {
+    pub(super) fn count_reply(&self, code: u16) {
         match CODES.iter().position(|known| *known == code) {
             Some(index) => self.replies[index].inc(),
-            None => counter(code).inc(),
+            None => reply_counter(code).inc(),
         }
     }
 }
 
-fn counter(code: u16) -> IntCounter {
+fn reply_counter(code: u16) -> IntCounter {
     METRICS.smtp_replies_total.with_label_values(&[code.to_string().as_str()])
 }

@@ -9,7 +9,7 @@ use std::pin::{Pin, pin};
 use std::task::{Context, Poll};
 use std::time::Duration;
 
-use mxfleet_base::system::gate::Pass;
+use mxfleet_base::system::gate::ConnectionPermit;
 use tokio::time::{Instant, Sleep};
 use tokio_util::sync::WaitForCancellationFuture;
 
@@ -26,7 +26,7 @@ pub(super) enum Interrupt {
 pub(super) struct Deadline<'p, 't> {
     sleep: Pin<&'p mut Sleep>,
     stop: Pin<&'p mut WaitForCancellationFuture<'t>>,
-    pass: &'p Pass,
+    pass: &'p ConnectionPermit,
     /// How long a client may be silent while the host is short of session slots.
     crowded_timeout: Duration,
     /// When the client was last active.
@@ -39,7 +39,7 @@ impl<'p, 't> Deadline<'p, 't> {
     pub(super) fn new(
         sleep: Pin<&'p mut Sleep>,
         stop: Pin<&'p mut WaitForCancellationFuture<'t>>,
-        pass: &'p Pass,
+        pass: &'p ConnectionPermit,
         crowded_timeout: Duration,
     ) -> Self {
         let (since, due) = (Instant::now(), sleep.deadline());
@@ -61,12 +61,15 @@ impl<'p, 't> Deadline<'p, 't> {
     }
 
     /// Runs `work` until it finishes, the deadline passes, or the node stops.
-    pub(super) async fn or_stop<F: Future>(&mut self, work: F) -> Result<F::Output, Interrupt> {
+    pub(super) async fn timeout_or_stop<F: Future>(
+        &mut self,
+        work: F,
+    ) -> Result<F::Output, Interrupt> {
         let mut work = pin!(work);
         poll_fn(|cx| match work.as_mut().poll(cx) {
             Poll::Ready(done) => Poll::Ready(Ok(done)),
-            Poll::Pending if self.is_late(cx) => Poll::Ready(Err(Interrupt::Late)),
-            Poll::Pending if self.is_stop(cx) => Poll::Ready(Err(Interrupt::Stop)),
+            Poll::Pending if self.poll_expired(cx) => Poll::Ready(Err(Interrupt::Late)),
+            Poll::Pending if self.poll_stop(cx) => Poll::Ready(Err(Interrupt::Stop)),
             Poll::Pending => Poll::Pending,
         })
         .await
@@ -74,17 +77,17 @@ impl<'p, 't> Deadline<'p, 't> {
 
     /// Runs `work` until the deadline, even if the node stops. Returns `None` if the deadline
     /// passed.
-    pub(super) async fn or_late<F: Future>(&mut self, work: F) -> Option<F::Output> {
+    pub(super) async fn timeout<F: Future>(&mut self, work: F) -> Option<F::Output> {
         let mut work = pin!(work);
         poll_fn(|cx| match work.as_mut().poll(cx) {
             Poll::Ready(done) => Poll::Ready(Some(done)),
-            Poll::Pending if self.is_late(cx) => Poll::Ready(None),
+            Poll::Pending if self.poll_expired(cx) => Poll::Ready(None),
             Poll::Pending => Poll::Pending,
         })
         .await
     }
 
-    fn is_late(&mut self, cx: &mut Context<'_>) -> bool {
+    fn poll_expired(&mut self, cx: &mut Context<'_>) -> bool {
         while self.sleep.as_mut().poll(cx).is_ready() {
             let now = Instant::now();
             let crowded_due = self.since + self.crowded_timeout;
@@ -97,7 +100,7 @@ impl<'p, 't> Deadline<'p, 't> {
         false
     }
 
-    fn is_stop(&mut self, cx: &mut Context<'_>) -> bool {
+    fn poll_stop(&mut self, cx: &mut Context<'_>) -> bool {
         if !self.stopping && self.stop.as_mut().poll(cx).is_ready() {
             self.stopping = true;
             return true;

@@ -29,12 +29,12 @@ const DOMAINS_MAX: usize = 1000;
 pub type Retry = Arc<dyn Fn(String, IpAddr) -> BoxFuture<'static, ()> + Send + Sync>;
 
 /// The domains that were retried within `etrn_interval`, each with a client that has asked since.
-type Recent = Arc<Mutex<HashMap<String, Option<IpAddr>>>>;
+type RecentRetries = Arc<Mutex<HashMap<String, Option<IpAddr>>>>;
 
 /// Answers ETRN within the limits for clients and domains.
 pub(super) struct Etrn {
     clients: Mutex<Quota>,
-    recent: Recent,
+    recent: RecentRetries,
     interval: Duration,
     retry: Retry,
 }
@@ -58,7 +58,7 @@ impl Etrn {
         } else if recent.len() < DOMAINS_MAX {
             recent.insert(name.clone(), Some(client));
             let (recent, retry) = (Arc::clone(&self.recent), Arc::clone(&self.retry));
-            tokio::spawn(serve(name.clone(), recent, retry, self.interval));
+            tokio::spawn(retry_while_requested(name.clone(), recent, retry, self.interval));
         } else {
             return Err(canned::ETRN_BUSY);
         }
@@ -67,7 +67,12 @@ impl Etrn {
 }
 
 /// Retries the mail of a domain once per `interval`, as long as clients keep sending ETRN for it.
-async fn serve(domain: String, recent: Recent, retry: Retry, interval: Duration) {
+async fn retry_while_requested(
+    domain: String,
+    recent: RecentRetries,
+    retry: Retry,
+    interval: Duration,
+) {
     let next = || {
         let mut recent = recent.lock();
         let client = recent.get_mut(&domain).and_then(Option::take);

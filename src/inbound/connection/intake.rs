@@ -8,7 +8,7 @@ use futures_util::future::BoxFuture;
 use mxfleet_base::smtp::Envelope;
 use mxfleet_spool::{DiskFault, Queued, Spool, SpoolError, TextReader};
 
-use crate::filter::Pieces;
+use crate::filter::PieceReader;
 
 /// The spool does not accept mail: its disk is full or fails.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, thiserror::Error)]
@@ -57,7 +57,7 @@ pub trait Draft: Send {
     /// # Errors
     ///
     /// Fails if the disk fails or stalls while the text is prepared for reading.
-    fn text(&mut self) -> impl Future<Output = io::Result<Box<dyn Pieces>>> + Send;
+    fn text(&mut self) -> impl Future<Output = io::Result<Box<dyn PieceReader>>> + Send;
 
     /// Discards the text, and begins again with the same queue ID.
     #[must_use]
@@ -78,7 +78,7 @@ pub trait Draft: Send {
 /// Adapts the spool's reader of a draft to the interface through which filters read text.
 struct SpoolPieces(TextReader);
 
-impl Pieces for SpoolPieces {
+impl PieceReader for SpoolPieces {
     fn next(&mut self) -> BoxFuture<'_, io::Result<Option<Bytes>>> {
         Box::pin(async { self.0.next_chunk().await.map_err(io::Error::other) })
     }
@@ -104,11 +104,11 @@ impl Draft for mxfleet_spool::Draft {
     }
 
     async fn push(&mut self, text: &[u8]) -> Result<(), NotStored> {
-        unless(self.stall(), Self::push(self, text)).await.map_err(|_| NotStored)
+        unless_stalled(self.stall(), Self::push(self, text)).await.map_err(|_| NotStored)
     }
 
-    async fn text(&mut self) -> io::Result<Box<dyn Pieces>> {
-        match unless(self.stall(), Self::text(self)).await {
+    async fn text(&mut self) -> io::Result<Box<dyn PieceReader>> {
+        match unless_stalled(self.stall(), Self::text(self)).await {
             Ok(reader) => Ok(Box::new(SpoolPieces(reader))),
             Err(error) => Err(io::Error::other(error)),
         }
@@ -119,12 +119,12 @@ impl Draft for mxfleet_spool::Draft {
     }
 
     async fn commit(self, envelope: Envelope) -> Result<Queued, NotStored> {
-        unless(self.stall(), Self::commit(self, envelope)).await.map_err(|_| NotStored)
+        unless_stalled(self.stall(), Self::commit(self, envelope)).await.map_err(|_| NotStored)
     }
 }
 
 /// Returns the result of a call to the spool, or a disk error if `stall` completes first.
-async fn unless<T>(
+async fn unless_stalled<T>(
     stall: impl Future<Output = ()>,
     call: impl Future<Output = Result<T, SpoolError>>,
 ) -> Result<T, SpoolError> {

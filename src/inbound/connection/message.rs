@@ -12,15 +12,15 @@ use tokio::time::Instant;
 
 use super::Inbound;
 use super::intake::{Draft, Intake};
-use super::original::Original;
-use crate::filter::{Arrived, Filters, Pieces, Refusal, Screening, Source};
+use super::original::OriginalText;
+use crate::filter::{ArrivedMessage, Filters, PieceReader, Refusal, RereadableText, Screening};
 use crate::policy::IncomingMessage;
-use crate::session::{Incoming, OwnFields, Text};
+use crate::session::{IncomingEnvelope, OwnFields, Text};
 
 /// A message being received.
 pub(super) struct Message<D> {
     pub(super) text: Text,
-    pub(super) incoming: Box<Incoming>,
+    pub(super) incoming: Box<IncomingEnvelope>,
     /// The client's name in the Received field.
     client_name: Option<String>,
     /// Whether the Received field has been written to the draft.
@@ -32,14 +32,14 @@ pub(super) struct Message<D> {
     /// Counts the text for the customers' shares of the spool.
     share: Option<IncomingMessage>,
     /// Input for SPF and DKIM, collected only if the result matters.
-    evidence: Option<Box<Original>>,
+    evidence: Option<Box<OriginalText>>,
     /// The size of the stored text, for filters.
-    size: Option<Size>,
+    size: Option<SizeCounter>,
 }
 
 /// Counts the bytes of a message text, excluding dot-stuffing.
 #[derive(Default)]
-struct Size {
+struct SizeCounter {
     dots: Unstuffer,
     bytes: u64,
 }
@@ -49,11 +49,11 @@ pub(super) enum NotAccepted {
     /// The message is rejected with a fixed reply.
     Rejected(Canned),
     /// A filter has rejected the message.
-    Filtered(Box<Filtered>),
+    Filtered(Box<FilteredMessage>),
 }
 
 /// A message that a filter has rejected.
-pub(super) struct Filtered {
+pub(super) struct FilteredMessage {
     /// The queue ID that the rejected message would have had.
     pub(super) id: String,
     pub(super) refusal: Refusal,
@@ -70,8 +70,8 @@ impl From<Canned> for NotAccepted {
 /// Lets filters read the text of a draft in the spool.
 struct DraftText<'a, D>(&'a mut D);
 
-impl<D: Draft> Source for DraftText<'_, D> {
-    fn open(&mut self) -> BoxFuture<'_, io::Result<Box<dyn Pieces>>> {
+impl<D: Draft> RereadableText for DraftText<'_, D> {
+    fn open(&mut self) -> BoxFuture<'_, io::Result<Box<dyn PieceReader>>> {
         Box::pin(self.0.text())
     }
 }
@@ -80,7 +80,7 @@ impl<D: Draft> Message<D> {
     /// Begins a new message in the spool, or returns the reply for a full spool.
     pub(super) fn open<I: Intake<Draft = D>>(
         inbound: &Inbound<I>,
-        incoming: Box<Incoming>,
+        incoming: Box<IncomingEnvelope>,
         framing: Framing,
         due: Instant,
     ) -> Result<Self, Canned> {
@@ -88,8 +88,8 @@ impl<D: Draft> Message<D> {
         let declared = incoming.declared_bytes();
         let draft = inbound.intake.begin(declared).map_err(|_| canned::SPOOL_FULL)?;
         let authenticator = inbound.authenticator.as_ref();
-        let evidence =
-            authenticator.and_then(|a| a.arrival(incoming.sender(), incoming.recipients()));
+        let evidence = authenticator
+            .and_then(|a| a.begin_on_arrival(incoming.sender(), incoming.recipients()));
         let of_domain = incoming.recipients().first().and_then(|to| inbound.policy.bytes_max(to));
         let bytes_max = inbound.policy.message_bytes_max().min(of_domain.unwrap_or(u64::MAX));
         Ok(Self {
@@ -98,9 +98,16 @@ impl<D: Draft> Message<D> {
             has_begun: false,
             due,
             draft: Some(draft),
-            share: inbound.shares.as_ref().map(|shares| shares.incoming(incoming.recipients())),
-            evidence: evidence.map(|found| Box::new(Original::new(found, inbound.limits()))),
-            size: inbound.filters.as_ref().filter(|f| f.checks_text()).map(|_| Size::default()),
+            share: inbound
+                .shares
+                .as_ref()
+                .map(|shares| shares.begin_message(incoming.recipients())),
+            evidence: evidence.map(|found| Box::new(OriginalText::new(found, inbound.limits()))),
+            size: inbound
+                .filters
+                .as_ref()
+                .filter(|f| f.checks_text())
+                .map(|_| SizeCounter::default()),
             incoming,
         })
     }
@@ -108,7 +115,7 @@ impl<D: Draft> Message<D> {
     /// Writes the Received field, once. Filters behind this relay see the client's name only there.
     /// The call is made with the first piece of text, which nearly always holds the whole header,
     /// so that the name is looked up together with the DNS records that the header needs.
-    async fn begin<I: Intake>(&mut self, inbound: &Inbound<I>) {
+    async fn write_received_field<I: Intake>(&mut self, inbound: &Inbound<I>) {
         let Some(id) = self.draft.as_ref().filter(|_| !self.has_begun).map(D::id) else { return };
         let incoming = &self.incoming;
         if let (Some(authenticator), Some(original)) = (&inbound.authenticator, &mut self.evidence)
@@ -116,18 +123,22 @@ impl<D: Draft> Message<D> {
             let (client, sender) =
                 (Client { ip: incoming.ip(), helo: incoming.helo() }, incoming.sender().as_ref());
             // The future is boxed because it is large and few sessions need it at the same time.
-            self.client_name =
-                Box::pin(authenticator.prepare(&mut original.evidence, client, sender)).await;
+            self.client_name = Box::pin(authenticator.resolve_client_and_prefetch(
+                &mut original.evidence,
+                client,
+                sender,
+            ))
+            .await;
         }
         let (hostname, name) = (inbound.server.hostname(), self.client_name.as_deref());
-        let trace = incoming.trace(hostname, name, &id, clock::wall_us());
+        let trace = incoming.received_field(hostname, name, &id, clock::wall_us());
         self.push(trace.as_bytes()).await;
         self.has_begun = true;
     }
 
     /// Stores a piece of text, unless the message is going to be rejected. `nuls` lists the
     /// positions at which the piece had NUL bytes.
-    pub(super) async fn keep<I: Intake>(
+    pub(super) async fn store_piece<I: Intake>(
         &mut self,
         inbound: &Inbound<I>,
         piece: &[u8],
@@ -146,15 +157,15 @@ impl<D: Draft> Message<D> {
             return;
         }
         if let Some(evidence) = &mut self.evidence {
-            evidence.see(piece, nuls);
+            evidence.push(piece, nuls);
         }
-        self.begin(inbound).await;
+        self.write_received_field(inbound).await;
         self.push(&header).await;
         self.push(body).await;
     }
 
     async fn push(&mut self, text: &[u8]) {
-        if let Some(Size { dots, bytes }) = &mut self.size {
+        if let Some(SizeCounter { dots, bytes }) = &mut self.size {
             let mut rest = text;
             while let Some(part) = dots.next(&mut rest) {
                 *bytes += part.len() as u64;
@@ -190,11 +201,11 @@ impl<D: Draft> Message<D> {
         envelope.origin.name = self.client_name;
         if let Some(filters) = filters {
             let (text, bytes) = (&mut DraftText(&mut draft), self.size.map(|size| size.bytes));
-            let arrived = Arrived { id: &id, envelope: &mut envelope, text, bytes };
-            match filters.message(screening, arrived).await {
+            let arrived = ArrivedMessage { id: &id, envelope: &mut envelope, text, bytes };
+            match filters.check_message(screening, arrived).await {
                 Ok(None) => {}
-                Ok(Some(text)) => draft = stored_again(draft, text).await?,
-                Err(refusal) => return Err(filtered(id, envelope, refusal)),
+                Ok(Some(text)) => draft = replace_text(draft, text).await?,
+                Err(refusal) => return Err(filter_rejection(id, envelope, refusal)),
             }
         }
         let queued = draft.commit(envelope).await.map_err(|_| canned::NOT_STORED)?;
@@ -207,7 +218,7 @@ impl<D: Draft> Message<D> {
     ) -> Option<Authentication> {
         let (authenticator, incoming) = (authenticator?, &self.incoming);
         let Some(evidence) = self.evidence.take().map(|original| original.finish()) else {
-            return authenticator.unchecked(incoming.recipients());
+            return authenticator.unchecked_result(incoming.recipients());
         };
         let client = Client { ip: incoming.ip(), helo: incoming.helo() };
         // The future is boxed because it is large and few sessions need it at the same time.
@@ -222,13 +233,13 @@ fn own_fields<I: Intake>(inbound: &Inbound<I>, recipients: &[Recipient]) -> OwnF
     OwnFields::new(view.authserv_ids(), inbound.server.hostname(), is_filtered)
 }
 
-fn filtered(id: String, envelope: Envelope, refusal: Refusal) -> NotAccepted {
+fn filter_rejection(id: String, envelope: Envelope, refusal: Refusal) -> NotAccepted {
     let Envelope { mail_from: sender, recipients, .. } = envelope;
-    NotAccepted::Filtered(Box::new(Filtered { id, refusal, sender, recipients }))
+    NotAccepted::Filtered(Box::new(FilteredMessage { id, refusal, sender, recipients }))
 }
 
 /// Replaces the text of `draft` with the text that filters have changed.
-async fn stored_again<D: Draft>(draft: D, mut text: Box<dyn Pieces>) -> Result<D, Canned> {
+async fn replace_text<D: Draft>(draft: D, mut text: Box<dyn PieceReader>) -> Result<D, Canned> {
     let mut draft = draft.restart();
     while let Some(piece) = text.next().await.map_err(|_| canned::NOT_STORED)? {
         draft.push(&piece).await.map_err(|_| canned::NOT_STORED)?;

@@ -48,25 +48,25 @@ use mxfleet_base::authentication::{Authenticator, Client};
 use mxfleet_base::config::Limits;
 use mxfleet_base::smtp::canned::{self, Canned};
 use mxfleet_base::smtp::{Address, Recipient, RejectionKind, RejectionLog, Reply, rejections};
-use mxfleet_base::system::gate::{Busy, Gate, Pass, Rules};
+use mxfleet_base::system::gate::{ConnectionPermit, Gate, GateLimits, LimitReached};
 use mxfleet_base::telemetry::delivery_log::{DeliveryLog, Rejection};
 use mxfleet_base::telemetry::metrics::METRICS;
 
-use crate::filter::{Filters, Link, Screening};
+use crate::filter::{ConnectionInfo, Filters, Screening};
 use crate::policy::{Policy, SpoolShares};
 use crate::session::{ServerIdentity, Session};
 use admission::Ticket;
 use counters::COUNTERS;
 use etrn::Etrn;
-use message::Filtered;
+use message::FilteredMessage;
 use patience::PatientClients;
-use proxy::{Proxies, Start};
+use proxy::{Preamble, Proxies};
 use role_quota::RoleQuota;
 use turn::TurnQueues;
 
 /// A callback that receives each stored message once the reply has been sent, or is blocked by a
 /// slow client. The callback must not block.
-pub type Accepted<Q> = Arc<dyn Fn(Q) + Send + Sync>;
+pub type OnAccepted<Q> = Arc<dyn Fn(Q) + Send + Sync>;
 
 /// The dependencies from which an [`Inbound`] is built.
 pub struct Parts<I: Intake> {
@@ -83,7 +83,7 @@ pub struct Parts<I: Intake> {
     /// Where accepted messages are stored: the spool, except in tests.
     pub intake: I,
     /// Schedules the delivery of each stored message.
-    pub accepted: Accepted<<I::Draft as Draft>::Queued>,
+    pub accepted: OnAccepted<<I::Draft as Draft>::Queued>,
     /// The certificates for STARTTLS, which is not offered without a certificate.
     pub tls: Option<Arc<TlsIdentity>>,
     /// The client networks that are exempt from per-network limits, and for which some sessions are
@@ -109,7 +109,7 @@ pub struct Inbound<I: Intake> {
     authenticator: Option<Authenticator>,
     filters: Option<Filters>,
     intake: I,
-    accepted: Accepted<<I::Draft as Draft>::Queued>,
+    accepted: OnAccepted<<I::Draft as Draft>::Queued>,
     tls: Option<Arc<TlsIdentity>>,
     gate: Arc<Gate>,
     admission: Admission,
@@ -158,7 +158,7 @@ impl<I: Intake> Inbound<I> {
 
     /// Logs that `check` has rejected a recipient. `to` is `None` for `<Postmaster>` without a
     /// domain.
-    fn log_recipient(
+    fn log_rejected_recipient(
         &self,
         session: &Session,
         to: Option<&Recipient>,
@@ -173,8 +173,8 @@ impl<I: Intake> Inbound<I> {
             helo: session.helo(),
             tls: session.is_secured(),
             kind: RejectionKind { name: check, command: "RCPT", is_error: false },
-            addresses: Some((from, to.map_or("postmaster", |to| to.given().as_str()))),
-            domain: to.and_then(|to| Some((to.row(), to.owner?))),
+            addresses: Some((from, to.map_or("postmaster", |to| to.given_address().as_str()))),
+            domain: to.and_then(|to| Some((to.domain_or_wildcard(), to.owner?))),
             reply: &reply.to_string(),
         });
     }
@@ -189,8 +189,9 @@ impl<I: Intake> Inbound<I> {
     ) -> Option<(Reply, &'static str)> {
         let client = Client { ip: session.ip(), helo: session.helo().unwrap_or_default() };
         let (filters, sender) = (self.filters.as_ref()?, session.sender());
-        let refusal =
-            filters.recipient(screening, client, sender, session.recipients(), recipient).await?;
+        let refusal = filters
+            .check_recipient(screening, client, sender, session.recipients(), recipient)
+            .await?;
         Some((refusal.reply, refusal.check.into()))
     }
 
@@ -199,19 +200,19 @@ impl<I: Intake> Inbound<I> {
         &self,
         session: &Session,
         screening: &mut Screening,
-        link: &Link,
+        link: &ConnectionInfo,
         recipient: &Recipient,
     ) -> Option<(Reply, &'static str)> {
         let (helo, mail) = (session.helo()?, session.mail_command()?);
         let refusal =
-            self.filters.as_ref()?.milters(screening, link, helo, mail, recipient).await?;
+            self.filters.as_ref()?.ask_milters(screening, link, helo, mail, recipient).await?;
         Some((refusal.reply, refusal.check.into()))
     }
 
     /// Logs a message that a filter has rejected, with one line for each recipient.
-    fn log_filtered(&self, session: &Session, filtered: &Filtered) {
+    fn log_filtered(&self, session: &Session, filtered: &FilteredMessage) {
         let Some(log) = &self.log else { return };
-        let Filtered { id, refusal, sender, recipients } = filtered;
+        let FilteredMessage { id, refusal, sender, recipients } = filtered;
         let from = sender.as_ref().map_or("", Address::as_str);
         for recipient in recipients {
             log.rejected(&Rejection {
@@ -224,8 +225,8 @@ impl<I: Intake> Inbound<I> {
                     command: "DATA",
                     is_error: false,
                 },
-                addresses: Some((from, recipient.given().as_str())),
-                domain: recipient.owner.map(|owner| (recipient.row(), owner)),
+                addresses: Some((from, recipient.given_address().as_str())),
+                domain: recipient.owner.map(|owner| (recipient.domain_or_wildcard(), owner)),
                 reply: &refusal.reply.to_string(),
             });
         }
@@ -251,7 +252,7 @@ impl<I: Intake> Inbound<I> {
 
     /// Reserves a session slot for the client at `ip`, or returns the reply that refuses the
     /// client.
-    fn enter(&self, ip: IpAddr) -> Result<(Pass, Ticket), Canned> {
+    fn reserve_session(&self, ip: IpAddr) -> Result<(ConnectionPermit, Ticket), Canned> {
         match self.serving.state() {
             ServingState::Serving => {}
             ServingState::Closed => return Err(canned::STOPPING),
@@ -260,8 +261,8 @@ impl<I: Intake> Inbound<I> {
         let ticket = self.admission.admit(ip).ok_or_else(|| self.shed())?;
         match self.gate.enter_as(ip, ticket.is_known) {
             Ok(pass) => return Ok((pass, ticket)),
-            Err(Busy::Network) => COUNTERS.network_busy.inc(),
-            Err(Busy::Everywhere) => {
+            Err(LimitReached::Network) => COUNTERS.network_busy.inc(),
+            Err(LimitReached::Everywhere) => {
                 COUNTERS.busy.inc();
                 self.admission.record_refusal();
             }
@@ -279,7 +280,7 @@ impl<I: Intake> Inbound<I> {
     /// Sends `reply` to a client that gets no session, and closes the connection. One small write
     /// into an empty socket buffer never blocks.
     fn turn_away(&self, ip: IpAddr, stream: TcpStream, reply: Canned) {
-        COUNTERS.reply(reply.code());
+        COUNTERS.count_reply(reply.code());
         if let Ok(mut stream) = stream.into_std() {
             let _ = stream.write(reply.line().as_bytes());
         }
@@ -305,13 +306,13 @@ impl<I: Intake> Inbound<I> {
 }
 
 /// Returns the number of SMTP connections that have reached this node from other machines.
-pub fn arrivals() -> u64 {
+pub fn remote_connection_count() -> u64 {
     COUNTERS.arrivals.load(Ordering::Relaxed)
 }
 
-fn gate_rules(limits: &Limits, exempt: Vec<IpNet>) -> Rules {
+fn gate_rules(limits: &Limits, exempt: Vec<IpNet>) -> GateLimits {
     let percent = |share: usize| limits.sessions_max.saturating_mul(share.min(100)) / 100;
-    Rules {
+    GateLimits {
         places_max: limits.sessions_max,
         per_client_max: limits.sessions_per_network_max,
         reserved: percent(limits.sessions_reserved_percent),
@@ -402,18 +403,18 @@ fn admit<I: Intake>(
 ) {
     let ip = peer.ip().to_canonical();
     if inbound.proxies.contains(ip) {
-        let Some(place) = inbound.proxies.place() else {
+        let Some(place) = inbound.proxies.try_reserve() else {
             COUNTERS.busy.inc();
             return inbound.turn_away(ip, stream, canned::BUSY);
         };
         sessions.spawn(serve_proxied(Arc::clone(inbound), stream, peer, place, stop.clone()));
         return;
     }
-    match inbound.enter(ip) {
+    match inbound.reserve_session(ip) {
         Ok(admitted) => {
-            let (inbound, stop, link) = (Arc::clone(inbound), stop.clone(), link(&stream, peer));
+            let (inbound, stop, link) = (Arc::clone(inbound), stop.clone(), link_of(&stream, peer));
             sessions.spawn(async move {
-                converse(&inbound, stream, link, admitted, &stop).await;
+                run_session(&inbound, stream, link, admitted, &stop).await;
             });
         }
         Err(reply) => inbound.turn_away(ip, stream, reply),
@@ -428,24 +429,24 @@ async fn serve_proxied<I: Intake>(
     place: OwnedSemaphorePermit,
     stop: CancellationToken,
 ) {
-    let (own, wait_max) = (link(&stream, peer), inbound.limits().proxy_header_timeout);
+    let (own, wait_max) = (link_of(&stream, peer), inbound.limits().proxy_header_timeout);
     let reading = tokio::time::timeout(wait_max, proxy::read(&mut stream, own));
     let start = stop.run_until_cancelled(reading).await;
     drop(place);
     let (client, reply) = match start {
-        None | Some(Ok(Start::Closed)) => return,
-        Some(Ok(Start::Invalid) | Err(_)) => {
+        None | Some(Ok(Preamble::Closed)) => return,
+        Some(Ok(Preamble::Invalid) | Err(_)) => {
             COUNTERS.bad_proxy.inc();
             (peer, canned::PROXY_MISSING)
         }
-        Some(Ok(Start::Header { link, has_more: true })) => {
+        Some(Ok(Preamble::Header { link, has_more: true })) => {
             COUNTERS.early_talker.inc();
             (link.client, canned::TALKED_EARLY)
         }
-        Some(Ok(Start::Header { link, has_more: false })) => {
-            match inbound.enter(link.client.ip().to_canonical()) {
+        Some(Ok(Preamble::Header { link, has_more: false })) => {
+            match inbound.reserve_session(link.client.ip().to_canonical()) {
                 Ok(admitted) => {
-                    return converse(&inbound, stream, link, admitted, &stop).await;
+                    return run_session(&inbound, stream, link, admitted, &stop).await;
                 }
                 Err(reply) => (link.client, reply),
             }
@@ -456,11 +457,11 @@ async fn serve_proxied<I: Intake>(
 
 /// Runs one SMTP session. A panic ends only the session and not the node, because the client will
 /// send the same input to the other hosts next.
-async fn converse<I: Intake>(
+async fn run_session<I: Intake>(
     inbound: &Inbound<I>,
     stream: TcpStream,
-    link: Link,
-    (pass, ticket): (Pass, Ticket),
+    link: ConnectionInfo,
+    (pass, ticket): (ConnectionPermit, Ticket),
     stop: &CancellationToken,
 ) {
     let session = conversation::converse(inbound, stream, link, (&pass, ticket), stop);
@@ -470,8 +471,8 @@ async fn converse<I: Intake>(
     }
 }
 
-fn link(stream: &TcpStream, client: SocketAddr) -> Link {
+fn link_of(stream: &TcpStream, client: SocketAddr) -> ConnectionInfo {
     // `local_addr` fails only if the connection is already lost.
     let server = stream.local_addr().unwrap_or(SocketAddr::from(([0; 4], 0)));
-    Link { client, server, tls: None }
+    ConnectionInfo { client, server, tls: None }
 }

@@ -29,19 +29,19 @@ impl PatientClients {
 
     /// Returns whether `client` has recently waited for the greeting.
     pub(super) fn contains(&self, client: IpAddr, now: Instant) -> bool {
-        let (slot, mark) = self.find(client);
+        let (slot, mark) = self.slot_and_tag(client);
         let known = slot.load(Ordering::Relaxed);
         let until_s = known & u64::from(u32::MAX);
         known >> TIME_BITS == mark && self.seconds(now) < until_s
     }
 
     pub(super) fn add(&self, client: IpAddr, now: Instant) {
-        let (slot, mark) = self.find(client);
+        let (slot, mark) = self.slot_and_tag(client);
         let until_s = self.seconds(now + REMEMBERED_FOR);
         slot.store(mark << TIME_BITS | until_s, Ordering::Relaxed);
     }
 
-    fn find(&self, client: IpAddr) -> (&AtomicU64, u64) {
+    fn slot_and_tag(&self, client: IpAddr) -> (&AtomicU64, u64) {
         let hash = self.hasher.hash_one(client.to_canonical());
         let slot = usize::try_from(hash % SLOTS).unwrap_or_default();
         (&self.slots[slot], hash >> TIME_BITS)

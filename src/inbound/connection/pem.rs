@@ -10,7 +10,7 @@ use x509_parser::certificate::X509Certificate;
 use x509_parser::parse_x509_certificate;
 
 /// The number of base64 characters in a PEM line (RFC 7468).
-const LINE: usize = 64;
+const LINE_LENGTH: usize = 64;
 
 /// Why a PEM file cannot be used, with advice on how to fix it.
 #[derive(Debug, thiserror::Error)]
@@ -54,7 +54,7 @@ impl Pem {
         // Concatenated PEM files may lack a line break between them.
         let text = text.replace("----------BEGIN ", "-----\n-----BEGIN ");
         let pem = Self { path: path.to_owned(), text };
-        match binary(bytes) {
+        match conversion_advice(bytes) {
             Some(why) if !pem.text.contains("-----BEGIN ") => Err(pem.error(why)),
             _ => Ok(pem),
         }
@@ -151,7 +151,7 @@ impl Pem {
 }
 
 /// Returns advice on converting the file to PEM if `bytes` look like binary DER.
-fn binary(bytes: &[u8]) -> Option<&'static str> {
+fn conversion_advice(bytes: &[u8]) -> Option<&'static str> {
     let [0x30, length, rest @ ..] = bytes else { return None };
     let more = if *length > 0x80 { usize::from(length & 0x7f) } else { 0 };
     let content = rest.get(more..).filter(|_| bytes.contains(&0))?;
@@ -172,13 +172,13 @@ fn binary(bytes: &[u8]) -> Option<&'static str> {
 }
 
 /// Encodes a certificate chain as PEM.
-pub(super) fn write(chain: &[CertificateDer<'_>]) -> String {
+pub(super) fn encode_chain(chain: &[CertificateDer<'_>]) -> String {
     let mut text = String::new();
     for der in chain {
         text += "-----BEGIN CERTIFICATE-----\n";
         let mut rest = BASE64.encode(der);
         while !rest.is_empty() {
-            let next = rest.split_off(rest.len().min(LINE));
+            let next = rest.split_off(rest.len().min(LINE_LENGTH));
             text += &rest;
             text.push('\n');
             rest = next;
@@ -190,17 +190,20 @@ pub(super) fn write(chain: &[CertificateDer<'_>]) -> String {
 
 /// Returns the `SubjectPublicKeyInfo` of a certificate, as TLSA records use it.
 pub(super) fn public_key(der: &[u8]) -> Option<Vec<u8>> {
-    part(der, |certificate| certificate.public_key().raw)
+    certificate_field(der, |certificate| certificate.public_key().raw)
 }
 
-fn part(der: &[u8], of: impl for<'a> Fn(&'a X509Certificate<'_>) -> &'a [u8]) -> Option<Vec<u8>> {
+fn certificate_field(
+    der: &[u8],
+    of: impl for<'a> Fn(&'a X509Certificate<'_>) -> &'a [u8],
+) -> Option<Vec<u8>> {
     let (_, certificate) = parse_x509_certificate(der).ok()?;
     Some(of(&certificate).to_vec())
 }
 
 /// Sorts certificates as TLS clients expect them: first the certificate of `key`, then each issuer.
 /// Files may list the issuers first.
-pub(super) fn in_order(
+pub(super) fn sort_chain(
     mut rest: Vec<CertificateDer<'static>>,
     key: &[u8],
 ) -> Vec<CertificateDer<'static>> {
@@ -208,9 +211,10 @@ pub(super) fn in_order(
     let mut next = rest.iter().position(|der| public_key(der).is_some_and(|found| found == key));
     while let Some(at) = next {
         let found = rest.remove(at);
-        let issuer = part(&found, |certificate| certificate.issuer().as_raw());
+        let issuer = certificate_field(&found, |certificate| certificate.issuer().as_raw());
         next = rest.iter().position(|der| {
-            issuer.is_some() && part(der, |certificate| certificate.subject().as_raw()) == issuer
+            issuer.is_some()
+                && certificate_field(der, |certificate| certificate.subject().as_raw()) == issuer
         });
         chain.push(found);
     }

@@ -16,7 +16,7 @@ use tokio::time::Instant;
 use super::conversation::{Conversation, End};
 use super::intake::Intake;
 use super::message::{Message, NotAccepted};
-use crate::session::{Incoming, SessionAction};
+use crate::session::{IncomingEnvelope, SessionAction};
 
 impl<S, I> Conversation<'_, '_, '_, S, I>
 where
@@ -24,7 +24,10 @@ where
     I: Intake,
 {
     /// Handles DATA: sends 354 and reads the text up to the final dot.
-    pub(super) async fn data(&mut self, incoming: Box<Incoming>) -> Result<(), End> {
+    pub(super) async fn receive_data(
+        &mut self,
+        incoming: Box<IncomingEnvelope>,
+    ) -> Result<(), End> {
         let mut message = match self.open(incoming, Framing::Data) {
             Ok(message) => message,
             Err(step) => return self.check_end(&step),
@@ -34,7 +37,7 @@ where
         loop {
             self.read_text(&mut message.due).await?;
             let Scan { text, nuls, consumed, end } = message.text.scan(&self.input);
-            message.keep(self.inbound, &text, &nuls).await;
+            message.store_piece(self.inbound, &text, &nuls).await;
             drop(text);
             self.input.advance(consumed);
             if end {
@@ -45,10 +48,10 @@ where
     }
 
     /// Handles BDAT: reads one chunk, even if the chunk is rejected.
-    pub(super) async fn chunk(
+    pub(super) async fn receive_chunk(
         &mut self,
         chunk: Chunk,
-        incoming: Option<Box<Incoming>>,
+        incoming: Option<Box<IncomingEnvelope>>,
     ) -> Result<(), End> {
         let opened = match incoming {
             Some(incoming) => self.open(incoming, Framing::Chunks).map(Some),
@@ -70,16 +73,16 @@ where
         };
         // The deadline restarts with each chunk, because `command_timeout` limits the pause between
         // chunks.
-        message.due = self.text_is_due();
+        message.due = self.text_deadline();
         let mut left = chunk.bytes;
         while left > 0 {
             if self.input.is_empty() {
                 self.send().await?;
                 self.read_text(&mut message.due).await?;
             }
-            let take = self.part_of_input(left);
+            let take = self.buffered_up_to(left);
             let scan = message.text.scan(&self.input[..take]);
-            message.keep(self.inbound, &scan.text, &scan.nuls).await;
+            message.store_piece(self.inbound, &scan.text, &scan.nuls).await;
             drop(scan);
             self.input.advance(take);
             left -= take as u64;
@@ -87,7 +90,7 @@ where
         }
         if chunk.last {
             let missing = message.text.finish_chunks();
-            message.keep(self.inbound, missing, &[]).await;
+            message.store_piece(self.inbound, missing, &[]).await;
             return self.finish(message).await;
         }
         let fault = message.text.fault();
@@ -108,14 +111,14 @@ where
     /// Reads and discards a rejected BDAT chunk.
     pub(super) async fn discard(&mut self, bytes: u64) -> Result<(), End> {
         self.check_size(bytes)?;
-        let mut due = self.text_is_due();
+        let mut due = self.text_deadline();
         let mut left = bytes;
         while left > 0 {
             if self.input.is_empty() {
                 self.send().await?;
                 self.read_text(&mut due).await?;
             }
-            let take = self.part_of_input(left);
+            let take = self.buffered_up_to(left);
             self.input.advance(take);
             left -= take as u64;
         }
@@ -125,10 +128,10 @@ where
 
     fn open(
         &mut self,
-        incoming: Box<Incoming>,
+        incoming: Box<IncomingEnvelope>,
         framing: Framing,
     ) -> Result<Message<I::Draft>, SessionAction> {
-        let due = self.text_is_due();
+        let due = self.text_deadline();
         Message::open(self.inbound, incoming, framing, due)
             .map_err(|reply| self.session.reject_message(reply, &mut self.out))
     }
@@ -144,7 +147,7 @@ where
         self.start_command_timeout();
         match stored {
             Ok(stored) => {
-                self.session.accepted(&stored.id, &mut self.out);
+                self.session.confirm_message(&stored.id, &mut self.out);
                 // The reply goes first, because the client is waiting. There must be no `await`
                 // before the delivery is scheduled: if this future were dropped there, the message
                 // would be stuck.
@@ -187,13 +190,13 @@ where
         }
     }
 
-    fn text_is_due(&self) -> Instant {
+    fn text_deadline(&self) -> Instant {
         let limits = self.inbound.limits();
         let stopping = self.deadline.is_stopping();
         Instant::now() + if stopping { limits.shutdown_timeout } else { limits.data_timeout }
     }
 
-    fn part_of_input(&self, most: u64) -> usize {
+    fn buffered_up_to(&self, most: u64) -> usize {
         usize::try_from(most).unwrap_or(usize::MAX).min(self.input.len())
     }
 }

@@ -13,9 +13,9 @@ use crate::policy::contacts::customers_of;
 use crate::session::Session;
 
 /// The name of the spool share check in logs and metrics.
-const SHARE: &str = "spool_share";
-const ROLE_QUOTA: &str = "role_quota";
-const SIZE: &str = "message_size";
+const SHARE_CHECK: &str = "spool_share";
+const ROLE_QUOTA_CHECK: &str = "role_quota";
+const SIZE_CHECK: &str = "message_size";
 
 /// The reply that refuses a recipient, and the name of the check that caused it.
 type Rejection = (Reply, &'static str);
@@ -25,15 +25,15 @@ impl<I: Intake> Inbound<I> {
     /// whose limit differs from the first recipient's, because the text gets one reply for all
     /// recipients.
     pub(super) fn check_size(&self, session: &Session, to: &Recipient) -> Option<Rejection> {
-        let (limit, address) = (self.policy.bytes_max(to), to.given());
+        let (limit, address) = (self.policy.bytes_max(to), to.given_address());
         let declared = session.mail_command()?.parameters.size.unwrap_or(0);
         if let Some(limit) = limit.filter(|limit| declared > *limit) {
             let text = format!("<{address}>: this domain accepts at most {limit} bytes");
-            return Some(rejection(Reply::new(552, Enhanced(5, 3, 4), text), SIZE));
+            return Some(rejection(Reply::new(552, Enhanced(5, 3, 4), text), SIZE_CHECK));
         }
         (self.policy.bytes_max(session.recipients().first()?) != limit).then(|| {
             let text = format!("<{address}>... has another size limit, send a separate message");
-            rejection(Reply::new(452, Enhanced(4, 5, 3), text), SIZE)
+            rejection(Reply::new(452, Enhanced(4, 5, 3), text), SIZE_CHECK)
         })
     }
 
@@ -42,7 +42,7 @@ impl<I: Intake> Inbound<I> {
         let has_room = self.shares.as_ref()?.has_room(recipient);
         (!has_room).then(|| {
             let text = format!("<{recipient}>: too much mail is waiting for this domain");
-            rejection(Reply::new(452, Enhanced(4, 3, 1), text), SHARE)
+            rejection(Reply::new(452, Enhanced(4, 3, 1), text), SHARE_CHECK)
         })
     }
 
@@ -56,16 +56,16 @@ impl<I: Intake> Inbound<I> {
             let mut quota = self.role_quota.lock();
             quota.take(session.ip(), Instant::now())
         };
-        if has_room || self.is_contact_with_room(session).await {
+        if has_room || self.take_contact_quota(session).await {
             return None;
         }
         let text = format!("<{recipient}>: too many messages within this hour, try again later");
-        Some(rejection(Reply::new(450, Enhanced(4, 7, 1), text), ROLE_QUOTA))
+        Some(rejection(Reply::new(450, Enhanced(4, 7, 1), text), ROLE_QUOTA_CHECK))
     }
 
     /// Returns whether the sender is an authenticated contact of a customer and is within its own
     /// quota. If so, the message counts against that quota.
-    async fn is_contact_with_room(&self, session: &Session) -> bool {
+    async fn take_contact_quota(&self, session: &Session) -> bool {
         let (Some(authenticator), Some(sender)) = (&self.authenticator, session.sender()) else {
             return false;
         };
@@ -76,7 +76,7 @@ impl<I: Intake> Inbound<I> {
             return false;
         }
         let client = Client { ip: session.ip(), helo: session.helo().unwrap_or_default() };
-        if !authenticator.confirms(client, sender).await {
+        if !authenticator.passes_spf(client, sender).await {
             return false;
         }
         let mut quota = self.role_quota.lock();

@@ -7,7 +7,7 @@ use std::time::{Duration, Instant};
 
 use ipnet::IpNet;
 use mxfleet_base::config::Limits;
-use mxfleet_base::system::quota::{Quota, Window};
+use mxfleet_base::system::quota::{Quota, SlidingWindow};
 
 const HOUR: Duration = Duration::from_hours(1);
 /// The maximum number of client networks that are tracked. The quota for all clients together still
@@ -23,9 +23,9 @@ pub(super) struct RoleQuota {
     networks: Quota,
     /// The client networks that have sent at least one message in the last hour.
     seen: Quota,
-    all: Window,
+    all: SlidingWindow,
     /// The recent message counts of customers' contacts, by sender address.
-    contacts: HashMap<String, Window>,
+    contacts: HashMap<String, SlidingWindow>,
 }
 
 impl RoleQuota {
@@ -37,7 +37,7 @@ impl RoleQuota {
             exempt,
             networks: Quota::new(per_client_max, HOUR, NETWORKS_MAX),
             seen: Quota::new(1, HOUR, NETWORKS_MAX),
-            all: Window::default(),
+            all: SlidingWindow::default(),
             contacts: HashMap::new(),
         }
     }

@@ -12,7 +12,7 @@ use super::Inbound;
 use super::conversation::{Conversation, End};
 use super::counters::COUNTERS;
 use super::intake::Intake;
-use super::wire::Wire;
+use super::wire::MaybeTlsStream;
 
 impl<S, I> Conversation<'_, '_, '_, S, I>
 where
@@ -25,25 +25,27 @@ where
         self.send().await?;
         self.input.clear();
         let Some(identity) = &self.inbound.tls else { return Err(End::Gone) };
-        let Wire::Clear(stream) = std::mem::replace(&mut self.wire, Wire::Gone) else {
+        let MaybeTlsStream::Clear(stream) = std::mem::replace(&mut self.wire, MaybeTlsStream::Gone)
+        else {
             return Err(End::Gone);
         };
         let timeout = self.inbound.limits().tls_handshake_timeout;
         let now = Instant::now();
         self.deadline.set(now, now + timeout);
         // The handshake is boxed because it needs more memory than the rest of the session.
-        match self.deadline.or_late(Box::pin(identity.accept(stream))).await {
+        match self.deadline.timeout(Box::pin(identity.accept(stream))).await {
             Some(Ok(stream)) => {
                 let version = stream.get_ref().1.protocol_version();
-                COUNTERS.tls_ok(version);
+                COUNTERS.count_handshake(version);
                 let name = stream.get_ref().1.server_name().map(str::to_ascii_lowercase);
                 let is_newest = version == Some(rustls::ProtocolVersion::TLSv1_3);
                 let version = if is_newest { "TLSv1.3" } else { "TLSv1.2" };
                 let suite = stream.get_ref().1.negotiated_cipher_suite();
                 let cipher = suite.and_then(|suite| suite.suite().as_str());
                 self.link.tls = Some((version, cipher.unwrap_or_default()));
-                self.session.secured(version, name.filter(|name| identity.has_name(name)));
-                self.wire = Wire::Tls(Box::new(stream));
+                self.session
+                    .on_tls_established(version, name.filter(|name| identity.has_name(name)));
+                self.wire = MaybeTlsStream::Tls(Box::new(stream));
                 self.start_command_timeout();
                 Ok(())
             }

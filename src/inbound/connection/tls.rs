@@ -45,7 +45,7 @@ pub enum TlsError {
         source: webpki::Error,
     },
     /// The key cannot be used, or belongs to another certificate.
-    #[error("{}: {}", path.display(), key_fault(source))]
+    #[error("{}: {}", path.display(), describe_key_error(source))]
     Key {
         /// The file that holds the unusable key.
         path: PathBuf,
@@ -57,7 +57,7 @@ pub enum TlsError {
     Setup(rustls::Error),
 }
 
-fn key_fault(error: &rustls::Error) -> String {
+fn describe_key_error(error: &rustls::Error) -> String {
     match error {
         rustls::Error::InconsistentKeys(_) => "the key belongs to another certificate".to_owned(),
         other => other.to_string(),
@@ -66,7 +66,7 @@ fn key_fault(error: &rustls::Error) -> String {
 
 /// The certificates in use: those of the configuration file and those of the fleet's MX names.
 pub struct TlsIdentity {
-    store: Arc<Store>,
+    store: Arc<CertificateStore>,
     /// The TLS configuration for most clients, which omits the slow key exchange group P-384.
     config: Arc<ServerConfig>,
     /// The TLS configuration for clients that support no key exchange group but P-384, or name
@@ -76,11 +76,11 @@ pub struct TlsIdentity {
 
 /// The key exchange group to avoid even if a client prefers it: P-384 takes several times as long
 /// as the others.
-const EXPENSIVE: NamedGroup = NamedGroup::secp384r1;
+const SLOW_GROUP: NamedGroup = NamedGroup::secp384r1;
 
 /// Selects the certificate for a handshake.
 #[derive(Debug)]
-struct Store {
+struct CertificateStore {
     /// The certificates of the configuration file, which take precedence over those of the fleet.
     files: ArcSwap<Certificates>,
     fleet: ArcSwap<Certificates>,
@@ -130,13 +130,13 @@ impl CertificatePair {
     /// # Errors
     ///
     /// Fails if the certificate or key is missing, damaged or unsupported, or if they do not match.
-    pub fn of(chain: &Pem, key: &Pem) -> Result<Self, TlsError> {
+    pub fn from_pem(chain: &Pem, key: &Pem) -> Result<Self, TlsError> {
         parse(chain, key)
     }
 
     /// Returns the chain as PEM, leaf first, without the private key that its file may contain.
     pub fn chain_pem(&self) -> String {
-        pem::write(&self.key.cert)
+        pem::encode_chain(&self.key.cert)
     }
 }
 
@@ -149,10 +149,10 @@ impl TlsIdentity {
     /// [`TlsError::Setup`] if the TLS library rejects the configuration.
     pub fn load(files: &[CertificateFiles]) -> Result<Self, TlsError> {
         let files = ArcSwap::from_pointee(Self::read(files)?);
-        let store = Arc::new(Store { files, fleet: ArcSwap::default() });
+        let store = Arc::new(CertificateStore { files, fleet: ArcSwap::default() });
         let all = crypto::provider();
         let mut usual = CryptoProvider::clone(&all);
-        usual.kx_groups.retain(|group| group.name() != EXPENSIVE);
+        usual.kx_groups.retain(|group| group.name() != SLOW_GROUP);
         let mut config = server_config(Arc::new(usual), &store)?;
         config.ignore_client_order = true; // the fastest cipher first
         // With session tickets the clients store the session state, so any number of clients can
@@ -217,7 +217,7 @@ impl TlsIdentity {
     /// Replaces the fleet's certificates for new handshakes. The first is the default if the
     /// configuration file has none.
     pub fn replace_fleet(&self, pairs: Vec<CertificatePair>) {
-        self.store.fleet.store(Arc::new(Certificates::of(pairs)));
+        self.store.fleet.store(Arc::new(Certificates::from_pairs(pairs)));
     }
 
     /// Returns whether at least one certificate is loaded, so that TLS can be offered.
@@ -231,13 +231,13 @@ impl TlsIdentity {
     }
 
     /// Returns the earliest expiry time among all certificates, in Unix seconds.
-    pub fn first_end(&self) -> Option<i64> {
+    pub fn earliest_expiry(&self) -> Option<i64> {
         let (files, fleet) = (self.store.files.load(), self.store.fleet.load());
         files.first_end.into_iter().chain(fleet.first_end).min()
     }
 
     /// Returns the certificates in use that were loaded from this host's files.
-    pub fn of_files(&self) -> Vec<CertificatePair> {
+    pub fn file_certificates(&self) -> Vec<CertificatePair> {
         self.store.files.load().sources.iter().map(|(_, pair)| pair.clone()).collect()
     }
 
@@ -250,7 +250,7 @@ impl TlsIdentity {
 /// Builds a server configuration for TLS 1.2 and 1.3 (RFC 8996 deprecates older versions).
 fn server_config(
     provider: Arc<CryptoProvider>,
-    store: &Arc<Store>,
+    store: &Arc<CertificateStore>,
 ) -> Result<ServerConfig, TlsError> {
     Ok(ServerConfig::builder_with_provider(provider)
         .with_safe_default_protocol_versions()
@@ -267,11 +267,11 @@ impl fmt::Debug for TlsIdentity {
 
 impl Certificates {
     fn of_files(sources: Vec<(CertificateFiles, CertificatePair)>) -> Self {
-        let certificates = Self::of(sources.iter().map(|(_, pair)| pair.clone()).collect());
+        let certificates = Self::from_pairs(sources.iter().map(|(_, pair)| pair.clone()).collect());
         Self { sources, ..certificates }
     }
 
-    fn of(pairs: Vec<CertificatePair>) -> Self {
+    fn from_pairs(pairs: Vec<CertificatePair>) -> Self {
         let mut certificates = Self::default();
         for CertificatePair { key, names, ends, .. } in pairs {
             certificates.first_end = certificates.first_end.into_iter().chain(ends).min();
@@ -291,7 +291,7 @@ impl Certificates {
     }
 }
 
-impl Store {
+impl CertificateStore {
     /// Returns the first usable certificate for `name`, or else for any name. Most senders do not
     /// check the name, and after a failed handshake they would send plaintext.
     fn select(
@@ -305,7 +305,7 @@ impl Store {
     }
 }
 
-impl ResolvesServerCert for Store {
+impl ResolvesServerCert for CertificateStore {
     /// Selects a certificate for the client's server name and signature schemes. rustls has already
     /// removed the schemes for which the client has no cipher suite.
     fn resolve(&self, hello: ClientHello<'_>) -> Option<Arc<CertifiedKey>> {
@@ -317,7 +317,7 @@ impl ResolvesServerCert for Store {
     }
 }
 
-impl ResolvesClientCert for Store {
+impl ResolvesClientCert for CertificateStore {
     fn resolve(&self, _: &[&[u8]], schemes: &[SignatureScheme]) -> Option<Arc<CertifiedKey>> {
         self.select(None, |key| can_sign(key, schemes))
     }
@@ -332,7 +332,7 @@ fn can_sign(key: &CertifiedKey, schemes: &[SignatureScheme]) -> bool {
 }
 
 /// Returns the earliest expiry time in a certificate chain, in Unix seconds.
-fn end(key: &CertifiedKey) -> Option<i64> {
+fn chain_expiry(key: &CertifiedKey) -> Option<i64> {
     let ends = key.cert.iter().filter_map(|der| {
         let (_, certificate) = x509_parser::parse_x509_certificate(der).ok()?;
         Some(certificate.validity().not_after.timestamp())
@@ -360,7 +360,7 @@ fn parse(chain_from: &Pem, key_from: &Pem) -> Result<CertificatePair, TlsError> 
     let key = crypto::provider().key_provider.load_private_key(key_from.key()?);
     let key = key.map_err(key_error)?;
     let public_key = key.public_key().map(|public| public.as_ref().to_vec()).unwrap_or_default();
-    let chain = pem::in_order(certificates, &public_key);
+    let chain = pem::sort_chain(certificates, &public_key);
     let leaf: &[u8] = chain.first().map_or(&[], |der| der);
     let names = match webpki::EndEntityCert::try_from(&CertificateDer::from(leaf)) {
         Ok(leaf) => leaf.valid_dns_names().map(str::to_ascii_lowercase).collect(),
@@ -372,7 +372,7 @@ fn parse(chain_from: &Pem, key_from: &Pem) -> Result<CertificatePair, TlsError> 
         return Err(key_error(InconsistentKeys::KeyMismatch.into()));
     }
     let key = CertifiedKey::new(chain, key);
-    let (ends, key_hash) = (end(&key), key_hash(&key));
+    let (ends, key_hash) = (chain_expiry(&key), key_hash(&key));
     Ok(CertificatePair { key: Arc::new(key), names, ends, key_hash })
 }
 

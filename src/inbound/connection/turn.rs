@@ -26,10 +26,10 @@ pub(super) struct TurnQueues {
 impl TurnQueues {
     pub(super) fn new() -> Self {
         let processors = std::thread::available_parallelism().map_or(1, NonZero::get);
-        Self::with(READY_PER_PROCESSOR * processors)
+        Self::with_permits(READY_PER_PROCESSOR * processors)
     }
 
-    fn with(ready_max: usize) -> Self {
+    fn with_permits(ready_max: usize) -> Self {
         Self { known: Semaphore::new(ready_max), strangers: Semaphore::new(ready_max) }
     }
 
@@ -73,7 +73,8 @@ mod tests {
     #[tokio::test]
     async fn a_known_sender_does_not_wait_for_each_busy_stranger() {
         const STRANGERS: usize = 1000;
-        let (queues, turns) = (Arc::new(TurnQueues::with(2)), Arc::new(AtomicUsize::new(0)));
+        let (queues, turns) =
+            (Arc::new(TurnQueues::with_permits(2)), Arc::new(AtomicUsize::new(0)));
         for _ in 0..STRANGERS {
             let (queues, turns) = (Arc::clone(&queues), Arc::clone(&turns));
             tokio::spawn(async move {

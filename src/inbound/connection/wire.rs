@@ -8,7 +8,7 @@ use tokio::io::{AsyncRead, AsyncWrite, ReadBuf};
 use tokio_rustls::server::TlsStream;
 
 /// A client's stream, which can be upgraded from plaintext to TLS.
-pub(super) enum Wire<S> {
+pub(super) enum MaybeTlsStream<S> {
     /// The stream is plaintext, because STARTTLS has not been used.
     Clear(S),
     /// The stream is encrypted, after a successful STARTTLS.
@@ -17,10 +17,10 @@ pub(super) enum Wire<S> {
     Gone,
 }
 
-impl<S> Wire<S> {
+impl<S> MaybeTlsStream<S> {
     /// Encrypts `bytes` into the TLS send buffer, for the next write or shutdown to send. Returns
     /// `false` without TLS, or if the bytes may not fit.
-    pub(super) fn buffer(&mut self, bytes: &[u8]) -> bool {
+    pub(super) fn try_buffer(&mut self, bytes: &[u8]) -> bool {
         let Self::Tls(stream) = self else { return false };
         let session = stream.get_mut().1;
         // An empty TLS send buffer has room for all the replies that can ever be pending.
@@ -28,7 +28,7 @@ impl<S> Wire<S> {
     }
 }
 
-impl<S: AsyncRead + AsyncWrite + Unpin> AsyncRead for Wire<S> {
+impl<S: AsyncRead + AsyncWrite + Unpin> AsyncRead for MaybeTlsStream<S> {
     fn poll_read(
         mut self: Pin<&mut Self>,
         cx: &mut Context<'_>,
@@ -42,7 +42,7 @@ impl<S: AsyncRead + AsyncWrite + Unpin> AsyncRead for Wire<S> {
     }
 }
 
-impl<S: AsyncRead + AsyncWrite + Unpin> AsyncWrite for Wire<S> {
+impl<S: AsyncRead + AsyncWrite + Unpin> AsyncWrite for MaybeTlsStream<S> {
     fn poll_write(
         mut self: Pin<&mut Self>,
         cx: &mut Context<'_>,

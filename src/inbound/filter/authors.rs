@@ -10,9 +10,9 @@ use mxfleet_base::telemetry::metrics::METRICS;
 use mxfleet_cluster::settings::{BlockScope, FilterKind, sender};
 use mxfleet_cluster::{Domain, RuleTable, SenderRule, State};
 
-use super::senders::{Ruling, Table, rule_for};
-use super::text::{Source, read_header};
-use super::{Filters, Refusal, is_protected, unreadable};
+use super::senders::{RuleScope, Ruling, rule_for};
+use super::text::{RereadableText, read_header};
+use super::{Filters, Refusal, may_reject_author, unreadable};
 
 /// The maximum number of addresses in From fields that are checked. Genuine mail has one, rarely a
 /// few.
@@ -34,7 +34,7 @@ impl AuthorRules {
             domain: own.and_then(|domain| view.domains().shared(domain)),
             has_fleet: view.senders().blocks_senders()
                 && view.settings().get(sender::BLOCK_SCOPE) == BlockScope::Author
-                && ruling != Ruling::Allowed(Table::Domain),
+                && ruling != Ruling::Allowed(RuleScope::Domain),
         }
     }
 
@@ -49,14 +49,14 @@ impl AuthorRules {
     }
 
     /// Returns the rule table that blocks one of the `authors`, if any does.
-    fn blocking(&self, view: &State, authors: &[Address]) -> Option<Table> {
+    fn blocking_table(&self, view: &State, authors: &[Address]) -> Option<RuleScope> {
         let blocks = |rules: &dyn RuleTable| {
             authors.iter().any(|from| rule_for(view, rules, from) == Some(SenderRule::Block))
         };
         if self.domain.as_ref().is_some_and(|domain| blocks(&domain.senders)) {
-            return Some(Table::Domain);
+            return Some(RuleScope::Domain);
         }
-        (self.has_fleet && blocks(view.senders())).then_some(Table::Fleet)
+        (self.has_fleet && blocks(view.senders())).then_some(RuleScope::Fleet)
     }
 }
 
@@ -67,17 +67,17 @@ impl Filters {
         rules: &AuthorRules,
         id: &str,
         recipients: &[Recipient],
-        text: &mut dyn Source,
+        text: &mut dyn RereadableText,
     ) -> Result<(), Refusal> {
         let view = self.cluster.view();
-        if !is_protected(&view, recipients) {
+        if !may_reject_author(&view, recipients) {
             return Ok(());
         }
         let read = read_header(text).await;
         let (header, ..) =
             read.map_err(|error| unreadable(id, FilterKind::BlockedSender, &error))?;
-        let table = rules.blocking(&view, &authors(&header));
-        let Some(objection) = table.and_then(|table| Ruling::BlockedSender(table).objection())
+        let table = rules.blocking_table(&view, &authors(&header));
+        let Some(objection) = table.and_then(|table| Ruling::BlockedSender(table).refusal_reason())
         else {
             return Ok(());
         };

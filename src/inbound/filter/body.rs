@@ -19,7 +19,7 @@ pub(super) struct Body {
 
 /// Collects a replacement body while its parts arrive from a milter.
 #[derive(Debug)]
-pub(super) struct NewBody {
+pub(super) struct BodyBuilder {
     stuffed: Vec<u8>,
     dots: usize,
     /// The memory budget for the replacement bodies of all messages, with one permit per byte.
@@ -28,7 +28,7 @@ pub(super) struct NewBody {
     held: Option<OwnedSemaphorePermit>,
 }
 
-impl NewBody {
+impl BodyBuilder {
     pub(super) fn new(memory: Arc<Semaphore>) -> Self {
         Self { stuffed: Vec::new(), dots: 0, memory, held: None }
     }
@@ -78,7 +78,7 @@ impl NewBody {
     }
 }
 
-impl AsRef<[u8]> for NewBody {
+impl AsRef<[u8]> for BodyBuilder {
     fn as_ref(&self) -> &[u8] {
         &self.stuffed
     }
@@ -91,7 +91,7 @@ mod tests {
     #[test]
     fn a_new_body_cannot_end_the_text_however_it_is_split() {
         for size in [1, 2, 7, 500] {
-            let mut body = NewBody::new(Arc::new(Semaphore::new(100)));
+            let mut body = BodyBuilder::new(Arc::new(Semaphore::new(100)));
             for part in b".new\nline\r\n.\r\n\r.\n\0.\r\nMAIL\rFROM".chunks(size) {
                 body.push(part).unwrap();
             }
@@ -104,7 +104,7 @@ mod tests {
     #[test]
     fn all_new_bodies_share_a_limit() {
         let memory = Arc::new(Semaphore::new(10));
-        let new = || NewBody::new(Arc::clone(&memory));
+        let new = || BodyBuilder::new(Arc::clone(&memory));
         let mut first = new();
         first.push(b"123456").unwrap();
         let first = first.finish();

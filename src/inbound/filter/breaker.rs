@@ -14,14 +14,14 @@ use super::error::FilterError;
 
 /// How long a filter is suspended after a failed health test. The next message then triggers
 /// another test.
-const PAUSE: Duration = Duration::from_secs(10);
+const SUSPEND_FOR: Duration = Duration::from_secs(10);
 /// The interval of health tests while a message waits for a filter's answer. The tests let a long
 /// scan finish, but stop a hung filter from keeping all clients waiting for minutes.
 const WATCH_EVERY: Duration = Duration::from_secs(10);
 /// The timeout of a health test. A filter that is merely busy answers the test between two
 /// messages.
-const TEST_WAIT: Duration = Duration::from_secs(5);
-/// The interval at which a failing health test is repeated until `TEST_WAIT` is over. A message may
+const TEST_TIMEOUT: Duration = Duration::from_secs(5);
+/// The interval at which a failing health test is repeated until `TEST_TIMEOUT` is over. A message may
 /// have crashed the filter, which its supervisor then restarts.
 const TEST_EVERY: Duration = Duration::from_millis(200);
 
@@ -42,12 +42,12 @@ struct State {
     results: u64,
     /// When the filter's suspension ends, or `None` if the filter works.
     paused_until: Option<Instant>,
-    tally: Tally,
+    tally: FilterCounts,
 }
 
 /// Counts of how a filter has handled messages since the node started.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
-pub struct Tally {
+pub struct FilterCounts {
     /// The number of messages that the filter has accepted, marked or rejected.
     pub judged: u64,
     /// The number of messages that the filter has deferred, failed on, or missed while suspended.
@@ -98,16 +98,16 @@ impl Breaker {
         test: impl Fn() -> F,
         ask: impl Future<Output = Result<T, FilterError>>,
     ) -> Result<T, Failure> {
-        let is_up = match self.next(Instant::now()) {
+        let is_up = match self.admit(Instant::now()) {
             Admission::Ask => true,
-            Admission::Test => self.passes(within, test()).await,
+            Admission::Test => self.passes_test(within, test()).await,
             Admission::Skip => false,
         };
         if !is_up {
             self.count(CheckResult::Skipped);
             return Err(Failure::Down);
         }
-        let passes = || self.passes(within, repeated(within.min(TEST_WAIT), &test));
+        let passes = || self.passes_test(within, retry_test(within.min(TEST_TIMEOUT), &test));
         let breakdown = async {
             sleep(WATCH_EVERY).await;
             while passes().await {
@@ -116,9 +116,9 @@ impl Breaker {
         };
         let error = tokio::select! {
             biased;
-            answer = answer(within, ask) => match answer {
+            answer = with_timeout(within, ask) => match answer {
                 Ok(answer) => {
-                    self.works();
+                    self.record_success();
                     return Ok(answer);
                 }
                 Err(error) => Some(error),
@@ -131,7 +131,7 @@ impl Breaker {
             return Err(Failure::Down);
         }
         tracing::warn!("{} failed on a message, which is deferred: {error}", self.filter);
-        Err(Failure::Message(error.public()))
+        Err(Failure::Message(error.public_reason()))
     }
 
     /// Counts a result of the filter, in the metrics and in the breaker's own totals.
@@ -149,26 +149,26 @@ impl Breaker {
         *if is_judged { &mut tally.judged } else { &mut tally.missed } += 1;
     }
 
-    pub(super) fn tally(&self) -> Tally {
+    pub(super) fn tally(&self) -> FilterCounts {
         self.state.lock().tally
     }
 
     /// Decides whether the next message goes to the filter. After a suspension, one message tests
     /// the filter, and other messages skip it until the test has a result.
-    fn next(&self, now: Instant) -> Admission {
+    fn admit(&self, now: Instant) -> Admission {
         let mut state = self.state.lock();
         match state.paused_until {
             None => Admission::Ask,
             Some(until) if now < until => Admission::Skip,
             Some(_) => {
-                state.paused_until = Some(now + PAUSE);
+                state.paused_until = Some(now + SUSPEND_FOR);
                 Admission::Test
             }
         }
     }
 
     /// Returns whether the filter passes the health test, and suspends the filter if not.
-    async fn passes(
+    async fn passes_test(
         &self,
         within: Duration,
         test: impl Future<Output = Result<(), FilterError>>,
@@ -181,8 +181,8 @@ impl Breaker {
         if let Some(works) = found(&self.state.lock()) {
             return works;
         }
-        let Err(why) = answer(within.min(TEST_WAIT), test).await else {
-            self.works();
+        let Err(why) = with_timeout(within.min(TEST_TIMEOUT), test).await else {
+            self.record_success();
             return true;
         };
         let mut state = self.state.lock();
@@ -190,14 +190,14 @@ impl Breaker {
             return works;
         }
         state.results += 1;
-        if state.paused_until.replace(Instant::now() + PAUSE).is_none() {
+        if state.paused_until.replace(Instant::now() + SUSPEND_FOR).is_none() {
             METRICS.filter_failing.with_label_values(&[&*self.filter]).set(1);
             tracing::warn!("{} does not work, so mail is not filtered: {why}", self.filter);
         }
         false
     }
 
-    fn works(&self) {
+    fn record_success(&self) {
         let mut state = self.state.lock();
         state.results += 1;
         if state.paused_until.take().is_some() {
@@ -208,7 +208,7 @@ impl Breaker {
 }
 
 /// Repeats `test` until it succeeds, or returns its last error shortly before `within` is over.
-async fn repeated<F: Future<Output = Result<(), FilterError>>>(
+async fn retry_test<F: Future<Output = Result<(), FilterError>>>(
     within: Duration,
     test: impl Fn() -> F,
 ) -> Result<(), FilterError> {
@@ -222,7 +222,7 @@ async fn repeated<F: Future<Output = Result<(), FilterError>>>(
 }
 
 /// Waits for a filter's answer, and fails with `FilterError::Late` after `within`.
-pub(super) async fn answer<T>(
+pub(super) async fn with_timeout<T>(
     within: Duration,
     ask: impl Future<Output = Result<T, FilterError>>,
 ) -> Result<T, FilterError> {
@@ -252,12 +252,12 @@ mod tests {
     #[tokio::test(start_paused = true)]
     async fn a_filter_that_is_restarted_after_a_crash_is_not_suspended() {
         let breaker = Breaker::new("test".to_owned());
-        let up = tokio::time::Instant::now() + TEST_WAIT / 2;
+        let up = tokio::time::Instant::now() + TEST_TIMEOUT / 2;
         let test =
             || ready((tokio::time::Instant::now() >= up).then_some(()).ok_or(FilterError::Busy));
         let crashed = breaker.run(WITHIN, test, ready::<Answer>(Err(FilterError::Busy))).await;
         assert_eq!(crashed, Err(Failure::Message("it is busy")));
-        assert_eq!(breaker.next(Instant::now()), Admission::Ask);
+        assert_eq!(breaker.admit(Instant::now()), Admission::Ask);
     }
 
     #[tokio::test(start_paused = true)]
@@ -267,12 +267,12 @@ mod tests {
         for _ in 0..5 {
             assert_eq!(breaker.run(WITHIN, pending, pending::<Answer>()).await, Err(Failure::Down));
         }
-        assert_eq!(start.elapsed(), WITHIN + TEST_WAIT);
-        let later = Instant::now() + PAUSE;
-        assert_eq!(breaker.next(later), Admission::Test);
-        assert_eq!(breaker.next(later), Admission::Skip, "another message is testing it");
-        assert!(breaker.passes(WITHIN, ready(Ok(()))).await);
-        assert_eq!(breaker.next(later), Admission::Ask);
+        assert_eq!(start.elapsed(), WITHIN + TEST_TIMEOUT);
+        let later = Instant::now() + SUSPEND_FOR;
+        assert_eq!(breaker.admit(later), Admission::Test);
+        assert_eq!(breaker.admit(later), Admission::Skip, "another message is testing it");
+        assert!(breaker.passes_test(WITHIN, ready(Ok(()))).await);
+        assert_eq!(breaker.admit(later), Admission::Ask);
     }
 
     #[tokio::test(start_paused = true)]
@@ -285,7 +285,7 @@ mod tests {
         assert_eq!(breaker.run(within, || ready(Ok(())), scan).await, Ok(1));
         let start = tokio::time::Instant::now();
         assert_eq!(breaker.run(within, pending, pending::<Answer>()).await, Err(Failure::Down));
-        assert_eq!(start.elapsed(), WATCH_EVERY + TEST_WAIT);
+        assert_eq!(start.elapsed(), WATCH_EVERY + TEST_TIMEOUT);
     }
 
     #[tokio::test(start_paused = true)]
@@ -293,7 +293,7 @@ mod tests {
         let breaker = Breaker::new("test".to_owned());
         let failing = breaker.run(WITHIN, pending, ready::<Answer>(Err(FilterError::Busy)));
         let other = async {
-            sleep(TEST_WAIT / 2).await;
+            sleep(TEST_TIMEOUT / 2).await;
             breaker.run(WITHIN, pending, ready(Ok(()))).await
         };
         assert_eq!(tokio::join!(failing, other), (Err(Failure::Message("it is busy")), Ok(())));

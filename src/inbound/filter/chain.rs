@@ -8,30 +8,30 @@ use mxfleet_base::smtp::{Enhanced, Envelope, Recipient, Reply};
 use mxfleet_cluster::State;
 use mxfleet_cluster::settings::{self, FilterKind, FilterMode};
 
-use super::body::NewBody;
+use super::body::BodyBuilder;
 use super::breaker::CheckResult;
 use super::edit::Changes;
 use super::entry::Reader;
 use super::envelope::{self, EnvelopeEdit};
-use super::milter::{Ending, Request, Verdict};
-use super::rspamd::About;
-use super::rules::{self, Accepted, Rules};
+use super::milter::{Modifications, Request, Verdict};
+use super::rspamd::Metadata;
+use super::rules::{self, Rules, SpamStatus};
 use super::screening::{Milters, Screening};
-use super::text::{Pieces, Source, Text};
-use super::{Filters, Refusal, command_timeout, dmarc, has_domain, unreadable};
+use super::text::{PieceReader, RereadableText, Text};
+use super::{Filters, Refusal, command_timeout, dmarc, is_customer_recipient, unreadable};
 
 /// The maximum number of bytes by which milters may enlarge a message body.
 const GROWTH_BYTES_MAX: u64 = 4 << 20;
 
 /// A message whose text has arrived completely, as input for the filters.
-pub struct Arrived<'a> {
+pub struct ArrivedMessage<'a> {
     /// The message's queue ID.
     pub id: &'a str,
     /// The message's envelope, which filters may change, and which holds the header fields that
     /// they add.
     pub envelope: &'a mut Envelope,
     /// The message's text, which begins with our Received field.
-    pub text: &'a mut dyn Source,
+    pub text: &'a mut dyn RereadableText,
     /// The size of the text without dot-stuffing, or `None` if [`Filters::checks_text`] was false
     /// when the message began.
     pub bytes: Option<u64>,
@@ -85,11 +85,11 @@ impl Filters {
     /// Returns the refusal for the client if a sender rule, DMARC, a milter or Rspamd rejects or
     /// defers the message. The refusal is temporary if the text cannot be read, or if a filter
     /// fails and may not be skipped.
-    pub async fn message(
+    pub async fn check_message(
         &self,
         screening: Screening,
-        arrived: Arrived<'_>,
-    ) -> Result<Option<Box<dyn Pieces>>, Refusal> {
+        arrived: ArrivedMessage<'_>,
+    ) -> Result<Option<Box<dyn PieceReader>>, Refusal> {
         if !screening.authors.is_empty() {
             let (id, recipients) = (arrived.id, &arrived.envelope.recipients);
             Box::pin(self.check_authors(&screening.authors, id, recipients, arrived.text)).await?;
@@ -99,28 +99,28 @@ impl Filters {
         }
         match screening.rules.filter(|rules| rules.mode != FilterMode::Off) {
             // Without the box, this future would add 11 KB to each session.
-            Some(rules) => Box::pin(self.ask_all(rules, screening, arrived)).await,
+            Some(rules) => Box::pin(self.run_chain(rules, screening, arrived)).await,
             None => Ok(None),
         }
     }
 
-    async fn ask_all(
+    async fn run_chain(
         &self,
         rules: Rules,
         mut screening: Screening,
-        Arrived { id, envelope, text, bytes }: Arrived<'_>,
-    ) -> Result<Option<Box<dyn Pieces>>, Refusal> {
+        ArrivedMessage { id, envelope, text, bytes }: ArrivedMessage<'_>,
+    ) -> Result<Option<Box<dyn PieceReader>>, Refusal> {
         let view = self.cluster.view();
         // Mail for no customer's domain goes to the operators, who must receive even reports of
         // spam.
-        if !envelope.recipients.iter().any(|to| has_domain(&view, to)) {
+        if !envelope.recipients.iter().any(|to| is_customer_recipient(&view, to)) {
             return Ok(None);
         }
         if rules.marks_listed()
             && let Some(client) = envelope.origin.ip
-            && let Some(why) = self.listing(&mut screening, &view, client).await
+            && let Some(why) = self.listing_reason(&mut screening, &view, client).await
         {
-            rules::mark(&mut envelope.filter_fields, why);
+            rules::mark_as_spam(&mut envelope.filter_fields, why);
         }
         let readers: Vec<_> = FilterKind::ALL
             .iter()
@@ -146,7 +146,7 @@ impl Filters {
 impl Chain<'_> {
     /// Returns the timeout for the next filter. Even the last filter gets at least the command
     /// timeout, since less would make it fail its health test.
-    fn wait(&self) -> Duration {
+    fn next_timeout(&self) -> Duration {
         self.deadline.saturating_duration_since(Instant::now()).max(command_timeout(self.view))
     }
 
@@ -154,14 +154,15 @@ impl Chain<'_> {
     /// never softened to a spam mark.
     async fn ask_milters(&mut self, Milters { opening, sessions }: Milters) -> Result<(), Refusal> {
         // Every milter sees the original recipients, which it got at RCPT, as in Postfix.
-        let recipients = self.envelope.recipients.iter().filter(|to| has_domain(self.view, to));
+        let recipients =
+            self.envelope.recipients.iter().filter(|to| is_customer_recipient(self.view, to));
         let recipients: Vec<Recipient> = recipients.cloned().collect();
         let (mut edits, body_bytes_max) = (Vec::new(), self.text.body_bytes + GROWTH_BYTES_MAX);
         for mut session in sessions {
             self.text.header.set_own(self.envelope.own_fields());
-            let body = NewBody::new(Arc::clone(&self.filters.body_memory));
-            let mut ending = Ending { changes: Changes::default(), body, body_bytes_max };
-            let wait = self.wait();
+            let body = BodyBuilder::new(Arc::clone(&self.filters.body_memory));
+            let mut ending = Modifications { changes: Changes::default(), body, body_bytes_max };
+            let wait = self.next_timeout();
             let request = Request {
                 view: self.view,
                 opening: &opening,
@@ -170,7 +171,7 @@ impl Chain<'_> {
                 text: &mut self.text,
                 ending: &mut ending,
             };
-            match session.message(request, wait).await {
+            match session.check_message(request, wait).await {
                 Ok(Verdict::Accept) => {
                     self.text.header.apply(Reader::Milter, ending.changes.header);
                     edits.extend(ending.changes.envelope);
@@ -182,7 +183,7 @@ impl Chain<'_> {
                     return Err(Refusal { reply, check: FilterKind::Milter });
                 }
                 Err(failure) => {
-                    self.rules.fail(
+                    self.rules.handle_failure(
                         FilterKind::Milter,
                         failure,
                         &mut self.envelope.filter_fields,
@@ -195,14 +196,14 @@ impl Chain<'_> {
 
     async fn ask_rspamd(&mut self, url: &str) -> Result<(), Refusal> {
         let Self { filters, view, rules, id, .. } = *self;
-        let wait = self.wait();
+        let wait = self.next_timeout();
         let client_name = match self.envelope.origin.ip {
             Some(client) => filters.client_name(client).await,
             None => None,
         };
         self.text.header.set_own(self.envelope.own_fields());
         let (hostname, client_name) = (&*filters.hostname, client_name.as_deref());
-        let about = About { hostname, client_name, id, envelope: self.envelope };
+        let about = Metadata { hostname, client_name, id, envelope: self.envelope };
         let ask = async {
             let report = filters.rspamd.check(url, about, &mut self.text).await?;
             let outcome = rules.outcome(&report);
@@ -214,25 +215,28 @@ impl Chain<'_> {
             Ok((outcome, report.score, changes))
         };
         let breaker = filters.rspamd_breaker();
-        let (outcome, score, changes) = match breaker
-            .run(wait, || filters.rspamd.test(url), ask)
-            .await
-        {
-            Ok(answer) => answer,
-            Err(failure) => {
-                return rules.fail(FilterKind::Rspamd, failure, &mut self.envelope.filter_fields);
-            }
-        };
+        let (outcome, score, changes) =
+            match breaker.run(wait, || filters.rspamd.test(url), ask).await {
+                Ok(answer) => answer,
+                Err(failure) => {
+                    return rules.handle_failure(
+                        FilterKind::Rspamd,
+                        failure,
+                        &mut self.envelope.filter_fields,
+                    );
+                }
+            };
         breaker.count(match &outcome {
-            Ok(Accepted::Clean) => CheckResult::Accept,
-            Ok(Accepted::Spam) => CheckResult::Tag,
+            Ok(SpamStatus::Clean) => CheckResult::Accept,
+            Ok(SpamStatus::Spam) => CheckResult::Tag,
             Err(reply) if reply.is_transient() => CheckResult::Defer,
             Err(_) => CheckResult::Reject,
         });
-        if outcome.map_err(|reply| Refusal { reply, check: FilterKind::Rspamd })? == Accepted::Spam
+        if outcome.map_err(|reply| Refusal { reply, check: FilterKind::Rspamd })?
+            == SpamStatus::Spam
         {
             let why = format!("score={score:.1}, Rspamd");
-            rules::mark(&mut self.envelope.filter_fields, &why);
+            rules::mark_as_spam(&mut self.envelope.filter_fields, &why);
         }
         self.text.header.apply(Reader::Rspamd, changes.header);
         self.change_envelope(FilterKind::Rspamd, changes.envelope)

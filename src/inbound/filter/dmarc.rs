@@ -7,7 +7,7 @@ use mxfleet_base::telemetry::metrics::METRICS;
 use mxfleet_cluster::State;
 use mxfleet_cluster::settings::{FilterKind, FilterMode};
 
-use super::{Refusal, is_protected, rules};
+use super::{Refusal, may_reject_author, rules};
 
 /// Marks or rejects a message that has failed DMARC. No policy applies after a temporary error.
 pub(super) fn apply(
@@ -25,13 +25,15 @@ pub(super) fn apply(
     };
     match (mode, dmarc.disposition()) {
         (FilterMode::Off, _) | (_, DmarcPolicy::None) => Ok(()),
-        (FilterMode::Reject, DmarcPolicy::Reject) if is_protected(view, &envelope.recipients) => {
+        (FilterMode::Reject, DmarcPolicy::Reject)
+            if may_reject_author(view, &envelope.recipients) =>
+        {
             let check = FilterKind::Dmarc;
             METRICS.policy_decisions_total.with_label_values(&[check.into(), "reject"]).inc();
             Err(Refusal { reply: Reply::new(550, Enhanced(5, 7, 1), why()), check })
         }
         (FilterMode::Tag | FilterMode::Reject, DmarcPolicy::Quarantine | DmarcPolicy::Reject) => {
-            rules::mark(&mut envelope.filter_fields, &why());
+            rules::mark_as_spam(&mut envelope.filter_fields, &why());
             Ok(())
         }
     }

@@ -24,13 +24,13 @@ use tokio::time::{Instant, timeout_at};
 /// ignored.
 const TIMEOUT: Duration = Duration::from_secs(2);
 /// How long a list that works is used before it is tested again.
-const WORKS_FOR: Duration = Duration::from_mins(10);
+const RETEST_AFTER: Duration = Duration::from_mins(10);
 /// How long a list that fails is ignored before it is tested again.
 const IGNORED_FOR: Duration = Duration::from_mins(1);
 /// How long an answer is ignored after a list gave it for every address. DNS caches keep such a
 /// wildcard answer after the list has recovered.
-const FOR_EVERYBODY_FOR: Duration = Duration::from_mins(15);
-/// The maximum number of answers that are cached for `WORKS_FOR` as genuine listings. Each takes
+const WILDCARD_IGNORED_FOR: Duration = Duration::from_mins(15);
+/// The maximum number of answers that are cached for `RETEST_AFTER` as genuine listings. Each takes
 /// about 100 bytes.
 const CONFIRMED_MAX: usize = 10_000;
 /// The maximum number of answers that are used from one lookup. Spamhaus has about ten different
@@ -40,7 +40,7 @@ const ANSWERS_MAX: usize = 32;
 const LISTED: IpAddr = IpAddr::V4(Ipv4Addr::new(127, 0, 0, 2));
 /// The test address that no DNS list may contain (RFC 5782 section 5).
 const NOT_LISTED: IpAddr = IpAddr::V4(Ipv4Addr::LOCALHOST);
-const SILENT: &str = "it does not answer";
+const NO_ANSWER: &str = "it does not answer";
 /// Maximum length of a list's explanation.
 const REASON_BYTES_MAX: usize = 200;
 
@@ -48,7 +48,7 @@ const REASON_BYTES_MAX: usize = 200;
 #[derive(Clone)]
 pub(super) struct DnsLists {
     dns: Dns,
-    known: Arc<Mutex<HashMap<Zone, Known>>>,
+    known: Arc<Mutex<HashMap<Zone, ZoneHealth>>>,
     /// When each answer for a client was last confirmed as a genuine listing, not a wildcard
     /// answer.
     confirmed: Arc<Cache<(Zone, IpAddr, Ipv4Addr), Instant>>,
@@ -56,7 +56,7 @@ pub(super) struct DnsLists {
 
 /// The health of one DNS list's zone.
 #[derive(Default)]
-struct Known {
+struct ZoneHealth {
     /// Whether the zone passed its last health test, and when the next test is due.
     tested: Option<(bool, Instant)>,
     is_being_tested: bool,
@@ -67,7 +67,7 @@ struct Known {
 
 /// The zone of a DNS list, with its label for logs and metrics.
 #[derive(Clone)]
-struct Site {
+struct LabeledZone {
     zone: Zone,
     label: String,
 }
@@ -85,11 +85,11 @@ impl DnsLists {
         lists: &[DnsList],
         threshold: u64,
     ) -> Option<String> {
-        let (until, sites) = (Instant::now() + TIMEOUT, sites(lists));
+        let (until, sites) = (Instant::now() + TIMEOUT, labeled_zones(lists));
         let entries = join_all(sites.iter().map(|site| self.entries(client, site, until))).await;
         let contains = |list: &&DnsList| {
             let of_zone = sites.iter().zip(&entries).filter(|(site, _)| site.zone == list.zone);
-            of_zone.flat_map(|(_, entries)| entries).any(|entry| list.counts(*entry))
+            of_zone.flat_map(|(_, entries)| entries).any(|entry| list.matches_answer(*entry))
         };
         let found: Vec<&DnsList> = lists.iter().filter(contains).collect();
         let sum: i64 = found.iter().map(|list| i64::from(list.weight)).sum();
@@ -97,11 +97,12 @@ impl DnsLists {
             return None;
         }
         let zone = &found.iter().find(|list| list.weight > 0)?.zone;
-        let texts = timeout_at(until, self.dns.texts(&name(client, zone.expose()))).await;
+        let texts =
+            timeout_at(until, self.dns.txt_records(&query_name(client, zone.expose()))).await;
         let reason = texts.ok().and_then(Result::ok).and_then(|texts| texts.into_iter().next());
         let mut why = format!("your address {client} is listed at {}", zone.provider());
         if let Some(reason) = reason {
-            let reason = zone.hidden_in(&reason);
+            let reason = zone.redact(&reason);
             let reason = &reason[..reason.floor_char_boundary(REASON_BYTES_MAX)];
             let _ = write!(why, ": {reason}"); // cannot fail
         }
@@ -110,7 +111,7 @@ impl DnsLists {
 
     /// Tests `lists` now. Returns the name of each list that does not work, with the reason.
     pub(super) async fn problems(&self, lists: &[DnsList]) -> Vec<(String, &'static str)> {
-        let tests = sites(lists).into_iter().map(async |site| {
+        let tests = labeled_zones(lists).into_iter().map(async |site| {
             let problem = self.test(&site, Instant::now() + TIMEOUT).await?;
             Some((site.label, problem))
         });
@@ -119,7 +120,7 @@ impl DnsLists {
 
     /// Returns the codes under which a zone lists `client`. The result is empty if the zone does
     /// not work.
-    async fn entries(&self, client: IpAddr, site: &Site, until: Instant) -> Vec<Ipv4Addr> {
+    async fn entries(&self, client: IpAddr, site: &LabeledZone, until: Instant) -> Vec<Ipv4Addr> {
         if !self.works(site, until).await {
             return Vec::new();
         }
@@ -137,19 +138,19 @@ impl DnsLists {
     async fn confirmed_answers(
         &self,
         client: IpAddr,
-        site: &Site,
+        site: &LabeledZone,
         until: Instant,
     ) -> Option<Vec<Ipv4Addr>> {
         let zone = &site.zone;
         let mut answers = look_up(&self.dns, client, zone, until).await?;
-        self.drop_those_for_everybody(zone, &mut answers);
+        self.drop_wildcard_answers(zone, &mut answers);
         let key = |answer: &Ipv4Addr| (zone.clone(), client, *answer);
-        let is_recent = |at: Instant| at.elapsed() < WORKS_FOR;
+        let is_recent = |at: Instant| at.elapsed() < RETEST_AFTER;
         if answers.iter().all(|answer| self.confirmed.get(&key(answer)).is_some_and(is_recent)) {
             return Some(answers);
         }
-        self.learn_answers_for_everybody(zone, until).await?;
-        if self.drop_those_for_everybody(zone, &mut answers) {
+        self.learn_wildcard_answers(zone, until).await?;
+        if self.drop_wildcard_answers(zone, &mut answers) {
             self.test_in_background(site); // so that operators learn of it
         }
         answers.iter().for_each(|answer| self.confirmed.insert(key(answer), Instant::now()));
@@ -158,7 +159,7 @@ impl DnsLists {
 
     /// Records the answers that `zone` gives for addresses that no list contains. One address is
     /// random, so that no name server has it cached.
-    async fn learn_answers_for_everybody(&self, zone: &Zone, until: Instant) -> Option<()> {
+    async fn learn_wildcard_answers(&self, zone: &Zone, until: Instant) -> Option<()> {
         let [second, third, fourth, ..] = random_u64().to_le_bytes();
         let random = IpAddr::from([127, second.clamp(1, 254), third, fourth]);
         let dns = self.dns.uncached();
@@ -170,13 +171,13 @@ impl DnsLists {
         let (now, mut known) = (Instant::now(), self.known.lock());
         let answers = &mut known.entry(zone.clone()).or_default().for_everybody;
         answers.retain(|(answer, until)| *until > now && !found.contains(answer));
-        answers.splice(..0, found.iter().map(|answer| (*answer, now + FOR_EVERYBODY_FOR)));
+        answers.splice(..0, found.iter().map(|answer| (*answer, now + WILDCARD_IGNORED_FOR)));
         answers.truncate(4 * ANSWERS_MAX);
         fixed.and(random).map(drop)
     }
 
     /// Removes the answers that `zone` gives for every address. Returns whether any were removed.
-    fn drop_those_for_everybody(&self, zone: &Zone, answers: &mut Vec<Ipv4Addr>) -> bool {
+    fn drop_wildcard_answers(&self, zone: &Zone, answers: &mut Vec<Ipv4Addr>) -> bool {
         let before = answers.len();
         if before > 0 {
             let (now, known) = (Instant::now(), self.known.lock());
@@ -188,7 +189,7 @@ impl DnsLists {
 
     /// Returns whether a list passed its last health test. Waits only for the first test; later
     /// tests run in the background.
-    async fn works(&self, site: &Site, until: Instant) -> bool {
+    async fn works(&self, site: &LabeledZone, until: Instant) -> bool {
         let tested = self.known.lock().get(&site.zone).and_then(|known| known.tested);
         let Some((works, due)) = tested else { return self.test(site, until).await.is_none() };
         if due <= Instant::now() {
@@ -197,7 +198,7 @@ impl DnsLists {
         works
     }
 
-    fn test_in_background(&self, site: &Site) {
+    fn test_in_background(&self, site: &LabeledZone) {
         let mut known = self.known.lock();
         let is_running = &mut known.entry(site.zone.clone()).or_default().is_being_tested;
         if !std::mem::replace(is_running, true) {
@@ -207,22 +208,22 @@ impl DnsLists {
     }
 
     /// Tests a list and records the result. Returns the problem, or `None` if the list works.
-    async fn test(&self, site: &Site, until: Instant) -> Option<&'static str> {
+    async fn test(&self, site: &LabeledZone, until: Instant) -> Option<&'static str> {
         let (zone, dns) = (&site.zone, self.dns.uncached());
         let (listed, others) = tokio::join!(
             look_up(&dns, LISTED, zone, until),
-            self.learn_answers_for_everybody(zone, until)
+            self.learn_wildcard_answers(zone, until)
         );
         let problem = match others.and(listed) {
-            None => Some(SILENT),
+            None => Some(NO_ANSWER),
             Some(answers) if answers.is_empty() => Some("it lacks the test address 127.0.0.2"),
             Some(mut answers) => {
-                self.drop_those_for_everybody(zone, &mut answers);
+                self.drop_wildcard_answers(zone, &mut answers);
                 answers.is_empty().then_some("it contains every address")
             }
         };
         METRICS.dns_list_failing.with_label_values(&[&site.label]).set(problem.is_some().into());
-        let due = Instant::now() + if problem.is_none() { WORKS_FOR } else { IGNORED_FOR };
+        let due = Instant::now() + if problem.is_none() { RETEST_AFTER } else { IGNORED_FOR };
         let mut known = self.known.lock();
         let known = known.entry(zone.clone()).or_default();
         known.is_being_tested = false;
@@ -236,8 +237,8 @@ impl DnsLists {
 
 /// Returns the distinct zones of `lists`, labeled by provider. A provider's second and later zones
 /// get a number.
-fn sites(lists: &[DnsList]) -> Vec<Site> {
-    let mut sites: Vec<Site> = Vec::new();
+fn labeled_zones(lists: &[DnsList]) -> Vec<LabeledZone> {
+    let mut sites: Vec<LabeledZone> = Vec::new();
     for DnsList { zone, .. } in lists {
         if sites.iter().all(|site| site.zone != *zone) {
             let provider = zone.provider();
@@ -245,7 +246,7 @@ fn sites(lists: &[DnsList]) -> Vec<Site> {
                 0 => provider.to_owned(),
                 before => format!("{provider} #{}", before + 1),
             };
-            sites.push(Site { zone: zone.clone(), label });
+            sites.push(LabeledZone { zone: zone.clone(), label });
         }
     }
     sites
@@ -254,7 +255,7 @@ fn sites(lists: &[DnsList]) -> Vec<Site> {
 /// Returns the answers of a zone for an address, or `None` after an error. The error is dropped
 /// because its text contains the zone, which may be secret.
 async fn look_up(dns: &Dns, client: IpAddr, zone: &Zone, until: Instant) -> Option<Vec<Ipv4Addr>> {
-    let name = name(client, zone.expose());
+    let name = query_name(client, zone.expose());
     let answers = timeout_at(until, dns.addresses_of_family(&name, true)).await.ok()?.ok()?;
     // Answers outside 127.0.0.0/8 come from parked domains, and 127.255.255.0/24 means an error.
     let entries = answers.iter().filter_map(|answer| match answer {
@@ -266,7 +267,7 @@ async fn look_up(dns: &Dns, client: IpAddr, zone: &Zone, until: Instant) -> Opti
 }
 
 /// Returns the DNS name under which `zone` would list `client` (RFC 5782 sections 2.1 and 2.4).
-fn name(client: IpAddr, zone: &str) -> String {
+fn query_name(client: IpAddr, zone: &str) -> String {
     let mut name = String::new();
     match client.to_canonical() {
         IpAddr::V4(ip) => {
@@ -317,7 +318,7 @@ mod tests {
 
     #[test]
     fn an_address_is_looked_up_in_reverse() {
-        let of = |client: &str| name(client.parse().unwrap(), "list.test");
+        let of = |client: &str| query_name(client.parse().unwrap(), "list.test");
         assert_eq!(of("192.0.2.99"), "99.2.0.192.list.test");
         assert_eq!(of("::ffff:192.0.2.99"), "99.2.0.192.list.test");
         assert_eq!(

@@ -48,15 +48,15 @@ impl Changes {
             Edit::Change { name, .. } | Edit::Remove { name, .. } => name.len(),
         };
         self.header.push(edit);
-        self.check()
+        self.check_limits()
     }
 
     pub(super) fn edit_envelope(&mut self, edit: EnvelopeEdit) -> Result<(), FilterError> {
         self.envelope.push(edit);
-        self.check()
+        self.check_limits()
     }
 
-    fn check(&self) -> Result<(), FilterError> {
+    fn check_limits(&self) -> Result<(), FilterError> {
         if self.header.len() + self.envelope.len() > EDITS_MAX {
             return Err(FilterError::invalid(format!("more than {EDITS_MAX} changes")));
         }

@@ -18,31 +18,31 @@ pub(super) enum EnvelopeEdit {
 /// These constructors accept addresses with or without angle brackets, since filters write both.
 impl EnvelopeEdit {
     pub(super) fn sender(path: &str) -> Result<Self, FilterError> {
-        match bare(path) {
+        match strip_brackets(path) {
             "" => Ok(Self::Sender(None)),
-            address => valid(Address::parse_sender(address)).map(Some).map(Self::Sender),
+            address => require_valid(Address::parse_sender(address)).map(Some).map(Self::Sender),
         }
     }
 
     /// Creates the edit that adds the recipient `path` with its RCPT `parameters`. As in Postfix,
     /// invalid parameters are ignored.
     pub(super) fn add(path: &str, parameters: &str) -> Result<Self, FilterError> {
-        let address = valid(Address::parse(bare(path), true))?;
+        let address = require_valid(Address::parse(strip_brackets(path), true))?;
         let RcptParameters { notify, orcpt } =
             RcptParameters::parse(parameters, true).unwrap_or_default();
         Ok(Self::Add(Recipient { notify, orcpt, ..Recipient::new(address) }))
     }
 
     pub(super) fn remove(path: &str) -> Result<Self, FilterError> {
-        valid(Address::parse(bare(path), true)).map(Self::Remove)
+        require_valid(Address::parse(strip_brackets(path), true)).map(Self::Remove)
     }
 }
 
-fn bare(path: &str) -> &str {
+fn strip_brackets(path: &str) -> &str {
     path.trim().trim_start_matches('<').trim_end_matches('>')
 }
 
-fn valid(address: Result<Address, AddressError>) -> Result<Address, FilterError> {
+fn require_valid(address: Result<Address, AddressError>) -> Result<Address, FilterError> {
     address.map_err(|error| FilterError::invalid(format!("an address: {error}")))
 }
 
@@ -76,7 +76,9 @@ pub(super) fn apply(edits: Vec<EnvelopeEdit>, envelope: &mut Envelope, state: &S
                 let removed = to.canonical();
                 // Match the address that the client gave as well, because milters know only that
                 // form.
-                recipients.retain(|(key, other)| *key != removed && !other.given().is_same(&to));
+                recipients.retain(|(key, other)| {
+                    *key != removed && !other.given_address().is_same_mailbox(&to)
+                });
             }
             EnvelopeEdit::Add(Recipient { address, notify, orcpt, .. }) => {
                 let added = keyed(Recipient { notify, orcpt, ..resolve(state, address) });
@@ -100,7 +102,7 @@ mod tests {
     #[test]
     fn changes_apply_in_their_order() {
         let found = |edits: Vec<EnvelopeEdit>| {
-            let mut envelope = Envelope::question(&Address::parse("a@x.test", false).unwrap());
+            let mut envelope = Envelope::for_callout(&Address::parse("a@x.test", false).unwrap());
             if !apply(edits, &mut envelope, &State::default()) {
                 return String::new();
             }

@@ -35,7 +35,7 @@ impl FilterError {
 
     /// Returns a reason that is safe to show the SMTP client: it has no addresses and no text from
     /// the filter.
-    pub(super) fn public(&self) -> &'static str {
+    pub(super) fn public_reason(&self) -> &'static str {
         match self {
             Self::Connection(_) => "it closed the connection; the message may be too large for it",
             Self::Late(_) => "it did not finish in time",

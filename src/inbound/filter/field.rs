@@ -74,7 +74,7 @@ impl Field {
 
 /// Unfolds a subject and removes control characters. Non-ASCII text becomes encoded words
 /// (RFC 2047).
-pub(super) fn encoded(text: &str) -> String {
+pub(super) fn encode_subject(text: &str) -> String {
     let text = text.replace("\r\n", "\n").replace("\n\t", " ").replace("\n ", " ");
     let text: String = text.chars().filter(|c| !c.is_control()).collect();
     if text.is_ascii() {
@@ -112,9 +112,9 @@ mod tests {
 
     #[test]
     fn a_subject_stays_on_one_line_unless_it_is_encoded() {
-        assert_eq!(encoded("on\r\n\tMonday\n at 5"), "on Monday at 5");
+        assert_eq!(encode_subject("on\r\n\tMonday\n at 5"), "on Monday at 5");
         let words = "=?utf-8?Q?x?= ".repeat(90);
-        assert_eq!(encoded(&words), words, "it is not encoded again");
-        assert!(encoded(&"\u{fc}".repeat(200)).lines().all(|line| line.len() <= 76));
+        assert_eq!(encode_subject(&words), words, "it is not encoded again");
+        assert!(encode_subject(&"\u{fc}".repeat(200)).lines().all(|line| line.len() <= 76));
     }
 }

@@ -6,12 +6,12 @@ use bytes::Bytes;
 use mxfleet_base::smtp::Inserter;
 use tokio::sync::Semaphore;
 
-use super::body::NewBody;
+use super::body::BodyBuilder;
 use super::edit::Changes;
 use super::entry::Reader;
 use super::field::Field;
 use super::header::Header;
-use super::milter::{self, Ending, Verdict};
+use super::milter::{self, Modifications, Verdict};
 use super::rspamd;
 
 /// The size limit for a replacement body, set low so that short fuzz inputs reach it.
@@ -31,9 +31,9 @@ pub struct Filtered {
 /// Applies `answer`, which is JSON from Rspamd or packets from a milter, to the `stored` header.
 /// `own` holds the fields that this relay prepends. Returns `None` if the message is not accepted.
 pub fn filter(own: &str, stored: Bytes, answer: &[u8]) -> Option<Filtered> {
-    let body = NewBody::new(Arc::new(Semaphore::new(2 * BODY_BYTES_MAX)));
+    let body = BodyBuilder::new(Arc::new(Semaphore::new(2 * BODY_BYTES_MAX)));
     let body_bytes_max = BODY_BYTES_MAX as u64;
-    let mut ending = Ending { changes: Changes::default(), body, body_bytes_max };
+    let mut ending = Modifications { changes: Changes::default(), body, body_bytes_max };
     let reader = if answer.starts_with(b"{") { Reader::Rspamd } else { Reader::Milter };
     match reader {
         Reader::Rspamd => ending.changes = rspamd::read(answer).ok()?.changes.ok()?,
@@ -46,6 +46,6 @@ pub fn filter(own: &str, stored: Bytes, answer: &[u8]) -> Option<Filtered> {
     let seen = header.seen_by(Reader::Rspamd).map(Field::stuffed).collect::<Vec<_>>().concat();
     let new = header.stored();
     let text = if new.is_changed { new.text.into() } else { stored };
-    let delivered = Inserter::new(own.to_owned(), &new.insertions).whole(text);
+    let delivered = Inserter::new(own.to_owned(), &new.insertions).insert_all(text);
     Some(Filtered { seen, delivered, body: ending.body.finish().map(|body| body.stuffed) })
 }

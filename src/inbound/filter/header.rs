@@ -21,7 +21,7 @@ pub(super) struct Header {
 
 /// A filtered header, divided between the stored text and the envelope.
 #[derive(Debug)]
-pub(super) struct Stored {
+pub(super) struct StoredHeader {
     /// The header of the stored text.
     pub(super) text: Vec<u8>,
     /// Whether `text` differs from the header that was stored on arrival.
@@ -66,9 +66,9 @@ impl Header {
     }
 
     /// Divides the header fields between the stored text and the envelope.
-    pub(super) fn stored(&self) -> Stored {
+    pub(super) fn stored(&self) -> StoredHeader {
         let mut stored =
-            Stored { text: Vec::new(), is_changed: self.is_edited, insertions: Vec::new() };
+            StoredHeader { text: Vec::new(), is_changed: self.is_edited, insertions: Vec::new() };
         let mut room = INSERTED_BYTES_MAX;
         for HeaderField { field, origin } in &self.entries {
             match origin {
@@ -90,7 +90,7 @@ impl Header {
     }
 }
 
-impl Stored {
+impl StoredHeader {
     fn insert(&mut self, field: &str) {
         let at = self.text.len();
         match self.insertions.last_mut() {
@@ -129,8 +129,8 @@ mod tests {
         let mut header = Header::new("R:us\r\nR:1\r\nA:1\r\nB:1\r\na:2\r\n".into());
         header.set_own("A:us\r\n".to_owned());
         header.apply(reader, edits);
-        let Stored { text, is_changed, insertions } = header.stored();
-        let sent = Inserter::new("A:us\r\n".to_owned(), &insertions).whole(text.into());
+        let StoredHeader { text, is_changed, insertions } = header.stored();
+        let sent = Inserter::new("A:us\r\n".to_owned(), &insertions).insert_all(text.into());
         let seen: Vec<&[u8]> = header.seen_by(Reader::Rspamd).map(Field::stuffed).collect();
         assert_eq!(sent, seen.concat());
         (String::from_utf8_lossy(&sent).trim().replace("\r\n", " "), is_changed)

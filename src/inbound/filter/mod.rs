@@ -49,13 +49,13 @@ use dns_lists::DnsLists;
 use milter::{Milter, Session};
 use rspamd::Rspamd;
 
-pub use breaker::Tally;
-pub use chain::Arrived;
-pub use milter::Link;
+pub use breaker::FilterCounts;
+pub use chain::ArrivedMessage;
+pub use milter::ConnectionInfo;
 pub use sample::{Filter, FilterFault};
 pub use screening::Screening;
 pub use senders::blocked_by_rules;
-pub use text::{Pieces, Source, whole};
+pub use text::{PieceReader, RereadableText, memory_reader};
 
 /// The maximum length of the text in one line of a filter's reply to the client. With its codes,
 /// the line must fit into 512 bytes (RFC 5321 section 4.5.3.1.5).
@@ -124,7 +124,7 @@ impl Filters {
     }
 
     /// Returns why the DNS lists regard `client` as a source of spam, or `None` if they do not.
-    async fn listed(&self, view: &State, client: IpAddr) -> Option<String> {
+    async fn check_dns_lists(&self, view: &State, client: IpAddr) -> Option<String> {
         let lists = view.settings().get(settings::filter::DNS_LISTS);
         // The address is unspecified when an operator tests a recipient without naming a client.
         if lists.is_empty() || client.is_unspecified() {
@@ -145,7 +145,7 @@ impl Filters {
 
     /// Creates a session for each milter in `addresses`, the comma-separated value of
     /// `filter.milters`.
-    fn sessions(&self, addresses: &str) -> Vec<Session> {
+    fn milter_sessions(&self, addresses: &str) -> Vec<Session> {
         addresses.split(',').map(|address| Session::new(self.milter(address.trim()))).collect()
     }
 
@@ -161,14 +161,14 @@ fn command_timeout(view: &State) -> Duration {
 }
 
 /// Returns whether a recipient belongs to a customer's domain. Only such recipients are filtered.
-fn has_domain(view: &State, to: &Recipient) -> bool {
-    view.domains().get(to.row()).is_some()
+fn is_customer_recipient(view: &State, to: &Recipient) -> bool {
+    view.domains().get(to.domain_or_wildcard()).is_some()
 }
 
 /// Returns whether a message to these recipients may be rejected because of its author. Mail to
 /// postmasters is exempt, so that rejected senders can ask for help (RFC 5321 section 4.5.1).
-fn is_protected(view: &State, recipients: &[Recipient]) -> bool {
-    recipients.iter().any(|to| has_domain(view, to) && !to.address.is_postmaster())
+fn may_reject_author(view: &State, recipients: &[Recipient]) -> bool {
+    recipients.iter().any(|to| is_customer_recipient(view, to) && !to.address.is_postmaster())
 }
 
 /// Logs that the text of message `id` cannot be read for `check`, and returns a temporary refusal.

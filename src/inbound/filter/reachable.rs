@@ -6,7 +6,7 @@ use std::time::Duration;
 use futures_util::future::{BoxFuture, join_all};
 use mxfleet_cluster::settings::{self, DnsList, FilterKind, Value as _};
 
-use super::breaker::answer;
+use super::breaker::with_timeout;
 use super::{Filters, milter};
 
 /// The timeout for testing a filter that an operator configures. A failure only causes a warning.
@@ -15,13 +15,14 @@ const TEST_WAIT: Duration = Duration::from_secs(1);
 impl Filters {
     /// Tests the filters in the new `value` of a setting. Returns why they do not work on this
     /// host, or `None` if they do.
-    pub fn problem<'a>(
+    pub fn test_setting<'a>(
         &'a self,
         setting: &'a str,
         value: &'a str,
     ) -> BoxFuture<'a, Option<String>> {
         Box::pin(async move {
-            let is_named = |kind: &&FilterKind| kind.servers().is_some_and(|of| of.name == setting);
+            let is_named =
+                |kind: &&FilterKind| kind.servers_setting().is_some_and(|of| of.name == setting);
             let kind = *FilterKind::ALL.iter().find(is_named)?;
             let describe =
                 |filter: &str, why: &str| format!("{filter} does not work on this host: {why}");
@@ -49,11 +50,12 @@ impl Filters {
 
     async fn test(&self, kind: FilterKind, filter: &str) -> Option<String> {
         match kind {
-            FilterKind::Rspamd => {
-                answer(TEST_WAIT, self.rspamd.test(filter)).await.err().map(|why| why.to_string())
-            }
+            FilterKind::Rspamd => with_timeout(TEST_WAIT, self.rspamd.test(filter))
+                .await
+                .err()
+                .map(|why| why.to_string()),
             FilterKind::Milter => {
-                answer(TEST_WAIT, milter::test(filter)).await.err().map(|why| why.to_string())
+                with_timeout(TEST_WAIT, milter::test(filter)).await.err().map(|why| why.to_string())
             }
             FilterKind::DnsList
             | FilterKind::BlockedSender

@@ -21,10 +21,10 @@ use mxfleet_base::smtp::dots::Unstuffer;
 use super::entry::Reader;
 use super::error::FilterError;
 use super::field::Field;
-use super::text::{Pieces, Text};
+use super::text::{PieceReader, Text};
 
 /// The number of pieces of message text that may be buffered on their way to Rspamd.
-const PIECES: usize = 2;
+const BUFFERED_PIECES: usize = 2;
 /// The size up to which short parts of the text are joined into one write.
 const JOINED_BYTES: usize = 64 * 1024;
 /// The maximum size of Rspamd's JSON answer for one message. An answer with many matching rules has
@@ -38,7 +38,7 @@ pub(super) struct Rspamd {
 
 /// The metadata that is sent to Rspamd with the text of a message.
 #[derive(Debug, Clone, Copy)]
-pub(super) struct About<'a> {
+pub(super) struct Metadata<'a> {
     /// The name of this host, sent as `MTA-Name`.
     pub(super) hostname: &'a str,
     /// The name of the client, according to DNS.
@@ -68,14 +68,14 @@ impl Rspamd {
     pub(super) async fn check(
         &self,
         url: &str,
-        about: About<'_>,
+        about: Metadata<'_>,
         text: &mut Text<'_>,
     ) -> Result<Report, FilterError> {
         let fields = text.header.seen_by(Reader::Rspamd).map(Field::unstuffed);
-        let header = fields.chain([text.gap()]).collect::<Vec<_>>().concat();
+        let header = fields.chain([text.separator()]).collect::<Vec<_>>().concat();
         let bytes = header.len() as u64 + text.body_bytes;
         let body = text.body().await.map_err(FilterError::Text)?;
-        let (sender, channel) = Channel::new(PIECES);
+        let (sender, channel) = Channel::new(BUFFERED_PIECES);
         let response = self.ask(request(url, about).header(CONTENT_LENGTH, bytes), channel);
         let (sent, response) = tokio::join!(send(header.into(), body, sender), response);
         sent.map_err(FilterError::Text)?;
@@ -89,9 +89,9 @@ impl Rspamd {
         body: Channel<Bytes>,
     ) -> BoxFuture<'_, Result<Response<Incoming>, FilterError>> {
         Box::pin(async move {
-            let request = request.body(body).map_err(|error| no_connection(&error))?;
+            let request = request.body(body).map_err(|error| connection_error(&error))?;
             let response =
-                self.client.request(request).await.map_err(|error| no_connection(&error))?;
+                self.client.request(request).await.map_err(|error| connection_error(&error))?;
             match response.status() {
                 StatusCode::OK => Ok(response),
                 status => Err(FilterError::Status(status)),
@@ -102,7 +102,7 @@ impl Rspamd {
 
 /// Builds a connection error from the root cause of `error`, such as `Connection refused`. The
 /// outer errors only name the HTTP client.
-fn no_connection(error: &dyn std::error::Error) -> FilterError {
+fn connection_error(error: &dyn std::error::Error) -> FilterError {
     let mut cause = error;
     while let Some(source) = cause.source() {
         cause = source;
@@ -112,7 +112,7 @@ fn no_connection(error: &dyn std::error::Error) -> FilterError {
 
 /// Builds the `/checkv2` request. A value that is invalid in an HTTP header fails the request, so
 /// that no message is checked with incomplete metadata.
-fn request(url: &str, About { hostname, client_name, id, envelope }: About<'_>) -> Builder {
+fn request(url: &str, Metadata { hostname, client_name, id, envelope }: Metadata<'_>) -> Builder {
     let origin = &envelope.origin;
     let (ip, tls) = (origin.ip.map(|ip| ip.to_string()), origin.tls.as_deref());
     let values = [
@@ -136,7 +136,7 @@ fn request(url: &str, About { hostname, client_name, id, envelope }: About<'_>) 
 /// here, because its own result decides.
 async fn send(
     header: Bytes,
-    mut body: Box<dyn Pieces>,
+    mut body: Box<dyn PieceReader>,
     mut sender: Sender<Bytes>,
 ) -> std::io::Result<()> {
     if sender.send_data(header).await.is_err() {

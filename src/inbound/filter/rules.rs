@@ -11,7 +11,7 @@ use super::rspamd::{Action, Report};
 
 /// Whether an accepted message is clean or is marked as spam.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(super) enum Accepted {
+pub(super) enum SpamStatus {
     Clean,
     Spam,
 }
@@ -56,7 +56,7 @@ impl Rules {
 
     /// Checks whether mail may skip a filter that has failed. Mail never skips a filter if the
     /// sender may have caused the failure.
-    pub(super) fn allows(self, filter: FilterKind, failure: Failure) -> Result<(), Refusal> {
+    pub(super) fn check_bypass(self, filter: FilterKind, failure: Failure) -> Result<(), Refusal> {
         let why = match (failure, self.on_failure) {
             (Failure::Down, FilterFailure::Accept) => return Ok(()),
             (Failure::Down, FilterFailure::Defer) => {
@@ -69,20 +69,20 @@ impl Rules {
 
     /// Handles a filter's failure to check the message: defers the message, or lets it pass with a
     /// note in the header `fields`.
-    pub(super) fn fail(
+    pub(super) fn handle_failure(
         self,
         filter: FilterKind,
         failure: Failure,
         fields: &mut String,
     ) -> Result<(), Refusal> {
-        self.allows(filter, failure)?;
+        self.check_bypass(filter, failure)?;
         fields.push_str(&format!("X-Spam-Status: Unknown, {filter} did not answer\r\n"));
         Ok(())
     }
 
     /// Decides from Rspamd's report whether a message is clean or spam, or returns the reply that
     /// rejects or defers it.
-    pub(super) fn outcome(self, report: &Report) -> Result<Accepted, Reply> {
+    pub(super) fn outcome(self, report: &Report) -> Result<SpamStatus, Reply> {
         let Report { action, score, ref text, .. } = *report;
         let reaches = |tenths: u32| score * 10.0 >= f64::from(tenths);
         // Rspamd supplies a reply text for rejections that do not depend on the score, such as for
@@ -101,15 +101,15 @@ impl Rules {
             // A deferral may mean that a scanner has failed, so it applies even if the domain only
             // marks spam.
             (_, Action::Defer) => refuse(451, Enhanced(4, 7, 1), "try again later"),
-            _ if is_spam || is_rejected => Ok(Accepted::Spam),
-            _ => Ok(Accepted::Clean),
+            _ if is_spam || is_rejected => Ok(SpamStatus::Spam),
+            _ => Ok(SpamStatus::Clean),
         }
     }
 }
 
 /// Adds the header fields that mark a message as spam. A message that is already marked only gets
 /// another reason.
-pub(super) fn mark(fields: &mut String, why: &str) {
+pub(super) fn mark_as_spam(fields: &mut String, why: &str) {
     if !fields.contains(SPAM_FLAG) {
         fields.push_str(SPAM_FLAG);
     }
@@ -146,7 +146,7 @@ mod tests {
     fn a_filter_decides_unless_the_domain_has_its_own_scores() {
         let own = Rules { tag_score: Some(30), reject_score: Some(80), ..RULES };
         let tag = Rules { mode: FilterMode::Tag, ..RULES };
-        let (clean, spam) = (Ok(Accepted::Clean), Ok(Accepted::Spam));
+        let (clean, spam) = (Ok(SpamStatus::Clean), Ok(SpamStatus::Spam));
         for (rules, action, score, expected) in [
             (RULES, Action::Accept, 99.0, clean),
             (RULES, Action::Reject, 1.0, Err(550)),

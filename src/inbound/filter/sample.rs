@@ -17,16 +17,16 @@ use mxfleet_base::system::clock::wall_us;
 use mxfleet_cluster::settings;
 
 use super::Filters;
-use super::body::NewBody;
-use super::breaker::{Tally, answer};
+use super::body::BodyBuilder;
+use super::breaker::{FilterCounts, with_timeout};
 use super::edit::Changes;
 use super::error::FilterError;
-use super::milter::{Ending, Link, Opening, Request, Session, Verdict};
-use super::rspamd::{About, Action};
-use super::text::{Pieces, Source, Text, whole};
+use super::milter::{ConnectionInfo, Modifications, Request, Session, SessionInfo, Verdict};
+use super::rspamd::{Action, Metadata};
+use super::text::{PieceReader, RereadableText, Text, memory_reader};
 
 /// The queue ID under which the test message appears in the logs of filters.
-const ID: &str = "HEALTHCHECK";
+const SAMPLE_QUEUE_ID: &str = "HEALTHCHECK";
 /// The maximum size of the body with which a milter may replace that of the test message.
 const BODY_BYTES_MAX: u64 = 64 << 10;
 
@@ -62,15 +62,15 @@ pub enum FilterFault {
 
 struct Sample(Bytes);
 
-impl Source for Sample {
-    fn open(&mut self) -> BoxFuture<'_, io::Result<Box<dyn Pieces>>> {
-        Box::pin(async { Ok(whole(self.0.clone())) })
+impl RereadableText for Sample {
+    fn open(&mut self) -> BoxFuture<'_, io::Result<Box<dyn PieceReader>>> {
+        Box::pin(async { Ok(memory_reader(self.0.clone())) })
     }
 }
 
 impl Filters {
     /// Returns each configured milter and Rspamd, with its message counts so far.
-    pub fn tallies(&self) -> Vec<(Filter, Tally)> {
+    pub fn counts(&self) -> Vec<(Filter, FilterCounts)> {
         let view = self.cluster.view();
         let milters = view.settings().get(settings::filter::MILTERS).into_iter();
         let milters = milters.flat_map(|all| all.split(',')).map(str::trim).map(|address| {
@@ -90,7 +90,7 @@ impl Filters {
     /// Returns [`FilterFault::Down`] if the filter does not answer, and [`FilterFault::Defers`] if
     /// it defers the test message, fails on it or times out. A rejection of the test message is no
     /// error.
-    pub fn examine<'a>(
+    pub fn check_health<'a>(
         &'a self,
         filter: &'a Filter,
         with_sample: bool,
@@ -99,14 +99,14 @@ impl Filters {
             // Allow as much time as at RCPT, because a slow filter still works.
             let wait = super::command_timeout(&self.cluster.view());
             let greeted = match filter {
-                Filter::Milter(address) => answer(wait, self.milter(address).test()).await,
-                Filter::Rspamd(url) => answer(wait, self.rspamd.test(url)).await,
+                Filter::Milter(address) => with_timeout(wait, self.milter(address).test()).await,
+                Filter::Rspamd(url) => with_timeout(wait, self.rspamd.test(url)).await,
             };
             greeted.map_err(|error| FilterFault::Down(error.to_string()))?;
             if !with_sample {
                 return Ok(());
             }
-            match answer(wait, Box::pin(self.deferral(filter))).await {
+            match with_timeout(wait, Box::pin(self.send_sample(filter))).await {
                 Ok(None) => Ok(()),
                 Ok(Some(reply)) => Err(FilterFault::Defers(reply)),
                 Err(error) => Err(FilterFault::Defers(error.to_string())),
@@ -115,7 +115,7 @@ impl Filters {
     }
 
     /// Sends the test message to `filter`. Returns the reply text if the filter defers the message.
-    async fn deferral(&self, filter: &Filter) -> Result<Option<String>, FilterError> {
+    async fn send_sample(&self, filter: &Filter) -> Result<Option<String>, FilterError> {
         let (hostname, now_us) = (&*self.hostname, wall_us());
         let address = Address::parse(&format!("postmaster@{hostname}"), true)
             .map_err(|error| FilterError::invalid(error.to_string()))?;
@@ -127,13 +127,18 @@ impl Filters {
         );
         let (bytes, mut sample) = (sample.len() as u64, Sample(sample.into()));
         let text = &mut Text::read(&mut sample, bytes).await.map_err(FilterError::Text)?;
-        let mut envelope = Envelope::own([&address], hostname, now_us, true, false);
+        let mut envelope = Envelope::for_generated([&address], hostname, now_us, true, false);
         (envelope.mail_from, envelope.origin.ip) =
             (Some(address), Some(Ipv4Addr::LOCALHOST.into()));
         match filter {
             Filter::Milter(milter) => self.ask_milter(milter, &envelope, text).await,
             Filter::Rspamd(url) => {
-                let about = About { hostname, client_name: None, id: ID, envelope: &envelope };
+                let about = Metadata {
+                    hostname,
+                    client_name: None,
+                    id: SAMPLE_QUEUE_ID,
+                    envelope: &envelope,
+                };
                 let report = self.rspamd.check(url, about, text).await?;
                 let words = || report.text.clone().unwrap_or_else(|| "soft reject".to_owned());
                 Ok((report.action == Action::Defer).then(words))
@@ -148,18 +153,18 @@ impl Filters {
         text: &mut Text<'_>,
     ) -> Result<Option<String>, FilterError> {
         let local = SocketAddr::from((Ipv4Addr::LOCALHOST, 25));
-        let opening = &Opening {
+        let opening = &SessionInfo {
             hostname: Arc::clone(&self.hostname),
-            link: Link { client: local, server: local, tls: None },
+            link: ConnectionInfo { client: local, server: local, tls: None },
             client_name: Some("localhost".to_owned()),
             helo: self.hostname.to_string(),
             mail: Mail { from: envelope.mail_from.clone(), parameters: Default::default() },
         };
-        let (changes, body) = (Changes::default(), NewBody::new(Arc::clone(&self.body_memory)));
-        let ending = &mut Ending { changes, body, body_bytes_max: BODY_BYTES_MAX };
+        let (changes, body) = (Changes::default(), BodyBuilder::new(Arc::clone(&self.body_memory)));
+        let ending = &mut Modifications { changes, body, body_bytes_max: BODY_BYTES_MAX };
         let (view, recipients) = (&*self.cluster.view(), &envelope.recipients);
-        let request = Request { view, opening, id: ID, recipients, text, ending };
-        Ok(match Session::new(self.milter(address)).sample(request).await? {
+        let request = Request { view, opening, id: SAMPLE_QUEUE_ID, recipients, text, ending };
+        Ok(match Session::new(self.milter(address)).check_sample(request).await? {
             Verdict::Refuse(reply) if reply.is_transient() => Some(reply.to_string()),
             Verdict::Refuse(_) | Verdict::Accept => None,
         })

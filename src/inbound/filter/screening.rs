@@ -14,10 +14,10 @@ use mxfleet_cluster::State;
 use mxfleet_cluster::settings::{self, FilterKind, FilterMode};
 
 use super::authors::AuthorRules;
-use super::milter::{Link, Opening, Session, Verdict};
+use super::milter::{ConnectionInfo, Session, SessionInfo, Verdict};
 use super::rules::Rules;
-use super::senders::{Known, Objection, Ruling};
-use super::{Filters, Refusal, command_timeout, has_domain};
+use super::senders::{RefusalReason, Ruling, SenderLookups};
+use super::{Filters, Refusal, command_timeout, is_customer_recipient};
 
 /// What filters know about one SMTP transaction. Dropping it ends the dialogs with milters.
 #[derive(Default)]
@@ -26,7 +26,7 @@ pub struct Screening {
     pub(super) rules: Option<Rules>,
     /// The sender rules that apply to the message's From field.
     pub(super) authors: AuthorRules,
-    known: Known,
+    known: SenderLookups,
     /// The cached result of the DNS lists: `None` until it is needed, then the reason if the client
     /// is listed.
     listing: Option<Option<String>>,
@@ -36,14 +36,14 @@ pub struct Screening {
 
 /// The sessions with all milters during one SMTP transaction.
 pub(super) struct Milters {
-    pub(super) opening: Opening,
+    pub(super) opening: SessionInfo,
     pub(super) sessions: Vec<Session>,
 }
 
 impl Filters {
     /// Returns the refusal if the rules for `recipient` block the sender or the client, or differ
     /// from those of the `accepted` earlier recipients. May wait for DNS.
-    pub async fn recipient(
+    pub async fn check_recipient(
         &self,
         screening: &mut Screening,
         client: Client<'_>,
@@ -54,26 +54,26 @@ impl Filters {
         let view = self.cluster.view();
         let domain = view.target_of(recipient.domain())?;
         let filters = view.filters();
-        let ruling = self.ruling(&mut screening.known, &view, domain, client, sender).await;
+        let ruling = self.match_rules(&mut screening.known, &view, domain, client, sender).await;
         let rules = Rules::new(&view, domain, matches!(ruling, Ruling::Allowed(_)));
         // The postmaster is exempt, so that rejected senders can ask for help (RFC 5321 section
         // 4.5.1).
         if !recipient.is_postmaster() {
-            let mut objection = ruling.objection();
+            let mut objection = ruling.refusal_reason();
             if ruling == Ruling::NoRule {
                 objection = self.check_sender_domain(&mut screening.known, &view, sender).await;
             }
             if objection.is_none() && !rules.is_allowed && rules.mode == FilterMode::Reject {
-                let why = self.listing(screening, &view, client.ip).await;
-                objection = why.map(|why| Objection::policy(FilterKind::DnsList, why));
+                let why = self.listing_reason(screening, &view, client.ip).await;
+                objection = why.map(|why| RefusalReason::policy(FilterKind::DnsList, why));
             }
             if let Some(objection) = objection {
                 let labels = [objection.check.into(), "reject"];
                 METRICS.policy_decisions_total.with_label_values(&labels).inc();
-                return Some(objection.to_recipient(recipient));
+                return Some(objection.refusal_for(recipient));
             }
         }
-        let has_earlier = accepted.iter().any(|to| has_domain(&view, to));
+        let has_earlier = accepted.iter().any(|to| is_customer_recipient(&view, to));
         let earlier = screening.rules.filter(|_| has_earlier);
         let authors = AuthorRules::new(&view, domain, ruling);
         let differs = match earlier {
@@ -84,7 +84,7 @@ impl Filters {
             // a listed client.
             Some(earlier) => {
                 earlier.marks_listed() != rules.marks_listed()
-                    && self.listing(screening, &view, client.ip).await.is_some()
+                    && self.listing_reason(screening, &view, client.ip).await.is_some()
             }
         };
         if differs || (has_earlier && !authors.is_same(&screening.authors)) {
@@ -101,10 +101,10 @@ impl Filters {
 
     /// Returns the refusal if a milter rejects or defers a recipient that all other checks have
     /// accepted.
-    pub async fn milters(
+    pub async fn ask_milters(
         &self,
         screening: &mut Screening,
-        link: &Link,
+        link: &ConnectionInfo,
         helo: &str,
         mail: &Mail,
         recipient: &Recipient,
@@ -112,7 +112,9 @@ impl Filters {
         let rules = screening.rules.filter(|rules| rules.mode != FilterMode::Off)?;
         let view = self.cluster.view();
         let addresses = view.settings().get(settings::filter::MILTERS);
-        if (addresses.is_none() && screening.milters.is_none()) || !has_domain(&view, recipient) {
+        if (addresses.is_none() && screening.milters.is_none())
+            || !is_customer_recipient(&view, recipient)
+        {
             return None;
         }
         let wait = command_timeout(&view);
@@ -122,19 +124,19 @@ impl Filters {
                 let client_name = self.client_name(link.client.ip().to_canonical()).await;
                 let (hostname, helo) = (Arc::clone(&self.hostname), helo.to_owned());
                 let (link, mail) = (*link, mail.clone());
-                let opening = Opening { hostname, link, client_name, helo, mail };
-                let sessions = self.sessions(addresses.unwrap_or_default());
+                let opening = SessionInfo { hostname, link, client_name, helo, mail };
+                let sessions = self.milter_sessions(addresses.unwrap_or_default());
                 screening.milters = Some(Box::new(Milters { opening, sessions }));
             }
             let Milters { opening, sessions } = screening.milters.as_deref_mut()?;
             for session in sessions {
-                match session.recipient(opening, recipient, wait).await {
+                match session.check_recipient(opening, recipient, wait).await {
                     Ok(Verdict::Accept) => {}
                     Ok(Verdict::Refuse(reply)) => {
                         return Some(Refusal { reply, check: FilterKind::Milter });
                     }
                     Err(failure) => {
-                        if let Err(refusal) = rules.allows(FilterKind::Milter, failure) {
+                        if let Err(refusal) = rules.check_bypass(FilterKind::Milter, failure) {
                             return Some(refusal);
                         }
                     }
@@ -147,14 +149,14 @@ impl Filters {
 
     /// Returns why the DNS lists regard the client as a source of spam, if they do. The lookup is
     /// made once per transaction.
-    pub(super) async fn listing<'a>(
+    pub(super) async fn listing_reason<'a>(
         &self,
         screening: &'a mut Screening,
         view: &State,
         client: IpAddr,
     ) -> Option<&'a str> {
         if screening.listing.is_none() {
-            screening.listing = Some(self.listed(view, client).await);
+            screening.listing = Some(self.check_dns_lists(view, client).await);
         }
         screening.listing.as_ref()?.as_deref()
     }

@@ -25,7 +25,7 @@ use super::{Filters, Refusal};
 
 /// The cached DNS results of one transaction. Each value is looked up when it is first needed.
 #[derive(Default)]
-pub(super) struct Known {
+pub(super) struct SenderLookups {
     /// Whether SPF confirms the sender.
     is_confirmed: Option<bool>,
     client_name: Option<Option<String>>,
@@ -34,7 +34,7 @@ pub(super) struct Known {
 
 /// Whether a table of sender rules belongs to the recipient's domain or to the fleet.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(super) enum Table {
+pub(super) enum RuleScope {
     Domain,
     Fleet,
 }
@@ -42,10 +42,10 @@ pub(super) enum Table {
 /// The result of matching a sender and its client against the sender rules.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(super) enum Ruling {
-    BlockedSender(Table),
-    BlockedClient(Table),
+    BlockedSender(RuleScope),
+    BlockedClient(RuleScope),
     /// A rule allows the sender or client, so DNS lists and Rspamd do not check the mail.
-    Allowed(Table),
+    Allowed(RuleScope),
     /// A rule allows the sender, but SPF does not confirm it.
     Unconfirmed,
     NoRule,
@@ -64,40 +64,40 @@ enum SenderDomain {
 }
 
 /// A reason to refuse mail, before it is worded as the reply for a particular recipient.
-pub(super) struct Objection {
+pub(super) struct RefusalReason {
     pub(super) check: FilterKind,
     code: u16,
     enhanced: Enhanced,
     pub(super) why: String,
 }
 
-impl Objection {
+impl RefusalReason {
     /// Creates a permanent policy rejection (`550 5.7.1`).
     pub(super) fn policy(check: FilterKind, why: &str) -> Self {
         Self { check, code: 550, enhanced: Enhanced(5, 7, 1), why: why.to_owned() }
     }
 
-    pub(super) fn to_recipient(&self, recipient: &Address) -> Refusal {
+    pub(super) fn refusal_for(&self, recipient: &Address) -> Refusal {
         let text = format!("<{recipient}>... {}", self.why);
         Refusal { reply: Reply::new(self.code, self.enhanced, text), check: self.check }
     }
 }
 
 impl Ruling {
-    pub(super) fn objection(self) -> Option<Objection> {
+    pub(super) fn refusal_reason(self) -> Option<RefusalReason> {
         let (check, why) = match self {
-            Self::BlockedSender(Table::Domain) | Self::BlockedClient(Table::Domain) => {
+            Self::BlockedSender(RuleScope::Domain) | Self::BlockedClient(RuleScope::Domain) => {
                 (FilterKind::BlockedSender, "the recipient does not accept mail from this sender")
             }
-            Self::BlockedSender(Table::Fleet) => {
+            Self::BlockedSender(RuleScope::Fleet) => {
                 (FilterKind::FleetBlockedSender, "this relay does not accept mail from this sender")
             }
-            Self::BlockedClient(Table::Fleet) => {
+            Self::BlockedClient(RuleScope::Fleet) => {
                 (FilterKind::FleetBlockedClient, "this relay does not accept mail from your server")
             }
             Self::Allowed(_) | Self::Unconfirmed | Self::NoRule => return None,
         };
-        Some(Objection::policy(check, why))
+        Some(RefusalReason::policy(check, why))
     }
 }
 
@@ -116,8 +116,8 @@ pub fn blocked_by_rules(
     client: Option<(IpAddr, Option<&str>)>,
 ) -> Option<Refusal> {
     let domain = view.target_of(recipient.domain()).filter(|_| !recipient.is_postmaster())?;
-    let tables: [(Table, &dyn RuleTable); 2] =
-        [(Table::Domain, &domain.senders), (Table::Fleet, view.senders())];
+    let tables: [(RuleScope, &dyn RuleTable); 2] =
+        [(RuleScope::Domain, &domain.senders), (RuleScope::Fleet, view.senders())];
     let ruling = tables.into_iter().find_map(|(table, rules)| {
         let named = sender.as_ref().and_then(|sender| rule_for(view, rules, sender));
         match (named, client.and_then(|(ip, name)| rules.client_rule(ip, name))) {
@@ -127,23 +127,23 @@ pub fn blocked_by_rules(
             (_, None) => None,
         }
     });
-    Some(ruling?.objection()?.to_recipient(recipient))
+    Some(ruling?.refusal_reason()?.refusal_for(recipient))
 }
 
 impl Filters {
     /// Matches the sender and client against the rules of `domain`, then against those of the
     /// fleet.
-    pub(super) async fn ruling(
+    pub(super) async fn match_rules(
         &self,
-        known: &mut Known,
+        known: &mut SenderLookups,
         view: &State,
         domain: &Domain,
         client: Client<'_>,
         sender: &ReversePath,
     ) -> Ruling {
-        let tables: [(Table, &(dyn RuleTable + Sync), bool); 2] = [
-            (Table::Domain, &domain.senders, domain.senders.is_empty()),
-            (Table::Fleet, view.senders(), view.senders().is_empty()),
+        let tables: [(RuleScope, &(dyn RuleTable + Sync), bool); 2] = [
+            (RuleScope::Domain, &domain.senders, domain.senders.is_empty()),
+            (RuleScope::Fleet, view.senders(), view.senders().is_empty()),
         ];
         let mut ruling = Ruling::NoRule;
         for (table, rules, is_empty) in tables {
@@ -157,7 +157,7 @@ impl Filters {
             match (self.client_rule(known, rules, client.ip).await, named.and(sender.as_ref())) {
                 (Some(SenderRule::Block), _) => return Ruling::BlockedClient(table),
                 (Some(SenderRule::Allow), _) => return Ruling::Allowed(table),
-                (None, Some(sender)) => match self.confirms(known, client, sender).await {
+                (None, Some(sender)) => match self.spf_confirms(known, client, sender).await {
                     true => return Ruling::Allowed(table),
                     false => ruling = Ruling::Unconfirmed,
                 },
@@ -169,7 +169,7 @@ impl Filters {
 
     async fn client_rule(
         &self,
-        known: &mut Known,
+        known: &mut SenderLookups,
         rules: &(dyn RuleTable + Sync),
         client: IpAddr,
     ) -> Option<SenderRule> {
@@ -183,9 +183,14 @@ impl Filters {
         rules.client_rule(client, known.client_name.as_ref().and_then(Option::as_deref))
     }
 
-    async fn confirms(&self, known: &mut Known, client: Client<'_>, sender: &Address) -> bool {
+    async fn spf_confirms(
+        &self,
+        known: &mut SenderLookups,
+        client: Client<'_>,
+        sender: &Address,
+    ) -> bool {
         if let (None, Some(authenticator)) = (known.is_confirmed, &self.authenticator) {
-            known.is_confirmed = Some(authenticator.confirms(client, sender).await);
+            known.is_confirmed = Some(authenticator.passes_spf(client, sender).await);
         }
         known.is_confirmed == Some(true)
     }
@@ -194,10 +199,10 @@ impl Filters {
     /// status codes of Postfix. The null sender and address literals pass.
     pub(super) async fn check_sender_domain(
         &self,
-        known: &mut Known,
+        known: &mut SenderLookups,
         view: &State,
         sender: &ReversePath,
-    ) -> Option<Objection> {
+    ) -> Option<RefusalReason> {
         let is_final = match view.filters().unknown_domain {
             UnknownDomain::Accept => return None,
             UnknownDomain::Defer => false,
@@ -217,18 +222,18 @@ impl Filters {
         let (code, class) = if is_final { (550, 5) } else { (450, 4) };
         let (enhanced, why) =
             (Enhanced(class, subject, detail), format!("the sender's domain {why}"));
-        Some(Objection { check: FilterKind::SenderDomain, code, enhanced, why })
+        Some(RefusalReason { check: FilterKind::SenderDomain, code, enhanced, why })
     }
 }
 
 /// Looks up whether `domain` can receive mail, as a server would before sending a bounce (RFC 5321
 /// section 5.1).
 async fn look_up(dns: &Dns, domain: &str) -> Result<SenderDomain, LookupError> {
-    let exchangers = dns.exchangers(domain).await?;
+    let exchangers = dns.mx_records(domain).await?;
     if !exchangers.is_empty() {
         let is_null = exchangers.iter().all(|(_, host)| host.trim_end_matches('.').is_empty());
         return Ok(if is_null { SenderDomain::NullMx } else { SenderDomain::Exists });
     }
-    let (_, addresses) = dns.leads_to(domain).await?;
+    let (_, addresses) = dns.aliases_and_addresses(domain).await?;
     Ok(if addresses.is_empty() { SenderDomain::Missing } else { SenderDomain::Exists })
 }

@@ -29,10 +29,10 @@ async fn set(filters: &Filters, name: &str, value: &str) {
 
 struct Text(Bytes);
 
-impl Source for Text {
-    fn open(&mut self) -> BoxFuture<'_, io::Result<Box<dyn Pieces>>> {
+impl RereadableText for Text {
+    fn open(&mut self) -> BoxFuture<'_, io::Result<Box<dyn PieceReader>>> {
         let text = self.0.clone();
-        Box::pin(async move { Ok(whole(text)) })
+        Box::pin(async move { Ok(memory_reader(text)) })
     }
 }
 
@@ -80,7 +80,7 @@ struct Transaction<'a> {
 
 impl<'a> Transaction<'a> {
     fn new(filters: &'a Filters) -> Self {
-        let mut envelope = Envelope::question(&address("nobody@a.test"));
+        let mut envelope = Envelope::for_callout(&address("nobody@a.test"));
         (envelope.mail_from, envelope.recipients) = (Some(address("s@elsewhere.test")), Vec::new());
         envelope.origin.ip = Some("192.0.2.9".parse().unwrap());
         envelope.origin.helo = "client.test".to_owned();
@@ -93,11 +93,16 @@ impl<'a> Transaction<'a> {
         let client = Client { ip: envelope.origin.ip.unwrap(), helo: &envelope.origin.helo };
         let mail = Mail { from: envelope.mail_from.clone(), parameters: Default::default() };
         let end = (client.ip, 25).into();
-        let link = Link { client: end, server: end, tls: None };
-        let own =
-            filters.recipient(screening, client, &mail.from, &envelope.recipients, &to.address);
+        let link = ConnectionInfo { client: end, server: end, tls: None };
+        let own = filters.check_recipient(
+            screening,
+            client,
+            &mail.from,
+            &envelope.recipients,
+            &to.address,
+        );
         own.await.map_or(Ok(()), Err)?;
-        filters.milters(screening, &link, client.helo, &mail, &to).await.map_or(Ok(()), Err)?;
+        filters.ask_milters(screening, &link, client.helo, &mail, &to).await.map_or(Ok(()), Err)?;
         envelope.recipients.push(to);
         Ok(())
     }
@@ -106,14 +111,15 @@ impl<'a> Transaction<'a> {
     async fn data(mut self, text: &str) -> Result<(Envelope, String), Refusal> {
         let mut stuffed = TextScanner::new(Framing::Chunks).scan(text.as_bytes()).text.into_owned();
         let (bytes, text) = (Some(text.len() as u64), &mut Text(stuffed.clone().into()));
-        let arrived = Arrived { id: "0bVxK2pqzr001", envelope: &mut self.envelope, text, bytes };
-        if let Some(mut new) = self.filters.message(self.screening, arrived).await? {
+        let arrived =
+            ArrivedMessage { id: "0bVxK2pqzr001", envelope: &mut self.envelope, text, bytes };
+        if let Some(mut new) = self.filters.check_message(self.screening, arrived).await? {
             stuffed.clear();
             while let Some(piece) = new.next().await.unwrap() {
                 stuffed.extend(piece);
             }
         }
-        let sent = self.envelope.inserter().whole(stuffed.into());
+        let sent = self.envelope.inserter().insert_all(stuffed.into());
         Ok((self.envelope, String::from_utf8(sent.into()).unwrap()))
     }
 }
@@ -299,19 +305,19 @@ async fn idle_connections_are_closed_if_a_milter_refuses_a_new_one() {
 async fn an_operator_learns_that_a_new_filter_does_not_work() {
     let (url, _received) = rspamd(vec!["pong"]);
     let filters = filters(&url, &[]).await;
-    assert_eq!(filters.problem("filter.rspamd", &url).await, None);
+    assert_eq!(filters.test_setting("filter.rspamd", &url).await, None);
     let named = ending(&[]).address.replace("127.0.0.1", "inet:localhost");
     set(&filters, "filter.milters", &named).await;
-    assert_eq!(filters.problem("filter.milters", &named).await, None);
+    assert_eq!(filters.test_setting("filter.milters", &named).await, None);
     let both = format!("unix:/nowhere,{named}");
-    let problem = filters.problem("filter.milters", &both).await.unwrap();
+    let problem = filters.test_setting("filter.milters", &both).await.unwrap();
     assert!(
         problem.starts_with("unix:/nowhere does not work on this host: No such file"),
         "{problem}"
     );
-    let problem = filters.problem("filter.dns_lists", "zen.test=2").await.unwrap();
+    let problem = filters.test_setting("filter.dns_lists", "zen.test=2").await.unwrap();
     assert_eq!(problem, "zen.test does not work on this host: it does not answer");
-    assert_eq!(filters.problem("queue.lifetime", "3d").await, None);
+    assert_eq!(filters.test_setting("queue.lifetime", "3d").await, None);
 }
 
 #[tokio::test(flavor = "multi_thread")]

@@ -11,7 +11,7 @@ use super::entry::Reader;
 use super::header::Header;
 
 /// Reads the text of a message in pieces.
-pub trait Pieces: Send {
+pub trait PieceReader: Send {
     /// Returns the next piece of the text, or `None` at the end.
     ///
     /// # Errors
@@ -21,13 +21,13 @@ pub trait Pieces: Send {
 }
 
 /// A text that can be read several times: dot-stuffed, with CRLF, without the final dot.
-pub trait Source: Send {
+pub trait RereadableText: Send {
     /// Returns a new reader that starts at the beginning of the text.
     ///
     /// # Errors
     ///
     /// Fails if the spool cannot provide the text, because its disk fails or stalls.
-    fn open(&mut self) -> BoxFuture<'_, io::Result<Box<dyn Pieces>>>;
+    fn open(&mut self) -> BoxFuture<'_, io::Result<Box<dyn PieceReader>>>;
 }
 
 /// The text of a message, including the changes that filters have made so far.
@@ -35,20 +35,20 @@ pub(super) struct Text<'a> {
     pub(super) header: Header,
     /// Size of the body without dot-stuffing.
     pub(super) body_bytes: u64,
-    source: &'a mut dyn Source,
+    source: &'a mut dyn RereadableText,
     /// Where the body begins in `source`; `None` if there is no empty line.
     body_at: Option<usize>,
     /// The reader that is left over from reading the header. The first filter reads the body from
     /// it, which saves a second pass.
-    unread: Option<Joined>,
+    unread: Option<ChainedReader>,
     new_body: Option<Bytes>,
 }
 
 /// Reads the header of a text. Returns the header, the bytes already read from the empty line on,
 /// and a reader for the rest.
 pub(super) async fn read_header(
-    source: &mut dyn Source,
-) -> io::Result<(Bytes, Bytes, Box<dyn Pieces>)> {
+    source: &mut dyn RereadableText,
+) -> io::Result<(Bytes, Bytes, Box<dyn PieceReader>)> {
     let (mut pieces, mut start, mut end) = (source.open().await?, BytesMut::new(), None);
     while end.is_none()
         && let Some(piece) = pieces.next().await?
@@ -64,7 +64,7 @@ pub(super) async fn read_header(
 impl<'a> Text<'a> {
     /// Reads the header into memory; its size was limited on arrival. `bytes` is the size of the
     /// whole text without dot-stuffing.
-    pub(super) async fn read(source: &'a mut dyn Source, bytes: u64) -> io::Result<Self> {
+    pub(super) async fn read(source: &'a mut dyn RereadableText, bytes: u64) -> io::Result<Self> {
         let (header, mut rest, pieces) = read_header(source).await?;
         let end = (!rest.is_empty()).then_some(header.len());
         let header = Header::new(header);
@@ -72,24 +72,25 @@ impl<'a> Text<'a> {
         rest.advance(gap);
         let fields = header.seen_by(Reader::Rspamd).map(|field| field.unstuffed().len());
         let body_bytes = bytes.saturating_sub((fields.sum::<usize>() + gap) as u64);
-        let (body_at, unread) = (end.map(|end| end + 2), Some(Joined::new(rest, 0, Some(pieces))));
+        let (body_at, unread) =
+            (end.map(|end| end + 2), Some(ChainedReader::new(rest, 0, Some(pieces))));
         Ok(Self { header, body_bytes, source, body_at, unread, new_body: None })
     }
 
     /// Returns the empty line between header and body, or nothing if the message has no such line.
-    pub(super) fn gap(&self) -> &'static [u8] {
+    pub(super) fn separator(&self) -> &'static [u8] {
         if self.body_at.is_some() || self.new_body.is_some() { b"\r\n" } else { b"" }
     }
 
     /// Returns a reader for the dot-stuffed body.
-    pub(super) async fn body(&mut self) -> io::Result<Box<dyn Pieces>> {
+    pub(super) async fn body(&mut self) -> io::Result<Box<dyn PieceReader>> {
         Ok(match (self.new_body.clone(), self.unread.take(), self.body_at) {
-            (Some(body), ..) => whole(body),
+            (Some(body), ..) => memory_reader(body),
             (None, Some(unread), _) => Box::new(unread),
             (None, None, Some(at)) => {
-                Box::new(Joined::new(Bytes::new(), at, Some(self.source.open().await?)))
+                Box::new(ChainedReader::new(Bytes::new(), at, Some(self.source.open().await?)))
             }
-            (None, None, None) => whole(Bytes::new()),
+            (None, None, None) => memory_reader(Bytes::new()),
         })
     }
 
@@ -99,36 +100,38 @@ impl<'a> Text<'a> {
 
     /// Returns the header fields that the envelope must hold, and the text to store if it has
     /// changed.
-    pub(super) async fn finish(mut self) -> io::Result<(Vec<Insertion>, Option<Box<dyn Pieces>>)> {
+    pub(super) async fn finish(
+        mut self,
+    ) -> io::Result<(Vec<Insertion>, Option<Box<dyn PieceReader>>)> {
         let mut stored = self.header.stored();
         if !stored.is_changed && self.new_body.is_none() {
             return Ok((stored.insertions, None));
         }
-        stored.text.extend_from_slice(self.gap());
-        let text = Joined::new(stored.text.into(), 0, Some(self.body().await?));
+        stored.text.extend_from_slice(self.separator());
+        let text = ChainedReader::new(stored.text.into(), 0, Some(self.body().await?));
         Ok((stored.insertions, Some(Box::new(text))))
     }
 }
 
 /// Returns a reader that yields an in-memory text as one piece.
-pub fn whole(text: Bytes) -> Box<dyn Pieces> {
-    Box::new(Joined::new(text, 0, None))
+pub fn memory_reader(text: Bytes) -> Box<dyn PieceReader> {
+    Box::new(ChainedReader::new(text, 0, None))
 }
 
 /// A reader that yields `first`, followed by the text of `rest` without its first `skip` bytes.
-struct Joined {
+struct ChainedReader {
     first: Bytes,
     skip: usize,
-    rest: Option<Box<dyn Pieces>>,
+    rest: Option<Box<dyn PieceReader>>,
 }
 
-impl Joined {
-    fn new(first: Bytes, skip: usize, rest: Option<Box<dyn Pieces>>) -> Self {
+impl ChainedReader {
+    fn new(first: Bytes, skip: usize, rest: Option<Box<dyn PieceReader>>) -> Self {
         Self { first, skip, rest }
     }
 }
 
-impl Pieces for Joined {
+impl PieceReader for ChainedReader {
     fn next(&mut self) -> BoxFuture<'_, io::Result<Option<Bytes>>> {
         Box::pin(async {
             let mut piece = std::mem::take(&mut self.first);
@@ -155,16 +158,16 @@ mod tests {
     #[derive(Clone)]
     struct Split(Bytes, usize);
 
-    impl Pieces for Split {
+    impl PieceReader for Split {
         fn next(&mut self) -> BoxFuture<'_, io::Result<Option<Bytes>>> {
             let piece = self.0.split_to(self.1.min(self.0.len()));
             Box::pin(async { Ok((!piece.is_empty()).then_some(piece)) })
         }
     }
 
-    impl Source for Split {
-        fn open(&mut self) -> BoxFuture<'_, io::Result<Box<dyn Pieces>>> {
-            let pieces: Box<dyn Pieces> = Box::new(self.clone());
+    impl RereadableText for Split {
+        fn open(&mut self) -> BoxFuture<'_, io::Result<Box<dyn PieceReader>>> {
+            let pieces: Box<dyn PieceReader> = Box::new(self.clone());
             Box::pin(async { Ok(pieces) })
         }
     }
@@ -177,7 +180,10 @@ mod tests {
                 let mut source = Split(stored.clone().into(), size);
                 let mut text = Text::read(&mut source, stored.len() as u64 - 1).await.unwrap();
                 assert_eq!(text.header.seen_by(Reader::Rspamd).count(), 2);
-                assert_eq!((text.gap(), text.body_bytes), (gap.as_bytes(), body.len() as u64));
+                assert_eq!(
+                    (text.separator(), text.body_bytes),
+                    (gap.as_bytes(), body.len() as u64)
+                );
                 for _ in 0..2 {
                     let (mut pieces, mut read) = (text.body().await.unwrap(), Vec::new());
                     while let Some(piece) = pieces.next().await.unwrap() {

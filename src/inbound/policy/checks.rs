@@ -12,8 +12,8 @@ use mxfleet_reports::bounce::verp::{VerpToken, is_verp_token, signing_keys};
 pub(super) const BLACKLIST: &str = "blacklist";
 pub(super) const CUSTOMER_ACTIVE: &str = "customer_active";
 pub(super) const CALLOUT: &str = "callout";
-pub(super) const LIST: &str = "recipient_list";
-pub(super) const SERVED: &str = "served_domain";
+pub(super) const RECIPIENT_LIST: &str = "recipient_list";
+pub(super) const SERVED_DOMAIN: &str = "served_domain";
 const RETURN_PATH: &str = "return_path";
 pub(super) const ROLE: &str = "role_address";
 
@@ -58,21 +58,24 @@ pub(super) struct Check {
 }
 
 impl Check {
-    const fn of_state(name: &'static str, run: fn(&CheckInput<'_>) -> Option<Reply>) -> Self {
+    const fn state_dependent(
+        name: &'static str,
+        run: fn(&CheckInput<'_>) -> Option<Reply>,
+    ) -> Self {
         Self { name, run, depends_on_state: true }
     }
 }
 
 /// All recipient checks, in the order in which they run.
 pub(super) const CHECKS: &[Check] = &[
-    Check::of_state(RETURN_PATH, valid_return_path),
-    Check::of_state(ROLE, role_has_reader),
-    Check::of_state(SERVED, served_domain),
+    Check::state_dependent(RETURN_PATH, valid_return_path),
+    Check::state_dependent(ROLE, role_has_reader),
+    Check::state_dependent(SERVED_DOMAIN, served_domain),
     Check { name: "relay_syntax", run: relay_syntax, depends_on_state: false },
-    Check::of_state(CUSTOMER_ACTIVE, customer_active),
-    Check::of_state(BLACKLIST, not_blacklisted),
-    Check::of_state(LIST, on_recipient_list),
-    Check::of_state(CALLOUT, known_to_server),
+    Check::state_dependent(CUSTOMER_ACTIVE, customer_active),
+    Check::state_dependent(BLACKLIST, not_blacklisted),
+    Check::state_dependent(RECIPIENT_LIST, on_recipient_list),
+    Check::state_dependent(CALLOUT, known_to_server),
 ];
 
 /// Rejects a return path that lacks our signature or has expired.
@@ -114,11 +117,11 @@ pub(super) fn role(input: &CheckInput<'_>) -> Option<Role> {
         return None;
     }
     let role = Role::of(input.recipient)?;
-    is_own(input.state, input.own_names, input.recipient.domain()).then_some(role)
+    is_own_domain(input.state, input.own_names, input.recipient.domain()).then_some(role)
 }
 
 /// Returns whether `domain` is the service's domain or the name of a host.
-pub(super) fn is_own(state: &State, own_names: &[String], domain: &str) -> bool {
+pub(super) fn is_own_domain(state: &State, own_names: &[String], domain: &str) -> bool {
     state.settings().service_domain() == Some(domain) || is_host(state, own_names, domain)
 }
 
@@ -189,16 +192,16 @@ fn not_blacklisted(input: &CheckInput<'_>) -> Option<Reply> {
 /// Rejects a recipient that the domain's recipient list lacks. If callouts are enabled, the server
 /// decides about such recipients instead, unless it is a catch-all.
 fn on_recipient_list(input: &CheckInput<'_>) -> Option<Reply> {
-    let list = input.list()?;
+    let list = input.recipient_list()?;
     let passes = input.recipient.is_postmaster()
         || input.is_on(list)
         || input.uses_callouts() && input.catch_all() != Some(true);
-    (!passes).then(|| unknown(input.recipient))
+    (!passes).then(|| no_such_user(input.recipient))
 }
 
 /// Rejects a recipient that a recent callout found to be unknown.
 fn known_to_server(input: &CheckInput<'_>) -> Option<Reply> {
-    (verification(input) == Verification::Unknown).then(|| unknown(input.recipient))
+    (verification(input) == Verification::Unknown).then(|| no_such_user(input.recipient))
 }
 
 /// Returns what earlier callouts show about the recipient, in domains that use callouts.
@@ -228,7 +231,7 @@ pub(super) fn try_later(recipient: &Address) -> Reply {
 }
 
 /// Returns the "no such user" reply, worded as in the examples of RFC 5321.
-pub(super) fn unknown(recipient: &Address) -> Reply {
+pub(super) fn no_such_user(recipient: &Address) -> Reply {
     Reply::new(550, Enhanced(5, 1, 1), format!("<{recipient}>... no such user here"))
 }
 

@@ -7,7 +7,7 @@ use mxfleet_cluster::{Customer, State};
 pub fn contacts(customer: &Customer) -> Vec<Address> {
     let mut found: Vec<Address> = Vec::new();
     for contact in customer.contacts.iter().filter_map(|text| Address::parse(text, true).ok()) {
-        if !found.iter().any(|known| known.is_same(&contact)) {
+        if !found.iter().any(|known| known.is_same_mailbox(&contact)) {
             found.push(contact);
         }
     }
@@ -23,7 +23,7 @@ pub fn customers_of<'a>(
 ) -> Vec<(&'a Customer, Vec<Address>)> {
     let with_contact = |customer| {
         let mut found = contacts(customer);
-        found.retain(|one| one.is_same(contact));
+        found.retain(|one| one.is_same_mailbox(contact));
         (!found.is_empty()).then_some((customer, found))
     };
     state.customers().iter().filter_map(with_contact).take(most).collect()

@@ -16,22 +16,24 @@ impl CheckInput<'_> {
 
     /// Returns the recipient list that applies. The list of an alias domain replaces the list of
     /// its target.
-    pub(super) fn list(&self) -> Option<&RecipientList> {
+    pub(super) fn recipient_list(&self) -> Option<&RecipientList> {
         let lists = self.state.recipients();
         let alias = self.to.original.as_ref().and_then(|given| self.state.row_of(given.domain()));
-        alias.and_then(|alias| lists.list(&alias.name)).or_else(|| lists.list(self.to.row()))
+        alias
+            .and_then(|alias| lists.list(&alias.name))
+            .or_else(|| lists.list(self.to.domain_or_wildcard()))
     }
 
     /// Returns whether `list` has the recipient, with or without its extension.
     pub(super) fn is_on(&self, list: &RecipientList) -> bool {
-        list::accepts(list, &list::folded(&self.to.address), self.delimiters())
+        list::accepts(list, &list::list_key(&self.to.address), self.delimiters())
     }
 
     /// Returns the recipient without its extension, if that mailbox is blacklisted and nothing
     /// shows that the full address works.
     pub(super) fn blacklisted_mailbox(&self) -> Option<Recipient> {
         let (blacklist, now) = (self.state.blacklist(), self.clock.latest());
-        let mailbox = self.to.mailbox(self.delimiters())?;
+        let mailbox = self.to.without_extension(self.delimiters())?;
         if !blacklist.is_listed(&mailbox.key(), now) {
             return None;
         }
@@ -40,17 +42,18 @@ impl CheckInput<'_> {
         // A list pattern that also matches the bare mailbox does not prove that the full address
         // works.
         let is_named = |list: &RecipientList| {
-            list.has(&list::folded(&self.to.address)) && !list.has(&list::folded(&mailbox.address))
+            list.has(&list::list_key(&self.to.address))
+                && !list.has(&list::list_key(&mailbox.address))
         };
         let works = entry.is_some_and(|it| it.exemption.is_some() || it.trusted_until.is_some())
             || answer.is_some_and(|answer| answer.is_known == Some(true))
-            || self.list().is_some_and(is_named);
+            || self.recipient_list().is_some_and(is_named);
         (!works).then_some(mailbox)
     }
 
     /// Returns whether a callout has shown that the recipient's mailbox accepts any extension.
     pub(super) fn accepts_any_extension(&self) -> bool {
-        self.to.with_any_extension(self.delimiters()).is_some_and(|any| {
+        self.to.with_probe_extension(self.delimiters()).is_some_and(|any| {
             let found = self.state.recipients().verification(&any.key(), self.clock.latest());
             found == Verification::Passes
         })

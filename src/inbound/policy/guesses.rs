@@ -14,7 +14,7 @@ use ipnet::IpNet;
 use mxfleet_base::config::Limits;
 use mxfleet_base::smtp::{Destination, Enhanced, Recipient, Reply};
 use mxfleet_base::system::client_network::site_network;
-use mxfleet_base::system::rate::Rate;
+use mxfleet_base::system::rate::RateLimiter;
 use parking_lot::Mutex;
 
 /// The name of the check for guessed recipients in logs and metrics.
@@ -32,22 +32,22 @@ const FLOOD_FACTOR: u64 = 10;
 /// many clients could have all their guesses accepted before the server has seen the first one.
 const PENDING_MAX: u64 = 5000;
 /// A domain counts as under attack for this time after a recipient was deferred.
-const SHOWN_FOR: Duration = Duration::from_mins(2);
+const UNDER_ATTACK_FOR: Duration = Duration::from_mins(2);
 
 /// A callback that returns the number of guessed recipients that are queued for a destination.
 pub type QueuedGuesses = Box<dyn Fn(&Destination) -> u64 + Send + Sync>;
 
 /// A domain, and whether the clients are known senders. Counting the two groups separately keeps
 /// strangers from using up the share of known senders.
-type Share = (Arc<str>, bool);
+type ShareKey = (Arc<str>, bool);
 
 /// The number of unknown recipients in open transactions.
-type PendingCounts = Arc<Mutex<HashMap<Share, u64>>>;
+type PendingCounts = Arc<Mutex<HashMap<ShareKey, u64>>>;
 
 /// A guard that counts one unknown recipient of an open transaction until it is dropped.
 pub(crate) struct PendingGuess {
     counts: PendingCounts,
-    share: Share,
+    share: ShareKey,
 }
 
 impl Drop for PendingGuess {
@@ -61,24 +61,24 @@ impl Drop for PendingGuess {
 }
 
 /// Limits the unknown recipients of each domain.
-pub struct Guesses {
+pub struct GuessLimiter {
     queued: QueuedGuesses,
     queued_max: u64,
     /// The allowances of unknown recipients, by domain and client network. The network `None`
     /// stands for all strangers during a flood.
-    allowances: Rate<(Arc<str>, Option<IpNet>)>,
+    allowances: RateLimiter<(Arc<str>, Option<IpNet>)>,
     pending: PendingCounts,
     /// When a recipient was last deferred, by domain.
     deferred_at: Mutex<BTreeMap<Arc<str>, Instant>>,
 }
 
-impl Guesses {
+impl GuessLimiter {
     /// Creates the limiter, which compares the counts from `queued` with `guesses_queued_max`.
     pub fn new(limits: &Limits, queued: QueuedGuesses) -> Self {
         Self {
             queued,
             queued_max: limits.guesses_queued_max,
-            allowances: Rate::new(ALLOWANCE, ALLOWANCE_PERIOD),
+            allowances: RateLimiter::new(ALLOWANCE, ALLOWANCE_PERIOD),
             pending: Arc::default(),
             deferred_at: Mutex::default(),
         }
@@ -86,30 +86,33 @@ impl Guesses {
 
     /// Adds an unknown recipient to the `pending` guesses of its transaction, or returns the reply
     /// that defers it. `is_known` means that `client` is a known sender.
-    pub(super) fn defer(
+    pub(super) fn admit_or_defer(
         &self,
         to: &Recipient,
         (client, is_known): (IpAddr, bool),
         pending: &mut Vec<PendingGuess>,
         now: Instant,
     ) -> Option<Reply> {
-        let share: Share = (to.row().into(), is_known);
+        let share: ShareKey = (to.domain_or_wildcard().into(), is_known);
         if self.take(to, &share, client, now) {
             *self.pending.lock().entry(share.clone()).or_default() += 1;
             pending.push(PendingGuess { counts: Arc::clone(&self.pending), share });
             return None;
         }
         let before = self.deferred_at.lock().insert(share.0, now);
-        if before.is_none_or(|at| now - at >= SHOWN_FOR) {
-            tracing::warn!(domain = to.row(), "dictionary attack: unknown recipients get 450");
+        if before.is_none_or(|at| now - at >= UNDER_ATTACK_FOR) {
+            tracing::warn!(
+                domain = to.domain_or_wildcard(),
+                "dictionary attack: unknown recipients get 450"
+            );
         }
         let why = "too many unknown recipients in this domain, try again later";
-        Some(Reply::new(450, Enhanced(4, 7, 1), format!("<{}>: {why}", to.given())))
+        Some(Reply::new(450, Enhanced(4, 7, 1), format!("<{}>: {why}", to.given_address())))
     }
 
     /// Returns whether `share` has room for another unknown recipient, or else takes one from the
     /// client's allowance if any is left.
-    fn take(&self, to: &Recipient, share: &Share, client: IpAddr, now: Instant) -> bool {
+    fn take(&self, to: &Recipient, share: &ShareKey, client: IpAddr, now: Instant) -> bool {
         let (queued, (domain, is_known)) = ((self.queued)(&to.destination()), share);
         let pending = self.pending.lock().get(share).copied().unwrap_or(0);
         let queued_max = self.queued_max.saturating_mul(if *is_known { 2 } else { 1 });
@@ -122,9 +125,9 @@ impl Guesses {
     }
 
     /// Returns the domains whose unknown recipients were deferred recently, sorted by name.
-    pub(super) fn attacked(&self, now: Instant) -> Vec<String> {
+    pub(super) fn attacked_domains(&self, now: Instant) -> Vec<String> {
         let mut domains = self.deferred_at.lock();
-        domains.retain(|_, at| now - *at < SHOWN_FOR);
+        domains.retain(|_, at| now - *at < UNDER_ATTACK_FOR);
         domains.keys().map(ToString::to_string).collect()
     }
 }
@@ -137,21 +140,21 @@ mod tests {
 
     const MANY: usize = 2000;
 
-    fn guesses(queued: u64) -> Guesses {
+    fn guesses(queued: u64) -> GuessLimiter {
         let queued = move |to: &Destination| if to.domain() == "acme.test" { queued } else { 0 };
-        Guesses::new(&Limits::default(), Box::new(queued))
+        GuessLimiter::new(&Limits::default(), Box::new(queued))
     }
 
     /// The accepted ones among [`MANY`] unknown recipients in a transaction from 192.0.`site`.1.
     fn offer(
-        guesses: &Guesses,
+        guesses: &GuessLimiter,
         to: &str,
         (site, is_known): (u8, bool),
         now: Instant,
     ) -> Vec<PendingGuess> {
         let (to, mut pending) = (&envelope(&[to]).recipients[0], Vec::new());
         let client = ([192, 0, site, 1].into(), is_known);
-        (0..MANY).for_each(|_| _ = guesses.defer(to, client, &mut pending, now));
+        (0..MANY).for_each(|_| _ = guesses.admit_or_defer(to, client, &mut pending, now));
         pending
     }
 
@@ -164,8 +167,8 @@ mod tests {
         assert_eq!(accepted("x@acme.test", (2, false), now), 100);
         assert_eq!(accepted("x@acme.test", (3, true), now), MANY);
         assert_eq!(accepted("x@acme.test", (1, false), now + Duration::from_secs(30)), 10);
-        assert_eq!(guesses.attacked(now + SHOWN_FOR), ["acme.test"]);
-        assert!(guesses.attacked(now + 2 * SHOWN_FOR).is_empty());
+        assert_eq!(guesses.attacked_domains(now + UNDER_ATTACK_FOR), ["acme.test"]);
+        assert!(guesses.attacked_domains(now + 2 * UNDER_ATTACK_FOR).is_empty());
     }
 
     #[test]

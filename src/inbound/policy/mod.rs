@@ -31,12 +31,12 @@ use prometheus::IntCounter;
 use crate::callout::Callout;
 use checks::{BLACKLIST, CHECKS, CUSTOMER_ACTIVE, CheckInput, ROLE};
 pub(crate) use guesses::PendingGuess;
-pub use guesses::{GUESSES, Guesses, QueuedGuesses};
+pub use guesses::{GUESSES, GuessLimiter, QueuedGuesses};
 pub use rejection_monitor::{RateChange, RejectionMonitor};
 pub use replay::{PastMail, Refused};
 pub use spool_shares::{IncomingMessage, SpoolShares};
-use verify::Doubt;
 pub use verify::OUTAGE;
+use verify::Undecided;
 
 /// The part of a domain's message size limit that is reserved for the header fields that this relay
 /// adds.
@@ -65,7 +65,7 @@ pub enum Decision {
 
 /// What would happen to mail for an address.
 #[derive(Debug)]
-pub struct Explained {
+pub struct ExplainedDecision {
     /// The decision of the checks. Filters and quotas are not asked.
     pub decision: Decision,
     /// The recipient that the mail would be delivered to.
@@ -73,9 +73,9 @@ pub struct Explained {
     state: Arc<State>,
 }
 
-impl Explained {
+impl ExplainedDecision {
     /// Returns the domain row that matches the given address, which may be a wildcard or an alias.
-    pub fn matched(&self) -> Option<&Domain> {
+    pub fn matched_row(&self) -> Option<&Domain> {
         match &self.recipient.original {
             Some(given) => self.state.row_of(given.domain()),
             None => self.row(),
@@ -84,7 +84,7 @@ impl Explained {
 
     /// Returns the domain row whose route and options apply, which is never an alias.
     pub fn row(&self) -> Option<&Domain> {
-        self.state.domains().get(self.recipient.row())
+        self.state.domains().get(self.recipient.domain_or_wildcard())
     }
 }
 
@@ -94,13 +94,13 @@ pub struct Policy {
     hostnames: Vec<String>,
     has_webhook: bool,
     callout: Option<Callout>,
-    guesses: Option<Guesses>,
-    counted: Counted,
+    guesses: Option<GuessLimiter>,
+    counted: DecisionCounters,
     monitor: RejectionMonitor,
 }
 
 /// The result of running all recipient checks.
-enum Checked {
+enum CheckOutcome {
     /// The check with this index in `CHECKS` has failed.
     Rejected(usize, Reply),
     /// All checks have passed, but the customer's server must be asked.
@@ -116,7 +116,7 @@ enum Checked {
 
 /// The metrics of decisions: a rejection counter for each check, and a counter of accepted
 /// recipients.
-struct Counted {
+struct DecisionCounters {
     accepted: IntCounter,
     rejected: Vec<IntCounter>,
 }
@@ -137,7 +137,7 @@ impl Policy {
         let counter = |check: &str, decision: &str| {
             METRICS.policy_decisions_total.with_label_values(&[check, decision])
         };
-        let counted = Counted {
+        let counted = DecisionCounters {
             accepted: counter("all", "accept"),
             rejected: CHECKS.iter().map(|check| counter(check.name, "reject")).collect(),
         };
@@ -162,7 +162,7 @@ impl Policy {
 
     /// Enables the limit on guessed recipients, which slows down dictionary attacks.
     #[must_use]
-    pub fn with_guesses(self, guesses: Guesses) -> Self {
+    pub fn with_guesses(self, guesses: GuessLimiter) -> Self {
         Self { guesses: Some(guesses), ..self }
     }
 
@@ -183,19 +183,22 @@ impl Policy {
     pub fn rcpt(&self, sender: &ReversePath, recipient: &Recipient, now: UnixTime) -> Decision {
         let state = self.cluster.view();
         match self.check(&state, sender, recipient, now) {
-            Checked::Rejected(index, _)
+            CheckOutcome::Rejected(index, _)
                 if self.is_in_outage(&state, recipient, CHECKS[index].name) =>
             {
-                verify::deferred(recipient)
+                verify::defer_for_outage(recipient)
             }
-            Checked::Rejected(index, reply) => {
+            CheckOutcome::Rejected(index, reply) => {
                 if CHECKS[index].name == BLACKLIST {
                     METRICS.blacklist_hits_total.inc();
                     if let Some(callout) = &self.callout {
                         // Recheck the address with and without its extension: either may be
                         // blacklisted, and either may work by now.
                         let delimiters = state.settings().get(settings::recipient::DELIMITER);
-                        recipient.mailbox(delimiters).iter().for_each(|to| callout.recheck(to));
+                        recipient
+                            .without_extension(delimiters)
+                            .iter()
+                            .for_each(|to| callout.recheck(to));
                         callout.recheck(recipient);
                     }
                 }
@@ -203,20 +206,20 @@ impl Policy {
                 // Rejections for a suspended customer or missing operators must not trigger the
                 // rejection monitor.
                 if ![CUSTOMER_ACTIVE, ROLE].contains(&CHECKS[index].name) {
-                    self.watch(&state, recipient, now, false);
+                    self.count_in_monitor(&state, recipient, now, false);
                 }
                 Decision::Reject { reply, check: CHECKS[index].name }
             }
-            Checked::Role => {
+            CheckOutcome::Role => {
                 self.counted.accepted.inc();
                 Decision::Operators
             }
-            Checked::OnlyBounces => Decision::OnlyBounces,
+            CheckOutcome::OnlyBounces => Decision::OnlyBounces,
             // The decision is counted after the callout.
-            Checked::NeedsCallout if self.callout.is_some() => Decision::Callout,
-            Checked::NeedsCallout | Checked::Passed => {
+            CheckOutcome::NeedsCallout if self.callout.is_some() => Decision::Callout,
+            CheckOutcome::NeedsCallout | CheckOutcome::Passed => {
                 self.counted.accepted.inc();
-                self.watch(&state, recipient, now, true);
+                self.count_in_monitor(&state, recipient, now, true);
                 Decision::Accept
             }
         }
@@ -235,14 +238,17 @@ impl Policy {
         let is_unknown = input.is_unknown(self.callout.as_ref());
         to.is_unknown = is_unknown;
         let guesses = self.guesses.as_ref().filter(|_| is_unknown)?;
-        let reply = guesses.defer(to, client, pending, Instant::now())?;
+        let reply = guesses.admit_or_defer(to, client, pending, Instant::now())?;
         METRICS.policy_decisions_total.with_label_values(&[GUESSES, "reject"]).inc();
         Some(reply)
     }
 
     /// Returns the domains that are under a dictionary attack, sorted by name.
     pub fn attacked_domains(&self) -> Vec<String> {
-        self.guesses.as_ref().map(|guesses| guesses.attacked(Instant::now())).unwrap_or_default()
+        self.guesses
+            .as_ref()
+            .map(|guesses| guesses.attacked_domains(Instant::now()))
+            .unwrap_or_default()
     }
 
     /// Returns the monitor of each domain's rejection rate.
@@ -252,28 +258,33 @@ impl Policy {
 
     /// Returns what [`Policy::target`] and [`Policy::rcpt`] would decide about an address. Nothing
     /// is counted, and no server is asked.
-    pub fn explain(&self, sender: &ReversePath, address: Address, now: UnixTime) -> Explained {
+    pub fn explain(
+        &self,
+        sender: &ReversePath,
+        address: Address,
+        now: UnixTime,
+    ) -> ExplainedDecision {
         let state = self.cluster.view();
         let recipient = self.recipient(&state, address);
         let decision = match self.check(&state, sender, &recipient, now) {
-            Checked::Rejected(index, _)
+            CheckOutcome::Rejected(index, _)
                 if self.is_in_outage(&state, &recipient, CHECKS[index].name) =>
             {
                 Decision::Reject { reply: verify::outage_reply(&recipient), check: OUTAGE }
             }
-            Checked::Rejected(index, reply) => {
+            CheckOutcome::Rejected(index, reply) => {
                 Decision::Reject { reply, check: CHECKS[index].name }
             }
-            Checked::NeedsCallout => Decision::Callout,
-            Checked::Role => Decision::Operators,
-            Checked::OnlyBounces => Decision::OnlyBounces,
-            Checked::Passed => Decision::Accept,
+            CheckOutcome::NeedsCallout => Decision::Callout,
+            CheckOutcome::Role => Decision::Operators,
+            CheckOutcome::OnlyBounces => Decision::OnlyBounces,
+            CheckOutcome::Passed => Decision::Accept,
         };
-        Explained { decision, recipient, state }
+        ExplainedDecision { decision, recipient, state }
     }
 
     fn input<'a>(&'a self, state: &'a State, to: &'a Recipient, now: UnixTime) -> CheckInput<'a> {
-        let recipient = to.given();
+        let recipient = to.given_address();
         CheckInput {
             cluster: &self.cluster,
             state,
@@ -281,14 +292,20 @@ impl Policy {
             has_webhook: self.has_webhook,
             recipient,
             to,
-            row: state.domains().get(to.row()),
+            row: state.domains().get(to.domain_or_wildcard()),
             key: OnceCell::new(),
             clock: self.cluster.clock(now),
         }
     }
 
-    fn check(&self, state: &State, sender: &ReversePath, to: &Recipient, now: UnixTime) -> Checked {
-        let recipient = to.given();
+    fn check(
+        &self,
+        state: &State,
+        sender: &ReversePath,
+        to: &Recipient,
+        now: UnixTime,
+    ) -> CheckOutcome {
+        let recipient = to.given_address();
         let input = self.input(state, to, now);
         let mut checks = CHECKS.iter().enumerate();
         match checks.find_map(|(index, check)| Some((index, (check.run)(&input)?))) {
@@ -299,12 +316,12 @@ impl Policy {
                 } else {
                     checks::try_later(recipient)
                 };
-                Checked::Rejected(index, reply)
+                CheckOutcome::Rejected(index, reply)
             }
-            None if checks::role(&input).is_some() => Checked::Role,
-            None if sender.is_some() && checks::is_return_path(&input) => Checked::OnlyBounces,
-            None if Doubt::of(&input).is_some() => Checked::NeedsCallout,
-            None => Checked::Passed,
+            None if checks::role(&input).is_some() => CheckOutcome::Role,
+            None if sender.is_some() && checks::is_return_path(&input) => CheckOutcome::OnlyBounces,
+            None if Undecided::of(&input).is_some() => CheckOutcome::NeedsCallout,
+            None => CheckOutcome::Passed,
         }
     }
 
@@ -332,8 +349,8 @@ impl Policy {
                 self.role_address(&view, Role::Postmaster).ok_or_else(no_postmaster)?,
             ),
         };
-        let is_local = view.domains().get(to.row()).is_none()
-            && checks::is_own(&view, &self.hostnames, to.row());
+        let is_local = view.domains().get(to.domain_or_wildcard()).is_none()
+            && checks::is_own_domain(&view, &self.hostnames, to.domain_or_wildcard());
         Ok(Recipient { is_local, ..to })
     }
 
@@ -349,9 +366,9 @@ impl Policy {
         // The local hostnames are checked here, because the replicated state learns them only after
         // the node has started.
         let is_host =
-            |to: &Recipient| self.hostnames.iter().any(|name| name == to.given().domain());
+            |to: &Recipient| self.hostnames.iter().any(|name| name == to.given_address().domain());
         let is_indirect = to.wildcard.is_some() || to.original.is_some();
-        if is_indirect && is_host(&to) { Recipient::new(to.given().clone()) } else { to }
+        if is_indirect && is_host(&to) { Recipient::new(to.given_address().clone()) } else { to }
     }
 
     fn role_address(&self, view: &State, role: Role) -> Option<Address> {

@@ -26,7 +26,7 @@ const ACCEPTED_AVERAGE_MIN: f64 = 5.0;
 const REJECTED_MIN: u32 = 10;
 /// The fraction of its average below which the number or share of accepted recipients counts as
 /// collapsed.
-const COLLAPSED: f64 = 0.25;
+const COLLAPSE_RATIO: f64 = 0.25;
 /// The weight of a normal window in the moving averages.
 const WEIGHT: f64 = 0.2;
 /// The weight of an abnormal window in the moving averages. It is small, so that a lasting change
@@ -36,7 +36,7 @@ const WEIGHT_ABNORMAL: f64 = 0.005;
 /// Counts accepted and rejected recipients by domain, to detect sudden changes.
 #[derive(Debug)]
 pub struct RejectionMonitor {
-    shards: [Mutex<HashMap<Box<str>, Domain>>; SHARDS],
+    shards: [Mutex<HashMap<Box<str>, DomainRates>>; SHARDS],
     window: Duration,
     window_began: Mutex<Instant>,
 }
@@ -54,7 +54,7 @@ pub struct RateChange {
 }
 
 #[derive(Debug, Default)]
-struct Domain {
+struct DomainRates {
     accepted: u32,
     rejected: u32,
     idle_windows: u16,
@@ -78,7 +78,7 @@ impl RejectionMonitor {
             let counter = if accepted { &mut known.accepted } else { &mut known.rejected };
             *counter = counter.saturating_add(1);
         } else if accepted && shard.len() < DOMAINS_MAX {
-            shard.insert(domain.into(), Domain { accepted: 1, ..Domain::default() });
+            shard.insert(domain.into(), DomainRates { accepted: 1, ..DomainRates::default() });
         }
     }
 
@@ -108,22 +108,22 @@ impl RejectionMonitor {
     }
 
     /// Returns the number of domains with abnormal rejections.
-    pub fn abnormal(&self) -> usize {
-        let count = |shard: &Mutex<HashMap<_, Domain>>| {
+    pub fn abnormal_count(&self) -> usize {
+        let count = |shard: &Mutex<HashMap<_, DomainRates>>| {
             let shard = shard.lock();
             shard.values().filter(|domain| domain.is_abnormal).count()
         };
         self.shards.iter().map(count).sum()
     }
 
-    fn shard(&self, domain: &str) -> MutexGuard<'_, HashMap<Box<str>, Domain>> {
+    fn shard(&self, domain: &str) -> MutexGuard<'_, HashMap<Box<str>, DomainRates>> {
         // Hash all bytes, since many domain names have the same suffix.
         let sum = domain.bytes().fold(0_usize, |sum, b| sum.wrapping_mul(31) ^ usize::from(b));
         self.shards[sum % SHARDS].lock()
     }
 }
 
-impl Domain {
+impl DomainRates {
     /// Ends the current window and updates the averages. Returns whether `is_abnormal` has changed.
     fn close_window(&mut self) -> bool {
         let (accepted, rejected) = (std::mem::take(&mut self.accepted), self.rejected);
@@ -138,8 +138,8 @@ impl Domain {
         let is_abnormal = is_known
             && rejected >= REJECTED_MIN
             && self.accepted_average >= ACCEPTED_AVERAGE_MIN
-            && f64::from(accepted) < COLLAPSED * self.accepted_average
-            && share < COLLAPSED * self.share_average;
+            && f64::from(accepted) < COLLAPSE_RATIO * self.accepted_average
+            && share < COLLAPSE_RATIO * self.share_average;
         let weight = match (self.active_windows, is_abnormal) {
             (0, _) => 1.0,
             (_, true) => WEIGHT_ABNORMAL,
@@ -186,10 +186,10 @@ mod tests {
     fn sudden_rejections_are_abnormal_until_mail_is_accepted_again() {
         let mut story = Story::normal();
         assert_eq!(story.window(1, 100), Some(true));
-        assert_eq!(story.monitor.abnormal(), 1);
+        assert_eq!(story.monitor.abnormal_count(), 1);
         assert_eq!(story.window(0, 100), None, "reported once");
         assert_eq!(story.window(20, 80), Some(false));
-        assert_eq!(story.monitor.abnormal(), 0);
+        assert_eq!(story.monitor.abnormal_count(), 0);
     }
 
     #[test]

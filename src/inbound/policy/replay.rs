@@ -5,7 +5,7 @@ use std::net::IpAddr;
 use mxfleet_base::smtp::{Address, ReversePath};
 use mxfleet_cluster::{State, UnixTime, settings};
 
-use super::checks::{CHECKS, CUSTOMER_ACTIVE, SERVED};
+use super::checks::{CHECKS, CUSTOMER_ACTIVE, SERVED_DOMAIN};
 use super::{Policy, bytes_max};
 use crate::filter::blocked_by_rules;
 
@@ -44,7 +44,7 @@ impl Policy {
         let limits =
             [bytes_max(state, &to), Some(state.settings().get(settings::smtp::MESSAGE_SIZE_MAX))];
         match CHECKS.iter().find(|check| (check.run)(&input).is_some()).map(|check| check.name) {
-            Some(SERVED) => Some(Refused::Domain),
+            Some(SERVED_DOMAIN) => Some(Refused::Domain),
             Some(CUSTOMER_ACTIVE) => Some(Refused::Customer),
             Some(_) => Some(Refused::Recipient),
             None if blocked_by_rules(state, &mail.to, &mail.from, client).is_some() => {

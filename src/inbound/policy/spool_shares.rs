@@ -21,7 +21,7 @@ use parking_lot::Mutex;
 /// Minimum time between two measurements of the queue.
 const MEASURE_EVERY: Duration = Duration::from_millis(100);
 /// The pause after measuring the queue is at least this multiple of the time that measuring took.
-const MEASURE_FRACTION: u32 = 20;
+const MEASURE_PAUSE_FACTOR: u32 = 20;
 /// Text of an incoming message is counted in steps of this size. Smaller messages are counted once
 /// they are queued.
 const STEP_BYTES: u64 = 64 * 1024;
@@ -99,7 +99,7 @@ impl SpoolShares {
     }
 
     /// Starts counting an incoming message against the spool shares of `recipients`.
-    pub fn incoming(&self, recipients: &[Recipient]) -> IncomingMessage {
+    pub fn begin_message(&self, recipients: &[Recipient]) -> IncomingMessage {
         let view = self.inner.cluster.view();
         let mut owners: Vec<Owner> = Vec::with_capacity(1);
         for recipient in recipients {
@@ -116,7 +116,7 @@ impl SpoolShares {
         let now = Instant::now();
         if usage.next_measurement.is_none_or(|at| now >= at) {
             self.measure(&mut usage, false);
-            let pause = MEASURE_EVERY.max(now.elapsed() * MEASURE_FRACTION);
+            let pause = MEASURE_EVERY.max(now.elapsed() * MEASURE_PAUSE_FACTOR);
             usage.next_measurement = Some(Instant::now() + pause);
         }
         if usage.unmeasured > 0 && !usage.has_room(owner, &self.inner.limits) {
@@ -131,7 +131,7 @@ impl SpoolShares {
         usage.free = spool.room_bytes();
         usage.queued.clear();
         usage.received.clear();
-        let smallest = limits.role_waiting_bytes_max.min(share(usage.free, 0, limits));
+        let smallest = limits.role_waiting_bytes_max.min(share_bytes(usage.free, 0, limits));
         usage.unmeasured = spool.stats().bytes;
         if by_owner || usage.unmeasured >= smallest {
             usage.unmeasured = 0;
@@ -212,7 +212,7 @@ impl Usage {
         let queued = of(&self.queued).unwrap_or(self.unmeasured);
         let incoming = of(&self.incoming).unwrap_or(0) + of(&self.received).unwrap_or(0);
         match owner {
-            Owner::Customer(_) => queued + incoming <= share(self.free, queued, limits),
+            Owner::Customer(_) => queued + incoming <= share_bytes(self.free, queued, limits),
             Owner::Operators | Owner::ReturnPaths => {
                 queued + incoming <= limits.role_waiting_bytes_max
             }
@@ -222,7 +222,7 @@ impl Usage {
 
 /// Returns the bytes that a customer with `queued` bytes of mail may use, on a disk with `free`
 /// bytes left.
-fn share(free: u64, queued: u64, limits: &Limits) -> u64 {
+fn share_bytes(free: u64, queued: u64, limits: &Limits) -> u64 {
     (free.saturating_add(queued) / 100).saturating_mul(limits.spool_share_percent)
 }
 

@@ -157,7 +157,7 @@ async fn a_recipient_must_be_on_the_recipient_list_unless_it_is_postmaster() {
     let done = policy
         .cluster
         .edit_atomically(
-            mxfleet_cluster::Edit::of_list("acme", "acme.test", &entries, 77),
+            mxfleet_cluster::Edit::replace_recipients("acme", "acme.test", &entries, 77),
             &clock,
             request,
         )

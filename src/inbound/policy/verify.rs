@@ -5,7 +5,7 @@ use mxfleet_base::smtp::{Enhanced, Recipient, Reply, extension};
 use mxfleet_base::telemetry::metrics::METRICS;
 use mxfleet_cluster::{OutageRecipients, State, UnixTime, Verification, Verify};
 
-use super::checks::{self, BLACKLIST, CALLOUT, CHECKS, CheckInput, LIST};
+use super::checks::{self, BLACKLIST, CALLOUT, CHECKS, CheckInput, RECIPIENT_LIST};
 use super::{Decision, Policy};
 use crate::callout::{Answer, Callout};
 
@@ -15,7 +15,7 @@ pub const OUTAGE: &str = "outage";
 /// What the replicated state leaves undecided about a recipient, so that its server must be
 /// consulted.
 #[derive(Debug, Clone, Copy)]
-pub(super) struct Doubt {
+pub(super) struct Undecided {
     /// Whether the domain uses callouts and no cached callout has confirmed the recipient.
     needs_callout: bool,
     /// Whether the domain has a recipient list that lacks the recipient.
@@ -28,11 +28,11 @@ pub(super) struct Doubt {
     is_known: Option<bool>,
 }
 
-impl Doubt {
+impl Undecided {
     /// Returns what remains to be verified, or `None` if the recipient is accepted without
     /// consulting its server.
     pub(super) fn of(input: &CheckInput<'_>) -> Option<Self> {
-        let limits = input.state.domains().options(input.to.row()).outage_recipients;
+        let limits = input.state.domains().options(input.to.domain_or_wildcard()).outage_recipients;
         let limits = limits == OutageRecipients::Known;
         if !limits && !input.uses_callouts() || input.recipient.is_postmaster() {
             return None;
@@ -61,13 +61,13 @@ impl CheckInput<'_> {
     /// Returns whether the recipient is on its domain's recipient list, or `None` if there is no
     /// list or it matches everybody.
     pub(super) fn is_listed(&self) -> Option<bool> {
-        self.list().filter(|list| !list.has("*")).map(|list| self.is_on(list))
+        self.recipient_list().filter(|list| !list.has("*")).map(|list| self.is_on(list))
     }
 
     /// Returns whether the domain's server accepts any recipient, or `None` if no callout has
     /// tested that.
     pub(super) fn catch_all(&self) -> Option<bool> {
-        self.state.recipients().is_catch_all(self.to.row(), self.clock.latest())
+        self.state.recipients().is_catch_all(self.to.domain_or_wildcard(), self.clock.latest())
     }
 
     /// Returns whether there is no evidence that a customer's recipient exists. VERP domains are
@@ -76,11 +76,12 @@ impl CheckInput<'_> {
         let is_verified = || {
             self.uses_callouts()
                 && self.catch_all() != Some(true)
-                && callout.and_then(|it| it.cached(self.key(), self.to.row())) == Some(true)
+                && callout.and_then(|it| it.cached_result(self.key(), self.to.domain_or_wildcard()))
+                    == Some(true)
         };
         self.row.is_some()
             && !self.recipient.is_postmaster()
-            && !self.state.domains().uses_verp(self.to.row())
+            && !self.state.domains().uses_verp(self.to.domain_or_wildcard())
             && self.is_listed() != Some(true)
             && !self.is_known()
             && !is_verified()
@@ -91,7 +92,7 @@ impl CheckInput<'_> {
     /// really gone, the blacklist soon takes over.
     pub(super) fn outweighs_callout(&self) -> bool {
         // A server may accept a mailbox but reject some of its address extensions.
-        (self.to.mailbox(self.delimiters()).is_none() || self.accepts_any_extension())
+        (self.to.without_extension(self.delimiters()).is_none() || self.accepts_any_extension())
             && self.is_listed().is_none()
             && self.state.recipients().is_known(self.key(), self.clock.earliest())
     }
@@ -110,34 +111,40 @@ impl Policy {
     /// Decides about a recipient with the help of its server, and counts the result. Takes at most
     /// twice `callout_timeout`, and never returns [`Decision::Callout`].
     pub async fn verify(&self, to: &Recipient, now: UnixTime) -> Decision {
-        let doubt = Doubt::of(&self.input(&self.cluster.view(), to, now));
+        let doubt = Undecided::of(&self.input(&self.cluster.view(), to, now));
         let rejection = match (&self.callout, doubt) {
             (Some(callout), Some(doubt)) => self.resolve(callout, to, doubt).await,
             (None, _) | (_, None) => None,
         };
         let Some((reply, check)) = rejection else {
             self.counted.accepted.inc();
-            self.watch(&self.cluster.view(), to, now, true);
+            self.count_in_monitor(&self.cluster.view(), to, now, true);
             return Decision::Accept;
         };
         if check == OUTAGE || self.is_in_outage(&self.cluster.view(), to, check) {
-            return deferred(to);
+            return defer_for_outage(to);
         }
         let index = CHECKS.iter().position(|one| one.name == check);
         if let Some(counter) = index.and_then(|index| self.counted.rejected.get(index)) {
             counter.inc();
         }
-        self.watch(&self.cluster.view(), to, now, false);
+        self.count_in_monitor(&self.cluster.view(), to, now, false);
         Decision::Reject { reply, check }
     }
 
     /// Counts a decision in the rejection monitor if the recipient has received mail, which
     /// excludes junk that is accepted until it is blacklisted. Recipients without a domain row
     /// count too, because removing a domain also removes its known recipients.
-    pub(super) fn watch(&self, state: &State, to: &Recipient, now: UnixTime, is_accepted: bool) {
+    pub(super) fn count_in_monitor(
+        &self,
+        state: &State,
+        to: &Recipient,
+        now: UnixTime,
+        is_accepted: bool,
+    ) {
         let input = self.input(state, to, now);
         if input.row.is_none() || input.is_known() {
-            self.monitor.count(to.row(), is_accepted);
+            self.monitor.count(to.domain_or_wildcard(), is_accepted);
         }
     }
 
@@ -147,20 +154,22 @@ impl Policy {
         &self,
         callout: &Callout,
         to: &Recipient,
-        Doubt { needs_callout, is_unlisted, outweighs_callout, is_known }: Doubt,
+        Undecided { needs_callout, is_unlisted, outweighs_callout, is_known }: Undecided,
     ) -> Option<(Reply, &'static str)> {
         let answer = if needs_callout { callout.ask(to, is_unlisted).await } else { Answer::Open };
         // The domain may have a new server or list that this host does not know yet.
         let unknown = || match self.cluster.is_current() {
-            true => checks::unknown(to.given()),
-            false => checks::try_later(to.given()),
+            true => checks::no_such_user(to.given_address()),
+            false => checks::try_later(to.given_address()),
         };
         match (answer, is_known) {
             (Answer::Exists, _) | (Answer::Open | Answer::Skipped, Some(true)) => None,
             (Answer::Unknown, _) if outweighs_callout => None,
             (Answer::Unknown, _) => Some((unknown(), CALLOUT)),
-            (Answer::AcceptsAll, _) => Some((unknown(), LIST)),
-            (Answer::Open, _) if is_unlisted => Some((checks::try_later(to.given()), LIST)),
+            (Answer::AcceptsAll, _) => Some((unknown(), RECIPIENT_LIST)),
+            (Answer::Open, _) if is_unlisted => {
+                Some((checks::try_later(to.given_address()), RECIPIENT_LIST))
+            }
             // A skipped callout would leave no cached answer for the client's retry, so the
             // recipient is not deferred, but counts as a guess.
             (Answer::Open | Answer::Skipped, None) => None,
@@ -173,14 +182,15 @@ impl Policy {
     /// Returns whether a rejection by `check` is replaced with [`outage_reply`]. While a server is
     /// down, it cannot correct a wrong rejection.
     pub(super) fn is_in_outage(&self, state: &State, to: &Recipient, check: &str) -> bool {
-        state.domains().options(to.row()).outage_recipients == OutageRecipients::Known
-            && [BLACKLIST, LIST, CALLOUT].contains(&check)
+        state.domains().options(to.domain_or_wildcard()).outage_recipients
+            == OutageRecipients::Known
+            && [BLACKLIST, RECIPIENT_LIST, CALLOUT].contains(&check)
             && self.callout.as_ref().is_some_and(|callout| callout.is_down(to))
     }
 }
 
 /// Defers a recipient because its server is down, and counts the decision.
-pub(super) fn deferred(to: &Recipient) -> Decision {
+pub(super) fn defer_for_outage(to: &Recipient) -> Decision {
     METRICS.policy_decisions_total.with_label_values(&[OUTAGE, "reject"]).inc();
     Decision::Reject { reply: outage_reply(to), check: OUTAGE }
 }
@@ -189,5 +199,5 @@ pub(super) fn deferred(to: &Recipient) -> Decision {
 /// (RFC 3463 section 3.5).
 pub(super) fn outage_reply(to: &Recipient) -> Reply {
     let why = "the mail server of this domain is not available, try again later";
-    Reply::new(450, Enhanced(4, 4, 1), format!("<{}>: {why}", to.given()))
+    Reply::new(450, Enhanced(4, 4, 1), format!("<{}>: {why}", to.given_address()))
 }

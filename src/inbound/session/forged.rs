@@ -75,17 +75,17 @@ impl OwnFields {
         let value = without_instance(&value);
         let text = after_plain_comments(value);
         let text = text.strip_prefix('"').unwrap_or(text);
-        let (first, rest) = text.split_at(text.find(|c| !is_in_name(c)).unwrap_or(text.len()));
+        let (first, rest) = text.split_at(text.find(|c| !is_name_char(c)).unwrap_or(text.len()));
         let is_plain = text.len() == value.trim_ascii_start().len() && !first.is_empty();
         if is_plain && rest.starts_with(';') {
             return self.is_ours(first);
         }
         // Irregular values, such as Microsoft's without an authserv-id, are searched for anything
         // that could become one of our names.
-        self.begins_one_of_ours(first)
+        self.is_prefix_of_own_name(first)
             || !value.is_ascii()
             || value.contains("=?")
-            || value.split(|c| !is_in_name(c)).any(|word| self.is_ours(word))
+            || value.split(|c| !is_name_char(c)).any(|word| self.is_ours(word))
     }
 
     fn is_ours(&self, word: &str) -> bool {
@@ -93,7 +93,7 @@ impl OwnFields {
         name == self.hostname || self.fleet.contains(name)
     }
 
-    fn begins_one_of_ours(&self, word: &str) -> bool {
+    fn is_prefix_of_own_name(&self, word: &str) -> bool {
         let mut later = self.fleet.range::<str, _>((Bound::Included(word), Bound::Unbounded));
         self.hostname.starts_with(word) || later.next().is_some_and(|name| name.starts_with(word))
     }
@@ -106,7 +106,7 @@ fn without_instance(value: &str) -> &str {
         .unwrap_or(value)
 }
 
-fn is_in_name(c: char) -> bool {
+fn is_name_char(c: char) -> bool {
     c.is_ascii_alphanumeric() || matches!(c, '.' | '-' | '_')
 }
 

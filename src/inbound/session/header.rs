@@ -25,7 +25,7 @@ const MAILBOX_FIELD: &[u8] = b"X-Mailbox-Line: ";
 pub struct Normalizer {
     /// Identifies the forged fields to remove; `None` keeps all fields.
     own: Option<OwnFields>,
-    place: Place,
+    place: ParserState,
     /// The start of the current line, buffered until it is clear whether the line is a field.
     line: Vec<u8>,
     /// What happens to the current field; `None` if the next line cannot continue one.
@@ -37,7 +37,7 @@ pub struct Normalizer {
 }
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-enum Place {
+enum ParserState {
     LineStart,
     /// The parser is just past the leading dot of a dot-stuffed line (RFC 5321 section 4.5.2).
     Dot,
@@ -69,7 +69,7 @@ impl Normalizer {
     pub fn new(own: Option<OwnFields>, limits: &Limits) -> Self {
         Self {
             own,
-            place: Place::LineStart,
+            place: ParserState::LineStart,
             line: Vec::new(),
             field: None,
             bytes_left: limits.header_bytes_max,
@@ -80,21 +80,21 @@ impl Normalizer {
 
     /// Processes the next piece of the text. Appends normalized header bytes to `out`, and returns
     /// the rest of the piece, which follows them unchanged.
-    pub fn pass<'a>(&mut self, piece: &'a [u8], out: &mut Vec<u8>) -> &'a [u8] {
+    pub fn feed<'a>(&mut self, piece: &'a [u8], out: &mut Vec<u8>) -> &'a [u8] {
         let mut rest = piece;
         while let Some(&byte) = rest.first() {
             let taken = match self.place {
-                Place::Body => break,
-                Place::TooLarge => return &[],
-                Place::LineStart | Place::Dot => self.begin_line(byte, out),
-                Place::Name => self.name(rest, out),
-                Place::Blanks(name) => self.after_name(name, byte, out),
-                Place::Value => self.value(rest, out),
+                ParserState::Body => break,
+                ParserState::TooLarge => return &[],
+                ParserState::LineStart | ParserState::Dot => self.begin_line(byte, out),
+                ParserState::Name => self.read_name(rest, out),
+                ParserState::Blanks(name) => self.after_name(name, byte, out),
+                ParserState::Value => self.read_value(rest, out),
             };
             rest = &rest[taken..];
             match self.bytes_left.checked_sub(taken) {
                 Some(left) => self.bytes_left = left,
-                None => self.place = Place::TooLarge,
+                None => self.place = ParserState::TooLarge,
             }
         }
         rest
@@ -103,9 +103,15 @@ impl Normalizer {
     /// Ends the text, and appends any buffered bytes to `out`.
     pub fn finish(&mut self, out: &mut Vec<u8>) {
         match self.place {
-            Place::Body | Place::TooLarge => {}
-            Place::LineStart | Place::Value if !self.is_first_line => self.end_field(out),
-            Place::LineStart | Place::Value | Place::Dot | Place::Name | Place::Blanks(_) => {
+            ParserState::Body | ParserState::TooLarge => {}
+            ParserState::LineStart | ParserState::Value if !self.is_first_line => {
+                self.end_field(out)
+            }
+            ParserState::LineStart
+            | ParserState::Value
+            | ParserState::Dot
+            | ParserState::Name
+            | ParserState::Blanks(_) => {
                 self.begin_body(out);
             }
         }
@@ -113,7 +119,7 @@ impl Normalizer {
 
     /// Returns whether the header exceeds `header_bytes_max` or `header_fields_max`.
     pub(crate) fn is_too_large(&self) -> bool {
-        self.place == Place::TooLarge
+        self.place == ParserState::TooLarge
     }
 
     /// Classifies a line by its first byte. Returns the number of bytes consumed, as all state
@@ -121,31 +127,31 @@ impl Normalizer {
     fn begin_line(&mut self, byte: u8, out: &mut Vec<u8>) -> usize {
         match (byte, self.place) {
             // The next server removes a leading dot, so the byte after the dot classifies the line.
-            (b'.', Place::LineStart) => {
-                self.place = Place::Dot;
+            (b'.', ParserState::LineStart) => {
+                self.place = ParserState::Dot;
                 return 1;
             }
-            (b' ' | b'\t', _) if self.field.is_some() => self.place = Place::Value,
+            (b' ' | b'\t', _) if self.field.is_some() => self.place = ParserState::Value,
             (b'\r', _) => {
                 self.end_field(out);
-                self.place = Place::Body;
+                self.place = ParserState::Body;
             }
             _ => {
                 self.end_field(out);
                 self.line.extend((byte == b'.').then_some(b'.'));
-                self.place = Place::Name;
+                self.place = ParserState::Name;
             }
         }
         0
     }
 
-    fn name(&mut self, text: &[u8], out: &mut Vec<u8>) -> usize {
+    fn read_name(&mut self, text: &[u8], out: &mut Vec<u8>) -> usize {
         let room = &text[..text.len().min(NAME_BYTES_MAX - self.line.len())];
         let taken = room.iter().take_while(|b| b.is_ascii_graphic() && **b != b':').count();
         self.line.extend_from_slice(&text[..taken]);
         match self.line.len() {
             0 => self.begin_body(out),
-            name if taken < text.len() => self.place = Place::Blanks(name),
+            name if taken < text.len() => self.place = ParserState::Blanks(name),
             _ => {}
         }
         taken
@@ -166,14 +172,14 @@ impl Normalizer {
             _ if self.is_first_line && is_mailbox_line(&self.line) => {
                 self.line.splice(..0, MAILBOX_FIELD.iter().copied());
                 out.append(&mut self.line);
-                (self.place, self.is_first_line) = (Place::Value, false);
+                (self.place, self.is_first_line) = (ParserState::Value, false);
             }
             _ => self.begin_body(out),
         }
         0
     }
 
-    fn value(&mut self, text: &[u8], out: &mut Vec<u8>) -> usize {
+    fn read_value(&mut self, text: &[u8], out: &mut Vec<u8>) -> usize {
         let end = memchr::memchr(b'\n', text);
         let part = &text[..end.map_or(text.len(), |end| end + 1)];
         match &mut self.field {
@@ -187,7 +193,7 @@ impl Normalizer {
             Some(FieldAction::Examined { text, .. }) => text.extend_from_slice(part),
         }
         if end.is_some() {
-            self.place = Place::LineStart;
+            self.place = ParserState::LineStart;
         }
         part.len()
     }
@@ -196,10 +202,10 @@ impl Normalizer {
     /// comes next.
     fn begin_field(&mut self, out: &mut Vec<u8>) {
         let Some(left) = self.fields_left.checked_sub(1) else {
-            self.place = Place::TooLarge;
+            self.place = ParserState::TooLarge;
             return;
         };
-        (self.fields_left, self.place, self.is_first_line) = (left, Place::Value, false);
+        (self.fields_left, self.place, self.is_first_line) = (left, ParserState::Value, false);
         self.field =
             Some(match self.own.as_ref().map_or(Claim::None, |own| own.claim(&self.line)) {
                 Claim::None => {
@@ -228,7 +234,7 @@ impl Normalizer {
         self.end_field(out);
         out.extend_from_slice(b"\r\n");
         out.append(&mut self.line);
-        self.place = Place::Body;
+        self.place = ParserState::Body;
     }
 }
 

@@ -12,7 +12,7 @@ use mxfleet_base::smtp::{GREETING, Recipient};
 const ENVELOPE_BYTES_FREE: usize = 4 * 1024;
 /// One envelope may use the remaining shared memory divided by this number, so that clients
 /// together cannot use up all of it.
-const ENVELOPE_PART: usize = 256;
+const ENVELOPE_SHARE_DIVISOR: usize = 256;
 /// The memory that each header may use outside the shared budget. Hardly any genuine header is
 /// larger.
 const HEADER_BYTES_FREE: usize = 64 * 1024;
@@ -46,25 +46,25 @@ impl EnvelopeMemory {
     /// Returns whether the memory limits allow another recipient with an address of `text_bytes`.
     pub(super) fn has_room(&self, text_bytes: usize) -> bool {
         let limits = &self.server.limits;
-        let total = counted(self.bytes + recipient(text_bytes));
+        let total = budgeted_bytes(self.bytes + recipient_memory(text_bytes));
         let all = self.server.envelopes_bytes.load(Ordering::Relaxed);
-        let part = limits.all_envelopes_bytes_max.saturating_sub(all) / ENVELOPE_PART;
+        let part = limits.all_envelopes_bytes_max.saturating_sub(all) / ENVELOPE_SHARE_DIVISOR;
         self.text_bytes + text_bytes <= limits.envelope_bytes_max && total <= part
     }
 
     /// Counts the memory of a new recipient with an address of `text_bytes`.
     pub(super) fn grow(&mut self, text_bytes: usize) {
-        let before = counted(self.bytes);
+        let before = budgeted_bytes(self.bytes);
         self.text_bytes += text_bytes;
-        self.bytes += recipient(text_bytes);
-        let grown = counted(self.bytes) - before;
+        self.bytes += recipient_memory(text_bytes);
+        let grown = budgeted_bytes(self.bytes) - before;
         self.server.envelopes_bytes.fetch_add(grown, Ordering::Relaxed);
     }
 }
 
 impl Drop for EnvelopeMemory {
     fn drop(&mut self) {
-        self.server.envelopes_bytes.fetch_sub(counted(self.bytes), Ordering::Relaxed);
+        self.server.envelopes_bytes.fetch_sub(budgeted_bytes(self.bytes), Ordering::Relaxed);
     }
 }
 
@@ -102,12 +102,12 @@ impl Drop for HeaderMemory {
 }
 
 /// Returns the memory used by a recipient with an address of `text_bytes`.
-fn recipient(text_bytes: usize) -> usize {
+fn recipient_memory(text_bytes: usize) -> usize {
     size_of::<Recipient>() + text_bytes
 }
 
 /// Returns the part of an envelope's memory that counts against the shared budget.
-fn counted(bytes: usize) -> usize {
+fn budgeted_bytes(bytes: usize) -> usize {
     bytes.saturating_sub(ENVELOPE_BYTES_FREE)
 }
 
@@ -139,7 +139,7 @@ impl ServerIdentity {
 
     /// Builds the reply to EHLO or HELO. `offers_tls` must be false once TLS is active (RFC 3207
     /// section 4.2).
-    pub(super) fn hello(&self, extended: bool, offers_tls: bool, bytes_max: u64) -> String {
+    pub(super) fn hello_reply(&self, extended: bool, offers_tls: bool, bytes_max: u64) -> String {
         let Self { hostname, limits, .. } = self;
         if !extended {
             return format!("250 {hostname}\r\n");

@@ -22,9 +22,9 @@ pub use forged::OwnFields;
 pub use header::Normalizer;
 pub use identity::ServerIdentity;
 pub use lines::{Framed, LineReader};
-pub use outbox::Outbox;
+pub use outbox::ReplyBuffer;
 pub use text::Text;
-pub use transaction::{Incoming, Transaction};
+pub use transaction::{IncomingEnvelope, Transaction};
 
 use mxfleet_base::smtp::canned::{self, Canned};
 use mxfleet_base::smtp::command::{self, Chunk, Command, Mail, Rcpt};
@@ -52,16 +52,16 @@ pub struct LineContext {
 pub enum SessionAction {
     /// Send the replies and read the next line.
     Read,
-    /// Check this recipient and call [`Session::decide`].
+    /// Check this recipient and call [`Session::answer_rcpt`].
     Rcpt(Rcpt),
-    /// Retry the mail of this domain and call [`Session::retried`].
+    /// Retry the mail of this domain and call [`Session::answer_etrn`].
     Etrn(Box<str>),
-    /// Send the replies, do the TLS handshake, and call [`Session::secured`].
+    /// Send the replies, do the TLS handshake, and call [`Session::on_tls_established`].
     StartTls,
-    /// Send 354, read and store the text, and call [`Session::accepted`] or [`Session::reject`].
-    Data(Box<Incoming>),
+    /// Send 354, read and store the text, and call [`Session::confirm_message`] or [`Session::reject`].
+    Data(Box<IncomingEnvelope>),
     /// Read this chunk. The first chunk of a message comes with its envelope.
-    Chunk(Chunk, Option<Box<Incoming>>),
+    Chunk(Chunk, Option<Box<IncomingEnvelope>>),
     /// Discard a rejected chunk of this size, then send this reply.
     Discard(u64, Canned),
     /// Send the replies and close, after QUIT.
@@ -84,7 +84,7 @@ pub struct Session {
     /// Whether a BDAT message is in progress: its first chunk was read, but not its last.
     chunking: bool,
     commands: u32,
-    tally: tally::Tally,
+    tally: tally::ErrorCounts,
     messages: u32,
 }
 
@@ -115,18 +115,23 @@ impl Session {
             deferred: false,
             chunking: false,
             commands: 0,
-            tally: tally::Tally::default(),
+            tally: tally::ErrorCounts::default(),
             messages: 0,
         }
     }
 
     /// Adds the 220 greeting to `out`.
-    pub fn greet(&self, out: &mut Outbox) {
+    pub fn greet(&self, out: &mut ReplyBuffer) {
         out.line(220, self.server.banner());
     }
 
     /// Handles one command line, given without its CRLF, and adds any reply to `out`.
-    pub fn line(&mut self, line: &[u8], context: &LineContext, out: &mut Outbox) -> SessionAction {
+    pub fn handle_line(
+        &mut self,
+        line: &[u8],
+        context: &LineContext,
+        out: &mut ReplyBuffer,
+    ) -> SessionAction {
         self.commands = self.commands.saturating_add(1);
         let utf8 = self.transaction.as_ref().is_some_and(|t| t.mail.parameters.smtputf8);
         let command = command::parse(line, utf8);
@@ -137,7 +142,7 @@ impl Session {
             return Self::close(canned::TOO_MANY_COMMANDS, out);
         }
         match command {
-            Ok(command) if self.tally.command(&command, self.server.limits()) => {
+            Ok(command) if self.tally.count_command(&command, self.server.limits()) => {
                 Self::close(canned::TOO_MANY_ERRORS, out)
             }
             Ok(command) => self.command(command, context, out),
@@ -157,7 +162,7 @@ impl Session {
         &mut self,
         command: Command,
         context: &LineContext,
-        out: &mut Outbox,
+        out: &mut ReplyBuffer,
     ) -> SessionAction {
         match command {
             Command::Rcpt(rcpt) => self.rcpt(rcpt, out),
@@ -192,7 +197,7 @@ impl Session {
         name: String,
         extended: bool,
         context: &LineContext,
-        out: &mut Outbox,
+        out: &mut ReplyBuffer,
     ) -> SessionAction {
         if context.buffered {
             return Self::close(canned::TALKED_EARLY, out);
@@ -200,11 +205,11 @@ impl Session {
         self.reset();
         self.helo = Some(Helo { name, extended });
         let offers_tls = context.tls && self.tls.is_none();
-        out.line(250, &self.server.hello(extended, offers_tls, context.message_bytes_max));
+        out.line(250, &self.server.hello_reply(extended, offers_tls, context.message_bytes_max));
         SessionAction::Read
     }
 
-    fn mail(&mut self, mail: Mail, context: &LineContext, out: &mut Outbox) -> SessionAction {
+    fn mail(&mut self, mail: Mail, context: &LineContext, out: &mut ReplyBuffer) -> SessionAction {
         let limits = self.server.limits();
         if self.helo.is_none() {
             return self.reject(canned::NEED_HELO, out);
@@ -230,7 +235,7 @@ impl Session {
         respond(canned::MAIL_OK, out)
     }
 
-    fn rcpt(&mut self, rcpt: Rcpt, out: &mut Outbox) -> SessionAction {
+    fn rcpt(&mut self, rcpt: Rcpt, out: &mut ReplyBuffer) -> SessionAction {
         if self.chunking {
             return self.reject(canned::AFTER_BDAT, out);
         }
@@ -283,10 +288,10 @@ impl Session {
     ///
     /// A deferral is not the client's error. Neither is a rejection after an accepted recipient, or a
     /// mailing list with old addresses would lose its connection before the text.
-    pub fn decide(
+    pub fn answer_rcpt(
         &mut self,
         decision: Result<Recipient, Reply>,
-        out: &mut Outbox,
+        out: &mut ReplyBuffer,
     ) -> SessionAction {
         let Some(transaction) = &mut self.transaction else {
             return self.reject(canned::NEED_MAIL, out);
@@ -309,7 +314,7 @@ impl Session {
 
     /// Accepts RCPT for a return path that a server is verifying. Any message will be rejected, so
     /// the return path must be the only recipient.
-    pub(crate) fn accept_without_message(&mut self, out: &mut Outbox) -> SessionAction {
+    pub(crate) fn accept_without_message(&mut self, out: &mut ReplyBuffer) -> SessionAction {
         match &mut self.transaction {
             Some(transaction) if transaction.recipients.is_empty() => {
                 transaction.only_bounces = true;
@@ -321,11 +326,11 @@ impl Session {
 
     /// Handles DATA, which must end a group of pipelined commands (RFC 2920 section 3.1). A client
     /// that sends text before our 354 does not read replies, and is disconnected.
-    fn data(&mut self, context: &LineContext, out: &mut Outbox) -> SessionAction {
+    fn data(&mut self, context: &LineContext, out: &mut ReplyBuffer) -> SessionAction {
         if context.buffered {
             return Self::close(canned::TALKED_EARLY, out);
         }
-        match self.incoming() {
+        match self.finish_envelope() {
             Ok(incoming) => SessionAction::Data(incoming),
             Err(_) if self.deferred => respond(canned::SPOOL_FULL, out),
             Err(reply) => self.reject(reply, out),
@@ -337,7 +342,7 @@ impl Session {
         if self.chunking {
             return SessionAction::Chunk(chunk, None);
         }
-        match self.incoming() {
+        match self.finish_envelope() {
             Ok(incoming) => {
                 self.chunking = true;
                 SessionAction::Chunk(chunk, Some(incoming))
@@ -347,7 +352,7 @@ impl Session {
     }
 
     /// Completes the envelope before the text, or returns the reply that refuses the text.
-    fn incoming(&mut self) -> Result<Box<Incoming>, Canned> {
+    fn finish_envelope(&mut self) -> Result<Box<IncomingEnvelope>, Canned> {
         if self.chunking {
             return Err(canned::AFTER_BDAT);
         }
@@ -374,11 +379,11 @@ impl Session {
         let helo = helo.name.clone();
         let transaction = self.transaction.take().ok_or(canned::NEED_RCPT)?;
         let transaction = *transaction;
-        Ok(Box::new(Incoming { transaction, helo, ip: self.ip, protocol, tls, mx_name }))
+        Ok(Box::new(IncomingEnvelope { transaction, helo, ip: self.ip, protocol, tls, mx_name }))
     }
 
     /// Handles ETRN, which is not allowed during a transaction (RFC 1985 section 5).
-    fn etrn(&mut self, domain: Box<str>, out: &mut Outbox) -> SessionAction {
+    fn etrn(&mut self, domain: Box<str>, out: &mut ReplyBuffer) -> SessionAction {
         if self.helo.is_none() {
             return self.reject(canned::NEED_HELO, out);
         }
@@ -389,14 +394,18 @@ impl Session {
     }
 
     /// Answers the ETRN command of [`SessionAction::Etrn`] with `result`.
-    pub fn retried(&mut self, result: Result<(), Canned>, out: &mut Outbox) -> SessionAction {
+    pub fn answer_etrn(
+        &mut self,
+        result: Result<(), Canned>,
+        out: &mut ReplyBuffer,
+    ) -> SessionAction {
         match result {
             Ok(()) => respond(canned::ETRN_OK, out),
             Err(reply) => self.reject(reply, out),
         }
     }
 
-    fn start_tls(&mut self, context: &LineContext, out: &mut Outbox) -> SessionAction {
+    fn start_tls(&mut self, context: &LineContext, out: &mut ReplyBuffer) -> SessionAction {
         if self.tls.is_some() {
             return self.reject(canned::TLS_ALREADY, out);
         }
@@ -415,32 +424,36 @@ impl Session {
 
     /// Restarts the session after the TLS handshake (RFC 3207 section 4.2). `mx_name` is the server
     /// name that the client requested, if it is one of ours.
-    pub fn secured(&mut self, version: &'static str, mx_name: Option<String>) {
+    pub fn on_tls_established(&mut self, version: &'static str, mx_name: Option<String>) {
         self.reset();
         self.helo = None;
         self.tls = Some(Tls { version, mx_name });
     }
 
     /// Replies 250 for the message that was stored as `id`, and resets the error counts.
-    pub fn accepted(&mut self, id: &dyn std::fmt::Display, out: &mut Outbox) {
+    pub fn confirm_message(&mut self, id: &dyn std::fmt::Display, out: &mut ReplyBuffer) {
         self.chunking = false;
-        self.tally = tally::Tally::default();
+        self.tally = tally::ErrorCounts::default();
         out.format(250, format_args!("250 2.0.0 Ok: queued as {id}\r\n"));
     }
 
     /// Rejects the current message with a fixed reply.
-    pub(crate) fn reject_message(&mut self, reply: Canned, out: &mut Outbox) -> SessionAction {
+    pub(crate) fn reject_message(&mut self, reply: Canned, out: &mut ReplyBuffer) -> SessionAction {
         self.chunking = false;
         self.reject(reply, out)
     }
 
     /// Rejects the current message with the reply of a filter.
-    pub(crate) fn reject_filtered(&mut self, reply: &Reply, out: &mut Outbox) -> SessionAction {
+    pub(crate) fn reject_filtered(
+        &mut self,
+        reply: &Reply,
+        out: &mut ReplyBuffer,
+    ) -> SessionAction {
         self.chunking = false;
         self.reject_with(reply, out)
     }
 
-    fn reject_with(&mut self, reply: &Reply, out: &mut Outbox) -> SessionAction {
+    fn reject_with(&mut self, reply: &Reply, out: &mut ReplyBuffer) -> SessionAction {
         match self.count_error() {
             Some(last_reply) => Self::close(last_reply, out),
             None => {
@@ -456,7 +469,7 @@ impl Session {
     }
 
     /// Replies with an error, or ends the session if the client has caused too many errors.
-    pub fn reject(&mut self, reply: Canned, out: &mut Outbox) -> SessionAction {
+    pub fn reject(&mut self, reply: Canned, out: &mut ReplyBuffer) -> SessionAction {
         match self.count_error() {
             Some(last_reply) => Self::close(last_reply, out),
             None => respond(reply, out),
@@ -464,13 +477,13 @@ impl Session {
     }
 
     /// Adds a last reply, and returns the action that ends the session.
-    pub fn close(reply: Canned, out: &mut Outbox) -> SessionAction {
+    pub fn close(reply: Canned, out: &mut ReplyBuffer) -> SessionAction {
         out.canned(reply);
         SessionAction::Close
     }
 
     fn count_error(&mut self) -> Option<Canned> {
-        self.tally.error(self.server.limits()).then_some(canned::TOO_MANY_ERRORS)
+        self.tally.count_error(self.server.limits()).then_some(canned::TOO_MANY_ERRORS)
     }
 
     fn reset(&mut self) {
@@ -480,7 +493,7 @@ impl Session {
     }
 }
 
-fn respond(reply: Canned, out: &mut Outbox) -> SessionAction {
+fn respond(reply: Canned, out: &mut ReplyBuffer) -> SessionAction {
     out.canned(reply);
     SessionAction::Read
 }

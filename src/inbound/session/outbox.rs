@@ -6,21 +6,21 @@ use mxfleet_base::smtp::{Canned, RejectionLog, Reply};
 
 /// Unsent replies, and the log of all rejections of the session.
 #[derive(Debug, Default)]
-pub struct Outbox {
+pub struct ReplyBuffer {
     bytes: Vec<u8>,
     codes: Vec<u16>,
     /// All rejections of the session, whether or not their replies have been sent.
     pub rejections: RejectionLog,
 }
 
-impl Outbox {
+impl ReplyBuffer {
     /// Adds a reply with a fixed text, and records it if it is a rejection.
     pub fn canned(&mut self, reply: Canned) {
-        self.rejections.reply(reply);
+        self.rejections.record_reply(reply);
         self.line(reply.code(), reply.line());
     }
 
-    /// Adds a reply with variable text. The caller adds rejections to [`Outbox::rejections`].
+    /// Adds a reply with variable text. The caller adds rejections to [`ReplyBuffer::rejections`].
     pub fn reply(&mut self, reply: &Reply) {
         self.codes.push(reply.code);
         reply.write_to(&mut self.bytes);
@@ -40,7 +40,7 @@ impl Outbox {
         let _ = self.bytes.write_fmt(line);
     }
 
-    /// Takes the unsent replies out until [`Outbox::resume`]. The log of rejections stays.
+    /// Takes the unsent replies out until [`ReplyBuffer::resume`]. The log of rejections stays.
     pub(crate) fn set_aside(&mut self) -> Self {
         let rejections = std::mem::take(&mut self.rejections);
         std::mem::replace(self, Self { rejections, ..Self::default() })

@@ -6,20 +6,20 @@ use mxfleet_base::smtp::command::Command;
 /// The errors and junk commands since the last accepted message. Each method returns whether the
 /// session must end.
 #[derive(Debug, Default)]
-pub(super) struct Tally {
+pub(super) struct ErrorCounts {
     errors: u32,
     junk: u32,
 }
 
-impl Tally {
-    pub(super) fn error(&mut self, limits: &Limits) -> bool {
+impl ErrorCounts {
+    pub(super) fn count_error(&mut self, limits: &Limits) -> bool {
         exceeds(&mut self.errors, limits.session_errors_max)
     }
 
-    pub(super) fn command(&mut self, command: &Command, limits: &Limits) -> bool {
+    pub(super) fn count_command(&mut self, command: &Command, limits: &Limits) -> bool {
         is_junk(command)
             && exceeds(&mut self.junk, limits.session_junk_commands_max)
-            && self.error(limits)
+            && self.count_error(limits)
     }
 }
 

@@ -23,11 +23,12 @@ fn context() -> LineContext {
 
 /// The reply and next step for a line. Recipients are accepted.
 fn send(session: &mut Session, line: &str, context: &LineContext) -> (String, SessionAction) {
-    let mut out = Outbox::default();
-    let mut step = session.line(line.as_bytes(), context, &mut out);
+    let mut out = ReplyBuffer::default();
+    let mut step = session.handle_line(line.as_bytes(), context, &mut out);
     if let SessionAction::Rcpt(Rcpt { to: Some(address), parameters }) = step {
         let (notify, orcpt) = (parameters.notify, parameters.orcpt);
-        step = session.decide(Ok(Recipient { notify, orcpt, ..Recipient::new(address) }), &mut out);
+        step = session
+            .answer_rcpt(Ok(Recipient { notify, orcpt, ..Recipient::new(address) }), &mut out);
     }
     (String::from_utf8(out.bytes().to_vec()).unwrap(), step)
 }
@@ -79,7 +80,7 @@ fn a_repeated_recipient_is_accepted_and_stored_once() {
 #[test]
 fn refused_recipients_never_keep_a_list_from_its_working_members() {
     let refuse = |session: &mut Session, code| {
-        let step = session.decide(Err(Reply::plain(code, "no")), &mut Outbox::default());
+        let step = session.answer_rcpt(Err(Reply::plain(code, "no")), &mut ReplyBuffer::default());
         matches!(step, SessionAction::Read)
     };
     let mut list = session();
@@ -121,13 +122,13 @@ fn starttls_resets_the_session() {
     let mut session = session();
     envelope(&mut session);
     assert!(matches!(send(&mut session, "STARTTLS", &context()).1, SessionAction::StartTls));
-    session.secured("TLSv1.3", Some("mx-a.relay.test".to_owned()));
+    session.on_tls_established("TLSv1.3", Some("mx-a.relay.test".to_owned()));
     assert_eq!(send(&mut session, "MAIL FROM:<a@b.test>", &context()).0, canned::NEED_HELO.line());
     envelope(&mut session);
     let (_, SessionAction::Data(mut incoming)) = send(&mut session, "DATA", &context()) else {
         panic!("no DATA")
     };
-    assert!(incoming.trace("mx1", None, &"x", 0).contains("with ESMTPS id x"));
+    assert!(incoming.received_field("mx1", None, &"x", 0).contains("with ESMTPS id x"));
     assert_eq!(
         incoming.take_envelope(0, HeaderFields::default(), None).origin.mx_name.as_deref(),
         Some("mx-a.relay.test")
@@ -142,7 +143,7 @@ fn the_received_field_does_not_disclose_other_recipients() {
     let (_, SessionAction::Data(incoming)) = send(&mut session, "DATA", &context()) else {
         panic!("no DATA")
     };
-    assert!(!incoming.trace("mx1", None, &"x", 0).contains("customer.test"));
+    assert!(!incoming.received_field("mx1", None, &"x", 0).contains("customer.test"));
 }
 
 #[test]

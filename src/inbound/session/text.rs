@@ -59,7 +59,7 @@ impl Text {
     /// bytes to store.
     pub(crate) fn normalize<'a>(&mut self, piece: &'a [u8]) -> (Vec<u8>, &'a [u8]) {
         let mut header = Vec::new();
-        let body = self.normalizer.pass(piece, &mut header);
+        let body = self.normalizer.feed(piece, &mut header);
         self.header.feed(&header);
         if self.failure.is_none() && !self.memory.grow(header.len()) {
             self.fail(canned::HEADERS_BUSY);

@@ -15,7 +15,7 @@ const LINE_BYTES_MAX: usize = 1024;
 const VALUE_BYTES_MAX: usize = 250;
 
 /// The content of a Received field.
-pub(super) struct Trace<'a> {
+pub(super) struct ReceivedField<'a> {
     pub(super) helo: &'a str,
     pub(super) ip: IpAddr,
     /// The client's name in reverse DNS.
@@ -39,7 +39,7 @@ pub(super) fn protocol(extended: bool, tls: bool, utf8: bool) -> &'static str {
 }
 
 /// Formats the Received field in ASCII, folded, with its final CRLF.
-pub(super) fn received(trace: &Trace<'_>) -> String {
+pub(super) fn format_received(trace: &ReceivedField<'_>) -> String {
     let mut field = String::with_capacity(256);
     // Writing to a String cannot fail.
     let _ = write!(field, "Received: from {} (", trace.helo);
@@ -129,16 +129,16 @@ impl HeaderReader {
     pub(super) fn feed(&mut self, mut text: &[u8]) {
         while self.in_header && !text.is_empty() {
             let Some(end) = memchr::memchr(b'\n', text) else {
-                self.keep(text);
+                self.buffer_partial(text);
                 return;
             };
             let (line, rest) = text.split_at(end + 1);
             if self.partial.is_empty() {
-                self.line(&line[..line.len().min(LINE_BYTES_MAX)]);
+                self.parse_line(&line[..line.len().min(LINE_BYTES_MAX)]);
             } else {
-                self.keep(line);
+                self.buffer_partial(line);
                 let partial = std::mem::take(&mut self.partial);
-                self.line(&partial);
+                self.parse_line(&partial);
                 self.partial = partial;
                 self.partial.clear();
             }
@@ -146,15 +146,15 @@ impl HeaderReader {
         }
     }
 
-    fn keep(&mut self, text: &[u8]) {
+    fn buffer_partial(&mut self, text: &[u8]) {
         let room = LINE_BYTES_MAX.saturating_sub(self.partial.len());
         self.partial.extend_from_slice(&text[..text.len().min(room)]);
     }
 
-    fn line(&mut self, line: &[u8]) {
+    fn parse_line(&mut self, line: &[u8]) {
         match line.first() {
             None | Some(b'\r') => self.in_header = false,
-            Some(b' ' | b'\t') => self.words(line),
+            Some(b' ' | b'\t') => self.parse_value(line),
             Some(_) => {
                 let name_end = memchr::memchr(b':', line).unwrap_or(0);
                 let (name, value) = line.split_at(name_end);
@@ -168,21 +168,21 @@ impl HeaderReader {
                 };
                 self.after_by = false;
                 self.hops += usize::from(self.field == Field::Received);
-                self.words(value.get(1..).unwrap_or_default());
+                self.parse_value(value.get(1..).unwrap_or_default());
             }
         }
     }
 
-    fn words(&mut self, text: &[u8]) {
+    fn parse_value(&mut self, text: &[u8]) {
         match self.field {
             Field::Received => {}
             // The Message-ID value may begin on a continuation line.
             Field::MessageId if self.fields.message_id.is_none() => {
-                self.fields.message_id = joined(None, text);
+                self.fields.message_id = append_line(None, text);
                 return;
             }
             Field::From => {
-                self.fields.from = joined(self.fields.from.take(), text);
+                self.fields.from = append_line(self.fields.from.take(), text);
                 return;
             }
             Field::MessageId | Field::Other => return,
@@ -198,7 +198,7 @@ impl HeaderReader {
 }
 
 /// Appends a line to a field's value. Returns `None` while the value is empty.
-fn joined(value: Option<String>, line: &[u8]) -> Option<String> {
+fn append_line(value: Option<String>, line: &[u8]) -> Option<String> {
     let line = String::from_utf8_lossy(line.trim_ascii());
     let mut value = match value {
         Some(value) => format!("{value} {line}"),
@@ -221,7 +221,7 @@ mod tests {
     #[test]
     fn the_field_is_folded_and_names_the_only_recipient() {
         let recipient = Address::parse("user@example.test", false).unwrap();
-        let trace = Trace {
+        let trace = ReceivedField {
             helo: "client.example",
             ip: "2001:db8::1".parse().unwrap(),
             client_name: None,
@@ -232,17 +232,20 @@ mod tests {
             now_us: 1_795_536_000_000_000,
         };
         assert_eq!(
-            received(&trace),
+            format_received(&trace),
             "Received: from client.example ([IPv6:2001:db8::1])\r\n\
              \tby mx1.relay.example (mxfleet) with ESMTPS id 4gB1\r\n\
              \tfor <user@example.test>;\r\n\
              \tTue, 24 Nov 2026 16:00:00 +0000\r\n"
         );
-        let named = received(&Trace { client_name: Some("out.example"), ..trace });
+        let named = format_received(&ReceivedField { client_name: Some("out.example"), ..trace });
         let first = "Received: from client.example (out.example [IPv6:2001:db8::1])\r\n";
         assert!(named.starts_with(first), "{named}");
         let field_for = |recipient: &str| {
-            received(&Trace { recipient: Some(&Address::parse(recipient, true).unwrap()), ..trace })
+            format_received(&ReceivedField {
+                recipient: Some(&Address::parse(recipient, true).unwrap()),
+                ..trace
+            })
         };
         assert!(field_for("jane@bücher.test").contains("\tfor <jane@xn--bcher-kva.test>;"));
         assert!(field_for("jörg@bücher.test").contains(" id 4gB1;\r\n"));

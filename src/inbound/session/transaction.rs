@@ -12,7 +12,7 @@ use mxfleet_base::smtp::{
 };
 
 use super::identity::{EnvelopeMemory, ServerIdentity};
-use super::trace::{self, Trace};
+use super::trace::{self, ReceivedField};
 
 /// An envelope that is being received.
 #[derive(Debug)]
@@ -57,7 +57,11 @@ impl Transaction {
     /// server gets one copy.
     pub(super) fn add(&mut self, recipient: Recipient) {
         self.accepted += 1;
-        if !self.recipients.iter().any(|known| is_same(known.given(), recipient.given())) {
+        if !self
+            .recipients
+            .iter()
+            .any(|known| is_same(known.given_address(), recipient.given_address()))
+        {
             let orcpt = recipient.orcpt.as_ref().map_or(0, String::len);
             let original = recipient.original.as_ref().map_or(0, |given| given.as_str().len());
             self.memory.grow(recipient.address.as_str().len() + orcpt + original);
@@ -74,7 +78,7 @@ fn is_same(one: &Address, other: &Address) -> bool {
 
 /// The complete envelope and client details of a message whose text is about to arrive.
 #[derive(Debug)]
-pub struct Incoming {
+pub struct IncomingEnvelope {
     pub(super) transaction: Transaction,
     pub(super) helo: String,
     pub(super) ip: IpAddr,
@@ -83,7 +87,7 @@ pub struct Incoming {
     pub(super) mx_name: Option<String>,
 }
 
-impl Incoming {
+impl IncomingEnvelope {
     /// Returns the SIZE parameter of MAIL, or 0 if the client gave none.
     pub(crate) fn declared_bytes(&self) -> u64 {
         self.transaction.mail.parameters.size.unwrap_or(0)
@@ -115,7 +119,7 @@ impl Incoming {
     }
 
     /// Returns the Received field to put before the text.
-    pub fn trace(
+    pub fn received_field(
         &self,
         hostname: &str,
         client_name: Option<&str>,
@@ -124,10 +128,10 @@ impl Incoming {
     ) -> String {
         // With several recipients, `for` would disclose them to each other (RFC 5321 section 7.6).
         let only = match self.transaction.recipients.as_slice() {
-            [recipient] => Some(recipient.given()),
+            [recipient] => Some(recipient.given_address()),
             _ => None,
         };
-        let trace = Trace {
+        let trace = ReceivedField {
             helo: &self.helo,
             ip: self.ip,
             client_name,
@@ -137,7 +141,7 @@ impl Incoming {
             recipient: only,
             now_us,
         };
-        trace::received(&trace)
+        trace::format_received(&trace)
     }
 
     /// Takes the envelope to store; `received_at_us` is the time at which the text ended. The

@@ -15,7 +15,7 @@ use mxfleet_base::telemetry::delivery_log::DeliveryLog;
 use mxfleet_cluster::Cluster;
 use mxfleet_delivery::client::Client;
 use mxfleet_delivery::route::Router;
-use mxfleet_delivery::worker::{self, Crashes, Holders, QueueManager};
+use mxfleet_delivery::worker::{self, CrashCounts, Holders, QueueManager};
 use mxfleet_fleet::connections::FleetConnections;
 use mxfleet_reports::blacklist::EventRecorder;
 use mxfleet_reports::bounce::verp::{ProcessedBounces, VerpReceiver, VerpRecords, VerpSender};
@@ -44,7 +44,7 @@ pub(crate) struct Parts {
     pub(crate) known: KnownNetworks,
     pub(crate) trace: Trace,
     pub(crate) holders: Arc<dyn Holders>,
-    pub(crate) crashes: Crashes,
+    pub(crate) crashes: CrashCounts,
     pub(crate) clock: Arc<QueueClock>,
     pub(crate) log: DeliveryLog,
     pub(crate) limits: Arc<Limits>,
@@ -88,7 +88,7 @@ impl Delivery {
         });
 
         let connections = Arc::new(FleetConnections::new(cluster.clone()));
-        let queue = QueueManager::new(worker::Parts {
+        let queue = QueueManager::new(worker::QueueManagerParts {
             connections: Arc::<FleetConnections>::clone(&connections),
             reporter: Arc::new(ResultReporter {
                 known: parts.known,
@@ -120,7 +120,7 @@ impl Delivery {
 
     /// Keeps the queue paused, delivering nothing, until `stop` is canceled.
     pub(crate) async fn pause(self, stop: CancellationToken) {
-        self.queue.pause(stop).await;
+        self.queue.run_paused(stop).await;
     }
 
     /// Delivers queued mail until `stop` is canceled.

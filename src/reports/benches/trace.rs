@@ -31,7 +31,7 @@ static ALLOCATOR: tikv_jemallocator::Jemalloc = tikv_jemallocator::Jemalloc;
 const LIMITS: TraceLimits =
     TraceLimits { events_max: 50_000, bytes_max: 20 << 30, reserve_bytes: 0 };
 /// The number of rejected recipients for each delivered message.
-const JUNK: u64 = 19;
+const REJECTIONS_PER_MESSAGE: u64 = 19;
 const SENDERS: u64 = 200_000;
 const RECIPIENTS: u64 = 50_000;
 
@@ -50,17 +50,18 @@ fn main() {
     let dir = option("--dir").map_or_else(|| temporary.path().to_owned(), PathBuf::from);
     std::fs::create_dir_all(&dir).unwrap();
     let trace = Trace::start(&dir, &dir.join("trace-log"), LIMITS).unwrap();
-    trace.share(1).unwrap();
+    trace.enable_replication(1).unwrap();
     for number in 0..messages {
         deliver(&trace, number);
-        (number * JUNK..(number + 1) * JUNK).for_each(|junk| reject(&trace, junk));
+        (number * REJECTIONS_PER_MESSAGE..(number + 1) * REJECTIONS_PER_MESSAGE)
+            .for_each(|junk| reject(&trace, junk));
         if number.is_multiple_of(2000) {
             assert!(trace.flush(Duration::from_secs(60)));
         }
     }
     assert!(trace.flush(Duration::from_secs(60)));
     let cpu = cpu_of_writer().as_secs_f64() * 1e6 / messages as f64;
-    keep(&trace, messages);
+    measure_replica(&trace, messages);
     drop(trace);
     std::thread::sleep(Duration::from_secs(1)); // the writer closes its database
     let day = dir.join(date(0) + ".sqlite");
@@ -99,7 +100,7 @@ fn main() {
 
 /// Copies the trace log to a replica, and prints the CPU time and disk space that the replica
 /// needs.
-fn keep(origin: &Trace, messages: u64) {
+fn measure_replica(origin: &Trace, messages: u64) {
     let dir = tempfile::tempdir().unwrap();
     let replica = Trace::start(dir.path(), &dir.path().join("trace-log"), LIMITS).unwrap();
     let cpu_ns = || -> u64 {
@@ -108,7 +109,7 @@ fn keep(origin: &Trace, messages: u64) {
         times.split(' ').next().unwrap().parse().unwrap()
     };
     let mut spent_ns = 0;
-    for (stream, length) in &origin.logs().holdings()[&1].lengths {
+    for (stream, length) in &origin.logs().summaries()[&1].lengths {
         let mut at = 0;
         while at < *length {
             let (piece, data) = origin.logs().read(1, *stream, at).unwrap();
@@ -137,8 +138,13 @@ fn message_id(number: u64) -> String {
 fn deliver(trace: &Trace, number: u64) {
     let now_us = wall_us();
     let address = |text: String| Address::parse(&text, false).unwrap();
-    let mut own =
-        Envelope::own(&[address(recipient(number))], "mail.partner.example", now_us, true, false);
+    let mut own = Envelope::for_generated(
+        &[address(recipient(number))],
+        "mail.partner.example",
+        now_us,
+        true,
+        false,
+    );
     own.recipients[0].owner = OwnerId::new(1 + number % 1000);
     let ip = std::net::Ipv4Addr::from(0xC000_0200 + u32::try_from(number % 50_000).unwrap());
     let (ip, tls) = (Some(ip.into()), Some("TLSv1.3".to_owned()));

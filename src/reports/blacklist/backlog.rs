@@ -75,7 +75,7 @@ impl Backlog {
         let dropped = if is_full { self.pending.remove(self.in_flight) } else { None };
         self.update_metric();
         let (number, event) = dropped?;
-        self.forget(&event);
+        self.uncount_rejection(&event);
         METRICS.blacklist_events_dropped_total.inc();
         Some(number)
     }
@@ -96,7 +96,7 @@ impl Backlog {
         let fits = |(number, event): &&(u64, Event)| match last {
             Some(last) => *number <= last,
             None => {
-                bytes += event.bytes();
+                bytes += event.encoded_bytes_max();
                 bytes <= BATCH_BYTES_MAX
             }
         };
@@ -110,13 +110,13 @@ impl Backlog {
     /// Removes all events up to `number`, once the fleet has counted or refused them.
     pub(super) fn remove_through(&mut self, number: u64) {
         while let Some((_, event)) = self.pending.pop_front_if(|(first, _)| *first <= number) {
-            self.forget(&event);
+            self.uncount_rejection(&event);
         }
         self.in_flight = 0;
         self.update_metric();
     }
 
-    fn forget(&mut self, event: &Event) {
+    fn uncount_rejection(&mut self, event: &Event) {
         if !event.is_rejection() {
             return;
         }

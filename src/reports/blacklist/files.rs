@@ -51,12 +51,12 @@ pub(super) struct OutboxContent {
 #[derive(Debug)]
 pub(super) struct OldFile {
     pub(super) path: PathBuf,
-    pub(super) content: Content,
+    pub(super) content: FileSummary,
 }
 
 /// A summary of the records in an outbox file, which determines when the file can be deleted.
 #[derive(Debug, Default, Clone, Copy)]
-pub(super) struct Content {
+pub(super) struct FileSummary {
     /// The number of the file's first event, or 0 if the file has none.
     pub(super) first: u64,
     /// The number of the file's last event, or 0 if the file has none.
@@ -64,7 +64,7 @@ pub(super) struct Content {
     pub(super) has_batch: bool,
 }
 
-impl Content {
+impl FileSummary {
     pub(super) fn add(&mut self, record: &Record) {
         match record {
             Record::Event(number, _) => {
@@ -78,7 +78,7 @@ impl Content {
 }
 
 /// Reads all outbox files in `dir`. Unreadable files are logged and skipped.
-pub(super) fn find(dir: &Path) -> Result<OutboxContent, OutboxError> {
+pub(super) fn read_outbox(dir: &Path) -> Result<OutboxContent, OutboxError> {
     std::fs::create_dir_all(dir).map_err(failed("create", dir))?;
     let mut paths = Vec::new();
     for entry in std::fs::read_dir(dir).map_err(failed("list", dir))? {
@@ -110,8 +110,8 @@ pub(super) fn find(dir: &Path) -> Result<OutboxContent, OutboxError> {
 
 impl OutboxContent {
     /// Adds the records of one file up to its first damaged line, and returns the file's summary.
-    fn add(&mut self, bytes: &[u8]) -> Content {
-        let mut content = Content::default();
+    fn add(&mut self, bytes: &[u8]) -> FileSummary {
+        let mut content = FileSummary::default();
         for line in bytes.split_inclusive(|byte| *byte == b'\n') {
             let Some(record) = line.strip_suffix(b"\n").and_then(Record::read) else {
                 tracing::warn!("a file of the blacklist's outbox ends in an incomplete line");

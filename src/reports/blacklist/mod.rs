@@ -40,6 +40,6 @@ mod recorder;
 mod tests;
 
 pub use files::OutboxError;
-pub use observations::{Observations, Trigger};
+pub use observations::{CalloutTrigger, Observations};
 pub use record::{Event, excerpt};
 pub use recorder::EventRecorder;

@@ -20,7 +20,7 @@ use tokio::time::timeout;
 const BATCH_OBSERVATIONS_MAX: usize = 1000;
 const BATCH_BYTES_MAX: usize = 44 << 10;
 /// The maximum encoded size of an observation, not counting its address.
-const FRAME_BYTES: usize = 16;
+const OVERHEAD_BYTES: usize = 16;
 /// The delay before a failed proposal is retried.
 const RETRY_PAUSE: Duration = Duration::from_millis(500);
 /// The minimum time between two Raft commands that only record deliveries. Most messages are the
@@ -38,7 +38,7 @@ pub struct Observations {
 
 /// The reason for a background callout, which asks a server whether a recipient exists.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub enum Trigger {
+pub enum CalloutTrigger {
     /// The server has rejected the mailbox with an address extension, such as `jane+x`.
     Extension,
     /// The server has rejected the recipient, perhaps because its user directory is broken.
@@ -46,10 +46,10 @@ pub enum Trigger {
 }
 
 /// A callback that starts a callout in the background.
-type Verify = Box<dyn Fn(&Recipient, Trigger) + Send + Sync>;
+type StartCallout = Box<dyn Fn(&Recipient, CalloutTrigger) + Send + Sync>;
 
 struct Shared {
-    verify: OnceLock<Verify>,
+    verify: OnceLock<StartCallout>,
     /// The newest observation of each address.
     pending: Mutex<HashMap<String, RecipientObservation>>,
     pending_max: usize,
@@ -76,12 +76,15 @@ impl Observations {
 
     /// Sets the callback that starts a callout in the background. Only the first call has an
     /// effect.
-    pub fn verify_with(&self, verify: impl Fn(&Recipient, Trigger) + Send + Sync + 'static) {
+    pub fn set_verifier(
+        &self,
+        verify: impl Fn(&Recipient, CalloutTrigger) + Send + Sync + 'static,
+    ) {
         self.shared.verify.get_or_init(|| Box::new(verify));
     }
 
     /// Starts a background callout for `recipient`, whose result is reported as an observation.
-    pub fn verify(&self, recipient: &Recipient, trigger: Trigger) {
+    pub fn verify(&self, recipient: &Recipient, trigger: CalloutTrigger) {
         self.shared.verify.get().into_iter().for_each(|verify| verify(recipient, trigger));
     }
 
@@ -140,7 +143,7 @@ impl Observations {
     fn next_batch(&self) -> (Vec<RecipientObservation>, bool) {
         let mut bytes = 0;
         let fits = |observation: &&RecipientObservation| {
-            bytes += observation.subject().len() + FRAME_BYTES;
+            bytes += observation.subject().len() + OVERHEAD_BYTES;
             bytes <= BATCH_BYTES_MAX
         };
         let pending = self.shared.pending.lock();

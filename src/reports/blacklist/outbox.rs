@@ -14,16 +14,16 @@ use mxfleet_base::telemetry::metrics::METRICS;
 use tokio::sync::oneshot;
 
 use super::backlog::SharedBacklog;
-use super::files::{Content, OldFile, OutboxContent, SUFFIX};
+use super::files::{FileSummary, OldFile, OutboxContent, SUFFIX};
 use super::record::{Batch, Event, EventKey, Record};
 
 /// The size of an outbox file at which the next file is started.
 const FILE_BYTES: u64 = 1 << 20;
 /// The permissions of outbox files. They name recipients, so only the node's user may read them.
-const MODE: u32 = 0o600;
+const FILE_MODE: u32 = 0o600;
 
 /// A request to the writing thread. The reply is whether the records are on stable storage.
-pub(super) enum Write {
+pub(super) enum WriteRequest {
     /// Appends new events, which enter the backlog once they are synced.
     Events(Vec<Event>, oneshot::Sender<bool>),
     /// Records a batch before it is proposed.
@@ -41,7 +41,7 @@ pub(super) struct Writer {
     backlog: Arc<SharedBacklog>,
     /// The events from earlier runs of the process whose messages are still queued.
     earlier: Arc<HashMap<EventKey, Event>>,
-    active: Option<Active>,
+    active: Option<ActiveFile>,
     old: Vec<OldFile>,
     done: u64,
     /// The highest event number in use.
@@ -53,11 +53,11 @@ pub(super) struct Writer {
 }
 
 /// The file that records are appended to.
-struct Active {
+struct ActiveFile {
     file: File,
     path: PathBuf,
     bytes: u64,
-    content: Content,
+    content: FileSummary,
 }
 
 impl Writer {
@@ -74,7 +74,7 @@ impl Writer {
     }
 
     /// Handles write requests until all senders of the channel are dropped.
-    pub(super) fn run(mut self, requests: &mpsc::Receiver<Write>) {
+    pub(super) fn run(mut self, requests: &mpsc::Receiver<WriteRequest>) {
         while let Ok(first) = requests.recv() {
             let mut writes = vec![first];
             writes.extend(requests.try_iter());
@@ -83,29 +83,29 @@ impl Writer {
     }
 
     /// Writes several requests with one sync, and then replies to each.
-    fn write(&mut self, writes: Vec<Write>) {
+    fn write(&mut self, writes: Vec<WriteRequest>) {
         let mut records = Vec::new();
         let mut replies = Vec::new();
         let mut must_trim = false;
         for write in writes {
             match write {
-                Write::Events(events, reply) => {
+                WriteRequest::Events(events, reply) => {
                     for event in events {
                         self.last += 1;
                         records.push(Record::Event(self.last, event));
                     }
                     replies.push(reply);
                 }
-                Write::Batch(batch, reply) => {
+                WriteRequest::Batch(batch, reply) => {
                     self.batch_last = batch.last;
                     records.push(Record::Batch(batch));
                     replies.push(reply);
                 }
-                Write::Done(number) => {
+                WriteRequest::Done(number) => {
                     self.done = self.done.max(number);
                     records.push(Record::Done(number));
                 }
-                Write::Trim => must_trim = true,
+                WriteRequest::Trim => must_trim = true,
             }
         }
         let written = self.append(&records, !replies.is_empty());
@@ -151,19 +151,19 @@ impl Writer {
     }
 
     /// Creates an outbox file that starts with the records still needed from the older files.
-    fn create(&self) -> io::Result<Active> {
+    fn create(&self) -> io::Result<ActiveFile> {
         // A file is named after the highest event number so far, or the next free number if a file
         // without events already has that name.
         let mut name = self.last;
         let (file, path) = loop {
             let path = self.dir.join(format!("{name:016x}{SUFFIX}"));
-            match File::options().append(true).create_new(true).mode(MODE).open(&path) {
+            match File::options().append(true).create_new(true).mode(FILE_MODE).open(&path) {
                 Err(error) if error.kind() == io::ErrorKind::AlreadyExists => name += 1,
                 opened => break (opened?, path),
             }
         };
         File::open(&self.dir)?.sync_all()?;
-        let mut active = Active { file, path, bytes: 0, content: Content::default() };
+        let mut active = ActiveFile { file, path, bytes: 0, content: FileSummary::default() };
         let mut lines = Vec::new();
         Record::Done(self.done).write_to(&mut lines)?;
         for event in self.earlier.values() {
@@ -175,7 +175,7 @@ impl Writer {
     }
 
     fn close_active(&mut self) {
-        if let Some(Active { path, content, .. }) = self.active.take() {
+        if let Some(ActiveFile { path, content, .. }) = self.active.take() {
             self.old.push(OldFile { path, content });
         }
         // Files with only dropped events can go: such events were never counted, so they need not
@@ -198,7 +198,7 @@ impl Writer {
         });
     }
 
-    fn delete_old(&mut self, mut is_obsolete: impl FnMut(&Content) -> bool) {
+    fn delete_old(&mut self, mut is_obsolete: impl FnMut(&FileSummary) -> bool) {
         self.old.retain(|file| {
             let is_obsolete = is_obsolete(&file.content);
             if is_obsolete && let Err(error) = std::fs::remove_file(&file.path) {

@@ -59,7 +59,7 @@ impl Event {
     }
 
     /// Returns an upper bound on the event's size in a Raft command.
-    pub(super) fn bytes(&self) -> usize {
+    pub(super) fn encoded_bytes_max(&self) -> usize {
         let reply = match &self.event {
             RecipientEvent::Rejected { reply, .. } => reply.len(),
             RecipientEvent::Accepted { .. } => 0,

@@ -21,10 +21,10 @@ use tokio::sync::oneshot;
 use tokio_util::sync::CancellationToken;
 
 use super::backlog::SharedBacklog;
-use super::files::{OutboxError, find, next_incarnation};
+use super::files::{OutboxError, next_incarnation, read_outbox};
 use super::gauges;
 use super::observations::Observations;
-use super::outbox::{Write, Writer};
+use super::outbox::{WriteRequest, Writer};
 use super::record::{Batch, Event, EventKey};
 
 /// The delay before retrying a batch that failed or whose outcome is unknown.
@@ -39,7 +39,7 @@ const ACTOR: &str = "node";
 pub struct EventRecorder {
     shared: Arc<Shared>,
     /// The channel to the outbox's writer thread, which exits when the last recorder is dropped.
-    writes: mpsc::Sender<Write>,
+    writes: mpsc::Sender<WriteRequest>,
     observations: Observations,
 }
 
@@ -73,7 +73,7 @@ impl EventRecorder {
         let report = |error: &OutboxError| {
             tracing::error!("{error}; rejections may not count for the blacklist");
         };
-        let mut found = find(dir).inspect_err(report).unwrap_or_default();
+        let mut found = read_outbox(dir).inspect_err(report).unwrap_or_default();
         let now = clock::wall_time();
         let incarnation = next_incarnation(dir, now).inspect_err(report).unwrap_or(now.ms());
         let queued: HashSet<EntryId> = queued.iter().copied().collect();
@@ -103,14 +103,14 @@ impl EventRecorder {
         Ok(Self { shared: Arc::new(shared), writes, observations: Observations::new(limits) })
     }
 
-    fn write(&self, write: Write) {
+    fn write(&self, write: WriteRequest) {
         // If the thread is gone, the reply channel is dropped, which counts as a failure.
         let _ = self.writes.send(write);
     }
 
     /// Returns whether `address` has rejections, pending or replicated, that accepted mail must
     /// clear.
-    pub(crate) fn is_suspect(&self, state: &State, address: &str) -> bool {
+    pub(crate) fn has_rejections(&self, state: &State, address: &str) -> bool {
         state.blacklist().has_rejections(address)
             || self.shared.backlog.events.lock().has_rejection(address)
     }
@@ -127,7 +127,7 @@ impl EventRecorder {
         now: UnixTime,
     ) -> String {
         let delimiters = state.settings().get(settings::recipient::DELIMITER);
-        let Some(mailbox) = recipient.mailbox(delimiters) else { return recipient.key() };
+        let Some(mailbox) = recipient.without_extension(delimiters) else { return recipient.key() };
         let key = mailbox.key();
         let entry = state.blacklist().entry(&key, now);
         if entry.is_some_and(|it| it.exemption.is_some() || it.trusted_until > Some(now)) {
@@ -138,12 +138,12 @@ impl EventRecorder {
         if answer.is_some_and(|it| it.is_known == Some(false) && it.is_recent(now, lifetime)) {
             return key;
         }
-        self.observations.verify(&mailbox, super::Trigger::Extension);
+        self.observations.verify(&mailbox, super::CalloutTrigger::Extension);
         recipient.key()
     }
 
     /// Returns the queued messages that have events from before this process started.
-    pub fn earlier(&self) -> impl Iterator<Item = EntryId> {
+    pub fn messages_with_earlier_events(&self) -> impl Iterator<Item = EntryId> {
         self.shared.earlier.keys().map(|(entry, _)| *entry)
     }
 
@@ -162,7 +162,7 @@ impl EventRecorder {
     /// Reports that mail was accepted for an address without rejections, unless the fleet already
     /// knows.
     pub(crate) fn observe_accepted(&self, state: &State, address: String, at: UnixTime) {
-        if state.recipients().wants_accepted(&address, at)
+        if state.recipients().should_report_accepted(&address, at)
             && self.observations.get(&address).is_none()
         {
             self.observations.report(RecipientObservation::Accepted { address, at });
@@ -181,7 +181,7 @@ impl EventRecorder {
         }
         let written = (!events.is_empty()).then(|| {
             let (reply, written) = oneshot::channel();
-            self.write(Write::Events(events, reply));
+            self.write(WriteRequest::Events(events, reply));
             written
         });
         async move {
@@ -194,7 +194,7 @@ impl EventRecorder {
     /// Waits until all events recorded so far are written.
     pub async fn flush(&self) {
         let (reply, written) = oneshot::channel();
-        self.write(Write::Events(Vec::new(), reply));
+        self.write(WriteRequest::Events(Vec::new(), reply));
         let _ = written.await;
     }
 
@@ -232,7 +232,7 @@ impl EventRecorder {
             let events = self.shared.backlog.events.lock().batch(Some(batch.last));
             self.propose(cluster, &batch, &events).await;
             self.shared.backlog.events.lock().remove_through(batch.last);
-            self.write(Write::Done(batch.last));
+            self.write(WriteRequest::Done(batch.last));
             if batch.sequence.is_multiple_of(TRIM_BATCHES) {
                 self.trim(spool).await;
             }
@@ -242,7 +242,7 @@ impl EventRecorder {
     /// Deletes old outbox files, once the spool has synced the outcomes that followed their events.
     pub(super) async fn trim(&self, spool: &Spool) {
         if spool.flush().await.is_ok() {
-            self.write(Write::Trim);
+            self.write(WriteRequest::Trim);
         }
     }
 
@@ -259,7 +259,7 @@ impl EventRecorder {
             let request = format!("{:032x}", random_id());
             let batch = Batch { incarnation, sequence, request, first, last };
             let (reply, written) = oneshot::channel();
-            self.write(Write::Batch(batch.clone(), reply));
+            self.write(WriteRequest::Batch(batch.clone(), reply));
             if written.await.unwrap_or(false) {
                 return batch;
             }

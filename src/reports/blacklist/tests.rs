@@ -190,11 +190,11 @@ async fn a_full_outbox_drops_the_oldest() {
 async fn accepted_mail_clears_rejections() {
     let world = World::new();
     let recorder = world.open(&[]);
-    assert!(!recorder.is_suspect(&world.cluster.view(), "a@x.test"));
+    assert!(!recorder.has_rejections(&world.cluster.view(), "a@x.test"));
     recorder.record(vec![rejection(1, "a@x.test")]).await;
-    assert!(recorder.is_suspect(&world.cluster.view(), "a@x.test"), "pending");
+    assert!(recorder.has_rejections(&world.cluster.view(), "a@x.test"), "pending");
     world.send(&recorder).await;
-    assert!(recorder.is_suspect(&world.cluster.view(), "a@x.test"), "counted");
+    assert!(recorder.has_rejections(&world.cluster.view(), "a@x.test"), "counted");
     recorder.record(vec![Event::accepted(id(2), 0, "a@x.test".into())]).await;
     world.send(&recorder).await;
     assert_eq!(world.counted("a@x.test"), 0);

@@ -13,12 +13,12 @@ const DOMAINS_MAX: usize = 100_000;
 /// The rate limiter for bounces, with one counter for each domain that receives them.
 #[derive(Debug, Default)]
 pub(crate) struct Budget {
-    spent: HashMap<Box<str>, Spent>,
+    spent: HashMap<Box<str>, BounceCount>,
 }
 
 /// The number of bounces to one domain in a period that began with the first of them.
 #[derive(Debug, Clone, Copy)]
-struct Spent {
+struct BounceCount {
     since: UnixTime,
     reports: u64,
 }
@@ -26,14 +26,14 @@ struct Spent {
 impl Budget {
     /// Returns whether `rate` allows another bounce to `domain`, and counts the bounce if so.
     pub(crate) fn spend(&mut self, domain: &str, rate: Rate, now: UnixTime) -> bool {
-        let is_over = |spent: &Spent| now - spent.since >= rate.period;
+        let is_over = |spent: &BounceCount| now - spent.since >= rate.period;
         if self.spent.len() >= DOMAINS_MAX && !self.spent.contains_key(domain) {
             self.spent.retain(|_, spent| !is_over(spent));
             if self.spent.len() >= DOMAINS_MAX {
                 return false;
             }
         }
-        let fresh = Spent { since: now, reports: 0 };
+        let fresh = BounceCount { since: now, reports: 0 };
         let spent = self.spent.entry(domain.into()).or_insert(fresh);
         if is_over(spent) {
             *spent = fresh;

@@ -14,7 +14,7 @@ use super::original;
 
 /// The delivery status of one recipient in a DSN.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub(crate) struct Reported {
+pub(crate) struct ReportedRecipient {
     /// The index of the recipient in the envelope.
     pub recipient: u32,
     /// The enhanced status code (RFC 3463) for the `Status` field.
@@ -47,7 +47,7 @@ pub(crate) struct Report<'a> {
     /// The envelope of the original message, which has a sender.
     pub envelope: &'a Envelope,
     /// The recipients that the DSN reports on; never empty.
-    pub recipients: &'a [Reported],
+    pub recipients: &'a [ReportedRecipient],
     /// Whether the DSN includes only the original header, even if RET requests the full message.
     pub headers_only: bool,
     /// The dot-stuffed text of the original message, or at least its beginning.
@@ -65,7 +65,7 @@ impl Report<'_> {
         self.envelope.smtputf8 || !sender_is_ascii || !recipients_are_ascii
     }
 
-    fn recipients(&self) -> impl Iterator<Item = (&Reported, &Recipient)> {
+    fn recipients(&self) -> impl Iterator<Item = (&ReportedRecipient, &Recipient)> {
         self.recipients.iter().filter_map(|reported| {
             let index = usize::try_from(reported.recipient).ok()?;
             Some((reported, self.envelope.recipients.get(index)?))
@@ -79,12 +79,12 @@ pub(crate) fn compose(report: &Report<'_>) -> Vec<u8> {
     let utf8 = report.needs_smtputf8();
     let wants_all = !report.headers_only && report.envelope.ret == Some(Ret::Full);
     let (returned, is_whole) = match report.kind {
-        DsnKind::Failed if wants_all => match original::whole(report.text, report.bytes) {
+        DsnKind::Failed if wants_all => match original::full_message(report.text, report.bytes) {
             Some(text) => (text, true),
-            None => (original::header(report.text), false),
+            None => (original::sanitized_header(report.text), false),
         },
         // RET applies to failures only (RFC 3461 section 4.3).
-        _ => (original::header(report.text), false),
+        _ => (original::sanitized_header(report.text), false),
     };
     let content_type = ContentType::new("multipart/report")
         .attribute("report-type", "delivery-status")
@@ -136,7 +136,7 @@ fn boundary(id: &str, returned: &[u8]) -> String {
 }
 
 fn header(report: &Report<'_>, utf8: bool) -> String {
-    let host = field::clean(report.host, utf8);
+    let host = field::sanitize(report.host, utf8);
     let to = match &report.envelope.mail_from {
         Some(sender) => sender.to_string(),
         None => format!("postmaster@{host}"),
@@ -156,7 +156,7 @@ fn header(report: &Report<'_>, utf8: bool) -> String {
 
 /// Returns the part of the DSN that people read.
 fn explanation(report: &Report<'_>, utf8: bool) -> String {
-    let host = field::clean(report.host, utf8);
+    let host = field::sanitize(report.host, utf8);
     let mut out = format!("This is the mail relay {host}.\r\n\r\n");
     let arrived = date(report.envelope.origin.received_at_us);
     let _ = write!(out, "Your message of {arrived} ");
@@ -180,9 +180,9 @@ fn explanation(report: &Report<'_>, utf8: bool) -> String {
     for (reported, recipient) in report.recipients() {
         out.push_str("\r\n");
         // Each recipient's line is folded like a header field, with the address as the field name.
-        let mut name = format!("<{}>", field::clean(recipient.address.as_str(), utf8));
+        let mut name = format!("<{}>", field::sanitize(recipient.address.as_str(), utf8));
         if let Some(given) = &recipient.original {
-            let _ = write!(name, " (expanded from <{}>)", field::clean(&given.mailbox(), utf8));
+            let _ = write!(name, " (expanded from <{}>)", field::sanitize(&given.mailbox(), utf8));
         }
         // The wording matches the bounces of other mail servers, because programs parse it.
         let diagnostic = match &reported.remote {
@@ -191,7 +191,10 @@ fn explanation(report: &Report<'_>, utf8: bool) -> String {
         };
         field::write(&mut out, &name, &diagnostic, utf8);
     }
-    out + &format!("\r\nReference for the postmaster: {}.\r\n", field::clean(report.about, false))
+    out + &format!(
+        "\r\nReference for the postmaster: {}.\r\n",
+        field::sanitize(report.about, false)
+    )
 }
 
 /// Returns the part of the DSN that programs read (RFC 3464 section 2.1).
@@ -214,7 +217,7 @@ fn delivery_status(report: &Report<'_>, utf8: bool) -> String {
 fn write_recipient(
     out: &mut String,
     report: &Report<'_>,
-    reported: &Reported,
+    reported: &ReportedRecipient,
     recipient: &Recipient,
     utf8: bool,
 ) {

@@ -30,7 +30,7 @@ impl GeneratedMail {
     }
 
     /// Indexes a message that was recovered from the spool, if it is generated mail.
-    pub(super) fn found(&self, entry: &RecoveredEntry) {
+    pub(super) fn add_recovered(&self, entry: &RecoveredEntry) {
         let Some(generated) = &entry.generated else { return };
         let Ok(original) = generated.id.parse() else { return };
         self.add(original, generated);

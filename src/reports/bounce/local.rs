@@ -24,7 +24,7 @@ impl LocalDomains {
     }
 
     /// Returns whether mail to `recipient` is delivered locally.
-    pub fn has(&self, recipient: &Recipient) -> bool {
+    pub fn contains_recipient(&self, recipient: &Recipient) -> bool {
         recipient.is_local || self.contains(recipient.address.domain())
     }
 

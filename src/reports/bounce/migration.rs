@@ -5,7 +5,7 @@ use std::time::Duration;
 use mxfleet_base::system::clock::wall_time;
 use mxfleet_cluster::{Cluster, MigrationCommand, MigrationMail, NotificationResult};
 use mxfleet_delivery::verdict::Verdict;
-use mxfleet_delivery::worker::excerpt;
+use mxfleet_delivery::worker::truncate_reply;
 
 /// The delay between attempts to record a result while the fleet has no quorum.
 const RETRY_PAUSE: Duration = Duration::from_secs(5);
@@ -16,14 +16,16 @@ pub(super) fn report(cluster: &Cluster, mail: &MigrationMail, verdict: &Verdict)
     let result = match verdict {
         Verdict::Delivered { .. } => NotificationResult::Sent,
         Verdict::Retry { failure, .. } => {
-            NotificationResult::Deferred(excerpt(failure.text.clone()))
+            NotificationResult::Deferred(truncate_reply(failure.text.clone()))
         }
-        Verdict::Fail { failure, .. } => NotificationResult::Failed(excerpt(failure.text.clone())),
+        Verdict::Fail { failure, .. } => {
+            NotificationResult::Failed(truncate_reply(failure.text.clone()))
+        }
     };
     let is_deferred = matches!(result, NotificationResult::Deferred(_));
     let (cluster, mail) = (cluster.clone(), mail.clone());
     tokio::spawn(async move {
-        while cluster.view().is_new_result(&mail, &result) {
+        while cluster.view().is_new_notification_result(&mail, &result) {
             let command =
                 MigrationCommand::Attempted { mail: mail.clone(), result: result.clone() };
             // Recording a deferral is not retried, because the next delivery attempt reports a new

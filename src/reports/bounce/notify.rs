@@ -23,16 +23,16 @@ use mxfleet_base::system::clock::{micros, wall_time, wall_us};
 use mxfleet_base::telemetry::metrics::METRICS;
 use mxfleet_cluster::{Cluster, settings};
 use mxfleet_delivery::attempt::LoadedMessage;
-use mxfleet_delivery::worker::excerpt;
+use mxfleet_delivery::worker::truncate_reply;
 use mxfleet_spool::{EntryId, Queued, Spool, SpoolError};
 use parking_lot::Mutex;
 
 use super::budget::Budget;
-use super::dsn::{self, Report, Reported};
+use super::dsn::{self, Report, ReportedRecipient};
 use super::generated::GeneratedMail;
 use super::local::LocalDomains;
 use super::original::FULL_BYTES_MAX;
-use super::policy::{self, BounceInput, Cause, NoBounce, Rule, Terms};
+use super::policy::{self, BounceInput, Cause, DsnRestrictions, NoBounce, Rule};
 use crate::trace::{Notification, Trace};
 
 /// Decides which DSNs to send, and stores them in the spool. A node has one notifier.
@@ -87,7 +87,7 @@ pub struct RecipientReport {
 
 /// The message that a DSN reports on.
 #[derive(Clone, Copy)]
-pub struct Original<'a> {
+pub struct OriginalMessage<'a> {
     /// The queue ID of the original message.
     pub id: EntryId,
     /// The queue ID by which duplicate DSNs are detected: `id`, or the ID of the VERP bounce that a
@@ -98,13 +98,13 @@ pub struct Original<'a> {
 
 /// The result of `Notifier::notify`: the DSN, and whether each recipient was reported.
 #[derive(Default)]
-pub struct Notified {
+pub struct NotifyOutcome {
     no_bounce: HashMap<u32, Option<NoBounce>>,
     /// The DSN, to be queued when the results are recorded.
     pub dsn: Option<Queued>,
 }
 
-impl Notified {
+impl NotifyOutcome {
     /// Returns whether the sender was notified about `recipient`.
     pub fn includes(&self, recipient: u32) -> bool {
         matches!(self.no_bounce.get(&recipient), Some(None))
@@ -119,7 +119,7 @@ impl Notified {
 /// Whether the sender is notified of one recipient.
 #[derive(Clone, Copy)]
 enum Decision {
-    Notify(Terms),
+    Notify(DsnRestrictions),
     /// A DSN about the recipient is already in the queue.
     AlreadyNotified,
     Suppress(NoBounce),
@@ -151,25 +151,25 @@ impl Notifier {
     /// Fails if the spool is full or cannot write the DSN. No recipient has been reported then.
     pub async fn notify(
         &self,
-        original: Original<'_>,
+        original: OriginalMessage<'_>,
         reports: &[RecipientReport],
-    ) -> Result<Notified, SpoolError> {
-        let Original { id, message, .. } = original;
+    ) -> Result<NotifyOutcome, SpoolError> {
+        let OriginalMessage { id, message, .. } = original;
         let Some(kind) = reports.first().map(|report| report.cause.kind()) else {
-            return Ok(Notified::default());
+            return Ok(NotifyOutcome::default());
         };
         let mut decisions = self.decide(original, reports).await;
         let terms = decisions.iter().filter_map(|decision| match decision {
             Decision::Notify(terms) => Some(*terms),
             Decision::AlreadyNotified | Decision::Suppress(_) => None,
         });
-        let terms = terms.reduce(|a, b| Terms {
+        let terms = terms.reduce(|a, b| DsnRestrictions {
             headers_only: a.headers_only || b.headers_only,
             budgeted: a.budgeted || b.budgeted,
         });
         let mut dsn = None;
         if let Some(terms) = terms {
-            if terms.budgeted && !self.spend(&message.envelope, reports) {
+            if terms.budgeted && !self.spend_budget(&message.envelope, reports) {
                 for decision in &mut decisions {
                     if let Decision::Notify(_) = decision {
                         *decision = Decision::Suppress(NoBounce::BudgetExceeded);
@@ -189,25 +189,29 @@ impl Notifier {
         let recipients = reports.iter().map(|report| report.recipient);
         let no_bounce = recipients.zip(decisions.iter().map(|found| found.no_bounce())).collect();
         tracing::debug!(%id, kind = kind.as_str(), dsn = dsn_id, "sender notified");
-        Ok(Notified { no_bounce, dsn })
+        Ok(NotifyOutcome { no_bounce, dsn })
     }
 
     /// Records that a success DSN could not be stored. The deliveries cannot be undone and retried,
     /// so the sender is never notified.
     pub(super) fn record_lost(
         &self,
-        original: Original<'_>,
+        original: OriginalMessage<'_>,
         reports: &[RecipientReport],
         error: &SpoolError,
     ) {
-        let Original { id, message, .. } = original;
+        let OriginalMessage { id, message, .. } = original;
         tracing::error!(%id, %error, "lost the notification of a successful delivery");
         for report in reports {
             self.record(id, &message.envelope, report, Some(NoBounce::NotStored), None);
         }
     }
 
-    async fn decide(&self, original: Original<'_>, reports: &[RecipientReport]) -> Vec<Decision> {
+    async fn decide(
+        &self,
+        original: OriginalMessage<'_>,
+        reports: &[RecipientReport],
+    ) -> Vec<Decision> {
         let message = original.message;
         let rules: Vec<Rule> = reports
             .iter()
@@ -225,11 +229,11 @@ impl Notifier {
                 }
                 Rule::Send(terms) => Decision::Notify(terms),
                 Rule::SendIfAuthentic(terms) => {
-                    match found.as_ref().filter(|found| found.is_of(domain)) {
+                    match found.as_ref().filter(|found| found.confirms_sender(domain)) {
                         None => Decision::Suppress(NoBounce::NotAuthentic),
                         Some(found) => {
-                            let budgeted = terms.budgeted || !found.is_by_spf();
-                            Decision::Notify(Terms { budgeted, ..terms })
+                            let budgeted = terms.budgeted || !found.has_spf_pass();
+                            Decision::Notify(DsnRestrictions { budgeted, ..terms })
                         }
                     }
                 }
@@ -268,7 +272,7 @@ impl Notifier {
         let envelope = &message.envelope;
         let sender = envelope.mail_from.as_ref()?;
         if let Some(found) = &envelope.authentication
-            && (found.is_of(sender.domain()) || !found.is_incomplete())
+            && (found.confirms_sender(sender.domain()) || !found.is_incomplete())
         {
             return Some(found.clone());
         }
@@ -284,8 +288,8 @@ impl Notifier {
     ) -> Option<Authentication> {
         let origin = &message.envelope.origin;
         let client = Client { ip: origin.ip?, helo: &origin.helo };
-        let mut evidence = self.authenticator.later(sender)?;
-        if let Err(error) = message.read(usize::MAX, |piece| evidence.see(piece)).await {
+        let mut evidence = self.authenticator.begin_for_stored(sender)?;
+        if let Err(error) = message.read(usize::MAX, |piece| evidence.feed(piece)).await {
             tracing::warn!(%error, "cannot read a message to verify its signatures");
             return None;
         }
@@ -294,7 +298,7 @@ impl Notifier {
 
     /// Charges one DSN to the budget of the sender's domain, and returns whether the budget allows
     /// it. Delay warnings have a separate budget, so that an outage leaves room for bounces.
-    fn spend(&self, envelope: &Envelope, reports: &[RecipientReport]) -> bool {
+    fn spend_budget(&self, envelope: &Envelope, reports: &[RecipientReport]) -> bool {
         let rate = self.cluster.view().settings().get(settings::bounce::BUDGET);
         let domain = envelope.mail_from.as_ref().map_or("", |sender| sender.domain());
         let is_warning = reports.iter().all(|report| report.cause == Cause::Delayed);
@@ -303,11 +307,11 @@ impl Notifier {
 
     async fn store_dsn(
         &self,
-        original: Original<'_>,
+        original: OriginalMessage<'_>,
         reports: &[&RecipientReport],
-        terms: Terms,
+        terms: DsnRestrictions,
     ) -> Result<Queued, SpoolError> {
-        let Original { id, key, message } = original;
+        let OriginalMessage { id, key, message } = original;
         let mut beginning = Vec::new();
         // Reading one byte more than a DSN can include reveals whether the message is too long.
         let read = message.read(FULL_BYTES_MAX + 1, |piece| beginning.extend_from_slice(piece));
@@ -320,7 +324,8 @@ impl Notifier {
             .spool
             .begin(beginning.len() as u64)
             .map_err(|_| SpoolError::Disk("the spool is full, so no DSN can be stored".into()))?;
-        let recipients: Vec<Reported> = reports.iter().map(|report| report.for_dsn()).collect();
+        let recipients: Vec<ReportedRecipient> =
+            reports.iter().map(|report| report.for_dsn()).collect();
         let report = Report {
             kind,
             host: &self.hostname,
@@ -336,13 +341,13 @@ impl Notifier {
             text: &beginning,
             bytes: message.stored_bytes(),
         };
-        let text = signing::signed(&self.cluster, &self.hostname, dsn::compose(&report));
+        let text = signing::sign_message(&self.cluster, &self.hostname, dsn::compose(&report));
         let recipients = reports.iter().map(|report| report.recipient).collect();
         let kind = GeneratedKind::Dsn(kind);
         let generated = Generated { kind, id: key.to_string(), recipients };
         let to = message.envelope.mail_from.iter();
         let (is_ascii, smtputf8) = (text.is_ascii(), report.needs_smtputf8());
-        let envelope = Envelope::own(to, &self.hostname, wall_us(), is_ascii, smtputf8)
+        let envelope = Envelope::for_generated(to, &self.hostname, wall_us(), is_ascii, smtputf8)
             .with_owners(&self.cluster.view(), None);
         draft.push(&text).await?;
         draft.commit(Envelope { generated: Some(generated), ..envelope }).await
@@ -368,19 +373,19 @@ impl Notifier {
             return;
         }
         let Some(to) = envelope.recipients.get(report.recipient as usize) else { return };
-        let reply = excerpt(report.text.clone());
+        let reply = truncate_reply(report.text.clone());
         let notification = Notification {
             at_us: wall_us(),
             kind,
             suppressed: no_bounce.map(|why| why.as_str().to_owned()),
             dsn: dsn_id.filter(|_| no_bounce.is_none()).map(str::to_owned),
-            reply: no_bounce.map_or(reply.clone(), |why| why.after(&reply)),
+            reply: no_bounce.map_or(reply.clone(), |why| why.append_to(&reply)),
         };
-        self.trace.notified(id, Some(envelope), &to.address, report.dsn, notification);
+        self.trace.record_notification(id, Some(envelope), &to.address, report.dsn, notification);
     }
 }
 
-impl<'a> Original<'a> {
+impl<'a> OriginalMessage<'a> {
     /// Refers to a message that is still queued, so that its own ID detects duplicate DSNs.
     pub fn queued(id: EntryId, message: &'a LoadedMessage) -> Self {
         Self { id, key: id, message }
@@ -388,9 +393,9 @@ impl<'a> Original<'a> {
 }
 
 impl RecipientReport {
-    fn for_dsn(&self) -> Reported {
+    fn for_dsn(&self) -> ReportedRecipient {
         let name = |relay: &String| relay.split('[').next().unwrap_or_default().to_owned();
-        Reported {
+        ReportedRecipient {
             recipient: self.recipient,
             status: self.dsn,
             remote: self.relay.as_ref().map(name),

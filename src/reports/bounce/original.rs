@@ -11,7 +11,7 @@ const LINE_BYTES_MAX: usize = 998;
 
 /// Returns the message for inclusion in a bounce, if `text` has all `bytes` bytes of it, is small
 /// enough, and has only valid lines.
-pub(crate) fn whole(text: &[u8], bytes: u64) -> Option<Vec<u8>> {
+pub(crate) fn full_message(text: &[u8], bytes: u64) -> Option<Vec<u8>> {
     let complete = usize::try_from(bytes).is_ok_and(|bytes| bytes <= text.len());
     let fits = text.len() <= FULL_BYTES_MAX && text.split(|b| *b == b'\n').all(is_clean_line);
     (complete && fits).then(|| {
@@ -30,7 +30,7 @@ fn is_clean_line(line: &[u8]) -> bool {
 }
 
 /// Returns the header of `text`, with control characters replaced and long lines truncated.
-pub(crate) fn header(text: &[u8]) -> Vec<u8> {
+pub(crate) fn sanitized_header(text: &[u8]) -> Vec<u8> {
     let end = match memmem::find(text, b"\r\n\r\n") {
         Some(end) => end,
         None if text.starts_with(b"\r\n") => 0,
@@ -60,27 +60,27 @@ mod tests {
     #[test]
     fn a_small_message_comes_back_whole() {
         let text = b"Subject: x\r\n\r\n..y\r\n";
-        assert_eq!(whole(text, 19).as_deref(), Some(&text[..]));
-        assert_eq!(whole(b"a", 1).as_deref(), Some(&b"a\r\n"[..]));
-        assert_eq!(whole(text, 20), None);
-        assert_eq!(whole(&vec![b'\n'; FULL_BYTES_MAX + 1], 1), None);
+        assert_eq!(full_message(text, 19).as_deref(), Some(&text[..]));
+        assert_eq!(full_message(b"a", 1).as_deref(), Some(&b"a\r\n"[..]));
+        assert_eq!(full_message(text, 20), None);
+        assert_eq!(full_message(&vec![b'\n'; FULL_BYTES_MAX + 1], 1), None);
     }
 
     #[test]
     fn invalid_lines_are_not_returned() {
         for bad in [&b"a\0b\r\n"[..], b"a\rb\r\n", &vec![b'x'; 999]] {
-            assert_eq!(whole(bad, 1), None);
+            assert_eq!(full_message(bad, 1), None);
         }
     }
 
     #[test]
     fn a_header_is_cut_at_its_end_and_made_printable() {
-        assert_eq!(header(b"A: b\r\n\tc\r\n\r\nbody\r\n"), b"A: b\r\n\tc\r\n");
-        assert_eq!(header(b"A: b\0\x1b\r\n"), b"A: b??\r\n");
-        assert_eq!(header(b"\r\nbody"), b"");
+        assert_eq!(sanitized_header(b"A: b\r\n\tc\r\n\r\nbody\r\n"), b"A: b\r\n\tc\r\n");
+        assert_eq!(sanitized_header(b"A: b\0\x1b\r\n"), b"A: b??\r\n");
+        assert_eq!(sanitized_header(b"\r\nbody"), b"");
         let long = [b"A: ".to_vec(), vec![b'x'; 5000], b"\r\nB: c\r\n".to_vec()].concat();
-        assert_eq!(header(&long).len(), 998 + 2 + 6);
+        assert_eq!(sanitized_header(&long).len(), 998 + 2 + 6);
         let endless = b"A: b\r\n".repeat(100_000);
-        assert!(header(&endless).len() <= HEADER_BYTES_MAX);
+        assert!(sanitized_header(&endless).len() <= HEADER_BYTES_MAX);
     }
 }

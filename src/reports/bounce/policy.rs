@@ -6,7 +6,7 @@
 //! trace.
 
 use mxfleet_base::smtp::{DsnKind, Notify, Recipient, ReversePath};
-use mxfleet_cluster::settings::NonCustomers;
+use mxfleet_cluster::settings::NonCustomerBounces;
 
 /// The event that a DSN would report about a recipient.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Hash)]
@@ -45,23 +45,23 @@ pub(crate) struct BounceInput<'a> {
     /// Whether the sender's domain belongs to a customer.
     pub is_customer: bool,
     /// The setting `bounce.non_customer`, which governs DSNs to senders outside customers' domains.
-    pub non_customers: NonCustomers,
+    pub non_customers: NonCustomerBounces,
 }
 
 /// The decision of the bounce policy for one recipient, before the sender is verified.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Hash)]
 pub(crate) enum Rule {
     /// The sender gets a DSN without being verified.
-    Send(Terms),
+    Send(DsnRestrictions),
     /// The sender gets a DSN if SPF or DKIM confirms the address.
-    SendIfAuthentic(Terms),
+    SendIfAuthentic(DsnRestrictions),
     /// The sender gets no DSN, for the given reason.
     Suppress(NoBounce),
 }
 
 /// The restrictions under which a DSN is sent.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Hash)]
-pub(crate) struct Terms {
+pub(crate) struct DsnRestrictions {
     /// Whether the DSN includes only the original header, even if RET requests the full message.
     pub headers_only: bool,
     /// Whether the DSN counts toward `bounce.budget`. A DSN to a sender that only DKIM confirms
@@ -106,7 +106,7 @@ impl NoBounce {
     }
 
     /// Returns `reply` followed by the reason why no bounce was sent, as in the delivery log.
-    pub fn after(self, reply: &str) -> String {
+    pub fn append_to(self, reply: &str) -> String {
         format!("{reply}, no bounce: {}", self.explain())
     }
 
@@ -128,20 +128,24 @@ impl NoBounce {
 /// Decides whether the sender gets a DSN about one recipient.
 pub(crate) fn rule(input: BounceInput<'_>) -> Rule {
     use NoBounce::{NotCustomer, NotRequested, NullSender, OwnAddress};
-    let external = Terms { headers_only: true, budgeted: true };
-    let customer = Terms { headers_only: false, budgeted: false };
+    let external = DsnRestrictions { headers_only: true, budgeted: true };
+    let customer = DsnRestrictions { headers_only: false, budgeted: false };
     match input {
         BounceInput { sender: None, .. } => Rule::Suppress(NullSender),
         BounceInput { is_own: true, .. } => Rule::Suppress(OwnAddress),
-        BounceInput { cause, recipient, .. } if !wants(cause, recipient.notify) => {
+        BounceInput { cause, recipient, .. } if !is_requested(cause, recipient.notify) => {
             Rule::Suppress(NotRequested)
         }
         BounceInput { is_customer: true, .. } => Rule::SendIfAuthentic(customer),
         BounceInput { cause, non_customers, .. } => match (cause, non_customers) {
             (Cause::Relayed, _) => Rule::Suppress(NotCustomer),
-            (_, NonCustomers::Send) => Rule::Send(Terms { headers_only: false, ..external }),
-            (Cause::Expired, _) | (_, NonCustomers::Verified) => Rule::SendIfAuthentic(external),
-            (Cause::Rejected | Cause::Delayed, NonCustomers::Suppress) => {
+            (_, NonCustomerBounces::Send) => {
+                Rule::Send(DsnRestrictions { headers_only: false, ..external })
+            }
+            (Cause::Expired, _) | (_, NonCustomerBounces::Verified) => {
+                Rule::SendIfAuthentic(external)
+            }
+            (Cause::Rejected | Cause::Delayed, NonCustomerBounces::Suppress) => {
                 Rule::Suppress(NotCustomer)
             }
         },
@@ -150,7 +154,7 @@ pub(crate) fn rule(input: BounceInput<'_>) -> Rule {
 
 /// Returns whether the NOTIFY parameter requests a DSN for `cause`. Without NOTIFY, failures are
 /// reported, and delays may be (RFC 3461 section 4.1).
-fn wants(cause: Cause, notify: Option<Notify>) -> bool {
+fn is_requested(cause: Cause, notify: Option<Notify>) -> bool {
     match (cause, notify) {
         (Cause::Relayed, notify) => notify.is_some_and(|notify| notify.success),
         (_, None) => true,
@@ -165,8 +169,10 @@ mod tests {
 
     use super::*;
 
-    const CUSTOMER: Rule = Rule::SendIfAuthentic(Terms { headers_only: false, budgeted: false });
-    const EXTERNAL: Rule = Rule::SendIfAuthentic(Terms { headers_only: true, budgeted: true });
+    const CUSTOMER: Rule =
+        Rule::SendIfAuthentic(DsnRestrictions { headers_only: false, budgeted: false });
+    const EXTERNAL: Rule =
+        Rule::SendIfAuthentic(DsnRestrictions { headers_only: true, budgeted: true });
 
     fn address() -> Address {
         Address::parse("a@acme.test", false).unwrap()
@@ -180,8 +186,8 @@ mod tests {
     fn senders_are_notified_according_to_the_policy() {
         use Cause::{Delayed, Expired, Rejected, Relayed};
         use NoBounce::NotCustomer;
-        use NonCustomers::{Send, Suppress, Verified};
-        let anybody = Rule::Send(Terms { headers_only: false, budgeted: true });
+        use NonCustomerBounces::{Send, Suppress, Verified};
+        let anybody = Rule::Send(DsnRestrictions { headers_only: false, budgeted: true });
         let sender = Some(address());
         let success = recipient(Some(Notify { success: true, failure: true, delay: true }));
         for (cause, is_customer, non_customers, expected) in [
@@ -222,10 +228,10 @@ mod tests {
             (only(false, true, false), true, false, false),
             (only(false, false, true), false, true, false),
         ] {
-            assert_eq!(wants(Cause::Rejected, notify), failed, "{notify:?}");
-            assert_eq!(wants(Cause::Expired, notify), failed, "{notify:?}");
-            assert_eq!(wants(Cause::Delayed, notify), late, "{notify:?}");
-            assert_eq!(wants(Cause::Relayed, notify), relayed, "{notify:?}");
+            assert_eq!(is_requested(Cause::Rejected, notify), failed, "{notify:?}");
+            assert_eq!(is_requested(Cause::Expired, notify), failed, "{notify:?}");
+            assert_eq!(is_requested(Cause::Delayed, notify), late, "{notify:?}");
+            assert_eq!(is_requested(Cause::Relayed, notify), relayed, "{notify:?}");
         }
         let sender = Some(address());
         let recipient = recipient(Some(Notify::NEVER));
@@ -235,7 +241,7 @@ mod tests {
             recipient: &recipient,
             is_own: false,
             is_customer: true,
-            non_customers: NonCustomers::Send,
+            non_customers: NonCustomerBounces::Send,
         };
         assert_eq!(rule(input), Rule::Suppress(NoBounce::NotRequested));
     }

@@ -16,8 +16,8 @@ use mxfleet_base::smtp::{DsnKind, Enhanced, Envelope, Generated, GeneratedKind};
 use mxfleet_base::system::clock::{wall_time, wall_us};
 use mxfleet_cluster::{Cluster, RecipientEvent};
 use mxfleet_delivery::attempt::LoadedMessage;
-use mxfleet_delivery::verdict::{Class, DsnRecipient, classify_dsn};
-use mxfleet_delivery::worker::{Recovery, excerpt};
+use mxfleet_delivery::verdict::{DsnRecipient, RejectionClass, classify_dsn};
+use mxfleet_delivery::worker::{Recovery, truncate_reply};
 use mxfleet_spool::{
     EntryId, Message, Outcome, RecipientState, RecoveredEntry, Spool, StatusUpdate,
 };
@@ -29,8 +29,8 @@ use crate::blacklist::{Event, EventRecorder};
 /// How much of a queued DSN is read to find its machine-readable part.
 const DSN_BYTES_MAX: usize = 64 * 1024;
 /// The text recorded for a recovered failure whose server reply is lost.
-const REPORTED: &str = "reported to the sender before the service was interrupted";
-const DELIVERED: &str = "delivered before the service was interrupted";
+const RECOVERED_FAILURE_REPLY: &str = "reported to the sender before the service was interrupted";
+const RECOVERED_DELIVERY_REPLY: &str = "delivered before the service was interrupted";
 
 /// The [`Recovery`] that rebuilds lost delivery results from queued DSNs and blacklist events.
 pub struct CrashRecovery {
@@ -51,7 +51,7 @@ pub struct CrashRecovery {
 type Dsn = (Generated, Vec<DsnRecipient>);
 
 /// The reconstructed result of a recipient that has no result in the spool.
-struct Missing {
+struct RecoveredResult {
     recipient: u32,
     outcome: Outcome,
     dsn: Enhanced,
@@ -70,13 +70,13 @@ impl CrashRecovery {
         }
         for (index, state) in (0..).zip(&message.states) {
             let Some(recipient) = message.envelope.recipients.get(index as usize) else { continue };
-            if state.outcome.is_some() || self.domains.has(recipient) {
+            if state.outcome.is_some() || self.domains.contains_recipient(recipient) {
                 continue;
             }
             let event = self.blacklist.earlier_event(message.id, index);
-            match result((message.id, index), recipient.key(), &dsns, event) {
+            match recover_result((message.id, index), recipient.key(), &dsns, event) {
                 Some(found) => missing.push(found),
-                None => updates.extend(warned(index, state, &dsns)),
+                None => updates.extend(recover_delay_warning(index, state, &dsns)),
             }
         }
         let events = missing.iter().filter_map(|found| self.event(message.id, found)).collect();
@@ -85,16 +85,16 @@ impl CrashRecovery {
             recipient: found.recipient,
             outcome: found.outcome,
             dsn: found.dsn,
-            reply: excerpt(found.reply),
+            reply: truncate_reply(found.reply),
             at_us: wall_us(),
         }));
         updates
     }
 
-    fn event(&self, entry: EntryId, missing: &Missing) -> Option<Event> {
+    fn event(&self, entry: EntryId, missing: &RecoveredResult) -> Option<Event> {
         let event = missing.event.clone()?;
         if let RecipientEvent::Accepted { address } = &event
-            && !self.blacklist.is_suspect(&self.cluster.view(), address)
+            && !self.blacklist.has_rejections(&self.cluster.view(), address)
         {
             return None;
         }
@@ -120,24 +120,24 @@ impl CrashRecovery {
 }
 
 impl Recovery for CrashRecovery {
-    fn found(&self, entry: &RecoveredEntry) {
-        self.generated.found(entry);
+    fn on_found(&self, entry: &RecoveredEntry) {
+        self.generated.add_recovered(entry);
     }
 
-    fn incomplete(&self) -> BTreeSet<EntryId> {
+    fn incomplete_messages(&self) -> BTreeSet<EntryId> {
         let mut ids = self.generated.originals_at_startup();
-        ids.extend(self.blacklist.earlier());
+        ids.extend(self.blacklist.messages_with_earlier_events());
         ids
     }
 
-    fn complete<'a>(&'a self, message: &'a Message) -> BoxFuture<'a, Vec<StatusUpdate>> {
+    fn unrecorded_results<'a>(&'a self, message: &'a Message) -> BoxFuture<'a, Vec<StatusUpdate>> {
         Box::pin(self.missing_results(message))
     }
 
     fn must_stay(&self, message: &Message) -> bool {
         let is_local = |index: u32| {
             let recipient = message.envelope.recipients.get(index as usize);
-            recipient.is_some_and(|found| self.domains.has(found))
+            recipient.is_some_and(|found| self.domains.contains_recipient(found))
         };
         let pending = (0..).zip(&message.states).filter(|(_, state)| state.outcome.is_none());
         let mut local = pending.map(|(index, _)| index).filter(|index| is_local(*index)).peekable();
@@ -145,7 +145,7 @@ impl Recovery for CrashRecovery {
         local.peek().is_some() && (self.generated.has_any(message.id) || local.any(has_event))
     }
 
-    fn removed(&self, id: EntryId, envelope: &Envelope) {
+    fn on_removed(&self, id: EntryId, envelope: &Envelope) {
         self.generated.remove(id);
         let original = envelope.generated.as_ref().and_then(|found| found.id.parse().ok());
         if let Some(original) = original
@@ -157,12 +157,12 @@ impl Recovery for CrashRecovery {
 }
 
 /// Reconstructs a recipient's result from the DSNs about its message and from its blacklist event.
-fn result(
+fn recover_result(
     (id, recipient): (EntryId, u32),
     address: String,
     dsns: &[Dsn],
     event: Option<&RecipientEvent>,
-) -> Option<Missing> {
+) -> Option<RecoveredResult> {
     let failed = report_of(recipient, DsnKind::Failed, dsns);
     let (outcome, dsn, reply, event) = match (event, failed) {
         // A bounce is stored before the rejection event, so a missing bounce was suppressed.
@@ -173,13 +173,13 @@ fn result(
             (outcome, dsn, reply.clone(), None)
         }
         (Some(RecipientEvent::Accepted { .. }), _) => {
-            (Outcome::Delivered, Enhanced(2, 0, 0), DELIVERED.to_owned(), None)
+            (Outcome::Delivered, Enhanced(2, 0, 0), RECOVERED_DELIVERY_REPLY.to_owned(), None)
         }
         (None, Some(report)) => {
             let dsn = report.and_then(|found| found.status).unwrap_or(Enhanced(5, 0, 0));
             let reply = report.and_then(|found| found.reply.clone());
-            let reply = reply.unwrap_or_else(|| REPORTED.to_owned());
-            let is_unknown = report.is_some_and(|found| found.class == Class::UnknownUser);
+            let reply = reply.unwrap_or_else(|| RECOVERED_FAILURE_REPLY.to_owned());
+            let is_unknown = report.is_some_and(|found| found.class == RejectionClass::UnknownUser);
             let event = is_unknown
                 .then(|| Event::rejected(id, recipient, address, wall_time(), &reply).event);
             (Outcome::Failed, dsn, reply, event)
@@ -187,10 +187,10 @@ fn result(
         (None, None) => {
             report_of(recipient, DsnKind::Relayed, dsns)?;
             let event = Some(RecipientEvent::Accepted { address });
-            (Outcome::Delivered, Enhanced(2, 0, 0), DELIVERED.to_owned(), event)
+            (Outcome::Delivered, Enhanced(2, 0, 0), RECOVERED_DELIVERY_REPLY.to_owned(), event)
         }
     };
-    Some(Missing { recipient, outcome, dsn, reply, event })
+    Some(RecoveredResult { recipient, outcome, dsn, reply, event })
 }
 
 /// Finds the entry for `recipient` in a DSN of `kind`. Returns `None` if there is no such DSN, and
@@ -206,7 +206,11 @@ fn report_of(recipient: u32, kind: DsnKind, dsns: &[Dsn]) -> Option<Option<&DsnR
 
 /// Returns the update that marks a recipient as warned, if a delay warning is queued that the spool
 /// has not recorded.
-fn warned(recipient: u32, state: &RecipientState, dsns: &[Dsn]) -> Option<StatusUpdate> {
+fn recover_delay_warning(
+    recipient: u32,
+    state: &RecipientState,
+    dsns: &[Dsn],
+) -> Option<StatusUpdate> {
     if state.warned {
         return None;
     }

@@ -12,12 +12,14 @@ use mxfleet_base::telemetry::metrics::METRICS;
 use mxfleet_cluster::Cluster;
 use mxfleet_delivery::attempt::{Attempt, LoadedMessage, RecipientResult};
 use mxfleet_delivery::verdict::{Reason, Verdict};
-use mxfleet_delivery::worker::{DelayReport, Delayed, Reported, Reporter, excerpt};
+use mxfleet_delivery::worker::{
+    DelayReport, DelayedRecipients, ReportOutcome, Reporter, truncate_reply,
+};
 use mxfleet_spool::StatusUpdate;
 
-use super::notify::{Notifier, Original, RecipientReport};
+use super::notify::{Notifier, OriginalMessage, RecipientReport};
 use super::policy::Cause;
-use crate::blacklist::{Event, EventRecorder, Trigger};
+use crate::blacklist::{CalloutTrigger, Event, EventRecorder};
 
 /// The [`Reporter`] that turns delivery results into DSNs and blacklist events.
 pub struct ResultReporter {
@@ -32,8 +34,8 @@ pub struct ResultReporter {
 }
 
 impl ResultReporter {
-    async fn report_all(&self, attempt: &Attempt, results: &[RecipientResult]) -> Reported {
-        let original = Original::queued(attempt.id, &attempt.message);
+    async fn report_all(&self, attempt: &Attempt, results: &[RecipientResult]) -> ReportOutcome {
+        let original = OriginalMessage::queued(attempt.id, &attempt.message);
         let reports = results.iter().filter_map(|result| report_of(attempt, result));
         let (relayed, failed): (Vec<_>, Vec<_>) =
             reports.partition(|report| report.cause == Cause::Relayed);
@@ -51,22 +53,23 @@ impl ResultReporter {
         // If the bounce could not be stored, delivery is retried, so no rejection is counted yet.
         if no_bounces.is_ok() {
             // The rejections must be on stable storage before the spool records the failures.
-            let rejections = results.iter().filter_map(|result| self.rejection(attempt, result));
+            let rejections =
+                results.iter().filter_map(|result| self.rejection_event(attempt, result));
             self.blacklist.record(rejections.collect()).await;
         }
-        Reported { no_bounces: no_bounces.map_err(|error| error.to_string()), generated }
+        ReportOutcome { no_bounces: no_bounces.map_err(|error| error.to_string()), generated }
     }
 
     /// Returns the blacklist event for a recipient that does not exist. A message counts once for
     /// each mailbox, even if it names the mailbox in several spellings, or is requeued.
-    fn rejection(&self, attempt: &Attempt, result: &RecipientResult) -> Option<Event> {
+    fn rejection_event(&self, attempt: &Attempt, result: &RecipientResult) -> Option<Event> {
         let (recipient, envelope) = (result.recipient, &attempt.message.envelope);
         let Verdict::Fail { reason: Reason::UnknownUser, failure } = &result.verdict else {
             return None;
         };
         if attempt.domain.is_none()
             || envelope.requeued_from.is_some()
-            || envelope.first_spelling(recipient) != recipient
+            || envelope.first_with_same_mailbox(recipient) != recipient
         {
             return None;
         }
@@ -75,7 +78,7 @@ impl ResultReporter {
         // of timestamps.
         let now = self.cluster.corrected_time(wall_time());
         let key = self.blacklist.rejected_key(&self.cluster.view(), to, now);
-        self.blacklist.observations().verify(to, Trigger::Rejection);
+        self.blacklist.observations().verify(to, CalloutTrigger::Rejection);
         Some(Event::rejected(attempt.id, recipient, key, now, &failure.text))
     }
 }
@@ -109,11 +112,11 @@ impl Reporter for ResultReporter {
         &'a self,
         attempt: &'a Attempt,
         results: &'a [RecipientResult],
-    ) -> BoxFuture<'a, Reported> {
+    ) -> BoxFuture<'a, ReportOutcome> {
         Box::pin(self.report_all(attempt, results))
     }
 
-    fn attempted(&self, attempt: &Attempt, result: &RecipientResult) {
+    fn on_attempt(&self, attempt: &Attempt, result: &RecipientResult) {
         if let Some(mail) = &attempt.message.envelope.migration {
             super::migration::report(&self.cluster, mail, &result.verdict);
         }
@@ -129,7 +132,7 @@ impl Reporter for ResultReporter {
         METRICS.operator_mail_attempts_total.with_label_values(&[part.as_str(), outcome]).inc();
     }
 
-    fn recorded(&self, attempt: &Attempt, result: &RecipientResult) {
+    fn on_record(&self, attempt: &Attempt, result: &RecipientResult) {
         let Some(domain) = attempt.domain.as_deref().filter(|_| result.is_delivered()) else {
             return;
         };
@@ -146,7 +149,7 @@ impl Reporter for ResultReporter {
         let Some(address) = recipient.map(Recipient::key) else {
             return;
         };
-        if self.blacklist.is_suspect(&view, &address) {
+        if self.blacklist.has_rejections(&view, &address) {
             // The event is written without waiting for the sync: if it is lost, the next delivery
             // repeats it.
             drop(self.blacklist.record(vec![Event::accepted(
@@ -162,20 +165,22 @@ impl Reporter for ResultReporter {
     fn report_delay<'a>(
         &'a self,
         attempt: &'a Attempt,
-        delayed: Delayed<'a>,
+        delayed: DelayedRecipients<'a>,
     ) -> BoxFuture<'a, Option<DelayReport>> {
         Box::pin(async move {
             let message = &*attempt.message;
             let recipients = delayed.recipients.iter();
-            let reports = recipients.filter_map(|index| delay_of(message, *index, &delayed.error));
+            let reports =
+                recipients.filter_map(|index| delay_report(message, *index, &delayed.error));
             let reports: Vec<RecipientReport> = reports.collect();
-            let original = Original::queued(attempt.id, message);
+            let original = OriginalMessage::queued(attempt.id, message);
             match self.notifier.notify(original, &reports).await {
                 Ok(notified) => {
                     let included =
                         reports.iter().filter(|report| notified.includes(report.recipient));
-                    let updates =
-                        included.map(|report| warned(message, report, delayed.due_us)).collect();
+                    let updates = included
+                        .map(|report| warned_update(message, report, delayed.due_us))
+                        .collect();
                     Some(DelayReport { updates, generated: notified.dsn })
                 }
                 Err(error) => {
@@ -191,7 +196,8 @@ impl Reporter for ResultReporter {
 /// check even without this relay. An incomplete result is no evidence of forgery.
 fn is_forged(found: &Authentication, domain: &str) -> bool {
     let dmarc = found.dmarc.as_ref();
-    let has_passed = found.is_of(domain) || dmarc.is_some_and(|it| it.result == Finding::Pass);
+    let has_passed =
+        found.confirms_sender(domain) || dmarc.is_some_and(|it| it.result == Finding::Pass);
     dmarc.is_some_and(|it| it.disposition() != DmarcPolicy::None)
         || !(has_passed || found.is_incomplete())
 }
@@ -208,7 +214,7 @@ fn report_of(attempt: &Attempt, result: &RecipientResult) -> Option<RecipientRep
     Some(RecipientReport {
         recipient: result.recipient,
         cause,
-        dsn: result.verdict.dsn(),
+        dsn: result.verdict.enhanced_status(),
         text: result.verdict.text(),
         is_reply,
         relay: attempt.relay.as_deref().map(str::to_owned),
@@ -217,7 +223,7 @@ fn report_of(attempt: &Attempt, result: &RecipientResult) -> Option<RecipientRep
 }
 
 /// Returns the delay report for a pending recipient, unless the sender was already warned.
-fn delay_of(
+fn delay_report(
     message: &LoadedMessage,
     recipient: u32,
     error: &Option<String>,
@@ -241,13 +247,13 @@ fn delay_of(
 }
 
 /// Returns the spool update that keeps a recipient deferred and records that the sender was warned.
-fn warned(message: &LoadedMessage, report: &RecipientReport, due_us: u64) -> StatusUpdate {
+fn warned_update(message: &LoadedMessage, report: &RecipientReport, due_us: u64) -> StatusUpdate {
     StatusUpdate::Deferred {
         recipient: report.recipient,
         attempts: message.attempts(report.recipient),
         due_us,
         dsn: report.dsn,
-        reply: excerpt(report.text.clone()),
+        reply: truncate_reply(report.text.clone()),
         at_us: report.attempted_at_us.unwrap_or_else(wall_us),
         failure: message.last_failure(report.recipient),
         warned: true,

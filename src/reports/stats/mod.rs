@@ -44,18 +44,18 @@ struct Inner {
     reserve_bytes: u64,
     tally: Arc<Tally>,
     /// The counts that are not in the database yet. Lock this before `store`.
-    unwritten: Mutex<Unwritten>,
+    unwritten: Mutex<UnwrittenRows>,
     /// The database, which is opened on first use so that a node can start on a full disk.
     store: Mutex<Option<Store>>,
-    copies: Mutex<Copies>,
+    copies: Mutex<ReplicationProgress>,
 }
 
 #[derive(Default)]
-struct Unwritten(HashMap<Key, Values>);
+struct UnwrittenRows(HashMap<Key, Values>);
 
 /// How far other hosts have copied this host's rows.
 #[derive(Default)]
-struct Copies {
+struct ReplicationProgress {
     /// The start of the last flush. The database has all earlier counts, unless that flush failed.
     flushed: Option<Instant>,
     /// For each host, the last position sent to it, and the flush time that this position covers.
@@ -64,7 +64,7 @@ struct Copies {
     confirmed: Option<Instant>,
 }
 
-impl Unwritten {
+impl UnwrittenRows {
     fn add(&mut self, scope: Scope, at: UnixTime, values: &Values) {
         for period in Period::ALL {
             let key = Key(period, at.periods(period.interval()), scope);
@@ -89,12 +89,12 @@ impl Stats {
     }
 
     /// Records that this host's mail before now is missing from the statistics.
-    pub fn begin(&self) {
-        self.inner.tally.begin();
+    pub fn mark_counting_start(&self) {
+        self.inner.tally.mark_counting_start();
     }
 
     /// Records how many recipients are now queued in the whole fleet. Blocks during a flush.
-    pub fn sample(&self, queued: impl IntoIterator<Item = (Scope, u64)>) {
+    pub fn record_queue_sizes(&self, queued: impl IntoIterator<Item = (Scope, u64)>) {
         let (now, mut unwritten) = (wall_time(), self.inner.unwritten.lock());
         for (scope, recipients) in queued.into_iter().filter(|(_, recipients)| *recipients > 0) {
             unwritten.add(scope, now, &Values::of(Measure::Queued, recipients));
@@ -122,9 +122,9 @@ impl Stats {
             return Ok(());
         }
         let rows = unwritten.0.iter().map(|(key, values)| (*key, *values));
-        let written = self.check_space().and_then(|()| self.with(|store| store.add(rows)));
+        let written = self.check_space().and_then(|()| self.with_store(|store| store.add(rows)));
         if written.is_ok() {
-            *unwritten = Unwritten::default();
+            *unwritten = UnwrittenRows::default();
         } else if unwritten.0.len() > UNWRITTEN_MAX {
             // The fleet's totals are kept, and marked to show in which intervals other scopes lost
             // counts.
@@ -142,7 +142,7 @@ impl Stats {
     /// Fails if the database cannot be opened or queried. A damaged database is deleted, and the
     /// next call starts an empty one.
     pub fn read(&self, scope: Scope, period: Period, now: UnixTime) -> io::Result<Vec<Row>> {
-        self.with(|store| store.read(scope, period, now))
+        self.with_store(|store| store.read(scope, period, now))
     }
 
     /// Returns the next changed rows for the host `by`, which has stored all changes up to the
@@ -153,9 +153,9 @@ impl Stats {
     /// Fails if the database cannot be opened or queried. The flushed rows then count as copied.
     pub fn changes(&self, after: u64, by: Option<HostId>) -> io::Result<Changes> {
         let Some(now) = self.inner.copies.lock().flushed else {
-            return self.with(|store| store.changes(after));
+            return self.with_store(|store| store.changes(after));
         };
-        let changes = self.with(|store| store.changes(after));
+        let changes = self.with_store(|store| store.changes(after));
         let mut copies = self.inner.copies.lock();
         match (&changes, by) {
             (Ok(changes), Some(by)) if changes.is_end => {
@@ -182,7 +182,7 @@ impl Stats {
     ///
     /// Fails if the database cannot be opened or queried.
     pub fn position_of(&self, host: HostId) -> io::Result<u64> {
-        self.with(|store| store.position_of(host))
+        self.with_store(|store| store.position_of(host))
     }
 
     /// Stores changed rows that were fetched from `host`.
@@ -193,7 +193,7 @@ impl Stats {
     /// `host` does not advance, so the changes are fetched again.
     pub fn merge(&self, host: HostId, changes: &Changes) -> io::Result<()> {
         self.check_space()?;
-        self.with(|store| store.merge(host, changes, self.passed()))
+        self.with_store(|store| store.merge(host, changes, self.now_for_expiry()))
     }
 
     /// Deletes expired rows, in batches so that readers are not blocked for long.
@@ -202,11 +202,11 @@ impl Stats {
     ///
     /// Fails if the database cannot be opened or written. The next call deletes the remaining rows.
     pub fn expire(&self) -> io::Result<()> {
-        while self.with(|store| store.expire(self.passed()))? {}
+        while self.with_store(|store| store.expire(self.now_for_expiry()))? {}
         Ok(())
     }
 
-    fn passed(&self) -> UnixTime {
+    fn now_for_expiry(&self) -> UnixTime {
         self.inner.cluster.settled_time(wall_time()).min(wall_time())
     }
 
@@ -215,7 +215,7 @@ impl Stats {
         trace::check_space(path.parent().unwrap_or(path), *reserve_bytes)
     }
 
-    fn with<T>(&self, work: impl FnOnce(&mut Store) -> rusqlite::Result<T>) -> io::Result<T> {
+    fn with_store<T>(&self, work: impl FnOnce(&mut Store) -> rusqlite::Result<T>) -> io::Result<T> {
         let (path, mut store) = (&self.inner.path, self.inner.store.lock());
         let result = match &mut *store {
             Some(open) => work(open),
@@ -224,13 +224,13 @@ impl Stats {
                 Store::open(path).and_then(|open| work(store.insert(open)))
             }
         };
-        if let Some(error) = result.as_ref().err().filter(|error| trace::is_damage(error)) {
+        if let Some(error) = result.as_ref().err().filter(|error| trace::is_corruption(error)) {
             tracing::error!(%error, "the statistics are damaged; other hosts send their copies");
             *store = None;
             trace::remove(path)?;
             // The loss is recorded, because a fleet of one host has no copy to restore the rows
             // from.
-            self.begin();
+            self.mark_counting_start();
         }
         result.map_err(io::Error::other)
     }

@@ -33,7 +33,7 @@ const COLUMNS: [&str; Values::COUNT] = [
     "other",
 ];
 /// The index of the first value column in the table `counts`, after the position and the key.
-const FIRST_VALUE: usize = 5;
+const FIRST_VALUE_COLUMN: usize = 5;
 
 /// A batch of rows that changed after a given position, which is a sequence number of changes.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
@@ -116,7 +116,7 @@ impl Store {
             "INSERT INTO counts VALUES (?{}) ON CONFLICT (period, interval, scope, process) \
              DO UPDATE SET position = excluded.position, ({old}) = ({new}) \
              WHERE ({old}) <> ({new})",
-            ", ?".repeat(FIRST_VALUE + Values::COUNT - 1)
+            ", ?".repeat(FIRST_VALUE_COLUMN + Values::COUNT - 1)
         ))?;
         let number = |value: u64| i64::try_from(value).unwrap_or(i64::MAX);
         for Row(Key(period, interval, scope), process, values) in rows {
@@ -143,7 +143,7 @@ impl Store {
         let find = "SELECT * FROM counts WHERE period = ? AND interval = ? AND scope = ?";
         let (mut find, mut rows) = (self.db.prepare_cached(find)?, Vec::new());
         for interval in period.intervals(now) {
-            for found in find.query_map(params![period as i64, interval, scope.0], row)? {
+            for found in find.query_map(params![period as i64, interval, scope.0], decode_row)? {
                 rows.push(found?);
             }
         }
@@ -160,7 +160,7 @@ impl Store {
         let mut found = find.query(params![position, ROWS_MAX])?;
         let mut changes = Changes { position, ..Changes::default() };
         while let Some(one) = found.next()? {
-            changes.rows.push(row(one)?);
+            changes.rows.push(decode_row(one)?);
             changes.position = one.get(0)?;
         }
         Ok(Changes { is_end: changes.rows.len() < ROWS_MAX, ..changes })
@@ -184,13 +184,13 @@ impl Store {
     }
 }
 
-fn row(found: &rusqlite::Row<'_>) -> rusqlite::Result<Row> {
+fn decode_row(found: &rusqlite::Row<'_>) -> rusqlite::Result<Row> {
     let number: u8 = found.get(1)?;
     let unknown = rusqlite::Error::IntegralValueOutOfRange(1, number.into());
     let period = Period::ALL.into_iter().find(|one| *one as u8 == number).ok_or(unknown)?;
     let mut values = Values::default();
     for (index, value) in values.0.iter_mut().enumerate() {
-        *value = found.get(FIRST_VALUE + index)?;
+        *value = found.get(FIRST_VALUE_COLUMN + index)?;
     }
     Ok(Row(Key(period, found.get(2)?, Scope(found.get(3)?)), found.get(4)?, values))
 }

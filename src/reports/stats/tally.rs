@@ -16,7 +16,7 @@ use parking_lot::Mutex;
 use super::row::{Measure, Reason, Scope, Values};
 
 /// The number of separately locked tables. Threads share a table only if they outnumber the tables.
-const TABLES: usize = 16;
+const SHARDS: usize = 16;
 
 /// The counts for one domain and owner in one minute.
 struct Entry {
@@ -30,7 +30,7 @@ pub(super) struct Tally {
     cluster: Cluster,
     /// The counts by configured domain. All other mail shares the empty name, so a client cannot
     /// make the maps grow.
-    tables: [Mutex<HashMap<String, Vec<Entry>>>; TABLES],
+    tables: [Mutex<HashMap<String, Vec<Entry>>>; SHARDS],
 }
 
 impl Tally {
@@ -39,7 +39,7 @@ impl Tally {
     }
 
     /// Records that this host's mail before now is missing from the statistics.
-    pub(super) fn begin(&self) {
+    pub(super) fn mark_counting_start(&self) {
         self.add(None, Values::of(Measure::Began, wall_time().ms()));
     }
 
@@ -51,7 +51,7 @@ impl Tally {
     /// thread's table has no such entry yet.
     fn add(&self, row: Option<(&str, OwnerId)>, values: Values) {
         static THREADS: AtomicUsize = AtomicUsize::new(0);
-        thread_local!(static TABLE: usize = THREADS.fetch_add(1, Ordering::Relaxed) % TABLES);
+        thread_local!(static TABLE: usize = THREADS.fetch_add(1, Ordering::Relaxed) % SHARDS);
         let (name, owner) = row.unwrap_or_default();
         let minute = wall_time().truncate(MINUTE);
         let mut table = self.tables[TABLE.with(|index| *index)].lock();
@@ -90,9 +90,9 @@ impl Tally {
 
 /// Returns the configured domain and the owner that mail to `to` counts for. Mail to an alias
 /// domain counts for the alias, not its target.
-fn row_of<'a>(state: &'a State, to: &'a Recipient) -> Option<(&'a str, OwnerId)> {
+fn counted_domain<'a>(state: &'a State, to: &'a Recipient) -> Option<(&'a str, OwnerId)> {
     let alias = to.original.as_ref().and_then(|given| state.row_of(given.domain()));
-    Some((alias.map_or(to.row(), |alias| &alias.name), to.owner?))
+    Some((alias.map_or(to.domain_or_wildcard(), |alias| &alias.name), to.owner?))
 }
 
 impl Observer for Tally {
@@ -100,7 +100,7 @@ impl Observer for Tally {
         if !acceptance.envelope.is_generated() {
             let state = self.cluster.view();
             for to in &acceptance.envelope.recipients {
-                self.count(row_of(&state, to), Measure::Accepted);
+                self.count(counted_domain(&state, to), Measure::Accepted);
             }
         }
     }
@@ -121,7 +121,7 @@ impl Observer for Tally {
             return;
         }
         let to = envelope.recipients.get(attempt.recipient as usize);
-        self.count(to.and_then(|to| row_of(&state, to)), measure);
+        self.count(to.and_then(|to| counted_domain(&state, to)), measure);
     }
 
     fn counted(&self, rejection: &Rejection<'_>) {

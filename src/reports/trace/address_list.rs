@@ -11,19 +11,19 @@ pub(super) const SCHEMA: &str = "CREATE TABLE address_list \
     (first INTEGER PRIMARY KEY, next INTEGER NOT NULL, list TEXT NOT NULL);";
 
 /// Appends addresses to the last row, unless that row already fills most of a database page.
-const CONTINUE: &str = "UPDATE address_list SET next = ?2, list = list || ?3 \
+const APPEND_TO_LAST_ROW: &str = "UPDATE address_list SET next = ?2, list = list || ?3 \
     WHERE first = (SELECT max(first) FROM address_list) AND next = ?1 AND length(list) < 3000";
 const ADD: &str = "INSERT INTO address_list VALUES (?, ?, ?)";
 
 /// The addresses that a transaction has added so far.
 #[derive(Default)]
-pub(super) struct Added {
+pub(super) struct NewAddresses {
     first: i64,
     next: i64,
     list: String,
 }
 
-impl Added {
+impl NewAddresses {
     pub(super) fn add(&mut self, db: &Connection, id: i64, address: &str) -> rusqlite::Result<()> {
         if id != self.next {
             self.write(db)?;
@@ -37,7 +37,7 @@ impl Added {
 
     pub(super) fn write(&mut self, db: &Connection) -> rusqlite::Result<()> {
         let added = params![self.first, self.next, self.list];
-        if !self.list.is_empty() && db.prepare_cached(CONTINUE)?.execute(added)? == 0 {
+        if !self.list.is_empty() && db.prepare_cached(APPEND_TO_LAST_ROW)?.execute(added)? == 0 {
             db.prepare_cached(ADD)?.execute(added)?;
         }
         self.list.clear();
@@ -46,7 +46,7 @@ impl Added {
 }
 
 /// Calls `found` with the ID of each address that contains `text`, until `found` returns `false`.
-pub(super) fn containing(
+pub(super) fn for_each_containing(
     db: &Connection,
     text: &str,
     mut found: impl FnMut(i64) -> bool,
@@ -70,7 +70,7 @@ pub(super) fn containing(
 }
 
 /// Calls `see` with each address of the day, until `see` returns `false`.
-pub(super) fn each(db: &Connection, mut see: impl FnMut(&str) -> bool) -> rusqlite::Result<()> {
+pub(super) fn for_each(db: &Connection, mut see: impl FnMut(&str) -> bool) -> rusqlite::Result<()> {
     let mut lists = db.prepare("SELECT list FROM address_list")?;
     let mut rows = lists.query([])?;
     while let Some(row) = rows.next()? {
@@ -105,7 +105,7 @@ mod tests {
 
     /// Add addresses in one transaction.
     fn add(db: &Connection, addresses: &[(i64, &str)]) {
-        let mut added = Added::default();
+        let mut added = NewAddresses::default();
         for (id, address) in addresses {
             added.add(db, *id, address).unwrap();
         }
@@ -114,7 +114,7 @@ mod tests {
 
     fn found(db: &Connection, text: &str) -> Vec<i64> {
         let mut ids = Vec::new();
-        containing(db, text, |id| {
+        for_each_containing(db, text, |id| {
             ids.push(id);
             true
         })
@@ -130,7 +130,7 @@ mod tests {
         assert_eq!(found(&db, "@b.test"), [3, 7]);
         assert!(found(&db, "nobody").is_empty());
         let mut first = None;
-        containing(&db, "test", |id| first.replace(id).is_some()).unwrap();
+        for_each_containing(&db, "test", |id| first.replace(id).is_some()).unwrap();
         assert_eq!(first, Some(1));
     }
 
@@ -156,7 +156,7 @@ mod tests {
         replace(&db, 5, "(erased)").unwrap();
         assert_eq!((found(&db, "joe"), found(&db, "a.test")), (Vec::new(), vec![4, 6]));
         let mut all = Vec::new();
-        each(&db, |address| {
+        for_each(&db, |address| {
             all.push(address.to_owned());
             all.len() < 2
         })

@@ -94,7 +94,7 @@ impl Head {
         let Envelope { mail_from, recipients, origin, .. } = envelope;
         let stored = |address: &str| value::stored_address(address).into_owned();
         let mail_from = mail_from.as_ref().map_or("", Address::as_str);
-        let (name, author) = value::author(origin.from.as_deref().unwrap_or_default());
+        let (name, author) = value::split_from_field(origin.from.as_deref().unwrap_or_default());
         let to = |to: &Recipient| To {
             address: stored(to.address.as_str()),
             original: to.original.as_ref().map(|given| stored(given.as_str())),

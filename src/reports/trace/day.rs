@@ -12,11 +12,11 @@ use rusqlite::{Connection, ErrorCode, OpenFlags, params};
 
 use super::address_list;
 use super::batch::DayRecords;
-use super::writing::{Names, Writing};
+use super::writing::{IdCache, RecordWriter};
 
 /// The schema version. A database of another version counts as damaged, so this number and the
 /// existing tables must never change; new kinds of records get new tables.
-const VERSION: i64 = 6;
+const SCHEMA_VERSION: i64 = 6;
 
 /// The tables of a day. The columns `domain`, `helo`, `tls`, `server`, `wildcard`, `reason` and
 /// `rejection.sender` refer to the table `word`, and `original` refers to `address`. Only the
@@ -115,12 +115,12 @@ CREATE INDEX rejection_owner ON rejection (owner, last);
 
 /// Creates the table in which a database built from a trace log records how many lines of each
 /// stream it contains.
-const REPLAYED: &str =
+const REPLAYED_SCHEMA: &str =
     "CREATE TABLE IF NOT EXISTS replayed (stream INTEGER PRIMARY KEY, lines INTEGER NOT NULL)";
 
 /// Selects the IDs of a person's addresses, including those in alias domains that have since been
 /// removed.
-const SPELLINGS: &str = "WITH own AS (SELECT id FROM address WHERE is_person(value)) \
+const FIND_PERSON_ADDRESSES: &str = "WITH own AS (SELECT id FROM address WHERE is_person(value)) \
     SELECT id FROM own UNION \
     SELECT original FROM recipient WHERE address IN own AND original IS NOT NULL";
 
@@ -134,10 +134,10 @@ pub(super) const CACHE_BYTES: usize = 24 << 20;
 
 /// The size at which the write-ahead log is checkpointed. Under load most pages change again soon,
 /// so a long log saves writes.
-const LOG_BYTES_MAX: u64 = 64 << 20;
+const WAL_BYTES_MAX: u64 = 64 << 20;
 /// The write-ahead log counts toward the trace's size limit, so it gets at most that limit divided
 /// by this number.
-const LOG_PART: u64 = 16;
+const WAL_SIZE_DIVISOR: u64 = 16;
 /// The size of a database page, which is SQLite's default.
 pub(super) const PAGE_BYTES: u64 = 4096;
 
@@ -147,7 +147,7 @@ pub(crate) fn connect(path: &Path, flags: OpenFlags) -> rusqlite::Result<Connect
 }
 
 /// Returns whether `error` means that the database is corrupt or has another schema version.
-pub(crate) fn is_damage(error: &rusqlite::Error) -> bool {
+pub(crate) fn is_corruption(error: &rusqlite::Error) -> bool {
     match error {
         rusqlite::Error::InvalidQuery => true,
         error => matches!(
@@ -158,13 +158,13 @@ pub(crate) fn is_damage(error: &rusqlite::Error) -> bool {
 }
 
 /// The trace database of one day, open for writing.
-pub(super) struct Day {
+pub(super) struct DayDatabase {
     db: Connection,
     start_us: u64,
-    names: Names,
+    names: IdCache,
 }
 
-impl Day {
+impl DayDatabase {
     /// Opens or creates the database at `path`. `bytes_max` is the size limit for all days
     /// together.
     pub(super) fn open(path: &Path, start_us: u64, bytes_max: u64) -> rusqlite::Result<Self> {
@@ -174,37 +174,39 @@ impl Day {
         db.pragma_update(None, "synchronous", "full")?;
         // Without `secure_delete`, an erased address could remain in unused parts of the file.
         db.pragma_update(None, "secure_delete", true)?;
-        let log_bytes = LOG_BYTES_MAX.min(bytes_max / LOG_PART);
+        let log_bytes = WAL_BYTES_MAX.min(bytes_max / WAL_SIZE_DIVISOR);
         db.pragma_update(None, "wal_autocheckpoint", log_bytes.div_ceil(PAGE_BYTES))?;
         db.pragma_update(None, "journal_size_limit", log_bytes)?;
         db.set_prepared_statement_cache_capacity(32);
         let version: i64 = db.pragma_query_value(None, "user_version", |row| row.get(0))?;
         if version == 0 {
             let schema = [SCHEMA, address_list::SCHEMA].concat();
-            db.execute_batch(&format!("BEGIN; {schema} PRAGMA user_version = {VERSION}; COMMIT"))?;
-        } else if version != VERSION {
+            db.execute_batch(&format!(
+                "BEGIN; {schema} PRAGMA user_version = {SCHEMA_VERSION}; COMMIT"
+            ))?;
+        } else if version != SCHEMA_VERSION {
             return Err(rusqlite::Error::InvalidQuery);
         }
-        Self { db, start_us, names: Names::new(0) }.with_cache(CACHE_BYTES / 2)
+        Self { db, start_us, names: IdCache::new(0) }.with_cache(CACHE_BYTES / 2)
     }
 
     /// Sets the cache size: two thirds of `bytes` for pages, and the rest for address and word IDs.
     pub(super) fn with_cache(self, bytes: usize) -> rusqlite::Result<Self> {
         let kib = i64::try_from(bytes / 3 * 2 / 1024).unwrap_or(i64::MAX);
         self.db.pragma_update(None, "cache_size", -kib)?;
-        Ok(Self { names: Names::new(bytes / 3), ..self })
+        Ok(Self { names: IdCache::new(bytes / 3), ..self })
     }
 
     /// Writes `records` in one transaction.
     pub(super) fn write(&mut self, records: &DayRecords) -> rusqlite::Result<()> {
         let transaction = self.db.transaction()?;
-        Writing::new(&transaction, &mut self.names, self.start_us)?.all(records)?;
+        RecordWriter::new(&transaction, &mut self.names, self.start_us)?.write_all(records)?;
         transaction.commit()
     }
 
     /// Returns how many lines of a trace log's stream have been replayed into this database.
-    pub(super) fn replayed(&self, stream: u64) -> rusqlite::Result<u64> {
-        self.db.execute_batch(REPLAYED)?;
+    pub(super) fn replayed_lines(&self, stream: u64) -> rusqlite::Result<u64> {
+        self.db.execute_batch(REPLAYED_SCHEMA)?;
         let find = "SELECT ifnull(max(lines), 0) FROM replayed WHERE stream = ?";
         self.db.query_row(find, [stream], |row| row.get(0))
     }
@@ -218,7 +220,7 @@ impl Day {
         next: u64,
     ) -> rusqlite::Result<()> {
         let transaction = self.db.transaction()?;
-        Writing::new(&transaction, &mut self.names, self.start_us)?.replay(records)?;
+        RecordWriter::new(&transaction, &mut self.names, self.start_us)?.replay(records)?;
         transaction.execute("INSERT OR REPLACE INTO replayed VALUES (?, ?)", [stream, next])?;
         transaction.commit()
     }
@@ -226,7 +228,7 @@ impl Day {
     /// Adds those of `records` that the database lacks, in one transaction.
     pub(super) fn merge(&mut self, records: &DayRecords) -> rusqlite::Result<()> {
         let transaction = self.db.transaction()?;
-        Writing::new(&transaction, &mut self.names, self.start_us)?.replay(records)?;
+        RecordWriter::new(&transaction, &mut self.names, self.start_us)?.replay(records)?;
         transaction.commit()
     }
 
@@ -234,8 +236,8 @@ impl Day {
     pub(super) fn erase(&mut self, person: &Person) -> rusqlite::Result<u64> {
         self.names.clear();
         let db = self.db.transaction()?;
-        define(&db, "is_person", person, Person::has)?;
-        define(&db, "names_person", person, Person::is_named_in)?;
+        register_predicate(&db, "is_person", person, Person::has_address)?;
+        register_predicate(&db, "names_person", person, Person::is_named_in)?;
         let mut erased = 0;
         for table in ["recipient", "attempt", "notification", "rejection"] {
             erased += db
@@ -251,7 +253,7 @@ impl Day {
         erased += db.query_row(senders, [], |row| row.get::<_, usize>(0))?;
         db.execute("UPDATE word SET value = '(erased ' || id || ')' WHERE is_person(value)", [])?;
         let ids: rusqlite::Result<Vec<i64>> =
-            db.prepare(SPELLINGS)?.query_map([], |row| row.get(0))?.collect();
+            db.prepare(FIND_PERSON_ADDRESSES)?.query_map([], |row| row.get(0))?.collect();
         for id in ids? {
             let names = "UPDATE message SET author_name = NULL, authentication = NULL \
                          WHERE author = ?1 OR sender = ?1";
@@ -277,7 +279,7 @@ impl Day {
 }
 
 /// Registers the SQL function `name`, which applies `test` to `person` and its text argument.
-fn define(
+fn register_predicate(
     db: &Connection,
     name: &str,
     person: &Person,

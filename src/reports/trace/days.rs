@@ -8,17 +8,17 @@ use std::time::Duration;
 
 use mxfleet_base::smtp::Envelope;
 use mxfleet_base::system::clock::{micros, timestamp};
-use mxfleet_base::system::queue_clock::DIFFERENCE_MAX;
+use mxfleet_base::system::queue_clock::DRIFT_MAX;
 use mxfleet_cluster::UnixTime;
 use mxfleet_spool::EntryId;
 
 pub(super) const DAY_US: u64 = 86_400 * 1_000_000;
 const SUFFIX: &str = ".sqlite";
 /// The suffix that is added to the name of a database that SQLite cannot read.
-const DAMAGED: &str = ".damaged";
+const DAMAGED_SUFFIX: &str = ".damaged";
 /// The permissions of databases. They name senders and recipients, so only the node's user may read
 /// them.
-const MODE: u32 = 0o600;
+const FILE_MODE: u32 = 0o600;
 /// The number of low bits in a message's row ID that hold the host ID.
 const NODE_BITS: u32 = 16;
 
@@ -38,18 +38,18 @@ pub(super) fn name(start_us: u64) -> String {
 /// unless the ID's time is ahead of the real time of arrival, as it stays after a clock was wrong.
 pub(super) fn key(id: EntryId, envelope: &Envelope) -> EntryId {
     let at_us = envelope.origin.received_at_us;
-    let is_ahead = id.micros() > at_us.saturating_add(micros(DIFFERENCE_MAX));
+    let is_ahead = id.micros() > at_us.saturating_add(micros(DRIFT_MAX));
     EntryId::new(at_us, id.node()).filter(|_| is_ahead).unwrap_or(id)
 }
 
 /// Returns the row ID of a message in the database of its day. Row IDs are ordered by time.
-pub(super) fn row(id: EntryId) -> i64 {
+pub(super) fn row_id(id: EntryId) -> i64 {
     let within_day = id.micros() % DAY_US;
     i64::try_from(within_day << NODE_BITS | u64::from(id.node())).unwrap_or(i64::MAX)
 }
 
 /// Converts a row ID of the day at `start_us` back to the message's [`key`].
-pub(super) fn id(start_us: u64, row: i64) -> Option<EntryId> {
+pub(super) fn key_from_row_id(start_us: u64, row: i64) -> Option<EntryId> {
     let row = u64::try_from(row).ok()?;
     let node = u16::try_from(row & u64::from(u16::MAX)).ok()?;
     EntryId::new(start_us + (row >> NODE_BITS), node)
@@ -79,7 +79,7 @@ pub(super) fn with_suffix(dir: &Path, suffix: &str) -> io::Result<Vec<(u64, Path
     for entry in std::fs::read_dir(dir)? {
         let path = entry?.path();
         let name = path.file_name().and_then(|name| name.to_str());
-        if let Some(start_us) = name.and_then(|name| start(name.strip_suffix(suffix)?)) {
+        if let Some(start_us) = name.and_then(|name| parse_date(name.strip_suffix(suffix)?)) {
             days.push((start_us, path));
         }
     }
@@ -88,7 +88,7 @@ pub(super) fn with_suffix(dir: &Path, suffix: &str) -> io::Result<Vec<(u64, Path
 }
 
 /// Parses a date such as `2010-05-31` into the start of that day, in microseconds since 1970.
-pub(super) fn start(name: &str) -> Option<u64> {
+pub(super) fn parse_date(name: &str) -> Option<u64> {
     let start = format!("{name}T00:00:00Z").parse::<jiff::Timestamp>().ok()?;
     u64::try_from(start.as_microsecond()).ok()
 }
@@ -109,7 +109,7 @@ pub(crate) fn check_space(dir: &Path, reserve_bytes: u64) -> io::Result<()> {
 
 /// Creates an empty file that only the node's user can read, unless the file exists.
 pub(crate) fn create(path: &Path) -> io::Result<()> {
-    match File::options().create_new(true).append(true).mode(MODE).open(path) {
+    match File::options().create_new(true).append(true).mode(FILE_MODE).open(path) {
         // An existing file is not opened, because closing it would release this process's lock on
         // it.
         Err(error) if error.kind() == io::ErrorKind::AlreadyExists => Ok(()),
@@ -120,7 +120,7 @@ pub(crate) fn create(path: &Path) -> io::Result<()> {
 /// Returns the size of a database, including its write-ahead log.
 pub(super) fn size(path: &Path) -> u64 {
     let size = |path: &Path| path.metadata().map_or(0, |found| found.len());
-    size(path) + size(&beside(path, "-wal"))
+    size(path) + size(&append_suffix(path, "-wal"))
 }
 
 /// Deletes the damaged databases of days before `first_day`, and returns their number.
@@ -129,7 +129,7 @@ pub(super) fn remove_damaged(dir: &Path, first_day: &str) -> io::Result<u64> {
     for entry in std::fs::read_dir(dir)? {
         let path = entry?.path();
         let name = path.file_name().and_then(|name| name.to_str()).unwrap_or_default();
-        if name.ends_with(DAMAGED) && name < first_day {
+        if name.ends_with(DAMAGED_SUFFIX) && name < first_day {
             std::fs::remove_file(&path)?;
             removed += 1;
         }
@@ -145,7 +145,7 @@ pub(crate) fn remove(path: &Path) -> io::Result<()> {
 
 /// Returns the temporary path for a database that will replace `path`. A folder has only one such
 /// path.
-pub(super) fn scratch(path: &Path) -> PathBuf {
+pub(super) fn temporary_path(path: &Path) -> PathBuf {
     path.with_file_name("new.tmp")
 }
 
@@ -157,7 +157,7 @@ pub(super) fn replace(path: &Path, new: &Path) -> io::Result<()> {
 
 /// Renames a damaged database so that a fresh one can be created, and returns the new path.
 pub(super) fn set_aside(path: &Path) -> io::Result<PathBuf> {
-    let aside = beside(path, DAMAGED);
+    let aside = append_suffix(path, DAMAGED_SUFFIX);
     remove_logs(path);
     std::fs::rename(path, &aside)?;
     Ok(aside)
@@ -165,11 +165,11 @@ pub(super) fn set_aside(path: &Path) -> io::Result<PathBuf> {
 
 fn remove_logs(path: &Path) {
     for suffix in ["-wal", "-shm", "-trace_log"] {
-        let _ = std::fs::remove_file(beside(path, suffix)); // there may be none
+        let _ = std::fs::remove_file(append_suffix(path, suffix)); // there may be none
     }
 }
 
-fn beside(path: &Path, suffix: &str) -> PathBuf {
+fn append_suffix(path: &Path, suffix: &str) -> PathBuf {
     let mut name = path.as_os_str().to_owned();
     name.push(suffix);
     PathBuf::from(name)

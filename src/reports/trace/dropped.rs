@@ -2,7 +2,7 @@
 
 use std::path::{Path, PathBuf};
 
-use mxfleet_base::system::clock::exact_moment;
+use mxfleet_base::system::clock::format_exact_time;
 use mxfleet_base::system::private;
 use mxfleet_base::telemetry::metrics::METRICS;
 use mxfleet_cluster::UnixTime;
@@ -10,14 +10,14 @@ use parking_lot::Mutex;
 
 const FILE: &str = "dropped.json";
 /// Drops of records that are less than this time apart are merged into one period.
-const JOINED_US: u64 = 600_000_000;
+const MERGE_WINDOW_US: u64 = 600_000_000;
 /// The longest time that an event waits before it is written or dropped.
-const DELAY_US: u64 = 11_000_000;
+const WRITE_DELAY_MAX_US: u64 = 11_000_000;
 /// The maximum number of periods with dropped records. Beyond it, the oldest two are merged.
 const PERIODS_MAX: usize = 20;
 
 /// The periods in which records were dropped. They are saved to a file when the disk allows.
-pub(super) struct Dropped {
+pub(super) struct DroppedPeriods {
     path: PathBuf,
     periods: Mutex<Periods>,
 }
@@ -29,7 +29,7 @@ struct Periods {
     is_changed: bool,
 }
 
-impl Dropped {
+impl DroppedPeriods {
     /// Loads the saved periods from the trace's folder `dir`, if there are any.
     pub(super) fn open(dir: &Path) -> Self {
         let path = dir.join(FILE);
@@ -41,9 +41,9 @@ impl Dropped {
     pub(super) fn add(&self, records: u64, at_us: u64) {
         METRICS.trace_records_dropped_total.inc_by(records);
         let Periods { all, is_changed } = &mut *self.periods.lock();
-        match all.last_mut().filter(|last| at_us.abs_diff(last.1) < JOINED_US) {
+        match all.last_mut().filter(|last| at_us.abs_diff(last.1) < MERGE_WINDOW_US) {
             Some(last) => last.1 = last.1.max(at_us),
-            None => all.push((at_us.saturating_sub(DELAY_US), at_us)),
+            None => all.push((at_us.saturating_sub(WRITE_DELAY_MAX_US), at_us)),
         }
         if all.len() > PERIODS_MAX {
             all[0].0 = all.remove(0).0;
@@ -75,7 +75,8 @@ impl Dropped {
         let overlaps =
             |(from, to): &(u64, u64)| *to >= since_us && *from <= until_us.unwrap_or(*to);
         let sentence = |(from, to): (u64, u64)| {
-            let [from, to] = [from, to + 999_999].map(|at| exact_moment(UnixTime::from_us(at)));
+            let [from, to] =
+                [from, to + 999_999].map(|at| format_exact_time(UnixTime::from_us(at)));
             format!("records from {from} to {to} were dropped: the trace was full or too slow")
         };
         periods.into_iter().filter(overlaps).map(sentence).collect()

@@ -22,7 +22,7 @@ use super::lines;
 
 /// The minimum time for which a message's owner keeps its final results in memory. By then, the
 /// trace log has usually been sent.
-const KEPT_US: u64 = 3_000_000;
+const RETENTION_US: u64 = 3_000_000;
 /// The maximum size of the results in one call to another host. The whole call may have 4 MiB.
 const CALL_BYTES_MAX: usize = 1 << 20;
 /// The size of the results that a witness keeps in memory: 30 seconds at 3,000 messages per second.
@@ -41,30 +41,30 @@ type Results = HashMap<EntryId, (Arc<Envelope>, Vec<AttemptResult>)>;
 
 /// The recent final results of this host, and those that it keeps as a witness for other hosts.
 #[derive(Default)]
-pub(super) struct Ends {
+pub(super) struct RecentResults {
     is_used: AtomicBool,
-    own: Mutex<Own>,
-    witnessed: Mutex<Witnessed>,
+    own: Mutex<OwnResults>,
+    witnessed: Mutex<WitnessedResults>,
 }
 
 #[derive(Default)]
-struct Own {
+struct OwnResults {
     newer: Results,
     older: Results,
     newer_since_us: u64,
 }
 
 #[derive(Default)]
-struct Witnessed {
+struct WitnessedResults {
     /// The witnessed results, oldest first, each with the host that sent them and the time of
     /// arrival.
     all: VecDeque<(HostId, Instant, FinalResults)>,
     bytes: usize,
 }
 
-impl Ends {
+impl RecentResults {
     /// Starts keeping this host's final results for witnesses.
-    pub(super) fn begin(&self) {
+    pub(super) fn enable(&self) {
         self.is_used.store(true, Ordering::Relaxed);
     }
 
@@ -74,7 +74,7 @@ impl Ends {
             return;
         }
         let (result, mut own) = (result.clone(), self.own.lock());
-        let expired = (result.at_us.abs_diff(own.newer_since_us) > KEPT_US).then(|| {
+        let expired = (result.at_us.abs_diff(own.newer_since_us) > RETENTION_US).then(|| {
             own.newer_since_us = result.at_us;
             let newer = std::mem::take(&mut own.newer);
             std::mem::replace(&mut own.older, newer)
@@ -141,7 +141,7 @@ impl Ends {
     /// Erases an address from the witnessed results. This host's own results are only a precaution,
     /// so they are all discarded.
     pub(super) fn erase(&self, person: &Person) -> io::Result<()> {
-        *self.own.lock() = Own::default();
+        *self.own.lock() = OwnResults::default();
         for (_, _, results) in &mut self.witnessed.lock().all {
             if let Some((kept, _)) = lines::erase(results.lines.as_bytes(), person)? {
                 results.lines = String::from_utf8(kept).map_err(io::Error::other)?;

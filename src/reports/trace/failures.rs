@@ -102,7 +102,7 @@ fn read(
     let mut count = db.prepare(&format!("{COUNT} AND {SELECTED}"))?;
     let mut newest = db.prepare(&format!("{NEWEST} AND {SELECTED} ORDER BY n.id DESC LIMIT ?5"))?;
     for (name, owner) in query.domains {
-        let Some(domain) = search::word(db, name)? else { continue };
+        let Some(domain) = search::word_id(db, name)? else { continue };
         let counted: u64 =
             count.query_row(params![domain, kind, owner.number()], |row| row.get(0))?;
         if counted > 0 {
@@ -110,7 +110,8 @@ fn read(
         }
         let selected = params![domain, kind, owner.number(), query.with_bounces, query.newest_max];
         let found = newest.query_map(selected, |row| {
-            let key = days::id(start_us, row.get(1)?).map_or(String::new(), |id| id.to_string());
+            let key = days::key_from_row_id(start_us, row.get(1)?)
+                .map_or(String::new(), |id| id.to_string());
             Ok(Failure {
                 at_us: start_us + row.get::<_, u64>(0)? * 1000,
                 id: row.get::<_, Option<String>>(5)?.unwrap_or(key),

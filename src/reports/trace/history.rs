@@ -35,10 +35,10 @@ pub(super) fn locate(dir: &Path, id: EntryId) -> io::Result<Option<EntryId>> {
     let named_us = days::day_start(id.micros());
     let all = if dir.exists() { days::all(dir)? } else { Vec::new() };
     for (start_us, path) in all.into_iter().rev().filter(|day| day.0 <= named_us) {
-        let wanted = params![(start_us == named_us).then(|| days::row(id)), id.to_string()];
+        let wanted = params![(start_us == named_us).then(|| days::row_id(id)), id.to_string()];
         let find = |db: Connection| db.query_row(LOCATE, wanted, |row| row.get(0)).optional();
         match search::open(&path).and_then(find) {
-            Ok(Some(row)) => return Ok(days::id(start_us, row)),
+            Ok(Some(row)) => return Ok(days::key_from_row_id(start_us, row)),
             Err(error) if start_us == named_us => return Err(io::Error::other(error)),
             // Errors of other days are ignored: the message is unlikely to be there, and the writer
             // thread reports damage.
@@ -50,7 +50,7 @@ pub(super) fn locate(dir: &Path, id: EntryId) -> io::Result<Option<EntryId>> {
 
 /// Extracts `Authentication-Results` and the filters' `X-Spam-Status` values from the added header
 /// fields.
-fn results(added: &str) -> (Option<String>, Vec<String>) {
+fn parse_added_fields(added: &str) -> (Option<String>, Vec<String>) {
     let unfolded = added.replace("\r\n\t", " ").replace("\r\n ", " ");
     let with = |name: &str| -> Vec<String> {
         unfolded.lines().filter_map(|line| line.strip_prefix(name)).map(str::to_owned).collect()
@@ -59,16 +59,16 @@ fn results(added: &str) -> (Option<String>, Vec<String>) {
 }
 
 fn read(db: &Connection, key: EntryId, id: EntryId) -> rusqlite::Result<Option<MessageHistory>> {
-    let (start_us, row) = (days::day_start(key.micros()), days::row(key));
+    let (start_us, row) = (days::day_start(key.micros()), days::row_id(key));
     let message = |found: &Row<'_>| {
         let added: Option<String> = found.get(6)?;
-        let (authentication, filters) = results(&added.unwrap_or_default());
+        let (authentication, filters) = parse_added_fields(&added.unwrap_or_default());
         Ok(MessageHistory {
             id: id.to_string(),
             at_us: key.micros(),
             from: found.get(0)?,
             author: author(found.get(0)?, found.get(7)?, found.get(8)?),
-            client: value::client(found.get(1)?),
+            client: value::decode_ip(found.get(1)?),
             helo: found.get(2)?,
             tls: found.get(3)?,
             bytes: found.get(4)?,
@@ -94,7 +94,7 @@ fn read(db: &Connection, key: EntryId, id: EntryId) -> rusqlite::Result<Option<M
             address: recipient.get(8)?,
             orig_to: recipient.get(10)?,
             wildcard: recipient.get(11)?,
-            owner: value::owner(recipient.get(12)?),
+            owner: value::decode_owner(recipient.get(12)?),
             status: outcome(recipient)?,
             attempts,
             notifications: notifications::find(db, start_us, row, recipient.get(9)?)?,
@@ -106,12 +106,12 @@ fn read(db: &Connection, key: EntryId, id: EntryId) -> rusqlite::Result<Option<M
 /// Rebuilds the From field. Returns `None` if the field had only the envelope sender's address.
 fn author(sender: String, address: Option<String>, name: Option<String>) -> Option<String> {
     let Some(name) = name else { return address };
-    Some(format!("{} <{}>", decoded(&name), address.unwrap_or(sender)))
+    Some(format!("{} <{}>", decode_display_name(&name), address.unwrap_or(sender)))
 }
 
 /// Decodes a display name (RFC 2047). The name is parsed as plain text, because a forged name may
 /// contain another address.
-fn decoded(name: &str) -> String {
+fn decode_display_name(name: &str) -> String {
     let text = format!("Subject: {}\r\n\r\n", name.replace(['\r', '\n'], " "));
     Entity::parse(text.as_bytes()).subject().unwrap_or_else(|| name.to_owned())
 }

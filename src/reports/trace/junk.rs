@@ -13,7 +13,7 @@ use super::days;
 
 /// Each day, junk may take the trace's size divided by this number, which adds up to half of the
 /// trace over the default retention of 30 days.
-const DAILY_PART: u64 = 60;
+const DAILY_SIZE_DIVISOR: u64 = 60;
 /// The estimated disk space of one recorded rejection, including its indexes.
 const RECORD_BYTES: u64 = 300;
 /// The number of junk records that each customer may have in a day, however many others have.
@@ -32,7 +32,7 @@ pub(super) struct JunkShares {
 impl JunkShares {
     /// Creates the shares for a trace whose size limit is `bytes_max`.
     pub(super) fn new(bytes_max: u64) -> Self {
-        let records_max = bytes_max / DAILY_PART / RECORD_BYTES;
+        let records_max = bytes_max / DAILY_SIZE_DIVISOR / RECORD_BYTES;
         Self { records_max, day_us: 0, total: 0, owners: HashMap::new() }
     }
 
@@ -61,7 +61,7 @@ mod tests {
 
     #[test]
     fn each_flooded_customer_leaves_room_for_the_next_one() {
-        let mut shares = JunkShares::new(2000 * DAILY_PART * RECORD_BYTES);
+        let mut shares = JunkShares::new(2000 * DAILY_SIZE_DIVISOR * RECORD_BYTES);
         let mut taken =
             |owner, at_us| (0..5000).filter(|_| shares.take(OwnerId::new(owner), 1, at_us)).count();
         assert_eq!([1, 2, 3, 4, 5, 1].map(|owner| taken(owner, 0)), [1000, 500, 250, 200, 200, 0]);

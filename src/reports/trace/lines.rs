@@ -75,17 +75,17 @@ pub(super) fn erase(text: &[u8], person: &Person) -> serde_json::Result<Option<(
         }
         let (mut parsed, mut is_named): (Line, _) = (serde_json::from_slice(line)?, false);
         if let Line::Message(Change { head, .. }) = &mut parsed {
-            if head.author.iter().chain([&head.from]).any(|address| person.has(address)) {
+            if head.author.iter().chain([&head.from]).any(|address| person.has_address(address)) {
                 (head.author_name, head.fields) = (None, None);
             }
             // The alias address is erased with its target, because the alias domain may since have
             // been removed.
-            for to in head.to.iter_mut().filter(|to| person.has(&to.address)) {
+            for to in head.to.iter_mut().filter(|to| person.has_address(&to.address)) {
                 to.original.iter_mut().for_each(|given| ERASED.clone_into(given));
             }
         }
-        let (addresses, texts) = parsed.personal();
-        for address in addresses.into_iter().filter(|address| person.has(address)) {
+        let (addresses, texts) = parsed.personal_fields();
+        for address in addresses.into_iter().filter(|address| person.has_address(address)) {
             ERASED.clone_into(address);
             is_named = true;
         }
@@ -102,14 +102,14 @@ pub(super) fn erase(text: &[u8], person: &Person) -> serde_json::Result<Option<(
 }
 
 /// Adds to `found` each address in the lines of `text` for which `is_wanted` is true.
-pub(super) fn find(
+pub(super) fn collect_addresses(
     text: &[u8],
     is_wanted: impl Fn(&str) -> bool,
     found: &mut BTreeSet<String>,
 ) -> serde_json::Result<()> {
     for line in split(text) {
         let mut parsed: Line = serde_json::from_slice(line)?;
-        let (addresses, texts) = parsed.personal();
+        let (addresses, texts) = parsed.personal_fields();
         let words = texts.iter().flat_map(|text| Person::addresses_in(text));
         let all = addresses.iter().map(|address| address.as_str()).chain(words);
         found.extend(all.filter(|one| is_wanted(one)).map(str::to_owned));
@@ -119,7 +119,7 @@ pub(super) fn find(
 
 impl Line {
     /// Returns the line's address fields, and its free-text fields that may contain an address.
-    fn personal(&mut self) -> (Vec<&mut String>, Vec<&mut String>) {
+    fn personal_fields(&mut self) -> (Vec<&mut String>, Vec<&mut String>) {
         match self {
             Self::Message(Change { head, earlier, results, .. }) => {
                 let to = head.to.iter_mut();

@@ -13,15 +13,15 @@ use mxfleet_cluster::OwnerId;
 use parking_lot::Mutex;
 use serde::{Deserialize, Serialize};
 
-use super::record::{Filter, Outcome, TraceRow, cut};
+use super::record::{Filter, Outcome, TraceRow, truncate_reply};
 use super::value;
 
 /// The maximum number of buffered events. If older events are dropped, `Events::missed` shows it.
 const EVENTS_MAX: usize = 5000;
 /// The approximate size limit of one response. Other hosts refuse more than 2 MiB.
-const BYTES_MAX: usize = 1 << 20;
+const RESPONSE_BYTES_MAX: usize = 1 << 20;
 /// How long events are still buffered after the last poll.
-const FOLLOWED_FOR: Duration = Duration::from_secs(15);
+const IDLE_TIMEOUT: Duration = Duration::from_secs(15);
 
 /// The live events since the previous poll.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
@@ -38,13 +38,13 @@ pub struct Events {
 
 /// The buffer of this host's recent events, for following the trace live.
 #[derive(Default)]
-pub(super) struct Live {
+pub(super) struct LiveFeed {
     is_followed: AtomicBool,
-    kept: Mutex<Kept>,
+    kept: Mutex<EventBuffer>,
 }
 
 #[derive(Default)]
-struct Kept {
+struct EventBuffer {
     /// The events with their timestamps, which are microseconds since 1970, made strictly
     /// increasing.
     events: VecDeque<(u64, Event)>,
@@ -64,7 +64,7 @@ struct Event {
     message_id: Option<String>,
 }
 
-impl Live {
+impl LiveFeed {
     pub(super) fn accepted(&self, acceptance: &Acceptance<'_>) {
         if self.is_followed.load(Ordering::Relaxed) {
             let recipients = acceptance.envelope.recipients.iter();
@@ -79,7 +79,7 @@ impl Live {
             && let Some(to) = attempt.envelope.recipients.get(attempt.recipient as usize)
         {
             let event = event(attempt.id, attempt.envelope, to, attempt.status.into());
-            let reply = Some(cut(attempt.reply).to_owned());
+            let reply = Some(truncate_reply(attempt.reply).to_owned());
             let row = TraceRow {
                 reply,
                 possible_duplicate: attempt.duplicate,
@@ -93,7 +93,7 @@ impl Live {
     pub(super) fn rejected(&self, rejection: &Rejection<'_>) {
         let Some((from, to)) = rejection.addresses else { return };
         if self.is_followed.load(Ordering::Relaxed) {
-            let reply = Some(cut(rejection.reply).to_owned());
+            let reply = Some(truncate_reply(rejection.reply).to_owned());
             let row = row(from, to, Outcome::Rejected, Some(rejection.client));
             let row = TraceRow { reply, ..row };
             let owner = rejection.domain.map(|(_, owner)| owner);
@@ -103,7 +103,7 @@ impl Live {
 
     fn keep(&self, events: impl Iterator<Item = Event>) {
         let mut kept = self.kept.lock();
-        if kept.asked.is_none_or(|asked| asked.elapsed() > FOLLOWED_FOR) {
+        if kept.asked.is_none_or(|asked| asked.elapsed() > IDLE_TIMEOUT) {
             self.is_followed.store(false, Ordering::Relaxed);
             kept.events.clear();
             kept.dropped = 0;
@@ -122,7 +122,7 @@ impl Live {
     /// Returns the matching events after the cursor `after`; `None` starts now. Mail waits for the
     /// lock meanwhile, so the texts of the filter must be short.
     pub(super) fn since(&self, filter: &Filter, after: Option<u64>) -> Events {
-        let wanted = Wanted::new(filter);
+        let wanted = PreparedFilter::new(filter);
         let mut kept = self.kept.lock();
         kept.asked = Some(Instant::now());
         self.is_followed.store(true, Ordering::Relaxed);
@@ -141,11 +141,11 @@ impl Live {
         let skipped = kept.events.partition_point(|(stamp, _)| *stamp <= after);
         let mut bytes = 0;
         for (stamp, event) in kept.events.range(skipped..).filter(|(_, new)| wanted.matches(new)) {
-            if events.rows.len() >= filter.limit || bytes >= BYTES_MAX {
+            if events.rows.len() >= filter.limit || bytes >= RESPONSE_BYTES_MAX {
                 events.next = stamp - 1;
                 break;
             }
-            bytes += event.row.bytes();
+            bytes += event.row.encoded_bytes_max();
             events.rows.push(event.row.clone());
         }
         events
@@ -158,7 +158,8 @@ fn event(id: &str, envelope: &Envelope, to: &Recipient, status: Outcome) -> Even
     let row = row(from, to.address.as_str(), status, envelope.origin.ip);
     let row = TraceRow { id: Some(id.to_owned()), orig_to, ..row };
     let field = envelope.origin.from.as_deref().unwrap_or_default();
-    let author = value::author(field).1.map(|author| value::stored_address(author).into_owned());
+    let author =
+        value::split_from_field(field).1.map(|author| value::stored_address(author).into_owned());
     Event {
         row,
         owner: to.owner.filter(|_| !envelope.is_generated()),
@@ -190,14 +191,14 @@ fn row(from: &str, to: &str, status: Outcome, client: Option<IpAddr>) -> TraceRo
 }
 
 /// A filter whose texts are normalized once, to be compared with many events.
-struct Wanted<'a> {
+struct PreparedFilter<'a> {
     filter: &'a Filter,
     from: Option<[String; 2]>,
     to: Option<[String; 2]>,
     message_id: Option<&'a str>,
 }
 
-impl<'a> Wanted<'a> {
+impl<'a> PreparedFilter<'a> {
     fn new(filter: &'a Filter) -> Self {
         // A search text may be part of a local part or of a domain, which are normalized
         // differently.
@@ -249,7 +250,7 @@ mod tests {
 
     use super::*;
 
-    fn reject(live: &Live, to: &str) {
+    fn reject(live: &LiveFeed, to: &str) {
         live.rejected(&Rejection {
             domain: OwnerId::new(to.ends_with("@acme.test").into()).map(|id| ("acme.test", id)),
             id: None,
@@ -264,7 +265,7 @@ mod tests {
 
     #[test]
     fn a_customer_learns_nothing_from_where_it_begins() {
-        let live = Live::default();
+        let live = LiveFeed::default();
         let own = Filter { limit: 10, owner: OwnerId::new(1), ..Filter::default() };
         let first = live.since(&own, None);
         reject(&live, "john@bravo.test");
@@ -276,7 +277,7 @@ mod tests {
 
     #[test]
     fn events_are_kept_while_somebody_follows() {
-        let live = Live::default();
+        let live = LiveFeed::default();
         let all = Filter { limit: 10_000, ..Filter::default() };
         reject(&live, "before@acme.test");
         let first = live.since(&all, None);

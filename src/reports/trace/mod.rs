@@ -53,7 +53,9 @@ pub use ends::FinalResults;
 pub use failures::{Failure, FailureQuery, Failures};
 pub use lines::address_hash;
 pub use live::Events;
-pub use logs::{Coverage, Holding, LINES_BYTES_MAX, Lengths, Piece, Stream, TraceLogs};
+pub use logs::{
+    Coverage, LINES_BYTES_MAX, Piece, Stream, StreamLengths, TraceLogSummary, TraceLogs,
+};
 pub use record::{
     CountedOnly, Filter, MessageHistory, Notification, Outcome, PastAttempt, RecipientHistory,
     SearchResult, TraceRow,
@@ -61,13 +63,13 @@ pub use record::{
 
 pub use value::{portable_address, stored_address};
 
-pub(super) use day::{connect, is_damage};
+pub(super) use day::{connect, is_corruption};
 pub(super) use days::{check_space, create, remove};
 
 use batch::{Accepted, AttemptResult, Attempted, Change, Notified};
-use dropped::Dropped;
-use ends::Ends;
-use live::Live;
+use dropped::DroppedPeriods;
+use ends::RecentResults;
+use live::LiveFeed;
 use rejections::Rejections;
 use writer::Writer;
 
@@ -81,10 +83,10 @@ pub struct Trace {
     /// The writer thread, which reads no requests while it collects a batch unless it is unparked.
     writer: std::thread::Thread,
     rejections: Arc<Rejections>,
-    dropped: Arc<Dropped>,
-    live: Arc<Live>,
+    dropped: Arc<DroppedPeriods>,
+    live: Arc<LiveFeed>,
     logs: Arc<TraceLogs>,
-    ends: Arc<Ends>,
+    ends: Arc<RecentResults>,
     dir: PathBuf,
 }
 
@@ -139,7 +141,7 @@ impl Trace {
         std::fs::create_dir_all(dir)?;
         let (requests, received) = mpsc::sync_channel(limits.events_max.max(1));
         let rejections = Arc::new(Rejections::new(limits.bytes_max));
-        let dropped = Arc::new(Dropped::open(dir));
+        let dropped = Arc::new(DroppedPeriods::open(dir));
         let logs = Arc::new(TraceLogs::open(trace_logs, dir, limits));
         let mut writer = Writer::new(
             dir,
@@ -210,7 +212,7 @@ impl Trace {
 
     /// Records that a DSN about the recipient `to` was sent or suppressed. `envelope` is `None` if
     /// the message has left the queue, and `dsn` is the status code.
-    pub fn notified(
+    pub fn record_notification(
         &self,
         id: EntryId,
         envelope: Option<&Envelope>,
@@ -223,7 +225,7 @@ impl Trace {
         if recipient.is_some_and(|to| self.rejections.is_beyond_share(to, wall_us())) {
             return;
         }
-        let reply = record::cut(&notification.reply).to_owned();
+        let reply = record::truncate_reply(&notification.reply).to_owned();
         let notification = Notification { reply, ..notification };
         let to = stored_address(to.as_str()).into_owned();
         let notified = |id| Box::new(Notified { id, to, dsn, notification });
@@ -296,7 +298,7 @@ impl Observer for Trace {
             code: value::result_code(result.dsn, None),
             repeated: None,
             server: None,
-            reply: record::cut(result.reply).to_owned(),
+            reply: record::truncate_reply(result.reply).to_owned(),
         });
         self.send(Request::Accepted(Box::new(Accepted {
             id,
@@ -320,14 +322,14 @@ impl Observer for Trace {
                     + value::duplicate_code(attempt.duplicate),
                 repeated: None,
                 server: attempt.relay.map(str::to_owned),
-                reply: record::cut(attempt.reply).to_owned(),
+                reply: record::truncate_reply(attempt.reply).to_owned(),
             },
         };
         self.ends.attempted(&attempted);
         let to = attempt.envelope.recipients.get(attempt.recipient as usize);
         if to
             .filter(|_| attempt.is_unknown_user)
-            .is_none_or(|to| self.rejections.keeps_failure(to, wall_us()))
+            .is_none_or(|to| self.rejections.admit_unknown_user_failure(to, wall_us()))
         {
             self.send(Request::Attempted(Box::new(attempted)));
         }

@@ -6,7 +6,7 @@
 use std::io;
 use std::path::Path;
 
-use super::day::Day;
+use super::day::DayDatabase;
 use super::logs::export::{self, Cursor};
 use super::{days, search};
 
@@ -14,13 +14,13 @@ use super::{days, search};
 /// `false`, and changes nothing, if there are none. The few messages are copied to a new database,
 /// so that no remnants of other addresses stay on disk.
 pub(super) fn prune(path: &Path, start_us: u64, since_us: u64, bytes_max: u64) -> io::Result<bool> {
-    let new = days::scratch(path);
+    let new = days::temporary_path(path);
     if new.exists() {
         days::remove(&new)?;
     }
     days::create(&new)?;
     let copy = || -> rusqlite::Result<bool> {
-        let (old, mut kept) = (search::open(path)?, Day::open(&new, start_us, bytes_max)?);
+        let (old, mut kept) = (search::open(path)?, DayDatabase::open(&new, start_us, bytes_max)?);
         let mut cursor = Cursor::default();
         loop {
             let before = cursor;

@@ -3,7 +3,7 @@
 use std::net::IpAddr;
 
 use mxfleet_base::smtp::{DsnKind, FailureKind};
-use mxfleet_base::system::clock::exact_moment;
+use mxfleet_base::system::clock::format_exact_time;
 use mxfleet_base::telemetry::delivery_log::{DuplicateCause, Status};
 use mxfleet_cluster::json_time::{self, Rfc3339};
 use mxfleet_cluster::{OwnerId, UnixTime};
@@ -164,7 +164,7 @@ impl CountedOnly {
 impl std::fmt::Display for CountedOnly {
     fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
         let [since, until] = [self.since_us, self.until_us + 999_999]
-            .map(|at_us| exact_moment(UnixTime::from_us(at_us)));
+            .map(|at_us| format_exact_time(UnixTime::from_us(at_us)));
         write!(f, "From {since} to {until}, some rejections were only counted, because of a flood")
     }
 }
@@ -172,10 +172,10 @@ impl std::fmt::Display for CountedOnly {
 impl SearchResult {
     /// Keeps the newest rows that fit into about `bytes_max` bytes, and notes any truncation in
     /// `problems`.
-    pub fn fit(&mut self, bytes_max: usize) {
+    pub fn truncate_to_bytes(&mut self, bytes_max: usize) {
         let mut bytes = 0;
         let fits = |row: &TraceRow| {
-            bytes += row.bytes();
+            bytes += row.encoded_bytes_max();
             bytes <= bytes_max
         };
         if let Some(end) = self.rows.iter().map(fits).position(|fits| !fits) {
@@ -231,14 +231,14 @@ pub struct TraceRow {
 impl TraceRow {
     /// Returns whether this row may concern a sender other than the searched address `from`. For
     /// several rejected senders, only their domain is recorded.
-    pub fn is_vague(&self, from: Option<&str>) -> bool {
+    pub fn may_be_other_sender(&self, from: Option<&str>) -> bool {
         self.id.is_none()
             && self.from.starts_with("*@")
-            && from.is_some_and(|from| !from.is_empty() && value::is_whole(from))
+            && from.is_some_and(|from| !from.is_empty() && value::is_complete_address(from))
     }
 
     /// Returns an upper bound on the size of this row in a response.
-    pub fn bytes(&self) -> usize {
+    pub fn encoded_bytes_max(&self) -> usize {
         let texts = [&self.to, &self.orig_to, &self.server, &self.reply].into_iter().flatten();
         let replies = self.notifications.iter().map(|notification| &notification.reply);
         // The constant covers field names and numbers, and the factor covers escaped characters.
@@ -296,7 +296,7 @@ pub struct MessageHistory {
 
 impl MessageHistory {
     /// The time of the first attempt on this host.
-    pub fn first_us(&self) -> Option<u64> {
+    pub fn first_attempt_us(&self) -> Option<u64> {
         let attempts = self.recipients.iter().flat_map(|recipient| &recipient.attempts);
         attempts.filter(|attempt| attempt.count > 0).map(|attempt| attempt.first_us).min()
     }
@@ -347,6 +347,6 @@ pub struct PastAttempt {
 }
 
 /// Truncates `reply` to the length that the trace stores, at a character boundary.
-pub(super) fn cut(reply: &str) -> &str {
+pub(super) fn truncate_reply(reply: &str) -> &str {
     &reply[..reply.floor_char_boundary(REPLY_BYTES_MAX)]
 }

@@ -12,7 +12,7 @@ use parking_lot::Mutex;
 use serde::{Deserialize, Serialize};
 
 use super::junk::JunkShares;
-use super::record::cut;
+use super::record::truncate_reply;
 use super::value;
 
 /// The maximum number of detailed rejection rows for one client and customer between two writes.
@@ -24,11 +24,12 @@ const CLIENTS_MAX: usize = 50_000;
 /// counted.
 pub(super) const ANY: &str = "*";
 /// The space that an accepted recipient and its result take in the trace, measured in rejections.
-const GUESS_RECORDS: u64 = 3;
+const RECORDS_PER_GUESS: u64 = 3;
 /// The reason shown for guessed recipients that were accepted, failed later, and were only counted.
-const GUESSED: &str = "unknown recipients that were accepted, and that their server has rejected";
+const GUESS_REASON: &str =
+    "unknown recipients that were accepted, and that their server has rejected";
 /// The placeholder for the sender and recipient of a session that ended before the client sent any.
-const NOT_SENT: &str = "(unknown)";
+const UNKNOWN_ADDRESS: &str = "(unknown)";
 
 /// Rejections with the same client, sender domain, recipient and reason.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
@@ -97,7 +98,7 @@ impl Pending {
 /// Other rejections give `None`, and appear only in the delivery log.
 fn addresses<'a>(rejection: &Rejection<'a>) -> Option<(&'a str, &'a str)> {
     let is_handshake = rejection.kind == RejectionKind::TLS_HANDSHAKE;
-    rejection.addresses.or(is_handshake.then_some((NOT_SENT, NOT_SENT)))
+    rejection.addresses.or(is_handshake.then_some((UNKNOWN_ADDRESS, UNKNOWN_ADDRESS)))
 }
 
 impl Rejections {
@@ -137,7 +138,7 @@ impl Rejections {
             recipient: Some(to.to_owned()),
             owner,
             reason: reason.into(),
-            reply: cut(rejection.reply).to_owned(),
+            reply: truncate_reply(rejection.reply).to_owned(),
             count: 1,
             first_us: at_us,
             last_us: at_us,
@@ -160,11 +161,16 @@ impl Rejections {
 
     /// Returns whether the "no such user" failure of `to` should be recorded in full. If the share
     /// of junk is used up, the failure is counted here instead.
-    pub(super) fn keeps_failure(&self, to: &Recipient, at_us: u64) -> bool {
+    pub(super) fn admit_unknown_user_failure(&self, to: &Recipient, at_us: u64) -> bool {
         let mut pending = self.0.lock();
-        let is_kept = !to.is_unknown || pending.shares.take(to.owner, GUESS_RECORDS, at_us);
+        let is_kept = !to.is_unknown || pending.shares.take(to.owner, RECORDS_PER_GUESS, at_us);
         if !is_kept {
-            pending.count(None, to.owner.map(|owner| (to.row(), owner)), GUESSED, at_us);
+            pending.count(
+                None,
+                to.owner.map(|owner| (to.domain_or_wildcard(), owner)),
+                GUESS_REASON,
+                at_us,
+            );
         }
         is_kept
     }

@@ -30,8 +30,8 @@ impl Trace {
     ///
     /// Fails if the trace's folder cannot be listed, or the manifest of the trace logs cannot be
     /// written.
-    pub fn share(&self, own: HostId) -> io::Result<()> {
-        self.ends.begin();
+    pub fn enable_replication(&self, own: HostId) -> io::Result<()> {
+        self.ends.enable();
         self.logs.begin(own)
     }
 
@@ -65,7 +65,7 @@ impl Trace {
     }
 
     /// Searches like [`Trace::search`], but in the trace log that this host keeps for `origin`.
-    pub fn search_of(&self, origin: HostId, filter: &Filter) -> SearchResult {
+    pub fn search_replica(&self, origin: HostId, filter: &Filter) -> SearchResult {
         let period_us = filter.since_us..=filter.until_us.unwrap_or(u64::MAX);
         let unpacked = self.logs.unpack(origin, &period_us, Instant::now() + UNPACK_TIMEOUT);
         let folder = self.logs.folder(origin);
@@ -88,7 +88,7 @@ impl Trace {
     ///
     /// Fails if the message's day cannot be unpacked or read. If unpacking only takes longer than
     /// `UNPACK_TIMEOUT`, a later call can succeed.
-    pub fn history_of(
+    pub fn replica_history(
         &self,
         origin: HostId,
         id: EntryId,
@@ -109,7 +109,7 @@ impl Trace {
         self.ends.results(ids)
     }
 
-    /// Keeps another host's results in memory until [`Trace::settle`]. If there is no room, they go
+    /// Keeps another host's results in memory until [`Trace::settle_witnessed`]. If there is no room, they go
     /// into this host's trace at once.
     pub fn witness(&self, owner: HostId, results: FinalResults) {
         if let Some(results) = self.ends.witness(owner, results) {
@@ -119,13 +119,18 @@ impl Trace {
 
     /// Returns the hosts whose results this host witnesses, each with the age of its oldest
     /// results.
-    pub fn witnessed(&self) -> HashMap<HostId, Duration> {
+    pub fn witnessed_hosts(&self) -> HashMap<HostId, Duration> {
         self.ends.owners()
     }
 
     /// Drops the witnessed results of `owner` whose timestamp passes `is_safe`. Remaining results
     /// that have waited for `wait_max` are written into this host's trace.
-    pub fn settle(&self, owner: HostId, is_safe: impl Fn(u64) -> bool, wait_max: Duration) {
+    pub fn settle_witnessed(
+        &self,
+        owner: HostId,
+        is_safe: impl Fn(u64) -> bool,
+        wait_max: Duration,
+    ) {
         self.ends.take(owner, |at_us, _| is_safe(at_us));
         self.ends.take(owner, |_, age| age >= wait_max).iter().for_each(|one| self.adopt(one));
     }

@@ -40,7 +40,7 @@ impl World {
     fn envelope(from: &str, to: &[&str], message_id: &str) -> Arc<Envelope> {
         let address = |text: &&str| Address::parse(text, false).unwrap();
         let to: Vec<Address> = to.iter().map(address).collect();
-        let own = Envelope::own(&to, "client.example", u64::MAX, true, false);
+        let own = Envelope::for_generated(&to, "client.example", u64::MAX, true, false);
         let origin = Origin {
             ip: Some("192.0.2.9".parse().unwrap()),
             message_id: Some(message_id.to_owned()),
@@ -334,7 +334,7 @@ fn a_full_disk_and_a_full_day_drop_records_only() {
         assert!((at_least..messages).contains(&(found.rows.len() as u64)), "{limits:?}");
         assert!(METRICS.trace_records_dropped_total.get() > before);
         assert!(found.problems[0].contains("were dropped"), "{found:?}");
-        let saved = Dropped::open(world.dir.path());
+        let saved = DroppedPeriods::open(world.dir.path());
         assert_eq!((saved.describe(0, None).len(), saved.describe(0, Some(1)).len()), (1, 0));
     }
 }
@@ -376,7 +376,8 @@ fn international_addresses_are_found_in_each_spelling() {
     for (at, to) in [(1, unicode), (2, ascii)] {
         let id = EntryId::new(START_US + at, 7).unwrap();
         let to = Address::parse(to, true).unwrap();
-        let mut envelope = Envelope::own(&[to], "client.example", id.micros(), true, false);
+        let mut envelope =
+            Envelope::for_generated(&[to], "client.example", id.micros(), true, false);
         envelope.origin.ip = Some([192, 0, 2, 9].into());
         envelope.recipients[0].owner = Some(owner("xn--gre-6ka8l.test"));
         let envelope = Arc::new(envelope);
@@ -459,7 +460,7 @@ fn notify(world: &World, id: EntryId, to: &str, suppressed: Option<&str>) {
         reply: "550 5.1.1 no".to_owned(),
     };
     let to = Address::parse(to, false).unwrap();
-    world.trace.notified(id, None, &to, Enhanced(5, 1, 1), notification);
+    world.trace.record_notification(id, None, &to, Enhanced(5, 1, 1), notification);
 }
 
 #[test]

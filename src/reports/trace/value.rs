@@ -17,12 +17,12 @@ pub fn portable_address(stored: &str) -> &str {
 }
 
 /// Decodes an `owner` column, in which NULL and 0 mean that there is no owner.
-pub(super) fn owner(number: Option<u64>) -> Option<OwnerId> {
+pub(super) fn decode_owner(number: Option<u64>) -> Option<OwnerId> {
     OwnerId::new(number?)
 }
 
 /// Encodes an IP address as 4 or 16 bytes.
-pub(super) fn client_bytes(ip: IpAddr) -> Vec<u8> {
+pub(super) fn encode_ip(ip: IpAddr) -> Vec<u8> {
     match ip.to_canonical() {
         IpAddr::V4(ip) => ip.octets().to_vec(),
         IpAddr::V6(ip) => ip.octets().to_vec(),
@@ -43,7 +43,7 @@ pub(super) fn message_id_hash(field: &str) -> i64 {
 }
 
 /// Decodes an IP address from 4 or 16 bytes.
-pub(super) fn client(bytes: Option<Vec<u8>>) -> Option<IpAddr> {
+pub(super) fn decode_ip(bytes: Option<Vec<u8>>) -> Option<IpAddr> {
     let bytes = bytes?;
     let v4 = <[u8; 4]>::try_from(bytes.as_slice()).map(IpAddr::from);
     v4.or_else(|_| <[u8; 16]>::try_from(bytes.as_slice()).map(IpAddr::from)).ok()
@@ -79,14 +79,14 @@ fn lower_case(text: &str) -> Cow<'_, str> {
 
 /// Returns whether `text` is a complete address, not a part such as `jane@acm`. The empty text
 /// counts, as the null reverse-path.
-pub(super) fn is_whole(text: &str) -> bool {
+pub(super) fn is_complete_address(text: &str) -> bool {
     let parts = text.rsplit_once('@');
     text.is_empty()
         || parts.is_some_and(|(local, domain)| !local.is_empty() && domain.contains('.'))
 }
 
 /// Splits a From field into its display name and its address, either of which may be missing.
-pub(super) fn author(field: &str) -> (Option<&str>, Option<&str>) {
+pub(super) fn split_from_field(field: &str) -> (Option<&str>, Option<&str>) {
     let (name, address) = match field.rsplit_once('<') {
         Some((name, rest)) => (name, rest.split_once('>').map_or(rest, |(address, _)| address)),
         None => ("", field),
@@ -119,21 +119,21 @@ pub(super) fn result_code(status: Enhanced, failure: Option<FailureKind>) -> i64
 
 /// The place value of the duplicate cause in the column `dsn`. It is the highest digit, so that
 /// SQL's `max` finds a possible duplicate.
-const DUPLICATE: i64 = 100_000_000_000;
+const DUPLICATE_MULTIPLIER: i64 = 100_000_000_000;
 
 /// Returns the value to add to a [`result_code`] to mark a possible duplicate.
 pub(super) fn duplicate_code(cause: Option<DuplicateCause>) -> i64 {
-    cause.map_or(0, |cause| cause as i64 * DUPLICATE)
+    cause.map_or(0, |cause| cause as i64 * DUPLICATE_MULTIPLIER)
 }
 
 /// Extracts the cause of a possible duplicate from the column `dsn`.
 pub(super) fn duplicate_of(code: Option<i64>) -> Option<DuplicateCause> {
-    DuplicateCause::from_repr(usize::try_from(code? / DUPLICATE).ok()?)
+    DuplicateCause::from_repr(usize::try_from(code? / DUPLICATE_MULTIPLIER).ok()?)
 }
 
 /// Extracts the stage and cause of a failure from a [`result_code`].
 pub(super) fn failure_of(code: i64) -> Option<FailureKind> {
-    let kind = code % DUPLICATE / 10_000_000;
+    let kind = code % DUPLICATE_MULTIPLIER / 10_000_000;
     let stage = Stage::from_number(u8::try_from(kind / 100 - 1).ok()?)?;
     Some(FailureKind { stage, cause: Cause::from_number(u8::try_from(kind % 100).ok()?)? })
 }
@@ -156,7 +156,7 @@ mod tests {
             ("undisclosed", None, None),
             ("", None, None),
         ] {
-            assert_eq!(author(field), (name, address), "{field}");
+            assert_eq!(split_from_field(field), (name, address), "{field}");
         }
     }
 

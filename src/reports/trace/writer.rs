@@ -12,8 +12,8 @@ use mxfleet_base::telemetry::metrics::METRICS;
 use mxfleet_cluster::Person;
 
 use super::batch::{Batch, DayRecords, Notified};
-use super::day::{CACHE_BYTES, Day, is_damage};
-use super::dropped::Dropped;
+use super::day::{CACHE_BYTES, DayDatabase, is_corruption};
+use super::dropped::DroppedPeriods;
 use super::logs::TraceLogs;
 use super::prune::prune;
 use super::rejections::Rejections;
@@ -23,16 +23,16 @@ use super::{ErasedRecords, Request, TraceLimits, days, history, lines};
 /// would cost more than writing the event.
 const COMMIT_EVERY: Duration = Duration::from_millis(500);
 /// How long rejections are aggregated in memory before they are written.
-const REJECTIONS_EVERY: Duration = Duration::from_secs(10);
+const REJECTIONS_FLUSH_INTERVAL: Duration = Duration::from_secs(10);
 /// The maximum number of open databases: today's, and those of older messages that are retried.
-const OPEN_MAX: usize = 6;
+const OPEN_DATABASES_MAX: usize = 6;
 
 /// A string that sorts after every date, and so selects all days as an upper bound.
-const END_OF_DAYS: &str = "~";
+const AFTER_ALL_DATES: &str = "~";
 
 /// The callers that wait until the current batch is written.
 #[derive(Default)]
-struct Waiting {
+struct FlushWaiters {
     /// The reply channels, which receive the time up to which rejections are written.
     answers: Vec<mpsc::Sender<u64>>,
     /// Whether a caller needs all pending rejections to be written too.
@@ -44,12 +44,12 @@ pub(super) struct Writer {
     dir: PathBuf,
     limits: TraceLimits,
     rejections: Arc<Rejections>,
-    dropped: Arc<Dropped>,
+    dropped: Arc<DroppedPeriods>,
     rejections_written: Instant,
     /// The time up to which all rejections are written, in microseconds since 1970, UTC.
     rejections_us: u64,
     logs: Arc<TraceLogs>,
-    open: BTreeMap<u64, Day>,
+    open: BTreeMap<u64, DayDatabase>,
     /// The days whose records are being dropped, which is logged once for each.
     dropping: BTreeSet<u64>,
 }
@@ -59,7 +59,7 @@ impl Writer {
         dir: &Path,
         limits: TraceLimits,
         rejections: Arc<Rejections>,
-        dropped: Arc<Dropped>,
+        dropped: Arc<DroppedPeriods>,
         logs: Arc<TraceLogs>,
     ) -> Self {
         Self {
@@ -78,8 +78,8 @@ impl Writer {
     /// Writes events in batches until all senders of the channel are dropped.
     pub(super) fn run(&mut self, requests: &Receiver<Request>) {
         loop {
-            let (mut batch, mut waiting) = (Batch::default(), Waiting::default());
-            match requests.recv_timeout(REJECTIONS_EVERY) {
+            let (mut batch, mut waiting) = (Batch::default(), FlushWaiters::default());
+            match requests.recv_timeout(REJECTIONS_FLUSH_INTERVAL) {
                 Ok(request) => self.process(request, &mut batch, &mut waiting),
                 Err(RecvTimeoutError::Timeout) if self.rejections.is_empty() => continue,
                 Err(RecvTimeoutError::Timeout) => {}
@@ -108,7 +108,7 @@ impl Writer {
         self.commit(Batch::default(), true);
     }
 
-    fn process(&mut self, request: Request, batch: &mut Batch, waiting: &mut Waiting) {
+    fn process(&mut self, request: Request, batch: &mut Batch, waiting: &mut FlushWaiters) {
         match request {
             Request::Accepted(accepted) => batch.accepted(*accepted),
             Request::Attempted(attempted) => batch.attempted(*attempted),
@@ -132,9 +132,9 @@ impl Writer {
                 let _ = done.send(erased); // the receiver may be gone
             }
             Request::Recover(piece, packed, done) => {
-                let appended = Arc::clone(&self.logs).append_after(piece, &packed, |text| {
+                let appended = Arc::clone(&self.logs).append_with_hook(piece, &packed, |text| {
                     let records = lines::decode(text).map_err(|_| io::ErrorKind::InvalidData)?;
-                    let day = self.day(piece.stream.day_us);
+                    let day = self.open_day(piece.stream.day_us);
                     day.and_then(|day| day.merge(&records)).map_err(io::Error::other)
                 });
                 let _ = done.send(appended); // the receiver may be gone
@@ -159,7 +159,7 @@ impl Writer {
         if self.rejections.is_empty() {
             self.rejections_us = now_us;
         }
-        if with_rejections || self.rejections_written.elapsed() >= REJECTIONS_EVERY {
+        if with_rejections || self.rejections_written.elapsed() >= REJECTIONS_FLUSH_INTERVAL {
             (self.rejections_written, self.rejections_us) = (Instant::now(), now_us);
             for row in self.rejections.take() {
                 days.entry(days::day_start(row.first_us)).or_default().rejections.push(row);
@@ -197,29 +197,30 @@ impl Writer {
         }
         // The trace log is written before the database, so that it lacks nothing after a crash.
         self.logs.record(start_us, records);
-        let written = self.day(start_us).and_then(|day| day.write(records));
+        let written = self.open_day(start_us).and_then(|day| day.write(records));
         let Err(error) = written else { return Ok(()) };
         self.open.remove(&start_us);
-        if !is_damage(&error) {
+        if !is_corruption(&error) {
             return Err(io::Error::other(error));
         }
         let aside = days::set_aside(&days::path(&self.dir, start_us))?;
         let aside = aside.display();
         tracing::error!(%error, "a day of the trace is damaged and was renamed to {aside}");
         METRICS.trace_files_damaged_total.inc();
-        self.day(start_us).and_then(|day| day.write(records)).map_err(io::Error::other)
+        self.open_day(start_us).and_then(|day| day.write(records)).map_err(io::Error::other)
     }
 
-    fn day(&mut self, start_us: u64) -> rusqlite::Result<&mut Day> {
+    fn open_day(&mut self, start_us: u64) -> rusqlite::Result<&mut DayDatabase> {
         // The newest day gets most of the cache, so the previously newest day is closed to free its
         // share.
         let is_newest = self.open.last_key_value().is_none_or(|(last, _)| *last < start_us);
         let others = CACHE_BYTES / 4;
-        let cache_bytes = if is_newest { CACHE_BYTES - others } else { others / (OPEN_MAX - 1) };
+        let cache_bytes =
+            if is_newest { CACHE_BYTES - others } else { others / (OPEN_DATABASES_MAX - 1) };
         if is_newest {
             self.open.pop_last();
         }
-        while self.open.len() >= OPEN_MAX && !self.open.contains_key(&start_us) {
+        while self.open.len() >= OPEN_DATABASES_MAX && !self.open.contains_key(&start_us) {
             self.open.pop_first();
         }
         match self.open.entry(start_us) {
@@ -228,7 +229,7 @@ impl Writer {
                 let path = days::path(&self.dir, start_us);
                 days::create(&path)
                     .map_err(|error| rusqlite::Error::ToSqlConversionFailure(error.into()))?;
-                let day = Day::open(&path, start_us, self.limits.bytes_max)?;
+                let day = DayDatabase::open(&path, start_us, self.limits.bytes_max)?;
                 Ok(new.insert(day.with_cache(cache_bytes)?))
             }
         }
@@ -258,7 +259,7 @@ impl Writer {
         // its day.
         self.open.retain(|start_us, _| *start_us == days::day_start(wall_us()));
         days::remove_damaged(&self.dir, first_day)?;
-        let Some(first_us) = days::start(first_day) else { return Ok(()) };
+        let Some(first_us) = days::parse_date(first_day) else { return Ok(()) };
         self.dropped.expire(first_us);
         // Pruning runs once a day, because its result changes only when `first_day` does.
         if first_us != self.logs.expired_us() {
@@ -282,12 +283,12 @@ impl Writer {
 
     fn erase(&mut self, person: &Person) -> io::Result<ErasedRecords> {
         // An address can be erased from a damaged database only by deleting the whole file.
-        let damaged_days = days::remove_damaged(&self.dir, END_OF_DAYS)?;
+        let damaged_days = days::remove_damaged(&self.dir, AFTER_ALL_DATES)?;
         let mut erased = ErasedRecords { records: 0, damaged_days };
         for (start_us, path) in days::all(&self.dir)? {
-            match self.day(start_us).and_then(|day| day.erase(person)) {
+            match self.open_day(start_us).and_then(|day| day.erase(person)) {
                 Ok(count) => erased.records += count,
-                Err(error) if is_damage(&error) => {
+                Err(error) if is_corruption(&error) => {
                     tracing::error!(%error, "deleted {}: no address can be erased", path.display());
                     self.remove(start_us, &path)?;
                     erased.damaged_days += 1;

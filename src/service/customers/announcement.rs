@@ -14,13 +14,13 @@ use super::mail::variables::{HostAddress, KindVariables, Time};
 use super::mail::{Draft, MailError, Mailer, NotificationKind, are_notifications_on};
 
 /// The pause between two batches of notifications.
-const STEP_EVERY: Duration = Duration::from_secs(1);
+const BATCH_INTERVAL: Duration = Duration::from_secs(1);
 /// The maximum number of customers that are notified in one batch.
-const STEP_MAX: usize = 100;
+const BATCH_CUSTOMERS_MAX: usize = 100;
 /// How long an announcement waits for further changes, since hosts are often added together and a
 /// mistyped address is corrected soon. The wait is at most a hundredth of
 /// `delivery.address_notice`.
-const SETTLE_MAX: Duration = Duration::from_mins(15);
+const DEBOUNCE_MAX: Duration = Duration::from_mins(15);
 /// The pause after a notification could not be queued.
 const RETRY_AFTER: Duration = Duration::from_mins(1);
 /// The actor named in the commands that record the progress of an announcement.
@@ -29,9 +29,10 @@ const ACTOR: &str = "fleet";
 /// Sends pending announcements whenever this node acts for the fleet, until the future is dropped.
 pub async fn run(mailer: Mailer) {
     loop {
-        tick(STEP_EVERY).await;
+        tick(BATCH_INTERVAL).await;
         let (state, now) = (mailer.cluster.view(), wall_time());
-        let settle = SETTLE_MAX.min(state.settings().get(settings::delivery::ADDRESS_NOTICE) / 100);
+        let settle =
+            DEBOUNCE_MAX.min(state.settings().get(settings::delivery::ADDRESS_NOTICE) / 100);
         let open = state.hosts().announcement().filter(|open| open.at + settle <= now);
         let Some(open) = open.filter(|_| mailer.cluster.acts_for_fleet()) else { continue };
         match notify_next(&mailer, &state, open).await {
@@ -39,7 +40,7 @@ pub async fn run(mailer: Mailer) {
                 let progress = HostCommand::Announced { at: open.at, until };
                 while let Err(error) = mailer.cluster.change(ACTOR, now, progress.clone()).await {
                     tracing::debug!(%error, "cannot record notifications of new addresses yet");
-                    tick(STEP_EVERY).await;
+                    tick(BATCH_INTERVAL).await;
                 }
             }
             Err(error) => {
@@ -67,7 +68,7 @@ async fn notify_next(
     }
     let facts = KindVariables::Addresses { starts: Time(open.starts_at), new_addresses, addresses };
     let customers: Vec<&Customer> =
-        state.customers().page(&open.notified, STEP_MAX, |_| true).collect();
+        state.customers().page(&open.notified, BATCH_CUSTOMERS_MAX, |_| true).collect();
     for customer in &customers {
         let to = contacts(customer);
         if !to.is_empty() && state.domains().of_customer(&customer.id).next().is_some() {

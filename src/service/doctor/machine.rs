@@ -39,7 +39,7 @@ impl Machine {
         };
         Self {
             room_bytes: parts.health.local().parts.spool.room_bytes(),
-            certificates: parts.tls.of_files().into_iter().map(certificate).collect(),
+            certificates: parts.tls.file_certificates().into_iter().map(certificate).collect(),
             paths: NetworkPath::all(&parts.health.local().parts.cluster),
             findings: host::quick_checks(parts),
         }

@@ -36,9 +36,9 @@ const TIMEOUT: Duration = Duration::from_secs(12);
 /// How long to wait for the answer to a query that runs no slow check.
 const QUICK_TIMEOUT: Duration = Duration::from_secs(2);
 /// The maximum number of hosts that test the SMTP port of another host.
-const WITNESSES_MAX: usize = 2;
+const PROBERS_MAX: usize = 2;
 /// The maximum number of concurrent examinations of this host. Each may look up thousands of names.
-const TURNS_MAX: usize = 2;
+const EXAMINATIONS_MAX: usize = 2;
 
 /// A handle that sends the queries of `mxfleet doctor` to all hosts.
 pub type Doctor = QueryAll<Examiner>;
@@ -97,7 +97,7 @@ pub struct Examination {
 impl Examiner {
     /// Creates an examiner, which runs checks only when it receives a query.
     pub fn new(parts: Parts) -> Self {
-        Self { parts, turns: Semaphore::new(TURNS_MAX) }
+        Self { parts, turns: Semaphore::new(EXAMINATIONS_MAX) }
     }
 }
 
@@ -125,7 +125,7 @@ impl QueryHandler for Examiner {
 /// Examines every host that is not retired, and returns the answers sorted by host name.
 pub async fn examine(doctor: &Doctor) -> Vec<NodeAnswer<Examination>> {
     let (mut hosts, ports) =
-        tokio::join!(doctor.ask(&DoctorQuery::Host, TIMEOUT).all(), connect_all(doctor));
+        tokio::join!(doctor.ask(&DoctorQuery::Host, TIMEOUT).all(), probe_all_ports(doctor));
     for (name, problems) in ports {
         let host = hosts.iter_mut().find(|host| host.node == name);
         if let Some(Ok(found)) = host.map(|host| &mut host.answer) {
@@ -147,7 +147,7 @@ pub async fn machine(doctor: &Doctor, host: &str) -> Option<Machine> {
 
 /// Has other hosts connect to each host's SMTP ports, and returns the problems by host. A sole host
 /// connects to itself.
-async fn connect_all(doctor: &Doctor) -> Vec<(String, Vec<Problem>)> {
+async fn probe_all_ports(doctor: &Doctor) -> Vec<(String, Vec<Problem>)> {
     let answers = doctor.ask(&DoctorQuery::Ports, QUICK_TIMEOUT).all().await;
     let up: Vec<_> =
         answers.into_iter().filter_map(|one| Some((one.node, one.answer.ok()?))).collect();
@@ -155,7 +155,7 @@ async fn connect_all(doctor: &Doctor) -> Vec<(String, Vec<Problem>)> {
         let query = DoctorQuery::Connect(found.ports.clone()?);
         let others = up.iter().map(|host| &host.0).filter(|other| *other != name || up.len() == 1);
         let asked =
-            others.take(WITNESSES_MAX).filter_map(|other| doctor.ask_host(other, &query, TIMEOUT));
+            others.take(PROBERS_MAX).filter_map(|other| doctor.ask_host(other, &query, TIMEOUT));
         let seen = join_all(asked.map(|answers| answers.all())).await.into_iter().flatten();
         // A probing host that does not answer is ignored here, because its own examination reports
         // that.
@@ -166,10 +166,14 @@ async fn connect_all(doctor: &Doctor) -> Vec<(String, Vec<Problem>)> {
 }
 
 /// Returns the result of `work`, or a problem if it takes longer than `CHECK_TIMEOUT`.
-async fn in_time<T>(check: Check, what: &str, work: impl Future<Output = T>) -> Result<T, Problem> {
+async fn with_check_timeout<T>(
+    check: Check,
+    what: &str,
+    work: impl Future<Output = T>,
+) -> Result<T, Problem> {
     timeout(CHECK_TIMEOUT, work).await.map_err(|_| {
         let cause = format!("{what} did not end within {} seconds", CHECK_TIMEOUT.as_secs());
-        Severity::Degraded.of(
+        Severity::Degraded.problem(
             check,
             cause,
             "Read the log of the node, and look at the load of the host.",

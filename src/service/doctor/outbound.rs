@@ -12,7 +12,7 @@ use mxfleet_cluster::{Domain, Proof, Route, State, domain_of, settings};
 use mxfleet_delivery::route::RouteFailure;
 use tokio::time::sleep;
 
-use super::{CHECK_TIMEOUT, Examination, Parts, in_time};
+use super::{CHECK_TIMEOUT, Examination, Parts, with_check_timeout};
 use crate::health::Severity::Degraded;
 use crate::health::{Check, Problem};
 use crate::probe::is_private;
@@ -20,16 +20,28 @@ use crate::probe::is_private;
 /// The maximum number of routes that are resolved concurrently.
 const LOOKUPS_MAX: usize = 64;
 /// The maximum number of forbidden routes that are listed individually.
-const NAMED_MAX: usize = 5;
+const LISTED_ROUTES_MAX: usize = 5;
 
 /// Checks this host's outbound addresses, the DKIM record, the operators' mailboxes and all routes.
 pub(super) async fn examine(parts: &Parts) -> Examination {
     let state = parts.mailer.cluster.view();
     let (addresses, dkim, roles, mut found) = tokio::join!(
-        in_time(Check::Address, "the lookup of its addresses", addresses(parts, &state)),
-        in_time(Check::Notification, "the lookup of the DKIM record", dkim(parts, &state)),
-        in_time(Check::Notification, "the lookup of service.operators", roles(parts, &state)),
-        routes(parts, &state),
+        with_check_timeout(
+            Check::Address,
+            "the lookup of its addresses",
+            check_addresses(parts, &state)
+        ),
+        with_check_timeout(
+            Check::Notification,
+            "the lookup of the DKIM record",
+            check_dkim(parts, &state)
+        ),
+        with_check_timeout(
+            Check::Notification,
+            "the lookup of service.operators",
+            check_role_addresses(parts, &state)
+        ),
+        check_routes(parts, &state),
     );
     for result in [addresses, dkim.map(Vec::from_iter), roles] {
         found.problems.extend(result.unwrap_or_else(|late| vec![late]));
@@ -37,23 +49,23 @@ pub(super) async fn examine(parts: &Parts) -> Examination {
     found
 }
 
-async fn addresses(parts: &Parts, state: &State) -> Vec<Problem> {
+async fn check_addresses(parts: &Parts, state: &State) -> Vec<Problem> {
     let own = parts.mailer.cluster.node_id().and_then(|id| state.hosts().get(id));
     let Some(host) = own.filter(|host| host.is_in_service()) else { return Vec::new() };
     let all = host.delivery_addresses();
     if all.is_empty() {
         let cause = "the address that it delivers from is not known, so customers cannot allow it";
         let remedy = "Run `mxfleet host set NAME --outbound ADDRESS`.";
-        return vec![Degraded.of(Check::Address, cause, remedy)];
+        return vec![Degraded.problem(Check::Address, cause, remedy)];
     }
     let check = async |ip| {
         let (name, spf) = tokio::join!(
-            parts.prober.name_problem(&parts.mailer.hostname, ip),
-            spf(parts, state, ip)
+            parts.prober.reverse_dns_problem(&parts.mailer.hostname, ip),
+            check_spf(parts, state, ip)
         );
         let remedy = "The PTR record of the address must name node.hostname, and that name must \
                       lead back to the address.";
-        [name.map(|cause| Degraded.of(Check::Address, cause, remedy)), spf]
+        [name.map(|cause| Degraded.problem(Check::Address, cause, remedy)), spf]
     };
     join_all(all.into_iter().map(check)).await.into_iter().flatten().flatten().collect()
 }
@@ -61,25 +73,25 @@ async fn addresses(parts: &Parts, state: &State) -> Vec<Problem> {
 /// Checks that the SPF record of the hostname allows `ip`. Generated mail has no envelope sender,
 /// so receivers check the hostname (RFC 7208 section 2.4). The check is skipped with a smarthost,
 /// which sends from its own addresses.
-async fn spf(parts: &Parts, state: &State, ip: IpAddr) -> Option<Problem> {
+async fn check_spf(parts: &Parts, state: &State, ip: IpAddr) -> Option<Problem> {
     let is_direct = state.settings().get(settings::delivery::SMARTHOST).is_none();
     let sender = Address::parse(&format!("postmaster@{}", parts.mailer.hostname), true);
     let sender = sender.ok().filter(|_| is_direct && !is_private(ip))?;
-    if parts.authenticator.confirms(Client { ip, helo: &parts.mailer.hostname }, &sender).await {
+    if parts.authenticator.passes_spf(Client { ip, helo: &parts.mailer.hostname }, &sender).await {
         return None;
     }
     let (domain, kind) = (sender.domain(), if ip.is_ipv4() { "ip4" } else { "ip6" });
     let cause = format!("SPF of {domain} does not allow {ip}, so notifications may be rejected");
     let remedy = format!("Add `{kind}:{ip}` to the TXT record `v=spf1 ...` of {domain}.");
-    Some(Degraded.of(Check::Address, cause, remedy))
+    Some(Degraded.problem(Check::Address, cause, remedy))
 }
 
-async fn dkim(parts: &Parts, state: &State) -> Option<Problem> {
+async fn check_dkim(parts: &Parts, state: &State) -> Option<Problem> {
     let cause = match state.dkim_key() {
         None => "notifications and bounces have no DKIM signature, because there is no key".into(),
         Some(key) => {
             let domain = signing::signing_domain(state, &parts.mailer.hostname);
-            let (name, text) = signing::record(key, &domain);
+            let (name, text) = signing::key_txt_record(key, &domain);
             let record = Proof { name, text };
             match parts.router.is_published(&record).await {
                 Ok(true) => return None,
@@ -89,14 +101,14 @@ async fn dkim(parts: &Parts, state: &State) -> Option<Problem> {
         }
     };
     let remedy = "Publish the record that `mxfleet notification dkim` prints.";
-    Some(Degraded.of(Check::Notification, cause, remedy))
+    Some(Degraded.problem(Check::Notification, cause, remedy))
 }
 
 /// Checks that mail to role addresses such as `postmaster@` can reach the operators.
-async fn roles(parts: &Parts, state: &State) -> Vec<Problem> {
+async fn check_role_addresses(parts: &Parts, state: &State) -> Vec<Problem> {
     let remedy = "Name mailboxes outside the fleet: `mxfleet settings set service.operators \
                   ADDRESS`.";
-    let problem = |cause: String| Degraded.of(Check::Notification, cause, remedy);
+    let problem = |cause: String| Degraded.problem(Check::Notification, cause, remedy);
     if state.settings().operators().next().is_none() {
         let cause = "nobody reads mail to postmaster@ and abuse@: service.operators is empty";
         return vec![problem(cause.to_owned())];
@@ -111,7 +123,7 @@ async fn roles(parts: &Parts, state: &State) -> Vec<Problem> {
 
 /// Reports the routes that this host is forbidden to use. A server that is down or unknown causes
 /// an incident instead.
-async fn routes(parts: &Parts, state: &State) -> Examination {
+async fn check_routes(parts: &Parts, state: &State) -> Examination {
     let mut seen = HashSet::new();
     let is_new = |row: &&Domain| match &row.route {
         Route::Alias(_) => false,
@@ -122,7 +134,7 @@ async fn routes(parts: &Parts, state: &State) -> Examination {
         state.domains().iter().filter(is_new).map(|row| row.name.clone()).collect();
     let (total, mut checked, mut forbidden) = (names.len(), 0, Vec::new());
     let look = |name: String| async move {
-        let why = parts.router.hops(&Destination::of(state, &name)).await.err();
+        let why = parts.router.hops(&Destination::for_domain(state, &name)).await.err();
         let why = why.filter(RouteFailure::is_forbidden)?.for_operators();
         Some(format!("it cannot deliver mail for {name}: {why}"))
     };
@@ -133,13 +145,16 @@ async fn routes(parts: &Parts, state: &State) -> Examination {
         forbidden.extend(found);
     }
     forbidden.sort();
-    let more = forbidden.split_off(forbidden.len().min(NAMED_MAX)).len();
+    let more = forbidden.split_off(forbidden.len().min(LISTED_ROUTES_MAX)).len();
     forbidden.extend((more > 0).then(|| format!("it will not use {more} more routes")));
     let remedy = "Correct the route with `mxfleet domain set`, or change `[delivery]` in the \
                   configuration and restart the node.";
     let late = format!("{} of {total} routes, because the lookups took too long", total - checked);
     Examination {
-        problems: forbidden.into_iter().map(|it| Degraded.of(Check::Route, it, remedy)).collect(),
+        problems: forbidden
+            .into_iter()
+            .map(|it| Degraded.problem(Check::Route, it, remedy))
+            .collect(),
         omissions: Vec::from_iter((checked < total).then_some(late)),
         ..Examination::default()
     }

@@ -12,11 +12,11 @@ use serde::{Deserialize, Serialize};
 use tokio::time::timeout;
 
 use super::Parts;
-use crate::health::{Check, PORT, Problem, Severity};
+use crate::health::{Check, PORT_REMEDY, Problem, Severity};
 
 /// The time limit for connecting, the greeting and the TLS handshake together.
 const TIMEOUT: Duration = timers::round_trips(24);
-const STARTTLS: &str = "Check that no firewall or proxy in front of the host inspects SMTP, and \
+const STARTTLS_REMEDY: &str = "Check that no firewall or proxy in front of the host inspects SMTP, and \
                         read the log of the node.";
 
 /// The addresses at which senders expect a host's SMTP port, and whether it should offer TLS.
@@ -36,7 +36,7 @@ impl Ports {
             state.hosts().get(local.cluster.node_id()?).filter(|host| host.is_in_service())?;
         Some(Self {
             hostname: parts.mailer.hostname.clone(),
-            addresses: local.listening.expected(host),
+            addresses: local.listening.expected_addresses(host),
             has_certificate: parts.tls.is_ready(),
         })
     }
@@ -44,11 +44,12 @@ impl Ports {
     /// Opens an SMTP session at each address, and returns the problems. TLS is required if the host
     /// has a certificate.
     pub(super) async fn connect(&self, client: &Client) -> Vec<Problem> {
-        let found = join_all(self.addresses.iter().map(|address| self.try_one(client, *address)));
+        let found =
+            join_all(self.addresses.iter().map(|address| self.probe_address(client, *address)));
         found.await.into_iter().flatten().collect()
     }
 
-    async fn try_one(&self, client: &Client, address: SocketAddr) -> Option<Problem> {
+    async fn probe_address(&self, client: &Client, address: SocketAddr) -> Option<Problem> {
         let hop = Hop {
             name: self.hostname.clone(),
             address,
@@ -63,13 +64,13 @@ impl Ports {
             Ok(Ok(_)) => return None,
             Ok(Err(mxfleet_base::smtp::Failure { stage: Stage::StartTls, text, .. })) => {
                 let cause = format!("STARTTLS fails at {address}: {text}");
-                return Some(Severity::Degraded.of(Check::Tls, cause, STARTTLS));
+                return Some(Severity::Degraded.problem(Check::Tls, cause, STARTTLS_REMEDY));
             }
             Ok(Err(failure)) => failure.text,
             Err(_) => format!("no answer within {} seconds", TIMEOUT.as_secs()),
         };
         let cause = format!("the SMTP port {address} does not work: {why}");
-        Some(Severity::Degraded.of(Check::Port, cause, PORT))
+        Some(Severity::Degraded.problem(Check::Port, cause, PORT_REMEDY))
     }
 }
 

@@ -14,26 +14,26 @@ use mxfleet_cluster::settings::{self, CopyRule, FilterFailure, FilterMode, Unkno
 use mxfleet_cluster::{Cluster, State, tick};
 use mxfleet_fleet::copies::Copies;
 use mxfleet_inbound::connection::Admission;
-use mxfleet_inbound::filter::{Filter, FilterFault, Filters, Tally};
+use mxfleet_inbound::filter::{Filter, FilterCounts, FilterFault, Filters};
 use mxfleet_inbound::policy::Policy;
 use mxfleet_spool::{DiskFault, STALL_AFTER, Spool, SpoolError};
 use parking_lot::Mutex;
 use tokio::time::timeout;
 
 use super::Severity::{Degraded, Failing, Paused};
-use super::{Check, HostHealth, Listening, Problem, network};
+use super::{Check, HostHealth, ListenAddresses, Problem, network};
 
 /// How often the spool is checked for disk faults.
-const DISK_EVERY: Duration = Duration::from_secs(1);
+const DISK_CHECK_INTERVAL: Duration = Duration::from_secs(1);
 /// How often the filters are tested while one is suspected of failing.
-const TEST_EVERY: Duration = Duration::from_secs(3);
+const SUSPECT_TEST_INTERVAL: Duration = Duration::from_secs(3);
 /// How often the filters are tested when none is suspect, so that a host without mail notices
 /// failures.
-const ROUTINE_EVERY: Duration = Duration::from_secs(30);
+const ROUTINE_TEST_INTERVAL: Duration = Duration::from_secs(30);
 /// How often the files of the configuration, and the resolver, are checked.
-const FILES_EVERY: Duration = Duration::from_secs(10);
+const CONFIG_CHECK_INTERVAL: Duration = Duration::from_secs(10);
 /// The maximum number of attacked domains that are listed. Each has a time series in the metrics.
-const ATTACKED_MAX: usize = 50;
+const ATTACKED_DOMAINS_MAX: usize = 50;
 
 /// The components of a node that determine the health of its host.
 pub struct Parts {
@@ -44,7 +44,7 @@ pub struct Parts {
     pub admission: Admission,
     pub policy: Arc<Policy>,
     pub dns: Dns,
-    pub listening: Listening,
+    pub listening: ListenAddresses,
     /// Whether the option `delivery.paused` stops all deliveries from this host.
     pub is_paused: bool,
     /// A blocking check that reads the configuration file, and reports what is not in effect.
@@ -52,13 +52,13 @@ pub struct Parts {
 }
 
 /// Runs the health checks of this host, and keeps their results.
-pub(crate) struct Local {
+pub(crate) struct HealthChecker {
     pub(crate) parts: Parts,
     /// The latest results of the checks that run in the background.
     results: Mutex<BTreeMap<Check, Vec<Problem>>>,
 }
 
-impl Local {
+impl HealthChecker {
     pub(super) fn new(parts: Parts) -> Self {
         Self { parts, results: Mutex::default() }
     }
@@ -76,27 +76,27 @@ impl Local {
             let cause = "no other host can store copies of mail, and spool.copies is `require`";
             let remedy =
                 "Repair the other hosts, or run `mxfleet settings set spool.copies prefer`.";
-            problems.push(Failing.of(Check::Copies, cause, remedy));
+            problems.push(Failing.problem(Check::Copies, cause, remedy));
         }
         if *is_paused {
             let cause = "delivery.paused is set";
             let remedy = "Remove that option from the configuration, and restart the node.";
-            problems.push(Paused.of(Check::Delivery, cause, remedy));
+            problems.push(Paused.problem(Check::Delivery, cause, remedy));
         }
         if cluster.view().hosts().is_standby() {
             let cause = "the fleet was restored from a backup, and is on standby";
             let remedy = "If it is to replace the old fleet, run `mxfleet cluster activate`.";
-            problems.push(Failing.of(Check::Cluster, cause, remedy));
+            problems.push(Failing.problem(Check::Cluster, cause, remedy));
         }
         if cluster.raft_failure().is_some() {
             let cause = "Raft has stopped on this host, which relays mail from its last state";
             let remedy = "Run `mxfleet cluster status` there, and follow the runbook RaftStopped.";
-            problems.push(Degraded.of(Check::Cluster, cause, remedy));
+            problems.push(Degraded.problem(Check::Cluster, cause, remedy));
         }
         problems.extend(network::problems(cluster, copies));
         problems.sort();
         let mut attacked_domains = self.parts.policy.attacked_domains();
-        attacked_domains.truncate(ATTACKED_MAX);
+        attacked_domains.truncate(ATTACKED_DOMAINS_MAX);
         let is_shedding_load = self.parts.admission.is_overloaded();
         HostHealth { problems, is_shedding_load, attacked_domains }
     }
@@ -130,7 +130,7 @@ impl Local {
                 }
                 None | Some(DiskFault::Full | DiskFault::Failing) => {}
             }
-            tick(DISK_EVERY).await;
+            tick(DISK_CHECK_INTERVAL).await;
         }
     }
 
@@ -145,33 +145,34 @@ impl Local {
     }
 
     async fn watch_filters(&self, is_reported: &impl Fn(Check) -> bool) {
-        let (mut before, mut tested) = (HashMap::<Filter, Tally>::new(), Instant::now());
+        let (mut before, mut tested) = (HashMap::<Filter, FilterCounts>::new(), Instant::now());
         loop {
-            tick(TEST_EVERY).await;
-            let now: HashMap<Filter, Tally> = self.parts.filters.tallies().into_iter().collect();
-            let is_doubtful = |(filter, tally): (&Filter, &Tally)| {
+            tick(SUSPECT_TEST_INTERVAL).await;
+            let now: HashMap<Filter, FilterCounts> =
+                self.parts.filters.counts().into_iter().collect();
+            let is_doubtful = |(filter, tally): (&Filter, &FilterCounts)| {
                 let before = before.get(filter).copied().unwrap_or_default();
                 tally.missed > before.missed && tally.judged == before.judged
             };
             let has_doubt = is_reported(Check::Filter) || now.iter().any(is_doubtful);
             before = now;
-            if has_doubt || tested.elapsed() >= ROUTINE_EVERY {
+            if has_doubt || tested.elapsed() >= ROUTINE_TEST_INTERVAL {
                 self.test_filters(has_doubt).await;
                 tested = Instant::now();
             }
         }
     }
 
-    /// Tests all filters with [`Filters::examine`], and stores the problems.
+    /// Tests all filters with [`Filters::check_health`], and stores the problems.
     pub(crate) async fn test_filters(&self, with_sample: bool) {
         let Parts { filters, cluster, .. } = &self.parts;
-        let test = async |(filter, before): (Filter, Tally)| {
-            let fault = filters.examine(&filter, with_sample).await.err()?;
-            let (_, after) = filters.tallies().into_iter().find(|(one, _)| *one == filter)?;
+        let test = async |(filter, before): (Filter, FilterCounts)| {
+            let fault = filters.check_health(&filter, with_sample).await.err()?;
+            let (_, after) = filters.counts().into_iter().find(|(one, _)| *one == filter)?;
             (after.judged == before.judged)
                 .then(|| filter_problem(&cluster.view(), &filter, &fault))
         };
-        let problems = join_all(filters.tallies().into_iter().map(test)).await;
+        let problems = join_all(filters.counts().into_iter().map(test)).await;
         self.set(Check::Filter, problems.into_iter().flatten());
     }
 
@@ -180,23 +181,23 @@ impl Local {
     async fn watch_resolver(&self) {
         let (Parts { cluster, dns, .. }, mut replies) = (&self.parts, 0);
         loop {
-            tick(FILES_EVERY).await;
+            tick(CONFIG_CHECK_INTERVAL).await;
             let is_needed = cluster.view().filters().unknown_domain != UnknownDomain::Accept;
-            let is_silent = is_needed && dns.replies() == replies && !dns.responds().await;
+            let is_silent = is_needed && dns.reply_count() == replies && !dns.is_responsive().await;
             let cause = "no name server answers, so sender.unknown_domain defers all mail";
-            let is_down = is_silent && dns.replies() == replies;
+            let is_down = is_silent && dns.reply_count() == replies;
             self.set(
                 Check::Resolver,
-                is_down.then(|| Failing.of(Check::Resolver, cause, RESOLVER)),
+                is_down.then(|| Failing.problem(Check::Resolver, cause, RESOLVER_REMEDY)),
             );
-            replies = dns.replies();
+            replies = dns.reply_count();
         }
     }
 
     async fn watch_files(&self) {
         loop {
             self.test_files().await;
-            tick(FILES_EVERY).await;
+            tick(CONFIG_CHECK_INTERVAL).await;
         }
     }
 
@@ -210,7 +211,7 @@ impl Local {
 }
 
 /// The advice to operators when the DNS resolver does not work.
-pub(crate) const RESOLVER: &str =
+pub(crate) const RESOLVER_REMEDY: &str =
     "Repair the resolver, or name others in `[dns] servers` and reload the node.";
 
 fn disk_problem(fault: DiskFault) -> Problem {
@@ -220,7 +221,7 @@ fn disk_problem(fault: DiskFault) -> Problem {
             "Look for errors of the disk with `dmesg`. Repair it, or drain the host."
         }
     };
-    Failing.of(Check::Disk, fault.to_string(), remedy)
+    Failing.problem(Check::Disk, fault.to_string(), remedy)
 }
 
 /// Converts a filter's fault to a problem. The severity depends only on the fleet's settings, so
@@ -235,9 +236,13 @@ fn filter_problem(state: &State, filter: &Filter, fault: &FilterFault) -> Proble
     let remedy = "Start the filter, read its log, and check that the node's user may open its \
                   socket (`adduser mxfleet GROUP`).";
     match is_deferred {
-        true => Failing.of(Check::Filter, format!("mail is deferred: {filter} {fault}"), remedy),
-        false => {
-            Degraded.of(Check::Filter, format!("mail is not filtered: {filter} {fault}"), remedy)
+        true => {
+            Failing.problem(Check::Filter, format!("mail is deferred: {filter} {fault}"), remedy)
         }
+        false => Degraded.problem(
+            Check::Filter,
+            format!("mail is not filtered: {filter} {fault}"),
+            remedy,
+        ),
     }
 }

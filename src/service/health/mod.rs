@@ -18,15 +18,15 @@ use futures_util::future::{BoxFuture, join_all};
 use mxfleet_base::system::clock::wall_time;
 use mxfleet_cluster::{HostCommand, Topic, tick};
 use mxfleet_fleet::peers::{NodeAnswer, QueryAll, QueryError, QueryHandler};
-use mxfleet_inbound::connection::arrivals;
+use mxfleet_inbound::connection::remote_connection_count;
 use parking_lot::Mutex;
 use serde::{Deserialize, Serialize};
 use tokio_util::sync::CancellationToken;
 
-use self::local::Local;
+use self::local::HealthChecker;
 pub use self::local::Parts;
 pub use self::network::NetworkPath;
-pub use self::port::Listening;
+pub use self::port::ListenAddresses;
 use self::port::Reachability;
 pub use self::problem::{Check, HostHealth, Problem, Severity};
 
@@ -38,7 +38,7 @@ const PROBE_EVERY: Duration = Duration::from_secs(8);
 /// own.
 const PROBERS_MAX: usize = 2;
 /// The advice to operators when the SMTP port cannot be reached.
-pub(crate) const PORT: &str = "Check the firewall, that `[smtp] listen` has port 25, and the addresses in `mxfleet host list`.";
+pub(crate) const PORT_REMEDY: &str = "Check the firewall, that `[smtp] listen` has port 25, and the addresses in `mxfleet host list`.";
 /// The actor named in the commands that record the health of hosts.
 const ACTOR: &str = "fleet";
 
@@ -50,7 +50,7 @@ pub type FleetHealth = BTreeMap<String, HostHealth>;
 pub struct Monitor {
     /// The name of this host.
     name: Arc<str>,
-    hosts: QueryAll<Local>,
+    hosts: QueryAll<HealthChecker>,
     polled: Arc<Mutex<FleetHealth>>,
 }
 
@@ -65,7 +65,7 @@ pub(crate) enum HealthQuery {
     Probe(Vec<SocketAddr>),
 }
 
-impl QueryHandler for Local {
+impl QueryHandler for HealthChecker {
     const TOPIC: Topic = Topic::HEALTH;
     type Query = HealthQuery;
     type Answer = HostHealth;
@@ -82,31 +82,34 @@ impl QueryHandler for Local {
 impl Monitor {
     /// Creates the monitor for the node `name`. No test runs until [`Monitor::run`].
     pub fn new(name: &str, parts: Parts) -> Self {
-        let hosts = QueryAll::new(parts.cluster.clone(), name, Local::new(parts));
+        let hosts = QueryAll::new(parts.cluster.clone(), name, HealthChecker::new(parts));
         Self { name: name.into(), hosts, polled: Arc::default() }
     }
 
-    pub(crate) fn local(&self) -> &Local {
+    pub(crate) fn local(&self) -> &HealthChecker {
         self.hosts.local()
     }
 
     /// Returns the current health of this host.
-    pub fn own(&self) -> HostHealth {
+    pub fn own_health(&self) -> HostHealth {
         self.local().health()
     }
 
     /// Returns the health of this host and of all hosts that answered the last poll.
-    pub fn fleet(&self) -> FleetHealth {
+    pub fn fleet_health(&self) -> FleetHealth {
         let mut all = self.polled.lock().clone();
-        all.insert(self.name.to_string(), self.own());
+        all.insert(self.name.to_string(), self.own_health());
         all
     }
 
     /// Returns the hosts that may take over mail that this host cannot deliver; none while this
     /// host is paused.
-    pub fn receivers(&self) -> Vec<String> {
-        let is_paused = self.own().problems.iter().any(|it| it.severity == Severity::Paused);
-        let relaying = self.fleet().into_iter().filter(|(_, health)| health.relays() && !is_paused);
+    pub fn transfer_targets(&self) -> Vec<String> {
+        let is_paused = self.own_health().problems.iter().any(|it| it.severity == Severity::Paused);
+        let relaying = self
+            .fleet_health()
+            .into_iter()
+            .filter(|(_, health)| health.is_relaying() && !is_paused);
         relaying.map(|(name, _)| name).collect()
     }
 
@@ -114,7 +117,10 @@ impl Monitor {
     pub fn run(self, stop: CancellationToken) -> BoxFuture<'static, ()> {
         Box::pin(async move {
             let is_reported = |check| {
-                self.fleet().values().flat_map(|host| &host.problems).any(|one| one.check == check)
+                self.fleet_health()
+                    .values()
+                    .flat_map(|host| &host.problems)
+                    .any(|one| one.check == check)
             };
             let work = async {
                 tokio::join!(self.local().run(is_reported), self.watch_port(), self.poll())
@@ -137,16 +143,16 @@ impl Monitor {
             let is_asked =
                 |name: &String| state.hosts().named(name).is_some_and(|host| !host.is_retired());
             self.polled.lock().retain(|name, _| is_asked(name));
-            let own = self.own();
+            let own = self.own_health();
             log_change(&std::mem::replace(&mut logged, own.clone()), &own);
-            tokio::join!(self.record(), tick(POLL_EVERY));
+            tokio::join!(self.record_failing_hosts(), tick(POLL_EVERY));
         }
     }
 
     /// Records in the replicated state which hosts have begun or ceased to fail, if this node is
     /// the leader.
-    async fn record(&self) {
-        let (cluster, fleet) = (&self.local().parts.cluster, self.fleet());
+    async fn record_failing_hosts(&self) {
+        let (cluster, fleet) = (&self.local().parts.cluster, self.fleet_health());
         for host in cluster.view().hosts().iter().filter(|_| cluster.acts_for_fleet()) {
             let is_failing = fleet.get(&host.name).map_or(host.is_failing, HostHealth::is_failing);
             if is_failing != host.is_failing {
@@ -159,19 +165,19 @@ impl Monitor {
     }
 
     async fn watch_port(&self) {
-        let (mut port, mut seen) = (Reachability::default(), arrivals());
+        let (mut port, mut seen) = (Reachability::default(), remote_connection_count());
         loop {
             tick(PROBE_EVERY).await;
-            if port.needs_probe(arrivals() > seen) {
+            if port.needs_probe(remote_connection_count() > seen) {
                 let probed = self.probe().await;
-                let is_closed = port.record(probed.is_ok(), arrivals() > seen);
+                let is_closed = port.record(probed.is_ok(), remote_connection_count() > seen);
                 let problem = probed.err().filter(|_| is_closed).map(|why| {
                     let cause = format!("no client reaches the SMTP port: {why}");
-                    Severity::Failing.of(Check::Port, cause, PORT)
+                    Severity::Failing.problem(Check::Port, cause, PORT_REMEDY)
                 });
                 self.local().set(Check::Port, problem);
             }
-            seen = arrivals();
+            seen = remote_connection_count();
         }
     }
 
@@ -181,11 +187,11 @@ impl Monitor {
         let Parts { cluster, listening, .. } = &self.local().parts;
         let state = cluster.view();
         let own = state.hosts().named(&self.name).filter(|host| host.is_in_service());
-        let addresses = own.map(|host| listening.watched(host)).unwrap_or_default();
+        let addresses = own.map(|host| listening.health_check_addresses(host)).unwrap_or_default();
         if addresses.is_empty() {
             return Ok(());
         }
-        let mut probers: Vec<String> = self.fleet().into_keys().collect();
+        let mut probers: Vec<String> = self.fleet_health().into_keys().collect();
         if probers.len() > 1 {
             probers.retain(|name| **name != *self.name);
         }

@@ -77,7 +77,7 @@ impl NetworkPath {
         };
         let remedy =
             "Copies and changes may be slow. Examine the path with `mtr`, and ask the providers.";
-        Some(Degraded.of(
+        Some(Degraded.problem(
             Check::Network,
             format!("the path to {} has {fault} is supported", self.to),
             remedy,
@@ -99,16 +99,16 @@ pub(super) fn problems(cluster: &Cluster, copies: &Copies) -> Vec<Problem> {
             format!("this host receives no changes, and defers mail for new domains: {why}");
         let remedy = "Start the hosts that `mxfleet cluster status` misses, and check that all hosts \
                       reach each other on the UDP port of `cluster.listen`.";
-        problems.push(Degraded.of(Check::Cluster, cause, remedy));
+        problems.push(Degraded.problem(Check::Cluster, cause, remedy));
     }
-    if let count @ 1.. = copies.isolated() {
+    if let count @ 1.. = copies.isolated_count() {
         let cause = format!(
             "queued mail waits in isolation, because hosts that do not answer may have delivered \
              it (messages: {count})"
         );
         let remedy = "Start those hosts, or wait for spool.isolation_wait. `mxfleet queue retry --all` \
                       on this host delivers it now, perhaps for the second time.";
-        problems.push(Degraded.of(Check::Copies, cause, remedy));
+        problems.push(Degraded.problem(Check::Copies, cause, remedy));
     }
     problems
 }

@@ -22,18 +22,18 @@ const SMTP_PORT: u16 = 25;
 
 /// The local addresses at which this host can receive SMTP connections.
 #[derive(Debug, Clone)]
-pub struct Listening {
+pub struct ListenAddresses {
     /// The addresses of the SMTP listeners, from the option `smtp.listen`.
     pub listeners: Vec<SocketAddr>,
     /// The IP addresses of this host's network interfaces.
     pub interfaces: HashSet<IpAddr>,
 }
 
-impl Listening {
+impl ListenAddresses {
     /// Returns the addresses at which senders expect this host: those that its MX names point to,
     /// or else its own addresses on port 25. The list may be empty, as in a pilot or behind a load
     /// balancer.
-    pub(crate) fn expected(&self, host: &Host) -> Vec<SocketAddr> {
+    pub(crate) fn expected_addresses(&self, host: &Host) -> Vec<SocketAddr> {
         let own = || {
             let cluster = host.address.parse::<SocketAddr>().ok().map(|address| address.ip());
             let listeners = self.listeners.iter().filter(|address| address.port() == SMTP_PORT);
@@ -50,8 +50,8 @@ impl Listening {
     /// Returns the expected addresses that are local and so determine the host's health. A load
     /// balancer's address is excluded: it stops forwarding to a host that is not ready, which would
     /// then never recover.
-    pub(super) fn watched(&self, host: &Host) -> Vec<SocketAddr> {
-        let mut addresses = self.expected(host);
+    pub(super) fn health_check_addresses(&self, host: &Host) -> Vec<SocketAddr> {
+        let mut addresses = self.expected_addresses(host);
         let is_bound = |ip| self.listeners.iter().any(|listener| listener.ip() == ip);
         addresses
             .retain(|address| self.interfaces.contains(&address.ip()) || is_bound(address.ip()));

@@ -91,7 +91,12 @@ pub struct Problem {
 
 impl Severity {
     /// Creates a problem of this severity.
-    pub fn of(self, check: Check, cause: impl Into<String>, remedy: impl Into<String>) -> Problem {
+    pub fn problem(
+        self,
+        check: Check,
+        cause: impl Into<String>,
+        remedy: impl Into<String>,
+    ) -> Problem {
         Problem { severity: self, check, cause: cause.into(), remedy: remedy.into() }
     }
 }
@@ -121,12 +126,12 @@ impl HostHealth {
     }
 
     /// Returns whether the host both accepts and delivers mail.
-    pub fn relays(&self) -> bool {
+    pub fn is_relaying(&self) -> bool {
         self.severity().is_none_or(|severity| severity == Severity::Degraded)
     }
 
     /// Returns `healthy`, `degraded`, `paused` or `failing`.
-    pub fn word(&self) -> &'static str {
+    pub fn status_label(&self) -> &'static str {
         self.severity().map_or("healthy", Severity::as_str)
     }
 }

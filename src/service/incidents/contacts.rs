@@ -27,7 +27,7 @@ pub(super) fn contacts_outside<'a>(
 
 /// Returns a warning for operators if no contact of `customer` would be reachable while its mail
 /// servers fail.
-pub fn warning(state: &State, customer: &str) -> Option<String> {
+pub fn unreachable_warning(state: &State, customer: &str) -> Option<String> {
     let row = state.customers().get(customer)?;
     let domains = state.domains().of_customer(customer).map(|domain| domain.name.as_str());
     let domains: Vec<&str> = domains.collect();

@@ -7,17 +7,17 @@ use mxfleet_cluster::{AgreedTime, Cause, Incident, ProblemKind, State};
 
 /// A customer is notified when an incident has lasted this multiple of `incident.after`. A server
 /// restart takes less time.
-const NOTIFY_AFTER: u32 = 2;
+const NOTIFY_DELAY_FACTOR: u32 = 2;
 /// The multiple of `incident.after` before a customer is notified of a server that other hosts
 /// still reach. The delay is long because most network faults are short.
-const NOTIFY_AFTER_PATH: u32 = 15;
+const PATH_NOTIFY_DELAY_FACTOR: u32 = 15;
 /// When one domain recovers, the notification waits up to this multiple of `incident.after` for the
 /// customer's other domains to recover too.
-const OTHERS_FOLLOW: u32 = 15;
+const RECOVERY_WAIT_FACTOR: u32 = 15;
 
 /// Returns the new incidents whose notification is due, by customer ID. `after` is the setting
 /// `incident.after`.
-pub(super) fn started<'a>(
+pub(super) fn incidents_to_notify<'a>(
     state: &'a State,
     after: Duration,
     agreed: AgreedTime,
@@ -35,10 +35,10 @@ pub(super) fn started<'a>(
     let is_due = |incident: &Incident<'_>| {
         let times = match (incident.cause, incident.kind) {
             (Cause::Path, ProblemKind::Down | ProblemKind::Forbidden | ProblemKind::Slow) => {
-                NOTIFY_AFTER_PATH
+                PATH_NOTIFY_DELAY_FACTOR
             }
             // Any other path problem means that the server does not allow some of our addresses.
-            (Cause::Path, _) | (Cause::Server | Cause::Host, _) => NOTIFY_AFTER,
+            (Cause::Path, _) | (Cause::Server | Cause::Host, _) => NOTIFY_DELAY_FACTOR,
         };
         incident.since + after.saturating_mul(times) <= agreed.time()
     };
@@ -51,9 +51,9 @@ pub(super) fn started<'a>(
 
 /// The time at which each notified incident was first seen to have ended, by domain.
 #[derive(Debug, Default)]
-pub(super) struct Ended(BTreeMap<String, Instant>);
+pub(super) struct EndedIncidents(BTreeMap<String, Instant>);
 
-impl Ended {
+impl EndedIncidents {
     /// Returns the recovered domains whose notification is due, by customer ID.
     pub(super) fn due(
         &mut self,
@@ -72,7 +72,7 @@ impl Ended {
         };
         let mut due = BTreeMap::new();
         let mut before = std::mem::take(&mut self.0);
-        for (customer, domains) in incidents.notified() {
+        for (customer, domains) in incidents.notified_customers() {
             let mut ended = Vec::new();
             for domain in domains.iter().filter(|domain| !is_open(domain)) {
                 let since = before.remove(domain).unwrap_or(now);
@@ -82,7 +82,7 @@ impl Ended {
             let longest = ended.iter().map(|(_, since)| *since).max().unwrap_or_default();
             let wait_max = match ended.len() == domains.len() {
                 true => after,
-                false => after * OTHERS_FOLLOW,
+                false => after * RECOVERY_WAIT_FACTOR,
             };
             if !ended.is_empty() && longest >= wait_max {
                 let ended = ended.into_iter().map(|(domain, _)| domain).collect();

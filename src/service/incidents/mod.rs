@@ -23,20 +23,20 @@ use futures_util::future::BoxFuture;
 use mxfleet_cluster::{Cluster, State, settings};
 use tokio_util::sync::CancellationToken;
 
-pub use self::contacts::warning;
+pub use self::contacts::unreachable_warning;
 pub use self::moves::Mover;
-pub use self::notification::{start as incident_notification, words};
+pub use self::notification::{describe_problem, incident_started as incident_notification};
 use mxfleet_delivery::check::ServerCheck;
 use mxfleet_delivery::client::Client;
 use mxfleet_delivery::route::Router;
 
 use self::notify::IncidentNotifier;
 use self::report::IncidentReporter;
-use self::waited::WaitedCounter;
+use self::waited::OutageMailCounter;
 use crate::customers::mail::Mailer;
 
 /// How many times reports and notifications are checked within the duration `incident.after`.
-const CHECKS: u32 = 6;
+const CHECKS_PER_THRESHOLD: u32 = 6;
 const INTERVAL_MIN: Duration = Duration::from_millis(200);
 const INTERVAL_MAX: Duration = Duration::from_secs(10);
 
@@ -45,7 +45,7 @@ const INTERVAL_MAX: Duration = Duration::from_secs(10);
 pub struct Incidents {
     reporter: IncidentReporter,
     notifier: IncidentNotifier,
-    counter: WaitedCounter,
+    counter: OutageMailCounter,
 }
 
 /// The components of a node that are needed to detect and report incidents.
@@ -68,7 +68,7 @@ impl Incidents {
         let queue = mailer.deliveries.clone();
         let check = ServerCheck { router, client: Arc::new(client) };
         Self {
-            counter: WaitedCounter { cluster: cluster.clone(), queue: queue.clone() },
+            counter: OutageMailCounter { cluster: cluster.clone(), queue: queue.clone() },
             reporter: IncidentReporter { cluster: cluster.clone(), queue, check },
             notifier: IncidentNotifier { cluster, mailer },
         }
@@ -89,5 +89,5 @@ impl Incidents {
 /// Returns the setting `incident.after`, and the interval between checks that is derived from it.
 fn timing(state: &State) -> (Duration, Duration) {
     let after = state.settings().get(settings::incident::AFTER);
-    (after, (after / CHECKS).clamp(INTERVAL_MIN, INTERVAL_MAX))
+    (after, (after / CHECKS_PER_THRESHOLD).clamp(INTERVAL_MIN, INTERVAL_MAX))
 }

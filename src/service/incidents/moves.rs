@@ -12,7 +12,7 @@ use mxfleet_base::smtp::Destination;
 use mxfleet_base::system::clock::wall_time;
 use mxfleet_cluster::{Cluster, Detour, HostId, State, settings, tick};
 use mxfleet_delivery::worker::QueueManager;
-use mxfleet_fleet::copies::Move;
+use mxfleet_fleet::copies::TransferRequest;
 use mxfleet_spool::EntryId;
 use tokio::sync::{mpsc, oneshot};
 
@@ -23,7 +23,7 @@ use super::timing;
 const GRACE_CHECKS: u32 = 3;
 /// The most messages that move to an untried host at once. The batch is large enough that not all
 /// of it is for unknown recipients.
-const TRIAL_MAX: usize = 64;
+const TRIAL_MESSAGES_MAX: usize = 64;
 /// The most messages of one domain that move before the incident reports are read again.
 const MOVE_MAX: usize = 5000;
 /// The pause before the next check if a few messages were in delivery and could not move. Behind a
@@ -33,7 +33,7 @@ const BUSY_PAUSE: Duration = Duration::from_millis(200);
 const MOVED_MAX: usize = 100_000;
 /// How many times within `queue.lifetime` the IDs of moved messages are forgotten, which is hourly
 /// by default. A takeover or a drain may bring a message back, and it must not expire here.
-const PERIODS: u32 = 120;
+const RESETS_PER_LIFETIME: u32 = 120;
 
 /// The task that picks the messages that this host cannot deliver, and requests their transfer to
 /// other hosts.
@@ -41,9 +41,9 @@ pub struct Mover {
     cluster: Cluster,
     queue: QueueManager,
     receivers: Box<dyn Fn() -> Vec<String> + Send + Sync>,
-    transfers: mpsc::Sender<Move>,
+    transfers: mpsc::Sender<TransferRequest>,
     /// The wait before the next move, by domain.
-    waits: HashMap<String, Wait>,
+    waits: HashMap<String, MoveDelay>,
     /// The messages that have moved since `moved_since`. A message leaves this host at most once
     /// per period, so it cannot go back and forth.
     moved: HashSet<EntryId>,
@@ -52,7 +52,7 @@ pub struct Mover {
 
 /// The wait before a domain's mail next moves, either to hosts that have delivered to its server
 /// (`is_proven`) or to untried hosts.
-struct Wait {
+struct MoveDelay {
     is_proven: bool,
     until: Instant,
 }
@@ -67,7 +67,7 @@ impl Mover {
         cluster: Cluster,
         queue: QueueManager,
         receivers: impl Fn() -> Vec<String> + Send + Sync + 'static,
-        transfers: mpsc::Sender<Move>,
+        transfers: mpsc::Sender<TransferRequest>,
     ) -> Self {
         let (receivers, waits, moved) = (Box::new(receivers), HashMap::new(), HashSet::new());
         Self { cluster, queue, receivers, transfers, waits, moved, moved_since: Instant::now() }
@@ -79,34 +79,35 @@ impl Mover {
         loop {
             let (_, interval) = timing(&self.cluster.view());
             tick(if has_busy { BUSY_PAUSE } else { interval }).await;
-            let period = self.cluster.view().settings().get(settings::queue::LIFETIME) / PERIODS;
+            let period =
+                self.cluster.view().settings().get(settings::queue::LIFETIME) / RESETS_PER_LIFETIME;
             if self.moved.len() >= MOVED_MAX || self.moved_since.elapsed() >= period {
                 (self.moved, self.moved_since) = (HashSet::new(), Instant::now());
             }
-            has_busy = self.check(&self.cluster.view(), interval * GRACE_CHECKS).await;
+            has_busy = self.move_due_mail(&self.cluster.view(), interval * GRACE_CHECKS).await;
         }
     }
 
     /// Requests the moves that are due and waits for them. Returns whether a few messages of some
     /// domain could not move yet.
-    async fn check(&mut self, state: &State, grace: Duration) -> bool {
+    async fn move_due_mail(&mut self, state: &State, grace: Duration) -> bool {
         let detours = self.detours(state);
         let mut waits = std::mem::take(&mut self.waits);
         let mut results = Vec::new();
         for detour in detours {
             let (to, is_proven) =
-                (Destination::of(state, detour.domain), !detour.proven.is_empty());
+                (Destination::for_domain(state, detour.domain), !detour.proven.is_empty());
             let known = waits.remove(detour.domain).filter(|wait| wait.is_proven == is_proven);
             let wait = known.unwrap_or_else(|| {
                 self.queue.retry_for_client(detour.domain, "the plan to move its mail");
-                Wait { is_proven, until: Instant::now() + grace }
+                MoveDelay { is_proven, until: Instant::now() + grace }
             });
             if wait.until <= Instant::now()
-                && let Some((ids, hosts)) = choose(&detour, self.movable(&to, grace))
+                && let Some((ids, hosts)) = choose_move(&detour, self.movable(&to, grace))
             {
                 let ((moved, result), count) = (oneshot::channel(), ids.len());
                 // Sending fails only when the node is stopping.
-                if self.transfers.send(Move { ids, hosts, moved }).await.is_ok() {
+                if self.transfers.send(TransferRequest { ids, hosts, moved }).await.is_ok() {
                     results.push((detour.domain, count, result));
                 }
             }
@@ -115,7 +116,7 @@ impl Mover {
         let mut has_busy = false;
         for (domain, count, result) in results {
             let ids = result.await.unwrap_or_default();
-            has_busy |= (1..TRIAL_MAX).contains(&count.saturating_sub(ids.len()));
+            has_busy |= (1..TRIAL_MESSAGES_MAX).contains(&count.saturating_sub(ids.len()));
             if let Some(wait) = self.waits.get_mut(domain).filter(|_| !ids.is_empty()) {
                 tracing::warn!(
                     domain,
@@ -152,7 +153,8 @@ impl Mover {
     /// Returns the messages for `to` that may move, oldest first. Messages younger than `age_min`
     /// stay, so that this host tries them first.
     fn movable(&self, to: &Destination, age_min: Duration) -> Vec<EntryId> {
-        let (mut ids, newest) = (self.queue.ids(Some(to)), self.queue.timeline().before(age_min));
+        let (mut ids, newest) =
+            (self.queue.ids(Some(to)), self.queue.timeline().cutoff_for_age(age_min));
         ids.retain(|id| {
             id.time() <= newest && !self.moved.contains(id) && !self.queue.is_held(*id)
         });
@@ -161,14 +163,14 @@ impl Mover {
 }
 
 /// Chooses which of the messages `ids` move now, and the hosts that may get them.
-fn choose(detour: &Detour<'_>, mut ids: Vec<EntryId>) -> Option<(Vec<EntryId>, Vec<HostId>)> {
+fn choose_move(detour: &Detour<'_>, mut ids: Vec<EntryId>) -> Option<(Vec<EntryId>, Vec<HostId>)> {
     if !detour.proven.is_empty() {
         ids.truncate(MOVE_MAX);
         return (!ids.is_empty()).then(|| (ids, detour.proven.clone()));
     }
     // The host that accepted a message has tried it already.
     detour.untried.iter().find_map(|host| {
-        let trial = ids.iter().copied().filter(|id| id.node() != *host).take(TRIAL_MAX);
+        let trial = ids.iter().copied().filter(|id| id.node() != *host).take(TRIAL_MESSAGES_MAX);
         Some((trial.collect::<Vec<_>>(), vec![*host])).filter(|(trial, _)| !trial.is_empty())
     })
 }
@@ -183,10 +185,10 @@ mod tests {
         let chosen = |proven: &[HostId], untried: &[HostId]| {
             let detour =
                 Detour { domain: "a.test", proven: proven.into(), untried: untried.into() };
-            choose(&detour, ids.clone()).map(|(ids, hosts)| (ids.len(), hosts))
+            choose_move(&detour, ids.clone()).map(|(ids, hosts)| (ids.len(), hosts))
         };
         assert_eq!(chosen(&[1, 4], &[3]), Some((100, vec![1, 4])));
-        assert_eq!(chosen(&[], &[1, 3, 4]), Some((TRIAL_MAX, vec![3])));
+        assert_eq!(chosen(&[], &[1, 3, 4]), Some((TRIAL_MESSAGES_MAX, vec![3])));
         assert_eq!(chosen(&[], &[1]), None);
     }
 }

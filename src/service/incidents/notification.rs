@@ -13,11 +13,11 @@ use crate::customers::mail::{Draft, NotificationKind};
 const DOMAINS_MAX: usize = 20;
 
 /// Builds the notification that `incidents` have started. The slice must not be empty.
-pub fn start(state: &State, customer: &Customer, incidents: &[Incident<'_>]) -> Draft {
+pub fn incident_started(state: &State, customer: &Customer, incidents: &[Incident<'_>]) -> Draft {
     let kinds: BTreeSet<ProblemKind> = incidents.iter().map(|incident| incident.kind).collect();
     let since = incidents.iter().map(|incident| incident.since).min().unwrap_or_default();
     let lifetimes =
-        incidents.iter().map(|i| state.incidents().lifetime(state.domains().get(i.domain)));
+        incidents.iter().map(|i| state.incidents().queue_lifetime(state.domains().get(i.domain)));
     let lifetime = lifetimes.min().unwrap_or_default();
     let listed = incidents.iter().take(DOMAINS_MAX).map(|incident| variables::Incident {
         domain: incident.domain.to_owned(),
@@ -40,7 +40,7 @@ pub fn start(state: &State, customer: &Customer, incidents: &[Incident<'_>]) -> 
 }
 
 /// Builds the notification that the incidents of `domains` have ended.
-pub(super) fn end(state: &State, customer: &Customer, domains: &[String]) -> Draft {
+pub(super) fn incident_ended(state: &State, customer: &Customer, domains: &[String]) -> Draft {
     let facts = KindVariables::IncidentEnded {
         domains: domains.iter().take(DOMAINS_MAX).cloned().collect(),
         more_domains: domains.len().saturating_sub(DOMAINS_MAX),
@@ -52,7 +52,7 @@ pub(super) fn end(state: &State, customer: &Customer, domains: &[String]) -> Dra
 }
 
 /// Describes a kind of problem in the words that customers read on their page.
-pub fn words(kind: ProblemKind) -> &'static str {
+pub fn describe_problem(kind: ProblemKind) -> &'static str {
     match kind {
         ProblemKind::Down => "the server cannot be reached",
         ProblemKind::RejectsRelay => "the server rejects mail from us",

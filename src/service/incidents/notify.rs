@@ -12,7 +12,7 @@ use mxfleet_cluster::{Cluster, Incident, IncidentCommand, Request, State, random
 use tokio::time::sleep;
 
 use super::contacts::contacts_outside;
-use super::due::{Ended, started};
+use super::due::{EndedIncidents, incidents_to_notify};
 use super::{notification, timing};
 use crate::customers::mail::{Draft, Mailer, are_notifications_on};
 
@@ -28,7 +28,7 @@ pub(super) struct IncidentNotifier {
 
 impl IncidentNotifier {
     pub(super) async fn run(self) {
-        let (mut ended, mut unreachable) = (Ended::default(), BTreeSet::new());
+        let (mut ended, mut unreachable) = (EndedIncidents::default(), BTreeSet::new());
         loop {
             let state = self.cluster.view();
             let (after, interval) = timing(&state);
@@ -37,15 +37,15 @@ impl IncidentNotifier {
                 // Nothing is recorded while notifications are off, as in a pilot. Incidents that
                 // are still open become due when notifications are turned on.
                 let new = match are_notifications_on(&state) {
-                    true => started(&state, after, agreed),
+                    true => incidents_to_notify(&state, after, agreed),
                     false => BTreeMap::new(),
                 };
                 unreachable.retain(|customer: &String| new.contains_key(customer.as_str()));
                 for (customer, incidents) in new {
-                    self.start(&state, customer, &incidents, &mut unreachable).await;
+                    self.notify_started(&state, customer, &incidents, &mut unreachable).await;
                 }
                 for (customer, domains) in ended.due(&state, after, Instant::now(), agreed) {
-                    self.end(&state, &customer, domains).await;
+                    self.notify_ended(&state, &customer, domains).await;
                 }
             }
             tick(interval).await;
@@ -54,7 +54,7 @@ impl IncidentNotifier {
 
     /// Notifies `customer` that `incidents` have started. `unreachable` holds the customers whose
     /// lack of a reachable contact has been logged already.
-    async fn start(
+    async fn notify_started(
         &self,
         state: &State,
         customer: &str,
@@ -66,7 +66,10 @@ impl IncidentNotifier {
         };
         let (domain, reply) = (first.domain, first.reply);
         let to = contacts_outside(state, row, &incidents.iter().map(|incident| incident.domain));
-        if self.send(state, customer, &to, notification::start(state, row, incidents)).await {
+        if self
+            .send(state, customer, &to, notification::incident_started(state, row, incidents))
+            .await
+        {
             let domains = incidents.iter().map(|incident| incident.domain.to_owned()).collect();
             tracing::warn!(
                 customer,
@@ -86,7 +89,7 @@ impl IncidentNotifier {
         }
     }
 
-    async fn end(&self, state: &State, customer: &str, domains: Vec<String>) {
+    async fn notify_ended(&self, state: &State, customer: &str, domains: Vec<String>) {
         let Some(row) = state.customers().get(customer) else { return };
         let to = contacts_outside(state, row, &domains.iter().map(String::as_str));
         // A removed domain needs no notification. While `service.notifications` is off, the
@@ -94,7 +97,9 @@ impl IncidentNotifier {
         let is_served = domains.iter().any(|domain| state.domains().get(domain).is_some());
         let is_needed = is_served && !to.is_empty() && are_notifications_on(state);
         if !is_needed
-            || self.send(state, customer, &to, notification::end(state, row, &domains)).await
+            || self
+                .send(state, customer, &to, notification::incident_ended(state, row, &domains))
+                .await
         {
             tracing::info!(customer, domain = domains[0], "a customer's server works again");
             self.record(customer, Vec::new(), domains).await;

@@ -13,7 +13,7 @@ use mxfleet_cluster::{
     State, UnixTime, tick,
 };
 use mxfleet_delivery::check::ServerCheck;
-use mxfleet_delivery::queue::Silence;
+use mxfleet_delivery::queue::StallDetector;
 use mxfleet_delivery::worker::QueueManager;
 use tokio::task::JoinSet;
 
@@ -24,9 +24,9 @@ const REPEAT_AFTER: Duration = Duration::from_mins(10);
 /// The most reports in one command. The rest follow at the next check.
 const REPORTS_MAX: usize = 200;
 /// The most probes of servers that run at the same time.
-const CHECKS_MAX: usize = 8;
+const CONCURRENT_PROBES_MAX: usize = 8;
 /// How long the result of a probe is reused.
-const CHECK_LIFETIME: Duration = Duration::from_mins(2);
+const PROBE_RESULT_LIFETIME: Duration = Duration::from_mins(2);
 /// The actor name of this task's commands, for the audit log.
 const ACTOR: &str = "node";
 
@@ -41,11 +41,11 @@ pub(super) struct IncidentReporter {
 
 /// The running probes of customers' servers, and the recent results by destination.
 #[derive(Default)]
-struct Checks {
+struct ServerProbes {
     results: HashMap<Destination, (Instant, Finding)>,
     running: JoinSet<(Destination, Finding)>,
     waiting: Vec<Destination>,
-    silence: Silence,
+    silence: StallDetector,
     /// The names of the hosts that have had the problem of an open incident, by domain.
     failed: HashMap<String, HashSet<String>>,
     /// The domains whose problem this host has forgotten because another host can deliver again. A
@@ -55,7 +55,7 @@ struct Checks {
 
 impl IncidentReporter {
     pub(super) async fn run(self) {
-        let mut checks = Checks::default();
+        let mut checks = ServerProbes::default();
         loop {
             let state = self.cluster.view();
             let (after, interval) = timing(&state);
@@ -66,19 +66,25 @@ impl IncidentReporter {
         }
     }
 
-    async fn report(&self, host: HostId, state: &State, after: Duration, checks: &mut Checks) {
+    async fn report(
+        &self,
+        host: HostId,
+        state: &State,
+        after: Duration,
+        checks: &mut ServerProbes,
+    ) {
         let now = self.cluster.clock(wall_time()).agreed();
         let (incidents, open) = (state.incidents(), state.incidents().open(now));
         for incident in checks.repaired(&open) {
             self.forget_if_idle(state, incident.domain, checks);
         }
         let mut findings = self.queue.findings(state, after);
-        let servers = incidents.servers(findings.keys().map(String::as_str)) as u64;
-        checks.collect();
+        let servers = incidents.count_servers(findings.keys().map(String::as_str)) as u64;
+        checks.collect_results();
         checks.doubted.retain(|domain| Incident::find(&open, domain).is_some());
         // A probe only connects, so it shows nothing about problems at later steps of the SMTP
         // dialog.
-        let reported = incidents.reported(host);
+        let reported = incidents.reported_domains(host);
         let is_checked = |one: &&Incident<'_>| {
             let own = reported.get(one.domain).and_then(|report| report.own);
             one.kind.is_unreachable()
@@ -94,19 +100,20 @@ impl IncidentReporter {
         // Another host can deliver, so the server may have recovered. This host's old probe result
         // must not prolong the incident.
         for incident in unknown.iter().filter(|incident| !incident.working.is_empty()) {
-            checks.forget_failure(&Destination::of(state, incident.domain), after);
+            checks.forget_failure(&Destination::for_domain(state, incident.domain), after);
         }
         let unknown = unknown.into_iter().map(|one| (one.domain.to_owned(), Duration::ZERO));
         // A server that tarpits junk also seems silent, and one failed connection to it proves
         // nothing. Silent servers therefore get more time.
-        let silent = checks.silence.domains(&self.queue, after).into_iter().map(|it| (it, after));
+        let silent =
+            checks.silence.stalled_domains(&self.queue, after).into_iter().map(|it| (it, after));
         for (domain, patience) in unknown.chain(silent) {
-            let destination = Destination::of(state, &domain);
-            if let Some(found) = checks.result(&destination, &self.check, patience) {
+            let destination = Destination::for_domain(state, &domain);
+            if let Some(found) = checks.result_or_probe(&destination, &self.check, patience) {
                 findings.insert(domain, found);
             }
         }
-        let reports = changes(state, host, findings, now);
+        let reports = due_reports(state, host, findings, now);
         if reports.is_empty() {
             return;
         }
@@ -121,8 +128,8 @@ impl IncidentReporter {
     /// Forgets this host's problem with `domain`, which works again for another host, if no mail is
     /// queued for it. Without mail, no delivery could show that the problem is over, so a probe
     /// decides.
-    fn forget_if_idle(&self, state: &State, domain: &str, checks: &mut Checks) {
-        let is_idle = || self.queue.ids(Some(&Destination::of(state, domain))).is_empty();
+    fn forget_if_idle(&self, state: &State, domain: &str, checks: &mut ServerProbes) {
+        let is_idle = || self.queue.ids(Some(&Destination::for_domain(state, domain))).is_empty();
         // The problem is forgotten only once. If it lasts, the next message reveals it again.
         if !checks.doubted.contains(domain) && is_idle() {
             self.queue.health().forget_problem(domain);
@@ -131,7 +138,7 @@ impl IncidentReporter {
     }
 }
 
-impl Checks {
+impl ServerProbes {
     /// Returns the open incidents in which a host that had the problem can deliver again.
     fn repaired<'a>(&mut self, open: &'a [Incident<'a>]) -> Vec<&'a Incident<'a>> {
         let mut before = std::mem::take(&mut self.failed);
@@ -145,8 +152,8 @@ impl Checks {
         open.iter().filter(is_repaired).collect()
     }
 
-    fn collect(&mut self) {
-        self.results.retain(|_, (at, _)| at.elapsed() < CHECK_LIFETIME);
+    fn collect_results(&mut self) {
+        self.results.retain(|_, (at, _)| at.elapsed() < PROBE_RESULT_LIFETIME);
         while let Some(ended) = self.running.try_join_next() {
             let Ok((domain, finding)) = ended else { continue };
             self.waiting.retain(|waiting| *waiting != domain);
@@ -165,7 +172,7 @@ impl Checks {
 
     /// Returns the recent probe result for `domain`. If there is none, starts a probe when a slot
     /// is free, and returns `None`.
-    fn result(
+    fn result_or_probe(
         &mut self,
         domain: &Destination,
         check: &ServerCheck,
@@ -175,11 +182,11 @@ impl Checks {
             return Some(finding.clone());
         }
         let is_running = self.waiting.iter().any(|waiting| waiting == domain);
-        if !is_running && self.waiting.len() < CHECKS_MAX {
+        if !is_running && self.waiting.len() < CONCURRENT_PROBES_MAX {
             self.waiting.push(domain.clone());
             let (check, domain) = (check.clone(), domain.clone());
             self.running.spawn(async move {
-                let finding = check.check_patiently(&domain, patience).await;
+                let finding = check.check_with_retries(&domain, patience).await;
                 (domain, finding)
             });
         }
@@ -188,13 +195,13 @@ impl Checks {
 }
 
 /// Returns reports of the findings that the fleet does not know yet, or will soon forget.
-pub(super) fn changes(
+pub(super) fn due_reports(
     state: &State,
     host: HostId,
     findings: BTreeMap<String, Finding>,
     now: AgreedTime,
 ) -> Vec<ServerReport> {
-    let reported = state.incidents().reported(host);
+    let reported = state.incidents().reported_domains(host);
     let is_change = |(domain, finding): &(String, Finding)| {
         let known = reported.get(domain.as_str());
         (known.is_some() || !state.incidents().is_full())

@@ -16,8 +16,8 @@ use mxfleet_delivery::health::{Observation, ServerHealth};
 use mxfleet_delivery::queue::add_problems;
 use mxfleet_delivery::verdict::{FailureContext, Verdict, judge};
 
-use super::due::{Ended, started};
-use super::report::changes;
+use super::due::{EndedIncidents, incidents_to_notify};
+use super::report::due_reports;
 use super::{contacts, notification};
 
 const CUSTOMERS: u64 = 500;
@@ -100,7 +100,7 @@ impl World {
         let reply = Reply { code, enhanced: Some(enhanced), lines: vec![text.to_owned()] };
         let verdict = match code {
             250 => Verdict::Delivered { reply },
-            _ => judge(Failure::reply(Stage::Rcpt, reply), &FailureContext::NONE),
+            _ => judge(Failure::from_reply(Stage::Rcpt, reply), &FailureContext::NONE),
         };
         let took = Duration::from_millis(50 + self.roll(3000));
         let seen = Observation {
@@ -153,9 +153,9 @@ impl World {
         let problems = problems.map(|(n, problem)| (format!("c{n}.test"), problem.clone()));
         let mut found = self.hosts[host].findings(&BTreeSet::new(), AFTER, self.now);
         add_problems(&mut found, problems.collect(), AFTER, self.now);
-        let servers = self.state.incidents().servers(found.keys().map(String::as_str)) as u64;
+        let servers = self.state.incidents().count_servers(found.keys().map(String::as_str)) as u64;
         let id = HostId::try_from(host + 1).unwrap();
-        let reports = changes(&self.state, id, found, AgreedTime::new(self.now));
+        let reports = due_reports(&self.state, id, found, AgreedTime::new(self.now));
         if !reports.is_empty() {
             self.apply(IncidentCommand::Report { host: id, servers, reports });
         }
@@ -174,7 +174,7 @@ fn an_uneventful_hour_names_nobody() {
     for _ in 0..360 {
         world.step(&[]);
         assert_eq!(world.open(), Vec::<String>::new());
-        assert!(started(&world.state, AFTER, AgreedTime::new(world.now)).is_empty());
+        assert!(incidents_to_notify(&world.state, AFTER, AgreedTime::new(world.now)).is_empty());
     }
     assert_eq!(world.index, before, "no command is sent");
 }
@@ -192,7 +192,7 @@ fn two_failing_servers_of_500_are_named_within_five_minutes() {
     let mut notifications = Vec::new();
     while world.now < began + 5 * MINUTE {
         world.step(&failing);
-        let due = started(&world.state, AFTER, AgreedTime::new(world.now));
+        let due = incidents_to_notify(&world.state, AFTER, AgreedTime::new(world.now));
         let due: Vec<_> = due
             .into_iter()
             .map(|(customer, incidents)| {
@@ -200,7 +200,11 @@ fn two_failing_servers_of_500_are_named_within_five_minutes() {
                 let domains = incidents.iter().map(|incident| incident.domain);
                 assert_eq!(contacts::contacts_outside(&world.state, row, &domains).len(), 1);
                 let started = incidents.iter().map(|i| i.domain.to_owned()).collect();
-                (notification::start(&world.state, row, &incidents), customer.to_owned(), started)
+                (
+                    notification::incident_started(&world.state, row, &incidents),
+                    customer.to_owned(),
+                    started,
+                )
             })
             .collect();
         for (notification, customer, started) in due {
@@ -231,7 +235,7 @@ fn two_failing_servers_of_500_are_named_within_five_minutes() {
 
 /// The servers work again, and the customers are notified.
 fn recover(world: &mut World) {
-    let (mut ended, started) = (Ended::default(), Instant::now());
+    let (mut ended, started) = (EndedIncidents::default(), Instant::now());
     let began = world.now;
     for problems in &mut world.problems {
         problems.clear();
@@ -242,8 +246,9 @@ fn recover(world: &mut World) {
         let now = started + (world.now - began);
         for (customer, ended) in ended.due(&world.state, AFTER, now, AgreedTime::new(world.now)) {
             let row = world.state.customers().get(&customer).unwrap();
-            let notification =
-                notification::end(&world.state, row, &ended).notification(&world.state).unwrap();
+            let notification = notification::incident_ended(&world.state, row, &ended)
+                .notification(&world.state)
+                .unwrap();
             assert!(notification.body.contains(&ended[0]));
             notified.push(customer.clone());
             world.apply(IncidentCommand::Notified { customer, started: Vec::new(), ended });
@@ -276,5 +281,8 @@ fn problems_that_the_fleet_has_no_room_for_do_not_delay_the_report_of_a_recovery
     let works = ServerReport { domain: name(5299), finding: Finding::Works { at: START + SECOND } };
     let found =
         (0..5299).map(|n| (name(n), down.clone())).chain([(name(5299), works.finding.clone())]);
-    assert_eq!(changes(&world.state, 1, found.collect(), AgreedTime::new(START + SECOND)), [works]);
+    assert_eq!(
+        due_reports(&world.state, 1, found.collect(), AgreedTime::new(START + SECOND)),
+        [works]
+    );
 }

@@ -23,24 +23,24 @@ const ACTOR: &str = "node";
 
 /// The peak counts of queued messages that the fleet has not recorded yet, by domain, start of the
 /// outage and accepting host.
-type Peaks = BTreeMap<(String, UnixTime, HostId), WaitedMail>;
+type PeakCounts = BTreeMap<(String, UnixTime, HostId), WaitedMail>;
 
 /// The task that reports to the fleet how much mail has waited on this host during outages.
 #[derive(Clone)]
-pub(super) struct WaitedCounter {
+pub(super) struct OutageMailCounter {
     pub(super) cluster: Cluster,
     pub(super) queue: QueueManager,
 }
 
-impl WaitedCounter {
+impl OutageMailCounter {
     pub(super) async fn run(self) {
-        let (mut peaks, mut reported) = (Peaks::new(), Instant::now());
+        let (mut peaks, mut reported) = (PeakCounts::new(), Instant::now());
         loop {
             let state = self.cluster.view();
             let outages =
                 self.cluster.node_id().map_or(0, |host| self.sample(&state, host, &mut peaks));
             if reported.elapsed() >= timing(&state).1 {
-                peaks.retain(|_, mail| state.outages().lacks(mail));
+                peaks.retain(|_, mail| state.outages().needs_count(mail));
                 self.report(peaks.values().take(COUNTS_MAX).cloned().collect()).await;
                 reported = Instant::now();
             }
@@ -51,16 +51,17 @@ impl WaitedCounter {
 
     /// Updates `peaks` from the mail that is queued now. Returns the number of domains with a
     /// problem.
-    fn sample(&self, state: &State, host: HostId, peaks: &mut Peaks) -> usize {
-        let reported = state.incidents().reported(host);
+    fn sample(&self, state: &State, host: HostId, peaks: &mut PeakCounts) -> usize {
+        let reported = state.incidents().reported_domains(host);
         let domains = reported.len();
         for (domain, report) in reported {
             let Some(began_at) = state.outages().ongoing_since(domain) else { continue };
             if report.own.and_then(|(_, finding)| finding.worked_at()) > Some(began_at) {
                 continue; // this host's mail only passes through
             }
-            let destination = Destination::of(state, domain);
-            let queued = self.queue.schedule(|schedule| schedule.jobs.by_origin(&destination));
+            let destination = Destination::for_domain(state, domain);
+            let queued =
+                self.queue.with_schedule(|schedule| schedule.jobs.count_by_origin(&destination));
             for (accepted_by, messages) in queued {
                 let (domain, messages) = (domain.to_owned(), u64::from(messages));
                 let key = (domain.clone(), began_at, accepted_by);

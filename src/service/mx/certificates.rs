@@ -39,7 +39,7 @@ pub enum CertificateError {
 ///
 /// Returns `CertificateError::Tls` if the chain or the key is invalid, and
 /// `CertificateError::Vault` if this node cannot encrypt the key.
-pub fn seal(
+pub fn seal_certificate(
     cluster: &Cluster,
     chain_pem: &str,
     key_pem: &[u8],
@@ -51,7 +51,7 @@ pub fn seal(
     let (mut names, key_hash, ends_at) = (pair.names, pair.key_hash, UnixTime::from_secs(ends_s));
     names.sort_by_key(|name| primary.is_some_and(|primary| primary != name));
     let mut row = Certificate { names, chain_pem, sealed_key: Vec::new(), key_hash, ends_at };
-    row.sealed_key = cluster.seal(row.about(), key_pem)?;
+    row.sealed_key = cluster.seal(row.seal_context(), key_pem)?;
     Ok(row)
 }
 
@@ -103,7 +103,7 @@ impl CertificateLoader {
     }
 
     fn open(&self, row: &Certificate) -> Result<CertificatePair, CertificateError> {
-        let key = self.cluster.open_sealed(row.about(), &row.sealed_key)?;
+        let key = self.cluster.open_sealed(row.seal_context(), &row.sealed_key)?;
         Ok(CertificatePair::parse(row.chain_pem.as_bytes(), &key)?)
     }
 }

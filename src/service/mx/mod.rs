@@ -21,15 +21,15 @@ use mxfleet_cluster::{Cluster, HostId};
 use rustls::ClientConfig;
 use tokio_util::sync::CancellationToken;
 
-pub use self::acme::Acme;
+pub use self::acme::AcmeOptions;
 use self::acme::CertificateIssuer;
 use self::certificates::CertificateLoader;
 pub use self::dns::DnsCommand;
 use self::dns::{DnsAccess, DnsController};
-pub use self::migration::{Findings, SurveyError, Surveyor, migration_notification};
 use self::migration::{MigrationNotifier, PolicyReader};
+pub use self::migration::{SurveyError, SurveyResults, Surveyor, migration_notification};
 use self::mta_sts::Policies;
-use self::service::Service;
+use self::service::DrainController;
 pub use self::traffic::TrafficMeter;
 use mxfleet_base::resolver::Dns;
 use mxfleet_base::system::public_address::AllowedAddresses;
@@ -57,7 +57,7 @@ pub fn check_tsig_key(file: &Path) -> Result<(), impl std::fmt::Display + use<>>
 pub struct MxControllers {
     traffic: TrafficMeter,
     dns: DnsController,
-    service: Service,
+    service: DrainController,
     notifier: MigrationNotifier,
     surveyor: Surveyor,
     certificates: CertificateLoader,
@@ -66,7 +66,7 @@ pub struct MxControllers {
 }
 
 /// The components and configuration that the MX controllers need.
-pub struct Parts {
+pub struct MxParts {
     /// The handle to the replicated state.
     pub cluster: Cluster,
     /// The mailer that queues notifications to customers.
@@ -81,7 +81,7 @@ pub struct Parts {
     /// The external program that publishes records in place of signed DNS updates.
     pub dns_command: DnsCommand,
     /// How to get certificates from an ACME server.
-    pub acme: Acme,
+    pub acme: AcmeOptions,
     /// The resolver that looks up customers' MX records.
     pub dns: Dns,
     /// The router, which recognizes the fleet's own hosts in customers' MX records.
@@ -103,10 +103,10 @@ pub struct Parts {
 
 impl MxControllers {
     /// Creates the controllers. They do nothing until [`MxControllers::run`] is called.
-    pub fn new(parts: Parts) -> Self {
-        let Parts { cluster, mailer, blacklist, serving, node, dns, .. } = parts;
+    pub fn new(parts: MxParts) -> Self {
+        let MxParts { cluster, mailer, blacklist, serving, node, dns, .. } = parts;
         let (spool, copies) = (mailer.spool.clone(), parts.copies);
-        let service = Service {
+        let service = DrainController {
             cluster: cluster.clone(),
             spool,
             copies,

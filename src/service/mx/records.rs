@@ -49,9 +49,9 @@ pub(crate) fn mx_name_of(owner: &str) -> &str {
 }
 
 /// Returns the desired records of all MX names at `now` and the MTA-STS TXT record, sorted.
-pub fn records(state: &State, now: UnixTime) -> Vec<Record> {
+pub fn desired_records(state: &State, now: UnixTime) -> Vec<Record> {
     let ttl = state.names().ttl();
-    let with_keys = state.settings().get(settings::mx::TLSA) == settings::Tlsa::Publish;
+    let with_keys = state.settings().get(settings::mx::TLSA) == settings::TlsaMode::Publish;
     let mut records = Vec::new();
     for row in state.names().iter() {
         let Some((host, ttl_s)) = row.desired_record(now, ttl) else { continue };

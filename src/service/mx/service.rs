@@ -23,7 +23,7 @@ const ACTOR: &str = "node";
 
 /// The task that opens or closes this host for mail, and reports the progress of its drain.
 #[derive(Clone)]
-pub(super) struct Service {
+pub(super) struct DrainController {
     pub(super) cluster: Cluster,
     pub(super) spool: Spool,
     pub(super) copies: Copies,
@@ -35,7 +35,7 @@ pub(super) struct Service {
     pub(super) node: HostId,
 }
 
-impl Service {
+impl DrainController {
     /// Starts or stops accepting mail as the replicated state requires, and reports the size of the
     /// queue during a drain.
     pub(super) async fn run(&self) {
@@ -48,21 +48,21 @@ impl Service {
             }
             // The queue is counted after this host has stopped accepting mail.
             let state = self.update_service();
-            let (id, messages) = (self.node, self.remaining());
+            let (id, messages) = (self.node, self.remaining_messages());
             let Some(host) = state.hosts().get(id) else { continue };
             let is_closed = !self.serving.is_serving();
             let is_empty =
                 is_closed && messages == 0 && matches!(host.state, HostState::Draining(_));
             empty_since = is_empty.then(|| empty_since.unwrap_or_else(Instant::now));
-            let waits_for = empty_since.and_then(|since| self.trace_log.waits_for(since));
-            let handover = state.trace_log().handover(id);
+            let waits_for = empty_since.and_then(|since| self.trace_log.handover_obstacle(since));
+            let handover = state.trace_log().pending_handover(id);
             let mut reports = Vec::new();
             // The trace handover is reported first, because a host with an empty queue is retired
             // unless it is known to wait for something.
             if handover != waits_for.as_deref() {
                 reports.push(Command::from(TraceLogCommand::Handover { id, waits_for }));
             }
-            if is_closed && is_outdated(&host.state, messages) {
+            if is_closed && is_count_outdated(&host.state, messages) {
                 let applied = state.applied_index();
                 // If the queue has mail again, its size is reported before the trace handover.
                 let at = if messages == 0 { reports.len() } else { 0 };
@@ -115,7 +115,7 @@ impl Service {
     /// Counts the queued messages, the messages being received, and the copies held for other
     /// hosts. The result is at least 1 until the fleet has counted all rejections and the holders
     /// of copies know all results, because an operator may delete the disk of an empty host.
-    fn remaining(&self) -> u64 {
+    fn remaining_messages(&self) -> u64 {
         let arriving = u64::try_from(self.spool.incoming()).unwrap_or(u64::MAX);
         let stats = self.spool.stats();
         let messages = stats.messages.saturating_add(stats.copies).saturating_add(arriving);
@@ -125,7 +125,7 @@ impl Service {
 
 /// Returns whether the queue size recorded for a draining or retired host disagrees with
 /// `messages`.
-fn is_outdated(state: &HostState, messages: u64) -> bool {
+fn is_count_outdated(state: &HostState, messages: u64) -> bool {
     match state {
         HostState::InService => false,
         HostState::Draining(drain) => drain.mail_left != Some(messages),
@@ -135,7 +135,7 @@ fn is_outdated(state: &HostState, messages: u64) -> bool {
 
 #[cfg(test)]
 mod tests {
-    use mxfleet_base::testing::with_host_2;
+    use mxfleet_base::testing::bootstrap_two_hosts;
     use mxfleet_cluster::ClusterCommand;
     use mxfleet_fleet::testing::World;
     use mxfleet_reports::blacklist::Event;
@@ -146,10 +146,10 @@ mod tests {
     use super::*;
 
     /// The service of host 2.
-    fn service() -> (Service, World) {
+    fn service() -> (DrainController, World) {
         let world = World::on(&SimFs::new());
         let stats = Stats::new(world.cluster.clone(), world.dir.path().join("stats.sqlite"), 0);
-        let service = Service {
+        let service = DrainController {
             cluster: world.cluster.clone(),
             spool: world.spool.clone(),
             copies: world.copies(),
@@ -164,12 +164,12 @@ mod tests {
     #[tokio::test(flavor = "multi_thread")]
     async fn a_host_is_not_empty_before_the_fleet_has_counted_its_rejections() {
         let (service, world) = service();
-        assert_eq!(service.remaining(), 0);
+        assert_eq!(service.remaining_messages(), 0);
         let id = EntryId::new(wall_time().us(), 9).unwrap();
         let address = "nobody@acme.test".to_owned();
         let event = Event::rejected(id, 0, address, wall_time(), "550 5.1.1 unknown");
         world.blacklist.record(vec![event]).await;
-        assert_eq!(service.remaining(), 1);
+        assert_eq!(service.remaining_messages(), 1);
     }
 
     #[tokio::test(flavor = "multi_thread")]
@@ -189,7 +189,7 @@ mod tests {
             let (service, world) = service();
             service.update_service();
             assert!(service.serving.is_serving());
-            with_host_2(&world.cluster, commands).await;
+            bootstrap_two_hosts(&world.cluster, commands).await;
             service.update_service();
             assert_eq!(service.serving.state(), ServingState::Closed);
         }

@@ -31,13 +31,13 @@ const ACTOR: &str = "node";
 #[derive(Clone)]
 pub struct TrafficMeter {
     cluster: Cluster,
-    tally: Arc<Mutex<Tally>>,
+    tally: Arc<Mutex<PendingCounts>>,
 }
 
 /// The message counts that have not been reported to the fleet yet.
 #[derive(Debug, Default)]
-struct Tally {
-    customers: HashMap<Box<str>, Counts>,
+struct PendingCounts {
+    customers: HashMap<Box<str>, CustomerCounts>,
     /// The number of reports so far, which serves to measure the age of a count.
     reports: u64,
 }
@@ -45,20 +45,20 @@ struct Tally {
 /// The message counts of one customer: one for each MX name, and one for mail without a known MX
 /// name.
 #[derive(Debug, Default)]
-struct Counts {
+struct CustomerCounts {
     unnamed: u64,
-    named: Vec<Named>,
+    named: Vec<NameCount>,
 }
 
 #[derive(Debug)]
-struct Named {
+struct NameCount {
     name: Box<str>,
     messages: u64,
     /// How many reports had been made when the first of these messages was counted.
     since: u64,
 }
 
-impl Counts {
+impl CustomerCounts {
     fn add(&mut self, name: Option<&str>, messages: u64, since: u64) {
         let Some(name) = name else {
             self.unnamed += messages;
@@ -70,7 +70,7 @@ impl Counts {
                 known.messages += messages;
                 known.since = known.since.min(since);
             }
-            None if room => self.named.push(Named { name: name.into(), messages, since }),
+            None if room => self.named.push(NameCount { name: name.into(), messages, since }),
             None => self.unnamed += messages,
         }
     }
@@ -87,7 +87,7 @@ impl TrafficMeter {
         let view = self.cluster.view();
         let mut seen: Vec<&str> = Vec::with_capacity(1);
         for recipient in &envelope.recipients {
-            let Some(domain) = view.domains().get(recipient.row()) else { continue };
+            let Some(domain) = view.domains().get(recipient.domain_or_wildcard()) else { continue };
             if !seen.contains(&domain.customer.as_str()) {
                 seen.push(&domain.customer);
             }
@@ -104,14 +104,14 @@ impl TrafficMeter {
             let every = self.cluster.view().settings().get(settings::mx::TRAFFIC_INTERVAL);
             tokio::select! {
                 () = sleep(every) => self.report().await,
-                () = self.changed_before(every) => {}
+                () = self.interval_changed(every) => {}
                 () = stop.cancelled() => return,
             }
         }
     }
 
     /// Waits until the setting `mx.traffic_interval` differs from `every`.
-    async fn changed_before(&self, every: Duration) {
+    async fn interval_changed(&self, every: Duration) {
         let mut changed = self.cluster.watch();
         let now = |state: &State| state.settings().get(settings::mx::TRAFFIC_INTERVAL);
         while now(&self.cluster.view()) == every {
@@ -124,7 +124,7 @@ impl TrafficMeter {
     async fn report(&self) {
         let view = self.cluster.view();
         let customers = self.tally.lock().take();
-        let (counts, rest) = select(customers, &retiring(&view));
+        let (counts, rest) = split_for_report(customers, &retiring(&view));
         self.tally.lock().put_back(rest);
         if counts.is_empty() {
             return;
@@ -146,7 +146,7 @@ fn retiring(state: &State) -> BTreeSet<&str> {
     state.names().iter().filter(|row| is_retiring(row.stage)).map(|row| row.name.as_str()).collect()
 }
 
-impl Tally {
+impl PendingCounts {
     fn add(&mut self, customer: &str, name: Option<&str>, messages: u64) {
         self.put(customer, name, messages, self.reports);
     }
@@ -159,7 +159,7 @@ impl Tally {
         }
     }
 
-    fn take(&mut self) -> HashMap<Box<str>, Counts> {
+    fn take(&mut self) -> HashMap<Box<str>, CustomerCounts> {
         self.reports += 1;
         std::mem::take(&mut self.customers)
     }
@@ -173,14 +173,14 @@ impl Tally {
 
 /// Splits the counts into the next report and a remainder, in which each count keeps its age. In
 /// the remainder, only retiring MX names are counted separately.
-fn select(
-    customers: HashMap<Box<str>, Counts>,
+fn split_for_report(
+    customers: HashMap<Box<str>, CustomerCounts>,
     retiring: &BTreeSet<&str>,
 ) -> (Vec<TrafficCount>, Vec<(TrafficCount, u64)>) {
     let (mut first, mut rest) = (Vec::new(), Vec::new());
     let is_retiring =
         |name: &Option<String>| name.as_deref().is_some_and(|name| retiring.contains(name));
-    for (customer, Counts { unnamed, named }) in customers {
+    for (customer, CustomerCounts { unnamed, named }) in customers {
         let named =
             named.into_iter().map(|row| (Some(String::from(row.name)), row.messages, row.since));
         let rows = named.chain([(None, unnamed, 0)]).filter(|(_, messages, _)| *messages > 0);
@@ -207,15 +207,15 @@ fn select(
 mod tests {
     use super::*;
 
-    fn report(tally: &mut Tally, retiring: &BTreeSet<&str>) -> Vec<TrafficCount> {
-        let (counts, rest) = select(tally.take(), retiring);
+    fn report(tally: &mut PendingCounts, retiring: &BTreeSet<&str>) -> Vec<TrafficCount> {
+        let (counts, rest) = split_for_report(tally.take(), retiring);
         tally.put_back(rest);
         counts
     }
 
     #[test]
     fn the_largest_counts_are_reported_first_and_none_is_lost() {
-        let (mut tally, retiring) = (Tally::default(), BTreeSet::new());
+        let (mut tally, retiring) = (PendingCounts::default(), BTreeSet::new());
         for n in 0..600_u64 {
             tally.add(&format!("c{n}"), Some("mx-a.relay.test"), n + 1);
         }
@@ -240,7 +240,7 @@ mod tests {
         const CUSTOMERS: usize = 10_000;
         const LARGE: usize = 1000;
         const OLD: &str = "mx-old.relay.test";
-        let (mut tally, retiring) = (Tally::default(), BTreeSet::from([OLD]));
+        let (mut tally, retiring) = (PendingCounts::default(), BTreeSet::from([OLD]));
         let mut reported = BTreeSet::new();
         for n in 0..CUSTOMERS {
             tally.add(&format!("small{n}"), Some(OLD), 1);

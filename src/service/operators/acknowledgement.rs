@@ -7,7 +7,7 @@ use super::{Mail, subject};
 
 /// The local parts of automated senders, which get no reply (RFC 3834 section 2 and common
 /// practice).
-const PROGRAMS: &[&str] = &[
+const AUTOMATED_LOCAL_PARTS: &[&str] = &[
     "mailer-daemon",
     "noreply",
     "no-reply",
@@ -19,9 +19,9 @@ const PROGRAMS: &[&str] = &[
     "root",
 ];
 /// The prefixes of local parts that mark an automated sender.
-const PROGRAMS_BEGIN: &[&str] = &["owner-", "bounce-", "bounces-", "bounce+", "bounces+"];
+const AUTOMATED_PREFIXES: &[&str] = &["owner-", "bounce-", "bounces-", "bounce+", "bounces+"];
 /// The suffixes of local parts that mark an automated sender.
-const PROGRAMS_END: &[&str] =
+const AUTOMATED_SUFFIXES: &[&str] =
     &["-request", "-owner", "-bounce", "-bounces", "-relay", "-noreply", "-no-reply"];
 
 /// The facts that decide whether a message gets an automatic reply.
@@ -38,7 +38,7 @@ pub(crate) struct AutoReplyInput<'a> {
 }
 
 /// Returns why no automatic reply may be sent, or `None` if a reply is allowed.
-pub(crate) fn objection(input: AutoReplyInput<'_>) -> Option<&'static str> {
+pub(crate) fn reason_not_to_reply(input: AutoReplyInput<'_>) -> Option<&'static str> {
     let Some(sender) = input.sender else { return Some("null_sender") };
     if input.is_ours {
         return Some("ours");
@@ -46,17 +46,17 @@ pub(crate) fn objection(input: AutoReplyInput<'_>) -> Option<&'static str> {
     if let Some(why) = input.mail.automatic {
         return Some(why);
     }
-    if is_program(sender) {
+    if is_automated_sender(sender) {
         return Some("program");
     }
     (!input.is_authentic).then_some("not_authentic")
 }
 
-fn is_program(sender: &Address) -> bool {
+fn is_automated_sender(sender: &Address) -> bool {
     let local = sender.local_part().to_ascii_lowercase();
-    PROGRAMS.contains(&&*local)
-        || PROGRAMS_BEGIN.iter().any(|begin| local.starts_with(begin))
-        || PROGRAMS_END.iter().any(|end| local.ends_with(end))
+    AUTOMATED_LOCAL_PARTS.contains(&&*local)
+        || AUTOMATED_PREFIXES.iter().any(|begin| local.starts_with(begin))
+        || AUTOMATED_SUFFIXES.iter().any(|end| local.ends_with(end))
 }
 
 /// The content of an automatic reply. The caller must send it with an empty return path.
@@ -152,8 +152,11 @@ mod tests {
         ] {
             let sender = address(sender);
             let input = AutoReplyInput { sender: Some(&sender), mail, is_authentic, is_ours };
-            assert_eq!(objection(input), expected, "{sender}");
-            assert_eq!(objection(AutoReplyInput { sender: None, ..input }), Some("null_sender"));
+            assert_eq!(reason_not_to_reply(input), expected, "{sender}");
+            assert_eq!(
+                reason_not_to_reply(AutoReplyInput { sender: None, ..input }),
+                Some("null_sender")
+            );
         }
     }
 

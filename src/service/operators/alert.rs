@@ -37,7 +37,7 @@ pub(crate) struct Alert {
 impl Alert {
     /// Returns the alert with the author, subject and text of `mail` filled in.
     #[must_use]
-    pub(crate) fn about(self, mail: &Mail) -> Self {
+    pub(crate) fn with_mail(self, mail: &Mail) -> Self {
         let subject = &mail.subject[..mail.subject.floor_char_boundary(SUBJECT_BYTES_MAX)];
         Self {
             from: mail.author.as_ref().map(ToString::to_string).unwrap_or_default(),
@@ -83,7 +83,7 @@ mod tests {
             time: "2025-11-24T16:00:01Z".into(),
             diagnostics: "ü".repeat(24 * 1024),
         };
-        let alert = alert.about(&mail);
+        let alert = alert.with_mail(&mail);
         let line = alert.line();
         assert!(line.starts_with('{') && line.ends_with("}\r\n") && line.len() < BYTES_MAX);
         assert_eq!(line.trim_end().lines().count(), 1);

@@ -10,7 +10,7 @@ use std::time::{Duration, Instant};
 
 use mxfleet_base::smtp::{Address, Envelope, Generated, GeneratedKind, OperatorMail};
 use mxfleet_base::system::clock::{timestamp, wall_time, wall_us};
-use mxfleet_base::system::quota::Window;
+use mxfleet_base::system::quota::SlidingWindow;
 use mxfleet_cluster::Cluster;
 use mxfleet_delivery::worker::QueueManager;
 use mxfleet_spool::{EntryId, SpoolError};
@@ -29,33 +29,33 @@ pub(super) struct AlertLimiter {
     cluster: Cluster,
     /// The most alerts per hour, for each customer contact and for all other senders together.
     max: usize,
-    alerts: Arc<Mutex<Alerts>>,
+    alerts: Arc<Mutex<RecentAlerts>>,
 }
 
 /// The alerts of the last hour.
 #[derive(Debug, Default)]
-struct Alerts {
-    others: Window,
-    contacts: HashMap<String, Window>,
+struct RecentAlerts {
+    others: SlidingWindow,
+    contacts: HashMap<String, SlidingWindow>,
     /// The number of messages that raised no alert since the last summary.
     omitted: usize,
 }
 
-/// The permission to send one alert. Dropping it without [`Slot::keep`] returns it to the quota.
-pub(super) struct Slot {
-    alerts: Arc<Mutex<Alerts>>,
+/// The permission to send one alert. Dropping it without [`AlertPermit::keep`] returns it to the quota.
+pub(super) struct AlertPermit {
+    alerts: Arc<Mutex<RecentAlerts>>,
     contact: Option<String>,
     is_kept: bool,
 }
 
-impl Slot {
+impl AlertPermit {
     /// Uses up the permission, once the alert has been queued.
     pub(super) fn keep(mut self) {
         self.is_kept = true;
     }
 }
 
-impl Drop for Slot {
+impl Drop for AlertPermit {
     fn drop(&mut self) {
         if self.is_kept {
             return;
@@ -79,8 +79,9 @@ impl AlertLimiter {
 
     /// Reserves one alert if the hourly limit allows it. `author` is the author of the message if
     /// SPF or DKIM confirms the address.
-    pub(super) async fn slot(&self, author: Option<&Address>) -> Option<Slot> {
-        let slot = |contact| Slot { alerts: Arc::clone(&self.alerts), contact, is_kept: false };
+    pub(super) async fn reserve(&self, author: Option<&Address>) -> Option<AlertPermit> {
+        let slot =
+            |contact| AlertPermit { alerts: Arc::clone(&self.alerts), contact, is_kept: false };
         {
             let mut alerts = self.alerts.lock();
             if alerts.others.take(self.max, HOUR, Instant::now()) {
@@ -117,22 +118,22 @@ impl AlertLimiter {
         let (queue, alerts) = (queue.clone(), Arc::clone(&self.alerts));
         let stopping = queue.stopping().clone();
         let summary =
-            Summary { queue: queue.clone(), alerts, hostname: hostname.to_owned(), id, to };
+            SummaryAlert { queue: queue.clone(), alerts, hostname: hostname.to_owned(), id, to };
         queue.spawn(summary.write_after(HOUR, stopping));
     }
 }
 
 /// A scheduled alert that reports how many messages had their alerts suppressed.
-struct Summary {
+struct SummaryAlert {
     queue: QueueManager,
-    alerts: Arc<Mutex<Alerts>>,
+    alerts: Arc<Mutex<RecentAlerts>>,
     hostname: String,
     /// The queue ID of the first message whose alert was suppressed.
     id: EntryId,
     to: Address,
 }
 
-impl Summary {
+impl SummaryAlert {
     /// Queues the summary after `wait`, or as soon as the node stops, so that the summary survives
     /// a restart.
     async fn write_after(self, wait: Duration, stopping: CancellationToken) {
@@ -175,7 +176,8 @@ impl Summary {
         draft.push(line.as_bytes()).await?;
         let kind = GeneratedKind::Role(OperatorMail::Alert);
         let generated = Generated { kind, id: id.to_string(), recipients: Vec::new() };
-        let envelope = Envelope::own([to], &self.hostname, wall_us(), line.is_ascii(), false);
+        let envelope =
+            Envelope::for_generated([to], &self.hostname, wall_us(), line.is_ascii(), false);
         let envelope = Envelope { generated: Some(generated), ..envelope };
         let queued = draft.commit(envelope).await?;
         self.queue.accept(queued);

@@ -9,7 +9,7 @@ use super::subject;
 
 /// The content of the operators' copy, apart from the attached original message, which is streamed.
 #[derive(Debug, Clone, Copy)]
-pub(crate) struct Copy<'a> {
+pub(crate) struct OperatorCopy<'a> {
     /// The role addresses that the message was sent to. The first one is the sender of the copy.
     pub written_to: &'a [(Role, Address)],
     /// The recipients of the copy.
@@ -31,7 +31,7 @@ pub(crate) struct Copy<'a> {
     pub smtputf8: bool,
 }
 
-impl Copy<'_> {
+impl OperatorCopy<'_> {
     /// Returns the text that precedes the attached original: the header, the diagnostics and the
     /// attachment's MIME header.
     pub(crate) fn head(&self) -> String {
@@ -71,7 +71,7 @@ impl Copy<'_> {
     }
 
     /// Returns the closing MIME boundary, which follows the attached original.
-    pub(crate) fn tail(&self) -> String {
+    pub(crate) fn closing_boundary(&self) -> String {
         format!("\r\n--{}--\r\n", self.boundary)
     }
 }
@@ -88,7 +88,7 @@ mod tests {
 
     fn composed(original: &str, subject: &str, diagnostics: &str) -> String {
         let author = address("jane@acme.test");
-        let copy = Copy {
+        let copy = OperatorCopy {
             written_to: &[
                 (Role::Trouble, address("Trouble@relay.test")),
                 (Role::Noc, address("noc@relay.test")),
@@ -103,7 +103,7 @@ mod tests {
             boundary: "=_role_0123",
             smtputf8: false,
         };
-        format!("{}{original}{}", copy.head(), copy.tail())
+        format!("{}{original}{}", copy.head(), copy.closing_boundary())
     }
 
     #[test]

@@ -4,7 +4,7 @@
 use std::fmt::Write as _;
 
 use mxfleet_base::smtp::{Address, Authentication, field};
-use mxfleet_base::system::clock::moment;
+use mxfleet_base::system::clock::format_time;
 use mxfleet_cluster::{
     Customer, CustomerStatus, Domain, DomainOptions, MigrationStep, NotificationResult, Notified,
     Survey, UnixTime,
@@ -74,21 +74,21 @@ pub(crate) struct DomainDiagnosis<'a> {
 }
 
 /// Formats the diagnostics as plain text.
-pub(crate) fn text(arrival: &Arrival<'_>, customers: &[CustomerDiagnosis<'_>]) -> String {
-    let mut out = Lines::default();
+pub(crate) fn render(arrival: &Arrival<'_>, customers: &[CustomerDiagnosis<'_>]) -> String {
+    let mut out = BoundedText::default();
     let Arrival { host, id, date, client, mail_from, .. } = arrival;
     out.add(&format!("{host} received this message on {date} as {id} from {client},"));
     out.add(&format!("return path <{mail_from}>. The original is attached."));
     out.add("");
-    out.add(&authorship(arrival, customers));
+    out.add(&describe_author(arrival, customers));
     for diagnosis in customers {
         out.add("");
-        customer(&mut out, diagnosis);
+        write_customer(&mut out, diagnosis);
     }
     out.text
 }
 
-fn authorship(arrival: &Arrival<'_>, customers: &[CustomerDiagnosis<'_>]) -> String {
+fn describe_author(arrival: &Arrival<'_>, customers: &[CustomerDiagnosis<'_>]) -> String {
     let findings = arrival.found.map_or_else(
         || "SPF and DKIM could not be checked".to_owned(),
         |found| {
@@ -116,7 +116,7 @@ fn authorship(arrival: &Arrival<'_>, customers: &[CustomerDiagnosis<'_>]) -> Str
     format!("Author: {author}, {whose}; {known}. ({findings})")
 }
 
-fn customer(out: &mut Lines, diagnosis: &CustomerDiagnosis<'_>) {
+fn write_customer(out: &mut BoundedText, diagnosis: &CustomerDiagnosis<'_>) {
     let CustomerDiagnosis { customer, names, .. } = diagnosis;
     let status = match customer.status {
         CustomerStatus::Active => "active",
@@ -126,7 +126,7 @@ fn customer(out: &mut Lines, diagnosis: &CustomerDiagnosis<'_>) {
     out.add(&format!("MX names: {}", or_none(names)));
     match diagnosis.migration {
         None => out.add("Migration: none"),
-        Some((number, step)) => migration(out, number, step),
+        Some((number, step)) => write_migration(out, number, step),
     }
     for problem in &diagnosis.problems {
         out.add(&format!("Queues and failures are INCOMPLETE: {problem}"));
@@ -141,7 +141,7 @@ fn customer(out: &mut Lines, diagnosis: &CustomerDiagnosis<'_>) {
             out.add("    queue: empty");
         }
         let frozen = match domain.frozen_since {
-            Some(at) => format!("; FROZEN since {}", moment(at)),
+            Some(at) => format!("; FROZEN since {}", format_time(at)),
             None => String::new(),
         };
         let listed = domain.blacklisted.map_or("unavailable".to_owned(), |n| n.to_string());
@@ -158,14 +158,14 @@ fn customer(out: &mut Lines, diagnosis: &CustomerDiagnosis<'_>) {
     }
 }
 
-fn migration(out: &mut Lines, number: u64, step: &MigrationStep) {
+fn write_migration(out: &mut BoundedText, number: u64, step: &MigrationStep) {
     let notified = match step.notified {
         Notified::No => "not notified yet".to_owned(),
         Notified::NoContact => "not notified: it has no contact".to_owned(),
         Notified::Yes { at } if matches!(step.result(), Some(NotificationResult::Failed(_))) => {
-            format!("not reached: the notification of {} has failed", moment(at))
+            format!("not reached: the notification of {} has failed", format_time(at))
         }
-        Notified::Yes { at } => format!("notified on {}", moment(at)),
+        Notified::Yes { at } => format!("notified on {}", format_time(at)),
     };
     let seen = match step.survey {
         Survey::Unknown => "its MX records were not seen",
@@ -183,13 +183,13 @@ fn or_none(names: &[String]) -> String {
 
 /// A text buffer that drops the lines that would exceed `TEXT_BYTES_MAX`.
 #[derive(Default)]
-struct Lines {
+struct BoundedText {
     text: String,
 }
 
-impl Lines {
+impl BoundedText {
     fn add(&mut self, line: &str) {
-        let line = field::clean(line, true);
+        let line = field::sanitize(line, true);
         if self.text.len() + line.len() < TEXT_BYTES_MAX {
             let _ = writeln!(self.text, "{line}"); // writing to a String cannot fail
         }
@@ -265,7 +265,7 @@ mod tests {
             failures: vec!["550 5.1.1 no\r\nsuch user".into()],
             problems: Vec::new(),
         };
-        text(&arrival, &[diagnosis])
+        render(&arrival, &[diagnosis])
     }
 
     #[test]

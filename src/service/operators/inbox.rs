@@ -9,7 +9,7 @@ use std::fmt::Write as _;
 use std::sync::Arc;
 use std::time::Duration;
 
-use mxfleet_base::authentication::signing::signed;
+use mxfleet_base::authentication::signing::sign_message;
 use mxfleet_base::config::Limits;
 use mxfleet_base::smtp::dots::Unstuffer;
 use mxfleet_base::smtp::{
@@ -23,7 +23,7 @@ use mxfleet_base::telemetry::metrics::METRICS;
 use mxfleet_cluster::{UnixTime, settings};
 use mxfleet_delivery::attempt::LoadedMessage;
 use mxfleet_delivery::client::{Text, TextError};
-use mxfleet_delivery::verdict::{Reason, Scope, Verdict};
+use mxfleet_delivery::verdict::{DeferralScope, Reason, Verdict};
 use mxfleet_delivery::worker::QueueManager;
 use mxfleet_reports::bounce::notify::Notifier;
 use mxfleet_reports::trace::Trace;
@@ -32,8 +32,8 @@ use mxfleet_spool::{Draft, EntryId, Queued, SpoolError};
 use super::acknowledgement::{self, Acknowledgement};
 use super::alert::Alert;
 use super::alerts::AlertLimiter;
-use super::copy::Copy;
-use super::lookup::{Lookup, Subject};
+use super::copy::OperatorCopy;
+use super::lookup::{DiagnosticsLookup, ReceivedMessage};
 use super::mail::{Mail, READ_BYTES_MAX};
 use super::webhook::Webhook;
 
@@ -47,7 +47,7 @@ pub struct Inbox {
     store: Store,
     limits: Arc<Limits>,
     alerts: AlertLimiter,
-    lookup: Lookup,
+    lookup: DiagnosticsLookup,
 }
 
 /// A message that is being forwarded to the operators, with the facts gathered about it.
@@ -64,7 +64,7 @@ struct Forwarding<'a> {
 }
 
 /// A generated message that is not durable yet.
-type Part = (Draft, Envelope);
+type DraftedMessage = (Draft, Envelope);
 
 /// Why a message cannot be forwarded to the operators now.
 #[derive(Debug, thiserror::Error)]
@@ -96,7 +96,7 @@ impl Inbox {
         }
         let cluster = notifier.cluster.clone();
         let alerts = AlertLimiter::new(cluster.clone(), limits.webhook_alerts_max);
-        let lookup = Lookup::new(cluster, trace, notifier.hostname.clone());
+        let lookup = DiagnosticsLookup::new(cluster, trace, notifier.hostname.clone());
         Self { notifier, webhook, store, limits, alerts, lookup }
     }
 
@@ -107,7 +107,7 @@ impl Inbox {
         }
         for recipient in &envelope.recipients {
             if let Some(role) = Role::of(&recipient.address)
-                && self.notifier.domains.has(recipient)
+                && self.notifier.domains.contains_recipient(recipient)
             {
                 METRICS.operator_mail_received_total.with_label_values(&[role.as_str()]).inc();
             }
@@ -143,7 +143,7 @@ impl Inbox {
             return defer(&format!("cannot read the message: {error}"));
         }
         let mail = Mail::read(&beginning);
-        if mail.loops_at(written_to.iter().map(|(_, address)| address)) {
+        if mail.was_delivered_to(written_to.iter().map(|(_, address)| address)) {
             let failure =
                 Failure::local(Enhanced(5, 4, 6), "mail loop: the operators' copy came back");
             return Verdict::Fail { reason: Reason::Loop, failure };
@@ -159,7 +159,7 @@ impl Inbox {
             authentication,
             diagnostics: String::new(),
         };
-        let subject = Subject {
+        let subject = ReceivedMessage {
             id,
             envelope: &message.envelope,
             author: forwarding.mail.author.as_ref(),
@@ -179,7 +179,7 @@ impl Inbox {
         let raises_alert = self.raises_alert(&forwarding.written_to)
             && !self.is_written(forwarding, OperatorMail::Alert);
         let author = forwarding.mail.author.as_ref().filter(|_| forwarding.is_authentic());
-        let slot = if raises_alert { self.alerts.slot(author).await } else { None };
+        let slot = if raises_alert { self.alerts.reserve(author).await } else { None };
         if raises_alert && slot.is_none() && forwarding.operators.is_empty() {
             return defer("the limit of alerts per hour is reached (webhook_alerts_max)");
         }
@@ -243,7 +243,10 @@ impl Inbox {
         Ok(())
     }
 
-    async fn draft_copy(&self, forwarding: &Forwarding<'_>) -> Result<Part, ForwardError> {
+    async fn draft_copy(
+        &self,
+        forwarding: &Forwarding<'_>,
+    ) -> Result<DraftedMessage, ForwardError> {
         let bytes = forwarding.message.stored_bytes();
         let mut left = self.limits.role_copy_bytes_max;
         let mut draft = self.begin(bytes.min(left as u64))?;
@@ -252,7 +255,7 @@ impl Inbox {
             let _ = write!(diagnostics, "\nThe first {left} of {bytes} bytes are attached.");
         }
         let boundary = format!("=_role_{:016x}{:016x}", random_u64(), random_u64());
-        let copy = Copy {
+        let copy = OperatorCopy {
             written_to: &forwarding.written_to,
             operators: &forwarding.operators,
             author: forwarding.mail.author.as_ref(),
@@ -270,7 +273,7 @@ impl Inbox {
         draft.push(head.as_bytes()).await?;
         match forwarding.message.text() {
             Text::Whole(text) => {
-                let text = beginning(&text, &mut left);
+                let text = take_prefix(&text, &mut left);
                 is_ascii &= text.is_ascii();
                 draft.push(text).await?;
             }
@@ -278,19 +281,22 @@ impl Inbox {
                 while left > 0
                     && let Some(piece) = pieces.next_piece().await?
                 {
-                    let piece = beginning(&piece, &mut left);
+                    let piece = take_prefix(&piece, &mut left);
                     is_ascii &= piece.is_ascii();
                     draft.push(piece).await?;
                 }
             }
         }
-        draft.push(copy.tail().as_bytes()).await?;
+        draft.push(copy.closing_boundary().as_bytes()).await?;
         let to = forwarding.operators.iter();
         let envelope = self.envelope(to, is_ascii, copy.smtputf8);
         Ok((draft, forwarding.generated(OperatorMail::Copy, envelope)))
     }
 
-    async fn draft_alert(&self, forwarding: &Forwarding<'_>) -> Result<Part, ForwardError> {
+    async fn draft_alert(
+        &self,
+        forwarding: &Forwarding<'_>,
+    ) -> Result<DraftedMessage, ForwardError> {
         let to = forwarding.trouble().map(|(_, address)| address);
         let mut draft = self.begin(0)?;
         let alert = Alert {
@@ -306,7 +312,7 @@ impl Inbox {
                 .to_string(),
             diagnostics: forwarding.diagnostics.clone(),
         };
-        let line = alert.about(&forwarding.mail).line();
+        let line = alert.with_mail(&forwarding.mail).line();
         draft.push(line.as_bytes()).await?;
         let envelope = self.envelope(to, line.is_ascii(), false);
         Ok((draft, forwarding.generated(OperatorMail::Alert, envelope)))
@@ -316,11 +322,11 @@ impl Inbox {
     async fn draft_acknowledgement(
         &self,
         forwarding: &Forwarding<'_>,
-    ) -> Result<Option<Part>, ForwardError> {
+    ) -> Result<Option<DraftedMessage>, ForwardError> {
         let sender = forwarding.message.envelope.mail_from.as_ref();
         let found = forwarding.authentication.as_ref();
         let is_authentic =
-            |sender: &Address| found.is_some_and(|found| found.is_of(sender.domain()));
+            |sender: &Address| found.is_some_and(|found| found.confirms_sender(sender.domain()));
         let input = acknowledgement::AutoReplyInput {
             sender,
             mail: &forwarding.mail,
@@ -328,7 +334,7 @@ impl Inbox {
             is_ours: sender.is_some_and(|sender| self.is_ours(sender, forwarding)),
         };
         let id = forwarding.id;
-        if let Some(why) = acknowledgement::objection(input) {
+        if let Some(why) = acknowledgement::reason_not_to_reply(input) {
             tracing::debug!(%id, why, "not acknowledged");
             return Ok(None);
         }
@@ -360,7 +366,7 @@ impl Inbox {
             site: view.settings().get(settings::site::URL).unwrap_or_default(),
         };
         let (text, smtputf8) = (answer.text(), answer.needs_smtputf8());
-        let text = signed(&self.notifier.cluster, &self.notifier.hostname, text.into_bytes());
+        let text = sign_message(&self.notifier.cluster, &self.notifier.hostname, text.into_bytes());
         draft.push(&text).await?;
         let envelope = self.envelope(std::iter::once(to), text.is_ascii(), smtputf8);
         Ok(Some((draft, forwarding.generated(OperatorMail::Acknowledgement, envelope))))
@@ -369,7 +375,8 @@ impl Inbox {
     /// Returns whether a reply to `sender` would come back to the fleet, or would go to an
     /// operator.
     fn is_ours(&self, sender: &Address, forwarding: &Forwarding<'_>) -> bool {
-        let is_operator = forwarding.operators.iter().any(|operator| operator.is_same(sender));
+        let is_operator =
+            forwarding.operators.iter().any(|operator| operator.is_same_mailbox(sender));
         self.notifier.domains.contains(sender.domain()) || is_operator
     }
 
@@ -383,7 +390,7 @@ impl Inbox {
         is_ascii: bool,
         smtputf8: bool,
     ) -> Envelope {
-        Envelope::own(to, &self.notifier.hostname, wall_us(), is_ascii, smtputf8)
+        Envelope::for_generated(to, &self.notifier.hostname, wall_us(), is_ascii, smtputf8)
             .with_owners(&self.notifier.cluster.view(), None)
     }
 
@@ -412,14 +419,14 @@ impl Forwarding<'_> {
         let found = self.authentication.as_ref();
         let author = self.mail.author.as_ref();
         author.is_some_and(|author| {
-            found.is_some_and(|found| found.is_of_author(author.domain(), sender))
+            found.is_some_and(|found| found.confirms_author(author.domain(), sender))
         })
     }
 }
 
 /// Returns the prefix of `piece` that fits in `left` bytes, and reduces `left`. A truncated piece
 /// ends with a complete line if possible, and never between CR and LF.
-fn beginning<'a>(piece: &'a [u8], left: &mut usize) -> &'a [u8] {
+fn take_prefix<'a>(piece: &'a [u8], left: &mut usize) -> &'a [u8] {
     if piece.len() <= *left {
         *left -= piece.len();
         return piece;
@@ -432,5 +439,8 @@ fn beginning<'a>(piece: &'a [u8], left: &mut usize) -> &'a [u8] {
 }
 
 pub(super) fn defer(text: &str) -> Verdict {
-    Verdict::Retry { scope: Scope::Message, failure: Failure::local(Enhanced(4, 3, 5), text) }
+    Verdict::Retry {
+        scope: DeferralScope::Message,
+        failure: Failure::local(Enhanced(4, 3, 5), text),
+    }
 }

@@ -13,7 +13,7 @@ use mxfleet_spool::EntryId;
 
 use super::alert;
 use super::inbox::{Inbox, defer};
-use super::webhook::NotTaken;
+use super::webhook::PostError;
 
 /// The [`LocalDelivery`] for role addresses, VERP return paths and webhook alerts.
 pub struct LocalMail {
@@ -69,7 +69,7 @@ impl LocalMail {
                         }
                         // The webhook is reachable but has answered with an error status, so only
                         // this alert is deferred.
-                        Err(error @ NotTaken::Refused(_)) => defer(&error.to_string()),
+                        Err(error @ PostError::Refused(_)) => defer(&error.to_string()),
                         Err(error) => {
                             return Err(Failure::local(Enhanced(4, 4, 1), error.to_string()));
                         }
@@ -77,7 +77,7 @@ impl LocalMail {
                 }
             }
         };
-        Ok(AttemptResults::same(recipients, &verdict))
+        Ok(AttemptResults::with_verdict(recipients, &verdict))
     }
 }
 

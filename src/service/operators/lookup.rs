@@ -6,7 +6,7 @@ use std::time::Duration;
 
 use futures_util::future::join_all;
 use mxfleet_base::smtp::{Address, Authentication, Envelope, date};
-use mxfleet_base::system::clock::{exact_moment, moment, wall_time};
+use mxfleet_base::system::clock::{format_exact_time, format_time, wall_time};
 use mxfleet_cluster::{
     AgreedTime, Cluster, Customer, Domain, Incident, State, UnixTime, domain_of,
 };
@@ -28,7 +28,7 @@ const TIMEOUT: Duration = Duration::from_secs(5);
 const HOST_TIMEOUT: Duration = Duration::from_secs(3);
 
 /// The collector of the diagnostics that accompany mail to the operators. Each node has one.
-pub(super) struct Lookup {
+pub(super) struct DiagnosticsLookup {
     cluster: Cluster,
     trace: Trace,
     hostname: String,
@@ -38,7 +38,7 @@ pub(super) struct Lookup {
 }
 
 /// The message that diagnostics are about.
-pub(super) struct Subject<'a> {
+pub(super) struct ReceivedMessage<'a> {
     pub(super) id: EntryId,
     pub(super) envelope: &'a Envelope,
     pub(super) author: Option<&'a Address>,
@@ -47,15 +47,19 @@ pub(super) struct Subject<'a> {
     pub(super) is_authentic: bool,
 }
 
-impl Lookup {
+impl DiagnosticsLookup {
     pub(super) fn new(cluster: Cluster, trace: Trace, hostname: String) -> Self {
         Self { cluster, trace, hostname, turns: Arc::new(Semaphore::new(1)) }
     }
 
     /// Collects the diagnostics for a message and returns them as text. The lookup has a time
     /// limit, so that mail in the name of a large customer does not delay other mail.
-    pub(super) async fn diagnostics(&self, queue: &QueueManager, subject: Subject<'_>) -> String {
-        let Subject { id, envelope, author, authentication, is_authentic } = subject;
+    pub(super) async fn diagnostics(
+        &self,
+        queue: &QueueManager,
+        subject: ReceivedMessage<'_>,
+    ) -> String {
+        let ReceivedMessage { id, envelope, author, authentication, is_authentic } = subject;
         let origin = &envelope.origin;
         let client = origin
             .ip
@@ -83,7 +87,7 @@ impl Lookup {
             found: authentication,
             is_authors: is_authentic,
         };
-        diagnostics::text(&arrival, &diagnosis)
+        diagnostics::render(&arrival, &diagnosis)
     }
 
     async fn look_up(
@@ -92,13 +96,13 @@ impl Lookup {
         view: &Arc<State>,
         customer: &str,
         names: &[String],
-    ) -> Found {
+    ) -> CustomerFacts {
         let lookup = async {
             let turn = Arc::clone(&self.turns).acquire_owned().await.ok()?;
             let hosts = self.ask_hosts(queue, view, customer).await;
             let (view, names) = (Arc::clone(view), names.iter().cloned().collect());
             let count = tokio::task::spawn_blocking(move || {
-                let blacklisted = blacklisted(&view, &names);
+                let blacklisted = count_blacklisted(&view, &names);
                 drop(turn); // also after a timeout
                 blacklisted
             });
@@ -106,8 +110,10 @@ impl Lookup {
         };
         let now = self.cluster.clock(wall_time()).agreed();
         match tokio::time::timeout(TIMEOUT, lookup).await.ok().flatten() {
-            Some((hosts, blacklisted)) => Found { hosts, blacklisted: Some(blacklisted), now },
-            None => Found { hosts: Vec::new(), blacklisted: None, now },
+            Some((hosts, blacklisted)) => {
+                CustomerFacts { hosts, blacklisted: Some(blacklisted), now }
+            }
+            None => CustomerFacts { hosts: Vec::new(), blacklisted: None, now },
         }
     }
 
@@ -127,14 +133,14 @@ impl Lookup {
             deliver: false,
             failures: Some(FailureScope::Recent),
         };
-        let hosts = QueryAll::asking(self.cluster.clone(), name, handler);
+        let hosts = QueryAll::client_only(self.cluster.clone(), name, handler);
         hosts.ask(&query, HOST_TIMEOUT).all().await
     }
 }
 
 /// Counts the blacklisted recipients in each of the domains `names`. Domains without any are left
 /// out.
-fn blacklisted(view: &State, names: &HashSet<String>) -> HashMap<String, u64> {
+fn count_blacklisted(view: &State, names: &HashSet<String>) -> HashMap<String, u64> {
     let mut counts = HashMap::new();
     for (address, _) in view.blacklist().listed(wall_time()) {
         if let Some(name) = names.get(domain_of(address)) {
@@ -145,14 +151,14 @@ fn blacklisted(view: &State, names: &HashSet<String>) -> HashMap<String, u64> {
 }
 
 /// The hosts' mail summaries and the blacklist counts for one customer.
-struct Found {
+struct CustomerFacts {
     hosts: Vec<NodeAnswer<MailSummary>>,
     /// The number of blacklisted recipients by domain, or `None` if the lookup timed out.
     blacklisted: Option<HashMap<String, u64>>,
     now: AgreedTime,
 }
 
-impl Found {
+impl CustomerFacts {
     fn summaries(&self) -> impl Iterator<Item = (&str, &MailSummary)> {
         self.hosts.iter().filter_map(|one| Some((one.node.as_str(), one.answer.as_ref().ok()?)))
     }
@@ -170,7 +176,11 @@ impl Found {
             row,
             blacklisted: self.blacklisted.as_ref().map(|all| all.get(&row.name).map_or(0, |n| *n)),
             frozen_since: frozen(&row.name).map(|row| row.since),
-            incident: view.incidents().of_domain(&row.name, self.now).as_ref().map(incident),
+            incident: view
+                .incidents()
+                .of_domain(&row.name, self.now)
+                .as_ref()
+                .map(describe_incident),
             queues: self.queues(&row.name),
         };
         let mut failures: Vec<_> =
@@ -189,7 +199,7 @@ impl Found {
             migration: number.zip(view.migrations().step(&customer.id)),
             domains: rows.take(DOMAINS_MAX).map(domain).collect(),
             domains_in_all: names.len(),
-            failures: failures.into_iter().map(line).collect(),
+            failures: failures.into_iter().map(describe_failure).collect(),
             problems: silent
                 .chain(self.blacklisted.is_none().then(|| "the lookup timed out".to_owned()))
                 .collect(),
@@ -209,9 +219,9 @@ impl Found {
     }
 }
 
-fn incident(incident: &Incident<'_>) -> String {
+fn describe_incident(incident: &Incident<'_>) -> String {
     let Incident { kind, since, failing, reply, .. } = incident;
-    format!("{} since {} for {}: {reply}", kind.as_str(), moment(*since), failing.join(", "))
+    format!("{} since {} for {}: {reply}", kind.as_str(), format_time(*since), failing.join(", "))
 }
 
 /// Returns the ID and the domain names of each customer that has `author` as a contact.
@@ -232,7 +242,7 @@ pub(super) async fn customers_of(
     })
 }
 
-fn line(failure: &Failure) -> String {
+fn describe_failure(failure: &Failure) -> String {
     let Failure { at_us, id, from, to, reply } = failure;
-    format!("{} {id} <{from}> to <{to}>: {reply}", exact_moment(UnixTime::from_us(*at_us)))
+    format!("{} {id} <{from}> to <{to}>: {reply}", format_exact_time(UnixTime::from_us(*at_us)))
 }

@@ -45,14 +45,20 @@ impl Mail {
             subject: message.subject().unwrap_or_default(),
             message_id: message.message_id().filter(is_id),
             excerpt: excerpt[..excerpt.floor_char_boundary(EXCERPT_BYTES_MAX)].to_owned(),
-            automatic: automatic(&message),
-            delivered_to: message.values(DELIVERED_TO).map(|to| to.to_ascii_lowercase()).collect(),
+            automatic: automated_reason(&message),
+            delivered_to: message
+                .field_values(DELIVERED_TO)
+                .map(|to| to.to_ascii_lowercase())
+                .collect(),
         }
     }
 
     /// Returns whether the message was already delivered to one of `addresses`, which indicates a
     /// mail loop.
-    pub(crate) fn loops_at<'a>(&self, mut addresses: impl Iterator<Item = &'a Address>) -> bool {
+    pub(crate) fn was_delivered_to<'a>(
+        &self,
+        mut addresses: impl Iterator<Item = &'a Address>,
+    ) -> bool {
         let was_at = |address: &Address| {
             let address = address.as_str().to_ascii_lowercase();
             self.delivered_to.iter().any(|before| before.trim_matches(['<', '>']) == address)
@@ -64,7 +70,7 @@ impl Mail {
 /// Returns the From address if there is exactly one. With several authors, mail programs disagree
 /// on which to show.
 fn author(message: &Entity<'_>) -> Option<Address> {
-    if message.values("From").count() != 1 {
+    if message.field_values("From").count() != 1 {
         return None;
     }
     let mut addresses = message.addresses("From");
@@ -74,8 +80,8 @@ fn author(message: &Entity<'_>) -> Option<Address> {
 
 /// Returns why the message counts as automated, and so must get no automatic reply (RFC 3834
 /// section 2).
-fn automatic(message: &Entity<'_>) -> Option<&'static str> {
-    let word = |name: &str| message.values(name).next().as_deref().map(first_word);
+fn automated_reason(message: &Entity<'_>) -> Option<&'static str> {
+    let word = |name: &str| message.field_values(name).next().as_deref().map(first_word);
     if word("Auto-Submitted").is_some_and(|word| word != "no") {
         return Some("auto_submitted");
     }
@@ -83,7 +89,7 @@ fn automatic(message: &Entity<'_>) -> Option<&'static str> {
         return Some("precedence");
     }
     let is_of_list = |name: &str| name.get(..5).is_some_and(|n| n.eq_ignore_ascii_case("list-"));
-    if message.names().any(is_of_list) {
+    if message.field_names().any(is_of_list) {
         return Some("mailing_list");
     }
     message.is_report().then_some("report")
@@ -148,8 +154,8 @@ mod tests {
         let support = Address::parse("support@relay.test", false).unwrap();
         let noc = Address::parse("noc@relay.test", false).unwrap();
         let mail = read("Delivered-To: other@x.test\r\nDelivered-To: Support@relay.test");
-        assert!(mail.loops_at([&noc, &support].into_iter()));
-        assert!(!mail.loops_at(std::iter::once(&noc)));
+        assert!(mail.was_delivered_to([&noc, &support].into_iter()));
+        assert!(!mail.was_delivered_to(std::iter::once(&noc)));
     }
 
     #[test]

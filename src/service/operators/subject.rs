@@ -7,7 +7,7 @@ const SUBJECT_BYTES_MAX: usize = 200;
 
 /// Returns `subject` with the prefix `before`, truncated and encoded as an ASCII field value.
 pub(super) fn quote(before: &str, subject: &str) -> String {
-    let text = field::clean(&format!("{before}{subject}"), true);
+    let text = field::sanitize(&format!("{before}{subject}"), true);
     let text = &text[..text.floor_char_boundary(SUBJECT_BYTES_MAX)];
     if text.is_ascii() { text.to_owned() } else { field::encoded_words(text) }
 }

@@ -45,7 +45,7 @@ pub enum WebhookError {
 
 /// Why the webhook did not accept an alert. The messages never include the URL.
 #[derive(Debug, thiserror::Error)]
-pub enum NotTaken {
+pub enum PostError {
     /// The webhook's URL cannot be read from its file.
     #[error(transparent)]
     Address(#[from] WebhookError),
@@ -64,7 +64,7 @@ pub enum NotTaken {
 }
 
 /// The parts of the webhook's URL.
-struct Place {
+struct WebhookUrl {
     host: String,
     port: u16,
     is_https: bool,
@@ -79,8 +79,8 @@ impl Webhook {
     /// Fails if TLS cannot be set up with `roots`, the file cannot be read, or its first line is
     /// not an HTTP or HTTPS URL without a user name.
     pub fn open(url_file: &Path, roots: &Roots) -> Result<Self, WebhookError> {
-        let webhook = Self { url_file: url_file.into(), tls: client::verified(roots)? };
-        webhook.place()?;
+        let webhook = Self { url_file: url_file.into(), tls: client::verifying_tls_config(roots)? };
+        webhook.read_url()?;
         Ok(webhook)
     }
 
@@ -91,58 +91,62 @@ impl Webhook {
     /// Returns `Refused` for any other status. The other variants mean that the URL file is
     /// unusable or that no HTTP response arrived in time; the webhook may still have received the
     /// request.
-    pub async fn post(&self, json: Vec<u8>) -> Result<StatusCode, NotTaken> {
+    pub async fn post(&self, json: Vec<u8>) -> Result<StatusCode, PostError> {
         let this = self.clone();
-        let read = tokio::task::spawn_blocking(move || this.place());
-        let place = read.await.map_err(|_| NotTaken::Unreached(std::io::ErrorKind::Other))??;
-        let asked = tokio::time::timeout(TIMEOUT, self.ask(&place, json));
-        match asked.await.map_err(|_| NotTaken::Late)?? {
+        let read = tokio::task::spawn_blocking(move || this.read_url());
+        let place = read.await.map_err(|_| PostError::Unreached(std::io::ErrorKind::Other))??;
+        let asked = tokio::time::timeout(TIMEOUT, self.send_request(&place, json));
+        match asked.await.map_err(|_| PostError::Late)?? {
             status if status.is_success() => Ok(status),
-            status => Err(NotTaken::Refused(status)),
+            status => Err(PostError::Refused(status)),
         }
     }
 
-    async fn ask(&self, place: &Place, json: Vec<u8>) -> Result<StatusCode, NotTaken> {
+    async fn send_request(
+        &self,
+        place: &WebhookUrl,
+        json: Vec<u8>,
+    ) -> Result<StatusCode, PostError> {
         let host = place.host.trim_matches(['[', ']']);
-        let stream = TcpStream::connect((host, place.port)).await.map_err(unreached)?;
+        let stream = TcpStream::connect((host, place.port)).await.map_err(connection_error)?;
         let request = Request::post(&place.path)
             .header("host", format!("{}:{}", place.host, place.port))
             .header("content-type", "application/json")
             .header("connection", "close")
             .body(Full::new(Bytes::from(json)))
-            .map_err(|_| NotTaken::Http)?;
+            .map_err(|_| PostError::Http)?;
         let sent = if place.is_https {
-            let unfit = |_| NotTaken::Unreached(std::io::ErrorKind::InvalidInput);
+            let unfit = |_| PostError::Unreached(std::io::ErrorKind::InvalidInput);
             let name = ServerName::try_from(host.to_owned()).map_err(unfit)?;
             let connector = TlsConnector::from(Arc::clone(&self.tls));
-            let stream = connector.connect(name, stream).await.map_err(unreached)?;
+            let stream = connector.connect(name, stream).await.map_err(connection_error)?;
             http_client::send(stream, request).await
         } else {
             http_client::send(stream, request).await
         };
-        sent.map(|(response, _)| response.status()).map_err(|_| NotTaken::Http)
+        sent.map(|(response, _)| response.status()).map_err(|_| PostError::Http)
     }
 
-    fn place(&self) -> Result<Place, WebhookError> {
+    fn read_url(&self) -> Result<WebhookUrl, WebhookError> {
         let bad = |why: String| WebhookError::Address { path: self.url_file.to_path_buf(), why };
         let file = std::fs::File::open(&self.url_file).map_err(|error| bad(error.to_string()))?;
         let mut bytes = Vec::new();
         std::io::Read::read_to_end(&mut std::io::Read::take(file, URL_BYTES_MAX), &mut bytes)
             .map_err(|error| bad(error.to_string()))?;
         let (text, _) = text_file::decode(&bytes).map_err(|error| bad(error.to_string()))?;
-        place(text.lines().next().unwrap_or_default().trim()).map_err(|why| bad(why.to_owned()))
+        parse_url(text.lines().next().unwrap_or_default().trim()).map_err(|why| bad(why.to_owned()))
     }
 }
 
 /// Converts a connection error, keeping only its kind, because the text of a system or TLS error
 /// may reveal the host name.
 #[expect(clippy::needless_pass_by_value, reason = "the shape `map_err` wants")]
-fn unreached(error: std::io::Error) -> NotTaken {
-    NotTaken::Unreached(error.kind())
+fn connection_error(error: std::io::Error) -> PostError {
+    PostError::Unreached(error.kind())
 }
 
 /// Parses a webhook URL. The error texts never quote the URL, which may be secret.
-fn place(url: &str) -> Result<Place, &'static str> {
+fn parse_url(url: &str) -> Result<WebhookUrl, &'static str> {
     let uri: Uri = url.parse().map_err(|_| "the first line is not a URL")?;
     let is_https = match uri.scheme_str() {
         Some("https") => true,
@@ -155,7 +159,7 @@ fn place(url: &str) -> Result<Place, &'static str> {
     }
     let path = uri.path_and_query().map_or("/", |path| path.as_str()).to_owned();
     let port = authority.port_u16().unwrap_or(if is_https { 443 } else { 80 });
-    Ok(Place { host: authority.host().to_owned(), port, is_https, path })
+    Ok(WebhookUrl { host: authority.host().to_owned(), port, is_https, path })
 }
 
 impl std::fmt::Debug for Webhook {
@@ -189,7 +193,7 @@ mod tests {
         }
         let (webhook, _dir) = opened("https://hooks.test/sEcReT\n").unwrap();
         assert!(!format!("{webhook:?}").contains("sEcReT"));
-        let at = place("https://[2001:db8::1]/a?b=c").unwrap();
+        let at = parse_url("https://[2001:db8::1]/a?b=c").unwrap();
         assert_eq!((&*at.host, at.port, &*at.path), ("[2001:db8::1]", 443, "/a?b=c"));
     }
 

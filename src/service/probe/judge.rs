@@ -6,7 +6,8 @@ use mxfleet_delivery::verdict::{self, FailureContext, Reason, Verdict};
 
 const NO_POSTMASTER: &str = "there is no postmaster mailbox, which RFC 5321 section 4.5.1 \
                              requires; mail to other recipients is not affected";
-const UNCLEAR: &str = "this may concern only postmaster; test with a recipient that exists";
+const ONLY_POSTMASTER_HINT: &str =
+    "this may concern only postmaster; test with a recipient that exists";
 
 /// Grades a server's response to a test, with an optional remark. A rejected recipient is only a
 /// warning if `is_postmaster`, because the server may accept other mail.
@@ -18,7 +19,8 @@ pub(super) fn judge(response: &Response, is_postmaster: bool) -> (Grade, Option<
     };
     match verdict::judge(failure.clone(), &FailureContext::NONE) {
         Verdict::Fail { reason, .. } if is_postmaster && failure.stage == Stage::Rcpt => {
-            let remark = if reason == Reason::UnknownUser { NO_POSTMASTER } else { UNCLEAR };
+            let remark =
+                if reason == Reason::UnknownUser { NO_POSTMASTER } else { ONLY_POSTMASTER_HINT };
             (Grade::Fair, Some(remark))
         }
         _ if failure.reply.as_ref().is_some_and(Reply::is_transient) => (Grade::Fair, None),
@@ -36,7 +38,7 @@ mod tests {
 
     fn grade(code: u16, enhanced: Option<Enhanced>, text: &str, is_postmaster: bool) -> Grade {
         let reply = Reply { code, enhanced, lines: vec![text.to_owned()] };
-        judge(&Response::reply(Stage::Rcpt, reply), is_postmaster).0
+        judge(&Response::from_reply(Stage::Rcpt, reply), is_postmaster).0
     }
 
     #[test]

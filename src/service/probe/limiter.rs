@@ -61,7 +61,7 @@ impl TestLimiter {
     ///
     /// Returns [`LimitExceeded::Visitor`] if the visitor or its network has used up its quota for
     /// the minute.
-    pub fn use_once(&self, visitor: IpAddr, now: Instant) -> Result<(), LimitExceeded> {
+    pub fn charge_visitor(&self, visitor: IpAddr, now: Instant) -> Result<(), LimitExceeded> {
         let mut uses = self.uses.lock();
         if uses.take(visitor, now) { Ok(()) } else { Err(LimitExceeded::Visitor) }
     }
@@ -72,7 +72,7 @@ impl TestLimiter {
     ///
     /// Returns [`LimitExceeded::Everybody`] if too many tests are running, and
     /// [`LimitExceeded::Domain`] if `domain` is being tested already.
-    pub fn take(&self, domain: &str) -> Result<TestPermit, LimitExceeded> {
+    pub fn reserve(&self, domain: &str) -> Result<TestPermit, LimitExceeded> {
         let mut domains = self.domains.lock();
         if domains.len() >= DOMAINS_MAX {
             return Err(LimitExceeded::Everybody);
@@ -100,24 +100,24 @@ mod tests {
         let (limiter, now) = (TestLimiter::default(), Instant::now());
         let ip = |text: &str| text.parse::<IpAddr>().unwrap();
         for _ in 0..6 {
-            assert_eq!(limiter.use_once(ip("192.0.2.1"), now), Ok(()));
+            assert_eq!(limiter.charge_visitor(ip("192.0.2.1"), now), Ok(()));
         }
-        assert_eq!(limiter.use_once(ip("192.0.2.1"), now), Err(LimitExceeded::Visitor));
-        assert_eq!(limiter.use_once(ip("192.0.3.1"), now), Ok(()));
-        assert_eq!(limiter.use_once(ip("192.0.2.1"), now + PERIOD), Ok(()));
+        assert_eq!(limiter.charge_visitor(ip("192.0.2.1"), now), Err(LimitExceeded::Visitor));
+        assert_eq!(limiter.charge_visitor(ip("192.0.3.1"), now), Ok(()));
+        assert_eq!(limiter.charge_visitor(ip("192.0.2.1"), now + PERIOD), Ok(()));
         let everywhere = (0..256).map(|n| ip(&format!("2001:db8:0:{n:x}00::1")));
-        assert_eq!(everywhere.filter(|ip| limiter.use_once(*ip, now).is_ok()).count(), 24);
+        assert_eq!(everywhere.filter(|ip| limiter.charge_visitor(*ip, now).is_ok()).count(), 24);
     }
 
     #[test]
     fn a_domain_is_tested_by_one_visitor_at_a_time() {
         let limiter = TestLimiter::default();
-        let permit = limiter.take("acme.test").unwrap();
-        assert_eq!(limiter.take("acme.test").unwrap_err(), LimitExceeded::Domain);
-        let others: Vec<_> = (1..DOMAINS_MAX).map(|n| limiter.take(&n.to_string())).collect();
+        let permit = limiter.reserve("acme.test").unwrap();
+        assert_eq!(limiter.reserve("acme.test").unwrap_err(), LimitExceeded::Domain);
+        let others: Vec<_> = (1..DOMAINS_MAX).map(|n| limiter.reserve(&n.to_string())).collect();
         assert!(others.iter().all(Result::is_ok));
-        assert_eq!(limiter.take("other.test").unwrap_err(), LimitExceeded::Everybody);
+        assert_eq!(limiter.reserve("other.test").unwrap_err(), LimitExceeded::Everybody);
         drop(permit);
-        assert!(limiter.take("acme.test").is_ok());
+        assert!(limiter.reserve("acme.test").is_ok());
     }
 }

@@ -27,7 +27,7 @@ use mxfleet_base::smtp::{Address, Response};
 use mxfleet_base::system::public_address::is_public;
 use mxfleet_base::system::source_address::source_for;
 use mxfleet_cluster::{Cluster, Proof, SmtpOptions, TlsPolicy, Topic};
-use mxfleet_delivery::client::{Client, ClientError, Hop, Question, Roots};
+use mxfleet_delivery::client::{Client, ClientError, Hop, RecipientProbe, Roots};
 use mxfleet_delivery::route::{RouteFailure, Router, resolve};
 use mxfleet_fleet::peers::{QUERY_TIMEOUT, QueryAll, QueryHandler};
 use tokio::sync::{Semaphore, mpsc};
@@ -37,12 +37,12 @@ use tokio::time::timeout;
 pub use limiter::{LimitExceeded, TestLimiter, TestPermit};
 pub use report::{Details, Finding, Report, Requester, ServerReport, TestRequest, Tool};
 pub(crate) use reverse_dns::is_private;
-pub use side_by_side::SideBySide;
+pub use side_by_side::GradeTable;
 pub use test_message::{NotTested, Obstacle, TestResult};
 
 /// The time limit for testing one address of a server. Other nodes wait longer than this for the
 /// result.
-const EXAMINATION: Duration = Duration::from_secs(10);
+const TEST_TIMEOUT: Duration = Duration::from_secs(10);
 /// The time limit for connecting to a server in a test.
 const CONNECT_TIMEOUT: Duration = Duration::from_secs(4);
 const REPLY_TIMEOUT: Duration = Duration::from_secs(6);
@@ -54,7 +54,7 @@ const FINDINGS_MAX: usize = 32;
 const ADDRESSES_MAX: usize = 16;
 /// The most tests that this node runs for visitors at a time, including tests that other nodes
 /// request.
-const LOOKS_MAX: usize = 60;
+const VISITOR_TESTS_MAX: usize = 60;
 /// The local part of the recipient in a test that does not specify one.
 const POSTMASTER: &str = "postmaster";
 
@@ -78,14 +78,14 @@ pub struct Prober {
 }
 
 /// The parameters of a test, which are the same for each address of a domain's servers.
-struct Look {
+struct TestPlan {
     request: TestRequest,
     recipient: Address,
     tls: TlsPolicy,
 }
 
 /// The components and configuration that a prober needs.
-pub struct Parts<'a> {
+pub struct ProberParts<'a> {
     /// The handle to the replicated state.
     pub cluster: Cluster,
     /// The router, which finds the servers of a domain.
@@ -107,7 +107,7 @@ impl Prober {
     /// # Errors
     ///
     /// Fails if TLS cannot be set up with the root certificates in `parts`.
-    pub fn new(parts: Parts<'_>) -> Result<Self, ClientError> {
+    pub fn new(parts: ProberParts<'_>) -> Result<Self, ClientError> {
         let delivery_limits = Arc::new(parts.limits.clone());
         let hostname = || parts.hostname.to_owned();
         let delivery_client = Client::new(hostname(), delivery_limits, parts.roots)?
@@ -130,14 +130,14 @@ impl Prober {
             client: Arc::new(client),
             delivery_client: Arc::new(delivery_client),
             allow_loopback: parts.allow_loopback,
-            looks: Arc::new(Semaphore::new(LOOKS_MAX)),
+            looks: Arc::new(Semaphore::new(VISITOR_TESTS_MAX)),
             limiter: TestLimiter::default(),
         })
     }
 
     /// Tests all servers of a customer's domain concurrently. Dropping the future cancels the
     /// tests.
-    fn look(&self, request: TestRequest) -> BoxFuture<'_, Result<Report, RouteFailure>> {
+    fn test_domain(&self, request: TestRequest) -> BoxFuture<'_, Result<Report, RouteFailure>> {
         Box::pin(async move {
             let domain = &request.domain;
             let servers = self.router.servers(domain).await?.into_iter();
@@ -149,7 +149,7 @@ impl Prober {
             let recipient = resolve(&view, recipient).address;
             let tls = view.target_of(domain).map(|row| row.options.tls.clone());
             let tls = tls.unwrap_or(TlsPolicy::Opportunistic);
-            let look = Arc::new(Look { request, recipient, tls });
+            let look = Arc::new(TestPlan { request, recipient, tls });
             let places = servers.flat_map(|server| match server.addresses {
                 Ok(all) => all.into_iter().map(|at| (server.name.clone(), Ok(at))).collect(),
                 Err(why) => vec![(server.name, Err(why))],
@@ -157,28 +157,30 @@ impl Prober {
             let mut looks = JoinSet::new();
             for (place, (server, address)) in places.take(ADDRESSES_MAX).enumerate() {
                 let (prober, look) = (self.clone(), Arc::clone(&look));
-                looks.spawn(async move { (place, prober.look_at(server, address, &look).await) });
+                looks.spawn(
+                    async move { (place, prober.test_address(server, address, &look).await) },
+                );
             }
             let mut seen = mxfleet_cluster::results_of(looks).await;
             seen.sort_by_key(|(place, _)| *place);
             let mut servers: Vec<_> = seen.into_iter().map(|(_, seen)| seen).collect();
-            report::excuse_unneeded_addresses(&mut servers);
+            report::downgrade_partial_failures(&mut servers);
             Ok(Report { servers })
         })
     }
 
-    async fn look_at(
+    async fn test_address(
         &self,
         server: String,
         address: Result<SocketAddr, RouteFailure>,
-        look: &Look,
+        look: &TestPlan,
     ) -> ServerReport {
         let requester = look.request.requester;
         let address = match address {
             Ok(address) if self.may_be_seen(address.ip(), requester) => address,
             // The address belongs to our own network, which visitors must not see.
-            Ok(_) => return ServerReport::nowhere(server, "its address is not public"),
-            Err(why) => return ServerReport::nowhere(server, &why.to_string()),
+            Ok(_) => return ServerReport::untestable(server, "its address is not public"),
+            Err(why) => return ServerReport::untestable(server, &why.to_string()),
         };
         let smtp = SmtpOptions::default();
         let hop = Hop {
@@ -192,11 +194,11 @@ impl Prober {
         };
         let is_postmaster = look.request.local_part.is_none();
         let judge = |response: &Response| judge::judge(response, is_postmaster);
-        let question = Question { recipient: &look.recipient, judge: &judge };
+        let question = RecipientProbe { recipient: &look.recipient, judge: &judge };
         let findings = match look.request.tool {
             Tool::Mx => self.examine(&hop, &question).await,
             Tool::Smtp => {
-                let lines = self.client.transcript(&hop, &question, EXAMINATION).await;
+                let lines = self.client.transcript(&hop, &question, TEST_TIMEOUT).await;
                 lines.into_iter().map(Finding::from).collect()
             }
             Tool::Ping => ping::ping(source_for(&self.cluster, address), address).await,
@@ -217,9 +219,9 @@ impl Prober {
             || (self.allow_loopback && ip.is_loopback())
     }
 
-    async fn examine(&self, hop: &Hop, question: &Question<'_>) -> Vec<Finding> {
+    async fn examine(&self, hop: &Hop, question: &RecipientProbe<'_>) -> Vec<Finding> {
         let (sender, mut receiver) = mpsc::channel(FINDINGS_MAX);
-        self.client.examine(hop, question, EXAMINATION, &sender).await;
+        self.client.examine(hop, question, TEST_TIMEOUT, &sender).await;
         drop(sender);
         let mut findings = Vec::new();
         while let Some(finding) = receiver.recv().await {
@@ -264,9 +266,9 @@ impl Prober {
     /// # Errors
     ///
     /// Fails if the DNS lookup of the TXT records fails.
-    pub async fn is_proven(&self, domain: &str, code: &str) -> Result<bool, RouteFailure> {
-        let texts = self.dns.texts(&Proof::name_for(domain)).await?;
-        Ok(texts.iter().any(|text| text.trim() == proof(code)))
+    pub async fn has_dns_proof(&self, domain: &str, code: &str) -> Result<bool, RouteFailure> {
+        let texts = self.dns.txt_records(&Proof::name_for(domain)).await?;
+        Ok(texts.iter().any(|text| text.trim() == proof_text(code)))
     }
 
     /// Returns the router, which finds the servers of domains and recognizes the fleet among them.
@@ -310,7 +312,7 @@ impl QueryHandler for Prober {
             },
         };
         // After `QUERY_TIMEOUT` nobody waits for the result, so the test is canceled.
-        match timeout(QUERY_TIMEOUT, self.look(request)).await {
+        match timeout(QUERY_TIMEOUT, self.test_domain(request)).await {
             Ok(looked) => looked.map_err(|error| error.to_string()),
             Err(_) => Err(format!("timed out after {} seconds", QUERY_TIMEOUT.as_secs())),
         }
@@ -318,6 +320,6 @@ impl QueryHandler for Prober {
 }
 
 /// Returns the text of the TXT record that proves control of a domain with `code`.
-pub fn proof(code: &str) -> String {
+pub fn proof_text(code: &str) -> String {
     format!("test={code}")
 }

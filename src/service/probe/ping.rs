@@ -13,7 +13,7 @@ use socket2::{Domain, Protocol, Socket, Type};
 use tokio::net::UdpSocket;
 use tokio::time::timeout_at;
 
-use super::report::{Details, Finding, milliseconds};
+use super::report::{Details, Finding, format_ms};
 
 /// The number of ICMP echo requests in one test.
 const ECHOES: u16 = 5;
@@ -22,7 +22,7 @@ const INTERVAL: Duration = Duration::from_millis(200);
 /// How long to wait for replies after the last echo request.
 const LAST_WAIT: Duration = Duration::from_secs(1);
 /// The time limit for connecting to the SMTP port.
-const CONNECT: Duration = Duration::from_secs(4);
+const CONNECT_TIMEOUT: Duration = Duration::from_secs(4);
 /// The ICMP type of an echo request (RFC 792; RFC 4443 for IPv6).
 const REQUEST_V4: u8 = 8;
 const REQUEST_V6: u8 = 128;
@@ -33,25 +33,25 @@ const PAYLOAD_BYTES: usize = 24;
 /// Measures ICMP echoes and the time to connect to `address`, concurrently. `from` is the source
 /// address that deliveries use.
 pub(super) async fn ping(from: Option<IpAddr>, address: SocketAddr) -> Vec<Finding> {
-    let (echoes, port) = tokio::join!(echo(from, address.ip()), port(from, address));
+    let (echoes, port) = tokio::join!(echo(from, address.ip()), measure_connect(from, address));
     vec![echoes, port]
 }
 
 /// Measures the time to open a TCP connection to `address`.
-pub(super) async fn port(from: Option<IpAddr>, address: SocketAddr) -> Finding {
+pub(super) async fn measure_connect(from: Option<IpAddr>, address: SocketAddr) -> Finding {
     let begun = Instant::now();
-    let connected = tokio::time::timeout(CONNECT, connect(from, address)).await;
+    let connected = tokio::time::timeout(CONNECT_TIMEOUT, connect(from, address)).await;
     let took = begun.elapsed();
     match connected {
         Ok(Ok(_)) => {
-            let text = format!("connected in {}", milliseconds(took));
+            let text = format!("connected in {}", format_ms(took));
             Finding::new(Details::Port { time: Some(took) }, Some(Grade::Good), &text)
         }
         Ok(Err(error)) => {
             Finding::new(Details::Port { time: None }, Some(Grade::Bad), &error.to_string())
         }
         Err(_) => {
-            let text = format!("timed out after {} seconds", CONNECT.as_secs());
+            let text = format!("timed out after {} seconds", CONNECT_TIMEOUT.as_secs());
             Finding::new(Details::Port { time: None }, Some(Grade::Bad), &text)
         }
     }
@@ -60,7 +60,7 @@ pub(super) async fn port(from: Option<IpAddr>, address: SocketAddr) -> Finding {
 async fn echo(from: Option<IpAddr>, ip: IpAddr) -> Finding {
     let ip = ip.to_canonical();
     let times = match open(from, ip) {
-        Ok(socket) => exchange(&socket, ip).await,
+        Ok(socket) => send_echoes(&socket, ip).await,
         Err(error) => {
             let nothing = Details::Echo { sent: 0, received: 0, min: None, avg: None, max: None };
             let text = match error.kind() {
@@ -72,10 +72,10 @@ async fn echo(from: Option<IpAddr>, ip: IpAddr) -> Finding {
             return Finding::new(nothing, None, &text);
         }
     };
-    judge(&times)
+    summarize_echoes(&times)
 }
 
-fn judge(times: &[Duration]) -> Finding {
+fn summarize_echoes(times: &[Duration]) -> Finding {
     let received = u32::try_from(times.len()).unwrap_or(u32::MAX);
     let sum: Duration = times.iter().sum();
     let (min, max) = (times.iter().min().copied(), times.iter().max().copied());
@@ -87,7 +87,7 @@ fn judge(times: &[Duration]) -> Finding {
     };
     let all = received == u32::from(ECHOES);
     let grade = if all { Grade::Good } else { Grade::Fair };
-    let [min, avg, max] = [min, avg, max].map(milliseconds);
+    let [min, avg, max] = [min, avg, max].map(format_ms);
     let text = format!("{received} of {ECHOES} replies in {min} to {max}, average {avg}");
     Finding::new(details, Some(grade), &text)
 }
@@ -107,7 +107,7 @@ fn open(from: Option<IpAddr>, ip: IpAddr) -> io::Result<UdpSocket> {
 }
 
 /// Send all echo requests. Returns the round-trip times of the replies.
-async fn exchange(socket: &UdpSocket, ip: IpAddr) -> Vec<Duration> {
+async fn send_echoes(socket: &UdpSocket, ip: IpAddr) -> Vec<Duration> {
     let mut sent: Vec<Instant> = Vec::new();
     let mut times: Vec<Option<Duration>> = vec![None; usize::from(ECHOES)];
     for sequence in 0..ECHOES {
@@ -156,7 +156,7 @@ mod tests {
 
     #[test]
     fn loss_and_times_are_reported() {
-        let all = judge(&[100, 200, 300, 400, 1500].map(Duration::from_micros));
+        let all = summarize_echoes(&[100, 200, 300, 400, 1500].map(Duration::from_micros));
         assert_eq!(all.grade, Some(Grade::Good));
         assert_eq!(all.text, "5 of 5 replies in 0.10 ms to 1.50 ms, average 0.50 ms");
         let details = Details::Echo {
@@ -167,8 +167,8 @@ mod tests {
             max: Some(Duration::from_micros(1500)),
         };
         assert_eq!(all.details, details);
-        assert_eq!(judge(&[2_000].map(Duration::from_micros)).grade, Some(Grade::Fair));
-        let none = judge(&[]);
+        assert_eq!(summarize_echoes(&[2_000].map(Duration::from_micros)).grade, Some(Grade::Fair));
+        let none = summarize_echoes(&[]);
         assert_eq!((none.grade, none.text.contains("no reply to 5")), (Some(Grade::Fair), true));
     }
 

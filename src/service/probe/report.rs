@@ -147,7 +147,7 @@ impl Finding {
 
 impl ServerReport {
     /// Creates the report for a server that has no address to test, for the reason `why`.
-    pub(super) fn nowhere(server: String, why: &str) -> Self {
+    pub(super) fn untestable(server: String, why: &str) -> Self {
         let finding =
             Finding::new(Details::Step { step: DialogStep::Resolve }, Some(Grade::Bad), why);
         Self { server, address: None, findings: vec![finding] }
@@ -162,7 +162,7 @@ impl ServerReport {
 
 /// Downgrades the failures of an address to warnings if another address of the same server works,
 /// because deliveries use the working address. A common case is a host without IPv6.
-pub(super) fn excuse_unneeded_addresses(servers: &mut [ServerReport]) {
+pub(super) fn downgrade_partial_failures(servers: &mut [ServerReport]) {
     let works = |seen: &&ServerReport| seen.address.is_some() && seen.grade() != Grade::Bad;
     let working: Vec<String> =
         servers.iter().filter(works).map(|seen| seen.server.clone()).collect();
@@ -187,7 +187,7 @@ impl From<TranscriptLine> for Finding {
 }
 
 /// Formats a duration in microseconds as milliseconds, such as `1.25 ms`.
-pub(super) fn milliseconds(duration: Duration) -> String {
+pub(super) fn format_ms(duration: Duration) -> String {
     let us = duration.as_micros();
     format!("{}.{:02} ms", us / 1000, us % 1000 / 10)
 }
@@ -208,7 +208,7 @@ mod tests {
             seen("mail", "192.0.2.1:25", Grade::Good),
             seen("backup", "192.0.2.2:25", Grade::Bad),
         ];
-        excuse_unneeded_addresses(&mut servers);
+        downgrade_partial_failures(&mut servers);
         assert_eq!(servers.map(|seen| seen.grade()), [Grade::Fair, Grade::Good, Grade::Bad]);
     }
 }

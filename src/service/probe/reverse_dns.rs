@@ -8,11 +8,11 @@ use super::Prober;
 impl Prober {
     /// Describes what is wrong with the forward or reverse DNS of `ip`, an address that the host
     /// `hostname` delivers from.
-    pub async fn name_problem(&self, hostname: &str, ip: IpAddr) -> Option<String> {
+    pub async fn reverse_dns_problem(&self, hostname: &str, ip: IpAddr) -> Option<String> {
         if is_private(ip) {
             return None;
         }
-        let names = match self.dns.names_of(ip).await {
+        let names = match self.dns.ptr_records(ip).await {
             Ok(names) => names,
             Err(why) => return Some(format!("cannot check the name of {ip}: {why}")),
         };
@@ -24,7 +24,7 @@ impl Prober {
         };
         let own = Some(hostname).filter(|hostname| !hostname.is_empty());
         for name in names.iter().map(String::as_str).chain(own) {
-            match self.dns.leads_to(name).await {
+            match self.dns.aliases_and_addresses(name).await {
                 Ok((_, addresses)) if addresses.contains(&ip) => {}
                 Ok(_) => {
                     let origin = if name == hostname { "the hostname" } else { "its PTR record" };

@@ -4,7 +4,7 @@ use mxfleet_delivery::client::Grade;
 
 /// A table of test grades, with a row for each server address and a column for each node.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub struct SideBySide {
+pub struct GradeTable {
     /// The names of the nodes, in column order.
     pub nodes: Vec<String>,
     /// One row for each server address, in the order of their first findings.
@@ -22,9 +22,9 @@ pub struct Row {
     pub grades: Vec<Option<Grade>>,
 }
 
-impl SideBySide {
+impl GradeTable {
     /// Creates an empty table with a column for each of `nodes`.
-    pub fn of(nodes: Vec<String>) -> Self {
+    pub fn new(nodes: Vec<String>) -> Self {
         Self { nodes, rows: Vec::new() }
     }
 
@@ -63,13 +63,17 @@ impl SideBySide {
         let place = row.address.as_ref().map(|at| format!(" ({at})")).unwrap_or_default();
         (!well.is_empty() && !not.is_empty()).then(|| {
             let server = &row.server;
-            format!("{server}{place} works from {}, but not from {}.", list(&well), list(&not))
+            format!(
+                "{server}{place} works from {}, but not from {}.",
+                join_with_and(&well),
+                join_with_and(&not)
+            )
         })
     }
 }
 
 /// Joins `names` as in English prose: `mx1, mx2 and mx3`.
-fn list(names: &[&str]) -> String {
+fn join_with_and(names: &[&str]) -> String {
     match names {
         [] => String::new(),
         [one] => (*one).to_owned(),
@@ -84,7 +88,7 @@ mod tests {
     #[test]
     fn a_server_that_only_some_nodes_reach_is_named() {
         let nodes = ["mx1", "mx2", "mx3", "mx4"].map(str::to_owned).to_vec();
-        let mut seen = SideBySide::of(nodes);
+        let mut seen = GradeTable::new(nodes);
         assert_eq!((seen.worst(), seen.differences()), (None, Vec::new()));
         for (node, grades) in [
             ("mx1", [Grade::Good, Grade::Good]),
@@ -106,10 +110,10 @@ mod tests {
 
     #[test]
     fn a_server_that_fails_everywhere_is_not_a_difference() {
-        let mut seen = SideBySide::of(vec!["mx1".to_owned(), "mx2".to_owned()]);
+        let mut seen = GradeTable::new(vec!["mx1".to_owned(), "mx2".to_owned()]);
         seen.add("mx1", "mail.acme.test", None, Grade::Bad);
         seen.add("mx2", "mail.acme.test", None, Grade::Bad);
         assert!(seen.differences().is_empty());
-        assert_eq!(list(&["mx1", "mx2", "mx3"]), "mx1, mx2 and mx3");
+        assert_eq!(join_with_and(&["mx1", "mx2", "mx3"]), "mx1, mx2 and mx3");
     }
 }

@@ -10,11 +10,11 @@ use mxfleet_base::smtp::{Address, Envelope, Reply, Response, field};
 use mxfleet_base::system::clock::wall_us;
 use mxfleet_base::system::random::random_u64;
 use mxfleet_cluster::{SmtpOptions, State, TlsPolicy, settings};
-use mxfleet_delivery::client::{Hop, Outgoing, Text};
+use mxfleet_delivery::client::{Hop, OutgoingMessage, Text};
 use mxfleet_delivery::route::resolve;
 use mxfleet_delivery::verdict::{
-    Class, FailureContext, Grounds, Reason, Scope, Verdict, classify_deferral, judge,
-    names_greylisting,
+    DeferralScope, FailureContext, Reason, RejectionClass, RejectionGrounds, Verdict,
+    classify_deferral, judge, mentions_greylisting,
 };
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
@@ -24,9 +24,9 @@ use super::{Prober, Requester};
 
 /// The time limit for sending the test message to one server. Servers may scan a message for a long
 /// time before they reply.
-const TEST: Duration = Duration::from_secs(90);
+const TEST_TIMEOUT: Duration = Duration::from_secs(90);
 /// The SPF record that the domain of the test's sender must have.
-const SPF: &str = "v=spf1 -all";
+const REQUIRED_SPF_RECORD: &str = "v=spf1 -all";
 
 /// Why a server did not accept the test message.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
@@ -109,7 +109,7 @@ impl Prober {
                     alias_of: None,
                     is_smarthost: false,
                 };
-                let (reply, obstacle) = self.offer(&hop, &envelope, &text).await;
+                let (reply, obstacle) = self.send_to_hop(&hop, &envelope, &text).await;
                 result = TestResult { server: Some(hop.relay()), reply, obstacle, ..result };
                 // As in a delivery, the next server is tried only if this one did not answer.
                 if obstacle != Some(Obstacle::Connection) {
@@ -130,15 +130,17 @@ impl Prober {
                     .to_owned(),
             ));
         };
-        let texts = self.dns.texts(domain).await.map_err(|why| NotTested(why.to_string()))?;
+        let texts = self.dns.txt_records(domain).await.map_err(|why| NotTested(why.to_string()))?;
         let is_spf = |text: &&String| text.to_ascii_lowercase().starts_with("v=spf1");
         let records: Vec<&String> = texts.iter().filter(is_spf).collect();
         let words = |text: &str| text.split_whitespace().collect::<Vec<_>>().join(" ");
-        if !matches!(records[..], [only] if words(only).eq_ignore_ascii_case(SPF)) {
-            let lacks = format!("{domain} needs one SPF record: {domain}. IN TXT \"{SPF}\"");
+        if !matches!(records[..], [only] if words(only).eq_ignore_ascii_case(REQUIRED_SPF_RECORD)) {
+            let lacks = format!(
+                "{domain} needs one SPF record: {domain}. IN TXT \"{REQUIRED_SPF_RECORD}\""
+            );
             return Err(NotTested(lacks));
         }
-        let exchangers = self.dns.exchangers(domain).await;
+        let exchangers = self.dns.mx_records(domain).await;
         if exchangers.map_err(|why| NotTested(why.to_string()))?.is_empty() {
             return Err(NotTested(format!(
                 "{domain} needs an MX record: servers reject senders whose domain has none"
@@ -150,7 +152,7 @@ impl Prober {
 
     /// Sends the test message to one server. Returns the reply, and the cause if the message was
     /// not accepted.
-    async fn offer(
+    async fn send_to_hop(
         &self,
         hop: &Hop,
         envelope: &Envelope,
@@ -161,7 +163,7 @@ impl Prober {
                 Ok(connection) => connection,
                 Err(failure) => return Response::Failed(failure),
             };
-            let outgoing = Outgoing {
+            let outgoing = OutgoingMessage {
                 envelope,
                 recipients: &[0],
                 bytes: text.len() as u64,
@@ -172,13 +174,13 @@ impl Prober {
             connection.quit().await;
             response.unwrap_or(Response::NotTried)
         };
-        match timeout(TEST, delivery).await {
+        match timeout(TEST_TIMEOUT, delivery).await {
             Ok(response) => (
                 response.failure().map_or_else(|| response.text(), ToString::to_string),
-                obstacle(&response),
+                classify_response(&response),
             ),
             Err(_) => {
-                let text = format!("no reply within {} seconds", TEST.as_secs());
+                let text = format!("no reply within {} seconds", TEST_TIMEOUT.as_secs());
                 (text, Some(Obstacle::Connection))
             }
         }
@@ -186,7 +188,7 @@ impl Prober {
 }
 
 /// Returns why the server did not accept the message, or `None` if it did.
-fn obstacle(response: &Response) -> Option<Obstacle> {
+fn classify_response(response: &Response) -> Option<Obstacle> {
     let failure = match response {
         Response::Accepted { .. } => return None,
         Response::Failed(failure) => failure,
@@ -196,30 +198,34 @@ fn obstacle(response: &Response) -> Option<Obstacle> {
         Verdict::Delivered { .. } => return None,
         Verdict::Fail { reason: Reason::UnknownUser, .. } => Obstacle::Recipient,
         Verdict::Fail { .. } => Obstacle::Message,
-        Verdict::Retry { scope: Scope::Authentication, .. } => Obstacle::Authentication,
-        Verdict::Retry { scope: Scope::Relay, .. } => Obstacle::Address,
-        Verdict::Retry { .. } => failure.reply.as_ref().map_or(Obstacle::Connection, temporary),
+        Verdict::Retry { scope: DeferralScope::Authentication, .. } => Obstacle::Authentication,
+        Verdict::Retry { scope: DeferralScope::Relay, .. } => Obstacle::Address,
+        Verdict::Retry { .. } => {
+            failure.reply.as_ref().map_or(Obstacle::Connection, deferral_cause)
+        }
     })
 }
 
 /// Returns why a server deferred the message. Some servers defer with the same wording that others
 /// use to reject.
-fn temporary(reply: &Reply) -> Obstacle {
+fn deferral_cause(reply: &Reply) -> Obstacle {
     if !reply.is_transient() {
         return Obstacle::Address; // a permanent rejection before MAIL
     }
     let found = classify_deferral(reply);
     match (found.class, found.grounds) {
-        _ if names_greylisting(reply) => Obstacle::Later,
-        (Class::RelayRejected, Some(Grounds::Authentication)) => Obstacle::Authentication,
-        (Class::RelayRejected, _) => Obstacle::Address,
+        _ if mentions_greylisting(reply) => Obstacle::Later,
+        (RejectionClass::RelayRejected, Some(RejectionGrounds::Authentication)) => {
+            Obstacle::Authentication
+        }
+        (RejectionClass::RelayRejected, _) => Obstacle::Address,
         _ => Obstacle::Later,
     }
 }
 
 /// Builds the envelope and the text of the test message, with CRLF line endings.
 fn message(service: &str, sender: &Address, recipient: &Address) -> (Envelope, String) {
-    let envelope = Envelope { mail_from: Some(sender.clone()), ..Envelope::question(recipient) };
+    let envelope = Envelope { mail_from: Some(sender.clone()), ..Envelope::for_callout(recipient) };
     let (from, to) = (&format!("<{sender}>"), &[recipient.as_str()]);
     let (subject, id) =
         ("Test message", &format!("test-{:016x}@{}", random_u64(), sender.domain()));
@@ -245,7 +251,7 @@ mod tests {
 
     fn at(stage: Stage, code: u16, enhanced: Option<Enhanced>, text: &str) -> Option<Obstacle> {
         let reply = Reply { code, enhanced, lines: vec![text.to_owned()] };
-        obstacle(&Response::reply(stage, reply))
+        classify_response(&Response::from_reply(stage, reply))
     }
 
     #[test]
@@ -271,7 +277,7 @@ mod tests {
             (at_rcpt(550, "no such user"), Some(Obstacle::Recipient)),
             (at(Stage::FinalDot, 554, None, "virus found"), Some(Obstacle::Message)),
             (
-                obstacle(&Response::Failed(Failure::broken(
+                classify_response(&Response::Failed(Failure::broken(
                     Stage::Connect,
                     Cause::Refused,
                     "refused",

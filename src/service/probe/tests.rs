@@ -40,7 +40,7 @@ async fn prober(route: &str) -> Prober {
         allow_loopback: true,
         ..HostIdentity::default()
     };
-    let parts = Parts {
+    let parts = ProberParts {
         router: Router::new(cluster.clone(), dns.clone(), own, 25, &limits).with_default_route(),
         cluster,
         dns,
@@ -78,7 +78,7 @@ async fn requests_of_other_nodes_cannot_reach_private_addresses() {
 #[tokio::test]
 async fn the_number_of_tests_at_a_time_is_limited() {
     let prober = prober("10.1.2.3:25").await;
-    let _all = prober.looks.acquire_many(u32::try_from(LOOKS_MAX).unwrap()).await.unwrap();
+    let _all = prober.looks.acquire_many(u32::try_from(VISITOR_TESTS_MAX).unwrap()).await.unwrap();
     let refused = prober.answer(request(Tool::Ping, "acme.test")).await.unwrap_err();
     assert!(refused.contains("many tests are running"), "{refused}");
 }

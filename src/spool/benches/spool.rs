@@ -52,15 +52,15 @@ fn main() {
         runtime.block_on(hold_copies(&dir, copies.parse().unwrap()));
         return clean(&dir);
     }
-    device(&dir, "device, append + fdatasync", Duration::ZERO);
+    measure_device(&dir, "device, append + fdatasync", Duration::ZERO);
     for writers in [1, 8, 50, 64] {
-        runtime.block_on(commits(&dir, writers));
+        runtime.block_on(measure_commits(&dir, writers));
         clean(&dir);
     }
-    device(&dir, "device, 100 a second", PAUSE);
-    runtime.block_on(paced(&dir));
+    measure_device(&dir, "device, 100 a second", PAUSE);
+    runtime.block_on(measure_low_load(&dir));
     clean(&dir);
-    runtime.block_on(backlog(&dir, entries));
+    runtime.block_on(write_backlog(&dir, entries));
     drop(runtime);
     // A separate process shows the memory that a restart needs.
     let child = Command::new(std::env::current_exe().unwrap())
@@ -110,7 +110,7 @@ fn envelope(number: u64) -> Envelope {
 
 /// Measures the raw speed of the disk, by alternating writes and syncs in space that was written
 /// before.
-fn device(dir: &Path, what: &str, pause: Duration) {
+fn measure_device(dir: &Path, what: &str, pause: Duration) {
     let file = File::create(dir.join("device")).unwrap();
     let bytes = [7; MESSAGE_BYTES];
     let rounds = if pause.is_zero() { 2000 } else { 300 };
@@ -129,7 +129,7 @@ fn device(dir: &Path, what: &str, pause: Duration) {
 
 /// Measures commit throughput with `writers` tasks, each of which stores and delivers one message
 /// after another.
-async fn commits(dir: &Path, writers: u64) {
+async fn measure_commits(dir: &Path, writers: u64) {
     let (spool, _) = open(dir);
     let rounds = if writers == 1 { 5000 } else { 60_000 / writers };
     let syncs = METRICS.spool_fsync_duration_seconds.get_sample_count();
@@ -140,7 +140,7 @@ async fn commits(dir: &Path, writers: u64) {
             tokio::spawn(async move {
                 let mut times = Vec::new();
                 for _ in 0..rounds {
-                    times.push(one(&spool, writer, MESSAGE_BYTES, true).await);
+                    times.push(store_message(&spool, writer, MESSAGE_BYTES, true).await);
                 }
                 times
             })
@@ -157,20 +157,20 @@ async fn commits(dir: &Path, writers: u64) {
 }
 
 /// Measures commit latency at 100 messages per second.
-async fn paced(dir: &Path) {
+async fn measure_low_load(dir: &Path) {
     let (spool, _) = open(dir);
     let mut times = Vec::new();
     let mut tick = tokio::time::interval(PAUSE);
     for _ in 0..500 {
         tick.tick().await;
-        times.push(one(&spool, 1, MESSAGE_BYTES, true).await);
+        times.push(store_message(&spool, 1, MESSAGE_BYTES, true).await);
     }
     print("100 messages per second", &mut times, 1, None);
     spool.close().await.unwrap();
 }
 
 /// Stores one message. Returns the time from its last byte to the confirmation.
-async fn one(spool: &Spool, number: u64, bytes: usize, deliver: bool) -> Duration {
+async fn store_message(spool: &Spool, number: u64, bytes: usize, deliver: bool) -> Duration {
     let mut draft = spool.begin(bytes as u64).unwrap();
     let text = vec![b'x'; bytes];
     draft.push(&text).await.unwrap();
@@ -204,7 +204,7 @@ fn print(what: &str, times: &mut [Duration], writers: u64, total: Option<(Durati
     );
 }
 
-async fn backlog(dir: &Path, entries: u64) {
+async fn write_backlog(dir: &Path, entries: u64) {
     let (spool, _) = open(dir);
     let start = Instant::now();
     let tasks: Vec<_> = (0..64)
@@ -212,7 +212,7 @@ async fn backlog(dir: &Path, entries: u64) {
             let spool = spool.clone();
             tokio::spawn(async move {
                 for number in 0..entries / 64 {
-                    one(&spool, number * 64 + writer, BACKLOG_BYTES, false).await;
+                    store_message(&spool, number * 64 + writer, BACKLOG_BYTES, false).await;
                 }
             })
         })

@@ -66,18 +66,18 @@ fn the_first_outcome_of_a_recipient_stands() {
 #[test]
 fn a_moved_entry_keeps_later_updates() {
     let mut index = index();
-    let part = |segment| Part { segment, offset: 1, size: 1000 };
+    let part = |segment| ChunkLocation { segment, offset: 1, size: 1000 };
     index.insert(id(1), IndexEntry::new(at(1, 4096), 2000, 2), &[part(1), part(2)]);
     index.apply(id(1), LATER, at(1, 9)).unwrap();
     let snapshot = index.get(id(1)).unwrap().clone();
     let second = UpdateItem::Deferred { recipient: 1, attempts: 1, due_us: 0, warned: true };
     index.apply(id(1), second, at(3, 9)).unwrap();
-    assert!(index.rehome(id(1), &snapshot, at(3, 1), &[part(3), part(2)]));
+    assert!(index.relocate(id(1), &snapshot, at(3, 1), &[part(3), part(2)]));
     assert_eq!(live(&index), [0, 1000, ENTRY_BYTES + 1000 + UPDATE_BYTES]);
     let updates: Vec<Location> =
         index.get(id(1)).unwrap().slots().iter().map(|slot| slot.update).collect();
     assert_eq!(updates, [Location::NONE, at(3, 9)]);
-    assert!(!index.rehome(id(1), &snapshot, at(3, 2), &[]));
+    assert!(!index.relocate(id(1), &snapshot, at(3, 2), &[]));
 }
 
 #[test]
@@ -109,7 +109,7 @@ fn kept_mail_has_ended_and_stays_only_with_its_owner() {
     });
     for (owner, count) in [(0, 1), (2, 0)] {
         let (mut index, mut entry) = (index(), IndexEntry::new(at(1, 4096), 5, 1));
-        entry.fold(Ownership::new(owner, Some(0)).with_held(true), &[]);
+        entry.restore_state(Ownership::new(owner, Some(0)).with_held(true), &[]);
         index.insert(id(1), entry, &[]);
         index.change(id(1), &kept, at(2, 1)).unwrap();
         assert_eq!(

@@ -164,10 +164,10 @@ async fn updates_are_synced_within_a_second() {
 async fn a_second_process_cannot_open_the_spool() {
     let fs = SimFs::new();
     let (spool, _) = open(&fs);
-    let again = Spool::open_quiet(config(limits()), Arc::new(fs.clone()));
+    let again = Spool::open_with_writer(config(limits()), Arc::new(fs.clone()));
     assert!(matches!(again, Err(OpenError::InUse(_))));
     spool.close().await.unwrap();
-    assert!(Spool::open_quiet(config(limits()), Arc::new(fs)).is_ok());
+    assert!(Spool::open_with_writer(config(limits()), Arc::new(fs)).is_ok());
 }
 
 #[tokio::test]

@@ -184,7 +184,7 @@ async fn a_segment_is_removed_only_after_its_replacement_is_durable() {
     // In the second is what became of the two so far, and nothing else that is needed.
     spool.record(last, vec![delivered(0)]);
     spool.record(two.id, vec![delivered(0)]);
-    spool.revise(handed.id, |it| it.with_owner(9));
+    spool.revise_ownership(handed.id, |it| it.with_owner(9));
     while full(&spool, 2) {
         number += 1;
         let queued = put(&spool, &["c@three.test"], &text(number, 7000)).await.unwrap();

@@ -168,7 +168,7 @@ async fn a_spool_of_another_version_is_rejected() {
     for format in [1, 9] {
         let (fs, _) = three().await;
         fs.damage(&segments(&fs)[0], |content| (content[8], content[8 + 2048]) = (format, format));
-        let opened = Spool::open_quiet(config(limits()), Arc::new(fs));
+        let opened = Spool::open_with_writer(config(limits()), Arc::new(fs));
         assert!(
             matches!(opened, Err(OpenError::Version { version, .. }) if version == u16::from(format))
         );

@@ -74,7 +74,7 @@ async fn any_single_call_may_fail() {
             let mut outcomes = Outcomes::default();
             script(&spool, &mut outcomes).await;
             let context = format!("{fault:?} at call {nth}");
-            assert_eq!(fs.vain_syncs(), 0, "{context}");
+            assert_eq!(fs.syncs_after_failure(), 0, "{context}");
             assert!(outcomes.acknowledged.len() + outcomes.ended >= 1, "{context}");
             check(&fs.crash(nth), &outcomes, &context).await;
         }
@@ -106,7 +106,7 @@ async fn opening_succeeds_after_any_failed_call() {
     for nth in 1..60 {
         let fs = fs.crash(nth);
         fs.fail_nth(nth, Fault::Errno(EIO));
-        let opened = Spool::open_quiet(config(limits()), std::sync::Arc::new(fs.clone()));
+        let opened = Spool::open_with_writer(config(limits()), std::sync::Arc::new(fs.clone()));
         drop(opened);
         check(&fs.crash(nth), &outcomes, &format!("open fails at {nth}")).await;
     }
@@ -152,7 +152,7 @@ async fn a_file_is_abandoned_after_a_failed_sync() {
 
     fs.fail_syncs(None);
     writable_again(&spool).await;
-    assert_eq!(fs.vain_syncs(), 0);
+    assert_eq!(fs.syncs_after_failure(), 0);
     let after = put(&spool, &["a@one.test"], b"after").await.unwrap();
     assert_eq!(spool.ids(), [before.id, after.id]);
     // What the failed file held is copied to a good one, and the file goes.
@@ -215,7 +215,7 @@ async fn mail_is_rejected_before_the_disk_is_full_and_accepted_again_later() {
             Ok(entry) => queued.push(entry.id),
             Err(error) => break error,
         }
-        spool.handle.shared.space.forget();
+        spool.handle.shared.space.invalidate();
     };
     assert_eq!(full, SpoolError::Full);
     assert!(queued.len() > 5 && !spool.is_writable());
@@ -239,10 +239,10 @@ async fn a_message_larger_than_announced_is_rejected_without_room() {
     fs.set_capacity(Some(300 * KIB as u64));
     let (spool, _) = open_with(&fs, Limits { disk_reserve_bytes: 100_000, ..limits() });
     let mut draft = spool.begin(10).unwrap();
-    spool.handle.shared.space.forget();
+    spool.handle.shared.space.invalidate();
     let mut pushed = Ok(());
     for _ in 0..50 {
-        spool.handle.shared.space.forget();
+        spool.handle.shared.space.invalidate();
         pushed = pushed.and(draft.push(&[b'x'; 5000]).await);
     }
     assert_eq!(pushed, Err(SpoolError::Full));

@@ -6,7 +6,7 @@ use super::support::*;
 use crate::format::{Cut, Kind, RecordHeader, SegmentHeader};
 use crate::item::{self, Item};
 use crate::record::{
-    EntryMeta, Part, RemovalReason, encode_removal_meta, encode_update_meta, header,
+    ChunkLocation, EntryMeta, RemovalReason, encode_removal_meta, encode_update_meta, header,
 };
 use crate::sidecar::Sidecar;
 use crate::{EntryId, Ownership, StatusUpdate, read_segment};
@@ -27,7 +27,7 @@ fn segment_and_sidecar() -> (Vec<u8>, Vec<u8>) {
     let mut sidecar = Sidecar::new(7, SALT, 0);
     let json = serde_json::to_vec(&envelope(&["a@one.test", "b@two.test"])).unwrap();
     let updates = vec![delivered(0), deferred(1, 4, 9_000_000)];
-    let parts = vec![Part { segment: 7, offset: 4096, size: 5 }];
+    let parts = vec![ChunkLocation { segment: 7, offset: 4096, size: 5 }];
     let whole = EntryMeta { envelope: &json, ..EntryMeta::default() };
     let ownership = Ownership::new(2, None).with_owner(3).with_parked(true).with_held(true);
     let large = EntryMeta { ownership, updates, parts, envelope: &json };

@@ -38,7 +38,7 @@ pub(super) fn open(fs: &SimFs) -> (Spool, Recovered) {
 }
 
 pub(super) fn open_with(fs: &SimFs, limits: Limits) -> (Spool, Recovered) {
-    Spool::open_quiet(config(limits), Arc::new(fs.clone())).unwrap()
+    Spool::open_with_writer(config(limits), Arc::new(fs.clone())).unwrap()
 }
 
 pub(super) fn envelope(recipients: &[&str]) -> Envelope {

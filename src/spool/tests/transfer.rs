@@ -134,7 +134,7 @@ async fn a_transferred_entry_is_kept_until_it_is_removed() {
     let fs = SimFs::new();
     let (spool, _) = open(&fs);
     let id = put(&spool, &["a@one.test"], &text(1, 300)).await.unwrap().id;
-    spool.revise(id, |it| it.with_owner(300));
+    spool.revise_ownership(id, |it| it.with_owner(300));
     spool.flush().await.unwrap();
     spool.close().await.unwrap();
     let (spool, _) = open(&fs);
@@ -219,7 +219,7 @@ async fn the_digests_of_two_hosts_differ_until_they_have_merged_their_records() 
     let id = put(&owner, &["a@one.test", "b@one.test"], &text(7, 300)).await.unwrap().id;
     copy(&holder, &owner.load(id).unwrap().unwrap(), Ownership::new(3, None)).await;
     let changes: [&dyn Fn(); 4] = [
-        &|| _ = owner.revise(id, |it| it.with_holder(Some(9))),
+        &|| _ = owner.revise_ownership(id, |it| it.with_holder(Some(9))),
         &|| owner.set_held(id, true),
         &|| owner.record(id, vec![delivered(1)]),
         &|| owner.record(id, vec![delivered(0)]),

@@ -24,12 +24,12 @@ pub(super) static VERSION: LazyLock<u32> =
 /// Returns the routes that serve the style sheet, the script and the icon.
 pub(crate) fn assets<S: Clone + Send + Sync + 'static>() -> Router<S> {
     Router::new()
-        .route("/style.css", file("text/css; charset=utf-8", STYLE))
-        .route("/copy.js", file("text/javascript; charset=utf-8", SCRIPT))
-        .route("/icon.svg", file("image/svg+xml; charset=utf-8", ICON))
+        .route("/style.css", static_file("text/css; charset=utf-8", STYLE))
+        .route("/copy.js", static_file("text/javascript; charset=utf-8", SCRIPT))
+        .route("/icon.svg", static_file("image/svg+xml; charset=utf-8", ICON))
 }
 
-fn file<S: Clone + Send + Sync + 'static>(
+fn static_file<S: Clone + Send + Sync + 'static>(
     kind: &'static str,
     content: &'static str,
 ) -> MethodRouter<S> {

@@ -8,9 +8,9 @@ use maud::{Markup, html};
 use super::parts::number;
 
 /// The height of the plot area, followed by the margins above and below it, in pixels.
-const PLOT: u64 = 150;
-const ABOVE: u64 = 10;
-const BELOW: u64 = 24;
+const PLOT_HEIGHT: u64 = 150;
+const MARGIN_TOP: u64 = 10;
+const MARGIN_BOTTOM: u64 = 24;
 /// The maximum number of labels on the horizontal axis, chosen to fit a phone screen.
 const LABELS_MAX: usize = 5;
 
@@ -44,7 +44,7 @@ pub(crate) struct Chart<'a> {
 }
 
 impl Series<'_> {
-    fn at(&self, bar: usize) -> u64 {
+    fn value_at(&self, bar: usize) -> u64 {
         self.values.get(bar).copied().unwrap_or(0)
     }
 }
@@ -54,7 +54,7 @@ impl Chart<'_> {
         html! {
             figure .chart {
                 figcaption { strong { (self.title) } " " span { (self.unit) } }
-                (self.picture())
+                (self.render_svg())
                 ul .legend {
                     @for one in &self.series {
                         li class={ "color-" (one.color) } {
@@ -68,11 +68,13 @@ impl Chart<'_> {
         }
     }
 
-    fn picture(&self) -> Markup {
-        let stack = |bar| self.series.iter().map(|one| one.at(bar)).sum::<u64>();
+    fn render_svg(&self) -> Markup {
+        let stack = |bar| self.series.iter().map(|one| one.value_at(bar)).sum::<u64>();
         let highest = (0..self.bars.len()).map(stack).max().unwrap_or(0);
-        let top = scale(highest);
-        let y = |value: u64| ABOVE + PLOT - (value.saturating_mul(PLOT)).div_ceil(top);
+        let top = axis_max(highest);
+        let y = |value: u64| {
+            MARGIN_TOP + PLOT_HEIGHT - (value.saturating_mul(PLOT_HEIGHT)).div_ceil(top)
+        };
         let every = self.bars.len().div_ceil(LABELS_MAX).max(1);
         // `x` converts a position in tenths of a bar's width into a percentage of the chart's
         // width.
@@ -81,23 +83,23 @@ impl Chart<'_> {
             format!("{}.{:02}%", hundredths / 100, hundredths % 100)
         };
         html! {
-            svg width="100%" height=(ABOVE + PLOT + BELOW) role="img"
+            svg width="100%" height=(MARGIN_TOP + PLOT_HEIGHT + MARGIN_BOTTOM) role="img"
                 aria-label={ (self.title) ". " (self.unit) ", at most " (number(highest)) "." } {
                 @for value in [0, top / 2, top] {
                     line x1="0" x2="100%" y1=(y(value)) y2=(y(value)) {}
-                    text x="-8" y=(y(value) + 4) text-anchor="end" { (short(value)) }
+                    text x="-8" y=(y(value) + 4) text-anchor="end" { (abbreviate_number(value)) }
                 }
                 @for (at, bar) in self.bars.iter().enumerate() {
                     g {
                         title { (self.tooltip(at, bar)) }
-                        rect .slot x=(x(at * 10)) width=(x(10)) y=(ABOVE) height=(PLOT) {}
+                        rect .slot x=(x(at * 10)) width=(x(10)) y=(MARGIN_TOP) height=(PLOT_HEIGHT) {}
                         @for (one, from, to) in self.segments(at) {
                             rect class={ "color-" (one.color) } x=(x(at * 10 + 1)) width=(x(8))
                                 y=(y(to)) height=(y(from) - y(to)) {}
                         }
                     }
                     @if at % every == every / 2 {
-                        text x=(x(at * 10 + 5)) y=(ABOVE + PLOT + 18) text-anchor="middle" {
+                        text x=(x(at * 10 + 5)) y=(MARGIN_TOP + PLOT_HEIGHT + 18) text-anchor="middle" {
                             (bar.tick)
                         }
                     }
@@ -109,14 +111,14 @@ impl Chart<'_> {
     /// Returns the stacked segments of a bar, each with its series and the values at its lower and
     /// upper ends.
     fn segments(&self, bar: usize) -> impl Iterator<Item = (&Series<'_>, u64, u64)> {
-        self.series.iter().filter(move |one| one.at(bar) > 0).scan(0, move |sum, one| {
-            let from = std::mem::replace(sum, *sum + one.at(bar));
+        self.series.iter().filter(move |one| one.value_at(bar) > 0).scan(0, move |sum, one| {
+            let from = std::mem::replace(sum, *sum + one.value_at(bar));
             Some((one, from, *sum))
         })
     }
 
     fn tooltip(&self, at: usize, bar: &Bar) -> String {
-        let line = |one: &Series<'_>| format!("\n{}: {}", one.label, number(one.at(at)));
+        let line = |one: &Series<'_>| format!("\n{}: {}", one.label, number(one.value_at(at)));
         bar.label.clone() + &self.series.iter().map(line).collect::<String>()
     }
 
@@ -134,7 +136,7 @@ impl Chart<'_> {
                         @for (at, bar) in self.bars.iter().enumerate().rev() {
                             tr {
                                 th scope="row" { (bar.label) }
-                                @for one in &self.series { td .number { (number(one.at(at))) } }
+                                @for one in &self.series { td .number { (number(one.value_at(at))) } }
                             }
                         }
                     }
@@ -146,14 +148,14 @@ impl Chart<'_> {
 
 /// Returns the top of the vertical axis: a round number that is at least `highest`, and whose half
 /// is round too.
-fn scale(highest: u64) -> u64 {
+fn axis_max(highest: u64) -> u64 {
     let power = 10u64.pow(highest.max(1).ilog10());
     let mut tops = [1, 2, 4, 6, 8, 10].into_iter().map(|factor| power.saturating_mul(factor));
     tops.find(|top| *top >= highest.max(2)).unwrap_or(u64::MAX)
 }
 
 /// Abbreviates a round number for an axis label: `500`, `20k`, `3M`.
-fn short(value: u64) -> String {
+fn abbreviate_number(value: u64) -> String {
     match value {
         0..1000 => value.to_string(),
         1000..1_000_000 => format!("{}k", value / 1000),
@@ -167,8 +169,8 @@ mod tests {
 
     #[test]
     fn the_axis_ends_at_a_round_number() {
-        assert_eq!([0, 1, 3, 10, 11, 950, 4001].map(scale), [2, 2, 4, 10, 20, 1000, 6000]);
-        assert_eq!([500, 3000, 20_000_000].map(short), ["500", "3k", "20M"]);
+        assert_eq!([0, 1, 3, 10, 11, 950, 4001].map(axis_max), [2, 2, 4, 10, 20, 1000, 6000]);
+        assert_eq!([500, 3000, 20_000_000].map(abbreviate_number), ["500", "3k", "20M"]);
     }
 
     #[test]

@@ -20,20 +20,22 @@ const FORM_TIMEOUT: Duration = Duration::from_secs(10);
 const FETCH_SITE: &str = "sec-fetch-site";
 
 /// The HTTP status and the message for a form that could not be read.
-pub(crate) type Refused = (StatusCode, &'static str);
+pub(crate) type FormRejection = (StatusCode, &'static str);
 
 /// Parses a submitted form of at most `FORM_BYTES_MAX`. Forms from other sites are rejected.
-pub(crate) async fn fields<T: DeserializeOwned>(request: Request) -> Result<T, Refused> {
+pub(crate) async fn read_form<T: DeserializeOwned>(request: Request) -> Result<T, FormRejection> {
     read(request, FORM_BYTES_MAX).await
 }
 
 /// Parses a form from a logged-in operator, which may be as large as `LONG_FORM_BYTES_MAX`.
-pub(crate) async fn long_fields<T: DeserializeOwned>(request: Request) -> Result<T, Refused> {
+pub(crate) async fn read_long_form<T: DeserializeOwned>(
+    request: Request,
+) -> Result<T, FormRejection> {
     read(request, LONG_FORM_BYTES_MAX).await
 }
 
-async fn read<T: DeserializeOwned>(request: Request, bytes_max: usize) -> Result<T, Refused> {
-    if is_from_elsewhere(request.headers()) {
+async fn read<T: DeserializeOwned>(request: Request, bytes_max: usize) -> Result<T, FormRejection> {
+    if is_cross_site(request.headers()) {
         return Err((StatusCode::FORBIDDEN, "This form was submitted from another site."));
     }
     let request = request.map(|body| axum::body::Body::new(Limited::new(body, bytes_max)));
@@ -52,7 +54,7 @@ async fn read<T: DeserializeOwned>(request: Request, bytes_max: usize) -> Result
     }
 }
 
-fn is_from_elsewhere(headers: &HeaderMap) -> bool {
+fn is_cross_site(headers: &HeaderMap) -> bool {
     headers.get(FETCH_SITE).is_some_and(|site| site.as_bytes() == b"cross-site")
 }
 
@@ -84,31 +86,31 @@ impl<'a> Field<'a> {
 
     /// Renders the field as a single-line text input.
     pub(crate) fn input(self) -> Markup {
-        self.input_of("text")
+        self.input_of_type("text")
     }
 
     /// Renders the field as an `<input>` whose `type` is `kind`, such as `datetime-local`.
-    pub(crate) fn input_of(self, kind: &str) -> Markup {
-        self.around(&html! {
+    pub(crate) fn input_of_type(self, kind: &str) -> Markup {
+        self.wrap_control(&html! {
             input id=(self.name) name=(self.name) type=(kind) value=(self.value)
-                aria-invalid=[self.invalid()] aria-describedby=[self.notes()]
+                aria-invalid=[self.aria_invalid()] aria-describedby=[self.notes_id()]
                 autocapitalize="off" spellcheck="false";
         })
     }
 
     /// Renders the field as a multiline text area.
     pub(crate) fn textarea(self) -> Markup {
-        self.around(&html! {
-            textarea id=(self.name) name=(self.name) rows="4" aria-invalid=[self.invalid()]
-                aria-describedby=[self.notes()] { (self.value) }
+        self.wrap_control(&html! {
+            textarea id=(self.name) name=(self.name) rows="4" aria-invalid=[self.aria_invalid()]
+                aria-describedby=[self.notes_id()] { (self.value) }
         })
     }
 
     /// Renders the field as a drop-down list. Each option is a pair of value and label.
     pub(crate) fn select(self, options: &[(&str, &str)]) -> Markup {
-        self.around(&html! {
-            select id=(self.name) name=(self.name) aria-invalid=[self.invalid()]
-                aria-describedby=[self.notes()] {
+        self.wrap_control(&html! {
+            select id=(self.name) name=(self.name) aria-invalid=[self.aria_invalid()]
+                aria-describedby=[self.notes_id()] {
                 @for (value, label) in options {
                     option value=(value) selected[*value == self.value] { (label) }
                 }
@@ -116,20 +118,20 @@ impl<'a> Field<'a> {
         })
     }
 
-    fn invalid(self) -> Option<&'static str> {
+    fn aria_invalid(self) -> Option<&'static str> {
         self.error.map(|_| "true")
     }
 
-    fn notes(self) -> Option<String> {
+    fn notes_id(self) -> Option<String> {
         self.error.or(self.hint).map(|_| format!("{}-notes", self.name))
     }
 
-    fn around(self, control: &Markup) -> Markup {
+    fn wrap_control(self, control: &Markup) -> Markup {
         html! {
             div .control {
                 label for=(self.name) { (self.label) }
                 (control)
-                @if let Some(id) = self.notes() {
+                @if let Some(id) = self.notes_id() {
                     div id=(id) {
                         @if let Some(error) = self.error { p .error role="alert" { (error) } }
                         @if let Some(hint) = self.hint { p .hint { (hint) } }
@@ -158,10 +160,10 @@ mod tests {
     #[tokio::test]
     async fn a_form_has_a_maximum_size() {
         const FORM_TYPE: &str = "application/x-www-form-urlencoded";
-        let good = fields::<LinkForm>(request(FORM_TYPE, "of=a%40b.test&more=x")).await.unwrap();
+        let good = read_form::<LinkForm>(request(FORM_TYPE, "of=a%40b.test&more=x")).await.unwrap();
         assert_eq!(good.of, "a@b.test");
         let status =
-            |request| async { fields::<LinkForm>(request).await.map(|_| ()).unwrap_err().0 };
+            |request| async { read_form::<LinkForm>(request).await.map(|_| ()).unwrap_err().0 };
         let long = format!("of={}", "x".repeat(FORM_BYTES_MAX));
         for (kind, body, expected) in [
             (FORM_TYPE, long.as_str(), StatusCode::PAYLOAD_TOO_LARGE),

@@ -34,7 +34,7 @@ pub(crate) enum Health {
 }
 
 impl Health {
-    pub(crate) fn of_records(status: Option<MxStatus>) -> Self {
+    pub(crate) fn from_mx_status(status: Option<MxStatus>) -> Self {
         match status {
             Some(MxStatus::Dead) => Self::DeadMx,
             Some(MxStatus::Wrong) => Self::WrongMx,
@@ -53,7 +53,7 @@ impl Health {
         }
     }
 
-    pub(crate) fn words(self) -> &'static str {
+    pub(crate) fn label(self) -> &'static str {
         match self {
             Self::Failing(ProblemKind::Down) => "server down",
             Self::Failing(ProblemKind::RejectsRelay) => "server rejects us",
@@ -74,19 +74,19 @@ impl Health {
     }
 
     pub(crate) fn status(self) -> Markup {
-        status(self.level(), self.words())
+        status(self.level(), self.label())
     }
 }
 
 /// An index of incidents and deferred mail, which gives the health of any domain in a few lookups.
-pub(crate) struct Healths<'a> {
+pub(crate) struct DomainHealthIndex<'a> {
     state: &'a State,
     now: AgreedTime,
     incidents: BTreeMap<&'a str, Incident<'a>>,
     deferred: BTreeSet<&'a str>,
 }
 
-impl<'a> Healths<'a> {
+impl<'a> DomainHealthIndex<'a> {
     /// Builds the index. `deferred` names the domains to which some host can deliver no mail. An
     /// incident opens only after `incident.after`, and until then such a domain must not look
     /// healthy.
@@ -106,13 +106,14 @@ impl<'a> Healths<'a> {
 
     /// Returns the health of `domain`, considering both delivery and the MX records that the last
     /// survey found.
-    pub(crate) fn of(&self, domain: &Domain) -> Health {
-        self.of_delivery(domain).min(Health::of_records(self.state.names().mx_status(&domain.name)))
+    pub(crate) fn health_of(&self, domain: &Domain) -> Health {
+        self.delivery_health_of(domain)
+            .min(Health::from_mx_status(self.state.names().mx_status(&domain.name)))
     }
 
     /// Returns the health of delivery to `domain`, ignoring its MX records. An alias domain has the
     /// health of its target.
-    pub(crate) fn of_delivery(&self, domain: &Domain) -> Health {
+    pub(crate) fn delivery_health_of(&self, domain: &Domain) -> Health {
         let name = domain.alias_of().unwrap_or(&domain.name);
         let customer = self.state.customers().get(&domain.customer);
         if let Some(incident) = self.incidents.get(name) {
@@ -130,11 +131,11 @@ impl<'a> Healths<'a> {
 
     /// Returns the domains whose mail is delayed unexpectedly. Their alias domains are not
     /// included.
-    pub(crate) fn with_problems(&self) -> impl Iterator<Item = &'a Domain> {
+    pub(crate) fn delayed_domains(&self) -> impl Iterator<Item = &'a Domain> {
         let deferred = self.deferred.iter().filter(|name| !self.incidents.contains_key(*name));
         let names = self.incidents.keys().chain(deferred);
         let rows = names.filter_map(|name| self.state.domains().get(name));
-        rows.filter(|domain| self.of_delivery(domain) <= Health::Deferred)
+        rows.filter(|domain| self.delivery_health_of(domain) <= Health::Deferred)
     }
 
     /// Returns the open incident that gives `domain` the status [`Health::Failing`], if there is

@@ -13,9 +13,9 @@ use mxfleet_reports::trace::Outcome;
 use serde::Deserialize;
 
 use super::form::Field;
-use super::layout::{Level, query_value, time as moment};
-use super::mail::sender;
-use super::parts::{alert, card, counted, incomplete, number};
+use super::layout::{Level, percent_encode, time as moment};
+use super::mail::sender_label;
+use super::parts::{alert, card, incomplete_alert, number, pluralize};
 use super::table::Table;
 
 /// The fields that select kept mail, in a search or in a form that delivers it.
@@ -34,7 +34,7 @@ pub(crate) struct KeptForm {
 }
 
 /// The context of the page that shows a list of kept mail.
-pub(crate) struct Place<'a> {
+pub(crate) struct KeptListContext<'a> {
     /// The URL path of the mail search. The list of kept mail is at `{mail}/failures`.
     pub(crate) mail: &'a str,
     /// Whether the visitor may queue kept mail again.
@@ -54,23 +54,23 @@ impl KeptForm {
     }
 
     /// Returns the URL to redirect to after the form was submitted, which shows the result `done`.
-    pub(crate) fn after(&self, mail: &str, done: &FromHosts<QueueChanged>) -> String {
+    pub(crate) fn result_url(&self, mail: &str, done: &FromHosts<QueueChanged>) -> String {
         let QueueChanged { changed, unchanged, busy, .. } = done.result;
         let partly = unchanged + busy > 0 || !done.problems.is_empty();
-        let (to, since) = (query_value(&self.to), query_value(&self.since));
+        let (to, since) = (percent_encode(&self.to), percent_encode(&self.since));
         format!("{mail}/failures?to={to}&since={since}&queued={changed}&partly={partly}")
     }
 
     /// Renders the search form, followed by the kept mail in `found` or by its error.
     pub(crate) fn render(
         &self,
-        place: &Place<'_>,
+        place: &KeptListContext<'_>,
         found: &Answer<FromHosts<KeptSummary>>,
     ) -> Markup {
         let path = format!("{}/failures", place.mail);
         let lifetime = place.state.settings().get(settings::queue::KEEP_FAILED);
         html! {
-            @if let Some(count) = self.queued { (self.result(count)) }
+            @if let Some(count) = self.queued { (self.result_alert(count)) }
             p .aside {
                 "Most mail that a server rejects has a forged sender, and a bounce would go to a \
                  stranger. So these senders were not notified."
@@ -81,12 +81,12 @@ impl KeptForm {
             }
             form .search .toolbar role="search" action=(path) method="get" {
                 (Field::new("to", "Recipient or domain", &self.to).input())
-                (Field::new("since", "Failed since (UTC)", &self.since).input_of("datetime-local"))
+                (Field::new("since", "Failed since (UTC)", &self.since).input_of_type("datetime-local"))
                 button .quiet { "Search" }
             }
             @match found {
                 Ok(found) => {
-                    (incomplete(&found.problems))
+                    (incomplete_alert(&found.problems))
                     (card("Kept mail", &self.list(place, &path, &found.result)))
                 }
                 Err(error) => (alert(Level::Issue, &html! { (error.error) })),
@@ -94,9 +94,9 @@ impl KeptForm {
         }
     }
 
-    fn result(&self, count: u64) -> Markup {
+    fn result_alert(&self, count: u64) -> Markup {
         let words = html! {
-            "Queued again: " (counted(count, "message")) ". Mail that fails again returns to this list."
+            "Queued again: " (pluralize(count, "message")) ". Mail that fails again returns to this list."
             @if self.partly {
                 " Some mail may not be queued yet: a host was busy or did not answer, or a domain \
                  was removed. Check this list again in a few minutes."
@@ -105,7 +105,7 @@ impl KeptForm {
         alert(if self.partly { Level::Reduced } else { Level::Good }, &words)
     }
 
-    fn list(&self, place: &Place<'_>, path: &str, kept: &KeptSummary) -> Markup {
+    fn list(&self, place: &KeptListContext<'_>, path: &str, kept: &KeptSummary) -> Markup {
         let form = |button: Markup| {
             html! {
                 form action=(path) method="post" {
@@ -122,9 +122,9 @@ impl KeptForm {
                     @if !row.is_known { small { "no recent delivery" } }
                 }
             })
-            .column("Sender", |row| html! { (sender(&row.from)) })
+            .column("Sender", |row| html! { (sender_label(&row.from)) })
             .column("Failed", |row| moment(row.failed_at))
-            .text("Reply", |row| html! { (row.reply) });
+            .text_column("Reply", |row| html! { (row.reply) });
         if place.may_deliver {
             table = table.actions(|row| {
                 form(html! {
@@ -140,7 +140,7 @@ impl KeptForm {
                     (form(html! { button { "Deliver again: all " (number(kept.messages)) } }))
                 }
             }
-            (table.all(&kept.first))
+            (table.render_all(&kept.first))
             @if kept.recipients > kept.first.len() as u64 {
                 p .aside {
                     "These are " (kept.first.len()) " of " (number(kept.recipients)) " failures: \
@@ -152,11 +152,11 @@ impl KeptForm {
 }
 
 /// Renders a link to the kept mail of the recipient `address`, or nothing if there is no such mail.
-pub(crate) fn offer(mail: &str, address: &str, kept: &KeptSummary) -> Markup {
+pub(crate) fn kept_mail_link(mail: &str, address: &str, kept: &KeptSummary) -> Markup {
     html! {
         @if kept.messages > 0 {
-            a href={ (mail) "/failures?to=" (query_value(address)) } {
-                "Deliver again: " (counted(kept.messages, "kept message"))
+            a href={ (mail) "/failures?to=" (percent_encode(address)) } {
+                "Deliver again: " (pluralize(kept.messages, "kept message"))
             }
         }
     }
@@ -164,7 +164,7 @@ pub(crate) fn offer(mail: &str, address: &str, kept: &KeptSummary) -> Markup {
 
 /// Renders the "Deliver again" button for a message that has failed without a bounce. If the
 /// message is no longer kept, pressing the button shows why.
-pub(crate) fn deliver_again(mail: &str, found: &FleetTrace) -> Markup {
+pub(crate) fn deliver_again_button(mail: &str, found: &FleetTrace) -> Markup {
     let mut histories = found.histories.iter().map(|host| &host.row.history);
     let failed = histories.find(|it| it.recipients.iter().any(|to| to.status == Outcome::Failed));
     html! {

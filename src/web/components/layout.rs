@@ -6,7 +6,7 @@ use mxfleet_cluster::UnixTime;
 use serde::Serialize;
 
 use super::assets::VERSION;
-use super::when::{exact_moment, moment, rfc3339};
+use super::when::{format_exact_time, format_time, rfc3339};
 
 /// The severity of a status, which determines its color and icon.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize)]
@@ -33,7 +33,7 @@ pub(crate) enum Width {
 }
 
 /// The frame around the content of a page: HTML head, navigation and footer.
-pub(crate) struct Shell<'a> {
+pub(crate) struct PageLayout<'a> {
     /// The name of the service, which appears in the page header and the window title.
     pub(crate) service: &'a str,
     /// The title of the page, which precedes the service's name in `<title>`.
@@ -50,9 +50,9 @@ pub(crate) struct Shell<'a> {
     pub(crate) footer: Markup,
 }
 
-impl Shell<'_> {
+impl PageLayout<'_> {
     /// Renders the complete HTML document, with `content` as its main part.
-    pub(crate) fn around(&self, content: &Markup) -> Markup {
+    pub(crate) fn render(&self, content: &Markup) -> Markup {
         let width = match self.width {
             Width::Text => "text",
             Width::Medium => "medium",
@@ -79,7 +79,7 @@ impl Shell<'_> {
                         a .service href="/" { (self.service) }
                         nav aria-label="Pages" {
                             @for (path, word) in self.navigation {
-                                a href=(path) aria-current=[self.is_at(path)] { (word) }
+                                a href=(path) aria-current=[self.aria_current(path)] { (word) }
                             }
                         }
                         (self.account)
@@ -91,13 +91,13 @@ impl Shell<'_> {
         }
     }
 
-    fn is_at(&self, path: &str) -> Option<&'static str> {
+    fn aria_current(&self, path: &str) -> Option<&'static str> {
         (path == self.place).then_some("page")
     }
 }
 
 /// Percent-encodes `text` for use as a value in the query string of a URL.
-pub(crate) fn query_value(text: &str) -> String {
+pub(crate) fn percent_encode(text: &str) -> String {
     let is_plain = |byte: u8| byte.is_ascii_alphanumeric() || b"-._~@".contains(&byte);
     let encode = |byte: u8| match is_plain(byte) {
         true => char::from(byte).to_string(),
@@ -108,17 +108,17 @@ pub(crate) fn query_value(text: &str) -> String {
 
 /// Renders `at` as a `<time>` element, to the minute.
 pub(crate) fn time(at: UnixTime) -> Markup {
-    html! { time datetime=(rfc3339(at)) { (moment(at)) } }
+    html! { time datetime=(rfc3339(at)) { (format_time(at)) } }
 }
 
 /// Renders `at` as a `<time>` element, to the second.
 pub(crate) fn exact_time(at: UnixTime) -> Markup {
-    html! { time datetime=(rfc3339(at)) { (exact_moment(at)) } }
+    html! { time datetime=(rfc3339(at)) { (format_exact_time(at)) } }
 }
 
 /// Renders an RFC 3339 time from the admin API as a `<time>` element. Text that cannot be parsed is
 /// shown unchanged.
-pub(crate) fn time_of(text: &str) -> Markup {
+pub(crate) fn time_from_rfc3339(text: &str) -> Markup {
     let at = text.parse::<jiff::Timestamp>().ok();
     at.and_then(unix_time).map_or_else(|| html! { (text) }, time)
 }
@@ -134,9 +134,9 @@ pub(crate) fn paragraphs(text: &str) -> Markup {
 
 /// Renders the icon for `level`. Icons differ in shape as well as color, and are hidden from screen
 /// readers because the adjacent text has the same meaning.
-pub(crate) fn mark(level: Level) -> Markup {
+pub(crate) fn status_icon(level: Level) -> Markup {
     html! {
-        svg .mark .(class(level)) viewBox="0 0 16 16" aria-hidden="true" focusable="false" {
+        svg .mark .(css_class(level)) viewBox="0 0 16 16" aria-hidden="true" focusable="false" {
             @match level {
                 Level::Good => {
                     circle cx="8" cy="8" r="8" {}
@@ -159,7 +159,7 @@ pub(crate) fn mark(level: Level) -> Markup {
     }
 }
 
-pub(crate) fn class(level: Level) -> &'static str {
+pub(crate) fn css_class(level: Level) -> &'static str {
     match level {
         Level::Good => "good",
         Level::Planned => "planned",

@@ -9,14 +9,14 @@ use mxfleet_reports::trace::{Outcome, TraceRow};
 use serde::Deserialize;
 
 use super::form::Field;
-use super::layout::{Level, exact_time, query_value};
-use super::parts::{alert, empty, incomplete, number, status};
-use super::table::{Listing, Table};
+use super::layout::{Level, exact_time, percent_encode};
+use super::parts::{alert, empty_state, incomplete_alert, number, status};
+use super::table::{Table, TableQuery};
 use super::when::rfc3339;
 
 /// The maximum number of results of one search, which returns the newest. The results are sorted
 /// and paginated, and a link searches for older mail.
-const LIMIT: usize = 250;
+const RESULTS_MAX: usize = 250;
 
 /// The choices of the "Received" field, as pairs of value and label.
 const PERIODS: &[(&str, &str)] = &[
@@ -28,7 +28,7 @@ const PERIODS: &[(&str, &str)] = &[
 
 /// The choices of the "Status" field, each with its value, its label and the outcomes that it
 /// selects.
-const RESULTS: &[(&str, &str, &[Outcome])] = &[
+const STATUS_CHOICES: &[(&str, &str, &[Outcome])] = &[
     ("", "any", &[]),
     ("delivered", "delivered", &[Outcome::Delivered]),
     ("waiting", "queued or deferred", &[Outcome::Queued, Outcome::Deferred]),
@@ -38,15 +38,15 @@ const RESULTS: &[(&str, &str, &[Outcome])] = &[
 ];
 
 /// The tab that shows all mail, as a path below the mail search and a label.
-pub(crate) const ALL: (&str, &str) = ("", "All mail");
-pub(crate) const FAILURES: (&str, &str) = ("/failures", "Failed without a bounce");
+pub(crate) const ALL_MAIL_TAB: (&str, &str) = ("", "All mail");
+pub(crate) const FAILURES_TAB: (&str, &str) = ("/failures", "Failed without a bounce");
 
 /// Renders the tabs of the mail pages, with `chosen` marked as current. `mail` is the URL path of
 /// the search.
 pub(crate) fn tabs(mail: &str, chosen: (&str, &str)) -> Markup {
     html! {
         nav .tabs aria-label="Mail" {
-            @for (path, label) in [ALL, FAILURES] {
+            @for (path, label) in [ALL_MAIL_TAB, FAILURES_TAB] {
                 a href={ (mail) (path) } aria-current=[(path == chosen.0).then_some("true")] { (label) }
             }
         }
@@ -88,7 +88,8 @@ impl MailForm {
     pub(crate) fn href(&self, action: &str, until: &str) -> String {
         let fields = self.fields().into_iter().chain([("until", until)]);
         let filled = fields.filter(|(_, value)| !value.is_empty());
-        let query: Vec<_> = filled.map(|(name, v)| format!("{name}={}", query_value(v))).collect();
+        let query: Vec<_> =
+            filled.map(|(name, v)| format!("{name}={}", percent_encode(v))).collect();
         if query.is_empty() { action.to_owned() } else { format!("{action}?{}", query.join("&")) }
     }
 
@@ -99,9 +100,9 @@ impl MailForm {
     }
 
     /// Converts the form into the admin call that searches the trace.
-    pub(crate) fn call(&self) -> TraceCall {
+    pub(crate) fn to_trace_call(&self) -> TraceCall {
         let filled = |text: &String| Some(text.trim().to_owned()).filter(|text| !text.is_empty());
-        let result = RESULTS.iter().find(|(value, _, _)| *value == self.result);
+        let result = STATUS_CHOICES.iter().find(|(value, _, _)| *value == self.result);
         TraceCall {
             from: filled(&self.from),
             to: filled(&self.to),
@@ -109,14 +110,15 @@ impl MailForm {
             since: filled(&self.since),
             until: filled(&self.until),
             status: result.map_or(Vec::new(), |(_, _, outcomes)| outcomes.to_vec()),
-            limit: LIMIT,
+            limit: RESULTS_MAX,
             ..TraceCall::default()
         }
     }
 
     /// Renders the search form with its current values.
     pub(crate) fn render(&self, action: &str) -> Markup {
-        let results: Vec<_> = RESULTS.iter().map(|(value, label, _)| (*value, *label)).collect();
+        let results: Vec<_> =
+            STATUS_CHOICES.iter().map(|(value, label, _)| (*value, *label)).collect();
         html! {
             form .search .toolbar role="search" action=(action) method="get" {
                 (Field::new("from", "Sender", &self.from).input())
@@ -139,29 +141,29 @@ impl MailForm {
     ) -> Markup {
         let rows: Vec<&TraceRow> = found.rows.iter().map(|OnHost { row, .. }| row).collect();
         let listing =
-            Listing { find: String::new(), sort: self.sort.clone(), page: self.page.clone() };
+            TableQuery { find: String::new(), sort: self.sort.clone(), page: self.page.clone() };
         // The search accepts only whole seconds, so the "Older mail" link includes the oldest
         // second of these results again.
         let oldest = rows
             .iter()
             .map(|row| UnixTime::from_us(row.at_us))
             .min()
-            .filter(|_| rows.len() >= LIMIT);
+            .filter(|_| rows.len() >= RESULTS_MAX);
         let older = oldest.map(|at| rfc3339(at + SECOND)).filter(|until| *until != self.until);
         html! {
-            (incomplete(&found.problems))
+            (incomplete_alert(&found.problems))
             @if rows.is_empty() {
-                (empty(&nothing(found)))
+                (empty_state(&no_results_text(found)))
             } @else {
-                @if !found.is_found { (alert(Level::Planned, &html! { (nothing(found)) })) }
-                (table(&link).page(rows, &self.href(action, &self.until), &listing))
+                @if !found.is_found { (alert(Level::Planned, &html! { (no_results_text(found)) })) }
+                (table(&link).render_page(rows, &self.href(action, &self.until), &listing))
             }
             @if let Some(counted) = found.counted_only.filter(|_| found.is_found) {
                 p .aside { (counted) "." }
             }
             @if oldest.is_some() {
                 p .aside {
-                    "These are the newest " (LIMIT) " results. "
+                    "These are the newest " (RESULTS_MAX) " results. "
                     @if let Some(until) = older {
                         a href=(self.href(action, &until)) { "Older mail" }
                     }
@@ -171,9 +173,10 @@ impl MailForm {
     }
 }
 
-fn nothing(found: &FleetTrace) -> String {
-    let records = found.records().map(|records| format!("; {records}")).unwrap_or_default();
-    let mut text = format!("No mail was found{}{records}.", found.scope());
+fn no_results_text(found: &FleetTrace) -> String {
+    let records =
+        found.describe_first_days().map(|records| format!("; {records}")).unwrap_or_default();
+    let mut text = format!("No mail was found{}{records}.", found.scope_suffix());
     if !found.similar.is_empty() {
         text += &format!(" Similar addresses: {}.", found.similar.join(", "));
     }
@@ -192,23 +195,23 @@ fn table<'a>(link: &'a impl Fn(&TraceRow) -> Option<String>) -> Table<'a, &'a Tr
             let to = row.to.as_deref().unwrap_or("several recipients");
             html! { @match link(row) { Some(path) => a href=(path) { (to) }, None => (to) } }
         })
-        .sorted(|a, b| a.to.cmp(&b.to))
-        .column("Sender", |row| html! { (sender(&row.from)) })
-        .sorted(|a, b| a.from.cmp(&b.from))
+        .sortable_by(|a, b| a.to.cmp(&b.to))
+        .column("Sender", |row| html! { (sender_label(&row.from)) })
+        .sortable_by(|a, b| a.from.cmp(&b.from))
         .column("Received", |row| exact_time(UnixTime::from_us(row.at_us)))
-        .sorted(|a, b| a.at_us.cmp(&b.at_us))
+        .sortable_by(|a, b| a.at_us.cmp(&b.at_us))
         .column("Status", |row| {
             html! {
                 @if row.is_held { (status(Level::Planned, "held")) } @else { (outcome(row.status)) }
                 @if row.count > 1 { small { (number(row.count)) " times" } }
             }
         })
-        .sorted(|a, b| (a.is_held, a.status.as_str()).cmp(&(b.is_held, b.status.as_str())))
-        .text("Last reply", |row| html! { (row.reply.as_deref().unwrap_or_default()) })
+        .sortable_by(|a, b| (a.is_held, a.status.as_str()).cmp(&(b.is_held, b.status.as_str())))
+        .text_column("Last reply", |row| html! { (row.reply.as_deref().unwrap_or_default()) })
 }
 
 /// Returns the envelope sender for display, with words in place of the null sender and of `*`.
-pub(crate) fn sender(from: &str) -> &str {
+pub(crate) fn sender_label(from: &str) -> &str {
     match from {
         "" => "null sender",
         "*" => "several senders",

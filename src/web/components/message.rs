@@ -1,14 +1,14 @@
 //! Renders the history of a message: its properties, and a timeline for each recipient.
 
 use maud::{Markup, html};
-use mxfleet_admin::trace::story::{Event, Story};
+use mxfleet_admin::trace::story::{Event, MessageNarrative};
 use mxfleet_admin::trace::{FleetTrace, is_queue_id};
 use mxfleet_cluster::UnixTime;
 use mxfleet_reports::trace::MessageHistory;
 
-use super::layout::{Level, exact_time, mark};
-use super::mail::{level, sender};
-use super::parts::{card, incomplete, number, properties};
+use super::layout::{Level, exact_time, status_icon};
+use super::mail::{level, sender_label};
+use super::parts::{card, incomplete_alert, number, properties};
 
 /// Renders the timelines and details of the message in `found`, or returns `None` if no host has a
 /// record of it.
@@ -20,22 +20,22 @@ pub(crate) fn history(found: &FleetTrace) -> Option<Markup> {
         html! {
             ol .timeline {
                 li {
-                    (mark(Level::Planned))
+                    (status_icon(Level::Planned))
                     p {
                         strong { "accepted" } " "
                         span .aside { (exact_time(UnixTime::from_us(message.at_us))) }
                     }
                     p { (host) " accepted message " (message.id) "." }
                 }
-                @for event in events { (step(event)) }
+                @for event in events { (timeline_item(event)) }
             }
         }
     };
     Some(html! {
-        (incomplete(&found.problems))
+        (incomplete_alert(&found.problems))
         div .columns {
             div {
-                @for (address, events) in &Story::new(found).recipients {
+                @for (address, events) in &MessageNarrative::new(found).recipients {
                     (card(&format!("For {address}"), &timeline(events)))
                 }
             }
@@ -44,10 +44,10 @@ pub(crate) fn history(found: &FleetTrace) -> Option<Markup> {
     })
 }
 
-fn step(event: &Event) -> Markup {
+fn timeline_item(event: &Event) -> Markup {
     html! {
         li {
-            (mark(event.outcome.map_or(Level::Planned, level)))
+            (status_icon(event.outcome.map_or(Level::Planned, level)))
             @if let Some(times) = event.times {
                 p {
                     @if let Some(outcome) = event.outcome { strong { (outcome.as_str()) } " " }
@@ -58,14 +58,14 @@ fn step(event: &Event) -> Markup {
                     }
                 }
             }
-            p { (linked(&event.what)) }
+            p { (link_queue_id(&event.what)) }
         }
     }
 }
 
 /// Renders `sentence`. If it ends with "as message ID", as it does for a requeued message, the ID
 /// becomes a link to that message.
-fn linked(sentence: &str) -> Markup {
+fn link_queue_id(sentence: &str) -> Markup {
     match sentence.trim_end_matches('.').rsplit_once(" as message ") {
         Some((start, id)) if is_queue_id(id) => {
             html! { (start) " as " a href=(id) { "message " (id) } "." }
@@ -81,7 +81,7 @@ fn details(message: &MessageHistory) -> Markup {
     let tls = message.client.map(|_| message.tls.as_deref().unwrap_or("none").to_owned());
     let results = message.authentication.iter().flat_map(|field| field.split(';').skip(1));
     properties(&[
-        ("Sender", html! { (sender(&message.from)) }),
+        ("Sender", html! { (sender_label(&message.from)) }),
         ("From field", text(&message.author)),
         ("Message-ID", text(&message.message_id)),
         ("Size", text(&message.bytes.map(|bytes| format!("{} bytes", number(bytes))))),

@@ -21,16 +21,17 @@ pub(crate) mod when;
 
 pub(crate) use assets::assets;
 pub(crate) use chart::{Bar, Chart, Series};
-pub(crate) use form::{Field, Refused, fields, long_fields};
+pub(crate) use form::{Field, FormRejection, read_form, read_long_form};
 pub(crate) use layout::{
-    Level, Shell, Width, class, exact_time, mark, paragraphs, query_value, time, time_of,
+    Level, PageLayout, Width, css_class, exact_time, paragraphs, percent_encode, status_icon, time,
+    time_from_rfc3339,
 };
 pub(crate) use message::history;
 pub(crate) use outages::outages;
 pub(crate) use parts::{
-    alert, card, copyable, counted, empty, heading, incomplete, number, progress, properties,
-    status, tiles,
+    alert, card, copyable, empty_state, heading, incomplete_alert, number, pluralize, progress,
+    properties, status, tiles,
 };
-pub(crate) use table::{Listing, Table};
-pub use traffic::{interval, stats_gaps};
+pub(crate) use table::{Table, TableQuery};
+pub use traffic::{interval_label, stats_gaps};
 pub(crate) use traffic::{period_tabs, traffic};

@@ -3,34 +3,34 @@
 
 use maud::{Markup, html};
 use mxfleet_cluster::{MxStatus, NameStage, State, UnixTime};
-use mxfleet_service::mx::advice::{MxCheck, MxRecord, Obstacle};
+use mxfleet_service::mx::advice::{MxCheck, MxRecord, NoAdvice};
 
 use super::health::Health;
-use super::layout::{Level, mark, time};
+use super::layout::{Level, status_icon, time};
 use super::parts::{alert, copyable};
 
-const BACKUP: &str = "We are the backup MX of this domain. Keep the records of your own mail \
+const BACKUP_MX_HINT: &str = "We are the backup MX of this domain. Keep the records of your own mail \
     servers: we deliver to those with a lower preference number than ours.";
 
 /// Renders the result of an MX check: the verdict, the current records and the recommended records.
 pub(crate) fn render(state: &State, check: &MxCheck) -> Markup {
-    let level = check.status.map_or(Level::Planned, |it| Health::of_records(Some(it)).level());
+    let level = check.status.map_or(Level::Planned, |it| Health::from_mx_status(Some(it)).level());
     let is_correct = check.advice.wanted.as_ref() == Ok(&check.advice.now);
     let is_dead = |(_, name): &MxRecord| check.advice.dead.contains(name);
     html! {
-        p { (mark(level)) " " (check.verdict()) }
+        p { (status_icon(level)) " " (check.summary()) }
         @if !check.advice.now.is_empty() {
             h3 { "Records that it has" }
             @if is_correct && !check.advice.now.iter().any(is_dead) {
                 (lines(check, &check.advice.now))
-                (bypass(check))
+                (bypass_notes(check))
             } @else {
-                ul .findings { @for record in &check.advice.now { (present(state, check, record)) } }
+                ul .findings { @for record in &check.advice.now { (current_record_item(state, check, record)) } }
             }
         }
-        @if !is_correct && state.names().are_used() {
+        @if !is_correct && state.names().has_any() {
             h3 { "Records that it should have" }
-            (wanted(check))
+            (recommended_records(check))
         }
         p .aside {
             "Looked up at " (time(check.at)) ". A change appears when the TTL of the old records \
@@ -41,8 +41,8 @@ pub(crate) fn render(state: &State, check: &MxCheck) -> Markup {
 
 /// Renders an alert for the top of a page if no MX record of the domain works, so that all its mail
 /// bounces.
-pub(crate) fn warning(check: &MxCheck) -> Markup {
-    let text = html! { strong { (check.verdict()) } " " a href="#dns" { "See its records" } "." };
+pub(crate) fn dead_mx_alert(check: &MxCheck) -> Markup {
+    let text = html! { strong { (check.summary()) } " " a href="#dns" { "See its records" } "." };
     html! { @if check.status == Some(MxStatus::Dead) { (alert(Level::Issue, &text)) } }
 }
 
@@ -52,8 +52,8 @@ pub(crate) fn changes(check: &MxCheck) -> Markup {
         let records: Vec<_> = these.iter().filter(|record| !without.contains(record)).collect();
         html! {
             @if !records.is_empty() {
-                p { (mark(Level::Reduced)) " " (words) }
-                ul .records { @for record in records { li { code { (line(check, record)) } } } }
+                p { (status_icon(Level::Reduced)) " " (words) }
+                ul .records { @for record in records { li { code { (zone_file_line(check, record)) } } } }
             }
         }
     };
@@ -62,8 +62,8 @@ pub(crate) fn changes(check: &MxCheck) -> Markup {
             (group("Add to your DNS:", wanted, &check.advice.now))
             (group("Remove from your DNS:", &check.advice.now, wanted))
         },
-        Err(Obstacle::NoOwnServer(why)) => html! { p { (mark(Level::Issue)) " " (why) } },
-        Err(Obstacle::Failed(_) | Obstacle::NoWildcard | Obstacle::NoNames | Obstacle::Wait(_)) => {
+        Err(NoAdvice::NoOwnServer(why)) => html! { p { (status_icon(Level::Issue)) " " (why) } },
+        Err(NoAdvice::Failed(_) | NoAdvice::NoWildcard | NoAdvice::NoNames | NoAdvice::Wait(_)) => {
             html! {}
         }
     }
@@ -75,7 +75,7 @@ pub(crate) fn works_until(at: UnixTime, now: UnixTime) -> Markup {
     html! { @if at > now { "works until " (time(at)) } @else { "will be removed soon" } }
 }
 
-fn present(state: &State, check: &MxCheck, record: &MxRecord) -> Markup {
+fn current_record_item(state: &State, check: &MxCheck, record: &MxRecord) -> Markup {
     let ((preference, name), wanted) = (record, check.advice.wanted.as_deref().ok());
     let (level, remark) = match (state.names().get(name).map(|row| row.stage), wanted) {
         _ if name.is_empty() => (Level::Issue, html! { "is a null MX: it refuses mail" }),
@@ -91,12 +91,12 @@ fn present(state: &State, check: &MxCheck, record: &MxRecord) -> Markup {
         }
         (_, Some(_)) => (Level::Reduced, html! { "is not one of your MX names" }),
     };
-    html! { li { (mark(level)) code { (preference) " " (name) "." } span { (remark) } } }
+    html! { li { (status_icon(level)) code { (preference) " " (name) "." } span { (remark) } } }
 }
 
 /// Renders a note for each MX record of another server. Such records may stay, but the customer
 /// should know that their mail bypasses the fleet.
-fn bypass(check: &MxCheck) -> Markup {
+fn bypass_notes(check: &MxCheck) -> Markup {
     html! {
         @for name in check.advice.others.iter().filter(|_| !check.is_backup) {
             p .aside { "Mail that is sent to " code { (name) } " does not pass us." }
@@ -104,23 +104,23 @@ fn bypass(check: &MxCheck) -> Markup {
     }
 }
 
-fn wanted(check: &MxCheck) -> Markup {
+fn recommended_records(check: &MxCheck) -> Markup {
     html! {
         @match &check.advice.wanted {
             Ok(wanted) => {
                 (lines(check, wanted))
                 p { "Add what is missing first, then remove the MX records that are not listed." }
-                @if check.is_backup { p { (BACKUP) } }
+                @if check.is_backup { p { (BACKUP_MX_HINT) } }
             }
-            Err(why @ (Obstacle::Failed(_) | Obstacle::NoWildcard)) => {
+            Err(why @ (NoAdvice::Failed(_) | NoAdvice::NoWildcard)) => {
                 p { (why) }
                 @if !check.fallback.is_empty() {
                     p { "These records lead to us:" }
                     (lines(check, &check.fallback))
-                    @if check.is_backup { p { (BACKUP) } }
+                    @if check.is_backup { p { (BACKUP_MX_HINT) } }
                 }
             }
-            Err(why @ (Obstacle::NoOwnServer(_) | Obstacle::NoNames | Obstacle::Wait(_))) => {
+            Err(why @ (NoAdvice::NoOwnServer(_) | NoAdvice::NoNames | NoAdvice::Wait(_))) => {
                 p { (why) }
             }
         }
@@ -128,11 +128,11 @@ fn wanted(check: &MxCheck) -> Markup {
 }
 
 fn lines(check: &MxCheck, records: &[MxRecord]) -> Markup {
-    html! { ul .records { @for record in records { li { (copyable(&line(check, record))) } } } }
+    html! { ul .records { @for record in records { li { (copyable(&zone_file_line(check, record))) } } } }
 }
 
 /// Formats an MX record as a line of a zone file. A null MX (RFC 7505) has the root, `.`, as its
 /// target.
-fn line(check: &MxCheck, (preference, name): &MxRecord) -> String {
+fn zone_file_line(check: &MxCheck, (preference, name): &MxRecord) -> String {
     format!("{}. IN MX {preference} {}.", check.domain, name.escape_debug())
 }

@@ -1,11 +1,11 @@
 //! Renders the outage history of a domain's server. This module does no I/O.
 
 use maud::{Markup, html};
-use mxfleet_cluster::{OUTAGE_DAYS, Outage, State, UnixTime};
+use mxfleet_cluster::{OUTAGE_RETENTION_DAYS, Outage, State, UnixTime};
 
 use super::health::Health;
 use super::layout::{Level, time};
-use super::parts::{counted, status};
+use super::parts::{pluralize, status};
 use super::table::Table;
 use super::when::age;
 
@@ -14,7 +14,7 @@ use super::when::age;
 pub(crate) fn outages(state: &State, domain: &str, now: UnixTime) -> Markup {
     let target = state.domains().get(domain).and_then(|row| row.alias_of()).unwrap_or(domain);
     let rows: Vec<&Outage> = state.outages().of_domain(target).collect();
-    let none = format!("No outage was recorded in the last {OUTAGE_DAYS} days.");
+    let none = format!("No outage was recorded in the last {OUTAGE_RETENTION_DAYS} days.");
     Table::<&Outage>::new("Outages", &none)
         .column("Began", |row| time(row.began_at))
         .column("Ended", |row| {
@@ -28,11 +28,11 @@ pub(crate) fn outages(state: &State, domain: &str, now: UnixTime) -> Markup {
         })
         .column("Problem", |row| {
             html! {
-                (status(Level::Reduced, Health::Failing(row.kind).words()))
+                (status(Level::Reduced, Health::Failing(row.kind).label()))
                 @if row.is_partial { small { "only for some of our hosts" } }
             }
         })
-        .column("Mail that we held", |row| html! { (counted(row.messages(), "message")) })
-        .text("Reply", |row| html! { (row.reply) })
-        .all(&rows)
+        .column("Mail that we held", |row| html! { (pluralize(row.messages(), "message")) })
+        .text_column("Reply", |row| html! { (row.reply) })
+        .render_all(&rows)
 }

@@ -2,7 +2,7 @@
 
 use maud::{Markup, html};
 
-use super::layout::{Level, class, mark};
+use super::layout::{Level, css_class, status_icon};
 
 /// Formats a number with thousands separators, such as `1,234,567`.
 pub(crate) fn number(value: u64) -> String {
@@ -13,7 +13,7 @@ pub(crate) fn number(value: u64) -> String {
 
 /// Formats a count with its noun in the singular or plural, such as `1 message` or
 /// `1,200 messages`.
-pub(crate) fn counted(value: u64, noun: &str) -> String {
+pub(crate) fn pluralize(value: u64, noun: &str) -> String {
     format!("{} {noun}{}", number(value), if value == 1 { "" } else { "s" })
 }
 
@@ -37,16 +37,16 @@ pub(crate) fn card(title: &str, content: &Markup) -> Markup {
 
 /// Renders a short status text with the icon and color of `level`.
 pub(crate) fn status(level: Level, words: &str) -> Markup {
-    html! { span .status .(class(level)) { (mark(level)) (words) } }
+    html! { span .status .(css_class(level)) { (status_icon(level)) (words) } }
 }
 
 /// Renders a box for something that the reader must not miss, such as the result of a form.
 pub(crate) fn alert(level: Level, content: &Markup) -> Markup {
-    html! { div .alert .(class(level)) role="status" { (mark(level)) div { (content) } } }
+    html! { div .alert .(css_class(level)) role="status" { (status_icon(level)) div { (content) } } }
 }
 
 /// Renders a warning that data from some hosts is missing, or nothing if `problems` is empty.
-pub(crate) fn incomplete(problems: &[String]) -> Markup {
+pub(crate) fn incomplete_alert(problems: &[String]) -> Markup {
     let text = html! { strong { "Incomplete: " } (problems.join("; ")) "." };
     if problems.is_empty() {
         html! {}
@@ -56,7 +56,7 @@ pub(crate) fn incomplete(problems: &[String]) -> Markup {
 }
 
 /// Renders the placeholder text for a list without entries.
-pub(crate) fn empty(words: &str) -> Markup {
+pub(crate) fn empty_state(words: &str) -> Markup {
     html! { p .empty { (words) } }
 }
 
@@ -110,6 +110,6 @@ mod tests {
     fn numbers_have_groups_of_three_digits() {
         let shown = [0, 999, 1000, 12_345_678].map(number);
         assert_eq!(shown, ["0", "999", "1,000", "12,345,678"]);
-        assert_eq!([1, 2000].map(|n| counted(n, "message")), ["1 message", "2,000 messages"]);
+        assert_eq!([1, 2000].map(|n| pluralize(n, "message")), ["1 message", "2,000 messages"]);
     }
 }

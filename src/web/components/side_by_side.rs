@@ -5,28 +5,28 @@ use maud::{Markup, html};
 use mxfleet_delivery::client::{DialogStep, Grade, Speaker};
 use mxfleet_fleet::peers::NodeAnswer;
 use mxfleet_service::mx::advice::MxCheck;
-use mxfleet_service::probe::{Details, Finding, Report, ServerReport, SideBySide, Tool};
+use mxfleet_service::probe::{Details, Finding, GradeTable, Report, ServerReport, Tool};
 
 use super::health::Health;
-use super::layout::{Level, class, mark};
+use super::layout::{Level, css_class, status_icon};
 
 /// The opening tag of the element that contains the nodes' columns. The caller closes it with
 /// `</div>`.
-pub(crate) const OPENING: &str = "<div class=\"nodes\">";
+pub(crate) const COLUMNS_OPEN_TAG: &str = "<div class=\"nodes\">";
 
 /// The number of columns to which the style sheet gives a fixed position. Further columns appear in
 /// the order in which their results arrive.
-const PLACES_MAX: usize = 10;
+const POSITIONED_COLUMNS_MAX: usize = 10;
 
 /// Renders the column with one node's test results. `nodes` lists all nodes in display order.
-pub(crate) fn section(nodes: &[String], reply: &NodeAnswer<Report>) -> Markup {
+pub(crate) fn node_column(nodes: &[String], reply: &NodeAnswer<Report>) -> Markup {
     let place = nodes.iter().take_while(|node| **node != reply.node).count() + 1;
     let id = format!("node-{place}");
     html! {
-        section .node .{ "at-" (place.min(PLACES_MAX)) } aria-labelledby=(id) {
+        section .node .{ "at-" (place.min(POSITIONED_COLUMNS_MAX)) } aria-labelledby=(id) {
             h2 id=(id) { "From " (reply.node) }
             @match &reply.answer {
-                Err(why) => p .silent { (mark(Level::Reduced)) " " (reply.node) " " (why) "." },
+                Err(why) => p .silent { (status_icon(Level::Reduced)) " " (reply.node) " " (why) "." },
                 Ok(report) => {
                     @for seen in &report.servers { (server(seen)) }
                 }
@@ -47,8 +47,8 @@ fn server(seen: &ServerReport) -> Markup {
 
 fn row(finding: &Finding) -> Markup {
     html! {
-        li .(kind(&finding.details)) {
-            @if let Some(grade) = finding.grade { (mark(level(grade))) }
+        li .(finding_classes(&finding.details)) {
+            @if let Some(grade) = finding.grade { (status_icon(level(grade))) }
             @else { span .mark {} }
             strong { (label(&finding.details)) }
             span .detail { (finding.text) }
@@ -58,13 +58,13 @@ fn row(finding: &Finding) -> Markup {
 
 /// Renders the overall verdict, the differences between nodes, and a table of servers by node. If
 /// the domain's MX `records` were checked, a problem with them overrides a passing verdict.
-pub(crate) fn conclusion(
+pub(crate) fn summary_banner(
     tool: Tool,
     records: Option<&MxCheck>,
     nodes: Vec<String>,
     replies: &[NodeAnswer<Report>],
 ) -> Markup {
-    let mut seen = SideBySide::of(nodes);
+    let mut seen = GradeTable::new(nodes);
     for (node, one) in replies.iter().flat_map(|one| {
         one.answer.iter().flat_map(|report| &report.servers).map(|seen| (&one.node, seen))
     }) {
@@ -82,21 +82,21 @@ pub(crate) fn conclusion(
         }
         Some(worst) => (worst, verdict(tool, worst)),
     };
-    let fault = records.map(|check| (Health::of_records(check.status), check.verdict()));
+    let fault = records.map(|check| (Health::from_mx_status(check.status), check.summary()));
     let (level, words) = match fault {
         Some((health, why)) if health != Health::Ok && worst != Grade::Bad => (health.level(), why),
         Some(_) | None => (level(worst), words),
     };
     html! {
-        section .banner .(class(level)) aria-labelledby="result" {
-            h2 #result { (mark(level)) " " (words) }
+        section .banner .(css_class(level)) aria-labelledby="result" {
+            h2 #result { (status_icon(level)) " " (words) }
             @for difference in &differences { p { strong { (difference) } } }
             @if seen.nodes.len() > 1 && !seen.rows.is_empty() { (table(&seen)) }
         }
     }
 }
 
-fn table(seen: &SideBySide) -> Markup {
+fn table(seen: &GradeTable) -> Markup {
     html! {
         div .wide tabindex="0" role="region" aria-label="Servers and nodes" {
             table {
@@ -125,7 +125,7 @@ fn cell(grade: Option<Grade>) -> Markup {
         Some(Grade::Bad) => "fails",
         None => "–",
     };
-    html! { @if let Some(grade) = grade { (mark(level(grade))) " " } (word) }
+    html! { @if let Some(grade) = grade { (status_icon(level(grade))) " " } (word) }
 }
 
 fn verdict(tool: Tool, worst: Grade) -> &'static str {
@@ -151,7 +151,7 @@ fn level(grade: Grade) -> Level {
 }
 
 /// Returns the CSS classes for the list item of a finding.
-fn kind(details: &Details) -> &'static str {
+fn finding_classes(details: &Details) -> &'static str {
     match details {
         Details::Line { by: Speaker::Node } => "line ours",
         Details::Line { .. } => "line",

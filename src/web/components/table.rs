@@ -7,8 +7,8 @@ use std::ops::Range;
 use maud::{Markup, html};
 use serde::Deserialize;
 
-use super::layout::query_value;
-use super::parts::{empty, number};
+use super::layout::percent_encode;
+use super::parts::{empty_state, number};
 
 /// The number of table rows on one page, which fill a few screens.
 pub(crate) const PAGE_ROWS: usize = 50;
@@ -16,7 +16,7 @@ pub(crate) const PAGE_ROWS: usize = 50;
 /// The search text, sort order and page number of a table, from the query string of the URL.
 #[derive(Debug, Clone, Default, Deserialize)]
 #[serde(default)]
-pub(crate) struct Listing {
+pub(crate) struct TableQuery {
     /// The text in the search field.
     pub(crate) find: String,
     /// The key of the column to sort by, prefixed with `-` for descending order.
@@ -26,20 +26,20 @@ pub(crate) struct Listing {
     pub(crate) page: String,
 }
 
-impl Listing {
+impl TableQuery {
     /// Returns the text to search for, trimmed and in lowercase.
     pub(crate) fn needle(&self) -> String {
         self.find.trim().to_lowercase()
     }
 
     /// Sets the sort order to `sort`, unless the visitor has chosen an order.
-    pub(crate) fn or_sorted(self, sort: &str) -> Self {
+    pub(crate) fn with_default_sort(self, sort: &str) -> Self {
         if self.sort.is_empty() { Self { sort: sort.to_owned(), ..self } } else { self }
     }
 
     /// Renders the search form above a table, with additional `filters`. Submitting the form keeps
     /// the sort order.
-    pub(crate) fn search(&self, action: &str, label: &str, filters: &Markup) -> Markup {
+    pub(crate) fn search_form(&self, action: &str, label: &str, filters: &Markup) -> Markup {
         html! {
             form .toolbar role="search" action=(action) method="get" {
                 div .control .grow {
@@ -62,7 +62,7 @@ impl Listing {
         for (name, value) in [("find", self.find.as_str()), ("sort", sort), ("page", &page)] {
             if !value.is_empty() {
                 href.push(if href.contains('?') { '&' } else { '?' });
-                href.push_str(&format!("{name}={}", query_value(value)));
+                href.push_str(&format!("{name}={}", percent_encode(value)));
             }
         }
         href
@@ -106,28 +106,32 @@ impl<'a, T> Table<'a, T> {
     }
 
     /// Adds a column of long texts, such as SMTP replies.
-    pub(crate) fn text(self, label: &'a str, cell: impl Fn(&T) -> Markup + 'a) -> Self {
-        self.column(label, cell).with(|column| column.class = Some("text"))
+    pub(crate) fn text_column(self, label: &'a str, cell: impl Fn(&T) -> Markup + 'a) -> Self {
+        self.column(label, cell).update_last_column(|column| column.class = Some("text"))
     }
 
     /// Adds an "Actions" column with buttons.
     pub(crate) fn actions(self, cell: impl Fn(&T) -> Markup + 'a) -> Self {
-        self.column("Actions", cell).with(|column| column.class = Some("buttons"))
+        self.column("Actions", cell).update_last_column(|column| column.class = Some("buttons"))
     }
 
     /// Adds a sortable column of counts.
-    pub(crate) fn count(self, label: &'a str, value: impl Fn(&T) -> u64 + Copy + 'a) -> Self {
+    pub(crate) fn count_column(
+        self,
+        label: &'a str,
+        value: impl Fn(&T) -> u64 + Copy + 'a,
+    ) -> Self {
         let table = self.column(label, move |row| html! { (number(value(row))) });
-        let table = table.with(|column| column.class = Some("number"));
-        table.sorted(move |one, other| value(one).cmp(&value(other)))
+        let table = table.update_last_column(|column| column.class = Some("number"));
+        table.sortable_by(move |one, other| value(one).cmp(&value(other)))
     }
 
     /// Makes the most recently added column sortable, with `order` as its comparison.
-    pub(crate) fn sorted(self, order: impl Fn(&T, &T) -> Ordering + 'a) -> Self {
-        self.with(|column| column.order = Some(Box::new(order)))
+    pub(crate) fn sortable_by(self, order: impl Fn(&T, &T) -> Ordering + 'a) -> Self {
+        self.update_last_column(|column| column.order = Some(Box::new(order)))
     }
 
-    fn with(mut self, change: impl FnOnce(&mut Column<'a, T>)) -> Self {
+    fn update_last_column(mut self, change: impl FnOnce(&mut Column<'a, T>)) -> Self {
         if let Some(column) = self.columns.last_mut() {
             change(column);
         }
@@ -135,13 +139,13 @@ impl<'a, T> Table<'a, T> {
     }
 
     /// Renders all `rows` in the given order, without pagination. This is meant for short tables.
-    pub(crate) fn all(&self, rows: &[T]) -> Markup {
+    pub(crate) fn render_all(&self, rows: &[T]) -> Markup {
         self.render(rows, |column| html! { th scope="col" class=[column.class] { (column.label) } })
     }
 
     /// Renders the page of `rows` that `listing` requests, with links to `path`. The caller has
     /// already applied the search. Rows keep their order unless a sort column is chosen.
-    pub(crate) fn page(&self, rows: Vec<T>, path: &str, listing: &Listing) -> Markup {
+    pub(crate) fn render_page(&self, rows: Vec<T>, path: &str, listing: &TableQuery) -> Markup {
         let key = listing.sort.trim_start_matches('-');
         let is_descending = listing.sort.starts_with('-');
         let chosen = self.columns.iter().find(|column| column.key() == key);
@@ -149,11 +153,12 @@ impl<'a, T> Table<'a, T> {
         let pages = total.div_ceil(PAGE_ROWS).max(1);
         let page = listing.page.parse().unwrap_or(1).clamp(1, pages);
         let wanted = (page - 1) * PAGE_ROWS..total.min(page * PAGE_ROWS);
-        let shown = &cut(rows, wanted, |a, b| match chosen.and_then(|one| one.order.as_ref()) {
-            Some(order) if is_descending => order(b, a),
-            Some(order) => order(a, b),
-            None => Ordering::Equal,
-        });
+        let shown =
+            &sorted_range(rows, wanted, |a, b| match chosen.and_then(|one| one.order.as_ref()) {
+                Some(order) if is_descending => order(b, a),
+                Some(order) => order(a, b),
+                None => Ordering::Equal,
+            });
         let header = |column: &Column<'_, T>| {
             let is_chosen = column.order.is_some() && column.key() == key;
             // The first click on a column sorts numbers in descending order and names in ascending
@@ -191,7 +196,7 @@ impl<'a, T> Table<'a, T> {
         // Omit columns in which every cell is empty, because they only take up space.
         columns.retain(|(_, cells)| cells.iter().any(|cell| !cell.0.is_empty()));
         if columns.is_empty() {
-            return empty(self.if_empty);
+            return empty_state(self.if_empty);
         }
         html! {
             table .data aria-label=(self.name) {
@@ -218,7 +223,11 @@ impl<'a, T> Table<'a, T> {
 
 /// Returns the rows that a stable sort would put at the positions `wanted`. Only those rows are
 /// fully sorted, because a blacklist may have millions.
-fn cut<T>(rows: Vec<T>, wanted: Range<usize>, order: impl Fn(&T, &T) -> Ordering) -> Vec<T> {
+fn sorted_range<T>(
+    rows: Vec<T>,
+    wanted: Range<usize>,
+    order: impl Fn(&T, &T) -> Ordering,
+) -> Vec<T> {
     let order = |a: &(usize, T), b: &(usize, T)| order(&a.1, &b.1).then(a.0.cmp(&b.0));
     let mut rows: Vec<(usize, T)> = rows.into_iter().enumerate().collect();
     if wanted.end < rows.len() {
@@ -240,8 +249,10 @@ mod tests {
     fn page(sort: &str, page: &str) -> String {
         let (find, sort, page) = ("a&b".to_owned(), sort.to_owned(), page.to_owned());
         let table = Table::new("Rows", "None.").column("Name", |n: &u64| html! { "row" (n) "." });
-        let table = table.count("Queued mail", |n| *n);
-        table.page((1..=120).collect(), "/rows?of=x", &Listing { find, sort, page }).into_string()
+        let table = table.count_column("Queued mail", |n| *n);
+        table
+            .render_page((1..=120).collect(), "/rows?of=x", &TableQuery { find, sort, page })
+            .into_string()
     }
 
     #[test]

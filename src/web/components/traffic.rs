@@ -1,13 +1,13 @@
 //! Renders the mail statistics as graphs.
 
 use maud::{Markup, html};
-use mxfleet_admin::protocol::word;
+use mxfleet_admin::protocol::serialized_name;
 use mxfleet_admin::stats::{FleetStats, Period, Reason, StatsRow};
 use mxfleet_base::system::clock::timestamp;
 use mxfleet_cluster::UnixTime;
 
-use super::parts::{empty, incomplete};
-use super::when::{day, moment};
+use super::parts::{empty_state, incomplete_alert};
+use super::when::{day, format_time};
 use super::{Bar, Chart, Series};
 
 /// Renders the graphs of accepted, rejected, delivered and queued mail, with notes about missing
@@ -16,9 +16,9 @@ pub(crate) fn traffic(stats: &FleetStats) -> Markup {
     let (total, gaps) = (stats.total(), stats_gaps(stats));
     let is_idle = total == Default::default() && stats.rows.iter().all(|row| row.queued == 0);
     html! {
-        (incomplete(&stats.problems))
+        (incomplete_alert(&stats.problems))
         @if is_idle {
-            (empty(&format!("No mail was counted in the last {}.", stats.period.label())))
+            (empty_state(&format!("No mail was counted in the last {}.", stats.period.label())))
         } @else {
             div .columns { (charts(stats)) }
         }
@@ -34,7 +34,7 @@ fn charts(stats: &FleetStats) -> Markup {
     };
     let bar = |row: &StatsRow| Bar {
         tick: timestamp(row.start).strftime(tick).to_string(),
-        label: interval(stats.period, row.start),
+        label: interval_label(stats.period, row.start),
     };
     let bars: Vec<Bar> = stats.rows.iter().map(bar).collect();
     let series = |label, color, value: &dyn Fn(&StatsRow) -> u64| Series {
@@ -81,16 +81,16 @@ fn color(reason: Reason) -> u8 {
 }
 
 /// Returns the label of the minute, hour or day that begins at `start`.
-pub fn interval(period: Period, start: UnixTime) -> String {
+pub fn interval_label(period: Period, start: UnixTime) -> String {
     match period {
-        Period::Hour | Period::Day => moment(start),
+        Period::Hour | Period::Day => format_time(start),
         Period::Month => day(start),
     }
 }
 
 /// Returns descriptions of the counts that are permanently missing from `stats`.
 pub fn stats_gaps(stats: &FleetStats) -> Vec<String> {
-    let earlier = |at| format!("mail before {} is not counted, or only in part", moment(at));
+    let earlier = |at| format!("mail before {} is not counted, or only in part", format_time(at));
     stats.counted_since.map(earlier).into_iter().chain(stats.gaps.iter().cloned()).collect()
 }
 
@@ -100,7 +100,7 @@ pub(crate) fn period_tabs(path: &str, period: Period) -> Markup {
     html! {
         nav .tabs aria-label="Period" {
             @for one in Period::ALL {
-                a href={ (path) "?period=" (word(one)) }
+                a href={ (path) "?period=" (serialized_name(one)) }
                     aria-current=[(one == period).then_some("true")] { (one.label()) }
             }
         }

@@ -3,7 +3,7 @@
 use std::time::Duration;
 
 use mxfleet_base::system::clock::timestamp;
-pub(crate) use mxfleet_base::system::clock::{exact_moment, moment};
+pub(crate) use mxfleet_base::system::clock::{format_exact_time, format_time};
 use mxfleet_cluster::UnixTime;
 use mxfleet_cluster::duration::round_duration;
 
@@ -24,8 +24,8 @@ pub(crate) fn month(at: UnixTime) -> String {
 
 /// Formats a time range, such as `2010-04-28 14:00 to 16:30 UTC`. The second date is shown only if
 /// it differs from the first.
-pub(crate) fn span(starts_at: UnixTime, ends_at: UnixTime) -> String {
-    let (starts, ends) = (moment(starts_at), moment(ends_at));
+pub(crate) fn time_range(starts_at: UnixTime, ends_at: UnixTime) -> String {
+    let (starts, ends) = (format_time(starts_at), format_time(ends_at));
     let day = starts.split_inclusive(' ').next().unwrap_or_default();
     format!("{} to {}", starts.trim_end_matches(" UTC"), ends.trim_start_matches(day))
 }
@@ -39,7 +39,7 @@ pub(crate) fn ago(duration: Duration) -> String {
 }
 
 /// Formats the time until a future event, such as `in 2 days`.
-pub(crate) fn ahead(duration: Duration) -> String {
+pub(crate) fn from_now(duration: Duration) -> String {
     round_duration(duration)
         .map_or_else(|| "any moment".to_owned(), |length| format!("in {length}"))
 }
@@ -59,15 +59,15 @@ mod tests {
     fn times_are_formatted_for_people() {
         // 28 April 2010, 14:00.
         let at = UnixTime::from_ms(1_272_463_200_000);
-        assert_eq!(moment(at), "2010-04-28 14:00 UTC");
+        assert_eq!(format_time(at), "2010-04-28 14:00 UTC");
         assert_eq!(rfc3339(at), "2010-04-28T14:00:00Z");
         assert_eq!(month(at), "April 2010");
-        assert_eq!(span(at, at + 2 * HOUR), "2010-04-28 14:00 to 16:00 UTC");
+        assert_eq!(time_range(at, at + 2 * HOUR), "2010-04-28 14:00 to 16:00 UTC");
         let two_days = "2010-04-28 14:00 to 2010-04-30 14:00 UTC";
-        assert_eq!(span(at, at + 2 * DAY), two_days);
-        assert_eq!(moment(UnixTime::MAX), "9999-12-30 22:00 UTC");
+        assert_eq!(time_range(at, at + 2 * DAY), two_days);
+        assert_eq!(format_time(UnixTime::MAX), "9999-12-30 22:00 UTC");
         assert_eq!(
-            (ago(Duration::ZERO), ahead(2 * DAY)),
+            (ago(Duration::ZERO), from_now(2 * DAY)),
             ("a moment ago".into(), "in 2 days".into())
         );
     }

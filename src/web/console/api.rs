@@ -18,11 +18,11 @@ use axum::routing::{any, get, post};
 use axum::{Json, Router};
 use mxfleet_admin::Answer;
 use mxfleet_admin::call::{Call, PostedCall};
-use mxfleet_admin::credential::{Credential, hash_of};
+use mxfleet_admin::credential::{Credential, hash_secret};
 use mxfleet_admin::http::Visitor;
 use mxfleet_admin::permission::Permission;
 use mxfleet_admin::protocol::{ApiError, BODY_BYTES_MAX, ErrorKind, IDEMPOTENCY_KEY};
-use mxfleet_admin::server::{options, respond};
+use mxfleet_admin::server::{options_from_headers, respond};
 use ring::digest::{SHA256, digest};
 use serde_json::{Map, Value};
 use tokio::time::timeout;
@@ -31,26 +31,28 @@ use super::{Console, openapi};
 
 /// The maximum size of a request body. Operators who may provision domains have a higher limit,
 /// because recipient lists can be long.
-const BYTES_MAX: usize = 1 << 20;
+const DEFAULT_BODY_BYTES_MAX: usize = 1 << 20;
 /// The time limit for receiving a request body.
 const BODY_TIMEOUT: Duration = Duration::from_secs(60);
 
 pub(super) fn router() -> Router<Console> {
     Router::new()
-        .route("/api/v1/{subject}", post(simple))
-        .route("/api/v1/{subject}/{verb}", post(full))
-        .route_layer(map_response(super::private))
+        .route("/api/v1/{subject}", post(handle_without_verb))
+        .route("/api/v1/{subject}/{verb}", post(handle_with_verb))
+        .route_layer(map_response(super::forbid_caching))
         .route(openapi::PATH, get(openapi::describe))
-        .method_not_allowed_fallback(|| async { refuse(StatusCode::METHOD_NOT_ALLOWED) })
-        .route("/api/{*path}", any(|| async { refuse(StatusCode::NOT_FOUND) }))
+        .method_not_allowed_fallback(|| async {
+            unknown_route_response(StatusCode::METHOD_NOT_ALLOWED)
+        })
+        .route("/api/{*path}", any(|| async { unknown_route_response(StatusCode::NOT_FOUND) }))
 }
 
-fn refuse(status: StatusCode) -> Response {
+fn unknown_route_response(status: StatusCode) -> Response {
     let why = format!("send a POST request to a path that {} lists", openapi::PATH);
     (status, Json(ApiError::not_found(why))).into_response()
 }
 
-async fn simple(
+async fn handle_without_verb(
     State(console): State<Console>,
     Path(subject): Path<String>,
     request: Request,
@@ -58,7 +60,7 @@ async fn simple(
     respond(answer(&console, &subject, None, request).await)
 }
 
-async fn full(
+async fn handle_with_verb(
     State(console): State<Console>,
     Path((subject, verb)): Path<(String, String)>,
     request: Request,
@@ -84,22 +86,24 @@ async fn answer(
         let why = "the token is missing: send `Authorization: Bearer TOKEN`";
         return Err(ApiError::new(why, ErrorKind::Unauthorized));
     };
-    let credential = Credential::Token(hash_of(token.trim()));
+    let credential = Credential::Token(hash_secret(token.trim()));
     let operator = console.admin.identify(&credential, client).await?;
-    console.admin.quotas.request(&(&operator).into())?;
+    console.admin.quotas.count_request(&(&operator).into())?;
     let key = parts.headers.get(IDEMPOTENCY_KEY).filter(|key| !key.is_empty());
-    let options =
-        options(&parts.headers, key.map(|key| request_id(&operator.name, key.as_bytes())))?;
+    let options = options_from_headers(
+        &parts.headers,
+        key.map(|key| request_id(&operator.name, key.as_bytes())),
+    )?;
     let sends_lists = Permission::Provision.is_granted_to(&operator.role);
-    let bytes_max = if sends_lists { BODY_BYTES_MAX } else { BYTES_MAX };
+    let bytes_max = if sends_lists { BODY_BYTES_MAX } else { DEFAULT_BODY_BYTES_MAX };
     let body = timeout(BODY_TIMEOUT, to_bytes(body, bytes_max)).await;
     let body = body.map_err(|_| ApiError::invalid("the body took too long to arrive"))?;
     let body = body.map_err(|error| ApiError::invalid(format!("cannot read the body: {error}")))?;
-    let call = call(subject, verb, &body)?;
+    let call = parse_call(subject, verb, &body)?;
     let actor = format!("{} at {} (API)", operator.name, console.admin.node);
     let answer =
         |options| async move { console.admin.answer_to(&credential, call, &options).await };
-    options.numbered(actor, answer).await
+    options.run_with_request_id(actor, answer).await
 }
 
 /// Derives a request ID from an idempotency key. A key of 32 hex digits, as an error returns it, is
@@ -114,7 +118,11 @@ fn request_id(operator: &str, key: &[u8]) -> u128 {
 }
 
 /// Builds an admin call from the `subject` and `verb` of the URL path and the JSON `body`.
-pub(super) fn call(subject: &str, verb: Option<String>, body: &[u8]) -> Result<Call, ApiError> {
+pub(super) fn parse_call(
+    subject: &str,
+    verb: Option<String>,
+    body: &[u8],
+) -> Result<Call, ApiError> {
     let mut fields: Map<String, Value> = match body.trim_ascii() {
         [] => Map::new(),
         body => serde_json::from_slice(body).map_err(|error| {
@@ -122,9 +130,9 @@ pub(super) fn call(subject: &str, verb: Option<String>, body: &[u8]) -> Result<C
         })?,
     };
     let path = verb.as_ref().map_or(subject.to_owned(), |verb| format!("{subject}/{verb}"));
-    openapi::check(&path, fields.keys())?;
+    openapi::check_field_names(&path, fields.keys())?;
     openapi::check_types(&path, &fields)?;
-    fields.insert("call".to_owned(), openapi::of_all_hosts(subject).into());
+    fields.insert("call".to_owned(), openapi::admin_call_name(subject).into());
     if let Some(verb) = verb {
         fields.insert("verb".to_owned(), verb.replace('-', "_").into());
     }
@@ -144,23 +152,26 @@ mod tests {
     fn a_path_and_a_body_make_a_call() {
         let verb = |verb: &str| Some(verb.to_owned());
         let show = Call::Customer(CustomerCall::Show { id: "acme".to_owned() });
-        assert_eq!(call("customer", verb("show"), br#"{"id":"acme"}"#), Ok(show));
+        assert_eq!(parse_call("customer", verb("show"), br#"{"id":"acme"}"#), Ok(show));
         let summary = Call::Queues(QueuesCall {
             host: None,
             call: QueueCall::Summary(mxfleet_admin::queue::Scope::default()),
         });
-        assert_eq!(call("queue", verb("summary"), b" "), Ok(summary));
-        assert!(matches!(call("trace", None, b"{}"), Ok(Call::Trace(_))));
+        assert_eq!(parse_call("queue", verb("summary"), b" "), Ok(summary));
+        assert!(matches!(parse_call("trace", None, b"{}"), Ok(Call::Trace(_))));
         let list = Call::Name(NameCall::Cert(CertificateCall::List));
-        assert_eq!(call("name", verb("cert"), br#"{"list":null}"#), Ok(list));
+        assert_eq!(parse_call("name", verb("cert"), br#"{"list":null}"#), Ok(list));
         let text = br#"{"address":"a@acme.test","reason":"x","until":30}"#;
-        let refused = call("blacklist", verb("allow"), text).unwrap_err().error;
+        let refused = parse_call("blacklist", verb("allow"), text).unwrap_err().error;
         assert_eq!(refused, "until: expected string or null, not integer");
         let typo = r#"{"id":"acme","nmae":"Acme"}"#;
         for (subject, body) in
             [("customer", "[]"), ("nothing", "{}"), ("customer", "{}"), ("customer", typo)]
         {
-            assert!(call(subject, verb("show"), body.as_bytes()).is_err(), "{subject} {body}");
+            assert!(
+                parse_call(subject, verb("show"), body.as_bytes()).is_err(),
+                "{subject} {body}"
+            );
         }
     }
 }

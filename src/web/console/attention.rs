@@ -5,36 +5,36 @@ use std::collections::{BTreeMap, BTreeSet};
 use maud::html;
 use mxfleet_admin::hosts::HostRow;
 use mxfleet_admin::names::NameRow;
-use mxfleet_cluster::{Notice, NoticeStatus, Upgrade, some_of};
+use mxfleet_cluster::{Notice, NoticeStatus, Upgrade, abbreviated_list};
 
-use super::problem::{FleetSignals, Problem, Side};
+use super::problem::{FleetSignals, Problem, ResponsibleParty};
 use super::{causes, hosts};
-use crate::components::{Level, counted, query_value, time};
+use crate::components::{Level, percent_encode, pluralize, time};
 
 /// The maximum number of domains under a dictionary attack that get a row of their own. The
 /// remaining domains share one row.
-const DOMAINS_MAX: usize = 8;
+const ATTACKED_DOMAINS_MAX: usize = 8;
 
 impl FleetSignals<'_> {
     pub(super) fn problems(&self) -> Vec<Problem> {
-        let mut all: Vec<Problem> = self.quorum().into_iter().collect();
+        let mut all: Vec<Problem> = self.quorum_problem().into_iter().collect();
         all.extend(hosts_by_cause(self.hosts));
         all.extend(self.overload());
         all.extend(self.attacks());
         all.extend(causes::problems(self));
         all.extend(self.dead_domains());
         all.extend(names_by_cause(self.names));
-        all.extend(self.mail());
-        all.extend(self.notices());
-        all.extend(self.upgrade());
+        all.extend(self.mail_problems());
+        all.extend(self.open_notices());
+        all.extend(self.unfinished_upgrade());
         if self.shows_tokens {
-            all.extend(self.tokens());
+            all.extend(self.expiring_tokens());
         }
         all.sort_by_key(|problem| problem.level != Level::Issue);
         all
     }
 
-    fn quorum(&self) -> Option<Problem> {
+    fn quorum_problem(&self) -> Option<Problem> {
         let detail = "It accepts mail, but queued mail may wait for spool.isolation_wait. Changes \
                       are impossible, and this page may be outdated.";
         let title = "This host cannot reach a quorum".to_owned();
@@ -64,37 +64,38 @@ impl FleetSignals<'_> {
                       Mailboxes that have received mail are not affected, and a recipient list \
                       would protect new ones.";
         let problem = |domain: &&str| {
-            let href = format!("/domains/{}", query_value(domain));
+            let href = format!("/domains/{}", percent_encode(domain));
             Problem::new(Level::Reduced, format!("{domain}: dictionary attack"), &href, detail)
         };
-        let rest: Vec<&str> = domains.iter().skip(DOMAINS_MAX).copied().collect();
+        let rest: Vec<&str> = domains.iter().skip(ATTACKED_DOMAINS_MAX).copied().collect();
         let title = "More domains are under a dictionary attack".to_owned();
         let rest = (!rest.is_empty())
             .then(|| Problem::new(Level::Reduced, title, "/domains", &rest.join(", ")));
-        let all = domains.iter().take(DOMAINS_MAX).map(problem).chain(rest);
-        all.map(|problem| Problem { side: Side::Senders, ..problem }).collect()
+        let all = domains.iter().take(ATTACKED_DOMAINS_MAX).map(problem).chain(rest);
+        all.map(|problem| Problem { side: ResponsibleParty::Senders, ..problem }).collect()
     }
 
     fn dead_domains(&self) -> Option<Problem> {
         let dead = self.state.names().dead_domains();
-        let title = format!("{} without a working MX record", counted(dead.len() as u64, "domain"));
-        let detail = format!("Senders return all mail to {}", some_of(&dead));
+        let title =
+            format!("{} without a working MX record", pluralize(dead.len() as u64, "domain"));
+        let detail = format!("Senders return all mail to {}", abbreviated_list(&dead));
         let problem = Problem::new(Level::Issue, title, "/domains?status=mx", &detail);
-        (!dead.is_empty()).then_some(Problem { side: Side::Unknown, ..problem })
+        (!dead.is_empty()).then_some(Problem { side: ResponsibleParty::Unknown, ..problem })
     }
 
-    fn upgrade(&self) -> Option<Problem> {
-        let detail = match Upgrade::of(self.state.hosts())?.waits_for.as_slice() {
+    fn unfinished_upgrade(&self) -> Option<Problem> {
+        let detail = match Upgrade::in_progress(self.state.hosts())?.waits_for.as_slice() {
             [] => html! { "New features wait for " code { "mxfleet cluster finalize" } "." },
             hosts => html! { "These hosts have the previous version: " (hosts.join(", ")) "." },
         };
         let (title, href) = ("An upgrade is unfinished".to_owned(), "/hosts".to_owned());
-        Some(Problem { level: Level::Reduced, side: Side::Ours, title, href, detail })
+        Some(Problem { level: Level::Reduced, side: ResponsibleParty::Ours, title, href, detail })
     }
 
     /// Returns a problem for each open, unplanned notice, because the status page keeps warning
     /// customers until someone resolves the notice.
-    fn notices(&self) -> impl Iterator<Item = Problem> {
+    fn open_notices(&self) -> impl Iterator<Item = Problem> {
         let is_open = |row: &&Notice| row.status(self.now.time()) == NoticeStatus::Open;
         self.state.notices().iter().filter(is_open).filter(|row| !row.is_planned()).map(|row| {
             let (title, href) = (format!("Notice: {}", row.title), format!("/notices/{}", row.id));
@@ -104,16 +105,16 @@ impl FleetSignals<'_> {
 
     /// Returns a problem for each API token that is still in use, and that expires soon or has
     /// expired.
-    fn tokens(&self) -> impl Iterator<Item = Problem> {
+    fn expiring_tokens(&self) -> impl Iterator<Item = Problem> {
         let now = self.now.time();
         self.state.operators().expiring_tokens(now).filter_map(move |token| {
             let (name, ends_at) = (token.name, token.ends_at);
             let verb = if ends_at > now { "expires" } else { "expired" };
             token.is_used.then(|| Problem {
                 level: Level::Reduced,
-                side: Side::Ours,
+                side: ResponsibleParty::Ours,
                 title: format!("The token of {name} is in use, and needs to be replaced"),
-                href: format!("/audit?find={}", query_value(name)),
+                href: format!("/audit?find={}", percent_encode(name)),
                 detail: html! {
                     "It " (verb) " on " (time(ends_at)) ". Run "
                     code { "mxfleet operator token " (name) } "."
@@ -122,21 +123,28 @@ impl FleetSignals<'_> {
         })
     }
 
-    fn mail(&self) -> impl Iterator<Item = Problem> {
+    fn mail_problems(&self) -> impl Iterator<Item = Problem> {
         let frozen = self.state.blacklist().frozen(self.now.time()).count() as u64;
         let total = &self.queues.total;
         let lost = "Such mail would be lost with its host.";
         let held = "Such mail is not delivered until an operator releases it.";
         let unlisted = "No more of their recipients are blacklisted.";
         let kinds = [
-            (total.without_copy, "message", " without a copy", "/queue", lost, Side::Ours),
-            (total.held, "held message", "", "/queue", held, Side::Ours),
-            (frozen, "frozen domain", "", "/blacklist", unlisted, Side::Customer),
+            (
+                total.without_copy,
+                "message",
+                " without a copy",
+                "/queue",
+                lost,
+                ResponsibleParty::Ours,
+            ),
+            (total.held, "held message", "", "/queue", held, ResponsibleParty::Ours),
+            (frozen, "frozen domain", "", "/blacklist", unlisted, ResponsibleParty::Customer),
         ];
         let kinds = kinds.into_iter().filter(|(count, ..)| *count > 0);
         kinds.map(|(count, noun, more, href, why, side)| Problem {
             side,
-            ..Problem::new(Level::Reduced, counted(count, noun) + more, href, why)
+            ..Problem::new(Level::Reduced, pluralize(count, noun) + more, href, why)
         })
     }
 }
@@ -145,13 +153,13 @@ impl FleetSignals<'_> {
 fn hosts_by_cause(rows: &[HostRow]) -> Vec<Problem> {
     let (mut causes, mut all) = (BTreeMap::<_, (_, Vec<&str>)>::new(), Vec::new());
     for row in rows {
-        let (level, words) = hosts::condition(row);
+        let (level, words) = hosts::overall_status(row);
         let problem = row.health.as_ref().and_then(|health| health.problems.first());
         match problem.filter(|_| level != Level::Planned) {
             Some(one) => {
                 causes.entry((words, &one.cause)).or_insert((level, vec![])).1.push(&row.name)
             }
-            None => all.extend(host(row)),
+            None => all.extend(host_problem(row)),
         }
     }
     all.extend(causes.into_iter().map(|((words, cause), (level, names))| {
@@ -161,16 +169,16 @@ fn hosts_by_cause(rows: &[HostRow]) -> Vec<Problem> {
         };
         // Link to the first host of the group, because the page of any of these hosts shows the
         // remedy.
-        let href = format!("/hosts/{}", query_value(names[0]));
+        let href = format!("/hosts/{}", percent_encode(names[0]));
         Problem::new(level, title, &href, &format!("The cause: {cause}."))
     }));
     all
 }
 
 /// Returns a problem if the host does not answer, or if its drain has missed the deadline.
-fn host(row: &HostRow) -> Option<Problem> {
-    let href = format!("/hosts/{}", query_value(&row.name));
-    let (level, words) = hosts::condition(row);
+fn host_problem(row: &HostRow) -> Option<Problem> {
+    let href = format!("/hosts/{}", percent_encode(&row.name));
+    let (level, words) = hosts::overall_status(row);
     if level == Level::Issue {
         let detail = match row.names.as_slice() {
             [] => "No MX name points to it.".to_owned(),

@@ -13,8 +13,10 @@ use mxfleet_cluster::{AuditEntry, AuditKind, State};
 use serde::Deserialize;
 
 use super::session::Session;
-use super::{Console, Failure, Shown, page};
-use crate::components::{Field, Level, Listing, Table, exact_time, heading, query_value, status};
+use super::{Console, ErrorPage, PageResult, page};
+use crate::components::{
+    Field, Level, Table, TableQuery, exact_time, heading, percent_encode, status,
+};
 
 pub(super) const PATH: &str = "/audit";
 
@@ -23,21 +25,29 @@ pub(super) fn router() -> Router<Console> {
 }
 
 #[derive(Deserialize)]
-struct Of {
+struct KindFilter {
     #[serde(default)]
     kind: String,
 }
 
 /// Handles `GET /audit`: shows a searchable table of audit records.
-async fn show(session: Session, Query(listing): Query<Listing>, Query(of): Query<Of>) -> Shown {
+async fn show(
+    session: Session,
+    Query(listing): Query<TableQuery>,
+    Query(of): Query<KindFilter>,
+) -> PageResult {
     let content = read(&session, move |state| render(state, listing, &of)).await?;
     Ok(page(&session, "Audit log", PATH, &content))
 }
 
 /// Handles `GET /audit.csv`: returns all matching audit records as a CSV file.
-async fn download(session: Session, Query(listing): Query<Listing>, Query(of): Query<Of>) -> Shown {
+async fn download(
+    session: Session,
+    Query(listing): Query<TableQuery>,
+    Query(of): Query<KindFilter>,
+) -> PageResult {
     let file = read(&session, move |state| {
-        let entries = call(&listing, &of).find(state)?;
+        let entries = audit_call(&listing, &of).find(state)?;
         to_csv(&entries).map_err(|error| ApiError::unavailable(error.to_string()))
     });
     let headers = [
@@ -52,18 +62,18 @@ async fn download(session: Session, Query(listing): Query<Listing>, Query(of): Q
 async fn read<T: Send + 'static>(
     session: &Session,
     work: impl FnOnce(&State) -> Answer<T> + Send + 'static,
-) -> Result<T, Failure> {
-    session.admin.audit.settled().await;
+) -> Result<T, ErrorPage> {
+    session.admin.audit.flush().await;
     let state = session.admin.cluster.view();
     run_blocking(move || work(&state))
         .await
         .flatten()
-        .map_err(|error| Failure::new(session, &error))
+        .map_err(|error| ErrorPage::new(session, &error))
 }
 
 /// Builds the audit search from the URL parameters. An unknown kind in a hand-edited URL selects
 /// all kinds.
-fn call(listing: &Listing, of: &Of) -> AuditCall {
+fn audit_call(listing: &TableQuery, of: &KindFilter) -> AuditCall {
     let kind = parse_kind(&of.kind).into_iter().collect();
     AuditCall { kind, contains: Some(listing.needle()), ..AuditCall::default() }
 }
@@ -79,18 +89,18 @@ fn label(kind: AuditKind) -> &'static str {
     }
 }
 
-fn render(state: &State, listing: Listing, of: &Of) -> Answer<Markup> {
-    let listing = listing.or_sorted("-time");
+fn render(state: &State, listing: TableQuery, of: &KindFilter) -> Answer<Markup> {
+    let listing = listing.with_default_sort("-time");
     let table = Table::<&AuditEntry>::new("Audit log", "No record matches.")
         .column("Time", |entry| exact_time(entry.record.at))
-        .sorted(|a, b| (a.record.at, a.id).cmp(&(b.record.at, b.id)))
+        .sortable_by(|a, b| (a.record.at, a.id).cmp(&(b.record.at, b.id)))
         .column("Kind", |entry| html! { (label(entry.kind)) })
-        .sorted(|a, b| label(a.kind).cmp(label(b.kind)))
+        .sortable_by(|a, b| label(a.kind).cmp(label(b.kind)))
         .column("Actor", |entry| html! { (entry.record.actor) })
-        .sorted(|a, b| a.record.actor.cmp(&b.record.actor))
+        .sortable_by(|a, b| a.record.actor.cmp(&b.record.actor))
         .column("Host", |entry| html! { (entry.record.host.as_deref().unwrap_or_default()) })
-        .sorted(|a, b| a.record.host.cmp(&b.record.host))
-        .text("Action", |entry| {
+        .sortable_by(|a, b| a.record.host.cmp(&b.record.host))
+        .text_column("Action", |entry| {
             html! {
                 (entry.record.what)
                 @if let Some(values) = &entry.record.before { div { "Before: " (values) } }
@@ -101,14 +111,14 @@ fn render(state: &State, listing: Listing, of: &Of) -> Answer<Markup> {
         });
     let kinds = AuditKind::ALL.map(|kind| (kind.as_str(), label(kind)));
     let kinds: Vec<_> = [("", "All")].into_iter().chain(kinds).collect();
-    let kind = query_value(&of.kind);
-    let file = format!("/audit.csv?kind={kind}&find={}", query_value(&listing.find));
-    let rows = call(&listing, of).find(state)?;
+    let kind = percent_encode(&of.kind);
+    let file = format!("/audit.csv?kind={kind}&find={}", percent_encode(&listing.find));
+    let rows = audit_call(&listing, of).find(state)?;
     let filter = Field::new("kind", "Kind", &of.kind).select(&kinds);
     Ok(html! {
         (heading(&[], "Audit log", &html! { a .button .quiet href=(file) { "Download CSV" } }))
-        (listing.search(PATH, "Actor, domain or action", &filter))
-        (table.page(rows, &format!("{PATH}?kind={kind}"), &listing))
+        (listing.search_form(PATH, "Actor, domain or action", &filter))
+        (table.render_page(rows, &format!("{PATH}?kind={kind}"), &listing))
     })
 }
 
@@ -121,14 +131,14 @@ fn to_csv(entries: &[&AuditEntry]) -> std::io::Result<Vec<u8>> {
         let [host, refused, before] = [host, refused, before].map(Option::unwrap_or_default);
         let cells =
             [id.to_string(), at, kind.as_str().to_owned(), actor, host, what, refused, before];
-        file.write_record(cells.map(|cell| inert(&cell)))?;
+        file.write_record(cells.map(|cell| escape_formulas(&cell)))?;
     }
     file.into_inner().map_err(csv::IntoInnerError::into_error)
 }
 
 /// Escapes `cell` so that a spreadsheet does not run it as a formula. Text after a semicolon is
 /// escaped too, because many spreadsheets split cells there.
-fn inert(cell: &str) -> String {
+fn escape_formulas(cell: &str) -> String {
     let mut text = String::with_capacity(cell.len());
     let mut is_start = true;
     for character in cell.chars() {
@@ -147,7 +157,7 @@ mod tests {
 
     #[test]
     fn no_cell_is_a_formula() {
-        assert_eq!(inert("=1+1"), "'=1+1");
-        assert_eq!(inert("trace --to a@b;=1+1"), "trace --to a@b;'=1+1");
+        assert_eq!(escape_formulas("=1+1"), "'=1+1");
+        assert_eq!(escape_formulas("trace --to a@b;=1+1"), "trace --to a@b;'=1+1");
     }
 }

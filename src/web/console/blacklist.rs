@@ -11,31 +11,36 @@ use serde::Deserialize;
 
 use super::queues::customer_link;
 use super::session::Session;
-use super::{Console, Failure, Shown, page};
-use crate::components::{Level, Listing, Table, alert, heading, query_value, time};
+use super::{Console, ErrorPage, PageResult, page};
+use crate::components::{Level, Table, TableQuery, alert, heading, percent_encode, time};
 
 pub(super) fn router() -> Router<Console> {
     Router::new().route("/blacklist", get(show))
 }
 
 #[derive(Deserialize)]
-struct Of {
+struct CustomerFilter {
     #[serde(default)]
     customer: String,
 }
 
 /// Handles `GET /blacklist`: shows a searchable table of blacklisted recipients.
-async fn show(session: Session, Query(listing): Query<Listing>, Query(of): Query<Of>) -> Shown {
+async fn show(
+    session: Session,
+    Query(listing): Query<TableQuery>,
+    Query(of): Query<CustomerFilter>,
+) -> PageResult {
     let state = session.admin.cluster.view();
     let content = run_blocking(move || render(&state, listing, &of.customer)).await;
-    let content = content.map_err(|error| Failure::new(&session, &error))?;
+    let content = content.map_err(|error| ErrorPage::new(&session, &error))?;
     Ok(page(&session, "Blacklist", "/blacklist", &content))
 }
 
 /// Renders the blacklist page, which scans the whole blacklist. If `customer` is not empty, only
 /// that customer's recipients are shown.
-fn render(state: &State, listing: Listing, customer: &str) -> Markup {
-    let (needle, listing, now) = (listing.needle(), listing.or_sorted("-until"), wall_time());
+fn render(state: &State, listing: TableQuery, customer: &str) -> Markup {
+    let (needle, listing, now) =
+        (listing.needle(), listing.with_default_sort("-until"), wall_time());
     let customer_of = |key: &str| state.domains().get(domain_of(key)).map(|row| &*row.customer);
     let rows = state.blacklist().listed(now).filter(|(key, _)| {
         address_of_key(key).contains(&needle)
@@ -46,16 +51,16 @@ fn render(state: &State, listing: Listing, customer: &str) -> Markup {
         if is_all { "No recipient is blacklisted." } else { "No blacklisted recipient matches." };
     let table = Table::<(&str, UnixTime)>::new("Blacklist", if_empty)
         .column("Recipient", |(key, _)| recipient_link(&address_of_key(key)))
-        .sorted(|a, b| a.0.cmp(b.0))
+        .sortable_by(|a, b| a.0.cmp(b.0))
         .column("Customer", |(key, _)| customer_of(key).map(customer_link).unwrap_or_default())
         .column("Last rejection", |(key, _)| {
             state.blacklist().last_rejection(key).map(time).unwrap_or_default()
         })
         .column("Until", |(_, until)| time(*until))
-        .sorted(|a, b| a.1.cmp(&b.1));
+        .sortable_by(|a, b| a.1.cmp(&b.1));
     let (title, path) = match customer {
         "" => ("Blacklist".to_owned(), "/blacklist".to_owned()),
-        id => (format!("Blacklist of {id}"), format!("/blacklist?customer={}", query_value(id))),
+        id => (format!("Blacklist of {id}"), format!("/blacklist?customer={}", percent_encode(id))),
     };
     let keep = html! {
         @if !customer.is_empty() { input type="hidden" name="customer" value=(customer); }
@@ -69,11 +74,11 @@ fn render(state: &State, listing: Listing, customer: &str) -> Markup {
                 "No more recipients are blacklisted in these frozen domains: " (frozen.join(", "))
             }))
         }
-        (listing.search("/blacklist", "Recipient or domain", &keep))
-        (table.page(rows.collect(), &path, &listing))
+        (listing.search_form("/blacklist", "Recipient or domain", &keep))
+        (table.render_page(rows.collect(), &path, &listing))
     }
 }
 
 fn recipient_link(address: &str) -> Markup {
-    html! { a href={ "/recipients?address=" (query_value(address)) } { (address) } }
+    html! { a href={ "/recipients?address=" (percent_encode(address)) } { (address) } }
 }

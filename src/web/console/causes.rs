@@ -7,22 +7,22 @@ use std::collections::{BTreeMap, BTreeSet};
 use maud::{Markup, html};
 use mxfleet_cluster::{Cause, Domain, ProblemKind, Route};
 
-use super::problem::{FleetSignals, Problem, Side};
+use super::problem::{FleetSignals, Problem, ResponsibleParty};
 use super::queues::{customer_link, domain_link};
 use super::standing::domain_path;
-use crate::components::health::{Health, Healths};
-use crate::components::{counted, query_value, time};
+use crate::components::health::{DomainHealthIndex, Health};
+use crate::components::{percent_encode, pluralize, time};
 
 /// The maximum number of causes that get a row; the most serious and those with the most mail come
 /// first. The list of domains shows every problem.
 const CAUSES_MAX: usize = 8;
 /// The maximum number of domains that the row of one cause lists by name.
-const NAMED_MAX: usize = 3;
-const ALL: &str = "/domains?status=problem";
+const NAMED_DOMAINS_MAX: usize = 3;
+const PROBLEM_DOMAINS_PATH: &str = "/domains?status=problem";
 
 /// The cause that the delayed domains of one row have in common.
 #[derive(PartialEq, Eq, PartialOrd, Ord)]
-enum Shared<'a> {
+enum CommonCause<'a> {
     /// These hosts of the fleet cannot deliver to many different servers.
     Hosts(Vec<&'a str>),
     /// One server has this problem. The server is identified by its route, or by the domain's name
@@ -34,80 +34,93 @@ enum Shared<'a> {
 /// `CAUSES_MAX`.
 pub(super) fn problems(signals: &FleetSignals<'_>) -> Vec<Problem> {
     let FleetSignals { state, now, queues, .. } = *signals;
-    let healths = Healths::new(state, now, queues.deferred());
+    let healths = DomainHealthIndex::new(state, now, queues.deferred());
     let mut groups = BTreeMap::<_, Vec<&Domain>>::new();
-    for domain in healths.with_problems() {
-        let health = healths.of_delivery(domain);
+    for domain in healths.delayed_domains() {
+        let health = healths.delivery_health_of(domain);
         let shared = match (healths.incident(domain), &domain.route) {
-            (Some(one), _) if one.cause == Cause::Host => Shared::Hosts(one.failing.clone()),
+            (Some(one), _) if one.cause == Cause::Host => CommonCause::Hosts(one.failing.clone()),
             // Whether a server is incompatible depends on the options of each domain, so such
             // domains are not grouped by route.
             (Some(one), _) if one.kind == ProblemKind::Incompatible => {
-                Shared::Server(domain.name.clone(), health)
+                CommonCause::Server(domain.name.clone(), health)
             }
-            (_, Route::Mx) => Shared::Server(domain.name.clone(), health),
-            (_, route) => Shared::Server(route.to_string(), health),
+            (_, Route::Mx) => CommonCause::Server(domain.name.clone(), health),
+            (_, route) => CommonCause::Server(route.to_string(), health),
         };
         groups.entry(shared).or_default().push(domain);
     }
     let mut groups: Vec<_> = groups.into_iter().collect();
     for (_, domains) in &mut groups {
         domains.sort_by_cached_key(|one| {
-            (healths.of_delivery(one), Reverse(queues.messages(&one.name)))
+            (healths.delivery_health_of(one), Reverse(queues.messages(&one.name)))
         });
     }
     // `domains[0]` is the worst domain of its group: no group is empty, and each was sorted above.
     groups.sort_by_cached_key(|(shared, domains)| {
-        let is_minor = healths.of_delivery(domains[0]) == Health::Deferred;
-        (matches!(shared, Shared::Server(..)), is_minor, Reverse(messages(signals, domains)))
+        let is_minor = healths.delivery_health_of(domains[0]) == Health::Deferred;
+        (
+            matches!(shared, CommonCause::Server(..)),
+            is_minor,
+            Reverse(queued_messages(signals, domains)),
+        )
     });
     let more = groups.split_off(groups.len().min(CAUSES_MAX));
     let rest = more.first().map(|(_, worst)| {
         let count = more.iter().map(|(_, domains)| domains.len() as u64).sum();
-        let title = format!("{} with problems", counted(count, "more domain"));
+        let title = format!("{} with problems", pluralize(count, "more domain"));
         Problem {
-            side: Side::Unknown,
-            ..Problem::new(healths.of_delivery(worst[0]).level(), title, ALL, "")
+            side: ResponsibleParty::Unknown,
+            ..Problem::new(
+                healths.delivery_health_of(worst[0]).level(),
+                title,
+                PROBLEM_DOMAINS_PATH,
+                "",
+            )
         }
     });
     let rows = groups.iter().map(|(shared, domains)| row(signals, &healths, shared, domains));
     rows.chain(rest).collect()
 }
 
-fn messages(signals: &FleetSignals<'_>, domains: &[&Domain]) -> u64 {
+fn queued_messages(signals: &FleetSignals<'_>, domains: &[&Domain]) -> u64 {
     domains.iter().map(|domain| signals.queues.messages(&domain.name)).sum()
 }
 
 fn row(
     signals: &FleetSignals<'_>,
-    healths: &Healths<'_>,
-    shared: &Shared<'_>,
+    healths: &DomainHealthIndex<'_>,
+    shared: &CommonCause<'_>,
     domains: &[&Domain],
 ) -> Problem {
     let worst = domains[0];
-    let (health, incident) = (healths.of_delivery(worst), healths.incident(worst));
+    let (health, incident) = (healths.delivery_health_of(worst), healths.incident(worst));
     let (title, href) = match (shared, domains) {
-        (Shared::Hosts(hosts), _) => {
-            (format!("{} cannot deliver to many servers", hosts.join(", ")), ALL.to_owned())
+        (CommonCause::Hosts(hosts), _) => (
+            format!("{} cannot deliver to many servers", hosts.join(", ")),
+            PROBLEM_DOMAINS_PATH.to_owned(),
+        ),
+        (CommonCause::Server(..), [one]) => {
+            (format!("{}: {}", one.name, health.label()), domain_path(&one.name))
         }
-        (Shared::Server(..), [one]) => {
-            (format!("{}: {}", one.name, health.words()), domain_path(&one.name))
-        }
-        (Shared::Server(route, _), _) => {
-            let href = format!("{ALL}&find={}", query_value(&first_server(&worst.route)));
-            (format!("{route}: {}", health.words()), href)
+        (CommonCause::Server(route, _), _) => {
+            let href = format!(
+                "{PROBLEM_DOMAINS_PATH}&find={}",
+                percent_encode(&first_server(&worst.route))
+            );
+            (format!("{route}: {}", health.label()), href)
         }
     };
     let side = match incident.map(|one| one.cause) {
-        Some(_) if health == Health::Failing(ProblemKind::Forbidden) => Side::Ours,
-        Some(Cause::Host) => Side::Ours,
-        Some(Cause::Server) => Side::Customer,
-        Some(Cause::Path) | None => Side::Unknown,
+        Some(_) if health == Health::Failing(ProblemKind::Forbidden) => ResponsibleParty::Ours,
+        Some(Cause::Host) => ResponsibleParty::Ours,
+        Some(Cause::Server) => ResponsibleParty::Customer,
+        Some(Cause::Path) | None => ResponsibleParty::Unknown,
     };
     let last_reply = signals.queues.rows.get(&worst.name).and_then(|row| row.reply.as_deref());
     let since = domains.iter().filter_map(|one| Some(healths.incident(one)?.since)).min();
     let detail = html! {
-        (counted(messages(signals, domains), "message")) " queued for " (affected(domains))
+        (pluralize(queued_messages(signals, domains), "message")) " queued for " (render_affected(domains))
         @if let Some(since) = since { " since " (time(since)) }
         @if let Some(one) = incident.filter(|one| one.cause == Cause::Path) {
             ", only on " (one.failing.join(", "))
@@ -130,21 +143,21 @@ fn first_server(route: &Route) -> String {
     }
 }
 
-fn affected(domains: &[&Domain]) -> Markup {
+fn render_affected(domains: &[&Domain]) -> Markup {
     let customers: BTreeSet<&str> = domains.iter().map(|one| one.customer.as_str()).collect();
-    let more = domains.len().saturating_sub(NAMED_MAX) as u64;
+    let more = domains.len().saturating_sub(NAMED_DOMAINS_MAX) as u64;
     html! {
         @if domains.len() > 1 {
-            @for (at, one) in domains.iter().take(NAMED_MAX).enumerate() {
+            @for (at, one) in domains.iter().take(NAMED_DOMAINS_MAX).enumerate() {
                 @if at > 0 { ", " }
                 (domain_link(&one.name))
             }
-            @if more > 0 { " and " (counted(more, "more domain")) }
+            @if more > 0 { " and " (pluralize(more, "more domain")) }
             " of "
         }
         @match customers.first().filter(|_| customers.len() == 1) {
             Some(id) => { "customer " (customer_link(id)) },
-            None => { (counted(customers.len() as u64, "customer")) },
+            None => { (pluralize(customers.len() as u64, "customer")) },
         }
     }
 }

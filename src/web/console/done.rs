@@ -24,9 +24,9 @@ const TEXT_BYTES_MAX: usize = 2500;
 /// The flash message from the request's cookie. Its first line states what was done, and its second
 /// line holds any warning.
 #[derive(Debug, Clone, Default)]
-pub(super) struct Done(Option<String>);
+pub(super) struct FlashMessage(Option<String>);
 
-impl<S: Sync> FromRequestParts<S> for Done {
+impl<S: Sync> FromRequestParts<S> for FlashMessage {
     type Rejection = Infallible;
 
     async fn from_request_parts(parts: &mut Parts, _: &S) -> Result<Self, Infallible> {
@@ -35,7 +35,7 @@ impl<S: Sync> FromRequestParts<S> for Done {
     }
 }
 
-impl Done {
+impl FlashMessage {
     pub(super) fn render(&self) -> Markup {
         let Some((what, warning)) = self.0.as_deref().and_then(|text| text.split_once('\n')) else {
             return html! {};
@@ -51,7 +51,7 @@ impl Done {
 
 /// Redirects to `path`, with `what` and the warning in `changed` as the flash message.
 pub(super) fn redirect(path: &str, what: &str, changed: &Changed) -> Response {
-    let text = format!("{what}\n{}", without_commands(changed.warning.as_deref().unwrap_or("")));
+    let text = format!("{what}\n{}", strip_cli_advice(changed.warning.as_deref().unwrap_or("")));
     let text = text.get(..text.floor_char_boundary(TEXT_BYTES_MAX)).unwrap_or_default();
     let value = BASE64URL_NOPAD.encode(text.as_bytes());
     let cookie = format!("{COOKIE}={value}; Path=/; HttpOnly; SameSite=Lax; Max-Age=30");
@@ -60,14 +60,14 @@ pub(super) fn redirect(path: &str, what: &str, changed: &Changed) -> Response {
 
 /// Redirects to `path` after an edit form, with a flash message that states whether anything
 /// changed.
-pub(super) fn saved(path: &str, changed: &Changed) -> Response {
+pub(super) fn redirect_after_save(path: &str, changed: &Changed) -> Response {
     let what = if changed.changed > 0 { "The changes were saved." } else { "Nothing has changed." };
     redirect(path, what, changed)
 }
 
 /// Deletes the flash cookie in the response to the GET request that displays it, so that the
 /// message appears once.
-pub(super) async fn once(request: Request, next: Next) -> Response {
+pub(super) async fn clear_flash_cookie(request: Request, next: Next) -> Response {
     let is_shown = request.method() == Method::GET && cookie(request.headers()).is_some();
     let mut response = next.run(request).await;
     if is_shown && let Ok(gone) = HeaderValue::try_from(format!("{COOKIE}=; Path=/; Max-Age=0")) {
@@ -84,7 +84,7 @@ fn cookie(headers: &HeaderMap) -> Option<&[u8]> {
 
 /// Removes command-line advice from an error or warning of an admin call. Such messages state what
 /// happened, and give the advice after a semicolon.
-pub(super) fn without_commands(message: &str) -> String {
+pub(super) fn strip_cli_advice(message: &str) -> String {
     let sentence = |sentence: &str| {
         let is_command = |clause: &str| clause.contains("`mxfleet ") || clause.contains(" --");
         let clauses = sentence.split("; ").enumerate();
@@ -101,7 +101,7 @@ mod tests {
     #[test]
     fn advice_is_kept_unless_it_needs_a_shell() {
         let two = "it has no contact; add one: `mxfleet customer set a --contact ...`. It is; ask";
-        assert_eq!(without_commands(two), "it has no contact. It is; ask");
-        assert_eq!(without_commands("a --b is unknown; omit --component"), "a --b is unknown");
+        assert_eq!(strip_cli_advice(two), "it has no contact. It is; ask");
+        assert_eq!(strip_cli_advice("a --b is unknown; omit --component"), "a --b is unknown");
     }
 }

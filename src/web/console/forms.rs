@@ -14,29 +14,29 @@ use mxfleet_admin::protocol::ApiError;
 use mxfleet_admin::time;
 use mxfleet_cluster::UnixTime;
 
-use super::done::without_commands;
+use super::done::strip_cli_advice;
 use super::session::Session;
-use super::{Failure, page};
+use super::{ErrorPage, page};
 use crate::components::when::rfc3339;
 use crate::components::{Field, Level, alert, heading};
 
 /// The form fields that a browser has submitted, by name.
-pub(super) type Typed = BTreeMap<String, String>;
+pub(super) type SubmittedFields = BTreeMap<String, String>;
 
 /// Returns an error page unless the operator's role allows `call`. Handlers check this before they
 /// show the form for the call.
-pub(super) fn require(session: &Session, call: &Call) -> Result<(), Failure> {
-    let refuse = || Failure::new(session, &ApiError::forbidden("Your role does not allow this."));
-    if session.may(call) { Ok(()) } else { Err(refuse()) }
+pub(super) fn require_permission(session: &Session, call: &Call) -> Result<(), ErrorPage> {
+    let refuse = || ErrorPage::new(session, &ApiError::forbidden("Your role does not allow this."));
+    if session.may_call(call) { Ok(()) } else { Err(refuse()) }
 }
 
 /// Formats `at` as the value of a `datetime-local` input, such as `2010-05-31T12:00`.
-pub(super) fn minute(at: UnixTime) -> String {
+pub(super) fn datetime_local(at: UnixTime) -> String {
     rfc3339(at).chars().take("2010-05-31T12:00".len()).collect()
 }
 
 #[derive(Debug)]
-struct Entry {
+struct FieldState {
     saved: String,
     value: String,
     error: Option<String>,
@@ -46,13 +46,13 @@ struct Entry {
 /// that it makes.
 #[derive(Debug)]
 pub(super) struct Form {
-    entries: BTreeMap<&'static str, Entry>,
+    entries: BTreeMap<&'static str, FieldState>,
     /// The error message and HTTP status to respond with, if the form was refused.
     refusal: Option<(String, StatusCode)>,
 }
 
 /// The parts of a form's page other than the fields: breadcrumbs, title, target URL and buttons.
-pub(super) struct Frame<'a> {
+pub(super) struct FormLayout<'a> {
     /// The breadcrumbs, as pairs of path and label. The "Cancel" link leads to the last entry.
     pub(super) trail: &'a [(&'a str, &'a str)],
     pub(super) title: &'a str,
@@ -62,15 +62,15 @@ pub(super) struct Frame<'a> {
 }
 
 /// Trims `text`, and converts the CRLF line breaks that browsers send into LF.
-fn normal(text: &str) -> String {
+fn normalize_input(text: &str) -> String {
     text.trim().replace("\r\n", "\n")
 }
 
 impl Form {
     /// Creates a form from the names of its fields and their currently saved values.
     pub(super) fn new(saved: impl IntoIterator<Item = (&'static str, String)>) -> Self {
-        let entry = |saved: String| Entry { value: saved.clone(), saved, error: None };
-        let entries = saved.into_iter().map(|(name, saved)| (name, entry(normal(&saved))));
+        let entry = |saved: String| FieldState { value: saved.clone(), saved, error: None };
+        let entries = saved.into_iter().map(|(name, saved)| (name, entry(normalize_input(&saved))));
         Self { entries: entries.collect(), refusal: None }
     }
 
@@ -88,11 +88,11 @@ impl Form {
 
     /// Applies the submitted values to the form. The form is refused if someone else has saved
     /// different values since it was opened.
-    pub(super) fn filled(mut self, typed: &Typed) -> Self {
+    pub(super) fn with_submitted(mut self, typed: &SubmittedFields) -> Self {
         let mut is_outdated = false;
         for (name, entry) in &mut self.entries {
-            let Some(value) = typed.get(*name).map(|text| normal(text)) else { continue };
-            let was = typed.get(&format!("was-{name}")).map(|text| normal(text));
+            let Some(value) = typed.get(*name).map(|text| normalize_input(text)) else { continue };
+            let was = typed.get(&format!("was-{name}")).map(|text| normalize_input(text));
             let was = was.unwrap_or_else(|| entry.saved.clone());
             if was != entry.saved && value != entry.saved {
                 let now = if entry.saved.is_empty() { "empty" } else { &entry.saved };
@@ -116,7 +116,7 @@ impl Form {
     }
 
     /// Returns the value of the field `name`, or `None` if it is empty.
-    pub(super) fn given(&self, name: &str) -> Option<String> {
+    pub(super) fn non_empty(&self, name: &str) -> Option<String> {
         Some(self.value(name).to_owned()).filter(|value| !value.is_empty())
     }
 
@@ -128,25 +128,25 @@ impl Form {
 
     /// Parses the field `name` as a time in UTC, if the field was changed. An invalid time is
     /// recorded as an error of the field.
-    pub(super) fn time(&mut self, name: &str) -> Option<UnixTime> {
+    pub(super) fn changed_time(&mut self, name: &str) -> Option<UnixTime> {
         let text = self.changed(name).filter(|text| !text.is_empty())?;
         let parsed = time::parse(text).or_else(|_| time::parse(&format!("{text}Z")));
-        parsed.map_err(|why| self.mark(name, &why)).ok()
+        parsed.map_err(|why| self.add_error(name, &why)).ok()
     }
 
     /// Records an error for each of the fields `names` that is empty.
-    pub(super) fn demand(&mut self, names: &[&str]) {
+    pub(super) fn require_fields(&mut self, names: &[&str]) {
         for name in names {
             if self.value(name).is_empty() {
-                self.mark(name, "Fill in this field.");
+                self.add_error(name, "Fill in this field.");
             }
         }
     }
 
     /// Records `why` as the error of the field `name`, and refuses the form. An earlier error of
     /// the field is kept.
-    pub(super) fn mark(&mut self, name: &str, why: &str) {
-        let why = without_commands(why);
+    pub(super) fn add_error(&mut self, name: &str, why: &str) {
+        let why = strip_cli_advice(why);
         let text = match self.entries.get_mut(name) {
             Some(entry) => {
                 entry.error.get_or_insert(why);
@@ -161,10 +161,10 @@ impl Form {
     /// above the form.
     pub(super) fn refuse(&mut self, error: &ApiError) {
         for (name, why) in &error.fields {
-            self.mark(name, why);
+            self.add_error(name, why);
         }
         let text = self.refusal.take().filter(|_| !error.fields.is_empty()).map(|(text, _)| text);
-        let text = text.unwrap_or_else(|| without_commands(&error.error));
+        let text = text.unwrap_or_else(|| strip_cli_advice(&error.error));
         self.refusal = Some((text, error.kind.status()));
     }
 
@@ -180,7 +180,7 @@ impl Form {
 
     /// Renders the saved values as hidden inputs, so that a concurrent change can be detected when
     /// the form is submitted.
-    pub(super) fn saved(&self) -> Markup {
+    pub(super) fn hidden_saved_values(&self) -> Markup {
         html! {
             @for (name, entry) in &self.entries {
                 input type="hidden" name={ "was-" (name) } value=(entry.saved);
@@ -201,8 +201,13 @@ impl Form {
     }
 
     /// Builds the response for a page that contains only this form.
-    pub(super) fn page(&self, session: &Session, frame: &Frame<'_>, fields: &Markup) -> Response {
-        let Frame { trail, title, action, buttons } = frame;
+    pub(super) fn page(
+        &self,
+        session: &Session,
+        frame: &FormLayout<'_>,
+        fields: &Markup,
+    ) -> Response {
+        let FormLayout { trail, title, action, buttons } = frame;
         let path = |step: Option<&(&str, &str)>| step.map_or("/", |step| step.0).to_owned();
         let content = html! {
             (heading(trail, title, &html! {}))
@@ -226,7 +231,8 @@ mod tests {
     fn submit(saved: [&str; 2], typed: [&str; 2]) -> Form {
         let fields = [("was-route", "a"), ("was-tls", "x"), ("route", typed[0]), ("tls", typed[1])];
         let typed = fields.map(|(name, value)| (name.to_owned(), value.to_owned()));
-        Form::new([("route", saved[0].into()), ("tls", saved[1].into())]).filled(&typed.into())
+        Form::new([("route", saved[0].into()), ("tls", saved[1].into())])
+            .with_submitted(&typed.into())
     }
 
     #[test]

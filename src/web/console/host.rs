@@ -13,13 +13,13 @@ use mxfleet_service::doctor::OwnCertificate;
 use mxfleet_service::health::{NetworkPath, Problem};
 use serde::Deserialize;
 
-use super::hosts::{self, condition, drain, level, lines, names_table};
+use super::hosts::{self, drain_progress, level, names_table, one_per_line, overall_status};
 use super::session::Session;
-use super::standing::{Chosen, offer};
-use super::{Console, Shown, page};
+use super::standing::{PageFilters, button_if_allowed};
+use super::{Console, PageResult, page};
 use crate::components::{
-    Level, Table, alert, card, heading, incomplete, number, properties, query_value, status, time,
-    time_of,
+    Level, Table, alert, card, heading, incomplete_alert, number, percent_encode, properties,
+    status, time, time_from_rfc3339,
 };
 
 pub(super) fn router() -> Router<Console> {
@@ -27,7 +27,7 @@ pub(super) fn router() -> Router<Console> {
 }
 
 #[derive(Deserialize)]
-struct Wanted {
+struct DoctorQuery {
     /// If present, the page runs all checks of `mxfleet doctor`. The checks take seconds, so an
     /// ordinary visit skips them.
     doctor: Option<String>,
@@ -37,32 +37,32 @@ struct Wanted {
 async fn show(
     session: Session,
     Path(name): Path<String>,
-    Query(chosen): Query<Chosen>,
-    Query(wanted): Query<Wanted>,
-) -> Shown {
-    let path = format!("/hosts/{}", query_value(&name));
+    Query(chosen): Query<PageFilters>,
+    Query(wanted): Query<DoctorQuery>,
+) -> PageResult {
+    let path = format!("/hosts/{}", percent_encode(&name));
     let of = StatsCall { host: Some(name.clone()), ..StatsCall::default() };
     let (host, names, traffic, diagnosis) = tokio::join!(
         session.call::<HostRow>(Call::Host(HostCall::Show { name })),
-        hosts::names(&session),
+        hosts::load_mx_names(&session),
         chosen.traffic(&session, &path, of),
         OptionFuture::from(wanted.doctor.map(|_| session.call::<Diagnosis>(Call::Doctor))),
     );
     let (host, mut names, diagnosis) = (host?, names?, diagnosis.transpose()?);
     names.retain(|row| host.names.contains(&row.name) || row.home == host.name);
-    let (overall, words) = condition(&host);
+    let (overall, words) = overall_status(&host);
     let content = html! {
         (heading(&[("/hosts", "Hosts")], &host.name, &status(overall, words)))
         @if let Some(what) = &host.vote_waits_for {
             @let text = format!("Keep it running: it still votes, and waits for {what}.");
             (alert(Level::Planned, &html! { (text) }))
         }
-        @if let Some(row) = &host.drain { (card("Drain", &drain(row))) }
+        @if let Some(row) = &host.drain { (card("Drain", &drain_progress(row))) }
         @if host.retired.is_none() {
             (card("Health", &html! {
                 (health(&host, diagnosis.as_ref()))
                 @let all = format!("{path}?doctor=all");
-                div .actions { (offer(&session, &Call::Doctor, &all, "Run all checks")) }
+                div .actions { (button_if_allowed(&session, &Call::Doctor, &all, "Run all checks")) }
             }))
         }
         (traffic)
@@ -73,10 +73,10 @@ async fn show(
             }
         }
         @if let Some(machine) = host.machine.as_ref().filter(|it| !it.paths.is_empty()) {
-            (card("Paths to other hosts", &paths().all(&machine.paths)))
+            (card("Paths to other hosts", &network_paths_table().render_all(&machine.paths)))
         }
-        (card("MX names", &names_table().all(&names)))
-        @if !host.takeovers.is_empty() { (card("Takeovers", &takeovers().all(&host.takeovers))) }
+        (card("MX names", &names_table().render_all(&names)))
+        @if !host.takeovers.is_empty() { (card("Takeovers", &takeovers().render_all(&host.takeovers))) }
     };
     Ok(page(&session, &host.name, "/hosts", &content))
 }
@@ -93,7 +93,7 @@ fn health(host: &HostRow, diagnosis: Option<&Diagnosis>) -> Markup {
         @for problem in &problems {
             (alert(level(problem.severity), &html! {
                 p { strong { "Problem: " } (problem.cause) "." }
-                p { (with_code(&problem.remedy)) }
+                p { (render_backticks(&problem.remedy)) }
             }))
         }
         @if problems.is_empty() && host.machine.is_none() {
@@ -102,7 +102,7 @@ fn health(host: &HostRow, diagnosis: Option<&Diagnosis>) -> Markup {
             (alert(Level::Good, &html! { "No problem was found." }))
         }
         @if let Some(diagnosis) = diagnosis {
-            (incomplete(&diagnosis.omissions))
+            (incomplete_alert(&diagnosis.omissions))
         } @else {
             p .aside {
                 "This leaves out the slow checks of " code { "mxfleet doctor" }
@@ -113,7 +113,7 @@ fn health(host: &HostRow, diagnosis: Option<&Diagnosis>) -> Markup {
 }
 
 /// Renders `text` with the parts between backticks as `<code>` elements.
-fn with_code(text: &str) -> Markup {
+fn render_backticks(text: &str) -> Markup {
     html! {
         @for (at, part) in text.split('`').enumerate() {
             @if at % 2 == 1 { code { (part) } } @else { (part) }
@@ -138,27 +138,27 @@ fn details(host: &HostRow) -> Markup {
     properties(&[
         ("Queued messages", queue),
         ("Disk", disk.unwrap_or_default()),
-        ("Addresses", lines(&host.addresses)),
-        ("Delivers from", lines(&host.delivery_addresses)),
+        ("Addresses", one_per_line(&host.addresses)),
+        ("Delivers from", one_per_line(&host.delivery_addresses)),
         ("Zone", html! { (host.zone.as_deref().unwrap_or_default()) }),
         ("Version", html! { (host.version) }),
-        ("Retired", host.retired.as_deref().map(time_of).unwrap_or_default()),
+        ("Retired", host.retired.as_deref().map(time_from_rfc3339).unwrap_or_default()),
     ])
 }
 
 fn certificates(rows: &[OwnCertificate]) -> Markup {
     let table = Table::<OwnCertificate>::new("Certificates", "Its configuration file has none.")
-        .column("Names", |row| lines(&row.names))
+        .column("Names", |row| one_per_line(&row.names))
         .column("Expires", |row| row.ends_at.map(time).unwrap_or_default());
     html! {
-        (table.all(rows))
+        (table.render_all(rows))
         p .aside { "Every host also has the certificates of " a href="/hosts" { "all MX names" } "." }
     }
 }
 
-fn paths<'a>() -> Table<'a, NetworkPath> {
+fn network_paths_table<'a>() -> Table<'a, NetworkPath> {
     Table::<NetworkPath>::new("Paths to other hosts", "")
-        .column("Host", |row| html! { a href={ "/hosts/" (query_value(&row.to)) } { (row.to) } })
+        .column("Host", |row| html! { a href={ "/hosts/" (percent_encode(&row.to)) } { (row.to) } })
         .column("Round trip", |row| match row.round_trip_seconds {
             Some(_) => html! { (row.round_trip()) },
             None => status(Level::Issue, &row.round_trip()),
@@ -168,9 +168,9 @@ fn paths<'a>() -> Table<'a, NetworkPath> {
 
 fn takeovers<'a>() -> Table<'a, TakeoverRow> {
     Table::<TakeoverRow>::new("Takeovers", "")
-        .column("Time", |row| time_of(&row.at))
+        .column("Time", |row| time_from_rfc3339(&row.at))
         .column("From", |row| html! { (row.from) })
         .column("By", |row| html! { (row.by) })
-        .count("Messages", |row| row.messages)
-        .count("Possible duplicates", |row| row.possible_duplicates)
+        .count_column("Messages", |row| row.messages)
+        .count_column("Possible duplicates", |row| row.possible_duplicates)
 }

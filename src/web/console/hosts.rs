@@ -6,43 +6,43 @@ use maud::{Markup, html};
 use mxfleet_admin::call::Call;
 use mxfleet_admin::hosts::{DrainRow, DrainStep, HostCall, HostRow, ServiceState};
 use mxfleet_admin::names::{NameCall, NameRow};
-use mxfleet_admin::protocol::word;
+use mxfleet_admin::protocol::serialized_name;
 use mxfleet_cluster::{MemberState, NameStatus};
 use mxfleet_service::health::{HostHealth, Severity};
 
 use super::session::Session;
-use super::{Console, Failure, Shown, page};
+use super::{Console, ErrorPage, PageResult, page};
 use crate::components::{
-    Level, Table, card, heading, progress, properties, query_value, status, time_of,
+    Level, Table, card, heading, percent_encode, progress, properties, status, time_from_rfc3339,
 };
 
 pub(super) fn router() -> Router<Console> {
     Router::new().route("/hosts", get(list))
 }
 
-pub(super) async fn names(session: &Session) -> Result<Vec<NameRow>, Failure> {
+pub(super) async fn load_mx_names(session: &Session) -> Result<Vec<NameRow>, ErrorPage> {
     session.call(Call::Name(NameCall::List { all: false })).await
 }
 
 /// Handles `GET /hosts`: shows the tables of hosts and MX names.
-async fn list(session: Session) -> Shown {
+async fn list(session: Session) -> PageResult {
     let hosts: Vec<HostRow> = session.call(Call::Host(HostCall::List)).await?;
-    let names = names(&session).await?;
+    let names = load_mx_names(&session).await?;
     let table = table()
-        .column("Addresses", |host| lines(&host.addresses))
+        .column("Addresses", |host| one_per_line(&host.addresses))
         .column("Zone", |host| html! { (host.zone.as_deref().unwrap_or_default()) })
         .column("Version", |host| html! { (host.version) });
     let content = html! {
         (heading(&[], "Hosts", &html! {}))
-        (table.all(&hosts))
-        (card("MX names", &names_table().all(&names)))
+        (table.render_all(&hosts))
+        (card("MX names", &names_table().render_all(&names)))
     };
     Ok(page(&session, "Hosts", "/hosts", &content))
 }
 
 /// Returns the severity and the short label that sum up a host's state, its health, and whether it
 /// answers.
-pub(super) fn condition(host: &HostRow) -> (Level, &'static str) {
+pub(super) fn overall_status(host: &HostRow) -> (Level, &'static str) {
     let severity = host.health.as_ref().and_then(HostHealth::severity);
     match (host.state, host.answers) {
         (ServiceState::Retired, _) => (Level::Planned, "retired"),
@@ -65,7 +65,7 @@ pub(super) fn level(severity: Severity) -> Level {
 }
 
 pub(super) fn link(name: &str) -> Markup {
-    html! { a href={ "/hosts/" (query_value(name)) } { (name) } }
+    html! { a href={ "/hosts/" (percent_encode(name)) } { (name) } }
 }
 
 /// Creates a table with columns for each host's name, status and MX names.
@@ -73,10 +73,10 @@ pub(super) fn table<'a>() -> Table<'a, HostRow> {
     Table::<HostRow>::new("Hosts", "There are no hosts.")
         .column("Host", |host| link(&host.name))
         .column("Status", |host| {
-            let (level, words) = condition(host);
+            let (level, words) = overall_status(host);
             status(level, words)
         })
-        .column("MX names", |host| lines(&host.names))
+        .column("MX names", |host| one_per_line(&host.names))
 }
 
 pub(super) fn names_table<'a>() -> Table<'a, NameRow> {
@@ -84,11 +84,11 @@ pub(super) fn names_table<'a>() -> Table<'a, NameRow> {
         .column("Name", |row| html! { (row.name) })
         .column("Status", |row| match row.state {
             _ if row.is_down => status(Level::Issue, "host down"),
-            NameStatus::Active => status(Level::Good, &word(row.state)),
+            NameStatus::Active => status(Level::Good, &serialized_name(row.state)),
             NameStatus::Planned
             | NameStatus::Redirected
             | NameStatus::Retiring
-            | NameStatus::Removed => status(Level::Planned, &word(row.state)),
+            | NameStatus::Removed => status(Level::Planned, &serialized_name(row.state)),
         })
         .column("Host", |row| {
             html! {
@@ -96,11 +96,11 @@ pub(super) fn names_table<'a>() -> Table<'a, NameRow> {
                 @if let Some(host) = &row.moves_to { small { "moving to " (host) } }
             }
         })
-        .count("Customers", |row| row.customers)
+        .count_column("Customers", |row| row.customers)
         .column("Certificate ends", |row| {
-            row.certificate_ends.as_deref().map(time_of).unwrap_or_default()
+            row.certificate_ends.as_deref().map(time_from_rfc3339).unwrap_or_default()
         })
-        .text("Remarks", |row| {
+        .text_column("Remarks", |row| {
             html! {
                 @if let Some(what) = &row.waits_for { div { "Waits for " (what) } }
                 @if let Some(fault) = &row.dns_fault { div { "DNS: " (fault) } }
@@ -110,7 +110,7 @@ pub(super) fn names_table<'a>() -> Table<'a, NameRow> {
 }
 
 /// Renders the progress of a host's drain.
-pub(super) fn drain(row: &DrainRow) -> Markup {
+pub(super) fn drain_progress(row: &DrainRow) -> Markup {
     let step = match row.step {
         DrainStep::Names => "1 of 4: move its MX names",
         DrainStep::Mail => "2 of 4: transfer its mail",
@@ -120,18 +120,18 @@ pub(super) fn drain(row: &DrainRow) -> Markup {
     let mail = row.mail_first.zip(row.mail_left).filter(|(first, _)| *first > 0);
     let mail = mail.map(|(first, left)| progress(first.saturating_sub(left), first, "messages"));
     let deadline = html! {
-        @if let Some(deadline) = &row.deadline { (time_of(deadline)) }
+        @if let Some(deadline) = &row.deadline { (time_from_rfc3339(deadline)) }
         @if row.late { " " (status(Level::Issue, "late")) }
     };
     properties(&[
         ("Step", html! { (step) }),
         ("Waits for", html! { (row.waits_for) }),
         ("Transferred", mail.unwrap_or_default()),
-        ("Since", time_of(&row.since)),
+        ("Since", time_from_rfc3339(&row.since)),
         ("Deadline", deadline),
     ])
 }
 
-pub(super) fn lines(values: &[impl ToString]) -> Markup {
+pub(super) fn one_per_line(values: &[impl ToString]) -> Markup {
     html! { @for value in values { div { (value.to_string()) } } }
 }

@@ -15,7 +15,7 @@ use axum::routing::{get, post};
 use maud::{Markup, html};
 use mxfleet_admin::Answer;
 use mxfleet_admin::audit::Event;
-use mxfleet_admin::credential::{Credential, hash_of};
+use mxfleet_admin::credential::{Credential, hash_secret};
 use mxfleet_admin::http::{Peer, Visitor};
 use mxfleet_admin::operators::new_secret;
 use mxfleet_admin::permission::await_quorum;
@@ -24,25 +24,25 @@ use mxfleet_base::system::clock::wall_time;
 use mxfleet_cluster::{Operator, OperatorCommand, settings};
 
 use super::Console;
-use crate::components::{Shell, Width, heading};
+use crate::components::{PageLayout, Width, heading};
 
 const COOKIE: &str = "mxfleet_console";
 /// Substrings of the `User-Agent` header that identify programs that fetch the links in chats and
 /// mail.
-const ROBOTS: [&str; 8] =
+const BOT_USER_AGENTS: [&str; 8] =
     ["bot", "crawl", "spider", "preview", "externalhit", "whatsapp", "slack", "microsoft office"];
 
 pub(super) fn router() -> Router<Console> {
     Router::new()
         .route("/login/{secret}", get(login).post(login))
         .route("/logout", post(logout))
-        .fallback(nothing)
+        .fallback(not_found)
 }
 
 /// Answers a request for an unknown path with a 404 page, whether or not the visitor is logged in.
-async fn nothing(State(console): State<Console>) -> Response {
+async fn not_found(State(console): State<Console>) -> Response {
     let text = html! { p { a href="/" { "Go to the overview" } } };
-    console.outside(StatusCode::NOT_FOUND, "There is no such page", &text)
+    console.anonymous_page(StatusCode::NOT_FOUND, "There is no such page", &text)
 }
 
 impl Console {
@@ -54,9 +54,9 @@ impl Console {
         Peer(peer): Peer,
         client: IpAddr,
     ) -> Result<(Credential, Operator), Box<Response>> {
-        let session = || cookie(headers).map(|secret| Credential::Session(hash_of(secret)));
-        let Some(credential) = self.identity(headers, peer).or_else(session) else {
-            return Err(self.logged_out("Please log in").into());
+        let session = || cookie(headers).map(|secret| Credential::Session(hash_secret(secret)));
+        let Some(credential) = self.proxy_identity(headers, peer).or_else(session) else {
+            return Err(self.logged_out_page("Please log in").into());
         };
         match (self.admin.identify(&credential, client).await, &credential) {
             (Ok(operator), Credential::Identity(name)) => {
@@ -67,7 +67,7 @@ impl Console {
             }
             (Ok(operator), _) => Ok((credential, operator)),
             (Err(error), _) if error.kind == ErrorKind::Unavailable => {
-                Err(self.failed("You cannot log in now", &error).into())
+                Err(self.login_error_page("You cannot log in now", &error).into())
             }
             (Err(_), Credential::Identity(name)) => {
                 let text = html! {
@@ -77,10 +77,10 @@ impl Console {
                         code { "mxfleet operator add" } "."
                     }
                 };
-                Err(self.outside(StatusCode::FORBIDDEN, "No access", &text).into())
+                Err(self.anonymous_page(StatusCode::FORBIDDEN, "No access", &text).into())
             }
             (Err(_), _) => {
-                let page = (self.set_cookie("", 0), self.logged_out("Please log in"));
+                let page = (self.set_cookie("", 0), self.logged_out_page("Please log in"));
                 Err(page.into_response().into())
             }
         }
@@ -89,7 +89,7 @@ impl Console {
     /// Returns the identity that a trusted single sign-on proxy sends in its header. Repeated
     /// headers are joined into a name that no operator has; a proxy that only appends its header
     /// would otherwise let the client choose the name.
-    fn identity(&self, headers: &HeaderMap, peer: IpAddr) -> Option<Credential> {
+    fn proxy_identity(&self, headers: &HeaderMap, peer: IpAddr) -> Option<Credential> {
         let name = self.config.identity_header.as_deref()?;
         self.config.proxies.iter().find(|network| network.contains(&peer.to_canonical()))?;
         let values = headers.get_all(name).iter();
@@ -130,17 +130,17 @@ impl Console {
         [(header::SET_COOKIE, value)]
     }
 
-    fn logged_out(&self, title: &str) -> Response {
+    fn logged_out_page(&self, title: &str) -> Response {
         let text = html! {
             p {
                 "Ask an administrator of the fleet for a new login link. The command is "
                 code { "mxfleet operator link" } "."
             }
         };
-        self.outside(StatusCode::UNAUTHORIZED, title, &text)
+        self.anonymous_page(StatusCode::UNAUTHORIZED, title, &text)
     }
 
-    fn failed(&self, title: &str, error: &ApiError) -> Response {
+    fn login_error_page(&self, title: &str, error: &ApiError) -> Response {
         let text = match error.kind {
             ErrorKind::TooManyRequests => "Too many logins have failed. Please wait a minute.",
             _ => {
@@ -148,25 +148,29 @@ impl Console {
                  or on another host."
             }
         };
-        error.with_retry_after(self.outside(error.kind.status(), title, &html! { p { (text) } }))
+        error.with_retry_after(self.anonymous_page(
+            error.kind.status(),
+            title,
+            &html! { p { (text) } },
+        ))
     }
 
     /// Builds a page without navigation, for a visitor who is not logged in.
-    fn outside(&self, status: StatusCode, title: &str, text: &Markup) -> Response {
+    fn anonymous_page(&self, status: StatusCode, title: &str, text: &Markup) -> Response {
         let view = self.admin.cluster.view();
-        let shell = Shell {
+        let shell = PageLayout {
             service: view.settings().get(settings::site::TITLE),
             title,
             place: "",
             navigation: &[],
             width: Width::Text,
             account: html! {},
-            head: super::head(),
+            head: super::referrer_meta_tag(),
             footer: html! { p { "Web console" } },
         };
         let content = html! { (heading(&[], title, &html! {})) (text) };
         let kind = [(header::CONTENT_TYPE, "text/html; charset=utf-8")];
-        (status, kind, shell.around(&content).0).into_response()
+        (status, kind, shell.render(&content).0).into_response()
     }
 }
 
@@ -184,7 +188,7 @@ fn needs_confirmation(method: &Method, headers: &HeaderMap) -> bool {
     let agent = text("user-agent").unwrap_or_default().to_ascii_lowercase();
     *method != Method::POST
         && (*method == Method::HEAD
-            || ROBOTS.iter().any(|word| agent.contains(word))
+            || BOT_USER_AGENTS.iter().any(|word| agent.contains(word))
             || text("sec-purpose").or_else(|| text("purpose")).is_some()
             || text("sec-fetch-site").is_some_and(|site| site != "none"))
 }
@@ -199,10 +203,12 @@ async fn login(
     headers: HeaderMap,
 ) -> Response {
     let refuse = |error: ApiError| match error.kind {
-        ErrorKind::Unauthorized => console.logged_out("This link was used already, or has expired"),
-        _ => console.failed("You cannot log in now", &error),
+        ErrorKind::Unauthorized => {
+            console.logged_out_page("This link was used already, or has expired")
+        }
+        _ => console.login_error_page("You cannot log in now", &error),
     };
-    let link = hash_of(&secret);
+    let link = hash_secret(&secret);
     let operator = match console.admin.identify(&Credential::Link(link), client).await {
         Ok(operator) => operator,
         Err(error) => return refuse(error),
@@ -212,7 +218,7 @@ async fn login(
             p { "This link works once." }
             form method="post" { button { "Log in as " (operator.name) } }
         };
-        return console.outside(StatusCode::OK, "Log in to the console", &text);
+        return console.anonymous_page(StatusCode::OK, "Log in to the console", &text);
     }
     let view = console.admin.cluster.view();
     match console.begin_session(&operator, link).await {
@@ -233,7 +239,7 @@ async fn logout(
     headers: HeaderMap,
 ) -> Response {
     let page = match end_session(&console, cookie(&headers), client).await {
-        Ok(()) => console.logged_out("You are logged out"),
+        Ok(()) => console.logged_out_page("You are logged out"),
         Err(error) => {
             let text = html! {
                 p {
@@ -242,14 +248,14 @@ async fn logout(
                      run " code { "mxfleet operator logout" } " later."
                 }
             };
-            console.outside(error.kind.status(), "Your session has not ended", &text)
+            console.anonymous_page(error.kind.status(), "Your session has not ended", &text)
         }
     };
     (console.set_cookie("", 0), page).into_response()
 }
 
 async fn end_session(console: &Console, secret: Option<&str>, client: IpAddr) -> Answer<()> {
-    let Some(session) = secret.map(hash_of) else { return Ok(()) };
+    let Some(session) = secret.map(hash_secret) else { return Ok(()) };
     let admin = &console.admin;
     let operator = match admin.identify(&Credential::Session(session), client).await {
         Ok(operator) => operator,

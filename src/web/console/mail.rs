@@ -12,30 +12,30 @@ use mxfleet_admin::trace::{FleetTrace, TraceCall, is_queue_id};
 use mxfleet_reports::trace::TraceRow;
 
 use super::session::Session;
-use super::{Console, Failure, Shown, page};
-use crate::components::kept::{KeptForm, Place, deliver_again};
-use crate::components::mail::{ALL, FAILURES, MailForm, tabs};
-use crate::components::{Level, alert, heading, history, query_value};
+use super::{Console, ErrorPage, PageResult, page};
+use crate::components::kept::{KeptForm, KeptListContext, deliver_again_button};
+use crate::components::mail::{ALL_MAIL_TAB, FAILURES_TAB, MailForm, tabs};
+use crate::components::{Level, alert, heading, history, percent_encode};
 
 pub(super) fn router() -> Router<Console> {
     Router::new()
         .route("/mail", get(search))
-        .route("/mail/failures", get(kept).post(requeue))
+        .route("/mail/failures", get(list_kept).post(requeue))
         .route("/mail/{id}", get(message))
-        .route("/mail/{id}/{action}", post(operate).get(back))
+        .route("/mail/{id}/{action}", post(change_message).get(redirect_to_message))
 }
 
 /// Handles `GET /mail`: shows the search results, or the newest mail if the search is empty.
-async fn search(session: Session, Query(form): Query<MailForm>) -> Shown {
+async fn search(session: Session, Query(form): Query<MailForm>) -> PageResult {
     if let Some(id) = form.queue_id() {
         return Ok(Redirect::to(&format!("/mail/{id}")).into_response());
     }
-    let found = session.try_call::<FleetTrace>(Call::Trace(form.call())).await;
+    let found = session.try_call::<FleetTrace>(Call::Trace(form.to_trace_call())).await;
     let content = html! {
-        (heading(&[], "Mail", &tabs("/mail", ALL)))
+        (heading(&[], "Mail", &tabs("/mail", ALL_MAIL_TAB)))
         (form.render("/mail"))
         @match &found {
-            Ok(found) => (form.results("/mail", found, link)),
+            Ok(found) => (form.results("/mail", found, detail_path)),
             Err(error) => (alert(Level::Issue, &html! { (error.error) })),
         }
     };
@@ -47,25 +47,25 @@ async fn search(session: Session, Query(form): Query<MailForm>) -> Shown {
 }
 
 /// Handles `GET /mail/failures`: lists the mail that failed without a bounce and is kept.
-async fn kept(session: Session, Query(form): Query<KeptForm>) -> Shown {
+async fn list_kept(session: Session, Query(form): Query<KeptForm>) -> PageResult {
     let find = async {
         session.try_call(on_all_hosts(QueueCall::Kept(form.selection(None)?.conditions))).await
     };
     let (found, state) = (find.await, session.admin.cluster.view());
-    let may_deliver = session.may(&on_all_hosts(QueueCall::Retry(Selection::default())));
+    let may_deliver = session.may_call(&on_all_hosts(QueueCall::Retry(Selection::default())));
     let content = html! {
-        (heading(&[], "Mail", &tabs("/mail", FAILURES)))
-        (form.render(&Place { mail: "/mail", may_deliver, state: &state }, &found))
+        (heading(&[], "Mail", &tabs("/mail", FAILURES_TAB)))
+        (form.render(&KeptListContext { mail: "/mail", may_deliver, state: &state }, &found))
     };
-    Ok(page(&session, FAILURES.1, "/mail", &content))
+    Ok(page(&session, FAILURES_TAB.1, "/mail", &content))
 }
 
 /// Handles `POST /mail/failures`: queues the selected kept mail again.
-async fn requeue(session: Session, request: Request) -> Shown {
-    let form: KeptForm = session.fields(request).await?;
-    let selection = form.selection(None).map_err(|error| Failure::new(&session, &error))?;
+async fn requeue(session: Session, request: Request) -> PageResult {
+    let form: KeptForm = session.parse_form(request).await?;
+    let selection = form.selection(None).map_err(|error| ErrorPage::new(&session, &error))?;
     let done = session.call(on_all_hosts(QueueCall::Retry(selection))).await?;
-    Ok(Redirect::to(&form.after("/mail", &done)).into_response())
+    Ok(Redirect::to(&form.result_url("/mail", &done)).into_response())
 }
 
 pub(super) fn on_all_hosts(call: QueueCall) -> Call {
@@ -74,37 +74,37 @@ pub(super) fn on_all_hosts(call: QueueCall) -> Call {
 
 /// Returns the path that a search result links to: the message's page, or for a rejection the page
 /// that checks the recipient.
-fn link(row: &TraceRow) -> Option<String> {
+fn detail_path(row: &TraceRow) -> Option<String> {
     match (&row.id, &row.to) {
         (Some(id), _) => Some(format!("/mail/{id}")),
-        (None, Some(to)) => Some(format!("/recipients?address={}", query_value(to))),
+        (None, Some(to)) => Some(format!("/recipients?address={}", percent_encode(to))),
         (None, None) => None,
     }
 }
 
 /// Handles `GET /mail/ID`: shows the history of one message.
-async fn message(session: Session, Path(id): Path<String>) -> Shown {
+async fn message(session: Session, Path(id): Path<String>) -> PageResult {
     if !is_queue_id(&id) {
         let error = ApiError::not_found(format!("{} is not a queue ID", id.escape_debug()));
-        return Err(Failure::new(&session, &error));
+        return Err(ErrorPage::new(&session, &error));
     }
     let call = TraceCall { id: Some(id.clone()), ..TraceCall::default() };
     let found: FleetTrace = session.call(Call::Trace(call)).await?;
     let Some(history) = history(&found) else {
-        return Err(Failure::new(&session, &found.no_history(&id)));
+        return Err(ErrorPage::new(&session, &found.no_history_error(&id)));
     };
     let waits = found.histories.iter().flat_map(|host| &host.row.next);
     let (waits, holds): (Vec<_>, Vec<_>) = waits.partition(|next| !next.is_held);
     let one = || Selection { ids: vec![id.clone()], ..Selection::default() };
-    let may = |call| session.may(&on_all_hosts(call));
+    let may = |call| session.may_call(&on_all_hosts(call));
     let buttons = html! {
         @if !waits.is_empty() && may(QueueCall::Retry(one())) {
-            (action(&id, "retry", "Deliver now"))
-            (action(&id, "hold", "Hold"))
+            (action_button(&id, "retry", "Deliver now"))
+            (action_button(&id, "hold", "Hold"))
         }
-        @if may(QueueCall::Retry(one())) { (deliver_again("/mail", &found)) }
+        @if may(QueueCall::Retry(one())) { (deliver_again_button("/mail", &found)) }
         @if !holds.is_empty() && may(QueueCall::Release(one())) {
-            (action(&id, "release", "Release"))
+            (action_button(&id, "release", "Release"))
         }
     };
     let title = format!("Message {id}");
@@ -112,27 +112,32 @@ async fn message(session: Session, Path(id): Path<String>) -> Shown {
     Ok(page(&session, &title, "/mail", &content))
 }
 
-fn action(id: &str, action: &str, label: &str) -> Markup {
+fn action_button(id: &str, action: &str, label: &str) -> Markup {
     html! {
         form action={ "/mail/" (id) "/" (action) } method="post" { button .quiet { (label) } }
     }
 }
 
 /// Handles `POST /mail/ID/ACTION`: retries, holds or releases the message.
-async fn operate(session: Session, Path((id, action)): Path<(String, String)>) -> Shown {
+async fn change_message(
+    session: Session,
+    Path((id, action)): Path<(String, String)>,
+) -> PageResult {
     let selection = Selection { ids: vec![id.clone()], ..Selection::default() };
     let call = match action.as_str() {
         "retry" => QueueCall::Retry(selection),
         "hold" => QueueCall::Hold(selection),
         "release" => QueueCall::Release(selection),
-        _ => return Err(Failure::new(&session, &ApiError::not_found("There is no such action."))),
+        _ => {
+            return Err(ErrorPage::new(&session, &ApiError::not_found("There is no such action.")));
+        }
     };
     session.call::<FromHosts<QueueChanged>>(on_all_hosts(call)).await?;
-    Ok(back(Path((id, action))).await.into_response())
+    Ok(redirect_to_message(Path((id, action))).await.into_response())
 }
 
 /// Redirects a GET of the form's URL to the message's page, because a restarted browser repeats a
 /// submitted form as a GET.
-async fn back(Path((id, _)): Path<(String, String)>) -> Redirect {
-    Redirect::to(&format!("/mail/{}", query_value(&id)))
+async fn redirect_to_message(Path((id, _)): Path<(String, String)>) -> Redirect {
+    Redirect::to(&format!("/mail/{}", percent_encode(&id)))
 }

@@ -39,10 +39,10 @@ use maud::{Markup, html};
 use mxfleet_admin::Admin;
 use mxfleet_admin::protocol::ApiError;
 use mxfleet_base::config::ConsoleAccess;
-use mxfleet_base::system::rate::Rate;
+use mxfleet_base::system::rate::RateLimiter;
 use mxfleet_cluster::settings;
 
-use crate::components::{Level, Shell, Width, alert, assets, heading};
+use crate::components::{Level, PageLayout, Width, alert, assets, heading};
 use session::Session;
 
 /// The entries of the console's navigation bar, as pairs of path and label.
@@ -60,7 +60,7 @@ const NAVIGATION: &[(&str, &str)] = &[
 
 /// The minimum time between two audit records of an operator's single sign-on at one host: one work
 /// shift.
-const SIGN_ON_PERIOD: Duration = Duration::from_hours(8);
+const SIGN_ON_AUDIT_INTERVAL: Duration = Duration::from_hours(8);
 
 /// The state that all HTTP handlers of the console and the API share.
 #[derive(Clone)]
@@ -68,13 +68,13 @@ pub struct Console {
     admin: Arc<Admin>,
     config: Arc<ConsoleAccess>,
     /// The operators whose single sign-on was recently recorded in the audit log.
-    signed_on: Arc<Rate<String>>,
+    signed_on: Arc<RateLimiter<String>>,
 }
 
 impl Console {
     /// Creates the console of this node, which makes its calls through `admin`.
     pub fn new(admin: Arc<Admin>, config: ConsoleAccess) -> Self {
-        let signed_on = Arc::new(Rate::new(1, SIGN_ON_PERIOD));
+        let signed_on = Arc::new(RateLimiter::new(1, SIGN_ON_AUDIT_INTERVAL));
         Self { admin, config: Arc::new(config), signed_on }
     }
 
@@ -93,9 +93,9 @@ impl Console {
             .merge(hosts::router())
             .merge(host::router())
             .merge(audit::router())
-            .layer(from_fn(done::once))
-            .layer(map_response(private))
-            .layer(from_fn_with_state(self.clone(), origin::own_forms_only))
+            .layer(from_fn(done::clear_flash_cookie))
+            .layer(map_response(forbid_caching))
+            .layer(from_fn_with_state(self.clone(), origin::reject_cross_site_forms))
             .merge(api::router())
             .merge(assets())
             .with_state(self)
@@ -104,12 +104,12 @@ impl Console {
 
 /// Returns the `<meta>` tag that sets the referrer policy. Without it, browsers would submit our
 /// own forms with `Origin: null`, which a forged request can have too.
-fn head() -> Markup {
+fn referrer_meta_tag() -> Markup {
     html! { meta name="referrer" content="same-origin"; }
 }
 
 /// Adds `Cache-Control: no-store`, so that pages and API answers are never cached.
-async fn private(mut answer: Response) -> Response {
+async fn forbid_caching(mut answer: Response) -> Response {
     answer.headers_mut().insert(header::CACHE_CONTROL, HeaderValue::from_static("no-store"));
     answer
 }
@@ -125,23 +125,23 @@ fn page(session: &Session, title: &str, place: &str, content: &Markup) -> Respon
         }
     };
     let navigation = NAVIGATION.iter().copied().filter(|(path, _)| session.may_open(path));
-    let shell = Shell {
+    let shell = PageLayout {
         service: view.settings().get(settings::site::TITLE),
         title,
         place,
         navigation: &navigation.collect::<Vec<_>>(),
         width: Width::Full,
         account,
-        head: head(),
+        head: referrer_meta_tag(),
         footer: html! { p { "All times are UTC." } },
     };
-    ([(header::CONTENT_TYPE, "text/html; charset=utf-8")], shell.around(content).0).into_response()
+    ([(header::CONTENT_TYPE, "text/html; charset=utf-8")], shell.render(content).0).into_response()
 }
 
 /// The error page for a call that failed.
-struct Failure(Box<Response>);
+struct ErrorPage(Box<Response>);
 
-impl Failure {
+impl ErrorPage {
     fn new(session: &Session, error: &ApiError) -> Self {
         let content = html! {
             (heading(&[], "That did not work", &html! {}))
@@ -153,11 +153,11 @@ impl Failure {
     }
 }
 
-impl axum::response::IntoResponse for Failure {
+impl axum::response::IntoResponse for ErrorPage {
     fn into_response(self) -> Response {
         *self.0
     }
 }
 
 /// The result of a page handler: the requested page, or an error page.
-type Shown = Result<Response, Failure>;
+type PageResult = Result<Response, ErrorPage>;

@@ -11,14 +11,14 @@ use mxfleet_cluster::settings;
 
 use super::Console;
 
-pub(super) async fn own_forms_only(
+pub(super) async fn reject_cross_site_forms(
     State(console): State<Console>,
     request: Request,
     next: Next,
 ) -> Response {
     let view = console.admin.cluster.view();
     let url = view.settings().get(settings::console::URL);
-    if request.method().is_safe() || is_own(request.headers(), url) {
+    if request.method().is_safe() || is_same_origin(request.headers(), url) {
         return next.run(request).await;
     }
     (StatusCode::FORBIDDEN, "This form was sent from another site.\n").into_response()
@@ -27,7 +27,7 @@ pub(super) async fn own_forms_only(
 /// Returns whether a request comes from the console's own pages. Browsers send `Sec-Fetch-Site`
 /// only over HTTPS and to the loopback address, but `Origin` with each form. A request with neither
 /// is not from a browser, and is allowed.
-fn is_own(headers: &HeaderMap, url: Option<&str>) -> bool {
+fn is_same_origin(headers: &HeaderMap, url: Option<&str>) -> bool {
     let text = |name| headers.get(name).map(|value| value.to_str().unwrap_or_default());
     match (text("sec-fetch-site"), text("origin")) {
         (Some(site), _) => matches!(site, "same-origin" | "none"),

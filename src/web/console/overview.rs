@@ -16,11 +16,11 @@ use mxfleet_cluster::{MigrationStage, NotificationResult, State};
 use super::problem::{FleetSignals, Problem};
 use super::queues::Queues;
 use super::session::Session;
-use super::standing::Chosen;
-use super::{Console, Failure, Shown, hosts, page};
+use super::standing::PageFilters;
+use super::{Console, ErrorPage, PageResult, hosts, page};
 use crate::components::mail::MailForm;
 use crate::components::{
-    Level, alert, card, heading, incomplete, period_tabs, progress, properties, tiles, time,
+    Level, alert, card, heading, incomplete_alert, period_tabs, progress, properties, tiles, time,
     traffic,
 };
 
@@ -32,8 +32,8 @@ pub(super) fn router() -> Router<Console> {
 async fn show(
     session: Session,
     Query(search): Query<MailForm>,
-    Query(chosen): Query<Chosen>,
-) -> Shown {
+    Query(chosen): Query<PageFilters>,
+) -> PageResult {
     // Redirect searches to `/mail`, because support tickets have links from the time when this page
     // was the mail search.
     if !search.is_empty() {
@@ -41,14 +41,14 @@ async fn show(
     }
     let stats = chosen.stats(&session, StatsCall::default());
     let (stats, hosts, names, queues) = tokio::try_join!(
-        async { stats.await.map_err(|error| Failure::new(&session, &error)) },
+        async { stats.await.map_err(|error| ErrorPage::new(&session, &error)) },
         session.call::<Vec<HostRow>>(Call::Host(HostCall::List)),
-        hosts::names(&session),
+        hosts::load_mx_names(&session),
         Queues::load(&session, Scope::default()),
     )?;
     let (state, now) = (session.admin.cluster.view(), session.admin.now());
     let is_current = session.admin.cluster.is_current();
-    let shows_tokens = session.may(&Call::Operator(OperatorCall::List));
+    let shows_tokens = session.may_call(&Call::Operator(OperatorCall::List));
     let content = run_blocking(move || {
         let signals = FleetSignals {
             state: &state,
@@ -61,7 +61,7 @@ async fn show(
         };
         render(&signals, &stats)
     });
-    let content = content.await.map_err(|error| Failure::new(&session, &error))?;
+    let content = content.await.map_err(|error| ErrorPage::new(&session, &error))?;
     Ok(page(&session, "Overview", "/", &content))
 }
 
@@ -69,7 +69,7 @@ fn render(signals: &FleetSignals<'_>, stats: &FleetStats) -> Markup {
     let problems = signals.problems();
     html! {
         (heading(&[], "Overview", &html! {}))
-        (incomplete(&signals.queues.problems))
+        (incomplete_alert(&signals.queues.problems))
         @if !problems.is_empty() {
             (card("Needs attention", &html! {
                 ul .problems { @for problem in problems.iter().map(Problem::render) { (problem) } }
@@ -79,10 +79,10 @@ fn render(signals: &FleetSignals<'_>, stats: &FleetStats) -> Markup {
         }
         (card("Traffic", &totals_and_graphs(stats)))
         div .columns {
-            (card("Hosts", &hosts::table().all(signals.hosts)))
+            (card("Hosts", &hosts::table().render_all(signals.hosts)))
             @for host in signals.hosts {
                 @if let Some(drain) = &host.drain {
-                    (card(&format!("Drain of {}", host.name), &hosts::drain(drain)))
+                    (card(&format!("Drain of {}", host.name), &hosts::drain_progress(drain)))
                 }
             }
             @if let Some(progress) = migration(signals.state) { (card("Migration", &progress)) }
@@ -114,7 +114,7 @@ fn migration(state: &State) -> Option<Markup> {
     let row = migrations.newest().filter(|row| row.is_open())?;
     let (mut concerned, mut notified, mut moved) = (0, 0, 0);
     for (customer, step) in migrations.steps() {
-        let must_act = migrations.concerns(customer);
+        let must_act = migrations.should_notify(customer);
         // A customer that has already changed its MX records no longer has to act, but still counts
         // if it was notified.
         if must_act || step.is_notified() {

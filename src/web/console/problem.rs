@@ -6,7 +6,7 @@ use mxfleet_admin::names::NameRow;
 use mxfleet_cluster::{AgreedTime, State};
 
 use super::queues::Queues;
-use crate::components::{Level, mark};
+use crate::components::{Level, status_icon};
 
 /// What this host knows about the fleet, as input for the "Needs attention" list.
 pub(super) struct FleetSignals<'a> {
@@ -23,7 +23,7 @@ pub(super) struct FleetSignals<'a> {
 
 /// The party that can fix a problem.
 #[derive(Clone, Copy)]
-pub(super) enum Side {
+pub(super) enum ResponsibleParty {
     Ours,
     Customer,
     Senders,
@@ -32,8 +32,8 @@ pub(super) enum Side {
     Unknown,
 }
 
-impl Side {
-    fn words(self) -> &'static str {
+impl ResponsibleParty {
+    fn label(self) -> &'static str {
         match self {
             Self::Ours => "Our side",
             Self::Customer => "Customer's side",
@@ -45,7 +45,7 @@ impl Side {
 
 pub(super) struct Problem {
     pub(super) level: Level,
-    pub(super) side: Side,
+    pub(super) side: ResponsibleParty,
     pub(super) title: String,
     /// The URL path of the page with details about the problem.
     pub(super) href: String,
@@ -55,17 +55,23 @@ pub(super) struct Problem {
 impl Problem {
     /// Creates a problem that the fleet's operators are responsible for.
     pub(super) fn new(level: Level, title: String, href: &str, detail: &str) -> Self {
-        Self { level, side: Side::Ours, title, href: href.to_owned(), detail: html! { (detail) } }
+        Self {
+            level,
+            side: ResponsibleParty::Ours,
+            title,
+            href: href.to_owned(),
+            detail: html! { (detail) },
+        }
     }
 
     pub(super) fn render(&self) -> Markup {
         html! {
             li {
-                (mark(self.level))
+                (status_icon(self.level))
                 div {
                     p {
                         a href=(self.href) { strong { (self.title) } }
-                        " " span .side { (self.side.words()) }
+                        " " span .side { (self.side.label()) }
                     }
                     p .aside { (self.detail) }
                 }

@@ -11,13 +11,14 @@ use mxfleet_admin::queue::{Conditions, FromHosts, QueueCall, QueueChanged, Queue
 use mxfleet_cluster::Domain;
 use serde::Deserialize;
 
-use super::queues::{Queued, Queues, customer_link, domain_link};
+use super::queues::{DestinationTotals, Queues, customer_link, domain_link};
 use super::session::Session;
-use super::{Console, Shown, page};
-use crate::components::health::{Health, Healths};
+use super::{Console, PageResult, page};
+use crate::components::health::{DomainHealthIndex, Health};
 use crate::components::when::age;
 use crate::components::{
-    Level, Listing, Table, alert, counted, heading, incomplete, number, query_value, tiles,
+    Level, Table, TableQuery, alert, heading, incomplete_alert, number, percent_encode, pluralize,
+    tiles,
 };
 
 pub(super) fn router() -> Router<Console> {
@@ -25,7 +26,7 @@ pub(super) fn router() -> Router<Console> {
 }
 
 struct Row<'a> {
-    queued: &'a Queued,
+    queued: &'a DestinationTotals,
     domain: Option<&'a Domain>,
     health: Health,
 }
@@ -37,21 +38,29 @@ impl Row<'_> {
 }
 
 #[derive(Deserialize)]
-struct Done {
+struct RetryResultQuery {
     /// The number of messages whose delivery the "Deliver now" button has just started.
     retried: Option<u64>,
 }
 
 /// Handles `GET /queue`: shows the queued mail of all hosts by domain.
-async fn show(session: Session, Query(listing): Query<Listing>, done: Query<Done>) -> Shown {
+async fn show(
+    session: Session,
+    Query(listing): Query<TableQuery>,
+    done: Query<RetryResultQuery>,
+) -> PageResult {
     let (queues, state) =
         (Queues::load(&session, Scope::default()).await?, session.admin.cluster.view());
-    let healths = Healths::new(&state, session.admin.now(), queues.deferred());
-    let (needle, listing) = (listing.needle(), listing.or_sorted("-messages"));
+    let healths = DomainHealthIndex::new(&state, session.admin.now(), queues.deferred());
+    let (needle, listing) = (listing.needle(), listing.with_default_sort("-messages"));
     let rows = queues.rows.values().map(|queued| {
         let domain = state.domains().get(&queued.name).filter(|_| !queued.is_generated);
         let own = if queued.is_deferred { Health::Deferred } else { Health::Ok };
-        Row { queued, domain, health: domain.map_or(own, |domain| healths.of_delivery(domain)) }
+        Row {
+            queued,
+            domain,
+            health: domain.map_or(own, |domain| healths.delivery_health_of(domain)),
+        }
     });
     let rows =
         rows.filter(|row| row.queued.name.contains(&needle) || row.customer().contains(&needle));
@@ -61,18 +70,18 @@ async fn show(session: Session, Query(listing): Query<Listing>, done: Query<Done
     let content = html! {
         (heading(&[], "Queue", &html! {}))
         @if let Some(count) = done.retried {
-            @let text = format!("Delivery of {} has begun.", counted(count, "message"));
+            @let text = format!("Delivery of {} has begun.", pluralize(count, "message"));
             (alert(Level::Good, &html! { (text) }))
         }
-        (incomplete(&queues.problems))
+        (incomplete_alert(&queues.problems))
         (tiles(&[
             ("Messages", total.messages),
             ("Domains", queues.rows.len() as u64),
             ("Held by operators", total.held),
             ("Without a copy", total.without_copy),
         ]))
-        (listing.search("/queue", "Domain or customer", &html! {}))
-        (table(&session, if_empty).page(rows.collect(), "/queue", &listing))
+        (listing.search_form("/queue", "Domain or customer", &html! {}))
+        (table(&session, if_empty).render_page(rows.collect(), "/queue", &listing))
     };
     Ok(page(&session, "Queue", "/queue", &content))
 }
@@ -80,21 +89,24 @@ async fn show(session: Session, Query(listing): Query<Listing>, done: Query<Done
 fn table<'a>(session: &Session, if_empty: &'a str) -> Table<'a, Row<'a>> {
     let shows_mail = session.may_open("/mail");
     let table = Table::<Row<'_>>::new("Queue", if_empty)
-        .column("Domain", move |row| name(row, shows_mail))
-        .sorted(|a, b| a.queued.name.cmp(&b.queued.name))
+        .column("Domain", move |row| domain_cell(row, shows_mail))
+        .sortable_by(|a, b| a.queued.name.cmp(&b.queued.name))
         .column(
             "Customer",
             |row| html! { @if row.domain.is_some() { (customer_link(row.customer())) } },
         )
-        .sorted(|a, b| a.customer().cmp(b.customer()))
+        .sortable_by(|a, b| a.customer().cmp(b.customer()))
         .column("Status", |row| row.health.status())
-        .sorted(|a, b| a.health.cmp(&b.health))
-        .count("Messages", |row| row.queued.messages)
+        .sortable_by(|a, b| a.health.cmp(&b.health))
+        .count_column("Messages", |row| row.queued.messages)
         .column("Oldest", |row| html! { @if let Some(s) = row.queued.oldest_seconds { (age(s)) } })
-        .sorted(|a, b| b.queued.oldest_seconds.cmp(&a.queued.oldest_seconds))
+        .sortable_by(|a, b| b.queued.oldest_seconds.cmp(&a.queued.oldest_seconds))
         .column("Hosts", |row| html! { (row.queued.hosts.join(", ")) })
-        .text("Last reply", |row| html! { (row.queued.reply.as_deref().unwrap_or_default()) });
-    if !session.may(&retry_call(String::new())) {
+        .text_column(
+            "Last reply",
+            |row| html! { (row.queued.reply.as_deref().unwrap_or_default()) },
+        );
+    if !session.may_call(&retry_call(String::new())) {
         return table;
     }
     table.actions(|row| {
@@ -108,8 +120,8 @@ fn table<'a>(session: &Session, if_empty: &'a str) -> Table<'a, Row<'a>> {
     })
 }
 
-fn name(row: &Row<'_>, shows_mail: bool) -> Markup {
-    let Queued { name, held, .. } = row.queued;
+fn domain_cell(row: &Row<'_>, shows_mail: bool) -> Markup {
+    let DestinationTotals { name, held, .. } = row.queued;
     // The mail search matches a part of an address, so the `*` of a wildcard domain is dropped.
     let to = name.strip_prefix('*').map_or_else(|| format!("@{name}"), str::to_owned);
     html! {
@@ -117,7 +129,7 @@ fn name(row: &Row<'_>, shows_mail: bool) -> Markup {
             (domain_link(name))
             @if shows_mail {
                 small {
-                    a href={ "/mail?result=waiting&to=" (query_value(&to)) } {
+                    a href={ "/mail?result=waiting&to=" (percent_encode(&to)) } {
                         "messages" span .unseen { " to " (name) }
                     }
                     @if *held > 0 { ", " (number(*held)) " held" }
@@ -133,13 +145,13 @@ pub(super) fn retry_call(domain: String) -> Call {
 }
 
 #[derive(Deserialize)]
-struct Retried {
+struct RetryForm {
     domain: String,
 }
 
 /// Handles `POST /queue`: retries the queued mail of one domain now.
-async fn retry(session: Session, request: Request) -> Shown {
-    let Retried { domain } = session.fields(request).await?;
+async fn retry(session: Session, request: Request) -> PageResult {
+    let RetryForm { domain } = session.parse_form(request).await?;
     let done: FromHosts<QueueChanged> = session.call(retry_call(domain)).await?;
     let count = done.result.changed + done.result.busy;
     Ok(Redirect::to(&format!("/queue?retried={count}")).into_response())

@@ -9,13 +9,13 @@ use mxfleet_admin::queue::{FromHosts, QueueCall, QueuesCall, QueuesSummary, Scop
 use mxfleet_base::smtp::Destination;
 use mxfleet_delivery::queue::DestinationState;
 
-use super::Failure;
+use super::ErrorPage;
 use super::session::Session;
-use crate::components::query_value;
+use crate::components::percent_encode;
 
 /// The mail that is queued for one destination, summed over all hosts.
 #[derive(Debug, Clone, Default)]
-pub(super) struct Queued {
+pub(super) struct DestinationTotals {
     /// The destination's name in the admin API. For customers' mail, this is the name in the domain
     /// table.
     pub(super) name: String,
@@ -40,21 +40,21 @@ pub(super) struct Queues {
     /// replaces it.
     pub(super) total: QueuesSummary,
     /// The queued mail of each destination, keyed by the destination's name.
-    pub(super) rows: BTreeMap<String, Queued>,
+    pub(super) rows: BTreeMap<String, DestinationTotals>,
     /// Descriptions of missing data: hosts that did not answer, and destinations that did not fit
     /// into an answer.
     pub(super) problems: Vec<String>,
 }
 
 impl Queues {
-    pub(super) async fn load(session: &Session, scope: Scope) -> Result<Self, Failure> {
+    pub(super) async fn load(session: &Session, scope: Scope) -> Result<Self, ErrorPage> {
         let call = Call::Queues(QueuesCall { host: None, call: QueueCall::Summary(scope) });
         let FromHosts { result, problems }: FromHosts<QueuesSummary> = session.call(call).await?;
         Ok(Self::new(result, problems))
     }
 
     fn new(mut total: QueuesSummary, problems: Vec<String>) -> Self {
-        let mut rows = BTreeMap::<String, Queued>::new();
+        let mut rows = BTreeMap::<String, DestinationTotals>::new();
         for OnHost { host, row } in total.destinations.drain(..).filter(|one| one.row.messages > 0)
         {
             let destination = Destination::from(row.domain.as_str());
@@ -91,10 +91,10 @@ impl Queues {
 
 /// Renders a link to the console page of the domain `name`.
 pub(super) fn domain_link(name: &str) -> Markup {
-    html! { a href={ "/domains/" (query_value(name)) } { (name) } }
+    html! { a href={ "/domains/" (percent_encode(name)) } { (name) } }
 }
 
 /// Renders a link to the console page of the customer `id`.
 pub(super) fn customer_link(id: &str) -> Markup {
-    html! { a href={ "/customers/" (query_value(id)) } { (id) } }
+    html! { a href={ "/customers/" (percent_encode(id)) } { (id) } }
 }

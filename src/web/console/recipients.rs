@@ -17,10 +17,10 @@ use serde::Deserialize;
 use super::mail::on_all_hosts;
 use super::queues::domain_link;
 use super::session::Session;
-use super::standing::{customer_path, offer, related};
-use super::{Console, Failure, Shown, page};
+use super::standing::{button_if_allowed, customer_path, link_if_allowed};
+use super::{Console, ErrorPage, PageResult, page};
 use crate::components::{
-    Field, Level, Table, alert, card, heading, kept, properties, query_value, time_of,
+    Field, Level, Table, alert, card, heading, kept, percent_encode, properties, time_from_rfc3339,
 };
 
 pub(super) fn router() -> Router<Console> {
@@ -28,13 +28,16 @@ pub(super) fn router() -> Router<Console> {
 }
 
 #[derive(Deserialize)]
-struct Wanted {
+struct AddressQuery {
     #[serde(default)]
     address: String,
 }
 
 /// Handles `GET /recipients`: shows whether mail to an address is accepted, and why.
-async fn show(session: Session, Query(Wanted { address }): Query<Wanted>) -> Shown {
+async fn show(
+    session: Session,
+    Query(AddressQuery { address }): Query<AddressQuery>,
+) -> PageResult {
     let address = address.trim();
     let found = if address.is_empty() { Ok(html! {}) } else { look_up(&session, address).await };
     let error = found.as_ref().err();
@@ -63,22 +66,22 @@ async fn look_up(session: &Session, address: &str) -> Result<Markup, ApiError> {
     let failed: FromHosts<KeptSummary> = session.try_call(on_all_hosts(its_mail)).await?;
     let remove = Call::Blacklist(BlacklistCall::Remove { address: address.to_owned() });
     let rejections = Table::<&RejectionRow>::new("Rejections", "")
-        .column("Time", |row| time_of(&row.at))
+        .column("Time", |row| time_from_rfc3339(&row.at))
         .column("Host", |row| html! { (row.node.as_deref().unwrap_or_default()) })
-        .text("Reply", |row| html! { (row.reply.as_deref().unwrap_or("not recorded")) });
+        .text_column("Reply", |row| html! { (row.reply.as_deref().unwrap_or("not recorded")) });
     let newest_first: Vec<_> = entry.rejections.iter().rev().collect();
     Ok(html! {
         (card(&entry.address, &html! {
             (verdict(&entry, &explained))
             div .actions {
                 (remedy(session, address, &explained))
-                @if session.may(&remove) { (buttons(&entry, &explained)) }
-                a href={ "/mail?to=" (query_value(&entry.address)) } { "Find its mail" }
-                (kept::offer("/mail", address, &failed.result))
+                @if session.may_call(&remove) { (buttons(&entry, &explained)) }
+                a href={ "/mail?to=" (percent_encode(&entry.address)) } { "Find its mail" }
+                (kept::kept_mail_link("/mail", address, &failed.result))
             }
         }))
         @if !newest_first.is_empty() {
-            (card("Rejections by its server", &rejections.all(&newest_first)))
+            (card("Rejections by its server", &rejections.render_all(&newest_first)))
         }
     })
 }
@@ -90,7 +93,7 @@ async fn explain(session: &Session, address: &str) -> Result<Explanation, ApiErr
 
 /// Returns an explanation of why `check` rejects a recipient, or `None` if the check's SMTP reply
 /// is clear enough.
-fn reason(check: &str) -> Option<&'static str> {
+fn rejection_reason(check: &str) -> Option<&'static str> {
     Some(match check {
         "served_domain" => "Its domain belongs to no customer.",
         "customer_active" => "Its customer is suspended.",
@@ -111,12 +114,12 @@ fn remedy(session: &Session, address: &str, explained: &Explanation) -> Markup {
     match (explained.check.as_str(), domain) {
         ("served_domain", _) => {
             let add = Call::Domain(DomainCall::Add(Default::default()));
-            offer(session, &add, "/add-domain", "Add a domain")
+            button_if_allowed(session, &add, "/add-domain", "Add a domain")
         }
         ("customer_active", Some(domain)) => {
-            related(session, &customer_path(&domain.customer), "Open the customer")
+            link_if_allowed(session, &customer_path(&domain.customer), "Open the customer")
         }
-        _ if listing(session, explained).is_some_and(|call| session.may(&call)) => {
+        _ if add_to_list_call(session, explained).is_some_and(|call| session.may_call(&call)) => {
             button(address, "list", "Add to the recipient list")
         }
         _ => html! {},
@@ -125,7 +128,7 @@ fn remedy(session: &Session, address: &str, explained: &Explanation) -> Markup {
 
 /// Returns the call that adds a rejected recipient to its domain's recipient list, if that list
 /// caused the rejection. An alias without a list of its own uses the list of its target.
-fn listing(session: &Session, explained: &Explanation) -> Option<Call> {
+fn add_to_list_call(session: &Session, explained: &Explanation) -> Option<Call> {
     let state = session.admin.cluster.view();
     let domain = state.domains().get(explained.domain.as_deref()?)?;
     let (local, _) = explained.recipient.as_deref()?.rsplit_once('@')?;
@@ -146,7 +149,7 @@ fn verdict(entry: &BlacklistEntryRow, explained: &Explanation) -> Markup {
     let until = entry.until.as_ref().filter(|_| entry.listed);
     let blacklist = html! {
         @match (until, &entry.allowed) {
-            (Some(until), _) => { "blacklisted until " (time_of(until)) },
+            (Some(until), _) => { "blacklisted until " (time_from_rfc3339(until)) },
             (None, Some(allowed)) => { "never blacklisted: " (allowed.reason) },
             (None, None) => { "not blacklisted" },
         }
@@ -154,7 +157,7 @@ fn verdict(entry: &BlacklistEntryRow, explained: &Explanation) -> Markup {
     html! {
         (alert(level, &html! {
             strong { (words) }
-            @if let Some(why) = reason(&explained.check).filter(|_| !explained.accepted) { " " (why) }
+            @if let Some(why) = rejection_reason(&explained.check).filter(|_| !explained.accepted) { " " (why) }
         }))
         (properties(&[
             ("Our reply", html! { (explained.reply) }),
@@ -193,20 +196,23 @@ fn button(address: &str, action: &str, label: &str) -> Markup {
 }
 
 #[derive(Deserialize)]
-struct Change {
+struct ActionForm {
     address: String,
     action: String,
 }
 
 /// Handles `POST /recipients`: changes the recipient's blacklist entry, or adds it to the recipient
 /// list.
-async fn change(session: Session, request: Request) -> Shown {
-    let Change { address, action } = session.fields(request).await?;
-    let path = format!("/recipients?address={}", query_value(&address));
+async fn change(session: Session, request: Request) -> PageResult {
+    let ActionForm { address, action } = session.parse_form(request).await?;
+    let path = format!("/recipients?address={}", percent_encode(&address));
     let call = match action.as_str() {
         "list" => {
             let explained = explain(&session, &address).await;
-            listing(&session, &explained.map_err(|error| Failure::new(&session, &error))?)
+            add_to_list_call(
+                &session,
+                &explained.map_err(|error| ErrorPage::new(&session, &error))?,
+            )
         }
         "allow" => {
             let reason = format!("allowed by {}", session.operator.name);

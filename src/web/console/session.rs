@@ -18,8 +18,8 @@ use mxfleet_admin::{Admin, Answer, access};
 use mxfleet_cluster::Operator;
 use serde::de::DeserializeOwned;
 
-use super::{Console, Failure};
-use crate::components::long_fields;
+use super::{Console, ErrorPage};
+use crate::components::read_long_form;
 
 /// An operator who is logged in.
 #[derive(Clone)]
@@ -43,16 +43,16 @@ impl FromRequestParts<Console> for Session {
         let (credential, operator) = found.map_err(|page| *page)?;
         let (admin, actor) = (Arc::clone(&console.admin), console.actor(&operator));
         let session = Self { admin, operator, credential, actor };
-        match session.enter(parts.uri.path()).await {
+        match session.authorize_page(parts.uri.path()).await {
             Ok(()) => Ok(session),
-            Err(error) => Err(Failure::new(&session, &error).into_response()),
+            Err(error) => Err(ErrorPage::new(&session, &error).into_response()),
         }
     }
 }
 
 /// Returns the permission that the page at `path` requires. Admin calls are checked separately, but
 /// pages also read the replicated state directly.
-fn needed_at(path: &str) -> Permission {
+fn required_permission(path: &str) -> Permission {
     match path.split('/').nth(1) {
         Some("mail" | "blacklist" | "recipients") => Permission::Inspect,
         Some("audit" | "audit.csv") => Permission::Audit,
@@ -61,9 +61,9 @@ fn needed_at(path: &str) -> Permission {
 }
 
 impl Session {
-    async fn enter(&self, path: &str) -> Answer<()> {
-        self.admin.quotas.request(&(&self.operator).into())?;
-        let allowed = self.admin.authorize(&self.credential, needed_at(path)).await;
+    async fn authorize_page(&self, path: &str) -> Answer<()> {
+        self.admin.quotas.count_request(&(&self.operator).into())?;
+        let allowed = self.admin.authorize(&self.credential, required_permission(path)).await;
         if let Err(ApiError { kind: ErrorKind::Forbidden, error, .. }) = &allowed {
             self.admin.record(
                 &self.actor,
@@ -74,14 +74,14 @@ impl Session {
     }
 
     /// Returns whether the operator's role allows `call`.
-    pub(super) fn may(&self, call: &Call) -> bool {
-        access::needed(call).is_granted_to(&self.operator.role)
+    pub(super) fn may_call(&self, call: &Call) -> bool {
+        access::required_permission(call).is_granted_to(&self.operator.role)
     }
 
     /// Returns whether the operator's role allows the page at `path`, so that a link to the page is
     /// useful.
     pub(super) fn may_open(&self, path: &str) -> bool {
-        needed_at(path).is_granted_to(&self.operator.role)
+        required_permission(path).is_granted_to(&self.operator.role)
     }
 
     /// Returns whether the console can log the operator out. With single sign-on, only the proxy
@@ -94,8 +94,8 @@ impl Session {
     pub(super) async fn call<T: DeserializeOwned + 'static>(
         &self,
         call: Call,
-    ) -> Result<T, Failure> {
-        self.try_call(call).await.map_err(|error| Failure::new(self, &error))
+    ) -> Result<T, ErrorPage> {
+        self.try_call(call).await.map_err(|error| ErrorPage::new(self, &error))
     }
 
     /// Makes an admin call on behalf of the operator, and returns an error as it is, so that a form
@@ -104,12 +104,12 @@ impl Session {
         &self,
         call: Call,
     ) -> Result<T, ApiError> {
-        self.try_call_at(call, None).await
+        self.try_call_with_version(call, None).await
     }
 
     /// Makes an admin call on behalf of the operator. With `expected_version`, the change is made
     /// only if its row still has that version.
-    pub(super) async fn try_call_at<T: DeserializeOwned + 'static>(
+    pub(super) async fn try_call_with_version<T: DeserializeOwned + 'static>(
         &self,
         call: Call,
         expected_version: Option<u64>,
@@ -124,8 +124,11 @@ impl Session {
     }
 
     /// Parses the form in the body of `request`, and turns an error into an error page.
-    pub(super) async fn fields<T: DeserializeOwned>(&self, request: Request) -> Result<T, Failure> {
-        let read = long_fields(request).await;
-        read.map_err(|(_, why)| Failure::new(self, &ApiError::invalid(why)))
+    pub(super) async fn parse_form<T: DeserializeOwned>(
+        &self,
+        request: Request,
+    ) -> Result<T, ErrorPage> {
+        let read = read_long_form(request).await;
+        read.map_err(|(_, why)| ErrorPage::new(self, &ApiError::invalid(why)))
     }
 }

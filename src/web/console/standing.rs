@@ -4,39 +4,40 @@ use std::sync::Arc;
 
 use maud::{Markup, html};
 use mxfleet_admin::call::Call;
-use mxfleet_admin::protocol::{ApiError, word};
+use mxfleet_admin::protocol::{ApiError, serialized_name};
 use mxfleet_admin::queue::Scope;
 use mxfleet_admin::run_blocking;
 use mxfleet_admin::stats::{FleetStats, Period, StatsCall};
 use mxfleet_cluster::{AgreedTime, Cause, Customer, CustomerStatus, Domain, State};
 use serde::Deserialize;
 
-use super::queues::{Queued, Queues, domain_link};
+use super::queues::{DestinationTotals, Queues, domain_link};
 use super::session::Session;
-use super::{Failure, Shown, page};
-use crate::components::health::{Health, Healths};
+use super::{ErrorPage, PageResult, page};
+use crate::components::health::{DomainHealthIndex, Health};
 use crate::components::{
-    Field, Level, alert, card, counted, incomplete, period_tabs, query_value, time, traffic,
+    Field, Level, alert, card, incomplete_alert, percent_encode, period_tabs, pluralize, time,
+    traffic,
 };
 
 pub(super) fn customer_path(id: &str) -> String {
-    format!("/customers/{}", query_value(id))
+    format!("/customers/{}", percent_encode(id))
 }
 
 pub(super) fn domain_path(name: &str) -> String {
-    format!("/domains/{}", query_value(name))
+    format!("/domains/{}", percent_encode(name))
 }
 
 /// A snapshot of the replicated state and of all hosts' queues, from which a page is rendered.
-pub(super) struct Standing {
+pub(super) struct FleetSnapshot {
     pub(super) session: Session,
     pub(super) state: Arc<State>,
     pub(super) now: AgreedTime,
     pub(super) queues: Queues,
 }
 
-impl Standing {
-    pub(super) async fn load(session: &Session, scope: Scope) -> Result<Self, Failure> {
+impl FleetSnapshot {
+    pub(super) async fn load(session: &Session, scope: Scope) -> Result<Self, ErrorPage> {
         let queues = Queues::load(session, scope).await?;
         let (state, now) = (session.admin.cluster.view(), session.admin.now());
         Ok(Self { session: session.clone(), state, now, queues })
@@ -48,14 +49,14 @@ impl Standing {
         self,
         title: &str,
         place: &str,
-        render: impl FnOnce(&Self, &Healths<'_>) -> Markup + Send + 'static,
-    ) -> Shown {
+        render: impl FnOnce(&Self, &DomainHealthIndex<'_>) -> Markup + Send + 'static,
+    ) -> PageResult {
         let session = self.session.clone();
         let content = run_blocking(move || {
-            let healths = Healths::new(&self.state, self.now, self.queues.deferred());
+            let healths = DomainHealthIndex::new(&self.state, self.now, self.queues.deferred());
             render(&self, &healths)
         });
-        let content = content.await.map_err(|error| Failure::new(&session, &error))?;
+        let content = content.await.map_err(|error| ErrorPage::new(&session, &error))?;
         Ok(page(&session, title, place, &content))
     }
 
@@ -65,15 +66,20 @@ impl Standing {
     }
 
     /// Returns the mail that is queued for `domain`, or for its target if `domain` is an alias.
-    pub(super) fn queued(&self, domain: &Domain) -> Option<&Queued> {
+    pub(super) fn queued(&self, domain: &Domain) -> Option<&DestinationTotals> {
         self.queues.rows.get(domain.alias_of().unwrap_or(&domain.name))
     }
 
     /// Renders an alert with the reason why the domain's mail is delayed and its server's reply, or
     /// nothing if there is no delay. The domain's name is a link unless `is_own` marks the domain's
     /// own page.
-    pub(super) fn problem(&self, healths: &Healths<'_>, domain: &Domain, is_own: bool) -> Markup {
-        let (health, incident) = (healths.of_delivery(domain), healths.incident(domain));
+    pub(super) fn delay_alert(
+        &self,
+        healths: &DomainHealthIndex<'_>,
+        domain: &Domain,
+        is_own: bool,
+    ) -> Markup {
+        let (health, incident) = (healths.delivery_health_of(domain), healths.incident(domain));
         if health > Health::Deferred {
             return html! {};
         }
@@ -83,10 +89,10 @@ impl Standing {
             p {
                 strong {
                     @if is_own { (domain.name) } @else { (domain_link(&domain.name)) }
-                    ": " (health.words())
+                    ": " (health.label())
                 }
                 @if let Some(incident) = incident { " since " (time(incident.since)) }
-                @if let Some(row) = queued { ". " (counted(row.messages, "message")) " queued" }
+                @if let Some(row) = queued { ". " (pluralize(row.messages, "message")) " queued" }
                 "."
                 @if let Some(one) = incident {
                     @match one.cause {
@@ -102,8 +108,8 @@ impl Standing {
     }
 
     /// Renders a warning if the queue data of some hosts is missing.
-    pub(super) fn incomplete(&self) -> Markup {
-        incomplete(&self.queues.problems)
+    pub(super) fn missing_queues_alert(&self) -> Markup {
+        incomplete_alert(&self.queues.problems)
     }
 }
 
@@ -111,12 +117,12 @@ impl Standing {
 /// of the URL.
 #[derive(Debug, Clone, Default, Deserialize)]
 #[serde(default)]
-pub(super) struct Chosen {
+pub(super) struct PageFilters {
     status: String,
     period: String,
 }
 
-impl Chosen {
+impl PageFilters {
     /// Renders the drop-down list that filters a table by status.
     pub(super) fn filter(&self) -> Markup {
         Field::new("status", "Status", &self.status).select(&[
@@ -131,7 +137,11 @@ impl Chosen {
 
     /// Returns whether a row passes the status filter. Suspension is passed separately, because a
     /// worse problem hides it in `health`.
-    pub(super) fn admits(&self, health: Health, is_suspended: impl FnOnce() -> bool) -> bool {
+    pub(super) fn matches_status(
+        &self,
+        health: Health,
+        is_suspended: impl FnOnce() -> bool,
+    ) -> bool {
         match self.status.as_str() {
             "problem" => health <= Health::Deferred,
             "mx" => matches!(
@@ -154,7 +164,8 @@ impl Chosen {
     pub(super) fn href(&self, path: &str) -> String {
         let fields = [("status", &self.status), ("period", &self.period)].into_iter();
         let filled = fields.filter(|(_, value)| !value.is_empty());
-        let query: Vec<_> = filled.map(|(name, v)| format!("{name}={}", query_value(v))).collect();
+        let query: Vec<_> =
+            filled.map(|(name, v)| format!("{name}={}", percent_encode(v))).collect();
         if query.is_empty() { path.to_owned() } else { format!("{path}?{}", query.join("&")) }
     }
 
@@ -168,7 +179,9 @@ impl Chosen {
         let ask = |period| {
             session.try_call::<FleetStats>(Call::Stats(StatsCall { period, ..of.clone() }))
         };
-        if let Some(chosen) = Period::ALL.into_iter().find(|one| word(one) == self.period) {
+        if let Some(chosen) =
+            Period::ALL.into_iter().find(|one| serialized_name(one) == self.period)
+        {
             return ask(chosen).await;
         }
         let (day, hour) = tokio::try_join!(ask(Period::Day), ask(Period::Hour))?;
@@ -188,13 +201,13 @@ impl Chosen {
 }
 
 /// Renders a link styled as a button, or nothing if the operator's role does not allow `call`.
-pub(super) fn offer(session: &Session, call: &Call, href: &str, label: &str) -> Markup {
-    html! { @if session.may(call) { a .button .quiet href=(href) { (label) } } }
+pub(super) fn button_if_allowed(session: &Session, call: &Call, href: &str, label: &str) -> Markup {
+    html! { @if session.may_call(call) { a .button .quiet href=(href) { (label) } } }
 }
 
 /// Renders a button-style link to another console page, or nothing if the operator may not open
 /// that page.
-pub(super) fn related(session: &Session, href: &str, label: &str) -> Markup {
+pub(super) fn link_if_allowed(session: &Session, href: &str, label: &str) -> Markup {
     let path = href.split('?').next().unwrap_or_default();
     html! { @if session.may_open(path) { a .button .quiet href=(href) { (label) } } }
 }

@@ -5,7 +5,7 @@ use mxfleet_admin::notices::{NoticeRow, notice_row};
 use mxfleet_cluster::{Downtime, Notice};
 use serde::Serialize;
 
-use super::board::{Board, Server, describe};
+use super::board::{Server, StatusBoard, describe};
 use super::uptime::Uptime;
 use crate::components::Level;
 use crate::components::when::rfc3339;
@@ -46,7 +46,7 @@ struct Outage<'a> {
     ends: Option<String>,
 }
 
-pub(super) fn render(board: &Board) -> String {
+pub(super) fn render(board: &StatusBoard) -> String {
     let status = Status {
         service: &board.title,
         status: board.level,
@@ -57,10 +57,10 @@ pub(super) fn render(board: &Board) -> String {
         agreed_seconds_ago: board.snapshot.agreed_ago.map(|ago| ago.as_secs()),
         servers: &board.servers,
         takeovers: board.snapshot.copies.takeovers.iter().map(TakeoverRow::from).collect(),
-        open: board.open().map(row).collect(),
+        open: board.open_disruptions().map(row).collect(),
         planned: board.planned().into_iter().map(row).collect(),
         information: board.information().map(row).collect(),
-        recent: board.recent().map(row).collect(),
+        recent: board.recently_resolved().map(row).collect(),
         outages: board.recent_outages().map(outage).collect(),
         availability: &board.uptime,
     };

@@ -16,14 +16,14 @@ use serde::Serialize;
 
 use super::uptime::Uptime;
 use crate::components::Level;
-use crate::components::when::{ago, moment};
+use crate::components::when::{ago, format_time};
 
 /// The status is shown as outdated if no quorum has confirmed the state for this long.
 pub(super) const STALE_AFTER: Duration = Duration::from_mins(1);
 /// The maximum number of notices of one kind on a page. The remaining notices are in the history.
 pub(super) const NOTICES_SHOWN_MAX: usize = 50;
 /// How long a resolved notice or an ended outage stays on the home page.
-const RECENT: Duration = days(14);
+const RECENT_PERIOD: Duration = days(14);
 const RECENT_MAX: usize = 10;
 
 /// What a node knows about the fleet at a point in time.
@@ -47,7 +47,7 @@ pub(super) struct Snapshot {
 
 /// The public status of the service, from which the status page, the feed and the badge are
 /// rendered.
-pub(super) struct Board {
+pub(super) struct StatusBoard {
     pub(super) snapshot: Snapshot,
     pub(super) title: String,
     pub(super) level: Level,
@@ -117,12 +117,13 @@ pub(super) struct Name {
     pub(super) remark: Option<String>,
 }
 
-impl Board {
+impl StatusBoard {
     pub(super) fn new(snapshot: Snapshot) -> Self {
         let servers: Vec<Server> =
             snapshot.members.iter().filter_map(|member| server(&snapshot, member)).collect();
         let title = snapshot.state.settings().get(settings::site::TITLE).to_owned();
-        let uptime = Uptime::of(&snapshot.state, None, snapshot.confirmed_at(), snapshot.now);
+        let uptime =
+            Uptime::from_state(&snapshot.state, None, snapshot.confirmed_at(), snapshot.now);
         let (level, sentence, is_mail_affected) = (Level::Good, String::new(), false);
         let mut board =
             Self { snapshot, title, level, sentence, is_mail_affected, uptime, servers };
@@ -133,7 +134,7 @@ impl Board {
 
     /// Returns the headline of the status page, which states whether the visitor's mail is
     /// affected.
-    pub(super) fn answer(&self) -> &'static str {
+    pub(super) fn headline(&self) -> &'static str {
         match (self.is_mail_affected, self.level) {
             (true, _) => "Your mail may be delayed",
             (false, Level::Good) => "Mail is flowing normally",
@@ -160,8 +161,8 @@ impl Board {
         };
         // Planned work on the whole service counts as a delay, because such work is announced only
         // if it has an effect.
-        self.open().any(|notice| !notice.is_planned() || notice.component.is_none())
-            || self.stale().is_some()
+        self.open_disruptions().any(|notice| !notice.is_planned() || notice.component.is_none())
+            || self.staleness_note().is_some()
             || self.servers.iter().any(|server| server.fault == Some(Severity::Paused))
             || state.names().orphaned(*now).next().is_some()
             || members.iter().any(|one| one.state == MemberState::Unknown)
@@ -180,7 +181,7 @@ impl Board {
 
     /// Returns up to `RECENT_MAX` outages that are ongoing or ended recently.
     pub(super) fn recent_outages(&self) -> impl Iterator<Item = &Downtime> {
-        let since = self.snapshot.now - RECENT;
+        let since = self.snapshot.now - RECENT_PERIOD;
         let all = self.snapshot.state.availability().downtimes();
         all.filter(move |row| row.ends_at.is_none_or(|at| at >= since)).take(RECENT_MAX)
     }
@@ -189,14 +190,15 @@ impl Board {
     /// first.
     pub(super) fn recent_events(&self) -> Vec<Event<'_>> {
         let outages = self.recent_outages().map(Event::Outage);
-        let mut events: Vec<_> = self.recent().map(Event::Notice).chain(outages).collect();
+        let mut events: Vec<_> =
+            self.recently_resolved().map(Event::Notice).chain(outages).collect();
         events.sort_by_key(|event| Reverse(event.at()));
         events
     }
 
     /// Returns a phrase such as "last updated 5 minutes ago" if the state is outdated, and `None`
     /// if it is current.
-    pub(super) fn stale(&self) -> Option<String> {
+    pub(super) fn staleness_note(&self) -> Option<String> {
         match self.snapshot.agreed_ago {
             Some(age) if age < STALE_AFTER => None,
             Some(age) => Some(format!("last updated {}", ago(age))),
@@ -205,7 +207,7 @@ impl Board {
     }
 
     /// Returns the open notices about issues and about work in progress.
-    pub(super) fn open(&self) -> impl Iterator<Item = &Notice> {
+    pub(super) fn open_disruptions(&self) -> impl Iterator<Item = &Notice> {
         self.open_of(NoticeKind::Disruption)
     }
 
@@ -229,8 +231,8 @@ impl Board {
     }
 
     /// Returns up to `RECENT_MAX` notices that were resolved recently.
-    pub(super) fn recent(&self) -> impl Iterator<Item = &Notice> {
-        let since = self.snapshot.now - RECENT;
+    pub(super) fn recently_resolved(&self) -> impl Iterator<Item = &Notice> {
+        let since = self.snapshot.now - RECENT_PERIOD;
         let resolved = self.with_status(NoticeStatus::Resolved);
         resolved.filter(move |notice| ended_at(notice) >= since).take(RECENT_MAX)
     }
@@ -249,11 +251,11 @@ impl Board {
     }
 
     fn overall(&self) -> (Level, String) {
-        let mut open = self.open();
+        let mut open = self.open_disruptions();
         if let Some(issue) = open.find(|notice| !notice.is_planned()) {
             return (Level::Issue, issue.title.clone());
         }
-        if self.stale().is_some() {
+        if self.staleness_note().is_some() {
             return (Level::Reduced, "This server cannot reach most other servers".to_owned());
         }
         let mut orphans = self.snapshot.state.names().orphaned(self.snapshot.now);
@@ -266,23 +268,23 @@ impl Board {
         if let Some(row) = self.snapshot.state.names().iter().find(|row| row.is_missing) {
             return (Level::Reduced, format!("{} is missing in DNS", row.name));
         }
-        if let Some(fault) = self.fault() {
+        if let Some(fault) = self.fault_summary() {
             return fault;
         }
-        let down: Vec<&str> = self.named(|server| server.is_down).collect();
+        let down: Vec<&str> = self.server_names_where(|server| server.is_down).collect();
         match down[..] {
             [] => {}
             [one] => return (Level::Reduced, format!("{one} is not responding")),
             _ => return (Level::Reduced, format!("{} servers are not responding", down.len())),
         }
-        if self.named(|server| server.level == Level::Reduced).next().is_some() {
+        if self.server_names_where(|server| server.level == Level::Reduced).next().is_some() {
             let why = "The state of some servers is unknown";
             return (Level::Reduced, why.to_owned());
         }
-        if let Some(outage) = self.open().next() {
+        if let Some(outage) = self.open_disruptions().next() {
             return (Level::Planned, outage.title.clone());
         }
-        match self.named(|server| server.level == Level::Planned).next() {
+        match self.server_names_where(|server| server.level == Level::Planned).next() {
             Some(one) if self.servers.len() == 1 => {
                 (Level::Planned, format!("{one} is being taken out of service"))
             }
@@ -296,11 +298,12 @@ impl Board {
 
     /// Returns the level and the summary sentence if some servers answer, but accept or deliver no
     /// mail.
-    fn fault(&self) -> Option<(Level, String)> {
+    fn fault_summary(&self) -> Option<(Level, String)> {
         let worst = self.servers.iter().filter_map(|server| server.fault).min()?;
         let verb = if worst == Severity::Failing { "accept" } else { "deliver" };
         // Servers that are down are counted too, because they neither accept nor deliver mail.
-        let names: Vec<&str> = self.named(|one| one.fault == Some(worst) || one.is_down).collect();
+        let names: Vec<&str> =
+            self.server_names_where(|one| one.fault == Some(worst) || one.is_down).collect();
         Some(match names[..] {
             _ if names.len() == self.servers.len() => {
                 (Level::Issue, format!("No server can {verb} mail"))
@@ -310,7 +313,7 @@ impl Board {
         })
     }
 
-    fn named(&self, is_one: impl Fn(&Server) -> bool) -> impl Iterator<Item = &str> {
+    fn server_names_where(&self, is_one: impl Fn(&Server) -> bool) -> impl Iterator<Item = &str> {
         self.servers.iter().filter(move |server| is_one(server)).map(|server| server.name.as_str())
     }
 }
@@ -349,7 +352,7 @@ fn server(snapshot: &Snapshot, member: &Member) -> Option<Server> {
         .filter(|row| !matches!(row.status(), NameStatus::Planned | NameStatus::Removed))
         .map(|row| Name { name: row.name.clone(), remark: remark(snapshot, row) })
         .collect();
-    let health = snapshot.health.get(&host.name).filter(|health| !health.relays());
+    let health = snapshot.health.get(&host.name).filter(|health| !health.is_relaying());
     let problem = health.and_then(|health| health.problems.first());
     let (level, condition) = match (&host.state, member.state) {
         (HostState::Retired { .. }, _) => return None,
@@ -365,7 +368,8 @@ fn server(snapshot: &Snapshot, member: &Member) -> Option<Server> {
     let (is_down, fault) = (member.state == MemberState::Down, problem.map(|one| one.severity));
     let messages_without_copy = snapshot.copies.without_copy.get(&host.id).copied().unwrap_or(0);
     let name = host.name.clone();
-    let uptime = Uptime::of(&snapshot.state, Some(host), snapshot.confirmed_at(), snapshot.now);
+    let uptime =
+        Uptime::from_state(&snapshot.state, Some(host), snapshot.confirmed_at(), snapshot.now);
     let mut server =
         Server { name, level, condition, is_down, fault, messages_without_copy, names, uptime };
     let about = |notice: &&Notice| {
@@ -425,7 +429,7 @@ fn remark(snapshot: &Snapshot, row: &mxfleet_cluster::MxName) -> Option<String> 
         (NameStage::Retiring { at }, _) if at <= snapshot.now => {
             Some("will be removed soon".to_owned())
         }
-        (NameStage::Retiring { at }, _) => Some(format!("works until {}", moment(at))),
+        (NameStage::Retiring { at }, _) => Some(format!("works until {}", format_time(at))),
         (_, NameStatus::Redirected) => {
             let home = snapshot.state.hosts().get(row.home).map(|host| host.name.as_str());
             Some(format!("usually on {}", home.unwrap_or("another server")))

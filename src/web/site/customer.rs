@@ -46,16 +46,16 @@ use mxfleet_service::customers::portal::{self, PortalError};
 use serde::Deserialize;
 use tokio::sync::Semaphore;
 
-use self::visit::{Shown, Visit};
+use self::visit::{CustomerRequest, PageResult};
 use super::layout::Page;
-use super::{OUTDATED, Shared, not_so, page, refusal, test_page};
-use crate::components::{Level, mark, query_value};
+use super::{OUTDATED_STATE_MESSAGE, SiteState, error_page, method_not_allowed, page, test_page};
+use crate::components::{Level, percent_encode, status_icon};
 
 /// The maximum number of customer pages that are built concurrently, because each page queries all
 /// nodes.
-const PAGES_MAX: usize = 4;
+const CONCURRENT_PAGES_MAX: usize = 4;
 /// The maximum number of requests for login links that are handled concurrently.
-const NOTIFICATIONS_MAX: usize = 16;
+const LINK_REQUESTS_MAX: usize = 16;
 /// How long a request waits for a free slot before the visitor gets a "busy" page.
 const TURN_TIMEOUT: Duration = Duration::from_secs(8);
 
@@ -65,15 +65,15 @@ pub(super) struct Concurrency {
     pages: Arc<Turns>,
     notifications: Arc<Semaphore>,
     /// Runs and caches the DNS lookups for customers' domains.
-    checks: checks::Checks,
+    checks: checks::DnsCheckCache,
 }
 
 impl Default for Concurrency {
     fn default() -> Self {
         Self {
-            pages: Arc::new(Turns::new(PAGES_MAX)),
-            notifications: Arc::new(Semaphore::new(NOTIFICATIONS_MAX)),
-            checks: checks::Checks::default(),
+            pages: Arc::new(Turns::new(CONCURRENT_PAGES_MAX)),
+            notifications: Arc::new(Semaphore::new(LINK_REQUESTS_MAX)),
+            checks: checks::DnsCheckCache::default(),
         }
     }
 }
@@ -89,7 +89,7 @@ struct Login {
 impl Login {
     /// Returns whether the link has the permission `needed`, so that a page can omit what the link
     /// may not use. `site/guard.rs` enforces the permissions of forms and of the mail search.
-    fn may(&self, needed: Permission) -> bool {
+    fn has_permission(&self, needed: Permission) -> bool {
         needed.is_granted_to_link(self.tables.links().operator(&self.secret.hash()))
     }
 
@@ -105,7 +105,7 @@ impl Login {
     /// Returns whether the link may submit a form that needs this permission. A suspended customer
     /// may change nothing.
     fn may_change(&self, needed: Permission) -> bool {
-        self.customer.status != CustomerStatus::Suspended && self.may(needed)
+        self.customer.status != CustomerStatus::Suspended && self.has_permission(needed)
     }
 
     /// Returns the URL path of the customer's mail search.
@@ -115,7 +115,7 @@ impl Login {
 
     /// Returns the URL path of the customer page for the domain `name`.
     fn domain_path(&self, name: &str) -> String {
-        format!("{}/domains/{}", self.path(), query_value(name))
+        format!("{}/domains/{}", self.path(), percent_encode(name))
     }
 
     /// Returns the domain `name` if it belongs to the customer.
@@ -129,35 +129,47 @@ impl Login {
 
     /// Returns the customer's domains that are not aliases, and so have their own options and
     /// server.
-    fn targets(&self) -> impl Iterator<Item = &Domain> {
+    fn non_alias_domains(&self) -> impl Iterator<Item = &Domain> {
         self.domains().filter(|row| row.alias_of().is_none())
     }
 }
 
-pub(super) fn router() -> Router<Shared> {
+pub(super) fn router() -> Router<SiteState> {
     Router::new()
-        .route("/customer", get(form::show).post(form::ask))
+        .route("/customer", get(form::show).post(form::request_link))
         .route("/customer/{secret}", get(overview::show))
         .route("/customer/{secret}/domains/{name}", get(domain::show))
         .route("/customer/{secret}/blacklist", get(blacklist::show))
         .route("/customer/{secret}/options", get(options::show))
         .route("/customer/{secret}/setup", get(setup::show))
         .route("/customer/{secret}/mail", get(mail::search))
-        .route("/customer/{secret}/mail/failures", get(mail::failed).post(mail::requeue))
+        .route("/customer/{secret}/mail/failures", get(mail::list_failures).post(mail::requeue))
         .route("/customer/{secret}/mail/{id}", get(mail::message))
-        .route("/customer/{secret}/unblock", post(blacklist::unblock).get(back))
-        .route("/customer/{secret}/deliver", post(changes::deliver).get(back))
-        .route("/customer/{secret}/maintenance", post(changes::maintenance).get(back))
-        .route("/customer/{secret}/lifetime", post(changes::lifetime).get(back))
-        .route("/customer/{secret}/senders", post(changes::senders).get(back))
-        .route("/customer/{secret}/end", post(end).get(back))
-        .route("/customer/{secret}/test-message", post(test_message::send).get(back))
+        .route("/customer/{secret}/unblock", post(blacklist::unblock).get(redirect_to_overview))
+        .route("/customer/{secret}/deliver", post(changes::deliver).get(redirect_to_overview))
+        .route(
+            "/customer/{secret}/maintenance",
+            post(changes::maintenance).get(redirect_to_overview),
+        )
+        .route(
+            "/customer/{secret}/lifetime",
+            post(changes::set_queue_lifetime).get(redirect_to_overview),
+        )
+        .route(
+            "/customer/{secret}/senders",
+            post(changes::set_sender_rule).get(redirect_to_overview),
+        )
+        .route("/customer/{secret}/end", post(revoke_link).get(redirect_to_overview))
+        .route(
+            "/customer/{secret}/test-message",
+            post(test_message::send).get(redirect_to_overview),
+        )
         .route("/customer/{secret}/tools/{tool}", get(tools))
-        .method_not_allowed_fallback(not_so)
+        .method_not_allowed_fallback(method_not_allowed)
 }
 
 /// Adds the headers that keep a customer page out of caches and search engines.
-pub(super) async fn private(mut answer: Response) -> Response {
+pub(super) async fn add_private_headers(mut answer: Response) -> Response {
     let headers = answer.headers_mut();
     headers.insert(header::CACHE_CONTROL, HeaderValue::from_static("no-store"));
     let robots = HeaderName::from_static("x-robots-tag");
@@ -167,7 +179,7 @@ pub(super) async fn private(mut answer: Response) -> Response {
 
 /// Looks up the login link with this `secret`. Returns `None` if the link is invalid or has
 /// expired.
-fn login(shared: &Shared, secret: &str) -> Option<Login> {
+fn login(shared: &SiteState, secret: &str) -> Option<Login> {
     let secret: Secret = secret.parse().ok()?;
     let tables = shared.cluster.view();
     let (customer, ends_at) = tables.links().customer(&secret.hash(), wall_time())?;
@@ -176,45 +188,45 @@ fn login(shared: &Shared, secret: &str) -> Option<Login> {
 }
 
 /// Handles `POST /customer/SECRET/end`: revokes the login link.
-async fn end(visit: Visit) -> Shown {
-    let Visit { shared, login, .. } = &visit;
+async fn revoke_link(visit: CustomerRequest) -> PageResult {
+    let CustomerRequest { shared, login, .. } = &visit;
     let _turn = visit.change_turn().await?;
     let revoked = shared.portal.links.revoke(&login.secret, &login.customer).await;
-    revoked.map_err(|error| visit.not_done(&error))?;
+    revoked.map_err(|error| visit.failed_change_page(&error))?;
     let content = html! {
-        h1 { (mark(Level::Good)) span { "The link is revoked." } }
+        h1 { (status_icon(Level::Good)) span { "The link is revoked." } }
         p { a href="/customer" { "Request a new link" } }
     };
-    Ok(page(StatusCode::OK, around(shared, "Link revoked", &content)))
+    Ok(page(StatusCode::OK, render_public_page(shared, "Link revoked", &content)))
 }
 
 /// Redirects a GET of a form's URL to the customer's home page, because a restarted browser repeats
 /// a submitted form as a GET.
-async fn back(visit: Visit) -> Redirect {
+async fn redirect_to_overview(visit: CustomerRequest) -> Redirect {
     Redirect::to(&visit.login.path())
 }
 
 #[derive(Default, Deserialize)]
-struct Tested {
+struct ToolQuery {
     domain: String,
 }
 
 /// Handles `GET /customer/SECRET/tools/TOOL`: tests the servers of a domain. The login link proves
 /// that the visitor owns the domain.
 async fn tools(
-    visit: Visit,
+    visit: CustomerRequest,
     Path((_, tool)): Path<(String, String)>,
     Extension(Visitor(visitor)): Extension<Visitor>,
-) -> Shown {
-    let Visit { shared, login, .. } = &visit;
+) -> PageResult {
+    let CustomerRequest { shared, login, .. } = &visit;
     let Some(tool) = test_page::tool_at(&format!("/tools/{tool}")) else {
-        return Err(visit.stop(StatusCode::NOT_FOUND, "Tool not found."));
+        return Err(visit.error_page(StatusCode::NOT_FOUND, "Tool not found."));
     };
-    let domain = domain_name(visit.query::<Tested>().domain.trim()).ok();
+    let domain = domain_name(visit.query::<ToolQuery>().domain.trim()).ok();
     let Some(domain) = domain.filter(|name| login.domain(name).is_some()) else {
-        return Err(visit.stop(StatusCode::NOT_FOUND, "This is not one of your domains."));
+        return Err(visit.error_page(StatusCode::NOT_FOUND, "This is not one of your domains."));
     };
-    let turn = visit.test_turn(visitor, &domain)?;
+    let turn = visit.acquire_test_permit(visitor, &domain)?;
     let (first, own) = (login.path(), login.domain_path(&domain));
     let href = |tool| format!("{first}{}?domain={domain}", test_page::path(tool));
     let head = html! {
@@ -223,25 +235,25 @@ async fn tools(
         }
         (test_page::heading(tool, href))
     };
-    let around = |content: &Markup| visit.around("Test your servers", "", &head, content);
-    Ok(test_page::examine(shared, tool, domain, around, turn).await)
+    let around = |content: &Markup| visit.render_page("Test your servers", "", &head, content);
+    Ok(test_page::run_test(shared, tool, domain, around, turn).await)
 }
 
 /// Returns the response to an invalid or expired link. The status is 503 if this host's state is
 /// outdated, because the link may be new.
-pub(super) fn no_link(shared: &Shared) -> Response {
+pub(super) fn invalid_link_page(shared: &SiteState) -> Response {
     if !shared.cluster.is_current() {
-        return refusal(shared, StatusCode::SERVICE_UNAVAILABLE, OUTDATED);
+        return error_page(shared, StatusCode::SERVICE_UNAVAILABLE, OUTDATED_STATE_MESSAGE);
     }
     let content = html! {
-        h1 { (mark(Level::Reduced)) span { "This link is invalid or has expired." } }
+        h1 { (status_icon(Level::Reduced)) span { "This link is invalid or has expired." } }
         p { "Links are valid for a limited time. " a href="/customer" { "Request a new link" } }
     };
-    page(StatusCode::NOT_FOUND, around(shared, "Invalid link", &content))
+    page(StatusCode::NOT_FOUND, render_public_page(shared, "Invalid link", &content))
 }
 
 /// Returns the HTTP status and the message for a change that failed, or whose result is unknown.
-fn not_done(error: &PortalError) -> (StatusCode, String) {
+fn describe_failed_change(error: &PortalError) -> (StatusCode, String) {
     match error {
         PortalError::Refused(refusal) => {
             (StatusCode::CONFLICT, format!("Nothing was changed: {refusal}."))
@@ -259,6 +271,6 @@ fn not_done(error: &PortalError) -> (StatusCode, String) {
     }
 }
 
-fn around(shared: &Shared, title: &str, content: &Markup) -> Markup {
-    Page { service: &shared.pages.last().board.title, title, place: "/customer" }.around(content)
+fn render_public_page(shared: &SiteState, title: &str, content: &Markup) -> Markup {
+    Page { service: &shared.pages.latest().board.title, title, place: "/customer" }.render(content)
 }

@@ -9,27 +9,27 @@ use mxfleet_cluster::duration::round_duration;
 use mxfleet_cluster::settings;
 use mxfleet_service::customers::onboarding::{DeliveryHosts, Guide, guides};
 
-use super::board::Board;
+use super::board::StatusBoard;
 use super::layout::Page;
-use super::{Shared, for_all_sites};
-use crate::components::{Level, mark, time_of};
+use super::{SiteState, allow_any_origin};
+use crate::components::{Level, status_icon, time_from_rfc3339};
 
-pub(super) const PAGE: &str = "/help/delivery";
-pub(super) const JSON: &str = "/api/v1/delivery";
-pub(super) const TEXT: &str = "/api/v1/delivery.txt";
+pub(super) const PAGE_PATH: &str = "/help/delivery";
+pub(super) const JSON_PATH: &str = "/api/v1/delivery";
+pub(super) const TEXT_PATH: &str = "/api/v1/delivery.txt";
 /// The placeholder domain in the setup guides.
-const EXAMPLE: &str = "example.org";
+const EXAMPLE_DOMAIN: &str = "example.org";
 
-pub(super) async fn page(State(shared): State<Shared>, asked: HeaderMap) -> Response {
-    shared.pages.last().delivery.answer(&asked)
+pub(super) async fn page(State(shared): State<SiteState>, asked: HeaderMap) -> Response {
+    shared.pages.latest().delivery.answer(&asked)
 }
 
-pub(super) async fn json(State(shared): State<Shared>, asked: HeaderMap) -> Response {
-    for_all_sites(shared.pages.last().delivery_json.answer(&asked))
+pub(super) async fn json(State(shared): State<SiteState>, asked: HeaderMap) -> Response {
+    allow_any_origin(shared.pages.latest().delivery_json.answer(&asked))
 }
 
-pub(super) async fn text(State(shared): State<Shared>, asked: HeaderMap) -> Response {
-    for_all_sites(shared.pages.last().delivery_text.answer(&asked))
+pub(super) async fn text(State(shared): State<SiteState>, asked: HeaderMap) -> Response {
+    allow_any_origin(shared.pages.latest().delivery_text.answer(&asked))
 }
 
 /// Renders the delivery addresses as plain text, one per line, as firewalls read them.
@@ -37,8 +37,8 @@ pub(super) fn render_text(hosts: &DeliveryHosts) -> String {
     hosts.addresses.iter().map(|address| format!("{address}\n")).collect()
 }
 
-pub(super) fn render(board: &Board, hosts: &DeliveryHosts) -> Markup {
-    let guides = guides(&hosts.addresses, EXAMPLE, false);
+pub(super) fn render(board: &StatusBoard, hosts: &DeliveryHosts) -> Markup {
+    let guides = guides(&hosts.addresses, EXAMPLE_DOMAIN, false);
     let notice =
         round_duration(board.snapshot.state.settings().get(settings::delivery::ADDRESS_NOTICE));
     let content = html! {
@@ -55,9 +55,9 @@ pub(super) fn render(board: &Board, hosts: &DeliveryHosts) -> Markup {
                 @if let Some(notice) = &notice {
                     "New addresses are normally listed here " (notice) " before we use them. "
                 }
-                "Programs can read the list as " a href=(JSON) { "JSON" } " or "
-                a href=(TEXT) { "text" } ". It last changed at "
-                (time_of(&hosts.changed)) "."
+                "Programs can read the list as " a href=(JSON_PATH) { "JSON" } " or "
+                a href=(TEXT_PATH) { "text" } ". It last changed at "
+                (time_from_rfc3339(&hosts.changed)) "."
             }
         }
         @if !hosts.addresses.is_empty() {
@@ -73,11 +73,11 @@ pub(super) fn render(board: &Board, hosts: &DeliveryHosts) -> Markup {
                  We check DMARC for you: move mail with the field "
                 code { "X-Spam-Flag: YES" } " to the junk folder."
             }
-            @for guide in &guides { div .card .guide { (steps(guide)) } }
+            @for guide in &guides { div .card .guide { (render_guide(guide)) } }
         }
     };
     let title = "Let your mail server accept our mail";
-    Page { service: &board.title, title, place: PAGE }.around(&content)
+    Page { service: &board.title, title, place: PAGE_PATH }.render(&content)
 }
 
 /// Renders the list of delivery addresses, each with its host.
@@ -90,12 +90,12 @@ pub(super) fn addresses(hosts: &DeliveryHosts) -> Markup {
                 @for host in &hosts.hosts {
                     @for address in &host.addresses {
                         li {
-                            @if host.planned_for.is_some() { (mark(Level::Planned)) }
+                            @if host.planned_for.is_some() { (status_icon(Level::Planned)) }
                             code { (address) } span { (host.name) }
                             @if let Some(from) = &host.planned_for {
                                 span .detail {
                                     "new: in use from "
-                                    (time_of(from))
+                                    (time_from_rfc3339(from))
                                     " at the earliest"
                                 }
                             }
@@ -108,7 +108,7 @@ pub(super) fn addresses(hosts: &DeliveryHosts) -> Markup {
 }
 
 /// Renders the numbered setup steps for one mail server product.
-pub(super) fn steps(guide: &Guide) -> Markup {
+pub(super) fn render_guide(guide: &Guide) -> Markup {
     html! {
         section aria-labelledby=(guide.id) {
             h2 id=(guide.id) { (guide.server) }

@@ -4,22 +4,23 @@ use maud::{Markup, PreEscaped, html};
 use mxfleet_cluster::{Downtime, Notice, UnixTime, settings};
 use mxfleet_service::customers::onboarding::{DeliveryHost, DeliveryHosts};
 
-use super::board::{Board, describe};
+use super::board::{StatusBoard, describe};
 use super::delivery;
-use crate::components::when::{moment, rfc3339, span};
+use crate::components::when::{format_time, rfc3339, time_range};
 
 /// The maximum number of notices in the feed, and likewise of outages. The newest are included.
-const ENTRIES: usize = 30;
+const ENTRIES_MAX: usize = 30;
 
-pub(super) fn render(board: &Board) -> String {
+pub(super) fn render(board: &StatusBoard) -> String {
     let settings = board.snapshot.state.settings();
     let site = settings.get(settings::site::URL).unwrap_or_default();
     // Atom IDs must never change (RFC 4287 section 4.2.6), so they contain the DNS zone, which is
     // set once, rather than the host name or the site's URL.
     let zone = settings.get(settings::mx::ZONE);
     let id = format!("tag:{},2010:mxfleet", zone.unwrap_or("mxfleet.invalid"));
-    let notices: Vec<&Notice> = board.snapshot.state.notices().iter().take(ENTRIES).collect();
-    let outages: Vec<_> = board.snapshot.state.availability().downtimes().take(ENTRIES).collect();
+    let notices: Vec<&Notice> = board.snapshot.state.notices().iter().take(ENTRIES_MAX).collect();
+    let outages: Vec<_> =
+        board.snapshot.state.availability().downtimes().take(ENTRIES_MAX).collect();
     let hosts = board.snapshot.state.hosts();
     let changed = notices.iter().map(|notice| changed_at(notice));
     let changed =
@@ -30,15 +31,15 @@ pub(super) fn render(board: &Board) -> String {
     let feed = html! {
         (PreEscaped("<?xml version=\"1.0\" encoding=\"utf-8\"?>\n"))
         feed xmlns="http://www.w3.org/2005/Atom" {
-            title { (printable(&board.title)) ": notices" }
+            title { (xml_safe(&board.title)) ": notices" }
             id { (id) }
             updated { (rfc3339(changed_at.unwrap_or_default())) }
-            author { name { (printable(&board.title)) } }
+            author { name { (xml_safe(&board.title)) } }
             link rel="self" href={ (site) "/feed.atom" } {}
             link rel="alternate" type="text/html" href={ (site) "/" } {}
             @for notice in notices { (entry(notice, &id, site)) }
             @for row in outages { (outage(row, &id, site)) }
-            (addresses(board, &id, site))
+            (addresses_entry(board, &id, site))
         }
     };
     feed.into_string()
@@ -46,7 +47,7 @@ pub(super) fn render(board: &Board) -> String {
 
 /// Renders the feed entry with the addresses that customers' servers must accept mail from, so that
 /// subscribers learn of each change.
-fn addresses(board: &Board, feed: &str, site: &str) -> Markup {
+fn addresses_entry(board: &StatusBoard, feed: &str, site: &str) -> Markup {
     let hosts = DeliveryHosts::of(&board.snapshot.state, board.snapshot.now);
     let line = |host: &DeliveryHost| {
         let addresses: Vec<String> = host.addresses.iter().map(ToString::to_string).collect();
@@ -60,7 +61,7 @@ fn addresses(board: &Board, feed: &str, site: &str) -> Markup {
                 title { "Addresses that your mail server must accept mail from" }
                 id { (feed) "/delivery" }
                 updated { (hosts.changed) }
-                link rel="alternate" type="text/html" href={ (site) (delivery::PAGE) } {}
+                link rel="alternate" type="text/html" href={ (site) (delivery::PAGE_PATH) } {}
                 content type="text" { (hosts.hosts.iter().map(line).collect::<String>()) }
             }
         }
@@ -70,20 +71,21 @@ fn addresses(board: &Board, feed: &str, site: &str) -> Markup {
 fn entry(notice: &Notice, feed: &str, site: &str) -> Markup {
     html! {
         entry {
-            title { (printable(&notice.title)) }
+            title { (xml_safe(&notice.title)) }
             id { (feed) "/" (notice.id) }
             published { (rfc3339(notice.opened_at)) }
             updated { (rfc3339(changed_at(notice))) }
             link rel="alternate" type="text/html" href={ (site) "/notice/" (notice.id) } {}
             category term=(super::home::kind(notice).0) {}
-            content type="text" { (printable(&text(notice))) }
+            content type="text" { (xml_safe(&text(notice))) }
         }
     }
 }
 
 fn outage(outage: &Downtime, feed: &str, site: &str) -> Markup {
     let (Downtime { id, starts_at, ends_at, .. }, (title, effect)) = (outage, describe(outage));
-    let when = ends_at.map_or(format!("Since {}", moment(*starts_at)), |at| span(*starts_at, at));
+    let when = ends_at
+        .map_or(format!("Since {}", format_time(*starts_at)), |at| time_range(*starts_at, at));
     html! {
         entry {
             title { (title) }
@@ -101,7 +103,7 @@ fn outage(outage: &Downtime, feed: &str, site: &str) -> Markup {
 fn text(notice: &Notice) -> String {
     let mut text = String::new();
     if let Some(ends_at) = notice.ends_at {
-        text.push_str(&format!("About {}\n\n", span(notice.starts_at, ends_at)));
+        text.push_str(&format!("About {}\n\n", time_range(notice.starts_at, ends_at)));
     }
     text.push_str(&notice.text);
     if let Some(update) = notice.updates.last() {
@@ -119,6 +121,6 @@ fn changed_at(notice: &Notice) -> UnixTime {
 }
 
 /// Replaces U+FFFE and U+FFFF, the two characters apart from control characters that XML forbids.
-fn printable(text: &str) -> String {
+fn xml_safe(text: &str) -> String {
     text.replace(['\u{fffe}', '\u{ffff}'], "\u{fffd}")
 }

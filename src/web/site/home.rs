@@ -5,24 +5,26 @@ use mxfleet_cluster::duration::round_duration;
 use mxfleet_cluster::{Downtime, Notice, NoticeKind, NoticeStatus};
 use mxfleet_fleet::copies::Takeover;
 
-use super::board::{Board, Event, Server, describe, ended_at};
+use super::board::{Event, Server, StatusBoard, describe, ended_at};
 use super::layout::Page;
-use super::uptime::length;
-use crate::components::when::{ago, ahead, rfc3339, span};
-use crate::components::{Level, card, class, empty, mark, paragraphs, status, time};
+use super::uptime::format_duration;
+use crate::components::when::{ago, from_now, rfc3339, time_range};
+use crate::components::{
+    Level, card, css_class, empty_state, paragraphs, status, status_icon, time,
+};
 
 /// The number of a notice's newest updates that the status page shows. The notice's own page has
 /// all updates.
 const UPDATES_SHOWN_MAX: usize = 3;
 
-pub(super) fn render(board: &Board) -> Markup {
+pub(super) fn render(board: &StatusBoard) -> Markup {
     let planned = board.planned();
     let content = html! {
         (banner(board))
-        @if board.open().next().is_some() {
+        @if board.open_disruptions().next().is_some() {
             section aria-labelledby="now" {
                 h2 #now { "Now" }
-                @for notice in board.open() { (announcement(board, notice)) }
+                @for notice in board.open_disruptions() { (announcement(board, notice)) }
             }
         }
         @if !planned.is_empty() {
@@ -47,19 +49,19 @@ pub(super) fn render(board: &Board) -> Markup {
         }))
         (card("Recent", &recent(board)))
     };
-    Page { service: &board.title, title: &board.sentence, place: "/" }.around(&content)
+    Page { service: &board.title, title: &board.sentence, place: "/" }.render(&content)
 }
 
-fn banner(board: &Board) -> Markup {
+fn banner(board: &StatusBoard) -> Markup {
     html! {
-        div .banner .(class(board.level)) {
-            h1 { (mark(board.level)) span { (board.answer()) } }
+        div .banner .(css_class(board.level)) {
+            h1 { (status_icon(board.level)) span { (board.headline()) } }
             p .summary { (board.sentence) }
             p .aside {
                 "As seen by " (board.snapshot.from) " at " (time(board.snapshot.now)) ". "
                 "Your " a href="/customer" { "customer page" } " shows your own server and mail."
             }
-            @if let Some(stale) = board.stale() {
+            @if let Some(stale) = board.staleness_note() {
                 p .stale role="note" {
                     "This page was " strong { (stale) } ". This server still accepts and delivers \
                      mail, but newer notices may be missing."
@@ -69,11 +71,11 @@ fn banner(board: &Board) -> Markup {
     }
 }
 
-fn recent(board: &Board) -> Markup {
+fn recent(board: &StatusBoard) -> Markup {
     let events = board.recent_events();
     html! {
         @if events.is_empty() {
-            (empty("No outages or issues in the last two weeks."))
+            (empty_state("No outages or issues in the last two weeks."))
         } @else {
             ul .past { @for one in events { (event(board, one)) } }
         }
@@ -81,7 +83,7 @@ fn recent(board: &Board) -> Markup {
     }
 }
 
-fn service(board: &Board) -> Markup {
+fn service(board: &StatusBoard) -> Markup {
     let (level, condition) = match board.is_mail_affected {
         true => (board.level, "Mail may be delayed"),
         false => (Level::Good, "Operational"),
@@ -132,12 +134,12 @@ fn takeover(takeover: &Takeover) -> Markup {
 }
 
 /// Renders an open or planned notice with its newest updates.
-fn announcement(board: &Board, notice: &Notice) -> Markup {
+fn announcement(board: &StatusBoard, notice: &Notice) -> Markup {
     let hidden = notice.updates.len().saturating_sub(UPDATES_SHOWN_MAX);
     html! {
-        article .notice .(class(level(notice))) {
+        article .notice .(css_class(level(notice))) {
             h3 { a href={ "/notice/" (notice.id) } { (notice.title) } }
-            (facts(board, notice))
+            (notice_metadata(board, notice))
             (paragraphs(&notice.text))
             (updates(notice, UPDATES_SHOWN_MAX))
             @if hidden > 0 {
@@ -161,7 +163,7 @@ fn level(notice: &Notice) -> Level {
 }
 
 /// Renders one line with the kind, component and time of a notice.
-pub(super) fn facts(board: &Board, notice: &Notice) -> Markup {
+pub(super) fn notice_metadata(board: &StatusBoard, notice: &Notice) -> Markup {
     let now = board.snapshot.now;
 
     let status = board.status(notice);
@@ -169,7 +171,7 @@ pub(super) fn facts(board: &Board, notice: &Notice) -> Markup {
         p .facts {
             span .kind { (kind(notice).1) }
             @if let Some(component) = &notice.component { span { (component) } }
-            span { (when(notice, status)) }
+            span { (notice_period(notice, status)) }
             span .relative {
                 @match status {
                     NoticeStatus::Planned if notice.kind == NoticeKind::Migration => {
@@ -179,7 +181,7 @@ pub(super) fn facts(board: &Board, notice: &Notice) -> Markup {
                         (ago(now - notice.starts_at))
                     }
                     NoticeStatus::Planned => {
-                        (ahead(notice.starts_at - now))
+                        (from_now(notice.starts_at - now))
                     }
                     NoticeStatus::Open => {
                         "started " (ago(now - notice.starts_at))
@@ -193,19 +195,19 @@ pub(super) fn facts(board: &Board, notice: &Notice) -> Markup {
     }
 }
 
-fn when(notice: &Notice, status: NoticeStatus) -> Markup {
+fn notice_period(notice: &Notice, status: NoticeStatus) -> Markup {
     let from = notice.starts_at;
     match (status, notice.ends_at) {
         (NoticeStatus::Resolved, _) => {
             let ended_at = ended_at(notice);
             // A notice that was resolved before its start shows a single time instead of a range.
-            html! { @if ended_at > from { (span(from, ended_at)) } @else { (time(ended_at)) } }
+            html! { @if ended_at > from { (time_range(from, ended_at)) } @else { (time(ended_at)) } }
         }
         _ if notice.kind != NoticeKind::Disruption => {
             html! { "announced " (time(notice.opened_at)) }
         }
         (_, Some(ends_at)) => html! {
-            "about " time datetime=(rfc3339(from)) { (span(from, ends_at)) }
+            "about " time datetime=(rfc3339(from)) { (time_range(from, ends_at)) }
         },
         (NoticeStatus::Planned, None) => html! { "about " (time(from)) },
         (NoticeStatus::Open, None) => html! { "since " (time(from)) },
@@ -226,12 +228,14 @@ pub(super) fn updates(notice: &Notice, most: usize) -> Markup {
 }
 
 /// Renders a notice or an outage as an item of a history list.
-pub(super) fn event(board: &Board, event: Event<'_>) -> Markup {
+pub(super) fn event(board: &StatusBoard, event: Event<'_>) -> Markup {
     match event {
         Event::Outage(row) => outage(row),
-        Event::Notice(notice) if board.status(notice) == NoticeStatus::Resolved => past(notice),
+        Event::Notice(notice) if board.status(notice) == NoticeStatus::Resolved => {
+            resolved_notice_item(notice)
+        }
         Event::Notice(notice) => html! {
-            li { a href={ "/notice/" (notice.id) } { (notice.title) } (facts(board, notice)) }
+            li { a href={ "/notice/" (notice.id) } { (notice.title) } (notice_metadata(board, notice)) }
         },
     }
 }
@@ -245,8 +249,8 @@ fn outage(outage: &Downtime) -> Markup {
                 span .kind { "Outage" }
                 @match outage.ends_at {
                     Some(ends_at) => {
-                        span { (span(starts_at, ends_at)) }
-                        span { (length(ends_at - starts_at)) }
+                        span { (time_range(starts_at, ends_at)) }
+                        span { (format_duration(ends_at - starts_at)) }
                     }
                     None => span { "since " (time(starts_at)) },
                 }
@@ -257,7 +261,7 @@ fn outage(outage: &Downtime) -> Markup {
 }
 
 /// Renders a resolved notice as a one-line list item.
-fn past(notice: &Notice) -> Markup {
+fn resolved_notice_item(notice: &Notice) -> Markup {
     let lasted = round_duration(ended_at(notice) - notice.starts_at);
     html! {
         li {
@@ -265,7 +269,7 @@ fn past(notice: &Notice) -> Markup {
             p .facts {
                 span .kind { (kind(notice).1) }
                 @if let Some(component) = &notice.component { span { (component) } }
-                span { (when(notice, NoticeStatus::Resolved)) }
+                span { (notice_period(notice, NoticeStatus::Resolved)) }
                 @if let Some(lasted) = lasted { span .relative { (lasted) } }
             }
         }

@@ -2,7 +2,7 @@
 
 use maud::{Markup, PreEscaped, html};
 
-use crate::components::{Field, Shell, Width};
+use crate::components::{Field, PageLayout, Width};
 
 /// The title and navigation state of a page of the public site.
 pub(super) struct Page<'a> {
@@ -25,12 +25,12 @@ const NAVIGATION: &[(&str, &str)] = &[
 ];
 /// The marker at which a streamed page is split. Text in a page is escaped, so it cannot contain
 /// the marker.
-const CUT: &str = "<!--cut-->";
+const SPLIT_MARKER: &str = "<!--cut-->";
 
 impl Page<'_> {
     /// Renders the complete HTML document, with `content` as its main part.
-    pub(super) fn around(&self, content: &Markup) -> Markup {
-        let shell = Shell {
+    pub(super) fn render(&self, content: &Markup) -> Markup {
+        let shell = PageLayout {
             service: self.service,
             title: self.title,
             place: self.place,
@@ -50,15 +50,18 @@ impl Page<'_> {
                 }
             },
         };
-        shell.around(content)
+        shell.render(content)
     }
 }
 
 /// Renders a page and splits it after `content`, so that results can be streamed between the two
 /// parts.
-pub(super) fn halves(around: impl FnOnce(&Markup) -> Markup, content: &Markup) -> (String, String) {
-    let whole = around(&html! { (content) (PreEscaped(CUT)) }).into_string();
-    match whole.split_once(CUT) {
+pub(super) fn split_for_streaming(
+    around: impl FnOnce(&Markup) -> Markup,
+    content: &Markup,
+) -> (String, String) {
+    let whole = around(&html! { (content) (PreEscaped(SPLIT_MARKER)) }).into_string();
+    match whole.split_once(SPLIT_MARKER) {
         Some((before, after)) => (before.to_owned(), after.to_owned()),
         None => (whole, String::new()),
     }

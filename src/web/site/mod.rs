@@ -47,7 +47,7 @@ use mxfleet_service::probe::Probes;
 use serde::Deserialize;
 use tokio_util::sync::CancellationToken;
 
-use crate::components::{Level, assets, mark};
+use crate::components::{Level, assets, status_icon};
 use layout::Page;
 use refresh::Renderer;
 
@@ -56,12 +56,12 @@ const HTML: &str = "text/html; charset=utf-8";
 /// The public website that a node serves.
 #[derive(Clone)]
 pub struct Site {
-    shared: Shared,
+    shared: SiteState,
 }
 
 /// The state that all HTTP handlers of the public site share.
 #[derive(Clone)]
-struct Shared {
+struct SiteState {
     cluster: Cluster,
     pages: Renderer,
     probes: Probes,
@@ -76,7 +76,7 @@ struct Shared {
 }
 
 /// The components of the node that the public site depends on.
-pub struct Parts {
+pub struct SiteDependencies {
     /// The handle for reading and changing the replicated state.
     pub cluster: Cluster,
     /// Reports takeovers, and how many queued messages have no copy on a second host.
@@ -103,12 +103,22 @@ pub struct Parts {
 
 impl Site {
     /// Creates the public site for the node `name`.
-    pub fn new(name: &str, parts: Parts) -> Self {
-        let Parts { cluster, probes, portal, quotas, traces, stats, audit, policies, .. } = parts;
+    pub fn new(name: &str, parts: SiteDependencies) -> Self {
+        let SiteDependencies {
+            cluster,
+            probes,
+            portal,
+            quotas,
+            traces,
+            stats,
+            audit,
+            policies,
+            ..
+        } = parts;
         let pages = Renderer::new(cluster.clone(), parts.copies, parts.health, name);
         let work = customer::Concurrency::default();
         Self {
-            shared: Shared {
+            shared: SiteState {
                 cluster,
                 pages,
                 probes,
@@ -140,87 +150,92 @@ impl Site {
             .route("/feed.atom", get(feed))
             .route("/badge.svg", get(badge))
             .route("/api/v1/status", get(status))
-            .route(support::PAGE, get(support))
+            .route(support::PAGE_PATH, get(support))
             .route("/help/mx", get(records::answer))
-            .route(delivery::PAGE, get(delivery::page))
-            .route(delivery::JSON, get(delivery::json))
-            .route(delivery::TEXT, get(delivery::text))
+            .route(delivery::PAGE_PATH, get(delivery::page))
+            .route(delivery::JSON_PATH, get(delivery::json))
+            .route(delivery::TEXT_PATH, get(delivery::text))
             .merge(test_page::router())
             .merge(
                 customer::router()
-                    .route_layer(from_fn_with_state(self.shared.clone(), guard::check))
-                    .layer(map_response(customer::private)),
+                    .route_layer(from_fn_with_state(self.shared.clone(), guard::authorize_link))
+                    .layer(map_response(customer::add_private_headers)),
             )
             .merge(mta_sts::router())
             .merge(assets())
-            .method_not_allowed_fallback(not_so)
-            .fallback(nothing)
+            .method_not_allowed_fallback(method_not_allowed)
+            .fallback(not_found)
             .with_state(self.shared)
     }
 }
 
-async fn home(State(shared): State<Shared>, asked: HeaderMap) -> Response {
-    shared.pages.last().home.answer(&asked)
+async fn home(State(shared): State<SiteState>, asked: HeaderMap) -> Response {
+    shared.pages.latest().home.answer(&asked)
 }
 
-async fn support(State(shared): State<Shared>) -> Response {
-    page(StatusCode::OK, support::render(&shared.pages.last().board.title, &shared.cluster.view()))
+async fn support(State(shared): State<SiteState>) -> Response {
+    page(
+        StatusCode::OK,
+        support::render(&shared.pages.latest().board.title, &shared.cluster.view()),
+    )
 }
 
-async fn feed(State(shared): State<Shared>, asked: HeaderMap) -> Response {
-    shared.pages.last().feed.answer(&asked)
+async fn feed(State(shared): State<SiteState>, asked: HeaderMap) -> Response {
+    shared.pages.latest().feed.answer(&asked)
 }
 
-async fn badge(State(shared): State<Shared>, asked: HeaderMap) -> Response {
-    for_all_sites(shared.pages.last().badge.answer(&asked))
+async fn badge(State(shared): State<SiteState>, asked: HeaderMap) -> Response {
+    allow_any_origin(shared.pages.latest().badge.answer(&asked))
 }
 
-async fn status(State(shared): State<Shared>, asked: HeaderMap) -> Response {
-    for_all_sites(shared.pages.last().json.answer(&asked))
+async fn status(State(shared): State<SiteState>, asked: HeaderMap) -> Response {
+    allow_any_origin(shared.pages.latest().json.answer(&asked))
 }
 
 /// Adds the CORS header that lets any other site load the response.
-fn for_all_sites(mut answer: Response) -> Response {
+fn allow_any_origin(mut answer: Response) -> Response {
     let headers = answer.headers_mut();
     headers.insert(header::ACCESS_CONTROL_ALLOW_ORIGIN, HeaderValue::from_static("*"));
     answer
 }
 
 #[derive(Deserialize)]
-struct Before {
+struct HistoryQuery {
     before: Option<usize>,
 }
 
 async fn history(
-    State(shared): State<Shared>,
-    asked: Result<Query<Before>, axum::extract::rejection::QueryRejection>,
+    State(shared): State<SiteState>,
+    asked: Result<Query<HistoryQuery>, axum::extract::rejection::QueryRejection>,
 ) -> Response {
-    let pages = shared.pages.last();
+    let pages = shared.pages.latest();
     match asked {
-        Ok(Query(Before { before })) => page(StatusCode::OK, history::render(&pages.board, before)),
+        Ok(Query(HistoryQuery { before })) => {
+            page(StatusCode::OK, history::render(&pages.board, before))
+        }
         Err(_) => {
             let why = "The number of the notice is invalid.";
-            refusal(&shared, StatusCode::BAD_REQUEST, why)
+            error_page(&shared, StatusCode::BAD_REQUEST, why)
         }
     }
 }
 
-async fn notice(State(shared): State<Shared>, Path(id): Path<String>) -> Response {
-    let pages = shared.pages.last();
+async fn notice(State(shared): State<SiteState>, Path(id): Path<String>) -> Response {
+    let pages = shared.pages.latest();
     let id = id.parse().ok();
     let row = pages.board.snapshot.state.notices().iter().find(|notice| Some(notice.id) == id);
     match row {
         Some(row) => page(StatusCode::OK, history::notice(&pages.board, row)),
-        None => refusal(&shared, StatusCode::NOT_FOUND, "Notice not found."),
+        None => error_page(&shared, StatusCode::NOT_FOUND, "Notice not found."),
     }
 }
 
-async fn nothing(State(shared): State<Shared>) -> Response {
-    refusal(&shared, StatusCode::NOT_FOUND, "Page not found.")
+async fn not_found(State(shared): State<SiteState>) -> Response {
+    error_page(&shared, StatusCode::NOT_FOUND, "Page not found.")
 }
 
-async fn not_so(State(shared): State<Shared>) -> Response {
-    refusal(&shared, StatusCode::METHOD_NOT_ALLOWED, "This page does not accept forms.")
+async fn method_not_allowed(State(shared): State<SiteState>) -> Response {
+    error_page(&shared, StatusCode::METHOD_NOT_ALLOWED, "This page does not accept forms.")
 }
 
 fn page(status: StatusCode, page: Markup) -> Response {
@@ -229,15 +244,16 @@ fn page(status: StatusCode, page: Markup) -> Response {
 
 /// The error message for something that was not found while this host's state may be outdated, so
 /// that it may exist after all.
-const OUTDATED: &str = "This server is cut off from the others. Please try again in a few minutes.";
+const OUTDATED_STATE_MESSAGE: &str =
+    "This server is cut off from the others. Please try again in a few minutes.";
 
 /// Builds an error page with the given HTTP `status` and the message `why`.
-fn refusal(shared: &Shared, status: StatusCode, why: &str) -> Response {
-    let pages = shared.pages.last();
+fn error_page(shared: &SiteState, status: StatusCode, why: &str) -> Response {
+    let pages = shared.pages.latest();
     let content = html! {
-        h1 { (mark(Level::Reduced)) span { (why) } }
+        h1 { (status_icon(Level::Reduced)) span { (why) } }
         p { a .button .quiet href="/" { "Service status" } }
     };
-    let whole = Page { service: &pages.board.title, title: why, place: "" }.around(&content);
+    let whole = Page { service: &pages.board.title, title: why, place: "" }.render(&content);
     page(status, whole)
 }

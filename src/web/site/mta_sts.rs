@@ -8,24 +8,29 @@ use axum::routing::get;
 use mxfleet_admin::domain_name;
 use mxfleet_service::mx::mta_sts::{HOST_PREFIX, NoPolicy};
 
-use super::Shared;
-use super::records::AskedQuery;
+use super::SiteState;
+use super::records::ToolParamsResult;
 
-pub(super) fn router() -> Router<Shared> {
-    Router::new().route("/.well-known/mta-sts.txt", get(policy)).route("/mta-sts/ask", get(ask))
+pub(super) fn router() -> Router<SiteState> {
+    Router::new()
+        .route("/.well-known/mta-sts.txt", get(policy))
+        .route("/mta-sts/ask", get(authorize_certificate))
 }
 
-async fn policy(State(shared): State<Shared>, uri: Uri, headers: HeaderMap) -> Response {
+async fn policy(State(shared): State<SiteState>, uri: Uri, headers: HeaderMap) -> Response {
     let host = || str::from_utf8(headers.get(header::HOST)?.as_bytes()).ok();
     answer(match uri.host().or_else(host).and_then(domain_of) {
-        Some(domain) => shared.policies.text(&domain).await,
+        Some(domain) => shared.policies.policy_text(&domain).await,
         None => Err(NoPolicy::NotHosted),
     })
 }
 
 /// Handles `GET /mta-sts/ask`, with which a reverse proxy checks whether it may obtain a
 /// certificate for a hostname.
-async fn ask(State(shared): State<Shared>, asked: AskedQuery) -> Response {
+async fn authorize_certificate(
+    State(shared): State<SiteState>,
+    asked: ToolParamsResult,
+) -> Response {
     answer(match asked.ok().and_then(|asked| domain_of(asked.domain.as_deref()?)) {
         Some(domain) if shared.policies.is_hosted(&domain).await => Ok(String::new()),
         Some(_) | None => Err(NoPolicy::NotHosted),

@@ -12,50 +12,53 @@ use mxfleet_service::probe::LimitExceeded;
 use serde::Deserialize;
 
 use super::layout::{Page, domain_form};
-use super::{OUTDATED, Shared, page, refusal};
+use super::{OUTDATED_STATE_MESSAGE, SiteState, error_page, page};
 use crate::components::{card, mx_records};
 
 const NOT_SERVED: &str = "This domain does not belong to a customer of this service.";
 
 /// The query parameters of the public tools: a domain, and the code that proves its ownership.
 #[derive(Deserialize)]
-pub(super) struct Asked {
+pub(super) struct ToolParams {
     pub(super) domain: Option<String>,
     pub(super) code: Option<String>,
 }
 
-pub(super) type AskedQuery = Result<Query<Asked>, axum::extract::rejection::QueryRejection>;
+pub(super) type ToolParamsResult =
+    Result<Query<ToolParams>, axum::extract::rejection::QueryRejection>;
 
 /// Handles `GET /help/mx`: shows the current and the recommended MX records of a domain.
 pub(super) async fn answer(
-    State(shared): State<Shared>,
+    State(shared): State<SiteState>,
     Extension(Visitor(visitor)): Extension<Visitor>,
-    asked: AskedQuery,
+    asked: ToolParamsResult,
 ) -> Response {
-    let pages = shared.pages.last();
-    let typed = typed(&asked);
+    let pages = shared.pages.latest();
+    let typed = entered_domain(&asked);
     let written = domain_name(typed.trim()).ok();
-    let domain = match asked_domain(&shared, asked) {
-        Ok(Asked { domain: Some(domain), .. }) => domain,
-        Ok(Asked { domain: None, .. }) => {
+    let domain = match resolve_domain_param(&shared, asked) {
+        Ok(ToolParams { domain: Some(domain), .. }) => domain,
+        Ok(ToolParams { domain: None, .. }) => {
             return page(StatusCode::OK, render(&pages.board.title, &introduction("", None)));
         }
         Err((status, why)) => {
             return page(status, render(&pages.board.title, &introduction(&typed, Some(why))));
         }
     };
-    if let Err(busy) = shared.probes.local().limiter.use_once(visitor, std::time::Instant::now()) {
-        return wait(&shared, busy);
+    if let Err(busy) =
+        shared.probes.local().limiter.charge_visitor(visitor, std::time::Instant::now())
+    {
+        return too_many_requests(&shared, busy);
     }
     let tables = shared.cluster.view();
     let Some(row) = tables.domains().get(&domain) else {
-        return refusal(&shared, StatusCode::NOT_FOUND, NOT_SERVED);
+        return error_page(&shared, StatusCode::NOT_FOUND, NOT_SERVED);
     };
     // Look up the name that the visitor entered, because a subdomain of a wildcard may have MX
     // records of its own.
     let domain = written.unwrap_or(domain);
     let resolvers = shared.probes.local().resolvers();
-    let check = MxCheck::look_up(resolvers, &tables, row, &domain, MxCheck::THOROUGH).await;
+    let check = MxCheck::look_up(resolvers, &tables, row, &domain, MxCheck::LONG_TIMEOUT).await;
     let content = html! {
         (introduction(&domain, None))
         (card(&format!("MX records of {domain}"), &mx_records::render(&tables, &check)))
@@ -64,26 +67,27 @@ pub(super) async fn answer(
 }
 
 /// Builds the 429 page for a visitor who has exceeded a rate limit (RFC 6585).
-pub(super) fn wait(shared: &Shared, busy: LimitExceeded) -> Response {
-    refusal(shared, StatusCode::TOO_MANY_REQUESTS, &busy.to_string())
+pub(super) fn too_many_requests(shared: &SiteState, busy: LimitExceeded) -> Response {
+    error_page(shared, StatusCode::TOO_MANY_REQUESTS, &busy.to_string())
 }
 
 /// Returns the domain exactly as the visitor entered it.
-pub(super) fn typed(asked: &AskedQuery) -> String {
+pub(super) fn entered_domain(asked: &ToolParamsResult) -> String {
     asked.as_ref().ok().and_then(|asked| asked.domain.clone()).unwrap_or_default()
 }
 
 /// Returns the form's parameters with the domain resolved to a customer's domain, or without a
 /// domain if the form is empty. `Err` holds the HTTP status and message for an invalid or unknown
 /// domain.
-pub(super) fn asked_domain(
-    shared: &Shared,
-    asked: AskedQuery,
-) -> Result<Asked, (StatusCode, &'static str)> {
+pub(super) fn resolve_domain_param(
+    shared: &SiteState,
+    asked: ToolParamsResult,
+) -> Result<ToolParams, (StatusCode, &'static str)> {
     let no_domain = |status| (status, "This is not a valid domain name.");
-    let Query(Asked { domain, code }) = asked.map_err(|_| no_domain(StatusCode::BAD_REQUEST))?;
+    let Query(ToolParams { domain, code }) =
+        asked.map_err(|_| no_domain(StatusCode::BAD_REQUEST))?;
     let Some(written) = domain.filter(|written| !written.trim().is_empty()) else {
-        return Ok(Asked { domain: None, code });
+        return Ok(ToolParams { domain: None, code });
     };
     let domain =
         domain_name(written.trim()).map_err(|_| no_domain(StatusCode::UNPROCESSABLE_ENTITY))?;
@@ -91,15 +95,15 @@ pub(super) fn asked_domain(
     // public anyway.
     let Some(domain) = shared.cluster.view().row_of(&domain).map(|row| row.name.clone()) else {
         if !shared.cluster.is_current() {
-            return Err((StatusCode::SERVICE_UNAVAILABLE, OUTDATED));
+            return Err((StatusCode::SERVICE_UNAVAILABLE, OUTDATED_STATE_MESSAGE));
         }
         return Err((StatusCode::NOT_FOUND, NOT_SERVED));
     };
-    Ok(Asked { domain: Some(domain), code })
+    Ok(ToolParams { domain: Some(domain), code })
 }
 
 fn render(service: &str, content: &Markup) -> Markup {
-    Page { service, title: "Adding MX records", place: "/help/mx" }.around(content)
+    Page { service, title: "Adding MX records", place: "/help/mx" }.render(content)
 }
 
 /// Renders an explanation of MX records, followed by the form for a domain.
@@ -112,7 +116,7 @@ fn introduction(domain: &str, error: Option<&str>) -> Markup {
              are your backup MX, your own records stay and ours follow them. Change the records \
              at your DNS provider: if it has a form, enter the number (preference or priority) and \
              the name. Before that, "
-            a href=(super::delivery::PAGE) { "let your mail server accept our mail" } "."
+            a href=(super::delivery::PAGE_PATH) { "let your mail server accept our mail" } "."
         }
         (domain_form("/help/mx", "Show the records", domain, error))
     }

@@ -16,13 +16,13 @@ use mxfleet_service::customers::onboarding::DeliveryHosts;
 use mxfleet_service::health::Monitor;
 use tokio_util::sync::CancellationToken;
 
-use super::board::{Board, Snapshot};
+use super::board::{Snapshot, StatusBoard};
 use super::{api, badge, delivery, feed, home};
 
 /// How often a new snapshot of the fleet's status is taken.
 const SNAPSHOT_EVERY: Duration = Duration::from_secs(2);
 /// The number of snapshots between two queries to all hosts about their copies of mail.
-const COPIES_EVERY: usize = 5;
+const SNAPSHOTS_PER_COPY_QUERY: usize = 5;
 /// The `Cache-Control` value that limits how long browsers and caches may keep a document.
 const MAX_AGE: &str = "public, max-age=5";
 
@@ -54,7 +54,7 @@ impl Document {
 
 /// The public documents that were rendered from one snapshot of the fleet's status.
 pub(super) struct Documents {
-    pub(super) board: Board,
+    pub(super) board: StatusBoard,
     pub(super) home: Document,
     pub(super) feed: Document,
     pub(super) json: Document,
@@ -65,15 +65,15 @@ pub(super) struct Documents {
 }
 
 /// Documents that are rendered when the first visitor asks for one. Most snapshots have no visitor.
-pub(super) type OnDemand = LazyLock<Documents, Box<dyn FnOnce() -> Documents + Send>>;
+pub(super) type LazyDocuments = LazyLock<Documents, Box<dyn FnOnce() -> Documents + Send>>;
 
 impl Documents {
-    fn on_demand(snapshot: Snapshot) -> Arc<OnDemand> {
+    fn on_demand(snapshot: Snapshot) -> Arc<LazyDocuments> {
         Arc::new(LazyLock::new(Box::new(|| Self::render(snapshot))))
     }
 
     fn render(snapshot: Snapshot) -> Self {
-        let board = Board::new(snapshot);
+        let board = StatusBoard::new(snapshot);
         let hosts = DeliveryHosts::of(&board.snapshot.state, board.snapshot.now);
         Self {
             home: Document::new(super::HTML, home::render(&board).into_string()),
@@ -99,7 +99,7 @@ pub(super) struct Renderer {
     copies: Copies,
     health: Monitor,
     from: String,
-    last: Arc<ArcSwap<OnDemand>>,
+    last: Arc<ArcSwap<LazyDocuments>>,
 }
 
 impl Renderer {
@@ -109,7 +109,7 @@ impl Renderer {
         let snapshot = Snapshot {
             state: cluster.view(),
             members: Vec::new(),
-            health: health.fleet(),
+            health: health.fleet_health(),
             copies: CopyStatus::default(),
             from: from.to_owned(),
             agreed_ago: None,
@@ -119,14 +119,14 @@ impl Renderer {
         Self { cluster, copies, health, from: from.to_owned(), last }
     }
 
-    pub(super) fn last(&self) -> Arc<OnDemand> {
+    pub(super) fn latest(&self) -> Arc<LazyDocuments> {
         self.last.load_full()
     }
 
     pub(super) async fn run(self, stop: CancellationToken) {
         let mut pause = Ticks::new(SNAPSHOT_EVERY);
         let mut copies = CopyStatus::default();
-        for round in (0..COPIES_EVERY).cycle() {
+        for round in (0..SNAPSHOTS_PER_COPY_QUERY).cycle() {
             if stop.run_until_cancelled(pause.tick()).await.is_none() {
                 break;
             }
@@ -135,7 +135,7 @@ impl Renderer {
             self.last.store(Documents::on_demand(Snapshot {
                 state: self.cluster.view(),
                 members: members.clone(),
-                health: self.health.fleet(),
+                health: self.health.fleet_health(),
                 copies: copies.clone(),
                 from: self.from.clone(),
                 agreed_ago: self.cluster.gauges().ok().and_then(|gauges| gauges.state_age),

@@ -7,12 +7,12 @@ use mxfleet_cluster::{Settings, State};
 use mxfleet_service::customers::mail::are_replies_read;
 
 use super::layout::Page;
-use crate::components::{card, counted};
+use crate::components::{card, pluralize};
 
-pub(super) const PAGE: &str = "/support";
+pub(super) const PAGE_PATH: &str = "/support";
 
 /// The self-service tools that the support page links to, each with its path, label and purpose.
-const TESTS: [(&str, &str, &str); 6] = [
+const TOOL_LINKS: [(&str, &str, &str); 6] = [
     ("/help/mx", "MX records", "the records that your domain has, and those that it should have"),
     ("/tools/mx", "MX test", "whether mail reaches us, and your server accepts it from us"),
     ("/tools/smtp", "SMTP session", "each line that we and your server exchange"),
@@ -29,16 +29,16 @@ pub(super) fn render(service: &str, state: &State) -> Markup {
             a href="/customer" { "customer page" } " shows what happened to each message."
         }
         (card("Write to us", &addresses(state)))
-        (card("“Too many failures for this recipient”", &blacklisted(state.settings())))
+        (card("“Too many failures for this recipient”", &blacklist_explanation(state.settings())))
         (card("Test it yourself", &html! {
             ul .findings {
-                @for (path, label, purpose) in TESTS {
+                @for (path, label, purpose) in TOOL_LINKS {
                     li { strong { a href=(path) { (label) } } span .detail { (purpose) } }
                 }
             }
         }))
     };
-    Page { service, title: "Support", place: PAGE }.around(&content)
+    Page { service, title: "Support", place: PAGE_PATH }.render(&content)
 }
 
 /// Renders the contact addresses, but only those that someone reads: role addresses defer all mail
@@ -66,7 +66,7 @@ fn addresses(state: &State) -> Markup {
     }
 }
 
-fn blacklisted(settings: &Settings) -> Markup {
+fn blacklist_explanation(settings: &Settings) -> Markup {
     let [window, hold] = [blacklist::WINDOW, blacklist::HOLD]
         .map(|key| round_duration(settings.get(key)).unwrap_or_else(|| "a minute".to_owned()));
     html! {
@@ -75,7 +75,7 @@ fn blacklisted(settings: &Settings) -> Markup {
         }
         p {
             "The domain's own mail server has rejected this address as unknown "
-            (counted(settings.get(blacklist::THRESHOLD), "time")) " within " (window)
+            (pluralize(settings.get(blacklist::THRESHOLD), "time")) " within " (window)
             ". We then reject mail to it for " (hold) ", which keeps junk away from that server. \
              Other addresses are not affected, and a domain can have other limits."
         }

@@ -17,19 +17,21 @@ use mxfleet_base::system::random::random_u64;
 use mxfleet_cluster::Proof;
 use mxfleet_fleet::peers::{self, QUERY_TIMEOUT};
 use mxfleet_service::mx::advice::MxCheck;
-use mxfleet_service::probe::{Report, Requester, TestPermit, TestRequest, Tool, proof};
+use mxfleet_service::probe::{Report, Requester, TestPermit, TestRequest, Tool, proof_text};
 use tokio::time::timeout;
 
-use super::layout::{Page, domain_form, halves};
-use super::records::{Asked, AskedQuery, asked_domain, typed, wait};
-use super::{HTML, Shared, page};
-use crate::components::side_by_side::{OPENING, conclusion, section};
-use crate::components::{Level, card, mark, mx_records};
+use super::layout::{Page, domain_form, split_for_streaming};
+use super::records::{
+    ToolParams, ToolParamsResult, entered_domain, resolve_domain_param, too_many_requests,
+};
+use super::{HTML, SiteState, page};
+use crate::components::side_by_side::{COLUMNS_OPEN_TAG, node_column, summary_banner};
+use crate::components::{Level, card, mx_records, status_icon};
 
 /// The maximum number of chunks of a streamed page that are buffered for a slow client.
-const PIECES_MAX: usize = 4;
+const BUFFERED_CHUNKS_MAX: usize = 4;
 /// How long a client may take to read a streamed page.
-const PAGE: Duration = Duration::from_secs(60);
+const STREAM_TIMEOUT: Duration = Duration::from_secs(60);
 /// Length of the code that proves ownership of a domain.
 const CODE_BYTES: usize = 16;
 const TOOLS: [Tool; 4] = [Tool::Mx, Tool::Smtp, Tool::Ping, Tool::Traceroute];
@@ -37,7 +39,7 @@ const TOOLS: [Tool; 4] = [Tool::Mx, Tool::Smtp, Tool::Ping, Tool::Traceroute];
 type NodeAnswers = peers::NodeAnswers<Report>;
 
 /// Returns the routes `GET /tools/TOOL` for all test tools.
-pub(super) fn router() -> Router<Shared> {
+pub(super) fn router() -> Router<SiteState> {
     TOOLS.into_iter().fold(Router::new(), |router, tool| {
         let answer = move |shared, visitor, asked| answer(tool, shared, visitor, asked);
         router.route(path(tool), get(answer))
@@ -46,43 +48,43 @@ pub(super) fn router() -> Router<Shared> {
 
 async fn answer(
     tool: Tool,
-    State(shared): State<Shared>,
+    State(shared): State<SiteState>,
     Extension(Visitor(visitor)): Extension<Visitor>,
-    asked: AskedQuery,
+    asked: ToolParamsResult,
 ) -> Response {
-    let pages = shared.pages.last();
+    let pages = shared.pages.latest();
     let service = &pages.board.title;
-    let typed = typed(&asked);
-    let (domain, code) = match asked_domain(&shared, asked) {
-        Ok(Asked { domain: Some(domain), code }) => (domain, code),
-        Ok(Asked { domain: None, .. }) => {
+    let typed = entered_domain(&asked);
+    let (domain, code) = match resolve_domain_param(&shared, asked) {
+        Ok(ToolParams { domain: Some(domain), code }) => (domain, code),
+        Ok(ToolParams { domain: None, .. }) => {
             let content = introduction(tool, None, None);
-            return page(StatusCode::OK, shell(service, tool).around(&content));
+            return page(StatusCode::OK, shell(service, tool).render(&content));
         }
         Err((status, why)) => {
             let content = html! {
                 (heading(tool, |other| path(other).to_owned()))
                 (domain_form(path(tool), "Start test", &typed, Some(why)))
             };
-            return page(status, shell(service, tool).around(&content));
+            return page(status, shell(service, tool).render(&content));
         }
     };
-    let Some(code) = code.filter(|code| is_code(code)) else {
+    let Some(code) = code.filter(|code| is_ownership_code(code)) else {
         let code = format!("{:016x}", random_u64());
         let proof = how_to_prove(tool, &domain, &code, None);
         let content = html! { (introduction(tool, Some(&domain), None)) (proof) };
-        return page(StatusCode::OK, shell(service, tool).around(&content));
+        return page(StatusCode::OK, shell(service, tool).render(&content));
     };
     let prober = shared.probes.local();
-    let turn = match prober.limiter.use_once(visitor, Instant::now()) {
-        Ok(()) => prober.limiter.take(&domain),
+    let turn = match prober.limiter.charge_visitor(visitor, Instant::now()) {
+        Ok(()) => prober.limiter.reserve(&domain),
         Err(busy) => Err(busy),
     };
     let turn = match turn {
         Ok(turn) => turn,
-        Err(busy) => return wait(&shared, busy),
+        Err(busy) => return too_many_requests(&shared, busy),
     };
-    let fault = match prober.is_proven(&domain, &code).await {
+    let fault = match prober.has_dns_proof(&domain, &code).await {
         Ok(true) => None,
         Ok(false) => Some("The record is not there yet.".to_owned()),
         Err(error) => Some(error.to_string()),
@@ -90,17 +92,17 @@ async fn answer(
     if let Some(fault) = fault {
         let proof = how_to_prove(tool, &domain, &code, Some(&fault));
         let content = html! { (introduction(tool, Some(&domain), None)) (proof) };
-        return page(StatusCode::OK, shell(service, tool).around(&content));
+        return page(StatusCode::OK, shell(service, tool).render(&content));
     }
     let head = introduction(tool, Some(&domain), Some(&code));
-    let around = |content: &Markup| shell(service, tool).around(&html! { (head) (content) });
-    examine(&shared, tool, domain, around, turn).await
+    let around = |content: &Markup| shell(service, tool).render(&html! { (head) (content) });
+    run_test(&shared, tool, domain, around, turn).await
 }
 
 /// Starts testing the servers of `domain` from every node, and streams the results. `around` wraps
 /// content in a complete page.
-pub(super) async fn examine(
-    shared: &Shared,
+pub(super) async fn run_test(
+    shared: &SiteState,
     tool: Tool,
     domain: String,
     around: impl FnOnce(&Markup) -> Markup,
@@ -109,7 +111,7 @@ pub(super) async fn examine(
     let (state, resolvers) = (shared.cluster.view(), shared.probes.local().resolvers());
     let records = match state.row_of(&domain).filter(|_| tool == Tool::Mx) {
         Some(row) => {
-            Some(MxCheck::look_up(resolvers, &state, row, &domain, MxCheck::THOROUGH).await)
+            Some(MxCheck::look_up(resolvers, &state, row, &domain, MxCheck::LONG_TIMEOUT).await)
         }
         None => None,
     };
@@ -120,13 +122,13 @@ pub(super) async fn examine(
         }
         @if let Some(check) = &records { (card("MX records", &mx_records::render(&state, check))) }
     };
-    let halves = halves(around, &note);
+    let halves = split_for_streaming(around, &note);
     let request = TestRequest { tool, domain, local_part: None, requester: Requester::Visitor };
     let replies = shared.probes.ask(&request, QUERY_TIMEOUT);
     stream(tool, records, halves, replies, turn)
 }
 
-fn is_code(code: &str) -> bool {
+fn is_ownership_code(code: &str) -> bool {
     code.len() == CODE_BYTES && code.bytes().all(|b| b.is_ascii_hexdigit())
 }
 
@@ -148,7 +150,7 @@ fn title(tool: Tool) -> &'static str {
     }
 }
 
-fn word(tool: Tool) -> &'static str {
+fn tab_label(tool: Tool) -> &'static str {
     match tool {
         Tool::Mx => "MX test",
         Tool::Smtp => "SMTP",
@@ -157,7 +159,7 @@ fn word(tool: Tool) -> &'static str {
     }
 }
 
-fn about(tool: Tool) -> &'static str {
+fn description(tool: Tool) -> &'static str {
     match tool {
         Tool::Mx => {
             "We look up your MX records. Then each of our servers connects to the servers that we \
@@ -204,11 +206,11 @@ pub(super) fn heading(tool: Tool, href: impl Fn(Tool) -> String) -> Markup {
         nav .tabs .tools aria-label="Tools" {
             @for other in TOOLS {
                 a href=(href(other)) aria-current=[(other == tool).then_some("page")] {
-                    (word(other))
+                    (tab_label(other))
                 }
             }
         }
-        p { (about(tool)) }
+        p { (description(tool)) }
     }
 }
 
@@ -218,12 +220,12 @@ pub(super) fn tool_at(wanted: &str) -> Option<Tool> {
 }
 
 fn how_to_prove(tool: Tool, domain: &str, code: &str, fault: Option<&str>) -> Markup {
-    let record = format!("{}. IN TXT \"{}\"", Proof::name_for(domain), proof(code));
+    let record = format!("{}. IN TXT \"{}\"", Proof::name_for(domain), proof_text(code));
     html! {
         section .card aria-labelledby="prove" {
             h2 #prove { "Verify that you own the domain" }
             @if let Some(fault) = fault {
-                p role="status" { (mark(Level::Reduced)) " " (fault) }
+                p role="status" { (status_icon(Level::Reduced)) " " (fault) }
             }
             p {
                 "Add this record to your DNS, and remove it after the test: anyone who looks it up \
@@ -248,11 +250,11 @@ fn stream(
     replies: NodeAnswers,
     turn: TestPermit,
 ) -> Response {
-    let (sender, body) = Channel::<Bytes>::new(PIECES_MAX);
+    let (sender, body) = Channel::<Bytes>::new(BUFFERED_CHUNKS_MAX);
     tokio::spawn(async move {
         // The test also ends, and frees its permit, if the client disconnects or does not read the
         // page in time.
-        let _ = timeout(PAGE, write(tool, records, sender, halves, replies)).await;
+        let _ = timeout(STREAM_TIMEOUT, write(tool, records, sender, halves, replies)).await;
         drop(turn);
     });
     let headers = [(header::CONTENT_TYPE, HTML), (header::CACHE_CONTROL, "no-store")];
@@ -267,14 +269,14 @@ async fn write(
     mut replies: NodeAnswers,
 ) -> Result<(), http_body_util::channel::SendError> {
     sender.send_data(before.into()).await?;
-    sender.send_data(OPENING.into()).await?;
+    sender.send_data(COLUMNS_OPEN_TAG.into()).await?;
     let mut received = Vec::new();
     while let Some(one) = replies.receiver.recv().await {
-        sender.send_data(section(&replies.nodes, &one).into_string().into()).await?;
+        sender.send_data(node_column(&replies.nodes, &one).into_string().into()).await?;
         received.push(one);
     }
     sender.send_data("</div>".into()).await?;
-    let conclusion = conclusion(tool, records.as_ref(), replies.nodes, &received);
+    let conclusion = summary_banner(tool, records.as_ref(), replies.nodes, &received);
     sender.send_data(conclusion.into_string().into()).await?;
     sender.send_data(after.into()).await
 }

@@ -11,7 +11,7 @@ use mxfleet_cluster::{
 };
 use mxfleet_fleet::copies::CopyStatus;
 
-use super::board::{Board, Snapshot};
+use super::board::{Snapshot, StatusBoard};
 use super::{api, badge, feed, history, home};
 use crate::components::Level;
 
@@ -45,7 +45,7 @@ fn open(title: &str, starts_at: Option<UnixTime>, ends_at: Option<UnixTime>) -> 
     })
 }
 
-fn board(state: Arc<State>, up: MemberState, agreed_ago: Option<Duration>) -> Board {
+fn board(state: Arc<State>, up: MemberState, agreed_ago: Option<Duration>) -> StatusBoard {
     let members = state.hosts().iter().map(|host| Member {
         name: host.name.clone(),
         id: host.id,
@@ -59,7 +59,7 @@ fn board(state: Arc<State>, up: MemberState, agreed_ago: Option<Duration>) -> Bo
     });
     let (members, from) = (members.collect(), "mx1".to_owned());
     let copies = CopyStatus::default();
-    Board::new(Snapshot {
+    StatusBoard::new(Snapshot {
         members,
         health: Default::default(),
         copies,
@@ -71,7 +71,7 @@ fn board(state: Arc<State>, up: MemberState, agreed_ago: Option<Duration>) -> Bo
 }
 
 /// Level, sentence, and the condition of the host.
-fn summary(board: &Board) -> (Level, &str, &str) {
+fn summary(board: &StatusBoard) -> (Level, &str, &str) {
     (board.level, &board.sentence, board.servers[0].condition)
 }
 
@@ -118,7 +118,7 @@ async fn the_first_sentence_is_about_the_mail() {
         ),
         (vec![], MemberState::Up, HOUR, "Your mail may be delayed"),
     ] {
-        assert_eq!(board(state(commands).await, up, Some(agreed_ago)).answer(), answer);
+        assert_eq!(board(state(commands).await, up, Some(agreed_ago)).headline(), answer);
     }
 }
 
@@ -126,7 +126,7 @@ async fn the_first_sentence_is_about_the_mail() {
 async fn messages_without_a_copy_are_shown() {
     let mut snapshot = board(state(vec![]).await, MemberState::Up, Some(Duration::ZERO)).snapshot;
     snapshot.copies.without_copy.insert(1, 7);
-    let board = Board::new(snapshot);
+    let board = StatusBoard::new(snapshot);
     assert!(home::render(&board).into_string().contains("without a copy on another server: 7"));
     assert!(api::render(&board).contains("\"messages_without_copy\":7"));
 }
@@ -162,7 +162,7 @@ async fn texts_of_operators_are_escaped_on_every_page() {
         MemberState::Up,
         Some(Duration::ZERO),
     );
-    let row = board.open().next().unwrap();
+    let row = board.open_disruptions().next().unwrap();
     let pages = [
         home::render(&board).into_string(),
         history::render(&board, None).into_string(),

@@ -10,9 +10,9 @@ use mxfleet_cluster::{Host, State, UnixTime};
 use serde::{Serialize, Serializer};
 
 use crate::components::when::{day, rfc3339};
-use crate::components::{Level, class, counted};
+use crate::components::{Level, css_class, pluralize};
 
-const DAYS: u64 = 90;
+const HISTORY_DAYS: u64 = 90;
 /// A day with at least this much downtime is shown in red.
 const LONG_DOWNTIME: Duration = Duration::from_hours(1);
 
@@ -52,7 +52,7 @@ impl Uptime {
     /// Computes the availability of `host`, or of the service if `host` is `None`. Time without a
     /// quorum counts as downtime for both. Time after `confirmed_at` is ignored, because the state
     /// may be incomplete from then on.
-    pub(super) fn of(
+    pub(super) fn from_state(
         state: &State,
         host: Option<&Host>,
         confirmed_at: UnixTime,
@@ -102,7 +102,7 @@ impl Uptime {
             }
         };
         let today = now.periods(DAY);
-        let days: Vec<Day> = (today.saturating_sub(DAYS - 1)..=today).map(one).collect();
+        let days: Vec<Day> = (today.saturating_sub(HISTORY_DAYS - 1)..=today).map(one).collect();
         let sum = |part: fn(&Day) -> Duration| days.iter().map(part).sum();
         Self { percent: percent(sum(|day| day.known), sum(|day| day.downtime)), days }
     }
@@ -125,17 +125,17 @@ impl Uptime {
                 svg viewBox={ "0 0 " (self.days.len() * 4 - 1) " 1" } preserveAspectRatio="none"
                     role="img" aria-label={ (name) ", by day: " (summary) } {
                     @for (at, one) in self.days.iter().enumerate() {
-                        rect class=[one.level().map(class)] x=(at * 4) width="3" height="1" {
-                            title { (day(one.start)) ": " (one.words()) }
+                        rect class=[one.level().map(css_class)] x=(at * 4) width="3" height="1" {
+                            title { (day(one.start)) ": " (one.describe()) }
                         }
                     }
                 }
-                p { span { (DAYS) " days ago" } strong { (summary) } span { "Today" } }
+                p { span { (HISTORY_DAYS) " days ago" } strong { (summary) } span { "Today" } }
                 @if notable().next().is_some() {
                     details {
                         summary { "Days with problems" span .unseen { " of " (name) } }
                         ul {
-                            @for one in notable() { li { (day(one.start)) ": " (one.words()) } }
+                            @for one in notable() { li { (day(one.start)) ": " (one.describe()) } }
                         }
                     }
                 }
@@ -156,19 +156,19 @@ impl Day {
         }
     }
 
-    fn words(&self) -> String {
+    fn describe(&self) -> String {
         let mut words = percent(self.known, self.downtime)
             .map_or_else(|| "no data".to_owned(), |percent| format!("{percent}% available"));
         if !self.downtime.is_zero() {
-            words = format!("{words}, down for {}", length(self.downtime));
+            words = format!("{words}, down for {}", format_duration(self.downtime));
         }
         words + if self.has_issue { ", an issue was reported" } else { "" }
     }
 }
 
 /// Formats a duration in rounded units, such as `40 seconds` or `3 minutes`.
-pub(super) fn length(duration: Duration) -> String {
-    round_duration(duration).unwrap_or_else(|| counted(millis(duration).div_ceil(1000), "second"))
+pub(super) fn format_duration(duration: Duration) -> String {
+    round_duration(duration).unwrap_or_else(|| pluralize(millis(duration).div_ceil(1000), "second"))
 }
 
 fn overlap(one: &Range<UnixTime>, other: &Range<UnixTime>) -> Duration {
@@ -195,7 +195,7 @@ mod tests {
         let at = |day: u32, hour: u32| UnixTime::EPOCH + day * DAY + hour * HOUR;
         let down = vec![at(99, 23)..at(100, 2), at(100, 1)..at(100, 3), at(90, 0)..at(91, 0)];
         let uptime = Uptime::new(&(at(98, 12)..at(100, 12)), down, &[], at(100, 12));
-        let words: Vec<String> = uptime.days.iter().rev().take(4).map(Day::words).collect();
+        let words: Vec<String> = uptime.days.iter().rev().take(4).map(Day::describe).collect();
         let expected = [
             "75.00% available, down for 3 hours",
             "95.83% available, down for 1 hour",

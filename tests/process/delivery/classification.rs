@@ -4,7 +4,7 @@
 use std::path::PathBuf;
 
 use mxfleet_base::smtp::Stage;
-use mxfleet_delivery::verdict::{Class, Classification, classify_dsn, classify_text};
+use mxfleet_delivery::verdict::{Classification, RejectionClass, classify_dsn, classify_text};
 
 /// Counts of true positives, false positives and misses.
 #[derive(Debug, Default)]
@@ -15,8 +15,8 @@ struct Score {
 }
 
 impl Score {
-    fn add(&mut self, expected: &str, class: Class, what: String) {
-        match (expected == "unknown_user", class == Class::UnknownUser) {
+    fn add(&mut self, expected: &str, class: RejectionClass, what: String) {
+        match (expected == "unknown_user", class == RejectionClass::UnknownUser) {
             (true, true) => self.hits += 1,
             (true, false) => self.missed.push(what),
             (false, true) => self.false_positives.push(what),
@@ -57,7 +57,7 @@ fn written_replies_give_no_false_positive_and_few_misses() {
         let why = classification.why;
         assert_eq!(
             expected == "temporary",
-            classification.class == Class::Temporary,
+            classification.class == RejectionClass::Temporary,
             "{reply} ({why})"
         );
         score.add(expected, classification.class, format!("{reply} ({why})"));
@@ -89,7 +89,7 @@ fn found_replies_give_no_false_positive_and_few_misses() {
             continue;
         }
         let Classification { class, why, .. } = classify_text(Stage::Rcpt, reply);
-        assert_eq!(expected == "temporary", class == Class::Temporary, "{reply} ({why})");
+        assert_eq!(expected == "temporary", class == RejectionClass::Temporary, "{reply} ({why})");
         score.add(expected, class, format!("{reply} ({why})"));
     }
     score.check(0.95);
@@ -107,12 +107,12 @@ fn labelled_notifications_give_no_false_positive_and_few_misses() {
         }
         let found = classify_dsn(&std::fs::read(folder.join(file)).unwrap());
         let ours = found.iter().find(|found| found.recipient.eq_ignore_ascii_case(recipient));
-        let class = ours.map_or(Class::OtherPermanent, |found| found.class);
+        let class = ours.map_or(RejectionClass::OtherPermanent, |found| found.class);
         score.add(expected, class, format!("{file} {recipient}: {found:?}"));
         // Recipients without a label are errors of the parser.
         let labels = include_str!("../../data/dsn.tsv").lines().filter(|row| row.starts_with(file));
         let labels: Vec<&str> = labels.collect();
-        for other in found.iter().filter(|found| found.class == Class::UnknownUser) {
+        for other in found.iter().filter(|found| found.class == RejectionClass::UnknownUser) {
             let name = other.recipient.to_lowercase();
             assert!(labels.iter().any(|row| row.to_lowercase().contains(&name)), "{file} {name}");
         }

@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use mxfleet_base::system::queue_clock::DIFFERENCE_MAX as SKEW_MAX;
+use mxfleet_base::system::queue_clock::DRIFT_MAX as SKEW_MAX;
 use mxfleet_base::telemetry::delivery_log::{Attempt, DuplicateCause, Status};
 
 use super::mail::{Delivery, MAIL, Mail, Recipient, Record, Transaction, number_of, text};

@@ -16,11 +16,11 @@ use std::time::Duration;
 use tokio::task::JoinSet;
 use tokio::time::{Instant, timeout};
 
-use self::verdict::{Compared, MemberDigest, Verdict};
+use self::verdict::{ComparedMember, MemberDigest, Verdict};
 use crate::handle::Cluster;
 use crate::membership::leadership;
 use crate::node::Node;
-use crate::node::differences::{self, Findings};
+use crate::node::differences::{self, Comparisons};
 use crate::raft::replica::Difference;
 use crate::state::HostId;
 use crate::transport::wire::{Answer, Ask, StateReport};
@@ -36,29 +36,29 @@ const HURRY_FACTOR: u32 = 10;
 const DIGEST_TIMEOUT: Duration = Duration::from_secs(60);
 
 /// Compares the states of all hosts, if this node is the leader and a comparison is due.
-pub(super) async fn step(cluster: &Cluster) {
+pub(super) async fn compare_if_due(cluster: &Cluster) {
     let Ok(node) = cluster.node() else { return };
     let comparisons = &node.forwarder.network.comparisons;
     if node.raft.metrics().borrow().current_leader != Some(node.id()) {
-        *comparisons.lock() = Findings::default();
+        *comparisons.lock() = Comparisons::default();
         return;
     }
     cluster.shared.view.replica.resume();
     if !node.is_leader() || !is_due(&comparisons.lock()) {
         return;
     }
-    let reports = ask_all(node).await;
+    let reports = collect_reports(node).await;
     let took = reports.values().flatten().map(|report| report.took).max().unwrap_or(Duration::ZERO);
     let pause = PAUSE_MIN.max(took.saturating_mul(PAUSE_FACTOR));
     let begun = Instant::now();
-    let has_acted = act(node, &reports).await;
+    let has_acted = repair_differences(node, &reports).await;
     // A replacement that keeps failing must not keep the leader busy.
     let least = if has_acted { PAUSE_MIN.max(begun.elapsed()) } else { pause / HURRY_FACTOR };
     let now = Instant::now();
     comparisons.lock().next = Some((now + least, now + pause.max(least)));
 }
 
-fn is_due(findings: &Findings) -> bool {
+fn is_due(findings: &Comparisons) -> bool {
     let is_urgent = findings.differences.values().any(|found| *found == Difference::Differs);
     let due = findings.next.map(|(earliest, usual)| if is_urgent { earliest } else { usual });
     due.is_none_or(|due| due <= Instant::now())
@@ -66,7 +66,7 @@ fn is_due(findings: &Findings) -> bool {
 
 /// Asks each member for its state digest; a member that does not answer maps to `None`. Returns an
 /// empty map for a fleet of one host.
-async fn ask_all(node: &Node) -> BTreeMap<HostId, Option<StateReport>> {
+async fn collect_reports(node: &Node) -> BTreeMap<HostId, Option<StateReport>> {
     let metrics = node.raft.metrics().borrow().clone();
     let members: Vec<HostId> = metrics.membership_config.nodes().map(|(id, _)| *id).collect();
     if members.len() < 2 {
@@ -91,14 +91,14 @@ async fn ask_all(node: &Node) -> BTreeMap<HostId, Option<StateReport>> {
 
 /// Records which hosts differ, and replaces their states or transfers leadership. Returns whether
 /// there was something to correct.
-async fn act(node: &Node, reports: &BTreeMap<HostId, Option<StateReport>>) -> bool {
+async fn repair_differences(node: &Node, reports: &BTreeMap<HostId, Option<StateReport>>) -> bool {
     let voters: Vec<HostId> = node.raft.metrics().borrow().membership_config.voter_ids().collect();
-    let compared = |(id, report): (&HostId, &Option<StateReport>)| Compared {
+    let compared = |(id, report): (&HostId, &Option<StateReport>)| ComparedMember {
         id: *id,
         votes: voters.contains(id),
-        found: report.as_ref().map_or(MemberDigest::Unknown, found),
+        found: report.as_ref().map_or(MemberDigest::Unknown, member_digest),
     };
-    let members: Vec<Compared> = reports.iter().map(compared).collect();
+    let members: Vec<ComparedMember> = reports.iter().map(compared).collect();
     let Some(own) = reports.get(&node.id()).and_then(|report| report.as_ref()?.digest) else {
         return false;
     };
@@ -128,7 +128,7 @@ async fn act(node: &Node, reports: &BTreeMap<HostId, Option<StateReport>>) -> bo
     }
 }
 
-fn found(report: &StateReport) -> MemberDigest {
+fn member_digest(report: &StateReport) -> MemberDigest {
     match report.digest {
         _ if report.difference == Some(Difference::Differs) => MemberDigest::Waiting,
         Some(digest) => MemberDigest::Digest(digest),
@@ -141,12 +141,12 @@ fn found(report: &StateReport) -> MemberDigest {
 fn record(
     node: &Node,
     reports: &BTreeMap<HostId, Option<StateReport>>,
-    members: &[Compared],
+    members: &[ComparedMember],
     differing: &[HostId],
 ) {
     let mut findings = node.forwarder.network.comparisons.lock();
     let before = std::mem::take(&mut findings.differences);
-    for Compared { id, found, .. } in members {
+    for ComparedMember { id, found, .. } in members {
         let differed = before.get(id) == Some(&Difference::Differs);
         let differs = differing.contains(id) || (differed && *found == MemberDigest::Unknown);
         if differs && !differed {

@@ -114,7 +114,7 @@ async fn fleet<const SIZE: usize>(dir: &Path) -> [Host; SIZE] {
     first.start().await;
     for (number, host) in (2..).zip(others) {
         let name = format!("mx{number}");
-        let token = first.cluster().token(&name, 10 * MINUTE, "ops").await.unwrap();
+        let token = first.cluster().issue_join_token(&name, 10 * MINUTE, "ops").await.unwrap();
         Cluster::join(&host.config, &name, first.config.listen, &token).await.unwrap();
         host.start().await;
         host.cluster().wait_until_joined().await;

@@ -17,7 +17,7 @@ pub(super) enum MemberDigest {
 
 /// A member of the fleet in a comparison of state digests.
 #[derive(Debug, Clone, Copy)]
-pub(super) struct Compared {
+pub(super) struct ComparedMember {
     pub(super) id: HostId,
     pub(super) votes: bool,
     pub(super) found: MemberDigest,
@@ -40,7 +40,7 @@ pub(super) enum Verdict {
 
 /// Compares all members, including the leader, with the leader's digest. Only voters count, because
 /// only they can lead. The leader wins a tie.
-pub(super) fn judge(leader: Hash, members: &[Compared]) -> Verdict {
+pub(super) fn judge(leader: Hash, members: &[ComparedMember]) -> Verdict {
     let (mut voters, mut unknown) = (BTreeMap::<Hash, usize>::new(), 0);
     for member in members.iter().filter(|member| member.votes) {
         match member.found {
@@ -80,7 +80,7 @@ mod tests {
                 b'!' => MemberDigest::Waiting,
                 digest => MemberDigest::Digest([digest; 32]),
             };
-            Compared { id, votes: usize::from(id) <= voters, found }
+            ComparedMember { id, votes: usize::from(id) <= voters, found }
         };
         let members: Vec<_> =
             (1..).zip(members.bytes().filter(|b| *b != b' ')).map(member).collect();

@@ -3,7 +3,7 @@
 use std::io;
 
 /// A callback that runs once, when all earlier writes are durable or have failed.
-pub(crate) type Done = Box<dyn FnOnce(io::Result<()>) + Send>;
+pub(crate) type SyncCallback = Box<dyn FnOnce(io::Result<()>) + Send>;
 
 /// Encoded log entries with their indexes, in order and without gaps.
 pub(crate) type Entries = Vec<(u64, Vec<u8>)>;
@@ -37,7 +37,7 @@ impl MetaKey {
         }
     }
 
-    pub(crate) fn of(number: u64) -> Option<Self> {
+    pub(crate) fn from_number(number: u64) -> Option<Self> {
         let all = [Self::Owner, Self::Vote, Self::Committed, Self::Purged];
         all.into_iter().find(|key| key.number() == number)
     }
@@ -75,5 +75,5 @@ pub(crate) trait LogDisk: Send + Sync + 'static {
     fn set_meta(&self, key: MetaKey, value: &[u8]) -> io::Result<()>;
 
     /// Returns at once, and calls `done` when all writes so far are durable or have failed.
-    fn barrier(&self, done: Done);
+    fn barrier(&self, done: SyncCallback);
 }

@@ -14,7 +14,7 @@ use std::sync::mpsc::{Receiver, RecvTimeoutError, Sender, channel};
 use std::thread;
 use std::time::{Duration, Instant};
 
-use super::disk::{Done, Entries, LogDisk, MetaKey};
+use super::disk::{Entries, LogDisk, MetaKey, SyncCallback};
 use super::segment::Record;
 use super::segments::{Log, OpenError, Segments};
 use super::space::is_full;
@@ -24,7 +24,7 @@ use super::space::is_full;
 const LOCK_TIMEOUT: Duration = Duration::from_secs(10);
 const LOCK_RETRY: Duration = Duration::from_millis(100);
 /// How long a write that nobody waits for, such as the commit index, may stay unsynced.
-const IDLE_SYNC: Duration = Duration::from_millis(50);
+const SYNC_DELAY_MAX: Duration = Duration::from_millis(50);
 /// The pause between two attempts to create the next segment on a full disk.
 const ALLOCATE_RETRY: Duration = Duration::from_secs(10);
 
@@ -38,7 +38,7 @@ pub(crate) struct FileDisk {
 }
 
 enum Job {
-    Sync(Done),
+    Sync(SyncCallback),
     /// A write that nobody waits for must be synced soon.
     Wrote,
     /// Old segments may need to be freed, or the next segment created.
@@ -77,7 +77,7 @@ impl FileDisk {
                 Err(error)
             }
             Err(error) => {
-                self.segments.fail();
+                self.segments.mark_broken();
                 Err(error)
             }
             Ok(true) => {
@@ -91,7 +91,7 @@ impl FileDisk {
 
 impl LogDisk for FileDisk {
     fn read(&self, from: u64, to: u64, bytes_max: usize) -> io::Result<Entries> {
-        let log = self.segments.usable()?;
+        let log = self.segments.lock_if_usable()?;
         let mut size = 0_usize;
         let mut found = Vec::new();
         if from >= to {
@@ -110,21 +110,26 @@ impl LogDisk for FileDisk {
     }
 
     fn last(&self) -> io::Result<Option<(u64, Vec<u8>)>> {
-        let last =
-            self.segments.usable()?.content.entries.last_key_value().map(|(index, _)| *index);
+        let last = self
+            .segments
+            .lock_if_usable()?
+            .content
+            .entries
+            .last_key_value()
+            .map(|(index, _)| *index);
         let Some(last) = last else { return Ok(None) };
         Ok(self.read(last, last.saturating_add(1), usize::MAX)?.pop())
     }
 
     fn append(&self, entries: &[(u64, Vec<u8>)]) -> io::Result<()> {
-        let mut log = self.segments.usable()?;
+        let mut log = self.segments.lock_if_usable()?;
         entries
             .iter()
             .try_for_each(|(index, bytes)| self.write(&mut log, &Record::Entry(*index, bytes)))
     }
 
     fn truncate(&self, from: u64) -> io::Result<()> {
-        self.write(&mut *self.segments.usable()?, &Record::Truncate(from))?;
+        self.write(&mut *self.segments.lock_if_usable()?, &Record::Truncate(from))?;
         self.send(Job::Wrote);
         Ok(())
     }
@@ -138,16 +143,16 @@ impl LogDisk for FileDisk {
     }
 
     fn meta(&self, key: MetaKey) -> io::Result<Option<Vec<u8>>> {
-        Ok(self.segments.usable()?.content.meta.get(&key).cloned())
+        Ok(self.segments.lock_if_usable()?.content.meta.get(&key).cloned())
     }
 
     fn set_meta(&self, key: MetaKey, value: &[u8]) -> io::Result<()> {
-        self.write(&mut *self.segments.usable()?, &Record::Meta(key, value))?;
+        self.write(&mut *self.segments.lock_if_usable()?, &Record::Meta(key, value))?;
         self.send(Job::Wrote);
         Ok(())
     }
 
-    fn barrier(&self, done: Done) {
+    fn barrier(&self, done: SyncCallback) {
         if let Err(unsent) = self.worker.send(Job::Sync(done))
             && let Job::Sync(done) = unsent.0
         {
@@ -179,11 +184,11 @@ fn run(segments: &Segments, jobs: &Receiver<Job>) {
             None => jobs.recv().map_err(|_| RecvTimeoutError::Disconnected),
         };
         let mut stops = matches!(first, Err(RecvTimeoutError::Disconnected));
-        let mut waiting: Vec<Done> = Vec::new();
+        let mut waiting: Vec<SyncCallback> = Vec::new();
         for job in first.into_iter().chain(jobs.try_iter()) {
             match job {
                 Job::Sync(done) => waiting.push(done),
-                Job::Wrote => sync_at = sync_at.or(Some(Instant::now() + IDLE_SYNC)),
+                Job::Wrote => sync_at = sync_at.or(Some(Instant::now() + SYNC_DELAY_MAX)),
                 Job::Tidy => tidy_at = tidy_at.or(Some(Instant::now())),
                 Job::Stop => stops = true,
             }
@@ -197,7 +202,7 @@ fn run(segments: &Segments, jobs: &Receiver<Job>) {
             return;
         }
         if is_due(tidy_at) {
-            tidy_at = (!segments.tidy()).then(|| Instant::now() + ALLOCATE_RETRY);
+            tidy_at = (!segments.recycle()).then(|| Instant::now() + ALLOCATE_RETRY);
         }
     }
 }

@@ -21,7 +21,7 @@ use crate::raft::Vote;
 /// without a sync.
 const RECORD_EVERY: Duration = Duration::from_millis(500);
 /// The size of the guard file. It fits into one sector, so that a write is never torn.
-const BYTES: usize = 128;
+const FILE_BYTES: usize = 128;
 
 /// A lower bound for the vote and the length of an intact log.
 #[derive(Debug, Clone, PartialEq, Default, Serialize, Deserialize)]
@@ -50,7 +50,7 @@ impl Guard {
     pub(crate) fn open(path: &Path) -> io::Result<Self> {
         let file =
             OpenOptions::new().read(true).write(true).create(true).truncate(false).open(path)?;
-        let mut bytes = [0; BYTES];
+        let mut bytes = [0; FILE_BYTES];
         let length = file.read_at(&mut bytes, 0)?;
         let envelope = bytes.split_first().map(|(size, rest)| rest.get(..usize::from(*size)));
         let least = match envelope {
@@ -68,12 +68,12 @@ impl Guard {
         Ok(Self { inner: Mutex::new(inner) })
     }
 
-    pub(super) fn least(&self) -> Least {
+    pub(super) fn lower_bound(&self) -> Least {
         self.inner.lock().least.clone()
     }
 
     /// Records that `vote` is durable in the log.
-    pub(super) fn voted(&self, vote: Vote) -> io::Result<()> {
+    pub(super) fn record_vote(&self, vote: Vote) -> io::Result<()> {
         let mut inner = self.inner.lock();
         inner.least.vote = Some(vote);
         inner.write()?;
@@ -82,7 +82,7 @@ impl Guard {
 
     /// Records that the entries below `end` are durable. The write may be delayed, which only
     /// weakens the check.
-    pub(super) fn appended(&self, end: u64) {
+    pub(super) fn record_append(&self, end: u64) {
         let mut inner = self.inner.lock();
         inner.least.end = inner.least.end.max(end);
         if inner.recorded.is_none_or(|recorded| recorded.elapsed() >= RECORD_EVERY) {
@@ -94,7 +94,7 @@ impl Guard {
     }
 
     /// Records that the entries from `end` on will be deleted.
-    pub(super) fn truncated(&self, end: u64) -> io::Result<()> {
+    pub(super) fn record_truncation(&self, end: u64) -> io::Result<()> {
         let mut inner = self.inner.lock();
         inner.least.end = inner.least.end.min(end);
         inner.write()?;
@@ -114,7 +114,7 @@ impl Drop for Inner {
 impl Inner {
     fn write(&self) -> io::Result<()> {
         let envelope = codec::encode(Kind::Meta, &self.least)?;
-        let mut bytes = [0; BYTES];
+        let mut bytes = [0; FILE_BYTES];
         let size = u8::try_from(envelope.len()).map_err(io::Error::other)?;
         let end = usize::from(size) + 1;
         let place = bytes.get_mut(1..end).ok_or(io::ErrorKind::InvalidInput)?;

@@ -5,7 +5,7 @@ use std::io;
 
 use parking_lot::Mutex;
 
-use super::disk::{Done, Entries, LogDisk, MetaKey};
+use super::disk::{Entries, LogDisk, MetaKey, SyncCallback};
 
 /// A log disk in memory.
 #[derive(Debug, Default)]
@@ -69,7 +69,7 @@ impl LogDisk for MemoryDisk {
         Ok(())
     }
 
-    fn barrier(&self, done: Done) {
+    fn barrier(&self, done: SyncCallback) {
         done(Ok(()));
     }
 }

@@ -2,7 +2,7 @@
 //!
 //! **Invariant:** a vote is returned and an append is reported only after the disk has synced it.
 //! Purged entries are hidden from reads at once and deleted from the disk later. Raft stops at the
-//! first storage error, so a write on a full disk waits for space ([`Space`]).
+//! first storage error, so a write on a full disk waits for space ([`DiskSpace`]).
 //!
 //! Even a write without a sync can hang, and reads then wait for its lock. So a running node uses
 //! the disk through [`block_in_place`], and goes on answering other hosts.
@@ -33,15 +33,15 @@ use serde::Serialize;
 use serde::de::DeserializeOwned;
 
 #[cfg(any(test, feature = "testing"))]
-pub(crate) use self::disk::{Done, Entries};
+pub(crate) use self::disk::{Entries, SyncCallback};
 pub(crate) use self::disk::{LogDisk, MetaKey};
 pub(crate) use self::file::FileDisk;
 pub(crate) use self::guard::Guard;
 #[cfg(any(test, feature = "testing"))]
 pub(crate) use self::memory::MemoryDisk;
-use self::newest::Newest;
+use self::newest::EntryCache;
 pub(crate) use self::segments::OpenError;
-pub(crate) use self::space::Space;
+pub(crate) use self::space::DiskSpace;
 use crate::codec::{self, Kind};
 use crate::events::{Event, Observer};
 use crate::raft::{Entry, LogId, StorageError, StorageIOError, Types, Vote};
@@ -54,9 +54,9 @@ pub(crate) const READ_BYTES_MAX: usize = 512 << 10;
 
 /// The first log index that is not purged, shared by the store and its readers.
 #[derive(Debug, Default)]
-struct Purged(AtomicU64);
+struct FirstKeptIndex(AtomicU64);
 
-impl Purged {
+impl FirstKeptIndex {
     fn first_kept(&self) -> u64 {
         self.0.load(Ordering::Acquire)
     }
@@ -70,10 +70,10 @@ impl Purged {
 #[derive(Clone)]
 pub(crate) struct LogStore {
     disk: Arc<dyn LogDisk>,
-    purged: Arc<Purged>,
-    newest: Arc<Newest>,
+    purged: Arc<FirstKeptIndex>,
+    newest: Arc<EntryCache>,
     guard: Option<Arc<Guard>>,
-    space: Arc<Space>,
+    space: Arc<DiskSpace>,
     observer: Observer,
     /// The node that must not resume its leadership after a restart; see
     /// [`Self::without_leadership_of`].
@@ -86,21 +86,21 @@ impl LogStore {
         let (guard, observer) = (guard.map(Arc::new), Arc::new(|_| ()));
         let (purged, newest, space) = Default::default();
         let store = Self { disk, purged, newest, guard, space, observer, owner: None };
-        if let Some(purged) = store.purged()? {
+        if let Some(purged) = store.last_purged()? {
             store.purged.raise(purged.index + 1);
             store.disk.forget(purged.index);
         }
-        store.check()?;
+        store.check_integrity()?;
         Ok(store)
     }
 
     /// Returns the handle that tracks whether the log is waiting for disk space.
-    pub(crate) fn space(&self) -> Arc<Space> {
+    pub(crate) fn space(&self) -> Arc<DiskSpace> {
         Arc::clone(&self.space)
     }
 
     /// Makes the log report to `observer` how long each append takes to become durable.
-    pub(crate) fn observed(self, observer: &Observer) -> Self {
+    pub(crate) fn with_observer(self, observer: &Observer) -> Self {
         Self { observer: Arc::clone(observer), ..self }
     }
 
@@ -111,8 +111,8 @@ impl LogStore {
         Self { owner: Some(node), ..self }
     }
 
-    fn check(&self) -> io::Result<()> {
-        let least = self.guard.as_ref().map(|guard| guard.least()).unwrap_or_default();
+    fn check_integrity(&self) -> io::Result<()> {
+        let least = self.guard.as_ref().map(|guard| guard.lower_bound()).unwrap_or_default();
         let committed: Option<LogId> = self.meta(MetaKey::Committed)?;
         let mut next = self.purged.first_kept();
         let (mut from, mut previous) = (next, None);
@@ -165,12 +165,12 @@ impl LogStore {
         while let Err(error) = block_in_place(|| write(self)) {
             self.space.wait_for_log(error).await?;
         }
-        self.space.found_for_log();
+        self.space.unblock_log();
         Ok(())
     }
 
     /// Applies `change` to the guard file, if this log has one.
-    async fn guard(&self, change: impl Fn(&Guard) -> io::Result<()>) -> io::Result<()> {
+    async fn update_guard(&self, change: impl Fn(&Guard) -> io::Result<()>) -> io::Result<()> {
         self.write(|log| log.guard.as_deref().map_or(Ok(()), &change)).await
     }
 
@@ -196,7 +196,7 @@ impl LogStore {
     }
 
     /// Returns the ID of the last entry that was purged from the log.
-    pub(crate) fn purged(&self) -> io::Result<Option<LogId>> {
+    pub(crate) fn last_purged(&self) -> io::Result<Option<LogId>> {
         self.meta(MetaKey::Purged)
     }
 
@@ -277,7 +277,7 @@ impl RaftLogStorage<Types> for LogStore {
         let save = async {
             self.set_meta(MetaKey::Vote, vote).await?;
             self.barrier().await?;
-            self.guard(|guard| guard.voted(*vote)).await
+            self.update_guard(|guard| guard.record_vote(*vote)).await
         };
         Ok(save.await.map_err(|e| StorageIOError::write_vote(&e))?)
     }
@@ -326,7 +326,7 @@ impl RaftLogStorage<Types> for LogStore {
         let begun = tokio::time::Instant::now();
         self.disk.barrier(Box::new(move |result| {
             if let (Some(guard), Ok(())) = (guard, &result) {
-                guard.appended(end);
+                guard.record_append(end);
             }
             observer(Event::LogSynced(begun.elapsed()));
             flushed.log_io_completed(result);
@@ -337,7 +337,7 @@ impl RaftLogStorage<Types> for LogStore {
     async fn truncate(&mut self, since: LogId) -> Result<(), StorageError> {
         self.newest.truncate(since.index);
         let truncate = async {
-            self.guard(|guard| guard.truncated(since.index)).await?;
+            self.update_guard(|guard| guard.record_truncation(since.index)).await?;
             self.write(|log| log.disk.truncate(since.index)).await
         };
         Ok(truncate.await.map_err(|e| StorageIOError::write_logs(&e))?)
@@ -372,14 +372,14 @@ pub(crate) fn claim(disk: &dyn LogDisk, fleet: u128, node: HostId) -> io::Result
         None => {
             disk.set_meta(MetaKey::Owner, &mine)?;
             // The owner must be durable before `identity.json` records that the log is in use.
-            synced(disk)?;
+            sync_blocking(disk)?;
             Ok(Claim::New)
         }
     }
 }
 
 /// Blocks until everything written so far is durable.
-fn synced(disk: &dyn LogDisk) -> io::Result<()> {
+fn sync_blocking(disk: &dyn LogDisk) -> io::Result<()> {
     let (done, synced) = std::sync::mpsc::sync_channel(1);
     disk.barrier(Box::new(move |result| {
         let _ = done.send(result); // the receiver below waits for it

@@ -13,12 +13,12 @@ const BYTES_MAX: usize = 8 << 20;
 
 /// A cache of the last entries of the Raft log, without gaps and identical to those on disk.
 #[derive(Debug, Default)]
-pub(super) struct Newest {
-    kept: Mutex<Kept>,
+pub(super) struct EntryCache {
+    kept: Mutex<CachedEntries>,
 }
 
 #[derive(Debug, Default)]
-struct Kept {
+struct CachedEntries {
     entries: VecDeque<Entry>,
     bytes: usize,
 }
@@ -31,7 +31,7 @@ fn bytes(entry: &Entry) -> usize {
     }
 }
 
-impl Kept {
+impl CachedEntries {
     fn first(&self) -> Option<u64> {
         self.entries.front().map(|entry| entry.log_id.index)
     }
@@ -45,13 +45,13 @@ impl Kept {
     }
 }
 
-impl Newest {
+impl EntryCache {
     /// Caches entries that were appended to the log, and evicts the oldest beyond the limits.
     pub(super) fn append(&self, entries: Vec<Entry>) {
         let mut kept = self.kept.lock();
         for entry in entries {
             if kept.last().is_some_and(|last| last + 1 != entry.log_id.index) {
-                *kept = Kept::default();
+                *kept = CachedEntries::default();
             }
             kept.bytes += bytes(&entry);
             kept.entries.push_back(entry);
@@ -110,14 +110,14 @@ mod tests {
         Entry { log_id: log_id(1, 1, index), payload }
     }
 
-    fn indexes(newest: &Newest, from: u64, to: u64, bytes_max: usize) -> Vec<u64> {
+    fn indexes(newest: &EntryCache, from: u64, to: u64, bytes_max: usize) -> Vec<u64> {
         let found = newest.read(from, to, bytes_max).unwrap_or_default();
         found.iter().map(|entry| entry.log_id.index).collect()
     }
 
     #[test]
     fn a_read_is_bounded_and_needs_its_first_entry() {
-        let newest = Newest::default();
+        let newest = EntryCache::default();
         newest.append((5..9).map(|index| batch(index, 1000)).collect());
         assert!(newest.read(4, 9, usize::MAX).is_none());
         assert!(newest.read(9, 10, usize::MAX).is_none());
@@ -128,7 +128,7 @@ mod tests {
 
     #[test]
     fn truncated_purged_and_old_entries_are_removed() {
-        let newest = Newest::default();
+        let newest = EntryCache::default();
         newest.append((5..9).map(|index| batch(index, 10)).collect());
         newest.truncate(8);
         newest.forget(5);

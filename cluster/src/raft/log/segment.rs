@@ -53,11 +53,11 @@ impl<'a> Record<'a> {
         self.fields().2
     }
 
-    fn of(kind: u8, number: u64, value: &'a [u8]) -> Option<Self> {
+    fn from_fields(kind: u8, number: u64, value: &'a [u8]) -> Option<Self> {
         match kind {
             1 => Some(Self::Entry(number, value)),
             2 => Some(Self::Truncate(number)),
-            3 => MetaKey::of(number).map(|key| Self::Meta(key, value)),
+            3 => MetaKey::from_number(number).map(|key| Self::Meta(key, value)),
             4 => Some(Self::Next),
             _ => None,
         }
@@ -74,7 +74,7 @@ impl<'a> Record<'a> {
             return None;
         }
         let number = u64::from_be_bytes(*body.get(1..)?.first_chunk()?);
-        let record = Self::of(*body.first()?, number, bytes.get(HEADER_BYTES..end)?)?;
+        let record = Self::from_fields(*body.first()?, number, bytes.get(HEADER_BYTES..end)?)?;
         Some((record, end, checksum))
     }
 
@@ -105,7 +105,7 @@ fn checksum_of(before: u32, length: u32, body: &[u8]) -> u32 {
 }
 
 /// Returns the value from which the chain of checksums starts in segment `number`.
-fn start(number: u64) -> u32 {
+fn checksum_seed(number: u64) -> u32 {
     crc32fast::hash(&number.to_be_bytes())
 }
 
@@ -158,7 +158,7 @@ impl Segment {
     }
 
     fn empty(number: u64, path: PathBuf, file: File) -> Self {
-        let (file, checksum) = (Arc::new(file), start(number));
+        let (file, checksum) = (Arc::new(file), checksum_seed(number));
         Self { number, file, path, end: 0, checksum, last_index: None }
     }
 
@@ -167,7 +167,7 @@ impl Segment {
         let path = path(dir, number);
         fs::rename(&self.path, &path)?;
         File::open(dir)?.sync_all()?;
-        Ok(Self { number, path, end: 0, checksum: start(number), last_index: None, ..self })
+        Ok(Self { number, path, end: 0, checksum: checksum_seed(number), last_index: None, ..self })
     }
 
     /// Deletes the segment's file.

@@ -9,7 +9,7 @@ use std::sync::atomic::{AtomicBool, Ordering};
 
 use parking_lot::{Mutex, MutexGuard};
 
-use super::disk::{Done, MetaKey};
+use super::disk::{MetaKey, SyncCallback};
 use super::segment::{Record, Segment};
 
 /// Why the log could not be opened.
@@ -31,12 +31,12 @@ pub(super) struct Segments {
     dir: PathBuf,
     pub(super) log: Mutex<Log>,
     /// The spare segment. Code that needs both locks must lock `log` first.
-    next: Mutex<Next>,
+    next: Mutex<NextSegment>,
     broken: AtomicBool,
 }
 
 /// The segment in which the log continues when the current segment is full.
-struct Next {
+struct NextSegment {
     number: u64,
     ready: Option<Segment>,
 }
@@ -45,30 +45,31 @@ pub(super) struct Log {
     /// The full segments, oldest first.
     old: VecDeque<Segment>,
     newest: Segment,
-    pub(super) content: Content,
+    pub(super) content: LogIndex,
 }
 
 /// The in-memory index of the segments: the location of each entry, and the metadata values.
 #[derive(Default)]
-pub(super) struct Content {
-    pub(super) entries: BTreeMap<u64, Place>,
+pub(super) struct LogIndex {
+    pub(super) entries: BTreeMap<u64, EntryLocation>,
     pub(super) meta: BTreeMap<MetaKey, Vec<u8>>,
     /// The first log index that is not purged.
     pub(super) first_kept: u64,
 }
 
 /// The location of a log entry in a segment file.
-pub(super) struct Place {
+pub(super) struct EntryLocation {
     pub(super) file: Arc<File>,
     pub(super) at: u64,
     pub(super) length: usize,
 }
 
-impl Content {
+impl LogIndex {
     fn apply(&mut self, file: &Arc<File>, at: usize, record: &Record<'_>) {
         match *record {
             Record::Entry(index, value) => {
-                let place = Place { file: Arc::clone(file), at: at as u64, length: value.len() };
+                let place =
+                    EntryLocation { file: Arc::clone(file), at: at as u64, length: value.len() };
                 self.entries.insert(index, place);
             }
             Record::Truncate(from) => drop(self.entries.split_off(&from)),
@@ -80,7 +81,7 @@ impl Content {
 
 impl Log {
     /// Reads the segments in `dir`, or creates the first segment if there is none.
-    fn open(dir: &Path) -> Result<(Self, Next), OpenError> {
+    fn open(dir: &Path) -> Result<(Self, NextSegment), OpenError> {
         let io = |source| OpenError::Io { path: dir.to_owned(), source };
         let damaged = |what| OpenError::Damaged { path: dir.to_owned(), what };
         let mut files = Segment::list(dir).map_err(io)?;
@@ -89,7 +90,7 @@ impl Log {
         let gap = files.windows(2).rposition(|pair| pair[0].0 + 1 != pair[1].0);
         files.drain(..gap.map_or(0, |gap| gap + 1));
         let (mut old, mut newest, mut spare) = (VecDeque::new(), None, None);
-        let mut content = Content::default();
+        let mut content = LogIndex::default();
         for (number, path) in files {
             let see = |file: &Arc<File>, at, record: &Record<'_>| content.apply(file, at, record);
             let (segment, continues) = Segment::open(number, path, see).map_err(io)?;
@@ -115,7 +116,7 @@ impl Log {
                 return Err(damaged(format!("file {:x} is missing", last.number + 1)));
             }
         };
-        let mut next = Next { number: newest.number + 1, ready: None };
+        let mut next = NextSegment { number: newest.number + 1, ready: None };
         if let Some(spare) = spare {
             match spare.is_allocated() {
                 Ok(true) => next.ready = Some(spare),
@@ -129,7 +130,7 @@ impl Log {
     }
 
     /// Takes the oldest segment out of the log, if nothing in it is still needed.
-    fn free(&mut self) -> Option<Segment> {
+    fn pop_obsolete(&mut self) -> Option<Segment> {
         // No segment is freed while the newest is empty, because the newest lacks the metadata
         // values until its first write.
         let first_kept = self.content.first_kept;
@@ -149,12 +150,12 @@ impl Segments {
 
     /// Marks the log as broken after a failed write or sync, so that it refuses further reads and
     /// writes.
-    pub(super) fn fail(&self) {
+    pub(super) fn mark_broken(&self) {
         self.broken.store(true, Ordering::Release);
     }
 
     /// Locks and returns the log, unless an earlier write or sync has failed.
-    pub(super) fn usable(&self) -> io::Result<MutexGuard<'_, Log>> {
+    pub(super) fn lock_if_usable(&self) -> io::Result<MutexGuard<'_, Log>> {
         if self.broken.load(Ordering::Acquire) {
             return Err(io::Error::other(
                 "an earlier write of the Raft log failed; restart this node",
@@ -205,9 +206,9 @@ impl Segments {
     }
 
     /// Syncs all writes so far, and passes the result to each callback in `waiting`.
-    pub(super) fn sync(&self, waiting: Vec<Done>) {
+    pub(super) fn sync(&self, waiting: Vec<SyncCallback>) {
         // Older files were synced when they were completed.
-        let synced = self.usable().map(|log| Arc::clone(&log.newest.file));
+        let synced = self.lock_if_usable().map(|log| Arc::clone(&log.newest.file));
         let synced = synced.and_then(|file| file.sync_data());
         if let Err(error) = &synced
             && !self.broken.swap(true, Ordering::AcqRel)
@@ -224,8 +225,8 @@ impl Segments {
 
     /// Frees obsolete segments and prepares the next segment. Returns whether that segment is
     /// ready.
-    pub(super) fn tidy(&self) -> bool {
-        while let Some(old) = self.free() {
+    pub(super) fn recycle(&self) -> bool {
+        while let Some(old) = self.take_obsolete() {
             let mut next = self.next.lock();
             let freed = if next.ready.is_some() {
                 old.remove()
@@ -246,14 +247,14 @@ impl Segments {
 
     /// Takes the oldest segment out of the log if it is obsolete, and returns it once the newer
     /// segments are durable.
-    fn free(&self) -> Option<Segment> {
-        let mut log = self.usable().ok()?;
-        let old = log.free()?;
+    fn take_obsolete(&self) -> Option<Segment> {
+        let mut log = self.lock_if_usable().ok()?;
+        let old = log.pop_obsolete()?;
         match log.newest.file.sync_data() {
             Ok(()) => Some(old),
             Err(error) => {
                 tracing::error!(%error, "the Raft log cannot be synced; this node must restart");
-                self.fail();
+                self.mark_broken();
                 None
             }
         }

@@ -23,15 +23,15 @@ pub(crate) fn is_full(error: &io::Error) -> bool {
 /// A handle through which Raft's writes wait for disk space, and which shows whether the log is
 /// waiting.
 #[derive(Debug, Default)]
-pub(crate) struct Space {
+pub(crate) struct DiskSpace {
     log_waits: AtomicBool,
     stopped: CancellationToken,
 }
 
-impl Space {
+impl DiskSpace {
     /// Returns whether a write of the log is waiting for disk space. Raft must not be called
     /// meanwhile.
-    pub(crate) fn log_waits(&self) -> bool {
+    pub(crate) fn is_log_blocked(&self) -> bool {
         self.log_waits.load(Ordering::Acquire)
     }
 
@@ -54,8 +54,8 @@ impl Space {
     }
 
     /// Records that a write of the log has succeeded, so the log no longer waits for space.
-    pub(super) fn found_for_log(&self) {
-        if self.log_waits() && self.log_waits.swap(false, Ordering::AcqRel) {
+    pub(super) fn unblock_log(&self) {
+        if self.is_log_blocked() && self.log_waits.swap(false, Ordering::AcqRel) {
             tracing::info!("there is disk space for the Raft log again");
         }
     }

@@ -11,11 +11,11 @@ use openraft::testing::{blank_ent, log_id};
 
 use super::testing::{entry, log_at};
 use super::*;
-use crate::raft::machine::Machine;
+use crate::raft::machine::StateMachine;
 use crate::raft::snapshot::SnapshotDir;
 
-fn machine(dir: &tempfile::TempDir) -> Machine {
-    Machine::open(SnapshotDir::open(dir.path().join("snapshots"), 1, None).unwrap()).unwrap()
+fn machine(dir: &tempfile::TempDir) -> StateMachine {
+    StateMachine::open(SnapshotDir::open(dir.path().join("snapshots"), 1, None).unwrap()).unwrap()
 }
 
 #[tokio::test]

@@ -10,10 +10,10 @@ use crate::raft::Batch;
 use crate::state::{ClusterCommand, Command, NewHost, Request};
 
 /// A machine that was given an entry between two good ones.
-async fn after(entry: Batch, rule: OnFailure) -> (tempfile::TempDir, Machine) {
+async fn after(entry: Batch, rule: OnFailure) -> (tempfile::TempDir, StateMachine) {
     let dir = tempfile::tempdir().unwrap();
     let snapshots = SnapshotDir::open(dir.path().to_owned(), 1, None).unwrap();
-    let mut machine = Machine::open(snapshots).unwrap().on_failure(rule);
+    let mut machine = StateMachine::open(snapshots).unwrap().on_failure(rule);
     let host = NewHost {
         name: "mx1".to_owned(),
         address: "192.0.2.1:4190".to_owned(),

@@ -30,7 +30,7 @@ impl RowChange {
             RowKey::Domain(name) => ("domain", name.to_owned()),
             RowKey::Setting(name) => ("setting", name.to_owned()),
         });
-        let before = before(state, command).map(|values| values.trim().to_owned());
+        let before = previous_values(state, command).map(|values| values.trim().to_owned());
         Some(Self { row, what: command.summary()?, before: before.filter(|text| !text.is_empty()) })
     }
 
@@ -49,7 +49,7 @@ impl RowChange {
     }
 }
 
-fn before(state: &State, command: &Command) -> Option<String> {
+fn previous_values(state: &State, command: &Command) -> Option<String> {
     Some(match command {
         Command::Domain(DomainCommand::Set { name, change }) => {
             let old = state.domains.get(name)?;

@@ -129,7 +129,7 @@ impl AuditLog {
         let entry = Arc::new(AuditEntry { id: self.last_id() + 1, kind, record });
         let section = Section::of(&entry);
         if self.push(entry) > section.bytes_max() {
-            let excess = shares::excess(self.entries.iter().map(Arc::as_ref), section);
+            let excess = shares::ids_to_evict(self.entries.iter().map(Arc::as_ref), section);
             self.rewrite(|entry| (!excess.contains(&entry.id)).then(|| Arc::clone(entry)));
         }
     }
@@ -162,7 +162,7 @@ impl AuditLog {
     /// remain.
     pub(super) fn erase(&mut self, person: &Person) {
         let erased = |word: &str| {
-            let address = Person::addresses_in(word).find(|address| person.has(address))?;
+            let address = Person::addresses_in(word).find(|address| person.has_address(address))?;
             Some(format!("***@{}", domain_of(address)))
         };
         self.rewrite(|entry| {

@@ -17,9 +17,9 @@ pub(super) const SECTION_BYTES_MAX: usize = 4 << 20;
 /// 100,000 rows.
 pub(super) const CHANGES_BYTES_MAX: usize = 16 << 20;
 /// The fixed size that is charged for each record, in addition to its texts.
-const ENTRY_BYTES: usize = 64;
+const ENTRY_OVERHEAD_BYTES: usize = 64;
 /// The prefix of the actor for actions on a customer page.
-const CUSTOMER: &str = "customer ";
+const CUSTOMER_PREFIX: &str = "customer ";
 
 /// A class of audit records that share one size limit.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
@@ -38,7 +38,7 @@ impl Section {
     }
 
     pub(super) fn of(entry: &AuditEntry) -> Self {
-        Self { kind: entry.kind, is_of_customers: entry.record.actor.starts_with(CUSTOMER) }
+        Self { kind: entry.kind, is_of_customers: entry.record.actor.starts_with(CUSTOMER_PREFIX) }
     }
 }
 
@@ -48,7 +48,7 @@ pub(super) fn size(entry: &AuditEntry) -> usize {
     // A refusal counts with a fixed size, because program versions word it differently and must
     // still evict the same records.
     let refused = record.refused.as_ref().map_or(0, |_| REFUSAL_BYTES_MAX);
-    ENTRY_BYTES
+    ENTRY_OVERHEAD_BYTES
         + record.actor.len()
         + record.what.len()
         + record.before.as_ref().map_or(0, String::len)
@@ -56,8 +56,8 @@ pub(super) fn size(entry: &AuditEntry) -> usize {
 }
 
 /// Returns the bare name in an actor: `jane` in `jane at mx1 (API)`, and `acme` in `customer acme`.
-fn name(actor: &str) -> &str {
-    let rest = actor.strip_prefix(CUSTOMER).unwrap_or(actor);
+fn actor_name(actor: &str) -> &str {
+    let rest = actor.strip_prefix(CUSTOMER_PREFIX).unwrap_or(actor);
     rest.split(' ').next().unwrap_or(rest)
 }
 
@@ -72,14 +72,14 @@ struct Share {
 
 /// Returns the IDs of the entries to delete from a full section. `entries` is the whole audit log,
 /// oldest first.
-pub(super) fn excess<'a>(
+pub(super) fn ids_to_evict<'a>(
     entries: impl Iterator<Item = &'a AuditEntry>,
     section: Section,
 ) -> BTreeSet<u64> {
     let mut by_host: BTreeMap<Option<&str>, BTreeMap<&str, Share>> = BTreeMap::new();
     for entry in entries.filter(|entry| Section::of(entry) == section) {
         let actors = by_host.entry(entry.record.host.as_deref()).or_default();
-        let share = actors.entry(name(&entry.record.actor)).or_default();
+        let share = actors.entry(actor_name(&entry.record.actor)).or_default();
         share.bytes += size(entry);
         share.records.push_back((Reverse(entry.id), size(entry)));
     }

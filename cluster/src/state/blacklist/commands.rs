@@ -116,7 +116,8 @@ fn erase(state: &mut State, person: &Person) -> u64 {
         [Some(name), state.domains.wildcard_over(name).map(|row| row.name.as_str())]
     });
     let rows: BTreeSet<&str> = rows.flatten().collect();
-    let is_meant = |key: &str| rows.contains(domain_of(key)) && person.has(&address_of_key(key));
+    let is_meant =
+        |key: &str| rows.contains(domain_of(key)) && person.has_address(&address_of_key(key));
     let known =
         rows.iter().map(|row| state.known.erase(row, |local| is_meant(&format!("{local}@{row}"))));
     let erased =

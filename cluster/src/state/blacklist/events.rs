@@ -1,8 +1,8 @@
 //! Applies the replies of customers' servers to the blacklist.
 
-use super::leaf::{CLOCK_SKEW, History, Times};
+use super::leaf::{CLOCK_SKEW, History, RejectionTimes};
 use super::rules::ReportId;
-use super::{Blacklist, MessageKey, Policies, RecipientEvent, is_address, local_of};
+use super::{Blacklist, MessageKey, Policies, RecipientEvent, is_address, local_part};
 use crate::clocks::UnixTime;
 use crate::state::{CommandError, HostId, Outcome, address_of_key, domain_of};
 
@@ -14,7 +14,7 @@ const EVENTS_MAX: usize = 5_000;
 /// Returns whether a recipient key stands for a postmaster, who is never blacklisted (RFC 5321
 /// section 4.5.1).
 fn is_postmaster(key: &str) -> bool {
-    local_of(&address_of_key(key)) == "postmaster"
+    local_part(&address_of_key(key)) == "postmaster"
 }
 
 impl Blacklist {
@@ -30,7 +30,7 @@ impl Blacklist {
         if events.len() > EVENTS_MAX {
             return Err(CommandError::invalid("a report has at most 5000 events"));
         }
-        if !self.rules.is_new(id) {
+        if !self.rules.record_if_new(id) {
             return Ok(0);
         }
         // Reports and bounces may arrive after the domain has changed its owner, and then do not
@@ -82,7 +82,7 @@ impl Blacklist {
         (at, now): (UnixTime, UnixTime),
     ) -> Option<usize> {
         let domain = domain_of(address);
-        let (policy, unfreeze_after) = (policies.of(domain), policies.unfreeze_after());
+        let (policy, unfreeze_after) = (policies.for_domain(domain), policies.unfreeze_after());
         if policy.is_off || !is_address(address) || is_postmaster(address) {
             return None;
         }
@@ -91,18 +91,18 @@ impl Blacklist {
             return None;
         }
         let recorded = self.history(address).unwrap_or_default();
-        let before = recorded.at(now);
+        let before = recorded.valid_at(now);
         let mut history = before;
         match policy.listed_until(&before) {
             Some(until) if at < until => return None,
-            Some(_) => history.rejected = Times::one(at),
+            Some(_) => history.rejected = RejectionTimes::one(at),
             None => history.rejected.insert(at),
         }
         let is_frozen = self.rules.guard.is_frozen(domain, at, unfreeze_after);
         if policy.trusts(&before, at) {
             let is_first = before.rejected.newest() < before.accepted_at;
             let trusted = self.domain_counts(domain).trusted.into();
-            self.rules.guard.rejected(domain, is_first, trusted, (at, unfreeze_after));
+            self.rules.guard.record_rejection(domain, is_first, trusted, (at, unfreeze_after));
             // In a frozen domain only the first rejection is kept, because more would blacklist the
             // address when its trust ends.
             if is_frozen && !is_first {
@@ -121,10 +121,10 @@ impl Blacklist {
     /// whether there were any. Trust is renewed only if the address had it before, since its server
     /// gives inconsistent answers.
     fn accept(&mut self, policies: Policies<'_>, address: &str, now: UnixTime) -> bool {
-        self.rules.guard.accepted(domain_of(address), now, policies.unfreeze_after());
+        self.rules.guard.record_accepted(domain_of(address), now, policies.unfreeze_after());
         let Some(before) = self.history(address) else { return false };
         let accepted_at = before.accepted_at.map(|_| now);
-        self.put(address, &before, &History { rejected: Times::default(), accepted_at });
+        self.put(address, &before, &History { rejected: RejectionTimes::default(), accepted_at });
         !before.rejected.is_empty()
     }
 
@@ -137,33 +137,33 @@ impl Blacklist {
         at: UnixTime,
         now: UnixTime,
     ) {
-        if !is_address(address) || !self.wants_accepted(policies, address, now) {
+        if !is_address(address) || !self.should_record_accepted(policies, address, now) {
             return;
         }
         let (domain, at) = (domain_of(address), at.min(now));
-        self.rules.guard.accepted(domain, at, policies.unfreeze_after());
+        self.rules.guard.record_accepted(domain, at, policies.unfreeze_after());
         let before = self.history(address).unwrap_or_default();
         if before.accepted_at.is_some() || self.has_room_for_trusted(domain) {
-            let accepted_at = before.at(now).accepted_at.max(Some(at));
+            let accepted_at = before.valid_at(now).accepted_at.max(Some(at));
             self.put(address, &before, &History { accepted_at, ..before });
         }
     }
 
     /// Returns whether accepted mail for an address without rejections is worth recording, because
     /// it would renew trust or affect a frozen domain.
-    pub(super) fn wants_accepted(
+    pub(super) fn should_record_accepted(
         &self,
         policies: Policies<'_>,
         address: &str,
         now: UnixTime,
     ) -> bool {
         let domain = domain_of(address);
-        let policy = policies.of(domain);
+        let policy = policies.for_domain(domain);
         let history = self.history_at(address, now).unwrap_or_default();
         let may_be_trusted = history.accepted_at.is_some() || self.has_room_for_trusted(domain);
         !policy.is_off
             && (policy.is_stale(&history, now) && may_be_trusted
-                || self.rules.guard.wants_accepted(domain, now, policies.unfreeze_after()))
+                || self.rules.guard.should_record_accepted(domain, now, policies.unfreeze_after()))
     }
 
     fn has_room_for_trusted(&self, domain: &str) -> bool {

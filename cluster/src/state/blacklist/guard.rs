@@ -23,10 +23,10 @@ use crate::state::{CommandError, Outcome};
 
 const DOMAINS_MAX: usize = 100_000;
 /// The number of rejected trusted recipients that freezes a domain of any size.
-const SIGNS_MAX: u64 = 10;
+const FREEZE_THRESHOLD_MAX: u64 = 10;
 /// The number of rejected trusted recipients that freezes a small domain. With fewer than 5 trusted
 /// recipients, more than half of them suffice.
-const SIGNS_FEW: u64 = 3;
+const FREEZE_THRESHOLD_SMALL: u64 = 3;
 /// The number of trusted recipients for each rejection that it takes to freeze a larger domain,
 /// where some mailboxes are removed daily.
 const TRUSTED_PER_SIGN: u64 = 100;
@@ -64,7 +64,7 @@ pub struct FrozenDomain<'a> {
 /// The frozen domains, and the domains that may be frozen soon because their servers have rejected
 /// trusted recipients.
 #[derive(Debug, Clone, PartialEq, Default)]
-pub(crate) struct Guard {
+pub(crate) struct FreezeGuard {
     pub(super) frozen: Arc<BTreeMap<String, Freeze>>,
     /// The times at which trusted recipients were recently rejected, for each domain that is not
     /// frozen.
@@ -88,7 +88,7 @@ impl Freeze {
         self.signs.as_ref().map(|signs| signs.newest + unfreeze_after)
     }
 
-    fn holds(&self, at: UnixTime, unfreeze_after: Duration) -> bool {
+    fn is_in_effect(&self, at: UnixTime, unfreeze_after: Duration) -> bool {
         // An automatic freeze that starts in the future comes from a wrong clock. It is ignored,
         // since it would last until then.
         let is_started = self.since <= at + CLOCK_SKEW;
@@ -96,9 +96,9 @@ impl Freeze {
     }
 }
 
-impl Guard {
+impl FreezeGuard {
     pub(super) fn is_frozen(&self, domain: &str, at: UnixTime, unfreeze_after: Duration) -> bool {
-        self.frozen.get(domain).is_some_and(|freeze| freeze.holds(at, unfreeze_after))
+        self.frozen.get(domain).is_some_and(|freeze| freeze.is_in_effect(at, unfreeze_after))
     }
 
     pub(super) fn frozen(
@@ -107,7 +107,7 @@ impl Guard {
         unfreeze_after: Duration,
     ) -> impl Iterator<Item = FrozenDomain<'_>> {
         let frozen =
-            self.frozen.iter().filter(move |(_, freeze)| freeze.holds(now, unfreeze_after));
+            self.frozen.iter().filter(move |(_, freeze)| freeze.is_in_effect(now, unfreeze_after));
         frozen.map(move |(domain, freeze)| FrozenDomain {
             domain,
             since: freeze.since,
@@ -119,7 +119,7 @@ impl Guard {
     /// Records the rejection of a trusted recipient, which may freeze its domain. `is_first` is
     /// true for the first rejection since it accepted mail, and `trusted` is the domain's number of
     /// trusted recipients.
-    pub(super) fn rejected(
+    pub(super) fn record_rejection(
         &mut self,
         domain: &str,
         is_first: bool,
@@ -148,7 +148,7 @@ impl Guard {
         times.retain(|time| at < *time + unfreeze_after);
         times.push(at);
         let count = times.len() as u64;
-        if count < signs_needed(trusted) {
+        if count < freeze_threshold(trusted) {
             return;
         }
         suspects.remove(domain);
@@ -160,21 +160,22 @@ impl Guard {
 
     /// Returns whether the domain was frozen automatically and has no accepted mail on record since
     /// the last rejection that extended the freeze.
-    pub(super) fn wants_accepted(
+    pub(super) fn should_record_accepted(
         &self,
         domain: &str,
         now: UnixTime,
         unfreeze_after: Duration,
     ) -> bool {
-        let freeze = self.frozen.get(domain).filter(|freeze| freeze.holds(now, unfreeze_after));
+        let freeze =
+            self.frozen.get(domain).filter(|freeze| freeze.is_in_effect(now, unfreeze_after));
         let signs = freeze.and_then(|freeze| freeze.signs.as_ref());
         signs.is_some_and(|signs| signs.accepted_at.is_none_or(|at| at < signs.newest))
     }
 
     /// Records that the server of a frozen domain has accepted mail, so that repeated rejections no
     /// longer extend the freeze.
-    pub(super) fn accepted(&mut self, domain: &str, at: UnixTime, unfreeze_after: Duration) {
-        if self.wants_accepted(domain, at, unfreeze_after) {
+    pub(super) fn record_accepted(&mut self, domain: &str, at: UnixTime, unfreeze_after: Duration) {
+        if self.should_record_accepted(domain, at, unfreeze_after) {
             let freeze = Arc::make_mut(&mut self.frozen).get_mut(domain);
             if let Some(signs) = freeze.and_then(|freeze| freeze.signs.as_mut()) {
                 signs.accepted_at = signs.accepted_at.max(Some(at));
@@ -207,8 +208,9 @@ impl Guard {
 
     /// Deletes the expired freezes and suspects.
     pub(super) fn sweep(&mut self, now: UnixTime, unfreeze_after: Duration) {
-        if self.frozen.values().any(|freeze| !freeze.holds(now, unfreeze_after)) {
-            Arc::make_mut(&mut self.frozen).retain(|_, freeze| freeze.holds(now, unfreeze_after));
+        if self.frozen.values().any(|freeze| !freeze.is_in_effect(now, unfreeze_after)) {
+            Arc::make_mut(&mut self.frozen)
+                .retain(|_, freeze| freeze.is_in_effect(now, unfreeze_after));
         }
         let has_expired = |times: &Vec<UnixTime>| {
             times.last().is_none_or(|newest| *newest + unfreeze_after <= now)
@@ -221,8 +223,8 @@ impl Guard {
 
 /// Returns how many trusted recipients must be rejected to freeze a domain that has `trusted` of
 /// them.
-fn signs_needed(trusted: u64) -> u64 {
-    let share = (trusted / TRUSTED_PER_SIGN).clamp(SIGNS_FEW, SIGNS_MAX);
+fn freeze_threshold(trusted: u64) -> u64 {
+    let share = (trusted / TRUSTED_PER_SIGN).clamp(FREEZE_THRESHOLD_SMALL, FREEZE_THRESHOLD_MAX);
     share.min(trusted / 2 + 1)
 }
 
@@ -232,7 +234,7 @@ mod tests {
 
     #[test]
     fn the_number_of_signs_grows_with_the_domain() {
-        let needed = [1, 2, 3, 4, 50, 399, 400, 999, 1000, 1_000_000].map(signs_needed);
+        let needed = [1, 2, 3, 4, 50, 399, 400, 999, 1000, 1_000_000].map(freeze_threshold);
         assert_eq!(needed, [1, 2, 2, 3, 3, 3, 4, 9, 10, 10]);
     }
 }

@@ -21,7 +21,7 @@ use crate::duration::millis;
 
 /// The number of rejections that are kept for an address, which is also the highest possible
 /// threshold.
-pub(crate) const TIMES_MAX: usize = 10;
+pub(crate) const REJECTIONS_MAX: usize = 10;
 /// The tolerated difference between the clocks of two hosts, for example when one saw a rejection
 /// and the other made a callout.
 pub(crate) const CLOCK_SKEW: Duration = Duration::from_mins(5);
@@ -31,12 +31,12 @@ const ACCEPTED_BIT: u16 = 1 << 15;
 
 /// The times of an address's newest rejections, the oldest first.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Default)]
-pub(crate) struct Times {
+pub(crate) struct RejectionTimes {
     count: usize,
-    at: [UnixTime; TIMES_MAX],
+    at: [UnixTime; REJECTIONS_MAX],
 }
 
-impl Times {
+impl RejectionTimes {
     /// Creates a list with the single rejection time `at`.
     pub(crate) fn one(at: UnixTime) -> Self {
         let mut times = Self::default();
@@ -46,7 +46,7 @@ impl Times {
 
     /// Appends a time that is newer than all others, and drops the oldest if the list is full.
     pub(crate) fn push(&mut self, at: UnixTime) {
-        if self.count == TIMES_MAX {
+        if self.count == REJECTIONS_MAX {
             self.at.rotate_left(1);
             self.count -= 1;
         }
@@ -88,7 +88,7 @@ impl Times {
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Default)]
 pub(crate) struct History {
     /// The times of the rejections that count toward blacklisting.
-    pub(crate) rejected: Times,
+    pub(crate) rejected: RejectionTimes,
     /// When the server last accepted mail for the address while it had no rejections. The time is
     /// refreshed only once per quarter of `blacklist.window`.
     pub(crate) accepted_at: Option<UnixTime>,
@@ -101,9 +101,9 @@ impl History {
 
     /// Returns the history without times that are clearly after `now`. A host recorded such times
     /// while its clock was ahead, perhaps by years.
-    pub(crate) fn at(&self, now: UnixTime) -> Self {
+    pub(crate) fn valid_at(&self, now: UnixTime) -> Self {
         let is_valid = |at: &UnixTime| *at <= now + CLOCK_SKEW;
-        let mut rejected = Times::default();
+        let mut rejected = RejectionTimes::default();
         let valid = self.rejected.as_slice().iter().copied().filter(is_valid);
         valid.for_each(|at| rejected.push(at));
         Self { rejected, accepted_at: self.accepted_at.filter(is_valid) }
@@ -138,20 +138,20 @@ pub(crate) fn find(leaf: &[u8], address: &str) -> Option<History> {
 }
 
 /// A record that is not parsed yet.
-struct Raw<'a> {
+struct RawRecord<'a> {
     address: &'a [u8],
     is_accepted: bool,
     rest: &'a [u8],
     place: Range<usize>,
 }
 
-impl Raw<'_> {
+impl RawRecord<'_> {
     fn history(&self) -> Option<History> {
         read(self.rest, self.is_accepted)
     }
 }
 
-fn raw_records(leaf: &[u8]) -> impl Iterator<Item = Raw<'_>> {
+fn raw_records(leaf: &[u8]) -> impl Iterator<Item = RawRecord<'_>> {
     let mut at = 0;
     std::iter::from_fn(move || {
         let length = usize::from(u16_at(leaf, at)?);
@@ -160,7 +160,7 @@ fn raw_records(leaf: &[u8]) -> impl Iterator<Item = Raw<'_>> {
         at = place.end;
         let head = u16_at(body, 0)?;
         let (address, rest) = body.get(2..)?.split_at_checked(usize::from(head & !ACCEPTED_BIT))?;
-        Some(Raw { address, is_accepted: head & ACCEPTED_BIT != 0, rest, place })
+        Some(RawRecord { address, is_accepted: head & ACCEPTED_BIT != 0, rest, place })
     })
 }
 
@@ -299,7 +299,7 @@ mod tests {
 
     #[test]
     fn an_address_rejected_once_costs_its_length_and_ten_bytes() {
-        let rejected = Times::one(UnixTime::from_ms(1_700_000_000_000));
+        let rejected = RejectionTimes::one(UnixTime::from_ms(1_700_000_000_000));
         let leaf = replace(&[], "someone@example.org", &History { rejected, accepted_at: None });
         assert_eq!(leaf.len(), 19 + 10);
     }

@@ -22,7 +22,7 @@ const ROOT_BITS: u32 = 6;
 const MIDDLE_BITS: u32 = 6;
 const LOW_BITS: u32 = 8;
 /// The number of leaves (hash buckets) in the table.
-pub(super) const LEAVES: usize = 1 << (ROOT_BITS + MIDDLE_BITS + LOW_BITS);
+pub(super) const LEAF_COUNT: usize = 1 << (ROOT_BITS + MIDDLE_BITS + LOW_BITS);
 
 const HEAD_BYTES: usize = 8;
 /// The size of a segment. It is moderate, because a write must copy the newest segment while a
@@ -35,41 +35,41 @@ const SLACK_BYTES: usize = 4 * SEGMENT_BYTES;
 /// The alignment of records in a segment. It keeps their positions small, which matters because
 /// each change copies an array of positions.
 const ALIGN: usize = 8;
-const SEGMENT_PLACES: usize = SEGMENT_BYTES / ALIGN;
+const POSITIONS_PER_SEGMENT: usize = SEGMENT_BYTES / ALIGN;
 
 /// The position of a leaf's record, counted across all segment slots in units of [`ALIGN`]. An
 /// empty leaf has the position `NOWHERE`.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-struct Place(u32);
+struct Position(u32);
 
-const NOWHERE: Place = Place(u32::MAX);
+const NOWHERE: Position = Position(u32::MAX);
 
-impl Place {
+impl Position {
     fn new(slot: u32, at: usize) -> Self {
-        let place = slot as usize * SEGMENT_PLACES + at / ALIGN;
+        let place = slot as usize * POSITIONS_PER_SEGMENT + at / ALIGN;
         u32::try_from(place).map_or(NOWHERE, Self)
     }
 
     fn slot(self) -> usize {
-        self.0 as usize / SEGMENT_PLACES
+        self.0 as usize / POSITIONS_PER_SEGMENT
     }
 
     fn at(self) -> usize {
-        self.0 as usize % SEGMENT_PLACES * ALIGN
+        self.0 as usize % POSITIONS_PER_SEGMENT * ALIGN
     }
 }
 
-type Low = Arc<[Place; 1 << LOW_BITS]>;
-type Middle = Arc<[Low; 1 << MIDDLE_BITS]>;
+type LowNode = Arc<[Position; 1 << LOW_BITS]>;
+type MiddleNode = Arc<[LowNode; 1 << MIDDLE_BITS]>;
 
 /// A copy-on-write array of byte strings, with a three-level tree that indexes their positions in
 /// shared segments.
 #[derive(Debug, Clone)]
 pub(super) struct Leaves {
-    root: Arc<[Middle; 1 << ROOT_BITS]>,
+    root: Arc<[MiddleNode; 1 << ROOT_BITS]>,
     /// The shared empty nodes with which the tree starts. Iteration recognizes them by pointer, and
     /// so skips most of a small table.
-    empty: (Low, Middle),
+    empty: (LowNode, MiddleNode),
     segments: Arc<Segments>,
     /// The total size in bytes of the records of all live leaves.
     used: usize,
@@ -85,15 +85,15 @@ struct Segments {
 
 impl Default for Leaves {
     fn default() -> Self {
-        let low: Low = Arc::new([NOWHERE; 1 << LOW_BITS]);
-        let middle: Middle = Arc::new(std::array::from_fn(|_| Arc::clone(&low)));
+        let low: LowNode = Arc::new([NOWHERE; 1 << LOW_BITS]);
+        let middle: MiddleNode = Arc::new(std::array::from_fn(|_| Arc::clone(&low)));
         let root = Arc::new(std::array::from_fn(|_| Arc::clone(&middle)));
         Self { root, empty: (low, middle), segments: Arc::default(), used: 0 }
     }
 }
 
 /// Returns the child indexes that lead from the root of the tree to leaf `number`.
-fn steps(number: usize) -> [usize; 3] {
+fn tree_path(number: usize) -> [usize; 3] {
     let step = |shift: u32, bits: u32| (number >> shift) % (1 << bits);
     [step(LOW_BITS + MIDDLE_BITS, ROOT_BITS), step(LOW_BITS, MIDDLE_BITS), step(0, LOW_BITS)]
 }
@@ -106,7 +106,7 @@ impl Leaves {
 
     /// Replaces the bytes of leaf `number`, and compacts segments if there is too much garbage.
     pub(super) fn set(&mut self, number: usize, leaf: &[u8]) {
-        let Ok(name) = u32::try_from(number % LEAVES) else { return };
+        let Ok(name) = u32::try_from(number % LEAF_COUNT) else { return };
         self.used -= size(self.get(number).len());
         self.used += size(leaf.len());
         let place = if leaf.is_empty() {
@@ -117,10 +117,10 @@ impl Leaves {
         self.put(number, place);
         // One pass over all segments removes all garbage, even if some segments free nothing.
         for _ in 0..self.segments.order.len() {
-            if self.segments.room() <= self.used + self.used / 2 + SLACK_BYTES {
+            if self.segments.allocated_bytes() <= self.used + self.used / 2 + SLACK_BYTES {
                 break;
             }
-            self.move_oldest();
+            self.compact_oldest();
         }
     }
 
@@ -138,20 +138,20 @@ impl Leaves {
         })
     }
 
-    fn place(&self, number: usize) -> Place {
-        let [a, b, c] = steps(number);
+    fn place(&self, number: usize) -> Position {
+        let [a, b, c] = tree_path(number);
         self.root[a][b][c]
     }
 
-    fn put(&mut self, number: usize, place: Place) {
-        let [a, b, c] = steps(number);
+    fn put(&mut self, number: usize, place: Position) {
+        let [a, b, c] = tree_path(number);
         let middle = &mut Arc::make_mut(&mut self.root)[a];
         let low = &mut Arc::make_mut(middle)[b];
         Arc::make_mut(low)[c] = place;
     }
 
     /// Copies the live leaves of the oldest segment to the newest segment, and frees the oldest.
-    fn move_oldest(&mut self) {
+    fn compact_oldest(&mut self) {
         let segments = Arc::make_mut(&mut self.segments);
         let Some((slot, segment)) = segments.take_oldest() else { return };
         let mut rest = segment.as_slice();
@@ -159,7 +159,7 @@ impl Leaves {
             let at = segment.len() - rest.len();
             let Some(leaf) = more.get(..length) else { return };
             rest = rest.get(size(length)..).unwrap_or_default();
-            if self.place(name as usize) == Place::new(slot, at) {
+            if self.place(name as usize) == Position::new(slot, at) {
                 let place = Arc::make_mut(&mut self.segments).append(name, leaf);
                 self.put(name as usize, place);
             }
@@ -169,7 +169,7 @@ impl Leaves {
 }
 
 impl Segments {
-    fn read(&self, place: Place) -> &[u8] {
+    fn read(&self, place: Position) -> &[u8] {
         let segment = self.slots.get(place.slot());
         let record = segment.and_then(|segment| segment.get(place.at()..));
         let leaf = record.and_then(head).and_then(|(_, length, leaf)| leaf.get(..length));
@@ -177,18 +177,18 @@ impl Segments {
     }
 
     /// Returns the memory that is allocated for all segments, in bytes.
-    fn room(&self) -> usize {
+    fn allocated_bytes(&self) -> usize {
         self.order.len() * SEGMENT_BYTES
     }
 
-    fn append(&mut self, name: u32, leaf: &[u8]) -> Place {
+    fn append(&mut self, name: u32, leaf: &[u8]) -> Position {
         let fits = |slot: &u32| {
             let segment = self.slots.get(*slot as usize);
             segment.is_some_and(|segment| segment.len() + size(leaf.len()) <= SEGMENT_BYTES)
         };
         let slot = match self.order.back().copied().filter(fits) {
             Some(slot) => slot,
-            None => self.begin(),
+            None => self.start_segment(),
         };
         let Some(segment) = self.slots.get_mut(slot as usize) else { return NOWHERE };
         if Arc::get_mut(segment).is_none() {
@@ -204,10 +204,10 @@ impl Segments {
         segment.extend_from_slice(&length.to_le_bytes());
         segment.extend_from_slice(leaf);
         segment.resize(at + size(leaf.len()), 0);
-        Place::new(slot, at)
+        Position::new(slot, at)
     }
 
-    fn begin(&mut self) -> u32 {
+    fn start_segment(&mut self) -> u32 {
         let slot = self.free.pop().unwrap_or_else(|| {
             self.slots.push(Arc::default());
             u32::try_from(self.slots.len() - 1).unwrap_or(u32::MAX)
@@ -248,7 +248,7 @@ mod tests {
     use crate::state::mix;
 
     fn number(of: u64) -> usize {
-        usize::try_from(mix(of % 700)).unwrap_or(0) % LEAVES
+        usize::try_from(mix(of % 700)).unwrap_or(0) % LEAF_COUNT
     }
 
     fn content(leaves: &Leaves) -> BTreeMap<usize, Vec<u8>> {
@@ -276,7 +276,7 @@ mod tests {
         }
         let used: usize = model.values().map(|leaf| size(leaf.len())).sum();
         assert_eq!(leaves.used, used);
-        assert!(leaves.segments.room() <= used + used / 2 + SLACK_BYTES);
+        assert!(leaves.segments.allocated_bytes() <= used + used / 2 + SLACK_BYTES);
         assert!(leaves.segments.slots.len() < 20, "slots are used again");
         past.push((leaves, model));
         for (leaves, model) in past {
@@ -293,7 +293,7 @@ mod tests {
         assert!(leaves.iter().next().is_none());
         assert_eq!(leaves.used, 0);
         leaves.set(5, b"x");
-        assert!(leaves.segments.room() <= SLACK_BYTES);
+        assert!(leaves.segments.allocated_bytes() <= SLACK_BYTES);
         assert_eq!(content(&leaves), BTreeMap::from([(5, b"x".to_vec())]));
     }
 }

@@ -127,13 +127,13 @@ pub struct BlacklistCounts {
     pub corrected: u64,
 }
 
-fn local_of(address: &str) -> &str {
+fn local_part(address: &str) -> &str {
     address.rsplit_once('@').map_or("", |(local, _)| local)
 }
 
 fn is_address(address: &str) -> bool {
     address.len() <= ADDRESS_BYTES_MAX
-        && !local_of(address).is_empty()
+        && !local_part(address).is_empty()
         && !domain_of(address).is_empty()
         && !address.contains(char::is_control)
 }

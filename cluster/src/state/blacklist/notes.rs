@@ -8,14 +8,14 @@
 use serde::{Deserialize, Serialize};
 
 use super::MessageKey;
-use super::leaf::Times;
+use super::leaf::RejectionTimes;
 use crate::clocks::UnixTime;
 use crate::state::HostId;
 use crate::state::collections::Ring;
 use crate::state::text::clip;
 
-const FIRST_MAX: usize = 20_000;
-const LATER_MAX: usize = 40_000;
+const FIRST_REJECTIONS_MAX: usize = 20_000;
+const LATER_REJECTIONS_MAX: usize = 40_000;
 const REPLY_BYTES_MAX: usize = 120;
 
 /// The reply with which a server rejected a recipient.
@@ -49,14 +49,14 @@ pub(crate) struct NotesChunk {
 /// and one for later rejections.
 #[derive(Debug, Clone, Default)]
 pub(super) struct Notes {
-    first: Ring<Noted, FIRST_MAX>,
-    later: Ring<Noted, LATER_MAX>,
+    first: Ring<Noted, FIRST_REJECTIONS_MAX>,
+    later: Ring<Noted, LATER_REJECTIONS_MAX>,
 }
 
 impl Notes {
     /// Returns the replies that are still stored for the rejections of `address` at `times`, oldest
     /// first.
-    pub(super) fn get(&self, address: &str, times: &Times) -> Vec<RejectionNote> {
+    pub(super) fn get(&self, address: &str, times: &RejectionTimes) -> Vec<RejectionNote> {
         let notes = self.first.iter().chain(self.later.iter());
         let wanted = notes.filter(|noted| {
             noted.address.as_ref() == address && times.as_slice().contains(&noted.at)
@@ -125,11 +125,11 @@ impl Notes {
 
 #[cfg(test)]
 mod tests {
-    use super::super::leaf::TIMES_MAX;
+    use super::super::leaf::REJECTIONS_MAX;
     use super::*;
 
-    fn times(at: impl IntoIterator<Item = u64>) -> Times {
-        let mut times = Times::default();
+    fn times(at: impl IntoIterator<Item = u64>) -> RejectionTimes {
+        let mut times = RejectionTimes::default();
         at.into_iter().for_each(|at| times.push(UnixTime::from_ms(at)));
         times
     }
@@ -163,7 +163,7 @@ mod tests {
             shown.iter().map(|note| note.at.ms()).collect::<Vec<_>>(),
             Vec::from_iter(10..20)
         );
-        assert_eq!(shown.len(), TIMES_MAX);
+        assert_eq!(shown.len(), REJECTIONS_MAX);
         assert!(notes.get("b@x.test", &times([])).is_empty());
     }
 }

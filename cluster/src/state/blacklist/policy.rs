@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use super::leaf::{History, Times};
+use super::leaf::{History, RejectionTimes};
 use crate::clocks::UnixTime;
 use crate::state::domains::Domains;
 use crate::state::settings::{Settings, blacklist};
@@ -45,7 +45,7 @@ pub(in crate::state) struct Policies<'a> {
 impl Policies<'_> {
     /// Returns the blacklist policy of a domain: the fleet's settings, overridden by the domain's
     /// options.
-    pub(super) fn of(&self, domain: &str) -> Policy {
+    pub(super) fn for_domain(&self, domain: &str) -> Policy {
         let mut policy = self.default.policy;
         if let Some(own) = self.domains.get(domain).map(|row| &row.options) {
             let threshold = own.blacklist_threshold.and_then(|count| usize::try_from(count).ok());
@@ -86,7 +86,7 @@ impl Policy {
     }
 
     /// Returns whether these rejections are enough to blacklist an address that is not trusted.
-    pub(super) fn is_over_threshold(&self, rejected: &Times) -> bool {
+    pub(super) fn is_over_threshold(&self, rejected: &RejectionTimes) -> bool {
         let ends = rejected.newest().zip(rejected.nth_newest(self.threshold));
         !self.is_off && ends.is_some_and(|(newest, nth)| newest - nth < self.window)
     }

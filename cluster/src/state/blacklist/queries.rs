@@ -44,8 +44,8 @@ impl<'a> BlacklistView<'a> {
 
     /// Returns whether accepted mail for an address without rejections is worth recording, because
     /// it would renew trust or affect a frozen domain.
-    pub fn wants_accepted(self, address: &str, now: UnixTime) -> bool {
-        self.table.wants_accepted(self.policies, address, now)
+    pub fn should_record_accepted(self, address: &str, now: UnixTime) -> bool {
+        self.table.should_record_accepted(self.policies, address, now)
     }
 
     /// Returns all that the blacklist knows about an address, or `None` if it knows nothing.
@@ -56,7 +56,7 @@ impl<'a> BlacklistView<'a> {
             return None;
         }
         let history = history.unwrap_or_default();
-        let policy = self.policies.of(domain_of(address));
+        let policy = self.policies.for_domain(domain_of(address));
         Some(BlacklistEntry {
             rejections: history.rejected.as_slice().to_vec(),
             notes: self.table.notes.get(address, &history.rejected),
@@ -84,7 +84,7 @@ impl<'a> BlacklistView<'a> {
         let has_any = domains.iter().any(|domain| self.table.domain_counts(domain).tracked > 0);
         let records = has_any.then(|| self.table.records()).into_iter().flatten();
         records.filter_map(move |record| {
-            let rejected = record.history.at(now).rejected;
+            let rejected = record.history.valid_at(now).rejected;
             let last_at = rejected.newest()?;
             domains.contains(domain_of(record.address)).then(|| RejectedRecipient {
                 address: record.address,
@@ -97,8 +97,8 @@ impl<'a> BlacklistView<'a> {
 
     /// Returns when the listing of an address ends, if it is blacklisted at `now`.
     fn listed_until(self, record: &Record<'_>, now: UnixTime) -> Option<UnixTime> {
-        let policy = self.policies.of(domain_of(record.address));
-        let until = policy.listed_until(&record.history.at(now))?;
+        let policy = self.policies.for_domain(domain_of(record.address));
+        let until = policy.listed_until(&record.history.valid_at(now))?;
         (now < until && !self.table.is_allowed(record.address, now)).then_some(until)
     }
 
@@ -127,7 +127,7 @@ impl<'a> BlacklistView<'a> {
 impl Blacklist {
     pub(super) fn is_listed(&self, policies: Policies<'_>, address: &str, now: UnixTime) -> bool {
         let Some(history) = self.history_at(address, now) else { return false };
-        let until = policies.of(domain_of(address)).listed_until(&history);
+        let until = policies.for_domain(domain_of(address)).listed_until(&history);
         until.is_some_and(|until| now < until) && !self.is_allowed(address, now)
     }
 

@@ -5,7 +5,7 @@ use std::sync::Arc;
 
 use serde::{Deserialize, Serialize};
 
-use super::guard::{Freeze, Guard, Guarded};
+use super::guard::{Freeze, FreezeGuard, Guarded};
 use super::{Exemption, Policies};
 use crate::clocks::UnixTime;
 use crate::state::collections::in_pieces;
@@ -30,7 +30,7 @@ pub(crate) struct Report {
 pub(crate) struct Rules {
     exemptions: Arc<BTreeMap<String, Exemption>>,
     reports: Arc<BTreeMap<HostId, Report>>,
-    pub(super) guard: Guard,
+    pub(super) guard: FreezeGuard,
     /// The fleet's secret hash seed, which keeps attackers from choosing the leaf (hash bucket) of
     /// an address.
     pub(super) seed: u64,
@@ -48,7 +48,7 @@ pub(crate) enum RulesPart {
 }
 
 impl Exemption {
-    fn holds(&self, at: UnixTime) -> bool {
+    fn is_in_effect(&self, at: UnixTime) -> bool {
         self.until.is_none_or(|until| at < until)
     }
 }
@@ -56,7 +56,7 @@ impl Exemption {
 impl Rules {
     /// Records a report as its node's last, unless it is a duplicate or older. Returns whether it
     /// was new.
-    pub(super) fn is_new(&mut self, (node, incarnation, sequence): ReportId) -> bool {
+    pub(super) fn record_if_new(&mut self, (node, incarnation, sequence): ReportId) -> bool {
         let report = Report { incarnation, sequence };
         let is_new = self.reports.get(&node).is_none_or(|last| report > *last);
         if is_new {
@@ -70,11 +70,12 @@ impl Rules {
     }
 
     pub(super) fn exemption(&self, address: &str, now: UnixTime) -> Option<&Exemption> {
-        self.exemptions.get(address).filter(|exemption| exemption.holds(now))
+        self.exemptions.get(address).filter(|exemption| exemption.is_in_effect(now))
     }
 
     pub(super) fn exemptions(&self, now: UnixTime) -> impl Iterator<Item = (&str, &Exemption)> {
-        let exempt = self.exemptions.iter().filter(move |(_, exemption)| exemption.holds(now));
+        let exempt =
+            self.exemptions.iter().filter(move |(_, exemption)| exemption.is_in_effect(now));
         exempt.map(|(address, exemption)| (address.as_str(), exemption))
     }
 
@@ -92,7 +93,7 @@ impl Rules {
         let Some(exemption) = exemption else {
             // The ended exemption is kept for a while, because rejections from before its end may
             // be reported late.
-            let ended = exempt.get_mut(address).filter(|exemption| exemption.holds(now));
+            let ended = exempt.get_mut(address).filter(|exemption| exemption.is_in_effect(now));
             return Ok(ended.map_or(0, |exemption| {
                 exemption.until = Some(now);
                 1
@@ -120,9 +121,9 @@ impl Rules {
             guarded: self.guard.guarded,
         };
         std::iter::once(core)
-            .chain(in_pieces(owned(&self.exemptions)).map(RulesPart::Exempt))
-            .chain(in_pieces(owned(&self.guard.frozen)).map(RulesPart::Frozen))
-            .chain(in_pieces(owned(&self.guard.suspects)).map(RulesPart::Suspects))
+            .chain(in_pieces(cloned_rows(&self.exemptions)).map(RulesPart::Exempt))
+            .chain(in_pieces(cloned_rows(&self.guard.frozen)).map(RulesPart::Frozen))
+            .chain(in_pieces(cloned_rows(&self.guard.suspects)).map(RulesPart::Suspects))
     }
 
     pub(super) fn restore(&mut self, part: RulesPart) {
@@ -153,7 +154,7 @@ impl Rules {
     pub(super) fn sweep(&mut self, policies: Policies<'_>, now: UnixTime) {
         self.guard.sweep(now, policies.unfreeze_after());
         let has_expired = |address: &String, exemption: &Exemption| {
-            let retention = policies.of(domain_of(address)).retention();
+            let retention = policies.for_domain(domain_of(address)).retention();
             exemption.until.is_some_and(|until| until + retention <= now)
         };
         if self.exemptions.iter().any(|(address, exemption)| has_expired(address, exemption)) {
@@ -163,6 +164,6 @@ impl Rules {
     }
 }
 
-fn owned<V: Clone>(table: &BTreeMap<String, V>) -> impl Iterator<Item = (String, V)> {
+fn cloned_rows<V: Clone>(table: &BTreeMap<String, V>) -> impl Iterator<Item = (String, V)> {
     table.iter().map(|(key, value)| (key.clone(), value.clone()))
 }

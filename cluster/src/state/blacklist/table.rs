@@ -4,8 +4,8 @@ use std::cmp::Reverse;
 
 use bytes::Bytes;
 
-use super::leaf::{self, History, Record, Times};
-use super::leaves::{LEAVES, Leaves};
+use super::leaf::{self, History, Record, RejectionTimes};
+use super::leaves::{LEAF_COUNT, Leaves};
 use super::notes::{Notes, NotesChunk};
 use super::rules::{Rules, RulesPart};
 use super::{Exemption, Policies, check_address};
@@ -21,13 +21,13 @@ const RECORDS_MAX: u64 = 12_000_000;
 const DOMAIN_TRACKED_MAX: u32 = 1_000_000;
 /// The number of leaves that are searched for an address to evict from a full domain. At the limit,
 /// each leaf has about one address of the domain.
-const SEARCHED_LEAVES: usize = 16;
+const EVICTION_SCAN_LEAVES: usize = 16;
 /// The size at which a leaf (hash bucket) is full. A leaf has about 10 addresses, and many more
 /// only if an attacker can predict their hashes.
 const LEAF_BYTES_MAX: usize = 8 << 10;
 /// The number of leaves that each tick sweeps. At one tick a minute, a full pass takes about four
 /// hours.
-const SWEPT_LEAVES: usize = LEAVES / 240;
+const LEAVES_PER_SWEEP: usize = LEAF_COUNT / 240;
 
 /// The numbers of all, of rejected and of trusted addresses, in one domain or in the whole table.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Default)]
@@ -84,7 +84,7 @@ impl Default for Blacklist {
             capacity: Capacity {
                 records: RECORDS_MAX,
                 of_domain: DOMAIN_TRACKED_MAX,
-                leaves: LEAVES,
+                leaves: LEAF_COUNT,
             },
             total: Counts::default(),
             domains: Sharded::default(),
@@ -104,7 +104,7 @@ impl Blacklist {
     /// Returns the history of `address` without times that are clearly after `now`, or `None` if
     /// nothing remains.
     pub(super) fn history_at(&self, address: &str, now: UnixTime) -> Option<History> {
-        let history = self.history(address)?.at(now);
+        let history = self.history(address)?.valid_at(now);
         (!history.is_empty()).then_some(history)
     }
 
@@ -138,7 +138,7 @@ impl Blacklist {
         if self.domain_counts(domain).tracked < self.capacity.of_domain {
             return;
         }
-        let leaves = (first..first + SEARCHED_LEAVES).map(|at| at % self.capacity.leaves);
+        let leaves = (first..first + EVICTION_SCAN_LEAVES).map(|at| at % self.capacity.leaves);
         let dropped = leaves
             .flat_map(|at| leaf::records(self.leaves.get(at)))
             .filter(|it| it.history.accepted_at.is_none() && domain_of(it.address) == domain)
@@ -206,7 +206,7 @@ impl Blacklist {
     /// Deletes the rejections of an address, and returns whether there were any.
     pub(super) fn clear(&mut self, address: &str) -> bool {
         let Some(history) = self.history(address) else { return false };
-        self.put(address, &history, &History { rejected: Times::default(), ..history });
+        self.put(address, &history, &History { rejected: RejectionTimes::default(), ..history });
         !history.rejected.is_empty()
     }
 
@@ -279,21 +279,23 @@ impl Blacklist {
     pub(in crate::state) fn sweep(&mut self, policies: Policies<'_>, now: UnixTime) -> bool {
         self.rules.sweep(policies, now);
         let first = usize::try_from(self.rules.sweep_at).unwrap_or(0);
-        for at in (first..first + SWEPT_LEAVES).map(|at| at % LEAVES) {
+        for at in (first..first + LEAVES_PER_SWEEP).map(|at| at % LEAF_COUNT) {
             let leaf = self.leaves.get(at).to_vec();
             for record in leaf::records(&leaf) {
                 let newest = record.history.newest().unwrap_or(UnixTime::EPOCH);
-                let retention = policies.of(domain_of(record.address)).retention();
+                let retention = policies.for_domain(domain_of(record.address)).retention();
                 if newest + retention <= now {
                     self.put(record.address, &record.history, &History::default());
                 }
             }
         }
-        let next = (first + SWEPT_LEAVES) % LEAVES;
+        let next = (first + LEAVES_PER_SWEEP) % LEAF_COUNT;
         self.rules.sweep_at = next as u64;
         let is_done = next < first;
         if is_done {
-            self.notes.sweep(|address, at| at + policies.of(domain_of(address)).retention() <= now);
+            self.notes.sweep(|address, at| {
+                at + policies.for_domain(domain_of(address)).retention() <= now
+            });
         }
         is_done
     }

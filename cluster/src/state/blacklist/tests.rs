@@ -71,7 +71,7 @@ impl Bench {
             Policies { default: DefaultPolicy::of(&self.settings), domains: &self.domains };
         if self.has_rejections(address) {
             self.event(RecipientEvent::Accepted { address: address.to_owned() }, now);
-        } else if self.table.wants_accepted(policies, address, now) {
+        } else if self.table.should_record_accepted(policies, address, now) {
             self.table.record_accepted(policies, address, now, now);
         }
     }

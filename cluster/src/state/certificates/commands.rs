@@ -74,7 +74,7 @@ fn put(state: &mut State, at: u64, new: &Certificate) -> Outcome {
     check(new, now)?;
     state.certificates().check_replacement(&new.id(), Some(new), now)?;
     if state.certificates().must_wait(new, now) {
-        state.certificates.wait(new)?;
+        state.certificates.put_waiting(new)?;
     } else {
         state.certificates.put(at, new)?;
     }

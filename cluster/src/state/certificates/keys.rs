@@ -9,9 +9,9 @@
 
 use std::collections::BTreeSet;
 
-use super::{Certificate, NextCertificate, cover};
+use super::{Certificate, NextCertificate, names_cover};
 use crate::clocks::UnixTime;
-use crate::state::settings::{Tlsa, mx};
+use crate::state::settings::{TlsaMode, mx};
 use crate::state::{CommandError, Fault, MxName, NameStage, State};
 
 /// A read-only view of the certificates of MX names, and of their TLSA keys.
@@ -96,7 +96,7 @@ impl<'a> CertificatesView<'a> {
     }
 
     pub(in crate::state) fn publishes_tlsa(self) -> bool {
-        self.state.settings.get(mx::TLSA) == Tlsa::Publish
+        self.state.settings.get(mx::TLSA) == TlsaMode::Publish
     }
 
     fn keys_in_use(self, name: &str) -> impl Iterator<Item = [u8; 32]> {
@@ -107,13 +107,13 @@ impl<'a> CertificatesView<'a> {
     /// change.
     pub fn stuck(self, now: UnixTime) -> impl Iterator<Item = &'a NextCertificate> {
         let is_stuck = move |next: &&NextCertificate| {
-            self.why_waiting(next, now).is_some() && !self.has_date(next, now)
+            self.why_waiting(next, now).is_some() && !self.has_start_time(next, now)
         };
         self.waiting().filter(is_stuck)
     }
 
     /// Returns whether a waiting certificate becomes usable at a known time.
-    fn has_date(self, next: &NextCertificate, now: UnixTime) -> bool {
+    fn has_start_time(self, next: &NextCertificate, now: UnixTime) -> bool {
         if let Some(starts_at) = next.starts_at {
             return starts_at > now;
         }
@@ -124,7 +124,7 @@ impl<'a> CertificatesView<'a> {
 
     /// Returns the MX names that use ACME, but have no valid certificate or whose last request
     /// failed.
-    pub fn missing(self, now: UnixTime) -> impl Iterator<Item = &'a MxName> {
+    pub fn uncertified_names(self, now: UnixTime) -> impl Iterator<Item = &'a MxName> {
         let is_managed = self.uses_acme();
         self.state.names.iter().filter(move |row| {
             let is_missing = || !self.is_certified(&row.name, now);
@@ -146,7 +146,7 @@ impl<'a> CertificatesView<'a> {
 
     /// Returns whether a new MX name stays unpublished until the ACME server has issued its first
     /// certificate.
-    pub fn awaits_first(self, row: &MxName, now: UnixTime) -> bool {
+    pub fn awaits_first_certificate(self, row: &MxName, now: UnixTime) -> bool {
         let is_new = row.stage == NameStage::Planned && row.observed_host.is_none();
         let is_coming = row.desired_host().is_some();
         let is_managed = self.uses_acme();
@@ -172,7 +172,7 @@ impl<'a> CertificatesView<'a> {
         let waiting = self.waiting().map(|next| &next.certificate);
         keys.extend(waiting.filter(|next| next.covers(name)).map(|next| next.key_hash));
         let former = self.state.certificates.former_keys();
-        let former = former.filter(|key| now < key.until && cover(&key.names, name));
+        let former = former.filter(|key| now < key.until && names_cover(&key.names, name));
         keys.extend(former.map(|key| key.key_hash));
         keys
     }

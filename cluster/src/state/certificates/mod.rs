@@ -25,7 +25,7 @@ const NAMES_MAX: usize = 100;
 const CHAIN_BYTES_MAX: usize = 64 << 10;
 const KEY_BYTES_MAX: usize = 16 << 10;
 /// The object identifier `rsaEncryption` in DER (RFC 8017 appendix A.1).
-const RSA: &[u8] = b"\x06\x09\x2a\x86\x48\x86\xf7\x0d\x01\x01\x01";
+const RSA_OID: &[u8] = b"\x06\x09\x2a\x86\x48\x86\xf7\x0d\x01\x01\x01";
 
 /// A TLS certificate for MX names, with its encrypted private key.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
@@ -62,22 +62,25 @@ impl Certificate {
         };
         webpki::EndEntityCert::try_from(&der).is_ok_and(|leaf| {
             // The algorithm's OID is near the start, after the headers of two DER sequences.
-            leaf.subject_public_key_info().windows(RSA.len()).take(8).any(|bytes| bytes == RSA)
+            leaf.subject_public_key_info()
+                .windows(RSA_OID.len())
+                .take(8)
+                .any(|bytes| bytes == RSA_OID)
         })
     }
 
     /// Returns the associated data with which the private key is sealed, which is the first name.
-    pub fn about(&self) -> &[u8] {
+    pub fn seal_context(&self) -> &[u8] {
         self.names.first().map_or(&[], |name| name.as_bytes())
     }
 
     /// Returns whether the certificate is valid for `name`, directly or by a wildcard.
     pub fn covers(&self, name: &str) -> bool {
-        cover(&self.names, name)
+        names_cover(&self.names, name)
     }
 }
 
-fn cover(names: &[String], name: &str) -> bool {
+fn names_cover(names: &[String], name: &str) -> bool {
     let parent = name.split_once('.').map_or("", |(_, parent)| parent);
     let matches = |pattern: &String| {
         pattern == name || pattern.strip_prefix("*.").is_some_and(|domain| domain == parent)
@@ -150,7 +153,7 @@ impl Certificates {
     /// Calls `visit` with the associated data and the sealed bytes of each private key.
     pub(super) fn visit_secrets(&mut self, visit: &mut dyn FnMut(&[u8], &mut Vec<u8>)) {
         let mut visit_one = |certificate: &mut Certificate| {
-            let about = certificate.about().to_vec();
+            let about = certificate.seal_context().to_vec();
             visit(&about, &mut certificate.sealed_key);
         };
         for row in Arc::make_mut(&mut self.rows).values_mut() {
@@ -172,7 +175,7 @@ impl Certificates {
     }
 
     /// Stores a certificate as waiting, until senders know its key from TLSA records.
-    fn wait(&mut self, new: &Certificate) -> Result<(), CommandError> {
+    fn put_waiting(&mut self, new: &Certificate) -> Result<(), CommandError> {
         let name = self.check_room(new)?;
         let has_same_key = |next: &&NextCertificate| {
             let old = &next.certificate;
@@ -348,15 +351,15 @@ mod tests {
         let mut table = Certificates::default();
         table.put(3, &certificate(&["mx-a.relay.test"], at_ms(10))).unwrap();
         let next = certificate(&["mx-a.relay.test", "b.test"], at_ms(20));
-        table.wait(&next).unwrap();
+        table.put_waiting(&next).unwrap();
         table.set_usable_from("mx-a.relay.test", Some(at_ms(7)));
-        table.wait(&Certificate { ends_at: at_ms(30), ..next.clone() }).unwrap();
+        table.put_waiting(&Certificate { ends_at: at_ms(30), ..next.clone() }).unwrap();
         let waits = table.waiting_for("mx-a.relay.test").unwrap();
         assert_eq!(
             (waits.starts_at.map(UnixTime::ms), waits.certificate.ends_at.ms(), table.version()),
             (Some(7), 30, 3)
         );
-        table.wait(&Certificate { key_hash: [9; 32], ..next }).unwrap();
+        table.put_waiting(&Certificate { key_hash: [9; 32], ..next }).unwrap();
         assert_eq!(table.waiting_for("mx-a.relay.test").unwrap().starts_at, None, "another key");
         table.put(4, &certificate(&["mx-a.relay.test"], at_ms(40))).unwrap();
         assert_eq!(table.waiting().count(), 0);

@@ -3,7 +3,7 @@
 use std::collections::VecDeque;
 use std::sync::Arc;
 
-const CHUNK: usize = 128;
+const CHUNK_ITEMS: usize = 128;
 
 /// A ring buffer that keeps at least the newest `MAX` items, and drops the oldest in chunks.
 #[derive(Debug, Clone)]
@@ -21,10 +21,10 @@ impl<T: Clone, const MAX: usize> Ring<T, MAX> {
     /// Appends an item, and returns the oldest chunk if that was dropped to make room.
     pub(crate) fn push(&mut self, item: T) -> Option<Arc<Vec<T>>> {
         match self.chunks.back_mut() {
-            Some(last) if last.len() < CHUNK => Arc::make_mut(last).push(item),
+            Some(last) if last.len() < CHUNK_ITEMS => Arc::make_mut(last).push(item),
             _ => self.chunks.push_back(Arc::new(vec![item])),
         }
-        let full = self.chunks.len() > MAX.div_ceil(CHUNK) + 1;
+        let full = self.chunks.len() > MAX.div_ceil(CHUNK_ITEMS) + 1;
         if full { self.chunks.pop_front() } else { None }
     }
 
@@ -69,7 +69,7 @@ mod tests {
             gone.extend(ring.push(n).iter().flat_map(|chunk| chunk.to_vec()));
         }
         let kept: Vec<_> = ring.iter().copied().collect();
-        assert!(kept.len() >= 1000 && kept.len() <= 1000 + 2 * CHUNK);
+        assert!(kept.len() >= 1000 && kept.len() <= 1000 + 2 * CHUNK_ITEMS);
         gone.extend(kept);
         assert_eq!(gone, (0..5000).collect::<Vec<_>>());
     }

@@ -134,7 +134,7 @@ impl<K: ShardKey + Clone, V: Clone> Sharded<K, V> {
         Q: ShardKey + ?Sized,
     {
         let hash = key.shard_hash(self.seed);
-        let (branch, leaf) = place(hash);
+        let (branch, leaf) = branch_and_leaf(hash);
         let leaf = self.root.get(branch)?.get(leaf)?;
         let at = find(leaf, hash, key).ok()?;
         leaf.get(at).map(|(_, row)| row)
@@ -229,13 +229,13 @@ impl<K: ShardKey + Clone, V: Clone> Sharded<K, V> {
     }
 
     fn leaf_mut(&mut self, hash: u64) -> Option<&mut Leaf<K, V>> {
-        let (branch, leaf) = place(hash);
+        let (branch, leaf) = branch_and_leaf(hash);
         let branch = Arc::make_mut(&mut self.root).get_mut(branch)?;
         Arc::make_mut(branch).get_mut(leaf)
     }
 }
 
-fn place(hash: u64) -> (usize, usize) {
+fn branch_and_leaf(hash: u64) -> (usize, usize) {
     let branch = hash >> (64 - BRANCH_BITS);
     let leaf = (hash >> REST_BITS) & ((1 << LEAF_BITS) - 1);
     (branch as usize, leaf as usize)

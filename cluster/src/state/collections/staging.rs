@@ -12,7 +12,7 @@ const IMPORTS_MAX: usize = 16;
 const ROWS_MAX: usize = 1_000_000;
 /// The factor by which the limits for all customers together exceed the limits for one. It bounds
 /// the memory.
-const SHARES: usize = 4;
+const TOTAL_LIMIT_FACTOR: usize = 4;
 /// The number of ticks without a new part, about an hour, after which an import is dropped.
 const ABANDONED_TICKS: u64 = 60;
 /// The number of ticks without a new part, at least a minute, after which an import may be dropped
@@ -131,7 +131,7 @@ fn make_room<T>(
     rows: usize,
     customer: Option<&str>,
 ) -> Result<(), CommandError> {
-    let shares = if customer.is_some() { 1 } else { SHARES };
+    let shares = if customer.is_some() { 1 } else { TOTAL_LIMIT_FACTOR };
     let counts = |other: &Import<T>| customer.is_none_or(|id| other.customer == id);
     loop {
         let others = || open.values().filter(|other| counts(other));

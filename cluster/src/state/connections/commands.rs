@@ -5,7 +5,7 @@ use std::sync::Arc;
 
 use serde::{Deserialize, Serialize};
 
-use super::{ConnectionsView, HostShare, LEASE, SERVERS_MAX, equal, in_service, limit_of};
+use super::{ConnectionsView, HostShare, LEASE, SERVERS_MAX, equal_shares, in_service, limit_of};
 use crate::clocks::UnixTime;
 use crate::state::{CommandError, HostId, Outcome, State};
 
@@ -48,7 +48,7 @@ pub(in crate::state) fn report(
         if is_new && state.connections.rows.len() >= SERVERS_MAX {
             continue; // the equal shares remain
         }
-        let mut shares = row.unwrap_or_else(|| equal(state, report.server, report.limit));
+        let mut shares = row.unwrap_or_else(|| equal_shares(state, report.server, report.limit));
         shares.retain(|share| state.hosts.get(share.host).is_some());
         // Hosts that came into service after the row was created start without connections.
         for id in in_service.iter().chain([&host]) {

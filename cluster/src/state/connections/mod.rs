@@ -124,7 +124,7 @@ fn in_service(state: &State) -> impl Iterator<Item = HostId> {
 }
 
 /// Returns the shares that the hosts in service have while none needs more than the others.
-fn equal(state: &State, server: SocketAddr, limit: u32) -> Vec<HostShare> {
+fn equal_shares(state: &State, server: SocketAddr, limit: u32) -> Vec<HostShare> {
     let share = |host| {
         let held = equal_share(server, limit, host, in_service(state));
         HostShare { held, seen_at: state.clock, ..HostShare::new(host, limit) }

@@ -9,10 +9,10 @@ use crate::state::HostId;
 use crate::state::collections::hash;
 
 /// The length of the turns that hosts take if more of them need a connection than the limit allows.
-const TURN: Duration = Duration::from_secs(10);
+const TURN_LENGTH: Duration = Duration::from_secs(10);
 /// The number of connections per host from which one is reserved for each host, even if others need
 /// more. An idle host's next message then does not wait for a share.
-const RESERVE_FROM: u32 = 6;
+const RESERVE_THRESHOLD: u32 = 6;
 
 /// Divides `total` as equally as `needs` allow (max-min fairness). An indivisible remainder goes to
 /// the first needs.
@@ -81,12 +81,12 @@ pub(super) fn targets(
     let needing = order.iter().filter(|at| shares[**at].wanted > 0).count();
     if needing > usize::try_from(limit).unwrap_or(usize::MAX) {
         order.sort_by_key(|at| shares[*at].wanted == 0);
-        let turn = usize::try_from(now.periods(TURN)).unwrap_or_default();
+        let turn = usize::try_from(now.periods(TURN_LENGTH)).unwrap_or_default();
         order[..needing].rotate_left(turn % needing);
     }
     let is_in_service = |at: &usize| in_service.contains(&shares[*at].host);
     let hosts = u32::try_from(in_service.len()).unwrap_or(u32::MAX);
-    let reserve = u32::from(limit >= hosts.saturating_mul(RESERVE_FROM));
+    let reserve = u32::from(limit >= hosts.saturating_mul(RESERVE_THRESHOLD));
     let steps: [&dyn Fn(&usize) -> u32; 3] =
         [&|at| if is_in_service(at) { reserve } else { 0 }, &|at| shares[*at].wanted, &|at| {
             if is_in_service(at) { u32::MAX } else { 0 }
@@ -160,7 +160,7 @@ mod tests {
     fn hosts_take_turns_if_there_are_not_enough_connections() {
         let mut served = [0, 0, 0];
         for turn in 0..30 {
-            let targets = targets_of(2, &[1, 5, 9], UnixTime::EPOCH + turn * TURN);
+            let targets = targets_of(2, &[1, 5, 9], UnixTime::EPOCH + turn * TURN_LENGTH);
             assert_eq!(targets.iter().sum::<u32>(), 2);
             served.iter_mut().zip(targets).for_each(|(all, now)| *all += now);
         }

@@ -14,7 +14,7 @@
 
 use super::{Domain, Domains, ReturnPath};
 use crate::state::CommandError;
-use crate::state::text::some_of;
+use crate::state::text::abbreviated_list;
 
 impl Domains {
     /// Checks that a new or changed alias has a valid target, and no aliases of its own.
@@ -50,12 +50,12 @@ impl Domains {
         }
         Err(CommandError::conflict(format!(
             "{name} cannot {action} while it has aliases; change or remove {} first",
-            some_of(&aliases)
+            abbreviated_list(&aliases)
         )))
     }
 
     /// Adds a row that enters the table to the derived counts and budgets.
-    pub(super) fn count_in(&mut self, row: &Domain) {
+    pub(super) fn add_to_counts(&mut self, row: &Domain) {
         self.budgets.add(row);
         self.below.count(row, 1);
         self.wildcards += usize::from(row.is_wildcard());
@@ -67,7 +67,7 @@ impl Domains {
     }
 
     /// Subtracts a removed or replaced row from the derived counts and budgets.
-    pub(super) fn count_out(&mut self, row: &Domain) {
+    pub(super) fn subtract_from_counts(&mut self, row: &Domain) {
         self.budgets.remove(row);
         self.below.count(row, -1);
         self.wildcards -= usize::from(row.is_wildcard());

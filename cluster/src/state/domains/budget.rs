@@ -13,11 +13,11 @@ use crate::state::settings::customer::BUDGET_MIB;
 use crate::state::{CommandError, Settings};
 
 /// The memory that a domain's row takes in addition to its encoded values.
-const ROW_BYTES: u64 = 256;
+const ROW_OVERHEAD_BYTES: u64 = 256;
 /// The memory that a sender rule takes in addition to its encoded values.
-const RULE_BYTES: u64 = 64;
+const RULE_OVERHEAD_BYTES: u64 = 64;
 /// The budget of all customers together, in MiB. It keeps a snapshot small enough to be sent.
-const ALL_MIB_MAX: u64 = 2048;
+const TOTAL_MIB_MAX: u64 = 2048;
 
 /// The bytes that each customer uses of its budget, derived from the domains, the recipient lists
 /// and the settings.
@@ -50,7 +50,7 @@ impl Budgets {
 
     /// Checks that a recipient list of `bytes` bytes for this domain stays within the budgets.
     pub(super) fn check_list(&self, row: &Domain, bytes: u64) -> Result<(), CommandError> {
-        self.check(&row.customer, bytes.saturating_sub(self.list(row)))
+        self.check(&row.customer, bytes.saturating_sub(self.list_bytes(row)))
     }
 
     /// Checks that `growth` more bytes fit into the customer's budget and the total budget. Only
@@ -64,9 +64,9 @@ impl Budgets {
                 self.budget_mib
             )));
         }
-        if exceeds(self.all, ALL_MIB_MAX) {
+        if exceeds(self.all, TOTAL_MIB_MAX) {
             return Err(CommandError::OverBudget(format!(
-                "{what} of all customers would take more than {ALL_MIB_MAX} MiB"
+                "{what} of all customers would take more than {TOTAL_MIB_MAX} MiB"
             )));
         }
         Ok(())
@@ -81,7 +81,7 @@ impl Budgets {
     }
 
     pub(super) fn set_list(&mut self, row: &Domain, bytes: u64) {
-        self.charge(&row.customer, self.list(row), bytes);
+        self.charge(&row.customer, self.list_bytes(row), bytes);
         set(&mut self.lists, &row.name, bytes);
     }
 
@@ -95,13 +95,16 @@ impl Budgets {
         self.customers.get(customer).map_or(0, |row| row.value)
     }
 
-    fn list(&self, row: &Domain) -> u64 {
+    fn list_bytes(&self, row: &Domain) -> u64 {
         self.lists.get(row.name.as_str()).map_or(0, |list| list.value)
     }
 
     fn size(&self, row: &Domain) -> u64 {
         let encoded = codec::size(row).unwrap_or_default(); // texts and numbers always encode
-        ROW_BYTES + encoded as u64 + RULE_BYTES * row.senders.len() as u64 + self.list(row)
+        ROW_OVERHEAD_BYTES
+            + encoded as u64
+            + RULE_OVERHEAD_BYTES * row.senders.len() as u64
+            + self.list_bytes(row)
     }
 }
 

@@ -84,7 +84,7 @@ impl fmt::Display for DomainChange {
             write!(f, " --customer {customer}")?;
         }
         if let Some(route) = &self.route {
-            write!(f, " {}", route.as_option())?;
+            write!(f, " {}", route.to_cli_option())?;
         }
         for (name, text) in &self.options {
             write!(f, " --{} {text}", name.replace('_', "-"))?;

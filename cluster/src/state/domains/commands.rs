@@ -44,7 +44,7 @@ impl DomainCommand {
     /// Returns the cluster version that the options in this command need.
     pub(in crate::state) fn since(&self) -> u16 {
         match self {
-            Self::Add(row) => version_needed(&row.options.own()),
+            Self::Add(row) => version_needed(&row.options.non_default()),
             Self::Set { change, .. } => change.since(),
             Self::Remove { .. } | Self::HandOver { .. } => 0,
         }

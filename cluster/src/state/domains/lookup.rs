@@ -8,7 +8,7 @@
 
 use std::borrow::Cow;
 
-use super::row::WILDCARD;
+use super::row::WILDCARD_PREFIX;
 use super::{Domain, Domains, wildcard_parent};
 use crate::state::settings::service;
 use crate::state::{OwnerId, Route, State, domain_of};
@@ -69,10 +69,10 @@ impl Domains {
         if self.wildcards == 0 {
             return None;
         }
-        let mut name = String::with_capacity(domain.len() + WILDCARD.len());
+        let mut name = String::with_capacity(domain.len() + WILDCARD_PREFIX.len());
         parents(domain).find_map(|parent| {
             name.clear();
-            name.extend([WILDCARD, parent]);
+            name.extend([WILDCARD_PREFIX, parent]);
             self.get(&name)
         })
     }
@@ -82,7 +82,8 @@ impl State {
     /// Returns the row that matches the domain of an address (lowercase A-label), exactly or as a
     /// wildcard. The row may be an alias.
     pub fn row_of(&self, domain: &str) -> Option<&Domain> {
-        let wildcard = || self.domains.wildcard_over(domain).filter(|_| !self.is_own(domain));
+        let wildcard =
+            || self.domains.wildcard_over(domain).filter(|_| !self.is_fleet_name(domain));
         self.domains.get(domain).or_else(wildcard)
     }
 
@@ -106,7 +107,7 @@ impl State {
 
     /// Returns whether `domain` is the service's domain, the domain of its test messages, an MX
     /// name or the name of a host.
-    fn is_own(&self, domain: &str) -> bool {
+    fn is_fleet_name(&self, domain: &str) -> bool {
         self.settings.service_domain() == Some(domain)
             || self.settings.get(service::TEST_DOMAIN) == Some(domain)
             || self.names.get(domain).is_some()

@@ -28,7 +28,7 @@ pub use options::{
 pub use overlap::Proof;
 pub use row::{Claim, Domain, wildcard_parent};
 pub use senders::SenderRules;
-pub use smtp::{Extension, Extensions, NoExtension, SmtpOptions};
+pub use smtp::{Extension, Extensions, ParseExtensionsError, SmtpOptions};
 
 use super::collections::Sharded;
 use super::{CommandError, Outcome};
@@ -44,7 +44,7 @@ pub struct Domains {
     owned: Sharded<CompactString, Arc<BTreeSet<CompactString>>>,
     /// The former owners of domain names.
     pub(super) former: ownership::FormerOwners,
-    below: overlap::RowsBelow,
+    below: overlap::SubdomainCounts,
     /// The number of wildcard domains. Like `with_verp` and `targets`, it is derived from `rows`.
     wildcards: usize,
     /// The number of domains with VERP return paths.
@@ -147,7 +147,7 @@ impl Domains {
         if let Some(old) = self.rows.remove(name) {
             self.sorted = Arc::default();
             self.budgets.set_list(&old.value, 0);
-            self.count_out(&old.value);
+            self.subtract_from_counts(&old.value);
             self.disown(&old.value);
         }
         Ok(1)
@@ -181,10 +181,10 @@ impl Domains {
 
     fn store(&mut self, at: u64, domain: Domain) {
         let (name, domain) = (CompactString::from(&domain.name), Arc::new(domain));
-        self.count_in(&domain);
+        self.add_to_counts(&domain);
         self.sorted = Arc::default();
         let old = self.rows.put(name.clone(), at, Arc::clone(&domain));
-        match old.inspect(|old| self.count_out(&old.value)) {
+        match old.inspect(|old| self.subtract_from_counts(&old.value)) {
             Some(old) if old.value.customer == domain.customer => return,
             Some(old) => self.disown(&old.value),
             None => {}

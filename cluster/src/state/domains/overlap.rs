@@ -21,9 +21,9 @@ const RESERVED_FOR: Duration = days(90);
 /// The number of rows below each parent domain, in total and for each owner. The counts are derived
 /// from the rows.
 #[derive(Debug, Clone, Default)]
-pub(super) struct RowsBelow(Sharded<CompactString, u32>);
+pub(super) struct SubdomainCounts(Sharded<CompactString, u32>);
 
-impl RowsBelow {
+impl SubdomainCounts {
     pub(super) fn count(&mut self, row: &Domain, step: i32) {
         for key in parents(&row.name).flat_map(|parent| keys(parent, row.owner)) {
             match self.get(&key).saturating_add_signed(step) {
@@ -62,7 +62,8 @@ impl Domains {
         let below = wildcard_parent(name).into_iter().flat_map(|parent| {
             self.former.rows().filter(move |(other, _)| parents(other).any(|one| one == parent))
         });
-        let all = self.former.over(name).into_iter().chain(below.flat_map(|(_, owners)| owners));
+        let all =
+            self.former.matching(name).into_iter().chain(below.flat_map(|(_, owners)| owners));
         all.into_iter().any(|(former, at)| former != owner && at >= since)
     }
 }

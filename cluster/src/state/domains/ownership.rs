@@ -33,7 +33,7 @@ impl FormerOwners {
     }
 
     /// Returns the former owners of the domain `name` and of the wildcards that match it.
-    pub(super) fn over(&self, name: &str) -> Vec<(OwnerId, UnixTime)> {
+    pub(super) fn matching(&self, name: &str) -> Vec<(OwnerId, UnixTime)> {
         let wildcards = parents(name).flat_map(|parent| self.of(&format!("*.{parent}")));
         wildcards.chain(self.of(name)).copied().collect()
     }
@@ -81,7 +81,7 @@ impl Domains {
 
     /// Returns the former owners of the domain `name` and of the wildcards that match it.
     pub fn former_owners(&self, name: &str) -> impl Iterator<Item = OwnerId> + use<> {
-        self.former.over(name).into_iter().map(|(owner, _)| owner)
+        self.former.matching(name).into_iter().map(|(owner, _)| owner)
     }
 }
 

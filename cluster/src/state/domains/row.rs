@@ -6,11 +6,11 @@ use super::{DomainOptions, MtaStsMode, SenderRules, senders};
 use crate::state::{CommandError, OwnerId, Route, is_host_name};
 
 /// The prefix of the name of a wildcard domain.
-pub(super) const WILDCARD: &str = "*.";
+pub(super) const WILDCARD_PREFIX: &str = "*.";
 
 /// Returns `acme.test` for the wildcard `*.acme.test`, or `None` if `name` is not a wildcard.
 pub fn wildcard_parent(name: &str) -> Option<&str> {
-    name.strip_prefix(WILDCARD)
+    name.strip_prefix(WILDCARD_PREFIX)
 }
 
 /// A domain for which the fleet relays mail, with its customer, route and options.

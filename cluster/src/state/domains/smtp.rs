@@ -24,7 +24,7 @@ pub enum Extension {
     Ehlo,
 }
 
-const ALL: [(Extension, &str); 7] = [
+const EXTENSION_NAMES: [(Extension, &str); 7] = [
     (Extension::Pipelining, "pipelining"),
     (Extension::Size, "size"),
     (Extension::EightBitMime, "8bitmime"),
@@ -36,7 +36,9 @@ const ALL: [(Extension, &str); 7] = [
 
 impl fmt::Display for Extension {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.write_str(ALL.iter().find(|(known, _)| known == self).map_or("", |(_, name)| name))
+        f.write_str(
+            EXTENSION_NAMES.iter().find(|(known, _)| known == self).map_or("", |(_, name)| name),
+        )
     }
 }
 
@@ -64,13 +66,16 @@ impl Extensions {
 
     /// Returns the union of this set and `others`.
     #[must_use]
-    pub fn and(self, others: Self) -> Self {
+    pub fn union(self, others: Self) -> Self {
         Self(self.0 | others.0)
     }
 
     /// Returns the extensions in the set, in a fixed order.
     pub fn iter(self) -> impl Iterator<Item = Extension> {
-        ALL.into_iter().map(|(extension, _)| extension).filter(move |one| self.contains(*one))
+        EXTENSION_NAMES
+            .into_iter()
+            .map(|(extension, _)| extension)
+            .filter(move |one| self.contains(*one))
     }
 
     /// Returns whether the set contains no extension.
@@ -85,19 +90,20 @@ impl Extensions {
     "extensions are `none`, or some of pipelining, size, 8bitmime, smtputf8, dsn, starttls and \
      ehlo, separated by commas"
 )]
-pub struct NoExtension;
+pub struct ParseExtensionsError;
 
 impl FromStr for Extensions {
-    type Err = NoExtension;
+    type Err = ParseExtensionsError;
 
     /// Parses a list such as `pipelining,dsn`, or `none`.
-    fn from_str(text: &str) -> Result<Self, NoExtension> {
+    fn from_str(text: &str) -> Result<Self, ParseExtensionsError> {
         if text.trim().eq_ignore_ascii_case("none") {
             return Ok(Self::default());
         }
         text.split(',').try_fold(Self::default(), |found, name| {
-            let known = ALL.iter().find(|(_, known)| known.eq_ignore_ascii_case(name.trim()));
-            known.map(|(extension, _)| found.with(*extension)).ok_or(NoExtension)
+            let known =
+                EXTENSION_NAMES.iter().find(|(_, known)| known.eq_ignore_ascii_case(name.trim()));
+            known.map(|(extension, _)| found.with(*extension)).ok_or(ParseExtensionsError)
         })
     }
 }
@@ -143,7 +149,7 @@ mod tests {
         }
         assert_eq!(" DSN, Pipelining".parse::<Extensions>().unwrap().to_string(), "pipelining,dsn");
         for text in ["", "dsn,", "none,dsn", "chunking"] {
-            assert_eq!(text.parse::<Extensions>(), Err(NoExtension), "{text:?}");
+            assert_eq!(text.parse::<Extensions>(), Err(ParseExtensionsError), "{text:?}");
         }
     }
 }

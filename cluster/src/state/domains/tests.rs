@@ -146,7 +146,12 @@ fn rows_and_lists_share_the_budget_of_their_customer_also_after_a_snapshot() {
     apply(&mut state, SettingCommand::Set { name, value }).unwrap();
     let entries: Vec<String> = (0..16_000).map(|n| format!("{n:050}")).collect();
     let list = |domain| {
-        Command::Batch(crate::state::Edit::of_list("acme", domain, &entries, crate::random_id()))
+        Command::Batch(crate::state::Edit::replace_recipients(
+            "acme",
+            domain,
+            &entries,
+            crate::random_id(),
+        ))
     };
     let mut large = Domain::new("large.test", "acme", Route::Mx);
     let rule = |n| (format!("{n:060}@{n:060}.{n:060}.test"), crate::state::SenderRule::Block);

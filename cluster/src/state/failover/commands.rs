@@ -46,8 +46,8 @@ impl FailoverCommand {
     pub(in crate::state) fn apply(&self, state: &mut State) -> Outcome {
         match self {
             Self::Observe { host, health } => observe(state, host, *health),
-            Self::Leave { host, moves } => leave(state, host, moves),
-            Self::Return { host } => give_back(state, host),
+            Self::Leave { host, moves } => move_names_away(state, host, moves),
+            Self::Return { host } => return_names(state, host),
         }
     }
 }
@@ -68,9 +68,9 @@ fn observe(state: &mut State, host: &str, health: Health) -> Outcome {
     Ok(1)
 }
 
-fn leave(state: &mut State, host: &str, moves: &[(String, String)]) -> Outcome {
+fn move_names_away(state: &mut State, host: &str, moves: &[(String, String)]) -> Outcome {
     let (id, now) = (state.hosts.require(host)?.id, state.clock);
-    if !state.is_out(id) {
+    if !state.is_lost_or_failing(id) {
         return Err(CommandError::conflict(format!("host {host} is not lost or failing")));
     }
     for (name, to) in moves {
@@ -88,7 +88,7 @@ fn leave(state: &mut State, host: &str, moves: &[(String, String)]) -> Outcome {
     Ok(moves.len() as u64)
 }
 
-fn give_back(state: &mut State, host: &str) -> Outcome {
+fn return_names(state: &mut State, host: &str) -> Outcome {
     let (id, now) = (require_available(state, host)?, state.clock);
     let row = row_of(state, id, host)?;
     let names = std::mem::take(&mut row.names);
@@ -103,7 +103,7 @@ fn give_back(state: &mut State, host: &str) -> Outcome {
         // home host.
         let has_moved_on = home != id && here == Some(home);
         if home == id {
-            state.failovers.release(&name); // it may have left a second lost host meanwhile
+            state.failovers.cancel_return(&name); // it may have left a second lost host meanwhile
         }
         if here.is_some_and(|here| here != id) && !has_moved_on {
             changed += edit(state, &name, |row, now| redirect(row, id, now))?;
@@ -123,8 +123,8 @@ fn redirect(row: &mut MxName, host: HostId, now: UnixTime) {
 
 /// Returns the ID of `host`, or an error if it cannot receive MX names.
 fn require_available(state: &State, host: &str) -> Result<HostId, CommandError> {
-    let id = state.hosts.require_target(host)?.id;
-    match state.is_out(id) {
+    let id = state.hosts.require_mx_target(host)?.id;
+    match state.is_lost_or_failing(id) {
         false => Ok(id),
         true => Err(CommandError::conflict(format!("host {host} is lost or failing"))),
     }

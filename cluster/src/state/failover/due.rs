@@ -34,16 +34,16 @@ pub struct FailoversView<'a> {
 impl FailoversView<'_> {
     /// Returns the failover commands that are due at `now`. `up` holds the hosts that answer the
     /// leader.
-    pub(crate) fn due(self, up: &BTreeSet<HostId>, now: UnixTime) -> Vec<FailoverCommand> {
+    pub(crate) fn due_commands(self, up: &BTreeSet<HostId>, now: UnixTime) -> Vec<FailoverCommand> {
         let (mut observed, mut moving) = (Vec::new(), None);
         for host in self.state.hosts.iter() {
             let health = self.health(host, up);
             let row = self.state.failovers.rows.get(&host.id);
-            match row.filter(|row| row.is_watched()) {
+            match row.filter(|row| row.is_in_progress()) {
                 Some(row) if row.health == health => {
                     // Only the MX names of one host move at a time, because each plan depends on
                     // the result of the last.
-                    moving = moving.or_else(|| self.moves(host, row, up, now));
+                    moving = moving.or_else(|| self.due_move(host, row, up, now));
                 }
                 None if health != Health::Lost => {}
                 Some(_) | None => {
@@ -55,8 +55,8 @@ impl FailoversView<'_> {
     }
 
     /// Returns what failover does next with an MX name, or `None` if nothing is planned.
-    pub fn wait(self, name: &MxName, now: UnixTime) -> Option<FailoverWait> {
-        let (after, rows) = (self.after()?, &self.state.failovers.rows);
+    pub fn next_step(self, name: &MxName, now: UnixTime) -> Option<FailoverWait> {
+        let (after, rows) = (self.failover_delay()?, &self.state.failovers.rows);
         let host = name.desired_host_at(now)?;
         if let Some(row) = rows.get(&host).filter(|row| row.health == Health::Lost) {
             return Some(FailoverWait::Leaves { host, at: leaves_at(row, after) });
@@ -74,7 +74,7 @@ impl FailoversView<'_> {
 
     /// Returns the setting `mx.failover_after`. Returns `None` if failover is off, or if only an
     /// operator can confirm a change of DNS.
-    fn after(self) -> Option<Duration> {
+    fn failover_delay(self) -> Option<Duration> {
         let settings = &self.state.settings;
         let is_manual =
             settings.get(mx::DNS_SERVERS).is_empty() && settings.get(mx::DNS_PRIMARY).is_none();
@@ -82,8 +82,8 @@ impl FailoversView<'_> {
     }
 
     fn health(self, host: &Host, up: &BTreeSet<HostId>) -> Health {
-        let serves = self.state.hosts.require_target(&host.name).is_ok();
-        match self.state.is_out(host.id) {
+        let serves = self.state.hosts.require_mx_target(&host.name).is_ok();
+        match self.state.is_lost_or_failing(host.id) {
             true => Health::Lost,
             false if serves && up.contains(&host.id) => Health::Healthy,
             false => Health::Unready,
@@ -91,16 +91,16 @@ impl FailoversView<'_> {
     }
 
     /// Returns the command that moves MX names from or to `host`, if one is due.
-    fn moves(
+    fn due_move(
         self,
         host: &Host,
         row: &Failover,
         up: &BTreeSet<HostId>,
         now: UnixTime,
     ) -> Option<FailoverCommand> {
-        let after = self.after()?;
+        let after = self.failover_delay()?;
         match row.health {
-            Health::Lost if leaves_at(row, after) <= now => self.leave(host, up, now),
+            Health::Lost if leaves_at(row, after) <= now => self.plan_failover(host, up, now),
             Health::Healthy if returns_at(row, after) <= now => {
                 Some(FailoverCommand::Return { host: host.name.clone() })
             }
@@ -108,7 +108,12 @@ impl FailoversView<'_> {
         }
     }
 
-    fn leave(self, host: &Host, up: &BTreeSet<HostId>, now: UnixTime) -> Option<FailoverCommand> {
+    fn plan_failover(
+        self,
+        host: &Host,
+        up: &BTreeSet<HostId>,
+        now: UnixTime,
+    ) -> Option<FailoverCommand> {
         // Planning is skipped if no MX name points to the host: the planner reads all customers,
         // and a host may be lost for days.
         self.state.names.iter().find(|name| name.desired_host_at(now) == Some(host.id))?;

@@ -54,7 +54,7 @@ pub(crate) struct Failover {
 impl Failover {
     /// Returns whether failover must track the host's health: the host is lost, or MX names wait to
     /// return to it.
-    fn is_watched(&self) -> bool {
+    fn is_in_progress(&self) -> bool {
         self.health == Health::Lost || !self.names.is_empty()
     }
 
@@ -72,7 +72,7 @@ pub(super) struct Failovers {
 impl Failovers {
     /// Cancels the return of the MX name to any host that it has left, so that failover does not
     /// move it back.
-    pub(super) fn release(&mut self, name: &str) {
+    pub(super) fn cancel_return(&mut self, name: &str) {
         for row in Arc::make_mut(&mut self.rows).values_mut() {
             row.names.remove(name);
         }
@@ -89,7 +89,7 @@ impl Failovers {
     /// MX names.
     pub(super) fn sweep(&mut self, hosts: &Hosts, now: UnixTime) {
         Arc::make_mut(&mut self.rows).retain(|id, row| {
-            hosts.get(*id).is_some() && (row.is_watched() || row.is_unstable(now))
+            hosts.get(*id).is_some() && (row.is_in_progress() || row.is_unstable(now))
         });
     }
 

@@ -10,7 +10,7 @@ use crate::state::{CommandError, HostId, MxName};
 impl Hosts {
     /// Returns the host that an MX name points to, if DNS does not have that host's current
     /// addresses yet.
-    pub fn readdressed(&self, name: &MxName) -> Option<&Host> {
+    pub fn host_with_stale_dns(&self, name: &MxName) -> Option<&Host> {
         let host = self.get(name.observed_host?)?;
         (name.desired_host().is_some() && !name.has_addresses(&host.addresses)).then_some(host)
     }
@@ -25,7 +25,7 @@ impl Hosts {
             return Err(CommandError::invalid("a host has at most 16 addresses"));
         }
         for (at, ip) in addresses.iter().enumerate() {
-            if let Some(why) = unusable(*ip) {
+            if let Some(why) = unusable_reason(*ip) {
                 return Err(CommandError::invalid(format!("{ip} cannot receive mail: {why}")));
             }
             if addresses.iter().take(at).any(|other| other == ip) {
@@ -44,7 +44,7 @@ impl Hosts {
 }
 
 /// Returns why remote clients cannot use `ip`, or `None` if they can.
-fn unusable(ip: IpAddr) -> Option<String> {
+fn unusable_reason(ip: IpAddr) -> Option<String> {
     let why = match ip {
         IpAddr::V6(v6) if v6.to_ipv4_mapped().is_some() => {
             return v6.to_ipv4_mapped().map(|v4| format!("write it as {v4}"));
@@ -65,7 +65,7 @@ mod tests {
 
     #[test]
     fn addresses_that_clients_cannot_reach_are_refused() {
-        let why = |text: &str| unusable(text.parse().unwrap()).unwrap_or_default();
+        let why = |text: &str| unusable_reason(text.parse().unwrap()).unwrap_or_default();
         for text in ["192.0.2.1", "2001:db8::1", "10.0.0.1", "fd00::1", "127.0.0.1"] {
             assert_eq!(why(text), "", "{text}");
         }

@@ -155,9 +155,9 @@ impl ClusterCommand {
 }
 
 fn remove(state: &mut State, name: &str, force: bool) -> Outcome {
-    release(state, name, force)?;
+    prepare_removal(state, name, force)?;
     let id = state.hosts.require(name)?.id;
-    state.remember_hosts(|host| host == id);
+    state.save_tenures(|host| host == id);
     let removed = state.hosts.remove(name)?;
     if state.hosts.presence(id) == Presence::RemovedLost {
         state.declare_lost(id);
@@ -167,7 +167,7 @@ fn remove(state: &mut State, name: &str, force: bool) -> Outcome {
 
 /// Checks that a host can be removed: it is retired, or `force` is set and no MX name leads to it.
 /// Then gives its MX names a new home host.
-fn release(state: &mut State, name: &str, force: bool) -> Result<(), CommandError> {
+fn prepare_removal(state: &mut State, name: &str, force: bool) -> Result<(), CommandError> {
     let host = state.hosts.require(name)?;
     let id = host.id;
     let is_retired = |host: &Host| matches!(host.state, HostState::Retired { .. });

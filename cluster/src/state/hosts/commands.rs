@@ -131,11 +131,13 @@ impl HostCommand {
             Self::ReportHealth { id, is_failing } => {
                 state.hosts.edit(*id, |host| host.is_failing = *is_failing)
             }
-            Self::Announced { at, until } => state.hosts.announced(*at, until.as_deref()),
+            Self::Announced { at, until } => {
+                state.hosts.advance_announcement(*at, until.as_deref())
+            }
             Self::Drain { name, deadline, moves } => drain(state, name, *deadline, moves),
             Self::Resume { name } => resume(state, name),
             Self::QueueRemaining { id, messages, applied } => {
-                state.hosts.record_queue(*id, *messages, *applied)
+                state.hosts.record_queue_size(*id, *messages, *applied)
             }
             Self::Retire { name, force: false, .. } => retire(state, name),
             Self::Retire { name, force: true, moves } => retire_by_force(state, name, moves),
@@ -175,7 +177,7 @@ fn drain(
             return Err(CommandError::conflict(format!("host {name} is retired")));
         }
     }
-    require_another(&state.hosts, id, name)?;
+    require_other_in_service(&state.hosts, id, name)?;
     let moved = move_names(state, id, name, moves)?;
     let drain = Drain {
         since: state.clock,
@@ -218,7 +220,7 @@ fn retire(state: &mut State, name: &str) -> Outcome {
             )));
         }
     }
-    if let Some(what) = state.trace_log().handover(id) {
+    if let Some(what) = state.trace_log().pending_handover(id) {
         return Err(CommandError::conflict(format!(
             "host {name} has not handed over its trace, and waits for {what}; wait, or use \
              --force: then records may be lost"
@@ -238,7 +240,7 @@ fn retire_by_force(state: &mut State, name: &str, moves: &[(String, String)]) ->
             return Err(CommandError::conflict(format!("host {name} is retired already")));
         }
     };
-    require_another(&state.hosts, id, name)?;
+    require_other_in_service(&state.hosts, id, name)?;
     moved.extend(move_names(state, id, name, moves)?);
     state.declare_lost(id);
     set_retired(state, id, moved, false)
@@ -282,7 +284,7 @@ impl Hosts {
     /// Records the size of a host's queue. A report may arrive after the host resumed and accepted
     /// mail again, so it is ignored unless the host had applied its current drain or retirement
     /// when it counted.
-    fn record_queue(&mut self, id: HostId, messages: u64, applied: u64) -> Outcome {
+    fn record_queue_size(&mut self, id: HostId, messages: u64, applied: u64) -> Outcome {
         let mut changed = 0;
         self.edit(id, |host| match &mut host.state {
             HostState::Draining(drain) if applied >= drain.since_index => {
@@ -303,7 +305,7 @@ impl Hosts {
 
 /// Checks that a host other than `id` is in service, so that the fleet still accepts mail without
 /// `id`.
-fn require_another(hosts: &Hosts, id: HostId, name: &str) -> Result<(), CommandError> {
+fn require_other_in_service(hosts: &Hosts, id: HostId, name: &str) -> Result<(), CommandError> {
     if hosts.iter().any(|host| host.id != id && host.is_in_service()) {
         return Ok(());
     }

@@ -12,7 +12,7 @@ pub(super) fn move_names(
     moves: &[(String, String)],
 ) -> Result<Vec<MovedName>, CommandError> {
     let now = state.clock;
-    let advanced = advance_moves(state, id)?;
+    let advanced = expedite_moves(state, id)?;
     let rows: Vec<MxName> = state.names().pointing_to(id).cloned().collect();
     let mut moved: Vec<MovedName> = Vec::new();
     for row in rows {
@@ -23,7 +23,7 @@ pub(super) fn move_names(
                 "{name} points to {host}, and no new host is given for it"
             ))
         })?;
-        let target = state.hosts.require_target(to)?.id;
+        let target = state.hosts.require_mx_target(to)?.id;
         if target == id {
             return Err(CommandError::conflict(format!("{name} would stay at {host}")));
         }
@@ -47,7 +47,7 @@ pub(super) fn move_names(
 }
 
 /// Starts at once the moves of MX names that were scheduled to leave host `id` at a later date.
-fn advance_moves(state: &mut State, id: HostId) -> Result<Vec<MovedName>, CommandError> {
+fn expedite_moves(state: &mut State, id: HostId) -> Result<Vec<MovedName>, CommandError> {
     let now = state.clock;
     let leaves_later = |row: &MxName| {
         let pending = row.pending.as_ref().filter(|pending| pending.starts_at > now)?;
@@ -107,7 +107,7 @@ fn return_name(state: &mut State, id: HostId, host: &str, moved: MovedName) -> O
     };
     let rehome = before.as_ref().is_some_and(|before| before.rehome) && !was_leaving;
     let later = before.filter(is_still_planned);
-    state.hosts.require_target(host)?;
+    state.hosts.require_mx_target(host)?;
     edit(state, &name, |row, now| match later {
         Some(later) => {
             if was_leaving && later.rehome && row.home == to {

@@ -204,7 +204,7 @@ mod tests {
     use super::*;
     use crate::clocks::testing::{EPOCH, at_ms};
     use crate::duration::MILLISECOND;
-    use crate::state::hosts::{Presence, Standing};
+    use crate::state::hosts::{PeerMembership, Presence};
 
     fn new(name: &str, key: u8) -> NewHost {
         NewHost {
@@ -268,10 +268,10 @@ mod tests {
         hosts.join(&[7; 32], &new("mx2", 2), at_ms(1)).unwrap();
         hosts.remove("mx2").unwrap();
         assert!(hosts.was_removed(2) && !hosts.was_removed(3));
-        assert_eq!(hosts.standing(1, &[1; 32]), Standing::Member);
-        assert_eq!(hosts.standing(1, &[2; 32]), Standing::OtherKey);
-        assert_eq!(hosts.standing(2, &[2; 32]), Standing::Removed);
-        assert_eq!(hosts.standing(60_000, &[1; 32]), Standing::Unknown);
+        assert_eq!(hosts.peer_membership(1, &[1; 32]), PeerMembership::Member);
+        assert_eq!(hosts.peer_membership(1, &[2; 32]), PeerMembership::OtherKey);
+        assert_eq!(hosts.peer_membership(2, &[2; 32]), PeerMembership::Removed);
+        assert_eq!(hosts.peer_membership(60_000, &[1; 32]), PeerMembership::Unknown);
         hosts.issue_token([9; 32], "mx2", at_ms(1000), EPOCH).unwrap();
         assert_eq!(hosts.join(&[9; 32], &new("mx2", 2), at_ms(1)), Ok(3));
     }

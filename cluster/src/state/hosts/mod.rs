@@ -93,7 +93,7 @@ pub struct NewHost {
 
 /// Whether a peer that proved an ID and a key is a host of the fleet.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(crate) enum Standing {
+pub(crate) enum PeerMembership {
     /// The peer's ID and key match a host of the fleet.
     Member,
     /// The host with the peer's ID was removed.
@@ -196,7 +196,7 @@ impl Hosts {
 
     /// Returns the host `name` if MX names can point to it: it must be in service and have an
     /// address.
-    pub(super) fn require_target(&self, name: &str) -> Result<&Host, CommandError> {
+    pub(super) fn require_mx_target(&self, name: &str) -> Result<&Host, CommandError> {
         let host = self.require(name)?;
         match host.state {
             HostState::InService if host.addresses.is_empty() => {
@@ -228,18 +228,18 @@ impl Hosts {
         self.last_id
     }
 
-    pub(crate) fn standing(&self, id: HostId, key: &Hash) -> Standing {
+    pub(crate) fn peer_membership(&self, id: HostId, key: &Hash) -> PeerMembership {
         match self.get(id) {
-            Some(host) if host.key == *key => Standing::Member,
-            Some(_) => Standing::OtherKey,
-            None if self.was_removed(id) => Standing::Removed,
-            None => Standing::Unknown,
+            Some(host) if host.key == *key => PeerMembership::Member,
+            Some(_) => PeerMembership::OtherKey,
+            None if self.was_removed(id) => PeerMembership::Removed,
+            None => PeerMembership::Unknown,
         }
     }
 
     /// Returns the certificate of the fleet's CA (DER), or `None` if the original CA was never
     /// replaced.
-    pub(crate) fn authority(&self) -> Option<&[u8]> {
+    pub(crate) fn ca_certificate(&self) -> Option<&[u8]> {
         self.authority.as_ref().map(|certificate| certificate.as_slice())
     }
 
@@ -295,13 +295,13 @@ impl State {
 
     /// Returns whether `host` is lost or failing, so that it accepts no mail although no operator
     /// intended that.
-    pub fn is_out(&self, host: HostId) -> bool {
+    pub fn is_lost_or_failing(&self, host: HostId) -> bool {
         self.losses.epoch(host).is_some() || self.hosts.get(host).is_some_and(|row| row.is_failing)
     }
 
     /// Recovers a fleet of which only host `id` is left. The change bypasses the Raft log.
     pub(crate) fn keep_only(&mut self, id: HostId) {
-        self.remember_hosts(|host| host != id);
+        self.save_tenures(|host| host != id);
         self.hosts.keep_only(id);
     }
 

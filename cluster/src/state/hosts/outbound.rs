@@ -72,7 +72,7 @@ impl Host {
 
 impl Hosts {
     /// Returns the hosts that are not retired and have delivery addresses, each with its addresses.
-    pub fn delivering(&self) -> impl Iterator<Item = (&Host, Vec<IpAddr>)> {
+    pub fn with_delivery_addresses(&self) -> impl Iterator<Item = (&Host, Vec<IpAddr>)> {
         let serving = self.iter().filter(|host| !matches!(host.state, HostState::Retired { .. }));
         let rows = serving.map(|host| (host, host.delivery_addresses()));
         rows.filter(|(_, addresses)| !addresses.is_empty())
@@ -91,7 +91,7 @@ impl Hosts {
 
     /// Records that the announcement made at the time `at` has reached the customer `until`. `None`
     /// ends the announcement.
-    pub(super) fn announced(&mut self, at: UnixTime, until: Option<&str>) -> Outcome {
+    pub(super) fn advance_announcement(&mut self, at: UnixTime, until: Option<&str>) -> Outcome {
         let Some(open) = self.announcement.as_mut().filter(|open| open.at == at) else {
             return Ok(0);
         };
@@ -172,14 +172,17 @@ impl State {
         change: impl FnOnce(&mut Self) -> Outcome,
     ) -> Outcome {
         let addresses = |hosts: &Hosts| {
-            hosts.delivering().map(|(host, addresses)| (host.id, addresses)).collect::<Vec<_>>()
+            hosts
+                .with_delivery_addresses()
+                .map(|(host, addresses)| (host.id, addresses))
+                .collect::<Vec<_>>()
         };
         let before = addresses(&self.hosts);
         let outcome = change(self)?;
         self.remember_authserv_ids();
         let after = addresses(&self.hosts);
         if before != after {
-            let new = self.unannounced(&before, &after);
+            let new = self.addresses_to_announce(&before, &after);
             self.hosts.publish(&after, self.clock);
             self.announce(&new);
         }
@@ -189,7 +192,7 @@ impl State {
     /// Returns the new delivery addresses in `after`, which customers have to allow. The first
     /// addresses of a host that is exempt from notice are not new, even if the fleet learns of them
     /// only now.
-    fn unannounced(
+    fn addresses_to_announce(
         &self,
         before: &[(HostId, Vec<IpAddr>)],
         after: &[(HostId, Vec<IpAddr>)],
@@ -215,13 +218,17 @@ impl State {
     /// unfinished announcement.
     fn announce(&mut self, new: &[(HostId, IpAddr)]) {
         let hosts = new.iter().filter_map(|(id, _)| self.hosts.get(*id));
-        let Some(first_at) = hosts.map(|host| self.allowed_from(host)).min() else { return };
+        let Some(first_at) = hosts.map(|host| self.address_notice_ends_at(host)).min() else {
+            return;
+        };
         let (mut addresses, mut starts_at) = (Vec::new(), first_at.max(self.clock));
         if let Some(open) = self.hosts.announcement.take() {
             (addresses, starts_at) = (open.addresses, starts_at.min(open.starts_at));
         }
         addresses.extend(new.iter().map(|(_, address)| *address));
-        addresses.retain(|address| self.hosts.delivering().any(|(_, all)| all.contains(address)));
+        addresses.retain(|address| {
+            self.hosts.with_delivery_addresses().any(|(_, all)| all.contains(address))
+        });
         addresses.sort_unstable();
         addresses.dedup();
         let (at, notified) = (self.clock, String::new());
@@ -231,7 +238,7 @@ impl State {
     /// Returns the earliest time at which MX names can point to `host`: `delivery.address_notice`
     /// after the first of its addresses was published. Returns the epoch if customers need no
     /// notice.
-    pub fn allowed_from(&self, host: &Host) -> UnixTime {
+    pub fn address_notice_ends_at(&self, host: &Host) -> UnixTime {
         if host.outbound.is_exempt {
             return UnixTime::EPOCH;
         }
@@ -250,7 +257,7 @@ impl State {
         starts_at: UnixTime,
     ) -> Result<(), CommandError> {
         let row = self.hosts.require(host)?;
-        let allowed_at = self.allowed_from(row);
+        let allowed_at = self.address_notice_ends_at(row);
         if starts_at >= allowed_at {
             return Ok(());
         }
@@ -349,9 +356,13 @@ mod tests {
         let mut state = fleet_with_domain();
         let now = state.clock;
         apply(&mut state, now, report(1, "198.51.100.1")).unwrap();
-        assert_eq!(state.allowed_from(state.hosts().get(1).unwrap()), EPOCH, "it was there first");
+        assert_eq!(
+            state.address_notice_ends_at(state.hosts().get(1).unwrap()),
+            EPOCH,
+            "it was there first"
+        );
         apply(&mut state, now, report(2, "198.51.100.2")).unwrap();
-        let allowed_at = state.allowed_from(state.hosts().get(2).unwrap());
+        let allowed_at = state.address_notice_ends_at(state.hosts().get(2).unwrap());
         assert_eq!(allowed_at, now + 7 * DAY);
         let refused = state.check_notice("mx2", allowed_at - MILLISECOND).unwrap_err().to_string();
         assert!(refused.contains("mx2 is new, and customers have 1 more hours"), "{refused}");

@@ -40,7 +40,7 @@ impl Hosts {
         if self.version.is_none_or(|version| version >= needed) {
             return Ok(());
         }
-        Err(CommandError::conflict(match outdated(self, needed) {
+        Err(CommandError::conflict(match describe_outdated_host(self, needed) {
             Some(host) => format!("this needs cluster version {needed}: {host}"),
             None => format!(
                 "this needs cluster version {needed}: finish the upgrade with `mxfleet cluster \
@@ -57,7 +57,7 @@ impl Hosts {
         if to <= version {
             return Ok(0);
         }
-        if let Some(host) = outdated(self, to) {
+        if let Some(host) = describe_outdated_host(self, to) {
             return Err(CommandError::conflict(host));
         }
         self.version = Some(to);
@@ -66,7 +66,7 @@ impl Hosts {
 
     /// Returns the newest version that all hosts understand, if it is newer than the cluster
     /// version.
-    pub(crate) fn version_due(&self) -> Option<u16> {
+    pub(crate) fn finalizable_version(&self) -> Option<u16> {
         let common = self.iter().map(|host| host.protocol_version).min()?;
         self.version.is_some_and(|version| version < common).then_some(common)
     }
@@ -77,13 +77,13 @@ impl Hosts {
         program: &str,
         protocol_version: u16,
     ) -> Result<(), CommandError> {
-        self.too_old(program, protocol_version)
+        self.too_old_reason(program, protocol_version)
             .map_or(Ok(()), |why| Err(CommandError::conflict(why)))
     }
 
     /// Returns an explanation with upgrade advice if the mxfleet version `program` is too old for
     /// this fleet.
-    pub(crate) fn too_old(&self, program: &str, protocol_version: u16) -> Option<String> {
+    pub(crate) fn too_old_reason(&self, program: &str, protocol_version: u16) -> Option<String> {
         let version = self.version.filter(|version| *version > protocol_version)?;
         Some(format!(
             "the fleet uses cluster version {version}, but mxfleet {program} supports only \
@@ -104,7 +104,7 @@ impl Hosts {
 
 /// Returns a message that names the first host that does not understand cluster version `version`,
 /// and what to do about it.
-fn outdated(hosts: &Hosts, version: u16) -> Option<String> {
+fn describe_outdated_host(hosts: &Hosts, version: u16) -> Option<String> {
     let host = hosts.iter().find(|host| host.protocol_version < version)?;
     let (name, protocol_version) = (&host.name, host.protocol_version);
     Some(format!("{name} supports only version {protocol_version}; upgrade or remove it first"))
@@ -189,9 +189,9 @@ mod tests {
         );
         let refused = fleet.0.hosts().check_version(2).unwrap_err().to_string();
         assert_eq!(refused, format!("this needs cluster version 2: {behind}"));
-        assert_eq!(fleet.0.hosts().version_due(), None);
+        assert_eq!(fleet.0.hosts().finalizable_version(), None);
         fleet.announce(2, 3).unwrap();
-        assert_eq!(fleet.0.hosts().version_due(), Some(2));
+        assert_eq!(fleet.0.hosts().finalizable_version(), Some(2));
         assert!(fleet.0.hosts().check_version(2).is_err(), "not before it is raised");
         assert_eq!(fleet.apply(Command::Cluster(ClusterCommand::RaiseVersion { to: 2 })), Ok(1));
         assert_eq!(fleet.0.hosts().check_version(2), Ok(()));
@@ -211,7 +211,7 @@ mod tests {
         assert_eq!(text(fleet.join("mx2", 1)), why);
         assert_eq!(fleet.join("mx2", 2), Ok(2), "the token is still valid");
         assert_eq!(text(fleet.announce(2, 1)), why);
-        assert_eq!(fleet.0.hosts().too_old("0.1.0", 1).as_deref(), Some(why));
-        assert_eq!(fleet.0.hosts().too_old("0.2.0", 2), None);
+        assert_eq!(fleet.0.hosts().too_old_reason("0.1.0", 1).as_deref(), Some(why));
+        assert_eq!(fleet.0.hosts().too_old_reason("0.2.0", 2), None);
     }
 }

@@ -83,7 +83,7 @@ impl IncidentCommand {
                 if counts.len() > REPORTS_MAX {
                     return Err(CommandError::invalid("a command has at most 500 counts"));
                 }
-                counts.iter().for_each(|mail| state.outages.count(mail));
+                counts.iter().for_each(|mail| state.outages.record_waited_mail(mail));
                 Ok(counts.len() as u64)
             }
             Self::Notified { customer, started, ended } => {

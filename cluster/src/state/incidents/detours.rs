@@ -32,7 +32,8 @@ impl<'a> IncidentsView<'a> {
         row: &'a DomainReports,
         now: AgreedTime,
     ) -> Option<Detour<'a>> {
-        let report = |host| self.current(row, now).find(|(of, _)| *of == host).map(|(_, one)| one);
+        let report =
+            |host| self.current_reports(row, now).find(|(of, _)| *of == host).map(|(_, one)| one);
         // Hosts probe an unreachable server even without mail for it, so in that case a candidate
         // must have received a greeting.
         let needs_greeting = match report(host)?.problem()?.kind {
@@ -48,7 +49,7 @@ impl<'a> IncidentsView<'a> {
         let mut detour = Detour { domain, proven: Vec::new(), untried: Vec::new() };
         for other in self.state.hosts.iter().filter(|other| other.is_in_service()) {
             // Customers' servers may not know the addresses of a new host yet.
-            let is_allowed = self.state.allowed_from(other) <= now.time();
+            let is_allowed = self.state.address_notice_ends_at(other) <= now.time();
             match report(other.id).map(|report| &report.finding) {
                 // A host for which the server is only slow remains a candidate: a late delivery is
                 // better than none.

@@ -12,7 +12,7 @@ use crate::state::{CommandError, Outcome, State};
 
 const MAINTENANCE_MAX: Duration = days(7);
 /// How far ahead maintenance can be announced.
-const AHEAD_MAX: Duration = days(60);
+const ADVANCE_NOTICE_MAX: Duration = days(60);
 
 /// A period of announced work on a customer's server, during which no mail is delivered to it.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
@@ -71,7 +71,7 @@ fn check(window: MaintenanceWindow, now: UnixTime) -> Result<(), CommandError> {
     if ends_at - starts_at > MAINTENANCE_MAX {
         return Err(CommandError::invalid("maintenance takes at most 7 days"));
     }
-    if starts_at > now + AHEAD_MAX {
+    if starts_at > now + ADVANCE_NOTICE_MAX {
         return Err(CommandError::invalid("maintenance can be announced up to 60 days ahead"));
     }
     Ok(())

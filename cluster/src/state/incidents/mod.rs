@@ -30,7 +30,7 @@ pub use commands::IncidentCommand;
 pub use detours::Detour;
 pub use maintenance::MaintenanceWindow;
 pub use notifications::IncidentNotifications;
-pub use outages::{OUTAGE_DAYS, Outage, OutagesView, WaitedMail};
+pub use outages::{OUTAGE_RETENTION_DAYS, Outage, OutagesView, WaitedMail};
 pub use queries::{Cause, Incident, IncidentsView, OwnReport};
 
 use notifications::Notifications;

@@ -14,10 +14,10 @@ use crate::duration::DAY;
 
 /// The minimum time between two notifications about new incidents: a customer's domains often share
 /// a server, and hosts notice its fault in one domain after the other.
-const PAUSE: Duration = Duration::from_hours(1);
+const INTERVAL_MIN: Duration = Duration::from_hours(1);
 /// The most notifications about new incidents that a customer gets within a day, however often its
 /// server fails.
-const IN_DAY_MAX: usize = 4;
+const NOTIFICATIONS_PER_DAY_MAX: usize = 4;
 
 /// The notifications that a customer received about incidents.
 #[derive(Debug, Clone, PartialEq, Eq, Default, Serialize, Deserialize)]
@@ -33,7 +33,7 @@ impl IncidentNotifications {
     pub fn may_notify(&self, now: UnixTime) -> bool {
         let within =
             |period: Duration| self.sent_at.iter().filter(|at| now < **at + period).count();
-        within(PAUSE) == 0 && within(DAY) < IN_DAY_MAX
+        within(INTERVAL_MIN) == 0 && within(DAY) < NOTIFICATIONS_PER_DAY_MAX
     }
 }
 

@@ -16,7 +16,7 @@ use crate::state::text::clip;
 use crate::state::{HostId, State};
 
 /// How long an outage is kept after its end, in days: as long as the status page looks back.
-pub const OUTAGE_DAYS: u64 = 90;
+pub const OUTAGE_RETENTION_DAYS: u64 = 90;
 /// How many of a domain's newest outages are kept. With `REPLY_BYTES_MAX` and `HOSTS_MAX`, they
 /// take at most about 20 KiB.
 const OUTAGES_MAX: usize = 30;
@@ -25,7 +25,7 @@ const REPLY_BYTES_MAX: usize = 300;
 const HOSTS_MAX: usize = 32;
 /// The time that our hosts may need, after a fault of their own, to reach all customers' servers
 /// again.
-const RECOVERY: Duration = Duration::from_mins(10);
+const HOST_RECOVERY_TIME: Duration = Duration::from_mins(10);
 /// How long after the end of an outage a report of its problem counts as late, and opens no new
 /// outage.
 const REPORT_DELAY_MAX: Duration = Duration::from_mins(1);
@@ -48,7 +48,7 @@ pub struct Outage {
     waited: BTreeMap<HostId, u64>,
     /// The names of the hosts that have had the problem. The set is emptied when the outage ends.
     failed: BTreeSet<String>,
-    /// When our own hosts were last the cause, if within [`RECOVERY`]. While this is set, the
+    /// When our own hosts were last the cause, if within [`HOST_RECOVERY_TIME`]. While this is set, the
     /// outage is hidden.
     ours_at: Option<UnixTime>,
 }
@@ -80,7 +80,7 @@ impl Outage {
 
     /// Returns whether the count in `mail` should be stored: it exceeds the recorded count of its
     /// host, or is the first and there is room.
-    fn lacks(&self, mail: &WaitedMail) -> bool {
+    fn needs_count(&self, mail: &WaitedMail) -> bool {
         match self.waited.get(&mail.accepted_by) {
             Some(known) => *known < mail.messages,
             None => self.waited.len() < HOSTS_MAX,
@@ -88,14 +88,14 @@ impl Outage {
     }
 
     /// Returns the outage, updated with the current state of its `incident`.
-    fn continued(mut self, incident: &Incident<'_>, now: UnixTime) -> Self {
+    fn updated_from(mut self, incident: &Incident<'_>, now: UnixTime) -> Self {
         self.kind = incident.kind;
         clip(incident.reply, REPLY_BYTES_MAX).clone_into(&mut self.reply);
         self.failed.extend(incident.failing.iter().map(|name| (*name).to_owned()));
         self.is_partial = incident.working.iter().any(|name| !self.failed.contains(*name));
         self.ours_at = match incident.cause {
             Cause::Host => Some(now),
-            Cause::Server | Cause::Path => self.ours_at.filter(|at| now < *at + RECOVERY),
+            Cause::Server | Cause::Path => self.ours_at.filter(|at| now < *at + HOST_RECOVERY_TIME),
         };
         self
     }
@@ -135,11 +135,11 @@ impl Outages {
     }
 
     /// Records how many messages waited during an outage. Repeating a count has no effect.
-    pub(super) fn count(&mut self, mail: &WaitedMail) {
+    pub(super) fn record_waited_mail(&mut self, mail: &WaitedMail) {
         let Some(mut row) = self.0.get(mail.domain.as_str()).cloned() else { return };
         let is_meant = |outage: &&mut Outage| outage.began_at == mail.began_at;
         let outage = Arc::make_mut(&mut row).outages.iter_mut().find(is_meant);
-        if let Some(outage) = outage.filter(|outage| outage.lacks(mail)) {
+        if let Some(outage) = outage.filter(|outage| outage.needs_count(mail)) {
             outage.waited.insert(mail.accepted_by, mail.messages);
             Arc::make_mut(&mut self.0).insert(mail.domain.as_str().into(), row);
         }
@@ -157,7 +157,8 @@ impl Outages {
 /// Begins, updates and ends outages to match the open incidents, and deletes expired outages.
 pub(in crate::state) fn follow(state: &mut State) {
     let (now, mut outages) = (state.clock, state.outages.clone());
-    let is_old = |outage: &Outage| outage.ended_at.is_some_and(|at| at + days(OUTAGE_DAYS) < now);
+    let is_old =
+        |outage: &Outage| outage.ended_at.is_some_and(|at| at + days(OUTAGE_RETENTION_DAYS) < now);
     let incidents = state.incidents().open(AgreedTime::new(now));
     let failing: BTreeSet<&str> = incidents.iter().map(|incident| incident.domain).collect();
     for (domain, row) in state.outages.0.iter() {
@@ -181,9 +182,9 @@ pub(in crate::state) fn follow(state: &mut State) {
             continue;
         }
         let outage = ongoing
-            .unwrap_or_else(|| Outage::new(start(state, incident, all.last()), incident.kind));
+            .unwrap_or_else(|| Outage::new(start_time(state, incident, all.last()), incident.kind));
         all.drain(..all.len().saturating_sub(OUTAGES_MAX - 1));
-        all.push(outage.continued(incident, now));
+        all.push(outage.updated_from(incident, now));
         let row = DomainOutages { outages: all };
         outages.put(incident.domain, row);
     }
@@ -192,7 +193,7 @@ pub(in crate::state) fn follow(state: &mut State) {
 
 /// Returns the start time for a new outage. A problem that dates from before the end of the
 /// previous outage (as with maintenance) or a change of owner counts from now.
-fn start(state: &State, incident: &Incident<'_>, previous: Option<&Outage>) -> UnixTime {
+fn start_time(state: &State, incident: &Incident<'_>, previous: Option<&Outage>) -> UnixTime {
     let earliest = previous
         .and_then(|outage| outage.ended_at)
         .unwrap_or(UnixTime::EPOCH)
@@ -219,9 +220,9 @@ impl<'a> OutagesView<'a> {
     }
 
     /// Returns whether reporting the count in `mail` would change the record of its outage.
-    pub fn lacks(self, mail: &WaitedMail) -> bool {
+    pub fn needs_count(self, mail: &WaitedMail) -> bool {
         let mut all = self.row(&mail.domain).into_iter().flat_map(|row| &row.outages);
-        all.any(|outage| outage.began_at == mail.began_at && outage.lacks(mail))
+        all.any(|outage| outage.began_at == mail.began_at && outage.needs_count(mail))
     }
 
     fn row(self, domain: &str) -> Option<&'a DomainOutages> {

@@ -22,7 +22,7 @@ use crate::state::{Domain, HostId, HostState, Route, State};
 const OWN_PROBLEMS_MIN: usize = 3;
 /// A host counts as faulty if it fails with at least this many servers, and they are most of the
 /// servers that it delivers to.
-const PROBLEMS_MIN: usize = 5;
+const FAILING_SERVERS_MIN: usize = 5;
 
 /// Where the cause of an incident is.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Hash, Serialize, Deserialize, JsonSchema)]
@@ -106,15 +106,15 @@ impl<'a> IncidentsView<'a> {
     /// it since. This is much cheaper than [`Self::of_domain`].
     pub fn is_down(self, domain: &str, now: AgreedTime) -> bool {
         self.state.incidents.domains.get(domain).is_some_and(|row| {
-            let mut problems = self.current(row, now).filter_map(|(_, one)| one.problem());
+            let mut problems = self.current_reports(row, now).filter_map(|(_, one)| one.problem());
             problems.any(|problem| problem.kind.is_unreachable())
-                && !self.current(row, now).any(|(_, one)| one.works_since(row.since))
+                && !self.current_reports(row, now).any(|(_, one)| one.works_since(row.since))
         })
     }
 
     /// Returns the domains about which any host reports a problem, each with the last report of
     /// `host`.
-    pub fn reported(self, host: HostId) -> BTreeMap<&'a str, OwnReport<'a>> {
+    pub fn reported_domains(self, host: HostId) -> BTreeMap<&'a str, OwnReport<'a>> {
         let rows = self.state.incidents.domains.iter();
         let own = |row: &'a DomainReports| {
             let own = row.hosts.get(&host).map(|own| (own.at, &own.finding));
@@ -124,7 +124,7 @@ impl<'a> IncidentsView<'a> {
     }
 
     /// Returns the number of distinct servers that `domains` use.
-    pub fn servers(self, domains: impl Iterator<Item = &'a str>) -> usize {
+    pub fn count_servers(self, domains: impl Iterator<Item = &'a str>) -> usize {
         let servers = domains.filter_map(|domain| self.server_of(domain));
         servers.collect::<HashSet<_>>().len()
     }
@@ -142,14 +142,14 @@ impl<'a> IncidentsView<'a> {
 
     /// Returns the customers that were notified of an incident but not yet of its end, each with
     /// the affected domains.
-    pub fn notified(self) -> impl Iterator<Item = (&'a str, &'a BTreeSet<String>)> {
+    pub fn notified_customers(self) -> impl Iterator<Item = (&'a str, &'a BTreeSet<String>)> {
         let rows = self.state.incidents.notifications.iter();
         rows.map(|(customer, row)| (customer, &row.domains)).filter(|(_, row)| !row.is_empty())
     }
 
     /// Returns how long delivery of a message is attempted: the setting `queue.lifetime`, or the
     /// lifetime of `domain` if that is longer.
-    pub fn lifetime(self, domain: Option<&Domain>) -> Duration {
+    pub fn queue_lifetime(self, domain: Option<&Domain>) -> Duration {
         let own = domain.and_then(|row| row.options.queue_lifetime);
         self.state.settings.get(queue::LIFETIME).max(own.unwrap_or_default())
     }
@@ -165,7 +165,7 @@ impl<'a> IncidentsView<'a> {
         if self.maintenance_until(domain, now).is_some() {
             return None;
         }
-        let reports = || self.current(row, now);
+        let reports = || self.current_reports(row, now);
         let problems = || reports().filter_map(|(host, one)| Some((host, one.problem()?)));
         let is_sound = |host: &HostId| !faulty.contains(host);
         let first = |only_sound: bool| {
@@ -196,7 +196,7 @@ impl<'a> IncidentsView<'a> {
     }
 
     /// Returns the unexpired reports in `row`, except those of retired or removed hosts.
-    pub(super) fn current(
+    pub(super) fn current_reports(
         self,
         row: &'a DomainReports,
         now: AgreedTime,
@@ -215,11 +215,11 @@ impl<'a> IncidentsView<'a> {
         /// The servers that one host fails with: `all` of them, and in `own` those that another
         /// host reaches. The sets are only counted, so their order does not matter.
         #[derive(Default)]
-        struct Problems {
+        struct FailingServers {
             all: HashSet<usize>,
             own: HashSet<usize>,
         }
-        let mut hosts: BTreeMap<HostId, Problems> = BTreeMap::new();
+        let mut hosts: BTreeMap<HostId, FailingServers> = BTreeMap::new();
         let mut numbers = HashMap::new();
         for (at, (domain, row)) in self.state.incidents.domains.iter().enumerate() {
             let Some(server) = self.server_of(domain) else { continue };
@@ -227,8 +227,9 @@ impl<'a> IncidentsView<'a> {
             let is_relevant = |problem: &ServerProblem| {
                 problem.kind.is_unreachable() || problem.kind == ProblemKind::RejectsRelay
             };
-            let works_elsewhere = self.current(row, now).any(|(_, r)| r.works_since(row.since));
-            for (host, reported) in self.current(row, now) {
+            let works_elsewhere =
+                self.current_reports(row, now).any(|(_, r)| r.works_since(row.since));
+            for (host, reported) in self.current_reports(row, now) {
                 if reported.problem().is_some_and(is_relevant) {
                     let problems = hosts.entry(host).or_default();
                     problems.all.insert(server);
@@ -238,11 +239,11 @@ impl<'a> IncidentsView<'a> {
                 }
             }
         }
-        let is_faulty = |(host, problems): &(HostId, Problems)| {
+        let is_faulty = |(host, problems): &(HostId, FailingServers)| {
             let servers = self.state.incidents.servers.get(host).copied().unwrap_or_default();
             let (all, own) = (problems.all.len(), problems.own.len());
             (own >= OWN_PROBLEMS_MIN && own * 2 > all)
-                || (all >= PROBLEMS_MIN && all as u64 * 2 > servers)
+                || (all >= FAILING_SERVERS_MIN && all as u64 * 2 > servers)
         };
         hosts.into_iter().filter(is_faulty).map(|(host, _)| host).collect()
     }

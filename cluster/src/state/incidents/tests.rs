@@ -99,7 +99,7 @@ fn the_hosts_that_have_the_problem_show_its_cause() {
     assert_eq!((incident.failing, incident.working), (vec!["mx1", "mx2"], vec!["mx3"]));
     fleet.report(1, 1..2, &WORKS);
     fleet.report(2, 1..2, &WORKS);
-    assert!(fleet.open().is_empty() && fleet.state.incidents().reported(1).is_empty());
+    assert!(fleet.open().is_empty() && fleet.state.incidents().reported_domains(1).is_empty());
 }
 
 #[test]
@@ -154,10 +154,10 @@ fn a_customer_is_notified_once_an_hour_and_four_times_a_day() {
         }
     }
     assert_eq!(sent, 4);
-    assert_eq!(fleet.state.incidents().notified().count(), 1);
+    assert_eq!(fleet.state.incidents().notified_customers().count(), 1);
     let (customer, ended) = ("c0".to_owned(), vec!["c0.test".to_owned()]);
     fleet.apply(IncidentCommand::Notified { customer, started: Vec::new(), ended });
-    assert_eq!(fleet.state.incidents().notified().count(), 0);
+    assert_eq!(fleet.state.incidents().notified_customers().count(), 0);
 }
 
 #[test]
@@ -181,7 +181,8 @@ fn maintenance_hides_the_incident_until_it_ends() {
 fn a_queue_lifetime_can_only_be_extended() {
     let mut fleet = Fleet::new(1, 1);
     let days = |fleet: &Fleet| {
-        fleet.state.incidents().lifetime(fleet.state.domains().get("c0.test")).as_secs() / 86_400
+        fleet.state.incidents().queue_lifetime(fleet.state.domains().get("c0.test")).as_secs()
+            / 86_400
     };
     for (own, expected) in [(2, 5), (14, 14)] {
         let change = DomainChange::option("queue_lifetime", &format!("{own}d"));
@@ -196,7 +197,7 @@ fn a_queue_lifetime_can_only_be_extended() {
         fleet.state.incidents().open(AgreedTime::new(fleet.now))
     );
     assert_eq!(
-        copy.incidents().lifetime(copy.domains().get("c0.test")),
+        copy.incidents().queue_lifetime(copy.domains().get("c0.test")),
         Duration::from_hours(14 * 24)
     );
 }
@@ -230,7 +231,7 @@ fn an_outage_outlasts_its_incident_for_90_days_and_counts_transferred_mail_once(
     let parts: Vec<_> = fleet.state.parts().collect();
     fleet.state = State::default();
     parts.into_iter().for_each(|part| fleet.state.restore(part));
-    fleet.now += days(OUTAGE_DAYS);
+    fleet.now += days(OUTAGE_RETENTION_DAYS);
     fleet.apply(Command::Tick);
     assert_eq!(fleet.outages(), [(1, Some(7), 9)]);
     fleet.now += MILLISECOND;

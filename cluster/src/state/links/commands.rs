@@ -116,15 +116,15 @@ impl LinkCommand {
                 state.links.issue(*hash, link, (lifetime, now))
             }
             Self::Unlist { hash, address } => {
-                require_own(state, hash, domain_of(address))?;
+                require_own_domain(state, hash, domain_of(address))?;
                 blacklist::remove(state, address)
             }
             Self::SetMaintenance { hash, domains, window } => {
-                domains.iter().try_for_each(|domain| require_own(state, hash, domain))?;
+                domains.iter().try_for_each(|domain| require_own_domain(state, hash, domain))?;
                 maintenance::set(state, domains, *window)
             }
             Self::SetDomains { hash, domains, change } => {
-                domains.iter().try_for_each(|domain| require_own(state, hash, domain))?;
+                domains.iter().try_for_each(|domain| require_own_domain(state, hash, domain))?;
                 let (at, mut changed) = (state.applied_index, 0);
                 for domain in domains {
                     let set = DomainCommand::Set { name: domain.clone(), change: change.clone() };
@@ -133,7 +133,7 @@ impl LinkCommand {
                 Ok(changed)
             }
             Self::End { hash } => {
-                state.links.valid(hash, lifetime, now).ok_or_else(invalid)?;
+                state.links.get_valid(hash, lifetime, now).ok_or_else(invalid_link)?;
                 Arc::make_mut(&mut state.links.rows).remove(hash);
                 Ok(1)
             }
@@ -143,8 +143,8 @@ impl LinkCommand {
 
 /// Checks that the login link is valid, that `domain` belongs to its customer, and that the
 /// customer is not suspended.
-fn require_own(state: &State, hash: &[u8; 32], domain: &str) -> Result<(), CommandError> {
-    let (customer, _) = state.links().customer(hash, state.clock).ok_or_else(invalid)?;
+fn require_own_domain(state: &State, hash: &[u8; 32], domain: &str) -> Result<(), CommandError> {
+    let (customer, _) = state.links().customer(hash, state.clock).ok_or_else(invalid_link)?;
     let domain = state.domains.get(domain);
     if domain.is_none_or(|domain| domain.customer != customer.id) {
         return Err(CommandError::not_found("this domain does not belong to the customer"));
@@ -155,6 +155,6 @@ fn require_own(state: &State, hash: &[u8; 32], domain: &str) -> Result<(), Comma
     Ok(())
 }
 
-fn invalid() -> CommandError {
+fn invalid_link() -> CommandError {
     CommandError::not_found("the link does not exist or has expired")
 }

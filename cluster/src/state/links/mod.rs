@@ -30,7 +30,7 @@ use crate::duration::{DAY, HOUR};
 
 /// The most login links of one customer for each requester. A further link replaces the one that
 /// expires first in its group, so strangers cannot displace the links of an operator or a contact.
-const OF_CUSTOMER_MAX: usize = 10;
+const LINKS_PER_REQUESTER_MAX: usize = 10;
 /// The most login links that are mailed within an hour to all contacts of a customer, or to one
 /// contact.
 const MAILED_IN_HOUR_MAX: usize = 3;
@@ -80,7 +80,12 @@ impl Link {
 
 impl Links {
     /// Returns the link with this hash and its expiry time, unless it is unknown or has expired.
-    fn valid(&self, hash: &Hash, lifetime: Duration, now: UnixTime) -> Option<(&Link, UnixTime)> {
+    fn get_valid(
+        &self,
+        hash: &Hash,
+        lifetime: Duration,
+        now: UnixTime,
+    ) -> Option<(&Link, UnixTime)> {
         let link = self.rows.get(hash)?;
         let ends_at = link.ends_at(lifetime);
         (now < ends_at).then_some((link, ends_at))
@@ -130,7 +135,8 @@ impl Links {
         let alike = |other: &Link| other.customer == link.customer && other.request == link.request;
         let theirs = || self.rows.iter().filter(|(_, other)| alike(other));
         let first = theirs().min_by_key(|(hash, other)| (other.ends_at, **hash));
-        let replaced = first.map(|(hash, _)| *hash).filter(|_| theirs().count() >= OF_CUSTOMER_MAX);
+        let replaced =
+            first.map(|(hash, _)| *hash).filter(|_| theirs().count() >= LINKS_PER_REQUESTER_MAX);
         if link.request.is_mailed() {
             let mailed = Arc::make_mut(&mut self.mailed);
             mailed.retain(|one| is_within(DAY, one.at, now));

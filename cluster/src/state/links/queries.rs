@@ -18,7 +18,7 @@ impl<'a> LinksView<'a> {
     /// not valid. `hash` is the SHA-256 hash of the link's secret.
     pub fn customer(self, hash: &[u8; 32], now: UnixTime) -> Option<(&'a Customer, UnixTime)> {
         let now = now.max(self.state.clock);
-        let (link, ends_at) = self.state.links.valid(hash, self.lifetime(), now)?;
+        let (link, ends_at) = self.state.links.get_valid(hash, self.lifetime(), now)?;
         Some((self.state.customers.get(&link.customer)?, ends_at))
     }
 

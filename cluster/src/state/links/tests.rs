@@ -256,13 +256,13 @@ proptest! {
                 Link { customer: customer.clone(), created_at, ends_at, request: request.clone() };
             let taken = links.issue([number; 32], link, (DAY, now));
             if taken.is_ok() {
-                prop_assert!(links.valid(&[number; 32], DAY, now).is_some());
+                prop_assert!(links.get_valid(&[number; 32], DAY, now).is_some());
                 if request != LinkRequest::Operator {
                     mailed.push((now, customer.clone(), request.clone()));
                 }
             }
             let theirs = links.rows.values().filter(|link| link.customer == customer);
-            prop_assert!(theirs.count() <= 4 * OF_CUSTOMER_MAX);
+            prop_assert!(theirs.count() <= 4 * LINKS_PER_REQUESTER_MAX);
             let lately = mailed.iter().filter(|(at, whom, how)| {
                 *whom == customer && *how == request && now < *at + HOUR
             });
@@ -293,20 +293,20 @@ fn requests_of_strangers_replace_no_link_of_others() {
         let _ = links.issue([100 + n; 32], link(now, LinkRequest::Domain), (DAY, now));
     }
     assert!(
-        links.valid(&[0; 32], DAY, EPOCH + DAY - MILLISECOND).is_some(),
+        links.get_valid(&[0; 32], DAY, EPOCH + DAY - MILLISECOND).is_some(),
         "the operator's still works"
     );
     assert!(
-        links.valid(&[1; 32], DAY, EPOCH + DAY - MILLISECOND).is_some(),
+        links.get_valid(&[1; 32], DAY, EPOCH + DAY - MILLISECOND).is_some(),
         "and so does the contact's"
     );
-    assert!(links.rows.len() <= 2 + OF_CUSTOMER_MAX + MAILED_IN_DAY_MAX);
+    assert!(links.rows.len() <= 2 + LINKS_PER_REQUESTER_MAX + MAILED_IN_DAY_MAX);
     for n in 0..10_u8 {
         let operators = link(at_ms(1), LinkRequest::Operator);
         links.issue([200 + n; 32], operators, (DAY, at_ms(1))).unwrap();
     }
     assert!(
-        links.valid(&[0; 32], DAY, at_ms(1)).is_none(),
+        links.get_valid(&[0; 32], DAY, at_ms(1)).is_none(),
         "an operator's new link replaces the first one"
     );
 }

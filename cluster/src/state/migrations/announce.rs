@@ -29,20 +29,20 @@ pub(super) fn announce(
     }
     for name in &migration.introduce {
         let home = state.hosts.name_of(state.names.require(name)?.home);
-        let id = state.hosts.require_target(&home)?.id;
+        let id = state.hosts.require_mx_target(&home)?.id;
         state.check_notice(&home, state.clock)?;
         edit(state, name, |row, now| row.point(Some(id), now, true, now))?;
     }
     migration.pending_notice = Some((title.to_owned(), text.to_owned()));
     state.migrations.put(migration);
-    state.migrations().check_beginning().map(|()| 1)
+    state.migrations().check_can_begin().map(|()| 1)
 }
 
 /// Begins the announced migration if its new MX names serve mail.
 pub(in crate::state) fn begin_if_ready(state: &mut State) {
     let is_waiting = state.migrations.open().is_some_and(|open| open.pending_notice.is_some());
     if is_waiting && state.migrations().unready_name().is_none() {
-        // If `begin` fails, the migration keeps waiting, and `check_beginning` reports why.
+        // If `begin` fails, the migration keeps waiting, and `check_can_begin` reports why.
         let _ = state.all_or_nothing(begin);
     }
 }
@@ -69,7 +69,10 @@ impl<'a> MigrationsView<'a> {
     /// Returns the first new MX name of the open migration that does not serve mail yet.
     pub fn unready_name(self) -> Option<&'a MxName> {
         let (names, open) = (self.state.names(), self.state.migrations.open()?);
-        open.introduce.iter().filter(|name| !names.serves(name)).find_map(|name| names.get(name))
+        open.introduce
+            .iter()
+            .filter(|name| !names.serves_mail(name))
+            .find_map(|name| names.get(name))
     }
 
     /// Checks, on a copy of the state, that a migration that waits for its new MX names can begin
@@ -79,7 +82,7 @@ impl<'a> MigrationsView<'a> {
     ///
     /// Fails if a customer would be left without an MX name, if a name to retire no longer exists,
     /// or if the notice for the status page is refused.
-    pub fn check_beginning(self) -> Result<(), CommandError> {
+    pub fn check_can_begin(self) -> Result<(), CommandError> {
         begin(&mut self.state.clone()).map(drop)
     }
 }

@@ -13,7 +13,7 @@ use super::{
 };
 use crate::clocks::UnixTime;
 use crate::state::names::{edit, remove_from_dns};
-use crate::state::text::{counted, some_of};
+use crate::state::text::{abbreviated_list, format_customer_count};
 use crate::state::{CommandError, MxName, NameStage, NoticeCommand, Outcome, State};
 
 /// A command that plans or advances a migration of MX names.
@@ -157,7 +157,10 @@ fn record_notifications(
 /// Records the delivery result of a notification. The result may arrive before the command that
 /// records the notification as queued.
 fn record_result(state: &mut State, mail: &MigrationMail, result: &NotificationResult) -> u64 {
-    let step = state.migrations.step(&mail.customer).filter(|_| state.is_new_result(mail, result));
+    let step = state
+        .migrations
+        .step(&mail.customer)
+        .filter(|_| state.is_new_notification_result(mail, result));
     let Some(step) = step.cloned() else { return 0 };
     let delivery = Some((mail.round, result.clone()));
     state.migrations.put_step(&mail.customer, MigrationStep { delivery, ..step });
@@ -167,7 +170,11 @@ fn record_result(state: &mut State, mail: &MigrationMail, result: &NotificationR
 impl State {
     /// Returns whether `result` supersedes the delivery result that is recorded for the customer of
     /// `mail`.
-    pub fn is_new_result(&self, mail: &MigrationMail, result: &NotificationResult) -> bool {
+    pub fn is_new_notification_result(
+        &self,
+        mail: &MigrationMail,
+        result: &NotificationResult,
+    ) -> bool {
         let is_newer = |(round, known): &(u32, NotificationResult)| {
             (mail.round, result.rank()) > (*round, known.rank())
         };
@@ -179,8 +186,8 @@ impl State {
 
 fn remind(state: &mut State) -> Outcome {
     let mut migration = require_announced(state)?.clone();
-    let blockers = state.migrations().blockers();
-    let gets_notifications = |id: &str| state.migrations().concerns(id);
+    let blockers = state.migrations().blocking_customers();
+    let gets_notifications = |id: &str| state.migrations().should_notify(id);
     let blockers = blockers.into_iter().map(|(customer, _)| customer);
     let blockers: BTreeSet<String> = blockers.filter(|id| gets_notifications(id)).collect();
     let waiting = state.migrations.steps().filter(|(customer, step)| {
@@ -194,8 +201,8 @@ fn remind(state: &mut State) -> Outcome {
         return Err(CommandError::conflict(format!(
             "the last email has not been sent to {} yet: {}; `mxfleet migration status` shows \
              what it waits for",
-            counted(waiting.len()),
-            some_of(&waiting)
+            format_customer_count(waiting.len()),
+            abbreviated_list(&waiting)
         )));
     }
     if blockers.is_empty() {
@@ -217,15 +224,15 @@ fn finish(state: &mut State, force: bool) -> Outcome {
             "the announced date has not come; --force removes the old names now",
         ));
     }
-    let blockers = state.migrations().blockers();
+    let blockers = state.migrations().blocking_customers();
     if !force && !blockers.is_empty() {
         let blockers: Vec<&str> = blockers.iter().map(|(customer, _)| customer.as_str()).collect();
         return Err(CommandError::conflict(format!(
             "{} would lose mail: {}; `mxfleet migration status --all` lists all of them with the \
              reason, `mxfleet migration remind` writes to them, --force removes the old names \
              anyway",
-            counted(blockers.len()),
-            some_of(&blockers)
+            format_customer_count(blockers.len()),
+            abbreviated_list(&blockers)
         )));
     }
     if !force {
@@ -265,7 +272,7 @@ fn cancel(state: &mut State) -> Outcome {
         }
         resolve_notice(state, &migration, "The change is canceled. All old names stay in use.");
         if let Some(id) = migration.notice {
-            state.notices.mark(id, "Canceled");
+            state.notices.prefix_title(id, "Canceled");
         }
         migration.rounds += 1; // the notifications about the cancellation
     }
@@ -339,7 +346,7 @@ pub(in crate::state) fn due(
     state: &State,
     now: UnixTime,
 ) -> impl Iterator<Item = MigrationCommand> {
-    let past = state.migrations().past_date(now);
+    let past = state.migrations().due_migration(now);
     let finish = past.map(|_| MigrationCommand::Finish { force: false });
     let overdue = past.filter(|migration| migration.overdue_at.is_none());
     finish.into_iter().chain(overdue.map(|_| MigrationCommand::Overdue))

@@ -17,7 +17,7 @@ use serde::{Deserialize, Serialize};
 pub(super) use announce::begin_if_ready;
 pub use commands::MigrationCommand;
 pub(super) use commands::due;
-pub use queries::{MigrationsView, Need};
+pub use queries::{MigrationsView, MxChangeNeed};
 
 use super::CommandError;
 use super::collections::Sharded;
@@ -27,7 +27,7 @@ use crate::duration::days;
 /// How many of the newest migrations are kept.
 const MIGRATIONS_MAX: usize = 1000;
 /// How long after a migration is canceled customers may still be notified of the cancellation.
-const CANCELLATION_MAX: Duration = days(1);
+const CANCELLATION_MAIL_PERIOD: Duration = days(1);
 
 /// A planned change of MX names.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
@@ -194,7 +194,7 @@ impl Migration {
     /// still sent at `now`.
     pub fn announces_cancellation(&self, now: UnixTime) -> bool {
         match self.stage {
-            MigrationStage::Cancelled { at } => now < at + CANCELLATION_MAX,
+            MigrationStage::Cancelled { at } => now < at + CANCELLATION_MAIL_PERIOD,
             MigrationStage::Planned
             | MigrationStage::Announced { .. }
             | MigrationStage::Finished { .. } => false,
@@ -237,7 +237,7 @@ impl Migrations {
 
     /// Checks that the MX name is not part of the open migration, whose names only the migration
     /// may change.
-    pub(super) fn check_free(&self, name: &str) -> Result<(), CommandError> {
+    pub(super) fn check_not_migrating(&self, name: &str) -> Result<(), CommandError> {
         let Some(open) = self.open() else { return Ok(()) };
         if open.retire.iter().chain(&open.introduce).any(|other| other == name) {
             return Err(CommandError::conflict(format!(

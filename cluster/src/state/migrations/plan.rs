@@ -7,7 +7,7 @@ use super::{Migration, MigrationStage, MigrationStep};
 use crate::clocks::UnixTime;
 use crate::state::names::{Assignment, Chooser, FIRST_NAME_WEIGHT, new_name};
 use crate::state::notices;
-use crate::state::text::{counted, some_of};
+use crate::state::text::{abbreviated_list, format_customer_count};
 use crate::state::{CommandError, NameStage, Outcome, State};
 
 const NAMES_MAX: usize = 100;
@@ -116,9 +116,9 @@ fn check_cancellation_notifications(state: &State) -> Result<(), CommandError> {
     Err(CommandError::conflict(format!(
         "{} must first be notified that migration {} is canceled: {}; `mxfleet migration \
          status` shows the progress",
-        counted(waiting.len()),
+        format_customer_count(waiting.len()),
         last.id,
-        some_of(&waiting)
+        abbreviated_list(&waiting)
     )))
 }
 
@@ -180,7 +180,7 @@ fn refuse_without_names(mut customers: Vec<String>) -> Result<(), CommandError> 
     let customers: Vec<&str> = customers.iter().map(String::as_str).collect();
     Err(CommandError::conflict(format!(
         "{} would have no name left: {}; introduce more names",
-        counted(customers.len()),
-        some_of(&customers)
+        format_customer_count(customers.len()),
+        abbreviated_list(&customers)
     )))
 }

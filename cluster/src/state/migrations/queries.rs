@@ -15,7 +15,7 @@ const SURVEY_LIFETIME: Duration = days(3);
 
 /// Whether a customer has to change its MX records for a migration.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub enum Need {
+pub enum MxChangeNeed {
     /// The customer has to change its MX records.
     Change,
     /// The customer's MX records could not be looked up, so they may need a change.
@@ -71,9 +71,9 @@ impl<'a> MigrationsView<'a> {
     }
 
     /// Returns whether the newest migration requires `customer` to change its MX records.
-    pub fn need(self, customer: &str) -> Need {
+    pub fn mx_change_need(self, customer: &str) -> MxChangeNeed {
         let Some((migration, step)) = self.newest().zip(self.step(customer)) else {
-            return Need::Nothing;
+            return MxChangeNeed::Nothing;
         };
         // A migration that retires no MX name affects only the customers that get a new name to
         // balance the load.
@@ -82,14 +82,20 @@ impl<'a> MigrationsView<'a> {
             || migration.retire.iter().any(|name| self.state.names().is_in_use(customer, name));
         let has_wildcard = || self.state.domains.of_customer(customer).any(Domain::is_wildcard);
         match step.survey {
-            Survey::Old { .. } => Need::Change,
-            Survey::Unknown if is_rebalanced || !migration.retire.is_empty() => Need::Unknown,
-            Survey::Moved { .. } if is_rebalanced && step.adopted.is_empty() => Need::Change,
+            Survey::Old { .. } => MxChangeNeed::Change,
+            Survey::Unknown if is_rebalanced || !migration.retire.is_empty() => {
+                MxChangeNeed::Unknown
+            }
+            Survey::Moved { .. } if is_rebalanced && step.adopted.is_empty() => {
+                MxChangeNeed::Change
+            }
             // Traffic through an old MX name also counts: a survey sees neither the records of a
             // subdomain nor a filter that forwards mail to us.
-            Survey::Moved { .. } if has_mail() && has_wildcard() => Need::Change,
-            Survey::Elsewhere { .. } if has_mail() => Need::Change,
-            Survey::Unknown | Survey::Moved { .. } | Survey::Elsewhere { .. } => Need::Nothing,
+            Survey::Moved { .. } if has_mail() && has_wildcard() => MxChangeNeed::Change,
+            Survey::Elsewhere { .. } if has_mail() => MxChangeNeed::Change,
+            Survey::Unknown | Survey::Moved { .. } | Survey::Elsewhere { .. } => {
+                MxChangeNeed::Nothing
+            }
         }
     }
 
@@ -104,16 +110,16 @@ impl<'a> MigrationsView<'a> {
     }
 
     /// Returns whether a customer should get notifications about the newest migration.
-    pub fn concerns(self, customer: &str) -> bool {
+    pub fn should_notify(self, customer: &str) -> bool {
         match self.newest().zip(self.step(customer)) {
             Some((migration, step)) if migration.is_cancelled() => step.is_notified(),
-            Some(_) | None => self.need(customer) != Need::Nothing,
+            Some(_) | None => self.mx_change_need(customer) != MxChangeNeed::Nothing,
         }
     }
 
     /// Returns the active customers that would lose mail without the old MX names, each with the
     /// reason, sorted by ID.
-    pub fn blockers(self) -> Vec<(String, String)> {
+    pub fn blocking_customers(self) -> Vec<(String, String)> {
         self.dependents(CustomerStatus::Active)
     }
 
@@ -157,7 +163,7 @@ impl<'a> MigrationsView<'a> {
     }
 
     /// Returns the announced migration if the date for removing its old MX names has come.
-    pub(super) fn past_date(self, now: UnixTime) -> Option<&'a Migration> {
+    pub(super) fn due_migration(self, now: UnixTime) -> Option<&'a Migration> {
         let open = self.state.migrations.open()?;
         let is_announced = matches!(open.stage, MigrationStage::Announced { .. });
         (is_announced && open.ends_at <= now).then_some(open)
@@ -165,7 +171,7 @@ impl<'a> MigrationsView<'a> {
 
     /// Returns the number of customers that delay a migration whose date has come.
     pub fn overdue_customers(self, now: UnixTime) -> usize {
-        self.past_date(now).map_or(0, |_| self.blockers().len())
+        self.due_migration(now).map_or(0, |_| self.blocking_customers().len())
     }
 }
 

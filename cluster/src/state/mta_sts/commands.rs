@@ -98,7 +98,8 @@ fn publish(state: &mut State, id: u64, ttl_s: u64) -> u64 {
 }
 
 fn expire(state: &mut State) -> u64 {
-    let ended: Vec<String> = state.mta_sts().ended(state.clock).map(str::to_owned).collect();
+    let ended: Vec<String> =
+        state.mta_sts().ended_domains(state.clock).map(str::to_owned).collect();
     for domain in &ended {
         state.mta_sts.rows.remove(domain.as_str());
     }

@@ -34,14 +34,14 @@ struct Change {
 }
 
 impl Change {
-    fn is_known(self, now: UnixTime) -> bool {
+    fn has_propagated(self, now: UnixTime) -> bool {
         self.known_at.is_some_and(|known_at| known_at <= now)
     }
 }
 
 /// The MX hosts of a domain that are not names of the fleet. A host that has left the MX records
 /// maps to the time until which the policy still lists it.
-type OtherHosts = BTreeMap<String, Option<UnixTime>>;
+type ExternalMxHosts = BTreeMap<String, Option<UnixTime>>;
 
 /// The MTA-STS policy that the fleet hosts for a domain. The policy outlives the domain, because
 /// senders must learn that it has ended.
@@ -56,7 +56,7 @@ pub(crate) struct Hosted {
     /// The change that set `mode` to `Off`; `None` while the policy is in use.
     end: Option<Change>,
     /// The domain's MX hosts outside the fleet; `None` until its MX records have been looked up.
-    hosts: Option<OtherHosts>,
+    hosts: Option<ExternalMxHosts>,
 }
 
 /// The values that all hosted MTA-STS policies share.
@@ -137,7 +137,7 @@ impl MtaSts {
         let change = self.next_id(now);
         let common = Arc::make_mut(&mut self.common);
         let with_change = |pattern: String| {
-            let by_wildcard = || common.patterns.get(&wildcard_over(&pattern));
+            let by_wildcard = || common.patterns.get(&wildcard_for(&pattern));
             let added = common.patterns.get(&pattern).or_else(by_wildcard).copied();
             (pattern, added.unwrap_or(change))
         };
@@ -161,6 +161,6 @@ impl MtaSts {
 
 /// Returns the wildcard that matches `name`, with `*` in place of the first label (RFC 8461 section
 /// 4.1).
-fn wildcard_over(name: &str) -> String {
+fn wildcard_for(name: &str) -> String {
     format!("*.{}", name.split_once('.').map_or(name, |(_, parent)| parent))
 }

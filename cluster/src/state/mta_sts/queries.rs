@@ -3,7 +3,7 @@
 use std::collections::BTreeSet;
 use std::time::Duration;
 
-use super::{Hosted, MtaStsCommand, MtaStsMode, OtherHosts, wildcard_over};
+use super::{ExternalMxHosts, Hosted, MtaStsCommand, MtaStsMode, wildcard_for};
 use crate::clocks::UnixTime;
 use crate::state::settings::mta_sts;
 use crate::state::text::is_host_name;
@@ -67,7 +67,7 @@ impl<'a> MtaStsView<'a> {
     pub fn policy(self, domain: &str, now: UnixTime) -> Option<MtaStsPolicy> {
         let common = &self.state.mta_sts.common;
         let row = self.state.mta_sts.get(domain).filter(|row| !has_ended(row, now))?;
-        let others = row.hosts.iter().flat_map(OtherHosts::keys);
+        let others = row.hosts.iter().flat_map(ExternalMxHosts::keys);
         Some(MtaStsPolicy {
             mode: row.served,
             patterns: common.patterns.keys().chain(others).cloned().collect(),
@@ -78,13 +78,13 @@ impl<'a> MtaStsView<'a> {
 
     /// Returns why the MX name `name` cannot be in the MX records of `domain` yet, or `None` if it
     /// can.
-    pub fn wait(self, domain: &str, name: &str, now: UnixTime) -> Option<MtaStsWait> {
+    pub fn wait_reason(self, domain: &str, name: &str, now: UnixTime) -> Option<MtaStsWait> {
         let row = self.state.mta_sts.get(domain)?;
         let added = self.state.mta_sts.common.patterns.get(name)?;
         if row.served == MtaStsMode::Enforce && self.lacks_certificate(name, now) {
             return Some(MtaStsWait::Certificate);
         }
-        let is_safe = added.id <= row.first_id || added.is_known(now) || has_ended(row, now);
+        let is_safe = added.id <= row.first_id || added.has_propagated(now) || has_ended(row, now);
         let caches = |until| MtaStsWait::Caches { until };
         (!is_safe).then(|| added.known_at.map_or(MtaStsWait::Record, caches))
     }
@@ -93,7 +93,7 @@ impl<'a> MtaStsView<'a> {
     /// with that name.
     pub fn wait_of_domain(self, domain: &Domain, now: UnixTime) -> Option<(MtaStsWait, &'a str)> {
         let names = self.state.assignments.of(&domain.customer).iter().map(String::as_str);
-        names.filter_map(|name| Some((self.wait(&domain.name, name, now)?, name))).max()
+        names.filter_map(|name| Some((self.wait_reason(&domain.name, name, now)?, name))).max()
     }
 
     /// Returns the longest wait that the policy of any domain of `customer` imposes on one of its
@@ -105,7 +105,7 @@ impl<'a> MtaStsView<'a> {
     }
 
     /// Returns whether [`MtaStsCommand::Observed`] with the MX hosts `found` would change anything.
-    pub fn differs(self, domain: &str, found: &[String], now: UnixTime) -> bool {
+    pub fn mx_hosts_differ(self, domain: &str, found: &[String], now: UnixTime) -> bool {
         self.changed_hosts(domain, found, now).is_some()
     }
 
@@ -113,7 +113,7 @@ impl<'a> MtaStsView<'a> {
     pub fn has_expired(self, now: UnixTime) -> bool {
         let listed = self.state.mta_sts.common.patterns.keys();
         self.state.mta_sts.is_used()
-            && (self.ended(now).next().is_some() || !listed.eq(&self.wanted_patterns(now)))
+            && (self.ended_domains(now).next().is_some() || !listed.eq(&self.wanted_patterns(now)))
     }
 
     /// Returns whether the fleet has certificates, but no valid one for `name`. A fleet without any
@@ -123,7 +123,7 @@ impl<'a> MtaStsView<'a> {
         all().next().is_some() && !all().any(|row| row.covers(name) && row.ends_at > now)
     }
 
-    pub(super) fn ended(self, now: UnixTime) -> impl Iterator<Item = &'a str> {
+    pub(super) fn ended_domains(self, now: UnixTime) -> impl Iterator<Item = &'a str> {
         let rows = self.state.mta_sts.iter().filter(move |(_, row)| has_ended(row, now));
         rows.map(|(domain, _)| domain)
     }
@@ -134,7 +134,7 @@ impl<'a> MtaStsView<'a> {
         let may_be_used = |row: &&MxName| !row.is_removed() || now < row.cached_until;
         let names = || self.state.names.iter().filter(may_be_used).map(|row| row.name.clone());
         let has_wildcards = self.state.settings.get(mta_sts::WILDCARD) == "on";
-        let wildcards = names().filter(|_| has_wildcards).map(|name| wildcard_over(&name));
+        let wildcards = names().filter(|_| has_wildcards).map(|name| wildcard_for(&name));
         names().chain(wildcards).collect()
     }
 
@@ -146,11 +146,11 @@ impl<'a> MtaStsView<'a> {
         domain: &str,
         found: &[String],
         now: UnixTime,
-    ) -> Option<OtherHosts> {
+    ) -> Option<ExternalMxHosts> {
         let (row, common) = (self.state.mta_sts.get(domain)?, &self.state.mta_sts.common);
         let is_other = |host: &&String| is_host_name(host) && !common.patterns.contains_key(*host);
         let present = found.iter().take(MtaStsCommand::HOSTS_MAX).filter(is_other);
-        let mut hosts: OtherHosts = present.map(|host| (host.clone(), None)).collect();
+        let mut hosts: ExternalMxHosts = present.map(|host| (host.clone(), None)).collect();
         let kept_until = now + Duration::from_secs(common.max_age_s);
         let gone = row.hosts.iter().flatten().filter(|(host, _)| !hosts.contains_key(*host));
         let mut gone: Vec<(UnixTime, &String)> =
@@ -164,5 +164,5 @@ impl<'a> MtaStsView<'a> {
 }
 
 fn has_ended(row: &Hosted, now: UnixTime) -> bool {
-    row.end.is_some_and(|end| end.is_known(now))
+    row.end.is_some_and(|end| end.has_propagated(now))
 }

@@ -38,7 +38,7 @@ pub(in crate::state) fn assign(state: &mut State, customer: &str, names: &[Strin
         hosts.push((host, name));
     }
     state.assignments.put(customer, names.to_vec());
-    state.usages.overrule(customer);
+    state.usages.pin_assignment(customer);
     Ok(1)
 }
 
@@ -105,7 +105,7 @@ impl<'a> NamesView<'a> {
     fn chooser(self) -> Chooser {
         let assignments = &self.state.assignments;
         let load = |name: &str| {
-            let (all, first) = (assignments.count(name), assignments.count_first(name));
+            let (all, first) = (assignments.count(name), assignments.count_primary(name));
             first.saturating_mul(FIRST_NAME_WEIGHT_MAX).saturating_add(all - first)
         };
         let offered = self.offered().map(|(row, host)| (row.name.clone(), host, load(&row.name)));

@@ -18,12 +18,12 @@ pub(crate) struct Assigned {
 #[derive(Debug, Clone, Default)]
 pub(in crate::state) struct Assignments {
     rows: Sharded<Arc<str>, Arc<[String]>>,
-    counts: Arc<BTreeMap<String, Count>>,
+    counts: Arc<BTreeMap<String, CustomerCount>>,
 }
 
 /// How many customers have an MX name, and for how many of them it is the primary.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
-struct Count {
+struct CustomerCount {
     all: u64,
     first: u64,
 }
@@ -40,7 +40,7 @@ impl Assignments {
     }
 
     /// Returns how many customers have this MX name as their primary.
-    pub(super) fn count_first(&self, name: &str) -> u64 {
+    pub(super) fn count_primary(&self, name: &str) -> u64 {
         self.counts.get(name).copied().unwrap_or_default().first
     }
 
@@ -95,7 +95,7 @@ mod tests {
         table.put("bolt", names(&["b", "c"]));
         table.put("acme", names(&["c", "b"]));
         assert_eq!(["a", "b", "c"].map(|name| table.count(name)), [0, 2, 2]);
-        assert_eq!(["a", "b", "c"].map(|name| table.count_first(name)), [0, 1, 1]);
+        assert_eq!(["a", "b", "c"].map(|name| table.count_primary(name)), [0, 1, 1]);
         table.put("acme", Vec::new());
         assert_eq!(["a", "b", "c"].map(|name| table.count(name)), [0, 1, 1]);
         let mut copy = Assignments::default();

@@ -15,7 +15,7 @@ const TOLERANCE_PERCENT: u64 = 110;
 /// The MX names that can be assigned to customers, with the load assigned to each so far.
 #[derive(Debug)]
 pub(in crate::state) struct Chooser {
-    names: BTreeMap<String, Offer>,
+    names: BTreeMap<String, Candidate>,
     /// The load of each host.
     hosts: BTreeMap<HostId, u64>,
     /// The weight of a customer's primary MX name; its other names have weight 1.
@@ -23,7 +23,7 @@ pub(in crate::state) struct Chooser {
 }
 
 #[derive(Debug)]
-struct Offer {
+struct Candidate {
     host: HostId,
     load: u64,
 }
@@ -44,7 +44,7 @@ impl Chooser {
         let mut chooser = Self { names: BTreeMap::new(), hosts: BTreeMap::new(), first_weight };
         for (name, host, load) in names {
             *chooser.hosts.entry(host).or_default() += load;
-            chooser.names.insert(name, Offer { host, load });
+            chooser.names.insert(name, Candidate { host, load });
         }
         chooser
     }
@@ -100,7 +100,7 @@ impl Chooser {
         shares.sort_unstable();
         for (Reverse(share), customer, position) in shares {
             let names = &mut customers[customer].names;
-            if self.load_beside(&names[position]) <= load_max {
+            if self.host_load(&names[position]) <= load_max {
                 continue;
             }
             let used: Vec<&str> = names.iter().map(String::as_str).collect();
@@ -125,14 +125,14 @@ impl Chooser {
         let used: Vec<HostId> = used.iter().filter_map(host).collect();
         let offers = names.filter_map(|name| {
             let offer = self.names.get(name).filter(|offer| !used.contains(&offer.host))?;
-            Some((self.load_beside(name), offer.load, name))
+            Some((self.host_load(name), offer.load, name))
         });
         let fits = offers.filter(|(load, ..)| *load <= load_max);
         fits.min_by_key(|(host, load, _)| (*host, *load)).map(|(.., name)| name.clone())
     }
 
     /// Returns the load of the host that an MX name points to.
-    fn load_beside(&self, name: &str) -> u64 {
+    fn host_load(&self, name: &str) -> u64 {
         let host = self.names.get(name).and_then(|offer| self.hosts.get(&offer.host));
         host.copied().unwrap_or_default()
     }

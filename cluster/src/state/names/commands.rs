@@ -9,7 +9,7 @@ use super::domains::record_domains;
 use super::{DomainMx, MxName, NameStage, assign};
 use crate::clocks::UnixTime;
 use crate::state::settings::mx;
-use crate::state::text::{counted, is_host_name, some_of};
+use crate::state::text::{abbreviated_list, format_customer_count, is_host_name};
 use crate::state::{CommandError, HostId, Outcome, State};
 
 const NAMES_MAX: usize = 1000;
@@ -117,11 +117,11 @@ impl NameCommand {
         match self {
             Self::Add { name, host, starts_at } => add(state, name, host, *starts_at),
             Self::Point { moves, starts_at, rehome } => {
-                let starts_at = future(state, *starts_at)?;
+                let starts_at = resolve_start_time(state, *starts_at)?;
                 let mut changed = 0;
                 for (name, host) in moves {
                     changed += point(state, name, host, starts_at, *rehome)?;
-                    state.failovers.release(name);
+                    state.failovers.cancel_return(name);
                 }
                 Ok(changed)
             }
@@ -149,7 +149,7 @@ impl NameCommand {
 }
 
 fn add(state: &mut State, name: &str, host: &str, starts_at: Option<UnixTime>) -> Outcome {
-    let starts_at = future(state, starts_at)?;
+    let starts_at = resolve_start_time(state, starts_at)?;
     let mut row = new_name(state, name, host)?;
     if state.names.iter().next().is_none() {
         state.hosts.exempt_all_from_notice()?;
@@ -197,14 +197,14 @@ pub(in crate::state) fn new_name(
             "the fleet has 1000 names; `mxfleet name remove` one that is not used",
         ));
     }
-    let home = state.hosts.require_target(host)?.id;
+    let home = state.hosts.require_mx_target(host)?.id;
     let row = former.cloned().unwrap_or_else(|| MxName::new(name, home));
     let stage = if row.observed_host.is_some() { NameStage::Active } else { NameStage::Planned };
     Ok(MxName { home, stage, ..row })
 }
 
 fn point(state: &mut State, name: &str, host: &str, starts_at: UnixTime, rehome: bool) -> Outcome {
-    let target = state.hosts.require_target(host)?.id;
+    let target = state.hosts.require_mx_target(host)?.id;
     state.check_notice(host, starts_at)?;
     let row = state.names.require(name)?;
     match row.stage {
@@ -259,7 +259,7 @@ fn check_can_stay(state: &State, row: &MxName) -> Result<(), CommandError> {
             "{name} points to host {id}, which was removed"
         )));
     };
-    let Err(why) = state.hosts.require_target(&host.name) else { return Ok(()) };
+    let Err(why) = state.hosts.require_mx_target(&host.name) else { return Ok(()) };
     let resume = match host.is_in_service() {
         true => String::new(),
         false => format!("; `mxfleet host resume {}` first", host.name),
@@ -268,7 +268,7 @@ fn check_can_stay(state: &State, row: &MxName) -> Result<(), CommandError> {
 }
 
 fn retire(state: &mut State, name: &str, at: UnixTime) -> Outcome {
-    state.migrations.check_free(name)?;
+    state.migrations.check_not_migrating(name)?;
     if at <= state.clock {
         return Err(CommandError::invalid("the date is in the past"));
     }
@@ -296,15 +296,15 @@ fn retire(state: &mut State, name: &str, at: UnixTime) -> Outcome {
         return Err(CommandError::conflict(format!(
             "{} would have no name left: {}; `mxfleet migration plan --retire {name}` gives \
              them others",
-            counted(left.len()),
-            some_of(&left)
+            format_customer_count(left.len()),
+            abbreviated_list(&left)
         )));
     }
     edit(state, name, |row, _| row.stage = NameStage::Retiring { at })
 }
 
 fn cancel_retire(state: &mut State, name: &str) -> Outcome {
-    state.migrations.check_free(name)?;
+    state.migrations.check_not_migrating(name)?;
     let row = state.names.require(name)?;
     if !matches!(row.stage, NameStage::Retiring { .. }) {
         return Err(CommandError::conflict(format!("{name} is not being retired")));
@@ -321,7 +321,7 @@ fn cancel_retire(state: &mut State, name: &str) -> Outcome {
 }
 
 fn remove(state: &mut State, name: &str, force: bool) -> Outcome {
-    state.migrations.check_free(name)?;
+    state.migrations.check_not_migrating(name)?;
     let row = state.names.require(name)?;
     let is_due = match row.stage {
         NameStage::Removed { .. } => {
@@ -340,13 +340,13 @@ fn remove(state: &mut State, name: &str, force: bool) -> Outcome {
              DATE` sets one, --force removes the name now"
         )));
     }
-    let users = state.names().users(name);
+    let users = state.names().customers_using(name);
     if !users.is_empty() && !force {
         return Err(CommandError::conflict(format!(
             "{} would lose mail: {}; they have the name, or their MX records are not known (`mxfleet \
              survey`); assign other names first, or use --force",
-            counted(users.len()),
-            some_of(&users)
+            format_customer_count(users.len()),
+            abbreviated_list(&users)
         )));
     }
     if !force {
@@ -454,7 +454,10 @@ fn check_count(names: usize) -> Result<(), CommandError> {
     Ok(())
 }
 
-fn future(state: &State, starts_at: Option<UnixTime>) -> Result<UnixTime, CommandError> {
+fn resolve_start_time(
+    state: &State,
+    starts_at: Option<UnixTime>,
+) -> Result<UnixTime, CommandError> {
     match starts_at {
         Some(starts_at) if starts_at < state.clock => {
             Err(CommandError::invalid("the date is in the past"))

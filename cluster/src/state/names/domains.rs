@@ -85,20 +85,20 @@ fn exists(state: &State, domain: &str) -> bool {
 impl<'a> NamesView<'a> {
     /// Returns whether the fleet has ever had an MX name. Without MX names, the operator manages
     /// all records that lead to the hosts, and there are no surveys.
-    pub fn are_used(self) -> bool {
+    pub fn has_any(self) -> bool {
         self.iter().next().is_some()
     }
 
     /// Returns what the last MX survey found for a domain, and when that result was first found.
-    pub fn surveyed(self, domain: &str) -> Option<&'a (DomainMx, UnixTime)> {
+    pub fn survey_result(self, domain: &str) -> Option<&'a (DomainMx, UnixTime)> {
         self.state.surveyed.0.get(domain).map(|row| &row.value)
     }
 
     /// Returns the status of a domain's MX records at the last survey, or `None` if the fleet runs
     /// no surveys.
     pub fn mx_status(self, domain: &str) -> Option<MxStatus> {
-        let status = || self.surveyed(domain).map_or(MxStatus::Unknown, |(row, _)| row.status);
-        self.are_used().then(status)
+        let status = || self.survey_result(domain).map_or(MxStatus::Unknown, |(row, _)| row.status);
+        self.has_any().then(status)
     }
 
     /// Returns the domains whose status is [`MxStatus::Dead`], including the service's own, sorted
@@ -107,11 +107,11 @@ impl<'a> NamesView<'a> {
         let rows =
             self.state.surveyed.0.first(usize::MAX, |row| row.value.0.status == MxStatus::Dead);
         let names = rows.into_iter().map(|row| &*row.key);
-        names.filter(|name| self.are_used() && exists(self.state, name)).collect()
+        names.filter(|name| self.has_any() && exists(self.state, name)).collect()
     }
 
     /// Returns whether `found` is already recorded as the survey result of `domain`.
     pub fn has_result(self, domain: &str, found: &DomainMx) -> bool {
-        self.surveyed(domain).is_some_and(|(row, _)| row == found)
+        self.survey_result(domain).is_some_and(|(row, _)| row == found)
     }
 }

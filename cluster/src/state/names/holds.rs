@@ -51,7 +51,7 @@ impl<'a> NamesView<'a> {
     pub(in crate::state) fn own_uses(self, name: &'a str) -> impl Iterator<Item = NameHold<'a>> {
         let settings = &self.state.settings;
         let domains =
-            settings.own_domains().filter_map(move |domain| match self.surveyed(domain) {
+            settings.own_domains().filter_map(move |domain| match self.survey_result(domain) {
                 Some((row, _)) if row.names.iter().any(|used| used == name) => {
                     Some(NameHold::OwnDomain { domain, name })
                 }

@@ -37,9 +37,10 @@ impl<'a> NamesView<'a> {
     }
 
     /// Returns whether an MX name resolves, and its host accepts mail.
-    pub fn serves(self, name: &str) -> bool {
+    pub fn serves_mail(self, name: &str) -> bool {
         let state = self.state;
-        let accepts = |host| state.accepts_mail(host, state.clock) && !state.is_out(host);
+        let accepts =
+            |host| state.accepts_mail(host, state.clock) && !state.is_lost_or_failing(host);
         self.resolves(name) && self.published_host(name).is_some_and(accepts)
     }
 
@@ -124,7 +125,7 @@ impl<'a> NamesView<'a> {
     /// awaits its first certificate or has no host. The old records of an orphaned name may still
     /// be right.
     pub fn is_unmanaged(self, row: &MxName, now: UnixTime) -> bool {
-        self.state.certificates().awaits_first(row, now) || self.lacks_host(row, now)
+        self.state.certificates().awaits_first_certificate(row, now) || self.lacks_host(row, now)
     }
 
     /// Returns the fault that prevents all DNS updates. For a single MX name, see
@@ -143,7 +144,7 @@ impl<'a> NamesView<'a> {
 
     /// Returns the customers that are assigned the MX name, have or may have it in DNS, or recently
     /// received mail through it.
-    pub fn users(self, name: &str) -> Vec<&'a str> {
+    pub fn customers_using(self, name: &str) -> Vec<&'a str> {
         let ids = self.state.customers.iter().map(|customer| customer.id.as_str());
         let has_name =
             |id: &str| self.of_customer(id).iter().chain(self.used_by(id)).any(|has| has == name);
@@ -169,13 +170,13 @@ impl<'a> NamesView<'a> {
     fn is_due(self, row: &MxName, now: UnixTime) -> bool {
         matches!(row.stage, NameStage::Retiring { at } if at <= now)
             && row.desired_host().is_some()
-            && self.state.migrations.check_free(&row.name).is_ok()
+            && self.state.migrations.check_not_migrating(&row.name).is_ok()
     }
 
     /// Returns the customers that delay the removal of an MX name by using it past its retirement
     /// date.
     pub fn overdue_users(self, row: &MxName, now: UnixTime) -> Vec<&'a str> {
-        if self.is_due(row, now) { self.users(&row.name) } else { Vec::new() }
+        if self.is_due(row, now) { self.customers_using(&row.name) } else { Vec::new() }
     }
 
     /// Returns the MX names that are past their retirement date, but that customers or the service

@@ -61,7 +61,7 @@ impl Usages {
 
     /// Marks the customer's MX names as chosen by an operator, so that surveys do not undo the
     /// assignment.
-    pub(super) fn overrule(&mut self, customer: &str) {
+    pub(super) fn pin_assignment(&mut self, customer: &str) {
         self.put(customer, Usage { is_overruled: true, ..self.of(customer).clone() });
     }
 
@@ -84,7 +84,7 @@ pub(in crate::state) fn record_usage(state: &mut State, rows: &[UsedNames]) -> O
         if row.names.len() > USED_NAMES_MAX {
             return Err(CommandError::invalid("a customer uses at most 64 names"));
         }
-        let Some((usage, names)) = effect(state, row) else { continue };
+        let Some((usage, names)) = updated_usage(state, row) else { continue };
         reassigned += u64::from(names != state.assignments.of(&row.customer));
         state.names.record_dropped(
             &state.usages.of(&row.customer).names,
@@ -99,7 +99,7 @@ pub(in crate::state) fn record_usage(state: &mut State, rows: &[UsedNames]) -> O
 
 /// Returns a customer's usage and assigned MX names after the survey result `row`, or `None` if
 /// neither would change.
-fn effect(state: &State, row: &UsedNames) -> Option<(Usage, Vec<String>)> {
+fn updated_usage(state: &State, row: &UsedNames) -> Option<(Usage, Vec<String>)> {
     let customer = &state.customers.get(&row.customer)?.id;
     let (before, assigned) = (state.usages.of(customer), state.assignments.of(customer));
     // A failed lookup is no evidence that an MX name is gone, so the earlier names are kept.
@@ -137,6 +137,6 @@ impl<'a> NamesView<'a> {
 
     /// Returns whether recording the survey result `row` would change anything.
     pub fn is_changed_by(self, row: &UsedNames) -> bool {
-        effect(self.state, row).is_some()
+        updated_usage(self.state, row).is_some()
     }
 }

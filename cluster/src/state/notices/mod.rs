@@ -115,7 +115,7 @@ impl Notices {
     }
 
     /// Prefixes the title of notice `id` with `word` and a colon.
-    pub(super) fn mark(&mut self, id: u64, word: &str) {
+    pub(super) fn prefix_title(&mut self, id: u64, word: &str) {
         if let Some(notice) = Arc::make_mut(&mut self.rows).get_mut(&id) {
             let title = format!("{word}: {}", notice.title);
             clip(&title, TITLE_BYTES_MAX).clone_into(&mut Arc::make_mut(notice).title);

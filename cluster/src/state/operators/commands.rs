@@ -80,7 +80,7 @@ impl OperatorCommand {
             }
             Self::TokenUsed { token } => {
                 let (operators, at) = (&mut state.operators, state.request_time);
-                let Some(operator) = operators.find(&token, at) else { return Ok(0) };
+                let Some(operator) = operators.find_by_token(&token, at) else { return Ok(0) };
                 let name = operator.name.clone();
                 Arc::make_mut(&mut operators.uses).insert(name, at);
                 Ok(1)
@@ -91,7 +91,7 @@ impl OperatorCommand {
                         "{name} has the role of a customer, which is only for the HTTP API"
                     )));
                 }
-                begin(state, link, name, Kind::Link);
+                create_login(state, link, name, Kind::Link);
                 Ok(1)
             }
             Self::LogIn { link, session } => {
@@ -99,7 +99,7 @@ impl OperatorCommand {
                 let gone = || CommandError::not_found("the link was used already, or has expired");
                 let name = operator.ok_or_else(gone)?.name.clone();
                 state.operators.logins.remove(&link);
-                begin(state, session, name, Kind::Session);
+                create_login(state, session, name, Kind::Session);
                 Ok(1)
             }
             Self::LogOut { session } => {
@@ -108,7 +108,7 @@ impl OperatorCommand {
             Self::EndSessions { name } => {
                 state.operators.require(&name)?;
                 let links = state.links.forget_operator(&name);
-                Ok(links + state.operators.logins.remove_all(|login| login.operator == name))
+                Ok(links + state.operators.logins.remove_matching(|login| login.operator == name))
             }
         }
     }
@@ -116,7 +116,7 @@ impl OperatorCommand {
 
 /// Creates a login link or session. Its lifetime counts from the time of the request, because a
 /// wrong clock may have left the state's time far ahead.
-fn begin(state: &mut State, hash: [u8; 32], operator: String, kind: Kind) {
+fn create_login(state: &mut State, hash: [u8; 32], operator: String, kind: Kind) {
     let lifetime = match kind {
         Kind::Link => state.settings.get(console::LINK_LIFETIME),
         Kind::Session => state.settings.get(console::SESSION_LIFETIME),

@@ -13,7 +13,7 @@ use crate::state::hosts::Hash;
 
 /// The most login links, and the most sessions, of one operator. Beyond that, the one that expires
 /// first is replaced.
-const OF_OPERATOR_MAX: usize = 20;
+const LOGINS_PER_OPERATOR_MAX: usize = 20;
 
 /// Whether a secret belongs to a login link or to a session.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
@@ -37,7 +37,7 @@ pub(super) struct Logins {
 }
 
 impl Logins {
-    pub(super) fn valid(&self, hash: &Hash, kind: Kind, now: UnixTime) -> Option<&Login> {
+    pub(super) fn get_valid(&self, hash: &Hash, kind: Kind, now: UnixTime) -> Option<&Login> {
         self.rows.get(hash).filter(|login| login.kind == kind && now < login.ends_at)
     }
 
@@ -45,7 +45,7 @@ impl Logins {
         let alike = |other: &Login| other.operator == login.operator && other.kind == login.kind;
         let theirs = || self.rows.iter().filter(|(_, other)| alike(other));
         let first = theirs().min_by_key(|(_, other)| other.ends_at).map(|(hash, _)| *hash);
-        if let Some(first) = first.filter(|_| theirs().count() >= OF_OPERATOR_MAX) {
+        if let Some(first) = first.filter(|_| theirs().count() >= LOGINS_PER_OPERATOR_MAX) {
             self.remove(&first);
         }
         Arc::make_mut(&mut self.rows).insert(hash, login);
@@ -56,7 +56,7 @@ impl Logins {
     }
 
     /// Removes the login links and sessions that match `is_removed`, and returns their number.
-    pub(super) fn remove_all(&mut self, is_removed: impl Fn(&Login) -> bool) -> u64 {
+    pub(super) fn remove_matching(&mut self, is_removed: impl Fn(&Login) -> bool) -> u64 {
         let count = self.rows.values().filter(|login| is_removed(login)).count();
         if count > 0 {
             Arc::make_mut(&mut self.rows).retain(|_, login| !is_removed(login));

@@ -27,7 +27,7 @@ use crate::clocks::UnixTime;
 const OPERATORS_MAX: usize = 1000;
 const NAME_BYTES_MAX: usize = 64;
 /// The placeholder for the hash of a revoked token. It is never valid, whatever a clock shows.
-const REVOKED: Hash = [0; 32];
+const REVOKED_TOKEN_HASH: Hash = [0; 32];
 
 /// What an operator may do.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
@@ -99,7 +99,7 @@ impl State {
 
 /// How long before its expiry an API token is reported as expiring, and how long a use of it counts
 /// as recent.
-const TOKEN_NOTICE: std::time::Duration = crate::duration::days(14);
+const TOKEN_EXPIRY_WARNING: std::time::Duration = crate::duration::days(14);
 
 /// An API token that needs to be replaced.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -114,8 +114,11 @@ pub struct ExpiringToken<'a> {
 impl Operators {
     /// Returns the operator whose API token has the SHA-256 hash `hash`, unless the token has
     /// expired or was revoked.
-    pub fn find(&self, hash: &[u8; 32], now: UnixTime) -> Option<&Operator> {
-        let found = self.rows.values().find(|operator| operator.token == *hash && *hash != REVOKED);
+    pub fn find_by_token(&self, hash: &[u8; 32], now: UnixTime) -> Option<&Operator> {
+        let found = self
+            .rows
+            .values()
+            .find(|operator| operator.token == *hash && *hash != REVOKED_TOKEN_HASH);
         found.filter(|operator| operator.expires_at.is_none_or(|expires_at| now < expires_at))
     }
 
@@ -126,16 +129,16 @@ impl Operators {
 
     /// Returns the operator of a login link that is neither used nor expired.
     pub fn of_link(&self, hash: &[u8; 32], now: UnixTime) -> Option<&Operator> {
-        self.get(&self.logins.valid(hash, Kind::Link, now)?.operator)
+        self.get(&self.logins.get_valid(hash, Kind::Link, now)?.operator)
     }
 
     /// Returns the operator of a console session that has not ended.
     pub fn of_session(&self, hash: &[u8; 32], now: UnixTime) -> Option<&Operator> {
-        self.get(&self.logins.valid(hash, Kind::Session, now)?.operator)
+        self.get(&self.logins.get_valid(hash, Kind::Session, now)?.operator)
     }
 
     /// Returns the number of an operator's sessions that have not ended.
-    pub fn sessions(&self, name: &str, now: UnixTime) -> usize {
+    pub fn session_count(&self, name: &str, now: UnixTime) -> usize {
         let open = self.logins.rows().map(|(_, login)| login).filter(|one| now < one.ends_at);
         open.filter(|login| login.kind == Kind::Session && login.operator == name).count()
     }
@@ -145,8 +148,9 @@ impl Operators {
     pub fn expiring_tokens(&self, now: UnixTime) -> impl Iterator<Item = ExpiringToken<'_>> {
         self.iter().filter_map(move |operator| {
             let (name, ends_at) = (operator.name.as_str(), operator.expires_at?);
-            let is_used = self.token_used_at(name).is_some_and(|at| now - at < TOKEN_NOTICE);
-            let is_due = ends_at - now < TOKEN_NOTICE && (is_used || ends_at > now);
+            let is_used =
+                self.token_used_at(name).is_some_and(|at| now - at < TOKEN_EXPIRY_WARNING);
+            let is_due = ends_at - now < TOKEN_EXPIRY_WARNING && (is_used || ends_at > now);
             is_due.then_some(ExpiringToken { name, ends_at, is_used })
         })
     }
@@ -191,14 +195,14 @@ impl Operators {
     fn remove(&mut self, name: &str) {
         Arc::make_mut(&mut self.rows).remove(name);
         Arc::make_mut(&mut self.uses).remove(name);
-        self.logins.remove_all(|login| login.operator == name);
+        self.logins.remove_matching(|login| login.operator == name);
     }
 
     /// Revokes all API tokens, login links and sessions. The operators remain.
     pub(super) fn revoke_all(&mut self, now: UnixTime) {
         (self.logins, self.uses) = Default::default();
         for operator in Arc::make_mut(&mut self.rows).values_mut() {
-            (operator.token, operator.expires_at) = (REVOKED, Some(now));
+            (operator.token, operator.expires_at) = (REVOKED_TOKEN_HASH, Some(now));
         }
     }
 
@@ -214,7 +218,7 @@ impl Operators {
 
     /// Deletes the login links and sessions that have expired.
     pub(super) fn sweep(&mut self, now: UnixTime) {
-        self.logins.remove_all(|login| login.ends_at <= now);
+        self.logins.remove_matching(|login| login.ends_at <= now);
     }
 
     pub(super) fn access_parts(&self) -> impl Iterator<Item = AccessPart> {

@@ -22,7 +22,7 @@ fn a_token_is_valid_until_it_expires_or_its_operator_is_removed() {
     assert!(apply(&mut state, add("jane", OperatorRole::Admin, 2, None)).is_err());
     assert!(apply(&mut state, add("a b", OperatorRole::Admin, 2, None)).is_err());
     let role = |state: &State, token, now| {
-        state.operators().find(&[token; 32], now).map(|operator| operator.role.clone())
+        state.operators().find_by_token(&[token; 32], now).map(|operator| operator.role.clone())
     };
     assert_eq!(role(&state, 1, at_ms(199)), Some(OperatorRole::Support));
     assert_eq!((role(&state, 1, at_ms(200)), role(&state, 2, EPOCH)), (None, None));
@@ -39,7 +39,7 @@ fn no_token_is_valid_after_a_revocation_even_if_the_clock_is_behind() {
     state.operators.revoke_all(at_ms(500));
     let stored = state.operators().get("jane").unwrap().token;
     for hash in [[1; 32], stored] {
-        assert_eq!(state.operators().find(&hash, at_ms(100)), None);
+        assert_eq!(state.operators().find_by_token(&hash, at_ms(100)), None);
     }
 }
 
@@ -57,7 +57,7 @@ fn the_tokens_of_a_customer_end_with_it() {
     apply(&mut state, CustomerCommand::Add(customer)).unwrap();
     apply(&mut state, add("billing", role(), 1, None)).unwrap();
     apply(&mut state, CustomerCommand::Remove { id: "acme".to_owned() }).unwrap();
-    assert_eq!(state.operators().find(&[1; 32], EPOCH), None);
+    assert_eq!(state.operators().find_by_token(&[1; 32], EPOCH), None);
 }
 
 const LINK: Duration = Duration::from_mins(15);
@@ -79,7 +79,7 @@ fn log_in(state: &mut State, link: u8, session: u8) -> Outcome {
 /// Whether a secret works as a token, as a link, and as a session.
 fn works(state: &State, secret: u8, now: UnixTime) -> [bool; 3] {
     let (all, hash) = (state.operators(), &[secret; 32]);
-    [all.find(hash, now), all.of_link(hash, now), all.of_session(hash, now)]
+    [all.find_by_token(hash, now), all.of_link(hash, now), all.of_session(hash, now)]
         .map(|found| found.is_some())
 }
 

@@ -12,18 +12,18 @@ impl Fleet {
     /// Returns the fleet as it will be once all pending moves are done. Loads are in messages per
     /// day, estimated from the customers of each MX name.
     pub fn planned(state: &State, now: UnixTime) -> Self {
-        Self::of(state, now, is_in_use, state.names().assignments())
+        Self::from_state(state, now, is_in_use, state.names().assignments())
     }
 
     /// Returns the fleet for planning the drain of `host`. Unlike `planned`, it includes the
     /// unpublished MX names that are planned for that host.
-    pub fn to_drain(state: &State, host: &str, now: UnixTime) -> Self {
+    pub fn for_drain(state: &State, host: &str, now: UnixTime) -> Self {
         let id = state.hosts.named(host).map(|host| host.id);
         let is_planned = |row: &MxName| {
             row.stage == NameStage::Planned && id.is_some() && row.desired_host() == id
         };
         let is_used = |row: &MxName| is_planned(row) || is_in_use(row);
-        Self::of(state, now, is_used, state.names().assignments())
+        Self::from_state(state, now, is_used, state.names().assignments())
     }
 
     /// Returns the fleet for planning a failover: moves scheduled for later are ignored, and only
@@ -54,13 +54,14 @@ impl Fleet {
             let step = state.migrations().step(&customer.id).map(|step| step.after.as_slice());
             (customer.id.as_str(), step.unwrap_or_else(|| state.names().of_customer(&customer.id)))
         });
-        Self::of(state, now, is_used, names)
+        Self::from_state(state, now, is_used, names)
     }
 
     /// Returns the fleet as mail arrives now: with the names in customers' MX records, and the
     /// hosts that DNS points them to.
     pub fn observed(state: &State, now: UnixTime) -> Self {
-        let mut fleet = Self::of(state, now, is_in_use, state.migrations().observed_names());
+        let mut fleet =
+            Self::from_state(state, now, is_in_use, state.migrations().observed_names());
         for name in &mut fleet.names {
             let Some(target) = state.names.get(&name.name).and_then(|row| row.observed_host) else {
                 continue;
@@ -70,7 +71,7 @@ impl Fleet {
         fleet
     }
 
-    fn of<'a>(
+    fn from_state<'a>(
         state: &State,
         now: UnixTime,
         is_used: impl Fn(&MxName) -> bool,
@@ -103,7 +104,7 @@ impl Fleet {
 /// Returns all hosts for the planner. A host that passes `serves` is usable once customers have had
 /// time to allow its addresses.
 fn hosts(state: &State, serves: impl Fn(&Host) -> bool, now: UnixTime) -> Vec<FleetHost> {
-    let is_allowed = |host: &Host| serves(host) && state.allowed_from(host) <= now;
+    let is_allowed = |host: &Host| serves(host) && state.address_notice_ends_at(host) <= now;
     // A host that customers' servers may not know yet is better than none.
     let has_allowed = state.hosts.iter().any(is_allowed);
     let is_usable = |host: &Host| if has_allowed { is_allowed(host) } else { serves(host) };

@@ -71,11 +71,13 @@ impl Fleet {
     pub fn rebalance(&self) -> Option<Plan> {
         let mut placement = Placement::new(self, |host| host.usable);
         let is_lost = |name: &FleetName| name.host.is_none_or(|host| !self.hosts[host].usable);
-        placement.replace(is_lost)?;
+        placement.relocate(is_lost)?;
         // The loop terminates: each move reduces either the pairs of a customer's names on one
         // host, or the sum of the squared loads.
-        while let Some((name, host)) =
-            placement.separation().or_else(|| placement.relief()).or_else(|| placement.first_name())
+        while let Some((name, host)) = placement
+            .separating_move()
+            .or_else(|| placement.balancing_move())
+            .or_else(|| placement.move_to_idle_host())
         {
             placement.put(name, host);
         }
@@ -86,7 +88,7 @@ impl Fleet {
     /// is usable.
     pub fn drain(&self, host: &str) -> Option<Plan> {
         let mut placement = Placement::new(self, |row| row.usable && row.name != host);
-        placement.replace(|name| name.host.is_some_and(|at| self.hosts[at].name == host))?;
+        placement.relocate(|name| name.host.is_some_and(|at| self.hosts[at].name == host))?;
         Some(placement.plan())
     }
 
@@ -96,7 +98,7 @@ impl Fleet {
     pub(in crate::state) fn fail_over(&self, host: &str) -> Option<Plan> {
         let lost = self.hosts.iter().position(|row| row.name == host)?;
         let mut placement = Placement::new(self, |row| row.usable && row.name != host);
-        placement.replace(|name| name.host == Some(lost))?;
+        placement.relocate(|name| name.host == Some(lost))?;
         let moved = (0..self.names.len()).filter(|name| self.names[*name].host == Some(lost));
         let smallest = moved.min_by_key(|name| self.names[*name].load)?;
         let only = placement.hosts[smallest];
@@ -141,7 +143,7 @@ impl<'a> Placement<'a> {
     }
 
     /// Returns, for each host, how many of its MX names share a customer with `name`.
-    fn clashes(&self, name: usize) -> Vec<usize> {
+    fn conflicts_by_host(&self, name: usize) -> Vec<usize> {
         let mut clashes = vec![0; self.loads.len()];
         for host in self.shared[name].iter().filter_map(|other| self.hosts[*other]) {
             clashes[host] += 1;
@@ -151,12 +153,12 @@ impl<'a> Placement<'a> {
 
     /// Finds a new host for each MX name that matches `leaves`, the busiest name first. Returns
     /// `None` if no host is usable.
-    fn replace(&mut self, leaves: impl Fn(&FleetName) -> bool) -> Option<()> {
+    fn relocate(&mut self, leaves: impl Fn(&FleetName) -> bool) -> Option<()> {
         let names = &self.fleet.names;
         let mut leaving: Vec<usize> = (0..names.len()).filter(|at| leaves(&names[*at])).collect();
         leaving.sort_by_key(|name| Reverse(names[*name].load));
         for name in leaving {
-            let clashes = self.clashes(name);
+            let clashes = self.conflicts_by_host(name);
             let host = self.usable.iter().min_by_key(|host| (clashes[**host], self.loads[**host]));
             self.put(name, *host?);
         }
@@ -165,9 +167,9 @@ impl<'a> Placement<'a> {
 
     /// Returns a move, as name and host, that separates MX names that share a customer. The name
     /// with the least load is preferred.
-    fn separation(&self) -> Option<(usize, usize)> {
+    fn separating_move(&self) -> Option<(usize, usize)> {
         let moves = (0..self.hosts.len()).filter_map(|name| {
-            let (clashes, from) = (self.clashes(name), self.hosts[name]?);
+            let (clashes, from) = (self.conflicts_by_host(name), self.hosts[name]?);
             let better = self.usable.iter().filter(|host| clashes[**host] < clashes[from]);
             Some((name, *better.min_by_key(|host| (clashes[**host], self.loads[**host]))?))
         });
@@ -176,7 +178,7 @@ impl<'a> Placement<'a> {
 
     /// Returns the move, as name and host, that relieves the busiest host most without putting more
     /// of a customer's MX names together.
-    fn relief(&self) -> Option<(usize, usize)> {
+    fn balancing_move(&self) -> Option<(usize, usize)> {
         let busiest = *self.usable.iter().max_by_key(|host| self.loads[**host])?;
         let load = self.loads[busiest];
         let average = self.usable.iter().map(|host| self.loads[*host]).sum::<u64>()
@@ -187,7 +189,7 @@ impl<'a> Placement<'a> {
         }
         let here = (0..self.hosts.len()).filter(|name| self.hosts[*name] == Some(busiest));
         let moves = here.flat_map(|name| {
-            let (clashes, moved) = (self.clashes(name), self.fleet.names[name].load);
+            let (clashes, moved) = (self.conflicts_by_host(name), self.fleet.names[name].load);
             let fits = self.usable.iter().filter(move |to| clashes[**to] <= clashes[busiest]);
             fits.map(move |to| {
                 // The target must not become as busy as this host is.
@@ -201,7 +203,7 @@ impl<'a> Placement<'a> {
 
     /// Returns a move to a host without MX names, such as the successor of a lost host. Picks the
     /// name that best splits the load of its present host.
-    fn first_name(&self) -> Option<(usize, usize)> {
+    fn move_to_idle_host(&self) -> Option<(usize, usize)> {
         let idle = *self.usable.iter().find(|host| !self.hosts.contains(&Some(**host)))?;
         let gains = self.hosts.iter().enumerate().filter_map(|(name, host)| {
             let moved = self.fleet.names[name].load;

@@ -13,8 +13,8 @@ use crate::clocks::UnixTime;
 use crate::state::collections::{Ring, Sharded};
 use crate::state::text::clip;
 
-const KNOWN_MAX: usize = 100_000;
-const UNKNOWN_MAX: usize = 100_000;
+const POSITIVE_ANSWERS_MAX: usize = 100_000;
+const NEGATIVE_ANSWERS_MAX: usize = 100_000;
 
 const REPLY_BYTES_MAX: usize = 120;
 
@@ -60,15 +60,15 @@ pub(crate) struct AnswersChunk {
 /// The cache of servers' answers to callouts, with separate size limits for positive and other
 /// answers.
 #[derive(Debug, Clone, Default)]
-pub(crate) struct CalloutResults {
+pub(crate) struct CalloutCache {
     rows: Sharded<Arc<str>, RecipientAnswer>,
-    known: Ring<Arc<str>, KNOWN_MAX>,
-    unknown: Ring<Arc<str>, UNKNOWN_MAX>,
+    known: Ring<Arc<str>, POSITIVE_ANSWERS_MAX>,
+    unknown: Ring<Arc<str>, NEGATIVE_ANSWERS_MAX>,
     /// For each domain, whether its server is a catch-all that accepts every recipient.
     domains: Sharded<Arc<str>, RecipientAnswer>,
 }
 
-impl CalloutResults {
+impl CalloutCache {
     /// Rehashes the cache with the fleet's secret `seed`, so that attackers cannot choose addresses
     /// that collide in one leaf.
     pub(crate) fn set_seed(&mut self, seed: u64) {
@@ -200,16 +200,16 @@ mod tests {
 
     #[test]
     fn a_dictionary_attack_does_not_drop_positive_answers() {
-        let mut answers = CalloutResults::default();
+        let mut answers = CalloutCache::default();
         answers.put("jane@x.test", answer(true));
         answers.put("u0@x.test", answer(true));
-        for n in 0..UNKNOWN_MAX + 1000 {
+        for n in 0..NEGATIVE_ANSWERS_MAX + 1000 {
             answers.put(&format!("u{n}@x.test"), answer(false));
         }
         assert_eq!(answers.get("jane@x.test"), Some(&answer(true)));
         assert_eq!(answers.get("u0@x.test"), None, "the oldest is dropped");
         assert!(answers.remove("u9000@x.test") && !answers.remove("u9000@x.test"));
-        let mut copy = CalloutResults::default();
+        let mut copy = CalloutCache::default();
         answers.chunks().for_each(|chunk| copy.restore(chunk));
         assert!(copy.chunks().eq(answers.chunks()));
         for n in 0..1000 {

@@ -31,19 +31,19 @@ fn bytes_of(recipient: &str) -> usize {
 
 /// Returns the size to shrink to when `bytes_max` is exceeded: seven eighths of it, so that
 /// eviction is rare.
-fn with_room(bytes_max: usize) -> usize {
+fn low_water_mark(bytes_max: usize) -> usize {
     bytes_max / 8 * 7
 }
 
 /// The known recipients of one domain.
 #[derive(Debug, Clone, Default)]
-struct Known {
+struct DomainRecipients {
     /// The recipients in sorted order, split into chunks. No chunk is empty.
     chunks: Vec<Arc<Vec<Row>>>,
     bytes: usize,
 }
 
-impl Known {
+impl DomainRecipients {
     fn iter(&self) -> impl Iterator<Item = (&str, UnixTime)> {
         self.chunks.iter().flat_map(|chunk| chunk.iter()).map(|row| (row.0.as_str(), row.1))
     }
@@ -122,7 +122,7 @@ fn fair_share(sizes: impl Iterator<Item = usize>, mut total: usize) -> usize {
 /// The recipients for which each domain's server has accepted mail, with the time when it last did.
 #[derive(Debug, Clone, Default)]
 pub(crate) struct KnownRecipients {
-    domains: Sharded<Arc<str>, Arc<Known>>,
+    domains: Sharded<Arc<str>, Arc<DomainRecipients>>,
     bytes: usize,
 }
 
@@ -145,11 +145,11 @@ impl KnownRecipients {
     pub(super) fn record(&mut self, owners: &Domains, domain: &str, recipient: &str, at: UnixTime) {
         self.put(domain, recipient, at);
         if self.domains.get(domain).is_some_and(|row| row.value.bytes > DOMAIN_BYTES_MAX) {
-            self.replace(domain, |known| known.newest(with_room(DOMAIN_BYTES_MAX)));
+            self.replace(domain, |known| known.newest(low_water_mark(DOMAIN_BYTES_MAX)));
         }
         if self.bytes > ALL_BYTES_MAX {
             let customer_of = |domain: &str| owners.get(domain).map(|row| row.customer.as_str());
-            self.cut_to(with_room(ALL_BYTES_MAX), customer_of);
+            self.evict_to(low_water_mark(ALL_BYTES_MAX), customer_of);
         }
     }
 
@@ -164,7 +164,11 @@ impl KnownRecipients {
         });
     }
 
-    fn replace(&mut self, domain: &str, change: impl FnOnce(&Known) -> Known) {
+    fn replace(
+        &mut self,
+        domain: &str,
+        change: impl FnOnce(&DomainRecipients) -> DomainRecipients,
+    ) {
         let Some(before) = self.domains.remove(domain) else { return };
         let after = change(&before.value);
         self.bytes = self.bytes - before.value.bytes + after.bytes;
@@ -175,7 +179,7 @@ impl KnownRecipients {
 
     /// Evicts the oldest recipients of the largest customers until the table has at most
     /// `bytes_max`.
-    fn cut_to<C: Ord>(&mut self, bytes_max: usize, customer_of: impl Fn(&str) -> C) {
+    fn evict_to<C: Ord>(&mut self, bytes_max: usize, customer_of: impl Fn(&str) -> C) {
         let before = self.domains.clone();
         let mut customers: BTreeMap<C, Vec<(&str, usize)>> = BTreeMap::new();
         for row in before.sorted() {
@@ -201,7 +205,7 @@ impl KnownRecipients {
     }
 
     pub(crate) fn forget_domain(&mut self, domain: &str) {
-        self.replace(domain, |_| Known::default());
+        self.replace(domain, |_| DomainRecipients::default());
     }
 
     /// Deletes the recipients whose last mail is older than `since`.
@@ -262,7 +266,7 @@ mod tests {
         fill(&mut table, "b.test", 0..20);
         // Each of them is smaller than the domain of the other customer.
         (0..20).for_each(|n| fill(&mut table, &format!("b{n}.test"), 1000..1200));
-        table.cut_to(1000 * 40, |domain| domain.starts_with('a'));
+        table.evict_to(1000 * 40, |domain| domain.starts_with('a'));
         let count = |domain| table.of_domain(domain).count();
         assert_eq!((count("a.test"), count("b.test"), count("b7.test")), (300, 20, 34));
         assert!(table.of_domain("b7.test").all(|(_, at)| at >= UnixTime::from_ms(1166)));
@@ -274,7 +278,7 @@ mod tests {
         let (mut table, owners) = (KnownRecipients::default(), Domains::default());
         let name = |n: u64| format!("{n:0224}");
         (0..40_000).for_each(|n| table.record(&owners, "a.test", &name(n), UnixTime::from_ms(n)));
-        assert!((with_room(DOMAIN_BYTES_MAX)..=DOMAIN_BYTES_MAX).contains(&table.bytes));
+        assert!((low_water_mark(DOMAIN_BYTES_MAX)..=DOMAIN_BYTES_MAX).contains(&table.bytes));
         assert_eq!(table.get("a.test", &name(0)), None);
         assert_eq!(table.get("a.test", &name(39_999)), Some(UnixTime::from_ms(39_999)));
     }

@@ -44,12 +44,12 @@ pub(crate) struct ListPiece {
 impl RecipientList {
     /// Creates the recipient list that an upload of `entries` would produce.
     pub fn new(entries: &[String]) -> Self {
-        Self::of(0, entries.iter().map(String::as_str).collect())
+        Self::from_entries(0, entries.iter().map(String::as_str).collect())
     }
 
     /// Returns whether an entry or pattern of the list matches this local part (NFC, case-folded).
     pub fn has(&self, local: &str) -> bool {
-        self.find(local) || self.patterns.iter().any(|pattern| matches(pattern, local))
+        self.contains_exact(local) || self.patterns.iter().any(|pattern| matches(pattern, local))
     }
 
     /// Returns the entries of the list: first the exact local parts in sorted order, then the
@@ -79,10 +79,10 @@ impl RecipientList {
     }
 
     fn is_entry(&self, text: &str) -> bool {
-        self.find(text) || self.patterns.iter().any(|pattern| pattern == text)
+        self.contains_exact(text) || self.patterns.iter().any(|pattern| pattern == text)
     }
 
-    fn find(&self, local: &str) -> bool {
+    fn contains_exact(&self, local: &str) -> bool {
         let (mut low, mut high) = (0, self.ends.len());
         while low < high {
             let middle = low.midpoint(high);
@@ -112,7 +112,7 @@ impl RecipientList {
         self.ends.push(u32::try_from(self.text.len()).unwrap_or(u32::MAX));
     }
 
-    fn of(version: u64, mut entries: Vec<&str>) -> Self {
+    fn from_entries(version: u64, mut entries: Vec<&str>) -> Self {
         entries.sort_unstable();
         entries.dedup();
         let mut list = Self { version, ..Self::default() };
@@ -193,7 +193,7 @@ impl RecipientLists {
     /// entries.
     pub(crate) fn commit(&mut self, at: u64, domain: &str, upload: u128, parts: u32) -> Outcome {
         let entries = self.uploads.finish(upload, parts)?;
-        let list = RecipientList::of(at, entries.iter().map(String::as_str).collect());
+        let list = RecipientList::from_entries(at, entries.iter().map(String::as_str).collect());
         let count = list.len() as u64;
         self.put(at, domain, list)?;
         Ok(count)
@@ -219,7 +219,8 @@ impl RecipientLists {
         }
         let removed: HashSet<&str> = remove.iter().map(String::as_str).collect();
         let kept = list.iter().filter(|entry| !removed.contains(entry));
-        let new = RecipientList::of(at, kept.chain(add.iter().map(String::as_str)).collect());
+        let new =
+            RecipientList::from_entries(at, kept.chain(add.iter().map(String::as_str)).collect());
         if new.len() == 0 {
             return Err(CommandError::invalid(format!(
                 "the recipient list would be empty, and all mail to {domain} rejected; `mxfleet \

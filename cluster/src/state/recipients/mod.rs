@@ -9,7 +9,7 @@ mod observations;
 mod outage;
 
 pub use answers::RecipientAnswer;
-pub(super) use answers::{AnswersChunk, CalloutResults};
+pub(super) use answers::{AnswersChunk, CalloutCache};
 pub use commands::RecipientsCommand;
 pub(super) use known::{KnownPiece, KnownRecipients};
 pub use lists::RecipientList;
@@ -78,20 +78,21 @@ impl<'a> RecipientsView<'a> {
     /// since.
     pub fn last_answer(self, address: &str) -> Option<&'a RecipientAnswer> {
         let answer = self.state.answers.get(address)?;
-        self.is_current(domain_of(address), answer.version).then_some(answer)
+        self.is_current_version(domain_of(address), answer.version).then_some(answer)
     }
 
     /// Returns whether a domain's server accepts every recipient, or `None` if that is not known.
     pub fn is_catch_all(self, domain: &str, now: UnixTime) -> Option<bool> {
         let answer = self.state.answers.of_domain(domain)?;
         let lifetime = self.state.settings.get(callout::POSITIVE_LIFETIME);
-        let is_valid = self.is_current(domain, answer.version) && answer.is_recent(now, lifetime);
+        let is_valid =
+            self.is_current_version(domain, answer.version) && answer.is_recent(now, lifetime);
         answer.is_known.filter(|_| is_valid)
     }
 
     /// Returns whether the domain's row still has this version. A change may have routed the domain
     /// to another server.
-    fn is_current(self, domain: &str, version: u64) -> bool {
+    fn is_current_version(self, domain: &str, version: u64) -> bool {
         version != 0 && self.state.domains.version(domain) == version
     }
 }

@@ -70,7 +70,8 @@ pub(in crate::state) fn record(
             }
             RecipientObservation::Answered { address, is_known, version, at, reply } => {
                 let at = (*at).min(now);
-                let is_current = state.recipients().is_current(domain_of(address), *version);
+                let is_current =
+                    state.recipients().is_current_version(domain_of(address), *version);
                 if is_current {
                     let answer = RecipientAnswer::new(*is_known, *version, at, reply);
                     state.answers.put(address, answer);
@@ -80,7 +81,7 @@ pub(in crate::state) fn record(
                 }
             }
             RecipientObservation::CatchAll { domain, is_catch_all, version, at } => {
-                if state.recipients().is_current(domain, *version) {
+                if state.recipients().is_current_version(domain, *version) {
                     let at = (*at).min(now);
                     let answer = RecipientAnswer::new(Some(*is_catch_all), *version, at, "");
                     state.answers.put_domain(domain, answer);

@@ -13,7 +13,7 @@ use crate::state::{State, domain_of};
 
 /// How often the record of a known recipient is renewed within `outage.known_lifetime`, which is
 /// daily by default. Records last one renewal interval longer than that lifetime.
-const RENEWALS: u32 = 90;
+const RENEWALS_PER_LIFETIME: u32 = 90;
 /// The most known recipients of a domain that `known_neighbors` scans, which bounds its run time.
 const NEIGHBORS_MAX: usize = 1000;
 
@@ -26,7 +26,11 @@ impl<'a> RecipientsView<'a> {
     }
 
     /// Returns the local parts of a domain's known recipients, sorted.
-    pub fn known(self, domain: &str, now: UnixTime) -> impl Iterator<Item = &'a str> + use<'a> {
+    pub fn known_local_parts(
+        self,
+        domain: &str,
+        now: UnixTime,
+    ) -> impl Iterator<Item = &'a str> + use<'a> {
         let since = known_since(self.state, now);
         let rows = self.state.known.of_domain(domain).filter(move |row| row.1 >= since);
         rows.map(|(recipient, _)| split(recipient).0)
@@ -58,8 +62,9 @@ impl<'a> RecipientsView<'a> {
 
     /// Returns whether a delivery to an address without rejections should be reported, because it
     /// would update the blacklist or the known recipients.
-    pub fn wants_accepted(self, address: &str, now: UnixTime) -> bool {
-        self.state.blacklist().wants_accepted(address, now) || is_due(self.state, address, now)
+    pub fn should_report_accepted(self, address: &str, now: UnixTime) -> bool {
+        self.state.blacklist().should_record_accepted(address, now)
+            || needs_renewal(self.state, address, now)
     }
 }
 
@@ -92,7 +97,7 @@ fn last_received(state: &State, address: &str) -> Option<UnixTime> {
 }
 
 fn renewal_interval(state: &State) -> Duration {
-    (state.settings.get(outage::KNOWN_LIFETIME) / RENEWALS).min(DAY)
+    (state.settings.get(outage::KNOWN_LIFETIME) / RENEWALS_PER_LIFETIME).min(DAY)
 }
 
 /// Returns the cutoff time: a recipient whose last recorded mail is older no longer counts as
@@ -102,7 +107,7 @@ fn known_since(state: &State, now: UnixTime) -> UnixTime {
 }
 
 /// Returns whether the record of a known recipient is missing, old, or from a clock that was ahead.
-fn is_due(state: &State, address: &str, now: UnixTime) -> bool {
+fn needs_renewal(state: &State, address: &str, now: UnixTime) -> bool {
     last_received(state, address).is_none_or(|at| at.abs_diff(now) >= renewal_interval(state))
 }
 
@@ -112,7 +117,9 @@ pub(in crate::state) fn record_known(state: &mut State, address: &str, at: UnixT
         return; // it was on its way while the domain left its owner
     }
     let now = state.request_time;
-    if let Some((domain, recipient)) = key(state, address).filter(|_| is_due(state, address, now)) {
+    if let Some((domain, recipient)) =
+        key(state, address).filter(|_| needs_renewal(state, address, now))
+    {
         state.known.record(&state.domains, domain, &recipient, at.min(now));
     }
 }

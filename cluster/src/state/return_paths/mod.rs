@@ -23,13 +23,13 @@ pub struct ReturnKey {
     pub number: u32,
     /// When the key began to sign return paths.
     pub since: UnixTime,
-    /// The key, encrypted by [`crate::Cluster::seal`] with the context from [`ReturnKey::about`].
+    /// The key, encrypted by [`crate::Cluster::seal`] with the context from [`ReturnKey::seal_context`].
     pub sealed: Vec<u8>,
 }
 
 impl ReturnKey {
     /// Returns the context to which the encryption of the key with this number is bound.
-    pub fn about(number: u32) -> Vec<u8> {
+    pub fn seal_context(number: u32) -> Vec<u8> {
         format!("return path key {number}").into_bytes()
     }
 }

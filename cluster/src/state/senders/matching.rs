@@ -5,7 +5,7 @@ use std::net::IpAddr;
 use ipnet::IpNet;
 use serde::{Deserialize, Serialize};
 
-use super::pattern::{self, BELOW, CLIENT};
+use super::pattern::{self, CLIENT_PREFIX, SUBDOMAIN_PREFIX};
 
 /// What happens to mail from a sender.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Hash, Serialize, Deserialize)]
@@ -47,7 +47,7 @@ pub trait RuleTable {
         match self.network_rule(client) {
             Some((network, rule)) if network.prefix_len() == network.max_prefix_len() => Some(rule),
             network => name
-                .and_then(|name| name_rule(self, CLIENT, &name.to_ascii_lowercase()))
+                .and_then(|name| name_rule(self, CLIENT_PREFIX, &name.to_ascii_lowercase()))
                 .or(network.map(|(_, rule)| rule)),
         }
     }
@@ -63,5 +63,7 @@ fn name_rule(table: &(impl RuleTable + ?Sized), kind: &str, name: &str) -> Optio
     }
     let mut parents = name.match_indices('.').filter_map(|(at, _)| name.get(at + 1..));
     let exact = table.get(&format!("{kind}{name}"));
-    exact.or_else(|| parents.find_map(|parent| table.get(&format!("{kind}{BELOW}{parent}"))))
+    exact.or_else(|| {
+        parents.find_map(|parent| table.get(&format!("{kind}{SUBDOMAIN_PREFIX}{parent}")))
+    })
 }

@@ -24,7 +24,7 @@ use super::collections::Sharded;
 /// 300,000 typical rules.
 const BYTES_MAX: usize = 32 << 20;
 /// The memory that one rule takes in addition to its pattern.
-const ROW_BYTES: usize = 64;
+const RULE_OVERHEAD_BYTES: usize = 64;
 
 /// The fleet-wide rules that allow or block senders and clients. A lookup takes the same time for
 /// any number of rules.
@@ -33,20 +33,20 @@ pub struct Senders {
     rows: Sharded<CompactString, SenderRule>,
     /// The number of rules of each kind and network prefix length, so that lookups try only those
     /// in use.
-    shapes: Arc<BTreeMap<Shape, usize>>,
+    shapes: Arc<BTreeMap<RuleKind, usize>>,
     /// The estimated memory of all rules, which is limited by [`BYTES_MAX`].
     bytes: usize,
 }
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
-enum Shape {
+enum RuleKind {
     AllowedSender,
     BlockedSender,
     ClientName,
     Network { is_v6: bool, prefix_len: u8 },
 }
 
-impl Shape {
+impl RuleKind {
     fn of(pattern: &str, rule: SenderRule) -> Self {
         match (pattern::network(pattern), rule) {
             (Some(network), _) => {
@@ -96,14 +96,14 @@ impl Senders {
         let shapes = Arc::make_mut(&mut self.shapes);
         if let Some(old) = old {
             self.rows.remove(pattern);
-            self.bytes -= pattern.len() + ROW_BYTES;
-            shapes.entry(Shape::of(pattern, old)).and_modify(|count| *count -= 1);
+            self.bytes -= pattern.len() + RULE_OVERHEAD_BYTES;
+            shapes.entry(RuleKind::of(pattern, old)).and_modify(|count| *count -= 1);
             shapes.retain(|_, count| *count > 0);
         }
         if let Some(rule) = rule {
             self.rows.put(pattern.into(), 0, rule);
-            self.bytes += pattern.len() + ROW_BYTES;
-            *shapes.entry(Shape::of(pattern, rule)).or_default() += 1;
+            self.bytes += pattern.len() + RULE_OVERHEAD_BYTES;
+            *shapes.entry(RuleKind::of(pattern, rule)).or_default() += 1;
         }
         true
     }
@@ -127,7 +127,7 @@ impl RuleTable for Senders {
 
     fn network_rule(&self, client: IpAddr) -> Option<(IpNet, SenderRule)> {
         self.shapes.keys().rev().find_map(|shape| match *shape {
-            Shape::Network { is_v6, prefix_len } if is_v6 == client.is_ipv6() => {
+            RuleKind::Network { is_v6, prefix_len } if is_v6 == client.is_ipv6() => {
                 let network = IpNet::new(client, prefix_len).ok()?.trunc();
                 Some((network, self.get(&pattern::network_pattern(network))?))
             }
@@ -136,10 +136,10 @@ impl RuleTable for Senders {
     }
 
     fn has_client_names(&self) -> bool {
-        self.shapes.contains_key(&Shape::ClientName)
+        self.shapes.contains_key(&RuleKind::ClientName)
     }
 
     fn blocks_senders(&self) -> bool {
-        self.shapes.contains_key(&Shape::BlockedSender)
+        self.shapes.contains_key(&RuleKind::BlockedSender)
     }
 }

@@ -21,9 +21,9 @@ const PATTERN_BYTES_MAX: usize = 254;
 /// The longest input that is normalized to a pattern, because IDNA conversion takes quadratic time.
 const TEXT_BYTES_MAX: usize = 1024;
 /// The prefix that distinguishes a pattern for a client's hostname from one for a sender's domain.
-pub(super) const CLIENT: &str = "client:";
+pub(super) const CLIENT_PREFIX: &str = "client:";
 /// The prefix of a pattern that matches all subdomains of a domain.
-pub(super) const BELOW: &str = "*.";
+pub(super) const SUBDOMAIN_PREFIX: &str = "*.";
 
 /// The error for a text that is not a valid pattern for senders or clients.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
@@ -66,7 +66,7 @@ pub(in crate::state) fn is_pattern(pattern: &str) -> bool {
 
 /// Returns whether `pattern` matches clients by hostname.
 pub(in crate::state) fn is_client_name(pattern: &str) -> bool {
-    pattern.starts_with(CLIENT) && !pattern.contains('@')
+    pattern.starts_with(CLIENT_PREFIX) && !pattern.contains('@')
 }
 
 /// Returns whether `pattern` matches senders rather than clients.
@@ -99,8 +99,8 @@ pub(super) fn network_pattern(network: IpNet) -> String {
 fn split(pattern: &str) -> (&str, &str) {
     let domain = pattern.rsplit_once('@').map_or_else(
         || {
-            let name = pattern.strip_prefix(CLIENT).unwrap_or(pattern);
-            name.strip_prefix(BELOW).unwrap_or(name)
+            let name = pattern.strip_prefix(CLIENT_PREFIX).unwrap_or(pattern);
+            name.strip_prefix(SUBDOMAIN_PREFIX).unwrap_or(name)
         },
         |(_, domain)| domain,
     );

@@ -7,7 +7,7 @@ use std::ops::RangeInclusive;
 use crate::state::text::is_host_name;
 
 /// The placeholder that is displayed instead of a subscriber key.
-pub(super) const HIDDEN: &str = "***";
+pub(super) const REDACTED: &str = "***";
 /// The length from which a label of a zone is taken for a subscriber key. The longest usual words,
 /// such as `combined`, `hostkarma` and `blackholes`, are shorter.
 const KEY_BYTES_MIN: usize = 11;
@@ -15,7 +15,7 @@ const KEY_BYTES_MIN: usize = 11;
 /// `dnsbl-1` are shorter.
 const KEY_WITH_DIGITS_BYTES_MIN: usize = 8;
 /// The second-level labels below which countries register domains, as in `example.co.uk`.
-const REGISTRIES: [&str; 5] = ["ac", "co", "com", "net", "org"];
+const SECOND_LEVEL_LABELS: [&str; 5] = ["ac", "co", "com", "net", "org"];
 
 /// A DNS blocklist or allowlist of clients (RFC 5782), with the answers that count as a listing.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -37,7 +37,7 @@ pub struct Zone(String);
 
 impl DnsList {
     /// Returns whether this DNS answer counts as a listing of the client.
-    pub fn counts(&self, answer: Ipv4Addr) -> bool {
+    pub fn matches_answer(&self, answer: Ipv4Addr) -> bool {
         let mut bytes = self.answers.iter().flatten().zip(answer.octets());
         bytes.all(|(allowed, byte)| allowed.iter().any(|range| range.contains(&byte)))
     }
@@ -57,9 +57,9 @@ impl Zone {
 
     /// Redacts a text from the DNS list, because some lists repeat their zone in it: the zone
     /// becomes the provider's domain, and subscriber keys become `***`.
-    pub fn hidden_in(&self, text: &str) -> String {
+    pub fn redact(&self, text: &str) -> String {
         let mut text = text.to_owned();
-        let secrets = keys(&self.0).map(|key| (key, HIDDEN));
+        let secrets = subscriber_keys(&self.0).map(|key| (key, REDACTED));
         for (secret, instead) in [(self.expose(), self.provider())].into_iter().chain(secrets) {
             let places = text.to_ascii_lowercase();
             for (at, _) in places.rmatch_indices(secret) {
@@ -111,13 +111,14 @@ fn parse_answers(pattern: &str) -> Option<Vec<Vec<RangeInclusive<u8>>>> {
 fn provider(zone: &str) -> &str {
     let mut labels = zone.rsplit('.');
     let is_country = labels.next().is_some_and(|top| top.len() == 2);
-    let is_registry = is_country && labels.next().is_some_and(|label| REGISTRIES.contains(&label));
+    let is_registry =
+        is_country && labels.next().is_some_and(|label| SECOND_LEVEL_LABELS.contains(&label));
     let dot = zone.rmatch_indices('.').nth(if is_registry { 2 } else { 1 });
     dot.map_or(zone, |(at, _)| &zone[at + 1..])
 }
 
 /// Returns the labels of a zone that look like subscriber keys.
-fn keys(zone: &str) -> impl Iterator<Item = &str> {
+fn subscriber_keys(zone: &str) -> impl Iterator<Item = &str> {
     zone[..zone.len() - provider(zone).len()].split('.').filter(|label| {
         let has_digits = label.bytes().any(|byte| byte.is_ascii_digit());
         label.len() >= if has_digits { KEY_WITH_DIGITS_BYTES_MIN } else { KEY_BYTES_MIN }
@@ -126,11 +127,11 @@ fn keys(zone: &str) -> impl Iterator<Item = &str> {
 
 /// Returns a value of `filter.dns_lists` with its subscriber keys redacted. The value need not be
 /// valid.
-pub(super) fn without_keys(text: &str) -> String {
+pub(super) fn redact_keys(text: &str) -> String {
     let entries = text.split_inclusive([',', ' ']).map(|entry| {
         let zone = entry.split(['=', '*', ',', ' ']).next().unwrap_or_default();
-        keys(zone.trim_end_matches('.'))
-            .fold(entry.to_owned(), |entry, key| entry.replace(key, HIDDEN))
+        subscriber_keys(zone.trim_end_matches('.'))
+            .fold(entry.to_owned(), |entry, key| entry.replace(key, REDACTED))
     });
     entries.collect()
 }
@@ -146,7 +147,7 @@ mod tests {
         assert!(lists.iter().map(|list| list.weight).eq([1, 1, -2, 3, -4]));
         assert_eq!(lists[1].zone.expose(), "b.test");
         let counting = |list: &DnsList| -> Vec<u8> {
-            (1..=6).filter(|last| list.counts(Ipv4Addr::new(127, 0, 0, *last))).collect()
+            (1..=6).filter(|last| list.matches_answer(Ipv4Addr::new(127, 0, 0, *last))).collect()
         };
         assert_eq!(counting(&lists[0]), [1, 2, 3, 4, 5, 6]);
         assert_eq!(counting(&lists[1]), [2]);
@@ -171,14 +172,14 @@ mod tests {
         let text = "k7q2m9x4c1.zen.dq.spamhaus.net=127.0.0.[2..11]*2, b.barracudacentral.org,\
                     bl.ABCDEFGHIJKL.example.co.uk";
         assert_eq!(
-            without_keys(text),
+            redact_keys(text),
             "***.zen.dq.spamhaus.net=127.0.0.[2..11]*2, b.barracudacentral.org,bl.***.example.co.uk"
         );
         let lists = parse_dns_lists(text).unwrap();
         let providers = lists.iter().map(|list| list.zone.provider());
         assert!(providers.eq(["spamhaus.net", "barracudacentral.org", "example.co.uk"]));
         assert_eq!(
-            lists[0].zone.hidden_in("Listed in K7Q2M9X4C1.zen.dq.spamhaus.net, see /?k7q2m9x4c1"),
+            lists[0].zone.redact("Listed in K7Q2M9X4C1.zen.dq.spamhaus.net, see /?k7q2m9x4c1"),
             "Listed in spamhaus.net, see /?***"
         );
         assert!(!format!("{lists:?}").contains("k7q2"));

@@ -30,7 +30,7 @@ impl FilterKind {
     pub const ALL: &[Self] = Self::VARIANTS;
 
     /// Returns the setting that lists the servers of this filter, if it uses any.
-    pub fn servers(self) -> Option<&'static Setting> {
+    pub fn servers_setting(self) -> Option<&'static Setting> {
         match self {
             Self::DnsList => Some(filter::DNS_LISTS.setting),
             Self::Milter => Some(filter::MILTERS.setting),
@@ -81,7 +81,9 @@ impl ConfiguredFilters {
     pub(in crate::state) fn of(settings: &Settings) -> Self {
         let readers = FilterKind::ALL.iter().filter(|kind| kind.reads_text());
         Self {
-            text: readers.filter_map(|kind| kind.servers()).any(|of| !settings.text(of).is_empty()),
+            text: readers
+                .filter_map(|kind| kind.servers_setting())
+                .any(|of| !settings.text(of).is_empty()),
             dns_lists: !settings.get(filter::DNS_LISTS).is_empty(),
             authentication: settings.get(filter::AUTHENTICATION) == AuthenticatedMail::All,
             unknown_domain: settings.get(sender::UNKNOWN_DOMAIN),
@@ -100,9 +102,9 @@ impl State {
 
     /// Returns whether a permanent `reply` to RCPT, including its codes, contains a phrase that is
     /// configured to mean an unknown recipient, for the fleet or for the domain named `row`.
-    pub fn is_unknown_reply(&self, row: &str, reply: &str) -> bool {
+    pub fn is_unknown_recipient_reply(&self, row: &str, reply: &str) -> bool {
         let own = self.domains().get(row).map(|row| &self.domains().target(row).options);
-        own.is_some_and(|own| own.unknown_replies.is_in(reply))
-            || self.settings().get(blacklist::UNKNOWN_REPLIES).is_in(reply)
+        own.is_some_and(|own| own.unknown_replies.matches(reply))
+            || self.settings().get(blacklist::UNKNOWN_REPLIES).matches(reply)
     }
 }

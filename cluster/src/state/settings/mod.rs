@@ -31,7 +31,8 @@ pub use phrases::Phrases;
 pub use unknown_domain::UnknownDomain;
 pub use value::{Rate, SettingKind, Value};
 pub use words::{
-    AuthenticatedMail, BlockScope, CopyRule, FilterFailure, FilterMode, NonCustomers, Tlsa,
+    AuthenticatedMail, BlockScope, CopyRule, FilterFailure, FilterMode, NonCustomerBounces,
+    TlsaMode,
 };
 
 use super::{CommandError, Outcome};
@@ -39,7 +40,7 @@ use crate::duration::parse_duration;
 
 const VALUE_BYTES_MAX: usize = 1024;
 /// The pairs of settings in which the first must not exceed the second.
-const ORDERED: [(Key<Duration>, Key<Duration>); 3] = [
+const ORDERED_PAIRS: [(Key<Duration>, Key<Duration>); 3] = [
     (queue::RETRY_MIN, queue::RETRY_MAX),
     (queue::WARN_AFTER, queue::LIFETIME),
     (mx::TTL_DURING_MOVE, mx::TTL),
@@ -147,7 +148,7 @@ impl Settings {
 
     /// Sets the setting `name` to `value`, or restores its default if `value` is `None`.
     pub(super) fn set(&mut self, at: u64, name: &str, value: Option<&str>) -> Outcome {
-        let setting = find(name).ok_or_else(|| unknown(name))?;
+        let setting = find(name).ok_or_else(|| unknown_setting(name))?;
         let mut next = self.clone();
         let changed = Arc::make_mut(&mut next.changed);
         let count = match value {
@@ -164,7 +165,7 @@ impl Settings {
     }
 }
 
-fn unknown(name: &str) -> CommandError {
+fn unknown_setting(name: &str) -> CommandError {
     let hint = match name {
         "service.letters" => "its name is now service.notifications",
         _ => "see `mxfleet settings list`",
@@ -175,7 +176,7 @@ fn unknown(name: &str) -> CommandError {
 /// Checks that the setting `changed` does not contradict the setting that it is paired with, as a
 /// minimum above its maximum would.
 fn check_order(settings: &Settings, changed: &str) -> Result<(), CommandError> {
-    for (smaller, larger) in ORDERED {
+    for (smaller, larger) in ORDERED_PAIRS {
         let (smaller, larger) = (smaller.setting, larger.setting);
         let is_affected = [smaller.name, larger.name].contains(&changed);
         // `queue.lifetime` may be below the default of `queue.warn_after`: senders then just get no
@@ -207,11 +208,11 @@ fn check_order(settings: &Settings, changed: &str) -> Result<(), CommandError> {
 /// redacted.
 pub fn without_secrets<'a>(name: &str, value: &'a str) -> Cow<'a, str> {
     match find(name).map(|setting| setting.kind) {
-        Some(SettingKind::DnsLists { .. }) => dns_lists::without_keys(value).into(),
+        Some(SettingKind::DnsLists { .. }) => dns_lists::redact_keys(value).into(),
         Some(_) => value.into(),
         // The value of an unknown setting is hidden, because its name may be a typo for a setting
         // with secrets.
-        None => dns_lists::HIDDEN.into(),
+        None => dns_lists::REDACTED.into(),
     }
 }
 

@@ -15,24 +15,24 @@ pub struct Phrases(String);
 /// The error for a text that is not a valid list of phrases.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, thiserror::Error)]
 #[error("phrases of at least 5 characters, separated by `|`, and at most 1024 bytes in all")]
-pub struct NoPhrases;
+pub struct ParsePhrasesError;
 
 impl Phrases {
     /// Returns whether `text` contains any of the phrases, ignoring case.
-    pub(super) fn is_in(&self, text: &str) -> bool {
+    pub(super) fn matches(&self, text: &str) -> bool {
         let contains = |phrase: &str| text.to_lowercase().contains(&phrase.trim().to_lowercase());
         self.0.split_terminator('|').any(contains)
     }
 }
 
 impl FromStr for Phrases {
-    type Err = NoPhrases;
+    type Err = ParsePhrasesError;
 
-    fn from_str(text: &str) -> Result<Self, NoPhrases> {
+    fn from_str(text: &str) -> Result<Self, ParsePhrasesError> {
         let is_valid = text.len() <= BYTES_MAX
             && !text.contains(char::is_control)
             && text.split_terminator('|').all(|phrase| phrase.trim().len() >= PHRASE_BYTES_MIN);
-        is_valid.then(|| Self(text.to_owned())).ok_or(NoPhrases)
+        is_valid.then(|| Self(text.to_owned())).ok_or(ParsePhrasesError)
     }
 }
 
@@ -50,11 +50,13 @@ mod tests {
     fn no_valid_list_matches_every_reply() {
         let phrases: Phrases = "5.4.1 recipient | Kein Postfach|".parse().unwrap();
         assert!(
-            phrases.is_in("550 5.4.1 Recipient rejected") && phrases.is_in("550 kein postfach")
+            phrases.matches("550 5.4.1 Recipient rejected") && phrases.matches("550 kein postfach")
         );
-        assert!(!phrases.is_in("550 5.7.1 spam") && !Phrases::default().is_in("550 5.7.1 spam"));
+        assert!(
+            !phrases.matches("550 5.7.1 spam") && !Phrases::default().matches("550 5.7.1 spam")
+        );
         for invalid in ["550", "|", "no such user||gone away", "      "] {
-            assert_eq!(invalid.parse::<Phrases>(), Err(NoPhrases), "{invalid}");
+            assert_eq!(invalid.parse::<Phrases>(), Err(ParsePhrasesError), "{invalid}");
         }
     }
 }

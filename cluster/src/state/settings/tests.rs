@@ -16,8 +16,8 @@ fn every_default_is_valid_and_the_list_is_sorted() {
 fn values_are_typed() {
     let mut settings = Settings::default();
     assert_eq!(settings.get(queue::LIFETIME), Duration::from_secs(5 * 86_400));
-    assert_eq!(settings.get(bounce::NON_CUSTOMER), NonCustomers::Verified);
-    assert_eq!(settings.get(mx::TLSA), Tlsa::Ignore);
+    assert_eq!(settings.get(bounce::NON_CUSTOMER), NonCustomerBounces::Verified);
+    assert_eq!(settings.get(mx::TLSA), TlsaMode::Ignore);
     assert_eq!(settings.get(mx::ZONE), None);
     assert_eq!(settings.get(site::TITLE), "Mail relay");
     let hour = Duration::from_secs(3600);

@@ -7,7 +7,7 @@ use std::time::Duration;
 use ipnet::IpNet;
 
 use super::dns_lists::{DnsList, parse_dns_lists};
-use super::phrases::{NoPhrases, Phrases};
+use super::phrases::{ParsePhrasesError, Phrases};
 use crate::duration::{parse_duration, render_duration};
 use crate::state::text::is_host_name;
 use crate::state::{Route, Size, parse_size};
@@ -183,7 +183,7 @@ impl fmt::Display for SettingKind {
             Self::Networks => {
                 write!(f, "addresses or networks, such as 192.0.2.0/24, separated by commas")
             }
-            Self::Phrases => NoPhrases.fmt(f),
+            Self::Phrases => ParsePhrasesError.fmt(f),
             Self::Route => write!(f, "host:port, such as smtp.example:587; several with commas"),
             Self::Delimiters => write!(f, "some of the characters {DELIMITERS}, such as + or +-"),
             Self::Url => write!(f, "a URL that begins with https://"),

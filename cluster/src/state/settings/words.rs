@@ -9,7 +9,7 @@ use super::Value;
     Debug, Clone, Copy, PartialEq, Eq, Hash, Display, EnumString, VariantArray, VariantNames,
 )]
 #[strum(serialize_all = "lowercase")]
-pub enum NonCustomers {
+pub enum NonCustomerBounces {
     /// No sender outside the customers' domains receives a bounce.
     Suppress,
     /// Only senders confirmed by SPF or DKIM receive a bounce.
@@ -112,7 +112,7 @@ pub enum FilterFailure {
 /// What happens to the TLSA records of MX names.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Display, EnumString, VariantArray, VariantNames)]
 #[strum(serialize_all = "lowercase")]
-pub enum Tlsa {
+pub enum TlsaMode {
     /// The fleet leaves TLSA records alone.
     Ignore,
     /// The fleet publishes TLSA records for its certificates.
@@ -136,4 +136,12 @@ macro_rules! words {
     )*};
 }
 
-words!(BlockScope, NonCustomers, CopyRule, AuthenticatedMail, FilterMode, FilterFailure, Tlsa);
+words!(
+    BlockScope,
+    NonCustomerBounces,
+    CopyRule,
+    AuthenticatedMail,
+    FilterMode,
+    FilterFailure,
+    TlsaMode
+);

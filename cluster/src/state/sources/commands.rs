@@ -59,10 +59,10 @@ impl SourceCommand {
             Self::Mark(row, None) => state.sources.unmark(row),
             Self::Mark(row, Some(source)) => {
                 Self::check_name(source)?;
-                values(state, row)?;
+                tombstone_values(state, row)?;
                 state.sources.marks.put(row.key(), 0, source.into());
             }
-            Self::Remember(row) => remember(state, row)?,
+            Self::Remember(row) => write_tombstone(state, row)?,
             Self::Restore(id) => restore(state, at, id)?,
         }
         Ok(1)
@@ -71,20 +71,21 @@ impl SourceCommand {
 
 /// Returns the current values of a customer or domain, as a tombstone stores them. Fails if there
 /// is no such row.
-fn values(state: &State, row: &SourceRow) -> Result<Removed, CommandError> {
+fn tombstone_values(state: &State, row: &SourceRow) -> Result<Removed, CommandError> {
     Ok(match row {
         SourceRow::Customer(id) => Removed::Customer {
             row: state.customers.require(id)?.clone(),
             owner: state.customers.owner(id),
             names: state.assignments.of(id).to_vec(),
-            source: state.sources.of(row).map(str::to_owned),
+            source: state.sources.source_of(row).map(str::to_owned),
         },
         SourceRow::Domain(name) => Removed::Domain(state.domains.require(name)?.clone().into()),
     })
 }
 
-fn remember(state: &mut State, row: &SourceRow) -> Result<(), CommandError> {
-    let (key, tombstone) = (row.key(), Tombstone { at: state.clock, values: values(state, row)? });
+fn write_tombstone(state: &mut State, row: &SourceRow) -> Result<(), CommandError> {
+    let (key, tombstone) =
+        (row.key(), Tombstone { at: state.clock, values: tombstone_values(state, row)? });
     let mut sources = state.sources.clone();
     sources.remove_tombstone(&key);
     let list = state.recipient_lists.get(&key).cloned();

@@ -26,7 +26,7 @@ use crate::duration::days;
 /// mail.
 const RETENTION: Duration = days(7);
 /// The memory that a tombstone takes in addition to its encoded values.
-const ROW_BYTES: usize = 256;
+const TOMBSTONE_OVERHEAD_BYTES: usize = 256;
 
 /// Identifies a customer or domain that a source of `mxfleet apply` can manage.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
@@ -63,7 +63,7 @@ enum Removed {
 
 impl Tombstone {
     fn bytes(&self) -> usize {
-        ROW_BYTES + codec::size(self).unwrap_or_default() // texts and numbers always encode
+        TOMBSTONE_OVERHEAD_BYTES + codec::size(self).unwrap_or_default() // texts and numbers always encode
     }
 }
 
@@ -91,7 +91,7 @@ pub struct Sources {
 impl Sources {
     /// Returns the source that manages a customer or domain. A removed domain keeps its source
     /// until the name is added again.
-    pub fn of(&self, row: &SourceRow) -> Option<&str> {
+    pub fn source_of(&self, row: &SourceRow) -> Option<&str> {
         self.marks.get(row.key().as_str()).map(|mark| mark.value.as_str())
     }
 

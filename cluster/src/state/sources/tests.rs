@@ -18,7 +18,7 @@ fn pruned() -> (State, OwnerId) {
         CustomerCommand::Add(Customer { name: id.clone(), id, contacts: vec![], status }).into(),
         DomainCommand::Add(Domain::new("acme.test", "acme", Route::Mx)).into(),
     ];
-    edits.extend(Edit::of_list("acme", "acme.test", &["jane".to_owned()], 1));
+    edits.extend(Edit::replace_recipients("acme", "acme.test", &["jane".to_owned()], 1));
     edits.extend(
         [acme(), domain()].map(|row| Edit::from(SourceCommand::Mark(row, Some("panel".into())))),
     );
@@ -54,7 +54,7 @@ fn tombstones_expire() {
     sources.sweep(&domains, UnixTime::EPOCH + days(6));
     assert!(sources.removed_domain("acme.test").is_some());
     sources.sweep(&domains, UnixTime::EPOCH + days(7));
-    assert_eq!((sources.bytes, sources.of(&domain())), (0, Some("panel")));
+    assert_eq!((sources.bytes, sources.source_of(&domain())), (0, Some("panel")));
     sources.sweep(&Domains::default(), UnixTime::EPOCH);
     assert_eq!(sources.parts().count(), 0);
 }

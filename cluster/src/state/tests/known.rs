@@ -28,10 +28,10 @@ fn has_rows(state: &State) -> bool {
 #[test]
 fn a_recipient_is_known_for_90_days_and_then_deleted() {
     let mut state = after_mail();
-    assert!(rebuilt(&state).recipients().known("acme.test", EPOCH).eq(["jane"]));
+    assert!(rebuilt(&state).recipients().known_local_parts("acme.test", EPOCH).eq(["jane"]));
     assert!(state.recipients().is_known("jane+y@acme.test", EPOCH + 90 * DAY));
     assert!(!state.recipients().is_known(JANE, EPOCH + 92 * DAY));
-    let is_wanted = |at| state.recipients().wants_accepted("jane+x@acme.test", at);
+    let is_wanted = |at| state.recipients().should_report_accepted("jane+x@acme.test", at);
     assert!(!is_wanted(EPOCH + DAY - MILLISECOND) && is_wanted(EPOCH + DAY));
     for (day, is_kept) in [(90, true), (92, false)] {
         (0..=240).for_each(|_| apply(&mut state, EPOCH + day * DAY, Command::Tick));

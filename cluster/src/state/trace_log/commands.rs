@@ -29,7 +29,7 @@ pub enum TraceLogCommand {
     /// All hosts must erase an address from the trace. The outcome is the sequence number of this
     /// erasure.
     Erase {
-        /// The SHA-256 hash of the address in the form that [`State::mailbox_of`] returns.
+        /// The SHA-256 hash of the address in the form that [`State::canonical_mailbox`] returns.
         hash: [u8; 32],
     },
 }

@@ -131,7 +131,7 @@ impl<'a> TraceLogView<'a> {
     }
 
     /// Returns what a drained host still waits for before other hosts have its trace records.
-    pub fn handover(self, host: HostId) -> Option<&'a str> {
+    pub fn pending_handover(self, host: HostId) -> Option<&'a str> {
         self.state.trace_log.handovers.get(&host).map(String::as_str)
     }
 
@@ -155,7 +155,7 @@ impl State {
 
     /// Saves the periods of service of the hosts that are about to be removed, because their trace
     /// records outlive them.
-    pub(super) fn remember_hosts(&mut self, is_removed: impl Fn(HostId) -> bool) {
+    pub(super) fn save_tenures(&mut self, is_removed: impl Fn(HostId) -> bool) {
         for host in self.hosts.iter().filter(|host| is_removed(host.id)) {
             let mut tenure = Tenure::of(host);
             tenure.left_at.get_or_insert(self.clock);

@@ -75,9 +75,9 @@ fn a_drained_host_is_not_retired_before_its_handover() {
     let retire = HostCommand::Retire { name: "mx2".to_owned(), force: false, moves: Vec::new() };
     let refusal = fleet.apply(retire.clone()).unwrap_err().to_string();
     assert!(refusal.contains("mx3 to store its trace"), "{refusal}");
-    assert_eq!(fleet.state.due(fleet.now), []);
+    assert_eq!(fleet.state.due_commands(fleet.now), []);
     fleet.apply(TraceLogCommand::Handover { id: 2, waits_for: None }).unwrap();
-    assert_eq!(fleet.state.due(fleet.now), [retire.into()]);
+    assert_eq!(fleet.state.due_commands(fleet.now), [retire.into()]);
 }
 
 #[test]

@@ -13,11 +13,11 @@ use crate::authentication::tags::Tags;
 use crate::smtp::authentication::{Finding, Signature};
 
 /// The name of the header field that carries a DKIM signature.
-pub(super) const NAME: &str = "DKIM-Signature";
+pub(super) const FIELD_NAME: &str = "DKIM-Signature";
 
 /// A well-formed DKIM signature that has not yet been verified against the message and the key.
 #[derive(Debug)]
-pub(super) struct Claim {
+pub(super) struct UnverifiedSignature {
     /// The signing domain (`d=`), as an A-label.
     pub(super) domain: String,
     pub(super) key_name: String,
@@ -46,9 +46,9 @@ impl std::fmt::Debug for Key {
 
 /// The fields of a header, by lowercase name. Without this index, a long `h=` and many fields would
 /// take quadratic time.
-pub(super) struct Index<'a>(HashMap<Vec<u8>, Vec<Field<'a>>>);
+pub(super) struct HeaderIndex<'a>(HashMap<Vec<u8>, Vec<Field<'a>>>);
 
-impl Claim {
+impl UnverifiedSignature {
     /// Parses the value of a `DKIM-Signature` field (RFC 6376 section 6.1.1). `Err` is the final
     /// result of a signature that is malformed, unusable or expired. `now` is in seconds since the
     /// Unix epoch.
@@ -87,8 +87,8 @@ impl Claim {
 
     /// Returns whether this signature of the header fields verifies with `key` (RFC 6376 section
     /// 6.1.3).
-    pub(super) fn is_signed_by(&self, key: &Key, index: &Index<'_>) -> bool {
-        let Some(own) = index.named(NAME.as_bytes()).get(self.place) else { return false };
+    pub(super) fn is_signed_by(&self, key: &Key, index: &HeaderIndex<'_>) -> bool {
+        let Some(own) = index.named(FIELD_NAME.as_bytes()).get(self.place) else { return false };
         let Some(tags) = Tags::parse(own.value) else { return false };
         // A name that is repeated in `h=` selects the next such field from the bottom (RFC 6376
         // section 5.4.2).
@@ -125,7 +125,7 @@ fn without_signature(value: &[u8]) -> Vec<u8> {
 
 impl Key {
     /// Returns the first usable key in these TXT records (RFC 6376 section 3.6.1).
-    pub(super) fn among(records: &[String]) -> Option<Self> {
+    pub(super) fn from_records(records: &[String]) -> Option<Self> {
         records.iter().find_map(|record| {
             let tags = Tags::parse_unique(record.as_bytes())?;
             let allows = |name, word| tags.value(name).is_none() || tags.has(name, word);
@@ -138,7 +138,7 @@ impl Key {
     }
 }
 
-impl<'a> Index<'a> {
+impl<'a> HeaderIndex<'a> {
     pub(super) fn of(header: &'a [u8]) -> Self {
         let mut index: HashMap<_, Vec<_>> = HashMap::new();
         for field in fields(header) {

@@ -21,7 +21,7 @@ const PARENT_LABELS_MAX: usize = 7;
 
 /// The SPF and DKIM results that DMARC evaluates. `sender` is the domain that SPF has checked.
 #[derive(Debug, Clone, Copy)]
-pub(super) struct Identity<'a> {
+pub(super) struct SpfDkimResults<'a> {
     pub(super) sender: &'a str,
     pub(super) spf: Finding,
     pub(super) dkim: &'a [Signature],
@@ -29,9 +29,9 @@ pub(super) struct Identity<'a> {
 
 /// The DMARC records that were looked up for one message, by domain.
 #[derive(Debug, Clone, Default)]
-pub(super) struct Records(HashMap<String, Result<Option<Record>, LookupError>>);
+pub(super) struct RecordCache(HashMap<String, Result<Option<Record>, LookupError>>);
 
-impl Records {
+impl RecordCache {
     /// Prefetches the DMARC policy of `author`, which depends on neither SPF nor DKIM. If the
     /// policy is not found by `until`, [`check`] does not wait for it again.
     pub(super) async fn look_up(&mut self, dns: &Dns, author: &str, until: Instant) {
@@ -47,8 +47,8 @@ impl Records {
 pub(super) async fn check(
     dns: &Dns,
     author: &str,
-    identity: Identity<'_>,
-    mut known: Records,
+    identity: SpfDkimResults<'_>,
+    mut known: RecordCache,
 ) -> Dmarc {
     let mut check = Check { dns, author, known: &mut known };
     let (result, policy) = match check.policy().await {
@@ -68,7 +68,7 @@ struct Check<'a> {
     dns: &'a Dns,
     author: &'a str,
     /// The records that were already fetched. Each name is looked up only once, whatever its TTL.
-    known: &'a mut Records,
+    known: &'a mut RecordCache,
 }
 
 impl<'a> Check<'a> {
@@ -79,7 +79,7 @@ impl<'a> Check<'a> {
         if let Some(own) = self.record(self.author).await? {
             return Ok(Some((own, Some(own.own))));
         }
-        let (organization, of_suffix) = self.walk(self.author).await?;
+        let (organization, of_suffix) = self.organizational_domain(self.author).await?;
         let Some(record) = self.record(organization).await?.or(of_suffix) else { return Ok(None) };
         let exists = if record.existing == record.missing {
             Some(true)
@@ -92,7 +92,7 @@ impl<'a> Check<'a> {
 
     /// Returns the DMARC result under `record`: `pass`, `fail` or `temperror` (RFC 9989 sections
     /// 5.3.5 and 5.3.6).
-    async fn result(&mut self, record: Record, identity: Identity<'a>) -> Finding {
+    async fn result(&mut self, record: Record, identity: SpfDkimResults<'a>) -> Finding {
         let mut identifiers = vec![(identity.sender, identity.spf, record.is_spf_strict)];
         for signature in identity.dkim {
             identifiers.push((&signature.domain, signature.result, record.is_dkim_strict));
@@ -118,21 +118,26 @@ impl<'a> Check<'a> {
         if domain == self.author || is_strict || !is_related {
             return Ok(domain == self.author);
         }
-        let (organization, _) = self.walk(self.author).await?;
+        let (organization, _) = self.organizational_domain(self.author).await?;
         let rest = domain.strip_suffix(organization);
         let is_inside = rest.is_some_and(|rest| rest.is_empty() || rest.ends_with('.'));
-        Ok(is_inside && self.walk(domain).await?.0 == organization)
+        Ok(is_inside && self.organizational_domain(domain).await?.0 == organization)
     }
 
     /// Walks the DNS tree to find the organizational domain of `domain`. Also returns the record of
     /// its public suffix, if there is one.
-    async fn walk(&mut self, domain: &'a str) -> Result<(&'a str, Option<Record>), LookupError> {
+    async fn organizational_domain(
+        &mut self,
+        domain: &'a str,
+    ) -> Result<(&'a str, Option<Record>), LookupError> {
         let mut highest = domain;
-        for name in names(domain) {
+        for name in tree_walk_names(domain) {
             let Some(record) = self.record(name).await? else { continue };
             match record.is_public_suffix {
                 None => highest = name,
-                Some(true) if name != domain => return Ok((one_below(name, domain), Some(record))),
+                Some(true) if name != domain => {
+                    return Ok((one_label_below(name, domain), Some(record)));
+                }
                 Some(_) => return Ok((name, None)),
             }
         }
@@ -143,7 +148,7 @@ impl<'a> Check<'a> {
         if let Some(known) = self.known.0.get(domain) {
             return known.clone();
         }
-        let texts = self.dns.texts(&format!("_dmarc.{domain}")).await;
+        let texts = self.dns.txt_records(&format!("_dmarc.{domain}")).await;
         let found = texts.map(|texts| record::parse(&texts));
         self.known.0.insert(domain.to_owned(), found.clone());
         found
@@ -151,7 +156,7 @@ impl<'a> Check<'a> {
 }
 
 /// Returns the names that the DNS tree walk looks up, from `domain` to its top-level domain.
-fn names(domain: &str) -> Vec<&str> {
+fn tree_walk_names(domain: &str) -> Vec<&str> {
     let parents = domain.rmatch_indices('.').map(|(at, _)| &domain[at + 1..]);
     let mut names: Vec<&str> = parents.take(PARENT_LABELS_MAX).chain([domain]).collect();
     names.reverse();
@@ -159,7 +164,7 @@ fn names(domain: &str) -> Vec<&str> {
 }
 
 /// Returns the suffix of `domain` that has one label more than `parent`.
-fn one_below<'a>(parent: &str, domain: &'a str) -> &'a str {
+fn one_label_below<'a>(parent: &str, domain: &'a str) -> &'a str {
     let labels = &domain[..domain.len() - parent.len() - ".".len()];
     &domain[labels.rfind('.').map_or(0, |dot| dot + 1)..]
 }

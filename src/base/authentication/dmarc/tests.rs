@@ -20,15 +20,15 @@ async fn outcome(records: &[(&str, &str)], author: &str, signer: &str, result: F
     let found = check(
         &dns,
         author,
-        Identity { sender: "", spf: Finding::None, dkim: &dkim },
-        Records::default(),
+        SpfDkimResults { sender: "", spf: Finding::None, dkim: &dkim },
+        RecordCache::default(),
     )
     .await;
     let by_spf = check(
         &dns,
         author,
-        Identity { sender: signer, spf: result, dkim: &[] },
-        Records::default(),
+        SpfDkimResults { sender: signer, spf: result, dkim: &[] },
+        RecordCache::default(),
     )
     .await;
     assert_eq!(found, by_spf);
@@ -103,9 +103,9 @@ async fn a_dns_error_counts_only_if_the_result_depends_on_it() {
 
 #[test]
 fn long_names_are_looked_up_in_few_steps() {
-    let found = names("a.b.c.d.e.f.g.h.i.test");
+    let found = tree_walk_names("a.b.c.d.e.f.g.h.i.test");
     assert_eq!((found.len(), found[1]), (8, "d.e.f.g.h.i.test"));
-    assert_eq!(names("acme.test"), ["acme.test", "test"]);
+    assert_eq!(tree_walk_names("acme.test"), ["acme.test", "test"]);
 }
 
 #[test]

@@ -9,7 +9,7 @@ const DELIMITERS: &str = ".-+,/_=";
 /// A validated string from an SPF record that may contain macros. It is parsed again when it is
 /// expanded, because the parsed form would take fifty times the memory while a lookup waits.
 #[derive(Debug)]
-pub(super) struct Spec(Box<str>);
+pub(super) struct MacroString(Box<str>);
 
 #[derive(Debug)]
 enum Piece {
@@ -19,7 +19,7 @@ enum Piece {
 
 /// The values that SPF macros expand to.
 #[derive(Debug, Clone, Copy)]
-pub(super) struct Values<'a> {
+pub(super) struct MacroValues<'a> {
     pub(super) ip: IpAddr,
     pub(super) helo: &'a str,
     pub(super) local_part: &'a str,
@@ -30,9 +30,9 @@ pub(super) struct Values<'a> {
     pub(super) client_name: &'a str,
 }
 
-impl Spec {
+impl MacroString {
     /// Parses a `domain-spec`, which must end in a macro or in a top-level domain.
-    pub(super) fn domain(text: &str) -> Option<Self> {
+    pub(super) fn parse_domain_spec(text: &str) -> Option<Self> {
         let (_, end) = Self::parse(text)?;
         let is_domain = match end.strip_suffix('.').unwrap_or(end).rsplit_once('.') {
             Some((_, label)) => is_top_level(label),
@@ -42,7 +42,7 @@ impl Spec {
     }
 
     /// Parses a `macro-string`, which need not be a domain name.
-    pub(super) fn text(text: &str) -> Option<Self> {
+    pub(super) fn parse_macro_string(text: &str) -> Option<Self> {
         Self::parse(text).map(|_| Self(text.into()))
     }
 
@@ -83,7 +83,7 @@ impl Spec {
     }
 
     /// Expands the macros into a domain name, and drops leading labels if the name is too long.
-    pub(super) fn expand(&self, values: Values<'_>) -> String {
+    pub(super) fn expand(&self, values: MacroValues<'_>) -> String {
         // Only the right end of a long name is kept (RFC 7208 section 7.3), so expansion runs from
         // the right and stops early.
         let mut expanded = String::new();
@@ -138,7 +138,7 @@ impl Piece {
         })
     }
 
-    fn expand(&self, values: Values<'_>) -> String {
+    fn expand(&self, values: MacroValues<'_>) -> String {
         let (letter, escapes, parts, reverses, delimiters) = match self {
             Self::Text(text) => return text.clone(),
             Self::Macro { letter, escapes, parts, reverses, delimiters } => {
@@ -150,7 +150,7 @@ impl Piece {
             'l' => values.local_part.to_owned(),
             'o' => values.sender_domain.to_owned(),
             'd' => values.domain.to_owned(),
-            'i' => address(values.ip),
+            'i' => dotted_address(values.ip),
             'p' => values.client_name.to_owned(),
             'h' => values.helo.to_owned(),
             _ => if values.ip.is_ipv4() { "in-addr" } else { "ip6" }.to_owned(),
@@ -169,7 +169,7 @@ impl Piece {
 }
 
 /// Formats an address for the macro `%{i}`. An IPv6 address gets one label for each hex digit.
-fn address(ip: IpAddr) -> String {
+fn dotted_address(ip: IpAddr) -> String {
     match ip {
         IpAddr::V4(ip) => ip.to_string(),
         IpAddr::V6(ip) => {

@@ -3,7 +3,7 @@
 use std::net::{IpAddr, Ipv4Addr, Ipv6Addr};
 
 use super::LOOKUP_TERMS_MAX;
-use super::macros::Spec;
+use super::macros::MacroString;
 use crate::smtp::authentication::Finding;
 
 /// A parsed and valid SPF record.
@@ -12,19 +12,19 @@ pub(super) struct Record {
     /// The mechanisms to try, in order, each with the result that a match gives.
     pub(super) directives: Vec<(Finding, Mechanism)>,
     /// The domain whose SPF record decides if no mechanism matches.
-    pub(super) redirect: Option<Spec>,
+    pub(super) redirect: Option<MacroString>,
 }
 
 /// An SPF mechanism, which a client may match. A domain of `None` means the record's own domain.
 #[derive(Debug)]
 pub(super) enum Mechanism {
     All,
-    Include(Spec),
-    A(Option<Spec>, Prefixes),
-    Mx(Option<Spec>, Prefixes),
-    Ptr(Option<Spec>),
+    Include(MacroString),
+    A(Option<MacroString>, Prefixes),
+    Mx(Option<MacroString>, Prefixes),
+    Ptr(Option<MacroString>),
     Ip(IpAddr, u8),
-    Exists(Spec),
+    Exists(MacroString),
 }
 
 /// The CIDR prefix lengths of a mechanism, for IPv4 and for IPv6.
@@ -33,7 +33,7 @@ pub(super) struct Prefixes(pub(super) u8, pub(super) u8);
 
 /// The maximum length of an SPF record. RFC 7208 section 3.4 recommends at most 450 bytes.
 const BYTES_MAX: usize = 4096;
-const WHOLE: Prefixes = Prefixes(32, 128);
+const FULL_PREFIXES: Prefixes = Prefixes(32, 128);
 
 /// Returns whether a TXT record begins with the SPF version, `v=spf1`.
 pub(super) fn is_spf(text: &str) -> bool {
@@ -59,12 +59,14 @@ pub(super) fn parse(text: &str) -> Option<Record> {
             continue;
         };
         match &*name.to_ascii_lowercase() {
-            "redirect" if record.redirect.is_none() => record.redirect = Some(Spec::domain(value)?),
+            "redirect" if record.redirect.is_none() => {
+                record.redirect = Some(MacroString::parse_domain_spec(value)?)
+            }
             // `exp` is validated but not used: it explains an SPF rejection to the sender, and we
             // make none.
-            "exp" if !has_exp => has_exp = Spec::domain(value).map(|_| true)?,
+            "exp" if !has_exp => has_exp = MacroString::parse_domain_spec(value).map(|_| true)?,
             "redirect" | "exp" => return None,
-            _ => drop(Spec::text(value)?),
+            _ => drop(MacroString::parse_macro_string(value)?),
         }
     }
     Some(record)
@@ -88,46 +90,49 @@ fn directive(term: &str) -> Option<(Finding, Mechanism)> {
     };
     let (name, rest) = term.split_at(term.find([':', '/']).unwrap_or(term.len()));
     let value = rest.strip_prefix(':');
-    let spec = || Spec::domain(value?);
-    let mechanism = match &*name.to_ascii_lowercase() {
-        "all" if rest.is_empty() => Mechanism::All,
-        "include" => Mechanism::Include(spec()?),
-        "exists" => Mechanism::Exists(spec()?),
-        "ptr" if rest.is_empty() => Mechanism::Ptr(None),
-        "ptr" => Mechanism::Ptr(Some(spec()?)),
-        "a" => host(rest).map(|(spec, prefixes)| Mechanism::A(spec, prefixes))?,
-        "mx" => host(rest).map(|(spec, prefixes)| Mechanism::Mx(spec, prefixes))?,
-        "ip4" => {
-            let (address, bits) = network(value?, 32)?;
-            Mechanism::Ip(address.parse::<Ipv4Addr>().ok()?.into(), bits)
-        }
-        "ip6" => {
-            let (address, bits) = network(value?, 128)?;
-            Mechanism::Ip(address.parse::<Ipv6Addr>().ok()?.into(), bits)
-        }
-        _ => return None,
-    };
+    let spec = || MacroString::parse_domain_spec(value?);
+    let mechanism =
+        match &*name.to_ascii_lowercase() {
+            "all" if rest.is_empty() => Mechanism::All,
+            "include" => Mechanism::Include(spec()?),
+            "exists" => Mechanism::Exists(spec()?),
+            "ptr" if rest.is_empty() => Mechanism::Ptr(None),
+            "ptr" => Mechanism::Ptr(Some(spec()?)),
+            "a" => parse_domain_and_prefixes(rest)
+                .map(|(spec, prefixes)| Mechanism::A(spec, prefixes))?,
+            "mx" => parse_domain_and_prefixes(rest)
+                .map(|(spec, prefixes)| Mechanism::Mx(spec, prefixes))?,
+            "ip4" => {
+                let (address, bits) = network(value?, 32)?;
+                Mechanism::Ip(address.parse::<Ipv4Addr>().ok()?.into(), bits)
+            }
+            "ip6" => {
+                let (address, bits) = network(value?, 128)?;
+                Mechanism::Ip(address.parse::<Ipv6Addr>().ok()?.into(), bits)
+            }
+            _ => return None,
+        };
     Some((finding, mechanism))
 }
 
 /// Parses the optional domain and prefix lengths that follow the mechanisms `a` and `mx`.
-fn host(rest: &str) -> Option<(Option<Spec>, Prefixes)> {
+fn parse_domain_and_prefixes(rest: &str) -> Option<(Option<MacroString>, Prefixes)> {
     // A domain may contain slashes too (RFC 7208 section 7.1), so the prefix lengths are taken from
     // the end.
-    let (rest, v6) = without_length(rest, "//", WHOLE.1)?;
-    let (domain, v4) = without_length(rest, "/", WHOLE.0)?;
+    let (rest, v6) = split_prefix_length(rest, "//", FULL_PREFIXES.1)?;
+    let (domain, v4) = split_prefix_length(rest, "/", FULL_PREFIXES.0)?;
     let spec = match domain {
         "" => None,
-        _ => Some(Spec::domain(domain.strip_prefix(':')?)?),
+        _ => Some(MacroString::parse_domain_spec(domain.strip_prefix(':')?)?),
     };
     Some((spec, Prefixes(v4, v6)))
 }
 
 /// Splits the prefix length off the end of `text`. The length is `max` if the text has none.
-fn without_length<'a>(text: &'a str, slashes: &str, max: u8) -> Option<(&'a str, u8)> {
+fn split_prefix_length<'a>(text: &'a str, slashes: &str, max: u8) -> Option<(&'a str, u8)> {
     match text.rsplit_once(slashes) {
         Some((rest, bits)) if bits.bytes().all(|byte| byte.is_ascii_digit()) => {
-            Some((rest, length(bits, max)?))
+            Some((rest, parse_prefix_length(bits, max)?))
         }
         _ => Some((text, max)),
     }
@@ -135,13 +140,13 @@ fn without_length<'a>(text: &'a str, slashes: &str, max: u8) -> Option<(&'a str,
 
 fn network(text: &str, max: u8) -> Option<(&str, u8)> {
     match text.split_once('/') {
-        Some((address, bits)) => Some((address, length(bits, max)?)),
+        Some((address, bits)) => Some((address, parse_prefix_length(bits, max)?)),
         None => Some((text, max)),
     }
 }
 
 /// Parses a prefix length of at most `max`. Leading zeros are invalid.
-fn length(text: &str, max: u8) -> Option<u8> {
+fn parse_prefix_length(text: &str, max: u8) -> Option<u8> {
     let is_plain = text == "0" || (!text.starts_with(['0', '+']));
     text.parse().ok().filter(|bits| is_plain && *bits <= max)
 }

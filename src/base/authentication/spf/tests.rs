@@ -30,7 +30,7 @@ async fn check_all(zones: &[(&str, &[RData])], cases: &[(&[&str], Finding)]) {
         let dns = Dns::new(&[server], &limits);
         for ip in ["192.0.2.1", "::ffff:192.0.2.1"] {
             let (helo, local_part, domain) = ("mail.client.test", "jane", "sender.test");
-            let subject = Subject { ip: ip.parse().unwrap(), helo, local_part, domain };
+            let subject = SpfQuery { ip: ip.parse().unwrap(), helo, local_part, domain };
             let found = check(&dns, subject, 100).await;
             assert_eq!(found, *expected, "{records:?} {ip}");
         }
@@ -46,7 +46,7 @@ async fn a_client_with_silent_name_servers_has_no_name_and_leaves_time_for_the_r
     let (server, _) = serve(zones.into()).await;
     let limits = Limits { dns_timeout: Duration::from_hours(1), ..Limits::default() };
     let (helo, local_part, domain) = ("mail.client.test", "jane", "sender.test");
-    let subject = Subject { ip: [192, 0, 2, 1].into(), helo, local_part, domain };
+    let subject = SpfQuery { ip: [192, 0, 2, 1].into(), helo, local_part, domain };
     let dns = Dns::new(&[server], &limits);
     let found = tokio::time::timeout(Duration::from_mins(1), check(&dns, subject, 100)).await;
     assert_eq!(found, Ok(Finding::Fail));
@@ -192,10 +192,10 @@ async fn a_record_that_is_too_long_is_a_permanent_error() {
 #[test]
 fn only_the_right_end_of_a_long_name_is_expanded() {
     let (ip, local_part) = ("192.0.2.1".parse().unwrap(), &("a+".repeat(1000) + "a"));
-    let subject = Subject { ip, helo: "client.test", local_part, domain: "sender.test" };
-    let names = |spec: &str| names_in(&format!("v=spf1 a:{}test", spec.repeat(500)), subject);
+    let subject = SpfQuery { ip, helo: "client.test", local_part, domain: "sender.test" };
+    let names = |spec: &str| expand_names(&format!("v=spf1 a:{}test", spec.repeat(500)), subject);
     assert_eq!(names("%{l+}."), ["a.".repeat(124) + "test"]);
     assert_eq!(names("%{l1r+}."), ["a.".repeat(124) + "test"]);
     // One label, which cannot be shortened and is not looked up.
-    assert!(names_in(&format!("v=spf1 a:{}", "%{L}".repeat(1000)), subject)[0].len() < 5000);
+    assert!(expand_names(&format!("v=spf1 a:{}", "%{L}".repeat(1000)), subject)[0].len() < 5000);
 }

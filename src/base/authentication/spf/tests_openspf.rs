@@ -9,7 +9,7 @@ use hickory_proto::rr::{RData, Record};
 use serde::Deserialize;
 use serde_json::Value;
 
-use super::{Subject, check};
+use super::{SpfQuery, check};
 use crate::config::Limits;
 use crate::resolver::testing::{Protocol, Zone, serve_by};
 use crate::resolver::{Dns, name};
@@ -52,7 +52,7 @@ fn data(kind: &str, value: &Value) -> RData {
 fn zones(zonedata: &HashMap<String, Vec<Value>>) -> HashMap<String, Zone> {
     let mut zones = HashMap::new();
     for (owner, entries) in zonedata {
-        let Ok(owner) = name::parse(owner).map(|owner| name::text(&owner)) else { continue };
+        let Ok(owner) = name::parse(owner).map(|owner| name::to_text(&owner)) else { continue };
         let has_txt = entries.iter().any(|entry| entry.get("TXT").is_some());
         for entry in entries {
             let Some((kind, value)) = entry.as_object().and_then(|one| one.iter().next()) else {
@@ -77,7 +77,7 @@ fn respond(zones: &HashMap<String, Zone>, query: Message, _: Protocol) -> Option
     let (owner, kind) = (query.queries[0].name().clone(), query.queries[0].query_type());
     let mut response = query.into_response();
     response.metadata.recursion_available = true;
-    let of = |kind: &str| zones.get(&format!("{kind} {}", name::text(&owner)));
+    let of = |kind: &str| zones.get(&format!("{kind} {}", name::to_text(&owner)));
     match of(&kind.to_string()).or(of("CNAME")).or(of("OTHER")) {
         Some(Zone::Has(all)) => {
             response.add_answers(
@@ -101,7 +101,7 @@ async fn all_cases_of_the_openspf_suite_pass() {
             // Sections 2.4 and 4.3.
             let (local_part, domain) = mailfrom.rsplit_once('@').unwrap_or(("", helo));
             let local_part = if local_part.is_empty() { "postmaster" } else { local_part };
-            let subject = Subject { ip: *host, helo, local_part, domain };
+            let subject = SpfQuery { ip: *host, helo, local_part, domain };
             let found = check(&dns, subject, limits.authentication_lookups_max).await.as_str();
             let right = result.as_array().map_or(std::slice::from_ref(result), Vec::as_slice);
             if !right.iter().any(|right| right == found) {

@@ -182,7 +182,11 @@ fn two_addresses_are_the_same_mailbox_exactly_if_their_canonical_forms_are_equal
     for (one, _) in SPELLINGS {
         for (other, _) in SPELLINGS {
             let (one, other) = (parsed(one), parsed(other));
-            assert_eq!(one.is_same(&other), one.canonical() == other.canonical(), "{one} {other}");
+            assert_eq!(
+                one.is_same_mailbox(&other),
+                one.canonical() == other.canonical(),
+                "{one} {other}"
+            );
         }
     }
 }

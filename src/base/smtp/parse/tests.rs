@@ -7,7 +7,7 @@ fn parser() -> ReplyParser {
     ReplyParser::new(8192, 128)
 }
 
-fn parse(bytes: &[u8]) -> Result<Option<Reply>, Garbage> {
+fn parse(bytes: &[u8]) -> Result<Option<Reply>, ReplyParseError> {
     parser().push(bytes).map(|(_, reply)| reply)
 }
 
@@ -40,7 +40,7 @@ fn replies_in_one_segment_are_parsed_one_by_one() {
     let (more, second) = parser.push(&bytes[taken..]).unwrap();
     assert_eq!((more, second.unwrap().code), (7, 550));
     assert_eq!(parser.push(&bytes[taken + more..]), Ok((5, None)));
-    assert!(parser.is_midway());
+    assert!(parser.has_partial_reply());
 }
 
 #[test]
@@ -78,8 +78,8 @@ fn the_beginning_of_a_long_reply_is_stored() {
     let reply = parse(format!("{}550 no\r\n", "250-x\r\n".repeat(500)).as_bytes());
     let reply = reply.unwrap().unwrap();
     assert_eq!((reply.code, reply.lines.len()), (550, 128));
-    assert_eq!(parse("250-x\r\n".repeat(200_000).as_bytes()), Err(Garbage::TooLong));
-    assert_eq!(parser().push(&vec![b'x'; 2_000_000]), Err(Garbage::TooLong));
+    assert_eq!(parse("250-x\r\n".repeat(200_000).as_bytes()), Err(ReplyParseError::TooLong));
+    assert_eq!(parser().push(&vec![b'x'; 2_000_000]), Err(ReplyParseError::TooLong));
 }
 
 #[test]
@@ -87,7 +87,7 @@ fn an_interrupted_reply_counts_if_its_code_is_known() {
     let interrupted = |bytes: &[u8]| {
         let mut parser = parser();
         assert_eq!(parser.push(bytes).unwrap().1, None);
-        parser.interrupt().map(|reply| (reply.code, reply.text()))
+        parser.take_partial_reply().map(|reply| (reply.code, reply.text()))
     };
     assert_eq!(interrupted(b"250-taken\r\n"), Some((250, "taken".to_owned())));
     assert_eq!(interrupted(b"250 taken"), Some((250, "taken".to_owned())));
@@ -101,8 +101,8 @@ fn complete_lines_can_be_dropped() {
     for (bytes, is_midway) in [("Welcome!\r\n", false), ("250-x\r\n", false), ("Wel", true)] {
         let mut parser = parser();
         assert_eq!(parser.push(bytes.as_bytes()).unwrap().1, None);
-        parser.drop_lines();
-        assert_eq!(parser.is_midway(), is_midway, "{bytes:?}");
+        parser.discard_partial_reply();
+        assert_eq!(parser.has_partial_reply(), is_midway, "{bytes:?}");
     }
 }
 
@@ -124,7 +124,7 @@ fn hostile_text_is_made_printable() {
 }
 
 /// The replies in input that arrives in these pieces, and the final error.
-fn run(pieces: &[&[u8]]) -> (Vec<Reply>, Option<Garbage>) {
+fn run(pieces: &[&[u8]]) -> (Vec<Reply>, Option<ReplyParseError>) {
     let mut parser = ReplyParser::new(64, 4);
     let mut replies = Vec::new();
     for piece in pieces {

@@ -21,7 +21,7 @@ pub(super) struct Budget {
 
 /// Whether a rejection is logged in full or only counted.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(super) enum Fate {
+pub(super) enum LogDecision {
     Recorded,
     /// The rejection is the first beyond the budget in this period, which causes a warning.
     FirstCounted,
@@ -30,7 +30,7 @@ pub(super) enum Fate {
 
 /// A summary of the rejections of one check and domain that were counted but not logged.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub(super) struct Omitted {
+pub(super) struct OmittedRejections {
     pub(super) check: &'static str,
     /// The domain of the rejections; empty if they concern no customer's domain.
     pub(super) domain: String,
@@ -43,7 +43,7 @@ impl Budget {
         Self { records_max, since: now, counts: HashMap::new() }
     }
 
-    pub(super) fn count(&mut self, check: &'static str, domain: &str) -> Fate {
+    pub(super) fn count(&mut self, check: &'static str, domain: &str) -> LogDecision {
         let domains = self.counts.entry(check).or_default();
         let count = match domains.get_mut(domain) {
             Some(count) => count,
@@ -51,23 +51,23 @@ impl Budget {
         };
         *count += 1;
         match count.saturating_sub(self.records_max) {
-            0 => Fate::Recorded,
-            1 => Fate::FirstCounted,
-            _ => Fate::Counted,
+            0 => LogDecision::Recorded,
+            1 => LogDecision::FirstCounted,
+            _ => LogDecision::Counted,
         }
     }
 
-    pub(super) fn has_ended(&self, now: Instant) -> bool {
+    pub(super) fn period_has_ended(&self, now: Instant) -> bool {
         now - self.since >= PERIOD
     }
 
     /// Starts a new period, and returns summaries of the rejections omitted in the previous period.
-    pub(super) fn renew(&mut self, now: Instant) -> Vec<Omitted> {
+    pub(super) fn renew(&mut self, now: Instant) -> Vec<OmittedRejections> {
         let Self { records_max, counts, .. } =
             std::mem::replace(self, Self::new(self.records_max, now));
         let all = counts.into_iter().flat_map(|(check, domains)| {
             let beyond = domains.into_iter().filter(move |(_, count)| *count > records_max);
-            beyond.map(move |(domain, count)| Omitted {
+            beyond.map(move |(domain, count)| OmittedRejections {
                 check,
                 domain,
                 count: Some(count - records_max),
@@ -79,7 +79,7 @@ impl Budget {
 
 #[cfg(test)]
 mod tests {
-    use super::Fate::{Counted, FirstCounted, Recorded};
+    use super::LogDecision::{Counted, FirstCounted, Recorded};
     use super::*;
 
     #[test]
@@ -90,8 +90,9 @@ mod tests {
         assert_eq!(fates, [Recorded, Recorded, FirstCounted, Counted]);
         assert_eq!(budget.count("blacklist", "bolt.test"), Recorded);
         assert_eq!(budget.count("rspamd", "acme.test"), Recorded);
-        assert!(!budget.has_ended(now) && budget.has_ended(now + PERIOD));
-        let omitted = Omitted { check: "blacklist", domain: "acme.test".into(), count: Some(2) };
+        assert!(!budget.period_has_ended(now) && budget.period_has_ended(now + PERIOD));
+        let omitted =
+            OmittedRejections { check: "blacklist", domain: "acme.test".into(), count: Some(2) };
         assert_eq!(budget.renew(now + PERIOD), [omitted]);
         assert_eq!(budget.count("blacklist", "acme.test"), Recorded);
     }

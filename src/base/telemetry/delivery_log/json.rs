@@ -5,7 +5,9 @@ use std::time::Duration;
 
 use serde::Serialize;
 
-use super::{Acceptance, Attempt, Delays, Omitted, Rejection, Status, Time, cut};
+use super::{
+    Acceptance, Attempt, Delays, OmittedRejections, Rejection, Status, Time, truncate_reply,
+};
 use crate::smtp::{FailureKind, RejectionKind};
 
 #[derive(Serialize)]
@@ -50,14 +52,13 @@ pub(super) fn accepted(acceptance: &Acceptance<'_>, time: Time) -> String {
 }
 
 pub(super) fn attempt(attempt: &Attempt<'_>, time: Time) -> String {
-    let Some(cause) = attempt.duplicate else { return result(attempt, time) };
-    let content =
-        serde_json::json!({"to": attempt.to(), "cause": cause, "reply": cut(attempt.reply)});
-    let failed = attempt.failure.map(|_| result(attempt, time)).unwrap_or_default();
+    let Some(cause) = attempt.duplicate else { return result_line(attempt, time) };
+    let content = serde_json::json!({"to": attempt.to(), "cause": cause, "reply": truncate_reply(attempt.reply)});
+    let failed = attempt.failure.map(|_| result_line(attempt, time)).unwrap_or_default();
     failed + &line(time, Some(attempt.id), "possible_duplicate", content)
 }
 
-fn result(attempt: &Attempt<'_>, time: Time) -> String {
+fn result_line(attempt: &Attempt<'_>, time: Time) -> String {
     #[derive(Serialize)]
     struct Content<'a> {
         to: &'a str,
@@ -82,7 +83,7 @@ fn result(attempt: &Attempt<'_>, time: Time) -> String {
         delays: [due_us, queued_us, connect_us, transmit_us].map(seconds),
         dsn: attempt.dsn.to_string(),
         status: attempt.status,
-        reply: cut(attempt.reply),
+        reply: truncate_reply(attempt.reply),
         failure: attempt.failure,
     };
     line(time, Some(attempt.id), "attempt", content)
@@ -92,12 +93,12 @@ pub(super) fn removed(id: &str, time: Time) -> String {
     line(time, Some(id), "removed", serde_json::Map::new())
 }
 
-pub(super) fn operated(id: Option<&str>, what: &str, by: &str, time: Time) -> String {
+pub(super) fn operator_action(id: Option<&str>, what: &str, by: &str, time: Time) -> String {
     line(time, id, "operated", serde_json::json!({"what": what, "by": by}))
 }
 
-pub(super) fn omitted(omitted: &Omitted, time: Time) -> String {
-    let Omitted { check, domain, count } = omitted;
+pub(super) fn omitted(omitted: &OmittedRejections, time: Time) -> String {
+    let OmittedRejections { check, domain, count } = omitted;
     line(
         time,
         None,
@@ -122,6 +123,6 @@ pub(super) fn rejected(rejection: &Rejection<'_>, time: Time) -> String {
     let RejectionKind { name: check, command, is_error } = kind;
     let (from, to) = addresses.unzip();
     let event = if is_error { "error" } else { "rejected" };
-    let reply = cut(reply);
+    let reply = truncate_reply(reply);
     line(time, id, event, Rejected { client, helo, tls, command, from, to, check, reply })
 }

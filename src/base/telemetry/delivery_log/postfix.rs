@@ -4,7 +4,9 @@
 use std::fmt::{self, Write as _};
 use std::net::IpAddr;
 
-use super::{Acceptance, Attempt, Clean, Omitted, Rejection, Seconds, Time, cut};
+use super::{
+    Acceptance, Attempt, Escaped, OmittedRejections, Rejection, Seconds, Time, truncate_reply,
+};
 use crate::smtp::RejectionKind;
 
 /// The formatter of Postfix-style log lines. Its methods ignore the results of `write!`, because
@@ -22,7 +24,7 @@ impl PostfixFormat {
     }
 
     /// Appends the syslog prefix of a line from the Postfix daemon `program`.
-    fn begin(&self, lines: &mut String, time: Time, program: &str) {
+    fn write_prefix(&self, lines: &mut String, time: Time, program: &str) {
         let Self { host, process_id } = self;
         let _ = write!(lines, "{time} {host} postfix/{program}[{process_id}]: ");
     }
@@ -34,23 +36,23 @@ impl PostfixFormat {
         let (origin, recipients) = (&envelope.origin, envelope.recipients.len());
         let mut lines = String::with_capacity(512);
         if let Some(client) = origin.ip {
-            self.begin(&mut lines, time, "smtpd");
+            self.write_prefix(&mut lines, time, "smtpd");
             let _ = writeln!(lines, "{id}: client={}", Client(client));
         }
-        self.begin(&mut lines, time, "qmgr");
+        self.write_prefix(&mut lines, time, "qmgr");
         let _ = write!(
             lines,
             "{id}: from=<{}>, size={bytes}, nrcpt={recipients}, client=",
-            Clean(acceptance.from())
+            Escaped(acceptance.from())
         );
         let _ = match origin.ip {
             Some(client) => writeln!(
                 lines,
                 "{}, helo=<{}>, tls={}, message-id={}",
                 Client(client),
-                Clean(&origin.helo),
+                Escaped(&origin.helo),
                 origin.tls.as_deref().unwrap_or("none"),
-                Clean(origin.message_id.as_deref().unwrap_or("<>")),
+                Escaped(origin.message_id.as_deref().unwrap_or("<>")),
             ),
             None => writeln!(lines, "none"),
         };
@@ -61,44 +63,50 @@ impl PostfixFormat {
         let Attempt { id, relay, delays, dsn, status, reply, .. } = attempt;
         let mut line = String::with_capacity(320);
         // In Postfix, the `error` delivery agent logs results for which no server was reached.
-        self.begin(&mut line, time, if relay.is_some() { "smtp" } else { "error" });
-        let _ = write!(line, "{id}: to=<{}>, ", Clean(attempt.to()));
+        self.write_prefix(&mut line, time, if relay.is_some() { "smtp" } else { "error" });
+        let _ = write!(line, "{id}: to=<{}>, ", Escaped(attempt.to()));
         if let Some(original) = attempt.orig_to() {
-            let _ = write!(line, "orig_to=<{}>, ", Clean(original));
+            let _ = write!(line, "orig_to=<{}>, ", Escaped(original));
         }
         let _ = writeln!(
             line,
             "relay={}, delay={}, delays={}/{}/{}/{}, dsn={dsn}, status={} ({})",
-            Clean(relay.unwrap_or("none")),
+            Escaped(relay.unwrap_or("none")),
             Seconds(delays.total_us()),
             Seconds(delays.due_us),
             Seconds(delays.queued_us),
             Seconds(delays.connect_us),
             Seconds(delays.transmit_us),
             status.as_str(),
-            Clean(cut(reply)),
+            Escaped(truncate_reply(reply)),
         );
         line
     }
 
     pub(super) fn removed(&self, id: &str, time: Time) -> String {
         let mut line = String::with_capacity(128);
-        self.begin(&mut line, time, "qmgr");
+        self.write_prefix(&mut line, time, "qmgr");
         let _ = writeln!(line, "{id}: removed");
         line
     }
 
-    pub(super) fn operated(&self, id: Option<&str>, what: &str, by: &str, time: Time) -> String {
+    pub(super) fn operator_action(
+        &self,
+        id: Option<&str>,
+        what: &str,
+        by: &str,
+        time: Time,
+    ) -> String {
         let mut line = String::new();
-        self.begin(&mut line, time, "postsuper");
+        self.write_prefix(&mut line, time, "postsuper");
         let id = id.unwrap_or("NOQUEUE");
-        let _ = writeln!(line, "{id}: {} by an operator: {}", Clean(what), Clean(by));
+        let _ = writeln!(line, "{id}: {} by an operator: {}", Escaped(what), Escaped(by));
         line
     }
 
-    pub(super) fn omitted(&self, omitted: &Omitted, time: Time) -> String {
-        let (Omitted { check, domain, count }, mut line) = (omitted, String::new());
-        self.begin(&mut line, time, "smtpd");
+    pub(super) fn omitted(&self, omitted: &OmittedRejections, time: Time) -> String {
+        let (OmittedRejections { check, domain, count }, mut line) = (omitted, String::new());
+        self.write_prefix(&mut line, time, "smtpd");
         let _ = match count {
             None => write!(line, "warning: too many rejections, the next ones are only counted"),
             Some(count) => write!(line, "warning: {count} rejections were not logged"),
@@ -112,15 +120,15 @@ impl PostfixFormat {
         let id = id.unwrap_or("NOQUEUE");
         let RejectionKind { name, command, is_error } = kind;
         let mut line = String::with_capacity(320);
-        self.begin(&mut line, time, "smtpd");
+        self.write_prefix(&mut line, time, "smtpd");
         let word = if *is_error { "error" } else { "reject" };
-        let (client, reply) = (Client(*client), Clean(cut(reply)));
+        let (client, reply) = (Client(*client), Escaped(truncate_reply(reply)));
         let _ = write!(line, "{id}: {word}: {command} from {client}: {reply};");
         if let Some((from, to)) = addresses {
-            let _ = write!(line, " from=<{}> to=<{}>", Clean(from), Clean(to));
+            let _ = write!(line, " from=<{}> to=<{}>", Escaped(from), Escaped(to));
         }
         let protocol = if *tls { "ESMTPS" } else { "ESMTP" };
-        let helo = Clean(helo.unwrap_or_default());
+        let helo = Escaped(helo.unwrap_or_default());
         let _ = writeln!(line, " proto={protocol} helo=<{helo}> check={name}");
         line
     }

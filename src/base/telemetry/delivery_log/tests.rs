@@ -25,7 +25,7 @@ impl Write for Shared {
 static ENVELOPE: LazyLock<Arc<Envelope>> = LazyLock::new(|| {
     let address = |text| Address::parse(text, false).unwrap();
     let to = [address("a@acme.test"), address("b@acme.test")];
-    let own = Envelope::own(&to, "client.example", 0, true, false);
+    let own = Envelope::for_generated(&to, "client.example", 0, true, false);
     let origin = Origin {
         ip: Some(CLIENT),
         tls: Some("TLSv1.3".to_owned()),
@@ -127,7 +127,7 @@ fn json_lines_have_the_same_content() {
     let line = parsed(&json::rejected(&REJECTION, TIME));
     assert_eq!((&line["event"], &line["to"]), (&"rejected".into(), &"x@acme.test".into()));
     assert_eq!((&line["check"], &line["tls"]), (&"recipient_list".into(), &true.into()));
-    let line = parsed(&json::operated(None, "retry", "jane", TIME));
+    let line = parsed(&json::operator_action(None, "retry", "jane", TIME));
     assert_eq!((&line["what"], &line["by"]), (&"retry".into(), &"jane".into()));
 }
 

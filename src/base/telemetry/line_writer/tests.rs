@@ -28,7 +28,7 @@ fn a_new_target_gets_all_later_lines() {
     std::fs::rename(&path, &moved).unwrap();
     writer.send("two\n".to_owned());
     assert_eq!(writer.flush(SOON), 0);
-    writer.replace(Target::File(path.clone()));
+    writer.set_target(Target::File(path.clone()));
     writer.send("three\n".to_owned());
     assert_eq!(writer.flush(SOON), 0);
     assert_eq!((text_of(&moved).as_str(), text_of(&path).as_str()), ("one\ntwo\n", "three\n"));
@@ -181,7 +181,7 @@ fn rejections_and_then_all_lines_leave_the_disk_to_the_spool() {
     for (reserve, expected) in [(0, "mail\njunk\n"), (free / 10 * 7, "mail\n"), (free * 2, "")] {
         let path = dir.path().join(reserve.to_string());
         let writer = start(Target::File(path.clone()), 100);
-        writer.reserve(dir.path(), reserve).unwrap();
+        writer.set_disk_reserve(dir.path(), reserve).unwrap();
         writer.send("mail\n".to_owned());
         writer.send_rejection(|| "junk\n".to_owned());
         assert_eq!((writer.flush(SOON), text_of(&path).as_str()), (0, expected));

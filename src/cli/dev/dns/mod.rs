@@ -19,10 +19,10 @@ use tokio::net::{TcpListener, TcpStream, UdpSocket};
 use tokio::time::{sleep, timeout};
 
 use self::zones::FleetZone;
-use super::fleet_file::{NameServer, kept_address};
+use super::fleet_file::{NameServer, persistent_address};
 
 /// The port on which the simulated DNS server listens, unless the port is taken at the first start.
-const FIRST_PORT: u16 = 8053;
+const PREFERRED_PORT: u16 = 8053;
 /// How long to wait for one of the system's name servers to answer a forwarded query.
 const FORWARD_TIMEOUT: Duration = Duration::from_secs(3);
 /// The pause after a socket error, such as running out of file descriptors.
@@ -46,7 +46,7 @@ struct Server {
 
 /// Returns the address of the simulated DNS server for the fleet in `dir`.
 pub(super) fn address(dir: &Path) -> anyhow::Result<SocketAddr> {
-    kept_address(&dir.join("dns.port"), FIRST_PORT)
+    persistent_address(&dir.join("dns.port"), PREFERRED_PORT)
 }
 
 /// Starts the DNS server for `zone`. If the customers' zone file does not exist, it is created with
@@ -96,7 +96,7 @@ impl Server {
     async fn serve_tcp(self: Arc<Self>, listener: TcpListener) {
         loop {
             match listener.accept().await {
-                Ok((stream, _)) => drop(tokio::spawn(Arc::clone(&self).converse(stream))),
+                Ok((stream, _)) => drop(tokio::spawn(Arc::clone(&self).serve_connection(stream))),
                 Err(_) => sleep(ERROR_PAUSE).await,
             }
         }
@@ -104,7 +104,7 @@ impl Server {
 
     /// Answers DNS requests on a TCP connection. Always ends with an error, at the latest when the
     /// client closes the connection.
-    async fn converse(self: Arc<Self>, mut stream: TcpStream) -> io::Result<()> {
+    async fn serve_connection(self: Arc<Self>, mut stream: TcpStream) -> io::Result<()> {
         stream.set_nodelay(true)?;
         loop {
             let request = receive(&mut stream).await?;
@@ -114,7 +114,7 @@ impl Server {
 
     async fn respond(&self, bytes: &[u8], transport: Transport) -> io::Result<Vec<u8>> {
         let request = Message::from_vec(bytes).map_err(io::Error::other)?;
-        let customers = self.customers();
+        let customers = self.load_customer_records();
         if let Some(response) = self.zone.lock().respond(&request, &customers) {
             return response.to_vec().map_err(io::Error::other);
         }
@@ -131,7 +131,7 @@ impl Server {
 
     /// Reads the customers' records from their zone file. An error in the file is reported once,
     /// and the last valid records stay in use.
-    fn customers(&self) -> Vec<Record> {
+    fn load_customer_records(&self) -> Vec<Record> {
         let text = std::fs::read_to_string(&self.customers_file).map_err(|error| error.to_string());
         let mut known = self.customers.lock();
         match text.and_then(|text| zones::parse(&text).map_err(|error| error.to_string())) {

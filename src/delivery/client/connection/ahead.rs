@@ -11,12 +11,12 @@
 
 use std::time::Duration;
 
-use mxfleet_base::smtp::{Failure, Garbage, Reply, Response, Stage};
+use mxfleet_base::smtp::{Failure, Reply, ReplyParseError, Response, Stage};
 use mxfleet_base::system::clock;
 
 use super::Connection;
 use crate::client::commands::Request;
-use crate::client::dialog::{Before, Ending, Transaction};
+use crate::client::dialog::{EndState, StartState, Transaction};
 use crate::client::wire::WireError;
 use crate::client::workarounds::objects_to_pipelining;
 
@@ -29,7 +29,7 @@ pub(super) const MAIL_TIMEOUT: Duration = Duration::from_secs(10);
 
 /// The state of sending the next message's commands ahead, before the reply to the current text.
 #[derive(Debug, Default)]
-pub(super) struct Ahead {
+pub(super) struct SendAhead {
     /// The commands that will be sent right after the next text.
     planned: Option<Vec<u8>>,
     /// The commands that were sent right after the last text. Their replies are unread.
@@ -48,17 +48,17 @@ impl Connection {
         self.ahead.confirmed >= CONFIRMED_MIN
             && self.capabilities.pipelining
             && !(workarounds.awaits_result || workarounds.waits || workarounds.resets)
-            && !self.is_introduced()
+            && !self.has_forwarded_client()
             && max.is_none_or(|max| self.transactions + 1 < max)
     }
 
     /// Prepares the commands for `next`, to be sent right after the text of the coming transaction.
-    pub(crate) fn plan(&mut self, next: Request<'_>) {
+    pub(crate) fn plan_ahead(&mut self, next: Request<'_>) {
         let batch_max = self.limits.pipelined_commands_max;
-        let begun = Transaction::new(next, &self.capabilities, batch_max, Before::Kept);
+        let begun = Transaction::new(next, &self.capabilities, batch_max, StartState::Kept);
         self.ahead.planned = begun.ok().filter(|_| self.can_send_ahead()).map(|transaction| {
             let mut commands = Vec::new();
-            self.cautious(transaction).next(&mut commands);
+            self.limit_rejections(transaction).next(&mut commands);
             commands
         });
     }
@@ -81,12 +81,12 @@ impl Connection {
     }
 
     /// Reads the reply to a final dot behind which the next message's commands were sent.
-    pub(super) async fn read_before_commands(&mut self) -> Result<Reply, WireError> {
-        let reply = self.wire.read_one_of_several(self.limits.final_reply_timeout).await?;
+    pub(super) async fn read_pipelined_final_reply(&mut self) -> Result<Reply, WireError> {
+        let reply = self.wire.read_pipelined_reply(self.limits.final_reply_timeout).await?;
         let confirms = reply.is_positive() && reply.code != 221 && reply.lines.len() <= 1;
         match confirms || reply.code >= 400 {
             true => Ok(reply),
-            false => Err(Garbage::NotAReply(reply.to_string()).into()),
+            false => Err(ReplyParseError::NotAReply(reply.to_string()).into()),
         }
     }
 
@@ -129,7 +129,7 @@ impl Connection {
         {
             *response = Response::NotTried;
         }
-        (self.closed, self.ending) = (true, Ending::Closed);
+        (self.closed, self.ending) = (true, EndState::Closed);
         if has_failed && !self.ahead.works {
             self.workarounds.awaits_result = true;
             self.client.health.learn(&self.hop.key(), self.workarounds, clock::now());

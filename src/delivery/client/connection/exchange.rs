@@ -3,11 +3,11 @@
 use std::time::Duration;
 
 use bytes::{Buf as _, Bytes};
-use mxfleet_base::smtp::{Cause, Enhanced, Garbage, Reply, Response, Stage};
+use mxfleet_base::smtp::{Cause, Enhanced, Reply, ReplyParseError, Response, Stage};
 
 use super::Connection;
 use super::ahead::MAIL_TIMEOUT;
-use crate::client::dialog::{Action, Before, Ending, MISMATCH, Transaction};
+use crate::client::dialog::{Action, EndState, MISMATCH, StartState, Transaction};
 use crate::client::wire::WireError;
 use crate::client::{Text, TextError};
 
@@ -15,7 +15,7 @@ use crate::client::{Text, TextError};
 const BLOCK_BYTES: usize = 64 * 1024;
 /// How long an extra reply is awaited after DATA was deferred. The time is short, because it delays
 /// trying the next server.
-const AFTER_DEFERRAL: Duration = Duration::from_millis(200);
+const SURPLUS_REPLY_TIMEOUT: Duration = Duration::from_millis(200);
 
 impl Connection {
     pub(super) async fn run(
@@ -36,8 +36,8 @@ impl Connection {
                 }
                 Action::ReadSurplus { is_deferred } => {
                     let usual = self.limits.last_reply_timeout;
-                    let within = if is_deferred { usual.min(AFTER_DEFERRAL) } else { usual };
-                    transaction.surplus(self.wire.read_reply(within).await.ok());
+                    let within = if is_deferred { usual.min(SURPLUS_REPLY_TIMEOUT) } else { usual };
+                    transaction.handle_surplus_reply(self.wire.read_reply(within).await.ok());
                     continue;
                 }
                 Action::Send if ahead.is_some() => {
@@ -53,7 +53,7 @@ impl Connection {
                     // its extra replies only repeat those to RCPT.
                     let has_surplus = self.wire.skip_surplus();
                     if has_surplus && transaction.refusals() > 0 && !self.workarounds.waits {
-                        transaction.out_of_step(MISMATCH);
+                        transaction.fail_out_of_step(MISMATCH);
                         continue;
                     }
                     self.wire.write(&self.out[..], self.limits.reply_timeout).await
@@ -67,8 +67,8 @@ impl Connection {
                 broken = true;
                 // The server may have replied before it closed. Only a rejection counts, because
                 // the server has not received everything.
-                match self.last_words().await {
-                    Some(reply) if reply.code >= 400 => transaction.answer(reply),
+                match self.read_closing_reply().await {
+                    Some(reply) if reply.code >= 400 => transaction.handle_reply(reply),
                     _ => transaction.hang_up(error.cause(), &error.to_string()),
                 }
             }
@@ -77,13 +77,13 @@ impl Connection {
         self.refusals += transaction.refusals();
         let (mut responses, ending) = transaction.finish();
         self.before = match ending {
-            Ending::NeedsReset => Before::Unfinished,
-            Ending::Clean if self.workarounds.resets => Before::Unfinished,
-            _ => Before::Kept,
+            EndState::NeedsReset => StartState::Unfinished,
+            EndState::Clean if self.workarounds.resets => StartState::Unfinished,
+            _ => StartState::Kept,
         };
         self.ending = ending;
         self.closed =
-            broken || ahead.is_some() || !matches!(ending, Ending::Clean | Ending::NeedsReset);
+            broken || ahead.is_some() || !matches!(ending, EndState::Clean | EndState::NeedsReset);
         self.review_ahead(&mut responses, began_ahead, has_text);
         responses
     }
@@ -116,14 +116,16 @@ impl Connection {
         began_ahead: bool,
         transaction: &mut Transaction<'_>,
     ) {
-        let is_grouped = transaction.is_grouped();
+        let is_grouped = transaction.has_several_pending();
         match self.read(stage, is_grouped, began_ahead).await {
-            Ok(reply) => transaction.answer(reply),
-            Err(WireError::Garbage(Garbage::NotAReply(text))) if stage == Stage::FinalDot => {
+            Ok(reply) => transaction.handle_reply(reply),
+            Err(WireError::Garbage(ReplyParseError::NotAReply(text)))
+                if stage == Stage::FinalDot =>
+            {
                 transaction.fail(Cause::Garbled, &text);
             }
             Err(error @ WireError::Garbage(_)) if is_grouped => {
-                transaction.out_of_step(&error.to_string());
+                transaction.fail_out_of_step(&error.to_string());
             }
             Err(error @ (WireError::Closed | WireError::Io(_))) => {
                 transaction.hang_up(error.cause(), &error.to_string());
@@ -146,11 +148,11 @@ impl Connection {
         match stage {
             Stage::Data => self.wire.read_reply(self.limits.data_reply_timeout).await,
             Stage::Mail if began_ahead => {
-                self.wire.read_one_of_several(self.limits.reply_timeout.min(MAIL_TIMEOUT)).await
+                self.wire.read_pipelined_reply(self.limits.reply_timeout.min(MAIL_TIMEOUT)).await
             }
-            Stage::FinalDot if self.ahead.sent.is_some() => self.read_before_commands().await,
+            Stage::FinalDot if self.ahead.sent.is_some() => self.read_pipelined_final_reply().await,
             Stage::FinalDot => self.read_final_reply().await,
-            _ if is_grouped => self.wire.read_one_of_several(self.limits.reply_timeout).await,
+            _ if is_grouped => self.wire.read_pipelined_reply(self.limits.reply_timeout).await,
             _ => self.wire.read_reply(self.limits.reply_timeout).await,
         }
     }
@@ -163,7 +165,7 @@ impl Connection {
             Ok(reply) if reply.code / 100 == 3 => reply,
             // A server that stops, or takes the text for commands, may not have stored the message.
             Ok(reply) if reply.code == 221 => {
-                return Err(Garbage::NotAReply(reply.to_string()).into());
+                return Err(ReplyParseError::NotAReply(reply.to_string()).into());
             }
             result => return result,
         };
@@ -178,11 +180,11 @@ impl Connection {
         };
         match next {
             Ok(next) if next.code / 100 != 3 && !matches!(next.code, 221 | 500..=504) => Ok(next),
-            _ => Err(Garbage::NotAReply(reply.to_string()).into()),
+            _ => Err(ReplyParseError::NotAReply(reply.to_string()).into()),
         }
     }
 
-    async fn last_words(&mut self) -> Option<Reply> {
+    async fn read_closing_reply(&mut self) -> Option<Reply> {
         let within = self.limits.last_reply_timeout;
         self.wire.read_reply(within).await.ok()
     }
@@ -191,15 +193,15 @@ impl Connection {
     async fn send_text(&mut self, text: Option<Text>) -> Result<(), TextFailure> {
         let mut text = text.unwrap_or(Text::Whole(Bytes::new()));
         let mut block = text.next().await?.unwrap_or_default();
-        let mut tail = Tail::default();
+        let mut tail = LastTwoBytes::default();
         loop {
             let following = text.next().await?;
             while block.len() > BLOCK_BYTES {
                 let first = block.split_to(BLOCK_BYTES);
-                tail.see(&first);
+                tail.update(&first);
                 self.send_block(first, b"").await?;
             }
-            tail.see(&block);
+            tail.update(&block);
             let Some(following) = following else {
                 // A reply that arrives before the final dot does not confirm the message.
                 self.wire.skip_surplus();
@@ -208,7 +210,7 @@ impl Connection {
                 if self.wire.has_ended() {
                     return Err(WireError::Closed.into());
                 }
-                return Ok(self.send_block(block, tail.end()).await?);
+                return Ok(self.send_block(block, tail.terminator()).await?);
             };
             self.send_block(block, b"").await?;
             block = following;
@@ -240,10 +242,10 @@ impl From<WireError> for TextFailure {
 
 /// The last two bytes of a text, which determine the line end before the final dot.
 #[derive(Default)]
-struct Tail(Option<u8>, Option<u8>);
+struct LastTwoBytes(Option<u8>, Option<u8>);
 
-impl Tail {
-    fn see(&mut self, block: &[u8]) {
+impl LastTwoBytes {
+    fn update(&mut self, block: &[u8]) {
         match block {
             [] => {}
             [only] => *self = Self(self.1, Some(*only)),
@@ -253,7 +255,7 @@ impl Tail {
 
     /// Returns the line with the final dot, preceded by CRLF if the text does not end with one
     /// (RFC 5321 section 4.1.1.4).
-    fn end(&self) -> &'static [u8] {
+    fn terminator(&self) -> &'static [u8] {
         match (self.0, self.1) {
             (_, None) | (Some(b'\r'), Some(b'\n')) => b".\r\n",
             _ => b"\r\n.\r\n",

@@ -8,30 +8,30 @@ use mxfleet_base::smtp::{Cause, Enhanced, Failure, Origin, Stage};
 
 use super::Connection;
 use crate::client::Client;
-use crate::client::connect::IGNORE;
-use crate::client::introduce::{ClientName, Introduction, require_xclient};
+use crate::client::connect::NO_OBSERVER;
+use crate::client::introduce::{ClientName, ForwardedClient, require_xclient};
 
 impl Connection {
     /// Returns whether the server sees the original client of the last message instead of this
     /// host.
-    pub(crate) fn is_introduced(&self) -> bool {
+    pub(crate) fn has_forwarded_client(&self) -> bool {
         self.introduced.is_some()
     }
 
     /// Returns whether XCLIENT has tied the connection to a client other than that of `origin`.
     pub(crate) fn is_for_other_client(&self, origin: &Origin) -> bool {
         self.hop.smtp.xclient
-            && self.is_introduced()
-            && self.introduced != Introduction::of(origin, self.hop.smtp)
+            && self.has_forwarded_client()
+            && self.introduced != ForwardedClient::of(origin, self.hop.smtp)
     }
 
     /// Passes the original client of a message to the server, on a new connection if necessary. An
     /// `Err` applies to all recipients of the message.
-    pub(super) async fn introduce(&mut self, origin: &Origin) -> Result<(), Failure> {
+    pub(super) async fn forward_client(&mut self, origin: &Origin) -> Result<(), Failure> {
         if self.closed {
             return Ok(()); // nothing will be sent
         }
-        let wanted = Introduction::of(origin, self.hop.smtp);
+        let wanted = ForwardedClient::of(origin, self.hop.smtp);
         if self.introduced != wanted {
             let is_fresh = self.introduced.is_none() && !self.hop.smtp.proxy_protocol;
             self.introduced = wanted;
@@ -51,7 +51,7 @@ impl Connection {
         }
     }
 
-    async fn send_xclient(&mut self, introduction: &Introduction) -> Result<(), Failure> {
+    async fn send_xclient(&mut self, introduction: &ForwardedClient) -> Result<(), Failure> {
         let client = self.client.clone();
         let name = client.name_of(introduction).await;
         let attributes = require_xclient(self.capabilities.xclient.as_deref())?;
@@ -59,7 +59,8 @@ impl Connection {
         // The connection counts as closed until XCLIENT has succeeded: after a failure, or if the
         // caller drops this future, it is unknown which client the server sees.
         self.closed = true;
-        let reply = client.ask(&mut self.wire, &command, Stage::Banner, IGNORE).await?;
+        let reply =
+            client.send_command(&mut self.wire, &command, Stage::Banner, NO_OBSERVER).await?;
         // `550 5.7.0` means that this host may not use XCLIENT (Postfix's XCLIENT_README). Any
         // other reply is the server's greeting for the original client.
         if (reply.code, reply.enhanced) == (550, Some(Enhanced(5, 7, 0))) {
@@ -68,11 +69,12 @@ impl Connection {
             return Err(Failure::new(Stage::Banner, Cause::Unsupported, Enhanced(4, 7, 0), text));
         }
         if !reply.is_positive() {
-            return Err(Failure::reply(Stage::Banner, reply));
+            return Err(Failure::from_reply(Stage::Banner, reply));
         }
         // XCLIENT has restarted the session, so EHLO must be sent again.
-        let without = self.workarounds.without.and(self.hop.smtp.without);
-        let greeted = client.greet(&mut self.wire, &introduction.helo(), without, IGNORE).await?;
+        let without = self.workarounds.without.union(self.hop.smtp.without);
+        let greeted =
+            client.greet(&mut self.wire, &introduction.helo(), without, NO_OBSERVER).await?;
         // The limit of recipients is preserved, because it may have been lowered for this message.
         let recipients_max = self.capabilities.recipients_max;
         self.capabilities = greeted.without(without);
@@ -87,7 +89,7 @@ impl Client {
     /// Returns the hostname of an original client. If the client had no name at arrival, the lookup
     /// may have failed or been skipped, so the resolver is asked, which usually has the result
     /// cached.
-    async fn name_of(&self, client: &Introduction) -> ClientName {
+    async fn name_of(&self, client: &ForwardedClient) -> ClientName {
         if let Some(name) = &client.name {
             return ClientName::Confirmed(name.clone());
         }

@@ -8,9 +8,9 @@ use mxfleet_cluster::TlsPolicy;
 use super::Connection;
 use crate::client::Text;
 use crate::client::commands::{self, Request};
-use crate::client::connect::IGNORE;
-use crate::client::dialog::{Before, Ending};
-use crate::client::workarounds::{Tried, is_about_parameters, needs_tls, suggest};
+use crate::client::connect::NO_OBSERVER;
+use crate::client::dialog::{EndState, StartState};
+use crate::client::workarounds::{FailedTransaction, is_about_parameters, needs_tls, suggest};
 use crate::health::Workarounds;
 
 /// The most transactions in which one message is tried with different workarounds.
@@ -40,8 +40,8 @@ impl Connection {
         let mut tries = Tries::default();
         loop {
             tries.count += 1;
-            if let Err(failure) = self.introduce(&request.envelope.origin).await {
-                (self.closed, self.before) = (true, Before::Kept);
+            if let Err(failure) = self.forward_client(&request.envelope.origin).await {
+                (self.closed, self.before) = (true, StartState::Kept);
                 return vec![Response::Failed(failure); count];
             }
             let mut responses = self.attempt(request, is_callout, &mut text).await;
@@ -50,18 +50,18 @@ impl Connection {
                 self.postpone_rejected_parameters(request, &mut responses);
                 self.suspect_tls(&mut responses);
             } else if tries.count < TRIES_MAX
-                && self.try_again(request, &mut responses, &mut tries).await
+                && self.reconnect_for_retry(request, &mut responses, &mut tries).await
             {
                 continue;
             }
-            self.learn(&responses, tries.transactions);
-            if self.ending == Ending::ClosedAt(0) {
+            self.learn_workarounds(&responses, tries.transactions);
+            if self.ending == EndState::ClosedAt(0) {
                 // The server has hung up at the first recipient. That recipient may be the cause,
                 // and must not stop the mail for the others.
                 responses.iter_mut().skip(1).for_each(|other| *other = Response::NotTried);
             }
             if let Some(why) = &self.no_tls {
-                failures(&mut responses).for_each(|failure| blame_tls(failure, why));
+                failures(&mut responses).for_each(|failure| defer_if_tls_needed(failure, why));
             }
             return responses;
         }
@@ -69,14 +69,14 @@ impl Connection {
 
     /// Opens a new connection if the server may accept the message there, perhaps with a
     /// workaround. Returns whether the transaction should be repeated.
-    async fn try_again(
+    async fn reconnect_for_retry(
         &mut self,
         request: Request<'_>,
         responses: &mut [Response],
         tries: &mut Tries,
     ) -> bool {
         tries.transactions = None;
-        if let Ending::ClosedAt(accepted @ 1..) = self.ending {
+        if let EndState::ClosedAt(accepted @ 1..) = self.ending {
             // Some servers hang up at one recipient too many. The others follow in the next
             // transaction.
             let asked = self.capabilities.recipients_max.unwrap_or(usize::MAX);
@@ -85,10 +85,10 @@ impl Connection {
             self.capabilities.recipients_max = Some(half.clamp(1, accepted));
             return is_open;
         }
-        let suggested = self.suggestion(request, responses);
+        let suggested = self.suggest_workarounds(request, responses);
         let next = match suggested.filter(|_| suggested != tries.suggested) {
             Some(next) => *tries.suggested.insert(next),
-            None if self.may_be_worn(responses) => {
+            None if self.may_be_at_message_limit(responses) => {
                 tries.transactions = Some(self.transactions - 1);
                 self.workarounds
             }
@@ -103,7 +103,7 @@ impl Connection {
 
     /// Returns whether a refusal may be about this connection instead of the message. Servers limit
     /// the messages on one connection, and reject the next message with various replies.
-    fn may_be_worn(&self, responses: &[Response]) -> bool {
+    fn may_be_at_message_limit(&self, responses: &[Response]) -> bool {
         let may_be = |failure: &Failure| match &failure.reply {
             Some(reply) if failure.stage == Stage::Rcpt => {
                 reply.is_transient() && !is_about_mailbox(failure.stage, reply)
@@ -112,33 +112,37 @@ impl Connection {
             None => failure.cause.is_broken(),
         };
         match self.ending {
-            Ending::Confused | Ending::OutOfStep => self.transactions > 1,
+            EndState::Confused | EndState::OutOfStep => self.transactions > 1,
             _ => self.has_delivered && responses.iter().filter_map(Response::failure).any(may_be),
         }
     }
 
     /// Returns other workarounds with which the server may accept the message.
-    fn suggestion(&self, request: Request<'_>, responses: &[Response]) -> Option<Workarounds> {
+    fn suggest_workarounds(
+        &self,
+        request: Request<'_>,
+        responses: &[Response],
+    ) -> Option<Workarounds> {
         match self.ending {
-            Ending::Confused if !self.workarounds.resets => {
+            EndState::Confused if !self.workarounds.resets => {
                 return Some(Workarounds { resets: true, ..self.workarounds });
             }
             // Replies that are out of step in the first transaction need a workaround, because no
             // late reply to a previous message can be the cause.
-            Ending::OutOfStep if self.transactions <= 1 => {
+            EndState::OutOfStep if self.transactions <= 1 => {
                 let next = Workarounds { waits: true, ..self.workarounds.without(Pipelining) };
                 return (next != self.workarounds).then_some(next);
             }
-            Ending::Confused | Ending::OutOfStep => return None,
+            EndState::Confused | EndState::OutOfStep => return None,
             _ => {}
         }
         let failure = responses.iter().find(|one| **one != Response::NotTried)?.failure()?;
         // The other recipients must not lose encryption because the server hangs up at one
         // recipient.
         let may_be_recipient = failure.stage >= Stage::Rcpt && request.recipients.len() > 1;
-        suggest(&Tried {
+        suggest(&FailedTransaction {
             failure,
-            parameters: commands::parameters(&request, &self.capabilities, failure.stage),
+            parameters: commands::optional_parameters(&request, &self.capabilities, failure.stage),
             was_grouped: self.capabilities.pipelining,
             is_first: self.transactions <= 1,
             may_drop_tls: self.may_drop_tls() && !may_be_recipient,
@@ -177,7 +181,7 @@ impl Connection {
         }
         let (usual, is_trial) = (self.workarounds, self.is_trial);
         if self.reopen(usual.without(StartTls)).await
-            && self.introduce(&request.envelope.origin).await.is_ok()
+            && self.forward_client(&request.envelope.origin).await.is_ok()
         {
             let mut responses = self.attempt(request, false, text).await;
             if text.is_none() {
@@ -207,25 +211,26 @@ impl Connection {
         tracing::debug!(server = %self.hop.name, workarounds = %next, "trying again");
         self.closed = true;
         self.wire.close().await;
-        let loses_tls = next.lacks(StartTls) && !self.workarounds.lacks(StartTls);
+        let loses_tls = next.disables(StartTls) && !self.workarounds.disables(StartTls);
         let is_new = next != self.workarounds;
         let (client, hop) = (self.client.clone(), self.hop.clone());
         let (was_trial, no_tls) = (self.is_trial, self.no_tls.clone());
         let introduced = self.introduced.clone();
         let ip = introduced.as_ref().map(|introduced| introduced.ip);
-        let opened = client.open_any(&hop, next, ip, IGNORE).await.inspect_err(|_| {
-            // The server may only have been restarted, which is no reason to do without TLS.
-            if loses_tls {
-                client.health.forget_workarounds(&hop.key());
-            }
-        })?;
+        let opened =
+            client.open_with_fallbacks(&hop, next, ip, NO_OBSERVER).await.inspect_err(|_| {
+                // The server may only have been restarted, which is no reason to do without TLS.
+                if loses_tls {
+                    client.health.forget_workarounds(&hop.key());
+                }
+            })?;
         *self = Self { introduced, ..Self::new(client, hop, opened) };
         // Dropping TLS is not remembered as a workaround, because one lost connection is no reason
         // to do without TLS for longer.
         self.is_trial |= !loses_tls && (was_trial || is_new);
         if loses_tls {
             self.no_tls = Some("the session failed after the TLS handshake".to_owned());
-        } else if next.lacks(StartTls) && self.no_tls.is_none() {
+        } else if next.disables(StartTls) && self.no_tls.is_none() {
             self.no_tls = no_tls;
         }
         Ok(())
@@ -234,7 +239,7 @@ impl Connection {
     /// Gives the recipients that were rejected for their DSN parameters another transaction without
     /// parameters, after other recipients have received the message.
     fn postpone_rejected_parameters(&mut self, request: Request<'_>, responses: &mut [Response]) {
-        if commands::parameters(&request, &self.capabilities, Stage::Rcpt).is_empty() {
+        if commands::optional_parameters(&request, &self.capabilities, Stage::Rcpt).is_empty() {
             return;
         }
         for response in responses {
@@ -253,7 +258,7 @@ impl Connection {
     /// Remembers new workarounds once the server replies to RCPT or later commands. `transactions`
     /// is the number of messages that the server took on the previous connection, if it refused
     /// this message there.
-    fn learn(&mut self, responses: &[Response], transactions: Option<u32>) {
+    fn learn_workarounds(&mut self, responses: &[Response], transactions: Option<u32>) {
         let is_delivered =
             |one: &Response| matches!(one, Response::Accepted { stage: Stage::FinalDot, .. });
         if responses.iter().any(is_delivered) {
@@ -273,7 +278,7 @@ impl Connection {
         };
         // Nothing is learned with XCLIENT or PROXY, because how the server treats one original
         // client shows nothing about others.
-        if self.is_trial && !self.is_introduced() && responses.iter().any(helped) {
+        if self.is_trial && !self.has_forwarded_client() && responses.iter().any(helped) {
             self.is_trial = false;
             if self.workarounds == Workarounds::default() {
                 return self.client.health.forget_workarounds(&self.hop.key());
@@ -310,7 +315,7 @@ fn is_about_mailbox(stage: Stage, reply: &Reply) -> bool {
 
 /// Makes a rejection temporary if it results from TLS having failed for the reason `why`: the
 /// server demands TLS, or lacks an extension that it may offer only with TLS.
-fn blame_tls(failure: &mut Failure, why: &str) {
+fn defer_if_tls_needed(failure: &mut Failure, why: &str) {
     let (stage, cause) = match (&failure.reply, failure.cause, failure.status) {
         (Some(reply), _, _) if needs_tls(reply) => (Stage::StartTls, Cause::Tls),
         (None, Cause::Unsupported, Enhanced(5, 6, _)) => (failure.stage, Cause::Unsupported),

@@ -32,7 +32,7 @@ async fn deliver(scripts: &[&str], messages: usize) -> (Vec<String>, String) {
     }
     connection.quit().await;
     server.seen().await;
-    let known = client.known(&hop).map(|(workarounds, _)| workarounds.to_string());
+    let known = client.learned_workarounds(&hop).map(|(workarounds, _)| workarounds.to_string());
     (answers, known.unwrap_or_default())
 }
 
@@ -199,7 +199,7 @@ async fn a_server_that_hung_up_at_ehlo_once_gets_it_again_if_helo_fails() {
         let envelope = envelope(&["a@example.test"]);
         let responses = connection.deliver(outgoing(&envelope, &[0], "x\r\n")).await;
         assert_eq!(short(&responses), ["final-dot 250"], "{refusal}");
-        assert_eq!(client.known(&hop), None, "{refusal}");
+        assert_eq!(client.learned_workarounds(&hop), None, "{refusal}");
         server.seen().await;
     }
 }

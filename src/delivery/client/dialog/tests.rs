@@ -27,9 +27,9 @@ const PIPELINING: Capabilities = Capabilities {
 fn run(
     capabilities: &Capabilities,
     count: u32,
-    before: Before,
+    before: StartState,
     replies: &[&str],
-) -> (String, Vec<String>, Ending) {
+) -> (String, Vec<String>, EndState) {
     let names: Vec<String> = (0..count).map(|n| format!("r{n}@example.test")).collect();
     let names: Vec<&str> = names.iter().map(String::as_str).collect();
     let envelope = envelope(&names);
@@ -39,7 +39,7 @@ fn run(
     play(transaction, replies)
 }
 
-fn play(mut transaction: Transaction<'_>, replies: &[&str]) -> (String, Vec<String>, Ending) {
+fn play(mut transaction: Transaction<'_>, replies: &[&str]) -> (String, Vec<String>, EndState) {
     let mut replies = replies.iter().map(|line| {
         mxfleet_base::smtp::parse::parse_reply(format!("{line}\r\n").as_bytes()).unwrap().unwrap()
     });
@@ -56,10 +56,10 @@ fn play(mut transaction: Transaction<'_>, replies: &[&str]) -> (String, Vec<Stri
             }
             Action::SendText => trace += "[text]",
             Action::Read(_) => match replies.next() {
-                Some(reply) => transaction.answer(reply),
+                Some(reply) => transaction.handle_reply(reply),
                 None => transaction.hang_up(Cause::Closed, "lost connection"),
             },
-            Action::ReadSurplus { .. } => transaction.surplus(replies.next()),
+            Action::ReadSurplus { .. } => transaction.handle_surplus_reply(replies.next()),
         }
     }
     let (responses, ending) = transaction.finish();
@@ -69,38 +69,38 @@ fn play(mut transaction: Transaction<'_>, replies: &[&str]) -> (String, Vec<Stri
 #[test]
 fn with_pipelining_all_commands_leave_together() {
     let (trace, answers, ending) =
-        run(&PIPELINING, 2, Before::Fresh, &["250 m", "250 r", "250 r", "354 go", "250 taken"]);
+        run(&PIPELINING, 2, StartState::Fresh, &["250 m", "250 r", "250 r", "354 go", "250 taken"]);
     assert_eq!(trace, "[MAIL RCPT RCPT DATA][text]");
     assert_eq!(answers, ["final-dot 250", "final-dot 250"]);
-    assert_eq!(ending, Ending::Clean);
+    assert_eq!(ending, EndState::Clean);
 }
 
 #[test]
 fn without_pipelining_each_command_waits_for_its_reply() {
     let plain = Capabilities::default();
     let (trace, answers, ending) =
-        run(&plain, 2, Before::Fresh, &["250 m", "250 r", "550 no", "354 go", "250 taken"]);
+        run(&plain, 2, StartState::Fresh, &["250 m", "250 r", "550 no", "354 go", "250 taken"]);
     assert_eq!(trace, "[MAIL][RCPT][RCPT][DATA][text]");
     assert_eq!(answers, ["final-dot 250", "rcpt 550"]);
-    assert_eq!(ending, Ending::Clean);
+    assert_eq!(ending, EndState::Clean);
 }
 
 #[test]
 fn each_recipient_has_its_own_reply() {
     let replies = ["250 m", "550 a", "451 b", "250 c", "354 go", "554 5.7.1 spam"];
-    let (_, answers, ending) = run(&PIPELINING, 3, Before::Fresh, &replies);
+    let (_, answers, ending) = run(&PIPELINING, 3, StartState::Fresh, &replies);
     assert_eq!(answers, ["rcpt 550", "rcpt 451", "final-dot 554"]);
-    assert_eq!(ending, Ending::Clean);
+    assert_eq!(ending, EndState::Clean);
 }
 
 #[test]
 fn a_rejected_sender_applies_to_every_recipient() {
     let replies = ["550 5.1.8 bad sender", "503 no", "503 no", "503 no"];
-    let (trace, answers, ending) = run(&PIPELINING, 2, Before::Fresh, &replies);
+    let (trace, answers, ending) = run(&PIPELINING, 2, StartState::Fresh, &replies);
     assert_eq!(trace, "[MAIL RCPT RCPT DATA]");
     assert_eq!(answers, ["mail 550", "mail 550"]);
-    assert_eq!(ending, Ending::Clean);
-    let (trace, answers, _) = run(&Capabilities::default(), 2, Before::Fresh, &["451 later"]);
+    assert_eq!(ending, EndState::Clean);
+    let (trace, answers, _) = run(&Capabilities::default(), 2, StartState::Fresh, &["451 later"]);
     assert_eq!(trace, "[MAIL]");
     assert_eq!(answers, ["mail 451", "mail 451"]);
 }
@@ -108,80 +108,80 @@ fn a_rejected_sender_applies_to_every_recipient() {
 #[test]
 fn no_text_is_sent_without_recipients() {
     let replies = ["250 m", "550 a", "550 b", "354 go"];
-    let (trace, answers, ending) = run(&PIPELINING, 2, Before::Fresh, &replies);
+    let (trace, answers, ending) = run(&PIPELINING, 2, StartState::Fresh, &replies);
     assert_eq!(trace, "[MAIL RCPT RCPT DATA]");
     assert_eq!(answers, ["rcpt 550", "rcpt 550"]);
-    assert_eq!(ending, Ending::Closed);
+    assert_eq!(ending, EndState::Closed);
 }
 
 #[test]
 fn no_text_is_sent_after_a_rejected_sender() {
     let replies = ["550 s", "250 a", "354 go"];
-    let (trace, answers, ending) = run(&PIPELINING, 1, Before::Fresh, &replies);
+    let (trace, answers, ending) = run(&PIPELINING, 1, StartState::Fresh, &replies);
     assert_eq!(trace, "[MAIL RCPT DATA]");
-    assert_eq!((answers, ending), (vec!["mail 550".to_owned()], Ending::Closed));
+    assert_eq!((answers, ending), (vec!["mail 550".to_owned()], EndState::Closed));
 }
 
 #[test]
 fn a_rejection_that_may_be_about_the_previous_message_counts_on_a_new_connection() {
     for reply in ["503 5.5.1 MAIL already given", "501 nested MAIL", "450 reset first"] {
         let replies = [reply, "250 a", "354 go"];
-        let (trace, answers, ending) = run(&PIPELINING, 1, Before::Kept, &replies);
+        let (trace, answers, ending) = run(&PIPELINING, 1, StartState::Kept, &replies);
         assert_eq!(trace, "[MAIL RCPT DATA]");
-        assert_eq!((answers, ending), (vec!["untried".to_owned()], Ending::Confused));
+        assert_eq!((answers, ending), (vec!["untried".to_owned()], EndState::Confused));
     }
-    let (_, answers, _) = run(&Capabilities::default(), 1, Before::Fresh, &["503 what?"]);
+    let (_, answers, _) = run(&Capabilities::default(), 1, StartState::Fresh, &["503 what?"]);
     assert_eq!(answers, ["mail 503"]);
-    let (_, answers, _) = run(&Capabilities::default(), 1, Before::Kept, &["550 no"]);
+    let (_, answers, _) = run(&Capabilities::default(), 1, StartState::Kept, &["550 no"]);
     assert_eq!(answers, ["mail 550"]);
 }
 
 #[test]
 fn without_accepted_recipients_the_replies_to_rcpt_count() {
     let replies = ["250 m", "550 a", "450 b", "554 no valid recipients"];
-    let (_, answers, ending) = run(&PIPELINING, 2, Before::Fresh, &replies);
+    let (_, answers, ending) = run(&PIPELINING, 2, StartState::Fresh, &replies);
     assert_eq!(answers, ["rcpt 550", "rcpt 450"]);
-    assert_eq!(ending, Ending::NeedsReset);
+    assert_eq!(ending, EndState::NeedsReset);
 }
 
 #[test]
 fn rejected_data_applies_to_accepted_recipients() {
     let replies = ["250 m", "250 a", "550 b", "451 4.3.0 later"];
-    let (_, answers, ending) = run(&PIPELINING, 2, Before::Fresh, &replies);
+    let (_, answers, ending) = run(&PIPELINING, 2, StartState::Fresh, &replies);
     assert_eq!(answers, ["data 451", "rcpt 550"]);
-    assert_eq!(ending, Ending::NeedsReset);
+    assert_eq!(ending, EndState::NeedsReset);
 }
 
 #[test]
 fn an_unfinished_transaction_is_reset_along_with_the_next() {
     let replies = ["250 reset", "250 m", "250 r", "354 go", "250 taken"];
-    let (trace, answers, ending) = run(&PIPELINING, 1, Before::Unfinished, &replies);
+    let (trace, answers, ending) = run(&PIPELINING, 1, StartState::Unfinished, &replies);
     assert_eq!(trace, "[RSET MAIL RCPT DATA][text]");
-    assert_eq!((answers, ending), (vec!["final-dot 250".to_owned()], Ending::Clean));
-    let (_, answers, ending) = run(&PIPELINING, 1, Before::Unfinished, &["502 what?"]);
-    assert_eq!((answers, ending), (vec!["untried".to_owned()], Ending::Closed));
+    assert_eq!((answers, ending), (vec!["final-dot 250".to_owned()], EndState::Clean));
+    let (_, answers, ending) = run(&PIPELINING, 1, StartState::Unfinished, &["502 what?"]);
+    assert_eq!((answers, ending), (vec!["untried".to_owned()], EndState::Closed));
 }
 
 #[test]
 fn too_many_recipients_leaves_the_rest_for_another_transaction() {
     let plain = Capabilities::default();
     let replies = ["250 m", "250 a", "452 4.5.3 too many", "354 go", "250 taken"];
-    let (trace, answers, _) = run(&plain, 4, Before::Fresh, &replies);
+    let (trace, answers, _) = run(&plain, 4, StartState::Fresh, &replies);
     assert_eq!(trace, "[MAIL][RCPT][RCPT][DATA][text]");
     assert_eq!(answers, ["final-dot 250", "untried", "untried", "untried"]);
     let replies = ["250 m", "250 a", "552 too many recipients", "550 c", "354 go", "250 taken"];
-    let (_, answers, _) = run(&PIPELINING, 3, Before::Fresh, &replies);
+    let (_, answers, _) = run(&PIPELINING, 3, StartState::Fresh, &replies);
     assert_eq!(answers, ["final-dot 250", "untried", "rcpt 550"]);
 }
 
 #[test]
 fn a_full_mailbox_is_not_too_many_recipients() {
     let replies = ["250 m", "250 a", "452 4.3.1 disk full", "354 go", "250 taken"];
-    let (_, answers, _) = run(&PIPELINING, 2, Before::Fresh, &replies);
+    let (_, answers, _) = run(&PIPELINING, 2, StartState::Fresh, &replies);
     assert_eq!(answers, ["final-dot 250", "rcpt 452"]);
     // Without an accepted recipient, another transaction would get the same reply.
     let replies = ["250 m", "452 4.5.3 too many", "503 nobody"];
-    let (_, answers, _) = run(&PIPELINING, 1, Before::Fresh, &replies);
+    let (_, answers, _) = run(&PIPELINING, 1, StartState::Fresh, &replies);
     assert_eq!(answers, ["rcpt 452"]);
 }
 
@@ -189,7 +189,7 @@ fn a_full_mailbox_is_not_too_many_recipients() {
 fn a_recipient_limit_of_the_server_is_respected() {
     let two = Capabilities { recipients_max: Some(2), ..PIPELINING };
     let replies = ["250 m", "250 a", "250 b", "354 go", "250 taken"];
-    let (trace, answers, _) = run(&two, 3, Before::Fresh, &replies);
+    let (trace, answers, _) = run(&two, 3, StartState::Fresh, &replies);
     assert_eq!(trace, "[MAIL RCPT RCPT DATA][text]");
     assert_eq!(answers, ["final-dot 250", "final-dot 250", "untried"]);
 }
@@ -198,7 +198,7 @@ fn a_recipient_limit_of_the_server_is_respected() {
 fn many_recipients_are_sent_in_batches() {
     let mut replies = vec!["250 ok"; 251];
     replies.extend(["354 go", "250 taken"]);
-    let (trace, answers, _) = run(&PIPELINING, 250, Before::Fresh, &replies);
+    let (trace, answers, _) = run(&PIPELINING, 250, StartState::Fresh, &replies);
     let batch = |verbs: usize| format!("[{}]", vec!["RCPT"; verbs].join(" "));
     let expected = format!(
         "[MAIL {}{}{} DATA][text]",
@@ -212,58 +212,59 @@ fn many_recipients_are_sent_in_batches() {
 
 #[test]
 fn a_lost_connection_applies_to_recipients_without_a_reply() {
-    let (_, answers, ending) = run(&PIPELINING, 3, Before::Fresh, &["250 m", "550 a", "250 b"]);
+    let (_, answers, ending) = run(&PIPELINING, 3, StartState::Fresh, &["250 m", "550 a", "250 b"]);
     assert_eq!(answers, ["rcpt 550", "rcpt broken", "rcpt broken"]);
-    assert_eq!(ending, Ending::ClosedAt(2));
+    assert_eq!(ending, EndState::ClosedAt(2));
     let replies = ["250 m", "250 a", "550 b", "354 go"];
-    let (_, answers, ending) = run(&PIPELINING, 2, Before::Fresh, &replies);
+    let (_, answers, ending) = run(&PIPELINING, 2, StartState::Fresh, &replies);
     assert_eq!(answers, ["final-dot broken", "rcpt 550"]);
-    assert_eq!(ending, Ending::Closed);
+    assert_eq!(ending, EndState::Closed);
 }
 
 #[test]
 fn a_closed_idle_connection_has_tried_nothing() {
-    let (_, answers, ending) = run(&PIPELINING, 2, Before::Kept, &[]);
+    let (_, answers, ending) = run(&PIPELINING, 2, StartState::Kept, &[]);
     assert_eq!(answers, ["untried", "untried"]);
-    assert_eq!(ending, Ending::Closed);
-    let (_, answers, _) = run(&PIPELINING, 1, Before::Kept, &["421 4.4.2 idle too long"]);
+    assert_eq!(ending, EndState::Closed);
+    let (_, answers, _) = run(&PIPELINING, 1, StartState::Kept, &["421 4.4.2 idle too long"]);
     assert_eq!(answers, ["untried"]);
-    let (_, answers, _) = run(&PIPELINING, 1, Before::Fresh, &["421 4.3.2 going down"]);
+    let (_, answers, _) = run(&PIPELINING, 1, StartState::Fresh, &["421 4.3.2 going down"]);
     assert_eq!(answers, ["mail 421"]);
 }
 
 #[test]
 fn a_421_applies_to_all_remaining_recipients() {
     let replies = ["250 m", "550 a", "250 b", "421 4.7.0 enough"];
-    let (_, answers, ending) = run(&PIPELINING, 3, Before::Fresh, &replies);
+    let (_, answers, ending) = run(&PIPELINING, 3, StartState::Fresh, &replies);
     assert_eq!(answers, ["rcpt 550", "rcpt 421", "rcpt 421"]);
-    assert_eq!(ending, Ending::ClosedAt(2));
+    assert_eq!(ending, EndState::ClosedAt(2));
     let replies = ["250 m", "250 a", "354 go", "421 4.3.0 out"];
-    let (_, answers, ending) = run(&PIPELINING, 1, Before::Kept, &replies);
-    assert_eq!((answers, ending), (vec!["final-dot 421".to_owned()], Ending::Closed));
+    let (_, answers, ending) = run(&PIPELINING, 1, StartState::Kept, &replies);
+    assert_eq!((answers, ending), (vec!["final-dot 421".to_owned()], EndState::Closed));
 }
 
 #[test]
 fn the_recipient_at_which_the_server_hangs_up_is_known() {
-    let (_, _, ending) = run(&PIPELINING, 3, Before::Fresh, &["250 m", "250 a", "421 enough"]);
-    assert_eq!(ending, Ending::ClosedAt(1));
-    let (_, _, ending) = run(&PIPELINING, 3, Before::Fresh, &["250 m", "250 a", "250 b"]);
-    assert_eq!(ending, Ending::ClosedAt(2));
+    let (_, _, ending) = run(&PIPELINING, 3, StartState::Fresh, &["250 m", "250 a", "421 enough"]);
+    assert_eq!(ending, EndState::ClosedAt(1));
+    let (_, _, ending) = run(&PIPELINING, 3, StartState::Fresh, &["250 m", "250 a", "250 b"]);
+    assert_eq!(ending, EndState::ClosedAt(2));
 }
 
 #[test]
 fn a_250_to_data_is_a_protocol_error() {
-    let (_, answers, ending) = run(&PIPELINING, 1, Before::Kept, &["250 m", "250 a", "250 what"]);
-    assert_eq!((answers, ending), (vec!["data broken".to_owned()], Ending::OutOfStep));
+    let (_, answers, ending) =
+        run(&PIPELINING, 1, StartState::Kept, &["250 m", "250 a", "250 what"]);
+    assert_eq!((answers, ending), (vec!["data broken".to_owned()], EndState::OutOfStep));
 }
 
 #[test]
 fn a_surplus_reply_does_not_matter_if_all_recipients_are_accepted() {
     for surplus in [&["250 late"][..], &["250 a", "250 b", "250 c"]] {
         let replies = [surplus, &["250 m", "250 r", "354 go", "250 taken"]].concat();
-        let (trace, answers, ending) = run(&PIPELINING, 1, Before::Fresh, &replies);
+        let (trace, answers, ending) = run(&PIPELINING, 1, StartState::Fresh, &replies);
         assert_eq!(trace, "[MAIL RCPT DATA][text]");
-        assert_eq!((answers, ending), (vec!["final-dot 250".to_owned()], Ending::Clean));
+        assert_eq!((answers, ending), (vec!["final-dot 250".to_owned()], EndState::Clean));
     }
 }
 
@@ -271,32 +272,32 @@ fn a_surplus_reply_does_not_matter_if_all_recipients_are_accepted() {
 fn no_recipient_counts_as_rejected_after_a_surplus_reply() {
     for replies in [["250 a", "550 b"], ["550 a", "250 b"], ["250 a", "452 b"]] {
         let replies = [&["250 late", "250 m"][..], &replies, &["354 go"]].concat();
-        let (trace, answers, ending) = run(&PIPELINING, 2, Before::Fresh, &replies);
+        let (trace, answers, ending) = run(&PIPELINING, 2, StartState::Fresh, &replies);
         assert_eq!(trace, "[MAIL RCPT RCPT DATA]", "{replies:?}");
-        assert_eq!((answers, ending), (vec!["data broken".to_owned(); 2], Ending::OutOfStep));
+        assert_eq!((answers, ending), (vec!["data broken".to_owned(); 2], EndState::OutOfStep));
     }
 }
 
 #[test]
 fn a_callout_ends_after_rcpt() {
     let nobody = Address::parse("nobody@example.test", false).unwrap();
-    let envelope = Envelope::question(&nobody);
+    let envelope = Envelope::for_callout(&nobody);
     let request = Request { envelope: &envelope, recipients: &[0], bytes: 0 };
     let ask = |capabilities: &Capabilities, before, replies: &[&str]| {
-        let question = Transaction::question(request, capabilities, 100, before).unwrap();
+        let question = Transaction::callout(request, capabilities, 100, before).unwrap();
         let (trace, answers, ending) = play(question, replies);
         (trace, answers.concat(), ending)
     };
-    let fresh = ask(&PIPELINING, Before::Fresh, &["250 ok", "550 no"]);
-    assert_eq!(fresh, ("[MAIL RCPT]".into(), "rcpt 550".into(), Ending::NeedsReset));
-    let kept = ask(&PIPELINING, Before::Unfinished, &["250 ok", "250 ok", "250 ok"]);
-    assert_eq!(kept, ("[RSET MAIL RCPT]".into(), "rcpt 250".into(), Ending::NeedsReset));
-    let slow = ask(&Capabilities::default(), Before::Fresh, &["250 ok", "452 too many"]);
-    assert_eq!(slow, ("[MAIL][RCPT]".into(), "rcpt 452".into(), Ending::NeedsReset));
-    let refused = ask(&PIPELINING, Before::Fresh, &["550 no bounces here", "503 what"]);
-    assert_eq!(refused, ("[MAIL RCPT]".into(), "mail 550".into(), Ending::Clean));
-    let gone = ask(&PIPELINING, Before::Unfinished, &[]);
-    assert_eq!(gone, ("[RSET MAIL RCPT]".into(), "untried".into(), Ending::Closed));
+    let fresh = ask(&PIPELINING, StartState::Fresh, &["250 ok", "550 no"]);
+    assert_eq!(fresh, ("[MAIL RCPT]".into(), "rcpt 550".into(), EndState::NeedsReset));
+    let kept = ask(&PIPELINING, StartState::Unfinished, &["250 ok", "250 ok", "250 ok"]);
+    assert_eq!(kept, ("[RSET MAIL RCPT]".into(), "rcpt 250".into(), EndState::NeedsReset));
+    let slow = ask(&Capabilities::default(), StartState::Fresh, &["250 ok", "452 too many"]);
+    assert_eq!(slow, ("[MAIL][RCPT]".into(), "rcpt 452".into(), EndState::NeedsReset));
+    let refused = ask(&PIPELINING, StartState::Fresh, &["550 no bounces here", "503 what"]);
+    assert_eq!(refused, ("[MAIL RCPT]".into(), "mail 550".into(), EndState::Clean));
+    let gone = ask(&PIPELINING, StartState::Unfinished, &[]);
+    assert_eq!(gone, ("[RSET MAIL RCPT]".into(), "untried".into(), EndState::Closed));
 }
 
 #[test]
@@ -307,23 +308,24 @@ fn no_more_recipients_are_sent_after_many_rejections() {
     let recipients: Vec<u32> = (0..40).collect();
     let request = Request { envelope: &envelope, recipients: &recipients, bytes: 10 };
     let offer = |was_refused, replies: &[&str]| {
-        let transaction = Transaction::new(request, &PIPELINING, 100, Before::Fresh).unwrap();
-        let (trace, answers, ending) = play(transaction.cautious(4, was_refused), replies);
+        let transaction = Transaction::new(request, &PIPELINING, 100, StartState::Fresh).unwrap();
+        let (trace, answers, ending) =
+            play(transaction.with_rejection_limit(4, was_refused), replies);
         let untried = answers.iter().filter(|answer| *answer == "untried").count();
         (trace.matches("RCPT").count(), trace.matches("DATA").count(), untried, ending)
     };
     let nobody = ["250 ok", "550 no", "550 no", "550 no", "550 no"];
-    assert_eq!(offer(false, &nobody), (4, 0, 36, Ending::NeedsReset));
+    assert_eq!(offer(false, &nobody), (4, 0, 36, EndState::NeedsReset));
     // Three of four are accepted, so seven are sent next, and too many of these are unknown.
     let some = ["250 ok", "250 ok", "250 ok", "550 no", "250 ok"];
     let more = ["550 no", "550 no", "250 ok", "550 no", "550 no", "250 ok"];
     let data = ["354 go", "250 taken"];
     let replies = [&some[..], &more, &data].concat();
-    assert_eq!(offer(false, &replies), (10, 1, 30, Ending::Clean));
+    assert_eq!(offer(false, &replies), (10, 1, 30, EndState::Clean));
     // All are accepted, in growing groups. DATA comes with the last group or after its replies.
     let all: Vec<&str> = ["250 ok"; 41].into_iter().chain(data).collect();
-    assert_eq!(offer(false, &all), (40, 1, 0, Ending::Clean));
-    assert_eq!(offer(true, &all), (40, 1, 0, Ending::Clean));
+    assert_eq!(offer(false, &all), (40, 1, 0, EndState::Clean));
+    assert_eq!(offer(true, &all), (40, 1, 0, EndState::Clean));
 }
 
 #[test]
@@ -331,8 +333,8 @@ fn data_waits_after_a_rejection() {
     let envelope = envelope(&["r@example.test"]);
     let request = Request { envelope: &envelope, recipients: &[0], bytes: 10 };
     let offer = |was_refused, replies: &[&str]| {
-        let transaction = Transaction::new(request, &PIPELINING, 100, Before::Fresh).unwrap();
-        play(transaction.cautious(4, was_refused), replies).0
+        let transaction = Transaction::new(request, &PIPELINING, 100, StartState::Fresh).unwrap();
+        play(transaction.with_rejection_limit(4, was_refused), replies).0
     };
     assert_eq!(offer(false, &["250 ok", "550 no", "554 nobody"]), "[MAIL RCPT DATA]");
     assert_eq!(offer(true, &["250 ok", "550 no"]), "[MAIL RCPT]");

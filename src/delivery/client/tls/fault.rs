@@ -45,14 +45,14 @@ impl From<&io::Error> for TlsFault {
             Error::AlertReceived(alert) => {
                 Self { why: format!("the server ended the TLS handshake: {alert:?}"), is_old: true }
             }
-            Error::InvalidCertificate(fault) => certificate(fault).into(),
+            Error::InvalidCertificate(fault) => explain_certificate_error(fault).into(),
             other => format!("TLS handshake failed: {other}").into(),
         }
     }
 }
 
 /// Explains in plain words why a certificate is not valid.
-pub(crate) fn certificate(fault: &CertificateError) -> String {
+pub(crate) fn explain_certificate_error(fault: &CertificateError) -> String {
     match fault {
         CertificateError::Expired => "the server's certificate has expired".to_owned(),
         CertificateError::ExpiredContext { time, not_after } => {
@@ -69,7 +69,7 @@ pub(crate) fn certificate(fault: &CertificateError) -> String {
         CertificateError::NotValidForNameContext { expected, presented } => format!(
             "the server's certificate is for another name than {}: {}",
             expected.to_str(),
-            names(presented)
+            format_names(presented)
         ),
         // The signature does not match if a trusted authority has the same name as the issuer.
         CertificateError::UnknownIssuer | CertificateError::BadSignature => {
@@ -87,7 +87,7 @@ fn days(from: UnixTime, to: UnixTime) -> u64 {
 
 /// Lists the first five names of a certificate, which the library prints in the form
 /// `DnsName("a.test")`.
-fn names(presented: &[String]) -> String {
+fn format_names(presented: &[String]) -> String {
     let plain = |name: &String| match name.split_once("(\"") {
         Some((_, rest)) => rest.trim_end_matches("\")").to_owned(),
         None => name.clone(),

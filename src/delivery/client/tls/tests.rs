@@ -25,7 +25,7 @@ use super::{Socket, Tls};
 use crate::client::testing::{
     Acceptor, Server, acceptor, client_with, envelope, outgoing, self_signed, short,
 };
-use crate::client::{ClientError, Outgoing, Roots};
+use crate::client::{ClientError, OutgoingMessage, Roots};
 
 /// A certificate authority, and a file with its certificate.
 struct Authority {
@@ -262,11 +262,11 @@ async fn a_message_whose_text_broke_over_tls_is_sent_in_plaintext_next_time() {
         let responses = first.deliver(outgoing(&envelope, &[0], "x\r\n")).await;
         let broke_over_tls = responses[0].failure().unwrap().cause == Cause::BrokenOverTls;
         let mut second = client.connect(&hop).await.unwrap();
-        let again = Outgoing { broke_over_tls, ..outgoing(&envelope, &[0], "x\r\n") };
+        let again = OutgoingMessage { broke_over_tls, ..outgoing(&envelope, &[0], "x\r\n") };
         assert_eq!(short(&second.deliver(again).await), ["final-dot 250"]);
         let is_plaintext = scripts.len() == 3;
         assert!(!(is_plaintext && second.is_usable()), "other mail keeps its encryption");
-        assert_eq!(client.known(&hop), None);
+        assert_eq!(client.learned_workarounds(&hop), None);
     }
 }
 

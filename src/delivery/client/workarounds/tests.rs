@@ -5,8 +5,8 @@ use mxfleet_cluster::Extension::{Dsn, Ehlo, EightBitMime, Size, StartTls};
 
 use super::*;
 
-fn suggested(failure: &Failure, change: impl Fn(&mut Tried<'_>)) -> Option<String> {
-    let mut tried = Tried {
+fn suggested(failure: &Failure, change: impl Fn(&mut FailedTransaction<'_>)) -> Option<String> {
+    let mut tried = FailedTransaction {
         failure,
         parameters: Extensions::default().with(Size).with(EightBitMime).with(Dsn),
         was_grouped: true,
@@ -21,7 +21,7 @@ fn suggested(failure: &Failure, change: impl Fn(&mut Tried<'_>)) -> Option<Strin
 
 fn reply(stage: Stage, line: &str) -> Failure {
     let reply = parse_reply(format!("{line}\r\n").as_bytes()).unwrap().unwrap();
-    Failure::reply(stage, reply)
+    Failure::from_reply(stage, reply)
 }
 
 #[test]
@@ -40,7 +40,7 @@ fn a_rejected_parameter_is_not_sent_again() {
         let expected = expected.map(str::to_owned);
         assert_eq!(suggested(&reply(Stage::Mail, line), |_| ()), expected, "{line}");
     }
-    let plain = |tried: &mut Tried<'_>| tried.parameters = Extensions::default();
+    let plain = |tried: &mut FailedTransaction<'_>| tried.parameters = Extensions::default();
     assert_eq!(suggested(&reply(Stage::Mail, "501 syntax"), plain), None);
 }
 
@@ -55,27 +55,27 @@ fn commands_that_a_server_loses_are_sent_one_by_one() {
         reply(Stage::Mail, "554 SMTP synchronization error"),
     ] {
         assert_eq!(suggested(&failure, |_| ()), pipelining, "{failure:?}");
-        let alone = |tried: &mut Tried<'_>| {
+        let alone = |tried: &mut FailedTransaction<'_>| {
             (tried.was_grouped, tried.parameters) = (false, Extensions::default());
         };
         assert_eq!(suggested(&failure, alone), None, "{failure:?}");
     }
-    let later = |tried: &mut Tried<'_>| tried.is_first = false;
+    let later = |tried: &mut FailedTransaction<'_>| tried.is_first = false;
     assert_eq!(suggested(&Failure::broken(Stage::Rcpt, Cause::Timeout, "timed out"), later), None);
 }
 
 #[test]
 fn a_connection_that_dies_after_the_handshake_is_repeated_without_tls() {
     let died = Failure::broken(Stage::Mail, Cause::Closed, "lost connection");
-    let encrypted = |tried: &mut Tried<'_>| tried.may_drop_tls = true;
+    let encrypted = |tried: &mut FailedTransaction<'_>| tried.may_drop_tls = true;
     assert_eq!(suggested(&died, encrypted), Some("without starttls".to_owned()));
     // The server may have got a valid certificate since.
     let insists = reply(Stage::Mail, "530 5.7.0 Must issue a STARTTLS command first");
-    let plain = |tried: &mut Tried<'_>| {
+    let plain = |tried: &mut FailedTransaction<'_>| {
         tried.workarounds = Workarounds::default().without(StartTls).without(Size);
     };
     assert_eq!(suggested(&insists, plain), Some("without size".to_owned()));
-    let failed = |tried: &mut Tried<'_>| {
+    let failed = |tried: &mut FailedTransaction<'_>| {
         plain(tried);
         tried.did_tls_fail = true;
     };
@@ -95,7 +95,9 @@ fn a_workaround_ends_if_it_prevents_a_delivery() {
         (Ehlo, no_smtputf8.clone()),
         (StartTls, no_smtputf8),
     ] {
-        let used = |tried: &mut Tried<'_>| tried.workarounds = tried.workarounds.without(extension);
+        let used = |tried: &mut FailedTransaction<'_>| {
+            tried.workarounds = tried.workarounds.without(extension)
+        };
         assert_eq!(suggested(&failure, used), Some(String::new()), "{failure:?}");
         assert_eq!(suggested(&failure, |_| ()), None, "{failure:?}");
     }
@@ -103,7 +105,7 @@ fn a_workaround_ends_if_it_prevents_a_delivery() {
 
 #[test]
 fn tls_that_fails_later_in_the_dialog_is_given_up_last() {
-    let encrypted = |tried: &mut Tried<'_>| tried.may_drop_tls = true;
+    let encrypted = |tried: &mut FailedTransaction<'_>| tried.may_drop_tls = true;
     let died = Failure::broken(Stage::Data, Cause::Closed, "lost connection");
     assert_eq!(suggested(&died, encrypted), Some("without pipelining".to_owned()));
     for failure in [

@@ -170,7 +170,7 @@ fn hosts_with_many_addresses_do_not_displace_the_last_one() {
 fn a_host_without_ipv6_skips_such_addresses() {
     let both = located(10, "a.test", &["2001:db8::1", "198.51.100.1"]);
     let only_v6 = located(20, "b.test", &["2001:db8::2"]);
-    let without = |list| addresses(routable(list, |address| address.is_ipv4())).unwrap();
+    let without = |list| addresses(filter_routable(list, |address| address.is_ipv4())).unwrap();
     assert_eq!(without(vec![both, only_v6.clone()]), ["198.51.100.1"]);
     assert_eq!(without(vec![only_v6]), ["2001:db8::2"], "there is no other one");
 }

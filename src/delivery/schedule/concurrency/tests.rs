@@ -11,12 +11,17 @@ const BOUNDS: WindowBounds = WindowBounds {
     probe_pause_max: Duration::from_mins(5),
 };
 
-fn failure(now: ScheduleTime) -> Setback<'static> {
-    Setback { bounds: &BOUNDS, error: &REFUSED, now, entropy: millis(now - ScheduleTime::EPOCH) }
+fn failure(now: ScheduleTime) -> ConnectionFailure<'static> {
+    ConnectionFailure {
+        bounds: &BOUNDS,
+        error: &REFUSED,
+        now,
+        entropy: millis(now - ScheduleTime::EPOCH),
+    }
 }
 
 fn busy(connections: u32, limit: u32) -> ConcurrencyWindow {
-    let mut concurrency = ConcurrencyWindow::new(&BOUNDS, Limit::Default(limit));
+    let mut concurrency = ConcurrencyWindow::new(&BOUNDS, ConnectionLimit::Default(limit));
     (0..u64::from(connections)).for_each(|serial| concurrency.open(serial, ScheduleTime::EPOCH));
     concurrency
 }
@@ -25,9 +30,9 @@ fn busy(connections: u32, limit: u32) -> ConcurrencyWindow {
 fn the_window_grows_when_it_is_fully_used() {
     let mut concurrency = busy(4, 20);
     assert_eq!(concurrency.window(), 4);
-    concurrency.success(0, ScheduleTime::EPOCH);
+    concurrency.record_success(0, ScheduleTime::EPOCH);
     assert_eq!(concurrency.window(), 5);
-    (0..100).for_each(|_| _ = concurrency.success(0, ScheduleTime::EPOCH));
+    (0..100).for_each(|_| _ = concurrency.record_success(0, ScheduleTime::EPOCH));
     assert_eq!(concurrency.window(), 5, "four connections do not prove that six work");
 }
 
@@ -35,36 +40,36 @@ fn the_window_grows_when_it_is_fully_used() {
 fn the_window_never_exceeds_the_limit_or_the_share() {
     let mut concurrency = busy(4, 6);
     for serial in 4..100 {
-        (0..50).for_each(|_| _ = concurrency.success(0, ScheduleTime::EPOCH));
+        (0..50).for_each(|_| _ = concurrency.record_success(0, ScheduleTime::EPOCH));
         if concurrency.may_open(ScheduleTime::EPOCH) {
             concurrency.open(serial, ScheduleTime::EPOCH);
         }
     }
     assert_eq!((concurrency.window(), concurrency.connections), (6, 6));
     concurrency.set_share(5);
-    assert!(concurrency.is_short());
-    concurrency.set_limit(Limit::Own(2));
-    assert_eq!((concurrency.window(), concurrency.is_short()), (2, false));
+    assert!(concurrency.needs_larger_share());
+    concurrency.set_limit(ConnectionLimit::Own(2));
+    assert_eq!((concurrency.window(), concurrency.needs_larger_share()), (2, false));
     concurrency.set_share(0);
-    assert_eq!((concurrency.window(), concurrency.is_short()), (0, true));
+    assert_eq!((concurrency.window(), concurrency.needs_larger_share()), (0, true));
 }
 
 #[test]
 fn a_host_asks_for_a_connection_to_probe_a_failing_server() {
     let mut concurrency = busy(1, 2);
-    concurrency.failure(0, 0, &failure(ScheduleTime::from_ms(1000)));
+    concurrency.record_failure(0, 0, &failure(ScheduleTime::from_ms(1000)));
     concurrency.set_share(1);
-    assert!(!concurrency.is_short());
+    assert!(!concurrency.needs_larger_share());
     concurrency.close(0, ScheduleTime::from_ms(1000));
     concurrency.set_share(0);
-    assert!(concurrency.is_short());
+    assert!(concurrency.needs_larger_share());
 }
 
 #[test]
 fn connections_that_fail_together_are_one_failure() {
     let mut concurrency = busy(16, 20);
     for serial in 0..16 {
-        concurrency.failure(serial, 15, &failure(ScheduleTime::from_ms(1000)));
+        concurrency.record_failure(serial, 15, &failure(ScheduleTime::from_ms(1000)));
         concurrency.close(serial, ScheduleTime::from_ms(1000));
     }
     assert_eq!(concurrency.window(), 1);
@@ -75,23 +80,23 @@ fn connections_that_fail_together_are_one_failure() {
 fn a_refused_connection_shrinks_the_window_to_those_that_work() {
     let mut concurrency = busy(5, 20);
     for serial in 3..5 {
-        concurrency.failure(serial, 4, &failure(ScheduleTime::from_ms(1000)));
+        concurrency.record_failure(serial, 4, &failure(ScheduleTime::from_ms(1000)));
         concurrency.close(serial, ScheduleTime::from_ms(1000));
     }
-    assert!(concurrency.success(0, ScheduleTime::from_ms(1000)));
+    assert!(concurrency.record_success(0, ScheduleTime::from_ms(1000)));
     assert_eq!((concurrency.window(), concurrency.connections), (3, 3));
     for now in 1000..60_000 {
-        concurrency.success(0, ScheduleTime::from_ms(now));
+        concurrency.record_success(0, ScheduleTime::from_ms(now));
     }
     assert_eq!(concurrency.window(), 3, "it does not ask for more within a minute");
-    concurrency.success(0, ScheduleTime::from_ms(61_000));
+    concurrency.record_success(0, ScheduleTime::from_ms(61_000));
     assert_eq!(concurrency.window(), 4);
 }
 
 #[test]
 fn a_failing_server_gets_one_connection_after_each_pause() {
     let mut concurrency = busy(1, 20);
-    concurrency.failure(0, 0, &failure(ScheduleTime::EPOCH));
+    concurrency.record_failure(0, 0, &failure(ScheduleTime::EPOCH));
     concurrency.close(0, ScheduleTime::EPOCH);
     assert!(!concurrency.may_open(ScheduleTime::from_ms(3999)));
     let mut now = ScheduleTime::EPOCH;
@@ -103,7 +108,7 @@ fn a_failing_server_gets_one_connection_after_each_pause() {
         assert!(!concurrency.may_open(ScheduleTime::MAX), "one at a time");
         assert!(probe_at - now <= 6 * MINUTE, "the pause is limited");
         now = probe_at;
-        concurrency.failure(serial, serial, &failure(now));
+        concurrency.record_failure(serial, serial, &failure(now));
         concurrency.close(serial, now);
         assert_eq!(concurrency.is_dead(), serial >= 2);
     }
@@ -113,7 +118,7 @@ fn a_failing_server_gets_one_connection_after_each_pause() {
 #[test]
 fn a_probe_without_a_result_is_repeated_after_a_pause() {
     let mut concurrency = busy(1, 20);
-    concurrency.failure(0, 0, &failure(ScheduleTime::EPOCH));
+    concurrency.record_failure(0, 0, &failure(ScheduleTime::EPOCH));
     concurrency.close(0, ScheduleTime::EPOCH);
     concurrency.open(1, ScheduleTime::from_ms(6000));
     concurrency.close(1, ScheduleTime::from_ms(10_000));
@@ -125,13 +130,16 @@ fn a_probe_without_a_result_is_repeated_after_a_pause() {
 fn a_server_recovers_when_it_greets_a_probe() {
     let mut concurrency = busy(4, 20);
     for serial in 0..4 {
-        concurrency.failure(serial, 3, &failure(ScheduleTime::EPOCH));
+        concurrency.record_failure(serial, 3, &failure(ScheduleTime::EPOCH));
         concurrency.close(serial, ScheduleTime::EPOCH);
     }
     concurrency.open(4, ScheduleTime::from_ms(9000));
-    assert!(!concurrency.greeted(4, false, ScheduleTime::from_ms(9000)), "one address is down");
-    assert!(concurrency.greeted(4, true, ScheduleTime::from_ms(9000)));
-    assert!(!concurrency.success(4, ScheduleTime::from_ms(9000)), "it recovers once");
+    assert!(
+        !concurrency.record_greeting(4, false, ScheduleTime::from_ms(9000)),
+        "one address is down"
+    );
+    assert!(concurrency.record_greeting(4, true, ScheduleTime::from_ms(9000)));
+    assert!(!concurrency.record_success(4, ScheduleTime::from_ms(9000)), "it recovers once");
     assert_eq!(concurrency.window(), BOUNDS.window_start);
     assert!(concurrency.may_open(ScheduleTime::from_ms(9000)));
 }

@@ -8,14 +8,14 @@ fn a_fresh_message_goes_to_an_idle_connection_before_a_new_one_is_opened() {
     world.fresh("a.test", 1);
     let (permit, ticket) = world.open_one();
     world.delivered(&permit, ticket);
-    assert!(matches!(world.schedule.take(&permit, 1, world.now), Next::Idle));
+    assert!(matches!(world.schedule.take_next(&permit, 1, world.now), AfterJob::Idle));
     let id = world.fresh("a.test", 1)[0];
-    let Some(Start::Resume(connection, ticket)) = world.schedule.next(world.now) else {
+    let Some(ConnectionAction::Resume(connection, ticket)) = world.schedule.next(world.now) else {
         panic!("an idle connection is there");
     };
     assert_eq!((connection, ticket.id), (permit.serial(), id));
     world.fresh("a.test", 1);
-    assert!(matches!(world.schedule.next(world.now), Some(Start::Open(..))));
+    assert!(matches!(world.schedule.next(world.now), Some(ConnectionAction::Open(..))));
 }
 
 #[test]
@@ -28,7 +28,7 @@ fn the_window_limits_connections_and_grows_with_success() {
         let mut busy = Vec::new();
         for (permit, ticket) in opened {
             world.delivered(&permit, ticket);
-            if let Next::Deliver(ticket) = world.schedule.take(&permit, 1, world.now) {
+            if let AfterJob::Deliver(ticket) = world.schedule.take_next(&permit, 1, world.now) {
                 busy.push((permit, ticket));
             }
         }
@@ -47,12 +47,12 @@ fn a_lower_limit_closes_connections_at_once() {
     let mut world = World::new(100);
     world.fresh("a.test", 100);
     let opened = world.open();
-    world.schedule.set_limits(|_| Limit::Default(2), all, world.now);
+    world.schedule.set_limits(|_| ConnectionLimit::Default(2), all, world.now);
     let mut open = opened.len();
     for (permit, ticket) in opened {
         world.delivered(&permit, ticket);
-        if matches!(world.schedule.take(&permit, 1, world.now), Next::Close) {
-            world.schedule.closed(permit, world.now);
+        if matches!(world.schedule.take_next(&permit, 1, world.now), AfterJob::Close) {
+            world.schedule.record_close(permit, world.now);
             open -= 1;
         }
     }
@@ -86,7 +86,7 @@ fn one_slow_destination_among_a_thousand_delays_no_other() {
 #[test]
 fn destinations_share_the_connections_when_all_are_in_use() {
     let mut world = World::new(40);
-    world.schedule.set_limits(|_| Limit::Default(1000), all, world.now);
+    world.schedule.set_limits(|_| ConnectionLimit::Default(1000), all, world.now);
     for domain in ["a.test", "b.test"] {
         world.fresh(domain, 100_000);
     }
@@ -104,9 +104,9 @@ fn destinations_share_the_connections_when_all_are_in_use() {
                 *served.entry(permit.destination().to_string()).or_default() += 1;
             }
             world.delivered(&permit, ticket);
-            match world.schedule.take(&permit, 1, world.now) {
-                Next::Deliver(ticket) => next_round.push((permit, ticket)),
-                _ => world.schedule.closed(permit, world.now),
+            match world.schedule.take_next(&permit, 1, world.now) {
+                AfterJob::Deliver(ticket) => next_round.push((permit, ticket)),
+                _ => world.schedule.record_close(permit, world.now),
             }
         }
         next_round.extend(world.open());
@@ -131,9 +131,9 @@ fn more_destinations_than_connections_take_turns() {
         for (permit, ticket, carried) in busy {
             seen.insert(permit.destination().to_string());
             world.delivered(&permit, ticket);
-            match world.schedule.take(&permit, carried + 1, world.now) {
-                Next::Deliver(ticket) => next_round.push((permit, ticket, carried + 1)),
-                _ => world.schedule.closed(permit, world.now),
+            match world.schedule.take_next(&permit, carried + 1, world.now) {
+                AfterJob::Deliver(ticket) => next_round.push((permit, ticket, carried + 1)),
+                _ => world.schedule.record_close(permit, world.now),
             }
         }
         next_round.extend(world.open().into_iter().map(|(p, t)| (p, t, 0)));
@@ -148,13 +148,13 @@ fn idle_connections_are_in_the_way_when_others_wait() {
     world.fresh("a.test", 1);
     let (permit, ticket) = world.open_one();
     world.delivered(&permit, ticket);
-    assert!(matches!(world.schedule.take(&permit, 1, world.now), Next::Idle));
-    assert_eq!(world.schedule.idle_in_the_way(), None);
+    assert!(matches!(world.schedule.take_next(&permit, 1, world.now), AfterJob::Idle));
+    assert_eq!(world.schedule.idle_to_close(), None);
     world.fresh("b.test", 1);
     assert!(world.schedule.next(world.now).is_none());
-    assert_eq!(world.schedule.idle_in_the_way(), Some(permit.serial()));
+    assert_eq!(world.schedule.idle_to_close(), Some(permit.serial()));
     world.schedule.stop_idling(permit.serial());
-    world.schedule.closed(permit, world.now);
+    world.schedule.record_close(permit, world.now);
     let (permit, _ticket) = world.open_one();
     assert_eq!(&permit.destination().to_string(), "b.test");
 }

@@ -45,7 +45,8 @@ fn a_delivery_makes_only_the_jobs_due_that_the_server_has_rejected() {
     let mut causes = [DeferredBy::Message, DeferredBy::Server].into_iter().cycle();
     let mut permits = Vec::new();
     for (permit, ticket) in world.open() {
-        let rest = Rest { deferred_by: causes.next().unwrap(), ..rest(Recipients::One(0), due) };
+        let rest =
+            DeferredJob { deferred_by: causes.next().unwrap(), ..rest(Recipients::One(0), due) };
         world.schedule.finish(ticket, Some(rest), world.now);
         permits.push(permit);
     }
@@ -86,7 +87,7 @@ fn a_backlog_starts_slowly_when_its_server_recovers() {
         let mut next = Vec::new();
         for (permit, ticket) in busy {
             world.delivered(&permit, ticket);
-            let Next::Deliver(ticket) = world.schedule.take(&permit, 1, world.now) else {
+            let AfterJob::Deliver(ticket) = world.schedule.take_next(&permit, 1, world.now) else {
                 panic!()
             };
             next.push((permit, ticket));
@@ -104,7 +105,7 @@ fn a_backlog_starts_slowly_when_its_server_recovers() {
         let mut next = Vec::new();
         for (permit, ticket) in busy {
             world.delivered(&permit, ticket);
-            let Next::Deliver(ticket) = world.schedule.take(&permit, 1, world.now) else {
+            let AfterJob::Deliver(ticket) = world.schedule.take_next(&permit, 1, world.now) else {
                 panic!()
             };
             next.push((permit, ticket));
@@ -122,12 +123,12 @@ fn a_deferred_message_waits_for_its_time() {
     world.fresh("a.test", 1);
     let (permit, ticket) = world.open_one();
     world.deferred(&permit, ticket, Duration::from_secs(300));
-    assert!(matches!(world.schedule.take(&permit, 1, world.now), Next::Idle));
+    assert!(matches!(world.schedule.take_next(&permit, 1, world.now), AfterJob::Idle));
     world.advance(Duration::from_millis(299_999));
     assert!(world.schedule.next(world.now).is_none());
     assert_eq!(world.schedule.next_wake(), Some(world.now + Duration::from_millis(1)));
     world.advance(Duration::from_millis(1));
-    assert!(matches!(world.schedule.next(world.now), Some(Start::Resume(..))));
+    assert!(matches!(world.schedule.next(world.now), Some(ConnectionAction::Resume(..))));
 }
 
 #[test]
@@ -140,10 +141,10 @@ fn jobs_expire_while_they_wait_or_their_destination_fails() {
     world.fresh("greylisted.test", 1);
     let (permit, ticket) = world.open_one();
     world.deferred(&permit, ticket, Duration::from_hours(1));
-    world.schedule.closed(permit, world.now);
+    world.schedule.record_close(permit, world.now);
     let due = world.fresh("well.test", 1)[0];
-    assert!(world.schedule.expired(|_, _| false, 1000).is_empty());
-    let expired = world.schedule.expired(|_, id| !(5..10).contains(&id), 1000);
+    assert!(world.schedule.take_expired(|_, _| false, 1000).is_empty());
+    let expired = world.schedule.take_expired(|_, id| !(5..10).contains(&id), 1000);
     let mut ids: Vec<u32> = expired.iter().map(|(_, ticket)| ticket.id).collect();
     ids.sort_unstable();
     assert_eq!(ids, [0, 1, 2, 3, 4, 10], "not {due}, which is about to be tried");
@@ -162,7 +163,7 @@ fn the_search_for_expired_jobs_is_limited_and_covers_all() {
     }
     let mut found = 0;
     for _ in 0..30 {
-        for (_, ticket) in world.schedule.expired(|_, _| true, 10) {
+        for (_, ticket) in world.schedule.take_expired(|_, _| true, 10) {
             found += 1;
             world.schedule.finish(ticket, None, world.now);
         }
@@ -174,7 +175,7 @@ fn the_search_for_expired_jobs_is_limited_and_covers_all() {
     names.for_each(|name| _ = world.add(name, Due::At(later)));
     let mut seen = BTreeSet::new();
     for _ in 0..40 {
-        for (name, ticket) in world.schedule.expired(|_, _| true, 10) {
+        for (name, ticket) in world.schedule.take_expired(|_, _| true, 10) {
             seen.insert(name);
             let left = Some(rest(ticket.recipients.clone(), later));
             world.schedule.finish(ticket, left, world.now);
@@ -197,7 +198,7 @@ fn a_probe_without_a_result_is_repeated_after_a_pause() {
             attempts += 1;
             let left = Some(rest(ticket.recipients.clone(), world.now));
             world.schedule.finish(ticket, left, world.now);
-            world.schedule.closed(permit, world.now);
+            world.schedule.record_close(permit, world.now);
         }
         let wake = world.schedule.next_wake().expect("it will be probed");
         assert!(wake > world.now, "never a busy loop");

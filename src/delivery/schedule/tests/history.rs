@@ -21,7 +21,7 @@ impl History {
 
     fn pick(&mut self, below: usize) -> usize {
         self.numbers += 1;
-        usize::try_from(retry::mix(self.numbers) >> 16).unwrap() % below.max(1)
+        usize::try_from(retry::splitmix64(self.numbers) >> 16).unwrap() % below.max(1)
     }
 
     fn seconds(&mut self, below: usize) -> Duration {
@@ -53,14 +53,14 @@ impl History {
         }
         while let Some(start) = self.world.schedule.next(self.world.now) {
             match start {
-                Start::Open(permit, ticket) => self.connect(permit, ticket),
-                Start::Resume(connection, ticket) => {
+                ConnectionAction::Open(permit, ticket) => self.connect(permit, ticket),
+                ConnectionAction::Resume(connection, ticket) => {
                     let permit = self.take_idle(connection);
                     self.busy.push((permit, ticket));
                 }
-                Start::Close(connection) => {
+                ConnectionAction::Close(connection) => {
                     let permit = self.take_idle(connection);
-                    self.world.schedule.closed(permit, self.world.now);
+                    self.world.schedule.record_close(permit, self.world.now);
                 }
             }
         }
@@ -77,13 +77,13 @@ impl History {
             _ => vec![first],
         };
         let World { schedule, now, .. } = &mut self.world;
-        if schedule.enter(&permit, &servers, all, *now).is_some() {
+        if schedule.choose_server(&permit, &servers, all, *now).is_some() {
             self.busy.push((permit, ticket));
         } else if servers.is_empty() {
             self.world.unreachable(permit, ticket);
         } else {
             schedule.give_back(ticket, *now);
-            schedule.closed(permit, *now);
+            schedule.record_close(permit, *now);
         }
     }
 
@@ -94,7 +94,7 @@ impl History {
 
     fn close(&mut self, permit: Permit) {
         self.world.schedule.stop_idling(permit.serial());
-        self.world.schedule.closed(permit, self.world.now);
+        self.world.schedule.record_close(permit, self.world.now);
     }
 
     /// Visit some jobs without changing them.
@@ -137,10 +137,10 @@ impl History {
                 self.world.delivered(&permit, ticket);
             }
         }
-        match self.world.schedule.take(&permit, 0, self.world.now) {
-            Next::Deliver(ticket) => self.busy.push((permit, ticket)),
-            Next::Idle => self.idle.push(permit),
-            Next::Close => self.world.schedule.closed(permit, self.world.now),
+        match self.world.schedule.take_next(&permit, 0, self.world.now) {
+            AfterJob::Deliver(ticket) => self.busy.push((permit, ticket)),
+            AfterJob::Idle => self.idle.push(permit),
+            AfterJob::Close => self.world.schedule.record_close(permit, self.world.now),
         }
     }
 
@@ -178,7 +178,7 @@ fn random_histories_lose_nothing() {
 fn settle(world: &mut World, busy: Vec<(Permit, Ticket<u32>)>, idle: Vec<Permit>) {
     for permit in idle {
         world.schedule.stop_idling(permit.serial());
-        world.schedule.closed(permit, world.now);
+        world.schedule.record_close(permit, world.now);
     }
     for (permit, ticket) in busy {
         world.drain(permit, ticket);

@@ -29,7 +29,7 @@ fn failure(text: &str) -> Failure {
     Failure::local(Enhanced(4, 4, 1), text)
 }
 
-const BOUNDS: Bounds = Bounds {
+const BOUNDS: ScheduleLimits = ScheduleLimits {
     connections_max: 100,
     window_start: 5,
     probe_pause_min: Duration::from_secs(5),
@@ -48,7 +48,7 @@ struct World {
 impl World {
     fn new(connections_max: usize) -> Self {
         let now = Instant::now();
-        let bounds = Bounds { connections_max, ..BOUNDS };
+        let bounds = ScheduleLimits { connections_max, ..BOUNDS };
         Self { schedule: Schedule::new(&bounds, now, 1), now, next_id: 0, is_reputable: false }
     }
 
@@ -64,10 +64,9 @@ impl World {
         let id = self.next_id;
         self.next_id += 1;
         let recipients = Recipients::new(recipients).unwrap();
-        let (destination, bytes, limit) = (&domain.into(), 10, Limit::Default(20));
+        let (destination, bytes, limit) = (&domain.into(), 10, ConnectionLimit::Default(20));
         let is_reputable = self.is_reputable;
-        let arrival =
-            Arrival { id, destination, recipients, bytes, flow, is_reputable, due, limit };
+        let arrival = NewJob { id, destination, recipients, bytes, flow, is_reputable, due, limit };
         assert!(self.schedule.add(arrival, self.now));
         id
     }
@@ -81,8 +80,10 @@ impl World {
         let mut opened = Vec::new();
         while let Some(start) = self.schedule.next(self.now) {
             match start {
-                Start::Open(permit, ticket) => opened.push((permit, ticket)),
-                Start::Resume(..) | Start::Close(_) => panic!("nothing is idle"),
+                ConnectionAction::Open(permit, ticket) => opened.push((permit, ticket)),
+                ConnectionAction::Resume(..) | ConnectionAction::Close(_) => {
+                    panic!("nothing is idle")
+                }
             }
         }
         opened
@@ -102,7 +103,7 @@ impl World {
     fn unreachable(&mut self, permit: Permit, ticket: Ticket<u32>) {
         self.schedule.record_failure(&permit, &REFUSED, self.now);
         self.schedule.give_back(ticket, self.now);
-        self.schedule.closed(permit, self.now);
+        self.schedule.record_close(permit, self.now);
     }
 
     fn deferred(&mut self, permit: &Permit, ticket: Ticket<u32>, pause: Duration) {
@@ -115,12 +116,12 @@ impl World {
     fn drain(&mut self, permit: Permit, ticket: Ticket<u32>) -> Vec<u32> {
         let mut order = vec![ticket.id];
         self.delivered(&permit, ticket);
-        while let Next::Deliver(ticket) = self.schedule.take(&permit, 0, self.now) {
+        while let AfterJob::Deliver(ticket) = self.schedule.take_next(&permit, 0, self.now) {
             order.push(ticket.id);
             self.delivered(&permit, ticket);
         }
         self.schedule.stop_idling(permit.serial());
-        self.schedule.closed(permit, self.now);
+        self.schedule.record_close(permit, self.now);
         order
     }
 
@@ -135,8 +136,8 @@ fn all(_: SocketAddr, limit: u32) -> u32 {
 }
 
 /// What is left of a job that was deferred because of its message.
-fn rest(recipients: Recipients, due: Instant) -> Rest {
-    Rest { recipients, due, deferred_by: DeferredBy::Message }
+fn rest(recipients: Recipients, due: Instant) -> DeferredJob {
+    DeferredJob { recipients, due, deferred_by: DeferredBy::Message }
 }
 
 #[test]
@@ -146,9 +147,9 @@ fn a_fresh_message_starts_at_once() {
     let (permit, ticket) = world.open_one();
     assert_eq!(&permit.destination().to_string(), "a.test");
     world.delivered(&permit, ticket);
-    assert!(matches!(world.schedule.take(&permit, 1, world.now), Next::Idle));
+    assert!(matches!(world.schedule.take_next(&permit, 1, world.now), AfterJob::Idle));
     world.schedule.stop_idling(permit.serial());
-    world.schedule.closed(permit, world.now);
+    world.schedule.record_close(permit, world.now);
     assert!(world.schedule.counts().jobs == 0);
     assert_eq!(summary(&world.schedule).count(), 0);
     assert_eq!(world.schedule.next_wake(), None);
@@ -159,7 +160,7 @@ fn fresh_mail_goes_first_without_starving_the_backlog() {
     let mut world = World::new(100);
     let backlog: BTreeSet<u32> =
         (0..100).map(|_| world.add("a.test", Due::At(world.now))).collect();
-    world.schedule.set_limits(|_| Limit::Default(1), all, world.now);
+    world.schedule.set_limits(|_| ConnectionLimit::Default(1), all, world.now);
     let fresh: BTreeSet<u32> = world.fresh("a.test", 100).into_iter().collect();
     let (permit, ticket) = world.open_one();
     let order = world.drain(permit, ticket);
@@ -190,8 +191,8 @@ fn a_message_is_queued_once_for_each_of_its_destinations() {
     let id = world.fresh("a.test", 1)[0];
     let mut add = |destination: &Destination| {
         let recipients = Recipients::One(1);
-        let (bytes, due, limit) = (10, Due::Fresh, Limit::Default(1));
-        let arrival = Arrival {
+        let (bytes, due, limit) = (10, Due::Fresh, ConnectionLimit::Default(1));
+        let arrival = NewJob {
             id,
             destination,
             recipients,
@@ -213,8 +214,8 @@ fn a_message_is_queued_once_for_each_of_its_destinations() {
 fn a_job_keeps_only_its_remaining_recipients() {
     let mut world = World::new(100);
     let recipients = Recipients::new(&[0, 1, 2]).unwrap();
-    let (destination, limit) = (&"a.test".into(), Limit::Default(1));
-    let arrival = Arrival {
+    let (destination, limit) = (&"a.test".into(), ConnectionLimit::Default(1));
+    let arrival = NewJob {
         id: 9,
         destination,
         recipients,
@@ -230,7 +231,9 @@ fn a_job_keeps_only_its_remaining_recipients() {
     world.schedule.record_success(&permit, world.now);
     world.schedule.finish(ticket, Some(rest(Recipients::One(1), world.now)), world.now);
     assert_eq!(world.destination("a.test").recipients, 1);
-    let Next::Deliver(ticket) = world.schedule.take(&permit, 1, world.now) else { panic!("due") };
+    let AfterJob::Deliver(ticket) = world.schedule.take_next(&permit, 1, world.now) else {
+        panic!("due")
+    };
     assert_eq!(ticket.recipients.as_slice(), [1]);
 }
 
@@ -254,7 +257,7 @@ fn a_job_uses_at_most_seventy_bytes() {
     let now = Instant::now();
     let mut schedule = Schedule::new(&BOUNDS, now, 1);
     for n in 0..JOBS {
-        let arrival = Arrival {
+        let arrival = NewJob {
             flow: Flow::Recovered,
             is_reputable: false,
             id: mxfleet_spool::EntryId::new(n.into(), 1).unwrap(),
@@ -262,7 +265,7 @@ fn a_job_uses_at_most_seventy_bytes() {
             recipients: Recipients::One(0),
             bytes: 1000,
             due: Due::At(now + Duration::from_secs(u64::from(n) % 3600)),
-            limit: Limit::Default(20),
+            limit: ConnectionLimit::Default(20),
         };
         schedule.add(arrival, now);
     }
@@ -286,7 +289,9 @@ fn the_size_of_a_destination_is_the_sum_of_its_messages() {
     assert_eq!(size(&world), 10, "what is being delivered is still there");
     world.schedule.finish(ticket, Some(rest(Recipients::One(0), world.now)), world.now);
     assert_eq!(size(&world), 10);
-    let Next::Deliver(ticket) = world.schedule.take(&permit, 1, world.now) else { panic!("due") };
+    let AfterJob::Deliver(ticket) = world.schedule.take_next(&permit, 1, world.now) else {
+        panic!("due")
+    };
     world.schedule.finish(ticket, None, world.now);
     assert_eq!(size(&world), 0);
 }

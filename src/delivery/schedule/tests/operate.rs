@@ -10,7 +10,7 @@ fn a_held_job_is_neither_tried_nor_expired_until_it_is_released() {
     assert!(world.schedule.jobs.hold(id, &"a.test".into()));
     assert!(!world.schedule.jobs.hold(id, &"a.test".into()), "it is held already");
     assert!(world.open().is_empty());
-    assert!(world.schedule.expired(|_, _| true, 10).is_empty());
+    assert!(world.schedule.take_expired(|_, _| true, 10).is_empty());
     assert!(!world.schedule.retry(id, &"a.test".into(), world.now), "retry does not release");
     assert_eq!(world.schedule.retry_destination(&"a.test".into(), world.now), (0, 1));
     assert_eq!(world.schedule.retry_all(world.now), (0, 1), "neither does that");
@@ -41,7 +41,7 @@ fn a_running_job_that_is_retried_gets_another_attempt_at_once() {
         let (permit, ticket) = world.open_one();
         retry(&mut world);
         world.deferred(&permit, ticket, Duration::from_hours(1));
-        world.schedule.closed(permit, world.now);
+        world.schedule.record_close(permit, world.now);
         let (permit, ticket) = world.open_one();
         retry(&mut world);
         world.unreachable(permit, ticket);
@@ -49,12 +49,12 @@ fn a_running_job_that_is_retried_gets_another_attempt_at_once() {
         retry(&mut world);
         world.schedule.record_failure(&permit, &REFUSED, world.now);
         let due = world.now + Duration::from_hours(1);
-        let rest = Rest { deferred_by: DeferredBy::Server, ..rest(Recipients::One(0), due) };
+        let rest = DeferredJob { deferred_by: DeferredBy::Server, ..rest(Recipients::One(0), due) };
         world.schedule.finish(ticket, Some(rest), world.now);
-        world.schedule.closed(permit, world.now);
+        world.schedule.record_close(permit, world.now);
         let (permit, ticket) = world.open_one();
         world.deferred(&permit, ticket, Duration::from_hours(1));
-        world.schedule.closed(permit, world.now);
+        world.schedule.record_close(permit, world.now);
         assert!(world.open().is_empty(), "only once for each command");
     }
 }
@@ -78,7 +78,7 @@ fn a_message_or_a_destination_can_be_retried_now() {
     let ids = world.fresh("a.test", 3);
     for (permit, ticket) in world.open() {
         world.deferred(&permit, ticket, Duration::from_hours(1));
-        world.schedule.closed(permit, world.now);
+        world.schedule.record_close(permit, world.now);
     }
     assert!(world.schedule.retry(ids[1], &"a.test".into(), world.now));
     let (permit, ticket) = world.open_one();
@@ -100,7 +100,7 @@ fn a_short_summary_has_the_largest_wanted_queues_and_counts_the_others() {
     {
         world.fresh(domain, messages);
     }
-    let chosen = |count| largest(&world.schedule, |to| to.domain() != "x.test", count);
+    let chosen = |count| largest_destinations(&world.schedule, |to| to.domain() != "x.test", count);
     assert_eq!(chosen(2), (["c.test".into(), "b.test".into()].into(), 2));
     assert_eq!((chosen(4).0.len(), chosen(4).1), (4, 0));
 }

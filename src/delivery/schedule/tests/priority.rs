@@ -9,7 +9,7 @@ fn tarpit() -> (World, Vec<(Permit, Ticket<u32>)>) {
     world.fresh("a.test", 4);
     let open = world.open();
     for (permit, _) in &open {
-        world.schedule.enter(permit, &[server(1)], |_, _| 4, world.now).unwrap();
+        world.schedule.choose_server(permit, &[server(1)], |_, _| 4, world.now).unwrap();
     }
     world.fresh("a.test", 30);
     world.is_reputable = true;
@@ -23,7 +23,9 @@ fn reputable_mail_gets_half_of_the_connections_out_of_turn() {
     assert!(world.schedule.take_ahead(&open[0].0, 2, world.now).is_none(), "not behind junk");
     let next = open.into_iter().map(|(permit, ticket)| {
         world.delivered(&permit, ticket);
-        let Next::Deliver(next) = world.schedule.take(&permit, 1, world.now) else { panic!() };
+        let AfterJob::Deliver(next) = world.schedule.take_next(&permit, 1, world.now) else {
+            panic!()
+        };
         next.id
     });
     assert_eq!(next.collect::<Vec<_>>(), [good[0], good[1], 4, 5]);
@@ -37,15 +39,15 @@ fn junk_yields_to_reputable_mail_of_another_domain_that_is_in_the_tarpit_too() {
     world.fresh("b.test", 1);
     let (other, _junk) = world.open_one();
     world.delivered(&permit, ticket);
-    world.schedule.closed(permit, world.now);
-    world.schedule.enter(&other, &[server(1)], |_, _| 4, world.now).unwrap();
+    world.schedule.record_close(permit, world.now);
+    world.schedule.choose_server(&other, &[server(1)], |_, _| 4, world.now).unwrap();
     world.fresh("b.test", 5);
     world.is_reputable = true;
     let good = world.add("b.test", Due::Fresh);
 
     let (permit, ticket) = open.remove(0);
     world.delivered(&permit, ticket);
-    assert!(matches!(world.schedule.take(&permit, 1, world.now), Next::Close));
-    world.schedule.closed(permit, world.now);
+    assert!(matches!(world.schedule.take_next(&permit, 1, world.now), AfterJob::Close));
+    world.schedule.record_close(permit, world.now);
     assert_eq!(world.open_one().1.id, good);
 }

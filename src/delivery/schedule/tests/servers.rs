@@ -22,9 +22,9 @@ impl Small {
     /// Open all connections that the schedule allows.
     fn connect(&mut self, world: &mut World) {
         for (permit, ticket) in world.open() {
-            if world.schedule.enter(&permit, &[server(1)], all, world.now).is_none() {
+            if world.schedule.choose_server(&permit, &[server(1)], all, world.now).is_none() {
                 world.schedule.give_back(ticket, world.now);
-                world.schedule.closed(permit, world.now);
+                world.schedule.record_close(permit, world.now);
             } else if self.open.len() == self.most {
                 self.refused += 1;
                 world.unreachable(permit, ticket);
@@ -41,13 +41,13 @@ impl Small {
         for (permit, ticket) in std::mem::take(&mut self.open) {
             *delivered.entry(permit.destination().to_string()).or_default() += 1;
             world.delivered(&permit, ticket);
-            match world.schedule.take(&permit, 20, world.now) {
-                Next::Deliver(ticket) => self.open.push((permit, ticket)),
-                Next::Idle => {
+            match world.schedule.take_next(&permit, 20, world.now) {
+                AfterJob::Deliver(ticket) => self.open.push((permit, ticket)),
+                AfterJob::Idle => {
                     world.schedule.stop_idling(permit.serial());
-                    world.schedule.closed(permit, world.now);
+                    world.schedule.record_close(permit, world.now);
                 }
-                Next::Close => world.schedule.closed(permit, world.now),
+                AfterJob::Close => world.schedule.record_close(permit, world.now),
             }
         }
         delivered
@@ -90,7 +90,7 @@ fn a_server_that_refuses_some_connections_keeps_the_others_busy() {
 #[test]
 fn domains_of_one_server_take_turns() {
     let mut world = World::new(1000);
-    world.schedule.set_limits(|_| Limit::Default(2), all, world.now);
+    world.schedule.set_limits(|_| ConnectionLimit::Default(2), all, world.now);
     world.fresh("large.test", 1000);
     let mut small = Small::new(20);
     small.connect(&mut world);
@@ -109,9 +109,9 @@ fn domains_of_one_server_take_turns() {
 fn a_server_has_the_strictest_limit_of_its_domains() {
     let mut world = World::new(1000);
     let limit = |to: &Destination| match to.domain() {
-        "strict.test" => Limit::Own(2),
-        "loose.test" => Limit::Own(50),
-        _ => Limit::Default(4),
+        "strict.test" => ConnectionLimit::Own(2),
+        "loose.test" => ConnectionLimit::Own(50),
+        _ => ConnectionLimit::Default(4),
     };
     for (domains, expected) in [
         (&["a.test", "b.test"][..], 4),
@@ -127,7 +127,7 @@ fn a_server_has_the_strictest_limit_of_its_domains() {
         assert_eq!(window, expected, "{domains:?}");
         for (permit, ticket) in small.open {
             world.schedule.give_back(ticket, world.now);
-            world.schedule.closed(permit, world.now);
+            world.schedule.record_close(permit, world.now);
         }
     }
 }
@@ -141,18 +141,18 @@ fn a_domain_with_a_second_server_does_not_wait_for_the_first() {
     for (permit, ticket) in world.open() {
         let has_second = permit.destination().domain() == "two.test";
         let mut servers = if has_second { vec![server(1), server(2)] } else { vec![server(1)] };
-        let mut chosen = world.schedule.enter(&permit, &servers, all, world.now);
+        let mut chosen = world.schedule.choose_server(&permit, &servers, all, world.now);
         if chosen == Some(0) {
             tried += 1;
             world.schedule.record_failure(&permit, &REFUSED, world.now);
             servers.remove(0);
-            chosen = world.schedule.enter(&permit, &servers, all, world.now);
+            chosen = world.schedule.choose_server(&permit, &servers, all, world.now);
         }
         if chosen.is_some() {
             delivered += world.drain(permit, ticket).len();
         } else {
             world.schedule.give_back(ticket, world.now);
-            world.schedule.closed(permit, world.now);
+            world.schedule.record_close(permit, world.now);
         }
     }
     assert_eq!((tried, delivered), (1, 10), "the first server was tried once");
@@ -164,19 +164,21 @@ fn a_domain_with_a_second_server_does_not_wait_for_the_first() {
 fn idle_connections_of_other_domains_make_room() {
     let mut world = World::new(1000);
     world.fresh("a.test", 1);
-    world.schedule.set_limits(|_| Limit::Default(1), all, world.now);
+    world.schedule.set_limits(|_| ConnectionLimit::Default(1), all, world.now);
     let (idle, ticket) = world.open_one();
-    assert_eq!(world.schedule.enter(&idle, &[server(1)], all, world.now), Some(0));
+    assert_eq!(world.schedule.choose_server(&idle, &[server(1)], all, world.now), Some(0));
     world.delivered(&idle, ticket);
-    assert!(matches!(world.schedule.take(&idle, 1, world.now), Next::Idle));
+    assert!(matches!(world.schedule.take_next(&idle, 1, world.now), AfterJob::Idle));
     world.fresh("b.test", 1);
     let (permit, ticket) = world.open_one();
-    assert_eq!(world.schedule.enter(&permit, &[server(1)], all, world.now), None);
+    assert_eq!(world.schedule.choose_server(&permit, &[server(1)], all, world.now), None);
     world.schedule.give_back(ticket, world.now);
-    world.schedule.closed(permit, world.now);
-    assert!(matches!(world.schedule.next(world.now), Some(Start::Close(n)) if n == idle.serial()));
+    world.schedule.record_close(permit, world.now);
+    assert!(
+        matches!(world.schedule.next(world.now), Some(ConnectionAction::Close(n)) if n == idle.serial())
+    );
     assert!(world.schedule.next(world.now).is_none());
-    world.schedule.closed(idle, world.now);
+    world.schedule.record_close(idle, world.now);
     assert_eq!(world.open_one().0.destination().domain(), "b.test");
 }
 
@@ -185,13 +187,19 @@ fn a_domain_with_equal_servers_uses_the_one_with_a_free_connection() {
     let mut world = World::new(1000);
     world.fresh("busy.test", 1);
     world.fresh("a.test", 2);
-    world.schedule.set_limits(|_| Limit::Default(1), all, world.now);
+    world.schedule.set_limits(|_| ConnectionLimit::Default(1), all, world.now);
     let mut opened = world.open();
     let ((first, ticket), (busy, _ticket)) = (opened.pop().unwrap(), opened.pop().unwrap());
-    assert_eq!(world.schedule.enter(&busy, &[server(2)], all, world.now), Some(0));
-    assert_eq!(world.schedule.enter(&first, &[server(1), server(2)], all, world.now), Some(0));
+    assert_eq!(world.schedule.choose_server(&busy, &[server(2)], all, world.now), Some(0));
+    assert_eq!(
+        world.schedule.choose_server(&first, &[server(1), server(2)], all, world.now),
+        Some(0)
+    );
     world.delivered(&first, ticket);
-    world.schedule.closed(first, world.now);
+    world.schedule.record_close(first, world.now);
     let (second, _ticket) = world.open_one();
-    assert_eq!(world.schedule.enter(&second, &[server(2), server(1)], all, world.now), Some(1));
+    assert_eq!(
+        world.schedule.choose_server(&second, &[server(2), server(1)], all, world.now),
+        Some(1)
+    );
 }

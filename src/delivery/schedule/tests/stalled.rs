@@ -7,7 +7,7 @@ const LATER: Duration = Duration::from_hours(10);
 
 impl World {
     fn stalled(&self) -> usize {
-        census(&self.schedule, self.now, AFTER).stalled
+        count_destinations(&self.schedule, self.now, AFTER).stalled
     }
 }
 
@@ -21,8 +21,8 @@ fn due_mail_stalls_and_waiting_mail_does_not() {
     world.advance(AFTER - Duration::from_secs(1));
     assert_eq!(world.stalled(), 0);
     world.advance(Duration::from_secs(1));
-    let census = census(&world.schedule, world.now, AFTER);
-    assert_eq!(census, Census { all: 3, throttled: 0, dead: 0, stalled: 1 });
+    let census = count_destinations(&world.schedule, world.now, AFTER);
+    assert_eq!(census, DestinationCounts { all: 3, throttled: 0, dead: 0, stalled: 1 });
     world.drain(permit, ticket);
     let (permit, ticket) = world.open_one();
     assert_eq!(world.stalled(), 0, "it was started");
@@ -36,10 +36,10 @@ fn a_job_that_finds_no_connection_was_not_attempted() {
     world.advance(AFTER);
     let (permit, ticket) = world.open_one();
     world.schedule.give_back(ticket, world.now);
-    world.schedule.closed(permit, world.now);
+    world.schedule.record_close(permit, world.now);
     assert_eq!(world.stalled(), 1);
     let (permit, ticket) = world.open_one();
     world.deferred(&permit, ticket, LATER);
     assert_eq!(world.stalled(), 0);
-    world.schedule.closed(permit, world.now);
+    world.schedule.record_close(permit, world.now);
 }

@@ -8,7 +8,7 @@ fn a_job_that_waits_for_a_failed_destination_is_found_once() {
     world.fresh("well.test", 20);
     let ids = world.fresh("dead.test", 20);
     let started: Vec<_> = world.open();
-    assert!(world.schedule.suspended(100).is_empty(), "both work");
+    assert!(world.schedule.newly_suspended_jobs(100).is_empty(), "both work");
     let mut tried = Vec::new();
     for (permit, ticket) in started {
         if ids.contains(&ticket.id) {
@@ -16,12 +16,12 @@ fn a_job_that_waits_for_a_failed_destination_is_found_once() {
             world.unreachable(permit, ticket);
         }
     }
-    let mut found = world.schedule.suspended(10);
-    found.extend(world.schedule.suspended(100));
+    let mut found = world.schedule.newly_suspended_jobs(10);
+    found.extend(world.schedule.newly_suspended_jobs(100));
     assert!(found.iter().all(|job| job.error == "refused"));
     let mut all: Vec<u32> = found.into_iter().map(|job| job.id).chain(tried).collect();
     all.sort_unstable();
     assert_eq!(all, ids);
     assert_eq!(world.destination("dead.test").due, 20);
-    assert!(world.schedule.suspended(100).is_empty());
+    assert!(world.schedule.newly_suspended_jobs(100).is_empty());
 }

@@ -6,7 +6,7 @@ use super::*;
 /// The only connection that may be opened now. It leads to the shared server.
 fn connect(world: &mut World) -> (Permit, Ticket<u32>) {
     let (permit, ticket) = world.open_one();
-    assert_eq!(world.schedule.enter(&permit, &[server(1)], all, world.now), Some(0));
+    assert_eq!(world.schedule.choose_server(&permit, &[server(1)], all, world.now), Some(0));
     (permit, ticket)
 }
 
@@ -14,7 +14,7 @@ fn reject(world: &mut World, (permit, ticket): (Permit, Ticket<u32>)) {
     world.schedule.record_answer(&permit, world.now);
     suspend(&mut world.schedule, &permit, (None, &failure("no relaying")), world.now);
     world.schedule.give_back(ticket, world.now);
-    world.schedule.closed(permit, world.now);
+    world.schedule.record_close(permit, world.now);
 }
 
 #[test]
@@ -49,9 +49,9 @@ fn a_server_is_back_even_if_it_rejects_the_destination_that_probes_it() {
     world.unreachable(permit, ticket);
     world.fresh("good.test", 1);
     let (permit, ticket) = world.open_one();
-    assert_eq!(world.schedule.enter(&permit, &[server(1)], all, world.now), None);
+    assert_eq!(world.schedule.choose_server(&permit, &[server(1)], all, world.now), None);
     world.schedule.give_back(ticket, world.now);
-    world.schedule.closed(permit, world.now);
+    world.schedule.record_close(permit, world.now);
     world.advance(Duration::from_secs(10));
     let probe = connect(&mut world);
     assert_eq!(probe.0.destination().domain(), "bad.test");
@@ -65,17 +65,17 @@ fn a_destination_with_all_connections_gives_one_up_after_its_next_message() {
     world.fresh("slow.test", 100);
     let mut busy = world.open();
     for (permit, _) in &busy {
-        assert_eq!(world.schedule.enter(permit, &[server(1)], all, world.now), Some(0));
+        assert_eq!(world.schedule.choose_server(permit, &[server(1)], all, world.now), Some(0));
     }
     world.fresh("good.test", 1);
     let (permit, ticket) = world.open_one();
-    assert_eq!(world.schedule.enter(&permit, &[server(1)], all, world.now), None);
+    assert_eq!(world.schedule.choose_server(&permit, &[server(1)], all, world.now), None);
     world.schedule.give_back(ticket, world.now);
-    world.schedule.closed(permit, world.now);
-    world.schedule.set_limits(|_| Limit::Default(5), all, world.now);
+    world.schedule.record_close(permit, world.now);
+    world.schedule.set_limits(|_| ConnectionLimit::Default(5), all, world.now);
     let (permit, ticket) = busy.remove(0);
     world.delivered(&permit, ticket);
-    assert!(matches!(world.schedule.take(&permit, 1, world.now), Next::Close));
-    world.schedule.closed(permit, world.now);
+    assert!(matches!(world.schedule.take_next(&permit, 1, world.now), AfterJob::Close));
+    world.schedule.record_close(permit, world.now);
     assert_eq!(connect(&mut world).0.destination().domain(), "good.test");
 }

@@ -1,7 +1,7 @@
 //! The rules one by one; the labelled corpus is in `tests/process/delivery/classification.rs`.
 
 use super::*;
-use Class::{OtherPermanent, RelayRejected, Temporary, UnknownUser};
+use RejectionClass::{OtherPermanent, RelayRejected, Temporary, UnknownUser};
 use proptest::prelude::*;
 
 /// Whatever the rejection is based on, it does not count against the recipient.
@@ -16,7 +16,7 @@ fn expect_not_unknown(raws: &[&str]) {
 }
 
 #[track_caller]
-fn expect(class: Class, raws: &[&str]) {
+fn expect(class: RejectionClass, raws: &[&str]) {
     let wrong: Vec<String> = raws
         .iter()
         .map(|raw| (raw, classify_text(Stage::Rcpt, raw)))

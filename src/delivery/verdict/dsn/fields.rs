@@ -5,18 +5,18 @@ use mxfleet_base::smtp::{Enhanced, xtext};
 
 /// The machine-readable DSN fields that describe one recipient.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
-pub(super) struct Block {
+pub(super) struct RecipientFields {
     /// The lowercase name and the unfolded value of each field.
     fields: Vec<(String, String)>,
 }
 
 /// Parses the per-recipient blocks of a DSN, and skips the block that describes the whole message.
-pub(super) fn parse(text: &str) -> Vec<Block> {
-    let mut blocks = vec![Block::default()];
+pub(super) fn parse(text: &str) -> Vec<RecipientFields> {
+    let mut blocks = vec![RecipientFields::default()];
     for line in text.lines() {
         let line = line.trim_end();
         if line.is_empty() {
-            blocks.push(Block::default());
+            blocks.push(RecipientFields::default());
             continue;
         }
         let Some(block) = blocks.last_mut() else { continue };
@@ -33,7 +33,7 @@ pub(super) fn parse(text: &str) -> Vec<Block> {
     blocks
 }
 
-impl Block {
+impl RecipientFields {
     fn get(&self, name: &str) -> Option<&str> {
         self.fields.iter().find(|(known, _)| known == name).map(|(_, value)| &**value)
     }
@@ -42,13 +42,15 @@ impl Block {
     /// missing.
     pub(super) fn recipient(&self) -> Option<String> {
         let field = self.get("final-recipient").or_else(|| self.get("original-recipient"))?;
-        Some(address(field)).filter(|address| !address.is_empty())
+        Some(extract_address(field)).filter(|address| !address.is_empty())
     }
 
     /// Returns whether the original and the final recipient differ, as with an alias or a forward.
     pub(super) fn is_redirected(&self) -> bool {
         match (self.get("original-recipient"), self.get("final-recipient")) {
-            (Some(original), Some(last)) => !same(&address(original), &address(last)),
+            (Some(original), Some(last)) => {
+                !is_same_address(&extract_address(original), &extract_address(last))
+            }
             _ => false,
         }
     }
@@ -80,7 +82,7 @@ impl Block {
 
 /// Extracts the address from a field such as `rfc822; <user@domain>`, dropping the type, the
 /// brackets and any source route.
-fn address(field: &str) -> String {
+fn extract_address(field: &str) -> String {
     let mut rest = field;
     // Some servers write the address type twice.
     while let Some((kind, after)) = rest.split_once(';') {
@@ -98,7 +100,7 @@ fn address(field: &str) -> String {
 }
 
 /// Returns whether two addresses are equal, ignoring case. Either address may be encoded as xtext.
-fn same(a: &str, b: &str) -> bool {
+fn is_same_address(a: &str, b: &str) -> bool {
     let plain = |text: &str| xtext::decode(text).unwrap_or_else(|| text.to_owned());
     a.eq_ignore_ascii_case(b)
         || plain(a).eq_ignore_ascii_case(b)
@@ -135,9 +137,9 @@ mod tests {
             ("rfc822; a@b.test (comment)", "a@b.test"),
             ("", ""),
         ] {
-            assert_eq!(address(field), expected);
+            assert_eq!(extract_address(field), expected);
         }
-        assert!(same("a+2Bb@c.test", "A+b@c.test"));
-        assert!(!same("a@b.test", "c@b.test"));
+        assert!(is_same_address("a+2Bb@c.test", "A+b@c.test"));
+        assert!(!is_same_address("a@b.test", "c@b.test"));
     }
 }

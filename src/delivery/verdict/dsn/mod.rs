@@ -14,9 +14,9 @@ mod reply;
 
 use mxfleet_base::smtp::{Enhanced, Stage};
 
-use self::fields::Block;
+use self::fields::RecipientFields;
 use self::notification::Notification;
-use super::classify::{Class, Classification, classify_text};
+use super::classify::{Classification, RejectionClass, classify_text};
 
 /// The maximum number of recipients that are classified in one DSN. No message of ours has more.
 const RECIPIENTS_MAX: usize = 1000;
@@ -26,7 +26,7 @@ const RECIPIENTS_MAX: usize = 1000;
 pub struct DsnRecipient {
     /// The recipient's address, as it is written in the notification.
     pub recipient: String,
-    pub class: Class,
+    pub class: RejectionClass,
     /// The enhanced status code, if the notification gives one.
     pub status: Option<Enhanced>,
     /// The rule that decided the class of the failure, explained for operators.
@@ -49,7 +49,7 @@ struct QuotedReply {
 /// message is not a DSN.
 pub fn classify_dsn(bytes: &[u8]) -> Vec<DsnRecipient> {
     let notification = Notification::parse(bytes);
-    let mut quoted = plain_text::findings(&notification);
+    let mut quoted = plain_text::quoted_replies(&notification);
     quoted.truncate(RECIPIENTS_MAX);
     let classified: Vec<DsnRecipient> = if notification.blocks.is_empty() {
         quoted.iter().map(from_text).collect()
@@ -74,28 +74,28 @@ fn from_text(quoted: &QuotedReply) -> DsnRecipient {
         status: reply::status(&quoted.reply),
         why,
         reply: Some(quoted.reply.clone()),
-        is_failure: class != Class::Temporary,
+        is_failure: class != RejectionClass::Temporary,
     }
 }
 
-fn from_fields(block: &Block, quoted: &[QuotedReply]) -> Option<DsnRecipient> {
+fn from_fields(block: &RecipientFields, quoted: &[QuotedReply]) -> Option<DsnRecipient> {
     let recipient = block.recipient()?;
     let status = block.status();
     let quoted = quoted.iter().find(|quoted| quoted.recipient.eq_ignore_ascii_case(&recipient));
     let Classification { class, why, .. } = classify_block(block, status, quoted);
     let reply = block.diagnostic().or_else(|| quoted.map(|quoted| quoted.reply.clone()));
-    let is_failure = class != Class::Temporary && block.action() == "failed";
+    let is_failure = class != RejectionClass::Temporary && block.action() == "failed";
     Some(DsnRecipient { recipient, class, status, why, reply, is_failure })
 }
 
 /// Classifies the machine-readable DSN fields of one recipient. `quoted` is the reply about that
 /// recipient in the human-readable part.
 fn classify_block(
-    block: &Block,
+    block: &RecipientFields,
     status: Option<Enhanced>,
     quoted: Option<&QuotedReply>,
 ) -> Classification {
-    use Class::{OtherPermanent, Temporary, UnknownUser};
+    use RejectionClass::{OtherPermanent, Temporary, UnknownUser};
     let action = block.action();
     if action == "delayed" || matches!(status, Some(Enhanced(4, ..))) {
         return Classification::new(Temporary, "the notification is about a delay");
@@ -131,7 +131,7 @@ fn classify_block(
         );
     }
     match status {
-        Some(status) if contradicts(status, &diagnostic) => Classification::new(
+        Some(status) if status_contradicts_diagnostic(status, &diagnostic) => Classification::new(
             OtherPermanent,
             format!("status {status} contradicts the diagnostic"),
         ),
@@ -141,7 +141,7 @@ fn classify_block(
 
 /// Returns whether `status` rules out an unknown mailbox and differs from the code in the
 /// diagnostic.
-fn contradicts(status: Enhanced, diagnostic: &str) -> bool {
+fn status_contradicts_diagnostic(status: Enhanced, diagnostic: &str) -> bool {
     !super::classify::may_be_unknown_user(status) && reply::status(diagnostic) != Some(status)
 }
 

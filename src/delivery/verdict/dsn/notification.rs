@@ -2,7 +2,7 @@
 
 use mxfleet_base::mime::{Entity, Text};
 
-use super::fields::{self, Block};
+use super::fields::{self, RecipientFields};
 
 /// How much of the human-readable text is searched for SMTP replies, which appear near its
 /// beginning.
@@ -17,7 +17,7 @@ pub(super) struct Notification {
     /// The human-readable text, up to the copy of the returned message.
     pub(super) text: String,
     /// The machine-readable fields of each recipient.
-    pub(super) blocks: Vec<Block>,
+    pub(super) blocks: Vec<RecipientFields>,
     /// The addresses in the `X-Failed-Recipients` header field, which Exim and Gmail write.
     pub(super) failed_recipients: Vec<String>,
     /// The lowercase addresses in From and To, which must not be mistaken for failed recipients.
@@ -27,12 +27,12 @@ pub(super) struct Notification {
 impl Notification {
     pub(super) fn parse(bytes: &[u8]) -> Self {
         let message = Entity::parse(bytes);
-        let failed = message.values("X-Failed-Recipients").last().unwrap_or_default();
+        let failed = message.field_values("X-Failed-Recipients").last().unwrap_or_default();
         let failed = failed.split([',', ' ', '\r', '\n']).filter(|address| address.contains('@'));
         let correspondents = message.addresses("From").chain(message.addresses("To"));
         let Text { plain, status } = message.text();
         let plain = &plain[..plain.floor_char_boundary(TEXT_BYTES_MAX)];
-        let text = before_the_copy(&plain.replace("\r\n", "\n").replace('\r', "\n"));
+        let text = strip_returned_message(&plain.replace("\r\n", "\n").replace('\r', "\n"));
         let blocks = fields::parse(&status);
         Self {
             // Some servers put the machine-readable fields into the human-readable text.
@@ -48,7 +48,7 @@ impl Notification {
 }
 
 /// The lowercase line prefixes that introduce the returned message in a bounce.
-const COPY: [&str; 13] = [
+const RETURNED_MESSAGE_MARKERS: [&str; 13] = [
     "--- below this line is a copy",
     "--- enclosed is a copy",
     "--- original message",
@@ -65,15 +65,15 @@ const COPY: [&str; 13] = [
 ];
 
 /// The header fields with which the returned message in a bounce may begin.
-const COPY_HEADERS: [&str; 3] = ["return-path:", "received:", "message-id:"];
+const RETURNED_MESSAGE_HEADERS: [&str; 3] = ["return-path:", "received:", "message-id:"];
 
 /// Returns the text of a bounce up to the returned message, whose content must not affect the
 /// classification.
-fn before_the_copy(text: &str) -> String {
+fn strip_returned_message(text: &str) -> String {
     let is_copy = |line: &&str| {
         let line = line.to_ascii_lowercase();
-        COPY.iter().any(|beginning| line.trim_start().starts_with(beginning))
-            || COPY_HEADERS.iter().any(|name| line.starts_with(name))
+        RETURNED_MESSAGE_MARKERS.iter().any(|beginning| line.trim_start().starts_with(beginning))
+            || RETURNED_MESSAGE_HEADERS.iter().any(|name| line.starts_with(name))
     };
     let lines: Vec<&str> = text.lines().take_while(|line| !is_copy(line)).collect();
     lines.join("\n")

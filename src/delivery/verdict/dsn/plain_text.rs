@@ -10,24 +10,33 @@ use super::{QuotedReply, RECIPIENTS_MAX, reply};
 /// The maximum length of the text about one recipient. Texts and addresses are bounded because each
 /// may be copied for many recipients. A reply line has at most 512 bytes (RFC 5321 section
 /// 4.5.3.1).
-const WORDS_BYTES_MAX: usize = 2048;
+const REPLY_BYTES_MAX: usize = 2048;
 const ADDRESS_BYTES_MAX: usize = 512;
 
-fn cut(words: &str) -> &str {
-    &words[..words.floor_char_boundary(WORDS_BYTES_MAX)]
+fn truncate_reply(words: &str) -> &str {
+    &words[..words.floor_char_boundary(REPLY_BYTES_MAX)]
 }
 
 /// Extracts the SMTP replies from a plain-text bounce, using the first format that matches.
-pub(super) fn findings(notification: &Notification) -> Vec<QuotedReply> {
-    let forms: [fn(&Notification) -> Vec<QuotedReply>; 9] =
-        [labelled, transcript, listed, dragonfly, notes, named, lone, announced, inline];
+pub(super) fn quoted_replies(notification: &Notification) -> Vec<QuotedReply> {
+    let forms: [fn(&Notification) -> Vec<QuotedReply>; 9] = [
+        parse_qmail_style,
+        parse_sendmail_transcript,
+        parse_exim_style,
+        parse_dragonfly_style,
+        parse_lotus_notes_style,
+        parse_smartermail_style,
+        parse_single_recipient,
+        parse_netscape_style,
+        parse_imail_style,
+    ];
     forms.iter().map(|form| form(notification)).find(|found| !found.is_empty()).unwrap_or_default()
 }
 
 /// Extracts the SMTP reply from `words`, the text about one recipient. If the text has no reply
 /// code and `codeless` allows that for this format, the whole text is the reply.
-fn finding(recipient: &str, words: &str, codeless: bool) -> Option<QuotedReply> {
-    let words = cut(words);
+fn quoted_reply(recipient: &str, words: &str, codeless: bool) -> Option<QuotedReply> {
+    let words = truncate_reply(words);
     let found = reply::find(words);
     if found.is_none() && !codeless {
         return None;
@@ -41,11 +50,11 @@ fn finding(recipient: &str, words: &str, codeless: bool) -> Option<QuotedReply> 
 
 /// Parses bounces with `<address>:` followed by the reason on the same or the next lines (qmail,
 /// Postfix, Yahoo, Courier), or with `address: 550 reason` (OpenSMTPD).
-fn labelled(notification: &Notification) -> Vec<QuotedReply> {
+fn parse_qmail_style(notification: &Notification) -> Vec<QuotedReply> {
     let mut found: Vec<(String, String)> = Vec::new();
     let mut open = false;
     for line in notification.text.lines() {
-        if let Some((recipient, words)) = label(line) {
+        if let Some((recipient, words)) = split_address_label(line) {
             found.push((recipient.to_owned(), words.to_owned()));
             open = true;
         } else if line.trim().is_empty() {
@@ -56,10 +65,13 @@ fn labelled(notification: &Notification) -> Vec<QuotedReply> {
         }
     }
     let permanent = is_permanent(notification);
-    found.iter().filter_map(|(recipient, words)| finding(recipient, words, permanent)).collect()
+    found
+        .iter()
+        .filter_map(|(recipient, words)| quoted_reply(recipient, words, permanent))
+        .collect()
 }
 
-fn label(line: &str) -> Option<(&str, &str)> {
+fn split_address_label(line: &str) -> Option<(&str, &str)> {
     if let Some(rest) = line.strip_prefix('<') {
         let (recipient, words) = rest.split_once(">:")?;
         return is_address(recipient).then_some((recipient, words.trim()));
@@ -86,15 +98,15 @@ fn is_permanent(notification: &Notification) -> bool {
 
 /// Parses bounces that have each address on a line of its own, and the reason below it (Exim,
 /// Exchange, Domino, old Gmail, MessageLabs, 1&1).
-fn listed(notification: &Notification) -> Vec<QuotedReply> {
+fn parse_exim_style(notification: &Notification) -> Vec<QuotedReply> {
     let lines: Vec<&str> = notification.text.lines().map(str::trim).collect();
     let permanent = is_permanent(notification);
     let mut found = Vec::new();
     for (at, line) in lines.iter().enumerate() {
         let Some(recipient) = lone_address(line) else { continue };
-        let words = words_below(&lines[at + 1..]);
+        let words = text_below_address(&lines[at + 1..]);
         if !is_alias(&words) {
-            found.extend(finding(recipient, &words, permanent));
+            found.extend(quoted_reply(recipient, &words, permanent));
         }
     }
     found
@@ -108,9 +120,9 @@ fn is_alias(words: &str) -> bool {
 
 /// Joins the lines that follow an address in a bounce, up to the end of the paragraph with the SMTP
 /// reply.
-fn words_below(lines: &[&str]) -> String {
+fn text_below_address(lines: &[&str]) -> String {
     let mut words = String::new();
-    let about_it = lines.iter().take(LINES_ABOUT_MAX).take_while(|l| lone_address(l).is_none());
+    let about_it = lines.iter().take(REASON_LINES_MAX).take_while(|l| lone_address(l).is_none());
     for line in about_it {
         let begun = !words.is_empty() && !words.ends_with(':');
         if line.is_empty() && begun && reply::find(&words).is_some() {
@@ -125,7 +137,7 @@ fn words_below(lines: &[&str]) -> String {
 }
 
 /// The maximum number of lines below an address that are searched for the reason of its failure.
-const LINES_ABOUT_MAX: usize = 12;
+const REASON_LINES_MAX: usize = 12;
 
 /// Returns the address in a line of the form `address`, `<address>`, `"address":`,
 /// `address<mailto:address>` or `address on Thu, 29 Apr`.
@@ -143,12 +155,12 @@ fn lone_address(line: &str) -> Option<&str> {
 /// Parses Sendmail's session transcript (`>>> RCPT To:<address>`, `<<< 550 reason`), or its summary
 /// `550 <address>... reason` if there was no session. A summary after a session is ignored, because
 /// it has less information than the reply.
-fn transcript(notification: &Notification) -> Vec<QuotedReply> {
+fn parse_sendmail_transcript(notification: &Notification) -> Vec<QuotedReply> {
     let mut found = Vec::new();
     let mut command = "";
     let mut recipient: Option<&str> = None;
     let mut answered = false;
-    for line in notification.text.lines().map(str::trim).map(cut) {
+    for line in notification.text.lines().map(str::trim).map(truncate_reply) {
         if let Some(sent) = line.strip_prefix(">>> ") {
             command = sent;
             answered = false;
@@ -166,7 +178,7 @@ fn transcript(notification: &Notification) -> Vec<QuotedReply> {
             answered = true;
         } else if line.to_ascii_lowercase().contains("while talking to") {
             (command, answered) = ("", false);
-        } else if let Some((recipient, reply)) = summary(line)
+        } else if let Some((recipient, reply)) = parse_sendmail_summary(line)
             && !answered
         {
             let recipient = recipient.to_owned();
@@ -198,7 +210,7 @@ fn stage_of(command: &str) -> Option<Stage> {
 
 /// Splits a Sendmail summary, `550 <address>... reason` or `550 5.1.1 address... reason`, into the
 /// address and the reply.
-fn summary(line: &str) -> Option<(&str, String)> {
+fn parse_sendmail_summary(line: &str) -> Option<(&str, String)> {
     let reply = reply::find(line).filter(|reply| reply.len() == line.len())?;
     let (front, words) = reply.split_once("...")?;
     let (codes, recipient) = front.rsplit_once(' ')?;
@@ -210,26 +222,26 @@ fn summary(line: &str) -> Option<(&str, String)> {
 
 /// Parses a bounce of the DragonFly Mail Agent, which has the address in a sentence and the reply
 /// on a line of its own.
-fn dragonfly(notification: &Notification) -> Vec<QuotedReply> {
+fn parse_dragonfly_style(notification: &Notification) -> Vec<QuotedReply> {
     let sentence = "error delivering your mail to <";
     let Some((_, rest)) = notification.text.split_once(sentence) else { return Vec::new() };
     let Some((recipient, words)) = rest.split_once('>') else { return Vec::new() };
-    finding(recipient, words, false).into_iter().collect()
+    quoted_reply(recipient, words, false).into_iter().collect()
 }
 
 /// Parses a bounce of Lotus Notes, which has the reason first and the address on the next line.
-fn notes(notification: &Notification) -> Vec<QuotedReply> {
+fn parse_lotus_notes_style(notification: &Notification) -> Vec<QuotedReply> {
     let Some((_, rest)) = notification.text.split_once("Failure Reasons") else {
         return Vec::new();
     };
     let lines: Vec<&str> = rest.lines().map(str::trim).collect();
     let pairs = lines.windows(2).filter(|pair| is_address(pair[1]) && !is_address(pair[0]));
-    pairs.filter_map(|pair| finding(pair[1], pair[0], true)).collect()
+    pairs.filter_map(|pair| quoted_reply(pair[1], pair[0], true)).collect()
 }
 
 /// Parses bounces with `Recipient: address` or `Failed Recipient: [SMTP:address]`, and the reply in
 /// the lines below (SmarterMail, MailEnable).
-fn named(notification: &Notification) -> Vec<QuotedReply> {
+fn parse_smartermail_style(notification: &Notification) -> Vec<QuotedReply> {
     let lines: Vec<&str> = notification.text.lines().map(str::trim).collect();
     let mut found = Vec::new();
     for (at, line) in lines.iter().enumerate() {
@@ -239,7 +251,7 @@ fn named(notification: &Notification) -> Vec<QuotedReply> {
         }
         let value = value.trim().trim_start_matches("[SMTP:").trim_end_matches(']');
         if let Some(recipient) = lone_address(value) {
-            found.extend(finding(recipient, &words_below(&lines[at + 1..]), false));
+            found.extend(quoted_reply(recipient, &text_below_address(&lines[at + 1..]), false));
         }
     }
     found
@@ -247,7 +259,7 @@ fn named(notification: &Notification) -> Vec<QuotedReply> {
 
 /// Parses a bounce that names exactly one recipient (in its header, a quoted command or its text)
 /// and quotes a reply anywhere.
-fn lone(notification: &Notification) -> Vec<QuotedReply> {
+fn parse_single_recipient(notification: &Notification) -> Vec<QuotedReply> {
     if is_alias(&notification.text) {
         return Vec::new();
     }
@@ -258,7 +270,7 @@ fn lone(notification: &Notification) -> Vec<QuotedReply> {
     let mut recipients: Vec<&str> =
         notification.failed_recipients.iter().map(String::as_str).chain(quoted).collect();
     if recipients.is_empty() {
-        recipients = named_in_words(notification);
+        recipients = addresses_in_text(notification);
     }
     recipients.sort_unstable();
     recipients.dedup();
@@ -266,7 +278,7 @@ fn lone(notification: &Notification) -> Vec<QuotedReply> {
         return Vec::new();
     };
     let paragraph = reply.split("\n\n").next().unwrap_or(reply);
-    let found = finding(recipient, paragraph, false);
+    let found = quoted_reply(recipient, paragraph, false);
     // The text before the reply may name the SMTP command that was rejected.
     let stage = reply::stage(&notification.text);
     found.map(|f| QuotedReply { stage: stage.unwrap_or(f.stage), ..f }).into_iter().collect()
@@ -274,7 +286,7 @@ fn lone(notification: &Notification) -> Vec<QuotedReply> {
 
 /// Returns the addresses in the text, except those in From and To. Returns none if the text does
 /// not seem to be about a delivery.
-fn named_in_words(notification: &Notification) -> Vec<&str> {
+fn addresses_in_text(notification: &Notification) -> Vec<&str> {
     let text = notification.text.to_ascii_lowercase();
     if !["deliver", "reject", "fail", "return"].iter().any(|word| text.contains(word)) {
         return Vec::new();
@@ -287,7 +299,7 @@ fn named_in_words(notification: &Notification) -> Vec<&str> {
 
 /// Parses a Netscape bounce: a paragraph with the reason, followed by a paragraph with the
 /// addresses.
-fn announced(notification: &Notification) -> Vec<QuotedReply> {
+fn parse_netscape_style(notification: &Notification) -> Vec<QuotedReply> {
     let paragraphs: Vec<&str> =
         notification.text.split("\n\n").filter(|p| !p.trim().is_empty()).collect();
     let pairs = paragraphs.windows(2).filter(|pair| pair[0].trim_end().ends_with(':'));
@@ -297,18 +309,18 @@ fn announced(notification: &Notification) -> Vec<QuotedReply> {
     });
     reasons
         .take(RECIPIENTS_MAX)
-        .filter_map(|(address, words)| finding(address, words, true))
+        .filter_map(|(address, words)| quoted_reply(address, words, true))
         .collect()
 }
 
 /// Parses bounces with lines such as `Unknown user: address` (IMail and others).
-fn inline(notification: &Notification) -> Vec<QuotedReply> {
+fn parse_imail_style(notification: &Notification) -> Vec<QuotedReply> {
     notification
         .text
         .lines()
         .filter_map(|line| line.trim().rsplit_once(": "))
         .filter_map(|(words, address)| Some((words, lone_address(address)?)))
-        .filter_map(|(words, address)| finding(address, words, true))
+        .filter_map(|(words, address)| quoted_reply(address, words, true))
         .collect()
 }
 

@@ -30,9 +30,9 @@ fn starts_with_code(reply: &str) -> bool {
 pub(super) fn with_code(words: &str, status: Option<Enhanced>) -> String {
     let words = words.trim().trim_matches(['\'', '"', '#']).trim();
     if let Some(reply) = find(words)
-        && (reply.len() == words.len() || stands_in_front(&words[..words.len() - reply.len()]))
+        && (reply.len() == words.len() || introduces_reply(&words[..words.len() - reply.len()]))
     {
-        return tidy(reply);
+        return normalize_code(reply);
     }
     match status {
         Some(status) => format!("550 {status} {words}"),
@@ -52,7 +52,7 @@ pub(super) fn with_status(reply: &str, status: Option<Enhanced>) -> String {
 
 /// Returns whether `prefix` ends with a word that introduces a quoted reply, as in
 /// `host mx.example replied: 550 ...`.
-fn stands_in_front(prefix: &str) -> bool {
+fn introduces_reply(prefix: &str) -> bool {
     let prefix = prefix.trim_end();
     ["said:", "was:", "replied:", "returned", "reason:", "response:"]
         .iter()
@@ -62,7 +62,7 @@ fn stands_in_front(prefix: &str) -> bool {
 /// Normalizes the start of a reply: removes punctuation and repetitions after the code, as in
 /// `550: x`, `550 - x`, `550 550 x` and `550 #5.1.1 x`. A lone enhanced code gets a reply code of
 /// its class.
-fn tidy(reply: &str) -> String {
+fn normalize_code(reply: &str) -> String {
     if let Some((Enhanced(class, ..), _)) = Enhanced::parse_prefix(reply) {
         return format!("{class}50 {reply}");
     }
@@ -78,12 +78,12 @@ fn tidy(reply: &str) -> String {
 
 /// Returns the enhanced status code of the reply that `words` contains.
 pub(super) fn status(words: &str) -> Option<Enhanced> {
-    let tidied = tidy(find(words)?);
+    let tidied = normalize_code(find(words)?);
     Enhanced::parse_prefix(tidied.get(4..)?).map(|(status, _)| status)
 }
 
 /// The lowercase phrases with which bounces name the SMTP command that was rejected.
-const STAGES: [(&str, Stage); 44] = [
+const STAGE_PHRASES: [(&str, Stage); 44] = [
     ("in reply to helo", Stage::Helo),
     ("in reply to ehlo", Stage::Helo),
     ("in reply to mail from", Stage::Mail),
@@ -139,7 +139,7 @@ pub(super) fn stage(prose: &str) -> Option<Stage> {
     if prose.contains("(state 17)") || prose.contains("(state 18)") {
         return Some(Stage::FinalDot);
     }
-    STAGES.iter().find(|(phrase, _)| prose.contains(phrase)).map(|(_, stage)| *stage)
+    STAGE_PHRASES.iter().find(|(phrase, _)| prose.contains(phrase)).map(|(_, stage)| *stage)
 }
 
 #[cfg(test)]

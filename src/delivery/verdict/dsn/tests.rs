@@ -1,7 +1,7 @@
 //! The rules one by one; the labelled corpus is in `tests/process/delivery/classification.rs`.
 
 use super::*;
-use Class::{OtherPermanent, Temporary, UnknownUser};
+use RejectionClass::{OtherPermanent, Temporary, UnknownUser};
 use proptest::prelude::*;
 
 /// A report with these fields about one recipient, and these words for people.
@@ -16,7 +16,7 @@ fn report(fields: &str, words: &str) -> String {
     )
 }
 
-fn class(message: &str) -> Vec<(String, Class)> {
+fn class(message: &str) -> Vec<(String, RejectionClass)> {
     classify_dsn(message.as_bytes()).into_iter().map(|r| (r.recipient, r.class)).collect()
 }
 
@@ -29,7 +29,7 @@ fn block(action: &str, status: &str, diagnostic: &str) -> String {
 }
 
 #[track_caller]
-fn expect(expected: Class, fields: &str, words: &str) {
+fn expect(expected: RejectionClass, fields: &str, words: &str) {
     assert_eq!(class(&report(fields, words)), [("a@b.test".to_owned(), expected)], "{fields}");
 }
 

@@ -11,7 +11,7 @@ fn failure(text: &str) -> Failure {
         Ok(cause) => Failure::broken(stage.parse().unwrap(), cause, rest),
         Err(_) => {
             let reply = parse_reply(format!("{rest}\r\n").as_bytes()).unwrap().unwrap();
-            Failure::reply(stage.parse().unwrap(), reply)
+            Failure::from_reply(stage.parse().unwrap(), reply)
         }
     }
 }
@@ -19,8 +19,8 @@ fn failure(text: &str) -> Failure {
 fn short(verdict: &Verdict) -> String {
     match verdict {
         Verdict::Delivered { .. } => "delivered".to_owned(),
-        Verdict::Retry { scope, .. } => format!("retry {} {scope:?}", verdict.dsn()),
-        Verdict::Fail { reason, .. } => format!("fail {} {reason:?}", verdict.dsn()),
+        Verdict::Retry { scope, .. } => format!("retry {} {scope:?}", verdict.enhanced_status()),
+        Verdict::Fail { reason, .. } => format!("fail {} {reason:?}", verdict.enhanced_status()),
     }
 }
 
@@ -106,7 +106,7 @@ fn a_rejection_of_the_relay_is_retried_at_every_stage() {
 #[test]
 fn a_doubtful_rejection_is_final_when_the_relay_is_not_the_reason() {
     let (waits, fails) = ("retry 4.7.1 Relay", "fail 5.7.1 OtherPermanent");
-    let (accepted, refused) = (Some(Control::Accepted), Some(Control::Refused));
+    let (accepted, refused) = (Some(ControlOutcome::Accepted), Some(ControlOutcome::Refused));
     let later = FailureContext { is_repeated: true, ..FIRST };
     for (facts, if_named, otherwise) in [
         (FIRST, waits, "retry 4.7.1 Unclear"),
@@ -181,7 +181,7 @@ fn status_codes_have_the_class_of_the_verdict() {
         ("rcpt 599 x", "5.0.0"),
     ] {
         assert_eq!(
-            judge(failure(text), &FailureContext::NONE).dsn().to_string(),
+            judge(failure(text), &FailureContext::NONE).enhanced_status().to_string(),
             expected,
             "{text}"
         );
@@ -191,11 +191,11 @@ fn status_codes_have_the_class_of_the_verdict() {
 #[test]
 fn what_is_known_later_changes_only_the_verdicts_that_it_concerns() {
     for (text, later, expected) in [
-        ("mail 550 5.7.23 SPF failed", Later::Forged, "fail 5.7.23 OtherPermanent"),
-        ("mail 451 4.3.0 later", Later::Forged, "retry 4.3.0 Message"),
-        ("mail 451 4.3.0 later", Later::Expired, "fail 5.4.7 Expired"),
-        ("rcpt 550 no such user", Later::Expired, "fail 5.1.1 UnknownUser"),
-        ("rcpt 550 no such user", Later::NotReported("full"), "retry 4.3.1 Message"),
+        ("mail 550 5.7.23 SPF failed", RevisionCause::Forged, "fail 5.7.23 OtherPermanent"),
+        ("mail 451 4.3.0 later", RevisionCause::Forged, "retry 4.3.0 Message"),
+        ("mail 451 4.3.0 later", RevisionCause::Expired, "fail 5.4.7 Expired"),
+        ("rcpt 550 no such user", RevisionCause::Expired, "fail 5.1.1 UnknownUser"),
+        ("rcpt 550 no such user", RevisionCause::NotReported("full"), "retry 4.3.1 Message"),
     ] {
         let mut verdict = judge(failure(text), &FIRST);
         revise(&mut verdict, later);

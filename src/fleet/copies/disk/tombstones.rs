@@ -81,7 +81,7 @@ impl Tombstones {
                 self.unwritten.lock().iter().copied().filter(|id| is_wanted(*id)).collect();
             for (number, its_periods) in files.periods.iter().rev() {
                 if found.len() < wanted.len() && !its_periods.is_disjoint(&periods) {
-                    let file = self.readable(*number, self.dir.read(&name(*number)));
+                    let file = self.ok_or_report(*number, self.dir.read(&file_name(*number)));
                     found.extend(id_log::search(&file.unwrap_or_default(), is_wanted));
                 }
             }
@@ -90,16 +90,16 @@ impl Tombstones {
     }
 
     fn with_files<T>(&self, work: impl FnOnce(&mut Files) -> T) -> T {
-        work(self.files.lock().get_or_insert_with(|| self.check()))
+        work(self.files.lock().get_or_insert_with(|| self.load_files()))
     }
 
     /// Reads and indexes all tombstone files, and logs damaged entries.
-    fn check(&self) -> Files {
+    fn load_files(&self) -> Files {
         let names = self.dir.list().into_iter().flatten();
         let numbers = names.filter_map(|name| Some((name.parse::<u32>().ok()?.into(), [].into())));
         let mut files = Files { periods: numbers.collect(), last: None };
         for (number, periods) in &mut files.periods {
-            let opened = self.readable(*number, IdLog::open(&self.dir, &name(*number)));
+            let opened = self.ok_or_report(*number, IdLog::open(&self.dir, &file_name(*number)));
             files.last = opened.map(|(log, ids, damaged)| {
                 if damaged > 0 {
                     tracing::error!(
@@ -122,7 +122,7 @@ impl Tombstones {
             Some((number, log)) if log.bytes < self.file_bytes_max => (number, log),
             Some(_) | None => {
                 let number = last.map_or(0, |last| last + 1);
-                (number, IdLog::open(&self.dir, &name(number))?.0)
+                (number, IdLog::open(&self.dir, &file_name(number))?.0)
             }
         };
         files.periods.entry(number).or_default().extend(periods_of(ids));
@@ -130,18 +130,18 @@ impl Tombstones {
         if files.periods.len() > FILES_MAX
             && let Some((number, _)) = files.periods.pop_first()
         {
-            self.dir.remove(&name(number))?;
+            self.dir.remove(&file_name(number))?;
         }
         Ok(())
     }
 
     fn path(&self, number: u64) -> String {
-        self.dir.path.join(name(number)).display().to_string()
+        self.dir.path.join(file_name(number)).display().to_string()
     }
 
     /// Returns what was read from a tombstone file, or logs and counts the error. An unreadable
     /// file is no evidence that a message has ended.
-    fn readable<T>(&self, number: u64, read: io::Result<T>) -> Option<T> {
+    fn ok_or_report<T>(&self, number: u64, read: io::Result<T>) -> Option<T> {
         if let Err(error) = &read {
             let path = self.path(number);
             tracing::error!(%error, "cannot read {path}; its messages may arrive twice");
@@ -151,7 +151,7 @@ impl Tombstones {
     }
 }
 
-fn name(number: u64) -> String {
+fn file_name(number: u64) -> String {
     format!("{number:08}")
 }
 
@@ -161,7 +161,7 @@ fn periods_of(ids: &[EntryId]) -> BTreeSet<u64> {
 
 #[cfg(test)]
 mod tests {
-    use super::id_log::BYTES;
+    use super::id_log::ENTRY_BYTES;
     use super::*;
 
     fn ids(numbers: impl IntoIterator<Item = u64>) -> Vec<EntryId> {
@@ -169,7 +169,7 @@ mod tests {
     }
 
     fn open(dir: &std::path::Path) -> Tombstones {
-        Tombstones::new(Folder::real(dir), (FILES_MAX * 10 * BYTES) as u64)
+        Tombstones::new(Folder::real(dir), (FILES_MAX * 10 * ENTRY_BYTES) as u64)
     }
 
     #[test]
@@ -195,11 +195,11 @@ mod tests {
         ended.add(ids(1..4));
         ended.write().unwrap();
         let before = METRICS.ended_records_damaged_total.get();
-        let mut bytes = std::fs::read(dir.path().join(name(0))).unwrap();
+        let mut bytes = std::fs::read(dir.path().join(file_name(0))).unwrap();
         // The second entry names another message.
-        bytes[BYTES..][..8].copy_from_slice(&ids([9])[0].micros().to_le_bytes());
+        bytes[ENTRY_BYTES..][..8].copy_from_slice(&ids([9])[0].micros().to_le_bytes());
         bytes.extend([1; 5]);
-        std::fs::write(dir.path().join(name(0)), bytes).unwrap();
+        std::fs::write(dir.path().join(file_name(0)), bytes).unwrap();
         assert_eq!(open(dir.path()).find(&ids(1..10)), HashSet::from_iter(ids([1, 3])));
         assert!(METRICS.ended_records_damaged_total.get() > before);
     }

@@ -1,7 +1,7 @@
 //! Answers the calls of other hosts.
 
 use futures_util::future::BoxFuture;
-use mxfleet_cluster::{HostId, PeerHandler, PeerTail};
+use mxfleet_cluster::{HostId, PeerHandler, PeerStream};
 use mxfleet_spool::{DiskFault, EntryId, Full, MessageRecord, ReadError};
 use serde::Serialize;
 
@@ -9,13 +9,18 @@ use super::{Responder, status};
 use crate::copies::context::count;
 use crate::copies::error::CopyRefusal;
 use crate::copies::messages::{Assurance, Call, Ends, Merged, RecordRow, RowReply};
-use crate::copies::texts::Texts;
+use crate::copies::texts::IncomingTexts;
 
 impl PeerHandler for Responder {
-    fn answer<'a>(&'a self, from: HostId, body: Vec<u8>, tail: PeerTail) -> BoxFuture<'a, Vec<u8>> {
+    fn answer<'a>(
+        &'a self,
+        from: HostId,
+        body: Vec<u8>,
+        tail: PeerStream,
+    ) -> BoxFuture<'a, Vec<u8>> {
         Box::pin(async move {
             match serde_json::from_slice(&body) {
-                Ok(call) => self.carry_out(from, call, Texts::new(tail)).await,
+                Ok(call) => self.carry_out(from, call, IncomingTexts::new(tail)).await,
                 Err(error) => encode::<()>(&Err(CopyRefusal::Invalid(error.to_string()))),
             }
         })
@@ -31,12 +36,12 @@ fn encode<T: Serialize>(answer: &Result<T, CopyRefusal>) -> Vec<u8> {
 }
 
 impl Responder {
-    async fn carry_out(&self, caller: HostId, call: Call, texts: Texts) -> Vec<u8> {
+    async fn carry_out(&self, caller: HostId, call: Call, texts: IncomingTexts) -> Vec<u8> {
         let cx = &self.cx;
         match call {
             Call::Store(messages) => encode(&self.store(caller, messages, texts).await),
             Call::Text(id) => encode(&self.keep_text(caller, id, texts).await),
-            Call::Test => encode(&self.test(caller, texts).await),
+            Call::Test => encode(&self.answer_test(caller, texts).await),
             Call::Merge { rows, ends, assurance } => {
                 self.learn_ends(caller, ends);
                 encode(&self.merge(caller, &rows, assurance).await)
@@ -46,15 +51,15 @@ impl Responder {
                 encode(&Ok(()))
             }
             Call::Status(heartbeat) => encode(&Ok(cx.answer_heartbeat(caller, heartbeat))),
-            Call::Exposure => encode(&Ok(status::exposure(cx).await)),
-            Call::Reach(host) => encode(&Ok(cx.reaches(host).await)),
+            Call::Exposure => encode(&Ok(status::count_unreplicated(cx).await)),
+            Call::Reach(host) => encode(&Ok(cx.can_reach(host).await)),
         }
     }
 
     pub(super) fn learn_ends(&self, caller: HostId, ends: Ends) {
         ends.results.into_iter().for_each(|results| self.cx.trace.witness(caller, results));
         for id in ends.ids {
-            let _ = self.cx.learn(id, &MessageRecord::Ended, &[]); // it has a tombstone in any case
+            let _ = self.cx.merge_record(id, &MessageRecord::Ended, &[]); // it has a tombstone in any case
         }
     }
 
@@ -73,7 +78,7 @@ impl Responder {
         // The tombstones are searched after the spool, because a message has a tombstone once it
         // has left the spool.
         let missing = rows.iter().zip(&replies).filter(|(_, reply)| **reply == RowReply::Missing);
-        let ended = cx.ended(missing.map(|(row, _)| row.0).collect()).await;
+        let ended = cx.find_ended(missing.map(|(row, _)| row.0).collect()).await;
         let mut with_outcome = Vec::new();
         for ((id, ..), reply) in rows.iter().zip(&mut replies) {
             if ended.contains(id) {
@@ -83,7 +88,7 @@ impl Responder {
                 .extend(matches!(reply, RowReply::Newer(it) if it.has_outcome()).then_some(*id));
         }
         let (results, is_caller_lost) =
-            (cx.trace.final_results(&with_outcome), state.loss(caller).is_some());
+            (cx.trace.final_results(&with_outcome), state.loss_epoch(caller).is_some());
         Ok(Merged { replies, results, applied: state.applied_index(), is_caller_lost })
     }
 
@@ -101,12 +106,12 @@ impl Responder {
         let mut stored = Ok(());
         for (id, record, states) in rows {
             let was_held = self.queue.is_held(*id);
-            stored = stored.and(self.cx.learn(*id, record, states));
+            stored = stored.and(self.cx.merge_record(*id, record, states));
             if was_held && !self.queue.is_held(*id) {
                 self.queue.crashes().release(*id);
             }
             if assurance == Assurance::Intact
-                && let Err(error @ ReadError::Io { .. }) = self.read_text(*id).await
+                && let Err(error @ ReadError::Io { .. }) = self.verify_text(*id).await
             {
                 return Err(CopyRefusal::Spool(error.to_string()));
             }
@@ -149,7 +154,7 @@ impl Responder {
 
     /// Reads the whole text of a message to verify it. Reading moves a damaged message to the
     /// quarantine.
-    async fn read_text(&self, id: EntryId) -> Result<(), ReadError> {
+    async fn verify_text(&self, id: EntryId) -> Result<(), ReadError> {
         let Some(message) = self.queue.read(id).await? else { return Ok(()) };
         let mut text = message.text();
         while text.next_chunk().await?.is_some() {}

@@ -26,15 +26,15 @@ const HEARTBEAT_SOON: Duration = Duration::from_millis(500);
 
 /// Runs a task for every other host, which sends heartbeats and records, until the node stops.
 pub(crate) async fn run(cx: &Arc<Context>, queue: &QueueManager) {
-    let (mut links, mut changes, first) = (BTreeMap::new(), cx.cluster.watch(), cx.members());
+    let (mut links, mut changes, first) = (BTreeMap::new(), cx.cluster.watch(), cx.other_members());
     loop {
-        let (members, state) = (cx.members(), cx.cluster.view());
+        let (members, state) = (cx.other_members(), cx.cluster.view());
         links.retain(|host, _| members.contains(host));
         let exists =
             |host| matches!(state.hosts().presence(host), Presence::Member | Presence::Unknown);
         // A removed host stays among the peers while it owns copies here, because the takeover
         // needs to know when the records were last compared.
-        let owners = cx.spool.owners();
+        let owners = cx.spool.copy_owners();
         cx.track(|tracker| tracker.peers.retain(|host, _| exists(*host) || owners.contains(host)));
         cx.wake.progress.notify_waiters();
         for host in members {
@@ -42,9 +42,9 @@ pub(crate) async fn run(cx: &Arc<Context>, queue: &QueueManager) {
                 // A new host may have the disk of a removed host, with delivery results that no
                 // other host has received.
                 if !first.contains(&host) {
-                    compare(cx, host, cx.own(Ownership::has_moved));
+                    queue_comparisons(cx, host, cx.own_messages(Ownership::has_moved));
                 }
-                AbortOnDropHandle::new(tokio::spawn(link(Arc::clone(cx), queue.clone(), host)))
+                AbortOnDropHandle::new(tokio::spawn(run_peer(Arc::clone(cx), queue.clone(), host)))
             });
         }
         if changes.changed().await.is_err() {
@@ -53,29 +53,31 @@ pub(crate) async fn run(cx: &Arc<Context>, queue: &QueueManager) {
     }
 }
 
-async fn link(cx: Arc<Context>, queue: QueueManager, host: HostId) {
+async fn run_peer(cx: Arc<Context>, queue: QueueManager, host: HostId) {
     let heartbeats = async {
         loop {
             let sent = Instant::now();
             match cx.status_of(host).await {
-                Some(status) => answered(&cx, &queue, host, &status),
-                None => cx.track(|tracker| tracker.peer(host).missed(sent, Instant::now())),
+                Some(status) => handle_status(&cx, &queue, host, &status),
+                None => cx.track(|tracker| {
+                    tracker.peer(host).note_missed_heartbeat(sent, Instant::now())
+                }),
             }
             cx.wake.progress.notify_waiters();
             let is_open =
                 cx.track(|it| it.peer(host).is_silent() || it.peer(host).compared_at.is_none());
-            let is_urgent = is_open && cx.others().contains(&host);
+            let is_urgent = is_open && cx.live_peers().contains(&host);
             cx.pause(if is_urgent { HEARTBEAT_SOON } else { HEARTBEAT_EVERY }).await;
         }
     };
     tokio::join!(heartbeats, join_all(LANES.map(|lane| report::send(&cx, host, lane))));
 }
 
-fn answered(cx: &Context, queue: &QueueManager, host: HostId, status: &Status) {
+fn handle_status(cx: &Context, queue: &QueueManager, host: HostId, status: &Status) {
     queue.clock().follow(QueueTime { us: status.queue_time_us });
     let difference = cx.spool.digest(host).difference(&status.digest);
     let (is_back, buckets) =
-        cx.track(|tracker| tracker.peer(host).answer(status.process, difference));
+        cx.track(|tracker| tracker.peer(host).note_heartbeat_answer(status.process, difference));
     if is_back || !buckets.is_empty() {
         let shared = cx.spool.select(|id, it| match it.partner_of(cx.node) {
             Some(partner) => partner == host && buckets.may_contain(id),
@@ -83,11 +85,11 @@ fn answered(cx: &Context, queue: &QueueManager, host: HostId, status: &Status) {
             // it is compared when its owner is back.
             None => is_back && it.owner() == host,
         });
-        compare(cx, host, shared.into_iter().map(|(id, _)| id).collect());
+        queue_comparisons(cx, host, shared.into_iter().map(|(id, _)| id).collect());
     }
     let applied = cx.cluster.view().applied_index();
     let is_first_loss = cx.track(|tracker| {
-        tracker.placement.measured(host, status.room_bytes, status.process);
+        tracker.placement.note_status(host, status.room_bytes, status.process);
         let peer = tracker.peer(host);
         peer.queued = status.queued;
         if peer.outbox(Lane::Comparisons).is_empty() {
@@ -105,7 +107,7 @@ fn answered(cx: &Context, queue: &QueueManager, host: HostId, status: &Status) {
     }
 }
 
-fn compare(cx: &Context, host: HostId, ids: Vec<EntryId>) {
+fn queue_comparisons(cx: &Context, host: HostId, ids: Vec<EntryId>) {
     // The copy of a new message may still be on its way.
     for id in ids.into_iter().filter(|id| !cx.spool.is_storing(*id)) {
         cx.track(|tracker| tracker.peer(host).outbox(Lane::Comparisons).add(id));

@@ -10,7 +10,7 @@ use mxfleet_spool::{EntryId, Message, ReadError, Spool};
 
 use crate::copies::context::{CALL_TIMEOUT, Context};
 use crate::copies::trace::TraceSink;
-use crate::copies::tracker::{Cause, Jobs};
+use crate::copies::tracker::{JobStatus, VerifyCause};
 
 /// The most messages that are read in one blocking call. A shutdown has to wait for the call.
 const MESSAGES_AT_ONCE: usize = 1000;
@@ -20,7 +20,7 @@ const RECIPIENTS_AT_ONCE: usize = 5000;
 
 /// Splits `ids` into batches of about `RECIPIENTS_AT_ONCE` recipients. One message can have a
 /// thousand recipients.
-pub(crate) fn parts<'a>(cx: &Context, ids: &'a [EntryId]) -> Vec<&'a [EntryId]> {
+pub(crate) fn batches<'a>(cx: &Context, ids: &'a [EntryId]) -> Vec<&'a [EntryId]> {
     let mut recipients = 0;
     let is_last = |id: &EntryId| {
         recipients += cx.spool.record_of(*id).map_or(0, |it| it.outcomes().len()).max(1);
@@ -78,20 +78,23 @@ pub(crate) async fn schedule(cx: &Context, queue: &QueueManager, ids: &[EntryId]
     let queue = queue.clone();
     let adopt = move |message: Message| message.hold.is_ours().then(|| queue.adopt(&message));
     for id in read(cx, ids, adopt).await.1 {
-        cx.track(|tracker| _ = tracker.doubt(id, Cause::Record, Jobs::Outdated));
+        cx.track(|tracker| {
+            _ = tracker.mark_unverified(id, VerifyCause::Record, JobStatus::Outdated)
+        });
     }
 }
 
 /// Marks messages as possible duplicates, on stable storage. Returns the messages that cannot be
 /// read now.
-pub(crate) async fn mark(
+pub(crate) async fn mark_duplicates(
     cx: &Context,
     queue: &QueueManager,
     causes: BTreeMap<EntryId, DuplicateCause>,
 ) -> Vec<EntryId> {
     let (queue, ids) = (queue.clone(), Vec::from_iter(causes.keys().copied()));
-    let mark =
-        move |message: Message| causes.get(&message.id).map(|cause| queue.mark(&message, *cause));
+    let mark = move |message: Message| {
+        causes.get(&message.id).map(|cause| queue.mark_possible_duplicate(&message, *cause))
+    };
     let (marked, unread) = read(cx, &ids, mark).await;
     if !marked.is_empty() {
         write_marks(cx).await;

@@ -11,9 +11,9 @@ use tokio::time::timeout;
 
 use super::bulk;
 use super::probe::is_slow;
-use super::replicate::rule_for;
-use super::report::Parcel;
-use crate::copies::batch::{BATCH_BYTES_MAX, NotStored, Source};
+use super::replicate::copy_rule_for;
+use super::report::OutboxBatch;
+use crate::copies::batch::{BATCH_BYTES_MAX, CopyText, NotStored};
 use crate::copies::context::{Context, count};
 use crate::copies::peer::Lane;
 use crate::copies::texts::SentMessage;
@@ -46,9 +46,9 @@ impl Context {
                 // from a slow client.
                 let tried = Vec::from_iter(stream.is_none().then_some(first));
                 let mut source = || match (&text, stream.take()) {
-                    (Some(text), _) => Some(Source::Memory(text.clone())),
-                    (None, Some(stream)) => Some(Source::Stream(stream, stored.clone()?)),
-                    (None, None) => stored.clone().map(Source::Spool),
+                    (Some(text), _) => Some(CopyText::Memory(text.clone())),
+                    (None, Some(stream)) => Some(CopyText::Stream(stream, stored.clone()?)),
+                    (None, None) => stored.clone().map(CopyText::Spool),
                 };
                 if self.copy_to(first, message.clone(), source()?).await.is_ok() {
                     return Some(first);
@@ -59,7 +59,7 @@ impl Context {
                 Some(holder)
             };
             let holder = self.while_queued(message.id, copy).await;
-            holder.inspect(|holder| self.name_holder(message.id, Some(*holder))).is_some()
+            holder.inspect(|holder| self.set_holder(message.id, Some(*holder))).is_some()
         }
     }
 
@@ -70,40 +70,42 @@ impl Context {
         // A host that may be lost must not replace a holder, because that holder may be taking the
         // message over.
         let is_permitted = || {
-            self.track(|it| it.owned(&self.spool, id).is_some())
+            self.track(|it| it.verified_ownership(&self.spool, id).is_some())
                 && (before.is_none() || self.is_sole_owner())
         };
         let copy = async {
             let message = self.load(id).await.filter(|_| is_permitted())?;
-            let rule = rule_for(&self.cluster.view(), &message.envelope);
+            let rule = copy_rule_for(&self.cluster.view(), &message.envelope);
             if message.ownership.holder() != before {
                 return Some(());
             } else if rule == CopyRule::Off
-                && before.is_none_or(|host| !self.holders().contains(&host))
+                && before.is_none_or(|host| !self.usable_holders().contains(&host))
             {
                 self.track(|tracker| (tracker.exempt.insert(id), tracker.uncopied.remove(&id)));
                 return Some(());
             }
-            let (mut unfit, mut hosts) = (self.members(), self.holders());
+            let (mut unfit, mut hosts) = (self.other_members(), self.usable_holders());
             hosts.retain(|host| {
                 Some(*host) != before && !self.track(|it| it.peer(*host).is_silent())
             });
             unfit.retain(|host| !hosts.contains(host));
             let has_text = |host: &HostId| {
-                self.track(|it| it.peer(*host).surplus.contains(&id) && !it.peer(*host).lacks(id))
+                self.track(|it| {
+                    it.peer(*host).surplus.contains(&id) && !it.peer(*host).lacks_record(id)
+                })
             };
-            let source = || Some(Source::Spool(Arc::clone(&message)));
+            let source = || Some(CopyText::Spool(Arc::clone(&message)));
             let holder = match hosts.into_iter().find(has_text) {
                 Some(holder) => holder,
                 None => self.copy_to_any(&(&*message).into(), rule, TRIES, unfit, source).await?,
             };
-            is_permitted().then(|| self.name_holder(id, Some(holder)))
+            is_permitted().then(|| self.set_holder(id, Some(holder)))
         };
         self.while_queued(id, copy).await.is_some()
     }
 
     /// Writes `holder` into the record of a message, unless the message has another owner by now.
-    pub(super) fn name_holder(&self, id: EntryId, holder: Option<HostId>) {
+    pub(super) fn set_holder(&self, id: EntryId, holder: Option<HostId>) {
         self.track(|tracker| {
             tracker.uncopied.remove(&id);
             let is_change = |it: Ownership| it.owner() == self.node && it.holder() != holder;
@@ -141,14 +143,14 @@ impl Context {
         rule: CopyRule,
         tries: usize,
         mut tried: Vec<HostId>,
-        mut source: impl FnMut() -> Option<Source>,
+        mut source: impl FnMut() -> Option<CopyText>,
     ) -> Option<HostId> {
         for count in 0.. {
             if count >= tries {
                 let fails = |host| {
                     self.track(|it| it.peer(host).is_silent() || it.placement.fault(host).is_some())
                 };
-                tried.extend(self.members().into_iter().filter(|host| fails(*host)));
+                tried.extend(self.other_members().into_iter().filter(|host| fails(*host)));
             }
             let holder = self.choose_holder(&tried, rule)?;
             if self.copy_to(holder, message.clone(), source()?).await.is_ok() {
@@ -164,14 +166,15 @@ impl Context {
         &self,
         holder: HostId,
         message: SentMessage,
-        source: Source,
+        source: CopyText,
     ) -> Result<(), NotStored> {
         let (id, start, is_small) = (message.id, Instant::now(), message.bytes <= BATCH_BYTES_MAX);
         let is_named = message.ownership.holder() == Some(holder);
         // Even a call that fails may store the copy, so the host must be notified when the message
         // ends.
         self.track(|tracker| tracker.note_copy(holder, id, Some(message.ownership)));
-        let mut ends = Parcel::take(self, holder, Lane::Ends, if is_small { ENDS_MAX } else { 0 });
+        let mut ends =
+            OutboxBatch::take(self, holder, Lane::Ends, if is_small { ENDS_MAX } else { 0 });
         let stored = self.batcher.store_at(holder, message, ends.ends(), source).await;
         ends.is_confirmed = stored.is_ok();
         if !is_named {
@@ -180,7 +183,7 @@ impl Context {
         match &stored {
             Ok(()) => {
                 if is_small && is_slow(self, holder, start.elapsed()) {
-                    self.track(|tracker| tracker.placement.doubt(holder));
+                    self.track(|tracker| tracker.placement.request_test(holder));
                     self.wake.probe.notify_one();
                 }
                 count("stored", 1);

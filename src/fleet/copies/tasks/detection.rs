@@ -21,7 +21,7 @@ const UP_FOR: Duration = Duration::from_secs(3);
 const CHECK_EVERY: Duration = Duration::from_secs(1);
 /// The longest interruption of the quorum, as by a slow disk or an election, after which this host
 /// still remembers how long other hosts have been silent.
-const LAPSE_MAX: Duration = Duration::from_secs(10);
+const QUORUM_GAP_MAX: Duration = Duration::from_secs(10);
 const SMTP_PORT: u16 = 25;
 /// The actor that the audit log shows when a host is declared lost.
 const ACTOR: &str = "fleet";
@@ -47,7 +47,7 @@ impl Context {
             // Time without a quorum does not count as silence, because a starting host waits for a
             // quorum before it answers.
             match lapsed.take().map(|since| since.elapsed()) {
-                Some(lapse) if lapse > LAPSE_MAX => silent_since.clear(),
+                Some(lapse) if lapse > QUORUM_GAP_MAX => silent_since.clear(),
                 Some(lapse) => silent_since.values_mut().for_each(|since| *since += lapse),
                 None => {}
             }
@@ -62,7 +62,7 @@ impl Context {
                 // A follower measures the silence too, so that the wait does not begin again with
                 // each new leader.
                 let is_silent = match leads {
-                    true => self.check(host, since + lost_after).await,
+                    true => self.check_host(host, since + lost_after).await,
                     false => self.track(|tracker| tracker.peer(host.id).is_silent()),
                 };
                 is_silent.then_some((host.id, since))
@@ -74,7 +74,7 @@ impl Context {
 
     /// Declares a host lost if it is still silent after `deadline`. Returns whether the host is
     /// silent but not lost yet.
-    async fn check(&self, host: &Host, deadline: Instant) -> bool {
+    async fn check_host(&self, host: &Host, deadline: Instant) -> bool {
         let answered = || self.track(|tracker| tracker.peer(host.id).answered_at);
         let is_up = || answered().is_some_and(|at| at.elapsed() < UP_FOR);
         if is_up() || self.status_of(host.id).await.is_some() {
@@ -110,13 +110,13 @@ impl Context {
         let others = state.hosts().iter().filter(|other| ![host.id, self.node].contains(&other.id));
         let call = Call::Reach(host.id);
         let asked = join_all(others.map(|other| self.ask(other.id, &call)));
-        let (answers, is_reached) = tokio::join!(asked, self.reaches(host.id));
+        let (answers, is_reached) = tokio::join!(asked, self.can_reach(host.id));
         is_reached || answers.iter().any(|it| matches!(it, Ok(true)))
     }
 
     /// Returns whether a host answers a heartbeat from this host, or greets on port 25. A node that
     /// refuses calls does not count: it may be failing to start, again and again.
-    pub(crate) async fn reaches(&self, id: HostId) -> bool {
+    pub(crate) async fn can_reach(&self, id: HostId) -> bool {
         if self.status_of(id).await.is_some() {
             return true;
         }

@@ -11,9 +11,11 @@ use tokio::time::sleep;
 
 use crate::copies::context::{CALL_TIMEOUT, Context, count, has_left};
 use crate::copies::error::{CopyError, CopyRefusal};
-use crate::copies::messages::{Assurance, Call, Ends, Merged, RecordRow, RowReply, fitting};
+use crate::copies::messages::{
+    Assurance, Call, Ends, Merged, RecordRow, RowReply, count_fitting_call,
+};
 use crate::copies::rules::{Replies, Reply};
-use crate::copies::tracker::{Cause, Jobs, Tracker};
+use crate::copies::tracker::{JobStatus, Tracker, VerifyCause};
 
 /// How long another host may take to read and verify the message texts of one call.
 const READ_TIMEOUT: Duration = Duration::from_secs(30);
@@ -25,9 +27,9 @@ const POLL_PAUSE: Duration = Duration::from_millis(250);
 
 /// The replies of several hosts about a set of messages. Each host also has a default reply, for
 /// the messages about which it has not answered.
-pub(crate) struct Poll(BTreeMap<HostId, (HashMap<EntryId, Reply>, Reply)>);
+pub(crate) struct PollReplies(BTreeMap<HostId, (HashMap<EntryId, Reply>, Reply)>);
 
-impl Poll {
+impl PollReplies {
     pub(crate) fn replies(&self, id: EntryId) -> Replies {
         self.0.iter().map(|(host, (all, rest))| (*host, *all.get(&id).unwrap_or(rest))).collect()
     }
@@ -37,7 +39,7 @@ impl Context {
     /// Merges another host's record of a message into the local record. This is the only way in
     /// which other hosts change a record. `states` are those of [`RecordRow`]. Fails if a copy
     /// cannot be changed now.
-    pub(crate) fn learn(
+    pub(crate) fn merge_record(
         &self,
         id: EntryId,
         theirs: &MessageRecord,
@@ -52,9 +54,9 @@ impl Context {
             let (merged, was_ours) = (ours.merge(theirs), ours.is_owned_by(self.node));
             let jobs = tracker.unverified.get(&id).map(|unverified| unverified.jobs);
             if merged.is_owned_by(self.node) && !was_ours {
-                tracker.doubt(id, Cause::Transfer, Jobs::Outdated);
+                tracker.mark_unverified(id, VerifyCause::Transfer, JobStatus::Outdated);
             } else if !ours.includes(theirs) && (was_ours || jobs.is_some()) {
-                tracker.doubt(id, Cause::Record, Jobs::Outdated);
+                tracker.mark_unverified(id, VerifyCause::Record, JobStatus::Outdated);
             }
             if merged.ownership() != ours.ownership() {
                 tracker.forget(id);
@@ -65,7 +67,7 @@ impl Context {
             }
             // The scheduled jobs of a message can be found only through its envelope, so its spool
             // entry stays until the jobs are withdrawn.
-            if jobs.map_or(was_ours, |jobs| jobs != Jobs::Withdrawn) {
+            if jobs.map_or(was_ours, |jobs| jobs != JobStatus::Withdrawn) {
                 self.tombstones.add([id]);
                 return Ok(());
             }
@@ -76,7 +78,7 @@ impl Context {
 
     /// Returns the records of those messages among `ids` that are in the spool, and that other
     /// hosts may see.
-    pub(crate) fn rows(&self, ids: &[EntryId]) -> Vec<RecordRow> {
+    pub(crate) fn record_rows(&self, ids: &[EntryId]) -> Vec<RecordRow> {
         let row = |tracker: &mut Tracker, id| {
             let record = self.spool.record_of(id).filter(|it| !tracker.is_tentative(id, it));
             Some((id, record?, Vec::new()))
@@ -85,7 +87,7 @@ impl Context {
     }
 
     /// Returns the messages among `ids` that have a tombstone on this host.
-    pub(crate) async fn ended(self: &Arc<Self>, ids: Vec<EntryId>) -> HashSet<EntryId> {
+    pub(crate) async fn find_ended(self: &Arc<Self>, ids: Vec<EntryId>) -> HashSet<EntryId> {
         if ids.is_empty() {
             return HashSet::new();
         }
@@ -107,13 +109,13 @@ impl Context {
         since: u64,
     ) -> Result<HashMap<EntryId, Reply>, CopyError> {
         let patience = match assurance {
-            Assurance::Read => timers::STALL,
+            Assurance::Read => timers::STALL_TIMEOUT,
             Assurance::Synced => CALL_TIMEOUT,
             Assurance::Intact => READ_TIMEOUT,
         };
         let mut replies = HashMap::new();
         while !rows.is_empty() {
-            let rows = Vec::from_iter(rows.drain(..fitting(rows.iter())));
+            let rows = Vec::from_iter(rows.drain(..count_fitting_call(rows.iter())));
             let sent = Vec::from_iter(rows.iter().map(|(id, record, _)| (*id, record.clone())));
             let ids =
                 Vec::from_iter(rows.iter().filter(|row| row.1.has_outcome()).map(|row| row.0));
@@ -123,7 +125,7 @@ impl Context {
             answer.results.into_iter().for_each(|results| self.trace.witness(host, results));
             let is_binding = !answer.is_caller_lost && answer.applied >= since;
             for ((id, sent), reply) in sent.into_iter().zip(answer.replies) {
-                let reply = self.replied(host, id, &sent, &reply);
+                let reply = self.handle_reply(host, id, &sent, &reply);
                 replies.insert(id, if is_binding { reply } else { Reply::Unknown });
             }
             if !is_binding && assurance > Assurance::Read {
@@ -134,13 +136,19 @@ impl Context {
     }
 
     /// Acts on a host's reply to the record `sent`, and converts the reply for the rules.
-    fn replied(&self, host: HostId, id: EntryId, sent: &MessageRecord, reply: &RowReply) -> Reply {
+    fn handle_reply(
+        &self,
+        host: HostId,
+        id: EntryId,
+        sent: &MessageRecord,
+        reply: &RowReply,
+    ) -> Reply {
         let result = match reply {
             RowReply::Same => Reply::Same,
             RowReply::Missing => Reply::Missing,
             RowReply::Busy => Reply::Changing,
             RowReply::Newer(theirs) => {
-                let _ = self.learn(id, theirs, &[]); // the digests go on to differ if this fails
+                let _ = self.merge_record(id, theirs, &[]); // the digests go on to differ if this fails
                 Reply::Changing
             }
         };
@@ -153,8 +161,8 @@ impl Context {
             }
             let is_holder = [sent, now].iter().all(|it| it.holder() == Some(host));
             let lacks_text = matches!(reply, RowReply::Missing | RowReply::Busy);
-            if is_holder && lacks_text && tracker.owned(&self.spool, id).is_some() {
-                tracker.doubt(id, Cause::Record, Jobs::Scheduled);
+            if is_holder && lacks_text && tracker.verified_ownership(&self.spool, id).is_some() {
+                tracker.mark_unverified(id, VerifyCause::Record, JobStatus::Scheduled);
             }
         });
         result
@@ -162,43 +170,46 @@ impl Context {
 
     /// Merges `rows` with the tombstones on this host, and with the records of each of `hosts` that
     /// is not down. Returns the replies.
-    pub(crate) async fn poll(
+    pub(crate) async fn poll_hosts(
         self: &Arc<Self>,
         hosts: &[HostId],
         rows: &[RecordRow],
         assurance: Assurance,
         since: u64,
-    ) -> Poll {
+    ) -> PollReplies {
         let is_down = |tracker: &mut Tracker, host| {
             tracker.peer(host).is_down
-                || tracker.peer(host).is_silent() && !self.others().contains(&host)
-                || !self.members().contains(&host)
+                || tracker.peer(host).is_silent() && !self.live_peers().contains(&host)
+                || !self.other_members().contains(&host)
         };
         let ask = async |host| {
             tokio::select! {
                 biased;
-                () = self.until(|tracker| is_down(tracker, host)) => (host, None),
-                replies = self.insist(host, rows, assurance, since) => (host, replies),
+                () = self.wait_until(|tracker| is_down(tracker, host)) => (host, None),
+                replies = self.exchange_with_retry(host, rows, assurance, since) => (host, replies),
             }
         };
-        let ended = self.ended(rows.iter().map(|row| row.0).collect());
+        let ended = self.find_ended(rows.iter().map(|row| row.0).collect());
         let (ended, answers) = tokio::join!(ended, join_all(hosts.iter().copied().map(ask)));
         for id in ended {
-            let _ = self.learn(id, &MessageRecord::Ended, &[]); // the next poll repeats it
+            let _ = self.merge_record(id, &MessageRecord::Ended, &[]); // the next poll repeats it
         }
         let state = self.cluster.view();
         let with_rest = |(host, replies): (HostId, Option<_>)| {
             state.hosts().get(host).filter(|row| replies.is_some() || !has_left(row))?;
             Some((
                 host,
-                (replies.unwrap_or_default(), state.loss(host).map_or(Reply::Unknown, Reply::Lost)),
+                (
+                    replies.unwrap_or_default(),
+                    state.loss_epoch(host).map_or(Reply::Unknown, Reply::Lost),
+                ),
             ))
         };
-        Poll(answers.into_iter().filter_map(with_rest).collect())
+        PollReplies(answers.into_iter().filter_map(with_rest).collect())
     }
 
     /// Exchanges records with `host`, and retries after network errors for up to `POLL_FOR`.
-    async fn insist(
+    async fn exchange_with_retry(
         &self,
         host: HostId,
         rows: &[RecordRow],

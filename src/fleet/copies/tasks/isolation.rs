@@ -17,14 +17,14 @@ use super::verify::{self, USUAL_WAIT};
 use crate::copies::Copies;
 use crate::copies::context::Context;
 use crate::copies::peer::Lane;
-use crate::copies::tracker::{Cause, Jobs};
+use crate::copies::tracker::{JobStatus, VerifyCause};
 
 const CHECK_EVERY: Duration = Duration::from_secs(1);
 /// How long an unverified message waits for further ones, so that they are verified together.
-const GATHER: Duration = Duration::from_millis(50);
+const BATCH_WAIT: Duration = Duration::from_millis(50);
 /// A host without a quorum suspends its messages after `host.lost_after` divided by this number, so
 /// that it has done so before other hosts take them over.
-const PART: u32 = 3;
+const LOST_AFTER_DIVISOR: u32 = 3;
 /// The actor that the audit log shows when a lost host returns to the fleet.
 const ACTOR: &str = "node";
 
@@ -33,28 +33,29 @@ impl Copies {
     /// over, in the order of their IDs.
     pub fn suspended(&self) -> Vec<EntryId> {
         self.cx.track(|tracker| {
-            let withdrawn = tracker.unverified.iter().filter(|(_, it)| it.jobs == Jobs::Withdrawn);
+            let withdrawn =
+                tracker.unverified.iter().filter(|(_, it)| it.jobs == JobStatus::Withdrawn);
             withdrawn.map(|(id, _)| *id).collect()
         })
     }
 
     /// Returns the number of messages that have been suspended for longer than usual because other
     /// hosts may have taken them over. The count is cached.
-    pub fn isolated(&self) -> usize {
+    pub fn isolated_count(&self) -> usize {
         self.cx.track(|tracker| tracker.isolated.min(tracker.unverified.len()))
     }
 
     /// Schedules suspended messages on the order of an operator. Their deliveries are marked as
     /// possible duplicates.
-    pub async fn end_wait(&self, queue: &QueueManager, ids: Vec<EntryId>) {
-        if self.isolated() > 0 && !ids.is_empty() {
+    pub async fn end_isolation(&self, queue: &QueueManager, ids: Vec<EntryId>) {
+        if self.isolated_count() > 0 && !ids.is_empty() {
             // The verification has its own task, because it must finish even if the operator's
             // command is canceled.
             let (cx, queue) = (Arc::clone(&self.cx), queue.clone());
             let verified = tokio::spawn(async move {
                 let _turn = cx.verifying.lock().await;
                 cx.track(|tracker| tracker.overdue.extend(ids));
-                verify::all(&cx, &queue).await;
+                verify::verify_all(&cx, &queue).await;
             });
             let _ = verified.await; // or the node stops
         }
@@ -82,7 +83,7 @@ pub(crate) async fn run(cx: &Arc<Context>, queue: &QueueManager) {
             // The pause grows with the duration of a check, so that a large suspended queue does
             // not keep the other hosts busy.
             tokio::select! {
-                () = doubted.notified() => sleep(GATHER).await,
+                () = doubted.notified() => sleep(BATCH_WAIT).await,
                 () = cx.pause(start.elapsed().clamp(CHECK_EVERY, USUAL_WAIT)) => {}
             }
         }
@@ -92,39 +93,42 @@ pub(crate) async fn run(cx: &Arc<Context>, queue: &QueueManager) {
 
 async fn check(cx: &Arc<Context>, queue: &QueueManager) {
     let turn = cx.verifying.lock().await;
-    let loss = cx.cluster.view().loss(cx.node);
+    let loss = cx.cluster.view().loss_epoch(cx.node);
     match loss {
         Some(index) => note_loss(cx, index),
         None if cx.is_sole_owner() => cx.track(|tracker| tracker.overdue = [].into()),
         None => note_isolation(cx),
     }
     let began = cx.track(|tracker| tracker.uptime);
-    verify::all(cx, queue).await;
+    verify::verify_all(cx, queue).await;
     drop(turn);
     let (losses, is_settled) = cx.track(|tracker| {
-        let waiting = tracker.unverified.values().filter(|it| it.jobs == Jobs::Withdrawn);
+        let waiting = tracker.unverified.values().filter(|it| it.jobs == JobStatus::Withdrawn);
         let count = waiting.filter(|it| began >= it.since + USUAL_WAIT).count();
         if std::mem::replace(&mut tracker.isolated, count) == 0 && count > 0 {
             tracing::warn!("{count} messages wait until this host has asked others whether they have taken them over");
         }
-        (tracker.losses, tracker.unverified.values().all(|it| it.cause != Cause::Loss))
+        (tracker.losses, tracker.unverified.values().all(|it| it.cause != VerifyCause::Loss))
     });
     let (name, state) = (cx.name_of(cx.node), cx.cluster.view());
     let is_removed = |host: &&u16| state.hosts().presence(**host) == Presence::RemovedLost;
-    let former =
-        cx.writers.range(..cx.node).filter(is_removed).find(|host| state.loss(**host).is_some());
+    let former = cx
+        .writers
+        .range(..cx.node)
+        .filter(is_removed)
+        .find(|host| state.loss_epoch(**host).is_some());
     // The loss is saved before this host returns to the fleet, because afterward only this disk
     // shows that other hosts may have taken the messages over.
     if let Some(epoch) = loss {
         if cx.cluster.is_current() && (is_settled || cx.dir.save(losses).await) {
-            announce(cx, LossCommand::Return { name, epoch }).await;
+            announce_return(cx, LossCommand::Return { name, epoch }).await;
         }
     } else if losses.is_some() && is_settled {
         if cx.spool.flush().await.is_ok() && cx.dir.save(None).await {
             cx.track(|tracker| tracker.losses = None);
         }
     } else if let Some(removed) = former.filter(|_| cx.cluster.is_current()) {
-        announce(cx, LossCommand::Succeed { name, removed: *removed }).await;
+        announce_return(cx, LossCommand::Succeed { name, removed: *removed }).await;
     }
 }
 
@@ -133,17 +137,17 @@ async fn check(cx: &Arc<Context>, queue: &QueueManager) {
 fn note_loss(cx: &Context, index: u64) {
     let losses = cx.track(|tracker| tracker.losses);
     if losses.is_none_or(|(_, last)| last != index) {
-        let (copied, jobs) = (copied(cx, &[]), suspension(cx));
+        let (copied, jobs) = (messages_with_copy(cx, &[]), suspended_job_state(cx));
         cx.track(|tracker| {
             tracker.losses = Some((losses.map_or(index, |(first, _)| first), index));
             tracker.overdue.clear();
-            tracker.peers.values_mut().for_each(|peer| peer.distrust());
+            tracker.peers.values_mut().for_each(|peer| peer.reset_comparison());
             let (now, unverified) =
                 (tracker.uptime, Vec::from_iter(tracker.unverified.keys().copied()));
             for id in unverified.into_iter().chain(copied) {
                 let jobs =
-                    if tracker.unverified.contains_key(&id) { Jobs::Scheduled } else { jobs };
-                tracker.doubt(id, Cause::Loss, jobs).since = now;
+                    if tracker.unverified.contains_key(&id) { JobStatus::Scheduled } else { jobs };
+                tracker.mark_unverified(id, VerifyCause::Loss, jobs).since = now;
             }
         });
     }
@@ -153,25 +157,27 @@ fn note_loss(cx: &Context, index: u64) {
 /// quorum for long enough.
 fn note_isolation(cx: &Context) {
     let (now, since) = cx.track(|tracker| (tracker.uptime, tracker.current_at));
-    if now < since + cx.cluster.view().settings().get(settings::host::LOST_AFTER) / PART {
+    if now
+        < since + cx.cluster.view().settings().get(settings::host::LOST_AFTER) / LOST_AFTER_DIVISOR
+    {
         return;
     }
-    let (mut up, jobs) = (cx.others(), suspension(cx));
-    up.retain(|host| !cx.track(|tracker| tracker.peer(*host).fails(Lane::Changes)));
-    for id in copied(cx, &up) {
+    let (mut up, jobs) = (cx.live_peers(), suspended_job_state(cx));
+    up.retain(|host| !cx.track(|tracker| tracker.peer(*host).is_failing(Lane::Changes)));
+    for id in messages_with_copy(cx, &up) {
         cx.track(|tracker| {
             if !tracker.overdue.contains(&id)
                 && !tracker.unverified.contains_key(&id)
                 && !cx.spool.is_storing(id)
             {
-                tracker.doubt(id, Cause::Record, jobs).since = since;
+                tracker.mark_unverified(id, VerifyCause::Record, jobs).since = since;
             }
         });
     }
 }
 
 /// Returns the messages of this host that may have a copy, unless their holder is one of `except`.
-fn copied(cx: &Context, except: &[HostId]) -> Vec<EntryId> {
+fn messages_with_copy(cx: &Context, except: &[HostId]) -> Vec<EntryId> {
     let mut own = cx.spool.select(|_, it| it.owner() == cx.node);
     // A call without an answer may have stored a copy. That counts only for parked messages, so
     // that new mail still gets its first attempt.
@@ -185,11 +191,11 @@ fn copied(cx: &Context, except: &[HostId]) -> Vec<EntryId> {
 
 /// Returns the state for the jobs of a message that must wait. While the disk fails, the jobs stay
 /// scheduled, because withdrawn jobs could not be scheduled again.
-fn suspension(cx: &Context) -> Jobs {
-    if cx.spool.is_writable() { Jobs::Suspended } else { Jobs::Scheduled }
+fn suspended_job_state(cx: &Context) -> JobStatus {
+    if cx.spool.is_writable() { JobStatus::Suspended } else { JobStatus::Scheduled }
 }
 
-async fn announce(cx: &Context, command: LossCommand) {
+async fn announce_return(cx: &Context, command: LossCommand) {
     match cx.cluster.change(ACTOR, wall_time(), command).await {
         Ok(Ok(_)) => tracing::info!("this host has returned to the fleet"),
         Ok(Err(refusal)) => tracing::warn!(%refusal, "cannot return to the fleet"),

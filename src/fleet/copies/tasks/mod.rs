@@ -32,21 +32,21 @@ use parking_lot::Mutex;
 use tokio::sync::Notify;
 
 use super::context::Context;
-use super::exclusive::Exclusive;
+use super::exclusive::MessageLocks;
 
 /// Answers the calls of other hosts.
 pub(crate) struct Responder {
     pub(crate) cx: Arc<Context>,
     queue: QueueManager,
-    texts: Mutex<HashMap<(HostId, EntryId), EarlyText>>,
+    texts: Mutex<HashMap<(HostId, EntryId), StreamedText>>,
     /// The locks of the messages whose texts are being received and written.
-    arriving: Arc<Exclusive>,
+    arriving: Arc<MessageLocks>,
     text_arrived: Notify,
 }
 
 /// The complete text of a message that was streamed with `Call::Text`, and waits for its
 /// `Call::Store`.
-struct EarlyText {
+struct StreamedText {
     draft: Draft,
     bytes: u64,
     at: Instant,

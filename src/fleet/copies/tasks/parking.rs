@@ -22,7 +22,7 @@ use crate::copies::Copies;
 use crate::copies::context::{CALL_TIMEOUT, Context, STATUS_TIMEOUT, count};
 use crate::copies::messages::Call;
 use crate::copies::peer::Lane;
-use crate::copies::tracker::{Active, Cause, Jobs, Stage, Tracker};
+use crate::copies::tracker::{ActiveMessage, JobStatus, Tracker, UnparkStage, VerifyCause};
 
 /// A message is parked when it has had no delivery attempt for this long. Most messages have left
 /// the queue by then.
@@ -40,9 +40,10 @@ impl Holders for Copies {
         to: &'a Destination,
     ) -> BoxFuture<'a, bool> {
         Box::pin(async move {
-            let begin = |least| self.cx.track(|tracker| begin(tracker, id, to, least));
-            begin(Stage::Confirmed)
-                || Box::pin(prepare(&self.cx, queue, id, to)).await && begin(Stage::Unparked)
+            let begin = |least| self.cx.track(|tracker| try_begin_delivery(tracker, id, to, least));
+            begin(UnparkStage::Confirmed)
+                || Box::pin(prepare_delivery(&self.cx, queue, id, to)).await
+                    && begin(UnparkStage::Unparked)
         })
     }
 
@@ -54,33 +55,45 @@ impl Holders for Copies {
                     tracing::debug!(host, "a host has not received the counts of crashes");
                 }
             };
-            join_all(cx.others().into_iter().map(report)).await;
+            join_all(cx.live_peers().into_iter().map(report)).await;
         })
     }
 }
 
 /// Lets a delivery begin if its message is verified and has reached the stage `least`. Returns
 /// whether the delivery may begin.
-fn begin(tracker: &mut Tracker, id: EntryId, to: &Destination, least: Stage) -> bool {
+fn try_begin_delivery(
+    tracker: &mut Tracker,
+    id: EntryId,
+    to: &Destination,
+    least: UnparkStage,
+) -> bool {
     let is_verified = !tracker.unverified.contains_key(&id);
     let Some(active) = tracker.active.get_mut(&id).filter(|it| is_verified && it.stage >= least)
     else {
         return false;
     };
-    (active.stage, active.used) = (Stage::Sent, Instant::now());
+    (active.stage, active.used) = (UnparkStage::Sent, Instant::now());
     *tracker.pace.entry(to.clone()).or_default() += 1;
     true
 }
 
 /// Unparks a message here and at its holder, which withdraws the promise not to send it. Returns
 /// whether the message may be sent.
-async fn prepare(cx: &Arc<Context>, queue: &QueueManager, id: EntryId, to: &Destination) -> bool {
+async fn prepare_delivery(
+    cx: &Arc<Context>,
+    queue: &QueueManager,
+    id: EntryId,
+    to: &Destination,
+) -> bool {
     let is_decided =
-        |it: &mut Tracker| it.unverified.get(&id).is_none_or(|it| it.jobs != Jobs::Scheduled);
-    let _ = timeout(timers::current_for(), cx.until(is_decided)).await; // checked in the next step
-    if cx.track(|tracker| tracker.owned(&cx.spool, id).is_none()) {
+        |it: &mut Tracker| it.unverified.get(&id).is_none_or(|it| it.jobs != JobStatus::Scheduled);
+    let _ = timeout(timers::freshness_period(), cx.wait_until(is_decided)).await; // checked in the next step
+    if cx.track(|tracker| tracker.verified_ownership(&cx.spool, id).is_none()) {
         if !cx.spool.owns(id) {
-            cx.track(|tracker| _ = tracker.doubt(id, Cause::Record, Jobs::Outdated));
+            cx.track(|tracker| {
+                _ = tracker.mark_unverified(id, VerifyCause::Record, JobStatus::Outdated)
+            });
         }
         return false;
     }
@@ -103,11 +116,13 @@ async fn prepare(cx: &Arc<Context>, queue: &QueueManager, id: EntryId, to: &Dest
     {
         return false;
     }
-    if (is_exposed || !is_synced) && !is_marked && cx.track(|it| it.owned(&cx.spool, id).is_some())
+    if (is_exposed || !is_synced)
+        && !is_marked
+        && cx.track(|it| it.verified_ownership(&cx.spool, id).is_some())
     {
         let cause =
             if is_exposed { DuplicateCause::HostUnreachable } else { DuplicateCause::Interrupted };
-        bulk::mark(cx, queue, [(id, cause)].into()).await;
+        bulk::mark_duplicates(cx, queue, [(id, cause)].into()).await;
         cx.track(|tracker| tracker.marked.insert(id));
     }
     true
@@ -122,19 +137,22 @@ async fn unpark(cx: &Context, queue: &QueueManager, id: EntryId, to: &Destinatio
     });
     let mut ids = match active.map(|active| active.stage) {
         None => queue.upcoming(to, AHEAD_MAX.min(2 * pace.unwrap_or(0))),
-        Some(Stage::Unparked) => Vec::new(),
-        Some(Stage::Synced | Stage::Confirmed | Stage::Sent) => return true,
+        Some(UnparkStage::Unparked) => Vec::new(),
+        Some(UnparkStage::Synced | UnparkStage::Confirmed | UnparkStage::Sent) => return true,
     };
     ids.push(id);
     let unparked = cx.track(|tracker| {
         let now = Instant::now();
         for id in &ids {
-            if !tracker.active.contains_key(id) && tracker.owned(&cx.spool, *id).is_some() {
+            if !tracker.active.contains_key(id)
+                && tracker.verified_ownership(&cx.spool, *id).is_some()
+            {
                 tracker.revise(&cx.spool, *id, |it| it.with_parked(false));
                 count("unparked", 1);
-                tracker
-                    .active
-                    .insert(*id, Active { since: now, used: now, stage: Stage::Unparked });
+                tracker.active.insert(
+                    *id,
+                    ActiveMessage { since: now, used: now, stage: UnparkStage::Unparked },
+                );
             }
         }
         now
@@ -143,7 +161,8 @@ async fn unpark(cx: &Context, queue: &QueueManager, id: EntryId, to: &Destinatio
     cx.track(|tracker| {
         for id in ids.iter().filter(|_| is_synced) {
             if let Some(active) = tracker.active.get_mut(id).filter(|it| it.since <= unparked) {
-                (active.stage, active.used) = (active.stage.max(Stage::Synced), Instant::now());
+                (active.stage, active.used) =
+                    (active.stage.max(UnparkStage::Synced), Instant::now());
             }
         }
     });
@@ -160,11 +179,11 @@ async fn await_holder(cx: &Context, id: EntryId) -> bool {
     // A lost holder need not confirm, because it compares its records before it relies on them
     // again.
     let is_gone = |tracker: &mut Tracker, host| {
-        !cx.members().contains(&host)
-            || tracker.peer(host).is_silent() && !cx.others().contains(&host)
+        !cx.other_members().contains(&host)
+            || tracker.peer(host).is_silent() && !cx.live_peers().contains(&host)
     };
-    cx.until(|it| {
-        lacking(it).is_none_or(|host| it.peer(host).fails(Lane::Changes) || is_gone(it, host))
+    cx.wait_until(|it| {
+        lacking(it).is_none_or(|host| it.peer(host).is_failing(Lane::Changes) || is_gone(it, host))
     })
     .await;
     cx.track(|tracker| {
@@ -195,7 +214,7 @@ pub(crate) async fn run(cx: &Context, queue: &QueueManager) {
 /// Parks all messages before the node stops, except those whose delivery was aborted.
 pub(crate) async fn finish(cx: &Context, queue: &QueueManager) {
     let aborted = queue.running();
-    let parked = park(cx, |id, active| active.stage < Stage::Sent || !aborted.contains(&id));
+    let parked = park(cx, |id, active| active.stage < UnparkStage::Sent || !aborted.contains(&id));
     if timeout(CALL_TIMEOUT, async { tokio::join!(parked, cx.spool.flush()) }).await.is_err() {
         tracing::warn!(
             "the disk is slow, so the next start may mark messages as possible duplicates"
@@ -203,7 +222,7 @@ pub(crate) async fn finish(cx: &Context, queue: &QueueManager) {
     }
 }
 
-async fn park(cx: &Context, is_idle: impl Fn(EntryId, Active) -> bool) {
+async fn park(cx: &Context, is_idle: impl Fn(EntryId, ActiveMessage) -> bool) {
     let mut idle = cx.track(|tracker| tracker.active.clone());
     idle.retain(|id, active| is_idle(*id, *active));
     // A parked record promises that all results are stored. So the results of the last attempts,
@@ -211,7 +230,7 @@ async fn park(cx: &Context, is_idle: impl Fn(EntryId, Active) -> bool) {
     if idle.is_empty() || cx.spool.flush().await.is_err() {
         return;
     }
-    if idle.values().any(|active| active.stage == Stage::Sent) {
+    if idle.values().any(|active| active.stage == UnparkStage::Sent) {
         bulk::write_marks(cx).await;
     }
     for (id, before) in idle {

@@ -28,14 +28,14 @@ const REPLACED_AT_ONCE: usize = 16;
 pub(crate) async fn run(cx: &Arc<Context>) {
     let (mut copying, mut rules) = (JoinSet::new(), Vec::new());
     loop {
-        let (state, hosts, start) = (cx.cluster.view(), cx.holders(), Instant::now());
+        let (state, hosts, start) = (cx.cluster.view(), cx.usable_holders(), Instant::now());
         let now = Vec::from_iter(copy_rules(&state).map(|(name, rule)| (name.to_owned(), rule)));
         if std::mem::replace(&mut rules, now) != rules {
             cx.track(|tracker| tracker.exempt = HashSet::new());
         }
         // No copy is missing in a fleet of one host, which has nowhere to copy its messages.
         let mut lacking = match wants_copies(&state) && cx.has_others() {
-            true => cx.own(|it| it.holder().is_none_or(|host| !hosts.contains(&host))),
+            true => cx.own_messages(|it| it.holder().is_none_or(|host| !hosts.contains(&host))),
             false => Vec::new(),
         };
         drop(state);
@@ -48,7 +48,7 @@ pub(crate) async fn run(cx: &Arc<Context>) {
         let has_more = !hosts.is_empty()
             && timeout(REPLACE_FOR, replace(cx, lacking, &mut copying)).await.is_err();
         sleep(PAUSE).await;
-        while !has_more && cx.holders() == hosts && start.elapsed() < ROUND_EVERY {
+        while !has_more && cx.usable_holders() == hosts && start.elapsed() < ROUND_EVERY {
             tokio::select! {
                 () = cx.wake.repair.notified() => break,
                 () = cx.pause(CHECK_EVERY) => {}
@@ -76,8 +76,8 @@ async fn replace(cx: &Arc<Context>, ids: Vec<EntryId>, copying: &mut JoinSet<boo
 impl Context {
     /// Returns the other hosts that are in service and neither lost nor down. Copies on any other
     /// host are replaced.
-    pub(super) fn holders(&self) -> Vec<HostId> {
-        let mut hosts = self.others();
+    pub(super) fn usable_holders(&self) -> Vec<HostId> {
+        let mut hosts = self.live_peers();
         hosts.retain(|host| self.is_in_service(*host) && !self.track(|it| it.peer(*host).is_down));
         hosts
     }

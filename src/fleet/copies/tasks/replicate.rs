@@ -15,8 +15,8 @@ use tokio_util::task::AbortOnDropHandle;
 
 use crate::copies::context::{Context, count};
 use crate::copies::messages::Call;
-use crate::copies::texts::PIECES;
-use crate::copies::tracker::{Active, Stage};
+use crate::copies::texts::BUFFERED_PIECES_MAX;
+use crate::copies::tracker::{ActiveMessage, UnparkStage};
 
 /// The most large messages that are streamed to their holders while they arrive. Further messages
 /// are sent when they are complete.
@@ -47,17 +47,19 @@ impl Replica for Replicator {
         }
         let turn = Arc::clone(&self.streams).try_acquire_owned().ok()?;
         let to = cx.choose_holder(&[], CopyRule::Prefer)?;
-        let (pieces, tail) = mpsc::channel(PIECES);
+        let (pieces, tail) = mpsc::channel(BUFFERED_PIECES_MAX);
         let (cluster, call) = (cx.cluster.clone(), Call::Text(id));
         let call = AbortOnDropHandle::new(tokio::spawn(async move {
             let _turn = turn;
-            call.send(&cluster, to, Some(tail), timers::STALL).await.map_err(std::io::Error::other)
+            call.send(&cluster, to, Some(tail), timers::STALL_TIMEOUT)
+                .await
+                .map_err(std::io::Error::other)
         }));
         Some(TextStream { to, pieces, sent_bytes: 0, call })
     }
 
     fn holder_for(&self, envelope: &Envelope, text: Option<&TextStream>) -> Option<HostId> {
-        match rule_for(&self.cx.cluster.view(), envelope) {
+        match copy_rule_for(&self.cx.cluster.view(), envelope) {
             CopyRule::Off => None,
             rule => text.map(|text| text.to).or_else(|| self.cx.choose_holder(&[], rule)),
         }
@@ -72,10 +74,13 @@ impl Replica for Replicator {
         Box::pin(async move {
             let (cx, id, now) = (&self.cx, queued.id, Instant::now());
             cx.track(|tracker| {
-                tracker.active.insert(id, Active { since: now, used: now, stage: Stage::Confirmed })
+                tracker.active.insert(
+                    id,
+                    ActiveMessage { since: now, used: now, stage: UnparkStage::Confirmed },
+                )
             });
             cx.wake.work.notify_waiters();
-            let rule = rule_for(&cx.cluster.view(), &queued.envelope);
+            let rule = copy_rule_for(&cx.cluster.view(), &queued.envelope);
             if rule == CopyRule::Off && ownership.holder().is_none() {
                 return Ok(());
             }
@@ -98,7 +103,7 @@ impl Replica for Replicator {
             }
             if ownership.holder().is_some() {
                 cx.spool.flush().await?; // then the index has the message
-                cx.name_holder(id, None);
+                cx.set_holder(id, None);
             }
             // In a fleet of one host, a missing copy is no failure, because there is nowhere to
             // store it.
@@ -117,9 +122,9 @@ impl Replica for Replicator {
 }
 
 /// Returns the strictest copy rule among the domains of the recipients.
-pub(super) fn rule_for(state: &State, envelope: &Envelope) -> CopyRule {
+pub(super) fn copy_rule_for(state: &State, envelope: &Envelope) -> CopyRule {
     let default = state.settings().get(settings::spool::COPIES);
-    let domains = envelope.recipients.iter().map(|recipient| recipient.row());
+    let domains = envelope.recipients.iter().map(|recipient| recipient.domain_or_wildcard());
     let own = domains.map(|domain| state.domains().get(domain).and_then(|row| row.options.copies));
     own.map(|own| own.unwrap_or(default)).max().unwrap_or(default)
 }

@@ -14,22 +14,22 @@ use crate::copies::messages::{Assurance, Call, Ends, Merged, RecordRow};
 use crate::copies::peer::Lane;
 
 /// How long a change in the spool waits for further changes, so that they wake this task only once.
-const GATHER: Duration = Duration::from_millis(10);
+const BATCH_WAIT: Duration = Duration::from_millis(10);
 /// How long the report of an ended message waits to be sent along with a new copy. The message is
 /// delivered again if this host is lost meanwhile.
 const END_WAIT: Duration = Duration::from_millis(100);
 /// When this many ended messages wait to be reported to a host, they get a call of their own at
 /// once.
-const ENDS_ENOUGH: usize = 4;
+const ENDS_SEND_THRESHOLD: usize = 4;
 /// The most messages in one call, so that the call is answered in time.
 const IDS_MAX: usize = 1000;
 /// The pause after a call has failed.
-const PAUSE: Duration = Duration::from_secs(1);
+const RETRY_PAUSE: Duration = Duration::from_secs(1);
 /// How long a tombstone waits for further ones, so that they share a sync. Until then, the spool
 /// shows that the message has ended.
 const TOMBSTONE_WAIT: Duration = Duration::from_secs(1);
 /// How long the last report may delay the end of the process.
-const LAST_MAX: Duration = timers::round_trips(8);
+const LAST_REPORT_TIMEOUT: Duration = timers::round_trips(8);
 
 /// Passes the changes in the spool to the outboxes for other hosts, and writes tombstones, until
 /// the node stops.
@@ -37,7 +37,7 @@ pub(crate) async fn run(cx: &Arc<Context>) {
     let collect = async {
         loop {
             cx.spool.changed().await;
-            sleep(GATHER).await;
+            sleep(BATCH_WAIT).await;
             cx.collect_changes();
         }
     };
@@ -58,9 +58,10 @@ pub(crate) async fn run(cx: &Arc<Context>) {
 /// the results, they would deliver the messages again if this host did not return.
 pub(crate) async fn finish(cx: &Context) {
     cx.collect_changes();
-    let others = cx.others();
-    let informed = cx.until(|tracker| others.iter().all(|host| tracker.peer(*host).is_informed()));
-    if timeout(LAST_MAX, informed).await.is_err() {
+    let others = cx.live_peers();
+    let informed =
+        cx.wait_until(|tracker| others.iter().all(|host| tracker.peer(*host).is_informed()));
+    if timeout(LAST_REPORT_TIMEOUT, informed).await.is_err() {
         tracing::warn!("the holders of copies did not receive the last results");
     }
 }
@@ -88,19 +89,19 @@ pub(super) async fn send(cx: &Context, host: HostId, lane: Lane) {
     loop {
         filled(1).await;
         if lane == Lane::Ends {
-            let _ = timeout(END_WAIT, filled(ENDS_ENOUGH)).await; // fewer are sent, too
+            let _ = timeout(END_WAIT, filled(ENDS_SEND_THRESHOLD)).await; // fewer are sent, too
         }
-        if let Err(error) = Parcel::take(cx, host, lane, IDS_MAX).send().await {
+        if let Err(error) = OutboxBatch::take(cx, host, lane, IDS_MAX).send().await {
             tracing::debug!(host, ?lane, %error, "cannot send records");
-            sleep(PAUSE).await;
-            cx.until(|tracker| !tracker.peer(host).is_silent()).await;
+            sleep(RETRY_PAUSE).await;
+            cx.wait_until(|tracker| !tracker.peer(host).is_silent()).await;
         }
     }
 }
 
 /// The messages that were taken from an outbox for one call. When this value is dropped, they
 /// return to the outbox unless the call has succeeded.
-pub(super) struct Parcel<'a> {
+pub(super) struct OutboxBatch<'a> {
     cx: &'a Context,
     host: HostId,
     lane: Lane,
@@ -108,7 +109,7 @@ pub(super) struct Parcel<'a> {
     pub(super) is_confirmed: bool,
 }
 
-impl<'a> Parcel<'a> {
+impl<'a> OutboxBatch<'a> {
     pub(super) fn take(cx: &'a Context, host: HostId, lane: Lane, most: usize) -> Self {
         let ids = cx.track(|tracker| tracker.peer(host).outbox(lane).take(most));
         Self { cx, host, lane, ids, is_confirmed: false }
@@ -123,12 +124,13 @@ impl<'a> Parcel<'a> {
         match self.lane {
             _ if self.ids.is_empty() => {}
             Lane::Changes => {
-                for ids in bulk::parts(cx, &self.ids) {
-                    cx.exchange(host, with_states(cx, ids).await, Assurance::Synced, 0).await?;
+                for ids in bulk::batches(cx, &self.ids) {
+                    cx.exchange(host, rows_with_states(cx, ids).await, Assurance::Synced, 0)
+                        .await?;
                 }
             }
             Lane::Comparisons => {
-                drop(cx.exchange(host, cx.rows(&self.ids), Assurance::Read, 0).await?)
+                drop(cx.exchange(host, cx.record_rows(&self.ids), Assurance::Read, 0).await?)
             }
             Lane::Ends => {
                 let call =
@@ -141,7 +143,7 @@ impl<'a> Parcel<'a> {
     }
 }
 
-impl Drop for Parcel<'_> {
+impl Drop for OutboxBatch<'_> {
     fn drop(&mut self) {
         if self.ids.is_empty() {
             return;
@@ -162,8 +164,8 @@ impl Drop for Parcel<'_> {
 
 /// Returns the records of messages, with the recipient states of each message that is parked or has
 /// an outcome.
-pub(super) async fn with_states(cx: &Context, ids: &[EntryId]) -> Vec<RecordRow> {
-    let mut rows = cx.rows(ids);
+pub(super) async fn rows_with_states(cx: &Context, ids: &[EntryId]) -> Vec<RecordRow> {
+    let mut rows = cx.record_rows(ids);
     let has_results = |row: &&RecordRow| {
         row.1.has_outcome() || row.1.ownership().is_some_and(|it| it.is_parked())
     };

@@ -63,24 +63,25 @@ impl Copies {
     ///
     /// Fails if `host` is another host and does not answer, refuses the call, or sends an invalid
     /// answer.
-    pub async fn exposure(&self, host: HostId) -> Result<u64, CopyError> {
+    pub async fn count_unreplicated(&self, host: HostId) -> Result<u64, CopyError> {
         if host == self.cx.node {
-            return Ok(exposure(&self.cx).await);
+            return Ok(count_unreplicated(&self.cx).await);
         }
         self.cx.ask(host, &Call::Exposure).await
     }
 }
 
 /// Returns the number of messages that exist only on this host.
-pub(crate) async fn exposure(cx: &Context) -> u64 {
+pub(crate) async fn count_unreplicated(cx: &Context) -> u64 {
     // A host that has restarted since the last comparison may have lost data.
     let compared = async |host| {
         let process = cx.status_of(host).await?.process;
         cx.track(|it| it.peer(host).compared_at.and(it.peer(host).process) == Some(process))
             .then_some(host)
     };
-    let up =
-        Vec::from_iter(join_all(cx.others().into_iter().map(compared)).await.into_iter().flatten());
+    let up = Vec::from_iter(
+        join_all(cx.live_peers().into_iter().map(compared)).await.into_iter().flatten(),
+    );
     let alone = cx.spool.select(|_, it| it.hosts().all(|host| !up.contains(&host)));
     let mut ids = BTreeSet::from_iter(alone.into_iter().map(|(id, _)| id));
     cx.track(|tracker| ids.extend(tracker.unverified.keys().chain(&tracker.disowned)));
@@ -115,7 +116,7 @@ impl Context {
 
     /// Sends a heartbeat to `host` and returns its status; `None` if the host does not answer.
     pub(crate) async fn status_of(&self, host: HostId) -> Option<Status> {
-        let call = Call::Status(Heartbeat { position: self.spool.position(), ..self.start });
+        let call = Call::Status(Heartbeat { position: self.spool.synced_position(), ..self.start });
         let status = call.send(&self.cluster, host, None, STATUS_TIMEOUT).await.ok()?;
         self.track(|tracker| tracker.peer(host).answered_at = Some(Instant::now()));
         Some(status)

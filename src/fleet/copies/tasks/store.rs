@@ -9,12 +9,12 @@ use mxfleet_cluster::{HostId, tick, timers};
 use mxfleet_spool::{Draft, EntryId, Full};
 use tokio::time::{timeout, timeout_at};
 
-use super::{EarlyText, Responder};
+use super::{Responder, StreamedText};
 use crate::copies::context::{Context, count};
 use crate::copies::error::CopyRefusal;
-use crate::copies::exclusive::Guard;
+use crate::copies::exclusive::MessageGuard;
 use crate::copies::messages::{Copied, Refusals};
-use crate::copies::texts::{SentMessage, Texts};
+use crate::copies::texts::{IncomingTexts, SentMessage};
 
 /// How long a copy waits for an earlier call that is still storing the same message.
 const REPEATED_TIMEOUT: Duration = timers::round_trips(2);
@@ -34,7 +34,7 @@ impl Responder {
             Err(CopyRefusal::Stranger)
         } else if !self.cx.is_in_service(self.cx.node) {
             Err(CopyRefusal::OutOfService)
-        } else if state.loss(owner).is_some() {
+        } else if state.loss_epoch(owner).is_some() {
             Err(CopyRefusal::Lost)
         } else if !self.cx.spool.is_writable() {
             Err(Full.into())
@@ -45,7 +45,11 @@ impl Responder {
 
     /// Answers `Call::Test`: checks that this host accepts copies from `owner` and can write to its
     /// disk.
-    pub(super) async fn test(&self, owner: HostId, texts: Texts) -> Result<(), CopyRefusal> {
+    pub(super) async fn answer_test(
+        &self,
+        owner: HostId,
+        texts: IncomingTexts,
+    ) -> Result<(), CopyRefusal> {
         texts.skip().await;
         self.check_ready(owner)?;
         Ok(self.cx.spool.test_disk().await?)
@@ -57,7 +61,7 @@ impl Responder {
         &self,
         owner: HostId,
         messages: Vec<Copied>,
-        mut texts: Texts,
+        mut texts: IncomingTexts,
     ) -> Result<Refusals, CopyRefusal> {
         self.check_ready(owner)?;
         let mut commits = Vec::new();
@@ -78,7 +82,7 @@ impl Responder {
             commits
                 .push(async move { Some((id, commit(&cx, message, draft, guard).await.err()?)) });
         }
-        texts.end().await?;
+        texts.expect_end().await?;
         // The commits run together to share a sync. They have their own task, because a commit that
         // was canceled with its call would remove the entry at a later time.
         let failed = tokio::spawn(join_all(commits)).await.map_err(|_| CopyRefusal::Stopping)?;
@@ -90,7 +94,7 @@ impl Responder {
         &self,
         owner: HostId,
         id: EntryId,
-        mut texts: Texts,
+        mut texts: IncomingTexts,
     ) -> Result<(), CopyRefusal> {
         let _arriving = self.arriving.lock(id).await;
         let (mut draft, mut bytes) = (self.cx.spool.begin_copy(id, 0)?, 0);
@@ -98,7 +102,7 @@ impl Responder {
             draft.push(&piece).await?;
             bytes += piece.len() as u64;
         }
-        let text = EarlyText { draft, bytes, at: Instant::now() };
+        let text = StreamedText { draft, bytes, at: Instant::now() };
         self.texts.lock().insert((owner, id), text);
         self.text_arrived.notify_waiters();
         Ok(())
@@ -150,7 +154,7 @@ async fn commit(
     cx: &Context,
     message: SentMessage,
     draft: Result<Draft, CopyRefusal>,
-    _arriving: Guard,
+    _arriving: MessageGuard,
 ) -> Result<(), CopyRefusal> {
     let (id, owner) = (message.id, message.ownership.owner());
     if cx.spool.record_of(id).is_none() {
@@ -158,7 +162,7 @@ async fn commit(
     }
     drop(draft);
     count("repeated", 1);
-    cx.learn(id, &message.record(), &message.states)?;
+    cx.merge_record(id, &message.record(), &message.states)?;
     cx.spool.flush().await?;
     cx.spool
         .ownership_of(id)

@@ -10,7 +10,7 @@ use mxfleet_cluster::settings::CopyRule;
 use mxfleet_spool::{EntryId, Message};
 
 use super::bulk;
-use super::replicate::rule_for;
+use super::replicate::copy_rule_for;
 use crate::copies::context::{Context, copy_rules, count};
 use crate::copies::messages::Assurance;
 use crate::copies::rules;
@@ -21,7 +21,7 @@ const GRACE: Duration = Duration::from_mins(1);
 /// How often a host that leaves service tries to delete its copies.
 const CHECK_EVERY: Duration = Duration::from_secs(1);
 /// The most messages in one call. The called hosts read the whole text of each message.
-const BATCH: usize = 64;
+const BATCH_SIZE: usize = 64;
 
 /// Deletes surplus copies until the node stops.
 pub(crate) async fn run(cx: &Arc<Context>) {
@@ -32,7 +32,7 @@ pub(crate) async fn run(cx: &Arc<Context>) {
         if !is_leaving && swept.elapsed() < GRACE {
             continue;
         }
-        let dispensable = if is_leaving { dispensable(cx).await } else { HashSet::new() };
+        let dispensable = if is_leaving { dispensable_copies(cx).await } else { HashSet::new() };
         let surplus = cx
             .spool
             .select(|id, it| it.hosts().all(|host| host != cx.node) || dispensable.contains(&id));
@@ -43,7 +43,7 @@ pub(crate) async fn run(cx: &Arc<Context>) {
                 .push(*id);
         }
         for (hosts, ids) in due {
-            for ids in ids.chunks(BATCH) {
+            for ids in ids.chunks(BATCH_SIZE) {
                 delete(cx, &hosts, ids, &dispensable).await;
             }
         }
@@ -53,14 +53,15 @@ pub(crate) async fn run(cx: &Arc<Context>) {
 
 /// Returns the copies that will get no replacement, because no host but the owner is left or their
 /// domains want no copies.
-async fn dispensable(cx: &Context) -> HashSet<EntryId> {
+async fn dispensable_copies(cx: &Context) -> HashSet<EntryId> {
     let (state, copies) = (cx.cluster.view(), cx.spool.select(|_, it| it.owner() != cx.node));
     let ids = Vec::from_iter(copies.into_iter().map(|(id, _)| id));
     if cx.is_sole_owner() && cx.candidates().len() == 1 {
         ids.into_iter().collect()
     } else if copy_rules(&state).any(|(_, rule)| rule == CopyRule::Off) {
-        let is_exempt =
-            move |it: Message| (rule_for(&state, &it.envelope) == CopyRule::Off).then_some(it.id);
+        let is_exempt = move |it: Message| {
+            (copy_rule_for(&state, &it.envelope) == CopyRule::Off).then_some(it.id)
+        };
         bulk::read(cx, &ids, is_exempt).await.0.into_iter().collect()
     } else {
         HashSet::new()
@@ -73,8 +74,8 @@ async fn delete(
     ids: &[EntryId],
     dispensable: &HashSet<EntryId>,
 ) {
-    let rows = cx.rows(ids);
-    let poll = cx.poll(hosts, &rows, Assurance::Intact, 0).await;
+    let rows = cx.record_rows(ids);
+    let poll = cx.poll_hosts(hosts, &rows, Assurance::Intact, 0).await;
     for (id, sent, _) in rows {
         let may_delete =
             |record| rules::may_delete(record, !dispensable.contains(&id), &poll.replies(id));

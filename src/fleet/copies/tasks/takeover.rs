@@ -16,13 +16,13 @@ use mxfleet_spool::{EntryId, Message, Ownership};
 use super::bulk;
 use crate::copies::context::{CALL_TIMEOUT, Context, count};
 use crate::copies::messages::{Assurance, Takeover};
-use crate::copies::rules::{self, Decision, Reply, Vacancy};
-use crate::copies::tracker::{Cause, Jobs};
+use crate::copies::rules::{self, Decision, Reply, TakeoverFacts};
+use crate::copies::tracker::{JobStatus, VerifyCause};
 
 /// How often a host with copies checks whether their owners are lost.
 const CHECK_EVERY: Duration = Duration::from_secs(1);
 /// How long the takeover of a lost host's mail waits for a third host that is silent, but not lost.
-const THIRD_HOST_WAIT: Duration = timers::STALL;
+const THIRD_HOST_WAIT: Duration = timers::STALL_TIMEOUT;
 /// The most takeovers that a host shows in its status.
 const SHOWN_MAX: usize = 20;
 
@@ -30,7 +30,7 @@ const SHOWN_MAX: usize = 20;
 pub(crate) async fn run(cx: &Arc<Context>, queue: &QueueManager) {
     let mut vacant_since = HashMap::new();
     loop {
-        let vacant = vacant(cx);
+        let vacant = orphaned_copies(cx);
         vacant_since.retain(|owner, _| vacant.contains_key(owner));
         if vacant.is_empty() || !cx.cluster.catch_up(CALL_TIMEOUT).await || !cx.is_sole_owner() {
             vacant_since.clear();
@@ -45,13 +45,13 @@ pub(crate) async fn run(cx: &Arc<Context>, queue: &QueueManager) {
 }
 
 /// Returns the copies that may have lost their owner, grouped by the owner that their record names.
-fn vacant(cx: &Context) -> BTreeMap<HostId, Vec<EntryId>> {
-    let (others, mut vacant) = (cx.others(), BTreeMap::<_, Vec<_>>::new());
+fn orphaned_copies(cx: &Context) -> BTreeMap<HostId, Vec<EntryId>> {
+    let (others, mut vacant) = (cx.live_peers(), BTreeMap::<_, Vec<_>>::new());
     let disowned = cx.track(|tracker| {
         tracker.disowned.retain(|id| cx.spool.hold_of(*id).is_some_and(|hold| hold.is_copy()));
         tracker.disowned.clone()
     });
-    if !disowned.is_empty() || cx.spool.owners().iter().any(|owner| !others.contains(owner)) {
+    if !disowned.is_empty() || cx.spool.copy_owners().iter().any(|owner| !others.contains(owner)) {
         let is_vacant =
             |id, owner| owner != cx.node && (!others.contains(&owner) || disowned.contains(&id));
         for (id, ownership) in cx.spool.select(|id, it| is_vacant(id, it.owner())) {
@@ -71,8 +71,8 @@ pub(crate) async fn take_over(
     waited: Duration,
 ) {
     let (from, mut messages, mut possible_duplicates) = (cx.name_of(owner), 0, 0);
-    for ids in bulk::parts(cx, ids) {
-        let loss = cx.cluster.view().loss(owner);
+    for ids in bulk::batches(cx, ids) {
+        let loss = cx.cluster.view().loss_epoch(owner);
         let (taken, marked) = decide(cx, (owner, loss), ids, waited).await;
         // Possible duplicates are marked before the owner changes, because after a crash they would
         // look like any other queued message.
@@ -85,7 +85,9 @@ pub(crate) async fn take_over(
         if !marked.is_empty() {
             bulk::write_marks(cx).await;
         }
-        ids.retain(|id| taken.get(id).is_some_and(|record| acquire(cx, *id, *record, loss)));
+        ids.retain(|id| {
+            taken.get(id).is_some_and(|record| acquire_ownership(cx, *id, *record, loss))
+        });
         messages += ids.len() as u64;
         possible_duplicates += ids.iter().filter(|id| marked.contains(id)).count() as u64;
     }
@@ -104,9 +106,9 @@ async fn decide(
     waited: Duration,
 ) -> (BTreeMap<EntryId, Ownership>, HashSet<EntryId>) {
     let (mut taken, mut marked) = (BTreeMap::new(), HashSet::new());
-    let (rows, mut hosts) = (cx.rows(ids), cx.members());
+    let (rows, mut hosts) = (cx.record_rows(ids), cx.other_members());
     hosts.retain(|host| loss.is_none() || *host != owner);
-    let poll = cx.poll(&hosts, &rows, Assurance::Read, loss.unwrap_or(0)).await;
+    let poll = cx.poll_hosts(&hosts, &rows, Assurance::Read, loss.unwrap_or(0)).await;
     if cx.spool.flush().await.is_err() {
         return (taken, marked);
     }
@@ -124,7 +126,7 @@ async fn decide(
         let Some(record) = sent.ownership().filter(is_unchanged) else { continue };
         let is_only_disk = record.holder().is_none() && cx.writers.contains(&owner);
         let is_promise_valid = is_only_disk || is_informed && record.holder() == Some(cx.node);
-        let vacancy = Vacancy {
+        let vacancy = TakeoverFacts {
             is_lost: loss.is_some() || is_only_disk && !hosts.contains(&owner),
             is_promise_valid,
             is_overdue,
@@ -143,13 +145,13 @@ async fn decide(
 
 /// Makes this host the owner of a message, unless the record or the `loss` of its owner has changed
 /// since the other hosts were asked. Returns whether this host is the owner now.
-fn acquire(cx: &Context, id: EntryId, record: Ownership, loss: Option<u64>) -> bool {
+fn acquire_ownership(cx: &Context, id: EntryId, record: Ownership, loss: Option<u64>) -> bool {
     cx.track(|tracker| {
         let is_unchanged = cx.spool.ownership_of(id) == Some(record)
-            && cx.cluster.view().loss(record.owner()) == loss;
+            && cx.cluster.view().loss_epoch(record.owner()) == loss;
         if is_unchanged {
             tracker.revise(&cx.spool, id, |it| it.with_owner(cx.node));
-            tracker.doubt(id, Cause::Record, Jobs::Withdrawn);
+            tracker.mark_unverified(id, VerifyCause::Record, JobStatus::Withdrawn);
             // An owner syncs a message before parking it, so an owner that lacks a parked message
             // has lost data.
             let is_forgotten = tracker.disowned.remove(&id) && record.is_parked() && loss.is_none();

@@ -17,21 +17,21 @@ use tokio::sync::{mpsc, oneshot};
 use tokio::time::{sleep, timeout};
 
 use super::bulk;
-use crate::copies::batch::{NotStored, Source};
+use crate::copies::batch::{CopyText, NotStored};
 use crate::copies::context::{CALL_TIMEOUT, Context};
 use crate::copies::peer::Lane;
-use crate::copies::tracker::{Cause, Jobs, Tracker};
+use crate::copies::tracker::{JobStatus, Tracker, VerifyCause};
 
 /// How often this host checks whether it has messages to transfer.
 const CHECK_EVERY: Duration = Duration::from_secs(1);
 /// The number of messages that are transferred together.
-const BATCH: usize = 64;
+const BATCH_SIZE: usize = 64;
 /// How long nothing is transferred to a host after it has failed to take a message.
 const PAUSE: Duration = Duration::from_secs(5);
 
 /// A request to transfer messages that this host cannot deliver.
 #[derive(Debug)]
-pub struct Move {
+pub struct TransferRequest {
     /// The queue IDs of the messages to transfer.
     pub ids: Vec<EntryId>,
     /// The hosts that may receive the messages.
@@ -57,22 +57,22 @@ impl<'a> Transfer<'a> {
     pub(crate) async fn run(
         mut self,
         is_leaving: impl Fn() -> bool,
-        mut moves: mpsc::Receiver<Move>,
+        mut moves: mpsc::Receiver<TransferRequest>,
     ) {
         loop {
             let wanted = tokio::select! {
                 Some(wanted) = moves.recv() => Some(wanted),
                 () = self.cx.pause(CHECK_EVERY) => None,
             };
-            if let Some(Move { ids, hosts, moved }) = wanted {
+            if let Some(TransferRequest { ids, hosts, moved }) = wanted {
                 let mut gone = Vec::new();
-                for batch in ids.chunks(BATCH) {
+                for batch in ids.chunks(BATCH_SIZE) {
                     gone.extend(self.transfer(batch, &hosts, true).await);
                 }
                 let _ = moved.send(gone); // the receiver may be gone
             }
-            let own = if is_leaving() { self.cx.own(|_| true) } else { Vec::new() };
-            for batch in own.chunks(BATCH).take_while(|_| is_leaving()) {
+            let own = if is_leaving() { self.cx.own_messages(|_| true) } else { Vec::new() };
+            for batch in own.chunks(BATCH_SIZE).take_while(|_| is_leaving()) {
                 self.transfer(batch, &self.successors(), false).await;
             }
         }
@@ -87,8 +87,9 @@ impl<'a> Transfer<'a> {
         is_logged: bool,
     ) -> Vec<EntryId> {
         let (cx, queue) = (self.cx, self.queue);
-        let chosen =
-            Vec::from_iter(ids.iter().filter_map(|id| Some((*id, self.choose(*id, hosts)?))));
+        let chosen = Vec::from_iter(
+            ids.iter().filter_map(|id| Some((*id, self.choose_receiver(*id, hosts)?))),
+        );
         if chosen.is_empty() {
             return Vec::new();
         }
@@ -97,7 +98,9 @@ impl<'a> Transfer<'a> {
         let mut gone = Vec::new();
         for ((id, to), prepared) in chosen.iter().copied().zip(prepared) {
             match prepared {
-                Ok(Some(message)) if cx.track(|tracker| hand_over(cx, tracker, id, to)) => {
+                Ok(Some(message))
+                    if cx.track(|tracker| transfer_ownership(cx, tracker, id, to)) =>
+                {
                     if is_logged {
                         queue.log_move(&message, &cx.name_of(to));
                     }
@@ -125,7 +128,7 @@ impl<'a> Transfer<'a> {
                 }
             }
         });
-        let received = cx.until(|it| {
+        let received = cx.wait_until(|it| {
             chosen.iter().all(|(id, to)| !it.peer(*to).outbox(Lane::Changes).contains(*id))
         });
         let _ = timeout(CALL_TIMEOUT, received).await; // a host that fails is not chosen again
@@ -145,10 +148,10 @@ impl<'a> Transfer<'a> {
 
     /// Returns the hosts that may receive the queue when this host leaves service.
     fn successors(&self) -> Vec<HostId> {
-        let (state, now, others) = (self.cx.cluster.view(), wall_time(), self.cx.others());
+        let (state, now, others) = (self.cx.cluster.view(), wall_time(), self.cx.live_peers());
         let serves = |host: &&Host| host.is_in_service() && others.contains(&host.id);
         // Customers' servers may not know the addresses of a new host yet.
-        let is_allowed = |host: &Host| state.allowed_from(host) <= now;
+        let is_allowed = |host: &Host| state.address_notice_ends_at(host) <= now;
         let has_allowed = state.hosts().iter().filter(serves).any(is_allowed);
         let hosts = state.hosts().iter().filter(serves);
         hosts.filter(|host| !has_allowed || is_allowed(host)).map(|host| host.id).collect()
@@ -156,16 +159,16 @@ impl<'a> Transfer<'a> {
 
     /// Chooses the receiver of a message, and marks the message as being transferred. The receiver
     /// is the holder if possible, or else the host with the shortest queue.
-    fn choose(&self, id: EntryId, hosts: &[HostId]) -> Option<HostId> {
-        let (cx, mut ready) = (self.cx, self.cx.others());
+    fn choose_receiver(&self, id: EntryId, hosts: &[HostId]) -> Option<HostId> {
+        let (cx, mut ready) = (self.cx, self.cx.live_peers());
         cx.track(|tracker| {
             let record = tracker
-                .owned(&cx.spool, id)
+                .verified_ownership(&cx.spool, id)
                 .filter(|_| cx.is_sole_owner() && !cx.copying.is_locked(id))?;
             ready.retain(|host| {
                 hosts.contains(host)
                     && !self.is_paused(*host)
-                    && !tracker.peer(*host).fails(Lane::Changes)
+                    && !tracker.peer(*host).is_failing(Lane::Changes)
             });
             let chosen = ready
                 .into_iter()
@@ -185,25 +188,28 @@ async fn prepare(
     id: EntryId,
     to: HostId,
 ) -> Result<Option<Arc<Message>>, NotStored> {
-    let Ok(Some(message)) = queue.take(id).await else { return Ok(None) };
+    let Ok(Some(message)) = queue.take_for_transfer(id).await else { return Ok(None) };
     let message = Arc::new(message);
     if message.ownership.holder() != Some(to) {
         let _copying = cx.copying.lock(id).await;
-        let copied = cx.copy_to(to, (&*message).into(), Source::Spool(Arc::clone(&message))).await;
-        copied.inspect_err(|_| cx.track(|it| _ = it.doubt(id, Cause::Record, Jobs::Outdated)))?;
+        let copied =
+            cx.copy_to(to, (&*message).into(), CopyText::Spool(Arc::clone(&message))).await;
+        copied.inspect_err(|_| {
+            cx.track(|it| _ = it.mark_unverified(id, VerifyCause::Record, JobStatus::Outdated))
+        })?;
     }
     Ok(Some(message))
 }
 
 /// Makes `to` the owner of a message, and returns `true`. If this host's ownership is in doubt by
 /// now, the message is verified and scheduled again instead.
-fn hand_over(cx: &Context, tracker: &mut Tracker, id: EntryId, to: HostId) -> bool {
-    let is_owner = tracker.owned(&cx.spool, id).is_some() && cx.is_sole_owner();
+fn transfer_ownership(cx: &Context, tracker: &mut Tracker, id: EntryId, to: HostId) -> bool {
+    let is_owner = tracker.verified_ownership(&cx.spool, id).is_some() && cx.is_sole_owner();
     if is_owner {
         tracker.forget(id);
         tracker.revise(&cx.spool, id, |it| it.with_owner(to));
     } else {
-        tracker.doubt(id, Cause::Record, Jobs::Outdated);
+        tracker.mark_unverified(id, VerifyCause::Record, JobStatus::Outdated);
     }
     is_owner
 }

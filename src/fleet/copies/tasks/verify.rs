@@ -15,8 +15,8 @@ use super::bulk;
 use crate::copies::context::Context;
 use crate::copies::messages::Assurance;
 use crate::copies::peer::Lane;
-use crate::copies::rules::{self, Claim, Decision, Replies, Reply};
-use crate::copies::tracker::{Cause, Jobs, Tracker, Unverified};
+use crate::copies::rules::{self, Decision, Replies, Reply, VerificationFacts};
+use crate::copies::tracker::{JobStatus, Tracker, Unverified, VerifyCause};
 
 /// A verification usually takes less than this, even after a start. Only a longer wait is isolation:
 /// it is shown, `queue retry` ends it, and it counts toward `spool.isolation_wait`.
@@ -29,26 +29,26 @@ struct Verified {
     record: Ownership,
     replies: Replies,
     state: Unverified,
-    claim: Claim,
+    claim: VerificationFacts,
     mark: Option<DuplicateCause>,
 }
 
 /// Verifies all unverified messages, as far as that is possible now. The caller holds the lock
 /// `verifying`.
-pub(super) async fn all(cx: &Arc<Context>, queue: &QueueManager) {
+pub(super) async fn verify_all(cx: &Arc<Context>, queue: &QueueManager) {
     let mut ids = cx.track(|tracker| Vec::from_iter(tracker.unverified.keys().copied()));
     ids.retain(|id| !cx.spool.is_storing(*id));
-    for ids in bulk::parts(cx, &ids) {
-        withdraw(cx, queue, ids).await;
+    for ids in bulk::batches(cx, &ids) {
+        withdraw_jobs(cx, queue, ids).await;
     }
-    for ids in bulk::parts(cx, &ids) {
+    for ids in bulk::batches(cx, &ids) {
         verify(cx, queue, ids).await;
     }
 }
 
 /// Takes the jobs of unverified messages out of the schedule, and forgets the messages that this
 /// host does not own.
-async fn withdraw(cx: &Context, queue: &QueueManager, ids: &[EntryId]) {
+async fn withdraw_jobs(cx: &Context, queue: &QueueManager, ids: &[EntryId]) {
     let advance = |id: &EntryId, from, to| {
         cx.track(|tracker| {
             let is_free = !tracker.transferring.contains(id);
@@ -61,8 +61,8 @@ async fn withdraw(cx: &Context, queue: &QueueManager, ids: &[EntryId]) {
         })
     };
     let begin = |id: &EntryId| {
-        let mut before = [Jobs::Suspended, Jobs::Outdated].into_iter();
-        Some((*id, before.find(|jobs| advance(id, *jobs, Jobs::Withdrawing))?))
+        let mut before = [JobStatus::Suspended, JobStatus::Outdated].into_iter();
+        Some((*id, before.find(|jobs| advance(id, *jobs, JobStatus::Withdrawing))?))
     };
     let (due, before): (Vec<_>, Vec<_>) = ids.iter().filter_map(begin).unzip();
     let queue = queue.clone();
@@ -70,15 +70,15 @@ async fn withdraw(cx: &Context, queue: &QueueManager, ids: &[EntryId]) {
     let (busy, unread) = bulk::read(cx, &due, withdraw).await;
     let failed: HashSet<EntryId> = busy.into_iter().chain(unread).collect();
     let is_synced = failed.len() < due.len() && cx.spool.flush().await.is_ok();
-    let after = if is_synced { Jobs::Withdrawn } else { Jobs::Outdated };
+    let after = if is_synced { JobStatus::Withdrawn } else { JobStatus::Outdated };
     for (id, before) in due.iter().zip(before) {
-        advance(id, Jobs::Withdrawing, if failed.contains(id) { before } else { after });
+        advance(id, JobStatus::Withdrawing, if failed.contains(id) { before } else { after });
     }
     cx.collect_changes();
     for id in ids {
         cx.track(|tracker| {
             if !cx.spool.owns(*id)
-                && tracker.unverified.get(id).is_some_and(|it| it.jobs != Jobs::Outdated)
+                && tracker.unverified.get(id).is_some_and(|it| it.jobs != JobStatus::Outdated)
             {
                 tracker.unverified.remove(id);
             }
@@ -87,10 +87,10 @@ async fn withdraw(cx: &Context, queue: &QueueManager, ids: &[EntryId]) {
 }
 
 async fn verify(cx: &Arc<Context>, queue: &QueueManager, ids: &[EntryId]) {
-    let mut rows = cx.rows(ids);
+    let mut rows = cx.record_rows(ids);
     rows.retain(|(_, record, _)| record.is_owned_by(cx.node));
     let since = cx.track(|tracker| tracker.losses.map_or(0, |(_, last)| last));
-    let poll = cx.poll(&cx.members(), &rows, Assurance::Read, since).await;
+    let poll = cx.poll_hosts(&cx.other_members(), &rows, Assurance::Read, since).await;
     let (may_be_lost, mut verified) = (!cx.is_sole_owner(), Vec::new());
     for (id, record) in rows.iter().filter_map(|(id, record, _)| Some((*id, record.ownership()?))) {
         verified.extend(
@@ -101,15 +101,15 @@ async fn verify(cx: &Arc<Context>, queue: &QueueManager, ids: &[EntryId]) {
     if !marks.is_empty() {
         tracing::warn!("{} messages may have been delivered already, and are marked", marks.len());
     }
-    let unread = bulk::mark(cx, queue, marks).await;
+    let unread = bulk::mark_duplicates(cx, queue, marks).await;
     verified.retain(|it| !unread.contains(&it.id) && cx.track(|tracker| accept(cx, tracker, it)));
     cx.wake.progress.notify_waiters();
     // Possible duplicates are scheduled last, because most of them have been delivered already.
     verified.sort_by_key(|it| it.mark.is_some());
-    let withdrawn = verified.iter().filter(|it| it.state.jobs == Jobs::Withdrawn);
+    let withdrawn = verified.iter().filter(|it| it.state.jobs == JobStatus::Withdrawn);
     bulk::schedule(cx, queue, &Vec::from_iter(withdrawn.map(|it| it.id))).await;
     for Verified { id, record, .. } in
-        verified.iter().filter(|it| it.state.cause == Cause::Transfer)
+        verified.iter().filter(|it| it.state.cause == VerifyCause::Transfer)
     {
         METRICS.messages_transferred_total.with_label_values(&["received"]).inc();
         // A host in service transfers only mail that it cannot deliver itself, so its deferrals
@@ -130,10 +130,10 @@ fn decide(
     replies: Replies,
     may_be_lost: bool,
 ) -> Option<Verified> {
-    let state = *tracker.unverified.get(&id).filter(|it| it.jobs != Jobs::Outdated)?;
+    let state = *tracker.unverified.get(&id).filter(|it| it.jobs != JobStatus::Outdated)?;
     let wait = USUAL_WAIT + cx.cluster.view().settings().get(settings::spool::ISOLATION_WAIT);
-    let claim = Claim {
-        is_contested: state.cause >= Cause::Transfer,
+    let claim = VerificationFacts {
+        is_contested: state.cause >= VerifyCause::Transfer,
         lost_at: tracker.losses.map(|(first, _)| first),
         may_be_lost,
         is_overdue: tracker.uptime >= state.since + wait || tracker.overdue.contains(&id),
@@ -141,11 +141,12 @@ fn decide(
     // A message that is active in this process counts as parked, because the process knows the
     // results of its own deliveries.
     let known = if tracker.active.contains_key(&id) { record.with_parked(true) } else { record };
-    let went_back = tracker.has_lost_data && matches!(state.cause, Cause::Start | Cause::Transfer);
+    let went_back =
+        tracker.has_lost_data && matches!(state.cause, VerifyCause::Start | VerifyCause::Transfer);
     let mark = match rules::verify(known, claim, &replies) {
         Decision::Wait => {
-            if state.jobs == Jobs::Scheduled && cx.spool.is_writable() {
-                tracker.doubt(id, state.cause, Jobs::Suspended);
+            if state.jobs == JobStatus::Scheduled && cx.spool.is_writable() {
+                tracker.mark_unverified(id, state.cause, JobStatus::Suspended);
             }
             return None;
         }

@@ -28,7 +28,7 @@ use self::shedder::Shedder;
 /// The pause between two measurements of the runtime's scheduling lag.
 const SAMPLE_PAUSE: Duration = Duration::from_millis(50);
 /// The host counts as overloaded for this time after it has turned a client away.
-const SHOWN_FOR: Duration = Duration::from_secs(30);
+const OVERLOADED_FOR: Duration = Duration::from_secs(30);
 
 /// Decides which clients are served while the host is overloaded. Clones share their state.
 #[derive(Debug, Clone)]
@@ -97,7 +97,7 @@ impl Admission {
 
     /// Returns whether clients were turned away recently, for lack of CPU time or of session slots.
     pub fn is_overloaded(&self) -> bool {
-        self.0.refused_at.lock().is_some_and(|at| clock::now() - at < SHOWN_FOR)
+        self.0.refused_at.lock().is_some_and(|at| clock::now() - at < OVERLOADED_FOR)
     }
 
     /// Records that a client was turned away because the host is overloaded.
@@ -124,7 +124,7 @@ impl Admission {
 
     /// Returns whether a session may execute the command `line`. STARTTLS and MAIL need a valid
     /// ticket, or a flood could keep using connections that it opened before the overload.
-    pub(super) fn allows(&self, ticket: &mut Ticket, line: &[u8]) -> bool {
+    pub(super) fn allows_command(&self, ticket: &mut Ticket, line: &[u8]) -> bool {
         let is_mail = match line.first().map(u8::to_ascii_uppercase) {
             Some(b'M') => true,
             Some(b'S') if matches!(command::parse(line, false), Ok(Command::StartTls)) => false,

@@ -26,7 +26,7 @@ fn a_certificate_is_found_by_each_of_its_names() {
     for name in ["mx-a.relay.example", "mx-b.relay.example", "any.wild.example"] {
         assert!(identity.has_name(name), "{name}");
     }
-    assert!(identity.first_end().is_some());
+    assert!(identity.earliest_expiry().is_some());
     for name in ["mx-c.relay.example", "wild.example", "a.b.wild.example", ""] {
         assert!(!identity.has_name(name), "{name}");
     }

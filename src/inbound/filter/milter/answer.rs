@@ -8,8 +8,8 @@ use std::borrow::Cow;
 use mxfleet_base::smtp::{Enhanced, Reply};
 use tokio::io::AsyncRead;
 
-use super::packet::{self, number, string};
-use crate::filter::body::NewBody;
+use super::packet::{self, take_string, take_u32};
+use crate::filter::body::BodyBuilder;
 use crate::filter::edit::{Changes, Edit};
 use crate::filter::envelope::EnvelopeEdit;
 use crate::filter::error::FilterError;
@@ -24,7 +24,7 @@ const REPLY_LINES_MAX: usize = 32;
 
 /// How the dialog with a milter continues after a step.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(super) enum Next {
+pub(super) enum Continuation {
     Continue,
     /// The milter needs no more steps of this kind.
     Skip,
@@ -48,9 +48,9 @@ impl<E: Into<FilterError>> From<E> for Stop {
 
 /// What a milter changes at the end of a message.
 #[derive(Debug)]
-pub(in crate::filter) struct Ending {
+pub(in crate::filter) struct Modifications {
     pub(in crate::filter) changes: Changes,
-    pub(in crate::filter) body: NewBody,
+    pub(in crate::filter) body: BodyBuilder,
     pub(in crate::filter) body_bytes_max: u64,
 }
 
@@ -58,9 +58,9 @@ pub(in crate::filter) struct Ending {
 /// `keeps_spaces` means that header values include the space after the colon.
 pub(super) async fn read(
     from: &mut (impl AsyncRead + Unpin),
-    mut ending: Option<&mut Ending>,
+    mut ending: Option<&mut Modifications>,
     keeps_spaces: bool,
-) -> Result<Next, Stop> {
+) -> Result<Continuation, Stop> {
     let refuse = |code, enhanced, why: &str| Stop::Refuse(Reply::new(code, enhanced, why));
     let (mut is_quarantined, mut empty) = (false, 0);
     loop {
@@ -72,8 +72,8 @@ pub(super) async fn read(
         // A body part of only CRs and NULs counts as empty, because those bytes are dropped.
         empty += usize::from(command == b'q' || data.iter().all(|b| matches!(b, b'\r' | 0)));
         match (command, &mut ending) {
-            (b'c', _) => return Ok(Next::Continue),
-            (b's', _) => return Ok(Next::Skip),
+            (b'c', _) => return Ok(Continuation::Continue),
+            (b's', _) => return Ok(Continuation::Skip),
             (b'a', _) => return Err(Stop::Accept),
             (b'r', _) => return Err(refuse(550, Enhanced(5, 7, 1), "rejected by a filter")),
             // With `4` and `f`, the milter asks to end the SMTP connection. The client is deferred
@@ -85,7 +85,7 @@ pub(super) async fn read(
                     "deferred by a filter, try again later",
                 ));
             }
-            (b'y', _) => return Err(Stop::Refuse(reply(&text(&mut &data[..])?)?)),
+            (b'y', _) => return Err(Stop::Refuse(parse_reply(&take_text(&mut &data[..])?)?)),
             (b'p', _) if data.is_empty() => {}
             (b'q', _) => is_quarantined = true,
             (b'b', Some(ending)) => {
@@ -97,7 +97,7 @@ pub(super) async fn read(
                     return Err(refuse(552, Enhanced(5, 3, 4), why));
                 }
             }
-            (_, Some(ending)) => change(&mut ending.changes, command, &data, keeps_spaces)?,
+            (_, Some(ending)) => parse_change(&mut ending.changes, command, &data, keeps_spaces)?,
             (_, None) => return Err(unexpected(command).into()),
         }
         if empty > EMPTY_PACKETS_MAX {
@@ -106,7 +106,7 @@ pub(super) async fn read(
     }
 }
 
-fn change(
+fn parse_change(
     changes: &mut Changes,
     command: u8,
     mut data: &[u8],
@@ -115,8 +115,10 @@ fn change(
     let data = &mut data;
     match command {
         b'h' | b'i' | b'm' => {
-            let index = if command == b'h' { Some(u32::MAX) } else { number(data) };
-            let (Some(index), Some(name), Some(value)) = (index, string(data), string(data)) else {
+            let index = if command == b'h' { Some(u32::MAX) } else { take_u32(data) };
+            let (Some(index), Some(name), Some(value)) =
+                (index, take_string(data), take_string(data))
+            else {
                 return Err(FilterError::invalid("a header field is incomplete"));
             };
             let (index, space) = (index as usize, if keeps_spaces { "" } else { " " });
@@ -130,11 +132,11 @@ fn change(
             })
         }
         b'+' | b'2' => {
-            let (path, parameters) = (text(data)?, text(data).unwrap_or_default());
+            let (path, parameters) = (take_text(data)?, take_text(data).unwrap_or_default());
             changes.edit_envelope(EnvelopeEdit::add(&path, &parameters)?)
         }
-        b'-' => changes.edit_envelope(EnvelopeEdit::remove(&text(data)?)?),
-        b'e' => changes.edit_envelope(EnvelopeEdit::sender(&text(data)?)?),
+        b'-' => changes.edit_envelope(EnvelopeEdit::remove(&take_text(data)?)?),
+        b'e' => changes.edit_envelope(EnvelopeEdit::sender(&take_text(data)?)?),
         _ => Err(unexpected(command)),
     }
 }
@@ -143,14 +145,14 @@ fn unexpected(command: u8) -> FilterError {
     FilterError::invalid(format!("the unexpected packet '{}'", command.escape_ascii()))
 }
 
-fn text<'a>(data: &mut &'a [u8]) -> Result<Cow<'a, str>, FilterError> {
-    string(data)
+fn take_text<'a>(data: &mut &'a [u8]) -> Result<Cow<'a, str>, FilterError> {
+    take_string(data)
         .map(String::from_utf8_lossy)
         .ok_or_else(|| FilterError::invalid("a NUL is missing"))
 }
 
 /// Parses a milter's SMTP reply, such as `550 5.7.1 text`, in which `%` is doubled.
-fn reply(text: &str) -> Result<Reply, FilterError> {
+fn parse_reply(text: &str) -> Result<Reply, FilterError> {
     let code = text.get(..3).and_then(|code| code.parse().ok());
     let (code, class) = match code {
         // The code 421 would announce that we close the connection, so it becomes 451.
@@ -183,8 +185,8 @@ mod tests {
         for packet in packets.repeat(times).into_iter().chain([&b"c"[..]]) {
             packet::write(&mut wire, packet[0], &packet[1..]);
         }
-        let body = NewBody::new(Arc::new(Semaphore::new(1 << 20)));
-        let mut ending = Ending { changes: Changes::default(), body, body_bytes_max: 5000 };
+        let body = BodyBuilder::new(Arc::new(Semaphore::new(1 << 20)));
+        let mut ending = Modifications { changes: Changes::default(), body, body_bytes_max: 5000 };
         match read(&mut &wire[..], Some(&mut ending), false).await {
             Ok(_) | Err(Stop::Accept) => "accepted".to_owned(),
             Err(Stop::Refuse(reply)) => reply.to_string(),

@@ -6,8 +6,8 @@ use mxfleet_base::smtp::{Enhanced, Recipient, Reply};
 use tokio::io::{AsyncBufReadExt as _, AsyncRead, AsyncWrite, AsyncWriteExt as _, BufReader};
 use tokio::net::{TcpStream, UnixStream};
 
-use super::answer::{self, Ending, Next, Stop};
-use super::opening::{self, Context, Opening};
+use super::answer::{self, Continuation, Modifications, Stop};
+use super::opening::{self, MacroContext, SessionInfo};
 use super::packet::{self, DATA_BYTES_MAX, MilterEvent, Negotiated};
 use crate::filter::entry::Reader;
 use crate::filter::error::FilterError;
@@ -58,42 +58,46 @@ impl Dialog {
     }
 
     /// Sends the client's address, its EHLO and its MAIL command to the milter.
-    pub(super) async fn begin(&mut self, opening: &Opening) -> Result<(), Stop> {
-        let context = Context { opening, recipient: None, id: None };
-        let client = packet::client(opening.link.client, opening.client_name.as_deref());
-        self.step(context, packet::CONNECT, &client).await?;
-        self.step(context, packet::HELO, &packet::strings([&opening.helo])).await?;
-        self.step(context, packet::MAIL, &opening::mail(&opening.mail)).await
+    pub(super) async fn begin(&mut self, opening: &SessionInfo) -> Result<(), Stop> {
+        let context = MacroContext { opening, recipient: None, id: None };
+        let client = packet::encode_connect(opening.link.client, opening.client_name.as_deref());
+        self.send_event(context, packet::CONNECT, &client).await?;
+        self.send_event(context, packet::HELO, &packet::encode_strings([&opening.helo])).await?;
+        self.send_event(context, packet::MAIL, &opening::encode_mail(&opening.mail)).await
     }
 
-    pub(super) async fn recipient(
+    pub(super) async fn send_recipient(
         &mut self,
-        opening: &Opening,
+        opening: &SessionInfo,
         to: &Recipient,
     ) -> Result<(), Stop> {
-        let context = Context { opening, recipient: Some(to.given()), id: None };
-        self.step(context, packet::RCPT, &opening::rcpt(to)).await?;
+        let context = MacroContext { opening, recipient: Some(to.given_address()), id: None };
+        self.send_event(context, packet::RCPT, &opening::encode_rcpt(to)).await?;
         Ok(self.flush().await?)
     }
 
     /// Sends the message to the milter, and reads the milter's changes into `ending`.
-    pub(super) async fn message(
+    pub(super) async fn send_message(
         &mut self,
-        context: Context<'_>,
+        context: MacroContext<'_>,
         text: &mut Text<'_>,
-        ending: &mut Ending,
+        ending: &mut Modifications,
     ) -> Result<(), Stop> {
-        self.step(context, packet::DATA, &[]).await?;
-        self.header(context, &text.header).await?;
-        self.step(context, packet::HEADER_END, &[]).await?;
-        self.body(context, text).await?;
-        self.queue(context, packet::END, &[]);
+        self.send_event(context, packet::DATA, &[]).await?;
+        self.send_header(context, &text.header).await?;
+        self.send_event(context, packet::HEADER_END, &[]).await?;
+        self.send_body(context, text).await?;
+        self.buffer_event(context, packet::MESSAGE_END, &[]);
         self.flush().await?;
         answer::read(&mut self.stream, Some(ending), self.negotiated.keeps_spaces()).await?;
         Ok(())
     }
 
-    async fn header(&mut self, context: Context<'_>, header: &Header) -> Result<(), Stop> {
+    async fn send_header(
+        &mut self,
+        context: MacroContext<'_>,
+        header: &Header,
+    ) -> Result<(), Stop> {
         for field in header.seen_by(Reader::Milter) {
             if !self.wants(packet::HEADER) {
                 break;
@@ -110,12 +114,16 @@ impl Dialog {
                 let why = "a header field is longer than the 64 KiB that a filter can check";
                 return Err(Stop::Refuse(Reply::new(552, Enhanced(5, 3, 4), why)));
             }
-            self.step(context, packet::HEADER, &data).await?;
+            self.send_event(context, packet::HEADER, &data).await?;
         }
         Ok(())
     }
 
-    async fn body(&mut self, context: Context<'_>, text: &mut Text<'_>) -> Result<(), Stop> {
+    async fn send_body(
+        &mut self,
+        context: MacroContext<'_>,
+        text: &mut Text<'_>,
+    ) -> Result<(), Stop> {
         if !self.wants(packet::BODY) {
             return Ok(());
         }
@@ -128,28 +136,28 @@ impl Dialog {
             while let Some(mut part) = dots.next(&mut rest) {
                 while let Some((now, later)) = part.split_at_checked(DATA_BYTES_MAX - chunk.len()) {
                     chunk.extend_from_slice(now);
-                    self.step(context, packet::BODY, &chunk).await?;
+                    self.send_event(context, packet::BODY, &chunk).await?;
                     chunk.clear();
                     part = later;
                 }
                 chunk.extend_from_slice(part);
             }
         }
-        if chunk.is_empty() { Ok(()) } else { self.step(context, packet::BODY, &chunk).await }
+        if chunk.is_empty() { Ok(()) } else { self.send_event(context, packet::BODY, &chunk).await }
     }
 
     /// Sends one event to the milter, and reads the answer if the milter answers such events.
-    async fn step(
+    async fn send_event(
         &mut self,
-        context: Context<'_>,
+        context: MacroContext<'_>,
         step: MilterEvent,
         data: &[u8],
     ) -> Result<(), Stop> {
-        let is_answered = self.queue(context, step, data) && self.negotiated.answers(step);
+        let is_answered = self.buffer_event(context, step, data) && self.negotiated.answers(step);
         if is_answered || self.out.len() >= DATA_BYTES_MAX {
             self.flush().await?;
         }
-        if is_answered && answer::read(&mut self.stream, None, false).await? == Next::Skip {
+        if is_answered && answer::read(&mut self.stream, None, false).await? == Continuation::Skip {
             self.skipped = Some(step);
         }
         Ok(())
@@ -157,7 +165,7 @@ impl Dialog {
 
     /// Buffers the macros of an event, and the event itself if the milter wants it. Returns whether
     /// the event was buffered.
-    fn queue(&mut self, context: Context<'_>, step: MilterEvent, data: &[u8]) -> bool {
+    fn buffer_event(&mut self, context: MacroContext<'_>, step: MilterEvent, data: &[u8]) -> bool {
         if !self.negotiated.knows(step) {
             return false;
         }

@@ -15,12 +15,12 @@ use std::time::Duration;
 use futures_util::FutureExt as _;
 use mxfleet_cluster::State;
 
-pub(super) use self::answer::Ending;
+pub(super) use self::answer::Modifications;
 use self::answer::Stop;
 use self::dialog::Dialog;
-use self::opening::Context;
-pub use self::opening::Link;
-pub(super) use self::opening::Opening;
+pub use self::opening::ConnectionInfo;
+use self::opening::MacroContext;
+pub(super) use self::opening::SessionInfo;
 pub(super) use self::pool::Milter;
 use mxfleet_base::smtp::{Enhanced, Recipient, Reply};
 
@@ -54,14 +54,14 @@ pub(super) enum Verdict {
 /// A complete message with everything that a milter needs to check it.
 pub(super) struct Request<'a, 't> {
     pub(super) view: &'a State,
-    pub(super) opening: &'a Opening,
+    pub(super) opening: &'a SessionInfo,
     /// The message's queue ID, which the milter gets as the macro `i`.
     pub(super) id: &'a str,
     /// The recipients that were accepted at RCPT.
     pub(super) recipients: &'a [Recipient],
     pub(super) text: &'a mut Text<'t>,
     /// Receives the changes that the milter makes to the message.
-    pub(super) ending: &'a mut Ending,
+    pub(super) ending: &'a mut Modifications,
 }
 
 /// Checks that the milter at `address` accepts a connection and negotiates.
@@ -70,7 +70,7 @@ pub(super) async fn test(address: &str) -> Result<(), FilterError> {
 }
 
 /// Parses a milter's end-of-message answer from bytes in memory, for fuzzing.
-pub(super) fn read_answer(mut packets: &[u8], ending: &mut Ending) -> Option<Verdict> {
+pub(super) fn read_answer(mut packets: &[u8], ending: &mut Modifications) -> Option<Verdict> {
     verdict(answer::read(&mut packets, Some(ending), false).now_or_never()?.map(drop)).ok()
 }
 
@@ -81,9 +81,9 @@ impl Session {
 
     /// Asks the milter about a recipient. A verdict about the client or the sender applies to every
     /// recipient.
-    pub(super) async fn recipient(
+    pub(super) async fn check_recipient(
         &mut self,
-        opening: &Opening,
+        opening: &SessionInfo,
         to: &Recipient,
         within: Duration,
     ) -> Result<Verdict, Failure> {
@@ -96,11 +96,11 @@ impl Session {
         let ask = self.ask_recipient(ticket, opening, to);
         let result = milter.breaker.run(within, || milter.test(), ask).await;
         self.has_recipients |= matches!(result, Ok(Verdict::Accept) | Err(Failure::Down));
-        self.judge(result)
+        self.record_result(result)
     }
 
     /// Asks the milter about the complete message, unless it has already decided the transaction.
-    pub(super) async fn message(
+    pub(super) async fn check_message(
         &mut self,
         request: Request<'_, '_>,
         within: Duration,
@@ -116,18 +116,21 @@ impl Session {
         if result == Ok(Verdict::Accept) {
             milter.breaker.count(CheckResult::Accept);
         }
-        self.judge(result)
+        self.record_result(result)
     }
 
     /// Asks the milter about a test message, even if the milter is suspended. The result is not
     /// counted.
-    pub(super) async fn sample(mut self, request: Request<'_, '_>) -> Result<Verdict, FilterError> {
+    pub(super) async fn check_sample(
+        mut self,
+        request: Request<'_, '_>,
+    ) -> Result<Verdict, FilterError> {
         self.ask_message(request).await
     }
 
     /// Counts a refusal in the metrics. If the milter went down after the request reached it,
     /// blames the message, which may have crashed the milter.
-    fn judge(&mut self, result: Result<Verdict, Failure>) -> Result<Verdict, Failure> {
+    fn record_result(&mut self, result: Result<Verdict, Failure>) -> Result<Verdict, Failure> {
         if let Ok(Verdict::Refuse(reply)) = &result {
             let result =
                 if reply.is_transient() { CheckResult::Defer } else { CheckResult::Reject };
@@ -142,16 +145,16 @@ impl Session {
     async fn ask_recipient(
         &mut self,
         ticket: Option<Ticket>,
-        opening: &Opening,
+        opening: &SessionInfo,
         to: &Recipient,
     ) -> Result<Verdict, FilterError> {
         let milter = Arc::clone(&self.milter);
-        let _turn = milter.turn().await?;
+        let _turn = milter.acquire().await?;
         let (mut dialog, is_new) = self.connect(ticket).await?;
         if is_new && let Err(stop) = dialog.begin(opening).await {
             return Ok(self.verdict.insert(verdict(Err(stop))?).clone());
         }
-        let answer = dialog.recipient(opening, to).await;
+        let answer = dialog.send_recipient(opening, to).await;
         if matches!(answer, Err(Stop::Accept)) {
             return Ok(self.verdict.insert(Verdict::Accept).clone());
         }
@@ -167,14 +170,14 @@ impl Session {
     async fn ask_message(&mut self, request: Request<'_, '_>) -> Result<Verdict, FilterError> {
         let Request { view, opening, id, recipients, text, ending } = request;
         let milter = Arc::clone(&self.milter);
-        let _turn = milter.turn().await?;
+        let _turn = milter.acquire().await?;
         let ticket = self.ticket.take();
         let (mut dialog, is_new) = self.connect(ticket).await?;
-        if is_new && let Err(stop) = repeat(&mut dialog, opening, recipients).await {
+        if is_new && let Err(stop) = replay(&mut dialog, opening, recipients).await {
             return verdict(Err(stop));
         }
-        let context = Context { opening, recipient: None, id: Some(id) };
-        let verdict = verdict(dialog.message(context, text, ending).await)?;
+        let context = MacroContext { opening, recipient: None, id: Some(id) };
+        let verdict = verdict(dialog.send_message(context, text, ending).await)?;
         if verdict == Verdict::Accept {
             envelope::check(&ending.changes.envelope, view)?;
         }
@@ -194,14 +197,14 @@ impl Session {
 }
 
 /// Replays a transaction whose recipients are already accepted on a new milter connection.
-async fn repeat(
+async fn replay(
     dialog: &mut Dialog,
-    opening: &Opening,
+    opening: &SessionInfo,
     recipients: &[Recipient],
 ) -> Result<(), Stop> {
     dialog.begin(opening).await?;
     for to in recipients {
-        dialog.recipient(opening, to).await.map_err(|stop| match stop {
+        dialog.send_recipient(opening, to).await.map_err(|stop| match stop {
             // The message is deferred, because one reply must serve all recipients. At the next
             // attempt, each recipient gets its own reply.
             Stop::Refuse(_) if recipients.len() > 1 => {

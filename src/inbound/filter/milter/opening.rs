@@ -24,7 +24,7 @@ const MACROS_MAX: usize = 50;
 
 /// The addresses and TLS parameters of an SMTP client's connection.
 #[derive(Debug, Clone, Copy)]
-pub struct Link {
+pub struct ConnectionInfo {
     /// The address and port of the SMTP client.
     pub client: SocketAddr,
     /// The address and port that the client connected to.
@@ -35,10 +35,10 @@ pub struct Link {
 
 /// What a milter learns about an SMTP session up to and including MAIL.
 #[derive(Debug)]
-pub(in crate::filter) struct Opening {
+pub(in crate::filter) struct SessionInfo {
     /// The name of this host, for the macros `j` and `{daemon_name}`.
     pub(in crate::filter) hostname: Arc<str>,
-    pub(in crate::filter) link: Link,
+    pub(in crate::filter) link: ConnectionInfo,
     /// The name of the client, according to DNS.
     pub(in crate::filter) client_name: Option<String>,
     pub(in crate::filter) helo: String,
@@ -47,15 +47,15 @@ pub(in crate::filter) struct Opening {
 
 /// The values from which the macros of a milter event are filled in.
 #[derive(Debug, Clone, Copy)]
-pub(super) struct Context<'a> {
-    pub(super) opening: &'a Opening,
+pub(super) struct MacroContext<'a> {
+    pub(super) opening: &'a SessionInfo,
     /// The recipient, if the event is RCPT.
     pub(super) recipient: Option<&'a Address>,
     /// The queue ID. As in Postfix, a message has no ID yet at MAIL and the first RCPT.
     pub(super) id: Option<&'a str>,
 }
 
-impl Context<'_> {
+impl MacroContext<'_> {
     /// Returns the payload of the macro packet for `step`, or `None` if that event has no macros.
     pub(super) fn macros(self, step: MilterEvent, negotiated: &Negotiated) -> Option<Vec<u8>> {
         let stage = step.stage?;
@@ -63,14 +63,14 @@ impl Context<'_> {
         let mut data = vec![step.command];
         for name in names.split([' ', ',']).filter(|name| !name.is_empty()).take(MACROS_MAX) {
             if let Some(value) = self.value(name.trim_matches(['{', '}'])) {
-                data.extend(packet::strings([name, &value]));
+                data.extend(packet::encode_strings([name, &value]));
             }
         }
         Some(data)
     }
 
     fn value(self, name: &str) -> Option<String> {
-        let Opening { hostname, link, client_name, mail, .. } = self.opening;
+        let SessionInfo { hostname, link, client_name, mail, .. } = self.opening;
         let (ip, sender) = (link.client.ip().to_canonical(), mail.from.as_ref());
         let client_name = client_name.as_deref().unwrap_or("unknown");
         Some(match name {
@@ -80,7 +80,7 @@ impl Context<'_> {
             "_" => format!("{client_name} [{ip}]"),
             "daemon_addr" => link.server.ip().to_canonical().to_string(),
             "daemon_port" => link.server.port().to_string(),
-            "client_addr" => packet::literal(ip),
+            "client_addr" => packet::address_literal(ip),
             "client_port" => link.client.port().to_string(),
             "client_name" => client_name.to_owned(),
             "tls_version" => link.tls?.0.to_owned(),
@@ -98,7 +98,7 @@ impl Context<'_> {
 }
 
 /// Encodes the payload of the `MAIL` packet: the sender and the parameters.
-pub(super) fn mail(Mail { from, parameters }: &Mail) -> Vec<u8> {
+pub(super) fn encode_mail(Mail { from, parameters }: &Mail) -> Vec<u8> {
     let arguments = [
         Some(format!("<{}>", from.as_ref().map_or("", Address::as_str))),
         parameters.size.map(|size| format!("SIZE={size}")),
@@ -113,17 +113,19 @@ pub(super) fn mail(Mail { from, parameters }: &Mail) -> Vec<u8> {
         }),
         parameters.envid.as_ref().map(|envid| format!("ENVID={envid}")),
     ];
-    packet::strings(arguments.into_iter().flatten())
+    packet::encode_strings(arguments.into_iter().flatten())
 }
 
 /// Encodes the payload of the `RCPT` packet: the recipient and the parameters.
-pub(super) fn rcpt(to: &Recipient) -> Vec<u8> {
-    let (address, Recipient { notify, orcpt, .. }) = (to.given(), to);
+pub(super) fn encode_rcpt(to: &Recipient) -> Vec<u8> {
+    let (address, Recipient { notify, orcpt, .. }) = (to.given_address(), to);
     let notify = notify.map(|Notify { success, failure, delay }| {
         let events = [(success, "SUCCESS"), (failure, "FAILURE"), (delay, "DELAY")];
         let names: Vec<&str> = events.iter().filter(|event| event.0).map(|event| event.1).collect();
         format!("NOTIFY={}", if names.is_empty() { "NEVER".to_owned() } else { names.join(",") })
     });
     let orcpt = orcpt.as_ref().map(|orcpt| format!("ORCPT={orcpt}"));
-    packet::strings([Some(format!("<{}>", address.as_str())), notify, orcpt].into_iter().flatten())
+    packet::encode_strings(
+        [Some(format!("<{}>", address.as_str())), notify, orcpt].into_iter().flatten(),
+    )
 }

@@ -19,11 +19,11 @@ const VERSION: u32 = 6;
 const ACTIONS: u32 = 0x1ff;
 /// The protocol flags that are offered: events that a milter can omit (`SMFIP_NO*`) or leave
 /// unanswered (`SMFIP_NR_*`), `SMFIP_SKIP` and `SMFIP_HDR_LEADSPC`.
-const STEPS: u32 = 0x1f_f7ff;
+const PROTOCOL_FLAGS: u32 = 0x1f_f7ff;
 /// `SMFIP_HDR_LEADSPC`: header values keep their leading spaces.
 const LEADING_SPACE: u32 = 0x10_0000;
 /// The number of milter events that have macros.
-const STAGES: usize = 7;
+const MACRO_STAGES: usize = 7;
 
 /// An event that is sent to a milter, with its command letter and negotiation flags.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -37,19 +37,19 @@ pub(super) struct MilterEvent {
     pub(super) stage: Option<usize>,
 }
 
-const fn step(command: u8, unwanted: u32, unanswered: u32, stage: Option<usize>) -> MilterEvent {
+const fn event(command: u8, unwanted: u32, unanswered: u32, stage: Option<usize>) -> MilterEvent {
     MilterEvent { command, unwanted, unanswered, stage }
 }
 
-pub(super) const CONNECT: MilterEvent = step(b'C', 0x1, 0x1000, Some(0));
-pub(super) const HELO: MilterEvent = step(b'H', 0x2, 0x2000, Some(1));
-pub(super) const MAIL: MilterEvent = step(b'M', 0x4, 0x4000, Some(2));
-pub(super) const RCPT: MilterEvent = step(b'R', 0x8, 0x8000, Some(3));
-pub(super) const DATA: MilterEvent = step(b'T', 0x200, 0x1_0000, Some(4));
-pub(super) const HEADER: MilterEvent = step(b'L', 0x20, 0x80, None);
-pub(super) const HEADER_END: MilterEvent = step(b'N', 0x40, 0x4_0000, Some(6));
-pub(super) const BODY: MilterEvent = step(b'B', 0x10, 0x8_0000, None);
-pub(super) const END: MilterEvent = step(b'E', 0, 0, Some(5));
+pub(super) const CONNECT: MilterEvent = event(b'C', 0x1, 0x1000, Some(0));
+pub(super) const HELO: MilterEvent = event(b'H', 0x2, 0x2000, Some(1));
+pub(super) const MAIL: MilterEvent = event(b'M', 0x4, 0x4000, Some(2));
+pub(super) const RCPT: MilterEvent = event(b'R', 0x8, 0x8000, Some(3));
+pub(super) const DATA: MilterEvent = event(b'T', 0x200, 0x1_0000, Some(4));
+pub(super) const HEADER: MilterEvent = event(b'L', 0x20, 0x80, None);
+pub(super) const HEADER_END: MilterEvent = event(b'N', 0x40, 0x4_0000, Some(6));
+pub(super) const BODY: MilterEvent = event(b'B', 0x10, 0x8_0000, None);
+pub(super) const MESSAGE_END: MilterEvent = event(b'E', 0, 0, Some(5));
 
 /// The protocol options that this host and a milter have agreed on.
 #[derive(Debug, Default)]
@@ -57,24 +57,24 @@ pub(super) struct Negotiated {
     version: u32,
     steps: u32,
     /// For each stage, the macros that the filter wants instead of the default ones.
-    pub(super) macros: [Option<String>; STAGES],
+    pub(super) macros: [Option<String>; MACRO_STAGES],
 }
 
 impl Negotiated {
     /// Returns the payload of the negotiation packet that opens a milter connection.
     pub(super) fn offer() -> Vec<u8> {
-        [VERSION, ACTIONS, STEPS].map(u32::to_be_bytes).concat()
+        [VERSION, ACTIONS, PROTOCOL_FLAGS].map(u32::to_be_bytes).concat()
     }
 
     /// Parses the milter's answer to the negotiation packet.
     pub(super) fn parse(command: u8, data: &[u8]) -> Result<Self, FilterError> {
         let mut rest = data;
-        let numbers = (number(&mut rest), number(&mut rest), number(&mut rest));
+        let numbers = (take_u32(&mut rest), take_u32(&mut rest), take_u32(&mut rest));
         let (b'O', (Some(version @ 2..=VERSION), Some(_), Some(steps))) = (command, numbers) else {
             return Err(FilterError::invalid("it is no milter of version 2 to 6"));
         };
         let mut negotiated = Self { version, steps, ..Self::default() };
-        while let (Some(stage), Some(names)) = (number(&mut rest), string(&mut rest)) {
+        while let (Some(stage), Some(names)) = (take_u32(&mut rest), take_string(&mut rest)) {
             if let Some(macros) = negotiated.macros.get_mut(stage as usize) {
                 *macros = Some(String::from_utf8_lossy(names).into_owned());
             }
@@ -125,21 +125,21 @@ pub(super) async fn read(
 }
 
 /// Takes a big-endian 32-bit number from the front of `data`.
-pub(super) fn number(data: &mut &[u8]) -> Option<u32> {
+pub(super) fn take_u32(data: &mut &[u8]) -> Option<u32> {
     let (number, rest) = data.split_first_chunk()?;
     *data = rest;
     Some(u32::from_be_bytes(*number))
 }
 
 /// Takes a NUL-terminated string from the front of `data`.
-pub(super) fn string<'a>(data: &mut &'a [u8]) -> Option<&'a [u8]> {
+pub(super) fn take_string<'a>(data: &mut &'a [u8]) -> Option<&'a [u8]> {
     let (string, rest) = data.split_at(memchr::memchr(0, data)?);
     *data = &rest[1..];
     Some(string)
 }
 
 /// Encodes `texts` as consecutive NUL-terminated strings.
-pub(super) fn strings(texts: impl IntoIterator<Item = impl AsRef<str>>) -> Vec<u8> {
+pub(super) fn encode_strings(texts: impl IntoIterator<Item = impl AsRef<str>>) -> Vec<u8> {
     let mut data = Vec::new();
     for text in texts {
         data.extend(text.as_ref().bytes().filter(|b| *b != 0));
@@ -150,17 +150,17 @@ pub(super) fn strings(texts: impl IntoIterator<Item = impl AsRef<str>>) -> Vec<u
 
 /// Encodes the payload of the `CONNECT` packet. A client without a name in DNS is named by its
 /// address in brackets.
-pub(super) fn client(client: SocketAddr, name: Option<&str>) -> Vec<u8> {
+pub(super) fn encode_connect(client: SocketAddr, name: Option<&str>) -> Vec<u8> {
     let ip = client.ip().to_canonical();
-    let mut data = strings([name.unwrap_or(&format!("[{ip}]"))]);
+    let mut data = encode_strings([name.unwrap_or(&format!("[{ip}]"))]);
     data.push(if ip.is_ipv4() { b'4' } else { b'6' });
     data.extend_from_slice(&client.port().to_be_bytes());
-    data.extend(strings([literal(ip)]));
+    data.extend(encode_strings([address_literal(ip)]));
     data
 }
 
 /// Formats `ip` as in an SMTP address literal, without the brackets (RFC 5321 section 4.1.3).
-pub(super) fn literal(ip: IpAddr) -> String {
+pub(super) fn address_literal(ip: IpAddr) -> String {
     match ip.to_canonical() {
         IpAddr::V4(ip) => ip.to_string(),
         IpAddr::V6(ip) => format!("IPv6:{ip}"),
@@ -173,9 +173,9 @@ mod tests {
 
     #[test]
     fn a_client_is_described_by_its_address() {
-        let found = client("192.0.2.9:25".parse().unwrap(), None);
+        let found = encode_connect("192.0.2.9:25".parse().unwrap(), None);
         assert_eq!(found, b"[192.0.2.9]\x004\0\x19192.0.2.9\0");
-        let found = client("[::1]:25".parse().unwrap(), Some("a.test"));
+        let found = encode_connect("[::1]:25".parse().unwrap(), Some("a.test"));
         assert_eq!(found, b"a.test\x006\0\x19IPv6:::1\0");
     }
 }

@@ -31,12 +31,12 @@ pub(in crate::filter) struct Milter {
     pub(in crate::filter) breaker: Breaker,
     turns: Semaphore,
     /// The milter connections that are waiting for their SMTP clients, by ticket number.
-    idle: Mutex<Idle>,
+    idle: Mutex<IdleDialogs>,
     idle_max: usize,
 }
 
 #[derive(Default)]
-struct Idle {
+struct IdleDialogs {
     dialogs: BTreeMap<u64, Dialog>,
     last_number: u64,
 }
@@ -60,7 +60,7 @@ impl Milter {
 
     /// Waits until fewer than `milter_sessions_max` connections are active, and returns a permit
     /// for one.
-    pub(super) async fn turn(&self) -> Result<SemaphorePermit<'_>, FilterError> {
+    pub(super) async fn acquire(&self) -> Result<SemaphorePermit<'_>, FilterError> {
         self.turns.acquire().await.map_err(|closed| FilterError::Connection(closed.to_string()))
     }
 

@@ -6,7 +6,7 @@ use serde_json::Value;
 use crate::filter::edit::{Changes, Edit};
 use crate::filter::envelope::EnvelopeEdit;
 use crate::filter::error::FilterError;
-use crate::filter::field::{Field, encoded};
+use crate::filter::field::{Field, encode_subject};
 use crate::filter::reply_text;
 
 /// What Rspamd recommends.
@@ -63,13 +63,13 @@ pub(in crate::filter) fn read(json: &[u8]) -> Result<Report, FilterError> {
     // records the action's name.
     let is_high = answer.required_score.is_some_and(|limit| limit > 0.0 && score >= limit);
     let action = known.unwrap_or(if is_high { Action::Reject } else { Action::Accept });
-    let changes = changes(&answer.milter).and_then(|mut changes| {
+    let changes = parse_changes(&answer.milter).and_then(|mut changes| {
         if known.is_none() {
             let field = Field::text("X-Rspamd-Action", &answer.action)?;
             changes.edit_header(Edit::Insert { index: usize::MAX, field })?;
         }
         if let Some(subject) = answer.subject.as_ref().filter(|_| name == "rewrite subject") {
-            let field = Some(Field::text("Subject", &encoded(subject))?);
+            let field = Some(Field::text("Subject", &encode_subject(subject))?);
             changes.edit_header(Edit::Change { name: "Subject".into(), place: 1, field })?;
         }
         Ok(changes)
@@ -78,15 +78,15 @@ pub(in crate::filter) fn read(json: &[u8]) -> Result<Report, FilterError> {
     Ok(Report { action, score, text: text.map(reply_text), changes })
 }
 
-fn changes(milter: &Value) -> Result<Changes, FilterError> {
+fn parse_changes(milter: &Value) -> Result<Changes, FilterError> {
     let mut changes = Changes::default();
     let entries = |key: &str| milter[key].as_object().into_iter().flatten();
     for (name, places) in entries("remove_headers") {
-        let places = each(places).iter().map(|place| place.as_i64().unwrap_or(0)).collect();
+        let places = as_list(places).iter().map(|place| place.as_i64().unwrap_or(0)).collect();
         changes.edit_header(Edit::Remove { name: name.as_str().into(), places })?;
     }
     for (name, values) in entries("add_headers") {
-        for value in each(values) {
+        for value in as_list(values) {
             let field = Field::text(name, text(value.get("value").unwrap_or(value))?)?;
             // A negative or missing position appends the field to the header.
             let index = value["order"].as_u64().or(value["index"].as_u64());
@@ -94,13 +94,13 @@ fn changes(milter: &Value) -> Result<Changes, FilterError> {
             changes.edit_header(Edit::Insert { index, field })?;
         }
     }
-    for sender in each(&milter["change_from"]) {
+    for sender in as_list(&milter["change_from"]) {
         changes.edit_envelope(EnvelopeEdit::sender(text(sender)?)?)?;
     }
-    for to in each(&milter["add_rcpt"]) {
+    for to in as_list(&milter["add_rcpt"]) {
         changes.edit_envelope(EnvelopeEdit::add(text(to)?, "")?)?;
     }
-    for to in each(&milter["del_rcpt"]) {
+    for to in as_list(&milter["del_rcpt"]) {
         changes.edit_envelope(EnvelopeEdit::remove(text(to)?)?)?;
     }
     Ok(changes)
@@ -108,7 +108,7 @@ fn changes(milter: &Value) -> Result<Changes, FilterError> {
 
 /// Returns `value` as a list. Rspamd writes a single value without an array, and an empty Lua table
 /// as an empty object.
-fn each(value: &Value) -> &[Value] {
+fn as_list(value: &Value) -> &[Value] {
     match value {
         Value::Null => &[],
         Value::Object(entries) if entries.is_empty() => &[],

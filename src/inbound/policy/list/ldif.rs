@@ -2,20 +2,20 @@
 
 use data_encoding::BASE64;
 
-use super::{Omission, Reader, mail_address};
+use super::{Collector, Omission, mail_address};
 
 /// The attributes with which an LDIF file can start. `search:` begins the result of a search
 /// without entries.
-const FIRST: [&str; 4] = ["dn:", "version:", "ref:", "search:"];
+const LEADING_ATTRIBUTES: [&str; 4] = ["dn:", "version:", "ref:", "search:"];
 
 /// Returns whether the file looks like LDIF, judged by its first line that is neither empty nor a
 /// comment.
 pub(super) fn is_ldif(lines: &[String]) -> bool {
     let mut content = unfolded(lines).map(|(_, line)| line.to_ascii_lowercase());
-    content.next().is_some_and(|line| FIRST.iter().any(|name| line.starts_with(name)))
+    content.next().is_some_and(|line| LEADING_ATTRIBUTES.iter().any(|name| line.starts_with(name)))
 }
 
-pub(super) fn read(reader: &mut Reader<'_>, lines: &[String]) {
+pub(super) fn read(reader: &mut Collector<'_>, lines: &[String]) {
     let mut first_entry = None;
     for (number, line) in unfolded(lines) {
         reader.line = number;
@@ -33,9 +33,9 @@ pub(super) fn read(reader: &mut Reader<'_>, lines: &[String]) {
         } else if name.contains(";range=") && !name.ends_with('*') {
             reader.fail(&line, "the directory returned only a part of the values");
         } else {
-            match decoded(value) {
+            match decode_value(value) {
                 Some(value) => {
-                    mail_address(value.trim()).into_iter().for_each(|a| reader.address(a))
+                    mail_address(value.trim()).into_iter().for_each(|a| reader.add_address(a))
                 }
                 None => reader.fail(&line, "expected a value in base64"),
             }
@@ -56,7 +56,7 @@ fn has_addresses(name: &str) -> bool {
 }
 
 /// Decodes the text after an attribute's colon. A second colon marks the value as base64.
-fn decoded(value: &str) -> Option<String> {
+fn decode_value(value: &str) -> Option<String> {
     let Some(encoded) = value.strip_prefix(':') else { return Some(value.to_owned()) };
     let bytes = BASE64.decode(encoded.trim().as_bytes()).ok()?;
     // Binary attributes, such as `msExchMailboxGuid`, are treated as empty.

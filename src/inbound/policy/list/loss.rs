@@ -8,20 +8,20 @@ use std::fmt;
 
 use mxfleet_cluster::{RecipientList, State, UnixTime, settings};
 
-use super::{accepts, fold};
+use super::{accepts, normalize_local_part};
 
 /// The percentage of its entries that a recipient list may lose in one update.
 const DROPPED_PERCENT_MAX: usize = 10;
 /// The number of entries that a list of any size may lose, so that people can leave a small
 /// company.
-const DROPPED_FEW: usize = 4;
+const DROPS_ALWAYS_ALLOWED: usize = 4;
 /// The maximum number of dropped recipients that an error message names.
 const NAMED_MAX: usize = 20;
 
 /// The recipients that a new list would drop. The `Display` text does not name the option that
 /// forces the change.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
-pub struct Loss {
+pub struct ListLoss {
     /// The domain whose recipient list would be replaced.
     pub domain: String,
     /// The number of entries in the old list.
@@ -46,7 +46,7 @@ pub fn check_loss(
     domain: &str,
     entries: &[String],
     now: UnixTime,
-) -> Result<(), Loss> {
+) -> Result<(), ListLoss> {
     let recipients = state.recipients();
     let Some(old) = recipients.list(domain) else { return Ok(()) };
     let new = RecipientList::new(entries);
@@ -57,13 +57,13 @@ pub fn check_loss(
     let (patterns, exact): (Vec<&str>, Vec<&str>) =
         old.iter().filter(|entry| !stays(entry)).partition(|entry| entry.contains('*'));
     let (before, dropped) = (old.exact_len() + old.patterns_len(), patterns.len() + exact.len());
-    let is_large = dropped > DROPPED_FEW && dropped * 100 > before * DROPPED_PERCENT_MAX;
+    let is_large = dropped > DROPS_ALWAYS_ALLOWED && dropped * 100 > before * DROPPED_PERCENT_MAX;
     if !is_large && patterns.is_empty() {
         return Ok(());
     }
     // The mail of an alias domain is received by its target.
     let row = state.target_of(domain).map_or(domain, |row| &row.name);
-    let known = recipients.known(row, now).map(fold);
+    let known = recipients.known_local_parts(row, now).map(normalize_local_part);
     let mut active: BTreeSet<String> =
         known.filter(|one| accepts(old, one, delimiters) && !stays(one)).collect();
     let is_used = |pattern: &String| {
@@ -77,26 +77,30 @@ pub fn check_loss(
     let is_known = |local: &&str| recipients.is_known(&format!("{local}@{row}"), now);
     active.extend(exact.into_iter().filter(is_known).map(str::to_owned));
     let (domain, active) = (domain.to_owned(), active.into_iter().collect());
-    Err(Loss { domain, before, dropped, patterns, active })
+    Err(ListLoss { domain, before, dropped, patterns, active })
 }
 
-impl fmt::Display for Loss {
+impl fmt::Display for ListLoss {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         let Self { domain, before, dropped, patterns, active } = self;
         write!(f, "the new recipient list of {domain} drops {dropped} of {before} entries")?;
         if !patterns.is_empty() {
-            write!(f, ", including {}", some_of(patterns))?;
+            write!(f, ", including {}", join_truncated(patterns))?;
         }
         match active.as_slice() {
             [] => write!(f, "; none of them is known to have received mail recently"),
             _ => {
-                write!(f, "; these dropped recipients received mail recently: {}", some_of(active))
+                write!(
+                    f,
+                    "; these dropped recipients received mail recently: {}",
+                    join_truncated(active)
+                )
             }
         }
     }
 }
 
-fn some_of(names: &[String]) -> String {
+fn join_truncated(names: &[String]) -> String {
     match names.split_at_checked(NAMED_MAX) {
         Some((named, rest @ [_, ..])) => format!("{} and {} more", named.join(", "), rest.len()),
         _ => names.join(", "),

@@ -21,7 +21,7 @@ mod tests;
 use std::collections::BTreeMap;
 use std::fmt;
 
-pub use loss::{Loss, check_loss};
+pub use loss::{ListLoss, check_loss};
 use mxfleet_base::smtp::address::domain_to_ascii;
 use mxfleet_base::smtp::{Address, extension};
 use mxfleet_cluster::RecipientList;
@@ -34,7 +34,7 @@ const QUOTED_CHARS_MAX: usize = 80;
 
 /// The recipients that a file lists for one domain.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
-pub struct Parsed {
+pub struct ParsedList {
     /// Local parts and patterns, in NFC and case-folded. Some may be repeated.
     pub entries: Vec<String>,
     /// A summary of the lines and addresses that were skipped.
@@ -73,7 +73,7 @@ pub enum ListError {
 
 /// Why a text cannot be an entry of the domain's recipient list.
 #[derive(Debug, Clone, PartialEq, Eq)]
-enum NoEntry {
+enum EntryError {
     OtherDomain,
     Invalid(String),
 }
@@ -81,8 +81,8 @@ enum NoEntry {
 /// Returns the local part in the form in which lists are compared: NFC and case-folded, so that `ß`
 /// equals `ss`. Look-alikes of a recipient on the list are thus accepted too, and the customer's
 /// server decides about them.
-pub(super) fn folded(address: &Address) -> String {
-    fold(&address.plain_local_part())
+pub(super) fn list_key(address: &Address) -> String {
+    normalize_local_part(&address.plain_local_part())
 }
 
 /// Returns whether `list` has the normalized local part `local`, with or without its extension.
@@ -90,7 +90,7 @@ pub(super) fn accepts(list: &RecipientList, local: &str, delimiters: &str) -> bo
     list.has(local) || extension::split(local, delimiters).is_some_and(|(name, _)| list.has(name))
 }
 
-fn fold(local: &str) -> String {
+fn normalize_local_part(local: &str) -> String {
     if local.is_ascii() {
         return local.to_ascii_lowercase();
     }
@@ -106,13 +106,14 @@ fn fold(local: &str) -> String {
 ///
 /// Returns [`ListError::Lines`] if a line is invalid or the export is incomplete, and
 /// [`ListError::Foreign`] if all recipients are left out.
-pub fn parse(domain: &str, lines: &[String]) -> Result<Parsed, ListError> {
-    let mut reader = Reader { domain, line: 0, parsed: Parsed::default(), errors: Vec::new() };
+pub fn parse(domain: &str, lines: &[String]) -> Result<ParsedList, ListError> {
+    let mut reader =
+        Collector { domain, line: 0, parsed: ParsedList::default(), errors: Vec::new() };
     match ldif::is_ldif(lines) {
         true => ldif::read(&mut reader, lines),
         false => table::read(&mut reader, lines),
     }
-    let Reader { parsed, errors, .. } = reader;
+    let Collector { parsed, errors, .. } = reader;
     if !errors.is_empty() {
         return Err(ListError::Lines(errors));
     }
@@ -128,9 +129,9 @@ pub fn parse(domain: &str, lines: &[String]) -> Result<Parsed, ListError> {
 /// # Errors
 ///
 /// Returns a message for the user if the text is malformed or belongs to another domain.
-pub fn entry(domain: &str, text: &str) -> Option<Result<String, String>> {
+pub fn parse_line(domain: &str, text: &str) -> Option<Result<String, String>> {
     let text = Some(text.trim()).filter(|text| !text.is_empty() && !text.starts_with('#'))?;
-    Some(exact(domain, text))
+    Some(parse_entry(domain, text))
 }
 
 /// Parses a local part, address or pattern into a list entry. A leading `#` does not start a
@@ -139,20 +140,23 @@ pub fn entry(domain: &str, text: &str) -> Option<Result<String, String>> {
 /// # Errors
 ///
 /// Returns a message that quotes the text if it is malformed or is not in `domain`.
-pub fn exact(domain: &str, text: &str) -> Result<String, String> {
+pub fn parse_entry(domain: &str, text: &str) -> Result<String, String> {
     // A quoted local part may contain `@`.
-    let found =
-        if text.ends_with('"') { read(domain, &format!("{text}@")) } else { read(domain, text) };
+    let found = if text.ends_with('"') {
+        to_entry(domain, &format!("{text}@"))
+    } else {
+        to_entry(domain, text)
+    };
     found.map_err(|why| match why {
-        NoEntry::OtherDomain => format!("{}: is not in {domain}", quoted(text)),
-        NoEntry::Invalid(why) => format!("{}: {why}", quoted(text)),
+        EntryError::OtherDomain => format!("{}: is not in {domain}", quoted(text)),
+        EntryError::Invalid(why) => format!("{}: {why}", quoted(text)),
     })
 }
 
 /// Converts a text to the normalized list entry for `domain`. As in Postfix, `@domain` matches all
 /// recipients.
-fn read(domain: &str, text: &str) -> Result<String, NoEntry> {
-    let invalid = |why: &dyn fmt::Display| NoEntry::Invalid(why.to_string());
+fn to_entry(domain: &str, text: &str) -> Result<String, EntryError> {
+    let invalid = |why: &dyn fmt::Display| EntryError::Invalid(why.to_string());
     let local = match text.rsplit_once('@') {
         None | Some((_, "")) => text.trim_end_matches('@'),
         Some((local, of)) => {
@@ -162,18 +166,18 @@ fn read(domain: &str, text: &str) -> Result<String, NoEntry> {
             if *of != *domain && !domain.strip_prefix('*').is_some_and(is_below) {
                 // Check the syntax first, so that a row of several columns is not mistaken for an
                 // address in another domain.
-                Address::parse(&format!("{}@{of}", or_all(local)), true)
+                Address::parse(&format!("{}@{of}", wildcard_if_empty(local)), true)
                     .map_err(|e| invalid(&e))?;
-                return Err(NoEntry::OtherDomain);
+                return Err(EntryError::OtherDomain);
             }
-            or_all(local)
+            wildcard_if_empty(local)
         }
     };
     let address = Address::parse(&format!("{local}@{}", domain.trim_start_matches("*.")), true);
-    Ok(folded(&address.map_err(|why| invalid(&why))?))
+    Ok(list_key(&address.map_err(|why| invalid(&why))?))
 }
 
-fn or_all(local: &str) -> &str {
+fn wildcard_if_empty(local: &str) -> &str {
     if local.is_empty() { "*" } else { local }
 }
 
@@ -198,21 +202,21 @@ fn quoted(text: &str) -> String {
 }
 
 /// Collects the entries, omissions and errors that the parser of a file format finds.
-struct Reader<'a> {
+struct Collector<'a> {
     domain: &'a str,
     /// The number of the current line.
     line: usize,
-    parsed: Parsed,
+    parsed: ParsedList,
     errors: Vec<String>,
 }
 
-impl Reader<'_> {
+impl Collector<'_> {
     /// Adds an address if it is valid and in the domain, and otherwise records it as skipped.
-    fn address(&mut self, text: &str) {
-        match read(self.domain, text) {
+    fn add_address(&mut self, text: &str) {
+        match to_entry(self.domain, text) {
             Ok(entry) => self.parsed.entries.push(entry),
-            Err(NoEntry::OtherDomain) => self.leave_out(Omission::OtherDomain, text),
-            Err(NoEntry::Invalid(_)) => self.leave_out(Omission::Invalid, text),
+            Err(EntryError::OtherDomain) => self.leave_out(Omission::OtherDomain, text),
+            Err(EntryError::Invalid(_)) => self.leave_out(Omission::Invalid, text),
         }
     }
 

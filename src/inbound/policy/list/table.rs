@@ -1,7 +1,7 @@
 //! Parses recipient lists with one row per line: plain lists, Postfix tables, and exports of
 //! spreadsheets and PowerShell. All addresses in a row count, in any column.
 
-use super::{NoEntry, Omission, Reader, mail_address};
+use super::{Collector, EntryError, Omission, mail_address};
 
 /// The substrings that identify the heading of an address column, in lowercase and without spaces
 /// or hyphens.
@@ -13,9 +13,10 @@ const DELIMITERS: [char; 3] = [',', ';', '\t'];
 const REJECTIONS: [&str; 5] = ["reject", "defer", "defer_if_permit", "defer_if_reject", "discard"];
 /// The type names that PowerShell's `Export-Csv` writes in place of an attribute with several
 /// values.
-const COLLECTIONS: [&str; 3] = ["ADPropertyValueCollection", "System.Object[]", "System.String[]"];
+const COLLECTION_TYPE_NAMES: [&str; 3] =
+    ["ADPropertyValueCollection", "System.Object[]", "System.String[]"];
 
-pub(super) fn read(reader: &mut Reader<'_>, lines: &[String]) {
+pub(super) fn read(reader: &mut Collector<'_>, lines: &[String]) {
     // After a heading with several columns, a word without `@` is not taken as a local part.
     let (mut has_columns, mut is_first) = (false, true);
     let mut lines = (1..).zip(lines).peekable();
@@ -30,10 +31,10 @@ pub(super) fn read(reader: &mut Reader<'_>, lines: &[String]) {
             continue;
         }
         is_first = false;
-        if let Some(why) = incomplete(row) {
+        if let Some(why) = detect_truncation(row) {
             reader.fail(row, why);
         } else if has_columns {
-            if !addresses(reader, row) {
+            if !add_addresses(reader, row) {
                 reader.leave_out(Omission::NoAddress, row);
             }
         } else {
@@ -43,13 +44,13 @@ pub(super) fn read(reader: &mut Reader<'_>, lines: &[String]) {
                 next.starts_with([' ', '\t']) && (is_ok(value) || is_rejection(value))
             });
             let value = continued.map_or("", |(_, value)| value);
-            single(reader, format!("{}{value}", without_comment(row)).trim_end());
+            read_plain_row(reader, format!("{}{value}", without_comment(row)).trim_end());
         }
     }
 }
 
 /// Parses one row of a file that has no column headings.
-fn single(reader: &mut Reader<'_>, row: &str) {
+fn read_plain_row(reader: &mut Collector<'_>, row: &str) {
     let (key, value) = row.split_once(char::is_whitespace).unwrap_or((row, ""));
     let is_key = !key.contains(DELIMITERS);
     let value = value.trim_start();
@@ -62,26 +63,26 @@ fn single(reader: &mut Reader<'_>, row: &str) {
         return reader.leave_out(Omission::NoAddress, row); // declares a domain in virtual(5)
     }
     let text = if is_ok(value) || key.starts_with('@') { key } else { unquoted(row) };
-    let why = match super::read(reader.domain, text) {
+    let why = match super::to_entry(reader.domain, text) {
         Ok(entry) => return reader.parsed.entries.push(entry),
-        Err(NoEntry::OtherDomain) => return reader.leave_out(Omission::OtherDomain, text),
-        Err(NoEntry::Invalid(why)) => why,
+        Err(EntryError::OtherDomain) => return reader.leave_out(Omission::OtherDomain, text),
+        Err(EntryError::Invalid(why)) => why,
     };
     let is_valid =
-        |address| !matches!(super::read(reader.domain, address), Err(NoEntry::Invalid(_)));
-    match columns(row).any(is_valid) {
-        true => _ = addresses(reader, row),
+        |address| !matches!(super::to_entry(reader.domain, address), Err(EntryError::Invalid(_)));
+    match addresses_in(row).any(is_valid) {
+        true => _ = add_addresses(reader, row),
         false => reader.fail(row, &why),
     }
 }
 
 /// Adds all addresses in a row to the list. Returns whether the row has any.
-fn addresses(reader: &mut Reader<'_>, row: &str) -> bool {
-    columns(row).map(|address| reader.address(address)).count() > 0
+fn add_addresses(reader: &mut Collector<'_>, row: &str) -> bool {
+    addresses_in(row).map(|address| reader.add_address(address)).count() > 0
 }
 
 /// Returns the mail addresses in all columns of a row, including columns with several values.
-fn columns(row: &str) -> impl Iterator<Item = &str> {
+fn addresses_in(row: &str) -> impl Iterator<Item = &str> {
     let words = row.split(|c: char| c.is_whitespace() || ";,\"<>()[]{}|".contains(c));
     let addresses = words.filter_map(|word| mail_address(word.trim_matches(':')));
     addresses.filter(|address| !address.starts_with('@') && !address.ends_with('@'))
@@ -102,8 +103,8 @@ fn is_heading(row: &str, is_first: bool) -> bool {
 }
 
 /// Returns advice if the row shows that PowerShell has left out addresses of its recipient.
-fn incomplete(row: &str) -> Option<&'static str> {
-    if COLLECTIONS.iter().any(|name| row.contains(name)) {
+fn detect_truncation(row: &str) -> Option<&'static str> {
+    if COLLECTION_TYPE_NAMES.iter().any(|name| row.contains(name)) {
         return Some(
             "PowerShell wrote the type of a column instead of its values; select \
              @{n='proxyAddresses';e={$_.proxyAddresses -join ';'}}",

@@ -2,7 +2,7 @@
 
 use super::*;
 
-fn parsed(domain: &str, text: &str) -> Result<Parsed, ListError> {
+fn parsed(domain: &str, text: &str) -> Result<ParsedList, ListError> {
     parse(domain, &text.split('\n').map(str::to_owned).collect::<Vec<_>>())
 }
 

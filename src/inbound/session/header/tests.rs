@@ -9,7 +9,7 @@ fn stored(text: &str, size: usize, limits: &Limits) -> Option<String> {
     let own = OwnFields::new(Default::default(), "mx1.relay.test", true);
     let (mut header, mut out) = (Normalizer::new(Some(own), limits), Vec::new());
     for piece in text.as_bytes().chunks(size) {
-        let rest = header.pass(piece, &mut out);
+        let rest = header.feed(piece, &mut out);
         out.extend_from_slice(rest);
     }
     header.finish(&mut out);

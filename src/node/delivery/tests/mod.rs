@@ -25,7 +25,7 @@ use mxfleet_base::store::Store;
 use mxfleet_base::system::clock::{wall_time, wall_us};
 use mxfleet_base::system::random::random_u64;
 use mxfleet_base::telemetry::delivery_log::{Format, Target};
-use mxfleet_base::testing::{self, Lines, wait_until};
+use mxfleet_base::testing::{self, CapturedLog, wait_until};
 use mxfleet_cluster::{
     Command, Customer, CustomerCommand, CustomerStatus, Domain, DomainCommand, Request,
     SettingCommand, TlsPolicy, UnixTime, settings,
@@ -34,7 +34,7 @@ use mxfleet_delivery::client::Roots;
 use mxfleet_delivery::matcher::Matcher;
 use mxfleet_delivery::queue::{DestinationState, RecipientStatus};
 use mxfleet_delivery::route::HostIdentity;
-use mxfleet_delivery::worker::testing::Absent;
+use mxfleet_delivery::worker::testing::LoneHostStub;
 use mxfleet_delivery::worker::{OperateError, TakeError};
 use mxfleet_reports::blacklist::EventRecorder;
 use mxfleet_reports::bounce::verp::VerpRecords;
@@ -66,7 +66,7 @@ struct World {
     trace: Trace,
     verp_records: VerpRecords,
     store: Store,
-    lines: Lines,
+    lines: CapturedLog,
     log: DeliveryLog,
     stop: CancellationToken,
     running: Option<JoinHandle<()>>,
@@ -137,7 +137,7 @@ impl World {
     ) -> Self {
         let limits = Arc::new(limits);
         let (spool, recovered) = open_spool(fs, &dir.path().join("spool"), &limits);
-        let lines = Lines::default();
+        let lines = CapturedLog::default();
         let target = Target::Stream(Box::new(lines.clone()));
         let log = DeliveryLog::start(Format::Text, "mx1", target, 10_000).unwrap();
         let trace_limits = TraceLimits { events_max: 10_000, bytes_max: 1 << 30, reserve_bytes: 0 };
@@ -168,8 +168,11 @@ impl World {
             store: store.clone(),
             verp_records: verp_records.clone(),
             known: KnownNetworks::default(),
-            holders: Arc::new(Absent),
-            crashes: Crashes::open(&dir.path().join("crashes"), worker::Exit::Unexplained),
+            holders: Arc::new(LoneHostStub),
+            crashes: CrashCounts::open(
+                &dir.path().join("crashes"),
+                worker::PreviousExit::Unexplained,
+            ),
             clock: QueueClock::open(
                 &dir.path().join("time"),
                 spool.newest_id_time(),

@@ -294,7 +294,7 @@ async fn a_message_that_is_not_scheduled_yet_is_no_other_hosts_to_take() {
     world.empty().await;
     // A transfer of the queue uses the spool, which has the message before the schedule.
     let queued = world.store(envelope(&["a@acme.test"]), "text\r\n").await;
-    let taken = world.deliveries.take(queued.id).await;
+    let taken = world.deliveries.take_for_transfer(queued.id).await;
     let on_its_way = |taken| matches!(taken, Err(TakeError::Busy(OperateError::InTransfer(_))));
     assert!(on_its_way(taken), "two would deliver it");
     world.deliveries.accept(queued);
@@ -307,9 +307,9 @@ async fn a_message_that_another_host_may_have_taken_over_is_not_scheduled_at_sta
     let world = World::new(&[("acme.test", free_address().to_string())]).await;
     let id = world.store(envelope(&["a@acme.test"]), "Subject: x\r\n\r\nx\r\n").await.id;
     let message = || world.spool.load(id).unwrap().unwrap();
-    world.deliveries.complete(message(), false).await;
+    world.deliveries.recover_message(message(), false).await;
     assert!(world.deliveries.ids(None).is_empty(), "it waits");
-    world.deliveries.complete(message(), true).await;
+    world.deliveries.recover_message(message(), true).await;
     assert_eq!(world.deliveries.ids(None), [id]);
 }
 

@@ -5,7 +5,7 @@ use mxfleet_base::smtp::{
     Authentication, Cause, DsnKind, FailureKind, Generated, GeneratedKind, Notify, Ret, Stage,
 };
 use mxfleet_cluster::UnixTime;
-use mxfleet_delivery::verdict::{Class, classify_dsn};
+use mxfleet_delivery::verdict::{RejectionClass, classify_dsn};
 use mxfleet_reports::trace::{Filter, Notification};
 use mxfleet_spool::Outcome;
 
@@ -102,7 +102,7 @@ async fn an_authenticated_customer_receives_one_bounce_for_all_failures() {
     let report = two.reports().pop().unwrap();
     let found = classify_dsn(report.as_bytes());
     let found: Vec<_> = found.iter().map(|r| (r.recipient.as_str(), r.class)).collect();
-    let expected = [to[0], to[2]].map(|address| (address, Class::UnknownUser));
+    let expected = [to[0], to[2]].map(|address| (address, RejectionClass::UnknownUser));
     assert_eq!(found, expected, "{report}");
     assert!(report.contains("Remote-MTA: dns; 127.0.0.1") && report.contains("Subject: hello"));
     assert!(!report.contains("body"), "without RET only the header comes back");
@@ -312,7 +312,7 @@ async fn the_copy_for_another_host_has_what_only_a_crashed_host_knew() {
     // The host may be killed again before it is drained.
     let mut world = world.restart(limits()).await.restart(limits()).await;
     world.stop().await;
-    let copy = world.deliveries.take(id).await.unwrap().unwrap();
+    let copy = world.deliveries.take_for_transfer(id).await.unwrap().unwrap();
     let outcomes: Vec<_> = copy.states.iter().map(|state| state.outcome).collect();
     assert_eq!(outcomes, [Some(Outcome::Failed), Some(Outcome::Kept), None, None]);
     for state in &copy.states[..2] {

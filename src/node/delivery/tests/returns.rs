@@ -27,7 +27,7 @@ impl Tagged {
         let routes =
             [("acme.test", writer.address.to_string()), ("bravo.test", server.address.to_string())];
         let mut world = World::with(&routes, limits).await;
-        mxfleet_reports::bounce::verp::ensure(&world.cluster).await.unwrap();
+        mxfleet_reports::bounce::verp::ensure_key(&world.cluster).await.unwrap();
         let domain = "bravo.test".to_owned();
         world
             .propose(Command::Domain(DomainCommand::Set {
@@ -118,7 +118,7 @@ async fn mail_that_brings_no_report_in_time_was_accepted() {
     tagged.deliver(&["jane@bravo.test"]).await;
     tagged.report(&path, "john@bravo.test", SERVER).await;
     tagged.world.empty().await;
-    let unreported = tagged.world.verp_records.unreported(UnixTime::MAX);
+    let unreported = tagged.world.verp_records.take_unbounced(UnixTime::MAX);
     let names: Vec<&str> = unreported.iter().map(|(address, _)| address.as_str()).collect();
     assert_eq!(names, ["jane@bravo.test"]);
 

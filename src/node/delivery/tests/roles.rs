@@ -231,8 +231,8 @@ async fn a_message_whose_copy_is_written_is_completed_here_and_not_transferred()
     let about = Generated { kind, id: trouble.id.to_string(), recipients: vec![0] };
     let generated = &trouble.world.delivery.inbox.notifier.generated;
     generated.add(trouble.id, &about);
-    let taken = deliveries.take(trouble.id).await;
+    let taken = deliveries.take_for_transfer(trouble.id).await;
     assert!(matches!(taken, Err(TakeError::Incomplete(_))));
     generated.remove(trouble.id);
-    assert!(deliveries.take(trouble.id).await.unwrap().is_some());
+    assert!(deliveries.take_for_transfer(trouble.id).await.unwrap().is_some());
 }

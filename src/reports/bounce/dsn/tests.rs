@@ -3,15 +3,15 @@
 use mail_parser::{MessageParser, MimeHeaders as _, PartType};
 use mxfleet_base::smtp::Address;
 use mxfleet_base::testing::envelope;
-use mxfleet_delivery::verdict::{Class, classify_dsn};
+use mxfleet_delivery::verdict::{RejectionClass, classify_dsn};
 use proptest::prelude::*;
 
 use super::*;
 
 const MESSAGE: &[u8] = b"Received: by mx1\r\nSubject: hello\r\n\r\n..dots\r\nbody\r\n";
 
-fn reported(recipient: u32, diagnostic: &str) -> Reported {
-    Reported {
+fn reported(recipient: u32, diagnostic: &str) -> ReportedRecipient {
+    ReportedRecipient {
         recipient,
         status: Enhanced(5, 1, 1),
         remote: Some("mail.example.test".to_owned()),
@@ -21,7 +21,7 @@ fn reported(recipient: u32, diagnostic: &str) -> Reported {
     }
 }
 
-fn report<'a>(envelope: &'a Envelope, recipients: &'a [Reported]) -> Report<'a> {
+fn report<'a>(envelope: &'a Envelope, recipients: &'a [ReportedRecipient]) -> Report<'a> {
     Report {
         kind: DsnKind::Failed,
         host: "mx1.relay.test",
@@ -113,8 +113,8 @@ fn the_classifier_reads_our_own_dsn() {
     assert_eq!(
         read,
         [
-            ("a@example.test".to_owned(), Class::UnknownUser),
-            ("b@example.test".to_owned(), Class::OtherPermanent),
+            ("a@example.test".to_owned(), RejectionClass::UnknownUser),
+            ("b@example.test".to_owned(), RejectionClass::OtherPermanent),
         ]
     );
 }
@@ -148,7 +148,7 @@ fn a_delay_has_its_end_and_a_relayed_message_its_action() {
     assert!(delayed.contains("Action: delayed\r\nStatus: 4.4.1\r\n"));
     assert!(delayed.contains("Diagnostic-Code: x-mxfleet; connection timed out\r\n"));
     assert!(delayed.contains("Will-Retry-Until: Sat, 29 Nov 2025 16:00:00 +0000\r\n"));
-    assert_eq!(classify_dsn(delayed.as_bytes())[0].class, Class::Temporary);
+    assert_eq!(classify_dsn(delayed.as_bytes())[0].class, RejectionClass::Temporary);
     let relayed = Report { kind: DsnKind::Relayed, ..report(&envelope, &recipients) };
     assert!(text(&relayed).contains("Action: relayed\r\n"));
 }
@@ -216,7 +216,7 @@ proptest! {
         envelope.ret = full.then_some(Ret::Full);
         envelope.recipients[0].orcpt = orcpt;
         envelope.origin.received_at_us = us;
-        let recipients = [Reported { remote, ..reported(0, &diagnostic) }];
+        let recipients = [ReportedRecipient { remote, ..reported(0, &diagnostic) }];
         let message = lines.join("\r\n") + "\r\n";
         let size = message.len() as u64;
         let text = message.as_bytes();

@@ -15,7 +15,7 @@ const RECIPIENTS_MAX: usize = 100_000;
 
 /// A delivery that may still cause a bounce.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub struct Awaited {
+pub struct VerpDelivery {
     /// The queue ID of the delivered message.
     pub id: EntryId,
     /// The index of the recipient in the envelope.
@@ -28,11 +28,11 @@ pub struct Awaited {
 #[derive(Debug, Default)]
 pub(super) struct Deliveries {
     by_address: HashMap<Arc<str>, UnixTime>,
-    by_time: BTreeMap<(UnixTime, Arc<str>), Awaited>,
+    by_time: BTreeMap<(UnixTime, Arc<str>), VerpDelivery>,
 }
 
 impl Deliveries {
-    pub(super) fn add(&mut self, address: &str, delivery: Awaited) {
+    pub(super) fn add(&mut self, address: &str, delivery: VerpDelivery) {
         if self.by_address.len() >= RECIPIENTS_MAX || self.by_address.contains_key(address) {
             return;
         }
@@ -50,7 +50,7 @@ impl Deliveries {
 
     /// Removes and returns the deliveries up to the time `before`, each with its recipient's
     /// address.
-    pub(super) fn take_until(&mut self, before: UnixTime) -> Vec<(String, Awaited)> {
+    pub(super) fn take_until(&mut self, before: UnixTime) -> Vec<(String, VerpDelivery)> {
         let mut found = Vec::new();
         while let Some(first) = self.by_time.first_entry()
             && first.key().0 <= before
@@ -67,8 +67,8 @@ impl Deliveries {
 mod tests {
     use super::*;
 
-    fn at(at: UnixTime) -> Awaited {
-        Awaited { id: EntryId::new(at.ms(), 1).unwrap(), recipient: 0, at }
+    fn at(at: UnixTime) -> VerpDelivery {
+        VerpDelivery { id: EntryId::new(at.ms(), 1).unwrap(), recipient: 0, at }
     }
 
     #[test]

@@ -13,7 +13,7 @@ use tokio_util::sync::CancellationToken;
 /// How long a key is used for new signatures.
 const KEY_LIFE: Duration = days(30);
 /// How often a node checks whether a new key is due. The first node to notice proposes the key.
-const EVERY: Duration = Duration::from_hours(1);
+const ROTATION_CHECK_INTERVAL: Duration = Duration::from_hours(1);
 /// The actor that the audit log shows for key changes.
 const ACTOR: &str = "node";
 
@@ -52,7 +52,7 @@ impl SigningKey {
 /// Fails if this host cannot decrypt one of the keys.
 pub fn signing_keys(cluster: &Cluster) -> Result<Vec<SigningKey>, VaultError> {
     let open = |key: &ReturnKey| {
-        let secret = cluster.open_sealed(&ReturnKey::about(key.number), &key.sealed)?;
+        let secret = cluster.open_sealed(&ReturnKey::seal_context(key.number), &key.sealed)?;
         Ok(SigningKey::new(key.number, &secret))
     };
     cluster.view().return_paths().keys().iter().map(open).collect()
@@ -64,9 +64,9 @@ pub fn signing_keys(cluster: &Cluster) -> Result<Vec<SigningKey>, VaultError> {
 ///
 /// Fails if a key is needed and cannot be generated, encrypted or proposed, as without a quorum.
 /// The call can be retried.
-pub async fn ensure(cluster: &Cluster) -> Result<(), KeyError> {
+pub async fn ensure_key(cluster: &Cluster) -> Result<(), KeyError> {
     match cluster.view().return_paths().keys() {
-        [] => next(cluster).await,
+        [] => propose_next_key(cluster).await,
         _ => Ok(()),
     }
 }
@@ -77,16 +77,16 @@ pub async fn ensure(cluster: &Cluster) -> Result<(), KeyError> {
 /// # Errors
 ///
 /// Fails if the new key cannot be generated, encrypted or proposed, as without a quorum.
-pub async fn replace(cluster: &Cluster) -> Result<(), KeyError> {
+pub async fn replace_key(cluster: &Cluster) -> Result<(), KeyError> {
     match cluster.view().return_paths().keys() {
         [] => Ok(()),
-        _ => next(cluster).await,
+        _ => propose_next_key(cluster).await,
     }
 }
 
 /// Replaces the signing key whenever it is older than `KEY_LIFE`, until `stop` is canceled.
 pub async fn rotate(cluster: Cluster, stop: CancellationToken) {
-    let mut every = tokio::time::interval(EVERY);
+    let mut every = tokio::time::interval(ROTATION_CHECK_INTERVAL);
     while stop.run_until_cancelled(every.tick()).await.is_some() {
         let view = cluster.view();
         let now = wall_time();
@@ -94,7 +94,7 @@ pub async fn rotate(cluster: Cluster, stop: CancellationToken) {
             view.return_paths().keys().first().is_some_and(|key| now - key.since >= KEY_LIFE);
         if is_old
             && view.domains().any_uses_verp()
-            && let Err(error) = next(&cluster).await
+            && let Err(error) = propose_next_key(&cluster).await
         {
             tracing::warn!(%error, "cannot replace the key that signs return paths");
         }
@@ -103,11 +103,11 @@ pub async fn rotate(cluster: Cluster, stop: CancellationToken) {
 
 /// Generates and proposes the next signing key. If another node was faster, that node's key is
 /// used.
-async fn next(cluster: &Cluster) -> Result<(), KeyError> {
+async fn propose_next_key(cluster: &Cluster) -> Result<(), KeyError> {
     let newest = cluster.view().return_paths().keys().first().map_or(0, |key| key.number);
     let number = newest.saturating_add(1);
     let secret = random::secret().ok_or(KeyError::Entropy)?;
-    let sealed = cluster.seal(&ReturnKey::about(number), &secret)?;
+    let sealed = cluster.seal(&ReturnKey::seal_context(number), &secret)?;
     let command = Command::ReturnPath(ReturnPathCommand::AddKey { number, sealed });
     match cluster.change(ACTOR, wall_time(), command).await? {
         Ok(_) => tracing::info!(number, "replaced the key that signs return paths"),
@@ -123,10 +123,11 @@ mod tests {
     #[tokio::test]
     async fn the_replicated_state_does_not_contain_what_signs() {
         let cluster = Cluster::detached();
-        ensure(&cluster).await.unwrap();
+        ensure_key(&cluster).await.unwrap();
         let view = cluster.view();
         let [row] = view.return_paths().keys() else { panic!("one key") };
-        let secret = cluster.open_sealed(&ReturnKey::about(row.number), &row.sealed).unwrap();
+        let secret =
+            cluster.open_sealed(&ReturnKey::seal_context(row.number), &row.sealed).unwrap();
         assert_eq!(secret.len(), 32);
         assert!(!row.sealed.windows(8).any(|part| secret.windows(8).any(|s| s == part)));
         let signed = hmac::sign(&hmac::Key::new(hmac::HMAC_SHA256, &secret), b"path");

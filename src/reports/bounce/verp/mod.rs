@@ -26,10 +26,10 @@ mod records;
 mod sender;
 mod token;
 
-pub use awaited::Awaited;
-pub use keys::{KeyError, SigningKey, ensure, replace, rotate, signing_keys};
+pub use awaited::VerpDelivery;
+pub use keys::{KeyError, SigningKey, ensure_key, replace_key, rotate, signing_keys};
 pub use processed::ProcessedBounces;
 pub use receive::VerpReceiver;
 pub use records::{Sent, VerpRecords};
 pub use sender::VerpSender;
-pub use token::{Forged, VerpToken, is_verp_token};
+pub use token::{InvalidReturnPath, VerpToken, is_verp_token};

@@ -10,7 +10,7 @@ use parking_lot::Mutex;
 use super::VerpToken;
 
 /// How long a bounce is remembered after its token has expired, since a repetition may be queued.
-const GRACE: Duration = Duration::from_hours(24);
+const RETENTION_AFTER_EXPIRY: Duration = Duration::from_hours(24);
 
 /// The set of VERP bounces that have been processed or are being processed.
 #[derive(Debug)]
@@ -30,7 +30,7 @@ pub(super) struct Claim<'a> {
 
 /// Why a bounce is not processed.
 #[derive(Debug)]
-pub(super) enum Denied {
+pub(super) enum ClaimError {
     Seen,
     /// The table of processed bounces has reached the limit `verp_reports_max`.
     Full,
@@ -42,16 +42,16 @@ impl ProcessedBounces {
         Self { store, claimed: Mutex::default() }
     }
 
-    pub(super) async fn claim(&self, token: &VerpToken) -> Result<Claim<'_>, Denied> {
+    pub(super) async fn claim(&self, token: &VerpToken) -> Result<Claim<'_>, ClaimError> {
         let key = format!("{} {}", token.id, token.recipient);
         if !self.claimed.lock().insert(key.clone()) {
-            return Err(Denied::Seen);
+            return Err(ClaimError::Seen);
         }
         let claim = Claim { bounces: self, key, expires_s: token.expires_s };
-        match self.store.check(Table::Bounces, &claim.key).await.map_err(Denied::Unknown)? {
+        match self.store.check(Table::Bounces, &claim.key).await.map_err(ClaimError::Unknown)? {
             Presence::Absent => Ok(claim),
-            Presence::Present => Err(Denied::Seen),
-            Presence::Full => Err(Denied::Full),
+            Presence::Present => Err(ClaimError::Seen),
+            Presence::Full => Err(ClaimError::Full),
         }
     }
 }
@@ -60,7 +60,7 @@ impl Claim<'_> {
     pub(super) async fn complete(self) -> Result<(), StoreError> {
         let left =
             Duration::from_secs(u64::from(self.expires_s).saturating_sub(wall_time().secs()));
-        self.bounces.store.put(Table::Bounces, &self.key, &(), left + GRACE).await
+        self.bounces.store.put(Table::Bounces, &self.key, &(), left + RETENTION_AFTER_EXPIRY).await
     }
 }
 
@@ -87,10 +87,10 @@ mod tests {
         let limits = Limits { verp_reports_max: 1, ..Limits::default() };
         let bounces = ProcessedBounces::new(Store::temporary(Arc::new(wall_time), &limits));
         let abandoned = bounces.claim(&token).await.unwrap();
-        assert!(matches!(bounces.claim(&token).await, Err(Denied::Seen)));
+        assert!(matches!(bounces.claim(&token).await, Err(ClaimError::Seen)));
         drop(abandoned);
         bounces.claim(&token).await.unwrap().complete().await.unwrap();
-        assert!(matches!(bounces.claim(&token).await, Err(Denied::Seen)));
-        assert!(matches!(bounces.claim(&other).await, Err(Denied::Full)));
+        assert!(matches!(bounces.claim(&token).await, Err(ClaimError::Seen)));
+        assert!(matches!(bounces.claim(&other).await, Err(ClaimError::Full)));
     }
 }

@@ -15,22 +15,24 @@ use mxfleet_base::telemetry::metrics::METRICS;
 use mxfleet_cluster::{Ticks, recipient_key};
 use mxfleet_delivery::attempt::LoadedMessage;
 use mxfleet_delivery::route::Router;
-use mxfleet_delivery::verdict::{Class, DsnRecipient, Scope, Verdict, classify_dsn};
-use mxfleet_delivery::worker::excerpt;
+use mxfleet_delivery::verdict::{
+    DeferralScope, DsnRecipient, RejectionClass, Verdict, classify_dsn,
+};
+use mxfleet_delivery::worker::truncate_reply;
 use mxfleet_spool::{EntryId, Queued, ReadError};
 use tokio_util::sync::CancellationToken;
 
-use super::processed::Denied;
+use super::processed::ClaimError;
 use super::{ProcessedBounces, Sent, VerpRecords, VerpToken, signing_keys};
 use crate::blacklist::{Event, EventRecorder};
-use crate::bounce::notify::{Notifier, Original, RecipientReport};
+use crate::bounce::notify::{Notifier, OriginalMessage, RecipientReport};
 use crate::bounce::policy::{Cause, NoBounce};
 use crate::trace::Notification;
 
 /// The maximum number of bytes of a bounce that are parsed.
 const BOUNCE_BYTES_MAX: usize = 512 * 1024;
 /// How often the receiver looks for deliveries whose wait for a bounce has timed out.
-const INTERVAL: Duration = Duration::from_secs(1);
+const TIMEOUT_CHECK_INTERVAL: Duration = Duration::from_secs(1);
 
 /// Processes bounces to VERP return paths: counts them for the blacklist, and notifies the sender.
 pub struct VerpReceiver {
@@ -48,7 +50,7 @@ pub struct VerpReceiver {
 }
 
 /// The result of processing a bounce.
-enum Processed {
+enum BounceOutcome {
     /// The bounce is finished. The fields are the label for the metric and the text for the log.
     Done(&'static str, String),
     /// The bounce must be processed again later, for the given reason.
@@ -80,12 +82,12 @@ impl VerpReceiver {
             Err(processed) => processed,
         };
         match processed {
-            Processed::Done(result, text) => {
+            BounceOutcome::Done(result, text) => {
                 METRICS.dsns_received_total.with_label_values(&[result]).inc();
                 Verdict::Delivered { reply: Reply::new(250, Enhanced(2, 0, 0), text) }
             }
-            Processed::Later(text) => Verdict::Retry {
-                scope: Scope::Message,
+            BounceOutcome::Later(text) => Verdict::Retry {
+                scope: DeferralScope::Message,
                 failure: Failure::local(Enhanced(4, 3, 1), text),
             },
         }
@@ -96,19 +98,20 @@ impl VerpReceiver {
         id: EntryId,
         message: &LoadedMessage,
         recipient: u32,
-    ) -> Result<Bounce, Processed> {
+    ) -> Result<Bounce, BounceOutcome> {
         let Some(to) = message.envelope.recipients.get(recipient as usize) else {
-            return Err(Processed::Done("wrong_signature", "no such recipient".to_owned()));
+            return Err(BounceOutcome::Done("wrong_signature", "no such recipient".to_owned()));
         };
         let path = &to.address;
-        let keys = signing_keys(&self.notifier.cluster)
-            .map_err(|error| Processed::Later(format!("cannot verify the return path: {error}")))?;
+        let keys = signing_keys(&self.notifier.cluster).map_err(|error| {
+            BounceOutcome::Later(format!("cannot verify the return path: {error}"))
+        })?;
         // The token's expiry was already checked at RCPT.
         let token =
             VerpToken::open(&keys, path.local_part()).map_err(|forged| ignored(forged.as_str()))?;
         let text = text_of(message)
             .await
-            .map_err(|error| Processed::Later(format!("cannot read the bounce: {error}")))?;
+            .map_err(|error| BounceOutcome::Later(format!("cannot read the bounce: {error}")))?;
         let reports = classify_dsn(&text);
         let address = |report: &DsnRecipient| {
             let address = Address::parse(&report.recipient, true).ok()?;
@@ -120,13 +123,13 @@ impl VerpReceiver {
             return Err(ignored(if is_report { "other_recipient" } else { "not_a_report" }));
         };
         if !report.is_failure {
-            return Err(Processed::Done("no_failure", format!("{address}: {}", report.why)));
+            return Err(BounceOutcome::Done("no_failure", format!("{address}: {}", report.why)));
         }
         let view = self.notifier.cluster.view();
         let rejection = report.reply.as_deref().filter(|reply| reply.starts_with('5'));
         let found = view.row_of(address.domain()).zip(rejection);
-        if found.is_some_and(|(row, reply)| view.is_unknown_reply(&row.name, reply)) {
-            report.class = Class::UnknownUser;
+        if found.is_some_and(|(row, reply)| view.is_unknown_recipient_reply(&row.name, reply)) {
+            report.class = RejectionClass::UnknownUser;
         }
         Ok(Bounce { id, token, report, address })
     }
@@ -137,13 +140,13 @@ impl VerpReceiver {
         recipient: u32,
         bounce: Bounce,
         generated: &mut Vec<Queued>,
-    ) -> Processed {
+    ) -> BounceOutcome {
         let Bounce { id, token, report, address } = &bounce;
         let claim = match self.bounces.claim(token).await {
             Ok(claim) => claim,
-            Err(Denied::Seen) => return ignored("seen_before"),
-            Err(Denied::Full) => return ignored("too_many_kept"),
-            Err(Denied::Unknown(error)) => return Processed::Later(error.to_string()),
+            Err(ClaimError::Seen) => return ignored("seen_before"),
+            Err(ClaimError::Full) => return ignored("too_many_kept"),
+            Err(ClaimError::Unknown(error)) => return BounceOutcome::Later(error.to_string()),
         };
         let is_genuine = self.is_from_customer(message, address.domain()).await;
         match self.notify_sender(&bounce).await {
@@ -154,9 +157,9 @@ impl VerpReceiver {
             let view = self.notifier.cluster.view();
             let row = view.row_of(address.domain());
             let key = recipient_key(address.canonical(), row.map_or("", |row| &row.name));
-            self.records.reported(&key);
+            self.records.mark_bounced(&key);
             let is_customer = row.is_some();
-            if report.class == Class::UnknownUser && is_customer {
+            if report.class == RejectionClass::UnknownUser && is_customer {
                 // The event uses the queue ID of the bounce, because the original message has left
                 // the queue.
                 let event = Event::rejected(*id, recipient, key, wall_time(), &reply_of(report));
@@ -168,10 +171,10 @@ impl VerpReceiver {
         }
         let (result, note) = match (is_genuine, report.class) {
             (false, _) => ("unverified", " (not counted: not sent by a server of the domain)"),
-            (true, Class::UnknownUser) => ("unknown_user", ""),
+            (true, RejectionClass::UnknownUser) => ("unknown_user", ""),
             (true, _) => ("other_permanent", ""),
         };
-        Processed::Done(result, format!("{address} of {}: {}{note}", token.id, report.why))
+        BounceOutcome::Done(result, format!("{address} of {}: {}{note}", token.id, report.why))
     }
 
     /// Returns whether a bounce comes from one of the servers of `domain`, or from a client that
@@ -186,30 +189,32 @@ impl VerpReceiver {
             return false;
         };
         let found = self.notifier.authenticate(bounce, &sender).await;
-        found.is_some_and(|found| found.is_of(domain))
+        found.is_some_and(|found| found.confirms_sender(domain))
     }
 
     /// Notifies the sender of the original message, if the bounce policy allowed that at delivery
     /// and still does.
-    async fn notify_sender(&self, bounce: &Bounce) -> Result<Option<Queued>, Processed> {
+    async fn notify_sender(&self, bounce: &Bounce) -> Result<Option<Queued>, BounceOutcome> {
         let Bounce { id, token, report, .. } = bounce;
         if let Some(why) = token.no_bounce {
             self.record_suppressed(bounce, why);
             return Ok(None);
         }
         let (records, wanted) = (self.records.clone(), *token);
-        let sent = tokio::task::spawn_blocking(move || records.sent(&wanted));
+        let sent = tokio::task::spawn_blocking(move || records.find(&wanted));
         let sent = match sent.await.unwrap_or_else(|error| Err(error.into())) {
             Ok(Some(sent)) => sent,
             Ok(None) => {
                 return Err(ignored("unknown_message"));
             }
             Err(error) => {
-                return Err(Processed::Later(format!("cannot read the original message: {error}")));
+                return Err(BounceOutcome::Later(format!(
+                    "cannot read the original message: {error}"
+                )));
             }
         };
-        let message = remembered(sent);
-        let original = Original { id: token.id, key: *id, message: &message };
+        let message = message_from_record(sent);
+        let original = OriginalMessage { id: token.id, key: *id, message: &message };
         let failed = RecipientReport {
             recipient: 0,
             cause: Cause::Rejected,
@@ -221,7 +226,7 @@ impl VerpReceiver {
         };
         match self.notifier.notify(original, &[failed]).await {
             Ok(notified) => Ok(notified.dsn),
-            Err(error) => Err(Processed::Later(format!("cannot notify the sender: {error}"))),
+            Err(error) => Err(BounceOutcome::Later(format!("cannot notify the sender: {error}"))),
         }
     }
 
@@ -233,16 +238,22 @@ impl VerpReceiver {
             kind: DsnKind::Failed,
             suppressed: Some(why.as_str().to_owned()),
             dsn: None,
-            reply: why.after(&excerpt(reply_of(&bounce.report))),
+            reply: why.append_to(&truncate_reply(reply_of(&bounce.report))),
         };
         let status = bounce.report.status.unwrap_or(Enhanced(5, 0, 0));
-        self.notifier.trace.notified(bounce.token.id, None, &bounce.address, status, notification);
+        self.notifier.trace.record_notification(
+            bounce.token.id,
+            None,
+            &bounce.address,
+            status,
+            notification,
+        );
     }
 
     /// Counts mail as accepted if no bounce arrived within `verp_report_timeout`. Runs until `stop`
     /// is canceled.
     pub async fn run(self: Arc<Self>, stop: CancellationToken) {
-        let mut ticks = Ticks::new(INTERVAL);
+        let mut ticks = Ticks::new(TIMEOUT_CHECK_INTERVAL);
         while stop.run_until_cancelled(ticks.tick()).await.is_some() {
             self.accept_unreported().await;
         }
@@ -250,14 +261,14 @@ impl VerpReceiver {
 
     async fn accept_unreported(&self) {
         let before = wall_time() - self.limits.verp_report_timeout;
-        for (address, sent) in self.records.unreported(before) {
+        for (address, sent) in self.records.take_unbounced(before) {
             let view = self.notifier.cluster.view();
             let entry = view.blacklist().entry(&address, wall_time());
             let newest = entry.and_then(|entry| entry.rejections.last().copied());
             if newest.is_some_and(|rejected_at| sent.at <= rejected_at) {
                 continue; // another host received a bounce
             }
-            if self.blacklist.is_suspect(&view, &address) {
+            if self.blacklist.has_rejections(&view, &address) {
                 let event = Event::accepted(sent.id, sent.recipient, address);
                 self.blacklist.record(vec![event]).await;
             } else {
@@ -268,8 +279,8 @@ impl VerpReceiver {
 }
 
 /// Returns the outcome for a bounce that is ignored because it is forged, repeated or unrelated.
-fn ignored(why: &'static str) -> Processed {
-    Processed::Done(why, format!("ignored: {why}"))
+fn ignored(why: &'static str) -> BounceOutcome {
+    BounceOutcome::Done(why, format!("ignored: {why}"))
 }
 
 /// Reads the beginning of a bounce, and removes its dot-stuffing.
@@ -289,7 +300,7 @@ fn reply_of(report: &DsnRecipient) -> String {
 }
 
 /// Rebuilds the original message, without its body, from the record of its VERP delivery.
-fn remembered(sent: Sent) -> LoadedMessage {
+fn message_from_record(sent: Sent) -> LoadedMessage {
     let header = format!("{}\r\n", sent.header);
     let bytes = header.len() as u64;
     LoadedMessage::in_memory(Arc::new(sent.envelope), Vec::new(), bytes, header.into_bytes().into())

@@ -17,7 +17,7 @@ use parking_lot::Mutex;
 use serde::{Deserialize, Serialize};
 
 use super::VerpToken;
-use super::awaited::{Awaited, Deliveries};
+use super::awaited::{Deliveries, VerpDelivery};
 
 const DAY_S: u64 = 86_400;
 const SUFFIX: &str = ".returns";
@@ -36,10 +36,10 @@ pub struct Sent {
 }
 
 impl Sent {
-    fn names(&self, person: &Person) -> bool {
-        let is = |found: &Address| person.has(found.as_str());
+    fn mentions(&self, person: &Person) -> bool {
+        let is = |found: &Address| person.has_address(found.as_str());
         self.envelope.mail_from.as_ref().is_some_and(is)
-            || self.envelope.recipients.iter().any(|to| is(&to.address) || is(to.given()))
+            || self.envelope.recipients.iter().any(|to| is(&to.address) || is(to.given_address()))
             || person.is_named_in(&self.header)
     }
 }
@@ -89,8 +89,8 @@ impl VerpRecords {
     ///
     /// Fails if the day's file cannot be opened, written or synced. The caller must then keep the
     /// sender's own return path.
-    pub fn keep(&self, tag: &VerpToken, sent: Sent) -> io::Result<()> {
-        self.shared.files.lock().write(day(tag), &Record::Sent(Box::new(sent)))
+    pub fn store(&self, tag: &VerpToken, sent: Sent) -> io::Result<()> {
+        self.shared.files.lock().write(expiry_day(tag), &Record::Sent(Box::new(sent)))
     }
 
     /// Returns this node's record of the delivery with the token `tag`, if any. Blocks on file I/O.
@@ -98,8 +98,8 @@ impl VerpRecords {
     /// # Errors
     ///
     /// Fails if the file of the token's expiry day exists but cannot be read.
-    pub fn sent(&self, tag: &VerpToken) -> io::Result<Option<Sent>> {
-        let path = self.shared.files.lock().path(day(tag));
+    pub fn find(&self, tag: &VerpToken) -> io::Result<Option<Sent>> {
+        let path = self.shared.files.lock().path(expiry_day(tag));
         let file = match File::open(path) {
             Err(error) if error.kind() == io::ErrorKind::NotFound => return Ok(None),
             other => other?,
@@ -117,19 +117,19 @@ impl VerpRecords {
     }
 
     /// Starts waiting for a bounce after a delivery to the canonical `address`.
-    pub fn delivered(&self, address: &str, delivery: Awaited) {
+    pub fn await_bounce(&self, address: &str, delivery: VerpDelivery) {
         self.shared.awaited.lock().add(address, delivery);
     }
 
     /// Records that a genuine bounce has arrived for `address`, so its delivery does not count as
     /// accepted.
-    pub fn reported(&self, address: &str) {
+    pub fn mark_bounced(&self, address: &str) {
         self.shared.awaited.lock().remove(address);
     }
 
     /// Removes and returns the deliveries up to the time `before` for which no genuine bounce
     /// arrived.
-    pub fn unreported(&self, before: UnixTime) -> Vec<(String, Awaited)> {
+    pub fn take_unbounced(&self, before: UnixTime) -> Vec<(String, VerpDelivery)> {
         self.shared.awaited.lock().take_until(before)
     }
 
@@ -158,7 +158,7 @@ impl VerpRecords {
         // Erasing rewrites the files, so the next record must reopen its file.
         files.open = None;
         let names = |line: &[u8]| match serde_json::from_slice(line) {
-            Ok(Record::Sent(sent)) => sent.names(person),
+            Ok(Record::Sent(sent)) => sent.mentions(person),
             _ => false,
         };
         let mut erased = 0;
@@ -211,7 +211,7 @@ impl Files {
     }
 }
 
-fn day(tag: &VerpToken) -> u64 {
+fn expiry_day(tag: &VerpToken) -> u64 {
     u64::from(tag.expires_s) / DAY_S
 }
 
@@ -245,18 +245,18 @@ mod tests {
         let dir = tempfile::tempdir().unwrap();
         let (later, other) = (tag(1, 0, 2), tag(2, 0, 3));
         let records = open(&dir);
-        records.keep(&later, sent(&later)).unwrap();
-        records.keep(&other, sent(&other)).unwrap();
-        let path = records.shared.files.lock().path(day(&later));
+        records.store(&later, sent(&later)).unwrap();
+        records.store(&other, sent(&other)).unwrap();
+        let path = records.shared.files.lock().path(expiry_day(&later));
         std::fs::remove_file(&path).unwrap();
         std::fs::create_dir(&path).unwrap();
         let records = open(&dir);
-        assert!(records.sent(&later).is_err() && records.keep(&later, sent(&later)).is_err());
-        assert_eq!(records.sent(&other).unwrap(), Some(sent(&other)), "the other files are read");
+        assert!(records.find(&later).is_err() && records.store(&later, sent(&later)).is_err());
+        assert_eq!(records.find(&other).unwrap(), Some(sent(&other)), "the other files are read");
         let file = dir.path().join("file");
         std::fs::write(&file, "").unwrap();
         let records = VerpRecords::open(&file, Arc::new(wall_time));
-        assert!(records.keep(&later, sent(&later)).is_err());
+        assert!(records.store(&later, sent(&later)).is_err());
     }
 
     #[test]
@@ -265,14 +265,14 @@ mod tests {
         let returns = open(&dir);
         let (one, two, far) = (tag(1, 0, 5), tag(1, 1, 5), tag(2, 0, 9));
         for tag in [&one, &two, &far] {
-            returns.keep(tag, sent(tag)).unwrap();
+            returns.store(tag, sent(tag)).unwrap();
         }
         for returns in [returns, open(&dir)] {
             for tag in [&one, &two, &far] {
-                assert_eq!(returns.sent(tag).unwrap(), Some(sent(tag)));
+                assert_eq!(returns.find(tag).unwrap(), Some(sent(tag)));
             }
-            assert_eq!(returns.sent(&tag(3, 0, 5)).unwrap(), None);
-            assert_eq!(returns.sent(&tag(1, 0, 7)).unwrap(), None);
+            assert_eq!(returns.find(&tag(3, 0, 5)).unwrap(), None);
+            assert_eq!(returns.find(&tag(1, 0, 7)).unwrap(), None);
         }
     }
 
@@ -281,10 +281,10 @@ mod tests {
         let dir = tempfile::tempdir().unwrap();
         let (returns, tags) = (open(&dir), [tag(1, 0, -1), tag(2, 0, 1)]);
         for tag in &tags {
-            returns.keep(tag, sent(tag)).unwrap();
+            returns.store(tag, sent(tag)).unwrap();
         }
         returns.expire().unwrap();
-        assert_eq!(tags.map(|tag| returns.sent(&tag).unwrap().is_some()), [false, true]);
+        assert_eq!(tags.map(|tag| returns.find(&tag).unwrap().is_some()), [false, true]);
     }
 
     #[test]
@@ -292,8 +292,8 @@ mod tests {
         let dir = tempfile::tempdir().unwrap();
         let returns = open(&dir);
         let (one, two) = (tag(1, 0, 5), tag(2, 0, 6));
-        returns.keep(&one, sent(&one)).unwrap();
-        returns.keep(&two, sent(&two)).unwrap();
+        returns.store(&one, sent(&one)).unwrap();
+        returns.store(&two, sent(&two)).unwrap();
         assert_eq!(
             returns.erase(&mxfleet_cluster::State::default().person("b@acme.test")).unwrap(),
             0
@@ -302,10 +302,10 @@ mod tests {
             returns.erase(&mxfleet_cluster::State::default().person("A@acme.test")).unwrap(),
             2
         );
-        returns.keep(&two, sent(&two)).unwrap();
+        returns.store(&two, sent(&two)).unwrap();
         for returns in [returns, open(&dir)] {
-            assert_eq!(returns.sent(&one).unwrap(), None);
-            assert_eq!(returns.sent(&two).unwrap(), Some(sent(&two)), "written afterwards");
+            assert_eq!(returns.find(&one).unwrap(), None);
+            assert_eq!(returns.find(&two).unwrap(), Some(sent(&two)), "written afterwards");
         }
     }
 
@@ -313,12 +313,12 @@ mod tests {
     fn a_line_that_a_crash_cut_spoils_no_other() {
         let dir = tempfile::tempdir().unwrap();
         let (one, two) = (tag(1, 0, 5), tag(2, 0, 5));
-        open(&dir).keep(&one, sent(&one)).unwrap();
+        open(&dir).store(&one, sent(&one)).unwrap();
         let path = std::fs::read_dir(dir.path()).unwrap().next().unwrap().unwrap().path();
         let mut file = File::options().append(true).open(&path).unwrap();
         file.write_all(b"{\"sent\":{\"id\":").unwrap();
-        open(&dir).keep(&two, sent(&two)).unwrap();
+        open(&dir).store(&two, sent(&two)).unwrap();
         let returns = open(&dir);
-        assert_eq!([one, two].map(|tag| returns.sent(&tag).unwrap().is_some()), [true; 2]);
+        assert_eq!([one, two].map(|tag| returns.find(&tag).unwrap().is_some()), [true; 2]);
     }
 }

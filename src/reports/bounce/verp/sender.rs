@@ -9,7 +9,7 @@ use mxfleet_cluster::settings;
 use mxfleet_delivery::attempt::{LoadedMessage, ReturnPaths};
 use mxfleet_spool::EntryId;
 
-use super::{Awaited, Sent, VerpRecords, VerpToken, signing_keys};
+use super::{Sent, VerpDelivery, VerpRecords, VerpToken, signing_keys};
 use crate::blacklist::EventRecorder;
 use crate::bounce::notify::Notifier;
 use crate::bounce::policy::{Cause, NoBounce, Rule};
@@ -41,7 +41,9 @@ impl VerpSender {
         let no_bounce = self.no_bounce(message, index);
         let wants_success = recipient.notify.is_some_and(|notify| notify.success);
         // Bounces about several spellings of one mailbox count once.
-        let Ok(number) = u16::try_from(envelope.first_spelling(index)) else { return plain };
+        let Ok(number) = u16::try_from(envelope.first_with_same_mailbox(index)) else {
+            return plain;
+        };
         if no_bounce.is_none() && wants_success {
             return plain;
         }
@@ -64,7 +66,7 @@ impl VerpSender {
         );
         let address = recipient.address.canonical();
         let token = VerpToken::new(&key, id, number, &address, no_bounce, expires_s);
-        if no_bounce.is_none() && !self.remember(token, message, plain.clone()).await {
+        if no_bounce.is_none() && !self.record_delivery(token, message, plain.clone()).await {
             return plain;
         }
         let path = format!("{}@{}", token.seal(&key), self.notifier.hostname);
@@ -86,13 +88,13 @@ impl VerpSender {
             Rule::SendIfAuthentic(_) => {
                 let domain = envelope.mail_from.as_ref().map_or("", |sender| sender.domain());
                 let found = envelope.authentication.as_ref();
-                let is_authentic = found.is_some_and(|found| found.is_of(domain));
+                let is_authentic = found.is_some_and(|found| found.confirms_sender(domain));
                 (!is_authentic).then_some(NoBounce::NotAuthentic)
             }
         }
     }
 
-    async fn remember(
+    async fn record_delivery(
         &self,
         token: VerpToken,
         message: &LoadedMessage,
@@ -110,7 +112,7 @@ impl VerpSender {
         let header = String::from_utf8_lossy(&header[..end]).into_owned();
         let sent = Sent { id: token.id, recipient: token.recipient, envelope, header };
         let records = self.records.clone();
-        let kept = tokio::task::spawn_blocking(move || records.keep(&token, sent)).await;
+        let kept = tokio::task::spawn_blocking(move || records.store(&token, sent)).await;
         match kept.unwrap_or_else(|error| Err(error.into())) {
             Ok(()) => true,
             Err(error) => {
@@ -134,7 +136,7 @@ impl ReturnPaths for VerpSender {
     fn applies(&self, message: &LoadedMessage) -> bool {
         let envelope = &message.envelope;
         let recipient = envelope.recipients.first();
-        let domain = recipient.map_or("", |recipient| recipient.row());
+        let domain = recipient.map_or("", |recipient| recipient.domain_or_wildcard());
         !envelope.is_generated()
             && envelope.mail_from.is_some()
             && self.notifier.cluster.view().domains().uses_verp(domain)
@@ -157,10 +159,10 @@ impl ReturnPaths for VerpSender {
         let Some(to) = sent.recipients.first() else { return };
         let (address, at) = (to.key(), wall_time());
         let view = self.notifier.cluster.view();
-        if self.blacklist.is_suspect(&view, &address)
-            || view.recipients().wants_accepted(&address, at)
+        if self.blacklist.has_rejections(&view, &address)
+            || view.recipients().should_report_accepted(&address, at)
         {
-            self.records.delivered(&address, Awaited { id, recipient, at });
+            self.records.await_bounce(&address, VerpDelivery { id, recipient, at });
         }
     }
 }

@@ -18,8 +18,8 @@ const PREFIX: &str = "rp-";
 const SIGNATURE_BYTES: usize = 10;
 /// The length of the truncated hash of the recipient's address. The hash is keyed, so that nobody
 /// can search for another address with the same hash.
-const MARK_BYTES: usize = 5;
-const SIGNED_BYTES: usize = 18 + MARK_BYTES;
+const ADDRESS_HASH_BYTES: usize = 5;
+const SIGNED_BYTES: usize = 18 + ADDRESS_HASH_BYTES;
 
 /// The content of a VERP return path.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -32,12 +32,12 @@ pub struct VerpToken {
     pub no_bounce: Option<NoBounce>,
     /// When the token expires, in seconds since 1970, UTC.
     pub expires_s: u32,
-    mark: [u8; MARK_BYTES],
+    mark: [u8; ADDRESS_HASH_BYTES],
 }
 
 /// Why a return path is not valid.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Hash, thiserror::Error)]
-pub enum Forged {
+pub enum InvalidReturnPath {
     /// The fleet has not signed the return path, or has deleted the signing key.
     #[error("it is not signed by this fleet")]
     Signature,
@@ -46,7 +46,7 @@ pub enum Forged {
     Expired,
 }
 
-impl Forged {
+impl InvalidReturnPath {
     /// Returns the label of this error in the delivery log and in metrics.
     pub fn as_str(self) -> &'static str {
         match self {
@@ -71,13 +71,13 @@ impl VerpToken {
         no_bounce: Option<NoBounce>,
         expires_s: u32,
     ) -> Self {
-        let mark = mark(key, id, recipient, address);
+        let mark = address_hash(key, id, recipient, address);
         Self { id, recipient, no_bounce, expires_s, mark }
     }
 
     /// Signs the token with `key`, and encodes it as the local part of a return path.
     pub fn seal(&self, key: &SigningKey) -> String {
-        let mut bytes = self.signed(key);
+        let mut bytes = self.signed_payload(key);
         let signature = hmac::sign(&key.hmac, &bytes);
         bytes.extend_from_slice(&signature.as_ref()[..SIGNATURE_BYTES]);
         format!("{PREFIX}{}", BASE32_NOPAD.encode(&bytes).to_ascii_lowercase())
@@ -87,40 +87,46 @@ impl VerpToken {
     ///
     /// # Errors
     ///
-    /// Returns `Forged::Signature` if the local part is malformed or not signed by one of `keys`.
-    pub fn open(keys: &[SigningKey], local_part: &str) -> Result<Self, Forged> {
+    /// Returns `InvalidReturnPath::Signature` if the local part is malformed or not signed by one of `keys`.
+    pub fn open(keys: &[SigningKey], local_part: &str) -> Result<Self, InvalidReturnPath> {
         let digits = local_part.get(PREFIX.len()..).filter(|_| is_verp_token(local_part));
-        let digits = digits.ok_or(Forged::Signature)?.to_ascii_uppercase();
-        let bytes = BASE32_NOPAD.decode(digits.as_bytes()).map_err(|_| Forged::Signature)?;
-        let (signed, signature) = bytes.split_at_checked(SIGNED_BYTES).ok_or(Forged::Signature)?;
-        let key = keys.iter().find(|key| signed.first() == Some(&number(key)));
-        let expected = hmac::sign(&key.ok_or(Forged::Signature)?.hmac, signed);
-        if !is_same(signature, &expected.as_ref()[..SIGNATURE_BYTES]) {
-            return Err(Forged::Signature);
+        let digits = digits.ok_or(InvalidReturnPath::Signature)?.to_ascii_uppercase();
+        let bytes =
+            BASE32_NOPAD.decode(digits.as_bytes()).map_err(|_| InvalidReturnPath::Signature)?;
+        let (signed, signature) =
+            bytes.split_at_checked(SIGNED_BYTES).ok_or(InvalidReturnPath::Signature)?;
+        let key = keys.iter().find(|key| signed.first() == Some(&key_id(key)));
+        let expected = hmac::sign(&key.ok_or(InvalidReturnPath::Signature)?.hmac, signed);
+        if !constant_time_eq(signature, &expected.as_ref()[..SIGNATURE_BYTES]) {
+            return Err(InvalidReturnPath::Signature);
         }
-        Self::read(signed).ok_or(Forged::Signature)
+        Self::read(signed).ok_or(InvalidReturnPath::Signature)
     }
 
     /// Decodes a local part like [`VerpToken::open`], and also checks its expiry.
     ///
     /// # Errors
     ///
-    /// Returns `Forged::Signature` if the token is malformed or not signed by one of `keys`, and
-    /// `Forged::Expired` if it has expired at `now_s`.
-    pub fn open_at(keys: &[SigningKey], local_part: &str, now_s: u64) -> Result<Self, Forged> {
+    /// Returns `InvalidReturnPath::Signature` if the token is malformed or not signed by one of `keys`, and
+    /// `InvalidReturnPath::Expired` if it has expired at `now_s`.
+    pub fn open_at(
+        keys: &[SigningKey],
+        local_part: &str,
+        now_s: u64,
+    ) -> Result<Self, InvalidReturnPath> {
         let tag = Self::open(keys, local_part)?;
-        if now_s < u64::from(tag.expires_s) { Ok(tag) } else { Err(Forged::Expired) }
+        if now_s < u64::from(tag.expires_s) { Ok(tag) } else { Err(InvalidReturnPath::Expired) }
     }
 
     /// Returns whether the token was created for the canonical address `address`.
     pub(crate) fn is_for(&self, keys: &[SigningKey], address: &str) -> bool {
-        keys.iter().any(|key| mark(key, self.id, self.recipient, address) == self.mark)
+        keys.iter().any(|key| address_hash(key, self.id, self.recipient, address) == self.mark)
     }
 
-    fn signed(&self, key: &SigningKey) -> Vec<u8> {
+    fn signed_payload(&self, key: &SigningKey) -> Vec<u8> {
         let mut bytes = Vec::with_capacity(SIGNED_BYTES + SIGNATURE_BYTES);
-        bytes.push(number(key));
-        bytes.push(code(self.no_bounce));
+        bytes.push(key_id(key));
+        bytes.push(encode_reason(self.no_bounce));
         bytes.extend_from_slice(&self.id.node().to_be_bytes());
         bytes.extend_from_slice(&self.id.micros().to_be_bytes());
         bytes.extend_from_slice(&self.recipient.to_be_bytes());
@@ -139,7 +145,7 @@ impl VerpToken {
         Some(Self {
             id: EntryId::new(u64::from_be_bytes(*micros), u16::from_be_bytes(*node))?,
             recipient: u16::from_be_bytes(*recipient),
-            no_bounce: because(*code)?,
+            no_bounce: decode_reason(*code)?,
             expires_s: u32::from_be_bytes(*expires_s),
             mark: *mark.first_chunk()?,
         })
@@ -153,21 +159,26 @@ impl fmt::Display for VerpToken {
 }
 
 /// Returns the low byte of the key's number, which distinguishes the three keys that can be in use.
-fn number(key: &SigningKey) -> u8 {
+fn key_id(key: &SigningKey) -> u8 {
     key.number.to_be_bytes()[3]
 }
 
 /// Returns the keyed hash that binds a token to `address` without revealing the address.
-fn mark(key: &SigningKey, id: EntryId, recipient: u16, address: &str) -> [u8; MARK_BYTES] {
+fn address_hash(
+    key: &SigningKey,
+    id: EntryId,
+    recipient: u16,
+    address: &str,
+) -> [u8; ADDRESS_HASH_BYTES] {
     let text = format!("recipient {id} {recipient} {address}");
     let signature = hmac::sign(&key.hmac, text.as_bytes());
-    let mut mark = [0; MARK_BYTES];
-    mark.copy_from_slice(&signature.as_ref()[..MARK_BYTES]);
+    let mut mark = [0; ADDRESS_HASH_BYTES];
+    mark.copy_from_slice(&signature.as_ref()[..ADDRESS_HASH_BYTES]);
     mark
 }
 
 /// Compares two byte strings in constant time.
-fn is_same(a: &[u8], b: &[u8]) -> bool {
+fn constant_time_eq(a: &[u8], b: &[u8]) -> bool {
     a.len() == b.len() && a.iter().zip(b).fold(0, |all, (a, b)| all | (a ^ b)) == 0
 }
 
@@ -181,13 +192,13 @@ const REASONS: [NoBounce; 5] = [
     NoBounce::NotAuthentic,
 ];
 
-fn code(because: Option<NoBounce>) -> u8 {
+fn encode_reason(because: Option<NoBounce>) -> u8 {
     let place = because.and_then(|because| REASONS.iter().position(|known| *known == because));
     place.and_then(|place| u8::try_from(place + 1).ok()).unwrap_or(0)
 }
 
 #[expect(clippy::option_option, reason = "an unknown code, or the code of no reason")]
-fn because(code: u8) -> Option<Option<NoBounce>> {
+fn decode_reason(code: u8) -> Option<Option<NoBounce>> {
     match code.checked_sub(1) {
         None => Some(None),
         Some(place) => REASONS.get(usize::from(place)).copied().map(Some),
@@ -219,7 +230,10 @@ mod tests {
             assert_eq!(VerpToken::open(&keys, &text), Ok(tag));
             assert_eq!(VerpToken::open(&keys, &text.to_uppercase()), Ok(tag));
             assert_eq!(VerpToken::open_at(&keys, &text, 1_999_999_999), Ok(tag));
-            assert_eq!(VerpToken::open_at(&keys, &text, 2_000_000_000), Err(Forged::Expired));
+            assert_eq!(
+                VerpToken::open_at(&keys, &text, 2_000_000_000),
+                Err(InvalidReturnPath::Expired)
+            );
             assert!(tag.is_for(&keys, "jane@acme.test") && !tag.is_for(&keys, "john@acme.test"));
         }
     }
@@ -232,22 +246,30 @@ mod tests {
             let mut changed = text.clone().into_bytes();
             changed[at] = if changed[at] == b'a' { b'b' } else { b'a' };
             let changed = String::from_utf8(changed).unwrap();
-            assert_eq!(VerpToken::open(&keys, &changed), Err(Forged::Signature), "{changed}");
-            assert_eq!(VerpToken::open(&keys, &text[..at]), Err(Forged::Signature));
+            assert_eq!(
+                VerpToken::open(&keys, &changed),
+                Err(InvalidReturnPath::Signature),
+                "{changed}"
+            );
+            assert_eq!(VerpToken::open(&keys, &text[..at]), Err(InvalidReturnPath::Signature));
         }
         for other in ["", "rp-", "rp-ü", "x", &format!("{text}aa"), &text[3..]] {
-            assert_eq!(VerpToken::open(&keys, other), Err(Forged::Signature), "{other}");
+            assert_eq!(VerpToken::open(&keys, other), Err(InvalidReturnPath::Signature), "{other}");
         }
-        assert_eq!(VerpToken::open(&[key(2)], &text), Err(Forged::Signature), "the key is gone");
+        assert_eq!(
+            VerpToken::open(&[key(2)], &text),
+            Err(InvalidReturnPath::Signature),
+            "the key is gone"
+        );
         let same_number = SigningKey::new(257, &[9; 32]);
-        assert_eq!(VerpToken::open(&[same_number], &text), Err(Forged::Signature));
+        assert_eq!(VerpToken::open(&[same_number], &text), Err(InvalidReturnPath::Signature));
     }
 
     #[test]
     fn every_reason_has_a_code() {
         for reason in REASONS.map(Some).into_iter().chain([None]) {
-            assert_eq!(because(code(reason)), Some(reason));
+            assert_eq!(decode_reason(encode_reason(reason)), Some(reason));
         }
-        assert_eq!(because(6), None);
+        assert_eq!(decode_reason(6), None);
     }
 }

@@ -11,7 +11,7 @@ use super::super::rejections::RejectionRow;
 use super::super::{days, value};
 
 /// The number of rows that one export step reads from each table. New records wait during a step.
-const ROWS: i64 = 2000;
+const ROWS_PER_STEP: i64 = 2000;
 /// The maximum number of delivery results in one exported line, which bounds its size.
 const RESULTS_MAX: usize = 1000;
 
@@ -87,7 +87,7 @@ impl Export<'_> {
         mut read: impl FnMut(&Row<'_>) -> rusqlite::Result<()>,
     ) -> rusqlite::Result<()> {
         let mut statement = self.db.prepare(sql)?;
-        let mut rows = statement.query(params![*last, ROWS, self.since_ms])?;
+        let mut rows = statement.query(params![*last, ROWS_PER_STEP, self.since_ms])?;
         while let Some(row) = rows.next()? {
             read(row)?;
             *last = row.get(0)?;
@@ -96,7 +96,7 @@ impl Export<'_> {
     }
 
     fn id(&self, row: i64) -> rusqlite::Result<EntryId> {
-        days::id(self.start_us, row).ok_or(rusqlite::Error::InvalidQuery)
+        days::key_from_row_id(self.start_us, row).ok_or(rusqlite::Error::InvalidQuery)
     }
 
     fn time(&self, row: &Row<'_>, column: usize) -> rusqlite::Result<u64> {
@@ -112,14 +112,14 @@ impl Export<'_> {
                 address,
                 original: self::address(row, 1)?,
                 wildcard: row.get(2)?,
-                owner: value::owner(row.get(3)?),
+                owner: value::decode_owner(row.get(3)?),
             })
         })?;
         let head = Head {
             from: address(row, 1)?.unwrap_or_default(),
             author: address(row, 2)?,
             author_name: row.get(3)?,
-            client: value::client(row.get(4)?),
+            client: value::decode_ip(row.get(4)?),
             helo: row.get(5)?,
             tls: row.get(6)?,
             message_id: row.get(7)?,
@@ -177,10 +177,10 @@ impl Export<'_> {
 
     fn rejection(&self, row: &Row<'_>) -> rusqlite::Result<RejectionRow> {
         Ok(RejectionRow {
-            client: value::client(row.get(1)?),
+            client: value::decode_ip(row.get(1)?),
             sender: address(row, 2)?.unwrap_or_default(),
             recipient: address(row, 3)?,
-            owner: value::owner(row.get(4)?),
+            owner: value::decode_owner(row.get(4)?),
             reason: row.get::<_, String>(5)?.into(),
             reply: row.get(6)?,
             count: row.get(7)?,

@@ -15,14 +15,14 @@ use super::super::{day, days, lines};
 const SCHEMA: &str = "CREATE TABLE IF NOT EXISTS block (stream INTEGER NOT NULL, \
     first INTEGER NOT NULL, next INTEGER NOT NULL, checksum INTEGER NOT NULL, \
     lines BLOB NOT NULL, UNIQUE (stream, first))";
-const LAST: &str = "SELECT first, next, checksum, lines FROM block \
+const FIND_BLOCK: &str = "SELECT first, next, checksum, lines FROM block \
     WHERE stream = ? AND first <= ? ORDER BY first DESC LIMIT 1";
 const PUT: &str = "INSERT OR REPLACE INTO block VALUES (?, ?, ?, ?, ?)";
 
 /// Lines are added to a block until it has this size, which is the window of LZ4.
 const BLOCK_BYTES: usize = 64 << 10;
 /// The size of the write-ahead log in pages. Only the last block changes, so a short log is enough.
-const RECENT_PAGES: u64 = 128;
+const WAL_PAGES: u64 = 128;
 /// The maximum uncompressed size of lines that are compressed together. A single line is less than
 /// a tenth of this size.
 pub const LINES_BYTES_MAX: usize = 64 << 20;
@@ -40,7 +40,7 @@ pub(super) enum TraceLogError {
 
 impl From<rusqlite::Error> for TraceLogError {
     fn from(error: rusqlite::Error) -> Self {
-        match day::is_damage(&error) {
+        match day::is_corruption(&error) {
             true => Self::Damaged(error.to_string()),
             false => Self::Io(io::Error::other(error)),
         }
@@ -84,9 +84,9 @@ impl TraceLog {
         db.pragma_update(None, "secure_delete", true)?;
         db.pragma_update(None, "journal_mode", "wal")?;
         db.pragma_update(None, "synchronous", "full")?;
-        db.pragma_update(None, "wal_autocheckpoint", RECENT_PAGES)?;
-        db.pragma_update(None, "journal_size_limit", RECENT_PAGES * day::PAGE_BYTES)?;
-        db.pragma_update(None, "cache_size", RECENT_PAGES / 4)?;
+        db.pragma_update(None, "wal_autocheckpoint", WAL_PAGES)?;
+        db.pragma_update(None, "journal_size_limit", WAL_PAGES * day::PAGE_BYTES)?;
+        db.pragma_update(None, "cache_size", WAL_PAGES / 4)?;
         db.execute_batch(SCHEMA)?;
         Ok(Self(db))
     }
@@ -171,7 +171,8 @@ impl TraceLog {
 
     /// Returns the last block of `stream` that begins at or before the position `at`.
     fn block(&self, stream: u64, at: u64) -> Result<Option<Block>, TraceLogError> {
-        let found = self.0.prepare_cached(LAST)?.query_row([stream, at], |row| row.try_into());
+        let found =
+            self.0.prepare_cached(FIND_BLOCK)?.query_row([stream, at], |row| row.try_into());
         let found: Option<(u64, u64, u32, Vec<u8>)> = found.optional()?;
         let Some((first, next, checksum, packed)) = found else { return Ok(None) };
         let lines = (crc32fast::hash(&packed) == checksum).then(|| decompress(&packed)).flatten();

@@ -7,15 +7,15 @@ use mxfleet_base::system::clock::wall_us;
 use mxfleet_base::telemetry::metrics::METRICS;
 use mxfleet_cluster::{HostId, Person};
 
-use super::super::day::{self, Day};
+use super::super::day::{self, DayDatabase};
 use super::super::{ErasedRecords, days, lines};
 use super::store::Store;
-use super::unpack::Unpacked;
-use super::{Holding, TraceLogs};
+use super::unpack::UnpackState;
+use super::{TraceLogSummary, TraceLogs};
 
 impl TraceLogs {
     /// Returns the number of the last address erasure that this host has carried out.
-    pub fn erased(&self) -> u64 {
+    pub fn last_erasure(&self) -> u64 {
         self.store.lock().manifest.erased
     }
 
@@ -24,8 +24,8 @@ impl TraceLogs {
     /// # Errors
     ///
     /// Fails if the manifest cannot be written. The previous number then stays in effect.
-    pub fn set_erased(&self, number: u64) -> io::Result<()> {
-        self.store.lock().update(|manifest| manifest.erased = number)
+    pub fn set_last_erasure(&self, number: u64) -> io::Result<()> {
+        self.store.lock().update_manifest(|manifest| manifest.erased = number)
     }
 
     /// Erases an address from all trace logs, and calls `own` to erase it from this host's
@@ -45,7 +45,7 @@ impl TraceLogs {
                 let found = lines::erase(text, person)?;
                 Ok(found.inspect(|(_, lines)| count += lines).map(|(text, _)| text))
             };
-            match store.with(origin, day_us, |trace_log| trace_log.rewrite(change)) {
+            match store.with_file(origin, day_us, |trace_log| trace_log.rewrite(change)) {
                 Ok(()) if store.manifest.own == Some(origin) => {} // they were counted
                 Ok(()) => erased.records += count,
                 Err(error) if error.kind() == io::ErrorKind::InvalidData => {} // it was deleted
@@ -54,10 +54,10 @@ impl TraceLogs {
         }
         for origin in store.origins() {
             for (day_us, path) in days::all(&store.folder(origin))? {
-                let day = Day::open(&path, day_us, self.limits.bytes_max);
+                let day = DayDatabase::open(&path, day_us, self.limits.bytes_max);
                 match day.and_then(|mut day| day.erase(person)) {
                     Ok(_) => {}
-                    Err(error) if day::is_damage(&error) => {
+                    Err(error) if day::is_corruption(&error) => {
                         unpacked.done.remove(&(origin, day_us));
                         days::remove(&path)?;
                     }
@@ -66,7 +66,7 @@ impl TraceLogs {
             }
         }
         if let Some(number) = number.filter(|number| *number == store.manifest.erased + 1) {
-            store.update(|manifest| manifest.erased = number)?;
+            store.update_manifest(|manifest| manifest.erased = number)?;
         }
         Ok(erased)
     }
@@ -77,14 +77,14 @@ impl TraceLogs {
     ///
     /// Fails if a trace log cannot be read or is deleted during the scan, and with `InvalidData` if
     /// one is damaged.
-    pub fn find(&self, is_wanted: impl Fn(&str) -> bool) -> io::Result<BTreeSet<String>> {
+    pub fn find_addresses(&self, is_wanted: impl Fn(&str) -> bool) -> io::Result<BTreeSet<String>> {
         let mut found = BTreeSet::new();
-        for (origin, holding) in self.holdings() {
+        for (origin, holding) in self.summaries() {
             for (stream, length) in holding.lengths {
                 let mut at = 0;
                 while at < length {
                     let (text, next) = self.lines(origin, stream, at)?;
-                    lines::find(&text, &is_wanted, &mut found)
+                    lines::collect_addresses(&text, &is_wanted, &mut found)
                         .map_err(|_| io::ErrorKind::InvalidData)?;
                     at = next;
                 }
@@ -99,7 +99,10 @@ impl TraceLogs {
         store.expired_us = first_us;
         store.manifest.coverage.retain(|_, coverage| coverage.until_us >= first_us);
         unpacked.done.retain(|(_, day_us), _| *day_us >= first_us);
-        store.origins().into_iter().try_for_each(|origin| remove(&mut store, origin, first_us))
+        store
+            .origins()
+            .into_iter()
+            .try_for_each(|origin| remove_days_before(&mut store, origin, first_us))
     }
 
     /// Returns the start of the first day that has not expired.
@@ -126,10 +129,12 @@ impl TraceLogs {
                 break;
             }
             let first_us = day_us + days::DAY_US;
-            store.update(|manifest| manifest.evicted_us = manifest.evicted_us.max(first_us))?;
+            store.update_manifest(|manifest| {
+                manifest.evicted_us = manifest.evicted_us.max(first_us)
+            })?;
             unpacked.done.retain(|(_, day_us), _| *day_us >= first_us);
             for origin in store.origins() {
-                remove(&mut store, origin, first_us)?;
+                remove_days_before(&mut store, origin, first_us)?;
             }
             total -= size;
             METRICS.trace_files_evicted_total.inc();
@@ -149,20 +154,20 @@ impl TraceLogs {
     ///
     /// Fails if the manifest cannot be written or the files cannot be deleted. Some days may then
     /// remain.
-    pub fn discard(&self, origin: HostId, known: &Holding) -> io::Result<()> {
+    pub fn discard(&self, origin: HostId, known: &TraceLogSummary) -> io::Result<()> {
         let (mut unpacked, mut store) = (self.unpacked.lock(), self.store.lock());
         if store.lengths.get(&origin).is_some_and(|lengths| *lengths != known.lengths) {
             return Ok(());
         }
-        store.update(|manifest| _ = manifest.coverage.remove(&origin))?;
+        store.update_manifest(|manifest| _ = manifest.coverage.remove(&origin))?;
         unpacked.done.retain(|(of, _), _| *of != origin);
-        remove(&mut store, origin, u64::MAX)
+        remove_days_before(&mut store, origin, u64::MAX)
     }
 }
 
 /// Deletes the oldest unpacked databases that do not fit into `room_bytes`, unless a search needs
 /// them.
-fn evict_databases(unpacked: &mut Unpacked, store: &Store, room_bytes: u64) -> io::Result<()> {
+fn evict_databases(unpacked: &mut UnpackState, store: &Store, room_bytes: u64) -> io::Result<()> {
     let mut all = Vec::new();
     for origin in store.origins() {
         all.extend(days::all(&store.folder(origin))?.into_iter().map(|day| (day, origin)));
@@ -181,7 +186,7 @@ fn evict_databases(unpacked: &mut Unpacked, store: &Store, room_bytes: u64) -> i
 }
 
 /// Deletes the trace logs and unpacked databases of `origin` for the days before `first_us`.
-fn remove(store: &mut Store, origin: HostId, first_us: u64) -> io::Result<()> {
+fn remove_days_before(store: &mut Store, origin: HostId, first_us: u64) -> io::Result<()> {
     let folder = store.folder(origin);
     if !folder.exists() {
         return Ok(());

@@ -26,7 +26,7 @@ use serde::{Deserialize, Serialize};
 
 pub use self::file::LINES_BYTES_MAX;
 use self::store::Store;
-use self::unpack::Unpacked;
+use self::unpack::UnpackState;
 use super::{TraceLimits, days};
 
 /// The size of the lines that are sent or unpacked together, about 2,000 messages.
@@ -47,7 +47,7 @@ pub struct Stream {
 }
 
 /// The number of lines of each stream.
-pub type Lengths = BTreeMap<Stream, u64>;
+pub type StreamLengths = BTreeMap<Stream, u64>;
 
 /// The period for which a trace log has all records, in microseconds since 1970, UTC.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
@@ -67,9 +67,9 @@ impl Coverage {
 
 /// A summary of how much a host stores of one trace log.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
-pub struct Holding {
+pub struct TraceLogSummary {
     /// The number of lines that the host has of each stream.
-    pub lengths: Lengths,
+    pub lengths: StreamLengths,
     /// The period for which the host has all records, or `None` if it is not known to have all.
     pub coverage: Option<Coverage>,
 }
@@ -93,7 +93,7 @@ pub struct TraceLogs {
     trace_dir: PathBuf,
     limits: TraceLimits,
     /// Which trace logs have been unpacked into databases. Lock this before `store`.
-    unpacked: Mutex<Unpacked>,
+    unpacked: Mutex<UnpackState>,
     store: Mutex<Store>,
 }
 
@@ -112,7 +112,7 @@ impl TraceLogs {
 
     /// Returns a summary of each trace log on this host, including its own, by the host that wrote
     /// it.
-    pub fn holdings(&self) -> BTreeMap<HostId, Holding> {
+    pub fn summaries(&self) -> BTreeMap<HostId, TraceLogSummary> {
         let store = self.store.lock();
         let holding = |origin: &HostId| {
             let lengths = store.lengths.get(origin).cloned().unwrap_or_default();
@@ -120,7 +120,7 @@ impl TraceLogs {
                 since_us: coverage.since_us.max(store.manifest.evicted_us),
                 ..*coverage
             });
-            (*origin, Holding { lengths, coverage })
+            (*origin, TraceLogSummary { lengths, coverage })
         };
         store.lengths.keys().chain(store.manifest.coverage.keys()).map(holding).collect()
     }
@@ -132,7 +132,7 @@ impl TraceLogs {
     /// Fails if the stream has no lines from `first` on, or its file cannot be read. A damaged file
     /// is deleted, and causes `InvalidData`.
     pub fn read(&self, origin: HostId, stream: Stream, first: u64) -> io::Result<(Piece, Vec<u8>)> {
-        let erased = self.erased(); // the lines must not be older
+        let erased = self.last_erasure(); // the lines must not be older
         let (lines, _) = self.lines(origin, stream, first)?;
         Ok((Piece { origin, stream, first, erased }, file::compress(&lines)))
     }
@@ -144,7 +144,7 @@ impl TraceLogs {
         let length = store.lengths.get(&origin).and_then(|lengths| lengths.get(&stream));
         let read = |trace_log: &file::TraceLog| trace_log.read(stream.number, first, PIECE_BYTES);
         let found = match length.is_some_and(|length| *length > first) {
-            true => store.with(origin, stream.day_us, read)?,
+            true => store.with_file(origin, stream.day_us, read)?,
             false => (Vec::new(), first),
         };
         if found.0.is_empty() {
@@ -165,11 +165,11 @@ impl TraceLogs {
     /// no longer kept. Also fails if the disk reserve or the size limit is reached, or the file
     /// cannot be written.
     pub fn append(&self, piece: Piece, packed: &[u8]) -> io::Result<u64> {
-        self.append_after(piece, packed, |_| Ok(()))
+        self.append_with_hook(piece, packed, |_| Ok(()))
     }
 
     /// Appends lines like `append`, but passes them to the callback `first` beforehand.
-    pub(super) fn append_after(
+    pub(super) fn append_with_hook(
         &self,
         piece: Piece,
         packed: &[u8],
@@ -181,7 +181,7 @@ impl TraceLogs {
         if piece.erased != store.manifest.erased {
             return Err(io::Error::other("an address has yet to be erased on one of the hosts"));
         }
-        if piece.stream.day_us < store.first_us() {
+        if piece.stream.day_us < store.first_kept_us() {
             return Err(io::Error::other("the day is no longer kept"));
         }
         first(&lines)?;
@@ -195,36 +195,40 @@ impl TraceLogs {
     /// # Errors
     ///
     /// Fails if the new coverage cannot be saved in the manifest.
-    pub fn compare(&self, origin: HostId, other: &Holding) -> io::Result<(u64, Lengths)> {
+    pub fn compare(
+        &self,
+        origin: HostId,
+        other: &TraceLogSummary,
+    ) -> io::Result<(u64, StreamLengths)> {
         let mut store = self.store.lock();
         let lengths = store.lengths.get(&origin).cloned().unwrap_or_default();
-        let first_us = store.first_us();
+        let first_us = store.first_kept_us();
         // Coverage that ends in the future is ignored: it comes from a wrong clock, and would never
         // be replaced.
         let is_past = |known: &&Coverage| known.until_us <= wall_us() + SKEW_MAX_US;
         let known = store.manifest.coverage.get(&origin).filter(is_past).copied();
         if let Some(coverage) =
             other.coverage.filter(|other| Some(other.rank()) > known.map(Coverage::rank))
-            && other.beyond(first_us, &lengths).next().is_none()
+            && other.missing_from(first_us, &lengths).next().is_none()
         {
             let coarse = |it: Coverage| (it.since_us, it.until_us / COVERAGE_SAVED_EVERY_US);
             if known.map(coarse) == Some(coarse(coverage)) {
                 store.manifest.coverage.insert(origin, coverage);
             } else {
-                store.update(|manifest| _ = manifest.coverage.insert(origin, coverage))?;
+                store.update_manifest(|manifest| _ = manifest.coverage.insert(origin, coverage))?;
             }
         }
         Ok((first_us, lengths))
     }
 }
 
-impl Holding {
+impl TraceLogSummary {
     /// Returns the ranges of lines that `other` lacks in the streams since the day `first_us`,
     /// newest first.
-    pub fn beyond(
+    pub fn missing_from(
         &self,
         first_us: u64,
-        other: &Lengths,
+        other: &StreamLengths,
     ) -> impl Iterator<Item = (Stream, std::ops::Range<u64>)> {
         let kept = self.lengths.iter().rev().filter(move |(stream, _)| stream.day_us >= first_us);
         kept.map(|(stream, length)| (*stream, other.get(stream).copied().unwrap_or(0)..*length))

@@ -7,7 +7,7 @@ use mxfleet_cluster::HostId;
 
 use super::super::batch::DayRecords;
 use super::super::{day, days, lines, search};
-use super::{Coverage, Lengths, Stream, TraceLogs, export};
+use super::{Coverage, Stream, StreamLengths, TraceLogs, export};
 
 impl TraceLogs {
     /// Enables this host's trace log permanently, and marks the existing days for export into it.
@@ -20,20 +20,22 @@ impl TraceLogs {
         let days = days::all(&self.trace_dir)?.into_iter().map(|(start_us, _)| start_us);
         let days = days.chain([days::day_start(wall_us())]).collect();
         store.exporting = None;
-        store.update(|manifest| (manifest.own, manifest.unexported) = (Some(own), days))
+        store.update_manifest(|manifest| (manifest.own, manifest.unexported) = (Some(own), days))
     }
 
     /// Appends records to this host's trace log, if that is enabled. After a failure, the day is
     /// marked for export.
     pub(in super::super) fn record(&self, day_us: u64, records: &DayRecords) {
         let mut store = self.store.lock();
-        let Some(own) = store.manifest.own.filter(|_| day_us >= store.first_us()) else { return };
+        let Some(own) = store.manifest.own.filter(|_| day_us >= store.first_kept_us()) else {
+            return;
+        };
         let stream = Stream { day_us, number: store.live };
         if let Err(error) = store.append(own, stream, None, &lines::encode(records)) {
             if !store.manifest.unexported.contains(&day_us) {
                 tracing::error!(%error, "cannot write the trace log of the trace for other hosts");
             }
-            store.doubt(own, day_us);
+            store.mark_incomplete(own, day_us);
         }
     }
 
@@ -57,7 +59,7 @@ impl TraceLogs {
         let new = (Stream { day_us, number: wall_us() }, export::Cursor::default());
         let (stream, before) = begun.unwrap_or(new);
         let (path, mut cursor) = (days::path(&self.trace_dir, day_us), before);
-        if day_us >= store.first_us() && path.exists() {
+        if day_us >= store.first_kept_us() && path.exists() {
             match search::open(&path).and_then(|db| export::next(&db, day_us, 0, &mut cursor)) {
                 Ok(_) if cursor == before => {}
                 Ok(records) => {
@@ -66,20 +68,20 @@ impl TraceLogs {
                     store.exporting = Some((stream, cursor));
                     return Ok(false);
                 }
-                Err(error) if day::is_damage(&error) => {
+                Err(error) if day::is_corruption(&error) => {
                     tracing::error!(%error, "other hosts do not get {}", path.display());
                 }
                 Err(error) => return Err(io::Error::other(error)),
             }
         }
-        store.update(|manifest| _ = manifest.unexported.remove(&day_us))?;
+        store.update_manifest(|manifest| _ = manifest.unexported.remove(&day_us))?;
         store.exporting = None;
         Ok(store.manifest.unexported.is_empty())
     }
 
     /// Marks this host's trace log as complete up to `until_us`, by which all records must have
     /// been written. Returns `false` instead if the log is disabled or an export is pending.
-    pub fn cover(&self, until_us: u64) -> bool {
+    pub fn advance_coverage(&self, until_us: u64) -> bool {
         let manifest = &mut self.store.lock().manifest;
         let own = manifest.own.filter(|_| manifest.unexported.is_empty());
         own.inspect(|own| _ = manifest.coverage.insert(*own, Coverage { since_us: 0, until_us }))
@@ -88,12 +90,13 @@ impl TraceLogs {
 
     /// Returns one of this host's streams that is longer on another host, with its local length.
     /// Lines are lost in this way when a disk is reverted to a snapshot.
-    pub fn lost(&self, other: &Lengths) -> Option<(Stream, u64)> {
+    pub fn find_truncated_stream(&self, other: &StreamLengths) -> Option<(Stream, u64)> {
         let store = self.store.lock();
         let own = store.lengths.get(&store.manifest.own?);
         let length = |stream| own.and_then(|own| own.get(stream)).copied().unwrap_or(0);
         let is_past = |stream: &Stream| stream.number != store.live;
-        let kept = other.iter().filter(|(one, _)| one.day_us >= store.first_us() && is_past(one));
+        let kept =
+            other.iter().filter(|(one, _)| one.day_us >= store.first_kept_us() && is_past(one));
         let lost = kept.filter(|(stream, other)| length(stream) < **other);
         lost.map(|(stream, _)| (*stream, length(stream))).next_back()
     }
@@ -101,7 +104,7 @@ impl TraceLogs {
     /// Starts a new stream if another host has more lines of the current stream than this process
     /// has written. The machine was then rolled back while running, and line positions must not be
     /// reused.
-    pub fn check_lengths(&self, other: &Lengths) {
+    pub fn detect_rollback(&self, other: &StreamLengths) {
         let mut store = self.store.lock();
         let Some(own) = store.manifest.own else { return };
         let length = |stream| store.lengths.get(&own).and_then(|lengths| lengths.get(stream));
@@ -109,6 +112,6 @@ impl TraceLogs {
             |(stream, other): &(_, _)| length(*stream).is_some_and(|length| length < *other);
         let live = other.iter().filter(|(stream, _)| stream.number == store.live);
         let days: Vec<u64> = live.filter(is_longer).map(|(stream, _)| stream.day_us).collect();
-        days.into_iter().for_each(|day_us| store.doubt(own, day_us));
+        days.into_iter().for_each(|day_us| store.mark_incomplete(own, day_us));
     }
 }

@@ -12,7 +12,7 @@ use serde::{Deserialize, Serialize};
 
 use super::super::days;
 use super::file::{TraceLog, TraceLogError};
-use super::{Coverage, Lengths, Stream};
+use super::{Coverage, Stream, StreamLengths};
 
 const SUFFIX: &str = ".log";
 const MANIFEST: &str = "manifest.json";
@@ -38,7 +38,7 @@ pub(super) struct Store {
     /// The most recently used file of each host's trace log, with its day.
     pub(super) open: BTreeMap<HostId, (u64, TraceLog)>,
     pub(super) manifest: Manifest,
-    pub(super) lengths: BTreeMap<HostId, Lengths>,
+    pub(super) lengths: BTreeMap<HostId, StreamLengths>,
     /// The number of the stream to which this process appends its records.
     pub(super) live: u64,
     /// The start of the first day that has not expired.
@@ -74,7 +74,7 @@ impl Store {
         for (origin, day_us) in store.files() {
             if let Err(error) = store.reload(origin, day_us) {
                 tracing::error!(%error, origin, "cannot read a trace log of the trace");
-                store.doubt(origin, day_us);
+                store.mark_incomplete(origin, day_us);
             }
         }
         store
@@ -83,23 +83,24 @@ impl Store {
     /// Reads the lengths of a day's streams from the day's file.
     pub(super) fn reload(&mut self, origin: HostId, day_us: u64) -> io::Result<()> {
         let found = match self.path(origin, day_us).exists() {
-            true => self.with(origin, day_us, TraceLog::lengths)?,
+            true => self.with_file(origin, day_us, TraceLog::lengths)?,
             false => Vec::new(),
         };
-        let found: Lengths =
+        let found: StreamLengths =
             found.into_iter().map(|(number, lines)| (Stream { day_us, number }, lines)).collect();
         let lengths = self.lengths.entry(origin).or_default();
-        let known: Lengths = lengths.extract_if(.., |stream, _| stream.day_us == day_us).collect();
+        let known: StreamLengths =
+            lengths.extract_if(.., |stream, _| stream.day_us == day_us).collect();
         lengths.extend(&found);
         self.lengths.retain(|_, lengths| !lengths.is_empty());
         if known.iter().any(|(stream, length)| found.get(stream) < Some(length)) {
-            self.doubt(origin, day_us); // somebody else has deleted the file
+            self.mark_incomplete(origin, day_us); // somebody else has deleted the file
         }
         Ok(())
     }
 
     /// Applies `change` to the manifest and saves it. If saving fails, the manifest is unchanged.
-    pub(super) fn update(&mut self, change: impl FnOnce(&mut Manifest)) -> io::Result<()> {
+    pub(super) fn update_manifest(&mut self, change: impl FnOnce(&mut Manifest)) -> io::Result<()> {
         let mut manifest = self.manifest.clone();
         change(&mut manifest);
         std::fs::create_dir_all(&self.dir)?;
@@ -109,7 +110,7 @@ impl Store {
     }
 
     /// Returns the start of the first day that has neither expired nor been evicted.
-    pub(super) fn first_us(&self) -> u64 {
+    pub(super) fn first_kept_us(&self) -> u64 {
         self.expired_us.max(self.manifest.evicted_us)
     }
 
@@ -158,7 +159,7 @@ impl Store {
 
     /// Runs `work` on a trace log file. A damaged file is deleted, so that it is exported or
     /// received again.
-    pub(super) fn with<T>(
+    pub(super) fn with_file<T>(
         &mut self,
         origin: HostId,
         day_us: u64,
@@ -176,7 +177,7 @@ impl Store {
             Err(error @ TraceLogError::Damaged(_)) => {
                 tracing::error!("deleted {}: {error}", path.display());
                 METRICS.trace_files_damaged_total.inc();
-                self.doubt(origin, day_us);
+                self.mark_incomplete(origin, day_us);
                 self.remove(origin, day_us)?;
                 Err(io::Error::new(io::ErrorKind::InvalidData, error))
             }
@@ -185,7 +186,7 @@ impl Store {
 
     /// Records that the trace log of `origin` lacks records of a day. For this host's own log, the
     /// day is exported again.
-    pub(super) fn doubt(&mut self, origin: HostId, day_us: u64) {
+    pub(super) fn mark_incomplete(&mut self, origin: HostId, day_us: u64) {
         let mut is_new = self.manifest.coverage.remove(&origin).is_some();
         if self.manifest.own == Some(origin) {
             // A new stream is started, because other hosts may have more lines of the existing
@@ -193,7 +194,7 @@ impl Store {
             (self.live, self.exporting) = (wall_us(), None);
             is_new |= self.manifest.unexported.insert(day_us);
         }
-        if is_new && let Err(error) = self.update(|_| {}) {
+        if is_new && let Err(error) = self.update_manifest(|_| {}) {
             tracing::warn!(%error, "cannot record that a trace log of the trace is incomplete");
         }
     }
@@ -209,7 +210,7 @@ impl Store {
         self.check_size()?;
         std::fs::create_dir_all(self.folder(origin))?;
         let append = |trace_log: &TraceLog| trace_log.append(stream.number, first, lines);
-        let length = self.with(origin, stream.day_us, append)?;
+        let length = self.with_file(origin, stream.day_us, append)?;
         self.lengths.entry(origin).or_default().insert(stream, length);
         Ok(length)
     }

@@ -8,30 +8,30 @@ use std::time::{Duration, Instant};
 
 use mxfleet_cluster::HostId;
 
-use super::super::day::{self, Day};
+use super::super::day::{self, DayDatabase};
 use super::super::{days, lines};
-use super::{Lengths, TraceLogs};
+use super::{StreamLengths, TraceLogs};
 
 /// How long after a search the databases of the searched host are built and kept, even beyond the
 /// size limit.
-const IN_USE_FOR: Duration = Duration::from_mins(10);
+const KEEP_AFTER_SEARCH: Duration = Duration::from_mins(10);
 
 /// Tracks which trace logs have been unpacked into searchable databases.
 #[derive(Default)]
-pub(super) struct Unpacked {
+pub(super) struct UnpackState {
     /// The stream lengths at the last complete unpacking, by host and day.
-    pub(super) done: BTreeMap<(HostId, u64), Lengths>,
+    pub(super) done: BTreeMap<(HostId, u64), StreamLengths>,
     /// When the records of each host were last searched.
     searched: BTreeMap<HostId, Instant>,
     /// The first day whose databases fit on disk. Earlier days are unpacked only for a search.
     pub(super) cached_us: u64,
 }
 
-impl Unpacked {
+impl UnpackState {
     /// Returns whether the records of `origin` were searched recently, and so are likely to be
     /// again.
     pub(super) fn is_in_use(&self, origin: HostId) -> bool {
-        self.searched.get(&origin).is_some_and(|at| at.elapsed() < IN_USE_FOR)
+        self.searched.get(&origin).is_some_and(|at| at.elapsed() < KEEP_AFTER_SEARCH)
     }
 }
 
@@ -61,7 +61,12 @@ impl TraceLogs {
     ///
     /// Fails if the disk reserve or size limit is reached, a trace log cannot be read, or a
     /// database cannot be written. A damaged database is deleted, so the next call rebuilds it.
-    pub fn prepare(&self, origin: HostId, has_left: bool, deadline: Instant) -> io::Result<bool> {
+    pub fn unpack_ahead(
+        &self,
+        origin: HostId,
+        has_left: bool,
+        deadline: Instant,
+    ) -> io::Result<bool> {
         let mut unpacked = self.unpacked.lock();
         let since_us = match unpacked.is_in_use(origin) {
             true => 0,
@@ -82,12 +87,12 @@ impl TraceLogs {
     /// day.
     fn unpack_days(
         &self,
-        unpacked: &mut Unpacked,
+        unpacked: &mut UnpackState,
         origin: HostId,
         period_us: &RangeInclusive<u64>,
         deadline: Instant,
     ) -> io::Result<Option<u64>> {
-        let mut days: BTreeMap<u64, Lengths> = BTreeMap::new();
+        let mut days: BTreeMap<u64, StreamLengths> = BTreeMap::new();
         for (stream, length) in self.store.lock().lengths.get(&origin).into_iter().flatten() {
             days.entry(stream.day_us).or_default().insert(*stream, *length);
         }
@@ -110,19 +115,19 @@ impl TraceLogs {
         &self,
         origin: HostId,
         day_us: u64,
-        lengths: &Lengths,
+        lengths: &StreamLengths,
         deadline: Instant,
     ) -> io::Result<bool> {
         let path = days::path(&self.folder(origin), day_us);
         // A damaged database is deleted, so that the next attempt rebuilds it.
-        let failed = |error: rusqlite::Error| match day::is_damage(&error) {
+        let failed = |error: rusqlite::Error| match day::is_corruption(&error) {
             true => days::remove(&path).err().unwrap_or_else(|| io::Error::other(error)),
             false => io::Error::other(error),
         };
         days::create(&path)?;
-        let mut day = Day::open(&path, day_us, self.limits.bytes_max).map_err(failed)?;
+        let mut day = DayDatabase::open(&path, day_us, self.limits.bytes_max).map_err(failed)?;
         for (stream, length) in lengths {
-            let mut at = day.replayed(stream.number).map_err(failed)?;
+            let mut at = day.replayed_lines(stream.number).map_err(failed)?;
             while at < *length {
                 if Instant::now() >= deadline {
                     return Ok(false);
@@ -144,7 +149,7 @@ impl TraceLogs {
     /// # Errors
     ///
     /// Fails if a database file cannot be deleted.
-    pub fn pack(&self, origin: HostId) -> io::Result<()> {
+    pub fn remove_unpacked(&self, origin: HostId) -> io::Result<()> {
         let mut unpacked = self.unpacked.lock();
         unpacked.searched.remove(&origin);
         unpacked.done.retain(|(of, _), _| *of != origin);

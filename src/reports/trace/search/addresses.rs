@@ -4,7 +4,7 @@ use rusqlite::types::Value;
 use rusqlite::{Connection, params};
 
 use super::super::{address_list, value};
-use super::word;
+use super::word_id;
 
 /// The maximum number of matching addresses to look up by index. With more, many messages match, so
 /// they are scanned in order of time.
@@ -13,8 +13,8 @@ const ADDRESSES_MAX: usize = 2000;
 pub(super) const COUNT_MAX: i64 = 10_000;
 
 /// The stored addresses that match a search text.
-pub(super) struct Addresses {
-    meaning: Meaning,
+pub(super) struct MatchingAddresses {
+    meaning: AddressCondition,
     /// The row IDs of the matching addresses.
     pub(super) ids: Vec<i64>,
     /// Whether more than `ADDRESSES_MAX` addresses match, so that `ids` may be incomplete.
@@ -22,7 +22,7 @@ pub(super) struct Addresses {
 }
 
 /// The condition by which addresses are compared with a search text.
-enum Meaning {
+enum AddressCondition {
     /// The address must equal this text, which is empty for the null reverse-path.
     Whole(String),
     /// The address must be in the domain with this ID in the table `word`.
@@ -33,7 +33,7 @@ enum Meaning {
 
 /// How a search text that is not a complete address is interpreted.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(super) enum Reading {
+pub(super) enum MatchMode {
     /// The text is a domain if the day has mail of that domain, and otherwise a substring of an
     /// address.
     Likely,
@@ -41,10 +41,10 @@ pub(super) enum Reading {
     Part,
 }
 
-impl Reading {
+impl MatchMode {
     /// Returns the interpretations to try until one finds something. A customer's results must not
     /// depend on the mail of others, so only the form of a customer's text decides.
-    pub(super) fn all_of(text: Option<&str>, is_customer: bool) -> &'static [Self] {
+    pub(super) fn candidates(text: Option<&str>, is_customer: bool) -> &'static [Self] {
         let Some(text) = text.filter(|_| is_customer) else { return &[Self::Likely] };
         let name = value::stored_domain(text.strip_prefix('@').unwrap_or(text));
         if !name.contains('.') || name.contains('@') {
@@ -55,8 +55,8 @@ impl Reading {
     }
 }
 
-impl Addresses {
-    pub(super) fn find(db: &Connection, text: &str, reading: Reading) -> rusqlite::Result<Self> {
+impl MatchingAddresses {
+    pub(super) fn find(db: &Connection, text: &str, reading: MatchMode) -> rusqlite::Result<Self> {
         let found = Self::find_stored(db, value::stored_address(text).into_owned(), reading)?;
         // A non-ASCII text without `@` may be part of a domain, which is stored as A-labels.
         match value::stored_domain(text) {
@@ -67,45 +67,51 @@ impl Addresses {
         }
     }
 
-    fn find_stored(db: &Connection, text: String, reading: Reading) -> rusqlite::Result<Self> {
-        if value::is_whole(&text) {
+    fn find_stored(db: &Connection, text: String, reading: MatchMode) -> rusqlite::Result<Self> {
+        if value::is_complete_address(&text) {
             let mut find = db.prepare_cached("SELECT id FROM address WHERE value = ?")?;
             let ids = find.query_map([&text], |row| row.get(0))?;
             let ids = ids.collect::<rusqlite::Result<_>>()?;
-            return Ok(Self { meaning: Meaning::Whole(text), ids, is_cut: false });
+            return Ok(Self { meaning: AddressCondition::Whole(text), ids, is_cut: false });
         }
-        if reading != Reading::Part
-            && let Some(domain) = word(db, text.strip_prefix('@').unwrap_or(&text))?
+        if reading != MatchMode::Part
+            && let Some(domain) = word_id(db, text.strip_prefix('@').unwrap_or(&text))?
         {
             let (ids, is_cut) = in_domain(db, domain)?;
             // A word without addresses is not a domain, but for example a client's HELO name.
             if !ids.is_empty() {
-                return Ok(Self { meaning: Meaning::Domain(domain), ids, is_cut });
+                return Ok(Self { meaning: AddressCondition::Domain(domain), ids, is_cut });
             }
         }
-        if reading == Reading::Domain {
+        if reading == MatchMode::Domain {
             // The day has no such domain, so an exact comparison is used, which matches no address.
-            return Ok(Self { meaning: Meaning::Whole(text), ids: Vec::new(), is_cut: false });
+            return Ok(Self {
+                meaning: AddressCondition::Whole(text),
+                ids: Vec::new(),
+                is_cut: false,
+            });
         }
         let (ids, is_cut) = containing(db, &text)?;
-        Ok(Self { meaning: Meaning::Part(text), ids, is_cut })
+        Ok(Self { meaning: AddressCondition::Part(text), ids, is_cut })
     }
 
     /// Returns the SQL condition on the address table aliased as `table`, with the placeholder
     /// number `parameter`.
     pub(super) fn condition(&self, table: &str, parameter: usize) -> String {
         match self.meaning {
-            Meaning::Whole(_) => format!("{table}.value = ?{parameter}"),
-            Meaning::Domain(_) => format!("{table}.domain = ?{parameter}"),
-            Meaning::Part(_) => format!("instr({table}.value, ?{parameter})"),
+            AddressCondition::Whole(_) => format!("{table}.value = ?{parameter}"),
+            AddressCondition::Domain(_) => format!("{table}.domain = ?{parameter}"),
+            AddressCondition::Part(_) => format!("instr({table}.value, ?{parameter})"),
         }
     }
 
     /// Returns the value to bind to the placeholder in `condition`.
     pub(super) fn value(&self) -> Value {
         match &self.meaning {
-            Meaning::Whole(text) | Meaning::Part(text) => Value::Text(text.clone()),
-            Meaning::Domain(id) => Value::Integer(*id),
+            AddressCondition::Whole(text) | AddressCondition::Part(text) => {
+                Value::Text(text.clone())
+            }
+            AddressCondition::Domain(id) => Value::Integer(*id),
         }
     }
 
@@ -148,7 +154,7 @@ fn in_domain(db: &Connection, domain: i64) -> rusqlite::Result<(Vec<i64>, bool)>
 /// Returns the IDs of the addresses that contain `text`, and whether they exceed `ADDRESSES_MAX`.
 fn containing(db: &Connection, text: &str) -> rusqlite::Result<(Vec<i64>, bool)> {
     let mut ids = Vec::new();
-    address_list::containing(db, text, |id| {
+    address_list::for_each_containing(db, text, |id| {
         ids.push(id);
         ids.len() <= ADDRESSES_MAX
     })?;

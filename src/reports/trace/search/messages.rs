@@ -8,22 +8,22 @@ use rusqlite::{Connection, Row, params_from_iter};
 
 use super::super::record::{Filter, Outcome, TraceRow};
 use super::super::{days, notifications, value};
-use super::addresses::{Addresses, COUNT_MAX, Reading};
-use super::list;
+use super::addresses::{COUNT_MAX, MatchMode, MatchingAddresses};
+use super::sql_list;
 
 /// The number of SQL parameters before those of the filter: the index key and the range of row IDs.
-const FIXED: usize = 3;
+const FIXED_PARAMETERS: usize = 3;
 /// The key expression for the partial index that omits delivered mail ([`Outcome::code`] 2), which
 /// is most mail.
-const UNDELIVERED: &str = "r.status <> 2 AND r.status";
+const UNDELIVERED_INDEX_KEY: &str = "r.status <> 2 AND r.status";
 
 /// A search in one day's database, with the filter's addresses already resolved.
 pub(super) struct Search<'a> {
     pub(super) db: &'a Connection,
     pub(super) start_us: u64,
     pub(super) filter: &'a Filter,
-    pub(super) senders: Option<Addresses>,
-    pub(super) recipients: Option<Addresses>,
+    pub(super) senders: Option<MatchingAddresses>,
+    pub(super) recipients: Option<MatchingAddresses>,
 }
 
 /// The query plan of a search for messages.
@@ -47,10 +47,10 @@ impl<'a> Search<'a> {
         db: &'a Connection,
         start_us: u64,
         filter: &'a Filter,
-        (from, to): (Reading, Reading),
+        (from, to): (MatchMode, MatchMode),
     ) -> rusqlite::Result<Self> {
         let find = |text: &Option<String>, reading| {
-            text.as_deref().map(|text| Addresses::find(db, text, reading)).transpose()
+            text.as_deref().map(|text| MatchingAddresses::find(db, text, reading)).transpose()
         };
         let (senders, recipients) = (find(&filter.from, from)?, find(&filter.to, to)?);
         Ok(Self { db, start_us, filter, senders, recipients })
@@ -58,8 +58,9 @@ impl<'a> Search<'a> {
 
     /// Returns the newest messages that match the filter, with one row for each recipient.
     pub(super) fn messages(&self) -> rusqlite::Result<Vec<TraceRow>> {
-        let is_impossible =
-            |addresses: &Option<Addresses>| addresses.as_ref().is_some_and(|a| a.ids.is_empty());
+        let is_impossible = |addresses: &Option<MatchingAddresses>| {
+            addresses.as_ref().is_some_and(|a| a.ids.is_empty())
+        };
         if is_impossible(&self.senders) || is_impossible(&self.recipients) {
             return Ok(Vec::new());
         }
@@ -105,7 +106,7 @@ impl<'a> Search<'a> {
             return Ok(plan.1);
         }
         if let Some(client) = self.filter.client {
-            let client = Value::Blob(value::client_bytes(client));
+            let client = Value::Blob(value::encode_ip(client));
             return Ok(Plan::Index(vec![("m.client", vec![client])]));
         }
         if let Some(owner) = self.filter.owner {
@@ -114,11 +115,11 @@ impl<'a> Search<'a> {
         match self.filter.status.as_slice() {
             [] => Ok(Plan::Scan),
             status if status.contains(&Outcome::Delivered) => Ok(Plan::Scan),
-            _ => Ok(Plan::Index(vec![(UNDELIVERED, integers(&self.status()))])),
+            _ => Ok(Plan::Index(vec![(UNDELIVERED_INDEX_KEY, integers(&self.status_codes()))])),
         }
     }
 
-    fn status(&self) -> Vec<i64> {
+    fn status_codes(&self) -> Vec<i64> {
         self.filter.status.iter().map(|status| status.code()).collect()
     }
 
@@ -149,7 +150,7 @@ impl<'a> Search<'a> {
         for key in keys {
             let bound = [key.clone(), Value::Integer(first), Value::Integer(last)];
             let bound = params_from_iter(bound.into_iter().chain(values.iter().cloned()));
-            for row in statement.query_map(bound, |row| self.found(row))? {
+            for row in statement.query_map(bound, |row| self.decode_match(row))? {
                 found.push(row?);
             }
             if found.len() >= 2 * limit.max(1) {
@@ -168,14 +169,14 @@ impl<'a> Search<'a> {
         // Writing to a String cannot fail.
         if let Some(senders) = &self.senders {
             values.push(senders.value());
-            let number = values.len() + FIXED;
+            let number = values.len() + FIXED_PARAMETERS;
             let (sender, author) = (senders.condition("s", number), senders.condition("u", number));
             let _ = write!(sql, " AND ({sender} OR {author})");
         }
         if let Some(recipients) = &self.recipients {
             values.push(recipients.value());
-            let [to, given] =
-                ["a", "o"].map(|table| recipients.condition(table, values.len() + FIXED));
+            let [to, given] = ["a", "o"]
+                .map(|table| recipients.condition(table, values.len() + FIXED_PARAMETERS));
             let _ = write!(sql, " AND ({to} OR {given})");
         }
         if let Some(owner) = self.filter.owner {
@@ -184,21 +185,26 @@ impl<'a> Search<'a> {
             let _ = write!(sql, " AND +r.owner = {owner}");
         }
         if let Some(client) = self.filter.client {
-            values.push(Value::Blob(value::client_bytes(client)));
-            let _ = write!(sql, " AND m.client = ?{}", values.len() + FIXED);
+            values.push(Value::Blob(value::encode_ip(client)));
+            let _ = write!(sql, " AND m.client = ?{}", values.len() + FIXED_PARAMETERS);
         }
         if let Some(message_id) = &self.filter.message_id {
             values.push(Value::Text(value::message_id(message_id).to_owned()));
-            let _ = write!(sql, " AND {} = ?{}", value::MESSAGE_ID_SQL, values.len() + FIXED);
+            let _ = write!(
+                sql,
+                " AND {} = ?{}",
+                value::MESSAGE_ID_SQL,
+                values.len() + FIXED_PARAMETERS
+            );
         }
         if !self.filter.status.is_empty() {
-            let _ = write!(sql, " AND r.status IN ({})", list(&self.status()));
+            let _ = write!(sql, " AND r.status IN ({})", sql_list(&self.status_codes()));
         }
     }
 
-    fn found(&self, row: &Row<'_>) -> rusqlite::Result<Match> {
+    fn decode_match(&self, row: &Row<'_>) -> rusqlite::Result<Match> {
         let message = row.get(0)?;
-        let id = days::id(self.start_us, message);
+        let id = days::key_from_row_id(self.start_us, message);
         let trace_row = TraceRow {
             at_us: id.map_or(0, |id| id.micros()),
             id: row.get::<_, Option<String>>(12)?.or_else(|| id.map(|id| id.to_string())),
@@ -209,7 +215,7 @@ impl<'a> Search<'a> {
             updated_us: row.get::<_, Option<u64>>(4)?.map(|ms| self.start_us + ms * 1000),
             server: row.get(5)?,
             reply: row.get(6)?,
-            client: value::client(row.get(7)?),
+            client: value::decode_ip(row.get(7)?),
             size: row.get(13)?,
             count: 1,
             notifications: Vec::new(),

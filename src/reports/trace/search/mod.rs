@@ -16,16 +16,16 @@ use rusqlite::{Connection, ErrorCode, OpenFlags, OptionalExtension as _};
 
 use super::record::{CountedOnly, Filter, Outcome, SearchResult, TraceRow};
 use super::{day, days};
-use addresses::Reading;
+use addresses::MatchMode;
 use messages::Search;
 
 /// The time after which a search starts no further days, and returns what it has found.
 const TIMEOUT: Duration = Duration::from_secs(8);
 /// The time beyond `TIMEOUT` in which the days already being searched may finish, before the caller
 /// gives up.
-const OVERTIME: Duration = Duration::from_secs(4);
+const GRACE_PERIOD: Duration = Duration::from_secs(4);
 /// The number of SQLite instructions between two checks of the deadline.
-const STEPS: i32 = 50_000;
+const DEADLINE_CHECK_STEPS: i32 = 50_000;
 /// The number of days that are searched in parallel.
 const DAYS_AT_ONCE: usize = 4;
 
@@ -42,13 +42,13 @@ pub(super) fn open(path: &Path) -> rusqlite::Result<Connection> {
 
 /// Returns the ID of `value` in the table `word`, which stores domains and other frequent texts
 /// once.
-pub(super) fn word(db: &Connection, value: &str) -> rusqlite::Result<Option<i64>> {
+pub(super) fn word_id(db: &Connection, value: &str) -> rusqlite::Result<Option<i64>> {
     let mut find = db.prepare_cached("SELECT id FROM word WHERE value = ?")?;
     find.query_row([value], |row| row.get(0)).optional()
 }
 
 /// Formats `ids` as a comma-separated list for the SQL operator `IN`.
-fn list(ids: &[i64]) -> String {
+fn sql_list(ids: &[i64]) -> String {
     ids.iter().map(i64::to_string).collect::<Vec<_>>().join(",")
 }
 
@@ -68,7 +68,7 @@ pub(super) fn search(dir: &Path, filter: &Filter) -> SearchResult {
             && filter.until_us.is_none_or(|until_us| until_us >= *start_us)
     };
     let wanted: Vec<_> = all.iter().rev().filter(is_wanted).collect();
-    let is_match = |row: &&TraceRow| !row.is_vague(filter.from.as_deref());
+    let is_match = |row: &&TraceRow| !row.may_be_other_sender(filter.from.as_deref());
     for days in wanted.chunks(DAYS_AT_ONCE) {
         if found.rows.iter().filter(is_match).count() >= filter.limit {
             break;
@@ -78,7 +78,7 @@ pub(super) fn search(dir: &Path, filter: &Filter) -> SearchResult {
             found.problems.push(format!("{day} and earlier days were not searched: timeout"));
             break;
         }
-        search_days(days, filter, deadline + OVERTIME, &mut found);
+        search_days(days, filter, deadline + GRACE_PERIOD, &mut found);
         keep_newest(&mut found.rows, filter);
     }
     if !found.rows.iter().any(|row| is_match(&row)) {
@@ -90,7 +90,7 @@ pub(super) fn search(dir: &Path, filter: &Filter) -> SearchResult {
 /// Keeps the newest rows up to the limit. Rejections that match only the sender's domain rank last,
 /// so that they displace no exact matches.
 fn keep_newest(rows: &mut Vec<TraceRow>, filter: &Filter) {
-    rows.sort_by_key(|row| (row.is_vague(filter.from.as_deref()), Reverse(row.at_us)));
+    rows.sort_by_key(|row| (row.may_be_other_sender(filter.from.as_deref()), Reverse(row.at_us)));
     rows.truncate(filter.limit);
 }
 
@@ -136,12 +136,13 @@ fn search_day(
     deadline: Instant,
 ) -> rusqlite::Result<(Vec<TraceRow>, Option<CountedOnly>)> {
     let mut db = open(path)?;
-    db.progress_handler(STEPS, Some(move || Instant::now() >= deadline))?;
+    db.progress_handler(DEADLINE_CHECK_STEPS, Some(move || Instant::now() >= deadline))?;
     let [from, to] = [&filter.from, &filter.to]
-        .map(|text| Reading::all_of(text.as_deref(), filter.owner.is_some()));
+        .map(|text| MatchMode::candidates(text.as_deref(), filter.owner.is_some()));
     let mut counted_only = None;
     for readings in to.iter().flat_map(|to| from.iter().map(move |from| (*from, *to))) {
-        let (rows, counted) = rows_of(&Search::new(&db, start_us, filter, readings)?, filter)?;
+        let (rows, counted) =
+            matching_rows(&Search::new(&db, start_us, filter, readings)?, filter)?;
         counted_only = counted_only.or(counted);
         if !rows.is_empty() {
             return Ok((rows, counted_only));
@@ -152,7 +153,7 @@ fn search_day(
 
 /// Runs `search`, which has one interpretation of the filter's addresses, and returns results like
 /// `search_day`.
-fn rows_of(
+fn matching_rows(
     search: &Search<'_>,
     filter: &Filter,
 ) -> rusqlite::Result<(Vec<TraceRow>, Option<CountedOnly>)> {

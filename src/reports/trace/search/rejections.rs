@@ -11,11 +11,11 @@ use super::super::record::{CountedOnly, Filter, Outcome, TraceRow};
 use super::super::rejections::ANY;
 use super::super::value;
 use super::messages::Search;
-use super::{list, word};
+use super::{sql_list, word_id};
 
 /// The number of SQL parameters before those of the filter: the start and end of the time range.
-const FIXED: usize = 2;
-const BY_SENDER: &str = "rejection_sender";
+const FIXED_PARAMETERS: usize = 2;
+const SENDER_INDEX: &str = "rejection_sender";
 
 impl Search<'_> {
     /// Returns the newest rejections that match the filter.
@@ -28,7 +28,7 @@ impl Search<'_> {
              FROM rejection r INDEXED BY {} CROSS JOIN word s ON s.id = r.sender \
              CROSS JOIN word w ON w.id = r.reason LEFT JOIN address a ON a.id = r.recipient \
              WHERE r.last >= ?1 AND r.first < ?2",
-            self.index()
+            self.rejection_index()
         );
         let mut values = Vec::new();
         // Writing to a String cannot fail.
@@ -38,8 +38,9 @@ impl Search<'_> {
             let domain = from.rsplit_once('@').map_or(&**from, |(_, domain)| domain);
             let forms = [value::stored_address(from), value::stored_domain(domain)];
             values.extend(forms.map(|form| Value::Text(form.into_owned())));
-            let (text, domain) = (values.len() + FIXED - 1, values.len() + FIXED);
-            let is_meant = if value::is_whole(from) {
+            let (text, domain) =
+                (values.len() + FIXED_PARAMETERS - 1, values.len() + FIXED_PARAMETERS);
+            let is_meant = if value::is_complete_address(from) {
                 format!("s.value IN (?{text}, ?{domain})")
             } else if from.starts_with('@') {
                 format!("substr(s.value, instr(s.value, '@') + 1) IN (?{text}, ?{domain})")
@@ -47,8 +48,8 @@ impl Search<'_> {
                 let has_both = format!("instr(s.value, '@') AND instr(?{text}, '@')");
                 format!("instr(s.value, iif({has_both}, ?{text}, ?{domain}))")
             };
-            let _ = match self.index() {
-                BY_SENDER => {
+            let _ = match self.rejection_index() {
+                SENDER_INDEX => {
                     write!(sql, " AND r.sender IN (SELECT id FROM word s WHERE {is_meant})")
                 }
                 _ => write!(sql, " AND {is_meant}"),
@@ -58,17 +59,21 @@ impl Search<'_> {
         if let Some(recipients) = &self.recipients {
             if recipients.is_cut {
                 values.push(recipients.value());
-                let _ = write!(sql, " AND {}", recipients.condition("a", values.len() + FIXED));
+                let _ = write!(
+                    sql,
+                    " AND {}",
+                    recipients.condition("a", values.len() + FIXED_PARAMETERS)
+                );
             } else {
-                let _ = write!(sql, " AND r.recipient IN ({})", list(&recipients.ids));
+                let _ = write!(sql, " AND r.recipient IN ({})", sql_list(&recipients.ids));
             }
         }
         if let Some(owner) = self.filter.owner {
             let _ = write!(sql, " AND r.owner = {owner}");
         }
         if let Some(client) = self.filter.client {
-            values.push(Value::Blob(value::client_bytes(client)));
-            let _ = write!(sql, " AND r.client = ?{}", values.len() + FIXED);
+            values.push(Value::Blob(value::encode_ip(client)));
+            let _ = write!(sql, " AND r.client = ?{}", values.len() + FIXED_PARAMETERS);
         }
         let _ = write!(sql, " ORDER BY r.last DESC LIMIT {}", self.filter.limit);
         let bound = self.period().into_iter().chain(values);
@@ -79,12 +84,12 @@ impl Search<'_> {
 
     /// Returns the name of the most selective index. A customer's search reads no rejections of
     /// other customers, except for the very recipients that it names.
-    fn index(&self) -> &'static str {
+    fn rejection_index(&self) -> &'static str {
         match self.filter {
             _ if self.recipients.as_ref().is_some_and(|to| !to.is_cut) => "rejection_recipient",
             Filter { owner: Some(_), .. } => "rejection_owner",
             Filter { client: Some(_), .. } => "rejection_client",
-            Filter { from: Some(_), .. } => BY_SENDER,
+            Filter { from: Some(_), .. } => SENDER_INDEX,
             Filter { .. } => "rejection_last",
         }
     }
@@ -93,7 +98,7 @@ impl Search<'_> {
     /// address.
     pub(super) fn counted_only(&self) -> rusqlite::Result<Option<CountedOnly>> {
         let Filter { from, to, owner, client, .. } = self.filter;
-        let Some(any) = word(self.db, ANY)?.filter(|_| from.is_some() || to.is_some()) else {
+        let Some(any) = word_id(self.db, ANY)?.filter(|_| from.is_some() || to.is_some()) else {
             return Ok(None);
         };
         // `GLOB` is needed because the recorded domain may be a wildcard. A partial address is not
@@ -102,8 +107,9 @@ impl Search<'_> {
             LEFT JOIN address a ON a.id = r.recipient WHERE sender = ?3 \
             AND last >= ?1 AND first < ?2 AND (?4 IS NULL OR client IS NULL OR client = ?4) \
             AND (?5 IS NULL OR owner = ?5) AND (?6 IS NULL OR a.value IS NULL OR ?6 GLOB a.value)";
-        let to = to.as_deref().filter(|to| value::is_whole(to)).map(value::stored_address);
-        let ([since, until], client) = (self.period(), client.map(value::client_bytes));
+        let to =
+            to.as_deref().filter(|to| value::is_complete_address(to)).map(value::stored_address);
+        let ([since, until], client) = (self.period(), client.map(value::encode_ip));
         let values = params![since, until, any, client, owner.map(OwnerId::number), to];
         let at = |ms: Option<u64>| ms.map(|ms| self.start_us + ms * 1000);
         self.db.query_row(sql, values, |row| {
@@ -115,10 +121,10 @@ impl Search<'_> {
     /// Returns the filter's time range in milliseconds since the start of the day.
     fn period(&self) -> [Value; 2] {
         let period = [self.filter.since_us, self.filter.until_us.unwrap_or(u64::MAX)];
-        period.map(|at_us| Value::Integer(self.ms(at_us)))
+        period.map(|at_us| Value::Integer(self.ms_of_day(at_us)))
     }
 
-    fn ms(&self, at_us: u64) -> i64 {
+    fn ms_of_day(&self, at_us: u64) -> i64 {
         i64::try_from(at_us.saturating_sub(self.start_us) / 1000).unwrap_or(i64::MAX)
     }
 
@@ -142,7 +148,7 @@ impl Search<'_> {
             updated_us: None,
             server: None,
             reply: Some(if reply.is_empty() { row.get(6)? } else { reply }),
-            client: value::client(row.get(4)?),
+            client: value::decode_ip(row.get(4)?),
             count: row.get(5)?,
             notifications: Vec::new(),
             is_queued: false,

@@ -12,7 +12,7 @@ const SUGGESTED_MAX: usize = 3;
 /// The time limit for finding suggestions. The addresses of the newest days are compared first.
 const TIMEOUT: Duration = Duration::from_millis(300);
 /// The minimum Jaro-Winkler similarity of a suggestion, from 0 to 1.
-const SIMILARITY: f64 = 0.85;
+const SIMILARITY_MIN: f64 = 0.85;
 /// The query for whether the address `?1` was a recipient of the customer `?2`.
 const IS_RECIPIENT: &str = "SELECT 1 FROM address a WHERE a.value = ?1 AND ( \
     EXISTS (SELECT 1 FROM rejection WHERE recipient = a.id AND owner = ?2) OR \
@@ -47,14 +47,14 @@ pub(super) fn find<'a>(
                     && !address.starts_with("*@")
                     && found.iter().all(|(_, known)| known != address)
             };
-            if best >= SIMILARITY && is_new() && is_theirs(address) {
+            if best >= SIMILARITY_MIN && is_new() && is_theirs(address) {
                 found.push((best, address.to_owned()));
                 found.sort_by(|(one, _), (other, _)| other.total_cmp(one));
                 found.truncate(SUGGESTED_MAX);
             }
             Instant::now() < deadline
         };
-        if address_list::each(&db, &mut compare).is_err() {
+        if address_list::for_each(&db, &mut compare).is_err() {
             continue; // the search has reported it
         }
     }

@@ -12,7 +12,7 @@ const ORIGIN: u16 = 7;
 
 impl World {
     fn share(&self) {
-        self.trace.share(ORIGIN).unwrap();
+        self.trace.enable_replication(ORIGIN).unwrap();
         self.trace.sync().unwrap();
         while !self.trace.logs().export().unwrap() {}
     }
@@ -21,10 +21,10 @@ impl World {
     fn send(&self, replica: &Self) -> io::Result<()> {
         assert!(self.trace.flush(Duration::from_mins(1)));
         let (here, there) = (self.trace.logs(), replica.trace.logs());
-        let holding = &here.holdings()[&ORIGIN];
+        let holding = &here.summaries()[&ORIGIN];
         loop {
             let (first_us, lengths) = there.compare(ORIGIN, holding)?;
-            let Some((stream, lines)) = holding.beyond(first_us, &lengths).next() else {
+            let Some((stream, lines)) = holding.missing_from(first_us, &lengths).next() else {
                 return Ok(());
             };
             let (piece, data) = here.read(ORIGIN, stream, lines.start)?;
@@ -34,7 +34,8 @@ impl World {
 
     fn kept(&self) -> Vec<TraceRow> {
         loop {
-            let found = self.trace.search_of(ORIGIN, &Filter { limit: 100, ..Filter::default() });
+            let found =
+                self.trace.search_replica(ORIGIN, &Filter { limit: 100, ..Filter::default() });
             match &found.problems[..] {
                 [] => return found.rows,
                 [problem, ..] => assert!(problem.contains("still being indexed"), "{problem}"),
@@ -68,7 +69,7 @@ fn a_trace_log_has_all_records_also_those_from_before_its_start_and_can_be_passe
     for reply in ["451 later", "451 later", "450 busy"] {
         events(Status::Deferred, reply);
     }
-    origin.trace.share(ORIGIN).unwrap();
+    origin.trace.enable_replication(ORIGIN).unwrap();
     // These are in the trace log twice.
     events(Status::Deferred, "450 busy");
     let (reply, suppressed) = ("450 busy".to_owned(), text("no SPF"));
@@ -79,7 +80,7 @@ fn a_trace_log_has_all_records_also_those_from_before_its_start_and_can_be_passe
         dsn: None,
         reply,
     };
-    origin.trace.notified(
+    origin.trace.record_notification(
         message.0,
         None,
         &message.1.recipients[1].address,
@@ -96,7 +97,7 @@ fn a_trace_log_has_all_records_also_those_from_before_its_start_and_can_be_passe
     let expected = origin.trace.search(&Filter { limit: 100, ..Filter::default() }).rows;
     assert_eq!((replica.kept(), heir.kept()), (expected.clone(), expected));
     let [there, here] =
-        [heir.trace.history_of(ORIGIN, message.0, START_US), origin.trace.history(message.0)]
+        [heir.trace.replica_history(ORIGIN, message.0, START_US), origin.trace.history(message.0)]
             .map(|history| history.unwrap().unwrap());
     assert_eq!(here.recipients[1].attempts.iter().map(|one| one.count).sum::<u64>(), 5);
     assert_eq!(there, here);
@@ -123,14 +124,14 @@ fn an_erased_address_leaves_all_files_and_does_not_come_back() {
     origin.accept(2, "carol@partner.test", &["jane@acme.test"]);
     assert!(origin.send(&replica).unwrap_err().to_string().contains("erased"));
     let is_carol = |address: &str| address == "carol@partner.test";
-    for address in origin.trace.logs().find(is_carol).unwrap() {
+    for address in origin.trace.logs().find_addresses(is_carol).unwrap() {
         origin.trace.erase(&mxfleet_cluster::State::default().person(&address), Some(1)).unwrap();
     }
     origin.send(&replica).unwrap();
     let rows = replica.kept();
     assert!(rows.len() == 3 && !format!("{rows:?}").to_lowercase().contains("carol"), "{rows:?}");
     for world in [origin, replica] {
-        assert_eq!(world.trace.logs().find(is_carol).unwrap(), BTreeSet::new());
+        assert_eq!(world.trace.logs().find_addresses(is_carol).unwrap(), BTreeSet::new());
     }
 }
 
@@ -185,7 +186,7 @@ fn trace_logs_stop_growing_at_their_limit_also_after_a_restart() {
     origin.accept(tomorrow + 1, "carol@partner.test", &["jane@acme.test"]);
     let refusal = origin.send(&replica).unwrap_err().to_string();
     assert!(refusal.contains("trace_bytes_max"), "{refusal}");
-    let found = replica.trace.search_of(ORIGIN, &Filter { limit: 100, ..Filter::default() });
+    let found = replica.trace.search_replica(ORIGIN, &Filter { limit: 100, ..Filter::default() });
     assert!(found.rows.is_empty() && found.problems.concat().contains("trace_bytes_max"));
     drop(replica.trace);
     let replica = start(replica.dir, LIMITS.bytes_max);
@@ -202,12 +203,12 @@ fn a_damaged_trace_log_is_written_again() {
     origin.trace.logs().close_files();
     std::fs::write(origin.trace_log(), [b'x'; 8192]).unwrap();
     origin.send(&replica).unwrap_err();
-    assert!(!origin.trace.logs().cover(1));
+    assert!(!origin.trace.logs().advance_coverage(1));
     origin.share();
-    assert!(origin.trace.logs().cover(1));
+    assert!(origin.trace.logs().advance_coverage(1));
     origin.send(&replica).unwrap();
     assert_eq!(replica.kept().len(), 1);
-    let coverage = replica.trace.logs().holdings()[&ORIGIN].coverage;
+    let coverage = replica.trace.logs().summaries()[&ORIGIN].coverage;
     assert_eq!(coverage, Some(Coverage { since_us: 0, until_us: 1 }));
 }
 
@@ -224,11 +225,11 @@ fn a_witness_records_results_unless_they_are_safe() {
             .trace
             .erase(&mxfleet_cluster::State::default().person("gone@acme.test"), None)
             .unwrap();
-        witness.trace.settle(ORIGIN, |_| is_safe, Duration::ZERO);
+        witness.trace.settle_witnessed(ORIGIN, |_| is_safe, Duration::ZERO);
     }
     let expected = [("info@acme.test", Outcome::Delivered), ("(erased)", Outcome::Bounced)];
     assert_eq!(witness.find(Filter::default()), expected.map(|(to, end)| (to.to_owned(), end)));
-    assert!(witness.trace.witnessed().is_empty());
+    assert!(witness.trace.witnessed_hosts().is_empty());
 }
 
 #[test]
@@ -269,7 +270,13 @@ fn a_message_whose_id_is_ahead_is_found_at_its_date() {
     origin.trace.sync().unwrap();
     let (at_us, kind, reply) = (wall_us(), DsnKind::Failed, "550 no".to_owned());
     let returned = Notification { at_us, kind, suppressed: None, dsn: None, reply };
-    origin.trace.notified(id, None, &envelope.recipients[0].address, Enhanced(5, 1, 1), returned);
+    origin.trace.record_notification(
+        id,
+        None,
+        &envelope.recipients[0].address,
+        Enhanced(5, 1, 1),
+        returned,
+    );
     origin.share();
     origin.send(&replica).unwrap();
     let until_us = Some(START_US + 1);
@@ -277,7 +284,7 @@ fn a_message_whose_id_is_ahead_is_found_at_its_date() {
     let found = (rows[0].id.clone(), rows[0].at_us, rows[0].status);
     assert_eq!(found, (Some(id.to_string()), START_US, Outcome::Bounced));
     assert_eq!(replica.kept(), rows);
-    for history in [origin.trace.history(id), replica.trace.history_of(ORIGIN, id, START_US)] {
+    for history in [origin.trace.history(id), replica.trace.replica_history(ORIGIN, id, START_US)] {
         assert_eq!(history.unwrap().unwrap().at_us, START_US);
     }
 }
@@ -315,7 +322,7 @@ fn databases_give_way_to_trace_logs() {
     }
     origin.send(&replica).unwrap();
     let (logs, database) = (replica.trace.logs(), replica.trace_log().with_extension("sqlite"));
-    let prepare = || logs.prepare(ORIGIN, true, std::time::Instant::now() + FLUSH_TIMEOUT * 9);
+    let prepare = || logs.unpack_ahead(ORIGIN, true, std::time::Instant::now() + FLUSH_TIMEOUT * 9);
     prepare().unwrap();
     assert!(database.exists());
     logs.make_room().unwrap();
@@ -332,9 +339,9 @@ fn an_origin_recovers_what_only_its_replica_has() {
     origin.attempt(&message, 0, Status::Sent, "250 ok");
     origin.send(&replica).unwrap();
     reverted.share();
-    let lengths = &replica.trace.logs().holdings()[&ORIGIN].lengths;
-    assert_eq!(origin.trace.logs().lost(lengths), None);
-    while let Some((stream, first)) = reverted.trace.logs().lost(lengths) {
+    let lengths = &replica.trace.logs().summaries()[&ORIGIN].lengths;
+    assert_eq!(origin.trace.logs().find_truncated_stream(lengths), None);
+    while let Some((stream, first)) = reverted.trace.logs().find_truncated_stream(lengths) {
         let (piece, packed) = replica.trace.logs().read(ORIGIN, stream, first).unwrap();
         reverted.trace.recover(piece, packed).unwrap();
     }

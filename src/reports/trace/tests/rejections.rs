@@ -99,7 +99,7 @@ fn a_rejected_sender_is_found_by_its_address_until_it_is_erased() {
     world.trace.rejected(&rejection(9, "HR@partner.test", "jane@acme.test"));
     let senders = |from: &str| -> Vec<String> {
         let found = world.trace.search(&Filter { from: text(from), limit: 9, ..Filter::default() });
-        assert!(found.rows.iter().all(|row| !row.is_vague(Some(from))), "{found:?}");
+        assert!(found.rows.iter().all(|row| !row.may_be_other_sender(Some(from))), "{found:?}");
         found.rows.into_iter().map(|row| row.from).collect()
     };
     for from in ["hr@partner.test", "@partner.test", "partner", "hr@", "hr@part"] {

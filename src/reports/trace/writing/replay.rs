@@ -6,9 +6,9 @@ use rusqlite::{OptionalExtension as _, params};
 use super::super::batch::{AttemptResult, DayRecords, Notified};
 use super::super::record::Outcome;
 use super::super::{days, value};
-use super::Writing;
+use super::RecordWriter;
 
-const LAST: &str = "SELECT status, first, last FROM recipient \
+const FIND_LAST_RESULT: &str = "SELECT status, first, last FROM recipient \
     WHERE message = ? AND number = ? AND count > 0";
 const ADD_OLDER: &str = "INSERT OR IGNORE INTO attempt SELECT ?1, ?2, ?3, ?4, ?5, ?6, ?7, ?8, ?9 \
     WHERE NOT EXISTS (SELECT 1 FROM attempt \
@@ -27,22 +27,23 @@ const MERGE_REJECTION: &str = "INSERT INTO rejection VALUES (?1, ?2, ?3, ?4, ?5,
     ON CONFLICT DO UPDATE SET first = min(first, ?5), last = max(last, ?6), reply = ?8, \
     count = iif(?5 > last OR ?6 < first, count + ?7, max(count, ?7))";
 
-impl Writing<'_> {
+impl RecordWriter<'_> {
     /// Adds those of `records` that the day's database lacks.
     pub(in super::super) fn replay(mut self, records: &DayRecords) -> rusqlite::Result<()> {
         for change in &records.changes {
-            let row = days::row(change.id);
-            self.message(row, change, &[])?;
+            let row = days::row_id(change.id);
+            self.insert_message(row, change, &[])?;
             self.db.prepare_cached(SET_BYTES)?.execute(params![row, change.accepted])?;
-            self.earlier(row, &change.earlier)?;
+            self.add_earlier_results(row, &change.earlier)?;
             for result in &change.results {
                 self.merge(row, result)?;
             }
         }
         for notified in &records.notified {
             let Notified { id, to, notification, .. } = notified;
-            let (at, kind) = (self.ms(notification.at_us), value::dsn_code(notification.kind));
-            let key = [days::row(*id), self.address(to)?, at, kind];
+            let (at, kind) =
+                (self.ms_of_day(notification.at_us), value::dsn_code(notification.kind));
+            let key = [days::row_id(*id), self.intern_address(to)?, at, kind];
             if !self.db.prepare_cached(IS_NOTIFIED)?.exists(key)? {
                 self.notified(notified)?;
             }
@@ -56,15 +57,16 @@ impl Writing<'_> {
     fn merge(&mut self, row: i64, result: &AttemptResult) -> rusqlite::Result<()> {
         let AttemptResult { recipient, at_us, outcome, code, reply, .. } = result;
         let (first_us, count) = result.repeated.unwrap_or((*at_us, 1));
-        let (first, at) = (self.ms(first_us), self.ms(*at_us));
-        let mut find = self.db.prepare_cached(LAST)?;
+        let (first, at) = (self.ms_of_day(first_us), self.ms_of_day(*at_us));
+        let mut find = self.db.prepare_cached(FIND_LAST_RESULT)?;
         let known = find.query_row(params![row, recipient], |found| found.try_into());
         let known: Option<(i64, i64, i64)> = known.optional()?;
         if let Some((status, known_first, known_last)) = known {
             let was_final = Outcome::from_code(status).is_some_and(Outcome::is_final);
             if (outcome.is_final(), at) <= (was_final, known_last) {
                 if at < known_first {
-                    let (status, server) = (outcome.code(), self.word(result.server.as_deref())?);
+                    let (status, server) =
+                        (outcome.code(), self.intern_word(result.server.as_deref())?);
                     let all =
                         params![row, recipient, first, at, count, status, code, server, reply];
                     self.db.prepare_cached(EXTEND_OLDER)?.execute(all)?;
@@ -73,7 +75,7 @@ impl Writing<'_> {
                 return Ok(());
             }
         }
-        self.result(row, result)?;
+        self.add_result(row, result)?;
         if count > 1 {
             self.db.prepare_cached(SET_REPEATED)?.execute(params![row, recipient, first, count])?;
         }

@@ -9,7 +9,7 @@ use super::variables::{
     Variables,
 };
 
-const WHEN: Time = Time(UnixTime::from_ms(1_906_416_000_000));
+const EXAMPLE_TIME: Time = Time(UnixTime::from_ms(1_906_416_000_000));
 /// An example login link, which opens no customer page.
 const LINK: &str = "https://status.relay.example/customer/EXAMPLE";
 const PROBLEMS: [ProblemKind; 7] = [
@@ -24,7 +24,7 @@ const PROBLEMS: [ProblemKind; 7] = [
 
 /// How much optional data an example has. Together, the levels exercise the branches of a template.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
-enum Extent {
+enum DetailLevel {
     /// Every variable that can be empty is empty.
     Least,
     Usual,
@@ -34,26 +34,27 @@ enum Extent {
 
 /// Returns typical example variables for a notification of `kind` about `domain`.
 pub fn example(kind: NotificationKind, domain: &str) -> KindVariables {
-    facts(kind, domain, Extent::Usual)
+    facts(kind, domain, DetailLevel::Usual)
 }
 
 /// Returns the typical, maximal and minimal variables that a template of `kind` must handle.
-pub(super) fn cases(kind: NotificationKind) -> [Variables; 3] {
-    [Extent::Usual, Extent::Most, Extent::Least].map(|extent| Variables {
+pub(super) fn template_test_cases(kind: NotificationKind) -> [Variables; 3] {
+    [DetailLevel::Usual, DetailLevel::Most, DetailLevel::Least].map(|extent| Variables {
         customer: "Example Inc.".to_owned(),
         customer_id: "example".to_owned(),
         service: "Mail relay".to_owned(),
-        site_url: if extent > Extent::Least { "https://status.relay.example" } else { "" }.into(),
-        replies_are_read: extent > Extent::Least,
+        site_url: if extent > DetailLevel::Least { "https://status.relay.example" } else { "" }
+            .into(),
+        replies_are_read: extent > DetailLevel::Least,
         facts: facts(kind, "customer.example", extent),
     })
 }
 
-fn facts(kind: NotificationKind, domain: &str, extent: Extent) -> KindVariables {
-    let more_domains = usize::from(extent == Extent::Most);
+fn facts(kind: NotificationKind, domain: &str, extent: DetailLevel) -> KindVariables {
+    let more_domains = usize::from(extent == DetailLevel::Most);
     match kind {
         NotificationKind::Addresses => KindVariables::Addresses {
-            starts: WHEN,
+            starts: EXAMPLE_TIME,
             new_addresses: vec![address(2).address],
             addresses: vec![address(1), address(2)],
         },
@@ -62,7 +63,7 @@ fn facts(kind: NotificationKind, domain: &str, extent: Extent) -> KindVariables 
             KindVariables::IncidentEnded { domains: vec![domain.to_owned()], more_domains }
         }
         NotificationKind::LoginLink => {
-            KindVariables::LoginLink { link: LINK.to_owned(), ends: WHEN }
+            KindVariables::LoginLink { link: LINK.to_owned(), ends: EXAMPLE_TIME }
         }
         NotificationKind::Migration
         | NotificationKind::MigrationCanceled
@@ -74,11 +75,15 @@ fn facts(kind: NotificationKind, domain: &str, extent: Extent) -> KindVariables 
 }
 
 /// Returns `items` if `extent` is at least `from`, and otherwise an empty list.
-fn from<T>(from: Extent, extent: Extent, items: impl IntoIterator<Item = T>) -> Vec<T> {
+fn include_if_at_least<T>(
+    from: DetailLevel,
+    extent: DetailLevel,
+    items: impl IntoIterator<Item = T>,
+) -> Vec<T> {
     items.into_iter().filter(|_| extent >= from).collect()
 }
 
-fn migration(domain: &str, extent: Extent) -> Migration {
+fn migration(domain: &str, extent: DetailLevel) -> Migration {
     let [old, kept, new] = ["a", "b", "c"].map(|label| format!("mx-{label}.relay.example"));
     let record = |preference, name: &String| Record { preference, name: name.clone() };
     let records = |is_backup| DomainRecords {
@@ -86,23 +91,27 @@ fn migration(domain: &str, extent: Extent) -> Migration {
         is_backup,
         records: vec![record(10, &new), record(20, &kept)],
     };
-    let mut domains = from(Extent::Usual, extent, [records(false)]);
-    domains.extend(from(Extent::Most, extent, [records(true)]));
+    let mut domains = include_if_at_least(DetailLevel::Usual, extent, [records(false)]);
+    domains.extend(include_if_at_least(DetailLevel::Most, extent, [records(true)]));
     Migration {
-        ends: WHEN,
+        ends: EXAMPLE_TIME,
         reason: match extent {
-            Extent::Least => "",
-            Extent::Usual => "We are moving to another data center.",
-            Extent::Most => "A reason\nof two lines.",
+            DetailLevel::Least => "",
+            DetailLevel::Usual => "We are moving to another data center.",
+            DetailLevel::Most => "A reason\nof two lines.",
         }
         .to_owned(),
-        old_names: from(Extent::Usual, extent, [old]),
-        new_names: from(Extent::Usual, extent, [new.clone()]),
-        names: from(Extent::Usual, extent, [new.clone(), kept.clone()]),
+        old_names: include_if_at_least(DetailLevel::Usual, extent, [old]),
+        new_names: include_if_at_least(DetailLevel::Usual, extent, [new.clone()]),
+        names: include_if_at_least(DetailLevel::Usual, extent, [new.clone(), kept.clone()]),
         domains,
-        unchecked_domains: from(Extent::Most, extent, [records(false), records(true)]),
-        more_domains: usize::from(extent == Extent::Most),
-        mta_sts_domains: from(Extent::Most, extent, [domain.to_owned()]),
+        unchecked_domains: include_if_at_least(
+            DetailLevel::Most,
+            extent,
+            [records(false), records(true)],
+        ),
+        more_domains: usize::from(extent == DetailLevel::Most),
+        mta_sts_domains: include_if_at_least(DetailLevel::Most, extent, [domain.to_owned()]),
     }
 }
 
@@ -110,23 +119,23 @@ fn address(number: u8) -> HostAddress {
     HostAddress { address: format!("192.0.2.{number}"), host: format!("mx{number}") }
 }
 
-fn incidents(domain: &str, extent: Extent) -> Incidents {
-    let count = if extent == Extent::Most { PROBLEMS.len() } else { 1 };
+fn incidents(domain: &str, extent: DetailLevel) -> Incidents {
+    let count = if extent == DetailLevel::Most { PROBLEMS.len() } else { 1 };
     let problems: Vec<_> = PROBLEMS.into_iter().take(count).map(ProblemKind::as_str).collect();
     let incident = |problem: &&'static str| Incident {
         domain: domain.to_owned(),
         problem,
-        since: WHEN,
+        since: EXAMPLE_TIME,
         details: "connection refused".to_owned(),
     };
     Incidents {
         incidents: problems.iter().map(incident).collect(),
-        more_domains: usize::from(extent == Extent::Most),
+        more_domains: usize::from(extent == DetailLevel::Most),
         problems,
-        is_partial: extent == Extent::Most,
-        addresses: from(Extent::Usual, extent, [address(1)]),
+        is_partial: extent == DetailLevel::Most,
+        addresses: include_if_at_least(DetailLevel::Usual, extent, [address(1)]),
         lifetime: "5 days".to_owned(),
         lifetime_hours: 120,
-        expires: Time(WHEN.0 + 5 * DAY),
+        expires: Time(EXAMPLE_TIME.0 + 5 * DAY),
     }
 }

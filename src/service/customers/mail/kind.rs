@@ -49,7 +49,7 @@ impl NotificationKind {
     }
 
     /// Returns a phrase that describes when this kind of notification is sent.
-    pub fn about(self) -> &'static str {
+    pub fn sent_when(self) -> &'static str {
         match self {
             Self::Addresses => "we will deliver mail from a new address",
             Self::Incident => "the customer's mail server fails",
@@ -63,7 +63,7 @@ impl NotificationKind {
     }
 
     /// Returns the template that is used unless an operator has set another.
-    pub fn built_in(self) -> &'static str {
+    pub fn built_in_template(self) -> &'static str {
         match self {
             Self::Addresses => template!("addresses"),
             Self::Incident => template!("incident"),

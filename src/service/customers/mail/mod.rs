@@ -13,7 +13,7 @@ use mxfleet_cluster::{Cluster, Customer, MigrationMail, State, domain_of, settin
 
 pub use self::examples::example;
 pub use self::kind::NotificationKind;
-pub use self::notification::{Notification, paragraph};
+pub use self::notification::{Notification, wrap_paragraph};
 pub use self::sandbox::check as check_template;
 pub use self::template::TemplateError;
 use self::variables::{KindVariables, Variables};
@@ -112,7 +112,7 @@ impl Draft {
     /// Fails if the template is invalid, cannot be rendered with these variables, or exceeds a
     /// limit, or if the child process cannot run.
     pub fn fill(&self, template: &str) -> Result<Notification, TemplateError> {
-        let (subject, body) = if template == self.kind.built_in() {
+        let (subject, body) = if template == self.kind.built_in_template() {
             template::fill(template, &self.variables)?
         } else {
             sandbox::fill(template, &self.variables)?
@@ -139,7 +139,7 @@ impl Draft {
             ),
             None => {}
         }
-        self.fill(self.kind.built_in()).map_err(|_| MailError::Template(self.kind))
+        self.fill(self.kind.built_in_template()).map_err(|_| MailError::Template(self.kind))
     }
 }
 
@@ -149,7 +149,7 @@ impl Mailer {
     /// # Errors
     ///
     /// Returns [`MailError::Off`] if notifications are off, [`MailError::Template`] if no template
-    /// works, and otherwise the errors of `queue_as_is`.
+    /// works, and otherwise the errors of `queue_rendered`.
     pub async fn queue(
         &self,
         state: &State,
@@ -159,7 +159,7 @@ impl Mailer {
         if !are_notifications_on(state) {
             return Err(MailError::Off);
         }
-        self.queue_as_is(state, to, Some(draft), draft.notification(state)?).await
+        self.queue_rendered(state, to, Some(draft), draft.notification(state)?).await
     }
 
     /// Signs and queues a rendered notification, even if notifications are off. `draft` is its
@@ -169,7 +169,7 @@ impl Mailer {
     ///
     /// Returns [`MailError::NoSender`] without a valid sender address, and [`MailError::Full`] or
     /// [`MailError::Spool`] if the spool cannot store the message.
-    pub async fn queue_as_is(
+    pub async fn queue_rendered(
         &self,
         state: &State,
         to: &[Address],
@@ -188,14 +188,15 @@ impl Mailer {
             tracing::warn!(%error, "cannot create the DKIM key");
         }
         let text = notification.render(service, &from, to, wall_time());
-        let text = signing::signed(&self.cluster, &self.hostname, text);
+        let text = signing::sign_message(&self.cluster, &self.hostname, text);
         let smtputf8 = notification::needs_smtputf8(&from, to);
         let mut message = self.spool.begin(text.len() as u64)?;
         message.push(&text).await?;
         let customer = draft.map(|draft| state.customers().owner(&draft.variables.customer_id));
         let migration = draft.and_then(|draft| draft.migration.clone()).map(Box::new);
-        let envelope = Envelope::own(to, &self.hostname, wall_us(), text.is_ascii(), smtputf8)
-            .with_owners(state, customer);
+        let envelope =
+            Envelope::for_generated(to, &self.hostname, wall_us(), text.is_ascii(), smtputf8)
+                .with_owners(state, customer);
         let queued =
             message.commit(Envelope { is_notification: true, migration, ..envelope }).await?;
         self.deliveries.accept(queued);
@@ -208,7 +209,7 @@ impl Mailer {
     /// # Errors
     ///
     /// Fails if the spool is full, notifications are off, or there is no valid sender address.
-    pub fn check(&self, state: &State) -> Result<(), MailError> {
+    pub fn check_can_queue(&self, state: &State) -> Result<(), MailError> {
         self.spool.begin(0)?;
         if !are_notifications_on(state) {
             return Err(MailError::Off);

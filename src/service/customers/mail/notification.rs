@@ -5,7 +5,7 @@ use mxfleet_base::smtp::{Address, field, is_unprintable};
 use mxfleet_cluster::UnixTime;
 
 /// Paragraphs are wrapped at this many characters.
-const COLUMNS: usize = 72;
+const WRAP_COLUMNS: usize = 72;
 
 /// A plain-text email to a customer, after its template has been rendered.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -29,7 +29,7 @@ impl Notification {
             field::write_lines(&mut text, &self.body);
         } else {
             text.push_str("Content-Transfer-Encoding: base64\r\n\r\n");
-            text.push_str(BASE64_MIME.encode(plain(&self.body).as_bytes()).trim_end());
+            text.push_str(BASE64_MIME.encode(sanitize_body(&self.body).as_bytes()).trim_end());
             text.push_str("\r\n");
         }
         text.into_bytes()
@@ -40,7 +40,7 @@ impl Notification {
         let to: Vec<&str> =
             to.iter().map(Address::as_str).filter(|to| utf8 || to.is_ascii()).collect();
         let from = &format!("{} <{from}>", display_name(service));
-        let subject = &match field::clean(&self.subject, true) {
+        let subject = &match field::sanitize(&self.subject, true) {
             subject if subject.is_ascii() => subject,
             subject => field::encoded_words(&subject),
         };
@@ -54,7 +54,7 @@ impl Notification {
 
 /// Quotes or encodes `name` as the display name of an address (RFC 5322 section 3.4).
 fn display_name(name: &str) -> String {
-    let name = field::clean(name, true);
+    let name = field::sanitize(name, true);
     if !name.is_ascii() {
         return field::encoded_words(&name);
     }
@@ -68,7 +68,7 @@ pub(super) fn needs_smtputf8(from: &Address, to: &[Address]) -> bool {
 }
 
 /// Returns `body` with CRLF line endings and with control characters replaced.
-fn plain(body: &str) -> String {
+fn sanitize_body(body: &str) -> String {
     let mut text = String::with_capacity(body.len());
     for line in body.lines() {
         text.extend(line.chars().map(|c| match c {
@@ -82,12 +82,12 @@ fn plain(body: &str) -> String {
 }
 
 /// Wraps `text` at word boundaries into lines of up to 72 characters.
-pub fn paragraph(text: &str) -> String {
+pub fn wrap_paragraph(text: &str) -> String {
     let (mut paragraph, mut column) = (String::with_capacity(text.len()), 0);
     for word in text.split_whitespace() {
         let width = word.chars().count();
         if column > 0 {
-            let is_full = column + 1 + width > COLUMNS;
+            let is_full = column + 1 + width > WRAP_COLUMNS;
             paragraph.push(if is_full { '\n' } else { ' ' });
             column = if is_full { 0 } else { column + 1 };
         }
@@ -131,7 +131,7 @@ mod tests {
 
     #[test]
     fn a_paragraph_is_wrapped_between_words() {
-        let text = paragraph(&format!("{} second third\nfourth", "x".repeat(60)));
+        let text = wrap_paragraph(&format!("{} second third\nfourth", "x".repeat(60)));
         assert_eq!(text, format!("{} second\nthird fourth", "x".repeat(60)));
     }
 }

@@ -33,7 +33,7 @@ enum Job<V> {
 }
 
 /// The rendered subject and body, or the template's error. Both texts are empty after a mere check.
-type Filled = Result<(String, String), TemplateError>;
+type RenderResult = Result<(String, String), TemplateError>;
 
 /// Tests in a child process whether `template` renders with the example variables for `kind`.
 ///
@@ -45,21 +45,21 @@ pub fn check(kind: NotificationKind, template: &str) -> Result<(), TemplateError
     run(&Job::Check { kind, template: template.to_owned() }).map(drop)
 }
 
-pub(super) fn fill(template: &str, variables: &Variables) -> Filled {
+pub(super) fn fill(template: &str, variables: &Variables) -> RenderResult {
     run(&Job::Fill { variables, template: template.to_owned() })
 }
 
-fn run(job: &Job<&Variables>) -> Filled {
+fn run(job: &Job<&Variables>) -> RenderResult {
     let answer = || {
         let job = serde_json::to_vec(job)?;
         // Unit tests run the job in this process, because their executable has no subcommands.
-        if cfg!(test) { execute(job.as_slice()) } else { block_in_place(|| ask_child(&job)) }
+        if cfg!(test) { execute(job.as_slice()) } else { block_in_place(|| run_in_child(&job)) }
     };
     answer()
         .map_err(|error| TemplateError::new(None, format!("cannot run the template: {error}")))?
 }
 
-fn ask_child(job: &[u8]) -> io::Result<Filled> {
+fn run_in_child(job: &[u8]) -> io::Result<RenderResult> {
     static ONE_AT_A_TIME: Mutex<()> = Mutex::new(());
     let _turn = ONE_AT_A_TIME.lock();
     let mut child = subprocess::command("fill-template").spawn()?;
@@ -94,7 +94,7 @@ pub fn serve() -> io::Result<()> {
     writeln!(io::stdout(), "{}", serde_json::to_string(&filled)?)
 }
 
-fn execute(job: impl io::Read) -> io::Result<Filled> {
+fn execute(job: impl io::Read) -> io::Result<RenderResult> {
     Ok(match serde_json::from_reader::<_, Job<serde_json::Value>>(job)? {
         Job::Check { kind, template } => template::check(kind, &template).map(|()| <_>::default()),
         Job::Fill { variables, template } => template::fill(&template, &variables),

@@ -8,23 +8,23 @@ use jiff::fmt::strtime;
 use minijinja::syntax::SyntaxConfig;
 use minijinja::value::Serde;
 use minijinja::{AutoEscape, Environment, Error, ErrorKind, UndefinedBehavior, Value};
-use mxfleet_base::system::clock::MOMENT;
+use mxfleet_base::system::clock::TIME_FORMAT;
 use mxfleet_cluster::TEMPLATE_BYTES_MAX;
 use serde::{Deserialize, Serialize};
 
-use super::{NotificationKind, examples, paragraph};
+use super::{NotificationKind, examples, wrap_paragraph};
 
 /// The engine's budget for one rendering, in which an instruction or 64 bytes cost one unit. The
 /// longest built-in notification needs less than a tenth. This stops most runaway templates with a
 /// line number, and `sandbox.rs` stops the rest.
-const FUEL: u64 = 500_000;
+const RENDER_FUEL_MAX: u64 = 500_000;
 /// The maximum size of a rendered notification. One with the most MX records and the longest names
 /// needs half of it.
 const TEXT_BYTES_MAX: usize = 1 << 20;
 /// The maximum length of a subject. A longer one is a mistake, such as a paragraph in its place.
 const SUBJECT_BYTES_MAX: usize = 500;
 /// The number of characters of a template's line that an error message quotes.
-const QUOTED_MAX: usize = 100;
+const QUOTED_CHARS_MAX: usize = 100;
 
 /// Why a template cannot be used.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, thiserror::Error)]
@@ -49,7 +49,8 @@ impl TemplateError {
             (kind, None) => kind.to_string(),
         };
         let quoted = error.line().and_then(|line| template.lines().nth(line.checked_sub(1)?));
-        let quoted: String = quoted.unwrap_or_default().trim().chars().take(QUOTED_MAX).collect();
+        let quoted: String =
+            quoted.unwrap_or_default().trim().chars().take(QUOTED_CHARS_MAX).collect();
         let place = if quoted.is_empty() { quoted } else { format!(", in `{quoted}`") };
         Self::new(error.line(), reason + &place)
     }
@@ -66,7 +67,8 @@ pub fn check(kind: NotificationKind, template: &str) -> Result<(), TemplateError
     if template.len() > TEMPLATE_BYTES_MAX {
         return Err(TemplateError::new(None, "a template has at most 32 KiB"));
     }
-    let (cases, of_engine) = (examples::cases(kind), |e| TemplateError::of_engine(&e, template));
+    let (cases, of_engine) =
+        (examples::template_test_cases(kind), |e| TemplateError::of_engine(&e, template));
     let engine = engine().map_err(of_engine)?;
     let used = engine.template_from_str(template).map_err(of_engine)?.undeclared_variables(false);
     let known = Value::from(Serde(&cases[0])).try_iter().map_err(of_engine)?;
@@ -136,7 +138,7 @@ fn engine<'a>() -> Result<Environment<'a>, Error> {
     engine.set_syntax(SyntaxConfig::builder().trim_blocks(true).lstrip_blocks(true).build()?);
     engine.set_auto_escape_callback(|_| AutoEscape::None);
     engine.set_undefined_behavior(UndefinedBehavior::Strict);
-    engine.set_fuel(Some(FUEL));
+    engine.set_fuel(Some(RENDER_FUEL_MAX));
     engine.add_filter("wrap", wrap);
     engine.add_filter("date", date);
     Ok(engine)
@@ -144,11 +146,12 @@ fn engine<'a>() -> Result<Environment<'a>, Error> {
 
 /// Implements the template filter `wrap`, which wraps a text into short lines.
 fn wrap(text: &str) -> String {
-    paragraph(text) + if text.ends_with('\n') { "\n" } else { "" }
+    wrap_paragraph(text) + if text.ends_with('\n') { "\n" } else { "" }
 }
 
 /// Implements the template filter `date`, which formats a time in UTC as `strftime` does.
 fn date(time: &str, format: Option<&str>) -> Result<String, Error> {
-    let text = time.parse().and_then(|at: Timestamp| strtime::format(format.unwrap_or(MOMENT), at));
+    let text =
+        time.parse().and_then(|at: Timestamp| strtime::format(format.unwrap_or(TIME_FORMAT), at));
     text.map_err(|error| Error::new(ErrorKind::InvalidOperation, error.to_string()))
 }

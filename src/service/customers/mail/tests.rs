@@ -10,17 +10,17 @@ fn draft(kind: NotificationKind, case: usize) -> Draft {
         kind,
         migration: None,
         id: "i".to_owned(),
-        variables: examples::cases(kind)[case].clone(),
+        variables: examples::template_test_cases(kind)[case].clone(),
     }
 }
 
 #[test]
 fn built_in_templates_pass_the_check_and_have_short_lines() {
     for kind in NotificationKind::all() {
-        assert_eq!(check_template(kind, kind.built_in()), Ok(()), "{kind:?}");
+        assert_eq!(check_template(kind, kind.built_in_template()), Ok(()), "{kind:?}");
         assert_eq!(serde_json::to_value(kind).unwrap(), kind.name());
         for case in 0..3 {
-            let body = draft(kind, case).fill(kind.built_in()).unwrap().body;
+            let body = draft(kind, case).fill(kind.built_in_template()).unwrap().body;
             let is_short = body.lines().all(|line| line.chars().count() <= 78);
             assert!(is_short && !body.contains("\n\n\n"), "{kind:?}:\n{body}");
         }

@@ -138,7 +138,7 @@ pub struct HostAddress {
 impl HostAddress {
     /// Returns all IP addresses that the fleet delivers from, each with its host.
     pub fn all(state: &State) -> Vec<Self> {
-        let all = state.hosts().delivering().flat_map(|(host, addresses)| {
+        let all = state.hosts().with_delivery_addresses().flat_map(|(host, addresses)| {
             let addresses = addresses.into_iter().map(|address| address.to_string());
             addresses.map(|address| Self { address, host: host.name.clone() })
         });

@@ -1,11 +1,11 @@
 //! Setup guides for spam filters, and for mailcow, which contains a spam filter.
 
-use super::guide::{Guide, Instruction, Values};
+use super::guide::{Guide, GuideInputs, Instruction};
 use crate::probe::Obstacle::{Address, Authentication, Connection, Later};
 
 /// Returns the setup guide for Rspamd, based on the documentation of its module `external_relay`.
-pub(super) fn rspamd(values: Values<'_>) -> Guide {
-    let quoted = values.each(|address| format!("\"{address}\"")).join(", ");
+pub(super) fn rspamd(values: GuideInputs<'_>) -> Guide {
+    let quoted = values.map_addresses(|address| format!("\"{address}\"")).join(", ");
     let mut steps = vec![
         Instruction::new(
             "Check the address of the original sender instead of ours",
@@ -54,8 +54,8 @@ pub(super) fn rspamd(values: Values<'_>) -> Guide {
 }
 
 /// Returns the setup guide for SpamAssassin; see `trusted_networks` in `Mail::SpamAssassin::Conf`.
-pub(super) fn spamassassin(values: Values<'_>) -> Guide {
-    let all = values.joined(" ");
+pub(super) fn spamassassin(values: GuideInputs<'_>) -> Guide {
+    let all = values.join_addresses(" ");
     let steps = vec![
         Instruction::new(
             "Trust our Received fields",
@@ -71,7 +71,7 @@ pub(super) fn spamassassin(values: Values<'_>) -> Guide {
 }
 
 /// Returns the setup guide for mailcow; see "Forwarding Hosts" in its administration.
-pub(super) fn mailcow(values: Values<'_>) -> Guide {
+pub(super) fn mailcow(values: GuideInputs<'_>) -> Guide {
     let steps = vec![
         Instruction::new(
             "Add our addresses to the forwarding hosts",
@@ -80,14 +80,14 @@ pub(super) fn mailcow(values: Values<'_>) -> Guide {
              active, or spam reaches the inbox. Mail from them is not checked against blocklists \
              and not greylisted, and spam is moved to the Junk folder instead of being rejected.",
         )
-        .lines(values.each(ToString::to_string))
+        .lines(values.map_addresses(ToString::to_string))
         .solves(&[Authentication, Address, Later]),
         Instruction::new(
             "Do not ban us",
             "In the configuration of the mailcow UI, select \"Fail2ban parameters\", and add \
              these addresses to \"Allowlisted networks/hosts\" (the whitelist of older versions):",
         )
-        .lines(values.each(ToString::to_string))
+        .lines(values.map_addresses(ToString::to_string))
         .solves(&[Connection]),
     ];
     Guide::new("mailcow", "mailcow", steps)

@@ -33,7 +33,7 @@ pub struct Instruction {
 
 /// The values that are filled into a setup guide.
 #[derive(Clone, Copy)]
-pub(super) struct Values<'a> {
+pub(super) struct GuideInputs<'a> {
     /// The IP addresses that the fleet delivers from.
     pub(super) addresses: &'a [IpAddr],
     /// A domain of the customer.
@@ -42,14 +42,14 @@ pub(super) struct Values<'a> {
     pub(super) is_backup: bool,
 }
 
-impl Values<'_> {
+impl GuideInputs<'_> {
     /// Returns the fleet's addresses, separated by `between`.
-    pub(super) fn joined(self, between: &str) -> String {
-        self.each(ToString::to_string).join(between)
+    pub(super) fn join_addresses(self, between: &str) -> String {
+        self.map_addresses(ToString::to_string).join(between)
     }
 
     /// Formats each of the fleet's addresses with `line`.
-    pub(super) fn each(self, line: impl Fn(&IpAddr) -> String) -> Vec<String> {
+    pub(super) fn map_addresses(self, line: impl Fn(&IpAddr) -> String) -> Vec<String> {
         self.addresses.iter().map(line).collect()
     }
 }

@@ -2,14 +2,14 @@
 
 use std::net::IpAddr;
 
-use super::guide::{Guide, Values};
+use super::guide::{Guide, GuideInputs};
 use super::{filters, hosted, panels, servers};
 use crate::probe::Obstacle;
 
 /// Returns the guides for all products, filled in with `addresses` and `domain`. With `is_backup`,
 /// steps that assume that all mail comes from the fleet are left out.
 pub fn guides(addresses: &[IpAddr], domain: &str, is_backup: bool) -> Vec<Guide> {
-    let values = Values { addresses, domain, is_backup };
+    let values = GuideInputs { addresses, domain, is_backup };
     vec![
         hosted::microsoft_365(values),
         hosted::google_workspace(values),
@@ -26,14 +26,17 @@ pub fn guides(addresses: &[IpAddr], domain: &str, is_backup: bool) -> Vec<Guide>
 
 /// Moves a guide to the front if one of the server `names` reveals its product, and returns whether
 /// one does.
-pub fn likely_first<'a>(guides: &mut [Guide], names: impl IntoIterator<Item = &'a str>) -> bool {
+pub fn sort_likely_first<'a>(
+    guides: &mut [Guide],
+    names: impl IntoIterator<Item = &'a str>,
+) -> bool {
     let likely = names.into_iter().find_map(likely_server);
     guides.sort_by_key(|guide| likely != Some(guide.id.as_str()));
     likely.is_some()
 }
 
 /// Reduces `guides` to the steps that solve `obstacle`, and drops guides without any.
-pub fn solving(mut guides: Vec<Guide>, obstacle: Obstacle) -> Vec<Guide> {
+pub fn filter_by_obstacle(mut guides: Vec<Guide>, obstacle: Obstacle) -> Vec<Guide> {
     for guide in &mut guides {
         guide.steps.retain(|step| step.solves.contains(&obstacle));
     }
@@ -91,11 +94,11 @@ mod tests {
     #[test]
     fn the_guide_for_the_customers_server_comes_first() {
         let mut guides = all();
-        assert!(!likely_first(&mut guides, ["mail.acme.test"]));
+        assert!(!sort_likely_first(&mut guides, ["mail.acme.test"]));
         assert_eq!(guides[0].id, "microsoft-365");
-        assert!(likely_first(&mut guides, ["mail.acme.test", "aspmx.l.google.com"]));
+        assert!(sort_likely_first(&mut guides, ["mail.acme.test", "aspmx.l.google.com"]));
         assert_eq!(guides[0].id, "google-workspace");
-        let solving = solving(guides, Obstacle::Address);
+        let solving = filter_by_obstacle(guides, Obstacle::Address);
         assert!(solving.iter().all(|guide| !guide.steps.is_empty()));
     }
 
@@ -103,7 +106,7 @@ mod tests {
     fn steps_for_panels_always_state_that_they_were_not_run() {
         use Obstacle::{Address, Authentication, Connection, Later};
         for obstacle in [Address, Authentication, Connection, Later] {
-            let guides = solving(all(), obstacle);
+            let guides = filter_by_obstacle(all(), obstacle);
             for id in ["cpanel", "plesk"] {
                 let steps = &guides.iter().find(|guide| guide.id == id).unwrap().steps;
                 assert!(steps.len() > 1 && steps[0].text.contains("We have not run"), "{steps:#?}");

@@ -2,7 +2,7 @@
 
 use std::net::IpAddr;
 
-use super::guide::{Guide, Instruction, Values};
+use super::guide::{Guide, GuideInputs, Instruction};
 use crate::probe::Obstacle::{Address, Authentication, Later};
 
 pub(super) const MICROSOFT_365: &str = "microsoft-365";
@@ -10,9 +10,9 @@ pub(super) const GOOGLE_WORKSPACE: &str = "google-workspace";
 
 /// Returns the setup guide for Microsoft 365. See Microsoft's "Manage mail flow using a third-party
 /// cloud service with Exchange Online" and "Enhanced Filtering for Connectors".
-pub(super) fn microsoft_365(values: Values<'_>) -> Guide {
+pub(super) fn microsoft_365(values: GuideInputs<'_>) -> Guide {
     let v4: Vec<IpAddr> = values.addresses.iter().copied().filter(IpAddr::is_ipv4).collect();
-    let v4 = Values { addresses: &v4, ..values }.joined(",");
+    let v4 = GuideInputs { addresses: &v4, ..values }.join_addresses(",");
     let mut steps = vec![
         Instruction::new(
             "Add an inbound connector for our addresses",
@@ -61,7 +61,7 @@ pub(super) fn microsoft_365(values: Values<'_>) -> Guide {
 
 /// Returns the setup guide for Google Workspace. See "Set up an inbound mail gateway" in Google's
 /// help for administrators.
-pub(super) fn google_workspace(values: Values<'_>) -> Guide {
+pub(super) fn google_workspace(values: GuideInputs<'_>) -> Guide {
     let condition = match values.is_backup {
         true => "because we are only your backup MX",
         false => "unless we are the only MX of all your domains",
@@ -79,7 +79,7 @@ pub(super) fn google_workspace(values: Values<'_>) -> Guide {
             "Enable the gateway. Under \"Gateway IPs\", add each of these addresses. Gmail then \
              makes no SPF and DMARC checks for mail from them:",
         )
-        .lines(values.each(ToString::to_string))
+        .lines(values.map_addresses(ToString::to_string))
         .solves(&[Authentication, Address, Later]),
         Instruction::new(
             "Check the options and save",

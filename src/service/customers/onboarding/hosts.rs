@@ -38,11 +38,11 @@ impl DeliveryHosts {
                 "" => &host.name,
                 hostname => hostname,
             };
-            let starts_at = state.allowed_from(host);
+            let starts_at = state.address_notice_ends_at(host);
             let planned_for = (starts_at > now).then(|| iso(starts_at));
             DeliveryHost { name: name.to_owned(), addresses, planned_for }
         };
-        let hosts: Vec<DeliveryHost> = state.hosts().delivering().map(row).collect();
+        let hosts: Vec<DeliveryHost> = state.hosts().with_delivery_addresses().map(row).collect();
         let mut addresses: Vec<IpAddr> =
             hosts.iter().flat_map(|host| &host.addresses).copied().collect();
         addresses.sort_unstable();

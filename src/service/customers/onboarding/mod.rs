@@ -15,6 +15,6 @@ mod servers;
 mod text;
 
 pub use self::guide::{Guide, Instruction};
-pub use self::guides::{guides, likely_first, solving};
+pub use self::guides::{filter_by_obstacle, guides, sort_likely_first};
 pub use self::hosts::{DeliveryHost, DeliveryHosts};
-pub use self::text::{conclusion, render, render_guides};
+pub use self::text::{describe_test_result, render, render_guides};

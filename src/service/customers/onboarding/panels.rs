@@ -2,15 +2,15 @@
 
 use std::net::IpAddr;
 
-use super::guide::{Guide, Instruction, Values};
+use super::guide::{Guide, GuideInputs, Instruction};
 use crate::probe::Obstacle::{Address, Authentication, Connection, Later};
 
 /// Returns the setup guide for cPanel. See "Email Routing", "Exim Configuration Manager" and
 /// "Greylisting" in its documentation.
-pub(super) fn cpanel(values: Values<'_>) -> Guide {
-    let all = values.joined(" ");
+pub(super) fn cpanel(values: GuideInputs<'_>) -> Guide {
+    let all = values.join_addresses(" ");
     let steps = vec![
-        untested("cPanel"),
+        untested_warning("cPanel"),
         Instruction::new(
             "Keep the delivery local",
             "In cPanel, go to Email > Email Routing, and select \"Local Mail Exchanger\" for your \
@@ -25,7 +25,7 @@ pub(super) fn cpanel(values: Values<'_>) -> Guide {
              lists for trusted SMTP addresses or \"Only-verify-recipient\": they skip other \
              checks, too.",
         )
-        .lines(values.each(ToString::to_string))
+        .lines(values.map_addresses(ToString::to_string))
         .solves(&[Address]),
         Instruction::new(
             "Exempt us from rate limits",
@@ -58,16 +58,16 @@ pub(super) fn cpanel(values: Values<'_>) -> Guide {
 
 /// Returns the setup guide for Plesk. See "Antispam Tools" in its guide for administrators, and its
 /// utilities `ip_ban` and `grey_listing`.
-pub(super) fn plesk(values: Values<'_>) -> Guide {
+pub(super) fn plesk(values: GuideInputs<'_>) -> Guide {
     let rule = |address: &IpAddr| format!("ip{}:{address}", if address.is_ipv4() { 4 } else { 6 });
     let steps = vec![
-        untested("Plesk for Linux"),
+        untested_warning("Plesk for Linux"),
         Instruction::new(
             "Do not ban us",
             "Plesk runs fail2ban by default. Go to Tools & Settings > IP Address Banning \
              (Fail2Ban) > Trusted IP Addresses, and add each of these addresses:",
         )
-        .lines(values.each(ToString::to_string))
+        .lines(values.map_addresses(ToString::to_string))
         .solves(&[Connection]),
         Instruction::new(
             "Let our addresses pass SPF",
@@ -75,7 +75,7 @@ pub(super) fn plesk(values: Values<'_>) -> Guide {
              Forged mail can then pass your DMARC check, too. We check DMARC instead, and mark \
              mail that fails with \"X-Spam-Flag: YES\":",
         )
-        .lines([values.each(rule).join(" ")])
+        .lines([values.map_addresses(rule).join(" ")])
         .solves(&[Authentication]),
         Instruction::new(
             "If you use greylisting: do not delay us",
@@ -95,7 +95,7 @@ pub(super) fn plesk(values: Values<'_>) -> Guide {
 
 /// Returns the step that warns that a guide is untested. The step lists the obstacles of all other
 /// steps, so that it is shown with each of them.
-fn untested(product: &str) -> Instruction {
+fn untested_warning(product: &str) -> Instruction {
     let text = format!(
         "These steps follow the documentation of {product}. We have not run them, and names may \
          differ in your version. If you do not administer the server, send them to your hosting \

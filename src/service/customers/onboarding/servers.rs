@@ -2,13 +2,13 @@
 
 use std::net::IpAddr;
 
-use super::guide::{Guide, Instruction, Values};
+use super::guide::{Guide, GuideInputs, Instruction};
 use crate::probe::Obstacle::{Address, Authentication, Connection, Later};
 
 /// Returns the setup guide for Exchange Server. See Microsoft's documentation of
 /// `Set-TransportConfig` and `New-ReceiveConnector`.
-pub(super) fn exchange(values: Values<'_>) -> Guide {
-    let quoted = values.each(|address| format!("\"{address}\"")).join(",");
+pub(super) fn exchange(values: GuideInputs<'_>) -> Guide {
+    let quoted = values.map_addresses(|address| format!("\"{address}\"")).join(",");
     let steps = vec![
         Instruction::new(
             "Add our addresses to your internal SMTP servers",
@@ -27,7 +27,7 @@ pub(super) fn exchange(values: Values<'_>) -> Guide {
              FrontendTransport -Custom -Bindings 0.0.0.0:25,[::]:25 -RemoteIPRanges {} \
              -PermissionGroups AnonymousUsers -MaxInboundConnectionPerSource Unlimited \
              -MaxInboundConnectionPercentagePerSource 100 -TarpitInterval 00:00:00",
-            values.joined(",")
+            values.join_addresses(",")
         )])
         .solves(&[Later]),
     ];
@@ -36,14 +36,14 @@ pub(super) fn exchange(values: Values<'_>) -> Guide {
 
 /// Returns the setup guide for Postfix. One CIDR table exempts the fleet from SMTP access
 /// restrictions, postscreen and the limits of anvil.
-pub(super) fn postfix(values: Values<'_>) -> Guide {
+pub(super) fn postfix(values: GuideInputs<'_>) -> Guide {
     let steps = vec![
         Instruction::new(
             "List our addresses",
             "Write these lines to /etc/postfix/mail-relay.cidr. Do not add our addresses to \
              mynetworks: that would let us send mail through your server.",
         )
-        .lines(values.each(|address| format!("{} permit", network(address))))
+        .lines(values.map_addresses(|address| format!("{} permit", host_cidr(address))))
         .solves(&[Authentication, Address, Later]),
         Instruction::new(
             "Exempt us from checks of the client only",
@@ -87,7 +87,7 @@ pub(super) fn postfix(values: Values<'_>) -> Guide {
             "Add this to /etc/postfix-policyd-spf-python/policyd-spf.conf, or add the addresses \
              to the Whitelist that it has:",
         )
-        .lines([format!("Whitelist = {}", values.each(network).join(","))])
+        .lines([format!("Whitelist = {}", values.map_addresses(host_cidr).join(","))])
         .solves(&[Authentication]),
         Instruction::new(
             "If you use OpenDMARC: ignore our connections",
@@ -95,7 +95,7 @@ pub(super) fn postfix(values: Values<'_>) -> Guide {
              restart opendmarc. We check DMARC instead, and mark mail that fails with \
              \"X-Spam-Flag: YES\":",
         )
-        .lines(values.each(ToString::to_string))
+        .lines(values.map_addresses(ToString::to_string))
         .solves(&[Authentication]),
     ];
     Guide::new("postfix", "Postfix", steps)
@@ -103,7 +103,7 @@ pub(super) fn postfix(values: Values<'_>) -> Guide {
 
 /// Returns the setup guide for Exim. The fleet is exempted by a condition in each affected ACL
 /// statement, so the order of the statements does not matter.
-pub(super) fn exim(values: Values<'_>) -> Guide {
+pub(super) fn exim(values: GuideInputs<'_>) -> Guide {
     let steps = vec![
         Instruction::new(
             "List our addresses",
@@ -111,7 +111,7 @@ pub(super) fn exim(values: Values<'_>) -> Guide {
              relay_from_hosts, which allows relaying, or to Debian's host_local_deny_exceptions, \
              which also skips checks of senders and recipients.",
         )
-        .lines(values.each(ToString::to_string))
+        .lines(values.map_addresses(ToString::to_string))
         .solves(&[Authentication, Address, Later]),
         Instruction::new(
             "Exempt us from checks of the client only",
@@ -136,7 +136,7 @@ pub(super) fn exim(values: Values<'_>) -> Guide {
 /// Returns the step that exempts the fleet from only the fail2ban jail `jail`, in a file that is
 /// read last. `%(known/ignoreip)s` would keep the existing addresses, but prevents fail2ban from
 /// starting if there are none.
-fn fail2ban(values: Values<'_>, jail: &str, remark: &str) -> Instruction {
+fn fail2ban(values: GuideInputs<'_>, jail: &str, remark: &str) -> Instruction {
     let text = format!(
         "fail2ban counts junk mail to unknown recipients against us, and a ban stops your mail. \
          Write this to /etc/fail2ban/jail.d/zz-mail-relay.local, and append the addresses that \
@@ -144,11 +144,11 @@ fn fail2ban(values: Values<'_>, jail: &str, remark: &str) -> Instruction {
          reload`, and `fail2ban-client unban ADDRESS` for each of our addresses."
     );
     Instruction::new("If you use fail2ban: do not ban us", &text)
-        .lines([format!("[{jail}]"), format!("ignoreip = {}", values.joined(" "))])
+        .lines([format!("[{jail}]"), format!("ignoreip = {}", values.join_addresses(" "))])
         .solves(&[Connection])
 }
 
 /// Formats `address` as a single-host network in CIDR notation.
-fn network(address: &IpAddr) -> String {
+fn host_cidr(address: &IpAddr) -> String {
     format!("{address}/{}", if address.is_ipv4() { 32 } else { 128 })
 }

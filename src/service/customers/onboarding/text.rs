@@ -2,15 +2,15 @@
 
 use std::fmt::Write as _;
 
-use mxfleet_base::system::clock::{moment, reformat};
+use mxfleet_base::system::clock::{format_time, reformat};
 
 use super::{DeliveryHosts, Guide, Instruction};
-use crate::customers::mail::paragraph;
+use crate::customers::mail::wrap_paragraph;
 use crate::probe::Obstacle;
 
 /// Renders the fleet's addresses and the setup guides as plain text for the customer of `domain`.
 pub fn render(domain: &str, hosts: &DeliveryHosts, guides: &[Guide]) -> String {
-    let mut text = paragraph(&format!(
+    let mut text = wrap_paragraph(&format!(
         "Mail for {domain} is delivered to its mail servers from these addresses:"
     ));
     text.push_str("\n\n");
@@ -22,13 +22,13 @@ pub fn render(domain: &str, hosts: &DeliveryHosts, guides: &[Guide]) -> String {
     let width = rows.iter().map(|(address, _)| address.len()).max().unwrap_or_default();
     for (address, host) in rows {
         let _ = write!(text, "    {address:width$}  {}", host.name);
-        if let Some(from) = host.planned_for.as_deref().map(|from| reformat(from, moment)) {
+        if let Some(from) = host.planned_for.as_deref().map(|from| reformat(from, format_time)) {
             let _ = write!(text, " (new: in use from {from} at the earliest)");
         }
         text.push('\n');
     }
     text.push('\n');
-    text.push_str(&paragraph(
+    text.push_str(&wrap_paragraph(
         "The mail servers see these addresses instead of the sender's. Configure the servers to \
          accept mail from these addresses, and exempt the addresses from SPF, DMARC, blocklists, \
          rate limits and automatic bans (fail2ban). Keep all checks of recipients and content, \
@@ -46,14 +46,14 @@ pub fn render_guides(guides: &[Guide]) -> String {
     for guide in guides {
         let _ = write!(text, "\n{}\n", guide.server.to_uppercase());
         for (number, step) in (1..).zip(&guide.steps) {
-            text.push_str(&numbered(number, step));
+            text.push_str(&render_step(number, step));
         }
     }
     text
 }
 
 /// Returns a sentence that explains what a customer's server did with a test message.
-pub fn conclusion(obstacle: Option<Obstacle>) -> &'static str {
+pub fn describe_test_result(obstacle: Option<Obstacle>) -> &'static str {
     match obstacle {
         None => {
             "The server accepted the test message. Check that it is in the inbox, not in a junk \
@@ -77,9 +77,9 @@ pub fn conclusion(obstacle: Option<Obstacle>) -> &'static str {
 }
 
 /// Renders one numbered step. The lines to copy are never wrapped.
-fn numbered(number: usize, step: &Instruction) -> String {
+fn render_step(number: usize, step: &Instruction) -> String {
     let mut text = format!("\n{number}. {}\n", step.title);
-    for line in paragraph(&step.text).lines() {
+    for line in wrap_paragraph(&step.text).lines() {
         let _ = writeln!(text, "   {line}");
     }
     if !step.lines.is_empty() {

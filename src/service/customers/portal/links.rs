@@ -20,7 +20,7 @@ use crate::customers::mail::{Draft, Mailer, NotificationKind};
 const CUSTOMERS_MAX: usize = 5;
 /// How often a requested link is proposed to the fleet before the request is abandoned.
 const ATTEMPTS_MAX: usize = 12;
-const PAUSE: Duration = Duration::from_secs(5);
+const RETRY_PAUSE: Duration = Duration::from_secs(5);
 
 /// The contacts to whom a login link is mailed.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -61,7 +61,7 @@ impl Links {
     ) -> Result<Secret, PortalError> {
         let requested =
             operator.map_or(LinkRequest::Operator, |name| LinkRequest::Named(name.to_owned()));
-        let (secret, request) = request(customer, actor, requested)?;
+        let (secret, request) = new_link_request(customer, actor, requested)?;
         self.cluster.propose(request).await??;
         Ok(secret)
     }
@@ -74,7 +74,7 @@ impl Links {
             Recipient::Contact(address) => LinkRequest::Contact(address.as_str().to_lowercase()),
         };
         let (state, recipient) = (self.cluster.view(), recipient.clone());
-        let lookup = tokio::task::spawn_blocking(move || addresses(&state, &recipient));
+        let lookup = tokio::task::spawn_blocking(move || matching_contacts(&state, &recipient));
         let found = lookup.await.unwrap_or_else(|error| {
             tracing::error!(%error, "cannot look up the contacts for a link");
             Vec::new()
@@ -100,11 +100,11 @@ impl Links {
         to: &[Address],
         requested: LinkRequest,
     ) -> Result<(), PortalError> {
-        let (secret, request) = request(&customer.id, &actor(customer), requested)?;
+        let (secret, request) = new_link_request(&customer.id, &actor(customer), requested)?;
         let state = self.cluster.view();
         let url = url(&state, &secret).ok_or(PortalError::NoSiteUrl)?;
-        self.mailer.check(&state)?;
-        self.record(request).await?;
+        self.mailer.check_can_queue(&state)?;
+        self.propose_with_retries(request).await?;
         let state = self.cluster.view();
         let recorded = state.links().customer(&secret.hash(), wall_time());
         let lifetime = state.settings().get(settings::customer::LINK_LIFETIME);
@@ -117,7 +117,7 @@ impl Links {
 
     /// Proposes a new link, and retries while there is no quorum, because the visitor expects the
     /// link.
-    async fn record(&self, request: Request) -> Result<(), PortalError> {
+    async fn propose_with_retries(&self, request: Request) -> Result<(), PortalError> {
         let mut attempts = 1;
         loop {
             match self.cluster.propose(request.clone()).await {
@@ -125,7 +125,7 @@ impl Links {
                     if attempts < ATTEMPTS_MAX =>
                 {
                     attempts += 1;
-                    sleep(PAUSE).await;
+                    sleep(RETRY_PAUSE).await;
                 }
                 decided => {
                     decided??;
@@ -203,14 +203,14 @@ impl Links {
         customer: &Customer,
         command: LinkCommand,
     ) -> Result<u64, PortalError> {
-        let actor = holder(&self.cluster.view(), secret, customer);
+        let actor = link_actor(&self.cluster.view(), secret, customer);
         Ok(self.cluster.change(&actor, wall_time(), Command::Link(command)).await??)
     }
 }
 
 /// Returns the audit log's name for the user of a link: its customer, or the operator who created
 /// it.
-pub fn holder(state: &State, secret: &Secret, customer: &Customer) -> String {
+pub fn link_actor(state: &State, secret: &Secret, customer: &Customer) -> String {
     match state.links().operator(&secret.hash()) {
         Some(operator) => format!("{} (page of {})", operator.name, actor(customer)),
         None => actor(customer),
@@ -233,7 +233,7 @@ fn actor(customer: &Customer) -> String {
     format!("customer {}", customer.id)
 }
 
-fn request(
+fn new_link_request(
     customer: &str,
     actor: &str,
     request: LinkRequest,
@@ -246,7 +246,7 @@ fn request(
 
 /// Returns the customers that match `recipient`, each with the addresses that its link is mailed
 /// to.
-fn addresses(state: &State, recipient: &Recipient) -> Vec<(Customer, Vec<Address>)> {
+fn matching_contacts(state: &State, recipient: &Recipient) -> Vec<(Customer, Vec<Address>)> {
     let found: Vec<_> = match recipient {
         Recipient::Domain(domain) => {
             let customer =
@@ -299,7 +299,7 @@ mod tests {
             let to: Vec<String> = to.iter().map(ToString::to_string).collect();
             format!("{}: {}", customer.id, to.join(" "))
         };
-        addresses(state, recipient).into_iter().map(words).collect()
+        matching_contacts(state, recipient).into_iter().map(words).collect()
     }
 
     #[tokio::test]

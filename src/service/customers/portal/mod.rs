@@ -10,7 +10,7 @@ use std::time::Duration;
 
 use mxfleet_cluster::{Cluster, CommandError, ProposeError};
 
-pub use self::links::{Links, Recipient, holder, path, url};
+pub use self::links::{Links, Recipient, link_actor, path, url};
 pub use self::summary::{
     FailureScope, MailSummary, SummaryHandler, SummaryQuery, Suppressed, Waiting,
 };

@@ -12,14 +12,14 @@ use serde::{Deserialize, Serialize};
 
 /// The maximum number of domains with waiting mail in a summary. Those with the most messages are
 /// kept.
-const WAITING_MAX: usize = 4000;
+const WAITING_DOMAINS_MAX: usize = 4000;
 /// The maximum number of domains whose last error is included, so that a summary stays below 2 MiB.
 const ERRORS_MAX: usize = 200;
 /// The maximum number of domains with suppressed bounces in a summary. Those with the most are
 /// kept.
-const COUNTS_MAX: usize = 200;
+const FAILED_DOMAINS_MAX: usize = 200;
 /// The number of newest failures that a summary lists.
-const NEWEST_MAX: usize = 10;
+const NEWEST_FAILURES_MAX: usize = 10;
 /// The length at which servers' replies are truncated in a summary.
 const REPLY_CHARACTERS_MAX: usize = 300;
 /// How long reading the trace may take.
@@ -115,14 +115,14 @@ impl SummaryHandler {
         if query.deliver {
             for (name, _) in &domains {
                 self.deliveries.retry_destination(
-                    &Destination::of(&state, name),
+                    &Destination::for_domain(&state, name),
                     &format!("customer {customer}"),
                 );
             }
         }
         let is_waiting =
             |to: &Destination| to.row(&state).is_some_and(|row| row.owner == query.owner);
-        let mut summary = waiting(self.deliveries.destinations(is_waiting));
+        let mut summary = summarize_waiting(self.deliveries.destinations(is_waiting));
         let (with_bounces, days_max) = match query.failures {
             None => return Ok(summary),
             Some(FailureScope::Suppressed) => (false, usize::MAX),
@@ -140,11 +140,11 @@ impl SummaryHandler {
             inherited: &inherited,
             domains: &domains,
             with_bounces,
-            newest_max: NEWEST_MAX,
+            newest_max: NEWEST_FAILURES_MAX,
             days_max,
             timeout: TRACE_TIMEOUT,
         });
-        summary.suppressed = suppressed(failures.map_err(|error| {
+        summary.suppressed = summarize_failures(failures.map_err(|error| {
             tracing::warn!(%error, "cannot read the trace for a customer page");
             "its trace cannot be read".to_owned()
         })?);
@@ -166,33 +166,33 @@ impl QueryHandler for SummaryHandler {
 
 /// Summarizes the waiting mail of `destinations`, which must be sorted with the largest queue
 /// first.
-fn waiting(destinations: Vec<DestinationView>) -> MailSummary {
+fn summarize_waiting(destinations: Vec<DestinationView>) -> MailSummary {
     let mut summary = MailSummary::default();
     for view in destinations {
         summary.messages += view.messages;
         summary.oldest_seconds = summary.oldest_seconds.max(view.oldest_seconds);
-        if view.messages > 0 && summary.waiting.len() < WAITING_MAX {
+        if view.messages > 0 && summary.waiting.len() < WAITING_DOMAINS_MAX {
             let has_room = summary.waiting.len() < ERRORS_MAX;
             summary.waiting.push(Waiting {
                 is_deferred: view.state != DestinationState::Ok,
                 domain: view.domain,
                 messages: view.messages,
                 oldest_seconds: view.oldest_seconds,
-                error: view.error.filter(|_| has_room).map(clipped),
+                error: view.error.filter(|_| has_room).map(truncate_reply),
             });
         }
     }
     summary
 }
 
-fn suppressed(failures: Failures) -> Suppressed {
+fn summarize_failures(failures: Failures) -> Suppressed {
     let mut counts: Vec<_> = failures.counts.into_iter().collect();
     counts.sort_by(|(a, most), (b, more)| more.cmp(most).then_with(|| a.cmp(b)));
-    counts.truncate(COUNTS_MAX);
+    counts.truncate(FAILED_DOMAINS_MAX);
     Suppressed { counts, newest: failures.newest, since: failures.since }
 }
 
-fn clipped(text: String) -> String {
+fn truncate_reply(text: String) -> String {
     match text.char_indices().nth(REPLY_CHARACTERS_MAX) {
         Some((end, _)) => format!("{}...", &text[..end]),
         None => text,
@@ -232,14 +232,14 @@ mod tests {
             view("acme.example", 1, Some(90)),
             view("acme.org", 0, None),
         ];
-        let summary = waiting(views);
+        let summary = summarize_waiting(views);
         assert_eq!((summary.messages, summary.oldest_seconds), (4, Some(90)));
         let names: Vec<&str> = summary.waiting.iter().map(|row| row.domain.as_str()).collect();
         assert_eq!(names, ["acme.test", "acme.example"]);
         let error = summary.waiting[0].error.as_ref().unwrap();
         assert_eq!(error.len(), REPLY_CHARACTERS_MAX + 3);
         let names: Vec<String> = (0..5000).map(|n| format!("d{n}.test")).collect();
-        let summary = waiting(names.iter().map(|name| view(name, 1, None)).collect());
-        assert_eq!((summary.messages, summary.waiting.len()), (5000, WAITING_MAX));
+        let summary = summarize_waiting(names.iter().map(|name| view(name, 1, None)).collect());
+        assert_eq!((summary.messages, summary.waiting.len()), (5000, WAITING_DOMAINS_MAX));
     }
 }

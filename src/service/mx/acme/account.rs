@@ -9,7 +9,7 @@ use mxfleet_cluster::block_in_place;
 use mxfleet_cluster::{State, settings};
 use serde::{Deserialize, Serialize};
 
-use super::{Acme, IssueError};
+use super::{AcmeOptions, IssueError};
 
 /// The content of the account file: an ACME account and the directory URL of its server.
 #[derive(Serialize, Deserialize)]
@@ -20,10 +20,11 @@ struct StoredAccount {
 
 /// The error types of an ACME server that has forgotten or deactivated an account, or has new terms
 /// of service. A new account agrees to the new terms.
-pub(super) const REJECTED: &[&str] = &["accountDoesNotExist", "unauthorized", "userActionRequired"];
+pub(super) const REJECTED_ACCOUNT_ERRORS: &[&str] =
+    &["accountDoesNotExist", "unauthorized", "userActionRequired"];
 
 /// Deletes the account file, so that the next order creates a new ACME account.
-pub(super) fn forget(acme: &Acme) -> Result<(), IssueError> {
+pub(super) fn forget(acme: &AcmeOptions) -> Result<(), IssueError> {
     let path = &acme.account_file;
     let failed = |source| IssueError::Account { path: path.clone(), source };
     block_in_place(|| std::fs::remove_file(path)).map_err(failed)
@@ -32,7 +33,7 @@ pub(super) fn forget(acme: &Acme) -> Result<(), IssueError> {
 /// Loads this host's account for the ACME server at `directory`, or creates an account if there is
 /// none.
 pub(super) async fn open(
-    acme: &Acme,
+    acme: &AcmeOptions,
     state: &State,
     directory: &str,
 ) -> Result<Account, IssueError> {

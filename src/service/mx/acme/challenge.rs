@@ -9,7 +9,7 @@ use crate::mx::dns::{DnsAccess, Publisher, RETRY_EVERY, SyncError};
 /// The time limit for all name servers to publish or delete a challenge record.
 const TIMEOUT: Duration = Duration::from_mins(5);
 /// How long a change may take to reach all name servers before the delay is reported as a problem.
-const PROPAGATION: Duration = Duration::from_secs(10);
+const PROPAGATION_GRACE: Duration = Duration::from_secs(10);
 
 /// The TXT record of a DNS-01 challenge, which is published for validation and then deleted.
 pub(super) struct Challenge {
@@ -65,7 +65,7 @@ impl Challenge {
             }
             Err(error) if error.is_temporary() && self.since.elapsed() < TIMEOUT => {
                 sleep(RETRY_EVERY).await;
-                let is_usual = error.is_propagation() && self.since.elapsed() < PROPAGATION;
+                let is_usual = error.is_propagation() && self.since.elapsed() < PROPAGATION_GRACE;
                 Ok(Progress::Waiting((!is_usual).then_some(error)))
             }
             Err(error) => Err(error),

@@ -24,18 +24,18 @@ use rcgen::{CertificateParams, DistinguishedName, KeyPair};
 use tokio::time::Instant;
 
 use self::challenge::{Challenge, Progress};
-use self::order::{NewCertificate, due};
-use super::certificates::{CertificateError, seal};
+use self::order::{NewCertificate, names_due};
+use super::certificates::{CertificateError, seal_certificate};
 use super::dns::{DnsAccess, SyncError};
 
 const CHECK_EVERY: Duration = Duration::from_secs(5);
 /// The pause after a failed order. ACME servers allow only a few failures per hour.
-const PAUSE: Duration = Duration::from_mins(15);
+const FAILURE_PAUSE: Duration = Duration::from_mins(15);
 /// The pause after the ACME server's rate limit is exceeded.
-const LONG_PAUSE: Duration = Duration::from_hours(1);
+const RATE_LIMIT_PAUSE: Duration = Duration::from_hours(1);
 /// The longest wait for a rejected challenge record to expire from DNS caches. Few resolvers cache
 /// for longer.
-const CACHED_MAX: Duration = Duration::from_hours(24);
+const CACHE_WAIT_MAX: Duration = Duration::from_hours(24);
 /// How long the ACME server may take to validate a challenge, or to sign a certificate.
 const TIMEOUT: RetryPolicy = RetryPolicy::new().timeout(Duration::from_mins(5));
 /// The actor name of this task's commands, for the audit log.
@@ -43,7 +43,7 @@ const ACTOR: &str = "acme";
 
 /// This host's configuration for requesting certificates from an ACME server.
 #[derive(Debug, Clone)]
-pub struct Acme {
+pub struct AcmeOptions {
     /// The file with the trusted roots for the ACME server's TLS certificate. `None` means the
     /// system's roots.
     pub ca_file: Option<PathBuf>,
@@ -56,7 +56,7 @@ pub struct Acme {
 pub(super) struct CertificateIssuer {
     cluster: Cluster,
     dns: DnsAccess,
-    acme: Acme,
+    acme: AcmeOptions,
 }
 
 /// Why a certificate was not issued.
@@ -90,13 +90,13 @@ enum IssueError {
 
 impl IssueError {
     /// Returns how long to wait after this error before ordering the same names again.
-    fn pause(&self) -> Duration {
+    fn retry_delay(&self) -> Duration {
         match self {
             // Until the TTL expires, the ACME server's resolver may still answer with the rejected
             // challenge.
-            Self::Denied(_, ttl) => (*ttl).clamp(PAUSE, CACHED_MAX),
-            _ if self.is_any_of(&["rateLimited"]) => LONG_PAUSE,
-            _ => PAUSE,
+            Self::Denied(_, ttl) => (*ttl).clamp(FAILURE_PAUSE, CACHE_WAIT_MAX),
+            _ if self.is_any_of(&["rateLimited"]) => RATE_LIMIT_PAUSE,
+            _ => FAILURE_PAUSE,
         }
     }
 
@@ -110,7 +110,7 @@ impl IssueError {
 }
 
 impl CertificateIssuer {
-    pub(super) fn new(cluster: Cluster, dns: DnsAccess, acme: Acme) -> Self {
+    pub(super) fn new(cluster: Cluster, dns: DnsAccess, acme: AcmeOptions) -> Self {
         Self { cluster, dns, acme }
     }
 
@@ -131,14 +131,14 @@ impl CertificateIssuer {
             }
             paused.retain(|_, until| *until > Instant::now());
             let now = wall_time();
-            let due = due(&state, now).find(|name| !paused.contains_key(*name));
+            let due = names_due(&state, now).find(|name| !paused.contains_key(*name));
             let Some(name) = due else { continue };
-            let order = NewCertificate::of(&state, name);
+            let order = NewCertificate::for_name(&state, name);
             match self.issue(&state, directory, &order).await {
                 Ok(()) => tracing::info!(name, "issued a certificate"),
                 Err(error) => {
-                    self.report(directory, &order, &error).await;
-                    let until = Instant::now() + error.pause();
+                    self.report_error(directory, &order, &error).await;
+                    let until = Instant::now() + error.retry_delay();
                     paused.extend(order.names.into_iter().map(|name| (name, until)));
                 }
             }
@@ -150,12 +150,12 @@ impl CertificateIssuer {
         let state = self.cluster.view();
         self.cluster.acts_for_fleet()
             && state.settings().get(settings::mx::ACME_DIRECTORY) == Some(directory)
-            && due(&state, wall_time()).any(|name| new.names.iter().any(|own| own == name))
+            && names_due(&state, wall_time()).any(|name| new.names.iter().any(|own| own == name))
     }
 
     /// Logs `error`, and records it for all names of `new` unless the certificate is no longer
     /// wanted.
-    async fn report(&self, directory: &str, new: &NewCertificate, error: &IssueError) {
+    async fn report_error(&self, directory: &str, new: &NewCertificate, error: &IssueError) {
         tracing::warn!(name = new.names.first(), "cannot issue a certificate: {error}");
         if self.is_wanted(directory, new) {
             for name in &new.names {
@@ -187,7 +187,7 @@ impl CertificateIssuer {
             return Err(IssueError::CoversOthers(name.clone()));
         }
         let mut order = match self.order(state, directory, new).await {
-            Err(error) if error.is_any_of(account::REJECTED) => {
+            Err(error) if error.is_any_of(account::REJECTED_ACCOUNT_ERRORS) => {
                 tracing::info!("creating another ACME account: {error}");
                 account::forget(&self.acme)?;
                 self.order(state, directory, new).await?
@@ -195,12 +195,12 @@ impl CertificateIssuer {
             ordered => ordered?,
         };
         let mut challenges = Vec::new();
-        let proven = self.prove(directory, new, &mut order, &mut challenges).await;
+        let proven = self.complete_challenges(directory, new, &mut order, &mut challenges).await;
         for challenge in challenges {
             challenge.delete().await;
         }
         proven?;
-        let mut key = self.key(state, new)?;
+        let mut key = self.reuse_or_generate_key(state, new)?;
         match finalize(&mut order, new, &key).await {
             Err(error) if error.is_any_of(&["badPublicKey", "badCSR"]) => {
                 key = KeyPair::generate()?;
@@ -211,7 +211,7 @@ impl CertificateIssuer {
         let chain_pem = order.poll_certificate(&TIMEOUT).await?;
         let key_pem = key.serialize_pem();
         let primary = new.names.first().map(String::as_str);
-        let row = seal(&self.cluster, &chain_pem, key_pem.as_bytes(), primary)?;
+        let row = seal_certificate(&self.cluster, &chain_pem, key_pem.as_bytes(), primary)?;
         let command = Command::Certificate(CertificateCommand::Put(row));
         match self.cluster.change(ACTOR, wall_time(), command).await {
             Ok(Ok(_)) => Ok(()),
@@ -233,7 +233,7 @@ impl CertificateIssuer {
 
     /// Completes the DNS-01 challenges of `order`. Appends the published records to `challenges`,
     /// for the caller to delete.
-    async fn prove(
+    async fn complete_challenges(
         &self,
         directory: &str,
         new: &NewCertificate,
@@ -281,7 +281,7 @@ impl CertificateIssuer {
             }
             if error.to_string() != reported {
                 reported = error.to_string();
-                self.report(directory, new, &error).await;
+                self.report_error(directory, new, &error).await;
             }
         }
         Ok(())
@@ -289,12 +289,16 @@ impl CertificateIssuer {
 
     /// Returns the private key of the certificate that `new` renews, or generates a key if there is
     /// none.
-    fn key(&self, state: &State, new: &NewCertificate) -> Result<KeyPair, IssueError> {
+    fn reuse_or_generate_key(
+        &self,
+        state: &State,
+        new: &NewCertificate,
+    ) -> Result<KeyPair, IssueError> {
         let is_current = |row: &&Certificate| Some(row.id()) == new.key_of;
         let Some(row) = state.certificates().iter().find(is_current) else {
             return Ok(KeyPair::generate()?);
         };
-        let pem = self.cluster.open_sealed(row.about(), &row.sealed_key)?;
+        let pem = self.cluster.open_sealed(row.seal_context(), &row.sealed_key)?;
         Ok(KeyPair::from_pem(&String::from_utf8_lossy(&pem))?)
     }
 }

@@ -17,7 +17,7 @@ pub(super) struct NewCertificate {
 }
 
 /// Returns the MX names whose certificate is missing or due for renewal.
-pub(super) fn due(state: &State, now: UnixTime) -> impl Iterator<Item = &str> {
+pub(super) fn names_due(state: &State, now: UnixTime) -> impl Iterator<Item = &str> {
     let names = state.names().iter().filter(|row| !matches!(row.stage, NameStage::Removed { .. }));
     names.map(|row| row.name.as_str()).filter(move |name| {
         let waiting = state.certificates().waiting().map(|next| &next.certificate);
@@ -30,7 +30,7 @@ impl NewCertificate {
     /// Plans the order for `name`. The order covers all names of the current certificate, which an
     /// operator may have added. If some of those are not MX names of the fleet, it covers only
     /// `name`.
-    pub(super) fn of(state: &State, name: &str) -> Self {
+    pub(super) fn for_name(state: &State, name: &str) -> Self {
         let has = |row: &&Certificate| row.names.iter().any(|known| known == name);
         let is_primary = |row: &Certificate| row.names.first().is_some_and(|first| first == name);
         let known = state.certificates().iter().filter(has);
@@ -88,7 +88,7 @@ mod tests {
         let ends_at = UnixTime::from_secs(1_775_001_600);
         let row = Certificate { names, chain_pem, sealed_key, key_hash, ends_at };
         // The 2nd of March 2026.
-        let day = mxfleet_base::system::clock::moment(renew_at(&row));
+        let day = mxfleet_base::system::clock::format_time(renew_at(&row));
         assert!(day.starts_with("2026-03-02"), "{day}");
         let broken = Certificate { chain_pem: "no".to_owned(), ..row };
         assert_eq!(renew_at(&broken), ends_at);
@@ -142,7 +142,7 @@ mod tests {
         let (a, b, c) = ("mx-a.relay.test", "mx-b.relay.test", "mx-c.relay.test");
         let foreign = "mx1.else.test";
         let of = |certificates: &[&[&str]], name: &str| {
-            let new = NewCertificate::of(&fleet(certificates), name);
+            let new = NewCertificate::for_name(&fleet(certificates), name);
             (new.names.join(" "), new.key_of.unwrap_or_default(), new.would_lose)
         };
         let ab = format!("{a} {b}");

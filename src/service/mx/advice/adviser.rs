@@ -4,12 +4,12 @@ use std::collections::BTreeSet;
 use std::net::IpAddr;
 
 use mxfleet_cluster::{
-    Domain, Host, HostId, Migration, MigrationStage, MxName, MxStatus, NameStage, Need, Route,
-    State, UnixTime,
+    Domain, Host, HostId, Migration, MigrationStage, MxChangeNeed, MxName, MxStatus, NameStage,
+    Route, State, UnixTime,
 };
 
-use super::{Advice, Exchanger, Lookup, MxRecord, NoOwnServer, Obstacle, Owner, wanted};
-use crate::mx::mta_sts::ask_to_wait;
+use super::{Advice, Exchanger, Lookup, MxRecord, MxTarget, NoAdvice, NoOwnServer, wanted_records};
+use crate::mx::mta_sts::customer_wait_text;
 
 /// An evaluator of MX records, which knows the names that lead to the fleet and the names that are
 /// being retired.
@@ -26,13 +26,13 @@ pub struct Adviser<'a> {
 impl<'a> Adviser<'a> {
     /// Creates the adviser for what customers see. It ignores a migration that is only planned,
     /// because the new names do not serve mail yet.
-    pub fn public(state: &'a State) -> Self {
+    pub fn for_customers(state: &'a State) -> Self {
         let newest = state.migrations().newest();
         Self::new(state, newest.filter(|newest| newest.stage != MigrationStage::Planned))
     }
 
     /// Creates an adviser that takes the newest migration into account, even if it is only planned.
-    pub(crate) fn planning(state: &'a State) -> Self {
+    pub(crate) fn for_planning(state: &'a State) -> Self {
         Self::new(state, state.migrations().newest())
     }
 
@@ -73,7 +73,7 @@ impl<'a> Adviser<'a> {
         self.migration.is_some_and(|migration| migration.introduce.iter().any(|new| new == name))
     }
 
-    fn stays(&self, name: &str) -> bool {
+    fn stays_in_service(&self, name: &str) -> bool {
         let is_retiring = |row: &MxName| matches!(row.stage, NameStage::Retiring { .. });
         self.host_of(name).is_some()
             && !self.state.names().get(name).is_some_and(is_retiring)
@@ -88,15 +88,18 @@ impl<'a> Adviser<'a> {
         let names = planned.map_or(self.state.names().of_customer(customer), |step| &step.after);
         let is_missing =
             |name: &str| self.state.names().get(name).is_some_and(|row| row.is_missing);
-        let names: Vec<String> =
-            names.iter().filter(|name| self.stays(name) && !is_missing(name)).cloned().collect();
+        let names: Vec<String> = names
+            .iter()
+            .filter(|name| self.stays_in_service(name) && !is_missing(name))
+            .cloned()
+            .collect();
         let is_served =
-            self.is_planning() || names.iter().any(|name| self.state.names().serves(name));
+            self.is_planning() || names.iter().any(|name| self.state.names().serves_mail(name));
         if is_served { names } else { Vec::new() }
     }
 
     /// Returns the fleet's MX name that a record leads to, directly or through CNAME records.
-    pub(crate) fn name_in<'e>(&self, exchanger: &'e Exchanger) -> Option<&'e String> {
+    pub(crate) fn mx_name_of<'e>(&self, exchanger: &'e Exchanger) -> Option<&'e String> {
         let mut names = [&exchanger.record.1].into_iter().chain(&exchanger.aliases);
         // A canceled migration deletes its new names from the table, so its own list is checked
         // too.
@@ -105,13 +108,13 @@ impl<'a> Adviser<'a> {
 
     /// Returns whether an MX record leads to the fleet.
     pub fn is_ours(&self, exchanger: &Exchanger) -> bool {
-        exchanger.is_at_fleet || self.name_in(exchanger).is_some() || self.is_retired(exchanger)
+        exchanger.is_at_fleet || self.mx_name_of(exchanger).is_some() || self.is_retired(exchanger)
     }
 
     /// Returns whether mail that follows an MX record arrives at the fleet. A record with a removed
     /// MX name does not work.
     fn is_working(&self, exchanger: &Exchanger) -> bool {
-        self.name_in(exchanger).is_some_and(|name| self.state.names().resolves(name))
+        self.mx_name_of(exchanger).is_some_and(|name| self.state.names().resolves(name))
             || (exchanger.is_at_fleet && !exchanger.has_failed && !self.is_dead(exchanger))
     }
 
@@ -119,15 +122,15 @@ impl<'a> Adviser<'a> {
     fn is_dead(&self, exchanger: &Exchanger) -> bool {
         let is_closed = |host: &Host| !self.state.accepts_mail(host.id, self.state.changed_at());
         let has_no_address = exchanger.addresses.is_empty() && !exchanger.has_failed;
-        match self.name_in(exchanger) {
+        match self.mx_name_of(exchanger) {
             Some(name) => has_no_address && !self.state.names().resolves(name),
-            None => has_no_address || self.tied_to(exchanger).is_some_and(is_closed),
+            None => has_no_address || self.direct_host(exchanger).is_some_and(is_closed),
         }
     }
 
     /// Returns where the MX records in `lookup` send mail. Never returns [`MxStatus::Wrong`], which
     /// takes a comparison with the advice.
-    pub fn reach(&self, lookup: &Lookup) -> MxStatus {
+    pub fn routing_status(&self, lookup: &Lookup) -> MxStatus {
         let found = lookup.as_deref().unwrap_or_default();
         // Only a wildcard domain can have no records here. Its subdomains may have their own, so
         // the status is unknown.
@@ -146,19 +149,21 @@ impl<'a> Adviser<'a> {
 
     /// Returns the host that a record points to directly, without an MX name that could move. If a
     /// new host has the address of a former host, returns the new host.
-    pub fn tied_to(&self, exchanger: &Exchanger) -> Option<&'a Host> {
+    pub fn direct_host(&self, exchanger: &Exchanger) -> Option<&'a Host> {
         let is_reached = |host: &&Host| {
             let is_named = !exchanger.record.1.is_empty()
                 && host.outbound.hostname.eq_ignore_ascii_case(&exchanger.record.1);
             is_named || exchanger.addresses.iter().any(|address| host.addresses.contains(address))
         };
         let hosts = self.state.hosts().iter().filter(is_reached);
-        hosts.max_by_key(|host| host.is_in_service()).filter(|_| self.name_in(exchanger).is_none())
+        hosts
+            .max_by_key(|host| host.is_in_service())
+            .filter(|_| self.mx_name_of(exchanger).is_none())
     }
 
     /// Returns whether an MX record points directly to a host that is drained or retired.
-    fn is_left_behind(&self, exchanger: &Exchanger) -> bool {
-        self.tied_to(exchanger).is_some_and(|host| !host.is_in_service())
+    fn is_host_out_of_service(&self, exchanger: &Exchanger) -> bool {
+        self.direct_host(exchanger).is_some_and(|host| !host.is_in_service())
     }
 
     /// Returns whether the target of an MX record is unknown because its address lookup failed.
@@ -168,70 +173,71 @@ impl<'a> Adviser<'a> {
 
     /// Returns whether an MX record leads to a name or a host that the migration retires.
     pub fn is_retired(&self, exchanger: &Exchanger) -> bool {
-        match self.name_in(exchanger) {
+        match self.mx_name_of(exchanger) {
             Some(name) => self.retire.contains(&name),
             None => exchanger.addresses.iter().any(|address| self.retired_at.contains(address)),
         }
     }
 
-    fn owner(&self, exchanger: &Exchanger, customer: &str) -> Owner {
+    fn classify(&self, exchanger: &Exchanger, customer: &str) -> MxTarget {
         let migrations = self.state.migrations();
         let is_given_up = |name: &String| {
             let step = migrations.step(customer);
             self.migration.is_some_and(|row| row.is_open() && row.retire.is_empty())
                 && step.is_some_and(|step| step.before.contains(name) && !step.after.contains(name))
-                && migrations.need(customer) != Need::Nothing
+                && migrations.mx_change_need(customer) != MxChangeNeed::Nothing
         };
         let is_planned =
             |name| self.state.names().get(name).is_some_and(|row| row.stage == NameStage::Planned);
-        match self.name_in(exchanger) {
+        match self.mx_name_of(exchanger) {
             // The fleet is taking over a name that is in DNS already.
-            Some(name) if is_planned(name) && !self.is_dead(exchanger) => Owner::Fleet,
-            Some(name) if !self.stays(name) || is_given_up(name) => Owner::Leaving,
-            _ if self.is_retired(exchanger) || self.is_left_behind(exchanger) => Owner::Leaving,
-            _ if self.is_ours(exchanger) => Owner::Fleet,
-            _ => Owner::Customer,
+            Some(name) if is_planned(name) && !self.is_dead(exchanger) => MxTarget::Fleet,
+            Some(name) if !self.stays_in_service(name) || is_given_up(name) => MxTarget::Leaving,
+            _ if self.is_retired(exchanger) || self.is_host_out_of_service(exchanger) => {
+                MxTarget::Leaving
+            }
+            _ if self.is_ours(exchanger) => MxTarget::Fleet,
+            _ => MxTarget::Customer,
         }
     }
 
     /// Returns the advice for `domain`, whose current MX records are in `lookup`.
     pub(crate) fn advise(&self, domain: &Domain, lookup: &Lookup) -> Advice {
         let found = lookup.as_deref().unwrap_or_default();
-        let owned: Vec<(&Exchanger, Owner)> =
-            found.iter().map(|found| (found, self.owner(found, &domain.customer))).collect();
-        let has_leaving = owned.iter().any(|(_, owner)| *owner == Owner::Leaving);
+        let owned: Vec<(&Exchanger, MxTarget)> =
+            found.iter().map(|found| (found, self.classify(found, &domain.customer))).collect();
+        let has_leaving = owned.iter().any(|(_, owner)| *owner == MxTarget::Leaving);
         // An implicit MX record (the domain's own address) counts only as long as it leads to the
         // fleet.
-        let owned = owned.iter().filter(|(at, owner)| !at.is_implicit || *owner == Owner::Fleet);
-        let now: Vec<(MxRecord, Owner)> =
+        let owned = owned.iter().filter(|(at, owner)| !at.is_implicit || *owner == MxTarget::Fleet);
+        let now: Vec<(MxRecord, MxTarget)> =
             owned.map(|(found, owner)| (found.record.clone(), *owner)).collect();
         let unknown = found.iter().find(|found| self.is_unknown(found)).filter(|_| !has_leaving);
         let is_own_server = |found: &Exchanger| !self.is_ours(found) && !self.is_dead(found);
         let wanted = match (lookup, unknown) {
-            (Err(_), _) => Err(Obstacle::Failed(domain.name.clone())),
-            (Ok(_), Some(unknown)) => Err(Obstacle::Failed(unknown.record.1.clone())),
-            (Ok(found), None) if found.is_empty() => Err(Obstacle::NoWildcard),
+            (Err(_), _) => Err(NoAdvice::Failed(domain.name.clone())),
+            (Ok(_), Some(unknown)) => Err(NoAdvice::Failed(unknown.record.1.clone())),
+            (Ok(found), None) if found.is_empty() => Err(NoAdvice::NoWildcard),
             (Ok(found), None) if domain.route == Route::Mx && !found.iter().any(is_own_server) => {
                 Err(NoOwnServer.into())
             }
             (Ok(found), None) => {
-                let names = self.names_for(&domain.customer, found);
+                let names = self.replacement_names(&domain.customer, found);
                 let needs_names =
-                    has_leaving || now.iter().all(|(_, owner)| *owner == Owner::Customer);
+                    has_leaving || now.iter().all(|(_, owner)| *owner == MxTarget::Customer);
                 match needs_names && names.is_empty() {
-                    true => Err(Obstacle::NoNames),
-                    false => {
-                        wanted(&now, &names, domain.route == Route::Mx).map_err(Obstacle::from)
-                    }
+                    true => Err(NoAdvice::NoNames),
+                    false => wanted_records(&now, &names, domain.route == Route::Mx)
+                        .map_err(NoAdvice::from),
                 }
             }
         };
-        let others = now.iter().filter(|(_, owner)| *owner == Owner::Customer);
+        let others = now.iter().filter(|(_, owner)| *owner == MxTarget::Customer);
         let others = others.map(|((_, name), _)| name.clone()).collect();
         let dead = found.iter().filter(|found| self.is_dead(found));
         let dead = dead.map(|found| found.record.1.clone()).collect();
         let now: Vec<_> = now.into_iter().map(|(record, _)| record).collect();
-        let status = match self.reach(lookup) {
+        let status = match self.routing_status(lookup) {
             MxStatus::Correct if wanted.as_ref() != Ok(&now) => MxStatus::Wrong,
             status => status,
         };
@@ -244,8 +250,8 @@ impl<'a> Adviser<'a> {
         let advice = self.advise(domain, lookup);
         match self.state.mta_sts().wait_of_domain(domain, now) {
             Some((wait, _)) if advice.status != MxStatus::Correct => Advice {
-                wanted: Err(Obstacle::Wait(ask_to_wait(wait))),
-                status: self.reach(lookup),
+                wanted: Err(NoAdvice::Wait(customer_wait_text(wait))),
+                status: self.routing_status(lookup),
                 ..advice
             },
             Some(_) | None => advice,
@@ -255,15 +261,17 @@ impl<'a> Adviser<'a> {
     /// Returns the customer's MX names, with the best replacements for leaving records first: names
     /// that serve mail, are on another host than the records that stay, and are new to the
     /// customer.
-    fn names_for(&self, customer: &str, found: &[Exchanger]) -> Vec<String> {
+    fn replacement_names(&self, customer: &str, found: &[Exchanger]) -> Vec<String> {
         let mut names = self.names_of(customer);
         if found.iter().any(|found| self.is_ours(found)) {
-            let kept = found.iter().filter(|found| self.owner(found, customer) == Owner::Fleet);
-            let hosts: Vec<_> = kept.filter_map(|kept| self.host_of(self.name_in(kept)?)).collect();
+            let kept =
+                found.iter().filter(|found| self.classify(found, customer) == MxTarget::Fleet);
+            let hosts: Vec<_> =
+                kept.filter_map(|kept| self.host_of(self.mx_name_of(kept)?)).collect();
             let step = self.state.migrations().step(customer);
             names.sort_by_key(|name| {
                 let is_beside = self.host_of(name).is_some_and(|host| hosts.contains(&host));
-                let is_down = !self.is_planning() && !self.state.names().serves(name);
+                let is_down = !self.is_planning() && !self.state.names().serves_mail(name);
                 (is_down, is_beside, step.is_some_and(|step| step.before.contains(name)))
             });
         }

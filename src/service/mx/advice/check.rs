@@ -7,7 +7,7 @@ use mxfleet_base::system::clock::wall_time;
 use mxfleet_cluster::{Domain, MxStatus, Route, State, UnixTime};
 use mxfleet_delivery::route::Router;
 
-use super::{Advice, Adviser, MxRecord, from_scratch, look_up};
+use super::{Advice, Adviser, MxRecord, default_records, look_up};
 
 /// The result of checking a domain's MX records, as all pages and the MX test show it.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -28,10 +28,10 @@ pub struct MxCheck {
 
 impl MxCheck {
     /// The DNS timeout for a page that shows the MX records among other things.
-    pub const BRIEF: Duration = Duration::from_secs(2);
+    pub const SHORT_TIMEOUT: Duration = Duration::from_secs(2);
     /// The DNS timeout when a user has explicitly asked for the MX check. It leaves time to try a
     /// second name server.
-    pub const THOROUGH: Duration = Duration::from_secs(10);
+    pub const LONG_TIMEOUT: Duration = Duration::from_secs(10);
 
     /// Checks the MX records of `name`, which is the domain of `row` or, for a wildcard, one of its
     /// subdomains.
@@ -48,20 +48,20 @@ impl MxCheck {
             Err(LookupError { name, why, is_silence: true, is_slow_name: true })
         });
         let (adviser, at, is_backup) =
-            (Adviser::public(state), wall_time(), row.route == Route::Mx);
+            (Adviser::for_customers(state), wall_time(), row.route == Route::Mx);
         let advice = adviser.advise_at(row, &lookup, at);
         let is_certain = match advice.status {
             MxStatus::Dead => !advice.now.is_empty(),
             MxStatus::Elsewhere => false,
             MxStatus::Wrong | MxStatus::Unknown | MxStatus::Correct => true,
         };
-        let status = (is_certain || state.names().are_used()).then_some(advice.status);
-        let fallback = from_scratch(&adviser.names_of(&row.customer), is_backup);
+        let status = (is_certain || state.names().has_any()).then_some(advice.status);
+        let fallback = default_records(&adviser.names_of(&row.customer), is_backup);
         Self { domain: name.to_owned(), is_backup, at, advice, fallback, status }
     }
 
     /// Returns one sentence on what the MX records mean for the domain's mail.
-    pub fn verdict(&self) -> &'static str {
+    pub fn summary(&self) -> &'static str {
         match self.status {
             Some(MxStatus::Dead) => "No MX record leads to a server, so senders return all mail.",
             Some(MxStatus::Wrong) => "Its MX records lead to us, but need a change.",

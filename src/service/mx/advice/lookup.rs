@@ -45,7 +45,7 @@ pub async fn look_up(dns: &Dns, router: &Router, state: &State, domain: &str) ->
     // The fleet knows where its names lead, once it has published them.
     let is_ours =
         |name: &str| state.names().get(name).is_some_and(|row| row.stage != NameStage::Planned);
-    let mut records = dns.exchangers(domain).await?;
+    let mut records = dns.mx_records(domain).await?;
     records.sort_by_cached_key(|record| (!is_ours(&record.1), record.clone()));
     records.truncate(RECORDS_MAX);
     records.sort();
@@ -61,7 +61,10 @@ pub async fn look_up(dns: &Dns, router: &Router, state: &State, domain: &str) ->
         if !name.is_empty() && !is_ours(name) {
             hosts += 1;
             let answer = match hosts <= HOSTS_MAX {
-                true => timeout_at(until, dns.leads_to(name)).await.ok().and_then(Result::ok),
+                true => timeout_at(until, dns.aliases_and_addresses(name))
+                    .await
+                    .ok()
+                    .and_then(Result::ok),
                 false => None,
             };
             exchanger.has_failed = answer.is_none();

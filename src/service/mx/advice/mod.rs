@@ -39,13 +39,13 @@ pub struct Advice {
     /// What the current MX records mean for the domain's mail.
     pub status: MxStatus,
     /// The MX records that the domain should have, or the reason why there is no advice.
-    pub wanted: Result<Vec<MxRecord>, Obstacle>,
+    pub wanted: Result<Vec<MxRecord>, NoAdvice>,
 }
 
 /// The reason why no MX records can be advised for a domain. The messages are written for
 /// customers.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
-pub enum Obstacle {
+pub enum NoAdvice {
     #[error(transparent)]
     NoOwnServer(#[from] NoOwnServer),
     /// The DNS lookup of the given name failed.
@@ -66,7 +66,7 @@ pub enum Obstacle {
 
 /// Where an MX record leads.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-enum Owner {
+enum MxTarget {
     /// The record leads to the fleet, by an MX name or by another name.
     Fleet,
     /// The record has led to the fleet, but has stopped working or should be replaced soon.
@@ -86,14 +86,14 @@ enum Owner {
 pub struct NoOwnServer;
 
 /// Returns the MX records for our `names` to advise when the domain's current records are unknown.
-pub fn from_scratch(names: &[String], is_backup: bool) -> Vec<MxRecord> {
-    behind(if is_backup { USUAL_PREFERENCE_MAX } else { 0 }, names).unwrap_or_default()
+pub fn default_records(names: &[String], is_backup: bool) -> Vec<MxRecord> {
+    records_after(if is_backup { USUAL_PREFERENCE_MAX } else { 0 }, names).unwrap_or_default()
 }
 
 /// Returns all MX records that a domain should have, in order of preference. `names` replace the
-/// records that are `Owner::Leaving`.
-fn wanted(
-    now: &[(MxRecord, Owner)],
+/// records that are `MxTarget::Leaving`.
+fn wanted_records(
+    now: &[(MxRecord, MxTarget)],
     names: &[String],
     is_backup: bool,
 ) -> Result<Vec<MxRecord>, NoOwnServer> {
@@ -102,12 +102,12 @@ fn wanted(
     // The null MX (RFC 7505) is no server, and must be the only record.
     for (record, owner) in now.iter().filter(|((_, name), _)| !name.is_empty()) {
         match owner {
-            Owner::Customer => records.push(record.clone()),
-            Owner::Fleet => ours.push(record.clone()),
-            Owner::Leaving => ours.extend(spare.next().map(|name| (record.0, name.clone()))),
+            MxTarget::Customer => records.push(record.clone()),
+            MxTarget::Fleet => ours.push(record.clone()),
+            MxTarget::Leaving => ours.extend(spare.next().map(|name| (record.0, name.clone()))),
         }
     }
-    let is_new = now.iter().all(|(_, owner)| *owner == Owner::Customer);
+    let is_new = now.iter().all(|(_, owner)| *owner == MxTarget::Customer);
     if is_backup {
         let numbers = |records: &[MxRecord]| Vec::from_iter(records.iter().map(|record| record.0));
         let best = numbers(&records).into_iter().min().ok_or(NoOwnServer)?;
@@ -116,9 +116,10 @@ fn wanted(
         let last = numbers(&records).into_iter().max().unwrap_or(best);
         let ahead: Vec<String> = ahead.into_iter().map(|(_, name)| name).collect();
         let rest = if is_new { names } else { &ahead };
-        ours = behind(last, rest).or_else(|| behind(best, rest)).ok_or(NoOwnServer)?;
+        ours =
+            records_after(last, rest).or_else(|| records_after(best, rest)).ok_or(NoOwnServer)?;
     } else if is_new {
-        return Ok(from_scratch(names, false));
+        return Ok(default_records(names, false));
     }
     records.extend(ours);
     records.sort();
@@ -127,7 +128,7 @@ fn wanted(
 
 /// Returns records for `names` with preference numbers above `last`, or `None` if the numbers would
 /// overflow.
-fn behind(last: u16, names: &[String]) -> Option<Vec<MxRecord>> {
+fn records_after(last: u16, names: &[String]) -> Option<Vec<MxRecord>> {
     let record = |(step, name): MxRecord| Some((last.checked_add(step)?, name));
     preferences().zip(names.iter().cloned()).map(record).collect()
 }
@@ -141,14 +142,14 @@ mod tests {
         let record = |text: &str| {
             let (preference, name) = text.split_once(' ').unwrap();
             let owner = match name {
-                _ if name.starts_with("old") => Owner::Leaving,
-                _ if name.starts_with("mx-") => Owner::Fleet,
-                _ => Owner::Customer,
+                _ if name.starts_with("old") => MxTarget::Leaving,
+                _ if name.starts_with("mx-") => MxTarget::Fleet,
+                _ => MxTarget::Customer,
             };
             ((preference.parse().unwrap(), name.to_owned()), owner)
         };
         let now: Vec<_> = now.split_terminator(", ").map(record).collect();
-        let records = wanted(&now, &["mx-a", "mx-b"].map(str::to_owned), is_backup).ok()?;
+        let records = wanted_records(&now, &["mx-a", "mx-b"].map(str::to_owned), is_backup).ok()?;
         let lines = records.iter().map(|(preference, name)| format!("{preference} {name}"));
         Some(lines.collect::<Vec<_>>().join(", "))
     }

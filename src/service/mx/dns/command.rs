@@ -17,7 +17,7 @@ use tokio::process::{Child, Command};
 use tokio::sync::MutexGuard;
 use tokio::time::timeout;
 
-use super::sets::{Set, SetName, Sets};
+use super::sets::{RecordSet, RecordSets, SetName};
 
 /// How many bytes are kept from the end of the program's output. A traceback ends with the cause.
 const KEPT_BYTES_MAX: usize = 600;
@@ -26,7 +26,7 @@ const KEPT_BYTES_MAX: usize = 600;
 const OUTPUT_BYTES_MAX: usize = 64 << 20;
 /// The environment variables that systemd sets for the node alone, and that the program must not
 /// inherit.
-const NOT_INHERITED: [&str; 6] = [
+const SYSTEMD_VARIABLES: [&str; 6] = [
     "NOTIFY_SOCKET",
     "WATCHDOG_PID",
     "WATCHDOG_USEC",
@@ -55,7 +55,7 @@ pub(in crate::mx) struct Program {
 
 /// The result of one run of the DNS command.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub(super) struct Run {
+pub(super) struct RunResult {
     pub(super) failure: Option<Failure>,
     /// The end of the program's standard error, or of its standard output if that is empty, on one
     /// line.
@@ -94,7 +94,7 @@ impl DnsCommand {
 
     /// Applies `config` from the next run on. DNS changes that have failed are retried at once.
     pub fn configure(&self, config: &Config) {
-        if let Some(problem) = Self::problem(config) {
+        if let Some(problem) = Self::config_problem(config) {
             tracing::error!("{problem}; no MX name can move while this node is the leader");
         }
         let mut program = self.program.lock();
@@ -109,7 +109,7 @@ impl DnsCommand {
 
     /// Returns why the `dns.command` of `config` cannot be run or is unsafe to run, if there is a
     /// reason.
-    pub fn problem(config: &Config) -> Option<String> {
+    pub fn config_problem(config: &Config) -> Option<String> {
         let name = config.dns_command.first()?;
         let folders = std::env::var_os("PATH").unwrap_or_default();
         let path = match Path::new(name).is_absolute() {
@@ -138,7 +138,7 @@ impl DnsCommand {
 
     /// Waits until no other run is in progress, so that operators' programs need no locks of their
     /// own.
-    pub(super) async fn turn(&self) -> MutexGuard<'_, ()> {
+    pub(super) async fn lock(&self) -> MutexGuard<'_, ()> {
         self.turn.lock().await
     }
 }
@@ -146,11 +146,11 @@ impl DnsCommand {
 impl Program {
     /// Runs the program with `sets` as its input. Dropping the future kills all of the program's
     /// processes.
-    pub(super) async fn run(&self, zone: &str, sets: &Sets) -> Run {
+    pub(super) async fn run(&self, zone: &str, sets: &RecordSets) -> RunResult {
         let (mut out, mut errors) = (Vec::new(), Vec::new());
-        let failure = self.supervise(&input(zone, sets), &mut out, &mut errors).await.err();
+        let failure = self.supervise(&json_input(zone, sets), &mut out, &mut errors).await.err();
         let output = Some(one_line(&errors)).filter(|text| !text.is_empty());
-        Run { failure, output: output.unwrap_or_else(|| one_line(&out)) }
+        RunResult { failure, output: output.unwrap_or_else(|| one_line(&out)) }
     }
 
     async fn supervise(
@@ -160,7 +160,7 @@ impl Program {
         errors: &mut Vec<u8>,
     ) -> Result<(), Failure> {
         let mut group = self.start()?;
-        let Group(child) = &mut group;
+        let ProcessGroup(child) = &mut group;
         let (stdin, stdout, stderr) =
             (child.stdin.take(), child.stdout.take(), child.stderr.take());
         let write = async {
@@ -173,7 +173,7 @@ impl Program {
             }
         };
         let work = async {
-            tokio::try_join!(write, keep_end(stdout, out), keep_end(stderr, errors))?;
+            tokio::try_join!(write, read_tail(stdout, out), read_tail(stderr, errors))?;
             // The child is reaped last, because until then no other process can reuse the ID of its
             // process group.
             let status = child.wait().await?;
@@ -182,25 +182,25 @@ impl Program {
         timeout(self.timeout, work).await.unwrap_or(Err(Failure::Late(self.timeout)))
     }
 
-    fn start(&self) -> Result<Group, Failure> {
+    fn start(&self) -> Result<ProcessGroup, Failure> {
         let mut command = Command::new(&self.path);
         command.args(&self.arguments).process_group(0).kill_on_drop(true);
         command.stdin(Stdio::piped()).stdout(Stdio::piped()).stderr(Stdio::piped());
-        for name in NOT_INHERITED {
+        for name in SYSTEMD_VARIABLES {
             command.env_remove(name);
         }
         let failed = |error: io::Error| Failure::NotStarted {
             path: self.path.clone(),
             why: error.to_string(),
         };
-        command.spawn().map(Group).map_err(failed)
+        command.spawn().map(ProcessGroup).map_err(failed)
     }
 }
 
 /// The leader of a process group. The group is killed on drop, unless the leader was waited for.
-struct Group(Child);
+struct ProcessGroup(Child);
 
-impl Drop for Group {
+impl Drop for ProcessGroup {
     fn drop(&mut self) {
         let id = self.0.id().and_then(|id| Pid::from_raw(i32::try_from(id).ok()?));
         if let Some(Err(error)) = id.map(|id| kill_process_group(id, Signal::KILL)) {
@@ -210,7 +210,7 @@ impl Drop for Group {
 }
 
 /// Reads a stream to its end, and keeps the last bytes in `kept`.
-async fn keep_end(
+async fn read_tail(
     stream: Option<impl AsyncRead + Unpin>,
     kept: &mut Vec<u8>,
 ) -> Result<(), Failure> {
@@ -238,8 +238,8 @@ fn one_line(output: &[u8]) -> String {
 
 /// Builds the standard input of the program: one line of JSON. Operators' programs depend on this
 /// format.
-fn input(zone: &str, sets: &Sets) -> String {
-    let change = |(name, set): (&SetName, &Set)| {
+fn json_input(zone: &str, sets: &RecordSets) -> String {
+    let change = |(name, set): (&SetName, &RecordSet)| {
         let values: Vec<String> = set.data.iter().map(ToString::to_string).collect();
         let kind = name.kind.to_string();
         json!({ "name": name.name, "type": kind, "ttl": set.ttl_s, "values": values })

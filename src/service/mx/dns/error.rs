@@ -28,11 +28,11 @@ pub(in crate::mx) enum SyncError {
          one of them, or publish the records of `mxfleet name zone` yourself"
     )]
     ByHand { host: String, difference: Difference },
-    #[error("dns.command on {host} {failure}{}", after(": ", .output))]
+    #[error("dns.command on {host} {failure}{}", prefix_nonempty(": ", .output))]
     Command { host: String, failure: Failure, output: String },
     #[error(
         "dns.command on {host} exited with 0, but {difference}{}",
-        after("; output: ", .output)
+        prefix_nonempty("; output: ", .output)
     )]
     NoEffect { host: String, difference: Difference, output: String },
 }
@@ -45,7 +45,7 @@ pub(in crate::mx) struct Difference {
     pub(super) words: String,
 }
 
-fn after(separator: &str, text: &str) -> String {
+fn prefix_nonempty(separator: &str, text: &str) -> String {
     if text.is_empty() { String::new() } else { format!("{separator}{text}") }
 }
 

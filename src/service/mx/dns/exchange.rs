@@ -14,13 +14,13 @@ use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _};
 use tokio::net::TcpStream;
 use tokio::time::timeout;
 
-use super::sets::{Data, Set, SetName, Sets};
+use super::sets::{Data, RecordSet, RecordSets, SetName};
 
-const CONNECT: Duration = Duration::from_secs(3);
+const CONNECT_TIMEOUT: Duration = Duration::from_secs(3);
 /// The time limit for a whole exchange with a name server: many queries, or one update.
-const EXCHANGE: Duration = Duration::from_secs(20);
+const EXCHANGE_TIMEOUT: Duration = Duration::from_secs(20);
 /// The most queries in flight on one connection.
-const PIPELINE: usize = 50;
+const PIPELINE_DEPTH: usize = 50;
 
 /// Why a query or an update to a name server failed.
 #[derive(Debug, thiserror::Error)]
@@ -68,7 +68,7 @@ impl ExchangeError {
 /// The record sets that were read from one name server.
 #[derive(Debug, Default)]
 pub(super) struct ServerRecords {
-    pub(super) sets: Sets,
+    pub(super) sets: RecordSets,
     /// The error for each record set that could not be read.
     pub(super) errors: BTreeMap<SetName, ExchangeError>,
 }
@@ -88,7 +88,7 @@ pub(super) async fn read_sets(
     let work = async {
         while !left.is_empty() {
             let before = left.len();
-            match ask(server, &mut left, &mut found).await {
+            match query_sets(server, &mut left, &mut found).await {
                 // A server may close at any time (RFC 7766 section 6.2.3); ask for the rest.
                 Err(ExchangeError::Unreachable(..)) if left.len() < before => {}
                 asked => asked?,
@@ -96,25 +96,25 @@ pub(super) async fn read_sets(
         }
         Ok(found)
     };
-    timeout(EXCHANGE, work).await.map_err(|_| ExchangeError::Late(server))?
+    timeout(EXCHANGE_TIMEOUT, work).await.map_err(|_| ExchangeError::Late(server))?
 }
 
 /// Queries the record sets in `left` over one connection, and moves each answered set from `left`
 /// to `found`.
-async fn ask(
+async fn query_sets(
     server: SocketAddr,
     left: &mut BTreeSet<&SetName>,
     found: &mut ServerRecords,
 ) -> Result<(), ExchangeError> {
     let mut stream = connect(server).await?;
     while !left.is_empty() {
-        let asked: Vec<&SetName> = left.iter().copied().take(PIPELINE).collect();
+        let asked: Vec<&SetName> = left.iter().copied().take(PIPELINE_DEPTH).collect();
         let first = message_id();
         let mut queries = Vec::new();
         for (at, set) in (0..).zip(&asked) {
             let mut query = Message::query();
             query.metadata.id = first.wrapping_add(at);
-            query.add_query(Query::query(name(&set.name)?, set.kind));
+            query.add_query(Query::query(parse_name(&set.name)?, set.kind));
             frame(server, &query, &mut queries)?;
         }
         let sent = stream.write_all(&queries).await;
@@ -128,7 +128,7 @@ async fn ask(
             if !left.remove(set) {
                 return Err(invalid(server, "it answers one query twice"));
             }
-            match set_of(server, &answer, set) {
+            match parse_record_set(server, &answer, set) {
                 Ok(data) => drop(found.sets.insert((*set).clone(), data)),
                 Err(error) => drop(found.errors.insert((*set).clone(), error)),
             }
@@ -137,7 +137,11 @@ async fn ask(
     Ok(())
 }
 
-fn set_of(server: SocketAddr, answer: &Message, asked: &SetName) -> Result<Set, ExchangeError> {
+fn parse_record_set(
+    server: SocketAddr,
+    answer: &Message,
+    asked: &SetName,
+) -> Result<RecordSet, ExchangeError> {
     let not_served = |what| ExchangeError::NotServed(server, what, asked.name.clone());
     match answer.response_code {
         ResponseCode::NoError | ResponseCode::NXDomain => {}
@@ -151,8 +155,8 @@ fn set_of(server: SocketAddr, answer: &Message, asked: &SetName) -> Result<Set, 
     if answer.truncation {
         return Err(invalid(server, "it is cut short"));
     }
-    let owner = name(&asked.name)?;
-    let mut set = Set::default();
+    let owner = parse_name(&asked.name)?;
+    let mut set = RecordSet::default();
     for record in &answer.answers {
         // An alias counts as data of the name; its target's records do not.
         let is_asked = record.record_type() == asked.kind;
@@ -183,7 +187,8 @@ pub(super) async fn send_update(
         stream.write_all(&bytes).await.map_err(|e| ExchangeError::Unreachable(server, e))?;
         receive(server, &mut stream).await
     };
-    let bytes = timeout(EXCHANGE, work).await.map_err(|_| ExchangeError::Late(server))??;
+    let bytes =
+        timeout(EXCHANGE_TIMEOUT, work).await.map_err(|_| ExchangeError::Late(server))??;
     let answer = parse(server, &bytes)?;
     if answer.id != update.id || answer.op_code != OpCode::Update {
         return Err(invalid(server, "it belongs to another update"));
@@ -192,7 +197,7 @@ pub(super) async fn send_update(
     let not_authorized = |why: String| ExchangeError::NotAuthorized { server, why };
     let tsig_error = answer.signature().and_then(|record| record.data.error.as_ref());
     if let Some(tsig_error) = tsig_error {
-        return Err(not_authorized(about_key(tsig_error, key)));
+        return Err(not_authorized(describe_tsig_error(tsig_error, key)));
     }
     match answer.response_code {
         ResponseCode::NoError => {}
@@ -222,7 +227,7 @@ pub(super) async fn send_update(
     }
 }
 
-fn about_key(tsig_error: &TsigError, key: Option<&TSigner>) -> String {
+fn describe_tsig_error(tsig_error: &TsigError, key: Option<&TSigner>) -> String {
     let name = key_name(key);
     match tsig_error {
         TsigError::BadKey => format!("it does not have the key {name} (BADKEY)"),
@@ -237,7 +242,7 @@ fn key_name(key: Option<&TSigner>) -> String {
 }
 
 async fn connect(server: SocketAddr) -> Result<TcpStream, ExchangeError> {
-    let connected = timeout(CONNECT, TcpStream::connect(server)).await;
+    let connected = timeout(CONNECT_TIMEOUT, TcpStream::connect(server)).await;
     let connected = connected.map_err(|_| ExchangeError::Late(server))?;
     connected.map_err(|error| ExchangeError::Unreachable(server, error))
 }
@@ -269,7 +274,7 @@ fn invalid(server: SocketAddr, why: &str) -> ExchangeError {
     ExchangeError::Invalid(server, why.to_owned())
 }
 
-pub(super) fn name(text: &str) -> Result<Name, ExchangeError> {
+pub(super) fn parse_name(text: &str) -> Result<Name, ExchangeError> {
     let mut name = Name::from_ascii(text)
         .map_err(|error| ExchangeError::Unusable(text.to_owned(), error.to_string()))?;
     name.set_fqdn(true);

@@ -6,34 +6,41 @@ use std::collections::BTreeSet;
 use hickory_proto::rr::RecordType;
 use mxfleet_cluster::{CertificateCommand, State, UnixTime};
 
-use super::sets::{Data, Set, SetName, Sets};
+use super::sets::{Data, RecordSet, RecordSets, SetName};
 use crate::mx::records::tlsa_owner;
 
 /// Returns the TLSA record sets that must be observed to decide when waiting certificates can be
 /// used.
-pub(super) fn watched(state: &State, now: UnixTime) -> BTreeSet<SetName> {
+pub(super) fn watched_tlsa_sets(state: &State, now: UnixTime) -> BTreeSet<SetName> {
     let awaits =
         |name: &str| state.certificates().waiting().any(|next| next.certificate.covers(name));
     let waiting = state.certificates().names_with_tlsa(now).filter(|row| awaits(&row.name));
-    waiting.chain(state.certificates().names_with_old_tlsa()).map(|row| set_of(&row.name)).collect()
+    waiting
+        .chain(state.certificates().names_with_old_tlsa())
+        .map(|row| tlsa_set_name(&row.name))
+        .collect()
 }
 
 /// Returns the commands that record which keys are in DNS, given the record sets `observed` at each
 /// name server.
-pub(super) fn changes(state: &State, observed: &[Sets], now: UnixTime) -> Vec<CertificateCommand> {
-    let all_have = |name: &str, good: &dyn Fn(&Set) -> bool| {
-        let set = set_of(name);
+pub(super) fn tlsa_commands(
+    state: &State,
+    observed: &[RecordSets],
+    now: UnixTime,
+) -> Vec<CertificateCommand> {
+    let all_have = |name: &str, good: &dyn Fn(&RecordSet) -> bool| {
+        let set = tlsa_set_name(name);
         observed.iter().all(|sets| sets.get(&set).is_some_and(good))
     };
-    let one_has = |name: &str, bad: &dyn Fn(&Set) -> bool| {
-        let set = set_of(name);
+    let one_has = |name: &str, bad: &dyn Fn(&RecordSet) -> bool| {
+        let set = tlsa_set_name(name);
         observed.iter().any(|sets| sets.get(&set).is_some_and(bad))
     };
     let mut changes = Vec::new();
     for next in state.certificates().waiting() {
         let certificate = &next.certificate;
         let key = Data::key(certificate.key_hash);
-        let has_key = |set: &Set| set.data.is_empty() || set.data.contains(&key);
+        let has_key = |set: &RecordSet| set.data.is_empty() || set.data.contains(&key);
         let mut names =
             state.certificates().names_with_tlsa(now).filter(|row| certificate.covers(&row.name));
         let is_in_dns = match next.starts_at {
@@ -54,6 +61,6 @@ pub(super) fn changes(state: &State, observed: &[Sets], now: UnixTime) -> Vec<Ce
     changes
 }
 
-fn set_of(name: &str) -> SetName {
+fn tlsa_set_name(name: &str) -> SetName {
     SetName { name: tlsa_owner(name), kind: RecordType::TLSA }
 }

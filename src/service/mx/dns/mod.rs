@@ -30,21 +30,21 @@ pub use self::command::DnsCommand;
 pub(super) use self::error::SyncError;
 use self::error::SyncErrors;
 use self::key::KeyError;
-use self::observed::Observed;
+use self::observed::ObservedRecords;
 use self::ownership::Ownership;
 pub(super) use self::publisher::{DnsAccess, Publisher};
 use mxfleet_base::system::clock::wall_time;
 use mxfleet_base::telemetry::metrics::METRICS;
 
-use self::publisher::{Synced, Target, Way};
-use self::sets::{Sets, desired};
+use self::publisher::{PublishMethod, SyncOutcome, Target};
+use self::sets::{RecordSets, desired_sets};
 
 /// How often the controller checks whether there is something to do.
 const CHECK_EVERY: Duration = Duration::from_secs(1);
 /// How often the name servers are queried while DNS is out of sync.
 pub(super) const RETRY_EVERY: Duration = Duration::from_secs(2);
 /// How often the name servers are checked for changes by third parties while DNS is in sync.
-const DRIFT_EVERY: Duration = Duration::from_mins(1);
+const DRIFT_CHECK_EVERY: Duration = Duration::from_mins(1);
 /// The actor name of this task's commands, for the audit log.
 const ACTOR: &str = "dns";
 
@@ -55,14 +55,14 @@ pub(super) struct DnsController {
 }
 
 /// The state that the DNS controller keeps for as long as this node is the leader.
-struct Memory {
+struct LeaderState {
     publisher: Publisher,
-    last: Option<Last>,
+    last: Option<LastSync>,
 }
 
 /// The inputs and the result of the last reconciliation, and when the next one is due.
-struct Last {
-    desired: Sets,
+struct LastSync {
+    desired: RecordSets,
     target: Target,
     /// When the desired records or the target last changed.
     since: Instant,
@@ -85,7 +85,7 @@ impl DnsController {
         let work = async {
             let mut memory = None;
             loop {
-                self.check(&mut memory).await;
+                self.reconcile(&mut memory).await;
                 tick(CHECK_EVERY).await;
             }
         };
@@ -94,7 +94,7 @@ impl DnsController {
 
     /// Reconciles DNS if this node is the leader, and the desired records have changed or the next
     /// check is due.
-    async fn check(&self, memory: &mut Option<Memory>) {
+    async fn reconcile(&self, memory: &mut Option<LeaderState>) {
         if !self.access.cluster.acts_for_fleet() {
             *memory = None;
             METRICS.dns_out_of_sync.set(0);
@@ -102,7 +102,7 @@ impl DnsController {
         }
         let (state, now) = (self.access.cluster.view(), wall_time());
         let target = self.access.target(&state);
-        let is_manual = target.servers.is_empty() && target.way == Way::ByHand;
+        let is_manual = target.servers.is_empty() && target.way == PublishMethod::ByHand;
         let desired_ttl = |row: &MxName| Some(row.desired_record(now, state.names().ttl())?.1);
         if let Some(longer) =
             longer_ttls(&state, desired_ttl).filter(|_| !target.servers.is_empty())
@@ -110,13 +110,13 @@ impl DnsController {
             self.propose(longer).await;
             return; // the next check uses a state that includes them
         }
-        let desired = desired(&state, now);
+        let desired = desired_sets(&state, now);
         if is_manual || desired.is_empty() {
             *memory = None;
             self.record_errors(&state, &SyncErrors::default()).await;
             return;
         }
-        let Memory { publisher, last } = memory.get_or_insert_with(|| Memory {
+        let LeaderState { publisher, last } = memory.get_or_insert_with(|| LeaderState {
             publisher: Publisher::new(self.access.clone()),
             last: None,
         });
@@ -125,7 +125,7 @@ impl DnsController {
             return;
         }
         let since = same.map_or_else(Instant::now, |last| last.since);
-        let (watched, ownership) = (keys::watched(&state, now), Ownership::of(&state));
+        let (watched, ownership) = (keys::watched_tlsa_sets(&state, now), Ownership::of(&state));
         let synced = publisher.sync(&state, &desired, &watched, &ownership).await;
         if !self.access.cluster.acts_for_fleet() {
             return; // the next leader may have changed what was observed
@@ -135,19 +135,26 @@ impl DnsController {
             METRICS.dns_drift_total.inc();
             tracing::warn!("DNS was changed by others; restoring it");
         }
-        let is_recorded = self.record(&state, &desired, &synced, now).await;
+        let is_recorded = self.record_observations(&state, &desired, &synced, now).await;
         self.record_errors(&state, &synced.errors).await;
         // A TTL that differs from the desired value may be left from the old records, or be the
         // provider's choice.
-        let may_change = since.elapsed() < DRIFT_EVERY
+        let may_change = since.elapsed() < DRIFT_CHECK_EVERY
             && desired.iter().any(|(name, set)| synced.observed.differs(name, set));
-        let pause = if in_sync && is_recorded && !may_change { DRIFT_EVERY } else { RETRY_EVERY };
-        *last = Some(Last { desired, target, since, in_sync, next: Instant::now() + pause });
+        let pause =
+            if in_sync && is_recorded && !may_change { DRIFT_CHECK_EVERY } else { RETRY_EVERY };
+        *last = Some(LastSync { desired, target, since, in_sync, next: Instant::now() + pause });
     }
 
     /// Records in the replicated state what was observed at the name servers. Returns whether all
     /// commands were applied.
-    async fn record(&self, state: &State, desired: &Sets, synced: &Synced, now: UnixTime) -> bool {
+    async fn record_observations(
+        &self,
+        state: &State,
+        desired: &RecordSets,
+        synced: &SyncOutcome,
+        now: UnixTime,
+    ) -> bool {
         let observed = &synced.observed;
         let (before, after) = (longest_ttls(&synced.before), longest_ttls(observed));
         // The TTLs are recorded first, because the waits for DNS caches that begin below depend on
@@ -169,12 +176,15 @@ impl DnsController {
             let mut sets = desired.iter().filter(|(set, _)| set.name == row.name).peekable();
             if sets.peek().is_some() && sets.all(|(name, set)| observed.confirms(name, set)) {
                 let ttl_s = after.get(&*row.name).copied().unwrap_or_default();
-                commands.extend(observation(state, row, ttl_s, now).map(Command::Name));
+                commands.extend(observed_command(state, row, ttl_s, now).map(Command::Name));
             }
         }
         if observed.is_complete {
-            let sets: Vec<Sets> = observed.answers.iter().map(|(_, sets)| sets.clone()).collect();
-            commands.extend(keys::changes(state, &sets, now).into_iter().map(Command::Certificate));
+            let sets: Vec<RecordSets> =
+                observed.answers.iter().map(|(_, sets)| sets.clone()).collect();
+            commands.extend(
+                keys::tlsa_commands(state, &sets, now).into_iter().map(Command::Certificate),
+            );
         }
         let mut is_recorded = true;
         for command in commands {
@@ -225,7 +235,7 @@ fn longer_ttls(state: &State, ttl_of: impl Fn(&MxName) -> Option<u32>) -> Option
 }
 
 /// Returns the longest TTL of each MX name in any record set at any name server, in seconds.
-fn longest_ttls(observed: &Observed) -> BTreeMap<&str, u32> {
+fn longest_ttls(observed: &ObservedRecords) -> BTreeMap<&str, u32> {
     let mut longest = BTreeMap::new();
     for (name, set) in observed.sets() {
         let ttl_s = longest.entry(name.mx_name()).or_default();
@@ -236,14 +246,19 @@ fn longest_ttls(observed: &Observed) -> BTreeMap<&str, u32> {
 
 /// Returns the command that records that all name servers have the desired records of `row`, or
 /// `None` if the state has that already.
-fn observation(state: &State, row: &MxName, seen_ttl_s: u32, now: UnixTime) -> Option<NameCommand> {
+fn observed_command(
+    state: &State,
+    row: &MxName,
+    seen_ttl_s: u32,
+    now: UnixTime,
+) -> Option<NameCommand> {
     let (host, ttl_s) = row.desired_record(now, state.names().ttl()).unzip();
     // An update with a longer TTL may not have arrived yet, so the larger of the desired and
     // observed TTL counts.
     let ttl_s = ttl_s.map(|ttl_s| ttl_s.max(seen_ttl_s));
     let is_new = row.is_moving(now)
         || ttl_s.is_some_and(|ttl_s| !row.has_ttl(ttl_s))
-        || state.hosts().readdressed(row).is_some();
+        || state.hosts().host_with_stale_dns(row).is_some();
     is_new.then(|| {
         let addresses = host.and_then(|host| state.hosts().get(host));
         let addresses = addresses.map(|row| row.addresses.clone()).unwrap_or_default();

@@ -8,11 +8,11 @@ use std::net::IpAddr;
 use hickory_proto::rr::RecordType;
 use mxfleet_cluster::{NameStage, State};
 
-use super::sets::{Data, Set, SetName, Sets};
+use super::sets::{Data, RecordSet, RecordSets, SetName};
 
 /// The prefix of the MTA-STS TXT record (RFC 8461 section 3.1), the only permanent TXT record of
 /// the fleet.
-const POLICY_TEXT: &str = "v=STSv1";
+const MTA_STS_PREFIX: &str = "v=STSv1";
 
 /// The facts that distinguish the fleet's DNS records from foreign records.
 #[derive(Debug, Default)]
@@ -38,7 +38,7 @@ impl Ownership {
                 .iter()
                 .flat_map(|host| host.addresses.iter().copied())
                 .collect(),
-            text: POLICY_TEXT.to_owned(),
+            text: MTA_STS_PREFIX.to_owned(),
         }
     }
 
@@ -52,9 +52,9 @@ impl Ownership {
     /// such records keep their observed TTL.
     pub(super) fn with_foreign_texts<'a>(
         &self,
-        desired: &Sets,
-        observed: impl Iterator<Item = (&'a SetName, &'a Set)>,
-    ) -> Sets {
+        desired: &RecordSets,
+        observed: impl Iterator<Item = (&'a SetName, &'a RecordSet)>,
+    ) -> RecordSets {
         let mut sets = desired.clone();
         for (name, found) in observed {
             let Some(set) = sets.get_mut(name) else { continue };
@@ -70,7 +70,7 @@ impl Ownership {
 
     /// Returns the foreign records found in the `sets` of one name as text, or `None` if there are
     /// none.
-    pub(super) fn foreign(&self, sets: &[SetName], found: &Sets) -> Option<String> {
+    pub(super) fn describe_foreign(&self, sets: &[SetName], found: &RecordSets) -> Option<String> {
         let set = |name: &SetName| found.get(name).filter(|is| self.is_foreign(name, is));
         let theirs: BTreeSet<String> =
             sets.iter().filter_map(set).flat_map(|is| &is.data).map(ToString::to_string).collect();
@@ -79,8 +79,8 @@ impl Ownership {
 
     /// Removes from `found` the foreign records of new names that are no longer to be published.
     /// These records then stay in DNS, as do the TLSA records of such a name.
-    pub(super) fn ignore_foreign(&self, desired: &Sets, found: &mut Sets) {
-        let stays = |(name, set): (&SetName, &Set)| {
+    pub(super) fn ignore_foreign(&self, desired: &RecordSets, found: &mut RecordSets) {
+        let stays = |(name, set): (&SetName, &RecordSet)| {
             (!set.data.is_empty()).then(|| name.mx_name().to_owned())
         };
         let stay: BTreeSet<String> = desired.iter().filter_map(stays).collect();
@@ -88,12 +88,12 @@ impl Ownership {
         let taken: BTreeSet<String> = taken.map(|(name, _)| name.mx_name().to_owned()).collect();
         for (name, is) in found {
             if !stay.contains(name.mx_name()) && taken.contains(name.mx_name()) {
-                *is = Set::default();
+                *is = RecordSet::default();
             }
         }
     }
 
-    fn is_foreign(&self, name: &SetName, is: &Set) -> bool {
+    fn is_foreign(&self, name: &SetName, is: &RecordSet) -> bool {
         if name.kind == RecordType::TXT {
             return is.data.iter().any(|data| !matches!(data, Data::Text(_))); // such as an alias
         }
@@ -108,9 +108,9 @@ impl Ownership {
 mod tests {
     use super::*;
 
-    fn set(name: &str, kind: RecordType, addresses: &[&str]) -> (SetName, Set) {
+    fn set(name: &str, kind: RecordType, addresses: &[&str]) -> (SetName, RecordSet) {
         let data = addresses.iter().map(|text| Data::Address(text.parse().unwrap())).collect();
-        (SetName { name: name.to_owned(), kind }, Set { ttl_s: 60, data })
+        (SetName { name: name.to_owned(), kind }, RecordSet { ttl_s: 60, data })
     }
 
     #[test]
@@ -127,8 +127,10 @@ mod tests {
             ("mx-b.relay.test", &["192.0.2.9"], None),
         ] {
             let (name, is) = set(name, RecordType::A, addresses);
-            let foreign =
-                ownership.foreign(std::slice::from_ref(&name), &Sets::from([(name.clone(), is)]));
+            let foreign = ownership.describe_foreign(
+                std::slice::from_ref(&name),
+                &RecordSets::from([(name.clone(), is)]),
+            );
             assert_eq!(foreign.as_deref(), expected, "{addresses:?}");
         }
     }
@@ -138,10 +140,10 @@ mod tests {
         let name = "mx-a.relay.test";
         let ownership =
             Ownership { new: BTreeSet::from([name.to_owned()]), ..Ownership::default() };
-        let found = Sets::from([set(name, RecordType::A, &["192.0.2.9"])]);
+        let found = RecordSets::from([set(name, RecordType::A, &["192.0.2.9"])]);
         for (desired, left) in [(&[][..], 0), (&["192.0.2.1"][..], 1)] {
             let mut found = found.clone();
-            let desired = Sets::from([set(name, RecordType::A, desired)]);
+            let desired = RecordSets::from([set(name, RecordType::A, desired)]);
             ownership.ignore_foreign(&desired, &mut found);
             assert_eq!(found.values().map(|is| is.data.len()).sum::<usize>(), left);
         }

@@ -12,7 +12,7 @@ use mxfleet_cluster::Cluster;
 
 use super::exchange::{ExchangeError, read_sets, send_update};
 use super::ownership::Ownership;
-use super::sets::{SetName, Sets, differences};
+use super::sets::{RecordSets, SetName, differences};
 use super::update::{compose, compose_new};
 
 /// The most MX names in one update, because a DNS message is limited to 64 KiB.
@@ -31,7 +31,7 @@ impl Primary<'_> {
     /// Updates the primary's records to `desired`. Returns the errors that affect single MX names.
     pub(super) async fn update(
         &self,
-        desired: &Sets,
+        desired: &RecordSets,
     ) -> Result<BTreeMap<String, ExchangeError>, ExchangeError> {
         let mut found = read_sets(self.server, desired.keys()).await?;
         self.ownership.ignore_foreign(desired, &mut found.sets);
@@ -42,7 +42,7 @@ impl Primary<'_> {
         sets.sort_by(|a, b| a.mx_name().cmp(b.mx_name()));
         let names = sets.chunk_by(|a, b| a.mx_name() == b.mx_name());
         let (occupied, names): (Vec<_>, Vec<_>) =
-            names.partition(|sets| self.ownership.foreign(sets, &found.sets).is_some());
+            names.partition(|sets| self.ownership.describe_foreign(sets, &found.sets).is_some());
         let descriptions: BTreeMap<SetName, String> = changes.into_iter().collect();
         let log = |set: &SetName| {
             let difference = descriptions.get(set).map_or("", String::as_str);
@@ -51,7 +51,7 @@ impl Primary<'_> {
         let mut errors = BTreeMap::new();
         let name_of = |sets: &[SetName]| sets.first().map_or("", SetName::mx_name).to_owned();
         for sets in &occupied {
-            match self.introduce(sets, &found.sets, desired).await {
+            match self.add_new_name(sets, &found.sets, desired).await {
                 Ok(()) => sets.iter().for_each(log),
                 Err(error) => drop(errors.insert(name_of(sets), error)),
             }
@@ -85,17 +85,17 @@ impl Primary<'_> {
 
     /// Adds a new name that seems to have foreign records. The server accepts the update if those
     /// records only come from a wildcard of the zone.
-    async fn introduce(
+    async fn add_new_name(
         &self,
         sets: &[SetName],
-        found: &Sets,
-        desired: &Sets,
+        found: &RecordSets,
+        desired: &RecordSets,
     ) -> Result<(), ExchangeError> {
         let update = compose_new(self.zone, sets, found, desired)?;
         match self.send_as_leader(update).await {
             Err(ExchangeError::Changed(server)) => {
                 let name = sets.first().map_or("", SetName::mx_name).to_owned();
-                let what = self.ownership.foreign(sets, found).unwrap_or_default();
+                let what = self.ownership.describe_foreign(sets, found).unwrap_or_default();
                 Err(ExchangeError::Taken { server, name, what })
             }
             sent => sent,
@@ -108,8 +108,8 @@ impl Primary<'_> {
     async fn replace(
         &self,
         sets: &[SetName],
-        found: &Sets,
-        desired: &Sets,
+        found: &RecordSets,
+        desired: &RecordSets,
     ) -> Result<(), ExchangeError> {
         match self.send(sets, found, desired).await {
             Err(ExchangeError::Changed(_)) => {}
@@ -119,7 +119,7 @@ impl Primary<'_> {
         if sets.iter().any(|set| now.sets.get(set) != found.get(set)) {
             return Err(ExchangeError::Changed(self.server));
         }
-        match self.send(sets, &Sets::new(), desired).await {
+        match self.send(sets, &RecordSets::new(), desired).await {
             Err(ExchangeError::Changed(server)) => {
                 let name = sets.first().map_or("", SetName::mx_name);
                 let why = format!("its records of {name} differ from its answers");
@@ -132,8 +132,8 @@ impl Primary<'_> {
     async fn send(
         &self,
         sets: &[SetName],
-        found: &Sets,
-        desired: &Sets,
+        found: &RecordSets,
+        desired: &RecordSets,
     ) -> Result<(), ExchangeError> {
         self.send_as_leader(compose(self.zone, sets, found, desired)?).await
     }

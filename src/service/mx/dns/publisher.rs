@@ -10,15 +10,15 @@ use hickory_proto::rr::RecordType;
 use mxfleet_base::telemetry::metrics::METRICS;
 use mxfleet_cluster::{Cluster, State, settings};
 
-use super::command::{DnsCommand, Program, Run};
+use super::command::{DnsCommand, Program, RunResult};
 use super::error::{SyncError, SyncErrors};
 use super::exchange::ExchangeError;
 use super::key;
-use super::observed::Observed;
+use super::observed::ObservedRecords;
 use super::ownership::Ownership;
 use super::primary::Primary;
 use super::schedule::Schedule;
-use super::sets::{Data, Set, SetName, Sets, listed};
+use super::sets::{Data, RecordSet, RecordSets, SetName, format_set};
 
 /// What this host needs to change DNS.
 #[derive(Clone)]
@@ -32,13 +32,13 @@ pub(in crate::mx) struct DnsAccess {
 /// How and where this host publishes records now.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(in crate::mx) struct Target {
-    pub(super) way: Way,
+    pub(super) way: PublishMethod,
     /// The authoritative name servers that are queried to confirm a change.
     pub(super) servers: Vec<SocketAddr>,
 }
 
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub(super) enum Way {
+pub(super) enum PublishMethod {
     Command(Program),
     Update(SocketAddr),
     ByHand,
@@ -55,10 +55,10 @@ pub(in crate::mx) struct Publisher {
 
 /// The result of one attempt to bring DNS in sync.
 #[derive(Debug, Default)]
-pub(super) struct Synced {
+pub(super) struct SyncOutcome {
     /// The records that the servers had before a change. Empty if the servers were read only once.
-    pub(super) before: Observed,
-    pub(super) observed: Observed,
+    pub(super) before: ObservedRecords,
+    pub(super) observed: ObservedRecords,
     /// Whether records with undesired data were found, and a replacement was sent.
     pub(super) is_changed: bool,
     pub(super) errors: SyncErrors,
@@ -73,8 +73,12 @@ impl DnsAccess {
         if servers.is_empty() {
             servers.extend(primary);
         }
-        let way = self.command.program().map(Way::Command).or(primary.map(Way::Update));
-        Target { way: way.unwrap_or(Way::ByHand), servers }
+        let way = self
+            .command
+            .program()
+            .map(PublishMethod::Command)
+            .or(primary.map(PublishMethod::Update));
+        Target { way: way.unwrap_or(PublishMethod::ByHand), servers }
     }
 
     fn host(&self, state: &State) -> String {
@@ -99,12 +103,13 @@ impl Publisher {
         is_wanted: bool,
     ) -> Result<u32, SyncError> {
         let state = self.access.cluster.view();
-        if self.access.target(&state).way == Way::ByHand {
+        if self.access.target(&state).way == PublishMethod::ByHand {
             return Err(SyncError::NoPublisher { host: self.access.host(&state) });
         }
         let name = SetName { name: owner.to_owned(), kind: RecordType::TXT };
         let data = is_wanted.then(|| Data::Text(text.to_owned())).into_iter().collect();
-        let desired = Sets::from([(name, Set { ttl_s: state.names().ttl().low_s, data })]);
+        let desired =
+            RecordSets::from([(name, RecordSet { ttl_s: state.names().ttl().low_s, data })]);
         let synced = self.sync(&state, &desired, &BTreeSet::new(), &Ownership::of_text(text)).await;
         let ttl_s = synced.observed.sets().map(|(_, set)| set.ttl_s).max();
         synced.errors.into_first().map_or(Ok(ttl_s.unwrap_or_default()), Err)
@@ -114,11 +119,11 @@ impl Publisher {
     pub(super) async fn sync(
         &mut self,
         state: &State,
-        desired: &Sets,
+        desired: &RecordSets,
         watched: &BTreeSet<SetName>,
         ownership: &Ownership,
-    ) -> Synced {
-        let (target, mut synced) = (self.access.target(state), Synced::default());
+    ) -> SyncOutcome {
+        let (target, mut synced) = (self.access.target(state), SyncOutcome::default());
         if target != self.target {
             (self.target, self.schedule) = (target.clone(), Schedule::default());
         }
@@ -127,28 +132,29 @@ impl Publisher {
             return synced;
         }
         let sources = match target.way {
-            Way::Update(primary) => vec![primary],
-            Way::Command(_) | Way::ByHand => target.servers.clone(),
+            PublishMethod::Update(primary) => vec![primary],
+            PublishMethod::Command(_) | PublishMethod::ByHand => target.servers.clone(),
         };
-        let (found, mut unread) = Observed::read(&sources, desired, watched, ownership).await;
+        let (found, mut unread) =
+            ObservedRecords::read(&sources, desired, watched, ownership).await;
         let desired = ownership.with_foreign_texts(desired, found.sets());
         let mut changeable = desired.clone();
-        changeable.retain(|set, _| found.of(set).next().is_some());
+        changeable.retain(|set, _| found.answers_for(set).next().is_some());
         changeable.retain(|set, _| !unread.names.contains_key(set.mx_name()));
         let zone = state.settings().get(settings::mx::ZONE).unwrap_or_default();
         let sent = match &target.way {
-            Way::Command(program) => {
+            PublishMethod::Command(program) => {
                 refuse_foreign(&mut changeable, &found, ownership, &mut synced.errors);
                 self.schedule.observe(&desired, &found);
-                self.run(program, zone, &changeable, &found).await
+                self.run_command(program, zone, &changeable, &found).await
             }
-            Way::Update(server) => {
+            PublishMethod::Update(server) => {
                 synced.errors.append(std::mem::take(&mut unread));
                 changeable.retain(|name, set| found.differs(name, set));
                 self.update(*server, zone, &changeable, ownership, &mut synced.errors).await;
                 changeable
             }
-            Way::ByHand => Sets::new(),
+            PublishMethod::ByHand => RecordSets::new(),
         };
         synced.is_changed = sent.iter().any(|(name, set)| found.difference(name, set).is_some());
         if sent.is_empty() && sources == target.servers {
@@ -156,11 +162,11 @@ impl Publisher {
         } else {
             synced.before = found;
             (synced.observed, unread) =
-                Observed::read(&target.servers, &desired, watched, ownership).await;
+                ObservedRecords::read(&target.servers, &desired, watched, ownership).await;
             self.schedule.observe(&desired, &synced.observed);
         }
         for (name, set) in &desired {
-            if let Some(error) = self.explain(state, name, set, &synced.observed) {
+            if let Some(error) = self.sync_error(state, name, set, &synced.observed) {
                 synced.errors.add(name.mx_name(), error);
             }
         }
@@ -169,14 +175,20 @@ impl Publisher {
     }
 
     /// Runs the DNS command if any record sets are due, and returns the sets that it was given.
-    async fn run(&mut self, program: &Program, zone: &str, sets: &Sets, found: &Observed) -> Sets {
+    async fn run_command(
+        &mut self,
+        program: &Program,
+        zone: &str,
+        sets: &RecordSets,
+        found: &ObservedRecords,
+    ) -> RecordSets {
         let due = self.schedule.due(sets, found, Instant::now());
         if due.is_empty() {
             return due;
         }
-        let _turn = self.access.command.turn().await;
+        let _turn = self.access.command.lock().await;
         if !self.access.cluster.acts_for_fleet() {
-            return Sets::new();
+            return RecordSets::new();
         }
         let run = program.run(zone, &due).await;
         METRICS.dns_updates_total.inc();
@@ -184,7 +196,12 @@ impl Publisher {
             tracing::warn!(output = run.output, "dns.command {failure}");
         } else {
             for (name, set) in &due {
-                tracing::info!("dns.command accepted {} {}: {}", name.name, name.kind, listed(set));
+                tracing::info!(
+                    "dns.command accepted {} {}: {}",
+                    name.name,
+                    name.kind,
+                    format_set(set)
+                );
             }
         }
         self.schedule.record(due.clone(), &run, Instant::now());
@@ -195,7 +212,7 @@ impl Publisher {
         &self,
         server: SocketAddr,
         zone: &str,
-        sets: &Sets,
+        sets: &RecordSets,
         ownership: &Ownership,
         errors: &mut SyncErrors,
     ) {
@@ -211,22 +228,22 @@ impl Publisher {
     }
 
     /// Returns why a record set is not as desired, or `None` if there is no problem.
-    fn explain(
+    fn sync_error(
         &self,
         state: &State,
         name: &SetName,
-        set: &Set,
-        observed: &Observed,
+        set: &RecordSet,
+        observed: &ObservedRecords,
     ) -> Option<SyncError> {
         let (host, difference) = (self.access.host(state), observed.difference(name, set));
-        Some(match self.schedule.unfinished(name, set, observed).cloned() {
-            Some(Run { failure: Some(failure), output }) => {
+        Some(match self.schedule.run_to_retry(name, set, observed).cloned() {
+            Some(RunResult { failure: Some(failure), output }) => {
                 SyncError::Command { host, failure, output }
             }
-            Some(Run { failure: None, output }) => {
+            Some(RunResult { failure: None, output }) => {
                 SyncError::NoEffect { host, difference: difference?, output }
             }
-            None if self.target.way == Way::ByHand => {
+            None if self.target.way == PublishMethod::ByHand => {
                 SyncError::ByHand { host, difference: difference? }
             }
             None => SyncError::OutOfSync(difference?),
@@ -237,14 +254,14 @@ impl Publisher {
 /// Removes from `sets` the names that have foreign records, which the DNS command would overwrite,
 /// and adds an error for each.
 fn refuse_foreign(
-    sets: &mut Sets,
-    found: &Observed,
+    sets: &mut RecordSets,
+    found: &ObservedRecords,
     ownership: &Ownership,
     errors: &mut SyncErrors,
 ) {
     for (server, found) in &found.answers {
         for set in sets.keys() {
-            if let Some(what) = ownership.foreign(std::slice::from_ref(set), found) {
+            if let Some(what) = ownership.describe_foreign(std::slice::from_ref(set), found) {
                 let (server, name) = (*server, set.mx_name().to_owned());
                 errors.add(set.mx_name(), ExchangeError::Taken { server, name, what });
             }

@@ -6,15 +6,15 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::{Duration, Instant};
 
-use super::command::Run;
-use super::observed::Observed;
-use super::sets::{Set, SetName, Sets};
+use super::command::RunResult;
+use super::observed::ObservedRecords;
+use super::sets::{RecordSet, RecordSets, SetName};
 
 /// The shortest pause before a retry.
 const PAUSE_MIN: Duration = Duration::from_secs(5);
 /// The shortest pause before a retry after a successful run. Providers need some time to publish a
 /// change.
-const PROPAGATION: Duration = Duration::from_secs(15);
+const PROPAGATION_PAUSE: Duration = Duration::from_secs(15);
 /// The longest pause before a retry. deSEC, the strictest of the known DNS providers, allows 300
 /// changes a day.
 const PAUSE_MAX: Duration = Duration::from_mins(5);
@@ -24,7 +24,7 @@ const NAMES_MAX: usize = 20;
 /// The retry state of the DNS command: the record sets that it was given, and the results.
 #[derive(Debug, Default)]
 pub(super) struct Schedule {
-    sent: BTreeMap<SetName, Sent>,
+    sent: BTreeMap<SetName, SentSet>,
     /// When the last run ended, and whether it failed.
     last: Option<(Instant, bool)>,
     /// When the first run since the last progress ended. A new or newly confirmed record set counts
@@ -33,9 +33,9 @@ pub(super) struct Schedule {
 }
 
 #[derive(Debug)]
-struct Sent {
-    set: Set,
-    run: Run,
+struct SentSet {
+    set: RecordSet,
+    run: RunResult,
     at: Instant,
     is_confirmed: bool,
 }
@@ -43,7 +43,7 @@ struct Sent {
 impl Schedule {
     /// Marks the record sets that all name servers have as confirmed, and forgets the sets that are
     /// no longer managed.
-    pub(super) fn observe(&mut self, desired: &Sets, observed: &Observed) {
+    pub(super) fn observe(&mut self, desired: &RecordSets, observed: &ObservedRecords) {
         self.sent.retain(|name, _| desired.contains_key(name));
         for (name, sent) in &mut self.sent {
             if !sent.is_confirmed && observed.confirms(name, &sent.set) {
@@ -53,7 +53,12 @@ impl Schedule {
     }
 
     /// Returns the record sets of `desired` that should be sent now.
-    pub(super) fn due(&self, desired: &Sets, observed: &Observed, now: Instant) -> Sets {
+    pub(super) fn due(
+        &self,
+        desired: &RecordSets,
+        observed: &ObservedRecords,
+        now: Instant,
+    ) -> RecordSets {
         let needed = || desired.iter().filter(|(name, set)| self.is_needed(name, set, observed));
         let new = needed().filter(|(name, set)| self.sent_as(name, set).is_none());
         let mut names: Vec<&str> = new.map(|(name, _)| name.mx_name()).collect();
@@ -77,33 +82,33 @@ impl Schedule {
     }
 
     /// Records that a run of the DNS command with `sets` ended at `now`.
-    pub(super) fn record(&mut self, sets: Sets, run: &Run, now: Instant) {
+    pub(super) fn record(&mut self, sets: RecordSets, run: &RunResult, now: Instant) {
         for (name, set) in sets {
             if self.sent_as(&name, &set).is_none() {
                 self.stuck_since = None;
             }
-            self.sent.insert(name, Sent { set, run: run.clone(), at: now, is_confirmed: false });
+            self.sent.insert(name, SentSet { set, run: run.clone(), at: now, is_confirmed: false });
         }
         self.stuck_since.get_or_insert(now);
         self.last = Some((now, run.failure.is_some()));
     }
 
     /// Returns the result of the last run with this record set, if the set must be sent again.
-    pub(super) fn unfinished(
+    pub(super) fn run_to_retry(
         &self,
         name: &SetName,
-        set: &Set,
-        observed: &Observed,
-    ) -> Option<&Run> {
+        set: &RecordSet,
+        observed: &ObservedRecords,
+    ) -> Option<&RunResult> {
         let sent = self.sent_as(name, set).filter(|_| self.is_needed(name, set, observed));
         sent.map(|sent| &sent.run)
     }
 
-    fn sent_as(&self, name: &SetName, set: &Set) -> Option<&Sent> {
+    fn sent_as(&self, name: &SetName, set: &RecordSet) -> Option<&SentSet> {
         self.sent.get(name).filter(|sent| sent.set == *set)
     }
 
-    fn is_needed(&self, name: &SetName, set: &Set, observed: &Observed) -> bool {
+    fn is_needed(&self, name: &SetName, set: &RecordSet, observed: &ObservedRecords) -> bool {
         match self.sent.get(name) {
             // A different value that was sent earlier may still be on its way to the name servers.
             Some(sent) if sent.set != *set && !sent.is_confirmed => true,
@@ -121,7 +126,7 @@ impl Schedule {
     fn may_retry(&self, now: Instant) -> bool {
         let Some((last, has_failed)) = self.last else { return true };
         let Some(since) = self.stuck_since else { return now >= last + PAUSE_MIN };
-        let shortest = if has_failed { PAUSE_MIN } else { PROPAGATION };
+        let shortest = if has_failed { PAUSE_MIN } else { PROPAGATION_PAUSE };
         now >= last + (last.duration_since(since) / 2).clamp(shortest, PAUSE_MAX)
     }
 }
@@ -135,10 +140,10 @@ mod tests {
     use super::*;
 
     /// Names with the last byte of their address and their TTL.
-    fn sets(rows: &[(&str, u8, u32)]) -> Sets {
+    fn sets(rows: &[(&str, u8, u32)]) -> RecordSets {
         let set = |&(name, byte, ttl_s): &(&str, u8, u32)| {
             let data = BTreeSet::from([Data::Address([192, 0, 2, byte].into())]);
-            (SetName { name: name.to_owned(), kind: RecordType::A }, Set { ttl_s, data })
+            (SetName { name: name.to_owned(), kind: RecordType::A }, RecordSet { ttl_s, data })
         };
         rows.iter().map(set).collect()
     }
@@ -146,7 +151,7 @@ mod tests {
     /// A provider and a clock.
     struct World {
         schedule: Schedule,
-        zone: Sets,
+        zone: RecordSets,
         now: Instant,
     }
 
@@ -158,21 +163,25 @@ mod tests {
         /// Reconcile once a second, and count the runs. `provider` returns whether it succeeds.
         fn runs(
             &mut self,
-            desired: &Sets,
+            desired: &RecordSets,
             seconds: u32,
-            provider: impl Fn(&mut Sets, &Sets) -> bool,
+            provider: impl Fn(&mut RecordSets, &RecordSets) -> bool,
         ) -> usize {
             let mut runs = 0;
             for _ in 0..seconds {
                 self.now += Duration::from_secs(1);
                 let answers = vec![(([192, 0, 2, 53], 53).into(), self.zone.clone())];
-                let observed = Observed { answers, is_complete: true };
+                let observed = ObservedRecords { answers, is_complete: true };
                 self.schedule.observe(desired, &observed);
                 let due = self.schedule.due(desired, &observed, self.now);
                 if !due.is_empty() {
                     let failure =
                         (!provider(&mut self.zone, &due)).then_some(Failure::TooMuchOutput);
-                    self.schedule.record(due, &Run { failure, output: String::new() }, self.now);
+                    self.schedule.record(
+                        due,
+                        &RunResult { failure, output: String::new() },
+                        self.now,
+                    );
                     runs += 1;
                 }
             }
@@ -180,7 +189,7 @@ mod tests {
         }
     }
 
-    fn publish(zone: &mut Sets, changes: &Sets) -> bool {
+    fn publish(zone: &mut RecordSets, changes: &RecordSets) -> bool {
         zone.extend(changes.clone());
         true
     }

@@ -9,7 +9,7 @@ use hickory_proto::rr::rdata::{A, AAAA, CNAME, TLSA, TXT};
 use hickory_proto::rr::{Name, RData, RecordType};
 use mxfleet_cluster::{NameStage, State, UnixTime, settings};
 
-use crate::mx::records::{RecordData, mx_name_of, records, tlsa_owner};
+use crate::mx::records::{RecordData, desired_records, mx_name_of, tlsa_owner};
 
 /// The owner and type of a record set.
 #[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord)]
@@ -29,12 +29,12 @@ impl SetName {
 /// The TTL and data of the DNS records with one name and type (an RRset). The data is empty if
 /// there are no such records.
 #[derive(Debug, Clone, PartialEq, Eq, Default)]
-pub(super) struct Set {
+pub(super) struct RecordSet {
     pub(super) ttl_s: u32,
     pub(super) data: BTreeSet<Data>,
 }
 
-impl Set {
+impl RecordSet {
     /// Returns whether both sets have the same records and, unless they are empty, the same TTL.
     pub(super) fn is_same_as(&self, other: &Self) -> bool {
         self.data == other.data && (self.data.is_empty() || self.ttl_s == other.ttl_s)
@@ -56,12 +56,12 @@ pub(super) enum Data {
     Other(String),
 }
 
-pub(super) type Sets = BTreeMap<SetName, Set>;
+pub(super) type RecordSets = BTreeMap<SetName, RecordSet>;
 
 /// The maximum length of one string in a TXT record (RFC 1035 section 3.3).
 const STRING_BYTES_MAX: usize = 255;
 /// The types of the address records of an MX name.
-const KINDS: [RecordType; 2] = [RecordType::A, RecordType::AAAA];
+const ADDRESS_TYPES: [RecordType; 2] = [RecordType::A, RecordType::AAAA];
 
 impl Data {
     /// Creates the data of a `TLSA 3 1 1` record from the SHA-256 hash of a public key (RFC 7671
@@ -124,25 +124,25 @@ impl std::fmt::Display for Data {
 }
 
 /// Returns the desired record sets at `now`, with empty sets for names that must not be in DNS.
-pub(super) fn desired(state: &State, now: UnixTime) -> Sets {
-    let mut sets = Sets::new();
+pub(super) fn desired_sets(state: &State, now: UnixTime) -> RecordSets {
+    let mut sets = RecordSets::new();
     // If `mx.tlsa` is `ignore`, third parties may publish TLSA records, so the fleet leaves them
     // alone.
-    let with_keys = state.settings().get(settings::mx::TLSA) != settings::Tlsa::Ignore;
+    let with_keys = state.settings().get(settings::mx::TLSA) != settings::TlsaMode::Ignore;
     for row in state.names().iter() {
         let is_removed = matches!(row.stage, NameStage::Removed { .. });
         let is_published = row.observed_host.is_some() || row.is_moving(now);
         if !is_removed && is_published && !state.names().is_unmanaged(row, now) {
-            for kind in KINDS {
-                sets.insert(SetName { name: row.name.clone(), kind }, Set::default());
+            for kind in ADDRESS_TYPES {
+                sets.insert(SetName { name: row.name.clone(), kind }, RecordSet::default());
             }
             if with_keys {
                 let name = tlsa_owner(&row.name);
-                sets.insert(SetName { name, kind: RecordType::TLSA }, Set::default());
+                sets.insert(SetName { name, kind: RecordType::TLSA }, RecordSet::default());
             }
         }
     }
-    for record in records(state, now) {
+    for record in desired_records(state, now) {
         let (kind, data) = match record.data {
             RecordData::Address(ip @ IpAddr::V4(_)) => (RecordType::A, Data::Address(ip)),
             RecordData::Address(ip @ IpAddr::V6(_)) => (RecordType::AAAA, Data::Address(ip)),
@@ -157,7 +157,7 @@ pub(super) fn desired(state: &State, now: UnixTime) -> Sets {
 }
 
 /// Returns the observed record sets that differ from the desired sets, each with a description.
-pub(super) fn differences(desired: &Sets, observed: &Sets) -> Vec<(SetName, String)> {
+pub(super) fn differences(desired: &RecordSets, observed: &RecordSets) -> Vec<(SetName, String)> {
     let mut differences = Vec::new();
     for (name, expected) in desired {
         let Some(found) = observed.get(name) else { continue };
@@ -169,12 +169,18 @@ pub(super) fn differences(desired: &Sets, observed: &Sets) -> Vec<(SetName, Stri
 }
 
 /// Describes how the record set `found` differs from `expected`, for logs and errors.
-pub(super) fn describe(name: &SetName, expected: &Set, found: &Set) -> String {
-    format!("{} {} is {}, expected {}", name.name, name.kind, listed(found), listed(expected))
+pub(super) fn describe(name: &SetName, expected: &RecordSet, found: &RecordSet) -> String {
+    format!(
+        "{} {} is {}, expected {}",
+        name.name,
+        name.kind,
+        format_set(found),
+        format_set(expected)
+    )
 }
 
 /// Formats the data and the TTL of a record set, for logs and errors.
-pub(super) fn listed(set: &Set) -> String {
+pub(super) fn format_set(set: &RecordSet) -> String {
     if set.data.is_empty() {
         return "nothing".to_owned();
     }
@@ -186,9 +192,9 @@ pub(super) fn listed(set: &Set) -> String {
 mod tests {
     use super::*;
 
-    fn set(ttl_s: u32, addresses: &[&str]) -> Set {
+    fn set(ttl_s: u32, addresses: &[&str]) -> RecordSet {
         let data = addresses.iter().map(|text| Data::Address(text.parse().unwrap())).collect();
-        Set { ttl_s, data }
+        RecordSet { ttl_s, data }
     }
 
     #[test]
@@ -209,13 +215,13 @@ mod tests {
     #[test]
     fn a_set_differs_by_its_data_or_its_time_to_live() {
         let name = || SetName { name: "mx-a.relay.test".to_owned(), kind: RecordType::A };
-        let sets = |set: Set| Sets::from([(name(), set)]);
-        let differ = |a: Set, b: Set| differences(&sets(a), &sets(b)).len();
+        let sets = |set: RecordSet| RecordSets::from([(name(), set)]);
+        let differ = |a: RecordSet, b: RecordSet| differences(&sets(a), &sets(b)).len();
         assert_eq!(differ(set(60, &["192.0.2.1"]), set(60, &["192.0.2.1"])), 0);
         assert_eq!(differ(set(60, &["192.0.2.1"]), set(30, &["192.0.2.1"])), 1);
         assert_eq!(differ(set(60, &["192.0.2.1"]), set(60, &["192.0.2.2"])), 1);
         assert_eq!(differ(set(0, &[]), set(60, &[])), 0);
-        let nothing = sets(Set::default());
+        let nothing = sets(RecordSet::default());
         let words = differences(&sets(set(60, &["192.0.2.1"])), &nothing).remove(0).1;
         assert_eq!(words, "mx-a.relay.test A is nothing, expected 192.0.2.1 with TTL 60");
     }

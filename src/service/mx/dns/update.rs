@@ -4,23 +4,23 @@
 use hickory_proto::op::{Message, MessageType, OpCode, Query};
 use hickory_proto::rr::{DNSClass, Name, RData, Record, RecordType};
 
-use super::exchange::{ExchangeError, message_id, name};
-use super::sets::{Data, Set, SetName, Sets};
+use super::exchange::{ExchangeError, message_id, parse_name};
+use super::sets::{Data, RecordSet, RecordSets, SetName};
 
 /// Builds the update that replaces the `found` records of `sets` with the `desired` records.
 pub(super) fn compose(
     zone: &str,
     sets: &[SetName],
-    found: &Sets,
-    desired: &Sets,
+    found: &RecordSets,
+    desired: &RecordSets,
 ) -> Result<Message, ExchangeError> {
-    let none = Set::default();
+    let none = RecordSet::default();
     let mut message = Message::new(message_id(), MessageType::Query, OpCode::Update);
-    let mut query = Query::query(name(zone)?, RecordType::SOA);
+    let mut query = Query::query(parse_name(zone)?, RecordType::SOA);
     query.set_query_class(DNSClass::IN);
     message.add_query(query);
     for set in sets {
-        let owner = name(&set.name)?;
+        let owner = parse_name(&set.name)?;
         let old = found.get(set).unwrap_or(&none);
         let new = desired.get(set).unwrap_or(&none);
         for record in prerequisite(&owner, set.kind, old) {
@@ -40,22 +40,22 @@ pub(super) fn compose(
 pub(super) fn compose_new(
     zone: &str,
     sets: &[SetName],
-    found: &Sets,
-    desired: &Sets,
+    found: &RecordSets,
+    desired: &RecordSets,
 ) -> Result<Message, ExchangeError> {
     let is_below = |set: &SetName| set.name != set.mx_name();
     let found = found.iter().filter(|(set, _)| is_below(set));
     let found = found.map(|(set, is)| (set.clone(), is.clone())).collect();
     let mut message = compose(zone, sets, &found, desired)?;
     if let Some(set) = sets.first() {
-        message.add_answer(empty(&name(set.mx_name())?, RecordType::CNAME, DNSClass::NONE));
+        message.add_answer(empty(&parse_name(set.mx_name())?, RecordType::CNAME, DNSClass::NONE));
     }
     Ok(message)
 }
 
 /// Returns the prerequisite that the record set has the value `old` (RFC 2136 section 2.4.2) or, if
 /// `old` is empty, does not exist (section 2.4.3).
-fn prerequisite(owner: &Name, kind: RecordType, old: &Set) -> Vec<Record> {
+fn prerequisite(owner: &Name, kind: RecordType, old: &RecordSet) -> Vec<Record> {
     let data: Vec<RData> = old.data.iter().filter_map(Data::to_rdata).collect();
     if data.is_empty() {
         return vec![empty(owner, kind, DNSClass::NONE)];
@@ -66,7 +66,7 @@ fn prerequisite(owner: &Name, kind: RecordType, old: &Set) -> Vec<Record> {
 /// Returns the update records that delete a set (RFC 2136 section 2.5.2) and add `new` (section
 /// 2.5.1). A CNAME record is deleted first, because nothing can be added beside it (section
 /// 3.4.2.2).
-fn replacement(owner: &Name, kind: RecordType, old: &Set, new: &Set) -> Vec<Record> {
+fn replacement(owner: &Name, kind: RecordType, old: &RecordSet, new: &RecordSet) -> Vec<Record> {
     let alias = old.data.iter().any(|data| matches!(data, Data::Alias(_)));
     let alias = alias.then(|| empty(owner, RecordType::CNAME, DNSClass::ANY));
     let data = new.data.iter().filter_map(Data::to_rdata);

@@ -31,7 +31,7 @@ pub(super) fn used_names(adviser: &Adviser<'_>, customer: &str, lookups: &Lookup
     // A name is ranked by how many domains prefer it, and then by its best position in any domain.
     let mut ranks: BTreeMap<&String, (Reverse<usize>, usize)> = BTreeMap::new();
     for (_, lookup) in lookups {
-        let names = lookup.iter().flatten().filter_map(|found| adviser.name_in(found));
+        let names = lookup.iter().flatten().filter_map(|found| adviser.mx_name_of(found));
         for (place, name) in names.enumerate() {
             let (Reverse(preferred), best) = ranks.entry(name).or_insert((Reverse(0), place));
             *preferred += usize::from(place == 0);
@@ -48,16 +48,18 @@ pub(super) fn used_names(adviser: &Adviser<'_>, customer: &str, lookups: &Lookup
 }
 
 /// Returns the survey result for one domain. `row` is `None` for the service's own domains.
-pub(super) fn of_domain(
+pub(super) fn domain_result(
     adviser: &Adviser<'_>,
     row: Option<&Domain>,
     lookup: &Lookup,
     now: UnixTime,
 ) -> DomainMx {
-    let status =
-        row.map_or_else(|| adviser.reach(lookup), |row| adviser.advise_at(row, lookup, now).status);
+    let status = row.map_or_else(
+        || adviser.routing_status(lookup),
+        |row| adviser.advise_at(row, lookup, now).status,
+    );
     let found = lookup.iter().flatten().filter(|_| row.is_none() || status == MxStatus::Dead);
-    let names = found.filter_map(|found| adviser.name_in(found)).take(USED_NAMES_MAX);
+    let names = found.filter_map(|found| adviser.mx_name_of(found)).take(USED_NAMES_MAX);
     DomainMx { status, names: names.cloned().collect() }
 }
 
@@ -73,9 +75,13 @@ pub(super) fn summarize(adviser: &Adviser<'_>, lookups: &Lookups, at: UnixTime) 
 }
 
 /// Returns the `new` MX names that occur in the records of at least one domain.
-pub(super) fn adopted(adviser: &Adviser<'_>, lookups: &Lookups, new: &[String]) -> Vec<String> {
+pub(super) fn adopted_names(
+    adviser: &Adviser<'_>,
+    lookups: &Lookups,
+    new: &[String],
+) -> Vec<String> {
     let names: BTreeSet<&String> =
-        exchangers(lookups).filter_map(|found| adviser.name_in(found)).collect();
+        exchangers(lookups).filter_map(|found| adviser.mx_name_of(found)).collect();
     new.iter().filter(|name| names.contains(name)).cloned().collect()
 }
 
@@ -174,7 +180,7 @@ mod tests {
     #[tokio::test]
     async fn aliases_and_addresses_of_mx_names_are_recognized() {
         let (state, (dns, router)) = (state(), resolvers().await);
-        let (adviser, at) = (Adviser::planning(&state), UnixTime::from_ms(1));
+        let (adviser, at) = (Adviser::for_planning(&state), UnixTime::from_ms(1));
         for (domain, expected) in [
             ("plain.test", Survey::Old { at }),
             ("alias.test", Survey::Old { at }),
@@ -196,7 +202,7 @@ mod tests {
     #[tokio::test]
     async fn the_status_of_a_domain_follows_its_records() {
         let (state, (dns, router)) = (state(), resolvers().await);
-        let adviser = Adviser::public(&state);
+        let adviser = Adviser::for_customers(&state);
         for (domain, expected) in [
             ("alias.test", MxStatus::Correct),
             ("other.test", MxStatus::Elsewhere),

@@ -21,7 +21,7 @@ pub(super) fn is_ready(state: &State, migration: &Migration, now: UnixTime) -> b
 
 /// Returns the active customers that may have to act, and have not received the notification of the
 /// latest round.
-pub(super) fn due<'a>(
+pub(super) fn customers_to_notify<'a>(
     state: &'a State,
     migration: &'a Migration,
 ) -> impl Iterator<Item = &'a Customer> {
@@ -29,20 +29,20 @@ pub(super) fn due<'a>(
         let customer = state.customers().get(id);
         step.round == 0
             && customer.is_some_and(|row| row.status == CustomerStatus::Active)
-            && state.migrations().concerns(id)
+            && state.migrations().should_notify(id)
     };
     let matters = match migration.stage {
         MigrationStage::Announced { .. } => migration.rounds > 1,
         MigrationStage::Finished { .. } => state.migrations().steps().any(never_notified),
         MigrationStage::Planned | MigrationStage::Cancelled { .. } => false,
     };
-    let late = if matters { state.migrations().blockers() } else { Vec::new() };
+    let late = if matters { state.migrations().blocking_customers() } else { Vec::new() };
     let late: BTreeSet<String> = late.into_iter().map(|(customer, _)| customer).collect();
     state.migrations().steps().filter_map(move |(id, step)| {
         let customer = state.customers().get(id)?;
         let is_active = customer.status == CustomerStatus::Active;
         let is_due = is_active && is_due(migration, customer, step, &late);
-        (is_due && state.migrations().concerns(id)).then_some(customer)
+        (is_due && state.migrations().should_notify(id)).then_some(customer)
     })
 }
 

@@ -12,4 +12,4 @@ mod tests;
 pub(super) use mta_sts::PolicyReader;
 pub use notification::draft as migration_notification;
 pub(super) use notifier::MigrationNotifier;
-pub use survey::{Findings, SurveyError, Surveyor};
+pub use survey::{SurveyError, SurveyResults, Surveyor};

@@ -39,7 +39,9 @@ impl PolicyReader {
         if mxfleet_cluster::wildcard_parent(domain).is_some() {
             return true;
         }
-        let Ok(texts) = self.dns.texts(&format!("_mta-sts.{domain}")).await else { return true };
+        let Ok(texts) = self.dns.txt_records(&format!("_mta-sts.{domain}")).await else {
+            return true;
+        };
         let has_policy = texts.iter().any(|text| text.trim_start().starts_with("v=STSv1"));
         if !has_policy {
             return true;

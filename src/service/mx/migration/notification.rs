@@ -7,7 +7,7 @@ use mxfleet_cluster::{
 use super::adoption::Lookups;
 use crate::customers::mail::variables::{self, DomainRecords, KindVariables, Record, Time};
 use crate::customers::mail::{Draft, NotificationKind};
-use crate::mx::advice::{Adviser, MxRecord, Obstacle, from_scratch};
+use crate::mx::advice::{Adviser, MxRecord, NoAdvice, default_records};
 
 /// The most MX records that a notification lists. Further domains follow the same pattern, and are
 /// only counted.
@@ -23,7 +23,7 @@ pub fn draft(state: &State, migration: &Migration, customer: &Customer, found: &
         _ if step.is_some_and(MigrationStep::is_notified) => NotificationKind::MigrationReminder,
         MigrationStage::Planned | MigrationStage::Announced { .. } => NotificationKind::Migration,
     };
-    let adviser = Adviser::planning(state);
+    let adviser = Adviser::for_planning(state);
     let mut facts = variables::Migration {
         ends: Time(migration.ends_at),
         reason: migration.text.clone(),
@@ -40,11 +40,11 @@ pub fn draft(state: &State, migration: &Migration, customer: &Customer, found: &
         let Some(domain) = state.domains().get(name) else { continue };
         let (advice, is_backup) = (adviser.advise(domain, lookup), domain.route == Route::Mx);
         let (list, records) = match advice.wanted {
-            Ok(_) | Err(Obstacle::NoOwnServer(_) | Obstacle::NoNames) if !advice.has_leaving => {
+            Ok(_) | Err(NoAdvice::NoOwnServer(_) | NoAdvice::NoNames) if !advice.has_leaving => {
                 continue;
             }
             Ok(records) => (&mut facts.domains, records),
-            Err(_) => (&mut facts.unchecked_domains, from_scratch(&facts.names, is_backup)),
+            Err(_) => (&mut facts.unchecked_domains, default_records(&facts.names, is_backup)),
         };
         listed += records.len().max(1);
         if listed > RECORDS_MAX {

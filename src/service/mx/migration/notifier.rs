@@ -17,13 +17,13 @@ use mxfleet_inbound::policy::contacts::contacts;
 
 use super::due::{self, is_ready};
 use super::notification;
-use super::survey::{Findings, Surveyor};
+use super::survey::{SurveyResults, Surveyor};
 use crate::customers::mail::{Mailer, are_notifications_on};
 
 const CHECK_EVERY: Duration = Duration::from_secs(1);
 /// The most notifications that one command records, and so the most that a change of leader can
 /// duplicate.
-const BATCH: usize = 20;
+const BATCH_SIZE: usize = 20;
 /// The actor name of this task's commands, for the audit log.
 const ACTOR: &str = "migration";
 
@@ -61,10 +61,12 @@ impl MigrationNotifier {
     async fn notify_next(&self) -> Result<bool, CommandError> {
         let Some(findings) = self.survey_next().await else { return Ok(false) };
         let state = self.cluster.view();
-        let Some(migration) = ready(&state) else { return Ok(false) };
+        let Some(migration) = ready_migration(&state) else { return Ok(false) };
         let (mut customers, mut without_contact) = (Vec::new(), Vec::new());
         let mut queued = Ok(());
-        for customer in due::due(&state, migration).take_while(|_| self.cluster.acts_for_fleet()) {
+        for customer in due::customers_to_notify(&state, migration)
+            .take_while(|_| self.cluster.acts_for_fleet())
+        {
             let Some(lookups) = findings.get(&customer.id) else { continue };
             let to = contacts(customer);
             if to.is_empty() {
@@ -90,28 +92,30 @@ impl MigrationNotifier {
 
     /// Looks up the MX records of the next batch of customers. Returns `None` if there is nothing
     /// to do for now.
-    async fn survey_next(&self) -> Option<Findings> {
+    async fn survey_next(&self) -> Option<SurveyResults> {
         let state = self.cluster.view();
         // The MX names that a notification recommends must serve mail, and cached MTA-STS policies
         // must allow them.
         let is_served = |names: &[String]| {
-            names.is_empty() || names.iter().any(|name| state.names().serves(name))
+            names.is_empty() || names.iter().any(|name| state.names().serves_mail(name))
         };
         let is_safe = |id: &str| {
             is_served(state.names().of_customer(id))
                 && state.mta_sts().wait_of_customer(id, wall_time()).is_none()
         };
-        let due = due::due(&state, ready(&state)?).filter(|row| is_safe(&row.id)).take(BATCH);
+        let due = due::customers_to_notify(&state, ready_migration(&state)?)
+            .filter(|row| is_safe(&row.id))
+            .take(BATCH_SIZE);
         let due: Vec<String> = due.map(|customer| customer.id.clone()).collect();
         if due.is_empty() {
             return None;
         }
-        if let Err(error) = self.mailer.check(&state) {
+        if let Err(error) = self.mailer.check_can_queue(&state) {
             tracing::warn!(%error, "cannot queue migration notifications");
             return None;
         }
         let findings = self.surveyor.look_up(due).await;
-        if let Err(error) = self.surveyor.record_steps(&findings).await {
+        if let Err(error) = self.surveyor.record_adoption(&findings).await {
             tracing::warn!(%error, "cannot record the survey before migration notifications");
             return None;
         }
@@ -133,6 +137,6 @@ impl MigrationNotifier {
 }
 
 /// Returns the newest migration if its notifications can be sent now.
-fn ready(state: &State) -> Option<&Migration> {
+fn ready_migration(state: &State) -> Option<&Migration> {
     state.migrations().newest().filter(|last| is_ready(state, last, wall_time()))
 }

@@ -16,7 +16,7 @@ use mxfleet_delivery::route::Router;
 use parking_lot::Mutex;
 use tokio::time::{Instant, sleep};
 
-use super::adoption::{adopted, of_domain, summarize, used_names};
+use super::adoption::{adopted_names, domain_result, summarize, used_names};
 use super::mta_sts::PolicyReader;
 use crate::mx::advice::{Adviser, Lookup, look_up};
 
@@ -29,16 +29,16 @@ const LOOKUPS_MAX: usize = 128;
 /// The most domains of one customer that are listed as blocked by their MTA-STS policy.
 const DOMAINS_MAX: usize = 20;
 /// The most customers or domains whose results one command records.
-const BATCH: usize = 200;
+const BATCH_SIZE: usize = 200;
 /// The actor name of this task's commands, for the audit log.
 const ACTOR: &str = "survey";
 
 /// The placeholder customer ID for the service's own domains. No real customer has this ID.
-const SERVICE: &str = "";
+const SERVICE_CUSTOMER_ID: &str = "";
 
 /// The result of a survey: for each customer ID, its domains in order of name, with their MX
 /// records.
-pub type Findings = BTreeMap<String, Vec<(String, Lookup)>>;
+pub type SurveyResults = BTreeMap<String, Vec<(String, Lookup)>>;
 
 /// Why the results of a survey were not recorded.
 #[derive(Debug, thiserror::Error)]
@@ -84,13 +84,13 @@ impl Surveyor {
         loop {
             tick(CHECK_EVERY).await;
             let state = self.cluster.view();
-            if !self.cluster.acts_for_fleet() || !state.names().are_used() {
+            if !self.cluster.acts_for_fleet() || !state.names().has_any() {
                 last = None;
                 continue;
             }
             let every = state.settings().get(settings::mx::SURVEY_INTERVAL);
             let recent = last.take().filter(|(earlier, at)| {
-                at.elapsed() < every && premises(earlier) == premises(&state)
+                at.elapsed() < every && survey_inputs(earlier) == survey_inputs(&state)
             });
             let customers = match &recent {
                 Some((earlier, _)) => {
@@ -110,7 +110,7 @@ impl Surveyor {
     }
 
     /// Looks up the MX records of all domains, and tracks the progress for a waiting operator.
-    pub async fn look_up_all(&self) -> Findings {
+    pub async fn look_up_all(&self) -> SurveyResults {
         let progress = Arc::new(Progress::default());
         *self.watched.lock() = Arc::downgrade(&progress);
         self.look_up_with(all_customers(&self.cluster.view()), &progress).await
@@ -124,16 +124,16 @@ impl Surveyor {
     }
 
     /// Looks up the MX records of all domains of `customers`.
-    pub async fn look_up(&self, customers: Vec<String>) -> Findings {
+    pub async fn look_up(&self, customers: Vec<String>) -> SurveyResults {
         self.look_up_with(customers, &Progress::default()).await
     }
 
-    async fn look_up_with(&self, customers: Vec<String>, progress: &Progress) -> Findings {
+    async fn look_up_with(&self, customers: Vec<String>, progress: &Progress) -> SurveyResults {
         let (state, mut findings, mut domains) =
-            (&self.cluster.view(), Findings::new(), Vec::new());
+            (&self.cluster.view(), SurveyResults::new(), Vec::new());
         for customer in customers {
             let rows = state.domains().of_customer(&customer).map(|row| row.name.as_str());
-            let own = state.settings().own_domains().filter(|_| customer == SERVICE);
+            let own = state.settings().own_domains().filter(|_| customer == SERVICE_CUSTOMER_ID);
             domains.extend(rows.chain(own).map(|name| (customer.clone(), name.to_owned())));
             findings.insert(customer, Vec::new());
         }
@@ -156,10 +156,10 @@ impl Surveyor {
             let (name, why) = (domain.to_owned(), "the DNS servers do not answer".to_owned());
             return Err(LookupError { name, why, is_silence: true, is_slow_name: false });
         }
-        let replies = self.dns.replies();
+        let replies = self.dns.reply_count();
         let lookup = look_up(&self.dns, &self.router, state, domain).await;
         let is_silence = lookup.as_ref().is_err_and(|error| error.is_silence);
-        if is_silence && self.dns.replies() == replies && !self.dns.responds().await {
+        if is_silence && self.dns.reply_count() == replies && !self.dns.is_responsive().await {
             progress.is_abandoned.store(true, Ordering::Relaxed);
         }
         lookup
@@ -172,10 +172,10 @@ impl Surveyor {
     ///
     /// Fails if a batch of results cannot be committed, as without a quorum, or is refused. Earlier
     /// batches stay recorded.
-    pub async fn record(&self, findings: &Findings) -> Result<u64, SurveyError> {
+    pub async fn record(&self, findings: &SurveyResults) -> Result<u64, SurveyError> {
         let reassigned = self.record_names(findings).await?;
         if open_migration(&self.cluster.view()).is_some() {
-            self.record_steps(findings).await?;
+            self.record_adoption(findings).await?;
         }
         Ok(reassigned)
     }
@@ -187,14 +187,14 @@ impl Surveyor {
     ///
     /// Fails if a batch of domains or customers cannot be committed, as without a quorum, or is
     /// refused. Earlier batches stay recorded.
-    pub async fn record_names(&self, findings: &Findings) -> Result<u64, SurveyError> {
+    pub async fn record_names(&self, findings: &SurveyResults) -> Result<u64, SurveyError> {
         self.record_domains(findings).await?;
         let state = self.cluster.view();
-        let adviser = Adviser::planning(&state);
+        let adviser = Adviser::for_planning(&state);
         let rows = findings.iter().map(|(id, lookups)| used_names(&adviser, id, lookups));
         let rows: Vec<_> = rows.filter(|row| state.names().is_changed_by(row)).collect();
         let mut reassigned = 0;
-        for rows in rows.chunks(BATCH) {
+        for rows in rows.chunks(BATCH_SIZE) {
             let command = Command::UsedNames { rows: rows.to_vec() };
             reassigned += self.cluster.change(ACTOR, wall_time(), command).await??;
         }
@@ -204,17 +204,21 @@ impl Surveyor {
         Ok(reassigned)
     }
 
-    async fn record_domains(&self, findings: &Findings) -> Result<(), SurveyError> {
+    async fn record_domains(&self, findings: &SurveyResults) -> Result<(), SurveyError> {
         let (state, now) = (self.cluster.view(), wall_time());
-        let adviser = Adviser::public(&state);
+        let adviser = Adviser::for_customers(&state);
         let changed = |(domain, lookup): &(String, Lookup)| {
             let is_own = state.settings().own_domains().any(|own| own == domain);
-            let found =
-                of_domain(&adviser, state.domains().get(domain).filter(|_| !is_own), lookup, now);
+            let found = domain_result(
+                &adviser,
+                state.domains().get(domain).filter(|_| !is_own),
+                lookup,
+                now,
+            );
             (!state.names().has_result(domain, &found)).then(|| (domain.clone(), found))
         };
         let rows: Vec<_> = findings.values().flatten().filter_map(changed).collect();
-        for rows in rows.chunks(BATCH) {
+        for rows in rows.chunks(BATCH_SIZE) {
             let command = NameCommand::Surveyed { domains: rows.to_vec() };
             self.cluster.change(ACTOR, wall_time(), command).await??;
         }
@@ -227,19 +231,20 @@ impl Surveyor {
     ///
     /// Fails if a batch of customers cannot be committed, as without a quorum, or is refused.
     /// Earlier batches stay recorded.
-    pub async fn record_steps(&self, findings: &Findings) -> Result<(), SurveyError> {
+    pub async fn record_adoption(&self, findings: &SurveyResults) -> Result<(), SurveyError> {
         let (state, at) = (self.cluster.view(), wall_time());
         let Some(migration) = state.migrations().newest() else { return Ok(()) };
-        let adviser = Adviser::planning(&state);
-        let mut disallowed = self.disallowed(policy_checks(&state, &adviser, findings)).await;
+        let adviser = Adviser::for_planning(&state);
+        let mut disallowed =
+            self.blocked_by_policy(policy_checks(&state, &adviser, findings)).await;
         let rows = findings.iter().map(|(customer, lookups)| SurveyRow {
             customer: customer.clone(),
             survey: summarize(&adviser, lookups, at),
-            adopted: adopted(&adviser, lookups, &migration.introduce),
+            adopted: adopted_names(&adviser, lookups, &migration.introduce),
             disallowed_by: disallowed.remove(customer).unwrap_or_default(),
         });
         let rows: Vec<SurveyRow> = rows.collect();
-        for rows in rows.chunks(BATCH) {
+        for rows in rows.chunks(BATCH_SIZE) {
             let command =
                 MigrationCommand::Surveyed { migration: migration.id, rows: rows.to_vec() };
             self.cluster.change(ACTOR, at, command).await??;
@@ -248,7 +253,7 @@ impl Surveyor {
     }
 
     /// Returns the domains whose MTA-STS policy does not allow their new MX names, by customer ID.
-    async fn disallowed(&self, checks: Vec<PolicyCheck>) -> BTreeMap<String, Vec<String>> {
+    async fn blocked_by_policy(&self, checks: Vec<PolicyCheck>) -> BTreeMap<String, Vec<String>> {
         let one = |check: PolicyCheck| async move {
             (self.policies.allows(&check.domain, &check.names).await, check)
         };
@@ -275,7 +280,11 @@ struct PolicyCheck {
 
 /// Returns the new MX names that each domain's MTA-STS policy must allow: the names that the domain
 /// has yet to add, and the migration's names that it has added.
-fn policy_checks(state: &State, adviser: &Adviser<'_>, findings: &Findings) -> Vec<PolicyCheck> {
+fn policy_checks(
+    state: &State,
+    adviser: &Adviser<'_>,
+    findings: &SurveyResults,
+) -> Vec<PolicyCheck> {
     let new = state.migrations().newest().map_or(&[][..], |migration| &migration.introduce);
     let check = |(domain, lookup): &(String, Lookup)| {
         // Policies that the fleet hosts need no check, because the fleet keeps them up to date.
@@ -295,12 +304,17 @@ fn policy_checks(state: &State, adviser: &Adviser<'_>, findings: &Findings) -> V
 }
 
 fn all_customers(state: &State) -> Vec<String> {
-    state.customers().iter().map(|row| row.id.clone()).chain([SERVICE.to_owned()]).collect()
+    state
+        .customers()
+        .iter()
+        .map(|row| row.id.clone())
+        .chain([SERVICE_CUSTOMER_ID.to_owned()])
+        .collect()
 }
 
 /// Returns the parts of the state that survey results depend on, apart from customers' domains. A
 /// change requires a complete survey.
-fn premises(state: &State) -> (Vec<(&str, NameStage, bool)>, Vec<&str>) {
+fn survey_inputs(state: &State) -> (Vec<(&str, NameStage, bool)>, Vec<&str>) {
     let names = state.names().iter().filter(|row| row.desired_host().is_some());
     (
         names.map(|row| (row.name.as_str(), row.stage, row.is_missing)).collect(),

@@ -52,7 +52,8 @@ impl Bench {
         let (cluster, dns) =
             (world.cluster.clone(), Dns::new(&[([127, 0, 0, 1], 1).into()], &limits()));
         let router = Router::new(cluster.clone(), dns.clone(), Default::default(), 25, &limits());
-        let (tls, allowed) = (client::verified(&Roots::unrelated()).unwrap(), Default::default());
+        let (tls, allowed) =
+            (client::verifying_tls_config(&Roots::unrelated()).unwrap(), Default::default());
         let surveyor = Surveyor::new(cluster.clone(), router, PolicyReader { dns, tls, allowed });
         let notifier = MigrationNotifier { cluster, mailer, surveyor };
         let bench = Self { world, notifier };
@@ -157,7 +158,7 @@ impl Bench {
     fn due(&self) -> Vec<String> {
         let state = self.world.cluster.view();
         let migration = state.migrations().newest().unwrap();
-        due::due(&state, migration).map(|customer| customer.id.clone()).collect()
+        due::customers_to_notify(&state, migration).map(|customer| customer.id.clone()).collect()
     }
 
     fn queued(&self) -> usize {

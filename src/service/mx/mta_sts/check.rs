@@ -10,8 +10,8 @@ use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 use tokio::time::timeout;
 
-use super::record::{self, OWNER_PREFIX, Published};
-use super::{HOST_PREFIX, LOOKUP_TIMEOUT, Policies, waits_for};
+use super::record::{self, OWNER_PREFIX, PublishedIds};
+use super::{HOST_PREFIX, LOOKUP_TIMEOUT, Policies, describe_wait};
 use crate::probe::Prober;
 
 /// The most hosts from a domain's MX records whose certificates are checked.
@@ -42,7 +42,7 @@ pub struct AliasRow {
 
 impl AliasRow {
     /// Returns whether the record is in DNS, as text for display.
-    pub fn verdict(&self) -> &'static str {
+    pub fn status_text(&self) -> &'static str {
         match self.published {
             Some(true) => "published",
             Some(false) => "missing",
@@ -59,14 +59,14 @@ impl Policies {
             return Vec::new();
         }
         let site = site_host(state).map(str::to_owned);
-        let targets = [(OWNER_PREFIX, record::owner(state)), (HOST_PREFIX, site)];
+        let targets = [(OWNER_PREFIX, record::owner_name(state)), (HOST_PREFIX, site)];
         let targets = targets.into_iter().filter_map(|(prefix, to)| Some((prefix, to?)));
         join_all(targets.map(|(prefix, to)| self.alias(format!("{prefix}{domain}"), to))).await
     }
 
     async fn alias(&self, name: String, target: String) -> AliasRow {
         let lookup = async {
-            let (aliases, addresses) = self.dns.leads_to(&name).await.ok()?;
+            let (aliases, addresses) = self.dns.aliases_and_addresses(&name).await.ok()?;
             if aliases.contains(&target) || addresses.is_empty() {
                 return Some(aliases.contains(&target));
             }
@@ -87,10 +87,10 @@ impl Policies {
         }
         let (records, published, certificates) = tokio::join!(
             self.aliases(state, &row.name),
-            Published::read(&self.dns, state),
+            PublishedIds::read(&self.dns, state),
             self.certificate_problems(prober, state, row),
         );
-        let outdated = record::line(state).filter(|_| published.differs_from(state));
+        let outdated = record::zone_line(state).filter(|_| published.differs_from(state));
         let outdated = outdated.map(|line| format!("DNS does not have this record yet: {line}"));
         let is_suspended = state
             .customers()
@@ -102,7 +102,7 @@ impl Policies {
             .chain(outdated)
             .chain(certificates);
         let wait = state.mta_sts().wait_of_domain(row, wall_time());
-        let waits_for = wait.map(|wait| waits_for(state, wait));
+        let waits_for = wait.map(|wait| describe_wait(state, wait));
         Some(MtaStsRow { records, problems: problems.collect(), waits_for })
     }
 
@@ -157,7 +157,7 @@ async fn certificate_problem(prober: &Prober, state: &State, host: &str) -> Opti
 
 fn missing_settings(state: &State) -> impl Iterator<Item = String> {
     let missing = [
-        (record::owner(state).is_none(), "mx.zone"),
+        (record::owner_name(state).is_none(), "mx.zone"),
         (site_host(state).is_none(), "site.url, with a host name"),
     ];
     let missing = missing.into_iter().filter(|(is_missing, _)| *is_missing);

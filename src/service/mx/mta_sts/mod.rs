@@ -22,13 +22,13 @@ use tokio::time::{Instant, timeout};
 pub use self::check::{AliasRow, MtaStsRow};
 pub(super) use self::record::record;
 use mxfleet_base::resolver::Dns;
-use mxfleet_base::system::clock::{moment, wall_time};
+use mxfleet_base::system::clock::{format_time, wall_time};
 
 /// The prefix of the host name that serves a domain's policy (RFC 8461 section 3.2).
 pub const HOST_PREFIX: &str = "mta-sts.";
 /// How long a policy request waits for the newest replicated state, which never arrives without a
 /// quorum.
-const CATCH_UP_TIMEOUT: Duration = timers::ANSWER;
+const CATCH_UP_TIMEOUT: Duration = timers::ANSWER_TIMEOUT;
 /// The time limit for a DNS lookup. Senders wait only a few seconds for a policy.
 const LOOKUP_TIMEOUT: Duration = Duration::from_secs(2);
 
@@ -75,11 +75,11 @@ impl Policies {
     /// Returns [`NoPolicy::NotHosted`] if the domain has no policy here, [`NoPolicy::Outdated`] if
     /// neither the leader nor DNS confirms that this host's state is recent enough, and
     /// [`NoPolicy::UnknownHosts`] if the domain's MX hosts are unknown.
-    pub async fn text(&self, domain: &str) -> Result<String, NoPolicy> {
+    pub async fn policy_text(&self, domain: &str) -> Result<String, NoPolicy> {
         let is_current = self.catch_up().await;
         let state = self.cluster.view();
         let mut policy = state.mta_sts().policy(domain, wall_time()).ok_or(NoPolicy::NotHosted)?;
-        if !is_current && !record::Published::read(&self.dns, &state).await.is_known_to(&state) {
+        if !is_current && !record::PublishedIds::read(&self.dns, &state).await.is_known_to(&state) {
             return Err(NoPolicy::Outdated);
         }
         if policy.mode == MtaStsMode::Off {
@@ -116,7 +116,7 @@ impl Policies {
     /// fails.
     async fn mx_hosts(&self, domain: &str) -> Option<Vec<String>> {
         let lookup = async {
-            let mut records = self.dns.exchangers(domain).await.ok()?;
+            let mut records = self.dns.mx_records(domain).await.ok()?;
             if records.is_empty() && !self.dns.addresses(domain).await.ok()?.is_empty() {
                 records.push((0, domain.to_owned())); // the implicit MX (RFC 5321 section 5.1)
             }
@@ -150,15 +150,15 @@ fn render(policy: &MtaStsPolicy) -> String {
 
 /// Describes an MTA-STS wait for operators. The text completes the sentence "The MX name waits for
 /// ...".
-pub fn waits_for(state: &State, (wait, name): (MtaStsWait, &str)) -> String {
+pub fn describe_wait(state: &State, (wait, name): (MtaStsWait, &str)) -> String {
     match wait {
         MtaStsWait::Caches { until } => {
-            format!("cached MTA-STS policies without {name} to expire on {}", moment(until))
+            format!("cached MTA-STS policies without {name} to expire on {}", format_time(until))
         }
         MtaStsWait::Record => format!(
             "the name servers to publish {} (see `mxfleet name zone`), and then for cached \
              MTA-STS policies without {name} to expire",
-            record::line(state).unwrap_or_default()
+            record::zone_line(state).unwrap_or_default()
         ),
         MtaStsWait::Certificate => format!(
             "a valid certificate for {name}, which MTA-STS requires (`mxfleet name cert add`)"
@@ -167,9 +167,9 @@ pub fn waits_for(state: &State, (wait, name): (MtaStsWait, &str)) -> String {
 }
 
 /// Returns the text that explains to a customer why its MX records must not change yet.
-pub fn ask_to_wait(wait: MtaStsWait) -> String {
+pub fn customer_wait_text(wait: MtaStsWait) -> String {
     let when = match wait {
-        MtaStsWait::Caches { until } => format!("on {}", moment(until)),
+        MtaStsWait::Caches { until } => format!("on {}", format_time(until)),
         MtaStsWait::Record | MtaStsWait::Certificate => "when it is ready".to_owned(),
     };
     format!(

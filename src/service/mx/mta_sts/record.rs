@@ -13,19 +13,19 @@ const TEXT_PREFIX: &str = "v=STSv1; id=";
 
 /// Returns the DNS name of the fleet's MTA-STS TXT record, which customers point their CNAME
 /// records to.
-pub(super) fn owner(state: &State) -> Option<String> {
+pub(super) fn owner_name(state: &State) -> Option<String> {
     state.settings().get(settings::mx::ZONE).map(|zone| format!("{OWNER_PREFIX}{zone}"))
 }
 
 /// Returns the name, the TTL in seconds and the text of the MTA-STS TXT record, or `None` if the
 /// fleet has never hosted a policy.
 pub(in crate::mx) fn record(state: &State) -> Option<(String, u32, String)> {
-    Some((owner(state)?, ttl_s(state), text(state)?))
+    Some((owner_name(state)?, ttl_s(state), text(state)?))
 }
 
 /// Returns the MTA-STS TXT record as a line of a zone file.
-pub(super) fn line(state: &State) -> Option<String> {
-    Some(format!("{}. IN TXT \"{}\"", owner(state)?, text(state)?))
+pub(super) fn zone_line(state: &State) -> Option<String> {
+    Some(format!("{}. IN TXT \"{}\"", owner_name(state)?, text(state)?))
 }
 
 fn text(state: &State) -> Option<String> {
@@ -41,7 +41,7 @@ fn ttl_s(state: &State) -> u32 {
 
 /// The MTA-STS policy IDs that the name servers currently publish.
 #[derive(Debug, PartialEq, Eq)]
-pub(super) struct Published {
+pub(super) struct PublishedIds {
     /// The policy ID at each name server that answered; `None` for a server without the record.
     ids: Vec<Option<u64>>,
     /// Whether all name servers answered.
@@ -50,25 +50,27 @@ pub(super) struct Published {
     pub(super) ttl_s: u32,
 }
 
-impl Published {
+impl PublishedIds {
     /// Reads the policy ID from the zone's name servers, or from the resolver if none are
     /// configured.
     pub(super) async fn read(dns: &Dns, state: &State) -> Self {
-        let Some(owner) = owner(state) else {
+        let Some(owner) = owner_name(state) else {
             return Self { ids: vec![None], is_complete: true, ttl_s: 0 };
         };
         let mut servers = state.settings().get(settings::mx::DNS_SERVERS);
         if servers.is_empty() {
             servers.extend(state.settings().get(settings::mx::DNS_PRIMARY));
         }
-        let mut asked: Vec<Dns> = servers.into_iter().map(|server| dns.only(server)).collect();
+        let mut asked: Vec<Dns> =
+            servers.into_iter().map(|server| dns.with_server(server)).collect();
         if asked.is_empty() {
             asked.push(dns.clone());
         }
-        let lookups = asked.iter().map(|dns| timeout(LOOKUP_TIMEOUT, dns.fresh_texts(&owner)));
+        let lookups =
+            asked.iter().map(|dns| timeout(LOOKUP_TIMEOUT, dns.uncached_txt_records(&owner)));
         let (mut ids, mut ttl_s) = (Vec::new(), ttl_s(state));
         for (texts, ttl) in join_all(lookups).await.into_iter().flatten().flatten() {
-            let id = id_in(&texts);
+            let id = parse_policy_id(&texts);
             if id.is_some() {
                 ttl_s = ttl_s.max(u32::try_from(ttl.as_secs()).unwrap_or(u32::MAX));
             }
@@ -98,7 +100,7 @@ impl Published {
 
 /// Returns the lowest policy ID in the TXT records of a name. An ID that the fleet did not create
 /// counts as 0, the oldest.
-fn id_in(texts: &[String]) -> Option<u64> {
+fn parse_policy_id(texts: &[String]) -> Option<u64> {
     let id = |text: &String| text.strip_prefix(TEXT_PREFIX)?.trim_end_matches(';').parse().ok();
     let records = texts.iter().filter(|text| text.starts_with("v=STSv1"));
     records.map(|text| id(text).unwrap_or(0)).min()
@@ -112,8 +114,8 @@ mod tests {
     fn an_id_is_published_when_no_server_can_have_an_older_one() {
         let oldest = |servers: &[&[&str]], is_complete| {
             let owned = |texts: &[&str]| texts.iter().map(ToString::to_string).collect::<Vec<_>>();
-            let ids = servers.iter().map(|texts| id_in(&owned(texts))).collect();
-            Published { ids, is_complete, ttl_s: 60 }.oldest(9)
+            let ids = servers.iter().map(|texts| parse_policy_id(&owned(texts))).collect();
+            PublishedIds { ids, is_complete, ttl_s: 60 }.oldest(9)
         };
         assert_eq!(oldest(&[&["v=STSv1; id=9"], &["other", "v=STSv1; id=7;"]], true), Some(7));
         assert_eq!(oldest(&[&["v=STSv1; id=9"], &[]], true), Some(9));

@@ -9,13 +9,13 @@ use mxfleet_cluster::{MtaStsCommand, State, UnixTime, tick};
 use tokio::time::{Instant, sleep};
 
 use super::Policies;
-use super::record::Published;
+use super::record::PublishedIds;
 
 /// The pause between two rounds of DNS lookups. The resolver's cache answers them until a TTL has
 /// passed.
 const CHECK_EVERY: Duration = Duration::from_secs(1);
 /// The number of domains that are looked up concurrently and recorded with one command.
-const BATCH: usize = 32;
+const BATCH_SIZE: usize = 32;
 /// The pause after a batch, so that there are at most 128 lookups a second.
 const BATCH_PAUSE: Duration = Duration::from_millis(250);
 /// The most MX changes of one domain that are recorded within [`CHANGES_PERIOD`]. Each change
@@ -42,7 +42,7 @@ impl Policies {
             };
             let recorded = state.mta_sts().published_id();
             if recorded < newest {
-                let found = Published::read(&self.dns, &state).await;
+                let found = PublishedIds::read(&self.dns, &state).await;
                 if let Some(id) =
                     found.oldest(newest).filter(|id| (recorded + 1..=newest).contains(id))
                 {
@@ -68,7 +68,7 @@ impl Policies {
             }
             let is_calm = |domain: &&str| changes.get(*domain).is_none_or(|n| *n < CHANGES_MAX);
             let domains: Vec<&str> = state.mta_sts().domains().filter(is_calm).collect();
-            for batch in domains.chunks(BATCH) {
+            for batch in domains.chunks(BATCH_SIZE) {
                 for domain in self.observe(&state, batch).await {
                     *changes.entry(domain).or_insert(0) += 1;
                 }
@@ -84,7 +84,7 @@ impl Policies {
         let found = batch.iter().zip(found);
         let domains: Vec<(String, Vec<String>)> = found
             .filter_map(|(domain, hosts)| Some(((*domain).to_owned(), hosts?)))
-            .filter(|(domain, hosts)| state.mta_sts().differs(domain, hosts, self.now()))
+            .filter(|(domain, hosts)| state.mta_sts().mx_hosts_differ(domain, hosts, self.now()))
             .collect();
         let names: Vec<String> = domains.iter().map(|(domain, _)| domain.clone()).collect();
         if names.is_empty() || !self.propose(MtaStsCommand::Observed { domains }).await {

@@ -8,7 +8,7 @@ use std::net::{IpAddr, Ipv4Addr, Ipv6Addr, SocketAddr};
 use std::os::fd::{AsRawFd as _, RawFd};
 use std::time::{Duration, Instant};
 
-use mxfleet_base::system::source_address::any;
+use mxfleet_base::system::source_address::unspecified_like;
 use nix::cmsg_space;
 use nix::libc::{
     SO_EE_ORIGIN_ICMP, SO_EE_ORIGIN_ICMP6, sock_extended_err, sockaddr_in, sockaddr_in6,
@@ -22,7 +22,7 @@ use tokio::time::timeout;
 
 /// The base of the UDP destination ports, which are usually closed. Each hop has its own port, as
 /// in other traceroute programs.
-const PORT: u16 = 33_433;
+const BASE_PORT: u16 = 33_433;
 const PAYLOAD: [u8; 32] = [0; 32];
 
 /// What the ICMP reply to a traceroute datagram means.
@@ -51,7 +51,7 @@ pub(super) async fn send(
     let answer = async {
         loop {
             socket.ready(Interest::ERROR).await?;
-            match socket.try_io(Interest::ERROR, || read(socket.as_raw_fd())) {
+            match socket.try_io(Interest::ERROR, || read_error_queue(socket.as_raw_fd())) {
                 Ok(Some((from, answer))) => return Ok((from, answer, sent.elapsed())),
                 Ok(None) => {}
                 Err(error) if error.kind() == io::ErrorKind::WouldBlock => {}
@@ -63,7 +63,7 @@ pub(super) async fn send(
 }
 
 fn open(from: Option<IpAddr>, to: IpAddr, hops: u8) -> io::Result<UdpSocket> {
-    let socket = std::net::UdpSocket::bind((from.unwrap_or(any(to)), 0))?;
+    let socket = std::net::UdpSocket::bind((from.unwrap_or(unspecified_like(to)), 0))?;
     socket.set_nonblocking(true)?;
     match to {
         IpAddr::V4(_) => {
@@ -75,13 +75,13 @@ fn open(from: Option<IpAddr>, to: IpAddr, hops: u8) -> io::Result<UdpSocket> {
             setsockopt(&socket, sockopt::Ipv6Ttl, &i32::from(hops))?;
         }
     }
-    socket.connect(SocketAddr::new(to, PORT + u16::from(hops)))?;
+    socket.connect(SocketAddr::new(to, BASE_PORT + u16::from(hops)))?;
     UdpSocket::from_std(socket)
 }
 
 /// Reads the next entry of the socket's error queue. Returns `None` unless it is an ICMP reply from
 /// a router or the destination.
-fn read(socket: RawFd) -> io::Result<Option<(IpAddr, HopResult)>> {
+fn read_error_queue(socket: RawFd) -> io::Result<Option<(IpAddr, HopResult)>> {
     let (mut returned, mut control) =
         ([0; PAYLOAD.len()], cmsg_space!(sock_extended_err, sockaddr_in6));
     let mut place = [IoSliceMut::new(&mut returned)];
@@ -90,11 +90,11 @@ fn read(socket: RawFd) -> io::Result<Option<(IpAddr, HopResult)>> {
     for entry in message.cmsgs()? {
         let reply = match entry {
             ControlMessageOwned::Ipv4RecvErr(error, from) => {
-                from.and_then(|from| answer_v4(&error).map(|answer| (ip_v4(from), answer)))
+                from.and_then(|from| classify_icmp_v4(&error).map(|answer| (ip_v4(from), answer)))
             }
             ControlMessageOwned::Ipv6RecvErr(error, from) => from.and_then(|from| {
                 let ip = Ipv6Addr::from(from.sin6_addr.s6_addr);
-                answer_v6(&error).map(|answer| (ip.into(), answer))
+                classify_icmp_v6(&error).map(|answer| (ip.into(), answer))
             }),
             _ => None,
         };
@@ -110,7 +110,7 @@ fn ip_v4(from: sockaddr_in) -> IpAddr {
 }
 
 /// Interprets the type and code of an ICMP error (RFC 792, RFC 1812 section 5.2.7).
-fn answer_v4(error: &sock_extended_err) -> Option<HopResult> {
+fn classify_icmp_v4(error: &sock_extended_err) -> Option<HopResult> {
     match (error.ee_origin, error.ee_type, error.ee_code) {
         (origin, _, _) if origin != SO_EE_ORIGIN_ICMP => None,
         (_, 11, 0) => Some(HopResult::Passed),
@@ -124,7 +124,7 @@ fn answer_v4(error: &sock_extended_err) -> Option<HopResult> {
 }
 
 /// Interprets the type and code of an ICMPv6 error (RFC 4443 section 3).
-fn answer_v6(error: &sock_extended_err) -> Option<HopResult> {
+fn classify_icmp_v6(error: &sock_extended_err) -> Option<HopResult> {
     match (error.ee_origin, error.ee_type, error.ee_code) {
         (origin, _, _) if origin != SO_EE_ORIGIN_ICMP6 => None,
         (_, 3, 0) => Some(HopResult::Passed),
@@ -155,15 +155,15 @@ mod tests {
 
     #[test]
     fn replies_of_routers_are_interpreted() {
-        assert_eq!(answer_v4(&error(SO_EE_ORIGIN_ICMP, 11, 0)), Some(HopResult::Passed));
-        assert_eq!(answer_v4(&error(SO_EE_ORIGIN_ICMP, 3, 3)), Some(HopResult::Reached));
-        assert_eq!(answer_v4(&error(SO_EE_ORIGIN_ICMP, 4, 0)), None);
-        assert_eq!(answer_v4(&error(SO_EE_ORIGIN_ICMP6, 3, 3)), None);
-        assert_eq!(answer_v6(&error(SO_EE_ORIGIN_ICMP6, 3, 0)), Some(HopResult::Passed));
-        assert_eq!(answer_v6(&error(SO_EE_ORIGIN_ICMP6, 1, 4)), Some(HopResult::Reached));
+        assert_eq!(classify_icmp_v4(&error(SO_EE_ORIGIN_ICMP, 11, 0)), Some(HopResult::Passed));
+        assert_eq!(classify_icmp_v4(&error(SO_EE_ORIGIN_ICMP, 3, 3)), Some(HopResult::Reached));
+        assert_eq!(classify_icmp_v4(&error(SO_EE_ORIGIN_ICMP, 4, 0)), None);
+        assert_eq!(classify_icmp_v4(&error(SO_EE_ORIGIN_ICMP6, 3, 3)), None);
+        assert_eq!(classify_icmp_v6(&error(SO_EE_ORIGIN_ICMP6, 3, 0)), Some(HopResult::Passed));
+        assert_eq!(classify_icmp_v6(&error(SO_EE_ORIGIN_ICMP6, 1, 4)), Some(HopResult::Reached));
         let forbidden = Some(HopResult::Refused("blocked by a filter"));
-        assert_eq!(answer_v4(&error(SO_EE_ORIGIN_ICMP, 3, 13)), forbidden);
-        assert_eq!(answer_v6(&error(SO_EE_ORIGIN_ICMP6, 1, 1)), forbidden);
+        assert_eq!(classify_icmp_v4(&error(SO_EE_ORIGIN_ICMP, 3, 13)), forbidden);
+        assert_eq!(classify_icmp_v6(&error(SO_EE_ORIGIN_ICMP6, 1, 1)), forbidden);
     }
 
     #[tokio::test]

@@ -10,18 +10,18 @@ use mxfleet_delivery::client::Grade;
 use tokio::task::JoinSet;
 
 use self::datagram::HopResult;
-use super::ping::port;
-use super::report::{Details, Finding, milliseconds};
+use super::ping::measure_connect;
+use super::report::{Details, Finding, format_ms};
 
 /// The highest hop limit (TTL) that a traceroute tries.
 const HOPS_MAX: u8 = 30;
 /// The number of hops that are probed concurrently.
-const WAVE: u8 = 6;
+const CONCURRENT_HOPS: u8 = 6;
 /// The most datagrams sent for each hop. Routers drop some datagrams, and limit the rate of their
 /// replies.
 const TRIES: usize = 2;
 /// How long to wait for each reply. If no hop replies, the whole traceroute takes nine seconds.
-const WAIT: Duration = Duration::from_millis(900);
+const REPLY_TIMEOUT: Duration = Duration::from_millis(900);
 
 /// The result for one hop.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -39,7 +39,8 @@ pub(super) async fn trace(
     address: SocketAddr,
     shown: impl Fn(IpAddr) -> bool,
 ) -> Vec<Finding> {
-    let (hops, port) = tokio::join!(hops(from, address.ip().to_canonical()), port(from, address));
+    let (hops, port) =
+        tokio::join!(hops(from, address.ip().to_canonical()), measure_connect(from, address));
     let mut findings = match hops {
         Ok(hops) => report(&hops, shown),
         Err(error) => {
@@ -54,9 +55,9 @@ pub(super) async fn trace(
 
 async fn hops(from: Option<IpAddr>, to: IpAddr) -> io::Result<Vec<Hop>> {
     let mut hops = Vec::new();
-    for first in (1..=HOPS_MAX).step_by(usize::from(WAVE)) {
+    for first in (1..=HOPS_MAX).step_by(usize::from(CONCURRENT_HOPS)) {
         let mut wave = JoinSet::new();
-        for number in first..first + WAVE {
+        for number in first..first + CONCURRENT_HOPS {
             wave.spawn(async move { (number, hop(from, to, number).await) });
         }
         let mut found = mxfleet_cluster::results_of(wave).await;
@@ -80,7 +81,7 @@ async fn hops(from: Option<IpAddr>, to: IpAddr) -> io::Result<Vec<Hop>> {
 
 async fn hop(from: Option<IpAddr>, to: IpAddr, number: u8) -> io::Result<Hop> {
     for _ in 0..TRIES {
-        if let Some(reply) = datagram::send(from, to, number, WAIT).await? {
+        if let Some(reply) = datagram::send(from, to, number, REPLY_TIMEOUT).await? {
             return Ok(Hop { number, reply: Some(reply) });
         }
     }
@@ -90,7 +91,8 @@ async fn hop(from: Option<IpAddr>, to: IpAddr, number: u8) -> io::Result<Hop> {
 /// Converts `hops` to findings. The silent hops at the end become a single finding.
 fn report(hops: &[Hop], shown: impl Fn(IpAddr) -> bool) -> Vec<Finding> {
     let reply = hops.iter().rposition(|hop| hop.reply.is_some()).map_or(0, |last| last + 1);
-    let mut findings: Vec<Finding> = hops[..reply].iter().map(|hop| row(hop, &shown)).collect();
+    let mut findings: Vec<Finding> =
+        hops[..reply].iter().map(|hop| hop_finding(hop, &shown)).collect();
     if let Some(silent) = hops.get(reply) {
         let details = Details::Hop { hop: silent.number, router: None, time: None };
         let text = "no more replies; many networks do not reply to traceroute";
@@ -99,7 +101,7 @@ fn report(hops: &[Hop], shown: impl Fn(IpAddr) -> bool) -> Vec<Finding> {
     findings
 }
 
-fn row(hop: &Hop, shown: &impl Fn(IpAddr) -> bool) -> Finding {
+fn hop_finding(hop: &Hop, shown: &impl Fn(IpAddr) -> bool) -> Finding {
     let nothing = Details::Hop { hop: hop.number, router: None, time: None };
     let Some((from, answer, after)) = hop.reply else {
         return Finding::new(nothing, None, "no answer");
@@ -110,7 +112,7 @@ fn row(hop: &Hop, shown: &impl Fn(IpAddr) -> bool) -> Finding {
         Some(from) => from.to_string(),
         None => "a private address".to_owned(),
     };
-    let took = milliseconds(after);
+    let took = format_ms(after);
     match answer {
         HopResult::Passed => Finding::new(details, None, &format!("{who}, {took}")),
         HopResult::Reached => {

@@ -4,19 +4,21 @@ use axum::extract::{Path, Request};
 use axum::response::Response;
 use maud::{Markup, html};
 use mxfleet_admin::call::Call;
-use mxfleet_admin::customers::{CustomerArgs, CustomerCall, CustomerRow, CustomerValues, faults};
-use mxfleet_admin::domains::{DomainArgs, DomainValues, check_first};
+use mxfleet_admin::customers::{
+    CustomerArgs, CustomerCall, CustomerRow, CustomerValues, field_errors,
+};
+use mxfleet_admin::domains::{DomainArgs, DomainValues, check_first_domain};
 use mxfleet_admin::own::Own;
 use mxfleet_admin::protocol::Changed;
 
 use super::super::domains::{self, ROUTE_HINT};
-use super::super::forms::{Form, Frame, Typed, require};
+use super::super::forms::{Form, FormLayout, SubmittedFields, require_permission};
 use super::super::session::Session;
 use super::super::standing::customer_path;
-use super::super::{Shown, done};
-use super::{named, title};
+use super::super::{PageResult, done};
+use super::{display_name, find_customer};
 
-const NEW: &[&str] = &["id", "name", "contacts", "domain", "route"];
+const ADD_FORM_FIELDS: &[&str] = &["id", "name", "contacts", "domain", "route"];
 
 pub(super) fn add_call(args: CustomerArgs) -> Call {
     Call::Customer(CustomerCall::Add(args))
@@ -37,7 +39,7 @@ fn fields(form: &Form) -> Markup {
 
 /// Returns the customer's values that were changed in `form`. An empty name is replaced by the
 /// customer's `id`.
-fn values(form: &Form, id: &str) -> CustomerValues {
+fn changed_values(form: &Form, id: &str) -> CustomerValues {
     let addresses = |text: &str| {
         let words = text.split(|c: char| c.is_whitespace() || c == ',' || c == ';');
         words.filter(|word| !word.is_empty()).map(str::to_owned).collect()
@@ -59,27 +61,27 @@ fn add_page(session: &Session, form: &Form) -> Response {
     };
     let (trail, title) = (&[("/customers", "Customers")], "Add a customer");
     let buttons = html! { button { "Add customer" } };
-    form.page(session, &Frame { trail, title, action: "/add-customer", buttons }, &fields)
+    form.page(session, &FormLayout { trail, title, action: "/add-customer", buttons }, &fields)
 }
 
 /// Handles `GET /add-customer`: shows the empty form for a new customer.
-pub(super) async fn blank(session: Session) -> Shown {
-    require(&session, &add_call(CustomerArgs::default()))?;
-    Ok(add_page(&session, &Form::blank(NEW)))
+pub(super) async fn show_add_form(session: Session) -> PageResult {
+    require_permission(&session, &add_call(CustomerArgs::default()))?;
+    Ok(add_page(&session, &Form::blank(ADD_FORM_FIELDS)))
 }
 
 /// Returns the new customer's first domain, if `form` specifies one, and marks any invalid domain
 /// fields in the form.
 fn first_domain(session: &Session, form: &mut Form) -> Option<DomainArgs> {
-    form.given("domain").or(form.given("route"))?;
-    form.demand(&["domain", "route"]);
+    form.non_empty("domain").or(form.non_empty("route"))?;
+    form.require_fields(&["domain", "route"]);
     let values = DomainValues {
         customer: Own::given(form.value("id").to_owned()),
-        route: Own::given(form.given("route")?),
+        route: Own::given(form.non_empty("route")?),
         ..DomainValues::default()
     };
-    let args = DomainArgs { name: form.given("domain")?, values, ..DomainArgs::default() };
-    if let Err(mut error) = check_first(&session.admin, args.clone()) {
+    let args = DomainArgs { name: form.non_empty("domain")?, values, ..DomainArgs::default() };
+    if let Err(mut error) = check_first_domain(&session.admin, args.clone()) {
         // Move an error about the domain's `name` to the field `domain`, because `name` in this
         // form is the customer's name.
         if let Some(why) = error.fields.remove("name") {
@@ -92,14 +94,14 @@ fn first_domain(session: &Session, form: &mut Form) -> Option<DomainArgs> {
 
 /// Handles `POST /add-customer`. Adding the customer and adding its first domain are two calls, so
 /// both are validated before the first is made.
-pub(super) async fn add(session: Session, request: Request) -> Shown {
-    require(&session, &add_call(CustomerArgs::default()))?;
-    let mut form = Form::blank(NEW).filled(&session.fields(request).await?);
-    form.demand(&["id", "contacts"]);
+pub(super) async fn add(session: Session, request: Request) -> PageResult {
+    require_permission(&session, &add_call(CustomerArgs::default()))?;
+    let mut form = Form::blank(ADD_FORM_FIELDS).with_submitted(&session.parse_form(request).await?);
+    form.require_fields(&["id", "contacts"]);
     let id = form.value("id").to_owned();
-    let values = values(&form, &id);
-    for (field, why) in faults(&session.admin.cluster.view(), Some(&id), &values) {
-        form.mark(&field, &why);
+    let values = changed_values(&form, &id);
+    for (field, why) in field_errors(&session.admin.cluster.view(), Some(&id), &values) {
+        form.add_error(&field, &why);
     }
     let domain = first_domain(&session, &mut form);
     if !form.is_valid() {
@@ -125,7 +127,7 @@ pub(super) async fn add(session: Session, request: Request) -> Shown {
         Err(error) => {
             let fields = [("customer", "id"), ("name", "domain"), ("route", "route")];
             let typed = fields.map(|(there, here)| (there.to_owned(), form.value(here).to_owned()));
-            domains::retry_first(&session, &typed.into(), &error)
+            domains::retry_first_domain(&session, &typed.into(), &error)
         }
     })
 }
@@ -136,40 +138,42 @@ fn saved_form(customer: &CustomerRow) -> Form {
 
 fn edit_page(session: &Session, customer: &CustomerRow, form: &Form) -> Response {
     let path = customer_path(&customer.id);
-    let frame = Frame {
+    let frame = FormLayout {
         trail: &[("/customers", "Customers"), (&path, &customer.id)],
-        title: &format!("Edit {}", title(customer)),
+        title: &format!("Edit {}", display_name(customer)),
         action: &format!("{path}/edit"),
         buttons: html! { button { "Save" } },
     };
     let fields = html! {
         (fields(form))
         p .hint { "A change of the contacts ends its login links." }
-        (form.saved())
+        (form.hidden_saved_values())
     };
     form.page(session, &frame, &fields)
 }
 
 /// Handles `GET /customers/ID/edit`: shows the form with the customer's current values.
-pub(super) async fn open(session: Session, Path(id): Path<String>) -> Shown {
-    require(&session, &set_call(CustomerArgs::default()))?;
-    let customer = named(&session, &id).await?;
+pub(super) async fn show_edit_form(session: Session, Path(id): Path<String>) -> PageResult {
+    require_permission(&session, &set_call(CustomerArgs::default()))?;
+    let customer = find_customer(&session, &id).await?;
     Ok(edit_page(&session, &customer, &saved_form(&customer)))
 }
 
 /// Handles `POST /customers/ID/edit`: saves the changes, or shows the form again with its errors.
-pub(super) async fn save(session: Session, Path(id): Path<String>, request: Request) -> Shown {
-    require(&session, &set_call(CustomerArgs::default()))?;
-    let typed: Typed = session.fields(request).await?;
-    let customer = named(&session, &id).await?;
-    let mut form = saved_form(&customer).filled(&typed);
+pub(super) async fn save(session: Session, Path(id): Path<String>, request: Request) -> PageResult {
+    require_permission(&session, &set_call(CustomerArgs::default()))?;
+    let typed: SubmittedFields = session.parse_form(request).await?;
+    let customer = find_customer(&session, &id).await?;
+    let mut form = saved_form(&customer).with_submitted(&typed);
     if form.changed("contacts").is_some() {
-        form.demand(&["contacts"]);
+        form.require_fields(&["contacts"]);
     }
     if form.is_valid() {
-        let call = set_call(CustomerArgs { values: values(&form, &id), id, version: None });
-        match session.try_call_at::<Changed>(call, Some(customer.version)).await {
-            Ok(changed) => return Ok(done::saved(&customer_path(&customer.id), &changed)),
+        let call = set_call(CustomerArgs { values: changed_values(&form, &id), id, version: None });
+        match session.try_call_with_version::<Changed>(call, Some(customer.version)).await {
+            Ok(changed) => {
+                return Ok(done::redirect_after_save(&customer_path(&customer.id), &changed));
+            }
             Err(error) => form.refuse(&error),
         }
     }

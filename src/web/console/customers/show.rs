@@ -11,51 +11,53 @@ use mxfleet_admin::stats::StatsCall;
 use mxfleet_cluster::CustomerStatus;
 
 use super::super::domains::{self, mail_path};
-use super::super::done::Done;
+use super::super::done::FlashMessage;
 use super::super::session::Session;
-use super::super::standing::{Chosen, Standing, customer_path, offer, related};
-use super::super::{Shown, page};
+use super::super::standing::{
+    FleetSnapshot, PageFilters, button_if_allowed, customer_path, link_if_allowed,
+};
+use super::super::{PageResult, page};
 use super::change::set_call;
 use super::status::Step;
-use super::{list, named, title};
-use crate::components::health::{Health, Healths};
+use super::{display_name, find_customer, list};
+use crate::components::health::{DomainHealthIndex, Health};
 use crate::components::{
-    Level, Listing, alert, card, copyable, counted, heading, properties, time_of,
+    Level, TableQuery, alert, card, copyable, heading, pluralize, properties, time_from_rfc3339,
 };
 
 /// The maximum number of domain problems that are shown with the server's reply. The table of
 /// domains shows every problem.
 const PROBLEMS_MAX: usize = 5;
 /// The number of domains from which a customer's table of domains gets a search field.
-const SEARCHED_FROM: usize = 10;
+const SEARCH_ROWS_MIN: usize = 10;
 
 /// Handles `GET /customers/ID`: shows the customer's problems, domains, details and traffic.
 pub(super) async fn show(
     session: Session,
-    done: Done,
+    done: FlashMessage,
     Path(id): Path<String>,
-    Query(listing): Query<Listing>,
-    Query(chosen): Query<Chosen>,
-) -> Shown {
-    let (customer, path) = (named(&session, &id).await?, customer_path(&id));
+    Query(listing): Query<TableQuery>,
+    Query(chosen): Query<PageFilters>,
+) -> PageResult {
+    let (customer, path) = (find_customer(&session, &id).await?, customer_path(&id));
     let scope = Scope { customer: Some(id.clone()), domain: None };
     let of = StatsCall { customer: Some(id), ..StatsCall::default() };
     let (standing, traffic) =
-        tokio::join!(Standing::load(&session, scope), chosen.traffic(&session, &path, of));
-    let name = title(&customer).to_owned();
-    let content = move |standing: &Standing, healths: &Healths<'_>| {
+        tokio::join!(FleetSnapshot::load(&session, scope), chosen.traffic(&session, &path, of));
+    let name = display_name(&customer).to_owned();
+    let content = move |standing: &FleetSnapshot, healths: &DomainHealthIndex<'_>| {
         let (session, id) = (&standing.session, &customer.id);
         let sums = standing.state.customers().get(id);
         let beside = html! {
-            @if let Some(row) = sums { (list::Sums::new(standing, healths, row).status()) }
+            @if let Some(row) = sums { (list::DomainsSummary::new(standing, healths, row).status()) }
             (buttons(session, &customer))
         };
         let rows = standing.state.domains().of_customer(id);
         let rows: Vec<_> = rows.map(|row| domains::Row::new(standing, healths, row)).collect();
         html! {
-            (heading(&[("/customers", "Customers")], title(&customer), &beside))
+            (heading(&[("/customers", "Customers")], display_name(&customer), &beside))
             (done.render())
-            (standing.incomplete())
+            (standing.missing_queues_alert())
             (problems(standing, healths, &rows, &path))
             @if customer.status == CustomerStatus::Suspended {
                 (alert(Level::Reduced, &html! {
@@ -63,8 +65,8 @@ pub(super) async fn show(
                 }))
             }
             (card("Domains", &html! {
-                (table(session, rows, &listing.or_sorted("status"), &chosen.href(&path)))
-                @if session.may(&domains::add_call(DomainArgs::default())) {
+                (table(session, rows, &listing.with_default_sort("status"), &chosen.href(&path)))
+                @if session.may_call(&domains::add_call(DomainArgs::default())) {
                     div .actions {
                         a .button .quiet href={ "/add-domain?customer=" (id) } { "Add domain" }
                     }
@@ -84,31 +86,32 @@ fn buttons(session: &Session, customer: &CustomerRow) -> Markup {
         CustomerStatus::Suspended => Step::Resume,
     };
     html! {
-        (offer(session, &set_call(CustomerArgs::default()), &format!("{path}/edit"), "Edit"))
+        (button_if_allowed(session, &set_call(CustomerArgs::default()), &format!("{path}/edit"), "Edit"))
         @for step in [toggle, Step::Remove] {
-            (offer(session, &step.call(id), &step.path(id), step.verb()))
+            (button_if_allowed(session, &step.call(id), &step.path(id), step.verb()))
         }
     }
 }
 
 fn problems(
-    standing: &Standing,
-    healths: &Healths<'_>,
+    standing: &FleetSnapshot,
+    healths: &DomainHealthIndex<'_>,
     rows: &[domains::Row<'_>],
     path: &str,
 ) -> Markup {
     // Alias domains are skipped, because an alias would only repeat the problem of its target.
-    let failing = rows.iter().filter(|row| healths.of_delivery(row.domain) <= Health::Deferred);
+    let failing =
+        rows.iter().filter(|row| healths.delivery_health_of(row.domain) <= Health::Deferred);
     let mut failing: Vec<_> = failing.filter(|row| row.domain.alias_of().is_none()).collect();
     failing.sort_by_key(|row| (row.health(), std::cmp::Reverse(row.queued())));
     let more = failing.len().saturating_sub(PROBLEMS_MAX) as u64;
     html! {
         @for row in failing.iter().take(PROBLEMS_MAX) {
-            (standing.problem(healths, row.domain, false))
+            (standing.delay_alert(healths, row.domain, false))
         }
         @if more > 0 {
             p {
-                a href={ (path) "?sort=status" } { (counted(more, "more domain")) " with problems" }
+                a href={ (path) "?sort=status" } { (pluralize(more, "more domain")) " with problems" }
             }
         }
     }
@@ -117,10 +120,10 @@ fn problems(
 fn table(
     session: &Session,
     mut rows: Vec<domains::Row<'_>>,
-    listing: &Listing,
+    listing: &TableQuery,
     path: &str,
 ) -> Markup {
-    let (needle, is_long) = (listing.needle(), rows.len() >= SEARCHED_FROM);
+    let (needle, is_long) = (listing.needle(), rows.len() >= SEARCH_ROWS_MIN);
     rows.retain(|row| row.domain.name.contains(&needle));
     let if_empty = if needle.is_empty() { "It has no domains yet." } else { "No domain matches." };
     let mail = |row: &domains::Row<'_>| {
@@ -133,8 +136,8 @@ fn table(
     let table = domains::table(if_empty);
     let table = if session.may_open("/mail") { table.actions(mail) } else { table };
     html! {
-        @if is_long { (listing.search(path, "Domain", &html! {})) }
-        (table.page(rows, path, listing))
+        @if is_long { (listing.search_form(path, "Domain", &html! {})) }
+        (table.render_page(rows, path, listing))
     }
 }
 
@@ -150,13 +153,13 @@ fn details(session: &Session, customer: &CustomerRow) -> Markup {
             ("MX names", lines(&customer.names)),
         ]))
         div .actions {
-            @if session.may(&link_call(id)) {
+            @if session.may_call(&link_call(id)) {
                 form action={ (customer_path(id)) "/link" } method="post" {
                     button .quiet { "Create a login link" }
                 }
             }
-            (related(session, &format!("/blacklist?customer={id}"), "Blacklisted recipients"))
-            (related(session, &format!("/audit?find={id}"), "Audit log"))
+            (link_if_allowed(session, &format!("/blacklist?customer={id}"), "Blacklisted recipients"))
+            (link_if_allowed(session, &format!("/audit?find={id}"), "Audit log"))
         }
     }
 }
@@ -167,13 +170,13 @@ fn link_call(id: &str) -> Call {
 
 /// Handles `POST /customers/ID/link`: creates a login link and shows it. The handler does not
 /// redirect, because the link can be obtained only once.
-pub(super) async fn link(session: Session, Path(id): Path<String>) -> Shown {
+pub(super) async fn create_login_link(session: Session, Path(id): Path<String>) -> PageResult {
     let row: LinkRow = session.call(link_call(&id)).await?;
     let is_path = row.link.starts_with('/');
     let link = html! {
         p { (copyable(&row.link)) }
         p .aside {
-            "It is valid until " (time_of(&row.ends)) ". It acts in your name and with your \
+            "It is valid until " (time_from_rfc3339(&row.ends)) ". It acts in your name and with your \
              rights, so do not pass it on: customers request their own on the status page."
             @if is_path { " Put the address of the status page before it: site.url is not set." }
         }
@@ -189,6 +192,6 @@ pub(super) async fn link(session: Session, Path(id): Path<String>) -> Shown {
 
 /// Redirects a GET of the form's URL to the customer's page, because a restarted browser repeats a
 /// submitted form as a GET.
-pub(super) async fn back(Path(id): Path<String>) -> Redirect {
+pub(super) async fn redirect_to_customer(Path(id): Path<String>) -> Redirect {
     Redirect::to(&customer_path(&id))
 }

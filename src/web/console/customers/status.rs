@@ -4,14 +4,14 @@ use axum::extract::Path;
 use maud::html;
 use mxfleet_admin::call::Call;
 use mxfleet_admin::customers::CustomerCall;
-use mxfleet_admin::protocol::{Changed, word};
+use mxfleet_admin::protocol::{Changed, serialized_name};
 use serde::{Deserialize, Serialize};
 
-use super::super::forms::{Form, Frame, require};
+use super::super::forms::{Form, FormLayout, require_permission};
 use super::super::session::Session;
 use super::super::standing::customer_path;
-use super::super::{Shown, done};
-use super::{named, title};
+use super::super::{PageResult, done};
+use super::{display_name, find_customer};
 
 /// The action to take on a customer, as the last segment of the URL path names it.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
@@ -33,7 +33,7 @@ impl Step {
     }
 
     pub(super) fn path(self, id: &str) -> String {
-        format!("{}/{}", customer_path(id), word(self))
+        format!("{}/{}", customer_path(id), serialized_name(self))
     }
 
     pub(super) fn verb(self) -> &'static str {
@@ -45,9 +45,9 @@ impl Step {
     }
 }
 
-async fn page(session: &Session, id: &str, step: Step, form: &Form) -> Shown {
-    require(session, &step.call(id))?;
-    let customer = named(session, id).await?;
+async fn confirmation_page(session: &Session, id: &str, step: Step, form: &Form) -> PageResult {
+    require_permission(session, &step.call(id))?;
+    let customer = find_customer(session, id).await?;
     let has_domains = session.admin.cluster.view().domains().of_customer(id).next().is_some();
     let is_possible = step != Step::Remove || !has_domains;
     let effect = match step {
@@ -59,9 +59,9 @@ async fn page(session: &Session, id: &str, step: Step, form: &Form) -> Shown {
         Step::Remove if has_domains => "It still has domains. Remove them first.",
         Step::Remove => "Its contacts, login links and API tokens are deleted.",
     };
-    let frame = Frame {
+    let frame = FormLayout {
         trail: &[("/customers", "Customers"), (&customer_path(id), id)],
-        title: &format!("{} {}?", step.verb(), title(&customer)),
+        title: &format!("{} {}?", step.verb(), display_name(&customer)),
         action: &step.path(id),
         buttons: html! {
             @if is_possible {
@@ -74,12 +74,18 @@ async fn page(session: &Session, id: &str, step: Step, form: &Form) -> Shown {
 
 /// Handles `GET /customers/ID/STEP`: asks the operator to confirm suspending, resuming or removing
 /// the customer.
-pub(super) async fn confirm(session: Session, Path((id, step)): Path<(String, Step)>) -> Shown {
-    page(&session, &id, step, &Form::blank(&[])).await
+pub(super) async fn confirm(
+    session: Session,
+    Path((id, step)): Path<(String, Step)>,
+) -> PageResult {
+    confirmation_page(&session, &id, step, &Form::blank(&[])).await
 }
 
 /// Handles `POST /customers/ID/STEP`: suspends, resumes or removes the customer.
-pub(super) async fn take(session: Session, Path((id, step)): Path<(String, Step)>) -> Shown {
+pub(super) async fn change_status(
+    session: Session,
+    Path((id, step)): Path<(String, Step)>,
+) -> PageResult {
     let (path, what) = match step {
         Step::Suspend => (customer_path(&id), "suspended"),
         Step::Resume => (customer_path(&id), "resumed"),
@@ -87,6 +93,6 @@ pub(super) async fn take(session: Session, Path((id, step)): Path<(String, Step)
     };
     match session.try_call::<Changed>(step.call(&id)).await {
         Ok(changed) => Ok(done::redirect(&path, &format!("Customer {id} was {what}."), &changed)),
-        Err(error) => page(&session, &id, step, &Form::refused(&error)).await,
+        Err(error) => confirmation_page(&session, &id, step, &Form::refused(&error)).await,
     }
 }

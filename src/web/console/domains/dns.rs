@@ -10,19 +10,19 @@ use mxfleet_service::mx::mta_sts::MtaStsRow;
 
 use super::super::session::Session;
 use super::super::standing::domain_path;
-use super::super::{Shown, page};
-use super::named;
+use super::super::{PageResult, page};
+use super::find_domain;
 use crate::components::{Level, alert, card, copyable, heading, mx_records, status};
 
 /// Handles `GET /domains/NAME/dns`: looks up and shows the domain's MX, verification and MTA-STS
 /// records.
-pub(super) async fn show(session: Session, Path(name): Path<String>) -> Shown {
+pub(super) async fn show(session: Session, Path(name): Path<String>) -> PageResult {
     let state = session.admin.cluster.view();
-    let domain = named(&session, &state, &name)?;
+    let domain = find_domain(&session, &state, &name)?;
     let (name, prober) = (&domain.name, session.admin.probes.local());
     let (row, check) = tokio::join!(
         session.call::<DomainRow>(Call::Domain(DomainCall::Show { name: name.clone() })),
-        MxCheck::look_up(prober.resolvers(), &state, domain, name, MxCheck::THOROUGH),
+        MxCheck::look_up(prober.resolvers(), &state, domain, name, MxCheck::LONG_TIMEOUT),
     );
     let (observed, mx) = (row?.observed, mx_records::render(&state, &check));
     let (path, title) = (domain_path(name), format!("DNS records of {name}"));
@@ -47,7 +47,7 @@ fn mta_sts(check: &MtaStsRow) -> Markup {
         }
         @for row in &check.records {
             @let level = if row.published == Some(true) { Level::Good } else { Level::Reduced };
-            p { (copyable(&row.record)) " " (status(level, row.verdict())) }
+            p { (copyable(&row.record)) " " (status(level, row.status_text())) }
         }
     }
 }

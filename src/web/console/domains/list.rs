@@ -9,37 +9,37 @@ use mxfleet_admin::domains::DomainArgs;
 use mxfleet_admin::queue::Scope;
 use mxfleet_cluster::{Domain, Route};
 
-use super::super::Shown;
-use super::super::done::Done;
+use super::super::PageResult;
+use super::super::done::FlashMessage;
 use super::super::queues::{customer_link, domain_link};
 use super::super::session::Session;
-use super::super::standing::{Chosen, Standing};
+use super::super::standing::{FleetSnapshot, PageFilters};
 use super::change::add_call;
 use super::unicode;
-use crate::components::health::{Health, Healths};
-use crate::components::{Listing, Table, heading};
+use crate::components::health::{DomainHealthIndex, Health};
+use crate::components::{Table, TableQuery, heading};
 
 /// A row of the domain table. The domain's status is looked up only if the row is shown, or if a
 /// filter or the sort order needs it.
 pub(in super::super) struct Row<'a> {
     pub(in super::super) domain: &'a Domain,
-    of: &'a Standing,
-    healths: &'a Healths<'a>,
+    of: &'a FleetSnapshot,
+    healths: &'a DomainHealthIndex<'a>,
     health: OnceCell<Health>,
     queued: OnceCell<u64>,
 }
 
 impl<'a> Row<'a> {
     pub(in super::super) fn new(
-        of: &'a Standing,
-        healths: &'a Healths<'a>,
+        of: &'a FleetSnapshot,
+        healths: &'a DomainHealthIndex<'a>,
         domain: &'a Domain,
     ) -> Self {
         Self { domain, of, healths, health: OnceCell::new(), queued: OnceCell::new() }
     }
 
     pub(in super::super) fn health(&self) -> Health {
-        *self.health.get_or_init(|| self.healths.of(self.domain))
+        *self.health.get_or_init(|| self.healths.health_of(self.domain))
     }
 
     pub(in super::super) fn queued(&self) -> u64 {
@@ -50,23 +50,23 @@ impl<'a> Row<'a> {
 /// Handles `GET /domains`: shows a searchable table of domains.
 pub(super) async fn show(
     session: Session,
-    done: Done,
-    Query(listing): Query<Listing>,
-    Query(chosen): Query<Chosen>,
-) -> Shown {
-    let standing = Standing::load(&session, Scope::default()).await?;
-    let content = move |standing: &Standing, healths: &Healths<'_>| {
-        render(standing, healths, &listing.or_sorted("domain"), &chosen, &done)
+    done: FlashMessage,
+    Query(listing): Query<TableQuery>,
+    Query(chosen): Query<PageFilters>,
+) -> PageResult {
+    let standing = FleetSnapshot::load(&session, Scope::default()).await?;
+    let content = move |standing: &FleetSnapshot, healths: &DomainHealthIndex<'_>| {
+        render(standing, healths, &listing.with_default_sort("domain"), &chosen, &done)
     };
     standing.page("Domains", "/domains", content).await
 }
 
 fn render(
-    standing: &Standing,
-    healths: &Healths<'_>,
-    listing: &Listing,
-    chosen: &Chosen,
-    done: &Done,
+    standing: &FleetSnapshot,
+    healths: &DomainHealthIndex<'_>,
+    listing: &TableQuery,
+    chosen: &PageFilters,
+    done: &FlashMessage,
 ) -> Markup {
     let needle = listing.needle();
     // A search for an address finds its domain, and a search for a subdomain finds the wildcard
@@ -81,20 +81,20 @@ fn render(
     let rows = rows.map(|domain| Row::new(standing, healths, domain));
     let rows = rows.filter(|row| {
         !chosen.is_filtered()
-            || chosen.admits(row.health(), || standing.is_suspended(&row.domain.customer))
+            || chosen.matches_status(row.health(), || standing.is_suspended(&row.domain.customer))
     });
     let is_all = needle.is_empty() && !chosen.is_filtered();
     let table = table(if is_all { "There are no domains yet." } else { "No domain matches." })
         .column("Customer", |row| customer_link(&row.domain.customer))
-        .sorted(|a, b| a.domain.customer.cmp(&b.domain.customer));
-    let may_add = standing.session.may(&add_call(DomainArgs::default()));
+        .sortable_by(|a, b| a.domain.customer.cmp(&b.domain.customer));
+    let may_add = standing.session.may_call(&add_call(DomainArgs::default()));
     let add = html! { @if may_add { a .button href="/add-domain" { "Add domain" } } };
     html! {
         (heading(&[], "Domains", &add))
         (done.render())
-        (standing.incomplete())
-        (listing.search("/domains", "Domain, customer or server", &chosen.filter()))
-        (table.page(rows.collect(), &chosen.href("/domains"), listing))
+        (standing.missing_queues_alert())
+        (listing.search_form("/domains", "Domain, customer or server", &chosen.filter()))
+        (table.render_page(rows.collect(), &chosen.href("/domains"), listing))
     }
 }
 
@@ -121,11 +121,11 @@ pub(in super::super) fn table<'a>(if_empty: &'a str) -> Table<'a, Row<'a>> {
                 @if let Some(name) = unicode(&row.domain.name) { small { (name) } }
             }
         })
-        .sorted(|a, b| a.domain.name.cmp(&b.domain.name))
+        .sortable_by(|a, b| a.domain.name.cmp(&b.domain.name))
         .column("Status", |row| row.health().status())
-        .sorted(|a, b| a.health().cmp(&b.health()).then(b.queued().cmp(&a.queued())))
-        .count("Queued", |row| row.queued())
-        .text("Route", |row| route(&row.domain.route))
+        .sortable_by(|a, b| a.health().cmp(&b.health()).then(b.queued().cmp(&a.queued())))
+        .count_column("Queued", |row| row.queued())
+        .text_column("Route", |row| route(&row.domain.route))
 }
 
 pub(super) fn route(route: &Route) -> Markup {

@@ -8,11 +8,11 @@ use mxfleet_admin::domains::DomainCall;
 use mxfleet_admin::protocol::Changed;
 use mxfleet_cluster::{MaintenanceWindow, State, UnixTime};
 
-use super::super::forms::{Form, Frame, Typed, minute, require};
+use super::super::forms::{Form, FormLayout, SubmittedFields, datetime_local, require_permission};
 use super::super::session::Session;
 use super::super::standing::domain_path;
-use super::super::{Shown, done};
-use super::named;
+use super::super::{PageResult, done};
+use super::find_domain;
 
 /// Builds the admin call that announces maintenance for the domain `name`. If `ends_at` is `None`,
 /// the call ends the maintenance instead.
@@ -28,8 +28,8 @@ pub(super) fn window(state: &State, name: &str, now: UnixTime) -> Option<Mainten
 
 fn saved_form(window: Option<MaintenanceWindow>) -> Form {
     Form::new([
-        ("starts", window.map(|window| minute(window.starts_at)).unwrap_or_default()),
-        ("ends", window.map(|window| minute(window.ends_at)).unwrap_or_default()),
+        ("starts", window.map(|window| datetime_local(window.starts_at)).unwrap_or_default()),
+        ("ends", window.map(|window| datetime_local(window.ends_at)).unwrap_or_default()),
     ])
 }
 
@@ -38,13 +38,13 @@ fn page(session: &Session, name: &str, form: &Form, is_announced: bool) -> Respo
     let fields = html! {
         p { "During maintenance of its server, mail stays queued and no alerts are sent." }
         div .fields {
-            (starts.input_of("datetime-local"))
-            (form.field("ends", "End (UTC)").input_of("datetime-local"))
+            (starts.input_of_type("datetime-local"))
+            (form.field("ends", "End (UTC)").input_of_type("datetime-local"))
         }
-        (form.saved())
+        (form.hidden_saved_values())
     };
     let path = domain_path(name);
-    let frame = Frame {
+    let frame = FormLayout {
         trail: &[("/domains", "Domains"), (&path, name)],
         title: &format!("Maintenance of {name}"),
         action: &format!("{path}/maintenance"),
@@ -57,35 +57,39 @@ fn page(session: &Session, name: &str, form: &Form, is_announced: bool) -> Respo
 }
 
 /// Handles `GET /domains/NAME/maintenance`: shows the form with the current maintenance window.
-pub(super) async fn open(session: Session, Path(name): Path<String>) -> Shown {
-    require(&session, &call(&name, None, None))?;
+pub(super) async fn show_form(session: Session, Path(name): Path<String>) -> PageResult {
+    require_permission(&session, &call(&name, None, None))?;
     let state = session.admin.cluster.view();
-    let name = &state.domains().target(named(&session, &state, &name)?).name;
+    let name = &state.domains().target(find_domain(&session, &state, &name)?).name;
     let old = window(&state, name, session.admin.now().time());
     Ok(page(&session, name, &saved_form(old), old.is_some()))
 }
 
 /// Handles `POST /domains/NAME/maintenance`: saves the maintenance window, or ends the maintenance.
-pub(super) async fn save(session: Session, Path(name): Path<String>, request: Request) -> Shown {
-    require(&session, &call(&name, None, None))?;
-    let typed: Typed = session.fields(request).await?;
+pub(super) async fn save(
+    session: Session,
+    Path(name): Path<String>,
+    request: Request,
+) -> PageResult {
+    require_permission(&session, &call(&name, None, None))?;
+    let typed: SubmittedFields = session.parse_form(request).await?;
     let state = session.admin.cluster.view();
-    let name = &state.domains().target(named(&session, &state, &name)?).name;
+    let name = &state.domains().target(find_domain(&session, &state, &name)?).name;
     let old = window(&state, name, session.admin.now().time());
-    let mut form = saved_form(old).filled(&typed);
+    let mut form = saved_form(old).with_submitted(&typed);
     let (change, what) = if typed.contains_key("over") {
         (call(name, None, None), "The maintenance has ended.")
     } else {
-        form.demand(&["ends"]);
+        form.require_fields(&["ends"]);
         let kept = old.filter(|_| form.changed("starts").is_none());
-        let starts_at = form.time("starts").or(kept.map(|old| old.starts_at));
-        let ends_at = form.time("ends").or(old.map(|old| old.ends_at));
+        let starts_at = form.changed_time("starts").or(kept.map(|old| old.starts_at));
+        let ends_at = form.changed_time("ends").or(old.map(|old| old.ends_at));
         (call(name, starts_at, ends_at), "The maintenance was saved.")
     };
     if form.is_valid() {
         match session.try_call::<Changed>(change).await {
             Ok(changed) => return Ok(done::redirect(&domain_path(name), what, &changed)),
-            Err(error) => form.refuse(&error.about("ends")),
+            Err(error) => form.refuse(&error.for_field("ends")),
         }
     }
     Ok(page(&session, name, &form, old.is_some()))

@@ -12,34 +12,38 @@ use axum::Router;
 use axum::routing::{get, post};
 use mxfleet_cluster::{Domain, State};
 
-pub(super) use self::change::{ROUTE_HINT, add_call, retry_first};
+pub(super) use self::change::{ROUTE_HINT, add_call, retry_first_domain};
 pub(super) use self::list::{Row, table};
 use mxfleet_admin::domain_name;
 use mxfleet_admin::protocol::ApiError;
 
 use super::session::Session;
-use super::{Console, Failure};
-use crate::components::query_value;
+use super::{Console, ErrorPage};
+use crate::components::percent_encode;
 
 pub(super) fn router() -> Router<Console> {
     Router::new()
         .route("/domains", get(list::show))
-        .route("/add-domain", get(change::blank).post(change::add))
+        .route("/add-domain", get(change::show_add_form).post(change::add))
         .route("/domains/{name}", get(show::show))
-        .route("/domains/{name}/deliver", post(show::deliver).get(show::back))
+        .route("/domains/{name}/deliver", post(show::deliver).get(show::redirect_to_domain))
         .route("/domains/{name}/dns", get(dns::show))
         .route("/domains/{name}/test", get(probe::show))
-        .route("/domains/{name}/edit", get(change::open).post(change::save))
-        .route("/domains/{name}/maintenance", get(maintenance::open).post(maintenance::save))
-        .route("/domains/{name}/remove", get(change::confirm).post(change::remove))
+        .route("/domains/{name}/edit", get(change::show_edit_form).post(change::save))
+        .route("/domains/{name}/maintenance", get(maintenance::show_form).post(maintenance::save))
+        .route("/domains/{name}/remove", get(change::confirm_removal).post(change::remove))
 }
 
 /// Returns the domain with the `name` from the URL path, in any spelling, or an error page if there
 /// is none.
-fn named<'a>(session: &Session, state: &'a State, name: &str) -> Result<&'a Domain, Failure> {
+fn find_domain<'a>(
+    session: &Session,
+    state: &'a State,
+    name: &str,
+) -> Result<&'a Domain, ErrorPage> {
     let row = domain_name(name).ok().and_then(|name| state.domains().get(&name));
     let missing = || ApiError::not_found(format!("There is no domain {name}."));
-    row.ok_or_else(|| Failure::new(session, &missing()))
+    row.ok_or_else(|| ErrorPage::new(session, &missing()))
 }
 
 /// Returns the Unicode form of an internationalized domain name (RFC 5890), or `None` for any other
@@ -53,5 +57,5 @@ fn unicode(name: &str) -> Option<String> {
 /// address, so the `*` of a wildcard is dropped.
 pub(super) fn mail_path(name: &str) -> String {
     let to = name.strip_prefix('*').map_or_else(|| format!("@{name}"), str::to_owned);
-    format!("/mail?to={}", query_value(&to))
+    format!("/mail?to={}", percent_encode(&to))
 }

@@ -7,10 +7,10 @@ use mxfleet_admin::protocol::ApiError;
 use serde_json::{Map, Value};
 
 use super::super::forms::Form;
-use crate::components::counted;
+use crate::components::pluralize;
 
 /// A domain option that can be edited in the console's form.
-struct Offered {
+struct FormOption {
     /// The name of the option's field in [`DomainValues`].
     name: &'static str,
     label: &'static str,
@@ -22,8 +22,8 @@ struct Offered {
 
 /// The common domain options, which the form offers. Other options can be set only from the command
 /// line or the API.
-const OFFERED: &[Offered] = &[
-    Offered {
+const FORM_OPTIONS: &[FormOption] = &[
+    FormOption {
         name: "tls",
         label: "TLS",
         hint: "From us to its server.",
@@ -33,31 +33,31 @@ const OFFERED: &[Offered] = &[
             ("require", "require (valid certificate)"),
         ],
     },
-    Offered {
+    FormOption {
         name: "filter",
         label: "Spam filter",
         hint: "What happens to spam.",
         choices: &[("", "default"), ("reject", "reject"), ("tag", "tag"), ("off", "off")],
     },
-    Offered {
+    FormOption {
         name: "verify",
         label: "Verify recipients",
         hint: "A callout asks its server first.",
         choices: &[("off", "off"), ("callout", "callout")],
     },
-    Offered {
+    FormOption {
         name: "blacklist",
         label: "Blacklist",
         hint: "For recipients that its server rejects.",
         choices: &[("on", "on"), ("off", "off")],
     },
-    Offered {
+    FormOption {
         name: "mta_sts",
         label: "MTA-STS",
         hint: "We host its policy. Needs DNS records.",
         choices: &[("off", "off"), ("testing", "testing"), ("enforce", "enforce")],
     },
-    Offered {
+    FormOption {
         name: "queue_lifetime",
         label: "Queue lifetime",
         hint: "Longer than the default, such as 14d.",
@@ -66,14 +66,14 @@ const OFFERED: &[Offered] = &[
 ];
 
 /// The fields of the domain form that are not domain options.
-const PLACES: [&str; 3] = ["customer", "route", "alias_of"];
+const NON_OPTION_FIELDS: [&str; 3] = ["customer", "route", "alias_of"];
 
-fn names() -> impl Iterator<Item = &'static str> {
-    PLACES.into_iter().chain(OFFERED.iter().map(|option| option.name))
+fn field_names() -> impl Iterator<Item = &'static str> {
+    NON_OPTION_FIELDS.into_iter().chain(FORM_OPTIONS.iter().map(|option| option.name))
 }
 
 /// Returns `values` as a JSON object, keyed by the names that the API and the command line use.
-fn by_name(values: &DomainValues) -> Value {
+fn to_json(values: &DomainValues) -> Value {
     serde_json::json!(values)
 }
 
@@ -83,33 +83,33 @@ fn text(value: Option<&Value>) -> String {
         Some(Value::Bool(is_on)) => if *is_on { "on" } else { "off" }.to_owned(),
         Some(Value::Number(number)) => number.to_string(),
         Some(Value::String(text)) => text.clone(),
-        Some(Value::Array(senders)) => counted(senders.len() as u64, "sender"),
+        Some(Value::Array(senders)) => pluralize(senders.len() as u64, "sender"),
     }
 }
 
 /// Returns the name and initial text of each form field for a domain with these `values`.
-pub(super) fn saved(values: &DomainValues) -> Vec<(&'static str, String)> {
-    let values = by_name(values);
-    names().map(|name| (name, text(values.get(name)))).collect()
+pub(super) fn form_values(values: &DomainValues) -> Vec<(&'static str, String)> {
+    let values = to_json(values);
+    field_names().map(|name| (name, text(values.get(name)))).collect()
 }
 
 /// Returns the domain values that were changed in `form`. An emptied field restores the default.
 pub(super) fn changed(form: &Form) -> Result<DomainValues, ApiError> {
-    let defaults = by_name(&DEFAULTS);
+    let defaults = to_json(&DEFAULTS);
     let value = |name: &str, text: &str| match text {
         "" => Value::Null,
         "on" | "off" if defaults.get(name).is_some_and(Value::is_boolean) => (text == "on").into(),
         _ => text.into(),
     };
     let fields =
-        names().filter_map(|name| Some((name.to_owned(), value(name, form.changed(name)?))));
+        field_names().filter_map(|name| Some((name.to_owned(), value(name, form.changed(name)?))));
     let read = serde_json::from_value(fields.collect::<Map<_, _>>().into());
     read.map_err(|error| ApiError::invalid(error.to_string()))
 }
 
 /// Renders the form fields for the common domain options.
 pub(super) fn fields(form: &Form) -> Markup {
-    let field = |option: &Offered| {
+    let field = |option: &FormOption| {
         let field = form.field(option.name, option.label).hint(option.hint);
         let (value, mut choices) = (form.value(option.name), option.choices.to_vec());
         if choices.is_empty() {
@@ -122,18 +122,19 @@ pub(super) fn fields(form: &Form) -> Markup {
         }
         field.select(&choices)
     };
-    html! { div .fields { @for option in OFFERED { (field(option)) } } }
+    html! { div .fields { @for option in FORM_OPTIONS { (field(option)) } } }
 }
 
 /// Returns labels and values to display for the common options, and for any other options that
 /// differ from their defaults.
 pub(super) fn properties(values: &DomainValues) -> Vec<(&'static str, Markup)> {
-    let (all, own) = (by_name(values), by_name(&values.unlike(&DEFAULTS)));
-    let common = OFFERED.iter().map(|option| {
+    let (all, own) = (to_json(values), to_json(&values.unlike(&DEFAULTS)));
+    let common = FORM_OPTIONS.iter().map(|option| {
         let value = text(all.get(option.name));
         (option.label, html! { @if value.is_empty() { "default" } @else { (value) } })
     });
-    let is_other = |name: &&&str| own.get(**name).is_some() && names().all(|one| one != **name);
+    let is_other =
+        |name: &&&str| own.get(**name).is_some() && field_names().all(|one| one != **name);
     let others = html! {
         @for name in DomainValues::FIELDS.iter().filter(is_other) {
             div { code { (name) } ": " (text(own.get(*name))) }

@@ -9,12 +9,12 @@ use mxfleet_fleet::peers::QUERY_TIMEOUT;
 use mxfleet_service::mx::advice::MxCheck;
 use mxfleet_service::probe::{Requester, TestRequest, Tool};
 
-use super::super::forms::require;
+use super::super::forms::require_permission;
 use super::super::session::Session;
 use super::super::standing::domain_path;
-use super::super::{Shown, page};
-use super::named;
-use crate::components::side_by_side::{conclusion, section};
+use super::super::{PageResult, page};
+use super::find_domain;
+use crate::components::side_by_side::{node_column, summary_banner};
 use crate::components::{card, heading, mx_records};
 
 /// Returns the admin call that is equivalent to the MX test page, for checking the operator's
@@ -25,15 +25,16 @@ pub(super) fn call(domain: &str) -> Call {
 
 /// Handles `GET /domains/NAME/test`: tests the domain's servers from every node, and shows the
 /// results.
-pub(super) async fn show(session: Session, Path(name): Path<String>) -> Shown {
+pub(super) async fn show(session: Session, Path(name): Path<String>) -> PageResult {
     let (state, probes) = (session.admin.cluster.view(), &session.admin.probes);
-    let domain = named(&session, &state, &name)?;
+    let domain = find_domain(&session, &state, &name)?;
     let (name, requester) = (&domain.name, Requester::Operator);
-    require(&session, &call(name))?;
+    require_permission(&session, &call(name))?;
     let request = TestRequest { tool: Tool::Mx, domain: name.clone(), local_part: None, requester };
     let (mut asked, mut replies) = (probes.ask(&request, QUERY_TIMEOUT), Vec::new());
     let check =
-        MxCheck::look_up(probes.local().resolvers(), &state, domain, name, MxCheck::THOROUGH).await;
+        MxCheck::look_up(probes.local().resolvers(), &state, domain, name, MxCheck::LONG_TIMEOUT)
+            .await;
     while let Some(reply) = asked.receiver.recv().await {
         replies.push(reply);
     }
@@ -42,8 +43,8 @@ pub(super) async fn show(session: Session, Path(name): Path<String>) -> Shown {
         (heading(&[("/domains", "Domains"), (&path, name)], &title, &html! {}))
         p .aside { "No mail is sent. Reload the page to repeat the test." }
         (card("MX records", &mx_records::render(&state, &check)))
-        (conclusion(Tool::Mx, Some(&check), asked.nodes.clone(), &replies))
-        div .nodes { @for reply in &replies { (section(&asked.nodes, reply)) } }
+        (summary_banner(Tool::Mx, Some(&check), asked.nodes.clone(), &replies))
+        div .nodes { @for reply in &replies { (node_column(&asked.nodes, reply)) } }
     };
     Ok(page(&session, &title, "/domains", &content))
 }

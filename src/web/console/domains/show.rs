@@ -11,19 +11,21 @@ use mxfleet_admin::stats::StatsCall;
 use mxfleet_cluster::Domain;
 use mxfleet_service::mx::advice::MxCheck;
 
-use super::super::Shown;
-use super::super::done::{self, Done};
+use super::super::PageResult;
+use super::super::done::{self, FlashMessage};
 use super::super::queue::retry_call;
 use super::super::queues::{customer_link, domain_link};
 use super::super::session::Session;
-use super::super::standing::{Chosen, Standing, domain_path, offer, related};
+use super::super::standing::{
+    FleetSnapshot, PageFilters, button_if_allowed, domain_path, link_if_allowed,
+};
 use super::change::{remove_call, set_call};
-use super::{list, mail_path, maintenance, named, options, probe, unicode};
-use crate::components::health::{Health, Healths};
+use super::{find_domain, list, mail_path, maintenance, options, probe, unicode};
+use crate::components::health::{DomainHealthIndex, Health};
 use crate::components::when::age;
 use crate::components::{
-    Level, alert, card, counted, empty, heading, mx_records, number, outages, properties,
-    query_value, time,
+    Level, alert, card, empty_state, heading, mx_records, number, outages, percent_encode,
+    pluralize, properties, time,
 };
 
 /// The maximum number of alias domains that the page lists by name. The customer's page lists all
@@ -34,35 +36,35 @@ const ALIASES_MAX: usize = 10;
 /// outages.
 pub(super) async fn show(
     session: Session,
-    done: Done,
+    done: FlashMessage,
     Path(name): Path<String>,
-    Query(chosen): Query<Chosen>,
-) -> Shown {
+    Query(chosen): Query<PageFilters>,
+) -> PageResult {
     let state = session.admin.cluster.view();
-    let domain = named(&session, &state, &name)?.clone();
+    let domain = find_domain(&session, &state, &name)?.clone();
     let (name, path) = (domain.name.clone(), domain_path(&domain.name));
     let of = StatsCall { domain: Some(name.clone()), ..StatsCall::default() };
     let scope = Scope { domain: Some(name.clone()), customer: None };
     let resolvers = session.admin.probes.local().resolvers();
     let (check, standing, traffic) = tokio::join!(
-        MxCheck::look_up(resolvers, &state, &domain, &name, MxCheck::BRIEF),
-        Standing::load(&session, scope),
+        MxCheck::look_up(resolvers, &state, &domain, &name, MxCheck::SHORT_TIMEOUT),
+        FleetSnapshot::load(&session, scope),
         chosen.traffic(&session, &path, of)
     );
-    let content = move |standing: &Standing, healths: &Healths<'_>| {
+    let content = move |standing: &FleetSnapshot, healths: &DomainHealthIndex<'_>| {
         let (state, now) = (&standing.state, standing.now.time());
         let records = html! {
             (mx_records::render(state, &check))
             div .actions { a .button .quiet href={ (path) "/dns" } { "All DNS records" } }
         };
-        let health = healths.of_delivery(&domain).min(Health::of_records(check.status));
+        let health = healths.delivery_health_of(&domain).min(Health::from_mx_status(check.status));
         let beside = html! { (health.status()) (buttons(&standing.session, &domain)) };
         html! {
             (heading(&[("/domains", "Domains")], &domain.name, &beside))
             (done.render())
-            (standing.incomplete())
-            (mx_records::warning(&check))
-            (standing.problem(healths, &domain, true))
+            (standing.missing_queues_alert())
+            (mx_records::dead_mx_alert(&check))
+            (standing.delay_alert(healths, &domain, true))
             (announcements(standing, &domain))
             div .columns {
                 (card("Details", &details(standing, &domain)))
@@ -82,16 +84,16 @@ fn buttons(session: &Session, domain: &Domain) -> Markup {
     let to = |page: &str| format!("{}/{page}", domain_path(&domain.name));
     let maintain = maintenance::call(&domain.name, None, None);
     html! {
-        (offer(session, &probe::call(&domain.name), &to("test"), "Test server"))
-        (offer(session, &set_call(DomainArgs::default()), &to("edit"), "Edit"))
+        (button_if_allowed(session, &probe::call(&domain.name), &to("test"), "Test server"))
+        (button_if_allowed(session, &set_call(DomainArgs::default()), &to("edit"), "Edit"))
         @if domain.alias_of().is_none() {
-            (offer(session, &maintain, &to("maintenance"), "Maintenance"))
+            (button_if_allowed(session, &maintain, &to("maintenance"), "Maintenance"))
         }
-        (offer(session, &remove_call(&domain.name), &to("remove"), "Remove"))
+        (button_if_allowed(session, &remove_call(&domain.name), &to("remove"), "Remove"))
     }
 }
 
-fn announcements(standing: &Standing, domain: &Domain) -> Markup {
+fn announcements(standing: &FleetSnapshot, domain: &Domain) -> Markup {
     let server = domain.alias_of().unwrap_or(&domain.name);
     html! {
         @if standing.is_suspended(&domain.customer) {
@@ -108,16 +110,16 @@ fn announcements(standing: &Standing, domain: &Domain) -> Markup {
     }
 }
 
-fn details(standing: &Standing, domain: &Domain) -> Markup {
+fn details(standing: &FleetSnapshot, domain: &Domain) -> Markup {
     let (state, name) = (&standing.state, &domain.name);
     let target = state.domains().target(domain);
     let list = state.recipients().list(name).or(state.recipients().list(&target.name));
     let recipients = html! {
         @match list {
             Some(list) => {
-                (counted(list.exact_len() as u64, "recipient"))
+                (pluralize(list.exact_len() as u64, "recipient"))
                 @let patterns = list.patterns_len() as u64;
-                @if patterns > 0 { ", " (counted(patterns, "pattern")) }
+                @if patterns > 0 { ", " (pluralize(patterns, "pattern")) }
             }
             None => { "none" }
         }
@@ -139,24 +141,29 @@ fn details(standing: &Standing, domain: &Domain) -> Markup {
     let mta_sts = DomainValues::of(domain).mta_sts;
     let values = DomainValues { mta_sts, ..DomainValues::of(target) };
     rows.extend(options::properties(&values));
-    let blacklist = format!("/blacklist?find={}", query_value(target.name.trim_start_matches('*')));
+    let blacklist =
+        format!("/blacklist?find={}", percent_encode(target.name.trim_start_matches('*')));
     html! {
         (properties(&rows))
         div .actions {
-            (related(&standing.session, &mail_path(name), "Its mail"))
-            (related(&standing.session, &blacklist, "Blacklisted recipients"))
-            (related(&standing.session, &format!("/audit?find={}", query_value(name)), "Audit log"))
+            (link_if_allowed(&standing.session, &mail_path(name), "Its mail"))
+            (link_if_allowed(&standing.session, &blacklist, "Blacklisted recipients"))
+            (link_if_allowed(&standing.session, &format!("/audit?find={}", percent_encode(name)), "Audit log"))
         }
     }
 }
 
-fn queue(standing: &Standing, domain: &Domain) -> Markup {
+fn queue(standing: &FleetSnapshot, domain: &Domain) -> Markup {
     let Some(queued) = standing.queued(domain) else {
         let is_known = standing.queues.problems.is_empty();
-        return empty(if is_known { "No mail is queued." } else { "No queued mail is known." });
+        return empty_state(if is_known {
+            "No mail is queued."
+        } else {
+            "No queued mail is known."
+        });
     };
     let messages = html! {
-        @let count = counted(queued.messages, "message");
+        @let count = pluralize(queued.messages, "message");
         @if standing.session.may_open("/mail") {
             a href={ (mail_path(&queued.name)) "&result=waiting" } { (count) }
         } @else { (count) }
@@ -168,7 +175,7 @@ fn queue(standing: &Standing, domain: &Domain) -> Markup {
             ("Oldest", html! { @if let Some(seconds) = queued.oldest_seconds { (age(seconds)) } }),
             ("Hosts", html! { (queued.hosts.join(", ")) }),
         ]))
-        @if standing.session.may(&retry_call(queued.name.clone())) {
+        @if standing.session.may_call(&retry_call(queued.name.clone())) {
             div .actions {
                 form action={ (domain_path(&domain.name)) "/deliver" } method="post" {
                     button { "Deliver now" }
@@ -179,18 +186,18 @@ fn queue(standing: &Standing, domain: &Domain) -> Markup {
 }
 
 /// Handles `POST /domains/NAME/deliver`: retries the domain's queued mail now.
-pub(super) async fn deliver(session: Session, Path(name): Path<String>) -> Shown {
+pub(super) async fn deliver(session: Session, Path(name): Path<String>) -> PageResult {
     let state = session.admin.cluster.view();
-    let domain = named(&session, &state, &name)?;
+    let domain = find_domain(&session, &state, &name)?;
     let call = retry_call(state.domains().target(domain).name.clone());
     let FromHosts { result, problems }: FromHosts<QueueChanged> = session.call(call).await?;
     let what =
-        format!("Delivery of {} has begun.", counted(result.changed + result.busy, "message"));
+        format!("Delivery of {} has begun.", pluralize(result.changed + result.busy, "message"));
     Ok(done::redirect(&domain_path(&domain.name), &what, &Changed::default().warn(problems)))
 }
 
 /// Redirects a GET of the form's URL to the domain's page, because a restarted browser repeats a
 /// submitted form as a GET.
-pub(super) async fn back(Path(name): Path<String>) -> Redirect {
+pub(super) async fn redirect_to_domain(Path(name): Path<String>) -> Redirect {
     Redirect::to(&domain_path(&name))
 }

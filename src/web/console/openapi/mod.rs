@@ -47,26 +47,33 @@ fn description() -> Value {
     // OpenAPI 3.1 uses draft 2020-12 of JSON Schema.
     let settings = SchemaSettings::draft2020_12()
         .with(|settings| settings.definitions_path = "/components/schemas".into());
-    let mut paths = Paths { generator: settings.into_generator(), paths: Map::new() };
-    paths.with_verbs::<CustomerCall>("customer");
-    paths.with_verbs::<DomainCall>("domain");
-    paths.with_verbs::<QueueCall>("queue");
-    paths.with_verbs::<BlacklistCall>("blacklist");
-    paths.with_verbs::<SenderCall>("sender");
-    paths.with_verbs::<ExplainCall>("explain");
-    paths.with_verbs::<HostCall>("host");
-    paths.with_verbs::<NameCall>("name");
-    paths.with_verbs::<MigrationCall>("migration");
-    paths.with_verbs::<NotificationCall>("notification");
-    paths.with_verbs::<NoticeCall>("notice");
-    paths.with_verbs::<SettingsCall>("settings");
-    paths.with_verbs::<OperatorCall>("operator");
-    paths.with_verbs::<ClusterCall>("cluster");
-    paths.alone::<TraceCall>("trace", "Find out what happened to mail, on all hosts");
-    paths.alone::<StatsCall>("stats", "Show how much mail there was, by hour or by day");
-    paths.alone::<ProbeCall>("probe", "Test the mail servers of a domain from every host");
-    paths.alone::<SurveyCall>("survey", "Look up the MX records of all domains");
-    paths.alone::<ForgetCall>("forget", "Erase all records about a person on every host");
+    let mut paths = PathsBuilder { generator: settings.into_generator(), paths: Map::new() };
+    paths.add_with_verbs::<CustomerCall>("customer");
+    paths.add_with_verbs::<DomainCall>("domain");
+    paths.add_with_verbs::<QueueCall>("queue");
+    paths.add_with_verbs::<BlacklistCall>("blacklist");
+    paths.add_with_verbs::<SenderCall>("sender");
+    paths.add_with_verbs::<ExplainCall>("explain");
+    paths.add_with_verbs::<HostCall>("host");
+    paths.add_with_verbs::<NameCall>("name");
+    paths.add_with_verbs::<MigrationCall>("migration");
+    paths.add_with_verbs::<NotificationCall>("notification");
+    paths.add_with_verbs::<NoticeCall>("notice");
+    paths.add_with_verbs::<SettingsCall>("settings");
+    paths.add_with_verbs::<OperatorCall>("operator");
+    paths.add_with_verbs::<ClusterCall>("cluster");
+    paths.add_without_verbs::<TraceCall>("trace", "Find out what happened to mail, on all hosts");
+    paths
+        .add_without_verbs::<StatsCall>("stats", "Show how much mail there was, by hour or by day");
+    paths.add_without_verbs::<ProbeCall>(
+        "probe",
+        "Test the mail servers of a domain from every host",
+    );
+    paths.add_without_verbs::<SurveyCall>("survey", "Look up the MX records of all domains");
+    paths.add_without_verbs::<ForgetCall>(
+        "forget",
+        "Erase all records about a person on every host",
+    );
     paths.add("/api/v1/doctor", "Check every host", json!({ "type": "object" }));
     paths.add("/api/v1/top", "Show the load of all hosts", json!({ "type": "object" }));
     let error = paths.generator.subschema_for::<ApiError>();
@@ -96,13 +103,13 @@ fn description() -> Value {
 
 /// Returns the name of the admin call for the `subject` in an API path. `queue` maps to `queues`,
 /// because the API always covers the queues of all hosts.
-pub(super) fn of_all_hosts(subject: &str) -> &str {
+pub(super) fn admin_call_name(subject: &str) -> &str {
     if subject == "queue" { "queues" } else { subject }
 }
 
 /// Checks that the API has the path `call`, such as `queue/list`, and that the call has all fields
 /// in `names`. Without this check, a misspelled field would be ignored.
-pub(super) fn check<'a>(
+pub(super) fn check_field_names<'a>(
     call: &str,
     mut names: impl Iterator<Item = &'a String>,
 ) -> Result<(), ApiError> {
@@ -185,14 +192,14 @@ fn describe_alternatives(schema: &mut Value) {
     }
 }
 
-struct Paths {
+struct PathsBuilder {
     generator: SchemaGenerator,
     paths: Map<String, Value>,
 }
 
-impl Paths {
+impl PathsBuilder {
     /// Adds a path `/api/v1/SUBJECT/VERB` for each variant of the enum `T`.
-    fn with_verbs<T: JsonSchema>(&mut self, subject: &str) {
+    fn add_with_verbs<T: JsonSchema>(&mut self, subject: &str) {
         let schema = T::json_schema(&mut self.generator).to_value();
         let variants = schema["oneOf"].as_array().cloned().unwrap_or_default();
         for mut variant in variants {
@@ -241,16 +248,16 @@ impl Paths {
     }
 
     /// Adds the path `/api/v1/SUBJECT` for a call that has no verbs.
-    fn alone<T: JsonSchema>(&mut self, subject: &str, summary: &str) {
+    fn add_without_verbs<T: JsonSchema>(&mut self, subject: &str, summary: &str) {
         let schema = T::json_schema(&mut self.generator).to_value();
         self.add(&format!("/api/v1/{subject}"), summary, schema);
     }
 
     /// Returns the schema of the response to the call at `path`. A call whose response type depends
     /// on the request gets an `anyOf`.
-    fn answer(&mut self, path: &str) -> Value {
+    fn response_schema(&mut self, path: &str) -> Value {
         let call = path.trim_start_matches("/api/v1/").split('/');
-        let words: Vec<&str> = call.map(of_all_hosts).collect();
+        let words: Vec<&str> = call.map(admin_call_name).collect();
         let mut schemas = Vec::new();
         add_schemas(&words, &mut self.generator, &mut schemas);
         schemas.dedup();
@@ -269,7 +276,7 @@ impl Paths {
             schema.retain(|_, value| !value.is_null());
         }
         let content = json!({ "application/json": { "schema": schema } });
-        let answer = json!({ "application/json": { "schema": self.answer(path) } });
+        let answer = json!({ "application/json": { "schema": self.response_schema(path) } });
         let operation = json!({
             "summary": summary,
             "requestBody": { "content": content },

@@ -25,7 +25,7 @@ pub(super) fn published(mut description: Value) -> Value {
     if let Some(paths) = description["paths"].as_object_mut() {
         paths.retain(|path, _| !LOCAL_CALLS.contains(&path.trim_start_matches(PREFIX)));
         for (path, item) in paths {
-            complete(path.trim_start_matches(PREFIX), &mut item["post"]);
+            complete_operation(path.trim_start_matches(PREFIX), &mut item["post"]);
         }
     }
     description["components"]["parameters"] = json!({
@@ -44,11 +44,11 @@ pub(super) fn published(mut description: Value) -> Value {
             "schema": { "type": "integer", "minimum": 0 },
         },
     });
-    plain_enums(&mut description);
+    flatten_string_enums(&mut description);
     description
 }
 
-fn complete(call: &str, operation: &mut Value) {
+fn complete_operation(call: &str, operation: &mut Value) {
     operation["operationId"] = call.replace(['/', '-'], "_").into();
     operation["tags"] = json!([call.split('/').next()]);
     // Only changes of the replicated state have a request ID and a version.
@@ -74,22 +74,22 @@ fn complete(call: &str, operation: &mut Value) {
 
 /// Replaces each `oneOf` of string constants with an `enum`, because some client generators accept
 /// only the first alternative.
-fn plain_enums(value: &mut Value) {
+fn flatten_string_enums(value: &mut Value) {
     match value {
-        Value::Array(items) => items.iter_mut().for_each(plain_enums),
+        Value::Array(items) => items.iter_mut().for_each(flatten_string_enums),
         Value::Object(schema) => {
-            if let Some(words) = schema.get("oneOf").and_then(words) {
+            if let Some(words) = schema.get("oneOf").and_then(string_constants) {
                 schema.remove("oneOf");
                 schema.insert("type".to_owned(), "string".into());
                 schema.insert("enum".to_owned(), words.into());
             }
-            schema.values_mut().for_each(plain_enums);
+            schema.values_mut().for_each(flatten_string_enums);
         }
         Value::Null | Value::Bool(_) | Value::Number(_) | Value::String(_) => {}
     }
 }
 
-fn words(alternatives: &Value) -> Option<Vec<Value>> {
+fn string_constants(alternatives: &Value) -> Option<Vec<Value>> {
     let mut words = Vec::new();
     for one in alternatives.as_array()? {
         match one.get("const") {

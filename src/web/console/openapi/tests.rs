@@ -1,6 +1,6 @@
 //! Tests of the OpenAPI description.
 
-use mxfleet_admin::access::needed;
+use mxfleet_admin::access::required_permission;
 use mxfleet_admin::permission::Permission;
 
 use super::*;
@@ -73,7 +73,7 @@ fn fields_are_described_as_the_api_expects_them() {
 fn unknown_calls_and_fields_are_refused() {
     let check = |call, names: &[&str]| {
         let names: Vec<String> = names.iter().map(|name| (*name).to_owned()).collect();
-        check(call, names.iter()).map_err(|error| error.error)
+        check_field_names(call, names.iter()).map_err(|error| error.error)
     };
     assert_eq!(check("queue/delete", &["id", "domain", "all", "host"]), Ok(()));
     assert_eq!(check("domain/add", &["name", "customer", "route"]), Ok(()));
@@ -89,9 +89,14 @@ fn calls_that_no_token_may_make_are_not_published() {
     let mut local = Vec::new();
     for path in DESCRIPTION["paths"].as_object().unwrap().keys() {
         let Some((subject, verb)) = path["/api/v1/".len()..].split_once('/') else { continue };
-        let call =
-            |body: &&str| super::super::api::call(subject, Some(verb.into()), body.as_bytes()).ok();
-        if bodies.iter().find_map(call).is_some_and(|call| needed(&call) == Permission::Socket) {
+        let call = |body: &&str| {
+            super::super::api::parse_call(subject, Some(verb.into()), body.as_bytes()).ok()
+        };
+        if bodies
+            .iter()
+            .find_map(call)
+            .is_some_and(|call| required_permission(&call) == Permission::Socket)
+        {
             local.push(path);
         }
     }

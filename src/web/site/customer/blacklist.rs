@@ -14,23 +14,24 @@ use mxfleet_cluster::{RejectedRecipient, UnixTime, address_of_key, domain_of};
 use serde::Deserialize;
 
 use super::Login;
-use super::frame::Done;
-use super::visit::{Shown, Visit};
-use crate::components::{Level, Listing, Table, counted, query_value, status, time};
+use super::frame::Confirmation;
+use super::visit::{CustomerRequest, PageResult};
+use crate::components::{Level, Table, TableQuery, percent_encode, pluralize, status, time};
 
 /// The maximum number of rejected recipients that the page of one domain shows.
-const OF_DOMAIN_MAX: usize = 5;
+const DOMAIN_PAGE_ROWS_MAX: usize = 5;
 
 /// Handles `GET /customer/SECRET/blacklist`: lists the rejected recipients of all the customer's
 /// domains.
-pub(super) async fn show(visit: Visit) -> Shown {
+pub(super) async fn show(visit: CustomerRequest) -> PageResult {
     let _turn = visit.page_turn().await?;
-    let listing: Listing = visit.query();
-    let content = visit.read(move |login| all(login, &listing, wall_time())).await?;
+    let listing: TableQuery = visit.query();
+    let content =
+        visit.read_blocking(move |login| render_all(login, &listing, wall_time())).await?;
     Ok(visit.page("Blacklist", "/blacklist", &content))
 }
 
-pub(super) fn all(login: &Login, listing: &Listing, now: UnixTime) -> Markup {
+pub(super) fn render_all(login: &Login, listing: &TableQuery, now: UnixTime) -> Markup {
     let names: BTreeSet<&str> = login.domains().map(|domain| domain.name.as_str()).collect();
     let (needle, path) = (listing.needle(), format!("{}/blacklist", login.path()));
     let mut rows = rejected(login, &names, now);
@@ -42,24 +43,24 @@ pub(super) fn all(login: &Login, listing: &Listing, now: UnixTime) -> Markup {
             "If your server repeatedly rejects a recipient as unknown, we reject its mail for some \
              days. Remove a recipient from the list to receive its mail again."
         }
-        @if has_any { (listing.search(&path, "Recipient or domain", &html! {})) }
-        (table(login, none, "/unblock".to_owned()).page(rows, &path, listing))
+        @if has_any { (listing.search_form(&path, "Recipient or domain", &html! {})) }
+        (table(login, none, "/unblock".to_owned()).render_page(rows, &path, listing))
     }
 }
 
 /// Renders the first few rejected recipients of `domain`, with a link to the full list.
-pub(super) fn of_domain(login: &Login, domain: &str, now: UnixTime) -> Markup {
+pub(super) fn render_for_domain(login: &Login, domain: &str, now: UnixTime) -> Markup {
     let names = BTreeSet::from([domain]);
     let rows = rejected(login, &names, now);
-    let first = rows.get(..OF_DOMAIN_MAX).unwrap_or(&rows);
-    let action = format!("/unblock?domain={}", query_value(domain));
+    let first = rows.get(..DOMAIN_PAGE_ROWS_MAX).unwrap_or(&rows);
+    let action = format!("/unblock?domain={}", percent_encode(domain));
     let find = domain.strip_prefix('*').map_or_else(|| format!("@{domain}"), str::to_owned);
     html! {
-        (table(login, "No recipient is blacklisted.", action).all(first))
+        (table(login, "No recipient is blacklisted.", action).render_all(first))
         @if rows.len() > first.len() {
             p {
-                a href={ (login.path()) "/blacklist?find=" (query_value(&find)) } {
-                    "All " (counted(rows.len() as u64, "recipient"))
+                a href={ (login.path()) "/blacklist?find=" (percent_encode(&find)) } {
+                    "All " (pluralize(rows.len() as u64, "recipient"))
                 }
             }
         }
@@ -83,7 +84,7 @@ fn rejected<'a>(
 fn table<'a>(login: &'a Login, none: &'a str, action: String) -> Table<'a, RejectedRecipient<'a>> {
     let table = Table::<RejectedRecipient<'a>>::new("Blacklist", none)
         .column("Recipient", |row| html! { (address_of_key(row.address)) })
-        .sorted(|a, b| a.address.cmp(b.address))
+        .sortable_by(|a, b| a.address.cmp(b.address))
         .column("Status", |row| match row.listed_until {
             Some(until) => html! {
                 (status(Level::Issue, "blacklisted")) small { "until " (time(until)) }
@@ -91,8 +92,8 @@ fn table<'a>(login: &'a Login, none: &'a str, action: String) -> Table<'a, Rejec
             None => status(Level::Reduced, "not blacklisted yet"),
         })
         .column("Last rejection", |row| time(row.last_at))
-        .sorted(|a, b| a.last_at.cmp(&b.last_at))
-        .count("Rejections", |row| row.times as u64);
+        .sortable_by(|a, b| a.last_at.cmp(&b.last_at))
+        .count_column("Rejections", |row| row.times as u64);
     if !login.may_change(Permission::Support) {
         return table;
     }
@@ -107,43 +108,43 @@ fn table<'a>(login: &'a Login, none: &'a str, action: String) -> Table<'a, Rejec
 }
 
 #[derive(Deserialize)]
-struct Unblocked {
+struct UnblockForm {
     address: String,
 }
 
 /// The query parameter that names the domain page on which "Remove" was pressed, so that the
 /// browser can return there.
 #[derive(Default, Deserialize)]
-struct Origin {
+struct ReturnToQuery {
     domain: String,
 }
 
 /// Handles `POST /customer/SECRET/unblock`: removes a recipient from the blacklist. If mail is kept
 /// for the recipient, the next page offers to deliver that mail.
-pub(super) async fn unblock(visit: Visit, request: Request) -> Shown {
-    let Unblocked { address } = visit.fields(request).await?;
-    let Visit { shared, login, .. } = &visit;
+pub(super) async fn unblock(visit: CustomerRequest, request: Request) -> PageResult {
+    let UnblockForm { address } = visit.parse_form(request).await?;
+    let CustomerRequest { shared, login, .. } = &visit;
     if login.domain(domain_of(&address)).is_none() {
         let why = "This recipient is not in one of your domains.";
-        return Err(visit.stop(StatusCode::NOT_FOUND, why));
+        return Err(visit.error_page(StatusCode::NOT_FOUND, why));
     }
     // Skip the change of the replicated state if the recipient has no recorded rejections.
     if login.tables.blacklist().has_rejections(&address) {
         let _turn = visit.change_turn().await?;
         let unblocked =
             shared.portal.links.unblock(&login.secret, &login.customer, address.clone()).await;
-        unblocked.map_err(|error| visit.not_done(&error))?;
+        unblocked.map_err(|error| visit.failed_change_page(&error))?;
     }
     let to = address_of_key(&address).into_owned();
     let its_mail =
         Conditions { to: Some(to.clone()), owner: Some(login.owner()), ..Conditions::kept() };
-    let kept = visit.hosts(&visit.actor()).kept(its_mail).await;
-    let back = match login.domain(&visit.query::<Origin>().domain) {
+    let kept = visit.fleet_queues(&visit.actor()).kept_summary(its_mail).await;
+    let back = match login.domain(&visit.query::<ReturnToQuery>().domain) {
         _ if kept.is_ok_and(|kept| kept.result.messages > 0) => {
-            format!("{}/failures?to={}", login.mail_path(), query_value(&to))
+            format!("{}/failures?to={}", login.mail_path(), percent_encode(&to))
         }
         Some(domain) => login.domain_path(&domain.name),
         None => format!("{}/blacklist", login.path()),
     };
-    Ok(visit.done(&back, Done::Unblocked))
+    Ok(visit.confirm_change(&back, Confirmation::Unblocked))
 }

@@ -13,10 +13,10 @@ use parking_lot::Mutex;
 use tokio::task::JoinHandle;
 use tokio::time::timeout;
 
-use super::super::Shared;
+use super::super::SiteState;
 
 /// How long a lookup result is cached, which is about as long as DNS caches keep a record.
-const LIFETIME: Duration = Duration::from_mins(5);
+const CACHE_TTL: Duration = Duration::from_mins(5);
 /// The maximum number of cached results, each of about a kilobyte. A full cache is cleared, which
 /// only causes new lookups.
 const RESULTS_MAX: usize = 10_000;
@@ -35,10 +35,10 @@ pub(super) struct Records {
 
 /// A cache of the latest DNS checks of customers' domains. Clones share the cache.
 #[derive(Clone, Default)]
-pub(super) struct Checks(Arc<Mutex<Known>>);
+pub(super) struct DnsCheckCache(Arc<Mutex<CacheState>>);
 
 #[derive(Default)]
-struct Known {
+struct CacheState {
     /// The cached results with the time of their lookup, keyed by owner and domain.
     results: HashMap<(OwnerId, String), (Instant, Arc<Records>)>,
     /// The IDs of the customers for which background lookups are running.
@@ -49,23 +49,29 @@ fn key(domain: &Domain) -> (OwnerId, String) {
     (domain.owner, domain.name.clone())
 }
 
-impl Checks {
+impl DnsCheckCache {
     pub(super) fn get(&self, domain: &Domain) -> Option<Arc<Records>> {
         let (at, records) = self.0.lock().results.get(&key(domain)).cloned()?;
-        (at.elapsed() < LIFETIME).then_some(records)
+        (at.elapsed() < CACHE_TTL).then_some(records)
     }
 
     /// Looks up the records of `domain` now, and caches the result.
     pub(super) async fn look_up(
         &self,
-        shared: &Shared,
+        shared: &SiteState,
         tables: &Tables,
         domain: &Domain,
     ) -> Arc<Records> {
         let prober = shared.probes.local();
         let (mx, ownership, mta_sts) = tokio::join!(
-            MxCheck::look_up(prober.resolvers(), tables, domain, &domain.name, MxCheck::BRIEF),
-            timeout(MxCheck::BRIEF, OwnershipRow::look_up(prober.router(), domain)),
+            MxCheck::look_up(
+                prober.resolvers(),
+                tables,
+                domain,
+                &domain.name,
+                MxCheck::SHORT_TIMEOUT
+            ),
+            timeout(MxCheck::SHORT_TIMEOUT, OwnershipRow::look_up(prober.router(), domain)),
             shared.policies.aliases(tables, &domain.name),
         );
         let records = Arc::new(Records { mx, ownership: ownership.ok(), mta_sts });
@@ -81,7 +87,7 @@ impl Checks {
     /// customer are already running.
     pub(super) fn refresh(
         &self,
-        shared: &Shared,
+        shared: &SiteState,
         tables: &Arc<Tables>,
         domains: Vec<Domain>,
     ) -> Option<JoinHandle<()>> {

@@ -7,14 +7,14 @@ use mxfleet_cluster::Domain;
 
 use super::Login;
 use super::checks::Records;
-use crate::components::{Level, copyable, mark, mx_records, query_value, status};
+use crate::components::{Level, copyable, mx_records, percent_encode, status, status_icon};
 
 /// Renders all DNS records that `domain` needs, with buttons that copy them.
-pub(super) fn all(login: &Login, domain: &Domain, records: &Records) -> Markup {
+pub(super) fn render_all(login: &Login, domain: &Domain, records: &Records) -> Markup {
     html! {
         (mx_records::render(&login.tables, &records.mx))
         p .aside {
-            a href={ "/help/mx?domain=" (query_value(&domain.name)) } { "Help with MX records" }
+            a href={ "/help/mx?domain=" (percent_encode(&domain.name)) } { "Help with MX records" }
         }
         @if let Some(found) = &records.ownership {
             h3 { "Verification" }
@@ -32,7 +32,7 @@ pub(super) fn all(login: &Login, domain: &Domain, records: &Records) -> Markup {
                         Some(true) => Level::Good,
                         Some(false) | None => Level::Reduced,
                     };
-                    li { (copyable(&row.record)) (status(level, row.verdict())) }
+                    li { (copyable(&row.record)) (status(level, row.status_text())) }
                 }
             }
         }
@@ -40,26 +40,26 @@ pub(super) fn all(login: &Login, domain: &Domain, records: &Records) -> Markup {
 }
 
 /// Renders only the DNS records that the customer must change, or nothing if all are correct.
-pub(super) fn to_change(records: &Records) -> Markup {
+pub(super) fn render_changes(records: &Records) -> Markup {
     let missing = records.mta_sts.iter().filter(|row| row.published == Some(false));
     let missing: Vec<String> = missing.map(|row| row.record.clone()).collect();
     let unverified = records.ownership.as_ref().filter(|found| found.verified == Some(false));
     html! {
         (mx_records::changes(&records.mx))
         @if let Some(found) = unverified { (ownership(found, plain)) }
-        (group(Level::Reduced, "Add for MTA-STS:", &missing, plain))
+        (record_group(Level::Reduced, "Add for MTA-STS:", &missing, plain))
     }
 }
 
 fn ownership(found: &OwnershipRow, line: fn(&str) -> Markup) -> Markup {
     match found.missing_record() {
-        Some(record) => group(Level::Reduced, &found.text, &[record.to_owned()], line),
+        Some(record) => record_group(Level::Reduced, &found.text, &[record.to_owned()], line),
         None => note(Level::Good, &found.text),
     }
 }
 
 /// Renders the instruction `words` above the zone file `lines`, or nothing if there are no lines.
-fn group(level: Level, words: &str, lines: &[String], line: fn(&str) -> Markup) -> Markup {
+fn record_group(level: Level, words: &str, lines: &[String], line: fn(&str) -> Markup) -> Markup {
     html! {
         @if !lines.is_empty() {
             (note(level, words))
@@ -69,7 +69,7 @@ fn group(level: Level, words: &str, lines: &[String], line: fn(&str) -> Markup) 
 }
 
 fn note(level: Level, words: &str) -> Markup {
-    html! { p { (mark(level)) " " (words) } }
+    html! { p { (status_icon(level)) " " (words) } }
 }
 
 fn plain(text: &str) -> Markup {

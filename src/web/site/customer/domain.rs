@@ -11,34 +11,41 @@ use serde::Deserialize;
 
 use super::super::page;
 use super::checks::Records;
-use super::options::{self, Typed};
+use super::options::{self, FormInput};
 use super::queued::{Queues, health};
-use super::visit::{Shown, Visit};
+use super::visit::{CustomerRequest, PageResult};
 use super::{Login, blacklist, dns, figures, incidents, overview};
-use crate::components::health::Healths;
+use crate::components::health::DomainHealthIndex;
 use crate::components::when::age;
 use crate::components::{
-    Listing, card, counted, heading, incomplete, mx_records, outages, period_tabs, properties,
-    query_value, traffic,
+    TableQuery, card, heading, incomplete_alert, mx_records, outages, percent_encode, period_tabs,
+    pluralize, properties, traffic,
 };
 
 #[derive(Default, Deserialize)]
-struct Wanted {
+struct PeriodQuery {
     period: Option<Period>,
 }
 
 /// Handles `GET /customer/SECRET/domains/NAME`: shows one of the customer's domains.
-pub(super) async fn show(visit: Visit, Path((_, name)): Path<(String, String)>) -> Shown {
+pub(super) async fn show(
+    visit: CustomerRequest,
+    Path((_, name)): Path<(String, String)>,
+) -> PageResult {
     let Some(domain) = visit.login.domain(&name) else {
-        return Err(visit.stop(StatusCode::NOT_FOUND, "This is not one of your domains."));
+        return Err(visit.error_page(StatusCode::NOT_FOUND, "This is not one of your domains."));
     };
-    with(&visit, domain.clone(), Typed::default()).await
+    show_with_form(&visit, domain.clone(), FormInput::default()).await
 }
 
 /// Builds the page of `domain`, with its forms filled in from `typed`.
-pub(super) async fn with(visit: &Visit, domain: Domain, typed: Typed) -> Shown {
-    let Visit { shared, login, .. } = visit;
-    let period = visit.query::<Wanted>().period.unwrap_or(Period::Month);
+pub(super) async fn show_with_form(
+    visit: &CustomerRequest,
+    domain: Domain,
+    typed: FormInput,
+) -> PageResult {
+    let CustomerRequest { shared, login, .. } = visit;
+    let period = visit.query::<PeriodQuery>().period.unwrap_or(Period::Month);
     // Mail for an alias domain is queued under its target, but the statistics count it under the
     // alias.
     let target = domain.alias_of().unwrap_or(&domain.name);
@@ -46,7 +53,7 @@ pub(super) async fn with(visit: &Visit, domain: Domain, typed: Typed) -> Shown {
     let (_turn, records) = visit.page_turn_after(lookups).await?;
     let (stats, queues) = figures::load(shared, login, period, Some(&domain.name)).await;
     let mail = html! {
-        @if stats.problems.is_empty() { (incomplete(&queues.problems)) }
+        @if stats.problems.is_empty() { (incomplete_alert(&queues.problems)) }
         (figures::totals(&stats, period, queues.messages_of(target)))
         (card("Mail", &html! {
             (period_tabs(&login.domain_path(&domain.name), period))
@@ -60,8 +67,8 @@ pub(super) async fn with(visit: &Visit, domain: Domain, typed: Typed) -> Shown {
     };
     let (title, now) = (domain.name.clone(), shared.cluster.clock(wall_time()).agreed());
     let shown = DomainPage { domain, now, queues, mail, typed, listing: visit.query() };
-    let (head, content) = visit.read(move |login| shown.render(login, &records)).await?;
-    Ok(page(StatusCode::OK, visit.around(&title, "", &head, &content)))
+    let (head, content) = visit.read_blocking(move |login| shown.render(login, &records)).await?;
+    Ok(page(StatusCode::OK, visit.render_page(&title, "", &head, &content)))
 }
 
 /// The data from which the customer page of one domain is rendered.
@@ -71,9 +78,9 @@ pub(super) struct DomainPage {
     pub(super) queues: Queues,
     /// The rendered totals and graphs of the domain's mail.
     pub(super) mail: Markup,
-    pub(super) typed: Typed,
+    pub(super) typed: FormInput,
     /// The requested page of the table of sender rules.
-    pub(super) listing: Listing,
+    pub(super) listing: TableQuery,
 }
 
 impl DomainPage {
@@ -81,35 +88,35 @@ impl DomainPage {
     pub(super) fn render(&self, login: &Login, records: &Records) -> (Markup, Markup) {
         let Self { domain, now, queues, mail, typed, listing } = self;
         let (path, name) = (login.path(), domain.name.as_str());
-        let healths = Healths::new(&login.tables, *now, queues.deferred());
+        let healths = DomainHealthIndex::new(&login.tables, *now, queues.deferred());
         let open = Vec::from_iter(healths.incident(domain));
         let search = name.strip_prefix("*.").map_or_else(|| format!("@{name}"), str::to_owned);
         let beside = html! {
             (health(&healths, domain, records.mx.status).status())
-            @if login.may(Permission::Inspect) {
+            @if login.has_permission(Permission::Inspect) {
                 a .button .quiet href={ (path) "/mail?to=" (search) } { "Find its mail" }
             }
-            @if login.may(Permission::Assist) {
-                a .button .quiet href={ (path) "/tools/mx?domain=" (query_value(name)) } {
+            @if login.has_permission(Permission::Assist) {
+                a .button .quiet href={ (path) "/tools/mx?domain=" (percent_encode(name)) } {
                     "Test your servers"
                 }
             }
         };
         let content = html! {
-            (typed.summary())
-            (mx_records::warning(&records.mx))
+            (typed.error_summary())
+            (mx_records::dead_mx_alert(&records.mx))
             (incidents::banner(login, &open, queues, name))
             @if open.is_empty() { (self.queue(login)) }
             (mail)
             (card("Outages of your server", &outages(&login.tables, name, now.time())))
-            div #dns { (card("DNS records", &dns::all(login, domain, records))) }
+            div #dns { (card("DNS records", &dns::render_all(login, domain, records))) }
             @if let Some(target) = domain.alias_of() {
                 (card("Blacklist and options", &html! {
                     p { "It has those of " a href=(login.domain_path(target)) { (target) } "." }
                 }))
             } @else {
-                @if login.may(Permission::Inspect) {
-                    (card("Blacklist", &blacklist::of_domain(login, name, now.time())))
+                @if login.has_permission(Permission::Inspect) {
+                    (card("Blacklist", &blacklist::render_for_domain(login, name, now.time())))
                 }
                 (options::cards(login, Some(domain), typed, listing))
             }
@@ -125,16 +132,16 @@ impl DomainPage {
     /// page shows the incident banner instead.
     fn queue(&self, login: &Login) -> Markup {
         let target = self.domain.alias_of().unwrap_or(&self.domain.name);
-        let Some(queued) = self.queues.of(target) else { return html! {} };
+        let Some(queued) = self.queues.get(target) else { return html! {} };
         let amount = html! {
-            (counted(queued.messages, "message"))
+            (pluralize(queued.messages, "message"))
             @if let Some(oldest) = queued.oldest_seconds { ", the oldest for " (age(oldest)) }
         };
         let error = html! { (queued.error.as_deref().unwrap_or_default()) };
         let content = html! {
             (properties(&[("Queued", amount), ("Last error", error)]))
             @if login.may_change(Permission::Support) {
-                (incidents::deliver(login, &self.domain.name))
+                (incidents::deliver_now_button(login, &self.domain.name))
             }
         };
         card("Queue", &content)

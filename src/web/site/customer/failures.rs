@@ -10,15 +10,15 @@ use mxfleet_fleet::peers::NodeAnswer;
 use mxfleet_reports::trace::Failure;
 use mxfleet_service::customers::portal::MailSummary;
 
-use super::queued::silent;
-use crate::components::mail::sender;
-use crate::components::{Table, card, empty, incomplete, time, time_of};
+use super::queued::unanswered_hosts;
+use crate::components::mail::sender_label;
+use crate::components::{Table, card, empty_state, incomplete_alert, time, time_from_rfc3339};
 
 /// The number of most recent failures that are listed, across all hosts.
 const FAILURES_MAX: usize = 20;
 /// The maximum number of domains whose failure counts are shown. The domains with the most failures
 /// are chosen.
-const COUNTS_MAX: usize = 50;
+const DOMAINS_MAX: usize = 50;
 
 /// Renders the failures in the traces of all hosts, including mail that is no longer kept.
 /// `with_newest` adds a list of individual failures, for a page that has no kept mail to list.
@@ -32,36 +32,36 @@ pub(super) fn render(replies: &[NodeAnswer<MailSummary>], with_newest: bool) -> 
     }
     let mut counts: Vec<(&str, u64)> = counts.into_iter().collect();
     counts.sort_by_key(|(_, count)| Reverse(*count));
-    let title = if counts.len() > COUNTS_MAX {
+    let title = if counts.len() > DOMAINS_MAX {
         "Domains with the most failures"
     } else {
         "All failures by domain"
     };
-    counts.truncate(COUNTS_MAX);
+    counts.truncate(DOMAINS_MAX);
     lines.sort_by_key(|failure| Reverse(failure.at_us));
     lines.truncate(FAILURES_MAX);
     let by_domain = Table::<(&str, u64)>::new("Failures by domain", "")
         .column("Domain", |(domain, _)| html! { (domain) })
-        .count("Failed", |(_, count)| *count);
+        .count_column("Failed", |(_, count)| *count);
     let newest = Table::<&Failure>::new("Failures", "")
         .column("Recipient", |failure| html! { (failure.to) })
-        .column("Sender", |failure| html! { (sender(&failure.from)) })
+        .column("Sender", |failure| html! { (sender_label(&failure.from)) })
         .column("Failed", |failure| time(UnixTime::from_us(failure.at_us)))
-        .text("Reply", |failure| html! { (failure.reply) });
+        .text_column("Reply", |failure| html! { (failure.reply) });
     html! {
-        (incomplete(&silent(replies)))
-        @for one in replies { (partly(one)) }
+        (incomplete_alert(&unanswered_hosts(replies)))
+        @for one in replies { (partial_count_note(one)) }
         @if counts.is_empty() {
-            (empty("No mail has failed without a bounce."))
+            (empty_state("No mail has failed without a bounce."))
         } @else {
-            @if with_newest { (card("Most recent failures", &newest.all(&lines))) }
-            (card(title, &by_domain.all(&counts)))
+            @if with_newest { (card("Most recent failures", &newest.render_all(&lines))) }
+            (card(title, &by_domain.render_all(&counts)))
         }
     }
 }
 
 /// Renders a note if a host has counted the failures in only the newest part of a large trace.
-fn partly(one: &NodeAnswer<MailSummary>) -> Markup {
+fn partial_count_note(one: &NodeAnswer<MailSummary>) -> Markup {
     html! {
         @if let Some(since) = one.answer.as_ref().ok().and_then(MailSummary::counted_since) {
             p .aside {
@@ -69,7 +69,7 @@ fn partly(one: &NodeAnswer<MailSummary>) -> Markup {
                 @if since.is_empty() {
                     " did not finish counting, so its failures are not included."
                 } @else {
-                    " counted only failures since " (time_of(since)) "."
+                    " counted only failures since " (time_from_rfc3339(since)) "."
                 }
             }
         }

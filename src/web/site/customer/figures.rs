@@ -3,7 +3,7 @@
 use maud::Markup;
 use mxfleet_admin::stats::{self, FleetStats, Period, Reason, StatsCall};
 
-use super::super::Shared;
+use super::super::SiteState;
 use super::Login;
 use super::queued::Queues;
 use crate::components::tiles;
@@ -11,7 +11,7 @@ use crate::components::tiles;
 /// Fetches the customer's statistics and queued mail from all hosts. With `domain`, the statistics
 /// cover only that domain.
 pub(super) async fn load(
-    shared: &Shared,
+    shared: &SiteState,
     login: &Login,
     period: Period,
     domain: Option<&str>,

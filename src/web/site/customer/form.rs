@@ -16,10 +16,10 @@ use mxfleet_service::customers::mail::are_notifications_on;
 use mxfleet_service::customers::portal::Recipient;
 use serde::Deserialize;
 
-use super::super::records::wait;
-use super::super::{Shared, page, refusal};
-use super::around;
-use crate::components::{Field, Level, Refused, fields, mark};
+use super::super::records::too_many_requests;
+use super::super::{SiteState, error_page, page};
+use super::render_public_page;
+use crate::components::{Field, FormRejection, Level, read_form, status_icon};
 
 #[derive(Deserialize)]
 pub(super) struct LinkForm {
@@ -27,42 +27,45 @@ pub(super) struct LinkForm {
 }
 
 /// Handles `GET /customer`: shows the form that requests a login link.
-pub(super) async fn show(State(shared): State<Shared>) -> Response {
-    let content = match obstacle(&shared) {
+pub(super) async fn show(State(shared): State<SiteState>) -> Response {
+    let content = match why_links_unavailable(&shared) {
         None => introduction(&form("", None)),
-        Some((_, why)) => introduction(&html! { p { (mark(Level::Reduced)) " " (why) } }),
+        Some((_, why)) => introduction(&html! { p { (status_icon(Level::Reduced)) " " (why) } }),
     };
-    page(StatusCode::OK, around(&shared, "Customer page", &content))
+    page(StatusCode::OK, render_public_page(&shared, "Customer page", &content))
 }
 
 /// Handles `POST /customer`: mails a login link if the submitted domain or address belongs to a
 /// customer.
-pub(super) async fn ask(
-    State(shared): State<Shared>,
+pub(super) async fn request_link(
+    State(shared): State<SiteState>,
     Extension(Visitor(visitor)): Extension<Visitor>,
     request: Request,
 ) -> Response {
-    if let Some((status, why)) = obstacle(&shared) {
-        return refusal(&shared, status, why);
+    if let Some((status, why)) = why_links_unavailable(&shared) {
+        return error_page(&shared, status, why);
     }
     // The rate limit is checked before the form is read, because a form that arrives slowly uses
     // resources too.
-    if let Err(busy) = shared.probes.local().limiter.use_once(visitor, Instant::now()) {
-        return wait(&shared, busy);
+    if let Err(busy) = shared.probes.local().limiter.charge_visitor(visitor, Instant::now()) {
+        return too_many_requests(&shared, busy);
     }
-    let LinkForm { of } = match fields(request).await {
+    let LinkForm { of } = match read_form(request).await {
         Ok(fields) => fields,
-        Err((status, why)) => return refusal(&shared, status, why),
+        Err((status, why)) => return error_page(&shared, status, why),
     };
     let of = of.trim();
     let Some(recipient) = recipient(of) else {
         let why = "This is not a valid domain or email address.";
         let content = introduction(&form(of, Some(why)));
-        return page(StatusCode::UNPROCESSABLE_ENTITY, around(&shared, "Customer page", &content));
+        return page(
+            StatusCode::UNPROCESSABLE_ENTITY,
+            render_public_page(&shared, "Customer page", &content),
+        );
     };
     let Ok(turn) = Arc::clone(&shared.work.notifications).try_acquire_owned() else {
         let why = "Too many requests for links. Please try again in a minute.";
-        return refusal(&shared, StatusCode::TOO_MANY_REQUESTS, why);
+        return error_page(&shared, StatusCode::TOO_MANY_REQUESTS, why);
     };
     let links = shared.portal.links.clone();
     // Send the mail in the background, so that the response time does not reveal whether the
@@ -83,7 +86,7 @@ pub(super) async fn ask(
         }
         p { a href="/customer" { "Request another link" } }
     };
-    page(StatusCode::OK, around(&shared, "Customer page", &content))
+    page(StatusCode::OK, render_public_page(&shared, "Customer page", &content))
 }
 
 /// Parses the domain or email address for which a login link is requested.
@@ -95,7 +98,7 @@ fn recipient(text: &str) -> Option<Recipient> {
 }
 
 /// Returns the reason why no login link can be sent to any customer at the moment, if there is one.
-fn obstacle(shared: &Shared) -> Option<Refused> {
+fn why_links_unavailable(shared: &SiteState) -> Option<FormRejection> {
     let tables = shared.cluster.view();
     if tables.settings().get(settings::site::URL).is_none() {
         let why = "Login links cannot be sent, because the address of this site is not configured. \
@@ -107,7 +110,7 @@ fn obstacle(shared: &Shared) -> Option<Refused> {
                    Please contact the operators.";
         return Some((StatusCode::SERVICE_UNAVAILABLE, why));
     }
-    let is_cut_off = shared.pages.last().board.stale().is_some();
+    let is_cut_off = shared.pages.latest().board.staleness_note().is_some();
     is_cut_off.then_some((
         StatusCode::SERVICE_UNAVAILABLE,
         "This server cannot reach most other servers, so it cannot create links at the \

@@ -6,10 +6,10 @@ use mxfleet_admin::permission::Permission;
 use mxfleet_cluster::{CustomerStatus, settings};
 use serde::Deserialize;
 
-use super::super::board::Board;
+use super::super::board::StatusBoard;
 use super::super::support;
 use super::Login;
-use crate::components::{Level, Shell, Width, alert, time};
+use crate::components::{Level, PageLayout, Width, alert, time};
 
 /// The navigation entries, each with its path below the login link, its label, and the permission
 /// that is needed to see it.
@@ -25,7 +25,7 @@ const NAVIGATION: [(&str, &str, Permission); 5] = [
 /// cannot put arbitrary text on a page.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Deserialize)]
 #[serde(rename_all = "lowercase")]
-pub(super) enum Done {
+pub(super) enum Confirmation {
     Delivering,
     Announced,
     Resumed,
@@ -34,13 +34,13 @@ pub(super) enum Done {
     Unblocked,
 }
 
-impl Done {
+impl Confirmation {
     /// Returns the code of this confirmation for the `done` parameter of a URL.
     pub(super) fn code(self) -> String {
         format!("{self:?}").to_lowercase()
     }
 
-    pub(super) fn words(self) -> &'static str {
+    pub(super) fn message(self) -> &'static str {
         match self {
             Self::Delivering => "The delivery of your queued mail has started.",
             Self::Announced => "The maintenance is announced.",
@@ -54,26 +54,26 @@ impl Done {
 
 /// The layout around the content of a customer page.
 pub(super) struct Frame<'a> {
-    pub(super) board: &'a Board,
+    pub(super) board: &'a StatusBoard,
     pub(super) login: &'a Login,
     pub(super) title: &'a str,
     /// The path of the page's entry in [`NAVIGATION`], which is marked as current.
     pub(super) place: &'a str,
-    pub(super) done: Option<Done>,
+    pub(super) done: Option<Confirmation>,
 }
 
 impl Frame<'_> {
     /// Renders the complete page. Alerts that apply to all customer pages appear between `head` and
     /// `content`.
-    pub(super) fn around(&self, head: &Markup, content: &Markup) -> Markup {
+    pub(super) fn render(&self, head: &Markup, content: &Markup) -> Markup {
         let Self { board, login, title, place, done } = *self;
         let path = login.path();
-        let pages = NAVIGATION.into_iter().filter(|(_, _, needed)| login.may(*needed));
+        let pages = NAVIGATION.into_iter().filter(|(_, _, needed)| login.has_permission(*needed));
         let paths: Vec<_> =
             pages.map(|(page, label, _)| (format!("{path}{page}"), label)).collect();
         let navigation = paths.iter().map(|(path, label)| (&**path, *label));
-        let navigation: Vec<_> = navigation.chain([(support::PAGE, "Support")]).collect();
-        let shell = Shell {
+        let navigation: Vec<_> = navigation.chain([(support::PAGE_PATH, "Support")]).collect();
+        let shell = PageLayout {
             service: &board.title,
             title,
             place: &format!("{path}{place}"),
@@ -90,11 +90,11 @@ impl Frame<'_> {
                 p { "Served by " (board.snapshot.from) ". " a href="/" { "Service status" } }
             },
         };
-        shell.around(&html! {
+        shell.render(&html! {
             (head)
-            @if let Some(done) = done { (alert(Level::Good, &html! { (done.words()) })) }
-            @if login.customer.status == CustomerStatus::Suspended { (suspended(login)) }
-            @if let Some(stale) = board.stale() {
+            @if let Some(done) = done { (alert(Level::Good, &html! { (done.message()) })) }
+            @if login.customer.status == CustomerStatus::Suspended { (suspension_alert(login)) }
+            @if let Some(stale) = board.staleness_note() {
                 (alert(Level::Reduced, &html! {
                     "This server cannot reach most other servers. This page was " strong { (stale) }
                     ", and nothing can be changed at the moment."
@@ -105,14 +105,14 @@ impl Frame<'_> {
     }
 }
 
-fn suspended(login: &Login) -> Markup {
+fn suspension_alert(login: &Login) -> Markup {
     let text = html! {
         strong { "Your service is suspended. " }
         "We defer new mail for your domains: senders keep it and try again. Mail that is already \
          queued here is still delivered. You cannot change anything. "
         @match login.tables.settings().get(settings::service::ADDRESS) {
             Some(address) => { "Please contact " a href={ "mailto:" (address) } { (address) } "." }
-            None => { "Please contact " a href=(support::PAGE) { "support" } "." }
+            None => { "Please contact " a href=(support::PAGE_PATH) { "support" } "." }
         }
     };
     alert(Level::Issue, &text)

@@ -5,11 +5,11 @@ use maud::{Markup, html};
 use mxfleet_admin::permission::Permission;
 use mxfleet_cluster::duration::spell_duration;
 use mxfleet_cluster::{Cause, Incident};
-use mxfleet_service::incidents::words;
+use mxfleet_service::incidents::describe_problem;
 
 use super::Login;
 use super::queued::Queues;
-use crate::components::{Level, class, counted, mark, time};
+use crate::components::{Level, css_class, pluralize, status_icon, time};
 
 /// The maximum number of incidents that the banner describes. A customer's domains often share a
 /// server, and the list of domains shows every incident.
@@ -19,16 +19,16 @@ const SHOWN_MAX: usize = 3;
 /// domain whose page shows the banner, or empty for the overview.
 pub(super) fn banner(login: &Login, open: &[&Incident<'_>], queues: &Queues, page: &str) -> Markup {
     let lifetimes =
-        open.iter().map(|one| login.tables.incidents().lifetime(login.domain(one.domain)));
+        open.iter().map(|one| login.tables.incidents().queue_lifetime(login.domain(one.domain)));
     let Some(lifetime) = lifetimes.min() else { return html! {} };
     let is_ours = open.iter().all(|incident| incident.cause == Cause::Host);
     let more = open.len().saturating_sub(SHOWN_MAX) as u64;
     html! {
-        section .banner .incident .(class(Level::Issue)) aria-labelledby="incident" {
-            h2 #incident { (mark(Level::Issue)) " We are having problems delivering your mail" }
+        section .banner .incident .(css_class(Level::Issue)) aria-labelledby="incident" {
+            h2 #incident { (status_icon(Level::Issue)) " We are having problems delivering your mail" }
             ul .findings {
                 @for incident in open.iter().take(SHOWN_MAX) { (row(login, incident, queues)) }
-                @if more > 0 { li { "And " (counted(more, "more domain")) "." } }
+                @if more > 0 { li { "And " (pluralize(more, "more domain")) "." } }
             }
             p {
                 "We hold your mail for " (spell_duration(lifetime))
@@ -41,14 +41,14 @@ pub(super) fn banner(login: &Login, open: &[&Incident<'_>], queues: &Queues, pag
                     a href={ (login.path()) "/setup#addresses" } { "our addresses" } "."
                 }
             }
-            @if login.may_change(Permission::Support) && !is_ours { (deliver(login, page)) }
+            @if login.may_change(Permission::Support) && !is_ours { (deliver_now_button(login, page)) }
         }
     }
 }
 
 /// Renders the button that retries all queued mail of the customer, and then returns to the page of
 /// `domain`.
-pub(super) fn deliver(login: &Login, domain: &str) -> Markup {
+pub(super) fn deliver_now_button(login: &Login, domain: &str) -> Markup {
     html! {
         form action={ (login.path()) "/deliver" } method="post" {
             button .quiet name="domain" value=(domain) { "Deliver queued mail now" }
@@ -61,8 +61,8 @@ fn row(login: &Login, incident: &Incident<'_>, queues: &Queues) -> Markup {
         li {
             strong { a href=(login.domain_path(incident.domain)) { (incident.domain) } }
             span {
-                (words(incident.kind)) " since " (time(incident.since)) ", "
-                (counted(queues.messages_of(incident.domain), "message")) " queued"
+                (describe_problem(incident.kind)) " since " (time(incident.since)) ", "
+                (pluralize(queues.messages_of(incident.domain), "message")) " queued"
             }
             span .detail {
                 "Details: " (incident.reply)

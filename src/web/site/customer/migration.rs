@@ -3,69 +3,75 @@
 
 use maud::{Markup, html};
 use mxfleet_cluster::{
-    Migration, MigrationStage, MigrationStep, Need, NotificationResult, Notified, State as Tables,
-    Survey, UnixTime,
+    Migration, MigrationStage, MigrationStep, MxChangeNeed, NotificationResult, Notified,
+    State as Tables, Survey, UnixTime,
 };
 use mxfleet_service::mx::advice::Adviser;
-use mxfleet_service::mx::mta_sts::ask_to_wait;
+use mxfleet_service::mx::mta_sts::customer_wait_text;
 
 use super::Login;
 use crate::components::mx_records::works_until;
 use crate::components::when::ago;
-use crate::components::{Level, alert, mark, time};
+use crate::components::{Level, alert, status_icon, time};
 
 /// Returns the announced migration and the customer's progress in it, if the migration affects or
 /// has affected the customer `id`.
-fn open_step<'a>(tables: &'a Tables, id: &str) -> Option<(&'a Migration, &'a MigrationStep)> {
+fn announced_migration<'a>(
+    tables: &'a Tables,
+    id: &str,
+) -> Option<(&'a Migration, &'a MigrationStep)> {
     let (migration, step) = tables.migrations().newest().zip(tables.migrations().step(id))?;
     let is_announced = matches!(migration.stage, MigrationStage::Announced { .. });
     let has_changed = step.is_notified() || !step.disallowed_by.is_empty();
-    let is_concerned = has_changed || tables.migrations().need(id) != Need::Nothing;
+    let is_concerned =
+        has_changed || tables.migrations().mx_change_need(id) != MxChangeNeed::Nothing;
     (is_announced && is_concerned).then_some((migration, step))
 }
 
 /// Renders the changes that the current migration requires, or the reason why the customer must not
 /// make any yet.
-pub(super) fn to_do(login: &Login, now: UnixTime) -> Markup {
+pub(super) fn required_changes(login: &Login, now: UnixTime) -> Markup {
     let tables = &login.tables;
     if let Some((wait, _)) = tables.mta_sts().wait_of_customer(&login.customer.id, now) {
-        return alert(Level::Planned, &html! { (ask_to_wait(wait)) });
+        return alert(Level::Planned, &html! { (customer_wait_text(wait)) });
     }
-    let Some((migration, step)) = open_step(tables, &login.customer.id) else { return html! {} };
-    let need = tables.migrations().need(&login.customer.id);
+    let Some((migration, step)) = announced_migration(tables, &login.customer.id) else {
+        return html! {};
+    };
+    let need = tables.migrations().mx_change_need(&login.customer.id);
     let ending: Vec<&String> =
         step.before.iter().filter(|name| migration.retire.contains(name)).collect();
     let last = |name: &str| tables.names().last_use(&login.customer.id, name);
-    let names = Adviser::public(tables).names_of(&login.customer.id);
+    let names = Adviser::for_customers(tables).names_of(&login.customer.id);
 
     let used = ending.iter().filter_map(|name| Some((name, last(name)?)));
     html! {
         section .card aria-labelledby="to-do" {
-            h2 #to-do { (if need == Need::Change { "Action required" } else { "MX names" }) }
+            h2 #to-do { (if need == MxChangeNeed::Change { "Action required" } else { "MX names" }) }
             p {
                 "Some of " (if step.before == step.after { "our" } else { "your" })
                 " MX names are changing. "
-                @if need != Need::Nothing || step.is_notified() { (notified(step)) }
+                @if need != MxChangeNeed::Nothing || step.is_notified() { (notification_status(step)) }
             }
             ul .findings {
                 @for name in &ending {
                     li {
-                        (mark(Level::Reduced)) code { (name) }
+                        (status_icon(Level::Reduced)) code { (name) }
                         span { (works_until(migration.ends_at, now)) }
                     }
                 }
                 @for name in names.iter().filter(|name| !step.before.contains(name)) {
-                    li { (mark(Level::Planned)) code { (name) } span { "is new" } }
+                    li { (status_icon(Level::Planned)) code { (name) } span { "is new" } }
                 }
             }
-            (policy(step))
+            (mta_sts_warning(step))
             @match step.survey {
-                Survey::Moved { .. } if need == Need::Change && migration.retire.is_empty() => p {
+                Survey::Moved { .. } if need == MxChangeNeed::Change && migration.retire.is_empty() => p {
                     "Open each domain for the changes."
                 },
                 Survey::Moved { at } => {
                     p {
-                        (mark(Level::Good)) " Your MX records are up to date, checked "
+                        (status_icon(Level::Good)) " Your MX records are up to date, checked "
                         (ago(now - at)) "."
                     }
                     @for (name, at) in used {
@@ -77,17 +83,17 @@ pub(super) fn to_do(login: &Login, now: UnixTime) -> Markup {
                     }
                 }
                 Survey::Old { at } => p {
-                    (mark(Level::Reduced)) " Some of your MX records still contain a name that \
+                    (status_icon(Level::Reduced)) " Some of your MX records still contain a name that \
                      will be removed, checked " (ago(now - at))
                     ". Open each domain for the changes."
                 },
                 Survey::Elsewhere { at } => p {
-                    (mark(Level::Reduced)) " Your MX records contain none of our names, checked "
+                    (status_icon(Level::Reduced)) " Your MX records contain none of our names, checked "
                     (ago(now - at))
                     ". Open each domain for the changes."
                 },
                 Survey::Unknown => p {
-                    (mark(Level::Reduced)) " Your MX records are not known yet. Open each \
+                    (status_icon(Level::Reduced)) " Your MX records are not known yet. Open each \
                      domain for the changes."
                 },
             }
@@ -95,11 +101,11 @@ pub(super) fn to_do(login: &Login, now: UnixTime) -> Markup {
     }
 }
 
-fn policy(step: &MigrationStep) -> Markup {
+fn mta_sts_warning(step: &MigrationStep) -> Markup {
     html! {
         @if !step.disallowed_by.is_empty() {
             p {
-                (mark(Level::Issue)) " The MTA-STS policy of " (step.disallowed_by.join(", "))
+                (status_icon(Level::Issue)) " The MTA-STS policy of " (step.disallowed_by.join(", "))
                 " does not allow all of your MX names, or cannot be read. Senders that \
                  enforce it will not deliver mail to your domain. Add the names to the policy, \
                  then change the id in the " code { "_mta-sts" } " record."
@@ -108,7 +114,7 @@ fn policy(step: &MigrationStep) -> Markup {
     }
 }
 
-fn notified(step: &MigrationStep) -> Markup {
+fn notification_status(step: &MigrationStep) -> Markup {
     html! {
         @match step.notified {
             Notified::Yes { at } if matches!(step.result(), Some(NotificationResult::Failed(_))) => {

@@ -6,26 +6,26 @@ use std::time::Duration;
 use maud::{Markup, html};
 use mxfleet_admin::permission::Permission;
 use mxfleet_cluster::duration::{DAY, HOUR, days, round_duration, spell_duration};
-use mxfleet_cluster::{Domain, SenderRule, UnixTime, settings, some_of};
+use mxfleet_cluster::{Domain, SenderRule, UnixTime, abbreviated_list, settings};
 use serde::Deserialize;
 
 use super::Login;
-use super::incidents::deliver;
-use super::visit::{Shown, Visit};
-use crate::components::{Field, Level, Listing, Table, alert, card, status, time};
+use super::incidents::deliver_now_button;
+use super::visit::{CustomerRequest, PageResult};
+use crate::components::{Field, Level, Table, TableQuery, alert, card, status, time};
 
 /// The maintenance durations that a customer can choose, in hours.
-const HOURS: [u32; 8] = [1, 2, 4, 8, 12, 24, 48, 168];
+const MAINTENANCE_HOURS: [u32; 8] = [1, 2, 4, 8, 12, 24, 48, 168];
 /// The queue lifetimes that a customer can choose, in days.
-const LIFETIMES: [u64; 3] = [10, 14, 30];
+const QUEUE_LIFETIME_DAYS: [u64; 3] = [10, 14, 30];
 /// The maximum number of maintenance windows that are shown. The list of domains shows the window
 /// of every domain.
-const NAMED_MAX: usize = 5;
+const WINDOWS_SHOWN_MAX: usize = 5;
 
 /// The fields that a customer has submitted in any of the options forms.
 #[derive(Debug, Clone, Default, Deserialize)]
 #[serde(default)]
-pub(super) struct Typed {
+pub(super) struct FormInput {
     /// The domain to change. An empty string selects all of the customer's domains.
     pub(super) domain: Option<String>,
     /// The start of the maintenance as a `datetime-local` value in UTC. An empty string means now.
@@ -42,10 +42,10 @@ pub(super) struct Typed {
     pub(super) error: Option<(&'static str, String)>,
 }
 
-impl Typed {
+impl FormInput {
     /// Renders the form's error as a link for the top of the page, because the refused field may be
     /// far below.
-    pub(super) fn summary(&self) -> Markup {
+    pub(super) fn error_summary(&self) -> Markup {
         let Some((field, why)) = &self.error else { return html! {} };
         alert(Level::Issue, &html! { a href={ "#" (field) } { (why) } })
     }
@@ -58,21 +58,21 @@ impl Typed {
 
 /// Handles `GET /customer/SECRET/options`: shows the forms that change all of the customer's
 /// domains.
-pub(super) async fn show(visit: Visit) -> Shown {
-    with(&visit, Typed::default()).await
+pub(super) async fn show(visit: CustomerRequest) -> PageResult {
+    show_with_form(&visit, FormInput::default()).await
 }
 
 /// Builds the options page for all domains, with its forms filled in from `typed`.
-pub(super) async fn with(visit: &Visit, typed: Typed) -> Shown {
+pub(super) async fn show_with_form(visit: &CustomerRequest, typed: FormInput) -> PageResult {
     let _turn = visit.page_turn().await?;
-    let listing: Listing = visit.query();
-    let content = visit.read(move |login| {
+    let listing: TableQuery = visit.query();
+    let content = visit.read_blocking(move |login| {
         html! {
             p .aside {
                 "Changes here apply to all of your domains. To change only one, open it in the "
                 a href=(login.path()) { "list of domains" } "."
             }
-            (typed.summary())
+            (typed.error_summary())
             (cards(login, None, &typed, &listing))
         }
     });
@@ -84,10 +84,10 @@ pub(super) async fn with(visit: &Visit, typed: Typed) -> Shown {
 pub(super) fn cards(
     login: &Login,
     domain: Option<&Domain>,
-    typed: &Typed,
-    listing: &Listing,
+    typed: &FormInput,
+    listing: &TableQuery,
 ) -> Markup {
-    let domains = domain.map_or_else(|| login.targets().collect(), |domain| vec![domain]);
+    let domains = domain.map_or_else(|| login.non_alias_domains().collect(), |domain| vec![domain]);
     let name = domain.map_or("", |domain| domain.name.as_str());
     let forms = Forms { login, name, domains, typed };
     let can_test = login.tables.settings().get(settings::service::TEST_DOMAIN).is_some();
@@ -108,7 +108,7 @@ struct Forms<'a> {
     /// The name of the domain that the forms change, or an empty string for all domains.
     name: &'a str,
     domains: Vec<&'a Domain>,
-    typed: &'a Typed,
+    typed: &'a FormInput,
 }
 
 impl Forms<'_> {
@@ -139,17 +139,17 @@ impl Forms<'_> {
             }
         }
         let duration = |hours: u32| round_duration(hours * HOUR).unwrap_or_default();
-        let choices = HOURS.map(|hours| (hours.to_string(), duration(hours)));
+        let choices = MAINTENANCE_HOURS.map(|hours| (hours.to_string(), duration(hours)));
         let fields = html! {
             (typed.field("starts", "Start (UTC; empty for now)", &typed.starts)
-                .input_of("datetime-local"))
+                .input_of_type("datetime-local"))
             (select(typed.field("hours", "Duration", &typed.hours), &choices))
         };
         html! {
             p .aside { "During maintenance of your server, we hold your mail and send no alerts." }
-            @for ((starts_at, ends_at), names) in windows.iter().take(NAMED_MAX) {
+            @for ((starts_at, ends_at), names) in windows.iter().take(WINDOWS_SHOWN_MAX) {
                 (alert(Level::Planned, &html! {
-                    "Maintenance from " (time(*starts_at)) " to " (time(*ends_at)) (self.of(names))
+                    "Maintenance from " (time(*starts_at)) " to " (time(*ends_at)) (self.domains_suffix(names))
                 }))
             }
             (self.form("maintenance", &fields, "Announce"))
@@ -166,11 +166,11 @@ impl Forms<'_> {
         let (typed, incidents) = (self.typed, self.login.tables.incidents());
         let mut lifetimes = BTreeMap::<Duration, Vec<&str>>::new();
         for domain in &self.domains {
-            let lifetime = incidents.lifetime(Some(domain));
+            let lifetime = incidents.queue_lifetime(Some(domain));
             lifetimes.entry(lifetime).or_default().push(&domain.name);
         }
-        let usual = incidents.lifetime(None);
-        let longer = LIFETIMES.into_iter().filter(|count| days(*count) > usual);
+        let usual = incidents.queue_lifetime(None);
+        let longer = QUEUE_LIFETIME_DAYS.into_iter().filter(|count| days(*count) > usual);
         let mut choices = vec![("0".to_owned(), format!("{} (usual)", spell_duration(usual)))];
         choices.extend(longer.map(|days| (days.to_string(), format!("{days} days"))));
         let present =
@@ -180,18 +180,18 @@ impl Forms<'_> {
         html! {
             @for (lifetime, names) in &lifetimes {
                 p .aside {
-                    "Undelivered mail" (self.of(names)) " expires after "
+                    "Undelivered mail" (self.domains_suffix(names)) " expires after "
                     (spell_duration(*lifetime)) "."
                 }
             }
             (self.form("lifetime", &field, "Save"))
             @if self.login.may_change(Permission::Support) && self.name.is_empty() {
-                (deliver(self.login, ""))
+                (deliver_now_button(self.login, ""))
             }
         }
     }
 
-    fn senders(&self, listing: &Listing) -> Markup {
+    fn senders(&self, listing: &TableQuery) -> Markup {
         type Row<'a> = ((&'a str, bool), Vec<&'a str>);
         let (login, typed) = (self.login, self.typed);
         let mut rules = BTreeMap::<(&str, bool), Vec<&str>>::new();
@@ -208,10 +208,10 @@ impl Forms<'_> {
                 false => status(Level::Issue, "always rejected"),
             });
         if self.name.is_empty() {
-            table = table.text("Domains", |(_, names)| html! { (some_of(names)) });
+            table = table.text_column("Domains", |(_, names)| html! { (abbreviated_list(names)) });
         }
         if login.may_change(Permission::Provision) {
-            table = table.actions(|((sender, _), _)| self.remove(sender));
+            table = table.actions(|((sender, _), _)| self.remove_button(sender));
         }
         let path = match self.name {
             "" => format!("{}/options", login.path()),
@@ -227,13 +227,13 @@ impl Forms<'_> {
                 "If we reject legitimate mail as spam, allow its sender: an email address, a \
                  domain, *.example.org for subdomains, or the IP address of its server."
             }
-            (table.page(rules.into_iter().collect(), &path, listing))
+            (table.render_page(rules.into_iter().collect(), &path, listing))
             (self.form("senders", &fields, "Add rule"))
         }
     }
 
     /// Renders the button that removes the rule for `sender`.
-    fn remove(&self, sender: &str) -> Markup {
+    fn remove_button(&self, sender: &str) -> Markup {
         html! {
             form action={ (self.login.path()) "/senders" } method="post" {
                 input type="hidden" name="domain" value=(self.name);
@@ -251,16 +251,16 @@ impl Forms<'_> {
                 "We send one message from a sender whose SPF record allows no server, and show you \
                  how your server replies."
             }
-            (self.form("test-message", &field.input_of("email"), "Send one test message"))
+            (self.form("test-message", &field.input_of_type("email"), "Send one test message"))
         }
     }
 
     /// Returns a suffix such as " for a.test, b.test", or an empty string if `names` are all the
     /// domains that the forms cover.
-    fn of(&self, names: &[&str]) -> String {
+    fn domains_suffix(&self, names: &[&str]) -> String {
         match names.len() == self.domains.len() {
             true => String::new(),
-            false => format!(" for {}", some_of(names)),
+            false => format!(" for {}", abbreviated_list(names)),
         }
     }
 }

@@ -10,39 +10,41 @@ use mxfleet_cluster::{AgreedTime, Domain, Route};
 use tokio::time::timeout;
 
 use super::super::page;
-use super::checks::Checks;
+use super::checks::DnsCheckCache;
 use super::queued::{Queues, health};
-use super::visit::{Shown, Visit};
+use super::visit::{CustomerRequest, PageResult};
 use super::{Login, dns, figures, incidents, migration};
-use crate::components::health::{Health, Healths};
-use crate::components::{Listing, Table, card, heading, incomplete, time};
+use crate::components::health::{DomainHealthIndex, Health};
+use crate::components::{Table, TableQuery, card, heading, incomplete_alert, time};
 
 /// A customer with at most this many domains gets no search field, and sees its DNS advice on the
 /// overview.
-const FEW: usize = 10;
+const FEW_DOMAINS_MAX: usize = 10;
 /// How long the overview waits for DNS lookups if some domain has no cached result.
-const FIRST_TIMEOUT: Duration = Duration::from_secs(1);
+const UNCACHED_DNS_TIMEOUT: Duration = Duration::from_secs(1);
 /// How long the overview waits for fresh DNS lookups if every domain has a cached result.
-const TIMEOUT: Duration = Duration::from_millis(100);
+const CACHED_DNS_TIMEOUT: Duration = Duration::from_millis(100);
 
 /// The data from which the customer's home page is rendered.
 pub(super) struct Overview {
     pub(super) now: AgreedTime,
     pub(super) queues: Queues,
-    pub(super) checks: Checks,
+    pub(super) checks: DnsCheckCache,
     pub(super) totals: Markup,
-    pub(super) listing: Listing,
+    pub(super) listing: TableQuery,
 }
 
 /// Handles `GET /customer/SECRET`: shows the customer's domains with their status.
-pub(super) async fn show(visit: Visit) -> Shown {
-    let Visit { shared, login, .. } = &visit;
+pub(super) async fn show(visit: CustomerRequest) -> PageResult {
+    let CustomerRequest { shared, login, .. } = &visit;
     let checks = &shared.work.checks;
     let few: Vec<Domain> = few_domains(login).into_iter().flatten().cloned().collect();
     let is_known = few.iter().all(|domain| checks.get(domain).is_some());
     let lookups = async {
         let lookups = checks.refresh(shared, &login.tables, few)?;
-        timeout(if is_known { TIMEOUT } else { FIRST_TIMEOUT }, lookups).await.ok()
+        timeout(if is_known { CACHED_DNS_TIMEOUT } else { UNCACHED_DNS_TIMEOUT }, lookups)
+            .await
+            .ok()
     };
     let _turn = visit.page_turn_after(lookups).await?;
     let (stats, mut queues) = figures::load(shared, login, Period::Month, None).await;
@@ -52,16 +54,16 @@ pub(super) async fn show(visit: Visit) -> Shown {
     }
     let now = shared.cluster.clock(wall_time()).agreed();
     let overview = Overview { now, queues, checks: checks.clone(), totals, listing: visit.query() };
-    let content = visit.read(move |login| overview.render(login)).await?;
+    let content = visit.read_blocking(move |login| overview.render(login)).await?;
 
     let head = heading(&[], &format!("Mail for {}", login.customer.name), &html! {});
-    Ok(page(StatusCode::OK, visit.around("Domains", "", &head, &content)))
+    Ok(page(StatusCode::OK, visit.render_page("Domains", "", &head, &content)))
 }
 
-/// Returns all domains of the customer, or `None` if it has more than `FEW`.
+/// Returns all domains of the customer, or `None` if it has more than `FEW_DOMAINS_MAX`.
 fn few_domains(login: &Login) -> Option<Vec<&Domain>> {
-    let first: Vec<_> = login.domains().take(FEW + 1).collect();
-    (first.len() <= FEW).then_some(first)
+    let first: Vec<_> = login.domains().take(FEW_DOMAINS_MAX + 1).collect();
+    (first.len() <= FEW_DOMAINS_MAX).then_some(first)
 }
 
 impl Overview {
@@ -70,8 +72,9 @@ impl Overview {
     pub(super) fn render(&self, login: &Login) -> Markup {
         let Self { now, queues, checks, totals, listing } = self;
         let (needle, few) = (listing.needle(), few_domains(login));
-        let healths = Healths::new(&login.tables, *now, queues.deferred());
-        let open: Vec<_> = login.targets().filter_map(|domain| healths.incident(domain)).collect();
+        let healths = DomainHealthIndex::new(&login.tables, *now, queues.deferred());
+        let open: Vec<_> =
+            login.non_alias_domains().filter_map(|domain| healths.incident(domain)).collect();
         let found = login.domains().filter(|domain| domain.name.contains(&needle));
         let records = |domain: &Domain| match checks.get(domain) {
             Some(records) => records.mx.status,
@@ -85,22 +88,22 @@ impl Overview {
             .column("Domain", |(domain, _)| {
                 html! { a href=(login.domain_path(&domain.name)) { (domain.name) } }
             })
-            .sorted(|a, b| a.0.name.cmp(&b.0.name))
+            .sortable_by(|a, b| a.0.name.cmp(&b.0.name))
             .column("Status", |(domain, health)| {
                 html! { (health.status()) (maintenance(login, domain, *now)) }
             })
-            .sorted(|a, b| (a.1, &a.0.name).cmp(&(b.1, &b.0.name)))
-            .text("Delivered to", |(domain, _)| route(domain))
-            .count("Queued", |(domain, _)| queues.messages_of(&domain.name));
+            .sortable_by(|a, b| (a.1, &a.0.name).cmp(&(b.1, &b.0.name)))
+            .text_column("Delivered to", |(domain, _)| route(domain))
+            .count_column("Queued", |(domain, _)| queues.messages_of(&domain.name));
         let path = login.path();
         html! {
             (incidents::banner(login, &open, queues, ""))
-            (migration::to_do(login, now.time()))
-            (incomplete(&queues.problems))
+            (migration::required_changes(login, now.time()))
+            (incomplete_alert(&queues.problems))
             (totals)
-            @if few.is_none() { (listing.search(&path, "Domain", &html! {})) }
-            (table.page(rows, &path, &listing.clone().or_sorted("status")))
-            (advice(login, checks, &few.unwrap_or_default()))
+            @if few.is_none() { (listing.search_form(&path, "Domain", &html! {})) }
+            (table.render_page(rows, &path, &listing.clone().with_default_sort("status")))
+            (dns_advice(login, checks, &few.unwrap_or_default()))
         }
     }
 }
@@ -131,9 +134,9 @@ fn maintenance(login: &Login, domain: &Domain, now: AgreedTime) -> Markup {
 
 /// Renders the card with the DNS records that `domains` must change, or nothing if no change is
 /// needed.
-fn advice(login: &Login, checks: &Checks, domains: &[&Domain]) -> Markup {
+fn dns_advice(login: &Login, checks: &DnsCheckCache, domains: &[&Domain]) -> Markup {
     let changes = domains.iter().filter_map(|domain| {
-        let changes = dns::to_change(&*checks.get(domain)?);
+        let changes = dns::render_changes(&*checks.get(domain)?);
         (!changes.0.is_empty()).then_some((&domain.name, changes))
     });
     let changes: Vec<_> = changes.collect();

@@ -9,9 +9,9 @@ use mxfleet_cluster::{Cause, Domain, MxStatus};
 use mxfleet_fleet::peers::NodeAnswer;
 use mxfleet_service::customers::portal::{FailureScope, MailSummary, SummaryQuery};
 
-use super::super::Shared;
+use super::super::SiteState;
 use super::Login;
-use crate::components::health::{Health, Healths};
+use crate::components::health::{DomainHealthIndex, Health};
 
 /// How long to wait for a host's summary of its queue.
 const QUEUE_TIMEOUT: Duration = Duration::from_secs(2);
@@ -20,7 +20,7 @@ const TRACE_TIMEOUT: Duration = Duration::from_secs(4);
 
 /// The queued mail for one domain, summed over all hosts that answered.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
-pub(super) struct Queued {
+pub(super) struct DomainQueue {
     pub(super) messages: u64,
     pub(super) oldest_seconds: Option<u64>,
     pub(super) is_deferred: bool,
@@ -32,18 +32,18 @@ pub(super) struct Queued {
 #[derive(Debug, Default)]
 pub(super) struct Queues {
     pub(super) messages: u64,
-    domains: BTreeMap<String, Queued>,
+    domains: BTreeMap<String, DomainQueue>,
     /// The hosts that did not answer, each with the reason.
     pub(super) problems: Vec<String>,
 }
 
 impl Queues {
-    pub(super) async fn load(shared: &Shared, login: &Login) -> Self {
-        Self::new(&ask(shared, login, true).await)
+    pub(super) async fn load(shared: &SiteState, login: &Login) -> Self {
+        Self::new(&query_summaries(shared, login, true).await)
     }
 
     pub(super) fn new(replies: &[NodeAnswer<MailSummary>]) -> Self {
-        let mut queues = Self { problems: silent(replies), ..Self::default() };
+        let mut queues = Self { problems: unanswered_hosts(replies), ..Self::default() };
         for found in replies.iter().filter_map(|one| one.answer.as_ref().ok()) {
             queues.messages += found.messages as u64;
             for row in &found.waiting {
@@ -58,12 +58,12 @@ impl Queues {
         queues
     }
 
-    pub(super) fn of(&self, domain: &str) -> Option<&Queued> {
+    pub(super) fn get(&self, domain: &str) -> Option<&DomainQueue> {
         self.domains.get(domain)
     }
 
     pub(super) fn messages_of(&self, domain: &str) -> u64 {
-        self.of(domain).map_or(0, |queued| queued.messages)
+        self.get(domain).map_or(0, |queued| queued.messages)
     }
 
     /// Returns the names of the domains with deferred mail.
@@ -75,18 +75,22 @@ impl Queues {
 /// Returns the health of `domain` as its customer sees it, given the status of its MX `records`. An
 /// incident that our own hosts cause is shown as deferred mail, not as a fault of the customer's
 /// server.
-pub(super) fn health(healths: &Healths<'_>, domain: &Domain, records: Option<MxStatus>) -> Health {
+pub(super) fn health(
+    healths: &DomainHealthIndex<'_>,
+    domain: &Domain,
+    records: Option<MxStatus>,
+) -> Health {
     let delivery = match healths.incident(domain) {
         Some(incident) if incident.cause == Cause::Host => Health::Deferred,
-        Some(_) | None => healths.of_delivery(domain),
+        Some(_) | None => healths.delivery_health_of(domain),
     };
-    delivery.min(Health::of_records(records))
+    delivery.min(Health::from_mx_status(records))
 }
 
 /// Asks every host for a summary of the customer's mail, and returns the replies sorted by host
 /// name.
-pub(super) async fn ask(
-    shared: &Shared,
+pub(super) async fn query_summaries(
+    shared: &SiteState,
     login: &Login,
     queue_only: bool,
 ) -> Vec<NodeAnswer<MailSummary>> {
@@ -106,7 +110,7 @@ pub(super) async fn ask(
 }
 
 /// Returns the hosts that did not answer, each with the reason.
-pub(super) fn silent(replies: &[NodeAnswer<MailSummary>]) -> Vec<String> {
+pub(super) fn unanswered_hosts(replies: &[NodeAnswer<MailSummary>]) -> Vec<String> {
     let problem = |one: &NodeAnswer<MailSummary>| {
         one.answer.as_ref().err().map(|why| format!("{} {why}", one.node))
     };
@@ -138,8 +142,8 @@ mod tests {
             reply("mx3", found(third)),
         ]);
         let error = Some("refused".to_owned());
-        let sum = Queued { messages: 5, oldest_seconds: Some(60), is_deferred: true, error };
-        assert_eq!(queues.of("a.test"), Some(&sum));
+        let sum = DomainQueue { messages: 5, oldest_seconds: Some(60), is_deferred: true, error };
+        assert_eq!(queues.get("a.test"), Some(&sum));
         assert_eq!(queues.deferred().collect::<Vec<_>>(), ["a.test"]);
         assert!(matches!(&queues.problems[..], [one] if one.starts_with("mx2 ")));
     }

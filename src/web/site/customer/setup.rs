@@ -7,20 +7,20 @@ use mxfleet_base::system::clock::wall_time;
 use mxfleet_cluster::{MxName, NameStage, NameStatus, Route, UnixTime};
 use mxfleet_service::customers::onboarding::DeliveryHosts;
 use mxfleet_service::mx::advice::Adviser;
-use mxfleet_service::mx::mta_sts::ask_to_wait;
+use mxfleet_service::mx::mta_sts::customer_wait_text;
 use mxfleet_service::mx::records::preferences;
 
 use super::super::delivery;
 use super::Login;
-use super::visit::{Shown, Visit};
+use super::visit::{CustomerRequest, PageResult};
 use crate::components::mx_records::works_until;
 use crate::components::when::ago;
-use crate::components::{Level, Table, card, copyable, mark, status};
+use crate::components::{Level, Table, card, copyable, status, status_icon};
 
 /// Handles `GET /customer/SECRET/setup`: shows the customer's MX names and the fleet's delivery
 /// addresses.
-pub(super) async fn show(visit: Visit) -> Shown {
-    let content = visit.read(|login| render(login, wall_time())).await?;
+pub(super) async fn show(visit: CustomerRequest) -> PageResult {
+    let content = visit.read_blocking(|login| render(login, wall_time())).await?;
     Ok(visit.page("Setup", "/setup", &content))
 }
 
@@ -28,26 +28,26 @@ pub(super) fn render(login: &Login, now: UnixTime) -> Markup {
     let addresses = html! {
         p {
             "Your mail server must accept mail from these addresses. "
-            a href=(delivery::PAGE) { "See the steps for common servers" } "."
+            a href=(delivery::PAGE_PATH) { "See the steps for common servers" } "."
         }
         (delivery::addresses(&DeliveryHosts::of(&login.tables, now)))
     };
     html! {
-        (card("Your MX names", &names(login, now)))
+        (card("Your MX names", &mx_names_table(login, now)))
         div #addresses { (card("Our addresses", &addresses)) }
     }
 }
 
 /// Renders the table of the customer's assigned MX names, and of its earlier names that still work.
-fn names(login: &Login, now: UnixTime) -> Markup {
+fn mx_names_table(login: &Login, now: UnixTime) -> Markup {
     let (tables, id) = (&login.tables, &login.customer.id);
     if let Some((wait, _)) = tables.mta_sts().wait_of_customer(id, now) {
-        return html! { p { (mark(Level::Planned)) " " (ask_to_wait(wait)) } };
+        return html! { p { (status_icon(Level::Planned)) " " (customer_wait_text(wait)) } };
     }
-    let given = Adviser::public(tables).names_of(id);
+    let given = Adviser::for_customers(tables).names_of(id);
     let before = tables.migrations().step(id).map_or(&[][..], |step| &step.before);
     let before: BTreeSet<&String> = before.iter().chain(tables.names().of_customer(id)).collect();
-    let is_left = |name: &&String| !given.contains(name) && tables.names().serves(name);
+    let is_left = |name: &&String| !given.contains(name) && tables.names().serves_mail(name);
     // No preference is shown if the fleet is a backup MX, because the value then depends on the
     // other MX records of each domain.
     let has_backup = login.domains().any(|row| row.route == Route::Mx);
@@ -67,7 +67,7 @@ fn names(login: &Login, now: UnixTime) -> Markup {
             let last = tables.names().last_use(id, name);
             html! { @if let Some(at) = last { (ago(now - at)) } }
         })
-        .all(&rows.chain(left).collect::<Vec<_>>())
+        .render_all(&rows.chain(left).collect::<Vec<_>>())
 }
 
 fn name_status(row: Option<&MxName>, now: UnixTime) -> Markup {

@@ -9,25 +9,25 @@ use mxfleet_base::system::clock::wall_time;
 use mxfleet_cluster::{Route, State as Tables};
 use mxfleet_delivery::route::resolve;
 use mxfleet_service::customers::onboarding::{
-    DeliveryHosts, Guide, conclusion, guides, likely_first, solving,
+    DeliveryHosts, Guide, describe_test_result, filter_by_obstacle, guides, sort_likely_first,
 };
 use mxfleet_service::probe::{NotTested, Obstacle, Requester, TestResult};
 
-use super::super::delivery::{self, steps};
+use super::super::delivery::{self, render_guide};
 use super::super::page;
-use super::changes::Submitted;
-use super::visit::{Shown, Visit};
+use super::changes::SubmittedForm;
+use super::visit::{CustomerRequest, PageResult};
 use crate::components::{Level, alert, card, heading, properties};
 
 /// Handles `POST /customer/SECRET/test-message`: sends one test message, and shows the server's
 /// reply.
 pub(super) async fn send(
-    visit: Visit,
+    visit: CustomerRequest,
     Extension(Visitor(visitor)): Extension<Visitor>,
     request: Request,
-) -> Shown {
-    let form = Submitted::read(visit, request).await?;
-    let visit @ Visit { shared, login, .. } = &form.visit;
+) -> PageResult {
+    let form = SubmittedForm::read(visit, request).await?;
+    let visit @ CustomerRequest { shared, login, .. } = &form.visit;
     let address = Address::parse(form.typed.recipient.trim(), true).ok().filter(|address| {
         let row = login.tables.row_of(address.domain());
         row.is_some_and(|row| row.customer == login.customer.id)
@@ -36,15 +36,16 @@ pub(super) async fn send(
         let why = "This recipient is not in one of your domains.";
         return form.refuse(StatusCode::NOT_FOUND, "recipient", why).await;
     };
-    let row = resolve(&login.tables, address.clone()).row().to_owned();
-    let _turn = visit.test_turn(visitor, &row)?;
+    let row = resolve(&login.tables, address.clone()).domain_or_wildcard().to_owned();
+    let _turn = visit.acquire_test_permit(visitor, &row)?;
     match shared.probes.local().send_test_message(&address, Requester::Visitor).await {
         Ok(result) => {
-            let steps = result.obstacle.map(|found| help(&login.tables, &row, found));
+            let steps =
+                result.obstacle.map(|found| guides_for_obstacle(&login.tables, &row, found));
             let content = outcome(&result, &steps.unwrap_or_default());
             let (first, own) = (login.path(), login.domain_path(&row));
             let head = heading(&[(&first, "Domains"), (&own, &row)], "Test message", &html! {});
-            Ok(page(StatusCode::OK, visit.around("Test message", "", &head, &content)))
+            Ok(page(StatusCode::OK, visit.render_page("Test message", "", &head, &content)))
         }
         Err(NotTested(why)) => {
             tracing::warn!(%why, "cannot send a test message for a customer");
@@ -56,16 +57,16 @@ pub(super) async fn send(
 
 /// Returns the setup guides that solve `obstacle`. If the hostname of the customer's server reveals
 /// its product, only that product's guide is used.
-fn help(tables: &Tables, domain: &str, obstacle: Obstacle) -> Vec<Guide> {
+fn guides_for_obstacle(tables: &Tables, domain: &str, obstacle: Obstacle) -> Vec<Guide> {
     let hosts = DeliveryHosts::of(tables, wall_time());
     let route = tables.domains().get(domain).map(|row| &row.route);
     let mut all = guides(&hosts.addresses, domain, route == Some(&Route::Mx));
     if let Some(Route::Servers(servers)) = route
-        && likely_first(&mut all, servers.iter().map(|server| server.host.as_str()))
+        && sort_likely_first(&mut all, servers.iter().map(|server| server.host.as_str()))
     {
         all.truncate(1);
     }
-    solving(all, obstacle)
+    filter_by_obstacle(all, obstacle)
 }
 
 fn outcome(result: &TestResult, guides: &[Guide]) -> Markup {
@@ -75,7 +76,7 @@ fn outcome(result: &TestResult, guides: &[Guide]) -> Markup {
         Some(Obstacle::Authentication | Obstacle::Address | Obstacle::Connection) => Level::Issue,
     };
     html! {
-        (alert(level, &html! { strong { (conclusion(result.obstacle)) } }))
+        (alert(level, &html! { strong { (describe_test_result(result.obstacle)) } }))
         (card("Details", &properties(&[
             ("Recipient", html! { (result.recipient) }),
             ("Sender", html! { (result.sender) }),
@@ -85,9 +86,9 @@ fn outcome(result: &TestResult, guides: &[Guide]) -> Markup {
         @if !guides.is_empty() {
             p {
                 "Follow these steps to fix the problem. For other mail servers, see "
-                a href=(delivery::PAGE) { "Let your mail server accept our mail" } "."
+                a href=(delivery::PAGE_PATH) { "Let your mail server accept our mail" } "."
             }
-            @for guide in guides { (steps(guide)) }
+            @for guide in guides { (render_guide(guide)) }
         }
     }
 }

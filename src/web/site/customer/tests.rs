@@ -15,15 +15,15 @@ use mxfleet_reports::trace::Failure;
 use mxfleet_service::customers::portal::{MailSummary, Suppressed, Waiting};
 use mxfleet_service::mx::advice::{Advice, MxCheck};
 
-use super::super::board::{Board, Snapshot};
+use super::super::board::{Snapshot, StatusBoard};
 use super::checks::Records;
 use super::domain::DomainPage;
 use super::frame::Frame;
-use super::options::Typed;
+use super::options::FormInput;
 use super::overview::Overview;
 use super::queued::Queues;
 use super::*;
-use crate::components::Listing;
+use crate::components::TableQuery;
 
 const NOW: UnixTime = UnixTime::from_ms(1_272_463_200_000); // 28 April 2010, 14:00 UTC
 const HOSTILE: &str = "<script>alert(1)</script> \"'&";
@@ -131,16 +131,16 @@ fn overview(login: &Login, find: &str) -> String {
     Overview {
         now: AgreedTime::new(NOW),
         queues: Queues::new(&replies()),
-        checks: checks::Checks::default(),
+        checks: checks::DnsCheckCache::default(),
         totals: html! {},
-        listing: Listing { find: find.to_owned(), ..Listing::default() },
+        listing: TableQuery { find: find.to_owned(), ..TableQuery::default() },
     }
     .render(login)
     .into_string()
 }
 
 /// The whole page of acme.test, on a host that had a quorum this long ago.
-fn domain_page(login: &Login, typed: Typed, agreed_ago: Duration) -> String {
+fn domain_page(login: &Login, typed: FormInput, agreed_ago: Duration) -> String {
     let advice = Advice {
         now: vec![(10, "gone.test".to_owned())],
         others: Vec::new(),
@@ -158,12 +158,12 @@ fn domain_page(login: &Login, typed: Typed, agreed_ago: Duration) -> String {
         queues: Queues::new(&replies()),
         mail: html! {},
         typed,
-        listing: Listing::default(),
+        listing: TableQuery::default(),
     }
     .render(login, &records);
     let (state, from) = (Arc::clone(&login.tables), "mx1".to_owned());
     let ((members, copies), agreed_ago) = (Default::default(), Some(agreed_ago));
-    let board = Board::new(Snapshot {
+    let board = StatusBoard::new(Snapshot {
         state,
         members,
         health: Default::default(),
@@ -173,7 +173,7 @@ fn domain_page(login: &Login, typed: Typed, agreed_ago: Duration) -> String {
         now: NOW,
     });
     let frame = Frame { board: &board, login, title: "acme.test", place: "", done: None };
-    frame.around(&head, &content).into_string()
+    frame.render(&head, &content).into_string()
 }
 
 fn assert_has(page: &str, parts: &[&str]) {
@@ -187,7 +187,7 @@ fn assert_has(page: &str, parts: &[&str]) {
 async fn the_page_of_a_domain_keeps_what_was_typed_and_takes_nothing_for_markup() {
     let login = login(vec![add("acme.test")]).await;
     let error = Some(("sender", "Not a sender.".to_owned()));
-    let typed = Typed { sender: HOSTILE.to_owned(), error, ..Typed::default() };
+    let typed = FormInput { sender: HOSTILE.to_owned(), error, ..FormInput::default() };
     let page = domain_page(&login, typed, 10 * MINUTE);
     let parts = [
         "no working MX",
@@ -226,7 +226,7 @@ async fn an_incident_comes_first_and_is_among_the_outages() {
     assert_has(&page, &parts);
     assert!(page.starts_with("<section class=\"banner incident issue\""), "{page}");
     assert_has(
-        &domain_page(&login, Typed::default(), Duration::ZERO),
+        &domain_page(&login, FormInput::default(), Duration::ZERO),
         &["server rejects us", "ongoing"],
     );
     let setup = setup::render(&login, NOW).into_string();
@@ -256,7 +256,7 @@ async fn a_suspended_customer_can_look_but_only_revoke_its_link() {
     });
     let page = domain_page(
         &login(vec![add("acme.test"), suspend]).await,
-        Typed::default(),
+        FormInput::default(),
         Duration::ZERO,
     );
     assert_has(&page, &["Your service is suspended", "mailto:support@relay.test", "/end\""]);

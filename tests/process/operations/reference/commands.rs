@@ -19,7 +19,7 @@ fn the_page_of_commands_is_current() {
     let mut program = mxfleet_cli::command();
     program.build();
     let mut page = INTRODUCTION.to_owned() + &columns(&["Task", "Commands"]);
-    for (task, names) in mxfleet_cli::TASKS {
+    for (task, names) in mxfleet_cli::COMMAND_GROUPS {
         let links: Vec<_> = names.iter().map(|name| format!("[{name}](#mxfleet-{name})")).collect();
         page += &row(&[task, &links.join(", ")]);
     }

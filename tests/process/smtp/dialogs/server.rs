@@ -16,7 +16,7 @@ use mxfleet_inbound::connection::{
     Admission, CertificateFiles, Draft, Full, Inbound, Intake, NotStored, Parts, Serving,
     TlsIdentity, listen, serve,
 };
-use mxfleet_inbound::filter::{Pieces, whole};
+use mxfleet_inbound::filter::{PieceReader, memory_reader};
 use mxfleet_inbound::policy::Policy;
 use parking_lot::Mutex;
 use tokio::task::JoinHandle;
@@ -100,8 +100,8 @@ impl Draft for MemoryDraft {
         Ok(())
     }
 
-    async fn text(&mut self) -> io::Result<Box<dyn Pieces>> {
-        Ok(whole(self.text.clone().into()))
+    async fn text(&mut self) -> io::Result<Box<dyn PieceReader>> {
+        Ok(memory_reader(self.text.clone().into()))
     }
 
     fn restart(self) -> Self {

@@ -20,7 +20,7 @@ use tempfile::TempDir;
 use super::super::{LogStore, MemoryDisk};
 use super::{log_at, machine};
 use crate::codec::{self, Kind};
-use crate::raft::machine::Machine;
+use crate::raft::machine::StateMachine;
 use crate::raft::snapshot::SnapshotFile;
 use crate::raft::{Batch, Outcomes, Peer, Runtime, Types};
 
@@ -162,8 +162,8 @@ enum Disk {
     Files,
 }
 
-impl StoreBuilder<WideTypes, Wide<LogStore>, Wide<Machine>, TempDir> for Disk {
-    async fn build(&self) -> Stored<(TempDir, Wide<LogStore>, Wide<Machine>)> {
+impl StoreBuilder<WideTypes, Wide<LogStore>, Wide<StateMachine>, TempDir> for Disk {
+    async fn build(&self) -> Stored<(TempDir, Wide<LogStore>, Wide<StateMachine>)> {
         let dir = tempfile::tempdir().unwrap();
         let log = match self {
             Self::Memory => LogStore::open(Arc::new(MemoryDisk::default()), None).unwrap(),

@@ -214,7 +214,11 @@ fn a_server_that_accepts_any_recipient_does_not_fill_the_table() {
         bench.take(&user(n), at_ms(n));
     }
     assert_eq!(bench.table.counts().trusted, TRUSTED_MAX);
-    assert!(!bench.table.wants_accepted(bench.policies(), "another@acme.test", at_ms(TRUSTED_MAX)));
+    assert!(!bench.table.should_record_accepted(
+        bench.policies(),
+        "another@acme.test",
+        at_ms(TRUSTED_MAX)
+    ));
     bench.sweep(EPOCH + 20 * DAY);
     (0..240).for_each(|_| bench.sweep(EPOCH + 20 * DAY));
     assert_eq!(bench.table.counts().trusted, 0);

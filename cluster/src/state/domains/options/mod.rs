@@ -85,7 +85,7 @@ impl DomainOptions {
     pub const DEFAULT: &str = "default";
 
     /// Returns the options that differ from their defaults, as text.
-    pub fn own(&self) -> OptionTexts {
+    pub fn non_default(&self) -> OptionTexts {
         self.unlike(&Self::default())
     }
 
@@ -110,7 +110,7 @@ pub(in crate::state) fn version_needed(texts: &OptionTexts) -> u16 {
 
 impl Serialize for DomainOptions {
     fn serialize<S: Serializer>(&self, serializer: S) -> Result<S::Ok, S::Error> {
-        self.own().serialize(serializer)
+        self.non_default().serialize(serializer)
     }
 }
 
@@ -136,7 +136,7 @@ mod tests {
             let mut differs = false;
             for text in samples.split(' ') {
                 let mut options = DomainOptions::default();
-                differs |= options.set(name, text).is_ok() && !options.own().is_empty();
+                differs |= options.set(name, text).is_ok() && !options.non_default().is_empty();
                 let stored = serde_json::to_value(&options).unwrap();
                 assert_eq!(DomainOptions::deserialize(stored).unwrap(), options);
                 options.set(name, DomainOptions::DEFAULT).unwrap();

@@ -11,9 +11,9 @@ super::settings! {
             caution: "too low: senders are not notified of failures; too high: forged senders turn \
                       this relay into a source of unwanted mail",
         }
-        NON_CUSTOMER: NonCustomers {
+        NON_CUSTOMER: NonCustomerBounces {
             name: "bounce.non_customer", default: "verified",
-            kind: SettingKind::Choice(NonCustomers::WORDS),
+            kind: SettingKind::Choice(NonCustomerBounces::WORDS),
             about: "who receives a bounce when a customer's server rejects mail from a domain that \
                     is not a customer's: `suppress`: no one; `verified`: senders that pass SPF or \
                     DKIM (headers only); `send`: everyone; senders at customers' domains must \

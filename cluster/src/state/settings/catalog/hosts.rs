@@ -91,9 +91,9 @@ super::settings! {
             caution: "too low: load on name servers; too high: customers who have changed their \
                       records still count as pending",
         }
-        TLSA: Tlsa {
+        TLSA: TlsaMode {
             name: "mx.tlsa", default: "ignore",
-            kind: SettingKind::Choice(Tlsa::WORDS),
+            kind: SettingKind::Choice(TlsaMode::WORDS),
             about: "TLSA records (RFC 7672) for MX names: `ignore` leaves them alone, `publish` \
                     creates them from the fleet's certificates, `remove` deletes them",
             caution: "`publish` requires a signed zone (DNSSEC); hosts must not use certificate \

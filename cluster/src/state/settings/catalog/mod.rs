@@ -24,8 +24,8 @@ use super::declare::settings;
 use super::dns_lists::DnsList;
 use super::unknown_domain::UnknownDomain;
 use super::{
-    AuthenticatedMail, BlockScope, CopyRule, FilterFailure, FilterMode, NonCustomers, Phrases,
-    Rate, SettingKind, Tlsa,
+    AuthenticatedMail, BlockScope, CopyRule, FilterFailure, FilterMode, NonCustomerBounces,
+    Phrases, Rate, SettingKind, TlsaMode,
 };
 use super::{Key, Setting};
 use crate::duration::{DAY, SECOND, days};

@@ -94,7 +94,7 @@ fn a_customer_without_names_of_the_fleet_does_not_block_a_migration() {
     let has_new = |(_, names): &(&str, &[String])| names.contains(&name(5));
     let customer = bench.state.names().assignments().find(has_new).unwrap().0.to_owned();
     bench.must(surveyed(&customer, Survey::Elsewhere { at: UnixTime::from_ms(1) }));
-    assert!(bench.state.migrations().blockers().iter().all(|(id, _)| *id != customer));
+    assert!(bench.state.migrations().blocking_customers().iter().all(|(id, _)| *id != customer));
     bench.must(CANCEL);
     assert_eq!(
         bench.state.migrations().newest().unwrap().rounds,

@@ -57,7 +57,13 @@ fn apart(bench: &Bench, retired: usize) -> String {
 }
 
 fn broken(bench: &Bench) -> Vec<String> {
-    bench.state.migrations().blockers().into_iter().map(|(customer, _)| customer).collect()
+    bench
+        .state
+        .migrations()
+        .blocking_customers()
+        .into_iter()
+        .map(|(customer, _)| customer)
+        .collect()
 }
 
 #[test]
@@ -74,10 +80,10 @@ fn a_name_kept_by_a_cancelled_migration_is_removed_only_when_unused() {
     bench.must(surveyed_for(2, &moved, Survey::Old { at: ends_at }, &[]));
     bench.now = ends_at;
     assert_eq!(broken(&bench), [moved.as_str()]);
-    assert!(!bench.state.due(bench.now).contains(&FINISH), "it would lose mail");
+    assert!(!bench.state.due_commands(bench.now).contains(&FINISH), "it would lose mail");
     assert!(bench.why(FINISH).contains(&moved));
     bench.must(surveyed_for(2, &moved, Survey::Moved { at: ends_at }, &[]));
-    assert!(bench.state.due(bench.now).contains(&FINISH));
+    assert!(bench.state.due_commands(bench.now).contains(&FINISH));
 }
 
 #[test]
@@ -97,7 +103,7 @@ fn mail_by_an_old_name_blocks_its_removal_whatever_is_assigned() {
         vec![TrafficCount { customer: customer.clone(), name: Some(name(1)), messages: 1 }];
     bench.must(Command::Traffic { counts });
     let why = format!("mail still arrives by {}", name(1));
-    assert_eq!(bench.state.migrations().blockers(), [(customer, why)]);
+    assert_eq!(bench.state.migrations().blocking_customers(), [(customer, why)]);
     bench.now += 4 * DAY;
     bench.ask(Command::Tick).unwrap();
     assert!(broken(&bench).is_empty());
@@ -197,7 +203,11 @@ fn a_suspended_customer_is_listed_but_does_not_block() {
         "it is still listed afterwards"
     );
     bench.must(status(CustomerStatus::Active));
-    assert_eq!(bench.state.migrations().blockers(), left_out, "it can get notifications now");
+    assert_eq!(
+        bench.state.migrations().blocking_customers(),
+        left_out,
+        "it can get notifications now"
+    );
     assert!(bench.state.migrations().suspended_dependents().is_empty());
 }
 

@@ -68,7 +68,7 @@ impl Bench {
 
     /// Apply all changes that are due.
     pub(super) fn act(&mut self) {
-        for command in self.state.due(self.now) {
+        for command in self.state.due_commands(self.now) {
             self.must(command);
         }
     }
@@ -241,7 +241,12 @@ fn a_waiting_certificate_is_stuck_unless_it_has_a_date() {
 fn a_name_without_a_certificate_is_reported_if_acme_is_used() {
     let mut bench = Bench::new(2, 0);
     let names = |bench: &Bench| -> Vec<String> {
-        bench.state.certificates().missing(bench.now).map(|row| row.name.clone()).collect()
+        bench
+            .state
+            .certificates()
+            .uncertified_names(bench.now)
+            .map(|row| row.name.clone())
+            .collect()
     };
     assert!(names(&bench).is_empty(), "ACME is off");
     let (setting, url) = ("mx.acme_directory".to_owned(), "https://ca.test/dir".to_owned());

@@ -20,9 +20,9 @@ fn a_late_count_of_the_queue_does_not_retire_a_resumed_host() {
     bench.must(Command::Host(HostCommand::Resume { name: host(1) }));
     bench.must(bench.drain(1));
     bench.must(counted(1, 0, before));
-    assert!(bench.state.due(bench.now).is_empty(), "it may have mail again");
+    assert!(bench.state.due_commands(bench.now).is_empty(), "it may have mail again");
     bench.must(counted(1, 0, bench.state.applied_index()));
-    assert_eq!(bench.state.due(bench.now).len(), 1);
+    assert_eq!(bench.state.due_commands(bench.now).len(), 1);
 }
 
 #[test]
@@ -31,7 +31,7 @@ fn a_retired_host_with_a_new_message_is_not_removed_as_empty() {
         let mut bench = Bench::new(0, 0);
         bench.must(bench.drain(1));
         bench.must(left(1, 0));
-        for command in bench.state.due(bench.now) {
+        for command in bench.state.due_commands(bench.now) {
             bench.must(command);
         }
         assert_eq!(bench.state.hosts().presence(1), Presence::Member, "it may return");
@@ -51,7 +51,7 @@ fn only_a_retired_host_is_removed_unless_it_is_lost() {
     bench.must(left(1, 5000));
     assert!(bench.why(remove_host(1, false)).contains("not retired"), "with 5000 messages");
     bench.must(left(1, 0));
-    for command in bench.state.due(bench.now) {
+    for command in bench.state.due_commands(bench.now) {
         bench.must(command);
     }
     bench.must(remove_host(1, false));
@@ -213,7 +213,7 @@ fn a_drain_does_not_wait_for_planned_moves_between_other_hosts() {
     bench.settle();
     assert!(!bench.state.accepts_mail(1, bench.now), "not for 30 days");
     bench.must(left(1, 0));
-    let due = bench.state.due(bench.now);
+    let due = bench.state.due_commands(bench.now);
     assert!(matches!(due.as_slice(), [Command::Host(_)]), "{due:?}");
 }
 
@@ -249,7 +249,7 @@ fn a_retirement_cannot_be_cancelled_if_the_host_leaves() {
     let mut bench = Bench::new(4, 0);
     bench.must(retire(1, bench.now + DAY));
     bench.now += DAY;
-    for command in bench.state.due(bench.now) {
+    for command in bench.state.due_commands(bench.now) {
         bench.must(command);
     }
     bench.must(bench.drain(1));

@@ -30,7 +30,7 @@ impl Bench {
     fn lead(&mut self, minutes: u64, up: &[HostId]) {
         let up = BTreeSet::from_iter(up.iter().copied());
         for _ in 0..minutes {
-            for step in self.state.failovers().due(&up, self.now) {
+            for step in self.state.failovers().due_commands(&up, self.now) {
                 self.must(step.into());
             }
             self.publish();
@@ -46,7 +46,7 @@ impl Bench {
     }
 
     fn wait(&self, n: usize) -> Option<FailoverWait> {
-        self.state.failovers().wait(self.state.names().get(&name(n))?, self.now)
+        self.state.failovers().next_step(self.state.names().get(&name(n))?, self.now)
     }
 }
 

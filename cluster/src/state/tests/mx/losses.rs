@@ -26,12 +26,12 @@ fn a_removed_host_is_lost_until_a_new_host_has_its_disk() {
     let succeed = |n| Command::Loss(LossCommand::Succeed { name: host(n), removed: 2 });
     assert!(bench.why(succeed(4)).contains("was not removed"));
     bench.must(declare(2));
-    let epoch = bench.state.loss(2).unwrap();
+    let epoch = bench.state.loss_epoch(2).unwrap();
     bench.must(remove_host(2, true));
     bench.must(remove_host(3, true));
     bench.must(declare(1));
-    assert_eq!(bench.state.loss(2), Some(epoch));
-    assert!(bench.state.loss(3) > Some(epoch), "it was lost when it was removed");
+    assert_eq!(bench.state.loss_epoch(2), Some(epoch));
+    assert!(bench.state.loss_epoch(3) > Some(epoch), "it was lost when it was removed");
     assert!(
         bench
             .why(Command::Loss(LossCommand::Succeed { name: host(1), removed: 2 }))
@@ -39,6 +39,6 @@ fn a_removed_host_is_lost_until_a_new_host_has_its_disk() {
     );
     assert_eq!((bench.must(succeed(4)), bench.must(succeed(4))), (1, 1));
     for state in [&bench.state, &rebuilt(&bench.state)] {
-        assert_eq!((state.loss(2), state.losses().successor(2)), (None, 4));
+        assert_eq!((state.loss_epoch(2), state.losses().successor(2)), (None, 4));
     }
 }

@@ -141,7 +141,7 @@ impl Bench {
     }
 
     fn drain(&self, n: usize) -> Command {
-        let plan = Fleet::to_drain(&self.state, &host(n), self.now).drain(&host(n));
+        let plan = Fleet::for_drain(&self.state, &host(n), self.now).drain(&host(n));
         let moves = plan.map(|plan| plan.moves).unwrap_or_default();
         let moves = moves.into_iter().map(|step| (step.name, step.to)).collect();
         Command::Host(HostCommand::Drain { name: host(n), deadline: None, moves })
@@ -270,7 +270,7 @@ fn names_cannot_point_to_a_drained_host_and_a_used_host_cannot_be_removed() {
     bench.must(left(7));
     assert!(bench.why(retire(false, Vec::new())).contains("still has 7 messages"));
     bench.must(left(0));
-    assert!(matches!(bench.state.due(bench.now).as_slice(), [Command::Host(_)]));
+    assert!(matches!(bench.state.due_commands(bench.now).as_slice(), [Command::Host(_)]));
     bench.must(retire(false, Vec::new()));
     assert!(bench.why(point(2, 1, None, false)).contains("retired"));
     bench.must(Command::Host(HostCommand::Resume { name: host(1) }));
@@ -295,7 +295,7 @@ fn a_used_name_is_not_removed_and_a_removed_one_can_return() {
     bench.must(retire(1, bench.now + DAY));
     bench.now += DAY;
     assert!(bench.why(remove(false)).contains("would lose mail: c1"));
-    assert!(bench.state.due(bench.now).is_empty(), "customers still use it");
+    assert!(bench.state.due_commands(bench.now).is_empty(), "customers still use it");
     bench.must(remove(true));
     assert_ne!(
         bench.state.names().get(&name(1)).unwrap().status(),
@@ -358,7 +358,7 @@ fn a_migration_removes_names_only_when_no_customer_uses_them() {
     bench.must(Command::Traffic { counts });
     assert!(bench.why(FINISH).contains(&affected[0].0), "mail still arrives by the old name");
     bench.now += 4 * DAY;
-    let due = bench.state.due(bench.now);
+    let due = bench.state.due_commands(bench.now);
     assert_eq!(due, [FINISH]);
     bench.must(FINISH);
     bench.settle();

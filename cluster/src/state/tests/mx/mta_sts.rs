@@ -58,7 +58,7 @@ impl Bench {
     }
 
     fn policy_wait(&self, n: usize) -> Option<MtaStsWait> {
-        self.state.mta_sts().wait(DOMAIN, &name(n), self.now)
+        self.state.mta_sts().wait_reason(DOMAIN, &name(n), self.now)
     }
 
     fn caches_for(&self, duration: Duration) -> Option<MtaStsWait> {
@@ -76,7 +76,7 @@ fn a_new_name_waits_for_the_id_and_then_for_cached_policies() {
     bench.publish_id();
     assert_eq!(bench.policy_wait(3), bench.caches_for(7 * DAY));
     bench.must(mode("c2.test", MtaStsMode::Enforce));
-    let later = bench.state.mta_sts().wait("c2.test", &name(3), bench.now);
+    let later = bench.state.mta_sts().wait_reason("c2.test", &name(3), bench.now);
     assert_eq!(later, None, "all of its policies have the name");
     bench.now += 7 * DAY + TTL;
     assert_eq!(bench.policy_wait(3), None);

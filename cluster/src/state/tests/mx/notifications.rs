@@ -34,11 +34,11 @@ impl Bench {
     /// The date has come but customers block the migration: its notice is updated once.
     pub(super) fn report_overdue(&mut self) {
         let overdue = Command::Migration(MigrationCommand::Overdue);
-        for command in self.state.due(self.now) {
+        for command in self.state.due_commands(self.now) {
             assert_eq!(command, overdue);
             self.must(command);
         }
-        assert!(self.state.due(self.now).is_empty());
+        assert!(self.state.due_commands(self.now).is_empty());
         assert!(self.ask(overdue).is_err());
         let notice = self.state.notices().iter().next().unwrap();
         assert!(notice.updates.last().unwrap().text.contains("still use the old names"));
@@ -103,7 +103,7 @@ fn the_next_migration_waits_until_notified_customers_got_the_cancellation() {
     let next = plan(&[1], &[], bench.now + 30 * DAY);
     for (at, customer) in moving.iter().enumerate().skip(1) {
         let why = bench.why(next.clone());
-        let left = text::counted(moving.len() - at);
+        let left = text::format_customer_count(moving.len() - at);
         assert!(
             why.contains(&format!("{left} must first be notified that migration 1 is")),
             "{why}"
@@ -163,7 +163,7 @@ fn a_migration_is_overdue_only_after_its_date_and_with_blockers() {
     }
     bench.now += 30 * DAY;
     assert!(bench.ask(overdue).is_err());
-    assert_eq!(bench.state.due(bench.now), [FINISH]);
+    assert_eq!(bench.state.due_commands(bench.now), [FINISH]);
 }
 
 #[test]

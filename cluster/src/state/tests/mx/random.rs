@@ -122,7 +122,7 @@ impl Bench {
             Op::Publish => self.publish(),
             Op::Later(pause) => self.now += *pause,
             Op::Due => {
-                for command in self.state.due(self.now) {
+                for command in self.state.due_commands(self.now) {
                     self.must(command);
                 }
             }

@@ -2,7 +2,7 @@
 
 use super::*;
 use crate::duration::DAY;
-use crate::state::{Need, UsedNames};
+use crate::state::{MxChangeNeed, UsedNames};
 
 /// Four names and two customers, with this cluster version.
 fn bench() -> Bench {
@@ -46,7 +46,10 @@ fn the_choice_of_an_operator_stands_until_the_customer_has_followed_it() {
     bench.must(choose(&[2, 3]));
     bench.must(found("c1", &[4], false));
     assert_assigned(&bench, &[2, 3]);
-    assert!(bench.state.names().users(&name(4)).contains(&"c1"), "the name is still needed");
+    assert!(
+        bench.state.names().customers_using(&name(4)).contains(&"c1"),
+        "the name is still needed"
+    );
     bench.must(found("c1", &[2, 3], false));
     bench.must(found("c1", &[1], false));
     assert_assigned(&bench, &[1]);
@@ -64,11 +67,11 @@ fn a_migration_concerns_those_with_an_old_name_and_those_without_an_answer() {
     bench.must(found("c1", &[1], false));
     assert!(bench.state.names().of_customer("c1") == assigned && assigned != [name(1)]);
     bench.must(surveyed("c1", Survey::Old { at: UnixTime::from_ms(1) }));
-    let needs = |bench: &Bench| ["c1", "c2"].map(|id| bench.state.migrations().need(id));
-    assert_eq!(needs(&bench), [Need::Change, Need::Unknown]);
-    assert_eq!(bench.state.migrations().blockers().len(), 2);
+    let needs = |bench: &Bench| ["c1", "c2"].map(|id| bench.state.migrations().mx_change_need(id));
+    assert_eq!(needs(&bench), [MxChangeNeed::Change, MxChangeNeed::Unknown]);
+    assert_eq!(bench.state.migrations().blocking_customers().len(), 2);
     bench.must(surveyed("c2", Survey::Moved { at: UnixTime::from_ms(1) }));
-    assert_eq!(needs(&bench), [Need::Change, Need::Nothing]);
+    assert_eq!(needs(&bench), [MxChangeNeed::Change, MxChangeNeed::Nothing]);
     let (customers, without_contact) = (vec!["c1".to_owned()], Vec::new());
     let sent = MigrationCommand::Notified { migration: 1, round: 1, customers, without_contact };
     bench.must(Command::Migration(sent));
@@ -91,7 +94,7 @@ fn due_removals() -> [(Bench, Command); 2] {
     let remove = NameCommand::Remove { name: name(1), force: false }.into();
     [(alone, remove), (migrating, FINISH)].map(|(mut bench, removal)| {
         bench.now += DAY;
-        assert!(bench.state.due(bench.now).contains(&removal));
+        assert!(bench.state.due_commands(bench.now).contains(&removal));
         (bench, removal)
     })
 }

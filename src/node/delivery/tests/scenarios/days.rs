@@ -6,7 +6,7 @@
 mod corpus;
 
 use mxfleet_cluster::simulation::sample_or_full;
-use mxfleet_delivery::schedule::retry::mix;
+use mxfleet_delivery::schedule::retry::splitmix64;
 
 use super::*;
 
@@ -25,7 +25,7 @@ struct Days {
 impl Days {
     fn below(&mut self, bound: u64) -> u64 {
         self.rolls += 1;
-        mix(self.seed << 32 | self.rolls) % bound
+        splitmix64(self.seed << 32 | self.rolls) % bound
     }
 
     fn pick<T: ToString>(&mut self, all: &[T]) -> String {

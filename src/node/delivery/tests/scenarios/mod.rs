@@ -133,7 +133,7 @@ impl Scenario {
             let (wake, connections) = self
                 .world
                 .deliveries
-                .schedule(|schedule| (schedule.next_wake(), schedule.counts().connections));
+                .with_schedule(|schedule| (schedule.next_wake(), schedule.counts().connections));
             let soon = (connections > 0).then(|| clock::now() + SILENT_STEP);
             let next = [wake, soon].into_iter().flatten().fold(end, Instant::min);
             tokio::time::advance(next.saturating_duration_since(clock::now())).await;
@@ -155,7 +155,7 @@ impl Scenario {
             tokio::task::yield_now().await;
             let queue = &self.world.deliveries;
             let running: u32 =
-                queue.schedule(|all| schedule::summary(all).map(|row| row.running).sum());
+                queue.with_schedule(|all| schedule::summary(all).map(|row| row.running).sum());
             let busy = queue.busy_connections();
             let silent = self.activity.silent();
             quiet = if running as usize == silent && busy == silent { quiet + 1 } else { 0 };

@@ -101,7 +101,7 @@ async fn records_of_an_aliass_target_are_not_the_names_own() {
         let with_alias = |query: &Message| {
             let mut answer = answer_to(query);
             let owner = query.queries[0].name().clone();
-            let other = name("other.relay.test").unwrap();
+            let other = parse_name("other.relay.test").unwrap();
             answer.answers[0].name = other.clone();
             answer.add_answer(Record::from_rdata(owner, 60, RData::CNAME(CNAME(other))));
             answer

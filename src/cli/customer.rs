@@ -6,7 +6,7 @@ use mxfleet_admin::customers::{CustomerArgs, CustomerCall, CustomerFilter, Custo
 use mxfleet_admin::protocol::{Changed, serialized_name};
 
 use super::output::{display_time, print_one, write_json, write_out};
-use super::{Output, pages};
+use super::{Output, pagination};
 
 pub(super) fn run(call: CustomerCall, client: &AdminClient, output: Output) -> anyhow::Result<()> {
     let message = match &call {
@@ -15,7 +15,7 @@ pub(super) fn run(call: CustomerCall, client: &AdminClient, output: Output) -> a
                 Call::Customer(CustomerCall::List(CustomerFilter { page, ..filter.clone() }))
             };
             return list(
-                &pages::read(client, &filter.page, call, |row: &CustomerRow| &row.id)?,
+                &pagination::read(client, &filter.page, call, |row: &CustomerRow| &row.id)?,
                 output,
             );
         }

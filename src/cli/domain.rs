@@ -16,7 +16,7 @@ use serde_json::Value;
 
 use super::confirm::confirm;
 use super::output::{display_time, ellipsize, or_dash, pluralize, print_one, write_out};
-use super::{Output, input, onboarding, pages};
+use super::{Output, input, onboarding, pagination};
 
 /// The maximum number of allowed or blocked senders that are listed by name. A longer list is shown
 /// as a count.
@@ -32,7 +32,7 @@ pub(super) fn run(
             let call =
                 |page| Call::Domain(DomainCall::List(DomainFilter { page, ..filter.clone() }));
             return list(
-                &pages::read(client, &filter.page, call, |row: &DomainRow| &row.name)?,
+                &pagination::read(client, &filter.page, call, |row: &DomainRow| &row.name)?,
                 output,
             );
         }

@@ -27,7 +27,7 @@ mod notification;
 mod onboarding;
 mod operator;
 mod output;
-mod pages;
+mod pagination;
 mod postfix;
 mod probe;
 mod queue;

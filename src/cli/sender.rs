@@ -5,7 +5,7 @@ use mxfleet_admin::client::AdminClient;
 use mxfleet_admin::protocol::{Changed, serialized_name};
 use mxfleet_admin::senders::{SenderCall, SenderRow};
 
-use super::{Output, pages};
+use super::{Output, pagination};
 
 pub(super) fn run(call: SenderCall, client: &AdminClient, output: Output) -> anyhow::Result<()> {
     let (done, unchanged) = match &call {
@@ -15,7 +15,7 @@ pub(super) fn run(call: SenderCall, client: &AdminClient, output: Output) -> any
         SenderCall::List { search, page } => {
             let call = |page| Call::Sender(SenderCall::List { search: search.clone(), page });
             let rows: Vec<SenderRow> =
-                pages::read(client, page, call, |row: &SenderRow| &row.pattern)?;
+                pagination::read(client, page, call, |row: &SenderRow| &row.pattern)?;
             return output.print(&rows, &["PATTERN", "RULE"], |rows| {
                 rows.iter()
                     .map(|row| vec![row.pattern.clone(), serialized_name(row.rule)])

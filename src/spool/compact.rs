@@ -10,9 +10,9 @@ use tokio::sync::oneshot;
 
 use super::format::{Kind, Location, RecordHeader};
 use super::item::UpdateItem;
-use super::queue::{CompactionRequest, LiveRecord, Request};
 use super::read::{Fault, ReadMode, Reader, Snapshot};
 use super::record::{self, ChunkLocation};
+use super::requests::{CompactionRequest, LiveRecord, Request};
 use super::scan::{Scan, ScanDepth, ScannedPart};
 use super::shared::Shared;
 use super::{EntryId, quarantine};

@@ -11,7 +11,7 @@ use mxfleet_base::telemetry::metrics::METRICS;
 
 use super::compact;
 use super::item;
-use super::queue::Request;
+use super::requests::Request;
 use super::scan::{Scan, ScanDepth, ScannedPart};
 use super::shared::Shared;
 use super::sidecar::Sidecar;

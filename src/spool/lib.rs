@@ -15,7 +15,6 @@ mod active;
 mod changes;
 mod codec;
 mod compact;
-mod copying;
 mod digest;
 mod draft;
 mod entry;
@@ -33,7 +32,6 @@ mod merge;
 mod message;
 mod ownership;
 mod quarantine;
-mod queue;
 mod read;
 #[cfg(test)]
 mod reader;
@@ -41,6 +39,8 @@ mod record;
 mod recover;
 mod recovered;
 mod replica;
+mod requests;
+mod rewrite;
 mod scan;
 mod segments;
 mod shared;
@@ -92,8 +92,8 @@ use mxfleet_base::config::Limits;
 use mxfleet_base::system::queue_clock::{QueueClock, QueueTime};
 
 use self::id::IdSource;
-use self::queue::Request;
 use self::record::EntryChange;
+use self::requests::Request;
 use self::shared::Shared;
 use self::writer::Writer;
 

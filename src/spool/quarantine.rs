@@ -10,8 +10,8 @@ use mxfleet_base::telemetry::metrics::METRICS;
 use super::EntryId;
 use super::format::{Location, RECORD_HEADER_BYTES, RecordHeader};
 use super::fs::SpoolFs;
-use super::queue::Request;
 use super::record::{EntryChange, RemovalReason};
+use super::requests::Request;
 use super::shared::{Shared, write_file};
 
 /// The maximum number of bytes that are quarantined of a damaged record of unknown size.

@@ -18,8 +18,8 @@ use super::fresh::FreshCache;
 use super::fs::{SpoolFile, SpoolFs};
 use super::id::IdSource;
 use super::index::Index;
-use super::queue::Queue;
 use super::replica::Replica;
+use super::requests::Queue;
 use super::space::DiskSpace;
 use super::{EntryId, Ownership, STALL_AFTER, SpoolConfig};
 

@@ -8,8 +8,8 @@ use std::time::Instant;
 use mxfleet_cluster::simulation::Machine;
 use tokio::time::timeout_at;
 
-use super::queue::CommitRate;
 use super::recover::recover;
+use super::requests::CommitRate;
 use super::sim_fs::SimFs;
 use super::writer::Writer;
 use super::{EntryId, OpenError, Ownership, Recovered, Spool, SpoolConfig, SpoolFs};

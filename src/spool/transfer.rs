@@ -9,8 +9,8 @@ use mxfleet_cluster::HostId;
 
 use super::entry::IndexEntry;
 use super::index::Index;
-use super::queue::Request;
 use super::record::{EntryChange, RemovalReason};
+use super::requests::Request;
 use super::state::{Outcome, RecipientState, StatusUpdate, updates_for};
 use super::{Digest, Draft, EntryId, Full, Hold, MessageRecord, Ownership, Spool, SpoolError};
 

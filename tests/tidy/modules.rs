@@ -5,7 +5,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use super::{Source, is_test, without_tests};
 
 /// A use of one module by another. Modules are written as paths from the crate's root, such as
-/// `crate::spool::queue`.
+/// `crate::spool::requests`.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub(super) struct Use {
     pub(super) user: String,
@@ -63,7 +63,7 @@ fn modules(sources: &[Source], folder: &str) -> BTreeMap<String, Module> {
     modules
 }
 
-/// `spool/queue.rs` is `crate::spool::queue`; `lib.rs` and `mod.rs` are their folder.
+/// `spool/requests.rs` is `crate::spool::requests`; `lib.rs` and `mod.rs` are their folder.
 fn module_path(file: &str) -> String {
     let names = file.trim_end_matches(".rs").split('/');
     let names = names.filter(|name| !["lib", "mod"].contains(name));

@@ -1,7 +1,7 @@
 //! Calls about MX names, which customers put in their MX records.
 
 pub mod certificates;
-mod holders;
+mod customer_counts;
 mod rebalance;
 mod rows;
 mod waits;
@@ -12,7 +12,7 @@ use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
 pub use self::certificates::CertificateCall;
-use self::holders::count_customers;
+use self::customer_counts::count_customers;
 pub(super) use self::rebalance::move_rows;
 pub use self::rebalance::{LoadRow, MoveRow, RebalanceRow};
 pub(super) use self::waits::{describe_hold, holds, removal_warnings, retiring_names, waits_for};

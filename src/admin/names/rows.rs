@@ -9,7 +9,7 @@ use super::super::availability::{Availability, host_name};
 use super::super::time::to_rfc3339;
 use super::NameRow;
 use super::certificates;
-use super::holders::CustomerCounts;
+use super::customer_counts::CustomerCounts;
 use super::waits::waits_for;
 
 pub(super) fn row(

@@ -13,11 +13,11 @@ mod arrival;
 mod author;
 mod dkim;
 mod dmarc;
+mod dns_outage;
 mod evidence;
 pub mod fuzzing;
 mod header;
 pub mod signing;
-mod silence;
 mod spf;
 mod tags;
 #[cfg(test)]
@@ -39,9 +39,9 @@ use crate::smtp::{Address, Authentication, Recipient, ReversePath};
 use crate::telemetry::metrics::METRICS;
 
 use arrival::must_check;
+use dns_outage::DnsOutageDetector;
 pub use evidence::Evidence;
 use evidence::ParsedHeader;
-use silence::DnsOutageDetector;
 use spf::SpfQuery;
 
 /// The SMTP client that sent the message that is being authenticated.

@@ -230,7 +230,8 @@ impl Reader<'_> {
             Table::Notification => match values.remove(TEMPLATE_FIELD) {
                 Some(Value::String(template)) => Row::Notification { name, template },
                 _ => {
-                    return self.problem(line, format!("{name}: {TEMPLATE_FIELD} must be a string"));
+                    return self
+                        .problem(line, format!("{name}: {TEMPLATE_FIELD} must be a string"));
                 }
             },
             _ => {

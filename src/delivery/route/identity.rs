@@ -10,7 +10,7 @@ use mxfleet_base::system::public_address::AllowedAddresses;
 use mxfleet_base::system::source_address::effective_source;
 use mxfleet_cluster::{HostState, NameStatus, State};
 
-use super::aliases::LoopAddresses;
+use super::loop_addresses::LoopAddresses;
 
 /// The names and addresses of this node.
 #[derive(Debug, Clone, Default)]

@@ -12,9 +12,9 @@
 //! **Invariant:** only generated mail is sent to domains that belong to no customer. It uses a
 //! customer's route and options only while the domain is verified (`ownership`).
 
-mod aliases;
 mod change;
 mod identity;
+mod loop_addresses;
 mod ownership;
 mod plan;
 mod recipient;
@@ -35,10 +35,10 @@ use tokio::task::JoinSet;
 
 use crate::client::{Hop, LoopDetector};
 
-pub use aliases::LoopAddresses;
 pub use change::RouteInUse;
 pub(crate) use change::{affects_deliveries, has_same_smarthost, is_unchanged};
 pub use identity::{FleetIdentity, HostIdentity, interface_addresses};
+pub use loop_addresses::LoopAddresses;
 pub use ownership::Ownership;
 use plan::{Exchanger, Located, PlanBounds, Target};
 pub use recipient::resolve;

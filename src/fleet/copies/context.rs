@@ -22,7 +22,7 @@ use super::batch::Batcher;
 use super::disk::folder::Folder;
 use super::disk::tombstones::Tombstones;
 use super::error::CopyError;
-use super::exclusive::MessageLocks;
+use super::message_locks::MessageLocks;
 use super::messages::{Call, Heartbeat};
 use super::placement::{Candidate, candidates};
 use super::trace::TraceSink;

@@ -11,7 +11,7 @@ mod batch;
 mod context;
 mod disk;
 mod error;
-mod exclusive;
+mod message_locks;
 mod messages;
 #[cfg(test)]
 mod model;

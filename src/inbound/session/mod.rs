@@ -8,10 +8,10 @@ mod forged;
 mod header;
 mod identity;
 mod lines;
-mod outbox;
+mod received;
+mod reply_buffer;
 mod tally;
 mod text;
-mod trace;
 mod transaction;
 
 use std::net::IpAddr;
@@ -22,7 +22,7 @@ pub use forged::OwnFields;
 pub use header::Normalizer;
 pub use identity::ServerIdentity;
 pub use lines::{Framed, LineReader};
-pub use outbox::ReplyBuffer;
+pub use reply_buffer::ReplyBuffer;
 pub use text::Text;
 pub use transaction::{IncomingEnvelope, Transaction};
 
@@ -369,7 +369,7 @@ impl Session {
             let rejected = transaction.rejected_any;
             return Err(if rejected { canned::NO_RECIPIENTS } else { canned::NEED_RCPT });
         }
-        let protocol = trace::protocol(
+        let protocol = received::protocol(
             helo.extended,
             self.tls.is_some(),
             transaction.mail.parameters.smtputf8,

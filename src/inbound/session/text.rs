@@ -9,7 +9,7 @@ use mxfleet_base::smtp::dots::{Framing, Scan, TextScanner};
 use super::forged::OwnFields;
 use super::header::Normalizer;
 use super::identity::{HeaderMemory, ServerIdentity};
-use super::trace::HeaderReader;
+use super::received::HeaderReader;
 
 /// Scans, normalizes and checks the text of one message, sent with DATA or BDAT.
 #[derive(Debug)]

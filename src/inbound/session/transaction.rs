@@ -12,7 +12,7 @@ use mxfleet_base::smtp::{
 };
 
 use super::identity::{EnvelopeMemory, ServerIdentity};
-use super::trace::{self, ReceivedField};
+use super::received::{self, ReceivedField};
 
 /// An envelope that is being received.
 #[derive(Debug)]
@@ -141,7 +141,7 @@ impl IncomingEnvelope {
             recipient: only,
             now_us,
         };
-        trace::format_received(&trace)
+        received::format_received(&trace)
     }
 
     /// Takes the envelope to store; `received_at_us` is the time at which the text ended. The

@@ -15,7 +15,6 @@ mod batch;
 mod day;
 mod days;
 mod dropped;
-mod ends;
 mod failures;
 mod history;
 mod junk;
@@ -31,6 +30,7 @@ mod shared;
 #[cfg(test)]
 mod tests;
 mod value;
+mod witnessed;
 mod writer;
 mod writing;
 
@@ -49,7 +49,6 @@ use mxfleet_cluster::Person;
 use mxfleet_spool::EntryId;
 
 pub use days::first_kept_us;
-pub use ends::FinalResults;
 pub use failures::{Failure, FailureQuery, Failures};
 pub use lines::address_hash;
 pub use live::Events;
@@ -60,6 +59,7 @@ pub use record::{
     CountedOnly, Filter, MessageHistory, Notification, Outcome, PastAttempt, RecipientHistory,
     SearchResult, TraceRow,
 };
+pub use witnessed::FinalResults;
 
 pub use value::{portable_address, stored_address};
 
@@ -68,9 +68,9 @@ pub(super) use days::{check_space, create, remove};
 
 use batch::{Accepted, AttemptResult, Attempted, Change, Notified};
 use dropped::DroppedPeriods;
-use ends::RecentResults;
 use live::LiveFeed;
 use rejections::Rejections;
+use witnessed::RecentResults;
 use writer::Writer;
 
 /// How long a search waits until earlier events are written.

@@ -9,9 +9,9 @@ use mxfleet_base::system::clock::wall_us;
 use mxfleet_cluster::HostId;
 use mxfleet_spool::EntryId;
 
-use super::ends::FinalResults;
 use super::logs::{Piece, TraceLogs};
 use super::record::{Filter, MessageHistory, SearchResult};
+use super::witnessed::FinalResults;
 use super::{FLUSH_TIMEOUT, Request, Trace, days, history, search};
 
 /// How long a search waits for a trace log to be unpacked. Unpacking then continues in the

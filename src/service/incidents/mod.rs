@@ -3,7 +3,7 @@
 //! Every host reports the servers that it has problems with (`report.rs`). The replicated state
 //! derives the incidents and their causes from all reports. The leader notifies the customers when
 //! an incident starts and when it ends (`notify.rs`). For the history of outages, every host counts
-//! the mail that waits (`waited.rs`). Mail that only some hosts cannot deliver moves to the others
+//! the mail that waits (`outage_mail.rs`). Mail that only some hosts cannot deliver moves to the others
 //! (`moves.rs`).
 
 mod contacts;
@@ -11,10 +11,10 @@ mod due;
 mod moves;
 mod notification;
 mod notify;
+mod outage_mail;
 mod report;
 #[cfg(test)]
 mod tests;
-mod waited;
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -31,8 +31,8 @@ use mxfleet_delivery::client::Client;
 use mxfleet_delivery::route::Router;
 
 use self::notify::IncidentNotifier;
+use self::outage_mail::OutageMailCounter;
 use self::report::IncidentReporter;
-use self::waited::OutageMailCounter;
 use crate::customers::mail::Mailer;
 
 /// How many times reports and notifications are checked within the duration `incident.after`.

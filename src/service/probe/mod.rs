@@ -5,12 +5,12 @@
 //! (`test_message.rs`). For everybody except operators the address must be public. Each node
 //! enforces this itself.
 
+mod grade_table;
 mod judge;
 mod limiter;
 mod ping;
 mod report;
 mod reverse_dns;
-mod side_by_side;
 mod test_message;
 #[cfg(test)]
 mod tests;
@@ -34,10 +34,10 @@ use tokio::sync::{Semaphore, mpsc};
 use tokio::task::JoinSet;
 use tokio::time::timeout;
 
+pub use grade_table::GradeTable;
 pub use limiter::{LimitExceeded, TestLimiter, TestPermit};
 pub use report::{Details, Finding, Report, Requester, ServerReport, TestRequest, Tool};
 pub(crate) use reverse_dns::is_private;
-pub use side_by_side::GradeTable;
 pub use test_message::{NotTested, Obstacle, TestResult};
 
 /// The time limit for testing one address of a server. Other nodes wait longer than this for the

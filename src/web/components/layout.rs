@@ -6,7 +6,7 @@ use mxfleet_cluster::UnixTime;
 use serde::Serialize;
 
 use super::assets::VERSION;
-use super::when::{format_exact_time, format_time, rfc3339};
+use super::time_format::{format_exact_time, format_time, rfc3339};
 
 /// The severity of a status, which determines its color and icon.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize)]

@@ -12,7 +12,7 @@ use super::form::Field;
 use super::layout::{Level, exact_time, percent_encode};
 use super::parts::{alert, empty_state, incomplete_alert, number, status};
 use super::table::{Table, TableQuery};
-use super::when::rfc3339;
+use super::time_format::rfc3339;
 
 /// The maximum number of results of one search, which returns the newest. The results are sorted
 /// and paginated, and a link searches for older mail.

@@ -16,8 +16,8 @@ mod outages;
 mod parts;
 pub(crate) mod side_by_side;
 mod table;
+pub(crate) mod time_format;
 mod traffic;
-pub(crate) mod when;
 
 pub(crate) use assets::assets;
 pub(crate) use chart::{Bar, Chart, Series};

@@ -7,7 +7,7 @@ use super::health::Health;
 use super::layout::{Level, time};
 use super::parts::{pluralize, status};
 use super::table::Table;
-use super::when::age;
+use super::time_format::age;
 
 /// Renders the outages of `domain` as a table, newest first, with the number of delayed messages.
 /// An alias domain shows the outages of its target.

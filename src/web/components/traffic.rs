@@ -7,7 +7,7 @@ use mxfleet_base::system::clock::timestamp;
 use mxfleet_cluster::UnixTime;
 
 use super::parts::{empty_state, incomplete_alert};
-use super::when::{day, format_time};
+use super::time_format::{day, format_time};
 use super::{Bar, Chart, Series};
 
 /// Renders the graphs of accepted, rejected, delivered and queued mail, with notes about missing

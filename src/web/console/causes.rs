@@ -9,7 +9,7 @@ use mxfleet_cluster::{Cause, Domain, ProblemKind, Route};
 
 use super::problem::{FleetSignals, Problem, ResponsibleParty};
 use super::queues::{customer_link, domain_link};
-use super::standing::domain_path;
+use super::snapshot::domain_path;
 use crate::components::health::{DomainHealthIndex, Health};
 use crate::components::{percent_encode, pluralize, time};
 

@@ -14,10 +14,10 @@ use mxfleet_admin::protocol::ApiError;
 use mxfleet_admin::time;
 use mxfleet_cluster::UnixTime;
 
-use super::done::strip_cli_advice;
+use super::flash::strip_cli_advice;
 use super::session::Session;
 use super::{ErrorPage, page};
-use crate::components::when::rfc3339;
+use crate::components::time_format::rfc3339;
 use crate::components::{Field, Level, alert, heading};
 
 /// The form fields that a browser has submitted, by name.

@@ -15,7 +15,7 @@ use serde::Deserialize;
 
 use super::hosts::{self, drain_progress, level, names_table, one_per_line, overall_status};
 use super::session::Session;
-use super::standing::{PageFilters, button_if_allowed};
+use super::snapshot::{PageFilters, button_if_allowed};
 use super::{Console, PageResult, page};
 use crate::components::{
     Level, Table, alert, card, heading, incomplete_alert, number, percent_encode, properties,

@@ -11,7 +11,7 @@ mod blacklist;
 mod causes;
 mod customers;
 mod domains;
-mod done;
+mod flash;
 mod forms;
 mod host;
 mod hosts;
@@ -26,7 +26,7 @@ mod queue;
 mod queues;
 mod recipients;
 mod session;
-mod standing;
+mod snapshot;
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -93,7 +93,7 @@ impl Console {
             .merge(hosts::router())
             .merge(host::router())
             .merge(audit::router())
-            .layer(from_fn(done::clear_flash_cookie))
+            .layer(from_fn(flash::clear_flash_cookie))
             .layer(map_response(forbid_caching))
             .layer(from_fn_with_state(self.clone(), origin::reject_cross_site_forms))
             .merge(api::router())

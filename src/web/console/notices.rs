@@ -10,7 +10,7 @@ use mxfleet_admin::notices::NoticeCall;
 use mxfleet_admin::protocol::{ApiError, Changed, serialized_name};
 use mxfleet_cluster::{Notice, NoticeKind, NoticeStatus, UnixTime};
 
-use super::done::{self, FlashMessage};
+use super::flash::{self, FlashMessage};
 use super::forms::{Form, FormLayout, SubmittedFields, datetime_local, require_permission};
 use super::session::Session;
 use super::{Console, ErrorPage, PageResult, page};
@@ -133,7 +133,7 @@ async fn post(session: Session, request: Request) -> PageResult {
             // For a new notice, `changed` holds the notice's ID rather than a number of rows.
             Ok(opened) => {
                 let path = format!("/notices/{}", opened.changed);
-                return Ok(done::redirect(&path, "The notice was posted.", &opened));
+                return Ok(flash::redirect(&path, "The notice was posted.", &opened));
             }
             Err(error) => form.refuse(&error),
         }
@@ -231,7 +231,7 @@ async fn update(session: Session, Path(id): Path<String>, request: Request) -> P
     require_permission(&session, &call)?;
     if form.is_valid() {
         match session.try_call::<Changed>(call).await {
-            Ok(changed) => return Ok(done::redirect(&format!("/notices/{id}"), what, &changed)),
+            Ok(changed) => return Ok(flash::redirect(&format!("/notices/{id}"), what, &changed)),
             Err(error) => form.refuse(&error),
         }
     }

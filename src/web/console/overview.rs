@@ -16,7 +16,7 @@ use mxfleet_cluster::{MigrationStage, NotificationResult, State};
 use super::problem::{FleetSignals, Problem};
 use super::queues::Queues;
 use super::session::Session;
-use super::standing::PageFilters;
+use super::snapshot::PageFilters;
 use super::{Console, ErrorPage, PageResult, hosts, page};
 use crate::components::mail::MailForm;
 use crate::components::{

@@ -15,7 +15,7 @@ use super::queues::{DestinationTotals, Queues, customer_link, domain_link};
 use super::session::Session;
 use super::{Console, PageResult, page};
 use crate::components::health::{DomainHealthIndex, Health};
-use crate::components::when::age;
+use crate::components::time_format::age;
 use crate::components::{
     Level, Table, TableQuery, alert, heading, incomplete_alert, number, percent_encode, pluralize,
     tiles,

@@ -17,7 +17,7 @@ use serde::Deserialize;
 use super::mail::on_all_hosts;
 use super::queues::domain_link;
 use super::session::Session;
-use super::standing::{button_if_allowed, customer_path, link_if_allowed};
+use super::snapshot::{button_if_allowed, customer_path, link_if_allowed};
 use super::{Console, ErrorPage, PageResult, page};
 use crate::components::{
     Field, Level, Table, alert, card, heading, kept, percent_encode, properties, time_from_rfc3339,

@@ -8,7 +8,7 @@ use serde::Serialize;
 use super::board::{Server, StatusBoard, describe};
 use super::uptime::Uptime;
 use crate::components::Level;
-use crate::components::when::rfc3339;
+use crate::components::time_format::rfc3339;
 
 /// The maximum number of updates that are included for each notice. The newest updates are kept.
 const UPDATES_MAX: usize = 10;

@@ -16,7 +16,7 @@ use serde::Serialize;
 
 use super::uptime::Uptime;
 use crate::components::Level;
-use crate::components::when::{ago, format_time};
+use crate::components::time_format::{ago, format_time};
 
 /// The status is shown as outdated if no quorum has confirmed the state for this long.
 pub(super) const STALE_AFTER: Duration = Duration::from_mins(1);

@@ -6,7 +6,7 @@ use mxfleet_service::customers::onboarding::{DeliveryHost, DeliveryHosts};
 
 use super::board::{StatusBoard, describe};
 use super::delivery;
-use crate::components::when::{format_time, rfc3339, time_range};
+use crate::components::time_format::{format_time, rfc3339, time_range};
 
 /// The maximum number of notices in the feed, and likewise of outages. The newest are included.
 const ENTRIES_MAX: usize = 30;

@@ -6,7 +6,7 @@ use mxfleet_cluster::Notice;
 use super::board::StatusBoard;
 use super::home::{event, notice_metadata, updates};
 use super::layout::Page;
-use crate::components::when::month;
+use crate::components::time_format::month;
 use crate::components::{card, empty_state, heading, paragraphs};
 
 /// The number of notices and outages on one page of the history.

@@ -8,7 +8,7 @@ use mxfleet_fleet::copies::Takeover;
 use super::board::{Event, Server, StatusBoard, describe, ended_at};
 use super::layout::Page;
 use super::uptime::format_duration;
-use crate::components::when::{ago, from_now, rfc3339, time_range};
+use crate::components::time_format::{ago, from_now, rfc3339, time_range};
 use crate::components::{
     Level, card, css_class, empty_state, paragraphs, status, status_icon, time,
 };

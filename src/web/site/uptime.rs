@@ -9,7 +9,7 @@ use mxfleet_cluster::duration::{DAY, millis, round_duration};
 use mxfleet_cluster::{Host, State, UnixTime};
 use serde::{Serialize, Serializer};
 
-use crate::components::when::{day, rfc3339};
+use crate::components::time_format::{day, rfc3339};
 use crate::components::{Level, css_class, pluralize};
 
 const HISTORY_DAYS: u64 = 90;

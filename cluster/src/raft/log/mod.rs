@@ -7,12 +7,12 @@
 //! Even a write without a sync can hang, and reads then wait for its lock. So a running node uses
 //! the disk through [`block_in_place`], and goes on answering other hosts.
 
+mod cache;
 mod disk;
 mod file;
 mod guard;
 #[cfg(any(test, feature = "testing"))]
 mod memory;
-mod newest;
 mod segment;
 mod segments;
 mod space;
@@ -32,6 +32,7 @@ use openraft::{OptionalSend, RaftLogReader};
 use serde::Serialize;
 use serde::de::DeserializeOwned;
 
+use self::cache::EntryCache;
 #[cfg(any(test, feature = "testing"))]
 pub(crate) use self::disk::{Entries, SyncCallback};
 pub(crate) use self::disk::{LogDisk, MetaKey};
@@ -39,7 +40,6 @@ pub(crate) use self::file::FileDisk;
 pub(crate) use self::guard::Guard;
 #[cfg(any(test, feature = "testing"))]
 pub(crate) use self::memory::MemoryDisk;
-use self::newest::EntryCache;
 pub(crate) use self::segments::OpenError;
 pub(crate) use self::space::DiskSpace;
 use crate::codec::{self, Kind};

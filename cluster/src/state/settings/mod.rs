@@ -1,6 +1,7 @@
 //! Fleet-wide settings: typed, with defaults and ranges. `catalog/` declares them.
 
 mod catalog;
+mod choices;
 mod commands;
 mod declare;
 mod dns_lists;
@@ -9,7 +10,6 @@ mod operators;
 mod phrases;
 mod unknown_domain;
 mod value;
-mod words;
 
 use std::borrow::Cow;
 use std::collections::BTreeMap;
@@ -24,16 +24,16 @@ pub use catalog::{
     incident, mta_sts, mx, outage, queue, recipient, return_path, sender, service, site, smtp,
     spool, trace,
 };
+pub use choices::{
+    AuthenticatedMail, BlockScope, CopyRule, FilterFailure, FilterMode, NonCustomerBounces,
+    TlsaMode,
+};
 pub use commands::SettingCommand;
 pub use dns_lists::{DnsList, Zone};
 pub use filters::{ConfiguredFilters, FilterKind};
 pub use phrases::Phrases;
 pub use unknown_domain::UnknownDomain;
 pub use value::{Rate, SettingKind, Value};
-pub use words::{
-    AuthenticatedMail, BlockScope, CopyRule, FilterFailure, FilterMode, NonCustomerBounces,
-    TlsaMode,
-};
 
 use super::{CommandError, Outcome};
 use crate::duration::parse_duration;

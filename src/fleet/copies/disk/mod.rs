@@ -3,5 +3,5 @@
 
 pub(super) mod folder;
 mod id_log;
-mod records;
+mod json_files;
 pub(super) mod tombstones;

@@ -8,7 +8,7 @@ mod copy;
 mod detection;
 mod exchange;
 pub(super) mod isolation;
-mod operated;
+mod operator_changes;
 pub(super) mod parking;
 pub(super) mod probe;
 pub(super) mod repair;
@@ -32,7 +32,7 @@ use parking_lot::Mutex;
 use tokio::sync::Notify;
 
 use super::context::Context;
-use super::exclusive::MessageLocks;
+use super::message_locks::MessageLocks;
 
 /// Answers the calls of other hosts.
 pub(crate) struct Responder {

@@ -12,7 +12,7 @@ use tokio::time::{timeout, timeout_at};
 use super::{Responder, StreamedText};
 use crate::copies::context::{Context, count};
 use crate::copies::error::CopyRefusal;
-use crate::copies::exclusive::MessageGuard;
+use crate::copies::message_locks::MessageGuard;
 use crate::copies::messages::{Copied, Refusals};
 use crate::copies::texts::{IncomingTexts, SentMessage};
 

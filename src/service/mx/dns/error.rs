@@ -5,7 +5,7 @@ use std::net::SocketAddr;
 
 use super::command::Failure;
 use super::exchange::ExchangeError;
-use super::key::KeyError;
+use super::tsig::KeyError;
 
 /// Why records are not in DNS. `host` is the name of the leader.
 #[derive(Debug, thiserror::Error)]

@@ -8,14 +8,14 @@
 mod command;
 mod error;
 mod exchange;
-mod key;
-mod keys;
 mod observed;
 mod ownership;
 mod primary;
 mod publisher;
 mod schedule;
 mod sets;
+mod tlsa;
+mod tsig;
 mod update;
 
 use std::collections::{BTreeMap, BTreeSet};
@@ -29,10 +29,10 @@ use tokio_util::sync::CancellationToken;
 pub use self::command::DnsCommand;
 pub(super) use self::error::SyncError;
 use self::error::SyncErrors;
-use self::key::KeyError;
 use self::observed::ObservedRecords;
 use self::ownership::Ownership;
 pub(super) use self::publisher::{DnsAccess, Publisher};
+use self::tsig::KeyError;
 use mxfleet_base::system::clock::wall_time;
 use mxfleet_base::telemetry::metrics::METRICS;
 
@@ -72,7 +72,7 @@ struct LastSync {
 
 /// Checks that `file` contains a usable TSIG key.
 pub(super) fn check_key(file: &Path) -> Result<(), KeyError> {
-    key::read(file).map(drop)
+    tsig::read(file).map(drop)
 }
 
 impl DnsController {
@@ -125,7 +125,7 @@ impl DnsController {
             return;
         }
         let since = same.map_or_else(Instant::now, |last| last.since);
-        let (watched, ownership) = (keys::watched_tlsa_sets(&state, now), Ownership::of(&state));
+        let (watched, ownership) = (tlsa::watched_tlsa_sets(&state, now), Ownership::of(&state));
         let synced = publisher.sync(&state, &desired, &watched, &ownership).await;
         if !self.access.cluster.acts_for_fleet() {
             return; // the next leader may have changed what was observed
@@ -183,7 +183,7 @@ impl DnsController {
             let sets: Vec<RecordSets> =
                 observed.answers.iter().map(|(_, sets)| sets.clone()).collect();
             commands.extend(
-                keys::tlsa_commands(state, &sets, now).into_iter().map(Command::Certificate),
+                tlsa::tlsa_commands(state, &sets, now).into_iter().map(Command::Certificate),
             );
         }
         let mut is_recorded = true;

@@ -13,12 +13,12 @@ use mxfleet_cluster::{Cluster, State, settings};
 use super::command::{DnsCommand, Program, RunResult};
 use super::error::{SyncError, SyncErrors};
 use super::exchange::ExchangeError;
-use super::key;
 use super::observed::ObservedRecords;
 use super::ownership::Ownership;
 use super::primary::Primary;
 use super::schedule::Schedule;
 use super::sets::{Data, RecordSet, RecordSets, SetName, format_set};
+use super::tsig;
 
 /// What this host needs to change DNS.
 #[derive(Clone)]
@@ -216,7 +216,7 @@ impl Publisher {
         ownership: &Ownership,
         errors: &mut SyncErrors,
     ) {
-        let key = match self.access.key_file.as_deref().map(key::read).transpose() {
+        let key = match self.access.key_file.as_deref().map(tsig::read).transpose() {
             Ok(key) => key,
             Err(error) => return errors.add_for_all(error),
         };

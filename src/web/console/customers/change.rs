@@ -14,8 +14,8 @@ use mxfleet_admin::protocol::Changed;
 use super::super::domains::{self, ROUTE_HINT};
 use super::super::forms::{Form, FormLayout, SubmittedFields, require_permission};
 use super::super::session::Session;
-use super::super::standing::customer_path;
-use super::super::{PageResult, done};
+use super::super::snapshot::customer_path;
+use super::super::{PageResult, flash};
 use super::{display_name, find_customer};
 
 const ADD_FORM_FIELDS: &[&str] = &["id", "name", "contacts", "domain", "route"];
@@ -116,13 +116,13 @@ pub(super) async fn add(session: Session, request: Request) -> PageResult {
         }
     };
     let Some(domain) = domain else {
-        return Ok(done::redirect(&customer_path(&id), "The customer was added.", &added));
+        return Ok(flash::redirect(&customer_path(&id), "The customer was added.", &added));
     };
     // Show the warning of the second call: its check of the contacts is more exact, because the
     // domain is now known.
     Ok(match session.try_call::<Changed>(domains::add_call(domain)).await {
         Ok(added) => {
-            done::redirect(&customer_path(&id), "The customer and its domain were added.", &added)
+            flash::redirect(&customer_path(&id), "The customer and its domain were added.", &added)
         }
         Err(error) => {
             let fields = [("customer", "id"), ("name", "domain"), ("route", "route")];
@@ -172,7 +172,7 @@ pub(super) async fn save(session: Session, Path(id): Path<String>, request: Requ
         let call = set_call(CustomerArgs { values: changed_values(&form, &id), id, version: None });
         match session.try_call_with_version::<Changed>(call, Some(customer.version)).await {
             Ok(changed) => {
-                return Ok(done::redirect_after_save(&customer_path(&customer.id), &changed));
+                return Ok(flash::redirect_after_save(&customer_path(&customer.id), &changed));
             }
             Err(error) => form.refuse(&error),
         }

@@ -11,10 +11,10 @@ use mxfleet_admin::queue::Scope;
 use mxfleet_cluster::{Customer, CustomerStatus, State};
 
 use super::super::PageResult;
-use super::super::done::FlashMessage;
+use super::super::flash::FlashMessage;
 use super::super::queues::{customer_link, domain_link};
 use super::super::session::Session;
-use super::super::standing::{FleetSnapshot, PageFilters, customer_path};
+use super::super::snapshot::{FleetSnapshot, PageFilters, customer_path};
 use super::change::add_call;
 use crate::components::health::{DomainHealthIndex, Health};
 use crate::components::{Level, Table, TableQuery, heading, status};

@@ -11,9 +11,9 @@ use mxfleet_admin::stats::StatsCall;
 use mxfleet_cluster::CustomerStatus;
 
 use super::super::domains::{self, mail_path};
-use super::super::done::FlashMessage;
+use super::super::flash::FlashMessage;
 use super::super::session::Session;
-use super::super::standing::{
+use super::super::snapshot::{
     FleetSnapshot, PageFilters, button_if_allowed, customer_path, link_if_allowed,
 };
 use super::super::{PageResult, page};

@@ -9,8 +9,8 @@ use serde::{Deserialize, Serialize};
 
 use super::super::forms::{Form, FormLayout, require_permission};
 use super::super::session::Session;
-use super::super::standing::customer_path;
-use super::super::{PageResult, done};
+use super::super::snapshot::customer_path;
+use super::super::{PageResult, flash};
 use super::{display_name, find_customer};
 
 /// The action to take on a customer, as the last segment of the URL path names it.
@@ -92,7 +92,7 @@ pub(super) async fn change_status(
         Step::Remove => ("/customers".to_owned(), "removed"),
     };
     match session.try_call::<Changed>(step.call(&id)).await {
-        Ok(changed) => Ok(done::redirect(&path, &format!("Customer {id} was {what}."), &changed)),
+        Ok(changed) => Ok(flash::redirect(&path, &format!("Customer {id} was {what}."), &changed)),
         Err(error) => confirmation_page(&session, &id, step, &Form::refused(&error)).await,
     }
 }

@@ -11,10 +11,10 @@ use mxfleet_admin::queue::Scope;
 use mxfleet_cluster::{Domain, abbreviated_list};
 
 use super::super::PageResult;
-use super::super::done;
+use super::super::flash;
 use super::super::forms::{Form, FormLayout, SubmittedFields, require_permission};
 use super::super::session::Session;
-use super::super::standing::{FleetSnapshot, customer_path, domain_path};
+use super::super::snapshot::{FleetSnapshot, customer_path, domain_path};
 use super::{find_domain, options};
 use crate::components::{Level, alert, pluralize};
 
@@ -125,7 +125,7 @@ pub(super) async fn add(session: Session, request: Request) -> PageResult {
         return Ok(add_page(&session, &form, &html! {}));
     };
     let name = domain_name(&name).unwrap_or(name);
-    Ok(done::redirect(&domain_path(&name), "The domain was added.", &added))
+    Ok(flash::redirect(&domain_path(&name), "The domain was added.", &added))
 }
 
 fn saved_form(domain: &Domain) -> Form {
@@ -169,7 +169,7 @@ pub(super) async fn save(
     let (name, mut form) = (&domain.name, saved_form(domain).with_submitted(&typed));
     let call = |values| set_call(DomainArgs { name: name.clone(), values, ..Default::default() });
     Ok(match submit(&session, &mut form, call, Some(state.domains().version(name))).await {
-        Some(changed) => done::redirect_after_save(&domain_path(name), &changed),
+        Some(changed) => flash::redirect_after_save(&domain_path(name), &changed),
         None => edit_page(&session, name, &form),
     })
 }
@@ -213,7 +213,7 @@ pub(super) async fn remove(session: Session, Path(name): Path<String>) -> PageRe
     let Domain { name, customer, .. } = find_domain(&session, &state, &name)?;
     match session.try_call::<Changed>(remove_call(name)).await {
         Ok(changed) => {
-            Ok(done::redirect(&customer_path(customer), &format!("{name} was removed."), &changed))
+            Ok(flash::redirect(&customer_path(customer), &format!("{name} was removed."), &changed))
         }
         Err(error) => remove_page(&session, name, &Form::refused(&error)).await,
     }

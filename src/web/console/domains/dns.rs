@@ -9,7 +9,7 @@ use mxfleet_service::mx::advice::MxCheck;
 use mxfleet_service::mx::mta_sts::MtaStsRow;
 
 use super::super::session::Session;
-use super::super::standing::domain_path;
+use super::super::snapshot::domain_path;
 use super::super::{PageResult, page};
 use super::find_domain;
 use crate::components::{Level, alert, card, copyable, heading, mx_records, status};

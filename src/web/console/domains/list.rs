@@ -10,10 +10,10 @@ use mxfleet_admin::queue::Scope;
 use mxfleet_cluster::{Domain, Route};
 
 use super::super::PageResult;
-use super::super::done::FlashMessage;
+use super::super::flash::FlashMessage;
 use super::super::queues::{customer_link, domain_link};
 use super::super::session::Session;
-use super::super::standing::{FleetSnapshot, PageFilters};
+use super::super::snapshot::{FleetSnapshot, PageFilters};
 use super::change::add_call;
 use super::unicode;
 use crate::components::health::{DomainHealthIndex, Health};

@@ -10,8 +10,8 @@ use mxfleet_cluster::{MaintenanceWindow, State, UnixTime};
 
 use super::super::forms::{Form, FormLayout, SubmittedFields, datetime_local, require_permission};
 use super::super::session::Session;
-use super::super::standing::domain_path;
-use super::super::{PageResult, done};
+use super::super::snapshot::domain_path;
+use super::super::{PageResult, flash};
 use super::find_domain;
 
 /// Builds the admin call that announces maintenance for the domain `name`. If `ends_at` is `None`,
@@ -88,7 +88,7 @@ pub(super) async fn save(
     };
     if form.is_valid() {
         match session.try_call::<Changed>(change).await {
-            Ok(changed) => return Ok(done::redirect(&domain_path(name), what, &changed)),
+            Ok(changed) => return Ok(flash::redirect(&domain_path(name), what, &changed)),
             Err(error) => form.refuse(&error.for_field("ends")),
         }
     }

@@ -11,7 +11,7 @@ use mxfleet_service::probe::{Requester, TestRequest, Tool};
 
 use super::super::forms::require_permission;
 use super::super::session::Session;
-use super::super::standing::domain_path;
+use super::super::snapshot::domain_path;
 use super::super::{PageResult, page};
 use super::find_domain;
 use crate::components::side_by_side::{node_column, summary_banner};

@@ -12,17 +12,17 @@ use mxfleet_cluster::Domain;
 use mxfleet_service::mx::advice::MxCheck;
 
 use super::super::PageResult;
-use super::super::done::{self, FlashMessage};
+use super::super::flash::{self, FlashMessage};
 use super::super::queue::retry_call;
 use super::super::queues::{customer_link, domain_link};
 use super::super::session::Session;
-use super::super::standing::{
+use super::super::snapshot::{
     FleetSnapshot, PageFilters, button_if_allowed, domain_path, link_if_allowed,
 };
 use super::change::{remove_call, set_call};
 use super::{find_domain, list, mail_path, maintenance, options, probe, unicode};
 use crate::components::health::{DomainHealthIndex, Health};
-use crate::components::when::age;
+use crate::components::time_format::age;
 use crate::components::{
     Level, alert, card, empty_state, heading, mx_records, number, outages, percent_encode,
     pluralize, properties, time,
@@ -193,7 +193,7 @@ pub(super) async fn deliver(session: Session, Path(name): Path<String>) -> PageR
     let FromHosts { result, problems }: FromHosts<QueueChanged> = session.call(call).await?;
     let what =
         format!("Delivery of {} has begun.", pluralize(result.changed + result.busy, "message"));
-    Ok(done::redirect(&domain_path(&domain.name), &what, &Changed::default().warn(problems)))
+    Ok(flash::redirect(&domain_path(&domain.name), &what, &Changed::default().warn(problems)))
 }
 
 /// Redirects a GET of the form's URL to the domain's page, because a restarted browser repeats a

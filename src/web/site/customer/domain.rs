@@ -16,7 +16,7 @@ use super::queued::{Queues, health};
 use super::visit::{CustomerRequest, PageResult};
 use super::{Login, blacklist, dns, figures, incidents, overview};
 use crate::components::health::DomainHealthIndex;
-use crate::components::when::age;
+use crate::components::time_format::age;
 use crate::components::{
     TableQuery, card, heading, incomplete_alert, mx_records, outages, percent_encode, period_tabs,
     pluralize, properties, traffic,

@@ -11,7 +11,7 @@ use mxfleet_service::mx::mta_sts::customer_wait_text;
 
 use super::Login;
 use crate::components::mx_records::works_until;
-use crate::components::when::ago;
+use crate::components::time_format::ago;
 use crate::components::{Level, alert, status_icon, time};
 
 /// Returns the announced migration and the customer's progress in it, if the migration affects or

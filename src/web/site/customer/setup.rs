@@ -14,7 +14,7 @@ use super::super::delivery;
 use super::Login;
 use super::visit::{CustomerRequest, PageResult};
 use crate::components::mx_records::works_until;
-use crate::components::when::ago;
+use crate::components::time_format::ago;
 use crate::components::{Level, Table, card, copyable, status, status_icon};
 
 /// Handles `GET /customer/SECRET/setup`: shows the customer's MX names and the fleet's delivery

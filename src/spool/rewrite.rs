@@ -8,8 +8,8 @@ use super::EntryId;
 use super::codec;
 use super::format::{Kind, Location, RECORD_HEADER_BYTES, RecordHeader};
 use super::item::UpdateItem;
-use super::queue::{CompactionRequest, LiveRecord};
 use super::record::{self, ChunkLocation, EntryMeta};
+use super::requests::{CompactionRequest, LiveRecord};
 use super::writer::{Unsynced, Writer, entry_bytes, entry_kind, release_draft};
 
 /// A record that compaction has encoded and is ready to append.

@@ -404,7 +404,7 @@ fn certified_peer(connection: &Connection) -> Option<(HostId, Hash)> {
 }
 
 /// Returns whether a handshake ended because the peer abandoned it.
-pub(super) fn has_given_up(error: &ConnectionError) -> bool {
+fn has_given_up(error: &ConnectionError) -> bool {
     matches!(error, ConnectionError::ConnectionClosed(close)
         if close.error_code == TransportErrorCode::APPLICATION_ERROR)
 }
@@ -450,5 +450,30 @@ async fn read_exact(stream: &mut RecvStream, buffer: &mut [u8]) -> Result<bool, 
         Ok(()) => Ok(true),
         Err(ReadExactError::FinishedEarly(_)) => Err(CodecError::Short.into()),
         Err(ReadExactError::ReadError(_)) => Ok(false),
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use quinn::ConnectionClose;
+
+    use super::*;
+
+    #[test]
+    fn a_peer_that_gives_up_a_handshake_is_not_counted_as_refused() {
+        let closed = |error_code| {
+            let reason = Bytes::new();
+            ConnectionError::ConnectionClosed(ConnectionClose {
+                error_code,
+                frame_type: None,
+                reason,
+            })
+        };
+        assert!(has_given_up(&closed(TransportErrorCode::APPLICATION_ERROR)));
+        assert!(
+            !has_given_up(&closed(TransportErrorCode::crypto(48))),
+            "it does not trust this node"
+        );
+        assert!(!has_given_up(&ConnectionError::TimedOut));
     }
 }

@@ -7,15 +7,13 @@ use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering};
 use std::time::Duration;
 
 use openraft::raft::VoteRequest;
-use quinn::{
-    ClientConfig, Connection, ConnectionClose, ConnectionError, Endpoint, TransportErrorCode,
-};
+use quinn::{ClientConfig, Connection, ConnectionError, Endpoint};
 use rustls::pki_types::PrivateKeyDer;
 use tokio::net::UdpSocket;
 use tokio::sync::mpsc;
 use tokio::time::{sleep, timeout};
 
-use super::serve::{HANDSHAKES_MAX, PENDING_JOINS_MAX, has_given_up};
+use super::serve::{HANDSHAKES_MAX, PENDING_JOINS_MAX};
 use super::tls::{self, Credentials};
 use super::wire::{Ask, Hello, Topic};
 use super::*;
@@ -496,15 +494,4 @@ async fn incomplete_handshakes_are_bounded_and_do_not_keep_hosts_out() {
     let stranger = connect(served.address, Ipv4Addr::LOCALHOST, client());
     timeout(TIMEOUT, stranger).await.unwrap().unwrap();
     drop(flood);
-}
-
-#[test]
-fn a_peer_that_gives_up_a_handshake_is_not_counted_as_refused() {
-    let closed = |error_code| {
-        let reason = Bytes::new();
-        ConnectionError::ConnectionClosed(ConnectionClose { error_code, frame_type: None, reason })
-    };
-    assert!(has_given_up(&closed(TransportErrorCode::APPLICATION_ERROR)));
-    assert!(!has_given_up(&closed(TransportErrorCode::crypto(48))), "it does not trust this node");
-    assert!(!has_given_up(&ConnectionError::TimedOut));
 }

@@ -60,9 +60,7 @@ use crate::attempt::ReturnPaths;
 use crate::client::Client;
 use crate::health::ServerHealth;
 use crate::route::{Router, affects_deliveries, has_same_smarthost, is_unchanged};
-use crate::schedule::{
-    ConnectionLimit, Due, Flow, NewJob, Permit, Recipients, Schedule, ScheduleLimits,
-};
+use crate::schedule::{Due, Flow, NewJob, Permit, Recipients, Schedule, ScheduleLimits};
 use delays::DelaySearch;
 use expiry::ExpirySearch;
 
@@ -73,14 +71,13 @@ pub use interface::{
 };
 pub use operate::OperateError;
 pub use results::truncate_reply;
+use servers::connection_limit;
 use state::{Job, QueueState};
 use suspended::{SuspendedSearch, log_suspended};
 pub use transfer::TakeError;
 
 /// How often messages that could not be read at startup are read again.
 const REREAD_PAUSE: Duration = Duration::from_mins(1);
-/// The connection limit per server for generated mail, which is rare and can wait.
-const GENERATED_CONNECTIONS_MAX: u32 = 2;
 
 /// The components that the queue manager depends on.
 pub struct QueueManagerParts {
@@ -484,20 +481,4 @@ impl Engine {
     fn lock(&self) -> MutexGuard<'_, QueueState> {
         self.state.lock()
     }
-}
-
-/// Returns the maximum number of connections to the server of a destination.
-fn connection_limit(view: &State, destination: &Destination) -> ConnectionLimit {
-    if destination.relayed_domain().is_none() {
-        return ConnectionLimit::Default(GENERATED_CONNECTIONS_MAX);
-    }
-    let own =
-        destination.row(view).and_then(|row| view.domains().target(row).options.connections_max);
-    own.map_or_else(
-        || {
-            let default = view.settings().get(settings::delivery::CONNECTIONS_MAX);
-            ConnectionLimit::Default(u32::try_from(default).unwrap_or(u32::MAX))
-        },
-        ConnectionLimit::Own,
-    )
 }

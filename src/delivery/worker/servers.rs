@@ -5,15 +5,34 @@ use std::net::SocketAddr;
 use std::sync::Arc;
 use std::time::Instant;
 
-use mxfleet_base::smtp::{Cause, Failure, Origin, Stage};
+use mxfleet_base::smtp::{Cause, Destination, Failure, Origin, Stage};
 use mxfleet_base::system::clock;
-use mxfleet_cluster::Extension;
+use mxfleet_cluster::{Extension, State, settings};
 
 use super::Engine;
 use super::state::QueueState;
 use crate::client::{Connection, Hop};
-use crate::schedule::{self, Addressing, Permit};
+use crate::schedule::{self, Addressing, ConnectionLimit, Permit};
 use crate::verdict::is_server_down;
+
+/// The connection limit per server for generated mail, which is rare and can wait.
+const GENERATED_CONNECTIONS_MAX: u32 = 2;
+
+/// Returns the maximum number of connections to the server of a destination.
+pub(super) fn connection_limit(view: &State, destination: &Destination) -> ConnectionLimit {
+    if destination.relayed_domain().is_none() {
+        return ConnectionLimit::Default(GENERATED_CONNECTIONS_MAX);
+    }
+    let own =
+        destination.row(view).and_then(|row| view.domains().target(row).options.connections_max);
+    own.map_or_else(
+        || {
+            let default = view.settings().get(settings::delivery::CONNECTIONS_MAX);
+            ConnectionLimit::Default(u32::try_from(default).unwrap_or(u32::MAX))
+        },
+        ConnectionLimit::Own,
+    )
+}
 
 /// The servers in the route of a destination, with at most one open connection at a time.
 pub(super) struct RouteServers {

@@ -308,6 +308,7 @@ impl Session {
                 self.chunking = true;
                 SessionAction::Chunk(chunk, Some(incoming))
             }
+            Err(_) if self.deferred => SessionAction::Discard(chunk.bytes, canned::SPOOL_FULL),
             Err(reply) => SessionAction::Discard(chunk.bytes, reply),
         }
     }

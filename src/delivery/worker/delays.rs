@@ -94,6 +94,8 @@ impl DelaySearch {
             }
             pass.missed.extend(running);
             if is_end {
+                // No pass finds a message again that was delivered in the meantime.
+                pass.missed.retain(|id| engine.parts.spool.owns(*id));
                 return pass.next(newest_us);
             }
         }

@@ -199,9 +199,7 @@ impl DayDatabase {
 
     /// Writes `records` in one transaction.
     pub(super) fn write(&mut self, records: &DayRecords) -> rusqlite::Result<()> {
-        let transaction = self.db.transaction()?;
-        RecordWriter::new(&transaction, &mut self.names, self.start_us)?.write_all(records)?;
-        transaction.commit()
+        self.in_transaction(|_, writer| writer.write_all(records))
     }
 
     /// Returns how many lines of a trace log's stream have been replayed into this database.
@@ -219,17 +217,26 @@ impl DayDatabase {
         stream: u64,
         next: u64,
     ) -> rusqlite::Result<()> {
-        let transaction = self.db.transaction()?;
-        RecordWriter::new(&transaction, &mut self.names, self.start_us)?.replay(records)?;
-        transaction.execute("INSERT OR REPLACE INTO replayed VALUES (?, ?)", [stream, next])?;
-        transaction.commit()
+        self.in_transaction(|db, writer| {
+            writer.replay(records)?;
+            db.execute("INSERT OR REPLACE INTO replayed VALUES (?, ?)", [stream, next]).map(drop)
+        })
     }
 
     /// Adds those of `records` that the database lacks, in one transaction.
     pub(super) fn merge(&mut self, records: &DayRecords) -> rusqlite::Result<()> {
+        self.in_transaction(|_, writer| writer.replay(records))
+    }
+
+    fn in_transaction(
+        &mut self,
+        write: impl FnOnce(&Connection, RecordWriter<'_>) -> rusqlite::Result<()>,
+    ) -> rusqlite::Result<()> {
         let transaction = self.db.transaction()?;
-        RecordWriter::new(&transaction, &mut self.names, self.start_us)?.replay(records)?;
-        transaction.commit()
+        let written = RecordWriter::new(&transaction, &mut self.names, self.start_us)
+            .and_then(|writer| write(&transaction, writer));
+        // After a rollback, SQLite gives the cached IDs to other addresses.
+        written.and_then(|()| transaction.commit()).inspect_err(|_| self.names.clear())
     }
 
     /// Erases the address of `person` from all records, and returns how many named it.

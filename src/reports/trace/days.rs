@@ -164,7 +164,7 @@ pub(super) fn set_aside(path: &Path) -> io::Result<PathBuf> {
 }
 
 fn remove_logs(path: &Path) {
-    for suffix in ["-wal", "-shm", "-trace_log"] {
+    for suffix in ["-wal", "-shm", "-journal"] {
         let _ = std::fs::remove_file(append_suffix(path, suffix)); // there may be none
     }
 }

@@ -73,7 +73,10 @@ pub(super) fn failures(
     let mut first_day = String::new();
     let mut all = dirs.map(|dir| days::all(&dir)).collect::<io::Result<Vec<_>>>()?.concat();
     all.sort();
-    for (start_us, path) in all.into_iter().rev().take(query.days_max) {
+    // A day has one database for this host, and one for each host whose trace it has inherited.
+    for (start_us, path) in
+        all.chunk_by(|a, b| a.0 == b.0).rev().take(query.days_max).flatten().cloned()
+    {
         if Instant::now() >= deadline {
             failures.since = Some(first_day);
             break;

@@ -184,12 +184,13 @@ fn constant_time_eq(a: &[u8], b: &[u8]) -> bool {
 
 /// The reasons for suppressing a bounce that a token can carry. Each is encoded as its index plus
 /// one, and 0 means that the bounce is not suppressed.
-const REASONS: [NoBounce; 5] = [
+const REASONS: [NoBounce; 6] = [
     NoBounce::NullSender,
     NoBounce::OwnAddress,
     NoBounce::NotRequested,
     NoBounce::NotCustomer,
     NoBounce::NotAuthentic,
+    NoBounce::Requeued,
 ];
 
 fn encode_reason(because: Option<NoBounce>) -> u8 {
@@ -270,6 +271,6 @@ mod tests {
         for reason in REASONS.map(Some).into_iter().chain([None]) {
             assert_eq!(decode_reason(encode_reason(reason)), Some(reason));
         }
-        assert_eq!(decode_reason(6), None);
+        assert_eq!(decode_reason(7), None);
     }
 }

@@ -207,7 +207,10 @@ fn parse_server(text: &str, preference: u16) -> Result<Server, RouteError> {
         return Err(RouteError::Empty);
     }
     let (host, port) = match text.strip_prefix('[').and_then(|rest| rest.split_once(']')) {
-        Some((host, port)) => (host, port.strip_prefix(':').unwrap_or("25")),
+        Some((host, "")) => (host, "25"),
+        Some((host, port)) => {
+            (host, port.strip_prefix(':').ok_or_else(|| RouteError::Host(text.to_owned()))?)
+        }
         None => text.rsplit_once(':').unwrap_or((text, "25")),
     };
     let port = parse_port(port)?;
@@ -277,6 +280,7 @@ mod tests {
             "a.test:+25",
             "-a.test:25",
             "[::1:25",
+            "[::1]587",
             "mx:",
             "mx:192.0.2.1",
             "mx:a.test:0",

@@ -24,8 +24,8 @@ pub struct MaintenanceWindow {
 /// Describes a change of the maintenance window of `domains` for the audit log.
 pub(in crate::state) fn summary(domains: &[String], window: Option<MaintenanceWindow>) -> String {
     let change = window.map_or("end of maintenance".to_owned(), |window| {
-        let ms = window.ends_at - window.starts_at;
-        format!("maintenance of {}", render_duration(ms / 1000 * 1000))
+        let seconds = (window.ends_at - window.starts_at).as_secs();
+        format!("maintenance of {}", render_duration(Duration::from_secs(seconds)))
     });
     format!("domain set {}: {change}", domains.join(", "))
 }

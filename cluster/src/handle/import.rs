@@ -143,8 +143,10 @@ impl Cluster {
     ) -> Result<Outcome, ProposeError> {
         let request = Request::new(random_id(), actor, clock(), command);
         match self.propose(request.clone()).await {
-            Err(ProposeError::Unknown { .. } | ProposeError::NoQuorum) => {
-                self.propose(request).await
+            Err(ProposeError::NoQuorum) => self.propose(request).await,
+            // Whatever prevents the retry, the first attempt may still have been applied.
+            Err(unknown @ ProposeError::Unknown { .. }) => {
+                self.propose(request).await.or(Err(unknown))
             }
             decided => decided,
         }

@@ -168,6 +168,9 @@ impl Client {
         observer: Observer<'_>,
     ) -> Result<Opened, OpenError> {
         let mut wire = self.open_transport(hop, client, observer).await?;
+        if hop.has_implicit_tls() {
+            observer(ConnectEvent::Encrypted(&wire));
+        }
         wire.has_late_replies = workarounds.waits;
         let banner = self.read(&mut wire, Stage::Banner, observer).await?;
         if !banner.is_positive() {

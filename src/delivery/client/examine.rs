@@ -176,7 +176,8 @@ impl Examination<'_> {
             ConnectEvent::Extensions(capabilities) => {
                 let (grade, offers) = describe_extensions(capabilities);
                 self.report(DialogStep::Helo, grade, &offers);
-                match (capabilities.starttls, self.must_be_secure()) {
+                match (capabilities.starttls || self.hop.has_implicit_tls(), self.must_be_secure())
+                {
                     (true, _) => {}
                     (false, true) => self.report(DialogStep::StartTls, Grade::Bad, "not offered"),
                     (false, false) => {

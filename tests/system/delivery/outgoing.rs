@@ -118,6 +118,8 @@ fn a_domain_can_have_implicit_tls_and_few_recipients_per_transaction() {
     assert_eq!(node.client().deliver("a@sender.test", &to, TEXT).code, 250);
     eventually("three deliveries", SOON, || postfix.log().matches("status=sent").count() == 3);
     assert!(postfix.log().contains("nrcpt=2") && postfix.log().contains("nrcpt=1"));
+    let report = String::from_utf8(node.try_admin(&["probe", "mx", "acme.test"]).stdout).unwrap();
+    assert!(report.contains("TLSv1.3") && !report.contains("without encryption"), "{report}");
 }
 
 #[test]

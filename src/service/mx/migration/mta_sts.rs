@@ -40,7 +40,7 @@ impl PolicyReader {
             return true;
         }
         let Ok(texts) = self.dns.txt_records(&format!("_mta-sts.{domain}")).await else {
-            return true;
+            return false;
         };
         let has_policy = texts.iter().any(|text| text.trim_start().starts_with("v=STSv1"));
         if !has_policy {

@@ -7,8 +7,8 @@ use mxfleet_admin::domains::{
     UncountedRow, WorkaroundRow,
 };
 use mxfleet_admin::own::explicit_value;
-use mxfleet_admin::protocol::Changed;
-use mxfleet_admin::queue::{Conditions, QueueCall};
+use mxfleet_admin::protocol::{Changed, OnHost};
+use mxfleet_admin::queue::{Conditions, QueueCall, QueuesCall};
 use mxfleet_cluster::{Cause, ProblemKind};
 use mxfleet_delivery::queue::EntryView;
 use mxfleet_service::mx::mta_sts::MtaStsRow;
@@ -16,7 +16,7 @@ use serde_json::Value;
 
 use super::confirm::confirm;
 use super::output::{display_time, ellipsize, or_dash, pluralize, print_one, write_out};
-use super::{Output, input, onboarding, pagination};
+use super::{Output, input, onboarding, pagination, queue};
 
 /// The maximum number of allowed or blocked senders that are listed by name. A longer list is shown
 /// as a count.
@@ -84,11 +84,12 @@ fn read_recipient_file(recipients: &mut RecipientFile) -> anyhow::Result<()> {
 
 fn confirm_removal(name: &str, yes: bool, client: &AdminClient) -> anyhow::Result<()> {
     let conditions = Conditions::domain(name.to_owned());
-    let queued = Call::Queue(QueueCall::List { conditions, after: None, limit: 1 });
-    if yes || client.call::<Vec<EntryView>>(&queued)?.is_empty() {
+    let queued =
+        QueuesCall { host: None, call: QueueCall::List { conditions, after: None, limit: 1 } };
+    if yes || queue::read::<Vec<OnHost<EntryView>>>(client, queued)?.result.is_empty() {
         return Ok(());
     }
-    confirm(yes, &format!("this host has queued mail to {name}, which will not be delivered"))
+    confirm(yes, &format!("the fleet has queued mail to {name}, which will not be delivered"))
 }
 
 fn show(domain: DomainRow, output: Output) -> anyhow::Result<()> {

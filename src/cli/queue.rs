@@ -131,7 +131,7 @@ struct WithProblems<'a, T> {
 
 /// Sends a read-only queue call, and prints a warning for each part that is missing from the
 /// answer.
-fn read<T: DeserializeOwned + 'static>(
+pub(super) fn read<T: DeserializeOwned + 'static>(
     client: &AdminClient,
     call: QueuesCall,
 ) -> anyhow::Result<FromHosts<T>> {
@@ -162,7 +162,7 @@ fn confirm_many(
     }
     let scope = Scope { domain: conditions.domain.clone(), customer: None };
     let call = QueuesCall { host: host.map(str::to_owned), call: QueueCall::Summary(scope) };
-    let summary: QueuesSummary = read(client, call)?.result;
+    let FromHosts { result: summary, problems } = read::<QueuesSummary>(client, call)?;
     let (count, to) = match &conditions.domain {
         None => (summary.messages, String::new()),
         Some(domain) => {
@@ -170,7 +170,8 @@ fn confirm_many(
             (rows.map(|row| row.messages as u64).sum(), format!(" to {domain}"))
         }
     };
-    if summary.messages == 0 {
+    // A host that is missing from the summary may still get the command.
+    if summary.messages == 0 && problems.is_empty() {
         return Ok(());
     }
     confirm(false, &format!("this {verb} {}{to} on {on} {how}", pluralize(count, "message")))

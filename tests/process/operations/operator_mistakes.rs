@@ -215,7 +215,7 @@ fn removing_many_messages_needs_confirmation_and_keeps_held_ones() {
         &[
             (&["queue", "delete", "--all"], 1, "nothing was changed. Add --yes"),
             (&["queue", "bounce", "--domain", "acme.test"], 1, "nothing was changed. Add --yes"),
-            (&["domain", "remove", "acme.test"], 1, "this host has queued mail to acme.test"),
+            (&["domain", "remove", "acme.test"], 1, "the fleet has queued mail to acme.test"),
         ],
     );
     assert_eq!(node.queued(), 3);

@@ -8,6 +8,7 @@ use bytes::Bytes;
 use mxfleet_base::smtp::Enhanced;
 
 use super::EntryId;
+use super::Outcome;
 use super::entry::{IndexEntry, RecipientSlot};
 use super::format::{Kind, Location, RECORD_HEADER_BYTES, RecordHeader};
 use super::fs::SpoolFile;
@@ -168,7 +169,8 @@ fn update_from_slot(recipient: u32, slot: RecipientSlot) -> StatusUpdate {
     let (reply, at_us) = (String::new(), 0);
     match slot.outcome {
         Some(outcome) => {
-            StatusUpdate::Final { recipient, outcome, dsn: Enhanced(2, 0, 0), reply, at_us }
+            let dsn = Enhanced(if outcome == Outcome::Delivered { 2 } else { 5 }, 0, 0);
+            StatusUpdate::Final { recipient, outcome, dsn, reply, at_us }
         }
         None => {
             let (attempts, due_us, warned) = (slot.attempts(), slot.due_us(), slot.warned);

@@ -25,8 +25,7 @@ macro_rules! answers {
         )*
         $(..$subject:ident($nested:pat) => $($table:ident)::+($inner:ident $(, $more:expr)*);)*
     ) => {
-        #[allow(unreachable_pub, reason = "only some tables are exported")]
-        pub async fn answer(
+        pub(crate) async fn answer(
             call: $call,
             $($argument: $kind),*
         ) -> crate::Answer<serde_json::Value> {
@@ -40,7 +39,6 @@ macro_rules! answers {
         }
 
         #[allow(unused_variables, reason = "the patterns are those of `answer`")]
-        #[allow(unreachable_pub, reason = "only some tables are exported")]
         pub(crate) fn answer_type(call: &$call) -> std::any::TypeId {
             match call {
                 $($call::$verb $({ $($fields)* })? $(($($items)*))? $(if $guard)? => {

@@ -61,11 +61,6 @@ impl AdminClient {
         Ok(Self { socket, options })
     }
 
-    /// Returns the request ID that this client sends with changes, if one was chosen.
-    pub fn request_id(&self) -> Option<u128> {
-        self.options.request_id
-    }
-
     /// Sends a call and blocks until the answer arrives.
     ///
     /// # Errors

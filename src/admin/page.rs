@@ -8,7 +8,7 @@ use super::Answer;
 use super::protocol::ApiError;
 
 /// The most rows in one answer. This many domains take about 25 MiB while they are sent.
-pub const ROWS_MAX: usize = 5000;
+pub(crate) const ROWS_MAX: usize = 5000;
 
 /// A part of a list that is sorted by name.
 #[derive(Debug, Clone, PartialEq, Eq, Default, Serialize, Deserialize, JsonSchema, Args)]

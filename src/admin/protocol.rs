@@ -222,7 +222,7 @@ impl ApiError {
     }
 
     /// Creates the error for a change that contradicts the current state (HTTP 409).
-    pub fn conflict(error: impl Into<String>) -> Self {
+    pub(crate) fn conflict(error: impl Into<String>) -> Self {
         Self::new(error, ErrorKind::Conflict)
     }
 

@@ -144,7 +144,7 @@ impl Health {
     }
 
     /// Returns whether this node accepts mail.
-    pub fn is_ready(&self) -> bool {
+    pub(crate) fn is_ready(&self) -> bool {
         self.readiness(true).0
     }
 

@@ -1,7 +1,7 @@
 //! Packages, containers, upgrades, the fault injector, and tests with programs that Debian lacks.
 //! `tests/run release` runs them.
 #![allow(clippy::unwrap_used, clippy::expect_used, clippy::panic, reason = "a test may panic")]
-#![allow(unreachable_pub, reason = "a test program has no interface")]
+#![allow(unreachable_pub, clippy::missing_errors_doc, reason = "a test program has no interface")]
 
 #[path = "../support/mod.rs"]
 pub mod support;

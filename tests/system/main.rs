@@ -1,7 +1,7 @@
 //! Tests that need several nodes, root, or programs of Debian, such as mail servers and name
 //! servers. `tests/run system` runs them.
 #![allow(clippy::unwrap_used, clippy::expect_used, clippy::panic, reason = "a test may panic")]
-#![allow(unreachable_pub, reason = "a test program has no interface")]
+#![allow(unreachable_pub, clippy::missing_errors_doc, reason = "a test program has no interface")]
 
 #[path = "../support/mod.rs"]
 pub mod support;

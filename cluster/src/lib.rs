@@ -16,6 +16,26 @@
 //! - `membership`, `housekeeping`, `recovery`: who votes, periodic work, backup and disaster
 //!   recovery.
 //! - `start`: puts a node together.
+//!
+//! # Example
+//!
+//! A caller reads the state with [`Cluster::view`] and changes it with [`Cluster::propose`].
+//!
+//! ```
+//! use std::error::Error;
+//! use mxfleet_cluster::{Cluster, Request, SettingCommand, UnixTime, random_id, settings};
+//!
+//! async fn set_lifetime(cluster: &Cluster, now: UnixTime) -> Result<u64, Box<dyn Error>> {
+//!     let before = cluster.view().settings().get(settings::queue::LIFETIME);
+//!     println!("the lifetime was {before:?}");
+//!
+//!     let (name, value) = ("queue.lifetime".to_owned(), Some("3d".to_owned()));
+//!     let request = Request::new(random_id(), "alice", now, SettingCommand::Set { name, value });
+//!     // The proposal fails without a quorum, and the outcome if the state refuses the command.
+//!     let outcome = cluster.propose(request).await?;
+//!     Ok(outcome?)
+//! }
+//! ```
 
 mod blob;
 mod clocks;

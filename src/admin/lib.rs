@@ -2,6 +2,24 @@
 //!
 //! Each subject, such as customers or hosts, has a file with its calls, the rows that they return,
 //! and the table that maps calls to handlers. The command line prints the rows.
+//!
+//! # Example
+//!
+//! A node answers calls with [`serve`], and the command line sends them with
+//! [`client::AdminClient`]. This function makes the call of `mxfleet settings get`.
+//!
+//! ```
+//! use std::path::PathBuf;
+//! use mxfleet_admin::settings::{SettingRow, SettingsCall};
+//! use mxfleet_admin::{call::Call, client::AdminClient, protocol::CallOptions};
+//!
+//! fn queue_lifetime(socket: PathBuf) -> anyhow::Result<String> {
+//!     let client = AdminClient::new(Some(socket), CallOptions::default())?;
+//!     let call = Call::Settings(SettingsCall::Get { name: "queue.lifetime".to_owned() });
+//!     let row: SettingRow = client.call(&call)?;
+//!     Ok(row.value)
+//! }
+//! ```
 
 pub mod access;
 mod actor;

@@ -1,5 +1,20 @@
 //! The command line. Each group of commands, such as `customer`, has a file that prints the answers
 //! of the admin API. The arguments of the commands are the call types of [`mxfleet_admin`].
+//!
+//! # Example
+//!
+//! The program only calls [`main`], which parses the arguments of the process and runs the command.
+//! [`command()`] returns the parser, which can check a command line without running it.
+//!
+//! ```
+//! let words = ["mxfleet", "settings", "set", "queue.lifetime", "3d"];
+//! let matches = mxfleet_cli::command().try_get_matches_from(words)?;
+//! assert_eq!(matches.subcommand_name(), Some("settings"));
+//!
+//! // The command `run` needs the option `--config`.
+//! assert!(mxfleet_cli::command().try_get_matches_from(["mxfleet", "run"]).is_err());
+//! # Ok::<(), clap::Error>(())
+//! ```
 
 mod blacklist;
 mod certificate;

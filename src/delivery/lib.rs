@@ -8,6 +8,24 @@
 //!
 //! [`worker`] runs these steps, and [`queue`] describes the waiting mail. Operators select queued
 //! messages with a [`matcher`].
+//!
+//! # Example
+//!
+//! The entry point is [`worker::QueueManager`]. It takes messages that the spool has stored, and
+//! delivers them until the node stops.
+//!
+//! ```
+//! use mxfleet_delivery::worker::{QueueManager, QueueManagerParts};
+//! use mxfleet_spool::Queued;
+//! use tokio_util::sync::CancellationToken;
+//!
+//! async fn deliver(parts: QueueManagerParts, message: Queued, stop: CancellationToken) {
+//!     let queue = QueueManager::new(parts);
+//!     // In a node, each SMTP session makes this call on a clone of the running queue manager.
+//!     queue.accept(message);
+//!     queue.run(stop).await;
+//! }
+//! ```
 
 pub mod attempt;
 pub mod check;

@@ -1,5 +1,31 @@
 //! What hosts do together: copies of queued mail and of the trace, the shared limit of connections,
 //! and queries to all nodes. This file starts the node's part of the cluster.
+//!
+//! # Example
+//!
+//! After [`start_cluster`], the main entry point is [`copies::Copies`]. It registers itself with
+//! the spool, which then copies each new message to another host.
+//!
+//! ```
+//! use std::sync::Arc;
+//! use mxfleet_delivery::worker::{QueueManager, QueueManagerParts};
+//! use mxfleet_fleet::copies::{Copies, Parts};
+//! use mxfleet_spool::Recovered;
+//! use tokio_util::sync::CancellationToken;
+//!
+//! async fn run(parts: Parts, rest: QueueManagerParts, found: Recovered, stop: CancellationToken) {
+//!     let copies = Copies::new(parts, &found);
+//!     let holders = Arc::new(copies.clone());
+//!     let queue = QueueManager::new(QueueManagerParts { holders, ..rest });
+//!     copies.recover(&queue, found);
+//!
+//!     let is_leaving = || false;
+//!     let (_requests, transfers) = tokio::sync::mpsc::channel(1);
+//!     copies.start(queue.clone(), Box::new(is_leaving), transfers, stop.clone());
+//!     queue.run(stop).await;
+//!     copies.finish(&queue).await;
+//! }
+//! ```
 
 pub mod connections;
 pub mod copies;

@@ -4,6 +4,26 @@
 //! 2. [`session`] is the server side of SMTP as a pure state machine.
 //! 3. [`policy`] accepts or rejects each recipient. [`callout`] asks the customer's server.
 //! 4. [`filter`] asks DNS lists, Rspamd and milters.
+//!
+//! # Example
+//!
+//! The entry point is [`connection::serve`], which runs the SMTP sessions of one listener. All
+//! listeners share one [`connection::Inbound`].
+//!
+//! ```
+//! use std::{io, net::SocketAddr, sync::Arc};
+//! use mxfleet_inbound::connection::{self, Inbound, Parts};
+//! use mxfleet_spool::Spool;
+//! use tokio_util::sync::CancellationToken;
+//!
+//! async fn receive(parts: Parts<Spool>, stop: CancellationToken) -> io::Result<()> {
+//!     let listener = connection::listen(SocketAddr::from(([0, 0, 0, 0], 25)))?;
+//!     // Each message is stored in `parts.intake`, and then passed to `parts.accepted`.
+//!     let inbound = Arc::new(Inbound::new(parts));
+//!     connection::serve(listener, inbound, stop).await;
+//!     Ok(())
+//! }
+//! ```
 
 pub mod callout;
 pub mod connection;

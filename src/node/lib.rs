@@ -1,4 +1,21 @@
 //! Runs a node: builds all stages, starts them, waits for a signal, and shuts down in order.
+//!
+//! # Example
+//!
+//! The entry point is [`run`]. It creates its own runtimes, and blocks until the node has stopped.
+//!
+//! ```
+//! use std::path::Path;
+//! use mxfleet_base::{config, system::supervisor::InheritedSockets};
+//!
+//! fn run_node(file: &Path) -> anyhow::Result<()> {
+//!     let text = std::fs::read_to_string(file)?;
+//!     let config = config::check(&text).map_err(|problems| anyhow::anyhow!("{problems:?}"))?;
+//!     // Taking the sockets changes the environment, so no other thread may exist yet.
+//!     let inherited = InheritedSockets::take()?;
+//!     mxfleet_node::run(config, file, inherited)
+//! }
+//! ```
 
 mod build;
 mod delivery;

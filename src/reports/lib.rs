@@ -1,6 +1,28 @@
 //! What follows a delivery: [`bounce`] notifies the sender of a failure, [`blacklist`] reports
 //! rejected recipients to the fleet, [`trace`] records what happened to each message, and
 //! [`stats`] counts it.
+//!
+//! # Example
+//!
+//! The entry point is [`bounce::ResultReporter`], which the queue manager calls with its results.
+//! The trace and the statistics observe the delivery log instead.
+//!
+//! ```
+//! use std::sync::Arc;
+//! use mxfleet_delivery::worker::{QueueManager, QueueManagerParts};
+//! use mxfleet_reports::{bounce::ResultReporter, stats::Stats, trace::Trace};
+//!
+//! fn queue_with_reports(
+//!     mut parts: QueueManagerParts,
+//!     reporter: ResultReporter,
+//!     trace: Trace,
+//!     stats: &Stats,
+//! ) -> QueueManager {
+//!     parts.reporter = Arc::new(reporter);
+//!     parts.log = parts.log.with_observer(Arc::new(trace)).with_observer(stats.observer());
+//!     QueueManager::new(parts)
+//! }
+//! ```
 
 pub mod blacklist;
 pub mod bounce;

@@ -1,5 +1,22 @@
 //! What the fleet does besides relaying: MX names, notifications to customers, incidents, tests of
 //! customers' servers, mail to operators, and deletion of personal data.
+//!
+//! # Example
+//!
+//! Each subject has its own entry point, which a node builds from its parts and runs until it
+//! stops. The main ones are [`mx::MxControllers`] and [`incidents::Incidents`].
+//!
+//! ```
+//! use mxfleet_service::incidents::{self, Incidents};
+//! use mxfleet_service::mx::{MxControllers, MxParts};
+//! use tokio_util::sync::CancellationToken;
+//!
+//! async fn run(mx_parts: MxParts, incident_parts: incidents::Parts, stop: CancellationToken) {
+//!     let controllers = MxControllers::new(mx_parts);
+//!     let incidents = Incidents::new(incident_parts);
+//!     tokio::join!(controllers.run(stop.clone()), incidents.run(stop));
+//! }
+//! ```
 
 pub mod customers;
 pub mod doctor;

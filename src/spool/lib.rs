@@ -10,6 +10,27 @@
 //! with its envelope. From then on the message survives any crash until each recipient has a final
 //! update. A message for which it returned an error never reappears. With a [`Replica`], it is on
 //! stable storage of another host as well.
+//!
+//! # Example
+//!
+//! A node calls [`Spool::open`] once, and [`Spool::begin`] for each message.
+//!
+//! ```
+//! use std::{error::Error, sync::Arc};
+//! use mxfleet_base::smtp::Envelope;
+//! use mxfleet_spool::{OsFs, Spool, SpoolConfig};
+//!
+//! async fn store(config: SpoolConfig, envelope: Envelope) -> Result<(), Box<dyn Error>> {
+//!     let (spool, _recovered) = Spool::open(config, Arc::new(OsFs))?;
+//!     let mut draft = spool.begin(0)?;
+//!     draft.push(b"Subject: Hello\r\n\r\nThis is a test.\r\n").await?;
+//!     let queued = draft.commit(envelope).await?;
+//!     // The message is now on stable storage, so the client may receive 250.
+//!     assert!(spool.ids().contains(&queued.id));
+//!     spool.close().await?;
+//!     Ok(())
+//! }
+//! ```
 
 mod active;
 mod changes;

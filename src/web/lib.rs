@@ -1,4 +1,29 @@
 //! The web interfaces: the operators' console with the HTTP API, and the public site.
+//!
+//! # Example
+//!
+//! The entry points are [`console::Console::router`] and [`site::Site::router`]. A node serves each
+//! of them on a listener of its own.
+//!
+//! ```
+//! use std::sync::Arc;
+//! use mxfleet_admin::Admin;
+//! use mxfleet_admin::http::public::{Endpoint, Health, serve_public};
+//! use mxfleet_base::config::{ConsoleAccess, Limits};
+//! use mxfleet_web::console::Console;
+//! use tokio_util::sync::CancellationToken;
+//!
+//! async fn serve_console(
+//!     admin: Arc<Admin>,
+//!     endpoint: Endpoint,
+//!     health: Health,
+//!     limits: Arc<Limits>,
+//!     stop: CancellationToken,
+//! ) {
+//!     let pages = Console::new(admin, ConsoleAccess::default()).router();
+//!     serve_public(endpoint, pages, health, limits, stop).await;
+//! }
+//! ```
 
 mod components;
 pub mod console;

@@ -263,3 +263,24 @@ fn has_section(text: &str, anchor: &str) -> bool {
     });
     anchors.into_iter().any(|known| known == anchor)
 }
+
+#[test]
+fn the_path_of_a_message_names_functions_and_types_that_exist() {
+    let text = std::fs::read_to_string(root().join("ARCHITECTURE.md")).unwrap();
+    let section = text.split("\n## ").find(|part| part.starts_with("The path of a message"));
+    let rows: Vec<&str> = section.unwrap().lines().filter(|line| line.ends_with("` |")).collect();
+    assert!(rows.len() > 40, "the tables are found");
+    let mut faults = Vec::new();
+    for row in rows {
+        let cells: Vec<&str> = row.split('|').map(|cell| cell.trim_matches([' ', '`'])).collect();
+        let code = std::fs::read_to_string(root().join(cells[2])).unwrap_or_default();
+        for item in cells[3].split("`, `") {
+            let name = item.rsplit("::").next().unwrap();
+            let forms = [format!("fn {name}("), format!("fn {name}<"), format!(" for {item}")];
+            if !forms.iter().any(|form| code.contains(form)) {
+                faults.push(format!("ARCHITECTURE.md: {} has no {item}", cells[2]));
+            }
+        }
+    }
+    assert_none(&faults);
+}

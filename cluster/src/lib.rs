@@ -5,8 +5,8 @@
 //!
 //! The modules form layers. Each uses only the ones before it:
 //!
-//! - `json_time`, `blob`, `clocks`, `since`, `codec`, `duration`, `file`, `random`, `events`, `panics`,
-//!   `timers`, `ticks`: formats and small tools.
+//! - `json_time`, `blob`, `clocks`, `since`, `codec`, `duration`, `file`, `random`, `events`,
+//!   `panics`, `timers`, `ticks`: formats and small tools.
 //! - `state`: the tables, and the commands that change them. Pure.
 //! - `raft`: what openraft needs on this host: log, state machine, snapshots.
 //! - `identity`: the keys and certificates of this host and of the fleet.

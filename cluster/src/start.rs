@@ -148,12 +148,12 @@ impl Cluster {
             .await
             .map_err(|error| StartError::Raft(error.to_string()))??;
         let Files { data_dir, stored, joined, keyring, log, machine } = files;
-        let (log, machine) =
-            (log.with_observer(&config.observer), machine.with_observer(&config.observer));
+        let log = log.with_observer(&config.observer);
         let (fleet, mut identity) = (stored.fleet, stored.identity.clone());
 
         let (view, space) = (machine.view(), log.space());
         let machine = machine
+            .with_observer(&config.observer)
             .with_disk_space(Arc::clone(&space))
             .with_version_writer(versions)
             .on_failure(config.on_failure);
@@ -164,12 +164,11 @@ impl Cluster {
         let raft = start_raft(&config, &identity, network.clone(), log, machine).await?;
         tokio::spawn(report_leader_changes(raft.metrics(), Arc::clone(&config.observer)));
         view.time.start(data_dir.saved_time().unwrap_or_else(|| view.state().time().0));
-        let clock = Arc::clone(&config.clock);
-        let proposer =
-            Proposer::start(raft.clone(), identity.node, Arc::clone(&view), clock, space);
+        let (node, clock) = (identity.node, Arc::clone(&config.clock));
+        let proposer = Proposer::start(raft.clone(), node, Arc::clone(&view), clock, space);
         let forwarder = Forwarder {
             raft: raft.clone(),
-            node: identity.node,
+            node,
             network: network.clone(),
             proposer: proposer.clone(),
             view: Arc::clone(&view),

@@ -76,6 +76,11 @@ impl Credential {
 impl Admin {
     /// Returns the operator that `credential` belongs to. A failure is counted against `client` and
     /// recorded in the audit log.
+    ///
+    /// # Errors
+    ///
+    /// Fails if the credential is unknown or has expired, if the client has failed too often, or if
+    /// no quorum can confirm that the credential is unknown.
     pub async fn identify(&self, credential: &Credential, client: IpAddr) -> Answer<Operator> {
         let operator = match credential.operator(&self.view()) {
             Some(operator) => operator,
@@ -108,9 +113,13 @@ impl Admin {
         Err(refusal)
     }
 
-    /// Returns the operator, according to a state that is recent enough for `needed`. Fails unless
-    /// the operator's role has that permission. A customer's rights depend on the call, so the
-    /// caller must check them.
+    /// Returns the operator, according to a state that is recent enough for `needed`. A customer's
+    /// rights depend on the call, so the caller must check them.
+    ///
+    /// # Errors
+    ///
+    /// Fails if the operator's role lacks the permission, if the credential is no longer valid, or
+    /// if the permission needs a quorum that cannot be reached.
     pub async fn authorize(&self, credential: &Credential, needed: Permission) -> Answer<Operator> {
         if needed == Permission::Socket {
             return Err(ApiError::forbidden("only the command line on a host can do this"));

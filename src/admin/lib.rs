@@ -223,6 +223,10 @@ fn with_contact_warning(admin: &Admin, customer: &str, changed: Changed) -> Chan
 }
 
 /// Runs slow `work` on a blocking thread, so that it does not stall the async runtime.
+///
+/// # Errors
+///
+/// Fails if `work` panics, or if the runtime stops before it begins.
 pub async fn run_blocking<T: Send + 'static>(
     work: impl FnOnce() -> T + Send + 'static,
 ) -> Answer<T> {

@@ -165,6 +165,10 @@ answers! {
 }
 
 /// Generates a random secret for a token, a login link or a session.
+///
+/// # Errors
+///
+/// Fails if the operating system provides no random bytes.
 pub fn new_secret() -> Answer<Secret> {
     Secret::new().ok_or_else(|| ApiError::unavailable("the system provides no random bytes"))
 }

@@ -78,6 +78,10 @@ impl Permission {
 
     /// Waits until this host's state is recent enough to grant this permission. The caller must
     /// read the state afterwards.
+    ///
+    /// # Errors
+    ///
+    /// Fails if the permission needs a current state, and no quorum confirms one in time.
     pub async fn await_state(self, user: User, cluster: &Cluster) -> Answer<()> {
         let age = wall_time() - cluster.view().last_request_at();
         if self.allows_stale_state(user, age) { Ok(()) } else { await_quorum(cluster).await }
@@ -85,6 +89,10 @@ impl Permission {
 }
 
 /// Waits until a quorum confirms that this host's state is current.
+///
+/// # Errors
+///
+/// Fails if no quorum answers within [`timers::freshness_period`]. Another host may succeed.
 pub async fn await_quorum(cluster: &Cluster) -> Answer<()> {
     let is_current = cluster.is_current() || cluster.catch_up(timers::freshness_period()).await;
     is_current.then_some(()).ok_or_else(no_quorum)

@@ -80,6 +80,10 @@ impl Quotas {
     }
 
     /// Counts a page view, form submission or API call against the quota of `account`.
+    ///
+    /// # Errors
+    ///
+    /// Fails if the account has made too many requests. The error has the time to wait.
     pub fn count_request(&self, account: &Account) -> Answer<()> {
         match account {
             Account::Operator(_) => take(&self.operators, account, "requests"),
@@ -89,6 +93,10 @@ impl Quotas {
 
     /// Counts a request against a customer's quota of changes. Operators have no separate quota for
     /// changes.
+    ///
+    /// # Errors
+    ///
+    /// Fails if a customer has made too many changes. The error has the time to wait.
     pub fn count_change(&self, account: &Account) -> Answer<()> {
         match account {
             Account::Operator(_) => Ok(()),
@@ -97,6 +105,10 @@ impl Quotas {
     }
 
     /// Counts a search of the trace against the quota of `account`.
+    ///
+    /// # Errors
+    ///
+    /// Fails if the account has searched too often. The error has the time to wait.
     pub fn count_search(&self, account: &Account) -> Answer<()> {
         take(&self.searches, account, "searches")
     }

@@ -110,6 +110,10 @@ impl CallOptions {
     /// Runs `call` on behalf of `actor`, with a random request ID if the client gave none. A call
     /// that makes several changes derives their IDs from this ID, so the error names this ID for a
     /// retry if the outcome of any change is unknown.
+    ///
+    /// # Errors
+    ///
+    /// Returns the error of `call`, with its request ID replaced.
     pub async fn run_with_request_id<F>(
         self,
         actor: String,

@@ -150,17 +150,7 @@ fn summary(row: &MigrationRow) -> String {
     let records = |state| count(&|customer| customer.records == state);
     let mut lines = vec![format!("migration {} is {}", row.id, serialized_name(row.state))];
     if !row.retire.is_empty() {
-        let fate = match row.state {
-            _ if row.is_overdue => {
-                format!("still in DNS, overdue since {}", display_time(&row.ends))
-            }
-            MigrationState::Planned | MigrationState::Announced => {
-                format!("to be removed at {}", display_time(&row.ends))
-            }
-            MigrationState::Finished => "removed".to_owned(),
-            MigrationState::Canceled => "kept".to_owned(),
-        };
-        lines.push(format!("old names: {}; {fate}", row.retire.join(", ")));
+        lines.push(format!("old names: {}; {}", row.retire.join(", "), fate_of_old_names(row)));
     }
     if !row.introduce.is_empty() {
         lines.push(format!("new names: {}", row.introduce.join(", ")));
@@ -215,6 +205,19 @@ fn summary(row: &MigrationRow) -> String {
         row.waits_for.as_ref().map(|waits_for| format!("emails are waiting for {waits_for}")),
     );
     lines.join("\n") + "\n"
+}
+
+fn fate_of_old_names(row: &MigrationRow) -> String {
+    match row.state {
+        _ if row.is_overdue => {
+            format!("still in DNS, overdue since {}", display_time(&row.ends))
+        }
+        MigrationState::Planned | MigrationState::Announced => {
+            format!("to be removed at {}", display_time(&row.ends))
+        }
+        MigrationState::Finished => "removed".to_owned(),
+        MigrationState::Canceled => "kept".to_owned(),
+    }
 }
 
 /// Describes the state of a customer's MX records and MTA-STS policies, for a table cell.

@@ -1,5 +1,6 @@
 //! What hosts do together: copies of queued mail and of the trace, the shared limit of connections,
-//! and queries to all nodes. This file starts the node's part of the cluster.
+//! statistics, known senders, and queries to all nodes. This file starts the node's part of the
+//! cluster.
 //!
 //! # Example
 //!

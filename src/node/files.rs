@@ -32,8 +32,8 @@ pub fn problems(config: &Config) -> Vec<String> {
     problems
 }
 
-/// Runs `unusable_files` as the user `uid`, because root can read files that the node cannot. The check
-/// runs in a separate thread, since each Linux thread has its own credentials.
+/// Runs `unusable_files` as the user `uid`, because root can read files that the node cannot. The
+/// check runs in a separate thread, since each Linux thread has its own credentials.
 fn unusable_files_as_user(uid: u32, config: &Config) -> io::Result<Vec<String>> {
     let user = User::from_uid(uid.into())?;
     let (name, groups) = match user {

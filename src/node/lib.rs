@@ -81,8 +81,8 @@ pub struct PermanentError(String);
 /// # Errors
 ///
 /// Fails if the node cannot start (as with an unusable data folder or listen address), if a task or
-/// the disk fails later, or if the shutdown fails. The error is a `PermanentError` if a restart would
-/// not help.
+/// the disk fails later, or if the shutdown fails. The error is a `PermanentError` if a restart
+/// would not help.
 pub fn run(config: Config, file: &Path, inherited: InheritedSockets) -> anyhow::Result<()> {
     let runtime = |name| Builder::new_multi_thread().thread_name(name).enable_all().build();
     let (main, inbound) = (runtime("main")?, runtime("inbound")?);

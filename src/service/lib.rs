@@ -1,5 +1,5 @@
 //! What the fleet does besides relaying: MX names, notifications to customers, incidents, tests of
-//! customers' servers, mail to operators, and deletion of personal data.
+//! customers' servers, the health of hosts, mail to operators, and deletion of personal data.
 //!
 //! # Example
 //!

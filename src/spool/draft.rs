@@ -1,8 +1,9 @@
 //! Writes one incoming message to the spool.
 //!
-//! Most messages stay in memory until they are complete, and wake the writer once. A very large one,
-//! or any beyond a chunk while memory is short, is sent to the writer in steps: one is written while
-//! the next is filled. On the disk, a small message is one record, and all others are in chunks.
+//! Most messages stay in memory until they are complete, and wake the writer once. A very large
+//! one, or any beyond a chunk while memory is short, is sent to the writer in steps: one is written
+//! while the next is filled. On the disk, a small message is one record, and all others are in
+//! chunks.
 
 use std::sync::Arc;
 use std::time::Duration;

@@ -9,7 +9,7 @@
 //! **Invariant:** [`Draft::commit`] returns `Ok` only after a sync that covers the whole message
 //! with its envelope. From then on the message survives any crash until each recipient has a final
 //! update. A message for which it returned an error never reappears. With a [`Replica`], it is on
-//! stable storage of another host as well.
+//! stable storage of another host as well, unless the replica has counted an exception.
 //!
 //! # Example
 //!

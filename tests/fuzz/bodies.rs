@@ -107,7 +107,8 @@ fn replies<'a>(input: impl Iterator<Item = &'a [u8]>) -> Vec<String> {
     found
 }
 
-/// The end and the stored form of a text do not depend on how it arrives, and only CRLF.CRLF ends it.
+/// The end and the stored form of a text do not depend on how it arrives, and only CRLF.CRLF ends
+/// it.
 pub(crate) fn text(data: &[u8]) {
     let Some((whole, cut)) = pieces(data) else { return };
     let found = ending(std::iter::once(whole));

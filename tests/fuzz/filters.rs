@@ -1,5 +1,6 @@
 //! The checks of the fuzz target for the answers of filters and the changes of a header. Header and
-//! answer are inflated, so that work that grows with their product is too slow for `tests/fuzz/run`.
+//! answer are inflated, so that work that grows with their product is too slow for
+//! `tests/fuzz/run`.
 
 use mxfleet_base::smtp::dots::{Framing, TextScanner};
 use mxfleet_inbound::filter::fuzzing::{Filtered, filter};

@@ -1,5 +1,5 @@
-//! Tests of one real node on loopback, and a dozen of small fleets. They need neither root nor other
-//! programs, so `cargo test` runs them.
+//! Tests of one real node on loopback, and a dozen of small fleets. They need neither root nor
+//! other programs, so `cargo test` runs them.
 #![allow(clippy::unwrap_used, clippy::expect_used, clippy::panic, reason = "a test may panic")]
 #![allow(unreachable_pub, clippy::missing_errors_doc, reason = "a test program has no interface")]
 

@@ -1,5 +1,5 @@
-//! Replies of real servers from `tests/data`, for servers that tests play. Lines end with CRLF, except
-//! the last one.
+//! Replies of real servers from `tests/data`, for servers that tests play. Lines end with CRLF,
+//! except the last one.
 
 const RELAY: &str = include_str!("../data/relay.tsv");
 const REPLIES: &str = include_str!("../data/replies.tsv");

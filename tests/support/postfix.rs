@@ -40,8 +40,8 @@ impl Postfix {
         Self::with("sender.test", &[], &(relay_host(server) + more))
     }
 
-    /// A sender that looks up MX records at this resolver, and demands a certificate for the MX name
-    /// from this authority.
+    /// A sender that looks up MX records at this resolver, and demands a certificate for the MX
+    /// name from this authority.
     pub fn that_sends_by_mx(resolver: IpAddr, authority: &Path) -> Self {
         let (folder, address) = (scratch(), free_address());
         std::fs::write(folder.path().join("resolv.conf"), format!("nameserver {resolver}\n"))

@@ -1,9 +1,9 @@
 //! Sends Raft appends so that they complete even if they take longer than a heartbeat.
 //!
 //! openraft drops an attempt before the next heartbeat, and then sends the same entries again. On a
-//! slow path or a busy host, none of these attempts would ever be complete. So the first one goes on,
-//! and the next ones wait for its answer. A late answer does not extend the leader's lease, which
-//! begins when a call is sent (`raft/lease.rs`).
+//! slow path or a busy host, none of these attempts would ever be complete. So the first one goes
+//! on, and the next ones wait for its answer. A late answer does not extend the leader's lease,
+//! which begins when a call is sent (`raft/lease.rs`).
 
 use openraft::raft::{AppendEntriesRequest, AppendEntriesResponse};
 use tokio::time::timeout;

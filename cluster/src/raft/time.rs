@@ -54,7 +54,8 @@ struct Clocks {
     others: BTreeMap<HostId, (UnixTime, Instant)>,
     /// When a lone host first saw that its clock is ahead of the reference time.
     ahead_since: Option<Instant>,
-    /// How far the agreed time has jumped ahead of the monotonic clock lately, and when it last did.
+    /// How far the agreed time has jumped ahead of the monotonic clock lately, and when it last
+    /// did.
     jump: Option<(Duration, Instant)>,
     /// Whether the log already has a warning that the local clock is wrong.
     is_warned: bool,

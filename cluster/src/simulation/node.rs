@@ -16,6 +16,10 @@ use crate::{Cluster, ClusterConfig, JoinError, StartError};
 impl Cluster {
     /// Like [`Cluster::start`], with the log on `disk`. `incoming` has the connections of other
     /// nodes to `config.listen`.
+    ///
+    /// # Errors
+    ///
+    /// Fails if the identity cannot be read from `config.dir`, and otherwise like a real start.
     pub async fn start_simulated(
         config: ClusterConfig,
         disk: &SimDisk,
@@ -30,6 +34,10 @@ impl Cluster {
     }
 
     /// Like [`Cluster::issue_join_token`] here, followed by [`Cluster::join`] on a new host.
+    ///
+    /// # Errors
+    ///
+    /// Fails if no token can be issued, or if the leader cannot be reached or refuses the host.
     pub async fn admit(&self, config: &ClusterConfig, name: &str) -> Result<(), JoinError> {
         let node = self.node().map_err(|error| JoinError::Refused(error.to_string()))?;
         let token = self.issue_join_token(name, MINUTE, "simulator").await;

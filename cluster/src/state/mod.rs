@@ -194,6 +194,11 @@ impl State {
     /// Applies the request at log index `index`. A refused command changes nothing. A repeated
     /// request gets its first answer, and changes nothing either. A request that reuses an ID for
     /// another command is refused.
+    ///
+    /// # Errors
+    ///
+    /// Returns the refusal of a command that is invalid or contradicts the state. Every host
+    /// refuses the same commands.
     pub fn apply(&mut self, index: u64, request: &Request) -> Outcome {
         self.applied_index = index;
         if let Some(outcome) = self.requests.answer_retry(request) {

@@ -1,8 +1,8 @@
 //! Calls between nodes, over QUIC with mutual TLS. Each call has its own stream.
 //!
 //! `wire` defines the messages, `dial` connects, `tls` authenticates, `greeting` refuses cloned
-//! hosts, `link` makes calls and `serve` answers them. The rest of the crate only uses [`NodeEndpoint`] and
-//! [`Handler`], so that simulations can replace the network.
+//! hosts, `link` makes calls and `serve` answers them. The rest of the crate only uses
+//! [`NodeEndpoint`] and [`Handler`], so that simulations can replace the network.
 
 mod addresses;
 mod congestion;

@@ -4,8 +4,8 @@ use std::net::{Ipv4Addr, SocketAddr, TcpListener, UdpSocket};
 use std::sync::atomic::{AtomicU16, Ordering};
 
 /// A UDP port on the loopback interface that no other test uses while this value exists. It is
-/// outside of the system's ephemeral range and of that of `tests/support`, and the TCP port with the
-/// same number is reserved as a lock.
+/// outside of the system's ephemeral range and of that of `tests/support`, and the TCP port with
+/// the same number is reserved as a lock.
 pub(crate) struct Port {
     pub(crate) address: SocketAddr,
     _held: TcpListener,

@@ -142,6 +142,10 @@ impl From<&AuditEntry> for AuditRow {
 
 impl AuditCall {
     /// Returns all matching entries, newest first, ignoring the limit. Scans the whole audit log.
+    ///
+    /// # Errors
+    ///
+    /// Fails if `since` or `until` is not a time.
     pub fn find<'a>(&self, state: &'a State) -> Answer<Vec<&'a AuditEntry>> {
         let past = |text: &Option<String>, otherwise: UnixTime| {
             let Some(text) = text else { return Ok(otherwise) };

@@ -325,6 +325,10 @@ async fn add(admin: &Admin, args: DomainArgs, options: &CallOptions) -> Answer<C
 
 /// Validates the first domain of a customer that does not exist yet, so that the caller adds both
 /// or neither.
+///
+/// # Errors
+///
+/// Returns what `domain add` would refuse, with a reason for each field.
 pub fn check_first_domain(admin: &Admin, mut args: DomainArgs) -> Answer<()> {
     let (mut copy, customer) = (State::clone(&admin.view()), placeholder_customer());
     args.values.customer = Own::given(customer.id.clone());

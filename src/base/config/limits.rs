@@ -1,6 +1,7 @@
-//! The `[limits]` section, with defaults and allowed values. The first part is for operators. Internal
-//! limits are read in the same way, so that tests can reach them quickly, but they are left out of the
-//! reference and may change in any release. A new limit that no test must change is a constant.
+//! The `[limits]` section, with defaults and allowed values. The first part is for operators.
+//! Internal limits are read in the same way, so that tests can reach them quickly, but they are
+//! left out of the reference and may change in any release. A new limit that no test must change is
+//! a constant.
 //!
 //! When a limit is reached, the node answers 4xx, waits, or drops the excess and counts it.
 
@@ -262,8 +263,8 @@ recipients_max: usize = 1000, 100..=2000;
     /// How long running transactions may take to finish when the node stops. Keep this well below
     /// the time after which the supervisor kills the node.
     shutdown_timeout: Duration = 30 * SECOND, Duration::ZERO..;
-    /// A starting node waits this long for the latest replicated state before it accepts mail. During
-    /// an election, or without a quorum, it then uses the last state it has.
+    /// A starting node waits this long for the latest replicated state before it accepts mail.
+    /// During an election, or without a quorum, it then uses the last state it has.
     catch_up_timeout: Duration = 5 * SECOND, Duration::ZERO..;
 
     // Spool: disk and memory of queued messages.

@@ -133,8 +133,8 @@ impl TextScanner {
         (self.position, self.crs, byte) == (Position::Dot { after_crlf: true }, 1, b'\n')
     }
 
-    /// Handles a byte at which [`Self::skip_unchanged`] has stopped. Returns the bytes to store, and
-    /// whether the byte is consumed.
+    /// Handles a byte at which [`Self::skip_unchanged`] has stopped. Returns the bytes to store,
+    /// and whether the byte is consumed.
     fn step(&mut self, byte: u8) -> (&'static [u8], bool) {
         let before = std::mem::replace(&mut self.position, Position::Inside);
         match (before, byte) {

@@ -56,7 +56,8 @@ impl ReplyParser {
     ///
     /// # Errors
     ///
-    /// Returns [`ReplyParseError::TooLong`] if the reply exceeds 1 MiB. The connection must then be closed.
+    /// Returns [`ReplyParseError::TooLong`] if the reply exceeds 1 MiB. The connection must then be
+    /// closed.
     pub fn push(&mut self, bytes: &[u8]) -> Result<(usize, Option<Reply>), ReplyParseError> {
         let mut taken = 0;
         while let Some(end) = memchr::memchr(b'\n', &bytes[taken..]) {

@@ -128,8 +128,8 @@ impl Gate {
     ///
     /// # Errors
     ///
-    /// Returns [`LimitReached::Network`] if the client's network is at its limit, and [`LimitReached::Everywhere`]
-    /// if no slot is free and no connection may be evicted.
+    /// Returns [`LimitReached::Network`] if the client's network is at its limit, and
+    /// [`LimitReached::Everywhere`] if no slot is free and no connection may be evicted.
     pub fn enter(self: &Arc<Self>, ip: IpAddr) -> Result<ConnectionPermit, LimitReached> {
         self.enter_as(ip, false)
     }
@@ -139,8 +139,8 @@ impl Gate {
     ///
     /// # Errors
     ///
-    /// Returns [`LimitReached::Network`] if the client's network is at its limit, and [`LimitReached::Everywhere`]
-    /// if no slot is free and no connection may be evicted.
+    /// Returns [`LimitReached::Network`] if the client's network is at its limit, and
+    /// [`LimitReached::Everywhere`] if no slot is free and no connection may be evicted.
     pub fn enter_as(
         self: &Arc<Self>,
         ip: IpAddr,

@@ -11,8 +11,8 @@ use mxfleet_cluster::wildcard_parent;
 use super::domains::Rows;
 use super::notes::{Notes, Place, Risk};
 
-/// The maximum length of a customer ID. If two IDs collide, the last `ID_SUFFIX_BYTES` are used for a
-/// numeric suffix.
+/// The maximum length of a customer ID. If two IDs collide, the last `ID_SUFFIX_BYTES` are used for
+/// a numeric suffix.
 const ID_BYTES_MAX: usize = 64;
 const ID_SUFFIX_BYTES: usize = 7;
 const NAME_BYTES_MAX: usize = 200;

@@ -236,7 +236,7 @@ fn route(destinations: &[Destination<'_>], domain: &str) -> Option<Route> {
             servers.collect::<Vec<_>>().join(",")
         }
     };
-    // If the route contains the placeholder `UNLISTED_NAME`, each subdomain of a wildcard has a different
-    // next hop, which one route cannot express.
+    // If the route contains the placeholder `UNLISTED_NAME`, each subdomain of a wildcard has a
+    // different next hop, which one route cannot express.
     text.parse().ok().filter(|_| !text.contains(UNLISTED_NAME))
 }

@@ -64,7 +64,8 @@ struct Rejections {
 enum Evidence {
     /// The sender is authentic, but so are many senders of spam.
     Weak,
-    /// Such rejections are an incident once they concern [`REJECTED_SENDERS_MIN`] different senders.
+    /// Such rejections are an incident once they concern [`REJECTED_SENDERS_MIN`] different
+    /// senders.
     Strong,
     /// A single such rejection is an incident.
     Proof,

@@ -56,7 +56,8 @@ pub(super) struct ConcurrencyWindow {
     window_start: u32,
     /// Before this time, results do not make the window grow.
     growth_at: ScheduleTime,
-    /// When the server last refused a connection while others worked, unless mail has arrived since.
+    /// When the server last refused a connection while others worked, unless mail has arrived
+    /// since.
     refused_at: Option<ScheduleTime>,
     /// The configured maximum of connections to the server, for the whole fleet.
     limit: ConnectionLimit,

@@ -1,10 +1,10 @@
 //! Lets reputable mail go first while junk occupies the connections to its server.
 //!
 //! Turns (`turns.rs`) count jobs, not time. A server that delays each rejection by seconds keeps
-//! all connections busy with junk, and then even a few turns are a long wait. So while at least half
-//! of a server's connections carry mail that is not reputable, the next free one takes a reputable
-//! job out of turn, for whichever destination. Other mail keeps the other half, so that a spammer
-//! who passes SPF cannot starve it.
+//! all connections busy with junk, and then even a few turns are a long wait. So while at least
+//! half of a server's connections carry mail that is not reputable, the next free one takes a
+//! reputable job out of turn, for whichever destination. Other mail keeps the other half, so that a
+//! spammer who passes SPF cannot starve it.
 
 use super::server::Server;
 use super::{Jobs, Schedule};

@@ -2,8 +2,9 @@
 //!
 //! The host that accepts a message is its *owner*. Before the client receives 250, the owner stores
 //! a copy on another host, the *holder*. Each host with the message has its versioned record
-//! ([`mxfleet_spool::MessageRecord`]). A transfer, a takeover and a repair each write a new version,
-//! and one exchange merges the records of two hosts. `ops/docs/design/copies.md` has the design.
+//! ([`mxfleet_spool::MessageRecord`]). A transfer, a takeover and a repair each write a new
+//! version, and one exchange merges the records of two hosts. `ops/docs/design/copies.md` has the
+//! design.
 //!
 //! `rules` has the decisions, `tracker` the state in memory, and `tasks` the I/O.
 

@@ -1,4 +1,5 @@
-//! Explores every order of events for one message on three hosts, with the real `merge` and `rules`.
+//! Explores every order of events for one message on three hosts, with the real `merge` and
+//! `rules`.
 //!
 //! A record that was ever written may reach any host at any later time, any number of times, or
 //! never. Hosts are asked one by one, and their replies may be outdated when they are used. Disks

@@ -21,8 +21,8 @@ const WATCH_EVERY: Duration = Duration::from_secs(10);
 /// The timeout of a health test. A filter that is merely busy answers the test between two
 /// messages.
 const TEST_TIMEOUT: Duration = Duration::from_secs(5);
-/// The interval at which a failing health test is repeated until `TEST_TIMEOUT` is over. A message may
-/// have crashed the filter, which its supervisor then restarts.
+/// The interval at which a failing health test is repeated until `TEST_TIMEOUT` is over. A message
+/// may have crashed the filter, which its supervisor then restarts.
 const TEST_EVERY: Duration = Duration::from_millis(200);
 
 /// The circuit breaker of one filter, which suspends the filter while it fails its health test.

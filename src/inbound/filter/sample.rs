@@ -1,8 +1,8 @@
 //! Tests whether a filter works, for the health of the host.
 //!
 //! A filter may accept connections and still fail on every message, for example without its virus
-//! scanner. What it does with a sender's message proves nothing, because the sender may intend that.
-//! So the test uses a message of our own, from this host, which greylisting exempts.
+//! scanner. What it does with a sender's message proves nothing, because the sender may intend
+//! that. So the test uses a message of our own, from this host, which greylisting exempts.
 
 use std::fmt;
 use std::io;

@@ -247,8 +247,8 @@ impl Session {
 
     /// Answers the RCPT command of [`SessionAction::Rcpt`] with the policy's decision.
     ///
-    /// A deferral is not the client's error. Neither is a rejection after an accepted recipient, or a
-    /// mailing list with old addresses would lose its connection before the text.
+    /// A deferral is not the client's error. Neither is a rejection after an accepted recipient, or
+    /// a mailing list with old addresses would lose its connection before the text.
     pub fn answer_rcpt(
         &mut self,
         decision: Result<Recipient, Reply>,

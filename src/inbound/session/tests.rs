@@ -1,5 +1,7 @@
 //! Dialogs with the session.
 
+use std::time::Instant;
+
 use mxfleet_base::config::Limits;
 use mxfleet_base::smtp::{Address, HeaderFields};
 

@@ -1,8 +1,9 @@
-//! The statistics: how much mail the fleet, each customer and each domain had, by minute, hour and day.
+//! The statistics: how much mail the fleet, each customer and each domain had, by minute, hour and
+//! day.
 //!
 //! Events are counted in memory (`tally.rs`), and added to a SQLite database every ten
-//! seconds (`store.rs`). That database also has copies of the rows of all other hosts. An answer reads a
-//! few rows for each interval, whatever the number of domains and messages.
+//! seconds (`store.rs`). That database also has copies of the rows of all other hosts. An answer
+//! reads a few rows for each interval, whatever the number of domains and messages.
 
 mod row;
 mod store;

@@ -109,8 +109,8 @@ impl Trace {
         self.ends.results(ids)
     }
 
-    /// Keeps another host's results in memory until [`Trace::settle_witnessed`]. If there is no room, they go
-    /// into this host's trace at once.
+    /// Keeps another host's results in memory until [`Trace::settle_witnessed`]. If there is no
+    /// room, they go into this host's trace at once.
     pub fn witness(&self, owner: HostId, results: FinalResults) {
         if let Some(results) = self.ends.witness(owner, results) {
             self.adopt(&results);

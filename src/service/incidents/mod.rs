@@ -3,8 +3,8 @@
 //! Every host reports the servers that it has problems with (`report.rs`). The replicated state
 //! derives the incidents and their causes from all reports. The leader notifies the customers when
 //! an incident starts and when it ends (`notify.rs`). For the history of outages, every host counts
-//! the mail that waits (`outage_mail.rs`). Mail that only some hosts cannot deliver moves to the others
-//! (`moves.rs`).
+//! the mail that waits (`outage_mail.rs`). Mail that only some hosts cannot deliver moves to the
+//! others (`moves.rs`).
 
 mod contacts;
 mod due;

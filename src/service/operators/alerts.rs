@@ -41,7 +41,8 @@ struct RecentAlerts {
     omitted: usize,
 }
 
-/// The permission to send one alert. Dropping it without [`AlertPermit::keep`] returns it to the quota.
+/// The permission to send one alert. Dropping it without [`AlertPermit::keep`] returns it to the
+/// quota.
 pub(super) struct AlertPermit {
     alerts: Arc<Mutex<RecentAlerts>>,
     contact: Option<String>,

@@ -12,8 +12,8 @@ use crate::history::{Situation, now, reach};
 use crate::host::{HOSTS, Host};
 use crate::injected::{self, Effect, Injected};
 
-/// An attempt that is under way goes on if its message is put on hold. It usually reaches MAIL within
-/// this time.
+/// An attempt that is under way goes on if its message is put on hold. It usually reaches MAIL
+/// within this time.
 const ATTEMPT: Duration = Duration::from_secs(5);
 /// The same if its server hangs twice.
 const ATTEMPT_MAX: Duration = Duration::from_mins(1);

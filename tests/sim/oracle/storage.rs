@@ -62,7 +62,8 @@ fn hosts_of(entries: &Entries) -> Vec<&'static Host> {
     entries.iter().map(|(host, _)| *host).collect()
 }
 
-/// The hosts that have had the time to repair everything: all, or all but one that is gone, or none.
+/// The hosts that have had the time to repair everything: all, or all but one that is gone, or
+/// none.
 pub(super) fn working_hosts() -> Vec<&'static Host> {
     let matters = |fault: &Injected| fault.affects(fault.host);
     let Some(Injected { host, .. }) = injected::recent(REPAIR).find(matters) else {

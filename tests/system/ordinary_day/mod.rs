@@ -1,9 +1,9 @@
 //! A generated day goes through a real Postfix relay and through three hosts with default settings.
-//! Good mail that Postfix delivers at once must not wait with us (promise 16), and servers that work
-//! must alarm nobody.
+//! Good mail that Postfix delivers at once must not wait with us (promise 16), and servers that
+//! work must alarm nobody.
 //!
-//! `DAY_SEED` chooses the day. `plan.rs` generates it, `server.rs` plays the customers' servers, and
-//! `sites.rs` starts the two relays.
+//! `DAY_SEED` chooses the day. `plan.rs` generates it, `server.rs` plays the customers' servers,
+//! and `sites.rs` starts the two relays.
 
 mod plan;
 mod server;

@@ -1,4 +1,5 @@
-//! MX names leave a host that stays lost or failing, and return when it has been healthy for a while.
+//! MX names leave a host that stays lost or failing, and return when it has been healthy for a
+//! while.
 //!
 //! The leader records since when a host is lost or healthy, so that these times survive a change of
 //! the leader and any host can show them. `due.rs` decides what follows from them.

@@ -48,8 +48,8 @@ pub struct Outage {
     waited: BTreeMap<HostId, u64>,
     /// The names of the hosts that have had the problem. The set is emptied when the outage ends.
     failed: BTreeSet<String>,
-    /// When our own hosts were last the cause, if within [`HOST_RECOVERY_TIME`]. While this is set, the
-    /// outage is hidden.
+    /// When our own hosts were last the cause, if within [`HOST_RECOVERY_TIME`]. While this is set,
+    /// the outage is hidden.
     ours_at: Option<UnixTime>,
 }
 

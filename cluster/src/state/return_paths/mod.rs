@@ -23,7 +23,8 @@ pub struct ReturnKey {
     pub number: u32,
     /// When the key began to sign return paths.
     pub since: UnixTime,
-    /// The key, encrypted by [`crate::Cluster::seal`] with the context from [`ReturnKey::seal_context`].
+    /// The key, encrypted by [`crate::Cluster::seal`] with the context from
+    /// [`ReturnKey::seal_context`].
     pub sealed: Vec<u8>,
 }
 

@@ -115,7 +115,8 @@ async fn decide(
     let state = cx.cluster.view();
     let is_holder_overdue = waited >= state.settings().get(settings::spool::ISOLATION_WAIT);
     let is_overdue = is_holder_overdue || loss.is_some() && waited >= THIRD_HOST_WAIT;
-    // A third host that was lost since the last comparison may have replaced this one as the holder.
+    // A third host that was lost since the last comparison may have replaced this one as the
+    // holder.
     let compared_at = cx.track(|tracker| tracker.peer(owner).compared_at);
     let is_informed = compared_at.is_some_and(|at| {
         state.losses().iter().all(|(host, lost_at)| host == owner || lost_at <= at)

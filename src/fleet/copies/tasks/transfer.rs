@@ -1,7 +1,7 @@
 //! Transfers the queue of a host that leaves service, or mail that it cannot deliver.
 //!
-//! The sender stops delivering a message, stores a copy at the receiver if there is none, and writes
-//! the next epoch with the receiver as the owner. That record then travels like any other.
+//! The sender stops delivering a message, stores a copy at the receiver if there is none, and
+//! writes the next epoch with the receiver as the owner. That record then travels like any other.
 
 use std::collections::HashMap;
 use std::sync::Arc;

@@ -18,8 +18,8 @@ use crate::copies::peer::Lane;
 use crate::copies::rules::{self, Decision, Replies, Reply, VerificationFacts};
 use crate::copies::tracker::{JobStatus, Tracker, Unverified, VerifyCause};
 
-/// A verification usually takes less than this, even after a start. Only a longer wait is isolation:
-/// it is shown, `queue retry` ends it, and it counts toward `spool.isolation_wait`.
+/// A verification usually takes less than this, even after a start. Only a longer wait is
+/// isolation: it is shown, `queue retry` ends it, and it counts toward `spool.isolation_wait`.
 pub(super) const USUAL_WAIT: Duration = timers::round_trips(7);
 
 /// A message whose verification has shown that this host may deliver it.

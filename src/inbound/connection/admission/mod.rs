@@ -147,8 +147,8 @@ fn count_parks() -> u64 {
 
 /// Waits until all tasks that are ready now have run.
 async fn wait_behind_all_tasks() {
-    // A worker's own queue holds 256 tasks, so in a flood most of them wait in the global queue. Only
-    // a task that is spawned from another thread is sure to go there.
+    // A worker's own queue holds 256 tasks, so in a flood most of them wait in the global queue.
+    // Only a task that is spawned from another thread is sure to go there.
     let runtime = Handle::current();
     if runtime.metrics().global_queue_depth() > 0
         && let Ok(probe) = spawn_blocking(move || runtime.spawn(async {})).await

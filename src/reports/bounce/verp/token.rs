@@ -87,7 +87,8 @@ impl VerpToken {
     ///
     /// # Errors
     ///
-    /// Returns `InvalidReturnPath::Signature` if the local part is malformed or not signed by one of `keys`.
+    /// Returns `InvalidReturnPath::Signature` if the local part is malformed or not signed by one
+    /// of `keys`.
     pub fn open(keys: &[SigningKey], local_part: &str) -> Result<Self, InvalidReturnPath> {
         let digits = local_part.get(PREFIX.len()..).filter(|_| is_verp_token(local_part));
         let digits = digits.ok_or(InvalidReturnPath::Signature)?.to_ascii_uppercase();
@@ -107,8 +108,8 @@ impl VerpToken {
     ///
     /// # Errors
     ///
-    /// Returns `InvalidReturnPath::Signature` if the token is malformed or not signed by one of `keys`, and
-    /// `InvalidReturnPath::Expired` if it has expired at `now_s`.
+    /// Returns `InvalidReturnPath::Signature` if the token is malformed or not signed by one of
+    /// `keys`, and `InvalidReturnPath::Expired` if it has expired at `now_s`.
     pub fn open_at(
         keys: &[SigningKey],
         local_part: &str,

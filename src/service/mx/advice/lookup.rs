@@ -41,6 +41,10 @@ pub struct Exchanger {
 
 /// Looks up the MX records of a domain. For a wildcard these are the records of the name `*`, which
 /// every subdomain without records of its own gets (RFC 4592).
+///
+/// # Errors
+///
+/// Fails only if the MX lookup fails. A failed lookup of a target is marked in its record.
 pub async fn look_up(dns: &Dns, router: &Router, state: &State, domain: &str) -> Lookup {
     // The fleet knows where its names lead, once it has published them.
     let is_ours =

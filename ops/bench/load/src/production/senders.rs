@@ -205,7 +205,8 @@ impl Attempt {
         Ipv4Addr::new(198, 19, high + 1, low).into()
     }
 
-    /// Connect from this address, and start TLS. Also returns how long the first reply over TLS took.
+    /// Connect from this address, and start TLS. Also returns how long the first reply over TLS
+    /// took.
     async fn connect(&self, ip: Ipv4Addr) -> io::Result<(Client, Duration)> {
         let server = self.trial.servers[self.number % self.trial.servers.len()];
         let socket = TcpSocket::new_v4()?;

@@ -46,8 +46,8 @@ impl Days {
         assert!(holds, "{}\nseed {}: {otherwise}", self.history, self.seed);
     }
 
-    /// Add a domain whose server rejects junk at any stage, with any words. That of the first domain
-    /// defers some junk instead, for all five days.
+    /// Add a domain whose server rejects junk at any stage, with any words. That of the first
+    /// domain defers some junk instead, for all five days.
     async fn add_domain(&mut self, number: u64) {
         self.run(&format!("domain d{number}.test s{number}")).await;
         self.run(&format!("known jane@d{number}.test")).await;

@@ -235,6 +235,13 @@ async fn measure(link: Weak<Link>, connection: Connection, received: impl Fn() -
         let totals = PathCounters { sent_packets, lost_packets, received_bytes: received() };
         link.meter.lock().sample(rtt, totals);
     }
+    // A closed connection keeps its buffers, and nothing replaces that of a removed host.
+    if let Some(link) = link.upgrade()
+        && let (_, slot) = &mut *link.slot.lock()
+        && matches!(slot, LinkState::Up(last) if last.close_reason().is_some())
+    {
+        *slot = LinkState::Down;
+    }
 }
 
 /// Connects to a host whose address in the hosts table is `listed`, and greets it.

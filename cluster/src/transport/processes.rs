@@ -104,8 +104,9 @@ impl Processes {
     /// returns that process instead.
     fn add(&self, node: HostId, new: &Process) -> Option<Process> {
         let mut all = self.0.lock();
+        // Closed connections keep their buffers, and a removed host never connects again.
+        all.values_mut().for_each(|known| known.connections.retain(is_open));
         let known = all.entry(node).or_insert_with(|| Process { connections: vec![], ..*new });
-        known.connections.retain(is_open);
         if known.id != new.id {
             return Some(known.clone());
         }

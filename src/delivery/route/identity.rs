@@ -15,9 +15,9 @@ use super::loop_addresses::LoopAddresses;
 /// The names and addresses of this node.
 #[derive(Debug, Clone, Default)]
 pub struct HostIdentity {
-    /// The names of this host and its MX names, in lower case.
+    /// The names of this host, in lower case.
     pub names: HashSet<String>,
-    /// The addresses of this host's interfaces, and its public addresses.
+    /// The addresses of this host's interfaces.
     pub addresses: HashSet<IpAddr>,
     /// The addresses on which this node accepts mail. An unspecified address means all interfaces.
     pub listeners: Vec<SocketAddr>,

@@ -8,7 +8,7 @@
 //!
 //! [`recheck`] verifies the blacklisted recipients of all domains again in the background.
 //!
-//! Callouts never delay mail: if the server is unreachable, slow, busy or unclear, the recipient is
+//! Callouts never defer mail: if the server is unreachable, slow, busy or unclear, the recipient is
 //! accepted, as it would be without callouts, unless a recipient list lacks it or [`outage`] limits
 //! it. They cannot overload a server either: each domain has a few connections and a bounded queue,
 //! and a callout costs less than the message it may save.

@@ -25,7 +25,7 @@ pub(super) struct Message<D> {
     client_name: Option<String>,
     /// Whether the Received field has been written to the draft.
     has_begun: bool,
-    /// The deadline by which the client must finish sending the text.
+    /// The deadline by which the client must send more of the text. Progress extends it.
     pub(super) due: Instant,
     /// The message's draft in the spool, or `None` once the message is going to be rejected.
     draft: Option<D>,

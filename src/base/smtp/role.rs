@@ -40,7 +40,7 @@ impl Role {
     /// Returns the role that the local part of `address` names, ignoring case (RFC 2142 section 2).
     /// `support+x` is not a role address.
     pub fn of(address: &Address) -> Option<Self> {
-        let local_part = address.plain_local_part();
+        let local_part = address.local_part();
         Self::ALL.into_iter().find(|role| local_part.eq_ignore_ascii_case(role.as_str()))
     }
 }

@@ -162,7 +162,7 @@ async fn the_parameters_of_rfc_3461_are_honored_in_a_report() {
     for part in [
         "Original-Envelope-Id: id=1\r\n",
         "Original-Recipient: rfc822; first@bravo.test\r\n",
-        "Content-Type: message/rfc822\r\n\r\nSubject: hello\r\n\r\nbody\r\n",
+        "Content-Type: message/rfc822\r\nContent-Transfer-Encoding: 7bit\r\n\r\nSubject: hello\r\n\r\nbody\r\n",
     ] {
         assert!(report.contains(part), "{part} is not in\n{report}");
     }

@@ -91,7 +91,7 @@ fn a_failure_is_reported_in_words_and_in_fields() {
          Remote-MTA: dns; mail.example.test\r\n\
          Diagnostic-Code: smtp; 550 5.1.1 <b@example.test>: User unknown\r\n\
          Last-Attempt-Date: Mon, 24 Nov 2025 16:00:00 +0000\r\n\r\n--",
-        "Content-Type: text/rfc822-headers\r\n\r\nReceived: by mx1\r\nSubject: hello\r\n\r\n--",
+        "Content-Type: text/rfc822-headers\r\nContent-Transfer-Encoding: 7bit\r\n\r\nReceived: by mx1\r\nSubject: hello\r\n\r\n--",
     ] {
         assert!(text.contains(line), "{line:?} is not in\n{text}");
     }
@@ -125,7 +125,11 @@ fn the_whole_message_comes_back_when_asked_for_and_small() {
     let recipients = [reported(0, "550 no")];
     envelope.ret = Some(Ret::Full);
     let full = text(&report(&envelope, &recipients));
-    assert!(full.contains("message/rfc822\r\n\r\nReceived: by mx1\r\n"));
+    assert!(
+        full.contains(
+            "message/rfc822\r\nContent-Transfer-Encoding: 7bit\r\n\r\nReceived: by mx1\r\n"
+        )
+    );
     assert!(full.contains("\r\n\r\n..dots\r\nbody\r\n\r\n--"));
     let large = Report { bytes: 70_000, ..report(&envelope, &recipients) };
     assert!(text(&large).contains("text/rfc822-headers"));

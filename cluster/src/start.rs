@@ -285,7 +285,7 @@ async fn refuse_clone(cluster: &Cluster) -> Result<(), StartError> {
             cluster.shutdown().await;
             Err(StartError::Clone(expulsion_message(node, expulsion)))
         }
-        Some(Expulsion::Removed) | None => Ok(()), // see `Cluster::failed`
+        Some(Expulsion::Removed) | None => Ok(()), // see `Cluster::wait_for_fatal_error`
     }
 }
 

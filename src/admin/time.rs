@@ -12,8 +12,8 @@ use mxfleet_cluster::duration::{DAY, SECOND, days, parse_duration};
 /// How far in the future a parsed time may be. A later time is rejected as a probable typing error.
 const AHEAD_MAX: Duration = days(730);
 
-/// Formats a time for programs, in RFC 3339 to the second. Text for people uses `clock::moment`
-/// instead.
+/// Formats a time for programs, in RFC 3339 to the second. Text for people uses
+/// `clock::format_time` instead.
 pub(super) fn to_rfc3339(at: UnixTime) -> String {
     timestamp(at.truncate(SECOND)).to_string()
 }

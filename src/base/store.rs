@@ -1,7 +1,7 @@
 //! The host's local store of facts that expire and may be lost. Only this file uses sled.
 //!
 //! sled can panic, hang or exhaust memory if its files are damaged or a write fails, and a panic
-//! ends a node. So it runs in a child process ([`child`]), which starts at the first request and
+//! ends a node. So it runs in a child process (`child`), which starts at the first request and
 //! ends when it is idle. A request and its answer are one line of JSON each.
 //!
 //! sled is log-structured, so removed data stays in its files for some time. Keys are therefore

@@ -47,7 +47,7 @@ pub struct RecoveryReport {
     pub torn_tails: u64,
     /// The number of damaged records that were moved to the quarantine.
     pub quarantined: u64,
-    /// The segment and offset at which the log ends; see [`super::Spool::position`].
+    /// The segment and offset at which the log ends; see [`super::Spool::synced_position`].
     pub position: (u32, u32),
 }
 

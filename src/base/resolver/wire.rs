@@ -28,7 +28,7 @@ pub(super) enum ResponseParseError {
     TooLarge,
 }
 
-/// The data of a DNS record. Names are in the form that [`name::text`] produces.
+/// The data of a DNS record. Names are in the form that [`name::to_text`] produces.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(super) enum RecordData {
     /// An A or AAAA record holds this address.

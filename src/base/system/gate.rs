@@ -30,7 +30,7 @@ pub struct GateLimits {
     /// The maximum number of connections of all clients together.
     pub places_max: usize,
     /// The maximum number of connections of one client while the gate is crowded. See
-    /// [`client_networks`] for larger networks.
+    /// `client_networks` for larger networks.
     pub per_client_max: usize,
     /// The number of connection slots that are reserved for exempt networks and for sites without a
     /// connection.

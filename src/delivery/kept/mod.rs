@@ -1,7 +1,7 @@
 //! Kept mail: messages that failed without a bounce, and can be queued again. This module does no
 //! I/O.
 //!
-//! The spool has the messages, and `worker/kept.rs` has one [`KeptRecipient`] in memory for each of
+//! The spool has the messages, and `worker/kept.rs` has one `KeptRecipient` in memory for each of
 //! their failed recipients. This module selects among these recipients, and decides which are
 //! evicted when the budget is full.
 

@@ -10,7 +10,7 @@ use super::server::Server;
 use super::{Id, Permit, Schedule};
 
 /// Reassigns a destination whose jobs wait for a failing server to the first of its `servers` that
-/// works. The arguments are those of [`Schedule::enter`].
+/// works. The arguments are those of [`Schedule::choose_server`].
 pub(crate) fn avoid_failing<I: Id>(
     schedule: &mut Schedule<I>,
     permit: &Permit,

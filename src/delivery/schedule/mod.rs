@@ -7,7 +7,7 @@
 //! Jobs wait in the queue of their destination. Destinations whose mail goes to the same server
 //! share its connections, and wait together while it cannot be reached. Other failures before MAIL
 //! suspend only one destination (`suspension.rs`). At first, nothing is known about the server of a
-//! destination; [`Schedule::enter`] reports it before the first connection is opened.
+//! destination; [`Schedule::choose_server`] reports it before the first connection is opened.
 //!
 //! **Invariant:** a job is in exactly one lane (fresh, backlog, waiting, blocked, held or running).
 //! A [`Ticket`] exists for each running job and for no other.

@@ -15,7 +15,7 @@ use super::destination::Throttle;
 use super::{Addressing, Id, Permit, Schedule};
 
 /// Records a destination's names for its servers, and whether it uses the PROXY protocol. Call this
-/// before [`Schedule::enter`].
+/// before [`Schedule::choose_server`].
 pub(crate) fn set_addressing<I: Id>(
     schedule: &mut Schedule<I>,
     permit: &Permit,

@@ -5,7 +5,7 @@ use mxfleet_base::smtp::Destination;
 use super::job::Lane;
 use super::{Id, Jobs, Ticket};
 
-/// The result of [`Jobs::sweep`].
+/// The result of `Jobs::sweep`.
 #[derive(Debug)]
 pub struct SweepResult<I> {
     /// The matching jobs that the sweep has marked as running, with their destinations.

@@ -88,7 +88,7 @@ pub struct NewJob<'a, I> {
     pub limit: ConnectionLimit,
 }
 
-/// The handle of a running job. Return it with [`Schedule::finish`] or [`Schedule::give_back`].
+/// The handle of a running job. Return it with [`super::Schedule::finish`] or `give_back`.
 #[derive(Debug)]
 #[must_use = "a dropped ticket leaves its job running forever"]
 pub struct Ticket<I> {
@@ -131,7 +131,7 @@ pub enum DeferredBy {
     Unconfirmed,
 }
 
-/// The permission to have one connection. Return it with [`Schedule::closed`].
+/// The permission to have one connection. Return it with [`super::Schedule::record_close`].
 #[derive(Debug)]
 #[must_use = "a dropped permit occupies a connection forever"]
 pub struct Permit {

@@ -1,7 +1,7 @@
 //! Decides what a server's response means for one recipient, without any I/O.
 //!
 //! `judge.rs` has all the rules, as a table and as one function. [`classify()`] interprets the text
-//! of a rejection, and [`enhanced_status`] interprets the text of a bounce.
+//! of a rejection, and [`dsn`] interprets the text of a bounce.
 
 pub mod classify;
 mod control;

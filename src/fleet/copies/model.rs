@@ -63,7 +63,7 @@ impl Fleet {
         &mut self.hosts[usize::from(at)]
     }
 
-    /// As `Context::learn`.
+    /// As `Context::merge_record`.
     fn learn(&mut self, merge: Merge, at: HostId, theirs: &MessageRecord) {
         let Host { record: Some(old), unverified, .. } = *self.host(at) else { return };
         let record = merge(&open(old), theirs).ownership();

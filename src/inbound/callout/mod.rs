@@ -6,10 +6,10 @@
 //! count as rejections, so they blacklist nobody. A callout for a random recipient detects a
 //! catch-all server.
 //!
-//! [`recheck`] verifies the blacklisted recipients of all domains again in the background.
+//! `recheck` verifies the blacklisted recipients of all domains again in the background.
 //!
 //! Callouts never defer mail: if the server is unreachable, slow, busy or unclear, the recipient is
-//! accepted, as it would be without callouts, unless a recipient list lacks it or [`outage`] limits
+//! accepted, as it would be without callouts, unless a recipient list lacks it or `outage` limits
 //! it. They cannot overload a server either: each domain has a few connections and a bounded queue,
 //! and a callout costs less than the message it may save.
 
@@ -160,7 +160,8 @@ impl Callout {
         Self { inner }
     }
 
-    /// Calls [`Router::share_queue`] for `recipient`, and gives up after `callout_timeout`.
+    /// Calls [`Router::share_wildcard_queue`] for `recipient`, and gives up after
+    /// `callout_timeout`.
     pub(crate) async fn share_queue(&self, recipient: &mut Recipient) {
         let Parts { router, limits, .. } = &self.inner.parts;
         // After a timeout the recipient keeps a queue of its own.

@@ -1,5 +1,5 @@
 //! Accepts connections within their limits, and connects each socket with a
-//! [`Session`](crate::session::Session).
+//! [`Session`].
 
 mod admission;
 mod conversation;

@@ -7,7 +7,7 @@
 //!
 //! # Every event counts exactly once
 //!
-//! 1. An event is on stable storage, in the [`outbox`], before the spool records that the recipient
+//! 1. An event is on stable storage, in the `outbox`, before the spool records that the recipient
 //!    failed. After a crash in between, the spool learns of it at startup: by then all events on
 //!    disk whose message is still queued are known by queue ID and recipient. If the server rejects
 //!    the recipient again, that event is ignored.

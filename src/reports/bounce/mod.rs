@@ -1,7 +1,7 @@
 //! Sends DSNs to senders, and processes bounces from customers' servers.
 //!
-//! [`ResultReporter`] receives the results from the queue manager. [`policy`] decides whether a
-//! sender is notified, [`dsn`] composes the message, and [`Notifier`] stores it. [`CrashRecovery`]
+//! [`ResultReporter`] receives the results from the queue manager. `policy` decides whether a
+//! sender is notified, `dsn` composes the message, and [`Notifier`] stores it. [`CrashRecovery`]
 //! completes what a crash interrupted, and [`verp`] receives the bounces of servers that accept
 //! every recipient first.
 

@@ -1,6 +1,6 @@
 //! Notifies the sender of a message about its recipients.
 //!
-//! [`policy`] decides whether the sender is notified. The DSN is stored in the spool and then
+//! `policy` decides whether the sender is notified. The DSN is stored in the spool and then
 //! delivered as any other message. The trace records whether the sender was notified.
 //!
 //! # Each result is reported once

@@ -202,7 +202,7 @@ impl Migration {
     }
 
     /// Returns whether the migration may affect the customer of `step`, regardless of its MX
-    /// records. [`MigrationsView::concerns`] also considers those records.
+    /// records. [`MigrationsView::should_notify`] also considers those records.
     pub(in crate::state) fn concerns(&self, step: &MigrationStep) -> bool {
         let changes = step.before != step.after;
         if self.is_cancelled() {

@@ -12,7 +12,7 @@ pub enum ReturnPathCommand {
     AddKey {
         /// The number of the new key, which must be one more than that of the newest key.
         number: u32,
-        /// The key, encrypted with the context that [`super::ReturnKey::about`] returns for
+        /// The key, encrypted with the context that [`super::ReturnKey::seal_context`] returns for
         /// `number`.
         sealed: Vec<u8>,
     },

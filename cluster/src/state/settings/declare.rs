@@ -15,6 +15,7 @@ macro_rules! settings {
         $($(#[$doc])* pub mod $module {
             use super::super::*;
             $(#[doc = $about]
+            #[allow(rustdoc::bare_urls, reason = "the command line prints the same text")]
             pub const $key: Key<$type> = Key::new(&Setting {
                 name: $name,
                 default: $default,

@@ -8,7 +8,7 @@
 //! ```
 //!
 //! A line is a local part or an address, and `*` matches any text. Postfix tables, exports of
-//! spreadsheets and Exchange ([`table`]) and LDIF ([`ldif`]) are recognized by their content.
+//! spreadsheets and Exchange (`table`) and LDIF (`ldif`) are recognized by their content.
 //! Entries of the domain are imported, and the rest is reported. A file that is visibly incomplete
 //! is an error.
 

@@ -83,13 +83,19 @@ fn read_recipient_file(recipients: &mut RecipientFile) -> anyhow::Result<()> {
 }
 
 fn confirm_removal(name: &str, yes: bool, client: &AdminClient) -> anyhow::Result<()> {
+    if yes {
+        return Ok(());
+    }
     let conditions = Conditions::domain(name.to_owned());
     let queued =
         QueuesCall { host: None, call: QueueCall::List { conditions, after: None, limit: 1 } };
-    if yes || queue::read::<Vec<OnHost<EntryView>>>(client, queued)?.result.is_empty() {
-        return Ok(());
-    }
-    confirm(yes, &format!("the fleet has queued mail to {name}, which will not be delivered"))
+    let found = queue::read::<Vec<OnHost<EntryView>>>(client, queued)?;
+    let has = match (&found.result[..], &found.problems[..]) {
+        ([], []) => return Ok(()),
+        ([], _) => "may have",
+        _ => "has",
+    };
+    confirm(yes, &format!("the fleet {has} queued mail to {name}, which will not be delivered"))
 }
 
 fn show(domain: DomainRow, output: Output) -> anyhow::Result<()> {

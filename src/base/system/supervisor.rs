@@ -4,10 +4,15 @@
 use std::collections::BTreeMap;
 use std::io;
 use std::net::TcpListener;
+use std::sync::LazyLock;
+use std::sync::mpsc::{SyncSender, sync_channel};
 use std::time::Duration;
 
 use listenfd::ListenFd;
 use sd_notify::NotifyState;
+
+/// The most notifications that wait for a supervisor. One that works reads each of them at once.
+const NOTIFICATIONS_MAX: usize = 16;
 
 /// The listening sockets that the supervisor has passed to this process, by local address.
 #[derive(Debug, Default)]
@@ -75,7 +80,20 @@ pub fn notify_alive() {
 
 /// Notifies the supervisor, if there is one. A failure is only logged, since mail is not affected.
 fn notify(states: &[NotifyState<'_>]) {
-    if let Err(error) = sd_notify::notify(states) {
-        tracing::warn!(%error, ?states, "cannot notify the supervisor");
+    // Sending blocks while the supervisor does not read, which must not keep a node from stopping.
+    static QUEUE: LazyLock<SyncSender<String>> = LazyLock::new(|| {
+        let (queue, texts) = sync_channel::<String>(NOTIFICATIONS_MAX);
+        std::thread::spawn(move || {
+            for text in texts {
+                if let Err(error) = sd_notify::notify(&[NotifyState::Custom(&text)]) {
+                    tracing::warn!(%error, text, "cannot notify the supervisor");
+                }
+            }
+        });
+        queue
+    });
+    let lines: Vec<String> = states.iter().map(ToString::to_string).collect();
+    if QUEUE.try_send(lines.join("\n")).is_err() {
+        tracing::warn!(?states, "the supervisor does not read its notifications");
     }
 }

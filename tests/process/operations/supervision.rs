@@ -46,6 +46,19 @@ fn systemd_is_notified_of_every_state_and_gets_watchdog_messages() {
 }
 
 #[test]
+fn a_node_stops_although_its_supervisor_reads_nothing() {
+    let folder = scratch();
+    let place = folder.path().join("notify");
+    let _unread = UnixDatagram::bind(&place).unwrap();
+    let notify = format!("NOTIFY_SOCKET={}", place.display());
+    let wrapper = ["/usr/bin/env", &notify, "WATCHDOG_USEC=15000"].map(str::to_owned).to_vec();
+    let mut node = Node::with(&Setup { wrapper, ..Setup::default() });
+    eventually("a full socket", SOON, || node.process().output().contains("does not read"));
+    node.process().signal("TERM");
+    assert!(node.process().wait().success());
+}
+
+#[test]
 fn a_reload_is_atomic_and_logs_the_changes() {
     let mut node = Node::with(&Setup::default());
     let good = std::fs::read_to_string(node.config()).unwrap();

@@ -107,7 +107,8 @@ pub(crate) fn compose(report: &Report<'_>) -> Vec<u8> {
             explanation(report, utf8),
             utf8,
         ),
-        part(ContentType::new(status_type), delivery_status(report, utf8), utf8),
+        // A string would get a charset, which this type does not have (RFC 3464 section 2.1).
+        part(ContentType::new(status_type), delivery_status(report, utf8).into_bytes(), utf8),
         part(ContentType::new(returned_type), &returned[..], is_8bit),
     ];
     let mut text = header(report, utf8).into_bytes();

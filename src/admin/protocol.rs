@@ -79,7 +79,7 @@ pub fn serialized_name(state: impl Serialize) -> String {
 /// The answer to an admin call that changes state.
 #[derive(Debug, Clone, PartialEq, Eq, Default, Serialize, Deserialize, JsonSchema)]
 pub struct Changed {
-    /// Number of rows that changed.
+    /// Number of rows that changed. For `notice/open`, it is the ID of the new notice.
     pub changed: u64,
     /// What the operator should know about the new state.
     #[serde(default, skip_serializing_if = "Option::is_none")]

@@ -102,6 +102,7 @@ pub struct NextAttempt {
     /// with its host.
     pub lacks_copy: bool,
     /// Seconds until the next attempt; `None` if it is due, or the server does not answer.
+    #[serde(rename = "due_seconds")]
     pub seconds: Option<u64>,
 }
 

@@ -23,7 +23,7 @@ struct Status<'a> {
     at: String,
     /// The seconds since a quorum last confirmed this host's state; `null` if no quorum has done so
     /// since the host started.
-    agreed_seconds_ago: Option<u64>,
+    agreed_ago_seconds: Option<u64>,
     servers: &'a [Server],
     takeovers: Vec<TakeoverRow>,
     open: Vec<NoticeRow>,
@@ -54,7 +54,7 @@ pub(super) fn render(board: &StatusBoard) -> String {
         is_mail_affected: board.is_mail_affected,
         seen_from: &board.snapshot.from,
         at: rfc3339(board.snapshot.now),
-        agreed_seconds_ago: board.snapshot.agreed_ago.map(|ago| ago.as_secs()),
+        agreed_ago_seconds: board.snapshot.agreed_ago.map(|ago| ago.as_secs()),
         servers: &board.servers,
         takeovers: board.snapshot.copies.takeovers.iter().map(TakeoverRow::from).collect(),
         open: board.open_disruptions().map(row).collect(),

@@ -172,6 +172,6 @@ fn an_isolated_node_serves_the_page_and_shows_its_age() {
     assert!(page.contains("Unknown"), "{page}");
     let json = http_get(server, "/api/v1/status").unwrap().1;
     let json: Value = serde_json::from_str(&json).unwrap();
-    assert!(json["agreed_seconds_ago"].as_u64().unwrap() >= 60, "{json}");
+    assert!(json["agreed_ago_seconds"].as_u64().unwrap() >= 60, "{json}");
     assert!(fleet.nodes[2].is_ready());
 }

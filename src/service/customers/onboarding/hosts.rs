@@ -11,7 +11,7 @@ use serde::{Deserialize, Serialize};
 /// All hosts that deliver mail to customers' servers, or soon will.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 pub struct DeliveryHosts {
-    /// When the addresses last changed, in ISO 8601.
+    /// When the addresses last changed, as RFC 3339.
     pub changed: String,
     /// All IP addresses that customers' servers should allow, sorted.
     pub addresses: Vec<IpAddr>,
@@ -26,7 +26,7 @@ pub struct DeliveryHost {
     pub name: String,
     /// The IP addresses that the host delivers from.
     pub addresses: Vec<IpAddr>,
-    /// For a new host: the earliest time at which customers' mail is directed to it, in ISO 8601.
+    /// For a new host: the earliest time at which customers' mail is directed to it, as RFC 3339.
     pub planned_for: Option<String>,
 }
 
@@ -52,7 +52,7 @@ impl DeliveryHosts {
     }
 }
 
-/// Formats a time in ISO 8601, truncated to whole seconds.
+/// Formats a time as RFC 3339, truncated to whole seconds.
 fn iso(at: UnixTime) -> String {
     timestamp(at.truncate(SECOND)).to_string()
 }

@@ -82,6 +82,7 @@ struct TestPlan {
     request: TestRequest,
     recipient: Address,
     tls: TlsPolicy,
+    smtp: SmtpOptions,
 }
 
 /// The components and configuration that a prober needs.
@@ -147,9 +148,10 @@ impl Prober {
                 Address::parse(&format!("{local_part}@{}", tested_domain(domain)), true)
                     .map_err(|_| RouteFailure::NotServed(domain.clone()))?;
             let recipient = resolve(&view, recipient).address;
-            let tls = view.target_of(domain).map(|row| row.options.tls.clone());
-            let tls = tls.unwrap_or(TlsPolicy::Opportunistic);
-            let look = Arc::new(TestPlan { request, recipient, tls });
+            let options = view.target_of(domain).map(|row| &row.options);
+            let tls = options.map_or(TlsPolicy::Opportunistic, |options| options.tls.clone());
+            let smtp = options.map(|options| options.smtp()).unwrap_or_default();
+            let look = Arc::new(TestPlan { request, recipient, tls, smtp });
             let places = servers.flat_map(|server| match server.addresses {
                 Ok(all) => all.into_iter().map(|at| (server.name.clone(), Ok(at))).collect(),
                 Err(why) => vec![(server.name, Err(why))],
@@ -182,7 +184,8 @@ impl Prober {
             Ok(_) => return ServerReport::untestable(server, "its address is not public"),
             Err(why) => return ServerReport::untestable(server, &why.to_string()),
         };
-        let smtp = SmtpOptions::default();
+        // The test connects as a delivery does, but shows every extension of the server.
+        let smtp = SmtpOptions { without: Default::default(), ..look.smtp };
         let hop = Hop {
             name: server.clone(),
             address,

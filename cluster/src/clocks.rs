@@ -36,7 +36,10 @@ impl Serialize for UnixTime {
 impl<'de> Deserialize<'de> for UnixTime {
     fn deserialize<D: Deserializer<'de>>(deserializer: D) -> Result<Self, D::Error> {
         match deserializer.is_human_readable() {
-            true => Rfc3339::deserialize(deserializer).map(|at| Self::from_us(at.0)),
+            true => Rfc3339::deserialize(deserializer).map(|at| match at.0 {
+                u64::MAX => Self::MAX,
+                us => Self::from_us(us),
+            }),
             false => u64::deserialize(deserializer).map(Self),
         }
     }

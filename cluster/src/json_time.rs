@@ -10,20 +10,31 @@ use schemars::{JsonSchema, Schema, SchemaGenerator, json_schema};
 use serde::de::Error as _;
 use serde::{Deserialize, Deserializer, Serialize, Serializer};
 
-/// Microseconds since 1970 that are written as RFC 3339. A time after the year 9999 saturates.
+/// The time that never comes, as in certificates (RFC 5280 section 4.1.2.5).
+const NEVER: &str = "9999-12-31T23:59:59Z";
+
+/// Microseconds since 1970 that are written as RFC 3339. A time after the year 9999 becomes the
+/// last second of that year, which is read as `u64::MAX`.
 #[derive(Debug)]
 pub struct Rfc3339(pub(crate) u64);
 
 impl Serialize for Rfc3339 {
     fn serialize<S: Serializer>(&self, serializer: S) -> Result<S::Ok, S::Error> {
         let us = i64::try_from(self.0).unwrap_or(i64::MAX);
-        serializer.collect_str(&Timestamp::from_microsecond(us).unwrap_or(Timestamp::MAX))
+        match Timestamp::from_microsecond(us) {
+            Ok(at) => serializer.collect_str(&at),
+            Err(_) => serializer.serialize_str(NEVER),
+        }
     }
 }
 
 impl<'de> Deserialize<'de> for Rfc3339 {
     fn deserialize<D: Deserializer<'de>>(deserializer: D) -> Result<Self, D::Error> {
-        let at = String::deserialize(deserializer)?.parse::<Timestamp>().ok();
+        let text = String::deserialize(deserializer)?;
+        if text == NEVER {
+            return Ok(Self(u64::MAX));
+        }
+        let at = text.parse::<Timestamp>().ok();
         let us = at.and_then(|at| u64::try_from(at.as_microsecond()).ok());
         us.map(Self).ok_or_else(|| D::Error::custom("expected a time such as 2010-05-31T12:00:00Z"))
     }
@@ -94,7 +105,7 @@ mod tests {
         assert_eq!(json!(at), "2010-05-31T12:00:00.25Z");
         assert_eq!(json!(Rfc3339(at.us() + 1)), "2010-05-31T12:00:00.250001Z");
         assert_eq!(from_value::<UnixTime>(json!("2010-05-31T14:00:00.25+02:00")).unwrap(), at);
-        assert!(from_value::<UnixTime>(json!(UnixTime::MAX)).unwrap() > at);
+        assert_eq!(from_value::<UnixTime>(json!(UnixTime::MAX)).unwrap(), UnixTime::MAX);
         for wrong in [json!(at.ms()), json!("2010-05-31T12:00:00"), json!("1969-12-31T00:00:00Z")] {
             assert!(from_value::<UnixTime>(wrong).is_err());
         }

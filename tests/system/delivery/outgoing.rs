@@ -119,7 +119,7 @@ fn a_domain_can_have_implicit_tls_and_few_recipients_per_transaction() {
     eventually("three deliveries", SOON, || postfix.log().matches("status=sent").count() == 3);
     assert!(postfix.log().contains("nrcpt=2") && postfix.log().contains("nrcpt=1"));
     let report = String::from_utf8(node.try_admin(&["probe", "mx", "acme.test"]).stdout).unwrap();
-    assert!(report.contains("TLSv1.3") && !report.contains("without encryption"), "{report}");
+    assert!(report.contains("TLS 1.3") && !report.contains("without encryption"), "{report}");
 }
 
 #[test]

@@ -57,8 +57,11 @@ fn rejections_have_lines_with_their_reasons() {
     let mut node = Node::start();
     node.serve("acme.test", "127.0.0.1:9");
     // This must come first, because a client that has waited once is not tested again.
+    // The node is paused, so that the command precedes its greeting on a busy machine, too.
+    node.process().signal("STOP");
     let mut early = Smtp::open(node.smtp()).unwrap();
     early.send(b"EHLO early.test\r\n");
+    node.process().signal("CONT");
     assert_eq!(early.reply().code, 554);
     let log = node.await_log("check=early_talker");
     assert!(log.contains("reject: CONNECT from unknown[127.0.0.1]: 554 5.5.0 "), "{log}");

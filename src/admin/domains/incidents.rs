@@ -62,9 +62,7 @@ pub(super) async fn set_maintenance(
     options: &CallOptions,
 ) -> Answer<Changed> {
     if !is_over && ends_at.is_none() {
-        return Err(ApiError::invalid(
-            "set either `over`, or `ends_ms` and optionally `starts_ms`",
-        ));
+        return Err(ApiError::invalid("set either `over`, or `ends` and optionally `starts`"));
     }
     let starts_at = starts_at.unwrap_or_else(|| admin.now().time());
     let window =

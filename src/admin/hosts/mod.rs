@@ -142,7 +142,7 @@ pub struct HostRow {
     pub names: Vec<String>,
     /// The MX names that used to point to the host, and may still do so in DNS caches.
     pub former_names: Vec<String>,
-    /// The host's estimated load in messages per day; see [`HostCall::List`].
+    /// The host's estimated load in messages per day, as in `mxfleet host list`.
     pub load: u64,
     /// The version of mxfleet that the host runs.
     pub version: String,

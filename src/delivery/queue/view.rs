@@ -57,8 +57,8 @@ pub struct QueueGauges {
 /// The queued mail and the delivery state of one destination.
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize, JsonSchema)]
 pub struct DestinationView {
-    /// The domain, or another text form of a [`Destination`]. It ends with `#OWNER` if the mail
-    /// waits because the domain has another owner now.
+    /// The domain, `WILDCARD:SUBDOMAIN`, `generated:DOMAIN` or `webhook:`. It ends with `#OWNER` if
+    /// the mail waits because the domain has another owner now.
     pub domain: String,
     /// The owner of the domain at the time when the mail was queued.
     pub owner: Option<OwnerId>,

@@ -42,10 +42,10 @@ impl VersionFile {
     pub(crate) fn incompatibility(&self, place: &Path, own: &Self) -> Option<String> {
         if (1..OLDEST_VERSION).contains(&self.cluster_version) {
             return Some(format!(
-                "{} was written by a development build, whose data mxfleet {} cannot read. Nothing \
-                 was changed. To move: run that build until its queue is empty, and save the \
-                 output of `mxfleet export`. Then create a new fleet with empty data folders, and \
-                 run `mxfleet apply` with that file",
+                "{} was written by an earlier prerelease, whose data mxfleet {} cannot read. \
+                 Nothing was changed. To move: run that build until its queue is empty, and save \
+                 the output of `mxfleet export`. Then create a new fleet with empty data folders, \
+                 and run `mxfleet apply` with that file",
                 place.display(),
                 own.program
             ));

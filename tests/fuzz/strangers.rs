@@ -5,7 +5,7 @@
 use mxfleet_base::authentication::{Evidence, fuzzing};
 use mxfleet_base::config::Limits;
 use mxfleet_base::mime::{self, Entity};
-use mxfleet_delivery::verdict::classify_dsn;
+use mxfleet_delivery::verdict::parse_dsn;
 use mxfleet_service::customers::mail::{NotificationKind, template};
 use mxfleet_service::operators::mail::Mail;
 
@@ -81,8 +81,12 @@ pub(crate) fn mime(data: &[u8]) {
     assert!(message.addresses("From").count() <= input.len());
     assert!(message.text().plain.len() <= 4 * input.len() + 256);
     assert!(Mail::read(&input).excerpt.len() <= 1024);
-    let replies = classify_dsn(&input).into_iter().filter_map(|recipient| recipient.reply);
-    assert!(replies.map(|reply| reply.len()).sum::<usize>() <= 4 << 20);
+    // A node classifies only the recipient of the return path, which can be any of them.
+    let entries = parse_dsn(&input);
+    let count = entries.len();
+    let chosen = entries.into_iter().nth(data.len() % count.max(1));
+    let reply = chosen.and_then(|entry| entry.classify().reply).unwrap_or_default();
+    assert!(reply.len() <= 4 * input.len() + 256);
 }
 
 /// An error names a line of the template. It is not inflated: the node bounds it by a process.

@@ -21,7 +21,7 @@ pub use classify::{
 };
 pub use control::ControlOutcome;
 pub(crate) use control::{blames_relay, may_concern_relay};
-pub use dsn::{DsnRecipient, classify_dsn};
+pub use dsn::{DsnEntry, DsnRecipient, classify_dsn, parse_dsn};
 pub use grounds::RejectionGrounds;
 pub use judge::{FailureContext, RevisionCause, judge};
 pub(crate) use judge::{is_server_down, is_setup_problem, pause_after_unconfirmed, revise};

@@ -12,6 +12,8 @@ mod notification;
 mod plain_text;
 mod reply;
 
+use std::collections::HashSet;
+
 use mxfleet_base::smtp::{Enhanced, Stage};
 
 use self::fields::RecipientFields;
@@ -45,25 +47,60 @@ struct QuotedReply {
     reply: String,
 }
 
-/// Classifies the recipients of a DSN, given as the whole message. Returns an empty list if the
+/// A recipient in a DSN that is not classified yet.
+#[derive(Debug)]
+pub struct DsnEntry {
+    /// The recipient's address, as it is written in the notification.
+    pub recipient: String,
+    source: Source,
+}
+
+/// The parts of a DSN that describe one recipient.
+#[derive(Debug)]
+enum Source {
+    Fields(RecipientFields, Option<QuotedReply>),
+    Text(QuotedReply),
+}
+
+impl DsnEntry {
+    /// Classifies the result for this recipient. A long reply takes milliseconds.
+    pub fn classify(self) -> DsnRecipient {
+        match self.source {
+            Source::Fields(block, quoted) => from_fields(self.recipient, &block, quoted.as_ref()),
+            Source::Text(quoted) => from_text(&quoted),
+        }
+    }
+}
+
+/// Lists each recipient of a DSN, given as the whole message, once. Returns an empty list if the
 /// message is not a DSN.
-pub fn classify_dsn(bytes: &[u8]) -> Vec<DsnRecipient> {
+pub fn parse_dsn(bytes: &[u8]) -> Vec<DsnEntry> {
     let notification = Notification::parse(bytes);
     let mut quoted = plain_text::quoted_replies(&notification);
     quoted.truncate(RECIPIENTS_MAX);
-    let classified: Vec<DsnRecipient> = if notification.blocks.is_empty() {
-        quoted.iter().map(from_text).collect()
+    let mut entries: Vec<DsnEntry> = if notification.blocks.is_empty() {
+        let entry = |quoted: QuotedReply| DsnEntry {
+            recipient: quoted.recipient.clone(),
+            source: Source::Text(quoted),
+        };
+        quoted.into_iter().map(entry).collect()
     } else {
-        let blocks = notification.blocks.iter().take(RECIPIENTS_MAX);
-        blocks.filter_map(|block| from_fields(block, &quoted)).collect()
+        let entry = |block: RecipientFields| {
+            let recipient = block.recipient()?;
+            let own = quoted.iter().find(|reply| reply.recipient.eq_ignore_ascii_case(&recipient));
+            Some(DsnEntry { recipient, source: Source::Fields(block, own.cloned()) })
+        };
+        notification.blocks.into_iter().take(RECIPIENTS_MAX).filter_map(entry).collect()
     };
-    let mut found: Vec<DsnRecipient> = Vec::with_capacity(classified.len());
-    for recipient in classified {
-        if !found.iter().any(|other| other.recipient == recipient.recipient) {
-            found.push(recipient);
-        }
-    }
-    found
+    let mut seen = HashSet::new();
+    entries.retain(|entry| seen.insert(entry.recipient.clone()));
+    entries
+}
+
+/// Classifies all recipients of a DSN. A crafted message makes that take seconds, so for one from
+/// the network, use [`parse_dsn`] and classify only the recipient that matters.
+pub fn classify_dsn(bytes: &[u8]) -> Vec<DsnRecipient> {
+    parse_dsn(bytes).into_iter().map(DsnEntry::classify).collect()
 }
 
 fn from_text(quoted: &QuotedReply) -> DsnRecipient {
@@ -78,14 +115,16 @@ fn from_text(quoted: &QuotedReply) -> DsnRecipient {
     }
 }
 
-fn from_fields(block: &RecipientFields, quoted: &[QuotedReply]) -> Option<DsnRecipient> {
-    let recipient = block.recipient()?;
+fn from_fields(
+    recipient: String,
+    block: &RecipientFields,
+    quoted: Option<&QuotedReply>,
+) -> DsnRecipient {
     let status = block.status();
-    let quoted = quoted.iter().find(|quoted| quoted.recipient.eq_ignore_ascii_case(&recipient));
     let Classification { class, why, .. } = classify_block(block, status, quoted);
     let reply = block.diagnostic().or_else(|| quoted.map(|quoted| quoted.reply.clone()));
     let is_failure = class != RejectionClass::Temporary && block.action() == "failed";
-    Some(DsnRecipient { recipient, class, status, why, reply, is_failure })
+    DsnRecipient { recipient, class, status, why, reply, is_failure }
 }
 
 /// Classifies the machine-readable DSN fields of one recipient. `quoted` is the reply about that

@@ -16,7 +16,7 @@ use mxfleet_cluster::{Ticks, recipient_key};
 use mxfleet_delivery::attempt::LoadedMessage;
 use mxfleet_delivery::route::Router;
 use mxfleet_delivery::verdict::{
-    DeferralScope, DsnRecipient, RejectionClass, Verdict, classify_dsn,
+    DeferralScope, DsnEntry, DsnRecipient, RejectionClass, Verdict, parse_dsn,
 };
 use mxfleet_delivery::worker::truncate_reply;
 use mxfleet_spool::{EntryId, Queued, ReadError};
@@ -112,13 +112,14 @@ impl VerpReceiver {
         let text = text_of(message)
             .await
             .map_err(|error| BounceOutcome::Later(format!("cannot read the bounce: {error}")))?;
-        let reports = classify_dsn(&text);
-        let address = |report: &DsnRecipient| {
+        let reports = parse_dsn(&text);
+        let address = |report: &DsnEntry| {
             let address = Address::parse(&report.recipient, true).ok()?;
             token.is_for(&keys, &address.canonical()).then_some(address)
         };
         let is_report = !reports.is_empty();
-        let found = reports.into_iter().find_map(|report| Some((address(&report)?, report)));
+        let found =
+            reports.into_iter().find_map(|report| Some((address(&report)?, report.classify())));
         let Some((address, mut report)) = found else {
             return Err(ignored(if is_report { "other_recipient" } else { "not_a_report" }));
         };

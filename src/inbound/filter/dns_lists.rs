@@ -129,7 +129,7 @@ impl DnsLists {
             return Vec::new();
         };
         let result = if entries.is_empty() { "not_listed" } else { "listed" };
-        METRICS.dns_list_lookups_total.with_label_values(&[&site.label, result]).inc();
+        METRICS.dns_list_lookups_total.with_label_values(&[site.label.as_str(), result]).inc();
         entries
     }
 

@@ -129,9 +129,9 @@ impl Cluster {
     }
 
     /// Applies the command of a request. With `Ok`, the outcome is durable on a majority, and this
-    /// node's view includes it unless the node is far behind. Returns within [`timers::quorum`].
+    /// node's view includes it unless the node is far behind. Returns within [`quorum_timeout`].
     ///
-    /// [`timers::quorum`]: crate::timers::quorum
+    /// [`quorum_timeout`]: crate::timers::quorum_timeout
     ///
     /// # Errors
     ///

@@ -37,7 +37,10 @@ impl Block {
 fn pages() -> Vec<String> {
     let guides = std::fs::read_dir(root("ops/docs/guides")).unwrap();
     let guides = guides.map(|entry| format!("guides/{}", entry.unwrap().file_name().display()));
-    guides.filter(|page| page != FROM_POSTFIX).chain([INSTALL.to_owned()]).collect()
+    guides
+        .filter(|page| page != FROM_POSTFIX && page != PANEL)
+        .chain([INSTALL.to_owned()])
+        .collect()
 }
 
 pub fn blocks(page: &str) -> Vec<Block> {
@@ -175,6 +178,8 @@ impl Site {
 
 /// It needs other hosts, and has its own test.
 pub const FROM_POSTFIX: &str = "guides/move-from-postfix.md";
+/// `tests/system/operations/panel.rs` follows this guide.
+const PANEL: &str = "guides/panel.md";
 const INSTALL: &str = "install.md";
 const CUSTOMER: &str = "guides/add-customer.md";
 const OPERATORS: &str = "guides/notifications.md#Receive mail to postmaster and support";

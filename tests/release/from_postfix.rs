@@ -78,10 +78,14 @@ fn every_command_of_the_move_from_postfix_works() {
     else {
         panic!("the guide has other blocks: {guide:#?}");
     };
-    for mut block in blocks("install.md") {
+    let mut installation = blocks("install.md");
+    let doctor = installation.pop().unwrap();
+    for mut block in installation {
         block.script = block.script.replace("0.0.0.0:25", "0.0.0.0:2525");
         block.run(hosts);
     }
+    let found = hosts.run("mx1", &format!("{} || [ $? = 3 ]", doctor.script.trim_end()));
+    assert!(found.contains("does not listen on port 25") && !found.contains("FAILING"), "{found}");
     let compared = |host| hosts.try_run(host, &compare.script).status.code();
     assert_eq!(compared("mx1"), Some(3));
     [notifications_off, import, apply].iter().for_each(|block| block.run(hosts));

@@ -30,7 +30,6 @@ x-join: &join
   read_only: true
   cap_drop: [ALL]
   security_opt: ["no-new-privileges:true"]
-  networks: [fleet]
   depends_on:
     mx1: {condition: service_healthy}
   entrypoint: ["sh", "-ec"]
@@ -44,7 +43,8 @@ services:
   begin:
     <<: *node
     restart: "no"
-    networks: [fleet]
+    networks:
+      fleet: {ipv4_address: 172.30.25.21}
     entrypoint: ["sh", "-ec"]
     command:
       - |
@@ -68,6 +68,8 @@ services:
   join-mx2:
     <<: *join
     environment: {NAME: mx2}
+    networks:
+      fleet: {ipv4_address: 172.30.25.22}
     volumes:
       - mx1:/mx1
       - mx2:/var/lib/mxfleet
@@ -87,6 +89,8 @@ services:
   join-mx3:
     <<: *join
     environment: {NAME: mx3}
+    networks:
+      fleet: {ipv4_address: 172.30.25.23}
     volumes:
       - mx1:/mx1
       - mx3:/var/lib/mxfleet
@@ -106,7 +110,8 @@ services:
   prometheus:
     image: prom/prometheus:v2.53.4
     restart: unless-stopped
-    networks: [fleet]
+    networks:
+      fleet: {ipv4_address: 172.30.25.31}
     ports: ["127.0.0.1:9099:9090"]
     volumes:
       - ./prometheus:/etc/prometheus:ro
@@ -123,7 +128,8 @@ services:
   grafana:
     image: grafana/grafana:11.4.0
     restart: unless-stopped
-    networks: [fleet]
+    networks:
+      fleet: {ipv4_address: 172.30.25.32}
     ports: ["127.0.0.1:3000:3000"]
     # Without accounts there is no default password to change.
     environment:
@@ -136,6 +142,7 @@ services:
       - ./grafana/dashboards:/var/lib/grafana/dashboards:ro
       - grafana:/var/lib/grafana
 
+# Every container has a fixed address. Otherwise Podman may give it that of a node that starts later.
 networks:
   fleet:
     ipam:

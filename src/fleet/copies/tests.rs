@@ -191,6 +191,16 @@ async fn a_takeover_keeps_the_history_and_marks_all_but_a_promise_to_this_host()
 }
 
 #[tokio::test(flavor = "multi_thread")]
+async fn no_copy_of_a_message_is_surplus_during_its_transfer() {
+    let (owner, record) = (Holder::with(&[1]).await, open(first().with_owner(1)));
+    owner.sync(1, record.clone()).await;
+    owner.responder.cx.track(|tracker| tracker.unverified.clear());
+    assert_eq!(owner.merge(1, record.clone(), Assurance::Intact).await, Ok(RowReply::Same));
+    owner.responder.cx.track(|tracker| tracker.transferring.insert(id(1)));
+    assert_eq!(owner.merge(1, record, Assurance::Intact).await, Ok(RowReply::Busy));
+}
+
+#[tokio::test(flavor = "multi_thread")]
 async fn a_damaged_copy_is_missing_and_has_not_ended() {
     let holder = Holder::with(&[1]).await;
     for path in holder.fs.names() {

@@ -135,16 +135,14 @@ impl Responder {
             // ends.
             let (is_storing, ours) = (self.cx.spool.is_storing(*id), self.cx.spool.record_of(*id));
             tracker.note_copy(caller, *id, ours.as_ref().and_then(MessageRecord::ownership));
+            // A verification needs the record that the caller is about to delete, and a transfer
+            // may be about to make the caller the owner.
+            let needs_copy =
+                tracker.unverified.contains_key(id) || tracker.transferring.contains(id);
             match ours {
                 Some(ours) if tracker.is_tentative(*id, &ours) => RowReply::Busy,
                 Some(ours) if !theirs.includes(&ours) => RowReply::Newer(ours),
-                // This host has not verified the message yet, and for that it needs the record that
-                // the caller is about to delete.
-                Some(_)
-                    if assurance == Assurance::Intact && tracker.unverified.contains_key(id) =>
-                {
-                    RowReply::Busy
-                }
+                Some(_) if assurance == Assurance::Intact && needs_copy => RowReply::Busy,
                 Some(_) => RowReply::Same,
                 None if is_storing => RowReply::Busy,
                 None => RowReply::Missing,

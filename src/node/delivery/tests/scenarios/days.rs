@@ -102,6 +102,9 @@ async fn live(seed: u64) {
         let pause = if days.below(8) == 0 { 8 * LENGTH / MESSAGES } else { Duration::from_secs(9) };
         days.run(&format!("wait {}s", pause.as_secs())).await;
     }
+    // A pause of whole hours ends at the instant of a retry, but only a delivery that comes after a
+    // rejection shows that the server accepts this relay.
+    days.run("wait 1s").await;
     for domain in 1..DOMAINS {
         days.send_good(domain).await;
         let queued = days.scenario.world.deliveries.destinations(|to| to.domain() != "d0.test");

@@ -35,8 +35,10 @@ impl Postfix {
 
     /// A sender, which takes mail for any domain and sends it to this server.
     pub fn that_relays_to(server: SocketAddr) -> Self {
-        let more =
-            "mynetworks = 127.0.0.0/8\nsmtpd_relay_restrictions = permit_mynetworks, reject\n";
+        // With a shorter backoff, a message can be due while its delivery agent still locks it.
+        // Postfix then logs "skipped, still being delivered", and postpones it by a minute.
+        let more = "mynetworks = 127.0.0.0/8\nsmtpd_relay_restrictions = permit_mynetworks, reject\n\
+                    minimal_backoff_time = 4s\nmaximal_backoff_time = 4s\n";
         Self::with("sender.test", &[], &(relay_host(server) + more))
     }
 

@@ -341,6 +341,7 @@ fn follow_certificates(site: &Site) {
 fn publish_the_remaining_records(site: &Site) {
     let block = site.blocks.iter().find(|block| block.place == DKIM).unwrap();
     let mut records = site.hosts.run("mx1", &block.script);
+    records.push_str("relay.example. MX 10 mx-b\n MX 10 mx-c\n");
     let mut pointers = String::new();
     for n in 1..=3 {
         writeln!(records, "mx{n}.relay.example. A 192.0.2.{n}\n TXT \"v=spf1 a -all\"").unwrap();
@@ -353,7 +354,7 @@ fn publish_the_remaining_records(site: &Site) {
     set_zone(site, "example.net", "@ A 192.0.43.8"); // it must be public; nothing is sent to it
     // The hosts remember for a while that a record was missing.
     eventually("a clean doctor", 3 * SOON, || {
-        let done = site.hosts.try_run("mx2", "mxfleet doctor");
+        let done = site.hosts.try_run("mx2", "mxfleet survey || true\nmxfleet doctor");
         println!("{}", String::from_utf8_lossy(&done.stdout));
         done.status.success()
     });

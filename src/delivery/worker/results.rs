@@ -17,7 +17,7 @@ use mxfleet_spool::{EntryId, Queued, StatusUpdate};
 
 use super::Engine;
 use super::state::{ConnectionStep, Job, QueueState};
-use super::verdicts::{is_blocked, is_junk};
+use super::verdicts::{is_blocked, is_junk, junk_pause_max};
 use crate::attempt::{Attempt, AttemptResults, LoadedMessage, RecipientResult};
 use crate::schedule::{DeferredBy, DeferredJob, Permit, Recipients, Ticket, retry};
 use crate::verdict::{
@@ -327,8 +327,11 @@ impl Engine {
         let mut scopes = results.iter().filter_map(|result| result.verdict.scope()).peekable();
         let is_all_junk = scopes.peek().is_some() && scopes.all(|scope| is_junk(attempt, scope));
         // Probable junk is offered again after the next delivery, or after the longest pause.
-        let least = if is_all_junk && !self.rejects_everybody(attempt) { max } else { min };
-        let pause = retry::backoff(attempts, least, max, attempt.id.micros() ^ u64::from(attempts));
+        let (min, max) = match is_all_junk && !self.rejects_everybody(attempt) {
+            true => (max, junk_pause_max(attempt, results, max)),
+            false => (min, max),
+        };
+        let pause = retry::backoff(attempts, min, max, attempt.id.micros() ^ u64::from(attempts));
         let (deferred_by, pause) = if results.iter().any(RecipientResult::is_unconfirmed) {
             (DeferredBy::Unconfirmed, unconfirmed_pause(&attempt.message, results, pause))
         } else if results.iter().any(|result| is_blocked(attempt, result)) {

@@ -3,7 +3,7 @@
 
 use std::time::Duration;
 
-use mxfleet_base::smtp::{Destination, Failure, Response};
+use mxfleet_base::smtp::{Destination, Failure, Response, Stage};
 use mxfleet_base::system::clock::{self, wall_time};
 use mxfleet_cluster::{Route, State, UnixTime, domain_of};
 use mxfleet_spool::Queued;
@@ -152,6 +152,26 @@ pub(super) fn is_junk(attempt: &Attempt, scope: DeferralScope) -> bool {
         || attempt.standing.is_suspect
         || attempt.message.envelope.is_reputable();
     scope == DeferralScope::Unclear || (scope == DeferralScope::Relay && !is_credible)
+}
+
+/// Returns the longest pause for probable junk. It exceeds `retry_max` only if each attempt costs
+/// the server a whole text, and the next delivery to the domain ends the pause.
+pub(super) fn junk_pause_max(
+    attempt: &Attempt,
+    results: &[RecipientResult],
+    retry_max: Duration,
+) -> Duration {
+    /// By default, a server then receives a rejected text 18 times in five days instead of 120.
+    const REJECTED_TEXT_FACTOR: u32 = 8;
+    let is_rejected_text = |result: &RecipientResult| {
+        result.verdict.scope() == Some(DeferralScope::Relay)
+            && result.verdict.failure().is_some_and(|failure| failure.stage == Stage::FinalDot)
+            && is_blocked(attempt, result)
+    };
+    match results.iter().filter(|result| result.outcome().is_none()).all(is_rejected_text) {
+        true => retry_max.saturating_mul(REJECTED_TEXT_FACTOR),
+        false => retry_max,
+    }
 }
 
 /// Returns whether a recipient should be retried as soon as the server accepts other mail. If it

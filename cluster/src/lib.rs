@@ -97,12 +97,11 @@ pub use since::{Added, Since};
 pub use start::StartError;
 pub use state::{
     Announcement, AuditRecord, BlacklistCommand, BlacklistCounts, BlacklistEntry, BlacklistView,
-    CLUSTER_VERSION, CONNECTION_REPORTS_MAX, CachedHost, Cause, Certificate, CertificateCommand,
-    CertificatesView, Claim, ClusterCommand, Command, CommandError, ConnectionReport,
-    ConnectionShare, ConnectionsView, Customer, CustomerCommand, CustomerStatus, Customers, Detour,
-    Domain, DomainChange, DomainCommand, DomainOptions, Domains, Drain, Edit, Exemption, Extension,
-    Extensions, FailoverCommand, FailoverWait, FailoversView, Fault, Finding, Fleet, FleetHost,
-    FleetName, FrozenDomain, Health, Host, HostCommand, HostId, HostShare, HostState, Hosts,
+    CLUSTER_VERSION, CachedHost, Cause, Certificate, CertificateCommand, CertificatesView, Claim,
+    ClusterCommand, Command, CommandError, Customer, CustomerCommand, CustomerStatus, Customers,
+    Detour, Domain, DomainChange, DomainCommand, DomainOptions, Domains, Drain, Edit, Exemption,
+    Extension, Extensions, FailoverCommand, FailoverWait, FailoversView, Fault, Finding, Fleet,
+    FleetHost, FleetName, FrozenDomain, Health, Host, HostCommand, HostId, HostState, Hosts,
     Incident, IncidentCommand, IncidentNotifications, IncidentsView, LinkCommand, LinkRequest,
     LinksView, LossCommand, Losses, MaintenanceWindow, MessageKey, Migration, MigrationCommand,
     MigrationMail, MigrationStage, MigrationStep, MigrationsView, Move, MovedName, MxName,

@@ -213,7 +213,7 @@ fn print_summary(
         "NEXT IN",
         "SERVER",
         "CONNECTIONS",
-        "SHARE",
+        "LIMIT",
         "LAST REPLY",
     ];
     output.print(summary, &header, |summary| {
@@ -231,7 +231,7 @@ fn print_summary(
                     .map_or("-".to_owned(), abbreviate_seconds),
                 or_dash(server.map(|server| &server.address)),
                 or_dash(server.map(|s| format!("{}/{}", s.connections, s.window)).as_ref()),
-                or_dash(server.map(|s| format!("{} of {}", s.share, s.limit)).as_ref()),
+                or_dash(server.map(|server| server.limit.to_string()).as_ref()),
                 brief_reply(d.error.as_ref().or(d.last_reply.as_ref())),
             ]
         };

@@ -1,6 +1,5 @@
-//! What hosts do together: copies of queued mail and of the trace, the shared limit of connections,
-//! statistics, known senders, and queries to all nodes. This file starts the node's part of the
-//! cluster.
+//! What hosts do together: copies of queued mail and of the trace, statistics, known senders, and
+//! queries to all nodes. This file starts the node's part of the cluster.
 //!
 //! # Example
 //!
@@ -28,7 +27,6 @@
 //! }
 //! ```
 
-pub mod connections;
 pub mod copies;
 pub mod known_networks;
 pub mod outbound;

@@ -26,7 +26,6 @@ use mxfleet_spool::sim_fs::SimFs;
 use mxfleet_spool::{Spool, SpoolConfig};
 use tokio_util::sync::CancellationToken;
 
-use crate::connections::FleetConnections;
 use crate::copies::{Copies, Parts};
 
 const HOSTNAME: &str = "mx1.relay.test";
@@ -96,7 +95,6 @@ impl World {
             local: Arc::new(LoneHostStub),
             return_paths: Arc::new(VerpSender { notifier, records, blacklist: blacklist.clone() }),
             clock: QueueClock::open(&path("time"), spool.newest_id_time(), cluster.clone()),
-            connections: Arc::new(FleetConnections::new(cluster.clone())),
             holders: Arc::new(LoneHostStub),
             crashes: CrashCounts::open(&path("crashes"), worker::PreviousExit::Unexplained),
             log: log.clone(),

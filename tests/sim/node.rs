@@ -139,7 +139,6 @@ impl Node {
             local: Arc::new(LoneHostStub),
             return_paths: Arc::new(NoReports),
             clock,
-            connections: Arc::new(NoReports),
             holders: Arc::new(copies.clone()),
             crashes: CrashCounts::open(Path::new("/dev/null"), PreviousExit::Unexplained),
             log: log.with_observer(Arc::<Trace>::clone(&trace)),

@@ -2,7 +2,6 @@
 //! the health of hosts.
 
 use std::collections::BTreeSet;
-use std::net::SocketAddr;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -12,9 +11,7 @@ use mxfleet_base::system::clock::wall_time;
 use mxfleet_cluster::HostCommand;
 use mxfleet_delivery::attempt::{Attempt, LoadedMessage, RecipientResult, ReturnPaths};
 use mxfleet_delivery::verdict::Verdict;
-use mxfleet_delivery::worker::{
-    ConnectionShares, DelayReport, DelayedRecipients, Recovery, ReportOutcome, Reporter,
-};
+use mxfleet_delivery::worker::{DelayReport, DelayedRecipients, Recovery, ReportOutcome, Reporter};
 use mxfleet_spool::{EntryId, Message, RecoveredEntry, StatusUpdate};
 
 use crate::chance;
@@ -102,10 +99,4 @@ impl ReturnPaths for NoReports {
     }
 
     fn delivered(&self, _: EntryId, _: u32, _: &Envelope) {}
-}
-
-impl ConnectionShares for NoReports {
-    fn share(&self, _: SocketAddr, limit: u32) -> u32 {
-        limit
-    }
 }

@@ -54,7 +54,6 @@ mod delivery {
 mod fleet {
     mod audit;
     mod commands;
-    mod connection_limit;
     mod copies;
     mod distance;
     mod failover;

@@ -22,13 +22,13 @@ use crate::codec::{self, Kind};
 use crate::duration::MILLISECOND;
 use crate::raft::{Batch, Entry, Peer, SnapshotMeta, Vote};
 use crate::state::{
-    BlacklistCommand, Certificate, CertificateCommand, ClusterCommand, Command, ConnectionReport,
-    Customer, CustomerCommand, CustomerStatus, Domain, DomainChange, DomainCommand, DomainOptions,
-    Finding, HostCommand, HostId, IncidentCommand, LinkCommand, LinkRequest, LossCommand,
-    MaintenanceWindow, MessageKey, MigrationCommand, NameCommand, NewHost, NoticeCommand,
-    OperatorCommand, OperatorRole, ProblemKind, RecipientEvent, RecipientObservation,
-    RecipientsCommand, Request, Resealed, ReturnPathCommand, SenderRule, ServerProblem,
-    ServerReport, SettingCommand, State, Survey, SurveyRow, TlsPolicy, TrafficCount,
+    BlacklistCommand, Certificate, CertificateCommand, ClusterCommand, Command, Customer,
+    CustomerCommand, CustomerStatus, Domain, DomainChange, DomainCommand, DomainOptions, Finding,
+    HostCommand, HostId, IncidentCommand, LinkCommand, LinkRequest, LossCommand, MaintenanceWindow,
+    MessageKey, MigrationCommand, NameCommand, NewHost, NoticeCommand, OperatorCommand,
+    OperatorRole, ProblemKind, RecipientEvent, RecipientObservation, RecipientsCommand, Request,
+    Resealed, ReturnPathCommand, SenderRule, ServerProblem, ServerReport, SettingCommand, State,
+    Survey, SurveyRow, TlsPolicy, TrafficCount,
 };
 use crate::{SourceCommand, SourceRow};
 
@@ -295,7 +295,6 @@ fn rotation() -> Vec<Command> {
                 names: vec![name()],
             }),
             Command::Traffic { counts },
-            Command::Connections { host: 1, reports: vec![connections()] },
         ])
         .chain(migrations(at, addresses()))
         .chain(notices.into_iter().map(Command::Notice))
@@ -395,11 +394,6 @@ fn operators() -> Vec<Command> {
         Command::Loss(LossCommand::Declare { name: name() }),
         Command::Loss(LossCommand::Succeed { name: name(), removed: 2 }),
     ]
-}
-
-fn connections() -> ConnectionReport {
-    let server = "192.0.2.1:25".parse().unwrap();
-    ConnectionReport { server, limit: 5, wanted: 5, held: 1, since: 0 }
 }
 
 fn links() -> [Command; 7] {

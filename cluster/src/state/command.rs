@@ -10,11 +10,11 @@ use serde::{Deserialize, Serialize};
 pub use batch::Edit;
 
 use super::{
-    BlacklistCommand, CertificateCommand, ClusterCommand, ConnectionReport, CustomerCommand,
-    DkimKey, DomainCommand, FailoverCommand, HostCommand, IncidentCommand, LinkCommand,
-    LossCommand, MigrationCommand, MtaStsCommand, NameCommand, NoticeCommand, NotificationCommand,
-    OperatorCommand, RecipientObservation, RecipientsCommand, ReturnPathCommand, RowKey,
-    SenderCommand, SettingCommand, SourceCommand, TrafficCount, UsedNames,
+    BlacklistCommand, CertificateCommand, ClusterCommand, CustomerCommand, DkimKey, DomainCommand,
+    FailoverCommand, HostCommand, IncidentCommand, LinkCommand, LossCommand, MigrationCommand,
+    MtaStsCommand, NameCommand, NoticeCommand, NotificationCommand, OperatorCommand,
+    RecipientObservation, RecipientsCommand, ReturnPathCommand, RowKey, SenderCommand,
+    SettingCommand, SourceCommand, TrafficCount, UsedNames,
 };
 use crate::clocks::UnixTime;
 use crate::codec;
@@ -98,13 +98,6 @@ pub enum Command {
     /// Records what nodes have observed about recipients. Applying an observation twice does no
     /// harm.
     Observations { observations: Vec<RecipientObservation> },
-    /// Reports how many connections to customers' servers one host needs.
-    Connections {
-        /// The host that reports.
-        host: HostId,
-        /// The host's need for connections to each server.
-        reports: Vec<ConnectionReport>,
-    },
     /// Advances the fleet's clock and deletes some expired rows.
     Tick,
     /// Changes the operators of the web console and the HTTP API.
@@ -180,7 +173,6 @@ impl Command {
             | Self::ReturnPath(_)
             | Self::Traffic { .. }
             | Self::Observations { .. }
-            | Self::Connections { .. }
             | Self::TraceLog(_)
             | Self::Audit(_)
             | Self::UsedNames { .. }
@@ -223,7 +215,6 @@ impl Command {
             | Self::ReturnPath(_)
             | Self::Traffic { .. }
             | Self::Observations { .. }
-            | Self::Connections { .. }
             | Self::TraceLog(_)
             | Self::Audit(_)
             | Self::UsedNames { .. }

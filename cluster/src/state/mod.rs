@@ -15,7 +15,6 @@ mod blacklist;
 mod certificates;
 mod collections;
 mod command;
-mod connections;
 mod customers;
 mod dkim;
 mod domains;
@@ -67,9 +66,6 @@ pub use certificates::{Certificate, CertificateCommand, CertificatesView, NextCe
 #[cfg(any(test, feature = "testing"))]
 pub(crate) use collections::mix;
 pub use command::{Command, Edit, Request};
-pub use connections::{
-    CONNECTION_REPORTS_MAX, ConnectionReport, ConnectionShare, ConnectionsView, HostShare,
-};
 pub use customers::{Customer, CustomerCommand, CustomerStatus, Customers};
 pub use dkim::DkimKey;
 pub use domains::{
@@ -145,7 +141,6 @@ pub struct State {
     filters: ConfiguredFilters,
     return_paths: ReturnPaths,
     dkim_key: Option<std::sync::Arc<DkimKey>>,
-    connections: connections::Connections,
     settings: Settings,
     hosts: Hosts,
     authserv_ids: authserv::AuthservIds,
@@ -287,7 +282,6 @@ impl State {
             Command::Incident(command) => command.apply(self),
             Command::ReturnPath(command) => command.apply(self),
             Command::Traffic { counts } => names::count(self, counts),
-            Command::Connections { host, reports } => connections::report(self, at, *host, reports),
             Command::Observations { observations } => recipients::record(self, observations),
             Command::QuorumLoss { starts_at, ends_at } => {
                 self.availability.add_quorum_loss(*starts_at, *ends_at)
@@ -370,11 +364,6 @@ impl State {
     /// Returns the table for the return paths of relayed mail.
     pub fn return_paths(&self) -> &ReturnPaths {
         &self.return_paths
-    }
-
-    /// Returns how the hosts share the connections to customers' servers.
-    pub fn connections(&self) -> ConnectionsView<'_> {
-        ConnectionsView { state: self }
     }
 
     /// Returns the fleet-wide settings.

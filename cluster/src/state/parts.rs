@@ -2,7 +2,6 @@
 //!
 //! The order and size of the parts depend only on the state, so equal states have equal parts.
 
-use std::net::SocketAddr;
 use std::sync::Arc;
 
 use serde::{Deserialize, Serialize};
@@ -25,9 +24,8 @@ use super::return_paths::ReturnPaths;
 use super::sources::SourcesPart;
 use super::trace_log::TraceLogPart;
 use super::{
-    AuditEntry, AuditRecord, Certificate, Customer, Domain, Fault, HostShare, Migration,
-    MigrationStep, NextCertificate, Notice, Operator, OwnerId, RecipientAnswer, SenderRule,
-    Settings, State,
+    AuditEntry, AuditRecord, Certificate, Customer, Domain, Fault, Migration, MigrationStep,
+    NextCertificate, Notice, Operator, OwnerId, RecipientAnswer, SenderRule, Settings, State,
 };
 use crate::blob::Blob;
 use crate::clocks::UnixTime;
@@ -72,7 +70,6 @@ pub(crate) enum Part {
     ReturnPaths(ReturnPaths),
     Links(LinksPart),
     Incidents(IncidentsPart),
-    Connections(Vec<(SocketAddr, Vec<HostShare>)>),
     Operators(Vec<Operator>),
     FormerOwners(Vec<(String, Vec<(OwnerId, UnixTime)>)>),
     Losses(Vec<(HostId, u64)>),
@@ -115,7 +112,7 @@ impl State {
         #[rustfmt::skip]
         let Self {
             customers, domains, sources, recipient_lists, answers, known,
-            blacklist, senders, return_paths, connections, settings, hosts, authserv_ids, usages,
+            blacklist, senders, return_paths, settings, hosts, authserv_ids, usages,
             mta_sts, links, notifications, operators, losses, trace_log, failovers, availability,
             incidents, outages, audit, dkim_key, requests, clock, applied_index, surveyed,
             // The following tables are split by `name_parts`.
@@ -145,7 +142,6 @@ impl State {
             .chain([Part::ReturnPaths(return_paths.clone())])
             .chain(links.parts().map(Part::Links))
             .chain(incidents.parts().map(Part::Incidents))
-            .chain(in_pieces(connections.rows()).map(Part::Connections))
             .chain(in_pieces(operators.iter().cloned()).map(Part::Operators))
             .chain(in_pieces(domains.former.rows()).map(Part::FormerOwners))
             .chain(in_pieces(losses.iter()).map(Part::Losses))
@@ -212,7 +208,6 @@ impl State {
             Part::DkimKey(key) => self.dkim_key = Some(key.into()),
             Part::Links(part) => self.links.restore(part),
             Part::Incidents(part) => self.incidents.restore(part),
-            Part::Connections(rows) => self.connections.restore(rows),
             Part::Operators(rows) => self.operators.restore(rows),
             Part::FormerOwners(rows) => self.domains.former.restore(rows),
             Part::Losses(rows) => self.losses.restore(rows),

@@ -131,16 +131,14 @@ pub struct ServerView {
     pub connections: u32,
     /// The number of connections that are allowed now. It adapts to what the server accepts.
     pub window: u32,
-    /// The part of the fleet's connection limit that this host may use.
-    pub share: u32,
-    /// The most connections that the whole fleet may have to the server.
+    /// The most connections that this host may have to the server.
     pub limit: u32,
 }
 
 impl From<ServerSummary> for ServerView {
     fn from(server: ServerSummary) -> Self {
-        let ServerSummary { address, connections, window, share, limit } = server;
-        Self { address: address.to_string(), connections, window, share, limit }
+        let ServerSummary { address, connections, window, limit } = server;
+        Self { address: address.to_string(), connections, window, limit }
     }
 }
 

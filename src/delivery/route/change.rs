@@ -20,10 +20,7 @@ pub(crate) fn is_unchanged(to: &Destination, old: &State, new: &State) -> bool {
 /// Returns whether a route or a limit of connections may differ between two states. Most commands
 /// only concern recipients.
 pub(crate) fn affects_deliveries(old: &State, new: &State) -> bool {
-    !new.domains().has_same_rows(old.domains())
-        || new.settings() != old.settings()
-        || new.hosts().iter().ne(old.hosts().iter())
-        || [old, new].iter().any(|state| state.connections().servers().next().is_some())
+    !new.domains().has_same_rows(old.domains()) || new.settings() != old.settings()
 }
 
 /// Returns whether generated mail has the same smarthost in both states.

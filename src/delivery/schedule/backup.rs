@@ -15,7 +15,6 @@ pub(crate) fn avoid_failing<I: Id>(
     schedule: &mut Schedule<I>,
     permit: &Permit,
     servers: &[SocketAddr],
-    share: impl Fn(SocketAddr, u32) -> u32,
     now: Instant,
 ) {
     let now = schedule.epoch.floor(now);
@@ -26,7 +25,7 @@ pub(crate) fn avoid_failing<I: Id>(
     if !fails(schedule, destination.server) {
         return;
     }
-    let numbers = schedule.servers.find_or_add(servers, destination, share);
+    let numbers = schedule.servers.find_or_add(servers, destination);
     if let Some(working) = numbers.iter().find(|number| !fails(schedule, **number)) {
         schedule.assign_server(permit.number, *working, now);
     }

@@ -50,7 +50,7 @@ pub(super) struct WindowBounds {
 /// The adaptive limit on the connections to one server, and that server's recent failures.
 #[derive(Debug)]
 pub(super) struct ConcurrencyWindow {
-    /// The number of allowed connections, before `limit` and `share` are applied.
+    /// The number of allowed connections, before `limit` is applied.
     window: u32,
     /// The window of a server that is new, or has recovered.
     window_start: u32,
@@ -59,10 +59,8 @@ pub(super) struct ConcurrencyWindow {
     /// When the server last refused a connection while others worked, unless mail has arrived
     /// since.
     refused_at: Option<ScheduleTime>,
-    /// The configured maximum of connections to the server, for the whole fleet.
+    /// The configured maximum of connections from this host to the server.
     limit: ConnectionLimit,
-    /// The part of the fleet's connection limit that this host may use.
-    share: u32,
     /// The number of current connections, whether opening, busy or idle.
     pub(super) connections: u32,
     /// From this time on, one more connection than the window allows may be started.
@@ -117,7 +115,6 @@ impl ConcurrencyWindow {
             window_start: window,
             growth_at: ScheduleTime::EPOCH,
             limit,
-            share: u32::MAX,
             connections: 0,
             extra_at: ScheduleTime::EPOCH,
             refused_at: None,
@@ -149,36 +146,16 @@ impl ConcurrencyWindow {
 
     /// Returns how many connections are allowed now, provided that the server works.
     pub(super) fn window(&self) -> u32 {
-        self.window.min(self.connections_max())
+        self.window.min(self.limit())
     }
 
-    /// Returns the most connections that the limit and this host's share allow, regardless of the
-    /// window.
-    pub(super) fn connections_max(&self) -> u32 {
-        self.limit.connections().min(self.share)
-    }
-
+    /// Returns the most connections that are allowed, regardless of the window.
     pub(super) fn limit(&self) -> u32 {
         self.limit.connections()
     }
 
     pub(super) fn set_limit(&mut self, limit: ConnectionLimit) {
         self.limit = limit;
-    }
-
-    pub(super) fn share(&self) -> u32 {
-        self.share
-    }
-
-    pub(super) fn set_share(&mut self, share: u32) {
-        self.share = share;
-    }
-
-    /// Returns whether this host has used up its share although the server would accept more
-    /// connections, or has no share while the server needs a probe.
-    pub(super) fn needs_larger_share(&self) -> bool {
-        let useful = if self.failing.is_some() { 1 } else { self.window };
-        self.connections >= self.share && self.share < useful.min(self.limit.connections())
     }
 
     /// Adds the limit of another destination that uses this server. The strictest limit applies.
@@ -188,7 +165,7 @@ impl ConcurrencyWindow {
 
     pub(super) fn may_open(&self, now: ScheduleTime) -> bool {
         match &self.failing {
-            Some(failing) => self.connections < self.connections_max() && failing.may_probe(now),
+            Some(failing) => self.connections < self.limit() && failing.may_probe(now),
             None => self.connections < self.window(),
         }
     }
@@ -253,7 +230,7 @@ impl ConcurrencyWindow {
     /// Returns whether a connection that is already counted may try the server, which may have
     /// failed in the meantime. If a probe is due, this connection becomes the probe.
     pub(super) fn may_try(&mut self, serial: u64, now: ScheduleTime) -> bool {
-        let is_allowed = self.connections <= self.connections_max();
+        let is_allowed = self.connections <= self.limit();
         let Some(failing) = &mut self.failing else { return is_allowed };
         if failing.may_probe(now) {
             failing.prober = Some(serial);
@@ -296,7 +273,7 @@ impl ConcurrencyWindow {
             // A success while the window is not full does not prove that more connections would
             // work.
             None if self.connections < self.window || now < self.growth_at => {}
-            None => self.window += u32::from(self.window < self.limit.connections()),
+            None => self.window += u32::from(self.window < self.limit()),
         }
         failing.is_some()
     }

@@ -30,8 +30,7 @@ pub(super) struct Connection {
 
 impl<I: Id> Schedule<I> {
     /// Chooses the server for a connection that is about to be opened. `servers` has the
-    /// identifying address of each server, in order. `share` returns how many of the connections to
-    /// a server this host may use.
+    /// identifying address of each server, in order.
     ///
     /// Returns the position of the first server that works. If that server has all allowed
     /// connections, or none works, the result is `None`, and the caller puts the job back to wait
@@ -42,13 +41,12 @@ impl<I: Id> Schedule<I> {
         &mut self,
         permit: &Permit,
         servers: &[SocketAddr],
-        share: impl Fn(SocketAddr, u32) -> u32,
         now: Instant,
     ) -> Option<usize> {
         let now = self.epoch.floor(now);
         let old = server_at(&self.open, permit)?;
         let queue = self.jobs.destinations.get(permit.number)?;
-        let (limit, numbers) = (queue.limit, self.servers.find_or_add(servers, queue, share));
+        let (limit, numbers) = (queue.limit, self.servers.find_or_add(servers, queue));
         let mut in_order: Vec<(usize, u32)> = numbers.iter().copied().enumerate().collect();
         let hangs = |server: &Server| server.concurrency.hangs(now);
         in_order.sort_by_key(|(_, number)| self.servers.rows.get(*number).is_some_and(hangs));
@@ -61,7 +59,7 @@ impl<I: Id> Schedule<I> {
                 false => {
                     full.is_none()
                         && server.may_open(now)
-                        && server.concurrency.connections < server.concurrency.connections_max()
+                        && server.concurrency.connections < server.concurrency.limit()
                 }
             };
             if may_open {

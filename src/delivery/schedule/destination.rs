@@ -182,10 +182,6 @@ impl DestinationQueue {
         self.throttle.as_mut().map(|throttle| &mut throttle.concurrency)
     }
 
-    pub(super) fn is_suspended(&self) -> bool {
-        self.concurrency().is_some_and(|concurrency| concurrency.failing().is_some())
-    }
-
     /// Returns whether the destination has a due job, and its throttle allows a new connection.
     pub(super) fn needs_connection<K>(&self, slab: &Slab<K>, now: ScheduleTime) -> bool {
         self.concurrency().is_none_or(|concurrency| concurrency.may_open(now))

@@ -25,11 +25,11 @@ mod housekeeping;
 mod index;
 mod job;
 mod jobs;
-mod load;
 mod obstacle;
 mod operate;
 mod priority;
 pub mod retry;
+mod scan;
 mod server;
 mod servers;
 mod summary;
@@ -58,8 +58,8 @@ use time::{Epoch, ScheduleTime};
 pub(crate) use backup::avoid_failing;
 pub use job::Recipients;
 pub use jobs::Jobs;
-pub use load::{ServerLoad, scan_pause, server_loads};
 pub use operate::Removal;
+pub use scan::scan_pause;
 pub use summary::{
     Counts, DestinationCounts, DestinationSummary, FailingSummary, JobState, JobSummary,
     ServerSummary, recipients, summary,

@@ -1,7 +1,6 @@
 //! Changes that operators make to the queue.
 
 use std::collections::HashMap;
-use std::net::SocketAddr;
 use std::time::Instant;
 
 use mxfleet_base::smtp::Destination;
@@ -118,12 +117,10 @@ impl<I: Id> Schedule<I> {
         Removal::Removed(recipients)
     }
 
-    /// Updates the connection limits of all destinations and their servers. `share` computes this
-    /// host's connection share from a server's address and fleet-wide limit.
+    /// Updates the connection limits of all destinations and their servers.
     pub(crate) fn set_limits(
         &mut self,
         limit: impl Fn(&Destination) -> ConnectionLimit,
-        share: impl Fn(SocketAddr, u32) -> u32,
         now: Instant,
     ) {
         let mut limits: HashMap<u32, ConnectionLimit> = HashMap::new();
@@ -135,7 +132,6 @@ impl<I: Id> Schedule<I> {
         for (number, limit) in limits {
             if let Some(server) = self.servers.rows.get_mut(number) {
                 server.concurrency.set_limit(limit);
-                server.update_share(&share);
                 self.servers.update(number, self.epoch.floor(now));
             }
         }

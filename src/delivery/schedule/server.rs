@@ -65,18 +65,10 @@ impl Server {
         self.concurrency.failing().is_some()
     }
 
-    /// Limits the connections to this host's connection share. Generated mail has no fleet-wide
-    /// limit.
-    pub(super) fn update_share(&mut self, share: impl Fn(SocketAddr, u32) -> u32) {
-        if let Some(key) = self.key.filter(|key| !key.is_generated) {
-            self.concurrency.set_share(share(key.address, self.concurrency.limit()));
-        }
-    }
-
     /// Returns an idle connection to close, if more connections are open than allowed.
     pub(super) fn excess_connection(&self) -> Option<u64> {
         let open = (self.concurrency.connections as usize).saturating_sub(self.closing.len());
-        self.idle.first().copied().filter(|_| open > self.concurrency.connections_max() as usize)
+        self.idle.first().copied().filter(|_| open > self.concurrency.limit() as usize)
     }
 
     /// Returns an idle connection that can be closed to make room for a waiting destination.

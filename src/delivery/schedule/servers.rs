@@ -40,12 +40,11 @@ impl Servers {
     }
 
     /// Returns the row numbers of a destination's servers at `addresses`, and adds the missing
-    /// rows. `share` computes how many connections to a server this host may use.
+    /// rows.
     pub(super) fn find_or_add(
         &mut self,
         addresses: &[SocketAddr],
         queue: &DestinationQueue,
-        share: impl Fn(SocketAddr, u32) -> u32,
     ) -> Vec<u32> {
         let is_generated = queue.destination.relayed_domain().is_none();
         let (limit, uses_proxy) = (queue.limit, queue.addressing.uses_proxy);
@@ -56,7 +55,6 @@ impl Servers {
             let number = known.unwrap_or_else(|| self.add(Some(key), limit));
             if let Some(server) = self.rows.get_mut(number) {
                 server.concurrency.add_limit(limit);
-                server.update_share(&share);
                 server.concurrency.hasten_probe(queue.arrived_at, &self.bounds);
             }
             found.push(number);

@@ -51,9 +51,7 @@ pub struct ServerSummary {
     pub connections: u32,
     /// The concurrency window: how many connections this host may have to the server now.
     pub window: u32,
-    /// The part of the fleet's connection limit that this host may use.
-    pub share: u32,
-    /// The maximum number of connections from the whole fleet to the server.
+    /// The maximum number of connections from this host to the server.
     pub limit: u32,
 }
 
@@ -249,12 +247,11 @@ pub(crate) fn count_destinations<I: Id>(
 
 fn server_summary(server: &Server) -> Option<ServerSummary> {
     let address = server.key?.address;
-    let (concurrency, limit) = (&server.concurrency, server.concurrency.limit());
+    let concurrency = &server.concurrency;
     Some(ServerSummary {
         address,
         connections: concurrency.connections,
         window: concurrency.window(),
-        share: concurrency.share().min(limit),
-        limit,
+        limit: concurrency.limit(),
     })
 }

@@ -5,7 +5,6 @@
 //! implementations.
 
 use std::collections::BTreeSet;
-use std::net::SocketAddr;
 
 use futures_util::future::BoxFuture;
 use mxfleet_base::smtp::{Destination, Envelope, Failure};
@@ -112,12 +111,6 @@ pub trait LocalDelivery: Send + Sync + 'static {
         message: &'a LoadedMessage,
         recipients: &'a [u32],
     ) -> BoxFuture<'a, Result<AttemptResults, Failure>>;
-}
-
-/// Limits the connections of the whole fleet to a server.
-pub trait ConnectionShares: Send + Sync + 'static {
-    /// Returns how many of the fleet's `limit` connections to a server this host may use.
-    fn share(&self, server: SocketAddr, limit: u32) -> u32;
 }
 
 /// The parties that must know which messages may have been delivered if this process dies: the next

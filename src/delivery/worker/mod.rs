@@ -66,8 +66,7 @@ use expiry::ExpirySearch;
 
 pub use crashes::{CrashCounts, PreviousExit};
 pub use interface::{
-    ConnectionShares, DelayReport, DelayedRecipients, Holders, LocalDelivery, Recovery,
-    ReportOutcome, Reporter,
+    DelayReport, DelayedRecipients, Holders, LocalDelivery, Recovery, ReportOutcome, Reporter,
 };
 pub use operate::OperateError;
 pub use results::truncate_reply;
@@ -98,8 +97,6 @@ pub struct QueueManagerParts {
     pub return_paths: Arc<dyn ReturnPaths>,
     /// The clock that measures the age of messages.
     pub clock: Arc<QueueClock>,
-    /// This host's shares of the fleet's connections to each server.
-    pub connections: Arc<dyn ConnectionShares>,
     /// The interface to the hosts that hold copies of this host's messages.
     pub holders: Arc<dyn Holders>,
     /// The crash count of each message, by which poison messages are found.
@@ -234,11 +231,6 @@ impl QueueManager {
         }
     }
 
-    /// Applies the current connection limits and connection shares to the schedule.
-    pub fn apply_limits(&self) {
-        self.engine.apply_limits();
-    }
-
     /// Calls `read` with the schedule. The queue is locked meanwhile, so `read` must be quick.
     pub fn with_schedule<R>(&self, read: impl FnOnce(&Schedule<EntryId>) -> R) -> R {
         read(&self.engine.lock().schedule)
@@ -356,8 +348,7 @@ impl Engine {
         self.update(|state, now| {
             let view = self.parts.cluster.view();
             let limit = |destination: &Destination| connection_limit(&view, destination);
-            let share = |server, limit| self.parts.connections.share(server, limit);
-            state.schedule.set_limits(limit, share, now);
+            state.schedule.set_limits(limit, now);
         });
     }
 
@@ -387,8 +378,7 @@ impl Engine {
     /// Returns the index in `servers` of the server that the connection may be opened to now. An
     /// empty `servers` records that the destination has no server.
     fn choose_server(self: &Arc<Self>, permit: &Permit, servers: &[SocketAddr]) -> Option<usize> {
-        let share = |server, limit| self.parts.connections.share(server, limit);
-        self.update(|state, now| state.schedule.choose_server(permit, servers, share, now))
+        self.update(|state, now| state.schedule.choose_server(permit, servers, now))
     }
 
     /// Changes the state under the lock, then starts the deliveries that have become possible.

@@ -131,9 +131,8 @@ impl RouteServers {
             let servers: Vec<SocketAddr> =
                 untried.iter().map(|server| self.hops[*server].server).collect();
             let chosen = engine.update(|state, now| {
-                let share = |server, limit| engine.parts.connections.share(server, limit);
-                let chosen = state.schedule.choose_server(permit, &servers, share, now);
-                self.avoid_failing(engine, state, permit, tried, now);
+                let chosen = state.schedule.choose_server(permit, &servers, now);
+                self.avoid_failing(state, permit, tried, now);
                 chosen
             });
             tried.has_skipped |= chosen != Some(0);
@@ -196,7 +195,7 @@ impl RouteServers {
         match tried.down.get(&server).filter(|_| are_down) {
             Some(error) => engine.update(|state, now| {
                 state.schedule.record_failure(permit, error, now);
-                self.avoid_failing(engine, state, permit, tried, now);
+                self.avoid_failing(state, permit, tried, now);
             }),
             None if tried.own_error.is_none() => tried.blame_destination(),
             None => {}
@@ -251,7 +250,6 @@ impl RouteServers {
     /// to.
     fn avoid_failing(
         &self,
-        engine: &Engine,
         state: &mut QueueState,
         permit: &Permit,
         tried: &TriedServers,
@@ -259,8 +257,7 @@ impl RouteServers {
     ) {
         if tried.has_moved {
             let servers: Vec<SocketAddr> = self.hops.iter().map(|hop| hop.server).collect();
-            let share = |server, limit| engine.parts.connections.share(server, limit);
-            schedule::avoid_failing(&mut state.schedule, permit, &servers, share, now);
+            schedule::avoid_failing(&mut state.schedule, permit, &servers, now);
         }
     }
 

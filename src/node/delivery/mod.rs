@@ -16,7 +16,6 @@ use mxfleet_cluster::Cluster;
 use mxfleet_delivery::client::Client;
 use mxfleet_delivery::route::Router;
 use mxfleet_delivery::worker::{self, CrashCounts, Holders, QueueManager};
-use mxfleet_fleet::connections::FleetConnections;
 use mxfleet_reports::blacklist::EventRecorder;
 use mxfleet_reports::bounce::verp::{ProcessedBounces, VerpReceiver, VerpRecords, VerpSender};
 use mxfleet_reports::bounce::{
@@ -57,7 +56,6 @@ pub(crate) struct Delivery {
     pub(crate) inbox: Arc<Inbox>,
 
     verp: Arc<VerpReceiver>,
-    connections: Arc<FleetConnections>,
 }
 
 impl Delivery {
@@ -87,9 +85,7 @@ impl Delivery {
             limits: Arc::clone(&limits),
         });
 
-        let connections = Arc::new(FleetConnections::new(cluster.clone()));
         let queue = QueueManager::new(worker::QueueManagerParts {
-            connections: Arc::<FleetConnections>::clone(&connections),
             reporter: Arc::new(ResultReporter {
                 known: parts.known,
                 notifier: Arc::clone(&notifier),
@@ -115,7 +111,7 @@ impl Delivery {
             log,
             limits,
         });
-        Self { queue, inbox, verp, connections }
+        Self { queue, inbox, verp }
     }
 
     /// Keeps the queue paused, delivering nothing, until `stop` is canceled.
@@ -125,10 +121,6 @@ impl Delivery {
 
     /// Delivers queued mail until `stop` is canceled.
     pub(crate) async fn run(self, stop: CancellationToken) {
-        tokio::join!(
-            self.queue.run(stop.clone()),
-            self.verp.run(stop.clone()),
-            self.connections.run(&self.queue, stop),
-        );
+        tokio::join!(self.queue.run(stop.clone()), self.verp.run(stop));
     }
 }

@@ -56,3 +56,21 @@ fn a_changed_option_applies_to_the_next_message() {
     let line = node.await_log("to=<second@acme.test>");
     assert!(line.contains("status=sent") && server.connections() == 2, "{line}");
 }
+
+#[test]
+fn a_backlog_of_two_domains_stays_within_the_limit_of_their_server() {
+    const MESSAGES: usize = 30;
+    let server = Sink::start();
+    let mut node = Node::with(&Setup { is_paused: true, ..Setup::default() });
+    for domain in ["acme.test", "bolt.test"] {
+        node.serve(domain, &server.route());
+        node.admin(&["domain", "set", domain, "--connections-max", "2"]);
+        (0..MESSAGES).for_each(|sender| send(&node, sender, &format!("jane@{domain}")));
+    }
+    let config = std::fs::read_to_string(node.config()).unwrap();
+    std::fs::write(node.config(), config.replace("paused = true\n", "")).unwrap();
+    assert!(node.terminate().success());
+    node.restart();
+    server.await_count(2 * MESSAGES, SOON);
+    assert!(server.open_max() <= 2, "{} connections", server.open_max());
+}

@@ -37,7 +37,7 @@ fn the_window_grows_when_it_is_fully_used() {
 }
 
 #[test]
-fn the_window_never_exceeds_the_limit_or_the_share() {
+fn the_window_never_exceeds_the_limit() {
     let mut concurrency = busy(4, 6);
     for serial in 4..100 {
         (0..50).for_each(|_| _ = concurrency.record_success(0, ScheduleTime::EPOCH));
@@ -46,23 +46,8 @@ fn the_window_never_exceeds_the_limit_or_the_share() {
         }
     }
     assert_eq!((concurrency.window(), concurrency.connections), (6, 6));
-    concurrency.set_share(5);
-    assert!(concurrency.needs_larger_share());
     concurrency.set_limit(ConnectionLimit::Own(2));
-    assert_eq!((concurrency.window(), concurrency.needs_larger_share()), (2, false));
-    concurrency.set_share(0);
-    assert_eq!((concurrency.window(), concurrency.needs_larger_share()), (0, true));
-}
-
-#[test]
-fn a_host_asks_for_a_connection_to_probe_a_failing_server() {
-    let mut concurrency = busy(1, 2);
-    concurrency.record_failure(0, 0, &failure(ScheduleTime::from_ms(1000)));
-    concurrency.set_share(1);
-    assert!(!concurrency.needs_larger_share());
-    concurrency.close(0, ScheduleTime::from_ms(1000));
-    concurrency.set_share(0);
-    assert!(concurrency.needs_larger_share());
+    assert_eq!(concurrency.window(), 2);
 }
 
 #[test]

@@ -47,7 +47,7 @@ fn a_lower_limit_closes_connections_at_once() {
     let mut world = World::new(100);
     world.fresh("a.test", 100);
     let opened = world.open();
-    world.schedule.set_limits(|_| ConnectionLimit::Default(2), all, world.now);
+    world.schedule.set_limits(|_| ConnectionLimit::Default(2), world.now);
     let mut open = opened.len();
     for (permit, ticket) in opened {
         world.delivered(&permit, ticket);
@@ -86,7 +86,7 @@ fn one_slow_destination_among_a_thousand_delays_no_other() {
 #[test]
 fn destinations_share_the_connections_when_all_are_in_use() {
     let mut world = World::new(40);
-    world.schedule.set_limits(|_| ConnectionLimit::Default(1000), all, world.now);
+    world.schedule.set_limits(|_| ConnectionLimit::Default(1000), world.now);
     for domain in ["a.test", "b.test"] {
         world.fresh(domain, 100_000);
     }

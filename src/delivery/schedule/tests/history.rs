@@ -77,7 +77,7 @@ impl History {
             _ => vec![first],
         };
         let World { schedule, now, .. } = &mut self.world;
-        if schedule.choose_server(&permit, &servers, all, *now).is_some() {
+        if schedule.choose_server(&permit, &servers, *now).is_some() {
             self.busy.push((permit, ticket));
         } else if servers.is_empty() {
             self.world.unreachable(permit, ticket);

@@ -130,11 +130,6 @@ impl World {
     }
 }
 
-/// The share of the only host.
-fn all(_: SocketAddr, limit: u32) -> u32 {
-    limit
-}
-
 /// What is left of a job that was deferred because of its message.
 fn rest(recipients: Recipients, due: Instant) -> DeferredJob {
     DeferredJob { recipients, due, deferred_by: DeferredBy::Message }
@@ -160,7 +155,7 @@ fn fresh_mail_goes_first_without_starving_the_backlog() {
     let mut world = World::new(100);
     let backlog: BTreeSet<u32> =
         (0..100).map(|_| world.add("a.test", Due::At(world.now))).collect();
-    world.schedule.set_limits(|_| ConnectionLimit::Default(1), all, world.now);
+    world.schedule.set_limits(|_| ConnectionLimit::Default(1), world.now);
     let fresh: BTreeSet<u32> = world.fresh("a.test", 100).into_iter().collect();
     let (permit, ticket) = world.open_one();
     let order = world.drain(permit, ticket);

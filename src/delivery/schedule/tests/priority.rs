@@ -9,8 +9,9 @@ fn tarpit() -> (World, Vec<(Permit, Ticket<u32>)>) {
     world.fresh("a.test", 4);
     let open = world.open();
     for (permit, _) in &open {
-        world.schedule.choose_server(permit, &[server(1)], |_, _| 4, world.now).unwrap();
+        world.schedule.choose_server(permit, &[server(1)], world.now).unwrap();
     }
+    world.schedule.set_limits(|_| ConnectionLimit::Default(4), world.now);
     world.fresh("a.test", 30);
     world.is_reputable = true;
     (world, open)
@@ -40,7 +41,7 @@ fn junk_yields_to_reputable_mail_of_another_domain_that_is_in_the_tarpit_too() {
     let (other, _junk) = world.open_one();
     world.delivered(&permit, ticket);
     world.schedule.record_close(permit, world.now);
-    world.schedule.choose_server(&other, &[server(1)], |_, _| 4, world.now).unwrap();
+    world.schedule.choose_server(&other, &[server(1)], world.now).unwrap();
     world.fresh("b.test", 5);
     world.is_reputable = true;
     let good = world.add("b.test", Due::Fresh);

@@ -22,7 +22,7 @@ impl Small {
     /// Open all connections that the schedule allows.
     fn connect(&mut self, world: &mut World) {
         for (permit, ticket) in world.open() {
-            if world.schedule.choose_server(&permit, &[server(1)], all, world.now).is_none() {
+            if world.schedule.choose_server(&permit, &[server(1)], world.now).is_none() {
                 world.schedule.give_back(ticket, world.now);
                 world.schedule.record_close(permit, world.now);
             } else if self.open.len() == self.most {
@@ -90,7 +90,7 @@ fn a_server_that_refuses_some_connections_keeps_the_others_busy() {
 #[test]
 fn domains_of_one_server_take_turns() {
     let mut world = World::new(1000);
-    world.schedule.set_limits(|_| ConnectionLimit::Default(2), all, world.now);
+    world.schedule.set_limits(|_| ConnectionLimit::Default(2), world.now);
     world.fresh("large.test", 1000);
     let mut small = Small::new(20);
     small.connect(&mut world);
@@ -119,10 +119,10 @@ fn a_server_has_the_strictest_limit_of_its_domains() {
         (&["a.test", "loose.test", "strict.test"], 2),
     ] {
         domains.iter().for_each(|domain| _ = world.fresh(domain, 100));
-        world.schedule.set_limits(limit, all, world.now);
+        world.schedule.set_limits(limit, world.now);
         let mut small = Small::new(100);
         small.connect(&mut world);
-        world.schedule.set_limits(limit, all, world.now);
+        world.schedule.set_limits(limit, world.now);
         let window = world.destination("a.test").server.unwrap().window;
         assert_eq!(window, expected, "{domains:?}");
         for (permit, ticket) in small.open {
@@ -141,12 +141,12 @@ fn a_domain_with_a_second_server_does_not_wait_for_the_first() {
     for (permit, ticket) in world.open() {
         let has_second = permit.destination().domain() == "two.test";
         let mut servers = if has_second { vec![server(1), server(2)] } else { vec![server(1)] };
-        let mut chosen = world.schedule.choose_server(&permit, &servers, all, world.now);
+        let mut chosen = world.schedule.choose_server(&permit, &servers, world.now);
         if chosen == Some(0) {
             tried += 1;
             world.schedule.record_failure(&permit, &REFUSED, world.now);
             servers.remove(0);
-            chosen = world.schedule.choose_server(&permit, &servers, all, world.now);
+            chosen = world.schedule.choose_server(&permit, &servers, world.now);
         }
         if chosen.is_some() {
             delivered += world.drain(permit, ticket).len();
@@ -164,14 +164,14 @@ fn a_domain_with_a_second_server_does_not_wait_for_the_first() {
 fn idle_connections_of_other_domains_make_room() {
     let mut world = World::new(1000);
     world.fresh("a.test", 1);
-    world.schedule.set_limits(|_| ConnectionLimit::Default(1), all, world.now);
+    world.schedule.set_limits(|_| ConnectionLimit::Default(1), world.now);
     let (idle, ticket) = world.open_one();
-    assert_eq!(world.schedule.choose_server(&idle, &[server(1)], all, world.now), Some(0));
+    assert_eq!(world.schedule.choose_server(&idle, &[server(1)], world.now), Some(0));
     world.delivered(&idle, ticket);
     assert!(matches!(world.schedule.take_next(&idle, 1, world.now), AfterJob::Idle));
     world.fresh("b.test", 1);
     let (permit, ticket) = world.open_one();
-    assert_eq!(world.schedule.choose_server(&permit, &[server(1)], all, world.now), None);
+    assert_eq!(world.schedule.choose_server(&permit, &[server(1)], world.now), None);
     world.schedule.give_back(ticket, world.now);
     world.schedule.record_close(permit, world.now);
     assert!(
@@ -187,19 +187,13 @@ fn a_domain_with_equal_servers_uses_the_one_with_a_free_connection() {
     let mut world = World::new(1000);
     world.fresh("busy.test", 1);
     world.fresh("a.test", 2);
-    world.schedule.set_limits(|_| ConnectionLimit::Default(1), all, world.now);
+    world.schedule.set_limits(|_| ConnectionLimit::Default(1), world.now);
     let mut opened = world.open();
     let ((first, ticket), (busy, _ticket)) = (opened.pop().unwrap(), opened.pop().unwrap());
-    assert_eq!(world.schedule.choose_server(&busy, &[server(2)], all, world.now), Some(0));
-    assert_eq!(
-        world.schedule.choose_server(&first, &[server(1), server(2)], all, world.now),
-        Some(0)
-    );
+    assert_eq!(world.schedule.choose_server(&busy, &[server(2)], world.now), Some(0));
+    assert_eq!(world.schedule.choose_server(&first, &[server(1), server(2)], world.now), Some(0));
     world.delivered(&first, ticket);
     world.schedule.record_close(first, world.now);
     let (second, _ticket) = world.open_one();
-    assert_eq!(
-        world.schedule.choose_server(&second, &[server(2), server(1)], all, world.now),
-        Some(1)
-    );
+    assert_eq!(world.schedule.choose_server(&second, &[server(2), server(1)], world.now), Some(1));
 }

@@ -6,7 +6,7 @@ use super::*;
 /// The only connection that may be opened now. It leads to the shared server.
 fn connect(world: &mut World) -> (Permit, Ticket<u32>) {
     let (permit, ticket) = world.open_one();
-    assert_eq!(world.schedule.choose_server(&permit, &[server(1)], all, world.now), Some(0));
+    assert_eq!(world.schedule.choose_server(&permit, &[server(1)], world.now), Some(0));
     (permit, ticket)
 }
 
@@ -49,7 +49,7 @@ fn a_server_is_back_even_if_it_rejects_the_destination_that_probes_it() {
     world.unreachable(permit, ticket);
     world.fresh("good.test", 1);
     let (permit, ticket) = world.open_one();
-    assert_eq!(world.schedule.choose_server(&permit, &[server(1)], all, world.now), None);
+    assert_eq!(world.schedule.choose_server(&permit, &[server(1)], world.now), None);
     world.schedule.give_back(ticket, world.now);
     world.schedule.record_close(permit, world.now);
     world.advance(Duration::from_secs(10));
@@ -65,14 +65,14 @@ fn a_destination_with_all_connections_gives_one_up_after_its_next_message() {
     world.fresh("slow.test", 100);
     let mut busy = world.open();
     for (permit, _) in &busy {
-        assert_eq!(world.schedule.choose_server(permit, &[server(1)], all, world.now), Some(0));
+        assert_eq!(world.schedule.choose_server(permit, &[server(1)], world.now), Some(0));
     }
     world.fresh("good.test", 1);
     let (permit, ticket) = world.open_one();
-    assert_eq!(world.schedule.choose_server(&permit, &[server(1)], all, world.now), None);
+    assert_eq!(world.schedule.choose_server(&permit, &[server(1)], world.now), None);
     world.schedule.give_back(ticket, world.now);
     world.schedule.record_close(permit, world.now);
-    world.schedule.set_limits(|_| ConnectionLimit::Default(5), all, world.now);
+    world.schedule.set_limits(|_| ConnectionLimit::Default(5), world.now);
     let (permit, ticket) = busy.remove(0);
     world.delivered(&permit, ticket);
     assert!(matches!(world.schedule.take_next(&permit, 1, world.now), AfterJob::Close));

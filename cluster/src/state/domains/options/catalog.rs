@@ -14,8 +14,8 @@ macro_rules! domain_options {
             [value_name = "POLICY"]
             tls: $crate::TlsPolicy = TlsPolicy::Opportunistic, check: pinned_names;
 
-            /// Maximum number of connections from all hosts together to each of the domain's
-            /// servers; 0 restores the setting delivery.connections_max
+            /// Maximum number of connections from each host to each of the domain's servers;
+            /// 0 restores the setting delivery.connections_max
             [value_name = "COUNT"]
             connections_max: Option<u32> = None, check: connections;
 

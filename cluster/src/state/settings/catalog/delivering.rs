@@ -36,7 +36,7 @@ super::settings! {
         CONNECTIONS_MAX: u64 {
             name: "delivery.connections_max", default: "20",
             kind: SettingKind::Count { min: 1, max: 1000 },
-            about: "maximum number of connections from all hosts together to a customer's server, \
+            about: "maximum number of connections from each host to a customer's server, \
                     unless a domain of the server has its own limit",
             caution: "too low: a backlog takes longer to deliver; too high: small servers reject \
                       our connections",

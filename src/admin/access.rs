@@ -53,7 +53,7 @@ pub fn required_permission(call: &Call) -> Permission {
             | CustomerCall::Remove { .. } => Provision,
         },
         Call::Domain(call) => domain_permission(call),
-        Call::Top | Call::Stats(_) => Read,
+        Call::Stats(_) => Read,
         Call::Trace(_) | Call::Explain(_) => Inspect,
         Call::Queues(QueuesCall { call, .. }) | Call::Queue(call) => queue_permission(call),
         Call::Blacklist(call) => blacklist_permission(call),

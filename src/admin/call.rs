@@ -53,8 +53,6 @@ pub enum Call {
         problem."
     )]
     Doctor,
-    /// Watch the rates, queues and failing servers of all hosts
-    Top,
     /// Show how much mail was accepted, rejected, delivered and queued
     Stats(StatsCall),
     /// List, retry, hold and delete queued mail, on all hosts

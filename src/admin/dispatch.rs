@@ -12,11 +12,10 @@ use super::queue::QueuesCall;
 use super::queue::fleet::FleetQueues;
 use super::stats::{self, FleetStats};
 use super::survey::SurveyReport;
-use super::top::FleetLoad;
 use super::trace::FleetTrace;
 use super::{
     Admin, blacklist, cluster, customers, desired, domains, explain, forget, hosts, migrations,
-    names, notices, notifications, operators, probe, queue, senders, settings, survey, top, trace,
+    names, notices, notifications, operators, probe, queue, senders, settings, survey, trace,
 };
 
 answers! {
@@ -26,7 +25,6 @@ answers! {
     Probe(call) => Vec<ProbeRow> = probe::probe(admin, &call).await?;
     Stats(call) => FleetStats = stats::answer(admin, call).await?;
     Survey(call) => SurveyReport = survey::answer(admin, &call).await?;
-    Top => FleetLoad = top::load(admin).await;
     Trace(call) => FleetTrace = {
         let found = trace::search(&admin.trace, &call, None).await?;
         admin.audit.record_trace_search(&options.actor, &call, &found);
@@ -64,8 +62,8 @@ mod tests {
 
     #[test]
     #[cfg(debug_assertions)]
-    #[should_panic(expected = "the answer to Top is not")]
+    #[should_panic(expected = "the answer to Doctor is not")]
     fn a_client_that_expects_another_type_fails_even_if_the_json_would_fit() {
-        check_answer_type::<serde_json::Value>(&Call::Top);
+        check_answer_type::<serde_json::Value>(&Call::Doctor);
     }
 }

@@ -61,7 +61,6 @@ pub mod stats;
 mod steps;
 pub mod survey;
 pub mod time;
-pub mod top;
 pub mod trace;
 pub mod turns;
 
@@ -98,7 +97,6 @@ use mxfleet_service::mx::mta_sts::Policies;
 use mxfleet_service::probe::Probes;
 use mxfleet_service::retention::Retention;
 
-use self::top::LoadHandler;
 use self::trace::TraceHandler;
 
 /// The parts of a node that admin calls use.
@@ -139,8 +137,6 @@ pub struct Admin {
     /// The recorder that holds the recipient rejections that this node has not reported to the
     /// fleet yet.
     pub blacklist: EventRecorder,
-    /// The query for the load of every node.
-    pub loads: QueryAll<LoadHandler>,
     /// The query to every node for recipient rejections that do not count toward the blacklist.
     pub uncounted: QueryAll<domains::UncountedHandler>,
     /// The query that inspects or changes the queue of every node.

@@ -6,7 +6,7 @@ use clap::Command;
 
 /// The headings of `mxfleet --help`, each with its commands. The most frequently used come first.
 pub const COMMAND_GROUPS: [(&str, &[&str]); 6] = [
-    ("Watch the fleet", &["doctor", "top", "stats", "health"]),
+    ("Watch the fleet", &["doctor", "stats", "health"]),
     ("Help with mail", &["trace", "queue", "explain", "blacklist", "probe", "sender", "forget"]),
     ("Serve customers", &["customer", "domain", "notification", "notice"]),
     ("Manage hosts and MX names", &["host", "cluster", "name", "migration", "survey"]),

@@ -51,7 +51,6 @@ mod sender;
 mod settings;
 mod stats;
 mod survey;
-mod top;
 mod trace;
 
 use std::ffi::OsString;
@@ -230,7 +229,6 @@ fn run_call(call: Call, client: &AdminClient, output: Output) -> anyhow::Result<
         Call::Customer(call) => customer::run(call, client, output),
         Call::Domain(call) => domain::run(call, client, output),
         Call::Doctor => doctor::run(client, output).map(drop),
-        Call::Top => top::run(client, output),
         Call::Trace(call) => trace::run(call, client, output),
         Call::Queues(call) => queue::run(call, client, output),
         Call::Queue(call) => queue::run(QueuesCall { host: None, call }, client, output),

@@ -178,13 +178,6 @@ impl StatusLine {
     }
 }
 
-/// Returns the terminal's size in columns and rows, or 80 by 24 if the size is unknown.
-pub(super) fn terminal_size() -> (usize, usize) {
-    let size = rustix::termios::tcgetwinsize(std::io::stdout()).ok();
-    let size = size.filter(|size| size.ws_col > 0 && size.ws_row > 0);
-    size.map_or((80, 24), |size| (usize::from(size.ws_col), usize::from(size.ws_row)))
-}
-
 /// Returns the width of the terminal behind `stream`, or `None` for a file or pipe.
 fn terminal_width(stream: &(impl IsTerminal + AsFd)) -> Option<u16> {
     let size = stream.is_terminal().then(|| rustix::termios::tcgetwinsize(stream).ok());

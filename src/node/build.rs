@@ -10,7 +10,6 @@ use mxfleet_admin::desired::Drafts;
 use mxfleet_admin::domains::UncountedHandler;
 use mxfleet_admin::queue::{QueueHandler, etrn_forwarder};
 use mxfleet_admin::quotas::Quotas;
-use mxfleet_admin::top::LoadHandler;
 use mxfleet_admin::trace::{SEARCHES_MAX, TraceHandler};
 use mxfleet_admin::turns::Turns;
 use mxfleet_base::authentication::Authenticator;
@@ -276,7 +275,6 @@ impl Node {
         let admin = Admin {
             node: name.clone(),
             console: config.console.as_ref().map(|console| console.url(&config.node.hostname)),
-            loads: QueryAll::new(cluster.clone(), name, LoadHandler { queue: queue.clone() }),
             uncounted: QueryAll::new(cluster.clone(), name, UncountedHandler(client.clone())),
             queues,
             trace: traces.clone(),

@@ -44,8 +44,6 @@ impl Topic {
     pub const TRACE: Self = Self(5);
     /// The topic for calls about the mail queue of a node.
     pub const QUEUE: Self = Self(6);
-    /// The topic for queries about the load of a node.
-    pub const LOAD: Self = Self(7);
     /// The topic for keeping copies of queued mail on other nodes.
     pub const COPIES: Self = Self(8);
     /// The topic for replicating trace records to other nodes.

@@ -10,7 +10,7 @@ use mxfleet_cluster::{AuditEvent, AuditKind, UnixTime};
 const WAITING_MAX: usize = 10_000;
 /// The most events of one actor and kind that are accepted until the buffer has been emptied.
 const EVENTS_PER_ACTOR_MAX: usize = 500;
-/// A search that is repeated within this time, as in `trace --follow`, is not recorded again.
+/// A search that is repeated within this time, as by reloading a page, is not recorded again.
 const SEARCH_REPEAT_WINDOW: Duration = Duration::from_mins(1);
 /// The most searches that are remembered to detect repeats. Further searches are recorded each
 /// time.
@@ -130,7 +130,7 @@ mod tests {
     use super::*;
 
     fn search(actor: &str, at: UnixTime) -> AuditEvent {
-        AuditEvent::new(AuditKind::Search, at, actor, "trace --follow")
+        AuditEvent::new(AuditKind::Search, at, actor, "trace")
     }
 
     #[test]

@@ -32,7 +32,7 @@ fn command_line(call: &TraceCall) -> String {
     let status: BTreeSet<&str> = call.status.iter().map(|status| status.as_str()).collect();
     let status = Some(Vec::from_iter(status).join(",")).filter(|status| !status.is_empty());
     let client = call.client.map(|client| client.to_string());
-    let mut text = if call.follow { "trace --follow" } else { "trace" }.to_owned();
+    let mut text = "trace".to_owned();
     for (option, value) in [
         (" ", &call.id),
         (" --to ", &call.to),

@@ -37,7 +37,6 @@ pub(super) async fn fill_from_replicas(
         // Any host may have had the message at any time since its arrival, so the period has no
         // end.
         Subject::History(id) => (traces.local().queue.clock().date_us(id.time()), None),
-        Subject::Follow { .. } => return MissingRecords::default(),
     };
     let is_asked = |name: &str| only.is_none_or(|only| only == name);
     let mut absent = take_absent(&state, answers);

@@ -1,7 +1,5 @@
 //! Answers trace queries about the mail that this host has handled.
 
-use std::collections::BTreeMap;
-
 use mxfleet_cluster::{Cluster, HostId, OwnerId, Topic};
 use mxfleet_delivery::queue::RecipientStatus;
 use mxfleet_delivery::worker::{OperateError, QueueManager};
@@ -9,7 +7,7 @@ use mxfleet_fleet::copies::Copies;
 use mxfleet_fleet::peers::QueryHandler;
 use mxfleet_fleet::trace_log::TraceReplicator;
 use mxfleet_reports::trace::{
-    Events, Filter, MessageHistory, Outcome, SearchResult, Trace, TraceRow, stored_address,
+    Filter, MessageHistory, Outcome, SearchResult, Trace, TraceRow, stored_address,
 };
 use mxfleet_spool::EntryId;
 use schemars::JsonSchema;
@@ -57,13 +55,6 @@ pub enum Subject {
     Search(Filter),
     /// Requests the full history of one message.
     History(EntryId),
-    /// Requests the events that are new since the previous query, for `trace --follow`.
-    Follow {
-        /// The conditions that the events must match.
-        filter: Filter,
-        /// The cursor after which each host continues, by host name.
-        after: BTreeMap<String, u64>,
-    },
 }
 
 /// A host's answer to a `TraceQuery`.
@@ -74,8 +65,6 @@ pub enum TraceAnswer {
     SearchResult(SearchResult),
     /// Holds the history of the message, or `None` if the host has no record of it.
     History(Option<KnownMessage>),
-    /// Answers a `Follow` query with the new events.
-    Events(Events),
 }
 
 /// All that a host knows about a message.
@@ -131,10 +120,6 @@ impl QueryHandler for TraceHandler {
                     known = self.history(origin, id, customer).await?;
                 }
                 Ok(TraceAnswer::History(known))
-            }
-            Subject::Follow { filter, after } => {
-                let filter = Filter { owner: customer, ..filter };
-                Ok(TraceAnswer::Events(self.trace.follow(&filter, after.get(&self.node).copied())))
             }
         }
     }

@@ -4,7 +4,7 @@ use std::cmp::Reverse;
 use std::collections::HashMap;
 
 use mxfleet_fleet::peers::NodeAnswer;
-use mxfleet_reports::trace::{CountedOnly, Events, Outcome, TraceRow, portable_address};
+use mxfleet_reports::trace::{CountedOnly, Outcome, TraceRow, portable_address};
 
 use super::super::protocol::OnHost;
 use super::absent::MissingRecords;
@@ -17,7 +17,7 @@ pub(super) fn merge(
     call: &TraceCall,
     limit: usize,
 ) -> FleetTrace {
-    let (mut fleet, mut events) = (FleetTrace::default(), Vec::new());
+    let mut fleet = FleetTrace::default();
     for NodeAnswer { node: host, answer } in replies {
         match answer {
             Ok(TraceAnswer::SearchResult(found)) => {
@@ -37,13 +37,6 @@ pub(super) fn merge(
                 fleet.histories.push(OnHost { host, row: message });
             }
             Ok(TraceAnswer::History(None)) => {}
-            Ok(TraceAnswer::Events(Events { rows, next, missed })) => {
-                if missed > 0 {
-                    fleet.problems.push(format!("{host} may have left out events: too many"));
-                }
-                events.extend(rows.into_iter().map(|row| OnHost { host: host.clone(), row }));
-                fleet.next.insert(host, next);
-            }
             Err(error) => fleet.problems.push(format!("{host} {error}")),
         }
     }
@@ -66,10 +59,6 @@ pub(super) fn merge(
         lost.for_each(|found| found.row.status = Outcome::Unknown);
     }
     fleet.rows.truncate(limit);
-    if !events.is_empty() {
-        events.sort_by_key(|event| event.row.at_us);
-        fleet.rows = events;
-    }
     fleet.similar.sort();
     fleet.similar.dedup();
     let is_match = |found: &OnHost<TraceRow>| {

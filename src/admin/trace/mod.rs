@@ -32,8 +32,6 @@ const ADDRESS_BYTES_MAX: usize = 320;
 /// The maximum length of a Message-ID in a search, which is the limit for a header line (RFC 5322
 /// section 2.1.1).
 const MESSAGE_ID_BYTES_MAX: usize = 998;
-/// The maximum number of hosts in the `after` cursor of a call. No fleet has this many hosts.
-const HOSTS_MAX: usize = 1000;
 /// The maximum number of results in one answer.
 const RESULTS_MAX: usize = 5000;
 
@@ -45,7 +43,6 @@ const RESULTS_MAX: usize = 5000;
     Examples:\n  \
     mxfleet trace --from carol@partner.test --to info@acme.test --since yesterday\n  \
     mxfleet trace --to acme.test --status rejected --since 2h\n  \
-    mxfleet trace --to acme.test --follow\n  \
     mxfleet trace 0dcS3dZg2R001"
 )]
 #[serde(default)]
@@ -78,13 +75,6 @@ pub struct TraceCall {
     /// Only the records of this host
     #[arg(long, value_name = "NAME")]
     pub host: Option<String>,
-    /// Print new events until interrupted
-    #[arg(long, conflicts_with_all = ["id", "since", "until"])]
-    #[serde(default)]
-    pub follow: bool,
-    /// Where each host continues: `next` of the last answer.
-    #[arg(skip)]
-    pub after: BTreeMap<String, u64>,
     /// Maximum number of results
     #[arg(long, default_value_t = 50)]
     #[serde(default = "default_limit")]
@@ -120,9 +110,6 @@ pub struct FleetTrace {
     pub first_days: BTreeMap<String, Option<String>>,
     /// Whether all hosts were asked, and no records are missing.
     pub is_complete: bool,
-    /// The cursor of each host for following new events. Pass it as `after` in the next call.
-    #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
-    pub next: BTreeMap<String, u64>,
     /// Hosts and days that are missing from the results, with the reason.
     pub problems: Vec<String>,
     /// The periods for which the records of unreachable or removed hosts are missing. `problems`
@@ -201,7 +188,7 @@ pub async fn search(
     if let Some(host) = call.host.as_deref().filter(|_| replies.is_none()) {
         let state = traces.local().cluster.view();
         let was_removed = state.trace_log().tenures().any(|known| known.name == host);
-        if !was_removed || call.follow {
+        if !was_removed {
             return Err(ApiError::no_such("host", host, "host list"));
         }
     }
@@ -245,9 +232,6 @@ fn parse_query(call: &TraceCall, limit: usize) -> Result<Subject, ApiError> {
             return Err(ApiError::invalid(format!("a text has more than {bytes_max} bytes")));
         }
     }
-    if call.after.len() > HOSTS_MAX {
-        return Err(ApiError::invalid("`after` has more hosts than the fleet"));
-    }
     let past = |text: &Option<String>| {
         let parse = |text: &String| {
             time::parse_past(text)
@@ -277,8 +261,5 @@ fn parse_query(call: &TraceCall, limit: usize) -> Result<Subject, ApiError> {
         until_us: past(&call.until)?,
         limit,
     };
-    Ok(match call.follow {
-        true => Subject::Follow { filter, after: call.after.clone() },
-        false => Subject::Search(filter),
-    })
+    Ok(Subject::Search(filter))
 }

@@ -327,27 +327,6 @@ const SIZE_BUCKETS: &[f64] = &[
     67_108_864.0,
 ];
 
-/// Returns the sum of `counter` for each value of `label`. If `only` is set, just the series with
-/// that label name and value are included.
-pub fn sum_by_label(
-    counter: &IntCounterVec,
-    label: &str,
-    only: Option<(&str, &str)>,
-) -> BTreeMap<String, u64> {
-    let mut counts = BTreeMap::new();
-    let families = counter.collect();
-    for metric in families.iter().flat_map(|family| family.get_metric()) {
-        let labels = || metric.get_label().iter().map(|pair| (pair.name(), pair.value()));
-        let value = labels().find(|(name, _)| *name == label).map(|(_, value)| value.to_owned());
-        if let Some(value) = value.filter(|_| only.is_none_or(|only| labels().any(|l| l == only))) {
-            #[expect(clippy::cast_possible_truncation, clippy::cast_sign_loss, reason = "a count")]
-            let count = metric.get_counter().get_value() as u64;
-            *counts.entry(value).or_default() += count;
-        }
-    }
-    counts
-}
-
 impl Metrics {
     /// Returns the time since the first metric was used, which is shortly after the process
     /// started.

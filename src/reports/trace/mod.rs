@@ -19,7 +19,6 @@ mod failures;
 mod history;
 mod junk;
 mod lines;
-mod live;
 mod logs;
 mod notifications;
 mod prune;
@@ -51,7 +50,6 @@ use mxfleet_spool::EntryId;
 pub use days::first_kept_us;
 pub use failures::{Failure, FailureQuery, Failures};
 pub use lines::address_hash;
-pub use live::Events;
 pub use logs::{
     Coverage, LINES_BYTES_MAX, Piece, Stream, StreamLengths, TraceLogSummary, TraceLogs,
 };
@@ -68,7 +66,6 @@ pub(super) use days::{check_space, create, remove};
 
 use batch::{Accepted, AttemptResult, Attempted, Change, Notified};
 use dropped::DroppedPeriods;
-use live::LiveFeed;
 use rejections::Rejections;
 use witnessed::RecentResults;
 use writer::Writer;
@@ -84,7 +81,6 @@ pub struct Trace {
     writer: std::thread::Thread,
     rejections: Arc<Rejections>,
     dropped: Arc<DroppedPeriods>,
-    live: Arc<LiveFeed>,
     logs: Arc<TraceLogs>,
     ends: Arc<RecentResults>,
     dir: PathBuf,
@@ -153,13 +149,12 @@ impl Trace {
         let thread = std::thread::Builder::new()
             .name("trace".to_owned())
             .spawn(move || writer.run(&received))?;
-        let (live, ends) = (Arc::default(), Arc::default());
+        let ends = Arc::default();
         Ok(Self {
             requests,
             writer: thread.thread().clone(),
             rejections,
             dropped,
-            live,
             logs,
             ends,
             dir: dir.to_owned(),
@@ -175,12 +170,6 @@ impl Trace {
         // for long.
         found.first_day = found.first_day.map(|day| day.max(days::name(self.logs.expired_us())));
         found
-    }
-
-    /// Returns the live events that match `filter`. `after` is the `next` of the previous result,
-    /// or `None` to start now.
-    pub fn follow(&self, filter: &Filter, after: Option<u64>) -> Events {
-        self.live.since(filter, after)
     }
 
     /// Returns the history of a message, or `None` if this host has no record of it. Blocks.
@@ -281,7 +270,6 @@ impl Trace {
 
 impl Observer for Trace {
     fn accepted(&self, acceptance: &Acceptance<'_>) {
-        self.live.accepted(acceptance);
         self.transferred(acceptance, &[]);
     }
 
@@ -309,7 +297,6 @@ impl Observer for Trace {
     }
 
     fn attempted(&self, attempt: &Attempt<'_>) {
-        self.live.attempted(attempt);
         let Ok(id) = attempt.id.parse() else { return };
         let attempted = Attempted {
             id,
@@ -336,12 +323,10 @@ impl Observer for Trace {
     }
 
     fn counted(&self, rejection: &Rejection<'_>) {
-        self.live.rejected(rejection);
         self.rejections.count(rejection, wall_us());
     }
 
     fn rejected(&self, rejection: &Rejection<'_>) {
-        self.live.rejected(rejection);
         self.rejections.record(rejection, wall_us());
     }
 }

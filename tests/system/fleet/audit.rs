@@ -55,7 +55,7 @@ fn logins_and_searches_are_recorded_on_all_hosts_and_can_be_exported() {
     assert!(ask(one, "POST /api/v1/trace", &api).contains("carol@partner.test"));
     http_get(one.http(), &format!("{}/mail?from=carol", link(one))).unwrap();
     for _ in 0..3 {
-        one.call(&json!({ "call": "trace", "follow": true, "after": { "mx1": 1 } }));
+        one.call(&json!({ "call": "trace", "client": "192.0.2.9" }));
     }
     assert!(ask(one, "GET /audit", &sue).starts_with("HTTP/1.1 403"));
     assert!(ask(one, "GET /audit.csv", &sue).starts_with("HTTP/1.1 403"));
@@ -70,11 +70,11 @@ fn logins_and_searches_are_recorded_on_all_hosts_and_can_be_exported() {
     let logins = ["sue at mx1 (console): login", "sue at mx1 (console): logout"];
     assert_eq!(texts(&["--kind", "login", "--actor", "SUE"]), logins);
     let searches = texts(&["--kind", "search"]);
-    let [console, api, customer, follow] = &searches[..] else { panic!("{searches:#?}") };
+    let [console, api, customer, repeated] = &searches[..] else { panic!("{searches:#?}") };
     assert!(console.starts_with("sue at mx1 (console): trace --to jane@acme.test"), "{console}");
     assert_eq!(api, "sue at mx1 (API): trace (mail to acme.test)");
     assert!(customer.contains("customer acme") && customer.contains("--from carol"), "{customer}");
-    assert!(follow.contains("trace --follow"), "{follow}");
+    assert!(repeated.contains("trace --client 192.0.2.9"), "{repeated}");
     for node in [one, two] {
         eventually("the search in the log", SOON, || log(node).contains("--to jane@acme.test"));
     }
@@ -88,7 +88,7 @@ fn logins_and_searches_are_recorded_on_all_hosts_and_can_be_exported() {
     rows.reverse();
     assert_eq!(rows, searches);
     let page = ask(one, "GET /audit?kind=search&find=carol", &boss);
-    assert!(page.contains("--from carol") && !page.contains("--follow"), "{page}");
+    assert!(page.contains("--from carol") && !page.contains("192.0.2.9"), "{page}");
 
     one.admin(&["forget", "jane@acme.test", "--yes"]);
     assert!(audit(one, &["--contains", "jane@"]).is_empty());

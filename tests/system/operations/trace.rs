@@ -1,11 +1,11 @@
 //! `mxfleet trace` finds mail on all hosts and explains what happened to it.
 
 use crate::support::fleet::Fleet;
-use crate::support::node::{Node, PROGRAM};
-use crate::support::process::{Process, stderr};
+use crate::support::node::Node;
+use crate::support::process::stderr;
 use crate::support::sink::{Action, Sink, Step};
 use crate::support::smtp::Smtp;
-use crate::support::{SOON, eventually, scratch};
+use crate::support::{SOON, eventually};
 
 fn send(client: &mut Smtp, from: &str, to: &str) -> String {
     assert_eq!(client.command(&format!("MAIL FROM:<{from}>")).code, 250);
@@ -114,21 +114,4 @@ fn mail_is_found_on_all_hosts_and_its_history_is_explained() {
     let found = fleet.nodes[0].try_admin(&["trace", "--to", "info@acme.test"]);
     assert!(found.status.success());
     assert!(stderr(&found).contains("mx3 did not answer"), "{}", stderr(&found));
-}
-
-#[test]
-fn events_of_all_hosts_can_be_followed() {
-    let server = Sink::start();
-    let fleet = Fleet::start(2);
-    fleet.nodes[0].serve("acme.test", &server.route());
-    let (socket, folder) = (fleet.nodes[0].socket().display().to_string(), scratch());
-    let words = [PROGRAM, "--admin", &socket, "trace", "--to", "acme.test", "--follow"];
-    let follow = Process::start(&words.map(str::to_owned), &folder.path().join("events"));
-    // Mail is sent until the command follows and the other host knows the domain.
-    eventually("a delivery by the other host", SOON, || {
-        send(&mut fleet.nodes[1].client(), "carol@partner.test", "info@acme.test");
-        let is_expected =
-            |line: &str| line.contains(" mx2 ") && line.contains("to <info@acme.test> delivered");
-        follow.output().lines().any(is_expected)
-    });
 }

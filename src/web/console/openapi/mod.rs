@@ -75,7 +75,6 @@ fn description() -> Value {
         "Erase all records about a person on every host",
     );
     paths.add("/api/v1/doctor", "Check every host", json!({ "type": "object" }));
-    paths.add("/api/v1/top", "Show the load of all hosts", json!({ "type": "object" }));
     let error = paths.generator.subschema_for::<ApiError>();
     json!({
         "openapi": "3.1.0",

@@ -77,7 +77,7 @@ fn unknown_calls_and_fields_are_refused() {
     };
     assert_eq!(check("queue/delete", &["id", "domain", "all", "host"]), Ok(()));
     assert_eq!(check("domain/add", &["name", "customer", "route"]), Ok(()));
-    assert_eq!(check("top", &[]), Ok(()));
+    assert_eq!(check("doctor", &[]), Ok(()));
     let refused = check("customer/show", &["id", "nmae"]);
     assert_eq!(refused.unwrap_err(), "customer/show has no field nmae; it has id");
     assert!(check("customer/shw", &[]).unwrap_err().contains("there is no call customer/shw"));

@@ -97,7 +97,7 @@ fn links_sessions_and_tokens_expire() {
     let link = text(&node.json(&["operator", "link", "jane"]), "link");
     let token = text(&node.json(&["operator", "token", "jane", "--expires", "5s"]), "token");
     eventually("the end of the token", SOON, || {
-        api(&node, &token, "top", &json!({})).status == 401
+        api(&node, &token, "host/list", &json!({})).status == 401
     });
     assert_eq!(page(&node, &cookie, "/").status, 401);
     assert_eq!(curl(node.console(), &link, &[]).status, 401);

@@ -1,7 +1,5 @@
 //! The `mxfleet trace` command, which shows what happened to messages.
 
-mod follow;
-
 use mxfleet_admin::call::Call;
 use mxfleet_admin::client::AdminClient;
 use mxfleet_admin::protocol::OnHost;
@@ -16,9 +14,6 @@ use super::output::{ellipsize, or_dash, pluralize, write_json, write_out};
 const REPLY_CHARS_MAX: usize = 100;
 
 pub(super) fn run(call: TraceCall, client: &AdminClient, output: Output) -> anyhow::Result<()> {
-    if call.follow {
-        return follow::run(call, client, output);
-    }
     let found: FleetTrace = client.call(&Call::Trace(call.clone()))?;
     if output == Output::Table {
         for problem in &found.problems {

@@ -519,25 +519,24 @@ groups:
         annotations:
           summary: "Somebody wrote to the trouble address of fleet {{ $labels.cluster }}"
           description: >-
-            The message was sent to the operators (service.operators), with a summary of what is
-            known about its author.
+            The message was sent to the operators (service.operators).
           runbook_url: https://docs.example/mxfleet/runbooks/TroubleReported.md
       - alert: OperatorMailFailing
         expr: |
-          (sum by (cluster, kind) (increase(mxfleet_operator_mail_attempts_total{kind=~"copy|alert", outcome="failed"}[1h])) > 0)
+          (sum by (cluster) (increase(mxfleet_operator_mail_attempts_total{outcome="failed"}[1h])) > 0)
             or
           (
-            (sum by (cluster, kind) (increase(mxfleet_operator_mail_attempts_total{kind=~"copy|alert", outcome="deferred"}[30m])) > 0)
+            (sum by (cluster) (increase(mxfleet_operator_mail_attempts_total{outcome="deferred"}[30m])) > 0)
               unless
-            (sum by (cluster, kind) (increase(mxfleet_operator_mail_attempts_total{kind=~"copy|alert", outcome="delivered"}[30m])) > 0)
+            (sum by (cluster) (increase(mxfleet_operator_mail_attempts_total{outcome="delivered"}[30m])) > 0)
           )
         for: 15m
         labels: {severity: critical}
         annotations:
-          summary: "Mail to the operators of fleet {{ $labels.cluster }} is not delivered ({{ $labels.kind }})"
+          summary: "Mail to the operators of fleet {{ $labels.cluster }} is not delivered"
           description: >-
             Somebody wrote to support, trouble or another role address. The operators' mail server
-            or webhook does not accept the message.
+            does not accept the message.
           runbook_url: https://docs.example/mxfleet/runbooks/OperatorMailFailing.md
       - alert: MxfleetWatchdog
         expr: |

@@ -72,7 +72,7 @@ pub(super) async fn forget(
         TraceLogCommand::Erase { hash: address_hash(&state.canonical_mailbox(address.as_str())) };
     let options = CallOptions { request_id: None, ..options.clone() };
     let number = admin.propose(command, &options).await?;
-    let request = Forget { address: address.to_string(), person, number };
+    let request = Forget { person, number };
     let mut replies = admin.retention.ask(&request, QUERY_TIMEOUT).receiver;
     let mut nodes = Vec::new();
     while let Some(reply) = replies.recv().await {

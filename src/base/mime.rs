@@ -68,11 +68,6 @@ impl<'a> Entity<'a> {
         Self { bytes, fields, body }
     }
 
-    /// Returns the names of all header fields.
-    pub fn field_names(&self) -> impl Iterator<Item = &str> {
-        self.fields.iter().map(|(name, _)| name.as_str())
-    }
-
     /// Returns the undecoded values of the header fields with this name.
     pub fn field_values(&self, name: &str) -> impl Iterator<Item = String> {
         self.raw(name).map(|value| String::from_utf8_lossy(value.trim_ascii()).into_owned())
@@ -87,15 +82,6 @@ impl<'a> Entity<'a> {
         )
     }
 
-    /// Returns the Message-ID, without its angle brackets.
-    pub fn message_id(&self) -> Option<String> {
-        Some(
-            parse_field(self.raw("Message-ID").last()?, |field| field.parse_id())
-                .into_text()?
-                .into(),
-        )
-    }
-
     /// Returns the addresses in the header fields with this name. A mailbox that has only a display
     /// name yields an empty string.
     pub fn addresses(&self, name: &str) -> impl Iterator<Item = Cow<'a, str>> {
@@ -103,12 +89,6 @@ impl<'a> Entity<'a> {
         let mailboxes =
             fields.filter_map(HeaderValue::into_address).flat_map(|all| all.into_list());
         mailboxes.map(|mailbox| mailbox.address.unwrap_or_default())
-    }
-
-    /// Returns whether the content type is `multipart/report` (RFC 6522).
-    pub fn is_report(&self) -> bool {
-        self.content_type()
-            .is_some_and(|kind| (kind.ctype(), kind.subtype()) == ("multipart", Some("report")))
     }
 
     /// Returns the decoded text of the entity's parts, each followed by an empty line.

@@ -32,17 +32,12 @@ const SWEEP_INTERVAL: Duration = Duration::from_hours(1);
 /// The maximum number of requests that are queued for the child process. Further callers wait for
 /// room.
 const WAITING_MAX: usize = 64;
-/// The maximum number of authors who get an automatic reply in one day. This limits what a flood
-/// can make us send.
-const AUTO_REPLIES_MAX: usize = 20_000;
 /// The maximum number of entries about servers, which is more than a host delivers to in a day.
 const SERVERS_MAX: usize = 100_000;
 
 /// A table of the local store. Each table holds one kind of fact.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
 pub enum Table {
-    /// This table lists the authors who got an automatic reply (RFC 3834 section 2).
-    AutoReplies = 0,
     /// This table lists the recipients of VERP deliveries whose bounce was processed.
     Bounces = 1,
     /// This table holds what the host has learned about servers, such as workarounds.
@@ -226,7 +221,6 @@ impl Store {
 
     async fn call(&self, table: Table, action: Action) -> Result<Outcome, StoreError> {
         let entries_max = match table {
-            Table::AutoReplies => AUTO_REPLIES_MAX,
             Table::Bounces => self.bounces_max,
             Table::Servers => SERVERS_MAX,
             Table::Networks => usize::from(u8::MAX) + 1,

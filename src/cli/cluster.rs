@@ -230,7 +230,7 @@ fn compromised_host_checklist(name: &str, is_revoked: bool) -> String {
          1. Replace the CA and the key for return paths: mxfleet cluster rotate-ca\n  \
          2. Review routes, settings and operators: mxfleet cluster audit --host {name} --all\n  \
          3. Give operators and programs new links and tokens: mxfleet operator list\n  \
-         4. Replace certificates, the ACME account, the key for DNS updates, the webhook\n     \
+         4. Replace certificates, the ACME account, the key for DNS updates\n     \
          and the password of the smarthost\n  \
          5. Create a new backup, and destroy the old ones"
     )

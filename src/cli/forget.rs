@@ -17,11 +17,11 @@ pub(super) fn run(call: ForgetCall, client: &AdminClient, output: Output) -> any
         ),
     )?;
     let row: ForgetRow = client.call(&Call::Forget(call))?;
-    let header = ["HOST", "TRACE", "RETURN PATHS", "ACKNOWLEDGEMENTS", "KEPT MAIL"];
+    let header = ["HOST", "TRACE", "RETURN PATHS", "KEPT MAIL"];
     output.print(&row, &header, |row| {
         let cells = |node: &ForgetNodeRow| match (&node.erased, &node.error) {
             (Some(erased), _) => {
-                let counts = [erased.trace, erased.returns, erased.answered, erased.kept];
+                let counts = [erased.trace, erased.returns, erased.kept];
                 [node.node.clone()].into_iter().chain(counts.map(|n| n.to_string())).collect()
             }
             (None, error) => vec![node.node.clone(), error.clone().unwrap_or_default()],

@@ -229,7 +229,7 @@ fn run_call(call: Call, client: &AdminClient, output: Output) -> anyhow::Result<
         Call::Customer(call) => customer::run(call, client, output),
         Call::Domain(call) => domain::run(call, client, output),
         Call::Doctor => doctor::run(client, output).map(drop),
-        Call::Trace(call) => trace::run(call, client, output),
+        Call::Trace(call) => trace::run(&call, client, output),
         Call::Queues(call) => queue::run(call, client, output),
         Call::Queue(call) => queue::run(QueuesCall { host: None, call }, client, output),
         Call::Blacklist(call) => blacklist::run(call, client, output),

@@ -13,7 +13,7 @@ use super::output::{ellipsize, or_dash, pluralize, write_json, write_out};
 /// The most characters of a reply in a list.
 const REPLY_CHARS_MAX: usize = 100;
 
-pub(super) fn run(call: TraceCall, client: &AdminClient, output: Output) -> anyhow::Result<()> {
+pub(super) fn run(call: &TraceCall, client: &AdminClient, output: Output) -> anyhow::Result<()> {
     let found: FleetTrace = client.call(&Call::Trace(call.clone()))?;
     if output == Output::Table {
         for problem in &found.problems {
@@ -41,7 +41,7 @@ pub(super) fn run(call: TraceCall, client: &AdminClient, output: Output) -> anyh
         }
         return Ok(());
     }
-    anyhow::bail!(not_found_message(&call, &found))
+    anyhow::bail!(not_found_message(call, &found))
 }
 
 fn cells(found: &OnHost<TraceRow>) -> Vec<String> {
@@ -151,7 +151,7 @@ mod tests {
             ..FleetTrace::default()
         };
         assert_eq!(
-            not_found_message(&call, &found),
+            not_found_message(call, &found),
             "no delivered mail from carol@partner.test to inof@acme.test was found; the records \
              begin on 2026-11-24. Similar addresses: info@acme.test"
         );

@@ -123,12 +123,6 @@ impl<H: QueryHandler> QueryAll<H> {
         Self { inner }
     }
 
-    /// Creates an instance that only sends queries. Other nodes get their answers from the instance
-    /// that [`Self::new`] made.
-    pub fn client_only(cluster: Cluster, name: &str, handler: H) -> Self {
-        Self { inner: Arc::new(Inner { cluster, name: name.to_owned(), handler }) }
-    }
-
     /// Returns the handler that answers queries on this node.
     pub fn local(&self) -> &H {
         &self.inner.handler

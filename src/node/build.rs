@@ -41,7 +41,6 @@ use mxfleet_service::doctor::{self, Doctor};
 use mxfleet_service::health::{self, ListenAddresses, Monitor};
 use mxfleet_service::incidents::{self, Incidents};
 use mxfleet_service::mx::{self, AcmeOptions, MxControllers, TrafficMeter};
-use mxfleet_service::operators::Webhook;
 use mxfleet_service::probe::{self, Prober, Probes};
 use mxfleet_service::retention::Retention;
 use mxfleet_spool::{Queued, Recovered, Spool};
@@ -97,7 +96,6 @@ impl Node {
         let stats = open_stats(&config.node.data_dir, &cluster, &limits);
         let Stores { spool, recovered, queue_clock, blacklist, trace, verp_records, store } =
             Stores::open(config, node_id, &limits, &cluster, Arc::clone(&clock))?;
-        let webhook = webhook(config)?;
         let parts = copies::Parts {
             cluster: cluster.clone(),
             spool: spool.clone(),
@@ -138,8 +136,7 @@ impl Node {
             hostname: hostname.clone(),
             blacklist: blacklist.clone(),
             verp_records: verp_records.clone(),
-            webhook: webhook.clone(),
-            store: store.clone(),
+            store,
             known: known.clone(),
             holders: Arc::new(copies.clone()),
             crashes: open_crash_records(config),
@@ -154,14 +151,13 @@ impl Node {
             trace: trace.clone(),
             queue: queue.clone(),
             returns: verp_records,
-            store,
             clock,
         };
         let probes = build_probes(config, &cluster, router.clone(), &dns)?;
         let callout =
             build_callout(client.clone(), &cluster, router.clone(), &queue, &blacklist, &limits);
         let policy = build_policy(&cluster, hostname, &limits, callout, queue.clone());
-        let policy = Arc::new(policy.with_webhook(webhook.is_some()));
+        let policy = Arc::new(policy);
         let admission = Admission::new(known, config.smtp.exempt_networks.clone());
         let serving = Serving::default();
         let mailer = Mailer {
@@ -432,12 +428,6 @@ fn spool_shares(
 ) -> SpoolShares {
     let sizes = Box::new(move || queue.with_schedule(|schedule| schedule.jobs.sizes()));
     SpoolShares::new(cluster.clone(), spool.clone(), Arc::clone(limits), sizes)
-}
-
-fn webhook(config: &Config) -> anyhow::Result<Option<Webhook>> {
-    let Some(file) = &config.service.webhook_url_file else { return Ok(None) };
-    let roots = config.service.webhook_ca_file.clone().map_or(Roots::System, Roots::File);
-    Ok(Some(Webhook::open(file, &roots)?))
 }
 
 fn root_certificates(config: &Config) -> Roots {

@@ -79,8 +79,7 @@ pub(super) fn tsig_key_problem(config: &Config) -> Option<String> {
 
 /// Returns the paths of all files on this host that contain a key or another secret.
 fn secret_files(config: &Config) -> Vec<PathBuf> {
-    let named = [&config.tsig_key_file, &config.service.webhook_url_file];
-    let mut files: Vec<PathBuf> = named.into_iter().flatten().cloned().collect();
+    let mut files: Vec<PathBuf> = config.tsig_key_file.iter().cloned().collect();
     files.extend(config.smtp.certificates.iter().map(|certificate| certificate.key.clone()));
     files.extend(config.smarthost.iter().map(|login| login.password_file.clone()));
     files.push(acme_account_file(config));

@@ -4,7 +4,6 @@
 use std::io;
 use std::time::Duration;
 
-use mxfleet_base::store::{Store, Table};
 use mxfleet_base::system::clock::timestamp;
 use mxfleet_cluster::{Clock, Cluster, Person, Topic, settings};
 use mxfleet_delivery::worker::QueueManager;
@@ -29,8 +28,6 @@ pub struct Retention {
     pub queue: QueueManager,
     /// The original senders of the mail that was relayed with a VERP return path.
     pub returns: VerpRecords,
-    /// The local store, which remembers who got an automatic reply from a role address.
-    pub store: Store,
     /// The fleet's time, which decides which records are old.
     pub clock: Clock,
 }
@@ -38,7 +35,6 @@ pub struct Retention {
 /// A request to erase all records about a mail address.
 #[derive(Debug, Clone, Serialize, Deserialize)]
 pub struct Forget {
-    pub address: String,
     /// All spellings of the address to erase.
     pub person: Person,
     /// The number of this erasure in the replicated state.
@@ -55,8 +51,6 @@ pub struct Erased {
     pub damaged_days: u64,
     /// The number of erased records of VERP return paths.
     pub returns: u64,
-    /// The number of erased records of automatic replies.
-    pub answered: u64,
     /// The number of recipients erased from the mail that was kept after a failure.
     pub kept: u64,
 }
@@ -83,16 +77,10 @@ impl Retention {
         self.returns.expire()
     }
 
-    fn erase(&self, request: &Forget, answered: u64, kept: u64) -> io::Result<Erased> {
+    fn erase(&self, request: &Forget, kept: u64) -> io::Result<Erased> {
         let Forget { person, number, .. } = request;
         let ErasedRecords { records, damaged_days } = self.trace.erase(person, Some(*number))?;
-        Ok(Erased {
-            trace: records,
-            damaged_days,
-            returns: self.returns.erase(person)?,
-            answered,
-            kept,
-        })
+        Ok(Erased { trace: records, damaged_days, returns: self.returns.erase(person)?, kept })
     }
 }
 
@@ -103,13 +91,9 @@ impl QueryHandler for Retention {
     type Answer = Erased;
 
     async fn answer(&self, question: Forget) -> Result<Erased, String> {
-        let author = question.address.to_lowercase();
-        // An error of the local store is ignored: the store has logged it, and keeps only a hash of
-        // the address.
-        let answered = self.store.remove(Table::AutoReplies, &author).await.unwrap_or(false);
         let kept = self.queue.erase_kept(question.person.clone()).await;
         let (this, kept) = (self.clone(), kept.map_err(|error| error.to_string())?);
-        let erase = move || this.erase(&question, answered.into(), kept);
+        let erase = move || this.erase(&question, kept);
         let erased = tokio::task::spawn_blocking(erase).await.map_err(|error| error.to_string())?;
         erased.map_err(|error| error.to_string())
     }

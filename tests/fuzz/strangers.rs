@@ -80,7 +80,7 @@ pub(crate) fn mime(data: &[u8]) {
     let message = Entity::parse(&input);
     assert!(message.addresses("From").count() <= input.len());
     assert!(message.text().plain.len() <= 4 * input.len() + 256);
-    assert!(Mail::read(&input).excerpt.len() <= 1024);
+    assert!(Mail::read(&input).delivered_to.len() <= input.len());
     // A node classifies only the recipient of the return path, which can be any of them.
     let entries = parse_dsn(&input);
     let count = entries.len();

@@ -31,7 +31,6 @@ pub mod proxy;
 pub mod routers;
 pub mod sink;
 pub mod smtp;
-pub mod webhook;
 pub mod writer;
 
 use std::net::{Ipv4Addr, SocketAddr, TcpListener};

@@ -48,8 +48,6 @@ pub struct Setup {
     pub mx_port: Option<u16>,
     /// Root certificates for customers' servers. The default ones verify none.
     pub ca_file: Option<PathBuf>,
-    /// The file with the URL of the webhook, and the root certificate of its server.
-    pub webhook: Option<(PathBuf, PathBuf)>,
     /// The data folder, for example on a small disk.
     pub data_dir: Option<PathBuf>,
     /// The listening addresses; a free one by default.
@@ -154,14 +152,6 @@ impl Node {
         }
         let ca_file = setup.ca_file.as_deref().unwrap_or(Path::new(UNRELATED_ROOT));
         writeln!(text, "ca_file = \"{}\"", ca_file.display()).unwrap();
-        if let Some((url_file, ca_file)) = &setup.webhook {
-            let (url_file, ca_file) = (url_file.display(), ca_file.display());
-            write!(
-                text,
-                "[service]\nwebhook_url_file = \"{url_file}\"\nwebhook_ca_file = \"{ca_file}\"\n"
-            )
-            .unwrap();
-        }
         for (cert, key) in &setup.certificates {
             let (cert, key) = (cert.display(), key.display());
             write!(text, "[[smtp.certificates]]\ncert = \"{cert}\"\nkey = \"{key}\"\n").unwrap();

@@ -14,8 +14,7 @@ tests:
           - exp_labels: {cluster: "main", severity: "critical"}
             exp_annotations:
               description: >-
-                The message was sent to the operators (service.operators), with a summary of what is
-                known about its author.
+                The message was sent to the operators (service.operators).
               runbook_url: "https://docs.example/mxfleet/runbooks/TroubleReported.md"
               summary: "Somebody wrote to the trouble address of fleet main"
       - {eval_time: 35m, alertname: TroubleReported, exp_alerts: []}
@@ -29,41 +28,38 @@ tests:
   - name: OperatorMailFailing fires
     interval: 1m
     input_series:
-      - {series: 'mxfleet_operator_mail_attempts_total{cluster="main", instance="mx1:9090", job="mxfleet", kind="copy", outcome="failed"}', values: '0x10 1x50'}
-      - {series: 'mxfleet_operator_mail_attempts_total{cluster="main", instance="mx1:9090", job="mxfleet", kind="alert", outcome="deferred"}', values: '0x90'}
+      - {series: 'mxfleet_operator_mail_attempts_total{cluster="main", instance="mx1:9090", job="mxfleet", outcome="failed"}', values: '0x10 1x50'}
     alert_rule_test:
       - eval_time: 30m
         alertname: OperatorMailFailing
         exp_alerts:
-          - exp_labels: {cluster: "main", kind: "copy", severity: "critical"}
+          - exp_labels: {cluster: "main", severity: "critical"}
             exp_annotations:
               description: >-
                 Somebody wrote to support, trouble or another role address. The operators' mail
-                server or webhook does not accept the message.
+                server does not accept the message.
               runbook_url: "https://docs.example/mxfleet/runbooks/OperatorMailFailing.md"
-              summary: "Mail to the operators of fleet main is not delivered (copy)"
+              summary: "Mail to the operators of fleet main is not delivered"
   - name: OperatorMailFailing fires (2)
     interval: 1m
     input_series:
-      - {series: 'mxfleet_operator_mail_attempts_total{cluster="main", instance="mx1:9090", job="mxfleet", kind="alert", outcome="deferred"}', values: '0x10 1+1x50'}
-      - {series: 'mxfleet_operator_mail_attempts_total{cluster="main", instance="mx1:9090", job="mxfleet", kind="copy", outcome="delivered"}', values: '0+1x60'}
+      - {series: 'mxfleet_operator_mail_attempts_total{cluster="main", instance="mx1:9090", job="mxfleet", outcome="deferred"}', values: '0x10 1+1x50'}
     alert_rule_test:
       - eval_time: 30m
         alertname: OperatorMailFailing
         exp_alerts:
-          - exp_labels: {cluster: "main", kind: "alert", severity: "critical"}
+          - exp_labels: {cluster: "main", severity: "critical"}
             exp_annotations:
               description: >-
                 Somebody wrote to support, trouble or another role address. The operators' mail
-                server or webhook does not accept the message.
+                server does not accept the message.
               runbook_url: "https://docs.example/mxfleet/runbooks/OperatorMailFailing.md"
-              summary: "Mail to the operators of fleet main is not delivered (alert)"
+              summary: "Mail to the operators of fleet main is not delivered"
   - name: OperatorMailFailing is silent
     interval: 1m
     input_series:
-      - {series: 'mxfleet_operator_mail_attempts_total{cluster="main", instance="mx1:9090", job="mxfleet", kind="copy", outcome="deferred"}', values: '0x10 1x10 2x40'}
-      - {series: 'mxfleet_operator_mail_attempts_total{cluster="main", instance="mx1:9090", job="mxfleet", kind="copy", outcome="delivered"}', values: '0x15 1x45'}
-      - {series: 'mxfleet_operator_mail_attempts_total{cluster="main", instance="mx1:9090", job="mxfleet", kind="acknowledgement", outcome="failed"}', values: '0+1x60'}
+      - {series: 'mxfleet_operator_mail_attempts_total{cluster="main", instance="mx1:9090", job="mxfleet", outcome="deferred"}', values: '0x10 1x10 2x40'}
+      - {series: 'mxfleet_operator_mail_attempts_total{cluster="main", instance="mx1:9090", job="mxfleet", outcome="delivered"}', values: '0x15 1x45'}
     alert_rule_test:
       - {eval_time: 40m, alertname: OperatorMailFailing, exp_alerts: []}
   - name: MxfleetWatchdog fires

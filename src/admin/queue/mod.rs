@@ -383,6 +383,6 @@ fn parse_destination(text: &str) -> Result<Destination, ApiError> {
         Destination::Generated(domain, owner) => {
             Destination::Generated(domain_name(&domain)?.into(), owner)
         }
-        other @ (Destination::Subdomain(..) | Destination::Webhook) => other,
+        other @ Destination::Subdomain(..) => other,
     })
 }

@@ -8,7 +8,7 @@ use ipnet::IpNet;
 use super::read::{Problem, Section, TomlReader};
 use super::{
     Certificate, Cluster, Config, Console, ConsoleAccess, Delivery, InetProtocols, Limits, Log,
-    LogFormat, Node, Service, SmarthostLogin, Smtp,
+    LogFormat, Node, SmarthostLogin, Smtp,
 };
 use crate::smtp::address::domain_to_ascii;
 
@@ -43,7 +43,6 @@ fn read(source: &TomlReader<'_>) -> Option<Config> {
         "dns",
         "delivery",
         "smarthost",
-        "service",
         "log",
         "limits",
     ]);
@@ -59,7 +58,6 @@ fn read(source: &TomlReader<'_>) -> Option<Config> {
     let dns_servers = dns.texts("servers", name_server).unwrap_or_default();
     let delivery = read_delivery(&root.section("delivery"));
     let smarthost = read_smarthost(&root.section("smarthost"));
-    let service = read_service(&root.section("service"));
     let log = read_log(&root.section("log"));
     let node = read_node(&root.section("node"));
     let admin = root.section("admin");
@@ -94,7 +92,6 @@ fn read(source: &TomlReader<'_>) -> Option<Config> {
         acme_ca_file: dns.text("acme_ca_file", path),
         delivery,
         smarthost,
-        service,
         log,
         limits,
     })
@@ -280,17 +277,6 @@ fn read_smarthost(section: &Section<'_>) -> Option<SmarthostLogin> {
         });
     let password_file = section.required("password_file", path);
     Some(SmarthostLogin { server: server?, user: user?, password_file: password_file? })
-}
-
-fn read_service(section: &Section<'_>) -> Service {
-    section.allow_only(&["webhook_url_file", "webhook_ca_file"]);
-    if section.has("webhook_ca_file") && !section.has("webhook_url_file") {
-        section.add_problem("webhook_ca_file", "needs service.webhook_url_file");
-    }
-    Service {
-        webhook_url_file: section.text("webhook_url_file", path),
-        webhook_ca_file: section.text("webhook_ca_file", path),
-    }
 }
 
 fn read_log(section: &Section<'_>) -> Log {

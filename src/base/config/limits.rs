@@ -359,9 +359,6 @@ recipients_max: usize = 1000, 100..=2000;
     authentication_parallel_lookups_max: usize = 1024, 0..=1_000_000;
 
     // Mail to the operators.
-    /// The maximum number of webhook calls per hour. The next call reports how many alerts were
-    /// left out. Customers are counted separately.
-    webhook_alerts_max: usize = 10, 0..;
     /// How much of a message to a role address is forwarded to the operators. Anybody can write to
     /// those addresses.
     role_copy_bytes_max: usize = KIB * KIB, 0..;

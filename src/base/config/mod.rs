@@ -49,8 +49,6 @@ pub struct Config {
     pub delivery: Delivery,
     /// The login for the server that the setting `delivery.smarthost` names.
     pub smarthost: Option<SmarthostLogin>,
-    /// The options of the webhook that sends alerts to the operators.
-    pub service: Service,
     pub log: Log,
     /// The limits on memory, disk, time and rates.
     pub limits: Limits,
@@ -113,18 +111,6 @@ pub struct ConsoleAccess {
     pub proxies: Vec<IpNet>,
     /// The HTTP header in which trusted proxies name the operator, for single sign-on.
     pub identity_header: Option<String>,
-}
-
-/// The options of the webhook for alerts. The operators' email addresses are a fleet setting
-/// instead.
-#[derive(Debug, Clone, PartialEq, Eq, Default)]
-pub struct Service {
-    /// A file with the webhook URL that is alerted when mail arrives for the role address
-    /// `trouble`. The URL may contain a secret, so it is not in the configuration itself.
-    pub webhook_url_file: Option<PathBuf>,
-    /// The file of root certificates for verifying the webhook's server. `None` means the system's
-    /// roots.
-    pub webhook_ca_file: Option<PathBuf>,
 }
 
 /// The credentials with which this host logs in to a smarthost.

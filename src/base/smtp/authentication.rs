@@ -130,13 +130,6 @@ impl Authentication {
         self.has_spf_pass() || self.dkim.iter().any(|signature| signature.is_valid_for(domain))
     }
 
-    /// Returns whether the message is proven to come from `author`, the domain of its From field.
-    /// SPF verifies `sender`, the domain of MAIL FROM, and counts only if both are the same.
-    pub fn confirms_author(&self, author: &str, sender: &str) -> bool {
-        let is_signed = self.dkim.iter().any(|signature| signature.is_valid_for(author));
-        is_signed || (self.has_spf_pass() && author == sender)
-    }
-
     /// Returns whether SPF allows the client to send for the sender's domain. Unlike a DKIM
     /// signature, an SPF pass cannot be replayed by somebody who resends the message.
     pub fn has_spf_pass(&self) -> bool {
@@ -225,17 +218,6 @@ mod tests {
     fn found(spf: Finding, dkim: Vec<Signature>) -> Authentication {
         let checked = Checked::Sender;
         Authentication { by: "mx1.relay.test".to_owned(), checked, spf, dkim, dmarc: None }
-    }
-
-    #[test]
-    fn spf_does_not_prove_an_author_in_another_domain() {
-        use Finding::{Fail, Pass};
-        let by_spf = found(Pass, Vec::new());
-        assert!(by_spf.confirms_author("acme.test", "acme.test"));
-        assert!(!by_spf.confirms_author("acme.test", "evil.test"));
-        let signed = found(Fail, vec![signed(Pass, "acme.test")]);
-        assert!(signed.confirms_author("acme.test", "list.test"));
-        assert!(!signed.confirms_author("evil.test", "acme.test"));
     }
 
     #[test]

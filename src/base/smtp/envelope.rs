@@ -9,7 +9,7 @@ use serde::{Deserialize, Serialize};
 
 use super::address::Address;
 use super::authentication::{Authentication, Checked, Finding};
-use super::generated::{Generated, GeneratedKind, OperatorMail};
+use super::generated::Generated;
 use super::insertion::{Inserter, Insertion};
 use super::recipient::{Notify, Recipient};
 
@@ -184,14 +184,6 @@ impl Envelope {
     pub fn is_generated(&self) -> bool {
         self.generated.is_some() || self.is_notification
     }
-
-    /// Returns the kind of this message, if it was generated in response to mail to a role address.
-    pub fn operator_mail(&self) -> Option<OperatorMail> {
-        match self.generated.as_ref()?.kind {
-            GeneratedKind::Role(part) => Some(part),
-            GeneratedKind::Dsn(_) => None,
-        }
-    }
 }
 
 /// The argument of MAIL FROM: an address, or `None` for the null reverse-path `<>`.
@@ -256,6 +248,7 @@ pub enum Ret {
 mod tests {
     use super::*;
     use crate::smtp::DsnKind;
+    use crate::smtp::GeneratedKind;
 
     #[test]
     fn a_client_is_reputable_if_its_mail_is_authentic_and_no_spam() {
@@ -278,9 +271,7 @@ mod tests {
         for (kind, text) in [
             (GeneratedKind::Dsn(DsnKind::Failed), "\"failed\""),
             (GeneratedKind::Dsn(DsnKind::Relayed), "\"relayed\""),
-            (GeneratedKind::Role(OperatorMail::Copy), "\"role_copy\""),
-            (GeneratedKind::Role(OperatorMail::Alert), "\"role_alert\""),
-            (GeneratedKind::Role(OperatorMail::Acknowledgement), "\"role_acknowledgement\""),
+            (GeneratedKind::OperatorCopy, "\"operator_copy\""),
         ] {
             assert_eq!(serde_json::to_string(&kind).unwrap(), text);
             assert_eq!(serde_json::from_str::<GeneratedKind>(text).unwrap(), kind);

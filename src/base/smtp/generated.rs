@@ -28,39 +28,15 @@ impl DsnKind {
     }
 }
 
-/// What the relay writes in response to mail to a role address.
-#[derive(Debug, Clone, Copy, PartialEq, Eq, Hash, Serialize, Deserialize)]
-pub enum OperatorMail {
-    /// The message forwards a copy of the original to the operators.
-    #[serde(rename = "role_copy")]
-    Copy,
-    /// The message is an alert for the operators' webhook.
-    #[serde(rename = "role_alert")]
-    Alert,
-    /// The message confirms receipt to the sender of the original.
-    #[serde(rename = "role_acknowledgement")]
-    Acknowledgement,
-}
-
-impl OperatorMail {
-    /// Returns the label of this kind of mail in metrics.
-    pub fn as_str(self) -> &'static str {
-        match self {
-            Self::Copy => "copy",
-            Self::Alert => "alert",
-            Self::Acknowledgement => "acknowledgement",
-        }
-    }
-}
-
 /// Kinds of mail that the relay writes in response to another message.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Hash, Serialize, Deserialize)]
-#[serde(untagged)]
+#[serde(rename_all = "snake_case")]
 pub enum GeneratedKind {
+    /// The message forwards mail for a role address to the operators.
+    OperatorCopy,
     /// The message is a DSN to the sender of the original.
+    #[serde(untagged)]
     Dsn(DsnKind),
-    /// The message responds to mail that was sent to a role address.
-    Role(OperatorMail),
 }
 
 /// The original message and recipients that a generated message responds to. This record is in the
@@ -68,7 +44,7 @@ pub enum GeneratedKind {
 /// and does not write it again.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Generated {
-    /// Whether the generated message is a DSN, or responds to mail to a role address.
+    /// Whether the generated message is a DSN, or a copy for the operators.
     pub kind: GeneratedKind,
     /// The queue ID of the original message.
     pub id: String,

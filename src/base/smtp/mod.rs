@@ -31,7 +31,7 @@ pub use date::date;
 pub use destination::Destination;
 pub use envelope::{BodyType, Envelope, HeaderFields, Origin, Ret, ReversePath};
 pub use failure::{Cause, Failure, FailureKind, Response, without_errno};
-pub use generated::{DsnKind, Generated, GeneratedKind, OperatorMail};
+pub use generated::{DsnKind, Generated, GeneratedKind};
 pub use insertion::{Inserter, Insertion};
 pub use parse::{ReplyParseError, ReplyParser};
 pub use recipient::{Notify, Recipient};

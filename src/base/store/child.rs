@@ -62,7 +62,7 @@ pub(super) async fn supervise(dir: PathBuf, mut pending: mpsc::Receiver<PendingR
                 failed = Some(Instant::now());
                 tracing::error!(
                     %error,
-                    "cannot use the local store {}: no automatic replies are sent, and bounces to \
+                    "cannot use the local store {}: bounces to \
                      VERP return paths wait; check the free space and permissions of its disk",
                     dir.display()
                 );

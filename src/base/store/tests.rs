@@ -29,7 +29,7 @@ async fn adding_a_key_again_does_not_extend_its_lifetime() {
     let (store, now) = store();
     for (at, expected) in [(0, Absent), (999, Present), (1000, Absent), (1999, Present)] {
         now.store(at, Ordering::Relaxed);
-        assert_eq!(store.add(Table::AutoReplies, "a", SECOND).await.unwrap(), expected, "{at}");
+        assert_eq!(store.add(Table::Servers, "a", SECOND).await.unwrap(), expected, "{at}");
     }
     assert_eq!(store.check(Table::Bounces, "a").await.unwrap(), Absent, "another table");
 }
@@ -67,6 +67,6 @@ async fn reading_and_removing_create_no_store() {
     let store =
         Store::new(dir.path().join("store"), Arc::new(|| UnixTime::EPOCH), &Limits::default());
     assert!(store.values::<u8>(Table::Servers).await.unwrap().is_empty());
-    assert!(!store.remove(Table::AutoReplies, "a").await.unwrap());
+    assert!(!store.remove(Table::Servers, "a").await.unwrap());
     assert_eq!(std::fs::read_dir(dir.path()).unwrap().count(), 0);
 }

@@ -22,11 +22,6 @@ impl SlidingWindow {
         is_free
     }
 
-    /// Removes the most recent use from the window.
-    pub fn undo(&mut self) {
-        self.0.pop_back();
-    }
-
     /// Returns whether a use was counted within the last `period`.
     pub fn is_used(&self, period: Duration, now: Instant) -> bool {
         self.0.back().is_some_and(|at| now.saturating_duration_since(*at) < period)

@@ -4,11 +4,9 @@
 //! the fleet. The metrics that name customers and domains, so that operators know whom to call,
 //! are limited to a few series (`http/metrics.rs`).
 
-use std::collections::BTreeMap;
 use std::sync::LazyLock;
 use std::time::{Duration, Instant};
 
-use prometheus::core::Collector as _;
 use prometheus::{
     CounterVec, Gauge, GaugeVec, Histogram, HistogramOpts, HistogramVec, IntCounter, IntCounterVec,
     IntGauge, IntGaugeVec, Opts, Registry,
@@ -164,9 +162,8 @@ declare! {
         "SPF and DKIM checks of messages, by method and result (RFC 8601 section 2.7)";
     operator_mail_received_total: counters(&["role"]),
         "Messages to the operators, by role: postmaster, abuse, support, trouble and others";
-    operator_mail_attempts_total: counters(&["kind", "outcome"]),
-        "Attempts to forward mail to the operators, by kind (copy, alert to the webhook, \
-         acknowledgement to the author) and outcome (delivered, deferred, failed)";
+    operator_mail_attempts_total: counters(&["outcome"]),
+        "Attempts to forward mail to the operators, by outcome (delivered, deferred, failed)";
     trace_records_dropped_total: counter(), "Records missing from the trace";
     trace_files_evicted_total: counter(),
         "Days of the trace deleted early to stay below its size limit";

@@ -57,7 +57,7 @@ pub struct QueueGauges {
 /// The queued mail and the delivery state of one destination.
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize, JsonSchema)]
 pub struct DestinationView {
-    /// The domain, `WILDCARD:SUBDOMAIN`, `generated:DOMAIN` or `webhook:`. It ends with `#OWNER` if
+    /// The domain, `WILDCARD:SUBDOMAIN` or `generated:DOMAIN`. It ends with `#OWNER` if
     /// the mail waits because the domain has another owner now.
     pub domain: String,
     /// The owner of the domain at the time when the mail was queued.

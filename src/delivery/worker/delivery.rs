@@ -282,20 +282,10 @@ impl Engine {
             return drop(self.skip_job(permit, job, &LoadError::NoPermit, None));
         }
         let (began, id) = (clock::now(), job.ticket.id);
-        let queue = QueueManager { engine: Arc::clone(self) };
         let recipients = job.ticket.recipients.as_slice();
-        let relay = Some(Arc::from(LOCAL_RELAY));
-        match self.parts.local.deliver(&queue, id, &message, recipients).await {
-            Ok(judged) => {
-                let attempt = self.describe_attempt(&job, message, relay, began);
-                self.finish(permit, job, attempt, judged, None).await;
-            }
-            Err(why) => {
-                job.message = Some(message);
-                suspend(self, permit, relay.clone(), &why);
-                self.postpone(permit, job, relay, why).await;
-            }
-        }
+        let judged = self.parts.local.deliver(id, &message, recipients).await;
+        let attempt = self.describe_attempt(&job, message, Some(Arc::from(LOCAL_RELAY)), began);
+        self.finish(permit, job, attempt, judged, None).await;
     }
 
     /// Returns the next job for this connection, waiting for one if the connection is idle. `None`
@@ -428,7 +418,7 @@ impl Engine {
         let domain = match permit.destination() {
             Destination::Relayed(domain, _) => Some(Arc::clone(domain)),
             Destination::Subdomain(names, _) => Some(Arc::from(&*names.0)),
-            Destination::Generated(..) | Destination::Webhook => None,
+            Destination::Generated(..) => None,
         };
         let offers_dsn = server.connection.offers_dsn();
         let is_smarthost = server.connection.is_smarthost();

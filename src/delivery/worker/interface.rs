@@ -7,7 +7,7 @@
 use std::collections::BTreeSet;
 
 use futures_util::future::BoxFuture;
-use mxfleet_base::smtp::{Destination, Envelope, Failure};
+use mxfleet_base::smtp::{Destination, Envelope};
 use mxfleet_spool::{EntryId, Message, Queued, RecoveredEntry, StatusUpdate};
 
 use super::QueueManager;
@@ -93,24 +93,18 @@ pub trait Recovery: Send + Sync + 'static {
     fn on_removed(&self, id: EntryId, envelope: &Envelope);
 }
 
-/// Delivers what is not sent by SMTP: mail to this host's own addresses and alerts to the webhook.
+/// Delivers what is not sent by SMTP: mail to this host's own addresses.
 pub trait LocalDelivery: Send + Sync + 'static {
     /// Returns whether mail for this destination is delivered locally instead of by SMTP.
     fn accepts(&self, destination: &Destination) -> bool;
 
     /// Delivers a message to the recipients at the given indexes of its envelope.
-    ///
-    /// # Errors
-    ///
-    /// Fails if the destination as a whole is unavailable. The queue manager then suspends it, and
-    /// all its mail waits.
     fn deliver<'a>(
         &'a self,
-        queue: &'a QueueManager,
         id: EntryId,
         message: &'a LoadedMessage,
         recipients: &'a [u32],
-    ) -> BoxFuture<'a, Result<AttemptResults, Failure>>;
+    ) -> BoxFuture<'a, AttemptResults>;
 }
 
 /// The parties that must know which messages may have been delivered if this process dies: the next

@@ -117,8 +117,6 @@ struct Engine {
     kept: kept::KeptMailState,
     /// The signal that wakes the main loop when something is due earlier than planned.
     alarm: Notify,
-    /// The token that is canceled when shutdown begins, so that no new attempts start.
-    stopping: CancellationToken,
     /// The token that is canceled after `shutdown_timeout`, to cut off running attempts.
     aborting: CancellationToken,
     tasks: TaskTracker,
@@ -150,7 +148,6 @@ impl QueueManager {
             state: Mutex::new(QueueState::new(schedule)),
             kept: kept::KeptMailState::default(),
             alarm: Notify::new(),
-            stopping: CancellationToken::new(),
             aborting: CancellationToken::new(),
             tasks: TaskTracker::new(),
             reporting: Arc::new(Semaphore::new(reports_max)),
@@ -291,16 +288,6 @@ impl QueueManager {
     pub async fn read(&self, id: EntryId) -> Result<Option<Message>, ReadError> {
         self.engine.read(id).await
     }
-
-    /// Spawns a task that the queue manager waits for at shutdown.
-    pub fn spawn(&self, task: impl Future<Output = ()> + Send + 'static) {
-        self.engine.tasks.spawn_on(task, &self.engine.runtime);
-    }
-
-    /// Returns the token that is canceled when the node stops and no new attempts begin.
-    pub fn stopping(&self) -> &CancellationToken {
-        &self.engine.stopping
-    }
 }
 
 impl Engine {
@@ -415,7 +402,6 @@ impl Engine {
 
     /// Stops delivering, and waits up to `shutdown_timeout` for running transactions to end.
     async fn stop(self: &Arc<Self>) {
-        self.stopping.cancel();
         let dismissed = {
             let mut state = self.lock();
             state.is_running = false;

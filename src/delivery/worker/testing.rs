@@ -1,7 +1,7 @@
 //! Test doubles for the traits through which the queue manager calls higher layers.
 
 use futures_util::future::BoxFuture;
-use mxfleet_base::smtp::{Destination, Failure};
+use mxfleet_base::smtp::Destination;
 use mxfleet_spool::EntryId;
 
 use super::QueueManager;
@@ -33,11 +33,10 @@ impl LocalDelivery for LoneHostStub {
 
     fn deliver<'a>(
         &'a self,
-        _: &'a QueueManager,
         _: EntryId,
         _: &'a LoadedMessage,
         _: &'a [u32],
-    ) -> BoxFuture<'a, Result<AttemptResults, Failure>> {
+    ) -> BoxFuture<'a, AttemptResults> {
         unreachable!("it accepts no destination")
     }
 }

@@ -24,8 +24,6 @@ pub(super) struct CheckInput<'a> {
     pub(super) state: &'a State,
     /// All names of this host.
     pub(super) own_names: &'a [String],
-    /// Whether a webhook receives alerts for mail to the role address `trouble`.
-    pub(super) has_webhook: bool,
     /// The address that the client gave, which is the one that replies quote.
     pub(super) recipient: &'a Address,
     /// The recipient that the client's address resolves to.
@@ -104,8 +102,7 @@ pub(super) fn is_return_path(input: &CheckInput<'_>) -> bool {
 /// accepted (RFC 5321 section 4.5.1), and is kept in the queue.
 fn role_has_reader(input: &CheckInput<'_>) -> Option<Reply> {
     let role = role(input)?;
-    let is_accepted = role == Role::Postmaster
-        || has_reader(input.state, input.own_names, input.has_webhook, role);
+    let is_accepted = role == Role::Postmaster || has_reader(input.state, input.own_names);
     (!is_accepted)
         .then(|| rejection(450, Enhanced(4, 3, 5), input, "no operators are configured yet"))
 }
@@ -133,19 +130,13 @@ pub(super) fn is_host(state: &State, own_names: &[String], domain: &str) -> bool
         || state.settings().get(settings::service::TEST_DOMAIN) == Some(domain)
 }
 
-/// Returns whether mail to this role reaches somebody: the webhook, or an operator with a mailbox
-/// elsewhere.
-pub(super) fn has_reader(
-    state: &State,
-    own_names: &[String],
-    has_webhook: bool,
-    role: Role,
-) -> bool {
+/// Returns whether mail to role addresses reaches an operator with a mailbox elsewhere.
+pub(super) fn has_reader(state: &State, own_names: &[String]) -> bool {
     let is_elsewhere = |operator: &str| {
         let at = domain_of(operator);
         !own_names.iter().any(|name| name.eq_ignore_ascii_case(at))
     };
-    state.settings().operators().any(is_elsewhere) || (has_webhook && role == Role::Trouble)
+    state.settings().operators().any(is_elsewhere)
 }
 
 /// Rejects a recipient whose domain belongs to no customer. A subdomain needs a row of its own, or

@@ -92,7 +92,6 @@ impl ExplainedDecision {
 pub struct Policy {
     cluster: Cluster,
     hostnames: Vec<String>,
-    has_webhook: bool,
     callout: Option<Callout>,
     guesses: Option<GuessLimiter>,
     counted: DecisionCounters,
@@ -143,15 +142,7 @@ impl Policy {
         };
         let window = Limits::default().rejections_window;
         let monitor = RejectionMonitor::new(window, Instant::now());
-        Self {
-            cluster,
-            hostnames,
-            has_webhook: false,
-            callout: None,
-            guesses: None,
-            counted,
-            monitor,
-        }
+        Self { cluster, hostnames, callout: None, guesses: None, counted, monitor }
     }
 
     /// Verifies recipients with `callout`, in domains that have callouts enabled.
@@ -164,12 +155,6 @@ impl Policy {
     #[must_use]
     pub fn with_guesses(self, guesses: GuessLimiter) -> Self {
         Self { guesses: Some(guesses), ..self }
-    }
-
-    /// Sets whether a webhook receives alerts for mail to the role address `trouble`.
-    #[must_use]
-    pub fn with_webhook(self, has_webhook: bool) -> Self {
-        Self { has_webhook, ..self }
     }
 
     /// Replaces the default monitor of rejection rates.
@@ -289,7 +274,6 @@ impl Policy {
             cluster: &self.cluster,
             state,
             own_names: &self.hostnames,
-            has_webhook: self.has_webhook,
             recipient,
             to,
             row: state.domains().get(to.domain_or_wildcard()),
@@ -357,9 +341,9 @@ impl Policy {
     /// Resolves an address to a recipient. A role address at a host or MX name becomes the one at
     /// the service's domain if somebody reads it, so that any host can forward the mail.
     fn recipient(&self, view: &State, address: Address) -> Recipient {
-        let role = Role::of(&address).filter(|role| {
+        let role = Role::of(&address).filter(|_| {
             checks::is_host(view, &self.hostnames, address.domain())
-                && checks::has_reader(view, &self.hostnames, self.has_webhook, *role)
+                && checks::has_reader(view, &self.hostnames)
         });
         let address = role.and_then(|role| self.role_address(view, role)).unwrap_or(address);
         let to = resolve(view, address);

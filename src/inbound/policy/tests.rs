@@ -292,14 +292,6 @@ async fn a_role_address_of_a_host_becomes_one_of_the_service() {
     assert_eq!(noc, Ok(address("noc@relay.test")));
 }
 
-#[tokio::test]
-async fn a_webhook_alone_only_receives_mail_to_trouble() {
-    let policy = policy().await.with_webhook(true);
-    assert_eq!(decide(&policy, "trouble@mx1.relay.test"), "operators");
-    assert!(decide(&policy, "support@mx1.relay.test").contains("450 4.3.5"));
-    assert!(decide(&policy, "abuse@mx1.relay.test").contains("450 4.3.5"));
-}
-
 /// An MX name of a host that is in the fleet.
 async fn name(policy: &Policy, name: &str) {
     use mxfleet_cluster::{HostCommand, NameCommand};

@@ -22,7 +22,6 @@ use mxfleet_reports::bounce::{
     CrashRecovery, GeneratedMail, LocalDomains, Notifier, NotifierParts, ResultReporter,
 };
 use mxfleet_reports::trace::Trace;
-use mxfleet_service::operators::Webhook;
 use mxfleet_service::operators::inbox::Inbox;
 use mxfleet_service::operators::local::LocalMail;
 use mxfleet_spool::Spool;
@@ -38,7 +37,6 @@ pub(crate) struct Parts {
     pub(crate) hostname: String,
     pub(crate) blacklist: EventRecorder,
     pub(crate) verp_records: VerpRecords,
-    pub(crate) webhook: Option<Webhook>,
     pub(crate) store: Store,
     pub(crate) known: KnownNetworks,
     pub(crate) trace: Trace,
@@ -67,19 +65,16 @@ impl Delivery {
             spool: spool.clone(),
             cluster: cluster.clone(),
             authenticator: parts.authenticator,
-            trace: trace.clone(),
+            trace,
             hostname: parts.hostname,
             domains: domains.clone(),
             generated: Arc::clone(&generated),
         }));
-        let (webhook, store) = (parts.webhook, parts.store);
-        let inbox =
-            Inbox::new(Arc::clone(&notifier), webhook, store.clone(), trace, Arc::clone(&limits));
-        let inbox = Arc::new(inbox);
+        let inbox = Arc::new(Inbox::new(Arc::clone(&notifier), Arc::clone(&limits)));
         let verp = Arc::new(VerpReceiver {
             notifier: Arc::clone(&notifier),
             records: parts.verp_records.clone(),
-            bounces: ProcessedBounces::new(store),
+            bounces: ProcessedBounces::new(parts.store),
             blacklist: blacklist.clone(),
             router: router.clone(),
             limits: Arc::clone(&limits),

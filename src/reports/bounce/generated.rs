@@ -74,16 +74,4 @@ impl GeneratedMail {
     pub fn originals(&self) -> Vec<EntryId> {
         self.0.lock().by_original.keys().copied().collect()
     }
-
-    /// Forgets the role mail generated for `original`, once that is completely forwarded to the
-    /// operators.
-    pub fn remove_operator_mail(&self, original: EntryId) {
-        let mut state = self.0.lock();
-        if let Some(known) = state.by_original.get_mut(&original) {
-            known.retain(|known| !matches!(known.kind, GeneratedKind::Role(_)));
-            if known.is_empty() {
-                state.by_original.remove(&original);
-            }
-        }
-    }
 }

@@ -5,8 +5,8 @@
 //! is delivered or transferred, the results are recorded from these sources. Then there is no
 //! second attempt, and another crash can repeat neither the DSN nor the event.
 //!
-//! Mail to this host's own addresses is different, because some of the mail generated for such a
-//! message may be missing. The message is not transferred until this host has generated the rest.
+//! Mail to this host's own addresses is different, because its delivery is repeated after a crash.
+//! It is not transferred before that, since only this host knows what it has generated already.
 
 use std::collections::BTreeSet;
 use std::sync::Arc;

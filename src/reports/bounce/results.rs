@@ -121,15 +121,15 @@ impl Reporter for ResultReporter {
             super::migration::report(&self.cluster, mail, &result.verdict);
         }
         let generated = attempt.message.envelope.generated.as_ref();
-        let Some(GeneratedKind::Role(part)) = generated.map(|generated| &generated.kind) else {
+        if generated.is_none_or(|generated| generated.kind != GeneratedKind::OperatorCopy) {
             return;
-        };
+        }
         let outcome = match result.verdict {
             Verdict::Delivered { .. } => "delivered",
             Verdict::Retry { .. } => "deferred",
             Verdict::Fail { .. } => "failed",
         };
-        METRICS.operator_mail_attempts_total.with_label_values(&[part.as_str(), outcome]).inc();
+        METRICS.operator_mail_attempts_total.with_label_values(&[outcome]).inc();
     }
 
     fn on_record(&self, attempt: &Attempt, result: &RecipientResult) {

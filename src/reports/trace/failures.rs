@@ -1,4 +1,4 @@
-//! Finds failed mail by the domain of the recipient, for customers and operators.
+//! Finds the mail that has failed without a bounce, by the domain of the recipient.
 
 use std::collections::BTreeMap;
 use std::io;
@@ -18,7 +18,7 @@ const SELECTED: &str = "n.domain = ?1 AND n.kind = ?2 AND EXISTS (SELECT 1 FROM 
 const COUNT: &str = "SELECT count(*) FROM notification n WHERE n.suppressed IS NOT NULL";
 const NEWEST: &str = "SELECT n.at, n.message, s.value, a.value, n.reply, m.queue_id \
     FROM notification n JOIN address a ON a.id = n.address JOIN message m ON m.id = n.message \
-    JOIN address s ON s.id = m.sender WHERE (?4 OR n.suppressed IS NOT NULL)";
+    JOIN address s ON s.id = m.sender WHERE n.suppressed IS NOT NULL";
 
 /// A query for the failed mail to some domains.
 #[derive(Debug, Clone, Copy)]
@@ -27,12 +27,8 @@ pub struct FailureQuery<'a> {
     pub domains: &'a [(&'a str, OwnerId)],
     /// The hosts that have left the fleet, whose trace logs on this host are searched too.
     pub inherited: &'a [HostId],
-    /// Whether the list of newest failures includes those for which a bounce was sent.
-    pub with_bounces: bool,
     /// The maximum length of the list of newest failures.
     pub newest_max: usize,
-    /// The maximum number of daily databases to read, newest first.
-    pub days_max: usize,
     /// Days that cannot be read within this time are left out.
     pub timeout: Duration,
 }
@@ -74,9 +70,7 @@ pub(super) fn failures(
     let mut all = dirs.map(|dir| days::all(&dir)).collect::<io::Result<Vec<_>>>()?.concat();
     all.sort();
     // A day has one database for this host, and one for each host whose trace it has inherited.
-    for (start_us, path) in
-        all.chunk_by(|a, b| a.0 == b.0).rev().take(query.days_max).flatten().cloned()
-    {
+    for (start_us, path) in all.into_iter().rev() {
         if Instant::now() >= deadline {
             failures.since = Some(first_day);
             break;
@@ -103,7 +97,7 @@ fn read(
 ) -> rusqlite::Result<()> {
     let kind = value::dsn_code(DsnKind::Failed);
     let mut count = db.prepare(&format!("{COUNT} AND {SELECTED}"))?;
-    let mut newest = db.prepare(&format!("{NEWEST} AND {SELECTED} ORDER BY n.id DESC LIMIT ?5"))?;
+    let mut newest = db.prepare(&format!("{NEWEST} AND {SELECTED} ORDER BY n.id DESC LIMIT ?4"))?;
     for (name, owner) in query.domains {
         let Some(domain) = search::word_id(db, name)? else { continue };
         let counted: u64 =
@@ -111,7 +105,7 @@ fn read(
         if counted > 0 {
             *failures.counts.entry((*name).to_owned()).or_default() += counted;
         }
-        let selected = params![domain, kind, owner.number(), query.with_bounces, query.newest_max];
+        let selected = params![domain, kind, owner.number(), query.newest_max];
         let found = newest.query_map(selected, |row| {
             let key = days::key_from_row_id(start_us, row.get(1)?)
                 .map_or(String::new(), |id| id.to_string());

@@ -1,5 +1,5 @@
-//! Builds the operators' copy of a message: diagnostics about the author, with the original message
-//! attached byte for byte. This module does no I/O.
+//! Builds the operators' copy of a message: a short preface, with the original message attached
+//! byte for byte. This module does no I/O.
 
 use std::fmt::Write as _;
 
@@ -18,8 +18,8 @@ pub(crate) struct OperatorCopy<'a> {
     /// reply.
     pub author: Option<&'a Address>,
     pub subject: &'a str,
-    /// The plain text about the author and the author's customer that precedes the attachment.
-    pub diagnostics: &'a str,
+    /// The plain text that precedes the attachment.
+    pub preface: &'a str,
     /// The queue ID of the copy, used for its Message-ID.
     pub id: &'a str,
     pub host: &'a str,
@@ -32,7 +32,7 @@ pub(crate) struct OperatorCopy<'a> {
 }
 
 impl OperatorCopy<'_> {
-    /// Returns the text that precedes the attached original: the header, the diagnostics and the
+    /// Returns the text that precedes the attached original: the header, the preface and the
     /// attachment's MIME header.
     pub(crate) fn head(&self) -> String {
         let utf8 = self.smtputf8;
@@ -62,7 +62,7 @@ impl OperatorCopy<'_> {
             "Content-Type: multipart/mixed;\r\n boundary=\"{boundary}\"\r\n\r\n--{boundary}\r\n\
              Content-Type: text/plain; charset=utf-8\r\nContent-Transfer-Encoding: 8bit\r\n\r\n"
         );
-        field::write_lines(&mut out, self.diagnostics);
+        field::write_lines(&mut out, self.preface);
         let _ = write!(
             out,
             "--{boundary}\r\nContent-Type: {kind}\r\nContent-Transfer-Encoding: 8bit\r\n\r\n"
@@ -86,7 +86,7 @@ mod tests {
         Address::parse(text, true).unwrap()
     }
 
-    fn composed(original: &str, subject: &str, diagnostics: &str) -> String {
+    fn composed(original: &str, subject: &str, preface: &str) -> String {
         let author = address("jane@acme.test");
         let copy = OperatorCopy {
             written_to: &[
@@ -96,7 +96,7 @@ mod tests {
             operators: &[address("ops@off.test"), address("b@off.test")],
             author: Some(&author),
             subject,
-            diagnostics,
+            preface,
             id: "C1",
             host: "mx1.relay.test",
             now_us: 0,

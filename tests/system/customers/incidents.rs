@@ -118,27 +118,6 @@ fn an_outage_is_remembered_with_the_mail_of_all_hosts_counted_once() {
 }
 
 #[test]
-fn the_summary_for_trouble_has_the_mail_of_other_hosts() {
-    let mut fleet = Fleet::with(&["mx1", "mx2"].map(setup));
-    let (node, office) = (&fleet.nodes[0], Sink::start());
-    hurry(node);
-    node.admin(&["settings", "set", "delivery.smarthost", &office.route()]);
-    node.admin(&["customer", "add", "down", "--contact", "it@down.test"]);
-    let route = free_address().to_string();
-    node.admin(&["domain", "add", "down.test", "--customer", "down", "--route", &route]);
-    node.admin(&["settings", "set", "service.domain", "relay.example"]);
-    node.admin(&["settings", "set", "service.operators", "desk@office.test"]);
-    send(node, "jane@down.test");
-    eventually("the incident", SOON, || incident(node, "down.test").is_some());
-    fleet.await_same_state();
-    let text = b"From: it@down.test\r\nSubject: help\r\n\r\nx\r\n";
-    let reply = fleet.nodes[1].client().deliver("it@down.test", &["trouble@relay.example"], text);
-    assert_eq!(reply.code, 250);
-    let copy = String::from_utf8(office.await_count(1, SOON).remove(0).text).unwrap();
-    assert!(copy.contains("queue on mx1: 1 messages") && copy.contains("INCIDENT: down"), "{copy}");
-}
-
-#[test]
 fn each_customer_is_notified_once_of_a_new_address() {
     let (node, office) = (Node::start(), Sink::start());
     node.admin(&["host", "set", "mx1", "--outbound", "192.0.2.1"]);

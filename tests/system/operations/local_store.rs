@@ -1,11 +1,10 @@
-//! The local store remembers automatic replies and bounces. Whatever happens to it, the node starts
+//! The local store remembers which bounces were processed. Whatever happens to it, the node starts
 //! and relays mail.
 
 use std::path::{Path, PathBuf};
 use std::time::Instant;
 
 use crate::support::disk::Disk;
-use crate::support::dns::{NameServer, Software};
 use crate::support::node::{Node, Setup};
 use crate::support::process::output;
 use crate::support::sink::Sink;
@@ -17,51 +16,29 @@ const BOUNCE: &str = "From: MAILER-DAEMON@mail.bravo.test\r\nMIME-Version: 1.0\r
     Final-Recipient: rfc822; full@bravo.test\r\nAction: failed\r\nStatus: 5.2.2\r\n\r\n--b--\r\n";
 const PROCESSED: &str = "mxfleet_dsns_received_total{result=\"other_permanent\"}";
 
-/// Authors at acme.test get automatic replies, and bravo.test has VERP enabled.
+/// A node that relays for bravo.test, which has VERP enabled.
 struct World {
     node: Node,
-    authors: Sink,
     bravo: Sink,
     store: PathBuf,
     disk: Disk,
-    _others: (Sink, NameServer),
 }
 
 impl World {
     fn new() -> Self {
-        let (authors, bravo, operators) = (Sink::start(), Sink::start(), Sink::start());
-        let zones = [
-            ("acme.test", "@ TXT \"v=spf1 ip4:127.0.0.1 -all\""),
-            ("ops.test", "@ MX 10 mail\nmail A 127.0.0.1"),
-        ];
-        let names = NameServer::start(Software::Bind, &zones);
+        let bravo = Sink::start();
         let disk = Disk::memory(64);
         let data_dir = disk.path().join("data");
         let store = data_dir.join("store");
         let limits = [("disk_reserve_bytes", "4194304"), ("segment_bytes", "1048576")];
         let node = Node::with(&Setup {
-            dns: Some(names.address()),
-            mx_port: Some(operators.address().port()),
             data_dir: Some(data_dir),
             limits: limits.map(|(name, value)| (name, value.to_owned())).to_vec(),
             ..Setup::default()
         });
-        node.serve("acme.test", &authors.route());
         node.serve("bravo.test", &bravo.route());
         node.admin(&["domain", "set", "bravo.test", "--return-path", "verp"]);
-        node.admin(&["settings", "set", "service.domain", "relay.example"]);
-        node.admin(&["settings", "set", "service.operators", "ops@ops.test"]);
-        Self { node, authors, bravo, store, disk, _others: (operators, names) }
-    }
-
-    /// Write to the operators. Returns whether the author got an automatic reply.
-    fn is_answered(&self, author: &str) -> bool {
-        let before = self.authors.count();
-        let text = format!("From: <{author}>\r\nTo: <support@relay.example>\r\n\r\nhelp\r\n");
-        let reply = self.node.client().deliver(author, &["support@relay.example"], text.as_bytes());
-        assert_eq!(reply.code, 250, "{reply:?}");
-        self.node.await_empty_queue(SOON);
-        self.authors.count() > before
+        Self { node, bravo, store, disk }
     }
 
     /// Relay a message. Returns its VERP return path.
@@ -84,11 +61,11 @@ impl World {
         self.node.metric(PROCESSED) > before
     }
 
-    /// Both tables remember a new fact.
-    fn assert_works(&self, author: &str) {
-        assert!(self.is_answered(author) && !self.is_answered(author), "{author}");
+    /// The store remembers a new fact.
+    #[track_caller]
+    fn assert_works(&self) {
         let path = self.relay();
-        assert!(self.is_processed(&path) && !self.is_processed(&path), "{author}");
+        assert!(self.is_processed(&path) && !self.is_processed(&path));
     }
 
     /// Start with a mounted store that `spoil` makes unusable. Mail flows, and a bounce waits.
@@ -100,8 +77,6 @@ impl World {
             before = failures(world);
             spoil(world);
         });
-        assert!(!self.is_answered("first@acme.test") && !self.is_answered("second@acme.test"));
-        self.node.admin(&["forget", "jane@acme.test", "--yes"]);
         self.bounce(&self.relay());
         self.node.await_log("the local store is unavailable");
         self.relay();
@@ -110,7 +85,7 @@ impl World {
         assert!((1..=1 + start.elapsed().as_secs() / 60).contains(&attempts), "one a minute");
         self.node.deliver_all(SOON);
         assert_eq!(self.node.metric(PROCESSED), 1.0);
-        self.assert_works("third@acme.test");
+        self.assert_works();
     }
 
     fn restart(&mut self, meanwhile: impl FnOnce(&mut Self)) {
@@ -154,31 +129,28 @@ fn files(folder: &Path) -> Vec<PathBuf> {
 }
 
 #[test]
-fn facts_survive_a_crash_and_forget_leaves_no_address() {
+fn facts_survive_a_crash_and_contain_no_address() {
     let mut world = World::new();
     assert!(!world.store.exists(), "it is created at its first use");
     let path = world.relay();
-    assert!(world.is_answered("jane@acme.test") && world.is_processed(&path));
+    assert!(world.is_processed(&path));
     output("kill", &["-KILL", &world.child().unwrap()]);
-    assert!(!world.is_answered("Jane@acme.test"));
+    assert!(!world.is_processed(&path));
     world.node.kill();
     eventually("the end of the child process", SOON, || world.child().is_none());
     world.node.restart();
-    assert!(!world.is_answered("jane@acme.test") && !world.is_processed(&path));
+    assert!(!world.is_processed(&path));
 
-    let done = world.node.json(&["forget", "JANE@acme.test", "--yes"]);
-    assert_eq!(done["nodes"][0]["erased"]["answered"], 1, "{done}");
     for file in files(&world.store) {
         let content = String::from_utf8_lossy(&std::fs::read(&file).unwrap()).to_lowercase();
-        assert!(!content.contains("jane") && !content.contains(".test"), "{}", file.display());
+        assert!(!content.contains("full@") && !content.contains(".test"), "{}", file.display());
     }
-    assert!(world.is_answered("jane@acme.test"));
 }
 
 #[test]
 fn a_damaged_store_is_replaced() {
     let mut world = World::new();
-    world.assert_works("first@acme.test");
+    world.assert_works();
     let mut rng = Rng::new(1);
     let damages: [fn(&mut Vec<u8>, &mut Rng); 4] = [
         |bytes, rng| bytes.truncate(rng.below(bytes.len().min(2000))),
@@ -187,10 +159,10 @@ fn a_damaged_store_is_replaced() {
         |bytes, rng| bytes.iter_mut().filter(|_| rng.below(40) == 0).for_each(|byte| *byte ^= 4),
     ];
     for name in ["conf", "db", "snap"] {
-        for (number, damage) in damages.iter().enumerate() {
+        for damage in damages {
             // sled writes a snapshot when it opens an existing store.
             output("kill", &["-KILL", &world.child().unwrap()]);
-            assert!(world.is_answered(&format!("before-{name}{number}@acme.test")));
+            world.assert_works();
             world.restart(|world| {
                 let mut files = files(&world.store).into_iter();
                 let file = files.find(|file| text(file).contains(&format!("store/{name}")));
@@ -199,14 +171,14 @@ fn a_damaged_store_is_replaced() {
                 damage(&mut bytes, &mut rng);
                 std::fs::write(file, bytes).unwrap();
             });
-            world.assert_works(&format!("{name}{number}@acme.test"));
+            world.assert_works();
         }
     }
     world.restart(|world| {
         std::fs::remove_dir_all(&world.store).unwrap();
         std::fs::write(&world.store, "a file instead of the folder").unwrap();
     });
-    world.assert_works("last@acme.test");
+    world.assert_works();
     eventually("a warning", SOON, || world.log().contains("deleting the unusable local store"));
 }
 
@@ -214,7 +186,7 @@ fn a_damaged_store_is_replaced() {
 fn without_a_writable_store_mail_is_relayed_and_bounces_wait() {
     let (mut world, own) = (World::new(), Disk::memory(8));
     world.mount(&own);
-    world.assert_works("jane@acme.test");
+    world.assert_works();
     world.assert_relays_without_store(|world| {
         output("mount", &["-o", "remount,bind,ro", text(&world.store)]);
     });
@@ -224,27 +196,35 @@ fn without_a_writable_store_mail_is_relayed_and_bounces_wait() {
 fn when_the_disk_of_the_store_fills_mail_is_relayed_and_bounces_wait() {
     let (mut world, mut own) = (World::new(), Disk::memory(8));
     world.mount(&own);
-    world.assert_works("jane@acme.test");
+    world.assert_works();
     own.fill();
     // The last block of the file still has some room.
-    assert!((0..200).any(|number| !world.is_answered(&format!("{number}@acme.test"))));
+    let is_deferred = |_| {
+        world.bounce(&world.relay());
+        let has_failed = || {
+            let log = std::fs::read_to_string(world.node.delivery_log()).unwrap();
+            log.contains("the local store is unavailable")
+        };
+        eventually("a result", SOON, || has_failed() || world.node.queued() == 0);
+        has_failed()
+    };
+    assert!((0..200).any(is_deferred));
+    world.node.admin(&["queue", "delete", "--all", "--yes"]);
     world.assert_relays_without_store(|_| own.fill());
 }
 
 #[test]
 fn a_node_with_a_store_starts_on_a_full_disk_and_recovers() {
     let mut world = World::new();
-    world.assert_works("jane@acme.test");
+    world.assert_works();
     world.node.kill();
     world.disk.fill();
     world.node.begin();
     let node = &world.node;
     eventually("the node", SOON, || node.try_admin(&["queue", "summary"]).status.success());
-    // This uses the store. It may fail for lack of space for other records.
-    world.node.try_admin(&["forget", "john@acme.test", "--yes"]);
     world.disk.free();
     world.node.await_ready();
     world.relay();
     world.restart(|_| ());
-    world.assert_works("john@acme.test");
+    world.assert_works();
 }

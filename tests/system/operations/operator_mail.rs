@@ -1,5 +1,4 @@
-//! Mail to the operators of a fleet: swaks sends it, a Postfix outside the fleet receives it, and a
-//! webhook pages the operators.
+//! Mail to the operators of a fleet: swaks sends it, and a Postfix outside the fleet receives it.
 
 use std::cell::RefCell;
 use std::collections::{BTreeMap, BTreeSet, HashMap};
@@ -7,11 +6,10 @@ use std::time::Duration;
 
 use crate::support::dns::{NameServer, Software};
 use crate::support::fleet::{Fleet, on_loopback};
-use crate::support::node::{Node, Setup, http_get};
+use crate::support::node::{Node, Setup};
 use crate::support::postfix::Postfix;
 use crate::support::process::{attempt_with, output};
 use crate::support::sink::Sink;
-use crate::support::webhook::{SECRET, Webhook};
 use crate::support::{Rng, SOON, eventually};
 use serde_json::Value;
 
@@ -127,11 +125,10 @@ fn swaks(node: &Node, from: &str, to: &str, subject: &str) {
 }
 
 #[test]
-fn operators_get_the_message_with_diagnostics_and_the_author_one_reply() {
+fn operators_get_the_message_as_an_attachment() {
     let world = World::new();
-    let mut node = Node::with(&world.setup(Setup::default()));
+    let node = Node::with(&world.setup(Setup::default()));
     world.serve(&node);
-    node.admin(&["settings", "set", "site.url", "https://status.relay.example"]);
     let reply = node.client().deliver("ops@acme.test", &["SUPPORT@relay.example"], TEXT.as_bytes());
     assert_eq!(reply.code, 250, "{reply:?}");
     let id = reply.line().rsplit(' ').next().unwrap().to_owned();
@@ -152,43 +149,16 @@ fn operators_get_the_message_with_diagnostics_and_the_author_one_reply() {
     assert_eq!(copy["defects"], serde_json::json!([]), "{text}");
     assert!(text.contains(&TEXT.replace("\r\n", "\n")), "as it came: {text}");
     let words = copy["words"].as_str().unwrap();
-    for part in [
-        &*format!("as {id} from"),
-        "Author: ops@acme.test, a contact of acme; authenticated. (SPF pass, DKIM none)",
-        "Customer acme (acme): active",
-        "  acme.test: route ",
-        "blacklisted recipients: 0",
-        "Recent failures: none",
-    ] {
-        assert!(words.contains(part), "{part:?} is not in {words}");
-    }
+    assert!(words.contains(&format!("as {id}.")), "{words}");
 
-    let answer = world.customer.await_count(1, SOON).remove(0);
-    assert!(answer.mail.starts_with("<>") && answer.to() == ["ops@acme.test"], "{answer:?}");
-    let answer = String::from_utf8(answer.text).unwrap();
-    for part in [
-        "Auto-Submitted: auto-replied\r\n",
-        "In-Reply-To: <1@acme.test>\r\n",
-        "Current status and planned maintenance: https://status.relay.example\r\n",
-        &id,
-    ] {
-        assert!(answer.contains(part), "{part:?} is not in {answer}");
-    }
-    assert_eq!(parsed(&answer)["subject"], "Auto: Störung");
-
-    // One reply per day, also after restarts.
     swaks(&node, "ops@acme.test", "noc@mx1.relay.example", "second");
     world.await_copy("[noc] second");
-    node.terminate();
-    node.restart();
-    swaks(&node, "ops@acme.test", "abuse@relay.example", "third");
-    world.await_copy("[abuse] third");
     node.await_empty_queue(SOON);
-    assert_eq!(world.customer.count(), 1);
+    assert_eq!(world.customer.count(), 0, "the author gets no mail");
 }
 
 #[test]
-fn unauthenticated_senders_are_marked_and_programs_get_no_reply() {
+fn mail_of_any_sender_is_forwarded_but_not_in_a_loop() {
     let world = World::new();
     let node = Node::with(&world.setup(Setup::default()));
     world.serve(&node);
@@ -196,16 +166,9 @@ fn unauthenticated_senders_are_marked_and_programs_get_no_reply() {
         let reply = node.client().deliver(from, &["security@relay.example"], text.as_bytes());
         assert_eq!(reply.code, 250, "{reply:?}");
     };
-    // SPF authenticates another domain than the author's.
     deliver("ops@evil.test", &TEXT.replace("St=C3=B6rung", "forged"));
-    let (copy, text) = world.await_copy("[security] forged");
-    let words = copy["words"].as_str().unwrap();
-    assert!(words.contains("a contact of acme; NOT authenticated"), "{words}");
-    assert!(text.contains("Customer acme"), "operators still get it");
     deliver("", "From: ops@acme.test\r\nSubject: null\r\n\r\nx\r\n");
-    deliver("ops@acme.test", "From: ops@acme.test\r\nSubject: list\r\nList-Id: <x.y>\r\n\r\nx\r\n");
-    deliver("mailer-daemon@acme.test", "From: ops@acme.test\r\nSubject: daemon\r\n\r\nx\r\n");
-    for subject in ["null", "list", "daemon"] {
+    for subject in ["forged", "null"] {
         world.await_copy(&format!("[security] {subject}"));
     }
     // A forwarded message that returns is not forwarded again.
@@ -214,7 +177,7 @@ fn unauthenticated_senders_are_marked_and_programs_get_no_reply() {
     node.await_empty_queue(SOON);
     assert_eq!((world.copies().len(), world.customer.count()), (copies, 0));
     node.await_log("dsn=5.4.6, status=bounced");
-    assert_eq!(node.metric("mxfleet_operator_mail_received_total{role=\"security\"}"), 5.0);
+    assert_eq!(node.metric("mxfleet_operator_mail_received_total{role=\"security\"}"), 3.0);
 }
 
 #[test]
@@ -265,11 +228,7 @@ fn without_operators_their_mail_is_deferred_and_nothing_else_is_relayed() {
 #[test]
 fn trouble_reports_arrive_with_one_node_of_three_and_after_a_cold_start() {
     let world = World::new();
-    let mut webhook = Webhook::stopped();
-    webhook.start();
-    let place = (webhook.url_file(), webhook.ca_file().to_owned());
-    let setup =
-        |name: &str| world.setup(Setup { webhook: Some(place.clone()), ..on_loopback(name) });
+    let setup = |name: &str| world.setup(on_loopback(name));
     let mut fleet = Fleet::with(&["mx1", "mx2", "mx3"].map(setup));
     world.serve(&fleet.nodes[0]);
     fleet.await_same_state();
@@ -285,79 +244,15 @@ fn trouble_reports_arrive_with_one_node_of_three_and_after_a_cold_start() {
     last.kill();
     last.restart();
     swaks(last, "ops@acme.test", "trouble@relay.example", "cold start");
-    let (copy, _) = world.await_copy("[trouble] cold start");
-    assert!(copy["words"].as_str().unwrap().contains("a contact of acme; authenticated"));
-    eventually("all pages", SOON, || webhook.pages().len() == 5);
-    let mut subjects: Vec<String> =
-        webhook.pages().iter().map(|page| page["subject"].as_str().unwrap().to_owned()).collect();
-    subjects.sort();
-    assert_eq!(subjects, ["cold start", "no quorum", "whole 0", "whole 1", "whole 2"]);
+    world.await_copy("[trouble] cold start");
     last.await_empty_queue(SOON);
     assert_eq!(last.metric("mxfleet_operator_mail_received_total{role=\"trouble\"}"), 1.0);
 }
 
 #[test]
-fn an_unreachable_webhook_is_retried_and_its_url_is_never_shown() {
+fn a_stranger_cannot_flood_the_operators_and_a_contact_still_reaches_them() {
     let world = World::new();
-    let mut webhook = Webhook::stopped();
-    let place = (webhook.url_file(), webhook.ca_file().to_owned());
-    let mut node = Node::with(&world.setup(Setup { webhook: Some(place), ..Setup::default() }));
-    world.serve(&node);
-    // The webhook is enough for trouble reports.
-    node.admin(&["settings", "set", "service.operators", ""]);
-    swaks(&node, "ops@acme.test", "trouble@relay.example", "help");
-    let deferred = "mxfleet_operator_mail_attempts_total{kind=\"alert\",outcome=\"deferred\"}";
-    eventually("a page that waits", SOON, || node.metric(deferred) > 0.0);
-    let waiting = node.json(&["queue", "list"]);
-    assert_eq!(waiting.as_array().unwrap().len(), 1, "{waiting}");
-    // Pages survive a kill, and are retried when the webhook returns an error.
-    node.kill();
-    node.restart();
-    webhook.answer(503);
-    webhook.start();
-    let before = node.metric(deferred);
-    eventually("a refusal", SOON, || node.metric(deferred) > before + 1.0);
-    assert!(webhook.pages().is_empty());
-    webhook.answer(202);
-    eventually("the page", SOON, || webhook.pages().len() == 1);
-    node.await_empty_queue(SOON);
-    let page = webhook.pages().remove(0);
-    for (field, expected) in [
-        ("to", "trouble@relay.example"),
-        ("from", "ops@acme.test"),
-        ("subject", "help"),
-        ("node", "mx1.relay.example"),
-    ] {
-        assert_eq!(page[field], expected, "{page}");
-    }
-    assert_eq!(page["authenticated"], true, "{page}");
-    assert!(page["text"].as_str().unwrap().contains("mail is stuck"), "{page}");
-    assert!(page["diagnostics"].as_str().unwrap().contains("Customer acme"), "{page}");
-    std::thread::sleep(Duration::from_secs(1)); // a second page would come by now
-    assert_eq!(webhook.pages().len(), 1);
-
-    let log = node.await_log("relay=local");
-    let (_, metrics) = http_get(node.metrics(), "/metrics").unwrap();
-    let shown = [
-        log,
-        std::fs::read_to_string(node.delivery_log()).unwrap(),
-        std::fs::read_to_string(node.log()).unwrap(),
-        metrics,
-        node.admin(&["settings", "list"]),
-        node.json(&["trace"]).to_string(),
-    ];
-    for text in shown {
-        assert!(!text.contains(SECRET), "{text}");
-    }
-}
-
-#[test]
-fn a_stranger_cannot_page_operators_repeatedly_and_a_contact_still_can() {
-    let world = World::new();
-    let mut webhook = Webhook::stopped();
-    webhook.start();
-    let place = (webhook.url_file(), webhook.ca_file().to_owned());
-    let mut node = Node::with(&world.setup(Setup { webhook: Some(place), ..Setup::default() }));
+    let node = Node::with(&world.setup(Setup::default()));
     world.serve(&node);
     let mut client = node.client();
     let mut accepted = 0;
@@ -370,7 +265,6 @@ fn a_stranger_cannot_page_operators_repeatedly_and_a_contact_still_can() {
     let deferred = deferred.expect("there is a limit");
     assert!(deferred.is(450, "4.7.1") && accepted <= 100, "{accepted}: {deferred:?}");
     node.await_empty_queue(SOON);
-    assert_eq!(webhook.pages().len(), 10);
     let copies = world.copies().len();
     assert!(copies <= accepted, "{copies} copies of {accepted} messages");
 
@@ -381,20 +275,12 @@ fn a_stranger_cannot_page_operators_repeatedly_and_a_contact_still_can() {
     let (copy, text) = world.await_copy("[trouble] Störung");
     assert!((900_000..1_100_000).contains(&text.len()), "{}", text.len());
     assert!(copy["words"].as_str().unwrap().contains("The first 1048576 of"), "{copy}");
-    eventually("the contact's page", SOON, || webhook.pages().len() == 11);
-
-    // The summary is sent within an hour, or when the node stops.
-    node.terminate();
-    node.restart();
-    eventually("the summary", SOON, || webhook.pages().len() == 12);
-    let expected = format!("and {} more", accepted - 10);
-    assert_eq!(webhook.pages()[11]["subject"], expected.as_str());
 }
 
 /// Number of kills while messages are forwarded.
 const KILLS: usize = 8;
 
-/// Limits per subject and author, which retries must not exceed.
+/// The Message-IDs of the copies of each subject.
 type Ids = BTreeMap<String, BTreeSet<String>>;
 
 fn field<'t>(text: &'t str, name: &str) -> &'t str {
@@ -409,13 +295,8 @@ fn assert_once(what: &str, ids: &Ids) {
 #[test]
 fn kills_while_forwarding_neither_lose_nor_repeat_operator_mail() {
     let world = World::new();
-    let mut webhook = Webhook::stopped();
-    webhook.start();
-    let place = (webhook.url_file(), webhook.ca_file().to_owned());
-    let mut setup = world.setup(Setup { webhook: Some(place), ..Setup::default() });
-    for limit in ["webhook_alerts_max", "role_messages_max"] {
-        setup.limits.push((limit, "100000".to_owned()));
-    }
+    let mut setup = world.setup(Setup::default());
+    setup.limits.push(("role_messages_max", "100000".to_owned()));
     let mut node = Node::with(&setup);
     world.serve(&node);
     let mut rng = Rng::new(11);
@@ -425,7 +306,6 @@ fn kills_while_forwarding_neither_lose_nor_repeat_operator_mail() {
         for number in 0..count {
             let subject = format!("{round}n{number}");
             let text = TEXT.replace("=?utf-8?Q?St=C3=B6rung?=", &subject);
-            // Each sender is different, so each may get a reply.
             let from = format!("{subject}@acme.test");
             let reply = client.deliver(&from, &["trouble@relay.example"], text.as_bytes());
             assert_eq!(reply.code, 250, "{reply:?}");
@@ -459,28 +339,6 @@ fn kills_while_forwarding_neither_lose_nor_repeat_operator_mail() {
     }
     assert_eq!(copies.keys().cloned().collect::<BTreeSet<_>>(), sent, "all are handed on");
     assert_once("copies", &copies);
-
-    let posted = webhook.pages();
-    assert!(posted.len() <= sent.len() + repeats_max, "{} pages", posted.len());
-    let mut pages = Ids::new();
-    for page in posted {
-        let word = |name: &str| page[name].as_str().unwrap().to_owned();
-        pages.entry(word("subject")).or_default().insert(word("id"));
-    }
-    assert_eq!(pages.keys().cloned().collect::<BTreeSet<_>>(), sent, "all are paged");
-    assert_once("pages", &pages);
-
-    let mut answers = Ids::new();
-    world.customer.each(|answer| {
-        let text = String::from_utf8_lossy(&answer.text);
-        let author = answer.to()[0].split('@').next().unwrap().to_owned();
-        answers.entry(author).or_default().insert(field(&text, "Message-ID: ").to_owned());
-    });
-    assert_once("acknowledgements", &answers);
-    // After a kill, a sender may get no reply, but never two.
-    let quiet = sent.iter().filter(|subject| !subject.starts_with('r'));
-    let missing: Vec<_> = quiet.filter(|subject| !answers.contains_key(*subject)).collect();
-    assert!(missing.is_empty(), "unanswered without a kill: {missing:?}");
 }
 
 #[test]

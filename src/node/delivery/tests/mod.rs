@@ -39,7 +39,6 @@ use mxfleet_delivery::worker::{OperateError, TakeError};
 use mxfleet_reports::blacklist::EventRecorder;
 use mxfleet_reports::bounce::verp::VerpRecords;
 use mxfleet_reports::trace::{Trace, TraceLimits};
-use mxfleet_service::operators::Webhook;
 use mxfleet_spool::{EntryId, OsFs, Queued, SpoolConfig, SpoolFs};
 use parking_lot::Mutex;
 use tokio::net::TcpSocket;
@@ -52,8 +51,6 @@ use super::*;
 const OPERATOR: &str = "jane as root at mx1";
 /// Selects every message.
 static ALL: Matcher = Matcher { destination: None, from: None, to: None, client: None };
-/// The file in the directory of a [`World`] that contains the URL of its webhook.
-const WEBHOOK_FILE: &str = "webhook";
 
 /// A node's delivering half.
 struct World {
@@ -164,7 +161,6 @@ impl World {
             cluster: cluster.clone(),
             blacklist: blacklist.clone(),
             trace: trace.clone(),
-            webhook: Webhook::open(&dir.path().join(WEBHOOK_FILE), &Roots::unrelated()).ok(),
             store: store.clone(),
             verp_records: verp_records.clone(),
             known: KnownNetworks::default(),

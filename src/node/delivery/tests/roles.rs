@@ -1,9 +1,6 @@
 //! Mail to those who run the service is handed on once, whatever is in the way.
 
-use std::collections::BTreeSet;
-
-use mxfleet_base::smtp::authentication::{Checked, Finding};
-use mxfleet_base::smtp::{Authentication, Generated, GeneratedKind, OperatorMail};
+use mxfleet_base::smtp::{Generated, GeneratedKind};
 use mxfleet_cluster::{DomainCommand, results_of};
 use mxfleet_delivery::attempt::LoadedMessage;
 use mxfleet_delivery::verdict::Verdict;
@@ -53,7 +50,7 @@ async fn a_crash_after_the_copy_was_stored_makes_no_second_one() {
     let mut world = operators(&server).await;
     world.stop().await;
     let id = world.store(envelope(&["abuse@mx1.relay.test"]), TEXT).await.id;
-    let kind = GeneratedKind::Role(OperatorMail::Copy);
+    let kind = GeneratedKind::OperatorCopy;
     let about = Generated { kind, id: id.to_string(), recipients: vec![0] };
     let copy = Envelope { mail_from: None, generated: Some(about), ..envelope(&["ops@ops.test"]) };
     world.store(copy, "Subject: the copy\r\n\r\n").await;
@@ -75,7 +72,7 @@ async fn what_was_written_because_of_a_message_is_known_until_both_have_left_the
     wait_until("one is gone", || world.spool.stats().messages == 1).await;
     world.stop().await;
     for id in [gone, waits] {
-        let kind = GeneratedKind::Role(OperatorMail::Copy);
+        let kind = GeneratedKind::OperatorCopy;
         let about = Generated { kind, id: id.to_string(), recipients: vec![0] };
         let report =
             Envelope { mail_from: None, generated: Some(about), ..envelope(&["b@ops.test"]) };
@@ -121,72 +118,47 @@ struct Trouble {
 }
 
 impl Trouble {
-    /// Nothing is delivered: the parts are written by hand.
+    /// Nothing is delivered: the copy is written by hand.
     async fn arrives(recipients: &[&str]) -> Self {
         let fs = SimFs::new();
         let dir = Arc::new(tempfile::tempdir().unwrap());
-        std::fs::write(dir.path().join(WEBHOOK_FILE), "http://127.0.0.1:1/").unwrap();
         let mut world = World::on(Arc::new(fs.clone()), dir, Cluster::detached(), limits());
         world.set("service.operators", "ops@ops.test").await;
         world.stop().await;
-        let by = "mx1.relay.test".to_owned();
-        let authentication = Authentication {
-            by,
-            checked: Checked::Sender,
-            spf: Finding::Pass,
-            dkim: Vec::new(),
-            dmarc: None,
-        };
-        let envelope = Envelope { authentication: Some(authentication), ..envelope(recipients) };
-        let id = world.store(envelope, TEXT).await.id;
+        let id = world.store(envelope(recipients), TEXT).await.id;
         let message = LoadedMessage::from_spool(world.spool.load(id).unwrap().unwrap());
         Self { fs, world, id, message }
     }
 
     async fn hand_on(&self, written: &mut Vec<Queued>) -> Verdict {
         let recipients: Vec<u32> = (0..).take(self.message.states.len()).collect();
-        let (queue, inbox) = (&self.world.deliveries, &self.world.delivery.inbox);
-        inbox.forward(queue, self.id, &self.message, &recipients, written).await
+        self.world.delivery.inbox.forward(self.id, &self.message, &recipients, written).await
     }
 
-    /// The parts that the next life finds.
-    fn kept(&self) -> Vec<OperatorMail> {
+    /// The number of copies that the next life finds.
+    fn kept(&self) -> usize {
         let dir = self.world.dir.path().join("spool");
         let (_spool, entries) = open_spool(Arc::new(self.fs.kill()), &dir, &limits().into());
-        let about = entries.filter_map(|entry| entry.unwrap().generated);
-        let part = |about: Generated| match about.kind {
-            GeneratedKind::Role(part) => part,
-            GeneratedKind::Dsn(_) => panic!("{about:?}"),
-        };
-        about.map(part).collect()
+        entries.filter_map(|entry| entry.unwrap().generated).count()
     }
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn any_call_may_fail_between_the_parts_and_none_is_written_twice() {
+async fn any_call_to_the_disk_may_fail_and_the_copy_is_written_once() {
     let whole = Trouble::arrives(&["trouble@mx1.relay.test"]).await;
     let before = whole.fs.calls();
     whole.hand_on(&mut Vec::new()).await;
     let calls = whole.fs.calls() - before;
-    // Failures must hit before, between and behind the parts. On a busy machine the calls are
-    // not the same in each life, so one round may miss a place.
-    let mut first_lives = BTreeSet::new();
-    for round in 0..5 {
-        let mut lives = JoinSet::new();
-        for fault in [Fault::Errno(EIO), Fault::Short(ENOSPC)] {
-            for nth in 1..=calls + round {
-                lives.spawn(written_at_first(nth, fault));
-            }
-        }
-        first_lives.extend(results_of(lives).await);
-        if first_lives.is_superset(&[0, 1, 2].into()) {
-            return;
+    let mut lives = JoinSet::new();
+    for fault in [Fault::Errno(EIO), Fault::Short(ENOSPC)] {
+        for nth in 1..=calls {
+            lives.spawn(written_at_first(nth, fault));
         }
     }
-    panic!("{first_lives:?}");
+    assert!(results_of(lives).await.contains(&0), "no failure has hit the copy");
 }
 
-/// Let the `nth` call to the disk fail. Returns how many parts were written until then.
+/// Let the `nth` call to the disk fail. Returns how many copies the first attempt has written.
 async fn written_at_first(nth: u64, fault: Fault) -> usize {
     let trouble = Trouble::arrives(&["trouble@mx1.relay.test"]).await;
     trouble.fs.fail_nth(nth, fault);
@@ -202,24 +174,8 @@ async fn written_at_first(nth: u64, fault: Fault) -> usize {
     }
     let context = format!("{fault:?} at call {nth}: {verdict:?}");
     assert!(matches!(verdict, Verdict::Delivered { .. }), "{context}");
-    let kept = trouble.kept();
-    let count = |part| kept.iter().filter(|kept| **kept == part).count();
-    assert_eq!(count(OperatorMail::Copy), 1, "{context}: {kept:?}");
-    assert_eq!(count(OperatorMail::Alert), 1, "{context}: {kept:?}");
-    assert!(count(OperatorMail::Acknowledgement) <= 1, "{context}: {kept:?}");
-    assert_eq!(kept.len(), written.len(), "{context}: {kept:?}");
+    assert_eq!((trouble.kept(), written.len()), (1, 1), "{context}");
     at_first
-}
-
-#[tokio::test(flavor = "multi_thread")]
-async fn mail_to_trouble_and_other_roles_is_acknowledged_as_trouble() {
-    let trouble = Trouble::arrives(&["support@mx1.relay.test", "trouble@mx1.relay.test"]).await;
-    let mut written = Vec::new();
-    trouble.hand_on(&mut written).await;
-    assert_eq!(written.len(), 3, "{written:?}");
-    let answer = String::from_utf8(written[2].text.as_ref().unwrap().to_vec()).unwrap();
-    assert!(answer.contains("From: <trouble@mx1.relay.test>\r\n"), "{answer}");
-    assert!(answer.contains("An alert was sent to them."), "{answer}");
 }
 
 #[tokio::test(flavor = "multi_thread")]
@@ -227,7 +183,7 @@ async fn a_message_whose_copy_is_written_is_completed_here_and_not_transferred()
     let trouble = Trouble::arrives(&["abuse@mx1.relay.test"]).await;
     let deliveries = &trouble.world.deliveries;
     deliveries.adopt(&deliveries.read(trouble.id).await.unwrap().unwrap());
-    let kind = GeneratedKind::Role(OperatorMail::Copy);
+    let kind = GeneratedKind::OperatorCopy;
     let about = Generated { kind, id: trouble.id.to_string(), recipients: vec![0] };
     let generated = &trouble.world.delivery.inbox.notifier.generated;
     generated.add(trouble.id, &about);

@@ -36,9 +36,7 @@ fn failures_are_counted_by_domain_and_the_newest_are_shown() {
     let query = FailureQuery {
         inherited: &[],
         domains: &["acme.test", "other.test"].map(|name| (name, owner(name))),
-        with_bounces: false,
         newest_max: 2,
-        days_max: 9,
         timeout: Duration::from_secs(60),
     };
     let failures = world.trace.failures(&query).unwrap();
@@ -46,8 +44,6 @@ fn failures_are_counted_by_domain_and_the_newest_are_shown() {
     let [older, newer] = &failures.newest[..] else { panic!("{failures:?}") };
     assert!(older.at_us < newer.at_us && newer.from == "carol@partner.test", "{failures:?}");
     assert_eq!(failures.since, None);
-    let all = FailureQuery { with_bounces: true, newest_max: 9, days_max: 2, ..query };
-    assert_eq!(world.trace.failures(&all).unwrap().newest.len(), 4);
     let late = world.trace.failures(&FailureQuery { timeout: Duration::ZERO, ..query }).unwrap();
     assert_eq!((late.counts.len(), late.since.as_deref()), (0, Some("")));
 }

@@ -11,9 +11,7 @@ use std::time::Duration;
 use mxfleet_cluster::{Cluster, CommandError, ProposeError};
 
 pub use self::links::{Links, Recipient, link_actor, path, url};
-pub use self::summary::{
-    FailureScope, MailSummary, SummaryHandler, SummaryQuery, Suppressed, Waiting,
-};
+pub use self::summary::{MailSummary, SummaryHandler, SummaryQuery, Suppressed, Waiting};
 use mxfleet_fleet::peers::QueryAll;
 use mxfleet_reports::trace::Trace;
 
@@ -63,8 +61,12 @@ impl Portal {
     /// answer in time delivers at its next regular attempt.
     pub async fn deliver_now(&self, customer: &str) {
         let owner = self.summaries.local().cluster.view().customers().owner(customer);
-        let query =
-            SummaryQuery { owner, customer: customer.to_owned(), deliver: true, failures: None };
+        let query = SummaryQuery {
+            owner,
+            customer: customer.to_owned(),
+            deliver: true,
+            with_failures: false,
+        };
         let mut replies = self.summaries.ask(&query, DELIVER_TIMEOUT);
         while let Some(reply) = replies.receiver.recv().await {
             if let Err(error) = reply.answer {

@@ -35,17 +35,8 @@ pub struct SummaryQuery {
     pub owner: OwnerId,
     /// Whether to attempt the delivery of all of the customer's mail now.
     pub deliver: bool,
-    /// Which failures to include. With `None`, the trace is not read.
-    pub failures: Option<FailureScope>,
-}
-
-/// Which delivery failures a summary includes.
-#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
-pub enum FailureScope {
-    /// The summary includes the failures without a bounce from the whole trace.
-    Suppressed,
-    /// The summary includes all failures of today and yesterday.
-    Recent,
+    /// Whether to read the trace for the failures without a bounce.
+    pub with_failures: bool,
 }
 
 /// The summary of a customer's waiting and failed mail on one node.
@@ -123,11 +114,9 @@ impl SummaryHandler {
         let is_waiting =
             |to: &Destination| to.row(&state).is_some_and(|row| row.owner == query.owner);
         let mut summary = summarize_waiting(self.deliveries.destinations(is_waiting));
-        let (with_bounces, days_max) = match query.failures {
-            None => return Ok(summary),
-            Some(FailureScope::Suppressed) => (false, usize::MAX),
-            Some(FailureScope::Recent) => (true, 2),
-        };
+        if !query.with_failures {
+            return Ok(summary);
+        }
         // A host that has left cannot be asked, so the first replica of its trace log counts its
         // failures.
         let inherited = state.trace_log().tenures().filter(|host| {
@@ -139,9 +128,7 @@ impl SummaryHandler {
         let failures = self.trace.failures(&FailureQuery {
             inherited: &inherited,
             domains: &domains,
-            with_bounces,
             newest_max: NEWEST_FAILURES_MAX,
-            days_max,
             timeout: TRACE_TIMEOUT,
         });
         summary.suppressed = summarize_failures(failures.map_err(|error| {

@@ -7,7 +7,7 @@ use std::time::Duration;
 use mxfleet_base::smtp::Destination;
 use mxfleet_cluster::{Cause, Domain, MxStatus};
 use mxfleet_fleet::peers::NodeAnswer;
-use mxfleet_service::customers::portal::{FailureScope, MailSummary, SummaryQuery};
+use mxfleet_service::customers::portal::{MailSummary, SummaryQuery};
 
 use super::super::SiteState;
 use super::Login;
@@ -98,7 +98,7 @@ pub(super) async fn query_summaries(
         owner: login.owner(),
         customer: login.customer.id.clone(),
         deliver: false,
-        failures: (!queue_only).then_some(FailureScope::Suppressed),
+        with_failures: !queue_only,
     };
     let timeout = if queue_only { QUEUE_TIMEOUT } else { TRACE_TIMEOUT };
     let (mut asked, mut replies) = (shared.portal.summaries.ask(&query, timeout), Vec::new());

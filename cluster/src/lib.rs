@@ -120,10 +120,7 @@ pub use state::{
 };
 pub use state::{AuditEntry, AuditEvent, AuditKind};
 pub use state::{Availability, Downtime};
-pub use state::{
-    DkimKey, DomainMx, MxChangeNeed, MxStatus, NameHold, NotificationCommand,
-    NotificationTemplates, TEMPLATE_BYTES_MAX, USED_NAMES_MAX, UsedNames,
-};
+pub use state::{DkimKey, DomainMx, MxChangeNeed, MxStatus, NameHold, USED_NAMES_MAX, UsedNames};
 pub use state::{MtaStsCommand, MtaStsMode, MtaStsPolicy, MtaStsView, MtaStsWait, is_host_name};
 pub use state::{PatternError, RuleTable, SenderCommand, Senders, sender_pattern};
 pub use state::{Tenure, TraceLogCommand, TraceLogView};

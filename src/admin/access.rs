@@ -178,17 +178,10 @@ fn blacklist_permission(call: &BlacklistCall) -> Permission {
 
 fn notification_permission(call: &NotificationCall) -> Permission {
     match call {
-        // A custom template is code, so even previewing it needs an admin.
-        NotificationCall::Preview(notification) if notification.template.is_some() => {
-            Permission::Admin
-        }
         NotificationCall::List | NotificationCall::Show { .. } | NotificationCall::Preview(_) => {
             Permission::Inspect
         }
-        NotificationCall::Set { .. }
-        | NotificationCall::Reset { .. }
-        | NotificationCall::Dkim { .. }
-        | NotificationCall::Test { .. } => Permission::Admin,
+        NotificationCall::Dkim { .. } | NotificationCall::Test { .. } => Permission::Admin,
     }
 }
 

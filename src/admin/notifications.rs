@@ -1,7 +1,6 @@
 //! Calls about notifications to customers: their templates, previews and tests.
 
 use std::collections::BTreeSet;
-use std::path::PathBuf;
 use std::time::Duration;
 
 use clap::{Args, Subcommand};
@@ -9,13 +8,10 @@ use futures_util::future::join_all;
 use mxfleet_base::authentication::signing::{self, signing_domain};
 use mxfleet_base::smtp::Address;
 use mxfleet_cluster::{
-    Command, Customer, CustomerStatus, MigrationCommand, MxChangeNeed, NotificationCommand, Proof,
-    State, random_id,
+    Command, Customer, CustomerStatus, MigrationCommand, MxChangeNeed, Proof, State, random_id,
 };
 use mxfleet_inbound::policy::contacts::contacts;
-use mxfleet_service::customers::mail::{
-    Draft, MailError, Notification, NotificationKind, check_template, example,
-};
+use mxfleet_service::customers::mail::{Draft, MailError, Notification, NotificationKind, example};
 use mxfleet_service::incidents::incident_notification;
 use mxfleet_service::mx::migration_notification;
 use schemars::JsonSchema;
@@ -24,7 +20,7 @@ use serde_json::Value;
 use tokio::time::timeout;
 
 use super::answer::{answers, to_json};
-use super::protocol::{ApiError, CallOptions, Changed};
+use super::protocol::{ApiError, CallOptions};
 use super::{Admin, Answer};
 
 /// The time limit for looking up the DKIM record while an operator waits.
@@ -34,34 +30,11 @@ const DNS_TIMEOUT: Duration = Duration::from_secs(4);
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize, JsonSchema, Subcommand)]
 #[serde(tag = "verb", rename_all = "snake_case")]
 pub enum NotificationCall {
-    /// List the notifications, and which of them have a template of yours
+    /// List the notifications, and the files on this host that replace their templates
     List,
-    /// Print the template of a notification, for example to translate it
+    /// Print the built-in template of a notification, for example to translate it
     #[command(after_help = "Example: mxfleet notification show migration > migration.txt")]
     Show {
-        /// Name of the notification
-        name: NotificationKind,
-        /// Print the built-in template, even if you have replaced it
-        #[arg(long)]
-        #[serde(default)]
-        built_in: bool,
-    },
-    /// Replace the template of a notification. One with an error is refused
-    #[command(after_help = "A template is a line `Subject: ...`, an empty line and the text, in \
-        the language Jinja. `notification preview` with `--output json` shows its variables.\n\n\
-        Example: mxfleet notification set migration migration.txt")]
-    Set {
-        /// Name of the notification
-        name: NotificationKind,
-        /// File with the template; `-` is standard input
-        #[serde(skip)]
-        file: PathBuf,
-        /// The text of the template
-        #[arg(skip)]
-        template: String,
-    },
-    /// Use the built-in template of a notification again
-    Reset {
         /// Name of the notification
         name: NotificationKind,
     },
@@ -96,13 +69,6 @@ pub struct PreviewArgs {
     /// Customer whose data it has; by default the first one that would get it
     #[arg(long, value_name = "ID")]
     pub customer: Option<String>,
-    /// Try the template in this file, without setting it; `-` is standard input
-    #[arg(long, value_name = "FILE")]
-    #[serde(skip)]
-    pub file: Option<PathBuf>,
-    /// The text of a template to try, without setting it
-    #[arg(skip)]
-    pub template: Option<String>,
 }
 
 /// A kind of notification to customers, with its template.
@@ -111,8 +77,9 @@ pub struct NotificationRow {
     pub name: NotificationKind,
     /// A description of when the notification is sent.
     pub about: String,
-    /// Whether `template` is the built-in one.
-    pub built_in: bool,
+    /// The file on this host that replaces the built-in template, if there is one.
+    pub file: Option<String>,
+    /// The built-in template.
     pub template: String,
 }
 
@@ -146,18 +113,8 @@ pub struct DkimRecordRow {
 
 answers! {
     NotificationCall(admin: &Admin, options: &CallOptions);
-    List => Vec<NotificationRow> = {
-        let state = admin.view();
-        let templates = state.notifications();
-        NotificationKind::all().map(|kind| row(kind, templates.get(kind.name()))).collect()
-    };
-    Show { name, built_in } => NotificationRow =
-        row(name, admin.view().notifications().get(name.name()).filter(|_| !built_in));
-    Set { name, template, .. } => Changed = admin.change(template_command(name, &template)?, options).await?;
-    Reset { name } => Changed = {
-        let reset = NotificationCommand::Set { name: name.name().to_owned(), template: None };
-        admin.change(reset, options).await?
-    };
+    List => Vec<NotificationRow> = NotificationKind::all().map(|kind| row(admin, kind)).collect();
+    Show { name } => NotificationRow = row(admin, name);
     Preview(notification) => PreviewRow = preview(admin, &notification).await?;
     Test { notification, to } => PreviewRow = send_test(admin, &notification, to.as_deref()).await?;
     Dkim { replace } => Vec<DkimRecordRow> = dkim_records(admin, replace, &options.actor).await?;
@@ -186,44 +143,22 @@ async fn dkim_records(admin: &Admin, replace: bool, actor: &str) -> Answer<Vec<D
     Ok(join_all(domains.iter().map(row)).await)
 }
 
-fn row(name: NotificationKind, own: Option<&str>) -> NotificationRow {
-    let (about, template) =
-        (name.sent_when().to_owned(), own.unwrap_or(name.built_in_template()).to_owned());
-    NotificationRow { name, about, built_in: own.is_none(), template }
-}
-
-/// Validates `template`, and returns the command that sets it for the notification called `name`.
-pub(super) fn template_command_by_name(name: &str, template: &str) -> Answer<NotificationCommand> {
-    let kind = NotificationKind::all().find(|kind| kind.name() == name);
-    template_command(
-        kind.ok_or_else(|| ApiError::no_such("notification", name, "notification list"))?,
-        template,
-    )
-}
-
-/// Validates `template`, and returns the command that sets it for `kind`.
-fn template_command(kind: NotificationKind, template: &str) -> Answer<NotificationCommand> {
-    let template = template.replace("\r\n", "\n");
-    check_template(kind, &template)
-        .map_err(|error| ApiError::invalid(format!("the template has an error: {error}")))?;
-    Ok(NotificationCommand::Set { name: kind.name().to_owned(), template: Some(template) })
+fn row(admin: &Admin, name: NotificationKind) -> NotificationRow {
+    NotificationRow {
+        name,
+        about: name.sent_when().to_owned(),
+        file: admin.mailer.templates.file(name).map(|path| path.display().to_string()),
+        template: name.built_in_template().to_owned(),
+    }
 }
 
 async fn preview(admin: &Admin, args: &PreviewArgs) -> Answer<PreviewRow> {
     let (state, kind) = (admin.view(), args.name);
-    if let Some(template) = &args.template {
-        template_command(kind, template)?;
-    }
     let customer = customer_for(admin, &state, args)?;
     let (draft, note) = draft(admin, &state, kind, &customer).await?;
-    let template = args.template.as_deref().or(state.notifications().get(kind.name()));
-    let notification =
-        draft.fill(template.unwrap_or(kind.built_in_template())).map_err(|error| {
-            ApiError::invalid(format!(
-                "the template fails for customer {}, which would get the built-in text: {error}",
-                customer.id
-            ))
-        })?;
+    let notification = admin.mailer.templates.fill(&draft).map_err(|error| {
+        ApiError::invalid(format!("{error}; customer {} would get the built-in text", customer.id))
+    })?;
     Ok(PreviewRow {
         from: admin.mailer.sender(&state)?.to_string(),
         to: contacts(&customer).iter().map(Address::to_string).collect(),

@@ -65,7 +65,6 @@ use mxfleet_admin::protocol::{ApiError, CallOptions};
 use mxfleet_admin::queue::QueuesCall;
 use mxfleet_base::store;
 use mxfleet_base::system::private;
-use mxfleet_service::customers::mail::sandbox;
 
 pub use help::COMMAND_GROUPS;
 pub use output::Output;
@@ -156,9 +155,6 @@ enum Subject {
     /// Serve the local store in a folder; a node starts this as its child process
     #[command(hide = true)]
     LocalStore { folder: PathBuf },
-    /// Fill the template of a notification; a node starts this as its child process
-    #[command(hide = true)]
-    FillTemplate,
 }
 
 /// Returns the clap definition of all commands, with their options and help texts.
@@ -199,7 +195,6 @@ pub fn main() -> ExitCode {
         Subject::LocalStore { folder } => {
             return report_result(store::serve(&folder).map_err(Into::into));
         }
-        Subject::FillTemplate => return report_result(sandbox::serve().map_err(Into::into)),
         Subject::Export => {
             return report_result(client().and_then(|client| desired::export(&client)));
         }
@@ -241,7 +236,7 @@ fn run_call(call: Call, client: &AdminClient, output: Output) -> anyhow::Result<
         Call::Migration(call) => migration::run(call, client, output),
         Call::Stats(call) => stats::run(call, client, output),
         Call::Survey(call) => survey::run(call, client, output),
-        Call::Notification(call) => notification::run(call, client, output),
+        Call::Notification(call) => notification::run(&call, client, output),
         Call::Notice(call) => notice::run(call, client, output),
         Call::Operator(call) => operator::run(call, client, output),
         Call::Settings(call) => settings::run(call, client, output),

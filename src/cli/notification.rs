@@ -1,73 +1,52 @@
-//! The `mxfleet notification` commands, which edit, preview and test the emails to customers.
+//! The `mxfleet notification` commands, which preview and test the emails to customers.
 
 use mxfleet_admin::call::Call;
 use mxfleet_admin::client::AdminClient;
 use mxfleet_admin::notifications::{DkimRecordRow, NotificationCall, NotificationRow, PreviewRow};
-use mxfleet_admin::protocol::Changed;
 
+use super::Output;
 use super::output::{sanitize, write_json, write_out};
-use super::{Output, input};
 
 /// The maximum length of one string in a TXT record (RFC 1035 section 3.3).
 const TXT_STRING_BYTES_MAX: usize = 255;
 
 pub(super) fn run(
-    mut call: NotificationCall,
+    call: &NotificationCall,
     client: &AdminClient,
     output: Output,
 ) -> anyhow::Result<()> {
-    match &mut call {
-        NotificationCall::Set { file, template, .. } => *template = input::read(file)?,
-        NotificationCall::Preview(notification) | NotificationCall::Test { notification, .. } => {
-            notification.template = notification.file.as_deref().map(input::read).transpose()?;
-        }
-        NotificationCall::List
-        | NotificationCall::Show { .. }
-        | NotificationCall::Reset { .. }
-        | NotificationCall::Dkim { .. } => {}
-    }
     let request = Call::Notification(call.clone());
-    let message = match call {
-        NotificationCall::List => return list(&client.call(&request)?, output),
-        NotificationCall::Show { .. } => return show(&client.call(&request)?, output),
-        NotificationCall::Preview(_) => return preview(&client.call(&request)?, output),
-        NotificationCall::Dkim { .. } => {
-            return print_dkim_records(&client.call(&request)?, output);
-        }
+    match call {
+        NotificationCall::List => list(&client.call(&request)?, output),
+        NotificationCall::Show { .. } => show(&client.call(&request)?, output),
+        NotificationCall::Preview(_) => preview(&client.call(&request)?, output),
+        NotificationCall::Dkim { .. } => print_dkim_records(&client.call(&request)?, output),
         NotificationCall::Test { .. } => {
             let row: PreviewRow = client.call(&request)?;
             let (customer, to) = (&row.customer, row.to.join(", "));
             let note = row.note.as_ref().map(|note| format!("\nnote: {note}")).unwrap_or_default();
             let message = format!("a test with the data of {customer} is queued for {to}{note}");
-            return output.message(&row, &message);
+            output.message(&row, &message)
         }
-        NotificationCall::Set { name, .. } => {
-            format!("template set; `mxfleet notification preview {}` shows the result", name.name())
-        }
-        NotificationCall::Reset { name } => {
-            format!("{} has its built-in template again", name.name())
-        }
-    };
-    output.print_change_or_noop(&client.call::<Changed>(&request)?, &message)
+    }
 }
 
 fn list(rows: &Vec<NotificationRow>, output: Output) -> anyhow::Result<()> {
     output.print(rows, &["NOTIFICATION", "TEMPLATE", "SENT WHEN"], |rows| {
         let row = |row: &NotificationRow| {
-            let template = if row.built_in { "built-in" } else { "custom" };
+            let template = row.file.as_deref().unwrap_or("built-in");
             [row.name.name(), template, &row.about].map(str::to_owned).to_vec()
         };
         rows.iter().map(row).collect()
     })
 }
 
-/// Prints the template of a notification, in a form that `notification set` accepts unchanged.
+/// Prints the built-in template of a notification.
 fn show(row: &NotificationRow, output: Output) -> anyhow::Result<()> {
     if output == Output::Json {
         return write_json(row);
     }
-    let text = row.template.strip_suffix('\n').unwrap_or(&row.template);
-    write_out(&text.split('\t').map(sanitize).collect::<Vec<_>>().join("\t"))
+    write_out(row.template.trim_end())
 }
 
 /// Prints the DKIM records as lines of a zone file, each with a comment on whether it is published.

@@ -151,7 +151,7 @@ mod tests {
             ..FleetTrace::default()
         };
         assert_eq!(
-            not_found_message(call, &found),
+            not_found_message(&call, &found),
             "no delivered mail from carol@partner.test to inof@acme.test was found; the records \
              begin on 2026-11-24. Similar addresses: info@acme.test"
         );

@@ -35,7 +35,7 @@ use mxfleet_inbound::filter::Filters;
 use mxfleet_inbound::policy::{GuessLimiter, Policy, RejectionMonitor, SpoolShares};
 use mxfleet_reports::blacklist::EventRecorder;
 use mxfleet_reports::trace::Trace;
-use mxfleet_service::customers::mail::Mailer;
+use mxfleet_service::customers::mail::{Mailer, Templates};
 use mxfleet_service::customers::portal::Portal;
 use mxfleet_service::doctor::{self, Doctor};
 use mxfleet_service::health::{self, ListenAddresses, Monitor};
@@ -165,6 +165,7 @@ impl Node {
             spool: spool.clone(),
             deliveries: queue.clone(),
             hostname: hostname.clone(),
+            templates: Templates { dir: config.template_dir.clone() },
         };
         let portal = Portal::new(cluster.clone(), name, mailer.clone(), trace.clone());
         let incidents = Incidents::new(incidents::Parts {

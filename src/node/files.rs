@@ -9,6 +9,7 @@ use std::path::PathBuf;
 use mxfleet_base::config::Config;
 use mxfleet_delivery::client::read_password;
 use mxfleet_inbound::connection::{CertificateFiles, TlsIdentity};
+use mxfleet_service::customers::mail::Templates;
 use mxfleet_service::mx;
 use nix::unistd::{User, getgrouplist};
 use rustix::process::{Gid, Uid};
@@ -55,7 +56,8 @@ fn unusable_files_as_user(uid: u32, config: &Config) -> io::Result<Vec<String>> 
     checked.unwrap_or_else(|_| Err(io::Error::other("the check has failed")))
 }
 
-/// Returns a message for each certificate, key, password or program that this process cannot use.
+/// Returns a message for each certificate, key, password, program or template that this process
+/// cannot use.
 pub(super) fn unusable_files(config: &Config) -> Vec<String> {
     let certificates = certificate_files(config).into_iter();
     let faults = certificates.filter_map(|pair| TlsIdentity::read(&[pair]).err());
@@ -67,6 +69,7 @@ pub(super) fn unusable_files(config: &Config) -> Vec<String> {
         let fault = read_password(&login.password_file).err()?;
         Some(format!("smarthost.password_file: {}: {fault}", login.password_file.display()))
     }));
+    problems.extend(Templates { dir: config.template_dir.clone() }.problems());
     problems
 }
 

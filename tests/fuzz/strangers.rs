@@ -1,4 +1,4 @@
-//! The checks of the fuzz targets for DNS records, header fields, MIME and templates. Their input
+//! The checks of the fuzz targets for DNS records, header fields and MIME. Their input
 //! is inflated to the largest size that a stranger can choose, so that work or memory that grows
 //! faster than the input exceeds the limits in `tests/fuzz/run`.
 
@@ -6,7 +6,6 @@ use mxfleet_base::authentication::{Evidence, fuzzing};
 use mxfleet_base::config::Limits;
 use mxfleet_base::mime::{self, Entity};
 use mxfleet_delivery::verdict::parse_dsn;
-use mxfleet_service::customers::mail::{NotificationKind, template};
 use mxfleet_service::operators::mail::Mail;
 
 /// Separates the parts of an input.
@@ -87,12 +86,4 @@ pub(crate) fn mime(data: &[u8]) {
     let chosen = entries.into_iter().nth(data.len() % count.max(1));
     let reply = chosen.and_then(|entry| entry.classify().reply).unwrap_or_default();
     assert!(reply.len() <= 4 * input.len() + 256);
-}
-
-/// An error names a line of the template. It is not inflated: the node bounds it by a process.
-pub(crate) fn template(data: &[u8]) {
-    let source = format!("Subject: s\n\n{}", text(&data[..data.len().min(256)]));
-    if let Err(error) = template::check(NotificationKind::Migration, &source) {
-        assert!(error.line.unwrap_or(1) <= source.split('\n').count(), "{error}");
-    }
 }

@@ -27,7 +27,7 @@ struct Target {
     rounds: usize,
 }
 
-const TARGETS: [Target; 14] = [
+const TARGETS: [Target; 13] = [
     Target { name: "address", body: bodies::address, step: 1, rounds: 3000 },
     Target { name: "answer", body: strangers::answer, step: 17, rounds: 300 },
     Target { name: "command", body: bodies::command, step: 1, rounds: 3000 },
@@ -40,7 +40,6 @@ const TARGETS: [Target; 14] = [
     Target { name: "report", body: bodies::report, step: 1, rounds: 3000 },
     Target { name: "segment", body: bodies::segment, step: 64, rounds: 40 },
     Target { name: "spf", body: strangers::spf, step: 17, rounds: 300 },
-    Target { name: "template", body: strangers::template, step: 17, rounds: 300 },
     Target { name: "text", body: bodies::text, step: 1, rounds: 3000 },
 ];
 

@@ -27,7 +27,6 @@ mod customers {
     mod availability;
     mod customer_page;
     mod incidents;
-    mod notifications;
     mod onboarding;
     mod onboarding_steps;
     mod probe;

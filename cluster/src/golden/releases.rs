@@ -13,8 +13,8 @@ use crate::state::settings::{SETTINGS, Setting};
 use crate::state::{
     AuditEvent, AuditKind, CLUSTER_VERSION, ClusterCommand, Command, CustomerCommand,
     CustomerStatus, Domain, DomainChange, DomainCommand, DomainOptions, FailoverCommand,
-    MtaStsCommand, NewHost, NotificationCommand, OperatorCommand, Request, SenderCommand,
-    SenderRule, SettingCommand, State, TraceLogCommand, UsedNames,
+    MtaStsCommand, NewHost, OperatorCommand, Request, SenderCommand, SenderRule, SettingCommand,
+    State, TraceLogCommand, UsedNames,
 };
 
 pub(super) const NOW: UnixTime = UnixTime::from_ms(1_700_000_000_000);
@@ -87,7 +87,6 @@ fn later_commands() -> Vec<Command> {
         Command::UsedNames {
             rows: vec![UsedNames { customer: name(), names, is_incomplete: false }],
         },
-        NotificationCommand::Set { name: "closing".to_owned(), template: Some(name()) }.into(),
         FailoverCommand::Return { host: host().name }.into(),
         TraceLogCommand::Erase { hash: [4; 32] }.into(),
         OperatorCommand::IssueLink { name: jane(), link: [1; 32] }.into(),

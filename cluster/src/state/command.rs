@@ -12,9 +12,9 @@ pub use batch::Edit;
 use super::{
     BlacklistCommand, CertificateCommand, ClusterCommand, CustomerCommand, DkimKey, DomainCommand,
     FailoverCommand, HostCommand, IncidentCommand, LinkCommand, LossCommand, MigrationCommand,
-    MtaStsCommand, NameCommand, NoticeCommand, NotificationCommand, OperatorCommand,
-    RecipientObservation, RecipientsCommand, ReturnPathCommand, RowKey, SenderCommand,
-    SettingCommand, SourceCommand, TrafficCount, UsedNames,
+    MtaStsCommand, NameCommand, NoticeCommand, OperatorCommand, RecipientObservation,
+    RecipientsCommand, ReturnPathCommand, RowKey, SenderCommand, SettingCommand, SourceCommand,
+    TrafficCount, UsedNames,
 };
 use crate::clocks::UnixTime;
 use crate::codec;
@@ -120,8 +120,6 @@ pub enum Command {
         /// The MX names that each surveyed customer uses.
         rows: Vec<UsedNames>,
     },
-    /// Changes the templates of notifications to customers.
-    Notification(NotificationCommand),
     /// Records a period in which the fleet had no quorum.
     QuorumLoss {
         starts_at: UnixTime,
@@ -161,7 +159,6 @@ impl Command {
             Self::Loss(command) => Some(command.summary()),
             Self::Sender(command) => Some(command.summary()),
             Self::Failover(command) => command.summary(),
-            Self::Notification(command) => Some(command.summary()),
             Self::Incident(command) => command.summary(),
             Self::Source(command) => command.summary(),
             Self::Batch(edits) => Some(batch::summary(edits)),
@@ -209,7 +206,6 @@ impl Command {
             | Self::Failover(_)
             | Self::Sender(_)
             | Self::MtaSts(_)
-            | Self::Notification(_)
             | Self::Incident(_)
             | Self::DkimKey { .. }
             | Self::ReturnPath(_)
@@ -269,6 +265,5 @@ from_commands_of_tables! {
     Incident(IncidentCommand),
     ReturnPath(ReturnPathCommand),
     MtaSts(MtaStsCommand),
-    Notification(NotificationCommand),
     Source(SourceCommand),
 }

@@ -53,7 +53,6 @@ impl State {
                 RecipientsCommand::Remove { .. } | RecipientsCommand::Change { .. },
             )
             | Command::Sender(_)
-            | Command::Notification(_)
             | Command::Incident(IncidentCommand::SetMaintenance { .. }) => {
                 self.clone().change(self.applied_index, command) == Ok(0)
             }

@@ -30,7 +30,6 @@ mod migrations;
 mod mta_sts;
 mod names;
 mod notices;
-mod notifications;
 mod operators;
 mod owner;
 mod parts;
@@ -99,7 +98,6 @@ pub use names::{
 };
 pub use names::{DomainMx, MxStatus, NameHold, USED_NAMES_MAX, UsedNames};
 pub use notices::{Notice, NoticeCommand, NoticeKind, NoticeStatus, NoticeUpdate, Notices};
-pub use notifications::{NotificationCommand, NotificationTemplates, TEMPLATE_BYTES_MAX};
 pub use operators::{Operator, OperatorCommand, OperatorRole, Operators};
 pub use owner::OwnerId;
 pub(crate) use parts::Part;
@@ -154,7 +152,6 @@ pub struct State {
     mta_sts: mta_sts::MtaSts,
     notices: Notices,
     links: links::Links,
-    notifications: NotificationTemplates,
     operators: Operators,
     losses: Losses,
     trace_log: trace_log::TraceLog,
@@ -274,7 +271,6 @@ impl State {
             Command::Source(command) => command.apply(self, at),
             Command::Sender(command) => command.apply(self),
             Command::MtaSts(command) => command.apply(self),
-            Command::Notification(command) => command.apply(self),
             Command::DkimKey { key, replaces } => key.put(self, replaces.as_deref()),
             Command::UsedNames { rows } => {
                 self.all_or_nothing(|state| names::record_usage(state, rows))
@@ -403,11 +399,6 @@ impl State {
     /// Returns the login links to customer pages.
     pub fn links(&self) -> LinksView<'_> {
         LinksView { state: self }
-    }
-
-    /// Returns the operators' templates for notifications to customers.
-    pub fn notifications(&self) -> &NotificationTemplates {
-        &self.notifications
     }
 
     /// Returns the lost hosts, whose queues other hosts have taken over.

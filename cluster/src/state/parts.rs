@@ -81,7 +81,6 @@ pub(crate) enum Part {
     Failovers(Vec<(HostId, Failover)>),
     MtaSts(MtaStsPart),
     Usages(Vec<(String, Usage)>),
-    Notifications(Vec<(String, String)>),
     Outages(Vec<(String, DomainOutages)>),
     Availability(super::Availability),
     Access(AccessPart),
@@ -113,7 +112,7 @@ impl State {
         let Self {
             customers, domains, sources, recipient_lists, answers, known,
             blacklist, senders, return_paths, settings, hosts, authserv_ids, usages,
-            mta_sts, links, notifications, operators, losses, trace_log, failovers, availability,
+            mta_sts, links, operators, losses, trace_log, failovers, availability,
             incidents, outages, audit, dkim_key, requests, clock, applied_index, surveyed,
             // The following tables are split by `name_parts`.
             names: _, assignments: _, traffic: _, certificates: _, migrations: _, notices: _,
@@ -155,7 +154,6 @@ impl State {
             .chain(mta_sts.parts().map(Part::MtaSts))
             .chain(in_pieces(usages.rows()).map(Part::Usages))
             .chain(in_pieces(surveyed.rows()).map(Part::Surveyed))
-            .chain(in_pieces(notifications.rows()).map(Part::Notifications))
             .chain(in_pieces(outages.rows()).map(Part::Outages))
             .chain(operators.access_parts().map(Part::Access))
             .chain(audit.pieces().map(Part::Audit))
@@ -222,7 +220,6 @@ impl State {
             Part::Surveyed(rows) => self.surveyed.restore(rows),
             Part::Sources(part) => self.sources.restore(part),
             Part::Usages(rows) => self.usages.restore(rows),
-            Part::Notifications(rows) => self.notifications.restore(rows),
             Part::Outages(rows) => self.outages.restore(rows),
             Part::Access(part) => self.operators.restore_access(part),
         }

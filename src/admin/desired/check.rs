@@ -6,8 +6,8 @@ use std::sync::Arc;
 
 use mxfleet_cluster::settings::{find, without_secrets};
 use mxfleet_cluster::{
-    CustomerCommand, Domain, DomainCommand, NotificationCommand, SenderCommand, SenderRule,
-    SettingCommand, SourceCommand, SourceRow, State, UnixTime, sender_pattern,
+    CustomerCommand, Domain, DomainCommand, SenderCommand, SenderRule, SettingCommand,
+    SourceCommand, SourceRow, State, UnixTime, sender_pattern,
 };
 use mxfleet_delivery::route::{FleetIdentity, HostIdentity};
 use serde::Serialize;
@@ -16,7 +16,6 @@ use serde_json::{Map, Value, json};
 use super::super::customers::{self, CustomerValues, customer_row};
 use super::super::domain_name;
 use super::super::domains::{self, DEFAULTS, DomainArgs, DomainValues};
-use super::super::notifications;
 use super::super::own::Own;
 use super::super::protocol::ApiError;
 use super::super::steps::{FieldError, Plan, Step, WHOLE_ROW, dry_run_steps};
@@ -194,11 +193,6 @@ impl Draft {
                 let change = SenderCommand::Change { rules: vec![(pattern, rule)] };
                 Ok(differs.then(|| Step::new(WHOLE_ROW, change)).into_iter().collect())
             }
-            Row::Notification { template, .. } => {
-                let set = notifications::template_command_by_name(name, template);
-                let set = set.map_err(|error| vec![FieldError::new("template", error)])?;
-                Ok(Step::if_needed(state, WHOLE_ROW, set).into_iter().collect())
-            }
             Row::Customer { id, values } => match state.customers().get(id) {
                 Some(_) => customers::plan_change(state, id, values),
                 None => sources::plan_missing(state, id, values, mode),
@@ -233,8 +227,6 @@ impl Draft {
             (!is_named && mode.owns(state, key.source_row().as_ref())).then_some(Row::Absent(key))
         };
         let senders = state.senders().iter().map(|(pattern, _)| absent(Table::Sender, pattern));
-        let notifications =
-            state.notifications().iter().map(|(name, _)| absent(Table::Notification, name));
         // Aliases must be removed before their targets.
         let (aliases, others): (Vec<_>, Vec<_>) =
             state.domains().iter().partition(|row| row.alias_of().is_some());
@@ -245,7 +237,7 @@ impl Draft {
         let customers =
             customers.map(|row| absent(Table::Customer, &row.id).filter(|_| is_emptied(&row.id)));
         let domains = aliases.into_iter().chain(others).map(domain);
-        senders.chain(notifications).chain(domains).chain(customers).flatten().collect()
+        senders.chain(domains).chain(customers).flatten().collect()
     }
 }
 
@@ -253,9 +245,6 @@ fn removal(key: &Key) -> Plan {
     let name = key.name.clone();
     let remove = match key.table {
         Table::Sender => Step::new(WHOLE_ROW, SenderCommand::Change { rules: vec![(name, None)] }),
-        Table::Notification => {
-            Step::new(WHOLE_ROW, NotificationCommand::Set { name, template: None })
-        }
         Table::Customer => Step::new(WHOLE_ROW, CustomerCommand::Remove { id: name }),
         Table::Domain => Step::new(WHOLE_ROW, DomainCommand::Remove { name }),
         Table::Setting => {
@@ -279,7 +268,7 @@ pub fn canonical_key(row: &Row) -> Key {
     match table {
         Table::Domain => Key { table, name: domain_name(&name).unwrap_or(name) },
         Table::Sender => Key { table, name: sender_pattern(&name).unwrap_or(name) },
-        Table::Setting | Table::Notification | Table::Customer => Key { table, name },
+        Table::Setting | Table::Customer => Key { table, name },
     }
 }
 
@@ -318,9 +307,6 @@ fn values(state: &State, Key { table, name }: &Key) -> Option<Values> {
                 SenderRule::Block => "blocked",
             };
             Values::Other(fields(&json!({ "value": rule })))
-        }
-        Table::Notification => {
-            Values::Other(fields(&json!({ "template": state.notifications().get(name)? })))
         }
         Table::Customer => {
             let mut all = fields(&customer_row(state, state.customers().get(name)?));

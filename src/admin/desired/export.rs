@@ -15,9 +15,7 @@ const ENTRIES_MAX: usize = 50_000;
 
 /// Returns the page of rows that follows the key `after`. All rows of a page are from one table.
 pub(super) fn page(state: &State, after: Option<&Key>) -> Vec<Row> {
-    let tables =
-        [Table::Setting, Table::Sender, Table::Notification, Table::Customer, Table::Domain]
-            .into_iter();
+    let tables = [Table::Setting, Table::Sender, Table::Customer, Table::Domain].into_iter();
     let mut pages =
         tables.filter(|table| after.is_none_or(|key| key.table <= *table)).map(|table| {
             let after = after.filter(|key| key.table == table).map_or("", |key| &key.name);
@@ -39,12 +37,6 @@ fn rows(state: &State, table: Table, after: &str) -> Vec<Row> {
                 is_allowed: rule == SenderRule::Allow,
             };
             rules.take(10 * ROWS_MAX).map(row).collect()
-        }
-        Table::Notification => {
-            let notifications = state.notifications().iter().filter(|(name, _)| *name > after);
-            notifications
-                .map(|(name, text)| Row::Notification { name: name.into(), template: text.into() })
-                .collect()
         }
         Table::Customer => {
             let customers = state.customers().page(after, ROWS_MAX, |_| true);

@@ -1,4 +1,4 @@
-//! The desired state: settings, sender rules, templates, customers and domains.
+//! The desired state: settings, sender rules, customers and domains.
 //!
 //! `export` and `apply` work in batches, so that no call takes much memory. `apply` first tries all
 //! rows on a draft, a copy of the state, with the same commands that it would propose. Then it
@@ -62,7 +62,7 @@ pub enum DesiredCall {
 /// What `apply` may do.
 #[derive(Debug, Clone, PartialEq, Eq, Default, Serialize, Deserialize, Args)]
 pub struct Mode {
-    /// Also remove the customers, domains and templates that the file lacks, and the rules that its
+    /// Also remove the customers and domains that the file lacks, and the rules that its
     /// lists of senders lack. Rows of other sources stay
     #[arg(long)]
     pub prune: bool,
@@ -88,7 +88,6 @@ pub struct Mode {
 pub enum Table {
     Setting,
     Sender,
-    Notification,
     Customer,
     Domain,
 }
@@ -113,11 +112,6 @@ pub enum Row {
         pattern: String,
         is_allowed: bool,
     },
-    /// The row replaces the built-in template of a notification.
-    Notification {
-        name: String,
-        template: String,
-    },
     Customer {
         id: String,
         values: CustomerValues,
@@ -140,7 +134,6 @@ impl Row {
         let (table, name) = match self {
             Self::Setting { name, .. } => (Table::Setting, name),
             Self::Sender { pattern, .. } => (Table::Sender, pattern),
-            Self::Notification { name, .. } => (Table::Notification, name),
             Self::Customer { id, .. } => (Table::Customer, id),
             Self::Domain { name, .. } => (Table::Domain, name),
             Self::Absent(key) | Self::Skipped(key) => return key.clone(),

@@ -18,7 +18,7 @@ impl Key {
         match self.table {
             Table::Customer => Some(SourceRow::Customer(self.name.clone())),
             Table::Domain => Some(SourceRow::Domain(self.name.clone())),
-            Table::Setting | Table::Sender | Table::Notification => None,
+            Table::Setting | Table::Sender => None,
         }
     }
 }
@@ -38,8 +38,8 @@ impl Mode {
         let refuse =
             |what: &str| Err(ApiError::forbidden(format!("--restricted does not allow {what}")));
         let wanted = match row {
-            Row::Setting { .. } | Row::Sender { .. } | Row::Notification { .. } => {
-                return refuse("settings, templates, or sender rules for the whole fleet");
+            Row::Setting { .. } | Row::Sender { .. } => {
+                return refuse("settings, or sender rules for the whole fleet");
             }
             Row::Customer { values, .. } if values.names.is_some() || values.status.is_some() => {
                 return refuse("names or status");

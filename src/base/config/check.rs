@@ -43,6 +43,7 @@ fn read(source: &TomlReader<'_>) -> Option<Config> {
         "dns",
         "delivery",
         "smarthost",
+        "notifications",
         "log",
         "limits",
     ]);
@@ -58,6 +59,9 @@ fn read(source: &TomlReader<'_>) -> Option<Config> {
     let dns_servers = dns.texts("servers", name_server).unwrap_or_default();
     let delivery = read_delivery(&root.section("delivery"));
     let smarthost = read_smarthost(&root.section("smarthost"));
+    let notifications = root.section("notifications");
+    notifications.allow_only(&["template_dir"]);
+    let template_dir = notifications.text("template_dir", path);
     let log = read_log(&root.section("log"));
     let node = read_node(&root.section("node"));
     let admin = root.section("admin");
@@ -92,6 +96,7 @@ fn read(source: &TomlReader<'_>) -> Option<Config> {
         acme_ca_file: dns.text("acme_ca_file", path),
         delivery,
         smarthost,
+        template_dir,
         log,
         limits,
     })

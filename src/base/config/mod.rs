@@ -49,6 +49,8 @@ pub struct Config {
     pub delivery: Delivery,
     /// The login for the server that the setting `delivery.smarthost` names.
     pub smarthost: Option<SmarthostLogin>,
+    /// The folder with the operator's own templates of notifications, if there is one.
+    pub template_dir: Option<PathBuf>,
     pub log: Log,
     /// The limits on memory, disk, time and rates.
     pub limits: Limits,

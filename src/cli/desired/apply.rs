@@ -164,12 +164,7 @@ fn describe_removals(items: &[Item]) -> String {
     };
     let (customers, domains) = (removed(Table::Customer), removed(Table::Domain));
     if customers + domains == 0 {
-        let what = if removed(Table::Notification) > 0 {
-            "templates or sender rules"
-        } else {
-            "sender rules"
-        };
-        return format!("{what} are removed");
+        return "sender rules are removed".to_owned();
     }
     format!(
         "this removes {} and {}; new mail to removed domains is rejected, and queued mail is not \

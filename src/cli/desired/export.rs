@@ -9,7 +9,7 @@ use serde::Serialize;
 use serde_json::Value;
 
 use super::super::output::write_out;
-use super::{SENDER_LISTS, TEMPLATE_FIELD, call, fields, section};
+use super::{SENDER_LISTS, call, fields, section};
 
 const HEADER: &str = "# The desired state of a fleet. `mxfleet apply FILE` lets it take effect.";
 /// The maximum length of a list on one line. A longer list is written with one entry per line.
@@ -50,15 +50,6 @@ fn text(rows: &[Row]) -> anyhow::Result<String> {
                 write!(settings, "\n{} = {}", toml_key(name), toml_value(&value.as_str().into()))?;
             }
             Row::Sender { pattern, is_allowed } => senders.push((pattern.as_str(), *is_allowed)),
-            Row::Notification { name, template } => {
-                let (section, template) =
-                    (section(Table::Notification), multiline_string(template));
-                write!(
-                    sections,
-                    "\n\n[{section}.{}]\n{TEMPLATE_FIELD} = {template}",
-                    toml_key(name)
-                )?;
-            }
             Row::Customer { id, values } => write_row(&mut sections, Table::Customer, id, values)?,
             Row::Domain { name, values, .. } => {
                 write_row(&mut sections, Table::Domain, name, values)?
@@ -96,15 +87,6 @@ fn write_row(
         write!(text, "\n{field} = {}", toml_value(&values[field]))?;
     }
     Ok(())
-}
-
-/// Formats `text` as a TOML multiline literal string, or as an escaped string if a literal cannot
-/// hold it.
-fn multiline_string(text: &str) -> String {
-    let is_literal = !text.contains("'''") && text.chars().all(|c| c == '\n' || !c.is_control());
-    // JSON leaves the control character DEL unescaped, but TOML requires an escape for it.
-    let escaped = || toml_value(&text.into()).replace('\u{7f}', "\\u007f");
-    if is_literal { format!("'''\n{text}'''") } else { escaped() }
 }
 
 /// Formats `name` as a TOML key, with quotes if necessary.

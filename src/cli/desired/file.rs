@@ -15,10 +15,9 @@ use toml_edit::{Item, TableLike};
 use super::super::input;
 use super::super::output::error_text;
 use super::pieces::parse_in_pieces;
-use super::{SENDER_LISTS, TEMPLATE_FIELD, fields, section};
+use super::{SENDER_LISTS, fields, section};
 
-const TABLES: [Table; 5] =
-    [Table::Setting, Table::Sender, Table::Notification, Table::Customer, Table::Domain];
+const TABLES: [Table; 4] = [Table::Setting, Table::Sender, Table::Customer, Table::Domain];
 const RECIPIENTS: &str = "recipients";
 const RECIPIENTS_FILE: &str = "recipients_file";
 
@@ -123,10 +122,7 @@ impl Reader<'_> {
                 (Some(kind), Some(table)) => self.rows(kind, table),
                 (Some(_), None) => self.problem(line, format!("{name} must be a section [{name}]")),
                 (None, _) => {
-                    let hint = match name {
-                        "letters" => "its name is now notifications".to_owned(),
-                        _ => suggest_option(name, &TABLES.map(section)),
-                    };
+                    let hint = suggest_option(name, &TABLES.map(section));
                     self.problem(line, format!("there is no section {name}; {hint}"));
                 }
             }
@@ -227,13 +223,6 @@ impl Reader<'_> {
                     Box::<DomainValues>::new(self.deserialize_fields(&name, values, &places));
                 Row::Domain { name, values, lines }
             }
-            Table::Notification => match values.remove(TEMPLATE_FIELD) {
-                Some(Value::String(template)) => Row::Notification { name, template },
-                _ => {
-                    return self
-                        .problem(line, format!("{name}: {TEMPLATE_FIELD} must be a string"));
-                }
-            },
             _ => {
                 Row::Customer { values: self.deserialize_fields(&name, values, &places), id: name }
             }

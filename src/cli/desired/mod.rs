@@ -21,9 +21,6 @@ use mxfleet_admin::domains::DomainValues;
 /// The keys of the `[senders]` section, each with whether its list allows the senders.
 const SENDER_LISTS: [(&str, bool); 2] = [("allowed", true), ("blocked", false)];
 
-/// The TOML key that holds the template of a notification.
-const TEMPLATE_FIELD: &str = "template";
-
 fn call<T: DeserializeOwned + 'static>(
     client: &AdminClient,
     call: DesiredCall,
@@ -36,7 +33,6 @@ fn section(table: Table) -> &'static str {
     match table {
         Table::Setting => "settings",
         Table::Sender => "senders",
-        Table::Notification => "notifications",
         Table::Customer => "customers",
         Table::Domain => "domains",
     }
@@ -46,7 +42,6 @@ fn section(table: Table) -> &'static str {
 fn fields(table: Table) -> &'static [&'static str] {
     match table {
         Table::Setting | Table::Sender => &["value"],
-        Table::Notification => &[TEMPLATE_FIELD],
         Table::Customer => CustomerValues::FIELDS,
         Table::Domain => DomainValues::FIELDS,
     }

@@ -8,7 +8,7 @@ use mxfleet_admin::protocol::serialized_name;
 use serde::Serialize;
 use serde_json::Value;
 
-use super::{TEMPLATE_FIELD, fields};
+use super::fields;
 
 /// The maximum number of entries of a list that are printed. The remaining entries are counted.
 const ENTRIES_SHOWN: usize = 10;
@@ -150,9 +150,6 @@ fn display_value(field: &str, value: &Value) -> String {
         Value::Null if matches!(field, "route" | "alias_of") => "(none)".to_owned(),
         Value::Null => "(default)".to_owned(),
         Value::String(text) if text.is_empty() => "(empty)".to_owned(),
-        Value::String(text) if field == TEMPLATE_FIELD => {
-            format!("({} lines)", text.lines().count())
-        }
         Value::String(text) => text.clone(),
         Value::Array(entries) if entries.is_empty() => "(empty)".to_owned(),
         Value::Array(entries) => display_list(entries),

@@ -19,6 +19,7 @@ use mxfleet_delivery::verdict::{FailureContext, Verdict, judge};
 use super::due::{EndedIncidents, incidents_to_notify};
 use super::report::due_reports;
 use super::{contacts, notification};
+use crate::customers::mail::Templates;
 
 const CUSTOMERS: u64 = 500;
 const HOSTS: usize = 3;
@@ -208,7 +209,7 @@ fn two_failing_servers_of_500_are_named_within_five_minutes() {
             })
             .collect();
         for (notification, customer, started) in due {
-            notifications.push(notification.notification(&world.state).unwrap());
+            notifications.push(Templates::default().fill(&notification).unwrap());
             world.apply(IncidentCommand::Notified { customer, started, ended: Vec::new() });
         }
     }
@@ -246,8 +247,8 @@ fn recover(world: &mut World) {
         let now = started + (world.now - began);
         for (customer, ended) in ended.due(&world.state, AFTER, now, AgreedTime::new(world.now)) {
             let row = world.state.customers().get(&customer).unwrap();
-            let notification = notification::incident_ended(&world.state, row, &ended)
-                .notification(&world.state)
+            let notification = Templates::default()
+                .fill(&notification::incident_ended(&world.state, row, &ended))
                 .unwrap();
             assert!(notification.body.contains(&ended[0]));
             notified.push(customer.clone());

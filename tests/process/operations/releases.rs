@@ -19,10 +19,9 @@ fn the_export_of_a_development_build_is_applied_and_renamed_keys_are_explained()
     let node = Node::start();
     node.admin(&["apply", "--yes", &development("export.toml")]);
     node.admin(&["apply", "--dry-run", "--prune", &development("export.toml")]);
-    for (old, hint) in [
-        ("[settings]\n\"service.letters\" = \"off\"", "is now service.notifications"),
-        ("[letters.login]\ntemplate = \"Subject: x\"", "is now notifications"),
-    ] {
+    for (old, hint) in
+        [("[settings]\n\"service.letters\" = \"off\"", "is now service.notifications")]
+    {
         let path = file(node.folder(), "old.toml");
         std::fs::write(&path, old).unwrap();
         assert_fails(&node.try_admin(&["apply", "--yes", &path]), hint);

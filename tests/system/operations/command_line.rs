@@ -55,6 +55,7 @@ fn every_commented_option_of_the_reference_configuration_exists() {
     );
     let key = "key \"mxfleet\" { algorithm hmac-sha256; secret \"c2VjcmV0IQ==\"; };";
     std::fs::write(place("tsig.key"), key).unwrap();
+    std::fs::create_dir(place("templates")).unwrap();
     std::fs::write(place("smarthost-password"), "secret\n").unwrap();
     let secrets = ["tsig.key", "mx1.key", "smarthost-password"];
     for (mode, who) in [(0o604, "everybody"), (0o640, "its group"), (0o660, "its group")] {

@@ -3,8 +3,8 @@
 use serde::{Deserialize, Serialize};
 
 use crate::state::{
-    Command, CommandError, CustomerCommand, DomainCommand, NotificationCommand, Outcome,
-    RecipientsCommand, RowKey, SenderCommand, SettingCommand, SourceCommand, State,
+    Command, CommandError, CustomerCommand, DomainCommand, Outcome, RecipientsCommand, RowKey,
+    SenderCommand, SettingCommand, SourceCommand, State,
 };
 
 /// A command that can be part of a batch. Batches cannot be nested, so decoding never recurses.
@@ -16,7 +16,6 @@ pub enum Edit {
     Recipients(RecipientsCommand),
     Setting(SettingCommand),
     Sender(SenderCommand),
-    Notification(NotificationCommand),
     Source(SourceCommand),
 }
 
@@ -44,7 +43,6 @@ edits! {
     Recipients(RecipientsCommand),
     Setting(SettingCommand),
     Sender(SenderCommand),
-    Notification(NotificationCommand),
     Source(SourceCommand),
 }
 
@@ -64,7 +62,7 @@ pub(super) fn row(edits: &[Edit]) -> Option<RowKey<'_>> {
         Edit::Domain(command) => Some(RowKey::Domain(command.name())),
         Edit::Recipients(command) => command.row(),
         Edit::Source(command) => Some(command.row()),
-        Edit::Setting(_) | Edit::Sender(_) | Edit::Notification(_) => None,
+        Edit::Setting(_) | Edit::Sender(_) => None,
     }
 }
 

@@ -103,7 +103,7 @@ pub(super) fn end_period(state: &mut State, name: &str, owner: OwnerId) {
         // The remaining fields hold nothing about a domain.
         customers: _, senders: _, default_policy: _, filters: _, return_paths: _,
         settings: _, hosts: _, authserv_ids: _, names: _, assignments: _, usages: _, traffic: _,
-        certificates: _, migrations: _, notices: _, links: _, notifications: _, operators: _,
+        certificates: _, migrations: _, notices: _, links: _, operators: _,
         losses: _, trace_log: _, failovers: _, availability: _, requests: _, clock: _,
         dkim_key: _, applied_index: _,
     } = state;

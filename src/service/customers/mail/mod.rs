@@ -1,10 +1,10 @@
 //! Renders notifications to customers from templates, and queues them.
 
 mod examples;
+mod files;
 mod kind;
 mod notification;
-pub mod sandbox;
-pub mod template;
+mod template;
 #[cfg(test)]
 mod tests;
 pub(crate) mod variables;
@@ -12,9 +12,9 @@ pub(crate) mod variables;
 use mxfleet_cluster::{Cluster, Customer, MigrationMail, State, domain_of, settings};
 
 pub use self::examples::example;
+pub use self::files::Templates;
 pub use self::kind::NotificationKind;
 pub use self::notification::{Notification, wrap_paragraph};
-pub use self::sandbox::check as check_template;
 pub use self::template::TemplateError;
 use self::variables::{KindVariables, Variables};
 use mxfleet_base::authentication::signing;
@@ -34,6 +34,8 @@ pub struct Mailer {
     pub deliveries: QueueManager,
     /// This host's name in SMTP.
     pub hostname: String,
+    /// The templates from which this host renders notifications.
+    pub templates: Templates,
 }
 
 /// Why a notification was not queued.
@@ -105,41 +107,10 @@ impl Draft {
         Self { kind, id, variables, migration: None }
     }
 
-    /// Renders the notification with `template`. An operator's template runs in a child process.
-    ///
-    /// # Errors
-    ///
-    /// Fails if the template is invalid, cannot be rendered with these variables, or exceeds a
-    /// limit, or if the child process cannot run.
-    pub fn fill(&self, template: &str) -> Result<Notification, TemplateError> {
-        let (subject, body) = if template == self.kind.built_in_template() {
-            template::fill(template, &self.variables)?
-        } else {
-            sandbox::fill(template, &self.variables)?
-        };
+    /// Renders the notification with the text `template`.
+    fn fill(&self, template: &str) -> Result<Notification, TemplateError> {
+        let (subject, body) = template::fill(template, &self.variables)?;
         Ok(Notification { subject, id: self.id.clone(), body })
-    }
-
-    /// Renders the notification with the operator's template, or with the built-in template if that
-    /// is missing or fails. A notification in English is better than none.
-    ///
-    /// # Errors
-    ///
-    /// Returns [`MailError::Template`] if the built-in template is needed and fails.
-    pub fn notification(&self, state: &State) -> Result<Notification, MailError> {
-        match state.notifications().get(self.kind.name()).map(|template| self.fill(template)) {
-            Some(Ok(notification)) => return Ok(notification),
-            // The error's text is not logged, because it may quote a login link.
-            Some(Err(TemplateError { line, .. })) => tracing::warn!(
-                notification = self.kind.name(),
-                customer = self.variables.customer_id,
-                line,
-                "a template fails, so the built-in text is sent; `mxfleet notification preview` \
-                 shows why"
-            ),
-            None => {}
-        }
-        self.fill(self.kind.built_in_template()).map_err(|_| MailError::Template(self.kind))
     }
 }
 
@@ -159,7 +130,7 @@ impl Mailer {
         if !are_notifications_on(state) {
             return Err(MailError::Off);
         }
-        self.queue_rendered(state, to, Some(draft), draft.notification(state)?).await
+        self.queue_rendered(state, to, Some(draft), self.templates.notification(draft)?).await
     }
 
     /// Signs and queues a rendered notification, even if notifications are off. `draft` is its

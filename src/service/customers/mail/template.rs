@@ -1,7 +1,9 @@
-//! Validates and renders the Jinja templates of notifications, without I/O.
+//! Renders the Jinja templates of notifications, without I/O.
 //!
 //! The result is a line `Subject: ...`, an empty line, and the body. A template writes no other
 //! field, and can read nothing but its variables.
+
+use std::path::PathBuf;
 
 use jiff::Timestamp;
 use jiff::fmt::strtime;
@@ -9,14 +11,13 @@ use minijinja::syntax::SyntaxConfig;
 use minijinja::value::Serde;
 use minijinja::{AutoEscape, Environment, Error, ErrorKind, UndefinedBehavior, Value};
 use mxfleet_base::system::clock::TIME_FORMAT;
-use mxfleet_cluster::TEMPLATE_BYTES_MAX;
-use serde::{Deserialize, Serialize};
+use serde::Serialize;
 
-use super::{NotificationKind, examples, wrap_paragraph};
+use super::wrap_paragraph;
 
 /// The engine's budget for one rendering, in which an instruction or 64 bytes cost one unit. The
-/// longest built-in notification needs less than a tenth. This stops most runaway templates with a
-/// line number, and `sandbox.rs` stops the rest.
+/// longest built-in notification needs less than a tenth. This stops a loop that is far too
+/// long, and names its line.
 const RENDER_FUEL_MAX: u64 = 500_000;
 /// The maximum size of a rendered notification. One with the most MX records and the longest names
 /// needs half of it.
@@ -27,9 +28,11 @@ const SUBJECT_BYTES_MAX: usize = 500;
 const QUOTED_CHARS_MAX: usize = 100;
 
 /// Why a template cannot be used.
-#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, thiserror::Error)]
-#[error("{}{reason}", line.map(|line| format!("line {line}: ")).unwrap_or_default())]
+#[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
+#[error("{}: {reason}", self.place())]
 pub struct TemplateError {
+    /// The file of the template, or `None` for a built-in one.
+    pub file: Option<PathBuf>,
     /// The line of the template at which the error occurred, counted from 1, if known.
     pub line: Option<usize>,
     /// The error message, which may quote a secret variable such as a login link.
@@ -38,7 +41,19 @@ pub struct TemplateError {
 
 impl TemplateError {
     pub(super) fn new(line: Option<usize>, reason: impl Into<String>) -> Self {
-        Self { line, reason: reason.into() }
+        Self { file: None, line, reason: reason.into() }
+    }
+
+    /// Returns the file and the line, such as `/etc/mxfleet/templates/incident.txt, line 4`.
+    pub(super) fn place(&self) -> String {
+        let file = match &self.file {
+            Some(path) => path.display().to_string(),
+            None => "the built-in template".to_owned(),
+        };
+        match self.line {
+            Some(line) => format!("{file}, line {line}"),
+            None => file,
+        }
     }
 
     fn of_engine(error: &Error, template: &str) -> Self {
@@ -54,48 +69,6 @@ impl TemplateError {
         let place = if quoted.is_empty() { quoted } else { format!(", in `{quoted}`") };
         Self::new(error.line(), reason + &place)
     }
-}
-
-/// Tests whether `template` renders with the example variables for `kind`. This may crash or hang,
-/// so the node calls it only in the sandbox.
-///
-/// # Errors
-///
-/// Fails if the template exceeds 32 KiB, has a syntax error, uses an unknown variable, or does not
-/// render a valid subject and body for every example.
-pub fn check(kind: NotificationKind, template: &str) -> Result<(), TemplateError> {
-    if template.len() > TEMPLATE_BYTES_MAX {
-        return Err(TemplateError::new(None, "a template has at most 32 KiB"));
-    }
-    let (cases, of_engine) =
-        (examples::template_test_cases(kind), |e| TemplateError::of_engine(&e, template));
-    let engine = engine().map_err(of_engine)?;
-    let used = engine.template_from_str(template).map_err(of_engine)?.undeclared_variables(false);
-    let known = Value::from(Serde(&cases[0])).try_iter().map_err(of_engine)?;
-    let mut known: Vec<String> = known.map(|name| name.to_string()).collect();
-    known.sort();
-    let is_known = |name: &String| known.contains(name) || engine.globals().any(|(f, _)| f == name);
-    // Static analysis also finds unknown variables in branches that no example reaches.
-    let unknown = used.iter().filter(|name| !is_known(name));
-    if let Some((line, name)) = unknown.map(|name| (line_of(name, template), name)).min() {
-        let (kind, known) = (kind.name(), known.join(", "));
-        let reason = format!("there is no variable {name}; the notification {kind} has {known}");
-        return Err(TemplateError::new(line, reason));
-    }
-    cases.iter().try_for_each(|variables| fill(template, variables).map(drop))
-}
-
-/// Returns the number of the first line on which `word` appears inside a Jinja tag.
-fn line_of(word: &str, template: &str) -> Option<usize> {
-    let mut starts = template.match_indices(word).map(|(at, _)| template.split_at(at));
-    let is_part = |c: char| c.is_alphanumeric() || matches!(c, '_' | '"' | '\'');
-    let (before, _) = starts.find(|(before, rest)| {
-        let last = |marks: [&str; 2]| marks.map(|mark| before.rfind(mark)).into_iter().max();
-        last(["{{", "{%"]) > last(["}}", "%}"])
-            && !before.ends_with(|c| is_part(c) || c == '.')
-            && !rest[word.len()..].starts_with(is_part)
-    })?;
-    Some(1 + before.matches('\n').count())
 }
 
 /// Renders `template` with `values`, and returns the subject and the body.

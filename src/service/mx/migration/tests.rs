@@ -47,6 +47,7 @@ impl Bench {
             spool: world.spool.clone(),
             deliveries: world.deliveries.clone(),
             hostname: "mx1.relay.test".to_owned(),
+            templates: Default::default(),
         };
         // No name server answers, so the records of all domains are unknown.
         let (cluster, dns) =

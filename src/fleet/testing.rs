@@ -58,7 +58,7 @@ impl World {
         let log = DeliveryLog::start(Format::Text, "mx1", target, 10_000).unwrap();
         let bounds = TraceLimits { events_max: 10_000, bytes_max: 1 << 30, reserve_bytes: 0 };
         let trace = Trace::start(&path("trace"), &path("trace-log"), bounds).unwrap();
-        let blacklist = EventRecorder::open(&path("outbox"), 1, &spool.ids(), &limits).unwrap();
+        let blacklist = EventRecorder::new(1, &limits);
         let dns = Dns::new(&[([127, 0, 0, 1], 1).into()], &limits);
         let (domains, generated) = (LocalDomains::new(cluster.clone(), Vec::new()), Arc::default());
         let authenticator =
@@ -85,13 +85,7 @@ impl World {
                 blacklist: blacklist.clone(),
                 cluster: cluster.clone(),
             }),
-            recovery: Arc::new(CrashRecovery {
-                spool: spool.clone(),
-                cluster: cluster.clone(),
-                blacklist: blacklist.clone(),
-                domains,
-                generated,
-            }),
+            recovery: Arc::new(CrashRecovery { spool: spool.clone(), domains, generated }),
             local: Arc::new(LoneHostStub),
             return_paths: Arc::new(VerpSender { notifier, records, blacklist: blacklist.clone() }),
             clock: QueueClock::open(&path("time"), spool.newest_id_time(), cluster.clone()),

@@ -150,9 +150,10 @@ async fn serve(
     while let Some(ended) = tasks.join_next().await {
         outcome = outcome.and(ended.context("a task panicked").and_then(|ended| ended));
     }
-    node.blacklist.flush().await;
     node.copies.finish(&node.delivery.queue).await;
     outcome = outcome.and(node.spool.close().await.map_err(Into::into));
+    // This may wait for Raft, so it follows all that concerns mail.
+    node.blacklist.flush(&node.cluster).await;
     node.cluster.shutdown().await;
     node.flush_logs().await;
     outcome = outcome.and(pid_file::remove(data_dir).map_err(Into::into));
@@ -229,8 +230,8 @@ impl Node {
             });
         };
         self.start_queue(stop, &mut spawn);
-        let (cluster, spool) = (self.cluster.clone(), self.spool.clone());
-        spawn(self.blacklist.clone().run(cluster.clone(), spool, stop.clone()));
+        let cluster = self.cluster.clone();
+        spawn(self.blacklist.clone().run(cluster.clone(), stop.clone()));
         spawn(self.mx.clone().run(stop.clone()));
         spawn(self.trace_log.clone().run(stop.clone()));
         spawn(self.networks.clone().run(stop.clone()));

@@ -41,8 +41,7 @@ impl Stores {
             QueueClock::open(&data_dir.join("queue-time"), spool.newest_id_time(), cluster.clone());
         queue_clock.catch_up(AgreedTime::new(clock()));
         spool.use_clock(Arc::clone(&queue_clock));
-        let outbox = data_dir.join("outbox");
-        let blacklist = EventRecorder::open(&outbox, node_id, &spool.ids(), limits)?;
+        let blacklist = EventRecorder::new(node_id, limits);
         let trace = open_trace(data_dir, limits).context("cannot write the trace")?;
         let store = Store::new(data_dir.join("store"), Arc::clone(&clock), limits);
         let verp_records = VerpRecords::open(&data_dir.join("returns"), clock);

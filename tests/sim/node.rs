@@ -146,8 +146,13 @@ impl Node {
         });
         copies.recover(&queue, recovered);
         let deliveries = queue.clone();
-        let mailer =
-            Mailer { cluster: cluster.clone(), spool: spool.clone(), deliveries, hostname };
+        let mailer = Mailer {
+            templates: Default::default(),
+            cluster: cluster.clone(),
+            spool: spool.clone(),
+            deliveries,
+            hostname,
+        };
         let incidents =
             Incidents::new(incidents::Parts { cluster: cluster.clone(), mailer, router, client });
         let (runtime, stop, tasks) =

@@ -20,7 +20,6 @@ mod blacklist {
     mod broken_directory;
     mod dictionary_attack;
     mod learning;
-    mod slow_outbox;
 }
 
 mod customers {

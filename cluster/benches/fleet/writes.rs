@@ -64,7 +64,7 @@ pub(crate) fn report(node: HostId, sequence: u64, first: usize, events: usize) -
         message: MessageKey { node: 1, accepted_us: 0 },
     };
     let events = (first..first + events).map(rejected).collect();
-    Command::Blacklist(BlacklistCommand::Report { node, incarnation: 1, sequence, events })
+    Command::Blacklist(BlacklistCommand::Report { node, id: sequence.into(), events })
 }
 
 /// Each node sends one report at a time, like `mxfleet run`.

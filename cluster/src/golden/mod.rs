@@ -60,7 +60,7 @@ fn compressed_data_of_earlier_versions_is_readable() {
         message: MessageKey { node: 1, accepted_us: 0 },
     };
     let events = (0..200).map(event).collect();
-    let report = BlacklistCommand::Report { node: 1, incarnation: 2, sequence: 3, events };
+    let report = BlacklistCommand::Report { node: 1, id: 3, events };
     let report = Command::Blacklist(report);
     let batch = codec::encode(Kind::Batch, &[Request::new(7, "mx1", at_ms(9), report)]).unwrap();
     let found = codec::pack(Kind::PackedBatch, &batch).unwrap();
@@ -151,8 +151,7 @@ fn blacklist_and_lists() -> Vec<Command> {
     vec![
         Command::Blacklist(BlacklistCommand::Report {
             node: 1,
-            incarnation: 2,
-            sequence: 3,
+            id: 3,
             events: vec![rejected, accepted],
         }),
         Command::Blacklist(BlacklistCommand::Remove { address: address() }),

@@ -16,9 +16,9 @@ use crate::state::{BlacklistCommand, Command, HostId, MessageKey, RecipientEvent
 const AT: UnixTime = UnixTime::from_ms(1_700_000_000_000);
 const EVENTS_MAX: u64 = 4;
 
-/// The pending reports of a node. They survive crashes, like the file that they simulate.
+/// The pending reports of a node. They survive crashes, so that each must count exactly once.
 #[derive(Default)]
-struct Outbox {
+struct Reporter {
     /// The number of the newest batch.
     sequence: u64,
     /// The newest batch, until it is applied.
@@ -30,11 +30,11 @@ struct Outbox {
 
 /// The reports of all nodes.
 pub(super) struct Reports {
-    outboxes: BTreeMap<HostId, Arc<Mutex<Outbox>>>,
+    reporters: BTreeMap<HostId, Arc<Mutex<Reporter>>>,
     bug: Option<Bug>,
 }
 
-impl Outbox {
+impl Reporter {
     /// Create the next batch, with new addresses.
     fn begin(&mut self, node: HostId) -> Request {
         self.sequence += 1;
@@ -45,30 +45,29 @@ impl Outbox {
             address: address.clone(),
             at: AT,
             reply: "550".to_owned(),
-            // Only repeated rejections of other hosts are recognized by their message.
-            message: MessageKey { node, accepted_us: 0 },
+            // A message from the future is never searched for, so only the ID prevents a repeat.
+            message: MessageKey { node, accepted_us: 2 * AT.us() },
         };
         let events = addresses.iter().map(rejected).collect();
         self.addresses.extend(addresses);
-        let command =
-            Command::Blacklist(BlacklistCommand::Report { node, incarnation: 1, sequence, events });
-        let request = Request::new(id(), "node", AT, command);
+        let id = id();
+        let request = Request::new(id, "node", AT, BlacklistCommand::Report { node, id, events });
         self.batch = Some(request.clone());
         request
     }
 
-    /// Give the batch another number, as if it were a new one.
+    /// Give the batch another ID, as if it were a new one.
     fn rename(&mut self) {
         let Some(Request {
             id: request,
-            command: Command::Blacklist(BlacklistCommand::Report { sequence, .. }),
+            command: Command::Blacklist(BlacklistCommand::Report { id: report, .. }),
             ..
         }) = &mut self.batch
         else {
             return;
         };
-        self.sequence += 1;
-        (*request, *sequence) = (id(), self.sequence);
+        *request = id();
+        *report = *request;
     }
 }
 
@@ -78,48 +77,48 @@ fn id() -> u128 {
 
 impl Reports {
     pub(super) fn of(nodes: HostId, bug: Option<Bug>) -> Self {
-        Self { outboxes: (1..=nodes).map(|id| (id, Arc::default())).collect(), bug }
+        Self { reporters: (1..=nodes).map(|id| (id, Arc::default())).collect(), bug }
     }
 
     /// Send the pending batch of a node, unless that is in progress. With `more`, create one if
     /// needed.
     pub(super) fn send(&self, node: HostId, forwarder: Forwarder, more: bool) {
-        let outbox = Arc::clone(&self.outboxes[&node]);
+        let reporter = Arc::clone(&self.reporters[&node]);
         let request = {
-            let mut outbox = outbox.lock();
-            let request = match outbox.batch.clone() {
-                _ if outbox.is_sent => return,
+            let mut reporter = reporter.lock();
+            let request = match reporter.batch.clone() {
+                _ if reporter.is_sent => return,
                 Some(batch) => batch,
-                None if more => outbox.begin(node),
+                None if more => reporter.begin(node),
                 None => return,
             };
-            outbox.is_sent = true;
+            reporter.is_sent = true;
             request
         };
         let bug = self.bug;
         tokio::spawn(async move {
             // A node that crashes does not answer.
             let outcome = timeout(Duration::from_secs(8), forwarder.propose(request)).await;
-            let mut outbox = outbox.lock();
-            outbox.is_sent = false;
+            let mut reporter = reporter.lock();
+            reporter.is_sent = false;
             if matches!(outcome, Ok(Ok(Ok(_)))) {
-                outbox.batch = None;
+                reporter.batch = None;
             } else if bug == Some(Bug::CountedTwice) {
-                outbox.rename();
+                reporter.rename();
             }
         });
     }
 
     /// Whether all batches are applied.
     pub(super) fn are_applied(&self) -> bool {
-        self.outboxes.values().all(|outbox| outbox.lock().batch.is_none())
+        self.reporters.values().all(|reporter| reporter.lock().batch.is_none())
     }
 
     /// Check that each rejection was counted exactly once.
     pub(super) fn check(&self, state: &State) -> Result<usize, String> {
         let mut reported = 0;
-        for outbox in self.outboxes.values() {
-            for address in &outbox.lock().addresses {
+        for reporter in self.reporters.values() {
+            for address in &reporter.lock().addresses {
                 let entry = state.blacklist().entry(address, AT);
                 let counted = entry.map_or(0, |entry| entry.rejections.len());
                 if counted != 1 {

@@ -180,9 +180,7 @@ declare! {
     blacklist_events_pending: gauge(),
         "Blacklist events on this node that the fleet has not counted yet";
     blacklist_events_dropped_total: counter(),
-        "Blacklist events lost because too many were pending or the disk failed";
-    blacklist_duplicate_events_total: counter(),
-        "Rejections that were repeated after a crash and counted only once";
+        "Blacklist events dropped because too many were pending";
     blacklist_hits_total: counter(), "Recipients rejected because they are on the blacklist";
     blacklist_entries: gauges(&["kind"]),
         "Recipients by kind: tracked (with rejections), trusted (accepted mail recently), exempt. \

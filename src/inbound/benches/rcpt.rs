@@ -89,16 +89,16 @@ async fn fill_blacklist(cluster: &Cluster, keys: usize) {
             address: address(n),
             at,
             reply: "550 5.1.1 User unknown".to_owned(),
-            message: MessageKey { node: 1, accepted_us: 0 },
+            // The fleet does not look for an earlier rejection of a message from the future.
+            message: MessageKey { node: 1, accepted_us: u64::MAX },
         };
         let times = |n| if n % LISTED_ONE_IN == 0 { 10 } else { 1 };
         let events = (first..(first + EVENTS / 2).min(keys))
             .flat_map(|n| std::iter::repeat_n(n, times(n)).map(rejected));
         let events = events.collect();
-        let (node, incarnation) = (1, 1);
         propose(
             cluster,
-            Command::Blacklist(BlacklistCommand::Report { node, incarnation, sequence, events }),
+            Command::Blacklist(BlacklistCommand::Report { node: 1, id: sequence, events }),
         )
         .await;
     }

@@ -118,15 +118,14 @@ async fn a_blacklisted_recipient_is_rejected_unless_it_is_postmaster() {
     let policy = policy().await;
     let report = |sequence: u64, address: &str| {
         let (address, reply) = (address.to_owned(), "550 5.1.1 no".to_owned());
-        let event = RecipientEvent::Rejected {
-            address,
+        let event = |accepted_us| RecipientEvent::Rejected {
+            address: address.clone(),
             at: NOW,
-            reply,
-            message: MessageKey { node: 1, accepted_us: 0 },
+            reply: reply.clone(),
+            message: MessageKey { node: 1, accepted_us },
         };
-        let (node, incarnation, events) = (1, 1, vec![event; 10]);
-        let command =
-            Command::Blacklist(BlacklistCommand::Report { node, incarnation, sequence, events });
+        let (node, id, events) = (1, u128::from(sequence), (0..10).map(event).collect());
+        let command = Command::Blacklist(BlacklistCommand::Report { node, id, events });
         policy.cluster.propose(Request::new(u128::from(sequence) + 99, "test", NOW, command))
     };
     report(1, "jürgen.x@acme.test").await.unwrap().unwrap();
@@ -181,19 +180,14 @@ async fn a_recipient_must_be_on_the_recipient_list_unless_it_is_postmaster() {
 #[tokio::test]
 async fn rejections_are_temporary_while_the_state_is_out_of_date() {
     let policy = policy().await;
-    let report = |address: &str| RecipientEvent::Rejected {
+    let report = |address: &str, accepted_us| RecipientEvent::Rejected {
         address: address.to_owned(),
         at: NOW,
         reply: "550 5.1.1 no".to_owned(),
-        message: MessageKey { node: 1, accepted_us: 0 },
+        message: MessageKey { node: 1, accepted_us },
     };
-    let events = vec![report("bob@acme.test"); 10];
-    let report = Command::Blacklist(BlacklistCommand::Report {
-        node: 1,
-        incarnation: 1,
-        sequence: 1,
-        events,
-    });
+    let events = (0..10).map(|n| report("bob@acme.test", n)).collect();
+    let report = Command::Blacklist(BlacklistCommand::Report { node: 1, id: 1, events });
     let entries = vec!["jane".to_owned(), "bob".to_owned()];
     let stage = Command::Recipients(RecipientsCommand::Stage {
         customer: "acme".to_owned(),

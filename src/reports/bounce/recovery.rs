@@ -1,9 +1,8 @@
 //! Recovers delivery results that were reported, but not recorded in the spool, before a crash.
 //!
-//! A DSN, and an event for the blacklist, are on disk before the spool records the result that they
-//! report. After a crash in between, only this host knows of them. So at startup, before anything
-//! is delivered or transferred, the results are recorded from these sources. Then there is no
-//! second attempt, and another crash can repeat neither the DSN nor the event.
+//! A DSN is on disk before the spool records the result that it reports. After a crash in between,
+//! only this host knows of it. So at startup, before anything is delivered or transferred, the
+//! results are recorded from the queued DSNs. Then there is no second attempt, and no second DSN.
 //!
 //! Mail to this host's own addresses is different, because its delivery is repeated after a crash.
 //! It is not transferred before that, since only this host knows what it has generated already.
@@ -13,10 +12,9 @@ use std::sync::Arc;
 
 use futures_util::future::BoxFuture;
 use mxfleet_base::smtp::{DsnKind, Enhanced, Envelope, Generated, GeneratedKind};
-use mxfleet_base::system::clock::{wall_time, wall_us};
-use mxfleet_cluster::{Cluster, RecipientEvent};
+use mxfleet_base::system::clock::wall_us;
 use mxfleet_delivery::attempt::LoadedMessage;
-use mxfleet_delivery::verdict::{DsnRecipient, RejectionClass, classify_dsn};
+use mxfleet_delivery::verdict::{DsnRecipient, classify_dsn};
 use mxfleet_delivery::worker::{Recovery, truncate_reply};
 use mxfleet_spool::{
     EntryId, Message, Outcome, RecipientState, RecoveredEntry, Spool, StatusUpdate,
@@ -24,7 +22,6 @@ use mxfleet_spool::{
 
 use super::generated::GeneratedMail;
 use super::local::LocalDomains;
-use crate::blacklist::{Event, EventRecorder};
 
 /// How much of a queued DSN is read to find its machine-readable part.
 const DSN_BYTES_MAX: usize = 64 * 1024;
@@ -32,14 +29,10 @@ const DSN_BYTES_MAX: usize = 64 * 1024;
 const RECOVERED_FAILURE_REPLY: &str = "reported to the sender before the service was interrupted";
 const RECOVERED_DELIVERY_REPLY: &str = "delivered before the service was interrupted";
 
-/// The [`Recovery`] that rebuilds lost delivery results from queued DSNs and blacklist events.
+/// The [`Recovery`] that rebuilds lost delivery results from queued DSNs.
 pub struct CrashRecovery {
     /// The spool from which queued DSNs are read.
     pub spool: Spool,
-    /// The replicated state, for looking up recipients in the blacklist.
-    pub cluster: Cluster,
-    /// The source of the blacklist events that were stored before the crash.
-    pub blacklist: EventRecorder,
     /// The domains whose mail this host delivers to itself.
     pub domains: LocalDomains,
     /// The index by which the queued DSNs about a message are found.
@@ -56,15 +49,13 @@ struct RecoveredResult {
     outcome: Outcome,
     dsn: Enhanced,
     reply: String,
-    /// The event that must still be recorded for the blacklist.
-    event: Option<RecipientEvent>,
 }
 
 impl CrashRecovery {
     async fn missing_results(&self, message: &Message) -> Vec<StatusUpdate> {
         let dsns = self.read_dsns(message.id).await;
         let (mut missing, mut updates) = (Vec::new(), Vec::new());
-        // Generated mail causes no DSNs or blacklist events from which a result could be recovered.
+        // Generated mail causes no DSNs from which a result could be recovered.
         if message.envelope.is_generated() || !message.hold.is_ours() {
             return updates;
         }
@@ -73,14 +64,11 @@ impl CrashRecovery {
             if state.outcome.is_some() || self.domains.contains_recipient(recipient) {
                 continue;
             }
-            let event = self.blacklist.earlier_event(message.id, index);
-            match recover_result((message.id, index), recipient.key(), &dsns, event) {
+            match recover_result(index, &dsns) {
                 Some(found) => missing.push(found),
                 None => updates.extend(recover_delay_warning(index, state, &dsns)),
             }
         }
-        let events = missing.iter().filter_map(|found| self.event(message.id, found)).collect();
-        self.blacklist.record(events).await;
         updates.extend(missing.into_iter().map(|found| StatusUpdate::Final {
             recipient: found.recipient,
             outcome: found.outcome,
@@ -89,16 +77,6 @@ impl CrashRecovery {
             at_us: wall_us(),
         }));
         updates
-    }
-
-    fn event(&self, entry: EntryId, missing: &RecoveredResult) -> Option<Event> {
-        let event = missing.event.clone()?;
-        if let RecipientEvent::Accepted { address } = &event
-            && !self.blacklist.has_rejections(&self.cluster.view(), address)
-        {
-            return None;
-        }
-        Some(Event { entry, recipient: missing.recipient, event })
     }
 
     async fn read_dsns(&self, original: EntryId) -> Vec<Dsn> {
@@ -125,9 +103,7 @@ impl Recovery for CrashRecovery {
     }
 
     fn incomplete_messages(&self) -> BTreeSet<EntryId> {
-        let mut ids = self.generated.originals_at_startup();
-        ids.extend(self.blacklist.messages_with_earlier_events());
-        ids
+        self.generated.originals_at_startup()
     }
 
     fn unrecorded_results<'a>(&'a self, message: &'a Message) -> BoxFuture<'a, Vec<StatusUpdate>> {
@@ -140,9 +116,7 @@ impl Recovery for CrashRecovery {
             recipient.is_some_and(|found| self.domains.contains_recipient(found))
         };
         let pending = (0..).zip(&message.states).filter(|(_, state)| state.outcome.is_none());
-        let mut local = pending.map(|(index, _)| index).filter(|index| is_local(*index)).peekable();
-        let has_event = |index| self.blacklist.earlier_event(message.id, index).is_some();
-        local.peek().is_some() && (self.generated.has_any(message.id) || local.any(has_event))
+        pending.map(|(index, _)| index).any(is_local) && self.generated.has_any(message.id)
     }
 
     fn on_removed(&self, id: EntryId, envelope: &Envelope) {
@@ -156,41 +130,17 @@ impl Recovery for CrashRecovery {
     }
 }
 
-/// Reconstructs a recipient's result from the DSNs about its message and from its blacklist event.
-fn recover_result(
-    (id, recipient): (EntryId, u32),
-    address: String,
-    dsns: &[Dsn],
-    event: Option<&RecipientEvent>,
-) -> Option<RecoveredResult> {
-    let failed = report_of(recipient, DsnKind::Failed, dsns);
-    let (outcome, dsn, reply, event) = match (event, failed) {
-        // A bounce is stored before the rejection event, so a missing bounce was suppressed.
-        (Some(RecipientEvent::Rejected { reply, .. }), failed) => {
-            let outcome = if failed.is_some() { Outcome::Failed } else { Outcome::Suppressed };
-            let text = reply.split_once(' ').map_or("", |(_, text)| text);
-            let dsn = Enhanced::parse_prefix(text).map_or(Enhanced(5, 1, 1), |(dsn, _)| dsn);
-            (outcome, dsn, reply.clone(), None)
-        }
-        (Some(RecipientEvent::Accepted { .. }), _) => {
-            (Outcome::Delivered, Enhanced(2, 0, 0), RECOVERED_DELIVERY_REPLY.to_owned(), None)
-        }
-        (None, Some(report)) => {
-            let dsn = report.and_then(|found| found.status).unwrap_or(Enhanced(5, 0, 0));
-            let reply = report.and_then(|found| found.reply.clone());
-            let reply = reply.unwrap_or_else(|| RECOVERED_FAILURE_REPLY.to_owned());
-            let is_unknown = report.is_some_and(|found| found.class == RejectionClass::UnknownUser);
-            let event = is_unknown
-                .then(|| Event::rejected(id, recipient, address, wall_time(), &reply).event);
-            (Outcome::Failed, dsn, reply, event)
-        }
-        (None, None) => {
-            report_of(recipient, DsnKind::Relayed, dsns)?;
-            let event = Some(RecipientEvent::Accepted { address });
-            (Outcome::Delivered, Enhanced(2, 0, 0), RECOVERED_DELIVERY_REPLY.to_owned(), event)
-        }
-    };
-    Some(RecoveredResult { recipient, outcome, dsn, reply, event })
+/// Reconstructs a recipient's result from the DSNs about its message.
+fn recover_result(recipient: u32, dsns: &[Dsn]) -> Option<RecoveredResult> {
+    if let Some(report) = report_of(recipient, DsnKind::Failed, dsns) {
+        let dsn = report.and_then(|found| found.status).unwrap_or(Enhanced(5, 0, 0));
+        let reply = report.and_then(|found| found.reply.clone());
+        let reply = reply.unwrap_or_else(|| RECOVERED_FAILURE_REPLY.to_owned());
+        return Some(RecoveredResult { recipient, outcome: Outcome::Failed, dsn, reply });
+    }
+    report_of(recipient, DsnKind::Relayed, dsns)?;
+    let (dsn, reply) = (Enhanced(2, 0, 0), RECOVERED_DELIVERY_REPLY.to_owned());
+    Some(RecoveredResult { recipient, outcome: Outcome::Delivered, dsn, reply })
 }
 
 /// Finds the entry for `recipient` in a DSN of `kind`. Returns `None` if there is no such DSN, and

@@ -9,7 +9,7 @@ use mxfleet_base::smtp::{self, Authentication, Enhanced, Recipient};
 use mxfleet_base::system::clock::{wall_time, wall_us};
 use mxfleet_base::system::known_networks::KnownNetworks;
 use mxfleet_base::telemetry::metrics::METRICS;
-use mxfleet_cluster::Cluster;
+use mxfleet_cluster::{Cluster, RecipientEvent};
 use mxfleet_delivery::attempt::{Attempt, LoadedMessage, RecipientResult};
 use mxfleet_delivery::verdict::{Reason, Verdict};
 use mxfleet_delivery::worker::{
@@ -19,7 +19,7 @@ use mxfleet_spool::StatusUpdate;
 
 use super::notify::{Notifier, OriginalMessage, RecipientReport};
 use super::policy::Cause;
-use crate::blacklist::{CalloutTrigger, Event, EventRecorder};
+use crate::blacklist::{self, CalloutTrigger, EventRecorder};
 
 /// The [`Reporter`] that turns delivery results into DSNs and blacklist events.
 pub struct ResultReporter {
@@ -52,17 +52,20 @@ impl ResultReporter {
         }
         // If the bounce could not be stored, delivery is retried, so no rejection is counted yet.
         if no_bounces.is_ok() {
-            // The rejections must be on stable storage before the spool records the failures.
-            let rejections =
-                results.iter().filter_map(|result| self.rejection_event(attempt, result));
-            self.blacklist.record(rejections.collect()).await;
+            for event in results.iter().filter_map(|it| self.rejection_event(attempt, it)) {
+                self.blacklist.record(event);
+            }
         }
         ReportOutcome { no_bounces: no_bounces.map_err(|error| error.to_string()), generated }
     }
 
     /// Returns the blacklist event for a recipient that does not exist. A message counts once for
     /// each mailbox, even if it names the mailbox in several spellings, or is requeued.
-    fn rejection_event(&self, attempt: &Attempt, result: &RecipientResult) -> Option<Event> {
+    fn rejection_event(
+        &self,
+        attempt: &Attempt,
+        result: &RecipientResult,
+    ) -> Option<RecipientEvent> {
         let (recipient, envelope) = (result.recipient, &attempt.message.envelope);
         let Verdict::Fail { reason: Reason::UnknownUser, failure } = &result.verdict else {
             return None;
@@ -79,7 +82,7 @@ impl ResultReporter {
         let now = self.cluster.corrected_time(wall_time());
         let key = self.blacklist.rejected_key(&self.cluster.view(), to, now);
         self.blacklist.observations().verify(to, CalloutTrigger::Rejection);
-        Some(Event::rejected(attempt.id, recipient, key, now, &failure.text))
+        Some(blacklist::rejection(attempt.id, key, now, &failure.text))
     }
 }
 
@@ -150,13 +153,7 @@ impl Reporter for ResultReporter {
             return;
         };
         if self.blacklist.has_rejections(&view, &address) {
-            // The event is written without waiting for the sync: if it is lost, the next delivery
-            // repeats it.
-            drop(self.blacklist.record(vec![Event::accepted(
-                attempt.id,
-                result.recipient,
-                address,
-            )]));
+            self.blacklist.record(RecipientEvent::Accepted { address });
         } else {
             self.blacklist.observe_accepted(&view, address, wall_time());
         }

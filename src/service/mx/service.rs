@@ -138,7 +138,7 @@ mod tests {
     use mxfleet_base::testing::bootstrap_two_hosts;
     use mxfleet_cluster::ClusterCommand;
     use mxfleet_fleet::testing::World;
-    use mxfleet_reports::blacklist::Event;
+    use mxfleet_reports::blacklist::rejection;
     use mxfleet_reports::stats::Stats;
     use mxfleet_spool::EntryId;
     use mxfleet_spool::sim_fs::SimFs;
@@ -167,8 +167,8 @@ mod tests {
         assert_eq!(service.remaining_messages(), 0);
         let id = EntryId::new(wall_time().us(), 9).unwrap();
         let address = "nobody@acme.test".to_owned();
-        let event = Event::rejected(id, 0, address, wall_time(), "550 5.1.1 unknown");
-        world.blacklist.record(vec![event]).await;
+        let event = rejection(id, address, wall_time(), "550 5.1.1 unknown");
+        world.blacklist.record(event);
         assert_eq!(service.remaining_messages(), 1);
     }
 

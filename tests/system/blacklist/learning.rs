@@ -245,7 +245,7 @@ fn await_all_reported(fleet: &Fleet) {
 }
 
 #[test]
-fn kills_while_reporting_do_not_change_the_rejection_counts() {
+fn kills_while_reporting_count_no_rejection_twice() {
     const ROUNDS: usize = 6;
     const ADDRESSES: usize = 8;
     /// Fewer than the threshold, so that each rejection counts.
@@ -270,12 +270,14 @@ fn kills_while_reporting_do_not_change_the_rejection_counts() {
     let refused: usize = model.values().map(BTreeSet::len).sum();
     println!("{refused} refusals of {} addresses", model.len());
     assert!(model.len() == ROUNDS * ADDRESSES && refused > ROUNDS * ADDRESSES * EACH / 2);
+    let mut counted = 0;
     for (address, senders) in &model {
         let entry = show(&fleet.nodes[0], address);
-        assert_eq!(entry["rejections"].as_array().unwrap().len(), senders.len(), "{entry:#}");
+        let count = entry["rejections"].as_array().unwrap().len();
+        assert!(count <= senders.len(), "{} messages: {entry:#}", senders.len());
+        counted += count;
     }
-    let stats = fleet.nodes[1].json(&["blacklist", "stats"]);
-    assert_eq!(stats["tracked"], model.len());
+    assert!(counted > refused / 2, "a kill loses only the buffer of one host: {counted}");
 }
 
 /// Send messages with different senders to the nodes that run.

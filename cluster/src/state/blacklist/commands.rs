@@ -15,14 +15,13 @@ use crate::state::{HostId, Outcome, Person, State, address_of_key, domain_of};
 #[serde(rename_all = "snake_case")]
 pub enum BlacklistCommand {
     /// A node reports the replies of customers' servers about recipients. Each report is counted
-    /// once, because a node sends its reports in order, one at a time.
+    /// once, because a node sends one at a time, and repeats it with the same ID.
     Report {
         /// The node that reports.
         node: HostId,
-        /// A number that grows with every start of the reporting node.
-        incarnation: u64,
-        /// A number that grows with every report of the same incarnation.
-        sequence: u64,
+        /// The ID of the request. The last one of each node is remembered for longer than other
+        /// requests, because a node that is cut off may repeat it after hours.
+        id: u128,
         /// The rejections and acceptances that the node has received.
         events: Vec<RecipientEvent>,
     },
@@ -71,10 +70,9 @@ impl BlacklistCommand {
     pub(in crate::state) fn apply(&self, state: &mut State) -> Outcome {
         let now = state.request_time;
         match self {
-            Self::Report { node, incarnation, sequence, events } => {
+            Self::Report { node, id, events } => {
                 let (policies, blacklist) = state.blacklist_mut();
-                let id = (*node, *incarnation, *sequence);
-                let counted = blacklist.report(policies, now, id, events)?;
+                let counted = blacklist.report(policies, now, (*node, *id), events)?;
                 for event in events {
                     match event {
                         RecipientEvent::Accepted { address } => record_known(state, address, now),

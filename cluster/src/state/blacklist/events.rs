@@ -1,7 +1,6 @@
 //! Applies the replies of customers' servers to the blacklist.
 
 use super::leaf::{CLOCK_SKEW, History, RejectionTimes};
-use super::rules::ReportId;
 use super::{Blacklist, MessageKey, Policies, RecipientEvent, is_address, local_part};
 use crate::clocks::UnixTime;
 use crate::state::{CommandError, HostId, Outcome, address_of_key, domain_of};
@@ -24,13 +23,13 @@ impl Blacklist {
         &mut self,
         policies: Policies<'_>,
         now: UnixTime,
-        id: ReportId,
+        (node, id): (HostId, u128),
         events: &[RecipientEvent],
     ) -> Outcome {
         if events.len() > EVENTS_MAX {
             return Err(CommandError::invalid("a report has at most 5000 events"));
         }
-        if !self.rules.record_if_new(id) {
+        if !self.rules.record_if_new(node, id) {
             return Ok(0);
         }
         // Reports and bounces may arrive after the domain has changed its owner, and then do not
@@ -43,7 +42,7 @@ impl Blacklist {
         for event in events {
             counted += u64::from(match event {
                 RecipientEvent::Rejected { address, at, message, .. }
-                    if self.has_counted(id.0, address, *at, *message)
+                    if self.has_counted(node, address, *message)
                         || is_of_earlier_period(address, message) =>
                 {
                     false
@@ -52,7 +51,7 @@ impl Blacklist {
                     let at = (*at).min(now);
                     let count = self.count_rejection(policies, address, (at, now));
                     if let Some(count) = count {
-                        self.notes.add(address, count == 1, (id.0, at, reply), *message);
+                        self.notes.add(address, count == 1, (node, at, reply), *message);
                     }
                     count.is_some()
                 }
@@ -62,14 +61,14 @@ impl Blacklist {
         Ok(counted)
     }
 
-    /// Returns whether another node has already reported this rejection. That happens if a host is
-    /// lost before it records or reports that the message failed, so that the host with the copy
-    /// delivers it again.
-    fn has_counted(&self, node: HostId, address: &str, at: UnixTime, message: MessageKey) -> bool {
+    /// Returns whether this rejection was reported before. That happens if a host crashes or is
+    /// lost before it records that the message failed, so that the message is delivered again.
+    fn has_counted(&self, node: HostId, address: &str, message: MessageKey) -> bool {
         let Some(last_at) = self.last_rejection(address) else { return false };
-        // Searching the replies is slow, so it is avoided if possible. If the reporting node
-        // accepted the message itself, only a later rejection can be a duplicate.
-        let is_possible = message.node != node || last_at > at;
+        // Searching the replies is slow, so it is skipped for the usual message, which the
+        // reporting node has accepted long after the last rejection of the address.
+        let accepted_at = UnixTime::from_us(message.accepted_us);
+        let is_possible = message.node != node || accepted_at <= last_at + CLOCK_SKEW;
         is_possible && self.notes.has(address, message)
     }
 

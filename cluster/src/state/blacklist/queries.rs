@@ -10,7 +10,7 @@ use super::{
     RejectedRecipient,
 };
 use crate::clocks::UnixTime;
-use crate::state::{HostId, domain_of};
+use crate::state::domain_of;
 
 /// The blacklist with the settings in force. Addresses have the form that [`super::RecipientEvent`]
 /// describes.
@@ -21,12 +21,6 @@ pub struct BlacklistView<'a> {
 }
 
 impl<'a> BlacklistView<'a> {
-    /// Returns the incarnation and the sequence number of a node's last report. Only reports with a
-    /// higher pair are applied.
-    pub fn last_report(&self, node: HostId) -> Option<(u64, u64)> {
-        self.table.rules.last_report(node)
-    }
-
     /// Returns whether an address is blacklisted at `now`.
     pub fn is_listed(self, address: &str, now: UnixTime) -> bool {
         self.table.is_listed(self.policies, address, now)

@@ -11,25 +11,14 @@ use crate::clocks::UnixTime;
 use crate::state::collections::in_pieces;
 use crate::state::{CommandError, HostId, Outcome, domain_of};
 
-/// Identifies a report: the node, its incarnation, and the sequence number in it.
-pub(super) type ReportId = (HostId, u64, u64);
-
 const EXEMPT_MAX: usize = 100_000;
 const REASON_BYTES_MAX: usize = 200;
-
-/// The incarnation and the sequence number of a node's last report, by which duplicates are
-/// detected.
-#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
-pub(crate) struct Report {
-    incarnation: u64,
-    sequence: u64,
-}
 
 /// The small tables of the blacklist: exemptions, the last report of each node, and frozen domains.
 #[derive(Debug, Clone, PartialEq, Default)]
 pub(crate) struct Rules {
     exemptions: Arc<BTreeMap<String, Exemption>>,
-    reports: Arc<BTreeMap<HostId, Report>>,
+    reports: Arc<BTreeMap<HostId, u128>>,
     pub(super) guard: FreezeGuard,
     /// The fleet's secret hash seed, which keeps attackers from choosing the leaf (hash bucket) of
     /// an address.
@@ -41,7 +30,7 @@ pub(crate) struct Rules {
 /// A piece of the rules in a snapshot.
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
 pub(crate) enum RulesPart {
-    Core { reports: Arc<BTreeMap<HostId, Report>>, seed: u64, sweep_at: u64, guarded: Guarded },
+    Core { reports: Arc<BTreeMap<HostId, u128>>, seed: u64, sweep_at: u64, guarded: Guarded },
     Exempt(Vec<(String, Exemption)>),
     Frozen(Vec<(String, Freeze)>),
     Suspects(Vec<(String, Vec<UnixTime>)>),
@@ -54,19 +43,9 @@ impl Exemption {
 }
 
 impl Rules {
-    /// Records a report as its node's last, unless it is a duplicate or older. Returns whether it
-    /// was new.
-    pub(super) fn record_if_new(&mut self, (node, incarnation, sequence): ReportId) -> bool {
-        let report = Report { incarnation, sequence };
-        let is_new = self.reports.get(&node).is_none_or(|last| report > *last);
-        if is_new {
-            Arc::make_mut(&mut self.reports).insert(node, report);
-        }
-        is_new
-    }
-
-    pub(super) fn last_report(&self, node: HostId) -> Option<(u64, u64)> {
-        self.reports.get(&node).map(|last| (last.incarnation, last.sequence))
+    /// Records `id` as the last report of `node`. Returns `false` if it already was.
+    pub(super) fn record_if_new(&mut self, node: HostId, id: u128) -> bool {
+        Arc::make_mut(&mut self.reports).insert(node, id) != Some(id)
     }
 
     pub(super) fn exemption(&self, address: &str, now: UnixTime) -> Option<&Exemption> {

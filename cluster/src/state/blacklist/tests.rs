@@ -28,14 +28,14 @@ impl Bench {
             address: address.to_owned(),
             at,
             reply: String::new(),
-            message: MessageKey { node: 1, accepted_us: at.ms() },
+            message: MessageKey { node: 1, accepted_us: at.us() + self.sequence % 1000 },
         };
         self.event(event, at)
     }
 
     fn event(&mut self, event: RecipientEvent, now: UnixTime) -> u64 {
         self.sequence += 1;
-        let id = (1, 1, self.sequence);
+        let id = (1, self.sequence.into());
         let policies =
             Policies { default: DefaultPolicy::of(&self.settings), domains: &self.domains };
         self.table.report(policies, now, id, &[event]).unwrap()
@@ -165,7 +165,7 @@ fn a_rejection_that_another_node_repeats_counts_once() {
         let event = [RecipientEvent::Rejected { address, at, reply, message }];
         let domains = Domains::default();
         let policies = Policies { default: DefaultPolicy::default(), domains: &domains };
-        bench.table.report(policies, at_ms(10), (node, 1, bench.sequence), &event).unwrap()
+        bench.table.report(policies, at_ms(10), (node, bench.sequence.into()), &event).unwrap()
     };
     let message = |accepted_us| MessageKey { node: 1, accepted_us };
     assert_eq!(report_at(at_ms(7), 2, message(9)), 1);
@@ -184,22 +184,23 @@ fn a_rejection_that_another_node_repeats_counts_once() {
 }
 
 #[test]
-fn a_report_counts_once_and_an_old_incarnation_never() {
+fn a_repeated_report_and_a_repeated_rejection_of_a_message_count_once() {
     let mut bench = Bench::default();
     let domains = Domains::default();
     let policies = Policies { default: DefaultPolicy::default(), domains: &domains };
-    let mut report = |id: (u16, u64, u64)| {
+    let mut report = |id: (u16, u128), accepted_us: u64, ms: u64| {
         let (address, reply) = (NAME.to_owned(), String::new());
-        let message = MessageKey { node: id.0, accepted_us: 0 };
-        let event = [RecipientEvent::Rejected { address, at: at_ms(5), reply, message }];
-        bench.table.report(policies, at_ms(10), (id.0, id.1, id.2), &event).unwrap()
+        let message = MessageKey { node: 1, accepted_us };
+        let event = [RecipientEvent::Rejected { address, at: at_ms(ms), reply, message }];
+        bench.table.report(policies, at_ms(10), id, &event).unwrap()
     };
-    assert_eq!(report((1, 2, 1)), 1);
-    assert_eq!(report((1, 2, 1)), 0, "the same again");
-    assert_eq!(report((1, 1, 9)), 0, "before a restart");
-    assert_eq!(report((1, 3, 1)), 1, "after a restart");
-    assert_eq!(report((2, 1, 1)), 1, "another node");
-    assert_eq!(bench.entry(at_ms(10)).rejections.len(), 3);
+    let arrived_us = at_ms(5).us() + 500;
+    assert_eq!(report((1, 7), arrived_us, 5), 1);
+    assert_eq!(report((1, 7), arrived_us + 1, 5), 0, "the same report");
+    assert_eq!(report((1, 3), arrived_us, 6), 0, "the same message, after a crash");
+    assert_eq!(report((2, 3), arrived_us, 7), 0, "the same message, after a takeover");
+    assert_eq!(report((1, 4), arrived_us + 1, 8), 1, "another message");
+    assert_eq!(bench.entry(at_ms(10)).rejections.len(), 2);
 }
 
 #[test]
@@ -320,9 +321,9 @@ fn rejections_are_ordered_by_time_and_never_in_the_future() {
     };
     let domains = Domains::default();
     let policies = Policies { default: DefaultPolicy::default(), domains: &domains };
-    bench.table.report(policies, at_ms(100), (1, 1, 1), &event(at_ms(90))).unwrap();
-    bench.table.report(policies, at_ms(100), (1, 1, 2), &event(EPOCH + 5 * DAY)).unwrap();
-    bench.table.report(policies, at_ms(110), (1, 1, 3), &event(at_ms(3))).unwrap();
+    bench.table.report(policies, at_ms(100), (1, 1), &event(at_ms(90))).unwrap();
+    bench.table.report(policies, at_ms(100), (1, 2), &event(EPOCH + 5 * DAY)).unwrap();
+    bench.table.report(policies, at_ms(110), (1, 3), &event(at_ms(3))).unwrap();
     assert_eq!(bench.entry(at_ms(110)).rejections, [3, 90, 100].map(at_ms));
 }
 

@@ -43,12 +43,7 @@ impl Bench {
             message: MessageKey { node: 1, accepted_us: 0 },
         };
         let events = vec![rejected("acme"), rejected("bolt")];
-        let report = Command::Blacklist(BlacklistCommand::Report {
-            node: 1,
-            incarnation: 1,
-            sequence: 1,
-            events,
-        });
+        let report = Command::Blacklist(BlacklistCommand::Report { node: 1, id: 1, events });
         assert_eq!(bench.ask(EPOCH, report), Ok(2));
         bench
     }

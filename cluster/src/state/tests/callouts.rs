@@ -65,15 +65,14 @@ fn a_listing_ends_when_its_server_accepts_the_recipient_again() {
     const AT: UnixTime = UnixTime::from_secs(2 * 3600);
     let (mut listed, _) = verifying();
     let address = || "jane@acme.test".to_owned();
-    let rejected = RecipientEvent::Rejected {
+    let rejected = |accepted_us| RecipientEvent::Rejected {
         address: address(),
         at: AT,
         reply: String::new(),
-        message: MessageKey { node: 1, accepted_us: 0 },
+        message: MessageKey { node: 1, accepted_us },
     };
-    let (node, incarnation, sequence, events) = (1, 1, 1, vec![rejected; 10]);
-    let report =
-        Command::Blacklist(BlacklistCommand::Report { node, incarnation, sequence, events });
+    let (node, id, events) = (1, 1, (0..10).map(rejected).collect());
+    let report = Command::Blacklist(BlacklistCommand::Report { node, id, events });
     listed.apply(10, &Request::new(10, "node", AT, report)).unwrap();
     let answered = |is_known, at| RecipientObservation::Answered {
         address: address(),
@@ -126,11 +125,14 @@ fn times_of_a_clock_that_was_years_ahead_do_not_count() {
         state.apply(id, &Request::new(id.into(), "node", at, command)).unwrap();
     };
     let address = || "jane@acme.test".to_owned();
-    let report = |sequence, at: UnixTime| {
-        let (message, reply) = (MessageKey { node: 1, accepted_us: at.ms() }, String::new());
-        let event = RecipientEvent::Rejected { address: address(), at, reply, message };
-        let (node, incarnation, events) = (1, 1, vec![event; 10]);
-        Command::Blacklist(BlacklistCommand::Report { node, incarnation, sequence, events })
+    let report = |id, at: UnixTime| {
+        let event = |n| {
+            let (message, reply) =
+                (MessageKey { node: 1, accepted_us: at.us() + n }, String::new());
+            RecipientEvent::Rejected { address: address(), at, reply, message }
+        };
+        let (node, events) = (1, (0..10).map(event).collect());
+        Command::Blacklist(BlacklistCommand::Report { node, id, events })
     };
     let answered = |is_known, at| {
         let (address, is_known, reply) = (address(), Some(is_known), String::new());
@@ -170,9 +172,8 @@ fn no_callout_is_needed_for_catch_all_domains_or_after_accepted_mail() {
         reply: String::new(),
         message: MessageKey { node: 1, accepted_us: 0 },
     };
-    let (node, incarnation, sequence, events) = (1, 1, 1, vec![rejected]);
-    let report =
-        Command::Blacklist(BlacklistCommand::Report { node, incarnation, sequence, events });
+    let (node, id, events) = (1, 1, vec![rejected]);
+    let report = Command::Blacklist(BlacklistCommand::Report { node, id, events });
     state.apply(11, &Request::new(11, "node", at_ms(6000), report)).unwrap();
     assert_eq!(ask(&state, at_ms(6000)), Verification::Ask, "the mailbox may be gone");
     let catch_all = |is_catch_all| RecipientObservation::CatchAll {

@@ -52,12 +52,7 @@ fn populated() -> State {
         message: MessageKey { node: 1, accepted_us: 0 },
     };
     let events = (0..500).map(rejected).collect();
-    let report = Command::Blacklist(BlacklistCommand::Report {
-        node: 1,
-        incarnation: 1,
-        sequence: 1,
-        events,
-    });
+    let report = Command::Blacklist(BlacklistCommand::Report { node: 1, id: 1, events });
     assert_eq!(state.apply(900, &request(900, report)), Ok(500));
     let accepted =
         |n| RecipientObservation::Accepted { address: format!("t{n}@d7.test"), at: at_ms(n) };

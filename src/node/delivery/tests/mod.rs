@@ -87,10 +87,6 @@ fn domain(name: &str, route: &str) -> Domain {
     Domain::new(name, "acme", route.parse().unwrap())
 }
 
-fn blacklist(dir: &tempfile::TempDir, spool: &Spool, limits: &Limits) -> EventRecorder {
-    EventRecorder::open(&dir.path().join("outbox"), 1, &spool.ids(), limits).unwrap()
-}
-
 impl World {
     async fn new(domains: &[(&str, String)]) -> Self {
         Self::with(domains, limits()).await
@@ -149,7 +145,7 @@ impl World {
             Authenticator::new(cluster.clone(), dns.clone(), "mx1.relay.test", Arc::clone(&limits));
         let client =
             Client::new("mx1.relay.test".into(), Arc::clone(&limits), &Roots::unrelated()).unwrap();
-        let blacklist = blacklist(&dir, &spool, &limits);
+        let blacklist = EventRecorder::new(1, &limits);
         let returns = dir.path().join("returns");
         let verp_records = VerpRecords::open(&returns, Arc::new(wall_time));
         let delivery = Delivery::new(Parts {

@@ -4,7 +4,6 @@ use mxfleet_base::smtp::authentication::{Checked, Finding, Signature};
 use mxfleet_base::smtp::{
     Authentication, Cause, DsnKind, FailureKind, Generated, GeneratedKind, Notify, Ret, Stage,
 };
-use mxfleet_cluster::UnixTime;
 use mxfleet_delivery::verdict::{RejectionClass, classify_dsn};
 use mxfleet_reports::trace::{Filter, Notification};
 use mxfleet_spool::Outcome;
@@ -284,43 +283,31 @@ const REPORT: &str = "MIME-Version: 1.0\r\n\
     Final-Recipient: rfc822; reported@bravo.test\r\nAction: failed\r\nStatus: 5.1.1\r\n\
     Diagnostic-Code: smtp; 550 5.1.1 no such user\r\n\r\n--b--\r\n";
 
-/// A crash came between a report, or an event for the blacklist, and the spool; then the host is
+/// A crash came between a report and the spool; then the host is
 /// drained. The host that receives the message must not find those recipients open.
 #[tokio::test(flavor = "multi_thread")]
 async fn the_copy_for_another_host_has_what_only_a_crashed_host_knew() {
     let away = Manners { greeting: Some("421 4.3.2 away"), ..Manners::default() };
     let Two { mut world, .. } = Two::with(away).await;
     world.stop().await;
-    let to = ["reported@bravo.test", "counted@bravo.test", "late@bravo.test", "open@bravo.test"];
+    let to = ["reported@bravo.test", "late@bravo.test", "open@bravo.test"];
     let id = world.store(authentic(&to), TEXT).await.id;
-    for (kind, recipients) in [(DsnKind::Failed, vec![0]), (DsnKind::Delayed, vec![2])] {
+    for (kind, recipients) in [(DsnKind::Failed, vec![0]), (DsnKind::Delayed, vec![1])] {
         let about = Generated { kind: GeneratedKind::Dsn(kind), id: id.to_string(), recipients };
         let report =
             Envelope { mail_from: None, generated: Some(about), ..envelope(&["a@acme.test"]) };
         world.store(report, REPORT).await;
     }
     let reply = "550 5.1.1 no such user";
-    let event = mxfleet_reports::blacklist::Event::rejected(
-        id,
-        1,
-        to[1].to_owned(),
-        UnixTime::from_ms(1),
-        reply,
-    );
-    world.blacklist.record(vec![event]).await;
     world.running = Some(tokio::spawn(async {}));
     // The host may be killed again before it is drained.
     let mut world = world.restart(limits()).await.restart(limits()).await;
     world.stop().await;
     let copy = world.deliveries.take_for_transfer(id).await.unwrap().unwrap();
     let outcomes: Vec<_> = copy.states.iter().map(|state| state.outcome).collect();
-    assert_eq!(outcomes, [Some(Outcome::Failed), Some(Outcome::Kept), None, None]);
-    for state in &copy.states[..2] {
-        assert_eq!(state.last_reply.as_deref(), Some(reply));
-    }
-    assert!(copy.states[2].warned && !copy.states[3].warned);
-    let counted = world.blacklist.pending();
-    assert_eq!(counted, 2, "each rejection once, also the one that was only reported");
+    assert_eq!(outcomes, [Some(Outcome::Failed), None, None]);
+    assert_eq!(copy.states[0].last_reply.as_deref(), Some(reply));
+    assert!(copy.states[1].warned && !copy.states[2].warned);
 }
 
 #[tokio::test(flavor = "multi_thread")]

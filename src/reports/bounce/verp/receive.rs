@@ -12,7 +12,7 @@ use mxfleet_base::smtp::dots::Unstuffer;
 use mxfleet_base::smtp::{Address, DsnKind, Enhanced, Failure, Reply};
 use mxfleet_base::system::clock::{wall_time, wall_us};
 use mxfleet_base::telemetry::metrics::METRICS;
-use mxfleet_cluster::{Ticks, recipient_key};
+use mxfleet_cluster::{RecipientEvent, Ticks, recipient_key};
 use mxfleet_delivery::attempt::LoadedMessage;
 use mxfleet_delivery::route::Router;
 use mxfleet_delivery::verdict::{
@@ -24,7 +24,7 @@ use tokio_util::sync::CancellationToken;
 
 use super::processed::ClaimError;
 use super::{ProcessedBounces, Sent, VerpRecords, VerpToken, signing_keys};
-use crate::blacklist::{Event, EventRecorder};
+use crate::blacklist::{self, EventRecorder};
 use crate::bounce::notify::{Notifier, OriginalMessage, RecipientReport};
 use crate::bounce::policy::{Cause, NoBounce};
 use crate::trace::Notification;
@@ -78,7 +78,7 @@ impl VerpReceiver {
         generated: &mut Vec<Queued>,
     ) -> Verdict {
         let processed = match self.parse(id, message, recipient).await {
-            Ok(bounce) => self.process(message, recipient, bounce, generated).await,
+            Ok(bounce) => self.process(message, bounce, generated).await,
             Err(processed) => processed,
         };
         match processed {
@@ -138,7 +138,6 @@ impl VerpReceiver {
     async fn process(
         &self,
         message: &LoadedMessage,
-        recipient: u32,
         bounce: Bounce,
         generated: &mut Vec<Queued>,
     ) -> BounceOutcome {
@@ -163,8 +162,8 @@ impl VerpReceiver {
             if report.class == RejectionClass::UnknownUser && is_customer {
                 // The event uses the queue ID of the bounce, because the original message has left
                 // the queue.
-                let event = Event::rejected(*id, recipient, key, wall_time(), &reply_of(report));
-                self.blacklist.record(vec![event]).await;
+                let reply = reply_of(report);
+                self.blacklist.record(blacklist::rejection(*id, key, wall_time(), &reply));
             }
         }
         if let Err(error) = claim.complete().await {
@@ -270,8 +269,7 @@ impl VerpReceiver {
                 continue; // another host received a bounce
             }
             if self.blacklist.has_rejections(&view, &address) {
-                let event = Event::accepted(sent.id, sent.recipient, address);
-                self.blacklist.record(vec![event]).await;
+                self.blacklist.record(RecipientEvent::Accepted { address });
             } else {
                 self.blacklist.observe_accepted(&view, address, sent.at);
             }

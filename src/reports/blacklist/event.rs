@@ -1,0 +1,21 @@
+//! Creates blacklist events from the replies of customers' servers.
+
+use mxfleet_base::smtp::is_unprintable;
+use mxfleet_cluster::{MessageKey, RecipientEvent, UnixTime};
+use mxfleet_spool::EntryId;
+
+/// The length at which a server's reply is truncated when it is stored with a rejection.
+const REPLY_BYTES_MAX: usize = 120;
+
+/// Creates the event for a recipient of the message `id` that was rejected as unknown. `address` is
+/// its key in the blacklist. Only the start of `reply` is kept.
+pub fn rejection(id: EntryId, address: String, at: UnixTime, reply: &str) -> RecipientEvent {
+    let message = MessageKey { node: id.node(), accepted_us: id.micros() };
+    RecipientEvent::Rejected { address, at, reply: excerpt(reply), message }
+}
+
+/// Returns the start of a server's reply, with control characters replaced by `?`.
+pub fn excerpt(reply: &str) -> String {
+    let start = reply.get(..reply.floor_char_boundary(REPLY_BYTES_MAX)).unwrap_or_default();
+    start.chars().map(|c| if is_unprintable(c) { '?' } else { c }).collect()
+}

@@ -2,7 +2,6 @@
 
 use std::path::Path;
 
-use crate::support::fleet::assert_fails;
 use crate::support::node::Node;
 
 fn file(release: &Path, name: &str) -> String {
@@ -15,15 +14,8 @@ fn development(name: &str) -> String {
 }
 
 #[test]
-fn the_export_of_a_development_build_is_applied_and_renamed_keys_are_explained() {
+fn the_export_of_a_development_build_is_applied() {
     let node = Node::start();
     node.admin(&["apply", "--yes", &development("export.toml")]);
     node.admin(&["apply", "--dry-run", "--prune", &development("export.toml")]);
-    for (old, hint) in
-        [("[settings]\n\"service.letters\" = \"off\"", "is now service.notifications")]
-    {
-        let path = file(node.folder(), "old.toml");
-        std::fs::write(&path, old).unwrap();
-        assert_fails(&node.try_admin(&["apply", "--yes", &path]), hint);
-    }
 }

@@ -166,11 +166,7 @@ impl Settings {
 }
 
 fn unknown_setting(name: &str) -> CommandError {
-    let hint = match name {
-        "service.letters" => "its name is now service.notifications",
-        _ => "see `mxfleet settings list`",
-    };
-    CommandError::not_found(format!("there is no setting {name}; {hint}"))
+    CommandError::not_found(format!("there is no setting {name}; see `mxfleet settings list`"))
 }
 
 /// Checks that the setting `changed` does not contradict the setting that it is paired with, as a

@@ -13,11 +13,8 @@ pub(super) struct Config {
     /// The effective values of all parameters, with the defaults of the site's
     /// `compatibility_level`.
     values: Parameters,
-    /// Postfix's built-in parameters with their defaults. Any other name is a macro that the site
-    /// has defined.
-    pub(super) defaults: Parameters,
-    /// The parameters that `main.cf` sets explicitly.
-    pub(super) written: Parameters,
+    /// The names of the parameters that `main.cf` sets explicitly.
+    pub(super) written: Vec<String>,
     /// The services in `master.cf`, or `None` if that file does not exist.
     pub(super) services: Option<Vec<Service>>,
 }
@@ -35,18 +32,19 @@ pub(super) struct Service {
 
 impl Config {
     pub(super) fn read(programs: &Programs) -> anyhow::Result<Self> {
-        let read = |option| programs.postconf(&[option]).map(|text| parameters(&text));
         let mut config = Self {
-            values: read("-x")?,
-            defaults: parameters(&programs.defaults()?),
-            written: read("-nx")?,
+            values: parameters(&programs.postconf(&["-x"])?),
+            written: programs.written()?,
             services: None,
         };
-        config.values.insert("inet_interfaces".to_owned(), programs.interfaces()?);
         if programs.folder.join("master.cf").exists() {
             config.services =
                 Some(programs.postconf(&["-Mx"])?.lines().filter_map(parse_service).collect());
         }
+        // Only the resolver looks up relay domains and transports, so its options count as global.
+        let resolver = config.transport(config.get("rewrite_service_name"));
+        let overrides = resolver.map(|service| service.overrides.clone());
+        config.values.extend(overrides.unwrap_or_default());
         Ok(config)
     }
 
@@ -71,15 +69,11 @@ impl Config {
         self.get_for_service(self.smtpd(), name)
     }
 
-    /// Returns whether the list parameter `name` contains `word`, ignoring case.
-    pub(super) fn list_contains(&self, name: &str, word: &str) -> bool {
-        split_list(self.get(name)).iter().any(|listed| listed.eq_ignore_ascii_case(word))
-    }
-
     /// Returns whether the key `example.com` also matches subdomains in the tables of `feature`. If
     /// not, `.example.com` matches them.
     pub(super) fn matches_subdomains(&self, feature: &str) -> bool {
-        self.list_contains("parent_domain_matches_subdomains", feature)
+        let features = split_list(self.get("parent_domain_matches_subdomains"));
+        features.iter().any(|listed| listed.eq_ignore_ascii_case(feature))
     }
 
     pub(super) fn all_services(&self) -> impl Iterator<Item = &Service> {
@@ -93,14 +87,14 @@ impl Config {
 
     /// Returns the SMTP service on port 25, or else the first service that accepts SMTP
     /// connections.
-    pub(super) fn listener(&self) -> Option<&Service> {
+    fn listener(&self) -> Option<&Service> {
         let is_port_25 =
             |service: &&Service| matches!(service.name.rsplit(':').next(), Some("25" | "smtp"));
         self.listeners().find(is_port_25).or_else(|| self.listeners().next())
     }
 
     /// Returns the services that accept SMTP connections.
-    pub(super) fn listeners(&self) -> impl Iterator<Item = &Service> {
+    fn listeners(&self) -> impl Iterator<Item = &Service> {
         self.all_services().filter(|service| {
             service.kind == "inet" && ["smtpd", "postscreen"].contains(&service.program.as_str())
         })
@@ -108,7 +102,7 @@ impl Config {
 
     /// Returns the `smtpd` service that handles the connections to [`Config::listener`], possibly
     /// behind `postscreen`.
-    pub(super) fn smtpd(&self) -> Option<&Service> {
+    fn smtpd(&self) -> Option<&Service> {
         let listener = self.listener()?;
         if listener.program == "smtpd" {
             return Some(listener);
@@ -159,25 +153,11 @@ fn split(text: &str, is_separator: impl Fn(char) -> bool) -> Vec<&str> {
 }
 
 /// Returns a list item without its enclosing braces, if it has any.
-pub(super) fn unbraced(item: &str) -> &str {
+fn unbraced(item: &str) -> &str {
     item.strip_prefix('{').and_then(|rest| rest.strip_suffix('}')).map_or(item, str::trim)
 }
 
 /// Returns whether the value of a boolean parameter is `yes`, ignoring case.
 pub(super) fn is_yes(value: &str) -> bool {
     value.eq_ignore_ascii_case("yes")
-}
-
-/// Returns the logical lines of a lookup table's source file: comments are removed and continuation
-/// lines are joined.
-pub(super) fn logical_lines(text: &str) -> Vec<String> {
-    let mut lines: Vec<String> = Vec::new();
-    for line in text.lines().filter(|line| !matches!(line.trim().chars().next(), None | Some('#')))
-    {
-        match lines.last_mut() {
-            Some(last) if line.starts_with(char::is_whitespace) => last.push_str(line),
-            _ => lines.push(line.trim_start().to_owned()),
-        }
-    }
-    lines
 }

@@ -9,7 +9,7 @@ use mxfleet_base::smtp::Address;
 use mxfleet_cluster::wildcard_parent;
 
 use super::domains::Rows;
-use super::notes::{Notes, Place, Risk};
+use super::notes::Notes;
 
 /// The maximum length of a customer ID. If two IDs collide, the last `ID_SUFFIX_BYTES` are used for
 /// a numeric suffix.
@@ -21,8 +21,8 @@ const CONTACTS_MAX: usize = 20;
 /// The content of the `--customers` CSV file, which maps domains to customers and their contacts.
 #[derive(Debug, Default)]
 pub(super) struct CustomerFile {
-    /// The name of the CSV file, or an empty string if none was given.
-    file: String,
+    /// Whether the operator has given a file.
+    is_given: bool,
     /// The customer's name for each domain, as the file spells it.
     domains: BTreeMap<String, String>,
     contacts: BTreeMap<String, Vec<String>>,
@@ -49,7 +49,7 @@ impl CustomerFile {
         let mut reader = csv::ReaderBuilder::new();
         reader.has_headers(false).flexible(true).trim(csv::Trim::All).comment(Some(b'#'));
         reader.delimiter(if first.contains(',') { b',' } else { b';' });
-        let mut billing = Self { file: file.to_owned(), ..Self::default() };
+        let mut billing = Self { is_given: true, ..Self::default() };
         let mut errors = Vec::new();
         for (at, record) in reader.from_reader(text.as_bytes()).records().enumerate() {
             let record = record?;
@@ -106,31 +106,12 @@ impl CustomerFile {
 
     pub(super) fn customers(&self, rows: &Rows, notes: &mut Notes) -> Customers {
         let mut owners: BTreeMap<&String, &str> = BTreeMap::new();
-        // The target of an alias may be an internal name that is not in the CSV file. Such a target
-        // gets the customer of its alias.
-        let mut by_alias = BTreeMap::new();
-        for (name, row) in rows {
-            by_alias.extend(row.way.alias_of.as_deref().zip(self.owner(name)));
-        }
-        for (name, row) in rows {
-            let parent = wildcard_parent(name).unwrap_or(name);
-            let main = rows.get(parent).unwrap_or(row).way.alias_of.as_deref().unwrap_or(parent);
-            let of_main = self.owner(main).or(by_alias.get(main).copied());
-            let billed = self.owner(name);
-            let owner = if row.way.alias_of.is_some() { of_main } else { billed.or(of_main) };
-            let place = Place::new(&self.file, parent);
-            if owner.is_none() && !self.file.is_empty() {
-                notes.insert(
-                    place.note(Risk::Other, "a domain that the CSV file lacks is its own customer"),
-                );
-            } else if billed.is_some() && billed != owner {
-                notes.insert(
-                    place
-                        .note(Risk::Other, "an alias gets the customer of its target")
-                        .with_detail(main),
-                );
+        for name in rows.keys() {
+            let (domain, owner) = (wildcard_parent(name).unwrap_or(name), self.owner(name));
+            if owner.is_none() && self.is_given {
+                notes.add("a domain that the CSV file lacks is its own customer", domain);
             }
-            owners.insert(name, owner.map_or(main, String::as_str));
+            owners.insert(name, owner.map_or(domain, String::as_str));
         }
         // Assign IDs first to the names that are already valid IDs, so that those names get no
         // suffix.

@@ -1,165 +1,193 @@
-//! Converts all domains of a Postfix site to rows of the fleet's domain table, so that wildcards
-//! and aliases fit together. This module does no I/O.
+//! Converts the relay domains of Postfix to rows of the fleet's domain table.
 
 use std::collections::{BTreeMap, BTreeSet};
-use std::net::IpAddr;
 
+use anyhow::Context as _;
 use mxfleet_admin::domain_name;
-use mxfleet_cluster::{Route, wildcard_parent};
+use mxfleet_cluster::wildcard_parent;
 
-use super::address::UNLISTED_NAME;
-use super::notes::{Notes, Place, Risk};
-use super::site::{Names, Site};
-use super::survey::{Routing, Row, Survey};
+use super::config::{Config, split_list};
+use super::hop::{self, Hop};
+use super::notes::Notes;
+use super::recipients::{RecipientLists, Recipients};
+use super::tables::{ANY_SUBDOMAIN, DomainList, ListItem, Tables, domain_keys, short_name};
+
+/// The lists of domains that take precedence over `relay_domains` (see `ADDRESS_CLASS_README`).
+const OTHER_CLASSES: [&str; 3] =
+    ["mydestination", "virtual_alias_domains", "virtual_mailbox_domains"];
 
 /// The converted domains, by the domain name or wildcard that each has in the fleet.
 pub(super) type Rows = BTreeMap<String, Row>;
 
-pub(super) fn rows(site: &Site, names: &Names, notes: &mut Notes) -> Rows {
-    let mut domains: Vec<&String> = names.domains.keys().collect();
-    // The `localhost` domains are skipped, because every host has these names for itself.
-    domains.retain(|domain| domain.split('.').next() != Some("localhost"));
-    // Parent domains come first, so that each wildcard is converted before the names below it.
-    domains.sort_by_key(|domain| domain.matches('.').count());
-    let (mut rows, mut refused) = (Rows::new(), Vec::new());
-    for name in domains.into_iter().flat_map(|domain| [domain.clone(), format!("*.{domain}")]) {
-        let row = Survey::new(site, names, &name).row(notes);
-        let Some(key) = row_name(&name) else {
-            if row.is_some() {
-                notes.insert(
-                    accepting_entry(site, &name)
-                        .note(Risk::Mail, "the fleet has no such domains")
-                        .affecting(&name),
-                );
+/// A converted domain or wildcard.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub(super) struct Row {
+    pub(super) hop: Hop,
+    pub(super) recipients: Recipients,
+}
+
+/// The parts of a Postfix configuration that decide about the mail of a domain.
+pub(super) struct Site<'a> {
+    config: &'a Config,
+    tables: Tables<'a>,
+    relay_domains: DomainList,
+    other_classes: Vec<(&'static str, DomainList)>,
+    recipients: RecipientLists,
+}
+
+impl<'a> Site<'a> {
+    pub(super) fn read(
+        config: &'a Config,
+        mut tables: Tables<'a>,
+        notes: &mut Notes,
+    ) -> anyhow::Result<Self> {
+        let list = |name: &'static str| DomainList::read(config.get(name)).context(name);
+        let mut other_classes = Vec::new();
+        for name in OTHER_CLASSES {
+            other_classes.push((name, list(name)?));
+        }
+        let recipients = RecipientLists::read(config, &mut tables, notes)?;
+        Ok(Self {
+            config,
+            tables,
+            relay_domains: list("relay_domains")?,
+            other_classes,
+            recipients,
+        })
+    }
+
+    /// Converts each domain that a table names, and its subdomains. Notes those that are left out.
+    pub(super) fn rows(&mut self, notes: &mut Notes) -> anyhow::Result<Rows> {
+        let mut rows = Rows::new();
+        for domain in self.named_domains(notes)? {
+            let mut is_relayed = false;
+            for name in [domain.clone(), format!("*.{domain}")] {
+                let row = self.row(&name, notes)?;
+                is_relayed |= row.is_some();
+                add(&mut rows, &name, row, notes);
             }
-            continue;
-        };
-        let cover = covering_wildcard(&rows, &key);
-        match (row, cover) {
-            (Some(row), Some(cover)) if row == *cover && wildcard_parent(&key).is_some() => {}
-            (Some(row), _) => add(site, &mut rows, (&name, key), row, notes),
-            (None, None) => {}
-            // Without a row that rejects all recipients, the wildcard above this name would accept
-            // its mail.
-            (None, Some(cover)) => {
-                let row = rejecting_row(cover.way.clone());
-                if row != *cover && !rows.contains_key(&key) {
-                    refused.push(key.clone());
-                    rows.insert(key, row);
+            // Every host has these names for itself.
+            let is_own = domain == self.config.get("myhostname")
+                || domain.split('.').next() == Some("localhost");
+            if !is_relayed && !is_own {
+                notes.add("the fleet does not serve a domain that a table names", &domain);
+            }
+        }
+        Ok(rows)
+    }
+
+    /// Returns the domains that occur in any list or table, each after its parents.
+    fn named_domains(&mut self, notes: &mut Notes) -> anyhow::Result<Vec<String>> {
+        let mut keys: Vec<String> = self.recipients.domains.iter().cloned().collect();
+        let transport_maps = split_list(self.config.get("transport_maps"));
+        let mut tables = transport_maps.clone();
+        let lists = self.other_classes.iter().map(|(_, list)| list).chain([&self.relay_domains]);
+        for (_, item) in lists.flat_map(|list| &list.0) {
+            match item {
+                ListItem::Names(names) => keys.extend(names.iter().cloned()),
+                ListItem::Table(table) => tables.push(table),
+            }
+        }
+        for table in tables {
+            let Ok(entries) = self.tables.list(table) else {
+                let cause = "a table cannot be listed, so only the domains that other tables name \
+                             are looked up in it";
+                notes.add(cause, &short_name(table));
+                continue;
+            };
+            for key in entries.keys() {
+                if !key.contains('@') {
+                    keys.push(key.clone());
+                } else if transport_maps.contains(&table) {
+                    notes.add("the transport of a single address is left out", key);
                 }
             }
         }
+        keys.extend(self.domains_with_tls_policy()?);
+        let domains = keys.iter().map(|key| key.trim_start_matches('.').to_owned());
+        let mut domains = Vec::from_iter(domains.collect::<BTreeSet<_>>());
+        domains.retain(|domain| domain != "*"); // the default transport
+        domains.sort_by_key(|domain| domain.matches('.').count());
+        Ok(domains)
     }
-    link_aliases(site, &mut rows, &refused, notes);
-    list_general_differences(site, &rows, notes);
-    rows
+
+    /// Returns the keys of the TLS policy tables that are relay domains. A subdomain that is its own
+    /// next hop may have another policy than its wildcard.
+    fn domains_with_tls_policy(&mut self) -> anyhow::Result<Vec<String>> {
+        let mut keys = Vec::new();
+        for service in self.config.all_services().map(Some).chain([None]) {
+            for table in split_list(self.config.get_for_service(service, "smtp_tls_policy_maps")) {
+                keys.extend(self.tables.list(table).iter().flat_map(BTreeMap::keys).cloned());
+            }
+        }
+        let mut domains = Vec::new();
+        for key in BTreeSet::from_iter(keys) {
+            if !key.contains(['[', ':']) && self.is_relay_domain(key.trim_start_matches('.'))? {
+                domains.push(key);
+            }
+        }
+        Ok(domains)
+    }
+
+    fn is_relay_domain(&mut self, domain: &str) -> anyhow::Result<bool> {
+        let keys = domain_keys(domain, self.config.matches_subdomains("relay_domains"));
+        self.relay_domains.matches(&mut self.tables, &keys)
+    }
+
+    /// Converts a domain or wildcard. Returns `None` unless Postfix relays its mail with SMTP.
+    fn row(&mut self, name: &str, notes: &mut Notes) -> anyhow::Result<Option<Row>> {
+        let domain = name.replacen('*', ANY_SUBDOMAIN, 1);
+        if !self.is_relay_domain(&domain)? {
+            return Ok(None);
+        }
+        for (parameter, list) in &self.other_classes {
+            if list.matches(&mut self.tables, &[&domain])? {
+                notes.add(
+                    &format!("a relay domain is left out, because it is in {parameter}"),
+                    name,
+                );
+                return Ok(None);
+            }
+        }
+        let Some(fleet_name) = fleet_name(name) else {
+            notes.add("a relay domain is left out, because the fleet cannot have its name", name);
+            return Ok(None);
+        };
+        let Some(hop) = hop::convert(self.config, &mut self.tables, name, notes)? else {
+            return Ok(None);
+        };
+        Ok(Some(Row { hop, recipients: self.recipients.of(&fleet_name) }))
+    }
+}
+
+/// Adds the row of a domain or wildcard, unless the fleet treats its mail alike without it.
+fn add(rows: &mut Rows, name: &str, row: Option<Row>, notes: &mut Notes) {
+    let Some(name) = fleet_name(name) else { return };
+    let nobody = Recipients::Listed(BTreeSet::new());
+    let parent = wildcard_parent(&name);
+    let domain = parent.unwrap_or(&name);
+    let cover =
+        domain.match_indices('.').find_map(|(at, _)| rows.get(&format!("*{}", domain.get(at..)?)));
+    let Some(row) = row else {
+        // The wildcard above this name must not take its mail, so a row rejects all recipients.
+        if let Some(cover) = cover.filter(|cover| cover.recipients != nobody) {
+            let rejecting = Row { hop: cover.hop.clone(), recipients: nobody };
+            rows.entry(name).or_insert(rejecting);
+        }
+        return;
+    };
+    let is_redundant = cover.map_or(row.recipients == nobody, |cover| *cover == row);
+    if parent.is_some() && is_redundant {
+        return;
+    }
+    if rows.get(&name).is_some_and(|other| *other != row) {
+        notes.add("both spellings of an international domain get the same route", &name);
+    }
+    rows.insert(name, row);
 }
 
 /// Returns the name that a domain or wildcard has in the fleet, or `None` if the name is invalid or
 /// is the wildcard of a top-level domain.
-fn row_name(name: &str) -> Option<String> {
+fn fleet_name(name: &str) -> Option<String> {
     domain_name(name).ok().filter(|name| wildcard_parent(name).is_none_or(|p| p.contains('.')))
-}
-
-/// Returns a row with an empty recipient list, which rejects all recipients.
-fn rejecting_row(way: Routing) -> Row {
-    Row { way, recipients: Some(BTreeSet::new()), has_callouts: false }
-}
-
-/// Returns the row of the most specific wildcard above `name`.
-fn covering_wildcard<'a>(rows: &'a Rows, name: &str) -> Option<&'a Row> {
-    let domain = wildcard_parent(name).unwrap_or(name);
-    domain.match_indices('.').find_map(|(at, _)| rows.get(&format!("*{}", domain.get(at..)?)))
-}
-
-/// Returns the configuration entry that makes Postfix accept mail for a domain or wildcard.
-fn accepting_entry(site: &Site, name: &str) -> Place {
-    let class = site.class(&name.replacen('*', UNLISTED_NAME, 1));
-    class.map_or_else(|| Place::parameter("smtpd_recipient_restrictions"), |(_, place)| place)
-}
-
-/// Adds a row under `key`. Postfix treats the Unicode and ASCII spellings of an international
-/// domain as different domains, so their recipient lists are merged here.
-fn add(site: &Site, rows: &mut Rows, (name, key): (&str, String), row: Row, notes: &mut Notes) {
-    if key.contains("xn--") {
-        let cause = "the fleet treats both spellings of an international domain as one";
-        notes.insert(accepting_entry(site, name).note(Risk::Other, cause));
-    }
-    let is_itself = |row: &Row| {
-        row.way.alias_of.as_ref().is_some_and(|to| row_name(to).is_some_and(|to| to == key))
-    };
-    let mut row = row;
-    if is_itself(&row) {
-        row.way.alias_of = None;
-    }
-    if let Some(other) = rows.remove(&key) {
-        let both = other.recipients.zip(row.recipients);
-        row.recipients = both.map(|(first, second)| &first | &second);
-    }
-    rows.insert(key, row);
-}
-
-/// Points each alias domain to a target row, and notes where the result differs from Postfix. A
-/// missing target is created, with the values of the wildcard above it or else the hop of the
-/// alias.
-fn link_aliases(site: &Site, rows: &mut Rows, refused: &[String], notes: &mut Notes) {
-    let aliases = rows.iter().filter_map(|(name, row)| {
-        Some((name.clone(), row.way.alias_of.clone()?, row.way.hop.clone(), row.has_callouts))
-    });
-    for (name, spelled, hop, has_callouts) in aliases.collect::<Vec<_>>() {
-        let way = Routing { alias_of: None, hop };
-        let target = row_name(&spelled).filter(|target| {
-            // Postfix may know the target only as a next hop, or only by a wildcard.
-            if !rows.contains_key(target) || refused.contains(target) {
-                let inherited =
-                    covering_wildcard(rows, target).filter(|_| !refused.contains(target)).cloned();
-                rows.insert(
-                    target.clone(),
-                    inherited.unwrap_or_else(|| rejecting_row(way.clone())),
-                );
-            }
-            rows.get(target).is_some_and(|row| row.way.alias_of.is_none())
-        });
-        let found = target.as_ref().and_then(|target| rows.get(target));
-        let difference = match found {
-            None => {
-                Some((Risk::Mail, "an alias of an alias gets its mail at the original address"))
-            }
-            Some(row) if row.way != way => {
-                Some((Risk::Mail, "an alias gets the route of its target"))
-            }
-            Some(row) if has_callouts && !row.has_callouts => Some((
-                Risk::Other,
-                "an alias accepts all recipients, since its target has no callouts",
-            )),
-            Some(_) => None,
-        };
-        notes.extend(
-            difference
-                .map(|(risk, why)| accepting_entry(site, &name).note(risk, why).affecting(&name)),
-        );
-        rows.entry(name).and_modify(|row| row.way.alias_of = target);
-    }
-}
-
-fn list_general_differences(site: &Site, rows: &Rows, notes: &mut Notes) {
-    let lacks_postmaster =
-        |row: &Row| row.recipients.as_ref().is_some_and(|list| !list.contains("postmaster"));
-    if rows.values().any(lacks_postmaster) {
-        notes.insert(
-            Place::new("relay_recipient_maps", "postmaster@")
-                .note(Risk::Other, "the fleet accepts postmaster in every domain (RFC 5321)"),
-        );
-    }
-    let own_name = site.config.get("myhostname");
-    for row in rows.values() {
-        let Route::Servers(servers) = &row.way.hop.route else { continue };
-        for host in servers.iter().map(|server| server.host.as_str()) {
-            let is_loopback = host.parse().is_ok_and(|ip: IpAddr| ip.is_loopback());
-            if is_loopback || host == "localhost" || host == own_name {
-                let cause = "a route to the host itself needs delivery.allow_loopback_routes";
-                notes.insert(Place::new("next hops", host).note(Risk::Setup, cause));
-            }
-        }
-    }
 }

@@ -4,42 +4,44 @@
 use std::collections::BTreeSet;
 use std::fmt::{self, Write as _};
 
-use mxfleet_cluster::SenderRule;
+use mxfleet_cluster::TlsPolicy;
 use serde_json::{Value, json};
 
 use super::customers::Customers;
-use super::domains::Rows;
+use super::domains::{Row, Rows};
 use super::notes::Notes;
-use super::report;
-use super::senders::Rules;
-use super::settings::Values;
-use super::survey::Row;
+use super::recipients::Recipients;
 use crate::desired::{toml_key, toml_value};
 
-/// The result of a Postfix import: the desired state, and notes on what was not converted exactly.
+/// The heading of the parameters that are left out.
+pub(super) const UNCONVERTED: &str =
+    "these lines are not converted; the guide \"Move from Postfix\" names their commands";
+
+/// The result of a Postfix import: the desired state, and what it lacks.
 #[derive(Debug)]
 pub(super) struct Conversion {
-    pub(super) settings: Values,
-    pub(super) senders: Rules,
+    pub(super) settings: Vec<(&'static str, String)>,
     pub(super) customers: Customers,
     pub(super) rows: Rows,
+    /// The differences in domains, routes and recipients.
     pub(super) notes: Notes,
+    /// The names of the parameters that are left out.
+    pub(super) unconverted: Vec<String>,
 }
 
 impl Conversion {
     pub(super) fn to_toml(&self) -> Result<String, fmt::Error> {
         let mut text = "# Made by `mxfleet import postfix`, for `mxfleet apply`.".to_owned();
-        for line in report::full(&self.notes) {
+        let mut comments = self.notes.full();
+        if !self.unconverted.is_empty() {
+            comments.extend([String::new(), format!("not exact: {UNCONVERTED}")]);
+            comments.extend(self.unconverted.iter().map(|name| format!("  {name}")));
+        }
+        for line in comments {
             write!(text, "\n{}", format!("# {line}").trim_end())?;
         }
         let settings = self.settings.iter().map(|(name, value)| (*name, json!(value)));
         write_section(&mut text, "settings", settings)?;
-        let patterns = |wanted| {
-            let rules = self.senders.iter().filter(|(_, rule)| **rule == wanted);
-            rules.map(|(pattern, _)| pattern.as_str()).collect::<Value>()
-        };
-        let lists = [("blocked", SenderRule::Block), ("allowed", SenderRule::Allow)];
-        write_section(&mut text, "senders", lists.map(|(name, rule)| (name, patterns(rule))))?;
         for (id, customer) in &self.customers.all {
             let contacts = (!customer.contacts.is_empty()).then_some(&customer.contacts);
             let values = [("name", json!(customer.name)), ("contacts", json!(contacts))];
@@ -72,28 +74,23 @@ impl Conversion {
     }
 
     fn values(&self, name: &str, row: &Row) -> Vec<(&'static str, Value)> {
-        let Row { way, recipients, has_callouts } = row;
-        let mut values = vec![("customer", json!(self.customers.of_row.get(name)))];
-        let target = way.alias_of.as_ref().and_then(|target| self.rows.get(target));
-        if way.alias_of.is_some() {
-            values.push(("alias_of", json!(way.alias_of)));
-        } else {
-            values.push(("route", json!(way.hop.route.to_string())));
-            values.extend(way.hop.options.clone());
-            values.push(("verify", json!(has_callouts.then_some("callout"))));
-        }
-        // `recipients = false` removes the list of an earlier import. An alias without a list uses
-        // the list of its target.
-        let list = match recipients {
-            Some(list) => json!(list),
-            None if target.is_some_and(|target| target.recipients.is_some()) => json!(["*"]),
-            // Postfix's recipient table could not be listed, so the option is omitted to keep any
-            // list that the operator has uploaded.
-            None if *has_callouts => Value::Null,
-            None => json!(false),
+        let Row { hop, recipients } = row;
+        let tls = (hop.tls != TlsPolicy::Opportunistic).then(|| hop.tls.to_string());
+        let recipients = match recipients {
+            Recipients::Listed(list) => json!(list),
+            // `recipients = false` removes the list of an earlier import.
+            Recipients::All => json!(false),
+            // Without the option, a list that the operator has uploaded stays.
+            Recipients::Unknown => Value::Null,
         };
-        values.push(("recipients", list));
-        values
+        vec![
+            ("customer", json!(self.customers.of_row.get(name))),
+            ("route", json!(hop.route.to_string())),
+            ("tls", json!(tls)),
+            ("implicit_tls", json!(hop.has_implicit_tls.then_some(true))),
+            ("client_certificate", json!(hop.has_client_certificate.then_some(true))),
+            ("recipients", recipients),
+        ]
     }
 }
 

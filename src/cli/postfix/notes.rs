@@ -1,67 +1,49 @@
-//! Notes for the operator on the parts of a Postfix configuration that are not converted exactly.
+//! Notes for the operator on what an import has not converted. This module does no I/O.
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 
-/// The Postfix file that sets parameters.
-pub(super) const MAIN_CF: &str = "main.cf";
-/// The Postfix file that defines services.
-pub(super) const MASTER_CF: &str = "master.cf";
+use crate::output::{ellipsize, sanitize};
 
-/// The location of an entry in Postfix's configuration.
-#[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord)]
-pub(super) struct Place {
-    /// The name of the table, list parameter or file that contains the entry.
-    pub(super) source: String,
-    pub(super) key: String,
-}
+/// The maximum length of the examples of one cause in the summary.
+const EXAMPLES_CHARS_MAX: usize = 200;
 
-/// The severity of a difference between Postfix and the fleet, from worst to mildest.
-#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
-pub(super) enum Risk {
-    /// Mail that Postfix delivers may be rejected, wait, or go elsewhere.
-    Mail,
-    /// The generated file cannot express the entry, so the operator must configure it on the hosts.
-    Setup,
-    Other,
-}
+/// The differences between Postfix and the fleet: for each cause, the entries that it concerns.
+#[derive(Debug, Default)]
+pub(super) struct Notes(BTreeMap<String, BTreeSet<String>>);
 
-/// A note on an entry of Postfix's configuration that is not converted exactly.
-#[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord)]
-pub(super) struct Note {
-    pub(super) risk: Risk,
-    /// How the fleet differs from Postfix. The report groups notes by this text.
-    pub(super) cause: &'static str,
-    pub(super) place: Place,
-    /// Details that apply only to this entry. The text may be empty.
-    pub(super) detail: String,
-    /// The domain or address that the note concerns, or `None` if it concerns the whole site.
-    pub(super) affected: Option<String>,
-}
-
-/// The notes of an import, without duplicates and in the order of the report.
-pub(super) type Notes = BTreeSet<Note>;
-
-impl Place {
-    pub(super) fn new(source: &str, key: &str) -> Self {
-        Self { source: source.to_owned(), key: key.to_owned() }
+impl Notes {
+    /// Notes that `entry`, such as a domain or a table, differs for the reason `cause`.
+    pub(super) fn add(&mut self, cause: &str, entry: &str) {
+        self.0.entry(printable(cause)).or_default().insert(printable(entry));
     }
 
-    /// Returns the location of the parameter `name` in `main.cf`.
-    pub(super) fn parameter(name: &str) -> Self {
-        Self::new(MAIN_CF, name)
+    pub(super) fn is_empty(&self) -> bool {
+        self.0.is_empty()
     }
 
-    pub(super) fn note(&self, risk: Risk, cause: &'static str) -> Note {
-        Note { risk, cause, place: self.clone(), detail: String::new(), affected: None }
+    /// Returns one line for each cause, with its first entries, for the terminal.
+    pub(super) fn summary(&self) -> Vec<String> {
+        let mut lines = Vec::new();
+        for (cause, entries) in &self.0 {
+            let all = Vec::from_iter(entries.iter().map(String::as_str)).join(", ");
+            let examples = ellipsize(&all, EXAMPLES_CHARS_MAX);
+            lines.push(format!("not exact: {cause} ({}): {examples}", entries.len()));
+        }
+        lines
+    }
+
+    /// Returns each cause with all its entries, for the comments of the generated file.
+    pub(super) fn full(&self) -> Vec<String> {
+        let mut lines = Vec::new();
+        for (cause, entries) in &self.0 {
+            lines.extend([String::new(), format!("not exact: {cause}")]);
+            lines.extend(entries.iter().map(|entry| format!("  {entry}")));
+        }
+        lines
     }
 }
 
-impl Note {
-    pub(super) fn with_detail(self, detail: impl Into<String>) -> Self {
-        Self { detail: detail.into(), ..self }
-    }
-
-    pub(super) fn affecting(self, affected: &str) -> Self {
-        Self { affected: Some(affected.to_owned()), ..self }
-    }
+/// Returns `text` without control characters, which table keys and error messages may contain.
+pub(super) fn printable(text: &str) -> String {
+    sanitize(&text.replace(['\n', '\t'], " "))
 }

@@ -1,8 +1,8 @@
 //! Runs `postconf` and `postmap`, so that Postfix itself parses its files.
 
-use std::io::{ErrorKind, Write as _};
+use std::io::ErrorKind;
 use std::path::{Path, PathBuf};
-use std::process::{Command, Stdio};
+use std::process::Command;
 
 use anyhow::{Context as _, bail};
 
@@ -23,75 +23,65 @@ impl Programs {
         // Without this override, `postconf` fails on a machine that lacks the addresses of the mail
         // server.
         let arguments = [&["-o", "inet_interfaces=all"], arguments].concat();
-        run("postconf", Some(&self.folder), &arguments, "")
+        run("postconf", Some(&self.folder), &arguments)
     }
 
-    /// Returns the configured value of `inet_interfaces`, which [`Programs::postconf`] overrides.
-    pub(super) fn interfaces(&self) -> anyhow::Result<String> {
-        // `mynetworks` is overridden, because only its default requires this machine to have the
-        // addresses in `inet_interfaces`.
-        run("postconf", Some(&self.folder), &["-o", "mynetworks=", "-hx", "inet_interfaces"], "")
-    }
-
-    /// Returns all parameters of Postfix with their default values, as `postconf` prints them.
-    pub(super) fn defaults(&self) -> anyhow::Result<String> {
-        run("postconf", Some(&self.folder), &["-dx"], "")
+    /// Returns the names in the output of `postconf -n`.
+    pub(super) fn written(&self) -> anyhow::Result<Vec<String>> {
+        // Either override lets `postconf` run without the addresses of the mail server, but is
+        // printed like a line of `main.cf`. The real lines are in both outputs.
+        let names = |option| -> anyhow::Result<Vec<String>> {
+            let output = run("postconf", Some(&self.folder), &["-o", option, "-n"])?;
+            let names = output.lines().filter_map(|line| line.split_whitespace().next());
+            Ok(names.map(str::to_owned).collect())
+        };
+        let (mut written, others) = (names("inet_interfaces=all")?, names("mynetworks=")?);
+        written.retain(|name| others.contains(name));
+        Ok(written)
     }
 
     /// Returns all entries of a lookup table, as pairs of key and value.
     pub(super) fn list(&self, table: &str) -> anyhow::Result<Vec<(String, String)>> {
-        self.postmap(&["-s", table], "")
-    }
-
-    /// Looks up `keys`, one per line, in a table, and returns the entries that exist.
-    pub(super) fn query(&self, table: &str, keys: &str) -> anyhow::Result<Vec<(String, String)>> {
-        self.postmap(&["-q", "-", table], keys)
-    }
-
-    fn postmap(&self, arguments: &[&str], input: &str) -> anyhow::Result<Vec<(String, String)>> {
-        let output = match run("postmap", Some(&self.folder), arguments, input) {
-            // `postmap` has no option to override `inet_interfaces`, so it runs again without the
-            // configuration folder. The tables do not depend on parameters.
-            Err(error) if error.to_string().contains("inet_interfaces") => {
-                run("postmap", None, arguments, input)
-            }
-            output => output,
-        }?;
+        let output = self.postmap(&["-s", table])?;
         let entries = output.lines().filter_map(|line| line.split_once('\t'));
         Ok(entries.map(|(key, value)| (key.to_owned(), value.trim().to_owned())).collect())
     }
+
+    /// Returns the value of `key` in a lookup table, if it has one.
+    pub(super) fn query(&self, table: &str, key: &str) -> anyhow::Result<Option<String>> {
+        let output = self.postmap(&["-q", key, table])?;
+        Ok(output.lines().next().map(|value| value.trim().to_owned()))
+    }
+
+    fn postmap(&self, arguments: &[&str]) -> anyhow::Result<String> {
+        match run("postmap", Some(&self.folder), arguments) {
+            // `postmap` has no option to override `inet_interfaces`, so it runs again without the
+            // configuration folder. The tables do not depend on parameters.
+            Err(error) if error.to_string().contains("inet_interfaces") => {
+                run("postmap", None, arguments)
+            }
+            output => output,
+        }
+    }
 }
 
-fn run(
-    program: &str,
-    folder: Option<&Path>,
-    arguments: &[&str],
-    input: &str,
-) -> anyhow::Result<String> {
+fn run(program: &str, folder: Option<&Path>, arguments: &[&str]) -> anyhow::Result<String> {
     let start = |path: &Path| {
         let mut command = Command::new(path);
         if let Some(folder) = folder {
             command.arg("-c").arg(folder);
         }
-        command.args(arguments);
-        command.stdin(Stdio::piped()).stdout(Stdio::piped()).stderr(Stdio::piped()).spawn()
+        command.args(arguments).output()
     };
-    let mut child = match start(Path::new(program)) {
+    let output = match start(Path::new(program)) {
         Err(error) if error.kind() == ErrorKind::NotFound => {
             start(&Path::new(PROGRAM_FOLDER).join(program))
         }
-        child => child,
+        output => output,
     }
     .with_context(|| format!("cannot run {program}; run this command on the host of Postfix"))?;
-    let mut stdin = child.stdin.take().context("a program has no standard input")?;
-    let (written, output) = std::thread::scope(|scope| {
-        let writer = scope.spawn(move || stdin.write_all(input.as_bytes()));
-        let output = child.wait_with_output();
-        (writer.join(), output)
-    });
-    let output = output.with_context(|| format!("cannot read the output of {program}"))?;
     let errors = String::from_utf8_lossy(&output.stderr);
-    // `postmap -q` also exits with 1 if it finds none of the keys.
+    // `postmap -q` also exits with 1 if it does not find the key.
     let found_none = arguments.first() == Some(&"-q") && output.status.code() == Some(1);
     let fatal = errors.lines().find(|line| line.contains("fatal: "));
     if fatal.is_some() || !output.status.success() && !found_none {
@@ -100,6 +90,5 @@ fn run(
             None => bail!("{program} failed with {}", output.status),
         }
     }
-    anyhow::ensure!(matches!(written, Ok(Ok(()))), "{program} did not read all keys");
     Ok(String::from_utf8_lossy(&output.stdout).into_owned())
 }

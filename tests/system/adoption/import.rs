@@ -6,6 +6,8 @@ use crate::support::node::{Node, PROGRAM};
 use crate::support::process::{attempt, output, stderr};
 use crate::support::scratch;
 
+const RELAY: &str = "relay_domains = a.test b.test\nrelayhost = [192.0.2.1]\n";
+
 /// A folder without `master.cf`, in which `script` has run.
 fn site(main: &str, script: &str) -> tempfile::TempDir {
     let folder = scratch();
@@ -36,45 +38,96 @@ fn applied(folder: &tempfile::TempDir, done: &Output) -> Node {
     node
 }
 
+/// Whether a node with the imported configuration accepts mail for `address`.
+fn accepts(node: &Node, address: &str) -> bool {
+    node.json(&["explain", "rcpt", address])["accepted"] == true
+}
+
 #[test]
-fn a_list_that_may_be_incomplete_is_replaced_by_callouts_and_no_secret_is_printed() {
+fn other_lines_are_listed_without_their_secrets() {
     let folder = site(
-        "relay_domains = ad.test plain.test\n\
-         transport_maps = hash:$config_directory/transport\n\
-         relay_recipient_maps = hash:$config_directory/users ldap:$config_directory/ad.cf\n\
-         smtp_sasl_auth_enable = yes\nsmtp_sasl_password_maps = static:me:hunter2\n\
-         smtpd_client_restrictions = reject_rbl_client k7q2m9x4c1.zen.dq.example.net,\n \
-         reject_rbl_client bl.example.net=127.0.0.[2..4], check_policy_service inet:[::1]:10023\n\
-         smtpd_milters = inet:127.0.0.1:8891\nsoft_bounce = yes\n",
-        "echo 'ad.test smtp:[192.0.2.1]' > transport; postmap transport\n\
-         echo 'plain.test smtp:[192.0.2.2]' >> transport\n\
-         printf 'jane@ad.test OK\\njane@plain.test OK\\n' > users\n\
-         printf 'bind_pw = hunter2\\ndomain = ad.test\\n' > ad.cf",
+        &format!(
+            "{RELAY}smtp_sasl_password_maps = static:me:hunter2\ninet_interfaces = 192.0.2.77\n\
+             smtpd_client_restrictions = reject_rbl_client k7q2m9x4c1.zen.dq.example.net\n"
+        ),
+        "",
     );
     let done = import(&folder, None);
-    let (node, errors) = (applied(&folder, &done), stderr(&done));
-    let file = String::from_utf8_lossy(&done.stdout).into_owned();
-    let check = |address| node.json(&["explain", "rcpt", address])["check"].clone();
-    assert_eq!(["bob@ad.test", "bob@plain.test"].map(check), ["callout", "recipient_list"]);
-    // Postfix does not have the line that was added after postmap.
-    assert_eq!(node.json(&["domain", "show", "plain.test"])["route"], "mx");
-    for (cause, entry) in [
-        ("the domain gets callouts instead", "ad.cf: ad.test"),
-        ("the source differs from the indexed file", "transport: plain.test"),
-        ("the source is used", "/users"),
-        ("the name of a DNS list has a key", "reject_rbl_client ***.zen.dq.example.net"),
-        ("the fleet has no such restriction", "check_policy_service inet:[::1]:10023"),
-        ("MAIL AT RISK: Postfix defers mail", "main.cf: soft_bounce"),
-        ("MAIL AT RISK: the fleet does not log in", "main.cf: smtp_sasl_auth_enable"),
-    ] {
-        assert!(errors.contains(cause), "{cause} is not in:\n{errors}");
-        let group = file.split("\n#\n").find(|group| group.contains(cause));
-        assert!(group.is_some_and(|group| group.contains(entry)), "{entry} is not in:\n{file}");
+    assert_eq!(done.status.code(), Some(0), "{}", stderr(&done));
+    for printed in [String::from_utf8_lossy(&done.stdout).into_owned(), stderr(&done)] {
+        for name in ["smtp_sasl_password_maps", "inet_interfaces", "smtpd_client_restrictions"] {
+            assert!(printed.contains(name), "{name} is not in:\n{printed}");
+        }
+        assert!(!printed.contains("hunter2") && !printed.contains("k7q2"), "{printed}");
     }
-    assert_eq!(done.status.code(), Some(3));
-    assert!(file.contains("\"filter.dns_lists\" = \"bl.example.net=127.0.0.[2..4]\""), "{file}");
-    assert!(file.contains("\"filter.milters\" = \"inet:127.0.0.1:8891\""), "{file}");
-    assert!(!["hunter2", "k7q2"].iter().any(|secret| (file.clone() + &errors).contains(secret)));
+}
+
+#[test]
+fn a_recipient_list_is_written_only_if_postfix_rejects_all_other_recipients() {
+    const USERS: &str = "relay_recipient_maps = inline:{jane@a.test=OK, joe=OK}";
+    let folder = site(&format!("{RELAY}{USERS}\nrecipient_delimiter = -\nmyorigin = b.test\n"), "");
+    let node = applied(&folder, &import(&folder, None));
+    let addresses = ["jane-shop@a.test", "joe@b.test", "joe@a.test", "jane@shop.a.test"];
+    assert_eq!(addresses.map(|address| accepts(&node, address)), [true, true, false, false]);
+    for (more, why) in [
+        (" regexp:{ {/^bob@/ OK} }", "regexp:{...} cannot be listed"),
+        (" hash:/nonexistent", "hash:/nonexistent cannot be listed"),
+        ("\nvirtual_alias_maps = inline:{bob@a.test=jane@a.test}", "with virtual_alias_maps"),
+        ("\ncanonical_maps = inline:{bob@a.test=jane@a.test}", "with canonical_maps"),
+        ("\nsmtpd_reject_unlisted_recipient = no", "may accept recipients"),
+        ("\nunknown_relay_recipient_reject_code = 450", "only defers"),
+    ] {
+        let done = import(&site(&format!("{RELAY}{USERS}{more}\n"), ""), None);
+        let file = String::from_utf8_lossy(&done.stdout).into_owned();
+        assert!(file.contains("[domains.\"a.test\"]") && !file.contains("\nrecipients"), "{file}");
+        assert!(file.contains(why) && stderr(&done).contains(why), "{why}: {done:?}");
+        assert_eq!(done.status.code(), Some(3), "{why}");
+    }
+}
+
+#[test]
+fn subdomains_keep_their_own_routes_and_tls_policies() {
+    let folder = site(
+        "relay_domains = a.test localhost.test\nsmtp_tls_security_level = encrypt\n\
+         smtp_tls_policy_maps = inline:{plain.a.test=may, other.test=may}\n\
+         transport_maps = inline:{bücher.a.test=smtp:[192.0.2.7]}\n\
+         relay_recipient_maps = inline:{jane@bücher.a.test=OK}\n",
+        "",
+    );
+    let done = import(&folder, None);
+    assert_eq!(done.status.code(), Some(0), "{}", stderr(&done));
+    let node = applied(&folder, &done);
+    let show = |name: &str, field: &str| node.json(&["domain", "show", name])[field].clone();
+    assert_eq!(show("xn--bcher-kva.a.test", "route"), "192.0.2.7:25");
+    assert_eq!(show("plain.a.test", "tls"), "opportunistic");
+    assert_eq!(show("localhost.test", "tls"), "encrypt");
+}
+
+#[test]
+fn options_in_master_cf_neither_hide_recipients_nor_routes() {
+    let folder = site(
+        &format!("{RELAY}relay_recipient_maps = inline:{{jane@a.test=OK}}\n"),
+        "printf '%s\\n' 'smtp inet n - n - - smtpd -o recipient_delimiter=+' \
+         'relay unix - - n - - smtp' \
+         'rewrite unix - - n - - trivial-rewrite -o relayhost=[192.0.2.7]' > master.cf",
+    );
+    let done = import(&folder, None);
+    let node = applied(&folder, &done);
+    assert!(accepts(&node, "jane+shop@a.test"));
+    assert_eq!(node.json(&["domain", "show", "a.test"])["route"], "192.0.2.7:25");
+    assert!(stderr(&done).contains("recipient_delimiter (of smtp in master.cf)"), "{done:?}");
+}
+
+#[test]
+fn the_limit_of_the_size_is_only_raised() {
+    for (theirs, ours) in [(1000, None), (100 << 20, Some(100 << 20)), (0, Some(1 << 30))] {
+        let folder = site(&format!("{RELAY}message_size_limit = {theirs}\n"), "");
+        let done = import(&folder, None);
+        applied(&folder, &done);
+        let file = String::from_utf8(done.stdout).unwrap();
+        let line = file.lines().find_map(|line| line.strip_prefix("\"smtp.message_size_max\" = "));
+        assert_eq!(line.map(|bytes| bytes.trim_matches('"').parse().unwrap()), ours, "{file}");
+    }
 }
 
 #[test]
@@ -86,40 +139,13 @@ fn a_table_that_cannot_be_read_is_an_error() {
     );
     let done = import(&folder, None);
     assert!(done.status.code() == Some(1) && done.stdout.is_empty(), "{done:?}");
-    assert!(stderr(&done).contains("cannot read the table mysql:"), "{done:?}");
-}
-
-const RELAY: &str = "relay_domains = a.test b.test\nrelayhost = [192.0.2.1]\n";
-
-#[test]
-fn a_final_reject_is_no_recipient_list_if_some_clients_are_exempt() {
-    let accepted = |exemption: &str| {
-        let list = format!("{exemption} check_recipient_access inline:{{abuse@=OK}}, reject");
-        let folder = site(&format!("{RELAY}smtpd_recipient_restrictions = {list}\n"), "");
-        let node = applied(&folder, &import(&folder, None));
-        node.json(&["explain", "rcpt", "jane@b.test"])["accepted"].clone()
-    };
-    assert_eq!(["", "check_client_access inline:{192.0.2.9=OK},"].map(accepted), [false, true]);
-}
-
-#[test]
-fn the_exit_code_shows_whether_mail_would_arrive_elsewhere() {
-    for (line, code) in [
-        ("smtpd_soft_error_limit = 5", 0),
-        ("always_bcc = archive@a.test", 3),
-        ("smtp_generic_maps = inline:{@b.test=@internal.test}", 3),
-        ("smtpd_recipient_restrictions = inline:{ {old@a.test = REDIRECT new@a.test} }", 3),
-    ] {
-        let done = import(&site(&format!("{RELAY}{line}\n"), ""), None);
-        assert_eq!(done.status.code(), Some(code), "{line}: {}", stderr(&done));
-    }
+    assert!(stderr(&done).contains("cannot read mysql:"), "{done:?}");
 }
 
 #[test]
 fn customers_get_valid_and_unique_ids() {
     let folder = site(
-        "relay_domains = a-b.test a.b.test alias.test bücher.test\nrelayhost = [192.0.2.1]\n\
-         virtual_alias_maps = inline:{@alias.test=@a-b.test}\n",
+        "relay_domains = a-b.test a.b.test alias.test bücher.test\nrelayhost = [192.0.2.1]\n",
         "",
     );
     let names = ["a-b.test", "*.a-b.test", "alias.test", "a.b.test", "xn--bcher-kva.test"];
@@ -127,14 +153,11 @@ fn customers_get_valid_and_unique_ids() {
         let node = applied(&folder, &import(&folder, csv));
         names.map(|name| node.json(&["domain", "show", name])["customer"].clone())
     };
-    let own = ["a-b-test", "a-b-test", "a-b-test", "a-b-test-2", "xn--bcher-kva-test"];
+    let own = ["a-b-test", "a-b-test", "alias-test", "a-b-test-2", "xn--bcher-kva-test"];
     assert_eq!(customers(None), own);
     let csv = "Domain;Customer;Contact\nA-B.test;\"Acme \"\"Inc\"\"\";it@x.test\nalias.test;other\n\
                bücher.test;books;\n";
-    assert_eq!(
-        customers(Some(csv)),
-        ["acme--inc-", "acme--inc-", "acme--inc-", "a-b-test", "books"]
-    );
+    assert_eq!(customers(Some(csv)), ["acme--inc-", "acme--inc-", "other", "a-b-test", "books"]);
     let refused = import(&folder, Some("a.test,one,nobody\nb.test\n"));
     let errors = stderr(&refused);
     assert!(refused.status.code() == Some(1) && refused.stdout.is_empty(), "{refused:?}");

@@ -1,30 +1,25 @@
-//! Real Postfix and a fleet with its imported configuration treat the same mail alike, except for
-//! what the import has listed.
+//! A fleet with an imported configuration is never stricter than the real Postfix, and delivers to
+//! the same servers, except for what the import has listed.
 
 use std::collections::BTreeSet;
 use std::fmt::Write as _;
-use std::net::Ipv4Addr;
 
 use super::lab::{Files, Lab, Mail, files};
-use crate::support::process::stderr;
+use crate::support::process::{output, stderr};
 use crate::support::{Rng, SOON};
 
 const ADDRESSES: usize = 1000;
 const SENDERS: usize = 4;
 
-/// The addresses, `@DOMAIN`s, domains and wildcards that the import has listed.
+/// The addresses, domains and wildcards that may differ.
 struct Listed(BTreeSet<String>);
 
 impl Listed {
-    fn new(file: &str) -> Self {
+    /// The entries in the comments of `file`, and the domains whose addresses Postfix rewrites.
+    fn new(file: &str, rewritten: &[&str]) -> Self {
         let entries = file.lines().filter_map(|line| line.strip_prefix("#   "));
-        let subjects = entries.filter(|entry| entry.contains(": ")).flat_map(|entry| {
-            let mut fields = entry.split(": ").skip(1);
-            let key = fields.next().unwrap();
-            let affected = fields.next().and_then(|field| field.strip_prefix("for "));
-            affected.unwrap_or(key).split(", ")
-        });
-        Self(subjects.map(str::to_owned).collect())
+        let names = entries.map(|entry| entry.split(' ').next().unwrap());
+        Self(names.chain(rewritten.iter().copied()).map(str::to_owned).collect())
     }
 
     fn has(&self, address: &str) -> bool {
@@ -32,15 +27,29 @@ impl Listed {
         let (local, domain) = address.split_once('@').unwrap();
         let user = local.split(['+', '-']).next().unwrap();
         let parents = domain.match_indices('.').map(|(at, _)| format!("*{}", &domain[at..]));
-        parents.chain([domain.to_owned()]).any(|name| {
-            let keys = [format!("{local}@{name}"), format!("{user}@{name}"), format!("@{name}")];
-            keys.into_iter().chain([name, format!("{local}@")]).any(|key| self.0.contains(&key))
-        })
+        let mut names = parents.chain([domain.to_owned(), format!("{user}@{domain}")]);
+        names.any(|name| self.0.contains(&name))
     }
 }
 
-/// Returns the printed file, and what was listed.
-fn assert_same(lab: &Lab, options: &[&str], mails: &[Mail], listed_max: usize) -> (String, String) {
+/// What the import has printed, and how many addresses had each result.
+#[derive(Debug, Default)]
+struct Compared {
+    file: String,
+    errors: String,
+    delivered_alike: usize,
+    rejected_alike: usize,
+    accepted_only_by_fleet: usize,
+    listed: usize,
+}
+
+/// Sends `mails` through Postfix and through a node that has its imported configuration.
+fn assert_never_stricter(
+    lab: &Lab,
+    options: &[&str],
+    mails: &[Mail],
+    rewritten: &[&str],
+) -> Compared {
     let imported = lab.import(options);
     let (node, errors) = (lab.node(&imported.stdout), stderr(&imported));
     let file = String::from_utf8(imported.stdout).unwrap();
@@ -57,28 +66,22 @@ fn assert_same(lab: &Lab, options: &[&str], mails: &[Mail], listed_max: usize) -
     });
     lab.await_attempts();
     node.await_empty_queue(4 * SOON);
-    let (arrivals, listed) = (lab.arrivals(), Listed::new(&file));
-    let (mut faults, mut excused, mut delivered, mut rejected) = (String::new(), 0, 0, 0);
+    let (arrivals, listed) = (lab.arrivals(), Listed::new(&file, rewritten));
+    let (mut found, mut faults) = (Compared::default(), String::new());
     for (at, codes) in codes {
         let [theirs, ours] = ["postfix", "fleet"].map(|name| arrivals.get(&format!("{name} {at}")));
-        let is_foreign = codes == [454, 550] && listed.0.contains("defer_unauth_destination");
-        let mail = &mails[at];
-        let has_two_faults = codes == [450, 550]
-            && mail.from == "a@no.test"
-            && listed.0.contains("reject_unknown_sender_domain");
-        if has_two_faults || listed.has(&mail.to) || listed.has(&mail.from) {
-            excused += 1;
-        } else if !is_foreign && (codes[0] / 100, theirs) != (codes[1] / 100, ours) {
-            writeln!(faults, "{mail:?}: {codes:?}, Postfix {theirs:?}, fleet {ours:?}").unwrap();
-        } else {
-            delivered += usize::from(ours.is_some());
-            rejected += usize::from(codes[1] != 250);
+        match codes {
+            _ if listed.has(&mails[at].to) => found.listed += 1,
+            [250, 250] if theirs == ours => found.delivered_alike += usize::from(ours.is_some()),
+            [250, _] => {
+                let to = &mails[at].to;
+                writeln!(faults, "{to}: {codes:?}, Postfix {theirs:?}, fleet {ours:?}").unwrap();
+            }
+            [_, 250] => found.accepted_only_by_fleet += 1,
+            _ => found.rejected_alike += 1,
         }
     }
-    println!("{delivered} delivered alike, {rejected} rejected alike, {excused} listed");
     assert!(faults.is_empty(), "\n{faults}\n{errors}");
-    assert!(excused <= listed_max, "{excused} addresses are listed:\n{errors}");
-    assert!(delivered >= 300 && rejected >= 200, "{delivered} delivered, {rejected} rejected");
     let compared = node.try_admin(&["--output", "json", "compare", &lab.path("mail.log")]);
     let report: serde_json::Value = serde_json::from_slice(&compared.stdout).unwrap();
     assert!(report["compared"].as_u64().unwrap() >= 300, "{report:#}");
@@ -86,27 +89,27 @@ fn assert_same(lab: &Lab, options: &[&str], mails: &[Mail], listed_max: usize) -
     for example in causes.iter().flat_map(|cause| cause["examples"].as_array().unwrap()) {
         assert!(listed.has(example["name"].as_str().unwrap()), "a false alarm: {example}");
     }
-    (file, errors)
+    println!("{found:?}");
+    Compared { file, errors, ..found }
 }
 
-/// Mostly from an ordinary sender and client, and sometimes from these.
-fn mails(
-    mut recipient: impl FnMut(&mut Rng) -> String,
-    senders: &[&str],
-    clients: &[[u8; 4]],
-) -> Vec<Mail> {
-    let (mut rng, mut seen) = (Rng::new(33), BTreeSet::new());
-    let mut mails = Vec::new();
-    while mails.len() < ADDRESSES {
-        let mut mail = Mail::new("a@partner.test", &recipient(&mut rng));
-        match rng.below(12) {
-            0 => senders[rng.below(senders.len())].clone_into(&mut mail.from),
-            1 => mail.client = Ipv4Addr::from(clients[rng.below(clients.len())]),
-            _ => {}
-        }
-        mails.extend(seen.insert(mail.to.clone()).then_some(mail));
+/// Checks that the file and standard error name each line of `postconf -n`, except `converted`.
+fn assert_lists_all_lines(lab: &Lab, found: &Compared, converted: &str) {
+    for line in output("postconf", &["-c", &lab.path("etc"), "-n"]).lines() {
+        let name = line.split(' ').next().unwrap();
+        let is_listed = found.file.contains(&format!("\n#   {name}\n"));
+        assert_ne!(is_listed, converted.split_whitespace().any(|one| one == name), "{name}");
+        assert!(!is_listed || found.errors.contains(name), "{name}: {}", found.errors);
     }
-    mails
+}
+
+/// Mail to different recipients.
+fn mails(mut recipient: impl FnMut(&mut Rng) -> String) -> Vec<Mail> {
+    let (mut rng, mut recipients) = (Rng::new(33), BTreeSet::new());
+    while recipients.len() < ADDRESSES {
+        recipients.insert(recipient(&mut rng));
+    }
+    recipients.iter().map(|to| Mail::new("a@partner.test", to)).collect()
 }
 
 /// The tables of a hosting company, as a program writes them: 2,000 domains of 700 customers.
@@ -142,16 +145,9 @@ fn hosting_company() -> Files {
             if c % 50 == 7 && k == 0 {
                 add("transport", format!("support@{domain} smtp:[$NET.40]"));
             }
-            if k > 0 && c % 3 == 0 {
-                add("virtual", format!("@{domain} @{first}"));
-                continue;
-            }
             let users = if c % 10 == 9 { &[""] } else { &USERS[..2 + c % 7] };
             let table = ["relay_recipients", "ldap_export"][c % 2];
             users.iter().for_each(|user| add(table, format!("{user}@{domain} OK")));
-            if c % 25 == 8 {
-                add("virtual", format!("oldname@{domain} info@{domain}"));
-            }
             if c % 15 == 0 && k == 0 && c < 37 {
                 add("tls_policy", format!("[{server}] encrypt"));
             }
@@ -171,31 +167,26 @@ fn a_hosting_company_keeps_its_replies_next_hops_and_recipients() {
         let local = locals[rng.below(locals.len())];
         format!("{local}@{below}c{}-{}.test", rng.below(700), rng.below(3))
     };
-    let senders = [
-        "a@spammer.test",
-        "a@sub.spammer.test",
-        "newsletter@bulk.test",
-        "a@bulk.test",
-        "a@no.test",
-    ];
-    let mails = mails(recipient, &senders, &[[127, 0, 113, 200], [127, 0, 113, 7]]);
     let customers = ["--customers", &lab.path("etc/billing.csv")];
-    let (file, errors) = assert_same(&lab, &customers, &mails, 40);
-    assert!(errors.contains("of 693 customers"), "{errors}");
+    let found = assert_never_stricter(&lab, &customers, &mails(recipient), &[]);
+    assert_eq!((found.accepted_only_by_fleet, found.listed <= 40), (0, true));
+    assert!(found.delivered_alike >= 300 && found.rejected_alike >= 200);
+    assert!(found.errors.contains("of 693 customers"), "{}", found.errors);
+    let converted = "parent_domain_matches_subdomains recipient_delimiter relay_domains \
+                     transport_maps relay_recipient_maps smtp_tls_policy_maps";
+    assert_lists_all_lines(&lab, &found, converted);
     for line in [
-        "\"queue.lifetime\" = \"10d\"",
         "contacts = [\"it@c3.mailbox.test\"]",
-        "[domains.\"c3-1.test\"]\ncustomer = \"c3\"\nalias_of = \"c3-0.test\"",
         &format!("route = \"{0}.4:25,{0}.39:25\"", lab.network),
         &format!("route = \"{}.16:25\"\ntls = \"encrypt\"", lab.network),
-        "transport: c6-0.test: Postfix delivers with lmtp",
+        "because lmtp is not SMTP\n#   c106-0.test",
     ] {
-        assert!(file.contains(line), "{line}");
+        assert!(found.file.contains(line), "{line}");
     }
 }
 
 #[test]
-fn a_site_that_grew_by_hand_keeps_its_replies_next_hops_and_recipients() {
+fn a_site_that_grew_by_hand_loses_no_recipient_and_keeps_its_next_hops() {
     let files = files(include_str!("../../data/postfix/grown.txt"));
     let lab = Lab::start(&files);
     let words = |name: &str| files[name].split_whitespace().collect::<Vec<_>>();
@@ -203,11 +194,12 @@ fn a_site_that_grew_by_hand_keeps_its_replies_next_hops_and_recipients() {
     let recipient = |rng: &mut Rng| {
         format!("{}@{}", locals[rng.below(locals.len())], domains[rng.below(domains.len())])
     };
-    let clients =
-        [[127, 1, 0, 1], [127, 1, 2, 3], [127, 1, 2, 4], [127, 2, 0, 1], [127, 2, 0, 200]];
-    let mails = mails(recipient, &words("sample senders"), &clients);
-    let (file, _) = assert_same(&lab, &[], &mails, 220);
+    let found = assert_never_stricter(&lab, &[], &mails(recipient), &words("rewritten"));
+    assert!(found.delivered_alike >= 300 && found.listed <= 400);
+    let converted = "recipient_delimiter relay_domains relay_recipient_maps relayhost \
+                     transport_maps smtp_tls_security_level smtp_tls_policy_maps";
+    assert_lists_all_lines(&lab, &found, converted);
     for expected in files["listed"].lines().filter(|line| !line.is_empty()) {
-        assert!(file.contains(expected), "{expected} is not in:\n{file}");
+        assert!(found.file.contains(expected), "{expected} is not in:\n{}", found.file);
     }
 }

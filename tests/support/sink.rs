@@ -95,6 +95,8 @@ pub struct SinkOptions {
     pub listen: Option<SocketAddr>,
     /// The TLS configuration; without it there is no STARTTLS.
     pub tls: Option<rustls::ServerConfig>,
+    /// The most connections that are open at the same time. Further ones get `421`.
+    pub connections_max: Option<usize>,
     /// The script that controls the replies.
     pub script: Option<Box<Script>>,
 }
@@ -230,7 +232,10 @@ fn accept(listener: &TcpListener, shared: &Arc<Shared>) {
                 open.push(copy);
             }
             let mut dialog = Dialog::new(&stream, &shared);
-            let _ = dialog.run();
+            let _ = match shared.options.connections_max.is_some_and(|max| now > max) {
+                true => (&stream).write_all(b"421 4.7.0 Too many connections\r\n"),
+                false => dialog.run(),
+            };
             let has_quit = dialog.has_quit;
             let _ = stream.shutdown(Shutdown::Both);
             shared.now.fetch_sub(usize::from(!has_quit), Ordering::SeqCst);

@@ -24,7 +24,7 @@ pub struct Day {
     pub mail: Vec<Mail>,
 }
 
-/// How a server that works treats junk.
+/// How a server treats junk, and what else is special about it.
 #[derive(Debug, Clone)]
 pub struct Manners {
     /// At RCPT, for a mailbox that does not exist. `None` accepts it.
@@ -34,7 +34,25 @@ pub struct Manners {
     pub authentic_spam: (Stage, Reaction),
     /// It defers the first message of each sender for a recipient.
     pub greylists: bool,
-    pub outage: Option<Range<Duration>>,
+    pub quirk: Option<Quirk>,
+}
+
+/// A behavior that also affects good mail.
+#[derive(Debug, Clone)]
+pub enum Quirk {
+    /// It hangs up at every connection during this time.
+    Outage(Range<Duration>),
+    /// It gives this reply to every RCPT during this time.
+    BadHalfMinute(Range<Duration>, &'static str),
+    /// It bans a host after five rejections, as the stock jail of fail2ban does.
+    Bans,
+    /// It confirms the later messages of a connection, but postpones them, as Exim does.
+    CountsMessages,
+    /// It takes two connections from all clients together.
+    FewConnections,
+    /// It checks SPF against the address of the relay, which fails for a quarter of the good
+    /// senders.
+    ChecksSpf,
 }
 
 /// A pause, and then a reply or the end of the connection.
@@ -89,16 +107,17 @@ impl Day {
 
     pub fn generate(seed: u64) -> Self {
         let mut rng = Rng::new(seed);
-        let servers = (0..SERVERS).map(|_| Manners::generate(&mut rng)).collect();
+        let servers = (0..SERVERS).map(|number| Manners::generate(number, &mut rng)).collect();
         let domains = (0..DOMAINS).map(|number| Domain::generate(number, &mut rng)).collect();
         let mut day = Self { servers, domains, mail: Vec::new() };
         day.mail = (0..MESSAGES).map(|number| day.generate_mail(number, &mut rng)).collect();
         day
     }
 
-    pub fn server_of(&self, address: &str) -> &Manners {
+    /// The index in `servers` of the server for an address.
+    pub fn server_of(&self, address: &str) -> usize {
         let is_its = |domain: &&Domain| address.ends_with(&format!("@{}", domain.name));
-        &self.servers[self.domains.iter().find(is_its).unwrap().server]
+        self.domains.iter().find(is_its).unwrap().server
     }
 
     fn generate_mail(&self, number: usize, rng: &mut Rng) -> Mail {
@@ -163,7 +182,7 @@ impl Domain {
 }
 
 impl Manners {
-    fn generate(rng: &mut Rng) -> Self {
+    fn generate(number: usize, rng: &mut Rng) -> Self {
         let unknown = match rng.below(10) {
             0 => None,
             1 => Some(Reaction::any(rng, &corpus::UNEXPLAINED)),
@@ -183,16 +202,37 @@ impl Manners {
             0 => Reaction::any(rng, &corpus::rejections_of_messages()),
             _ => Reaction::any(rng, &corpus::UNEXPLAINED),
         };
-        // Exchange delays each rejection by five seconds.
-        let pause = Duration::from_secs(*pick(rng, &[0, 0, 0, 0, 1, 5]));
-        let start = Duration::from_secs(20 + rng.below(70) as u64);
-        let end = start + Duration::from_secs(5 + rng.below(25) as u64);
+        let quirk = Quirk::generate(number, rng);
+        // Exchange delays each rejection by five seconds. Together with a limit on connections or
+        // messages, chance would decide which mail is late.
+        let pause = match quirk {
+            Some(Quirk::CountsMessages | Quirk::FewConnections) => Duration::ZERO,
+            _ => Duration::from_secs(*pick(rng, &[0, 0, 0, 0, 1, 5])),
+        };
         Self {
             unknown: unknown.map(|reaction| Reaction { pause, ..reaction }),
             spam: (stage, Reaction { pause, ..spam }),
             authentic_spam: (*pick(rng, &[Stage::Rcpt, Stage::FinalDot]), authentic),
             greylists: rng.below(8) == 0,
-            outage: (rng.below(6) == 0).then_some(start..end),
+            quirk,
+        }
+    }
+}
+
+impl Quirk {
+    /// Every day has every quirk.
+    fn generate(server: usize, rng: &mut Rng) -> Option<Self> {
+        let start = Duration::from_secs(20 + rng.below(70) as u64);
+        let lasting = |seconds: usize| start..start + Duration::from_secs(seconds as u64);
+        match server % 18 {
+            0..3 => Some(Self::Outage(lasting(5 + rng.below(25)))),
+            3 => Some(Self::BadHalfMinute(lasting(30), "451 4.3.0 Temporary lookup failure")),
+            4 => Some(Self::BadHalfMinute(lasting(30), "550 5.1.1 <ADDRESS>: User unknown")),
+            5 => Some(Self::Bans),
+            6 | 7 => Some(Self::CountsMessages),
+            8 | 9 => Some(Self::FewConnections),
+            10 | 11 => Some(Self::ChecksSpf),
+            _ => None,
         }
     }
 }

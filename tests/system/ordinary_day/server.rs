@@ -1,22 +1,34 @@
 //! A customer's server that follows its [`Manners`].
 
-use std::cell::RefCell;
-use std::collections::HashSet;
+use std::cell::{Cell, RefCell};
+use std::collections::{HashMap, HashSet};
 use std::net::SocketAddr;
+use std::ops::Range;
 use std::sync::atomic::{AtomicUsize, Ordering};
 use std::sync::{Arc, OnceLock};
-use std::time::Instant;
+use std::time::{Duration, Instant};
 
 use mxfleet_base::smtp::Stage;
 use parking_lot::Mutex;
 
-use super::plan::{Manners, Reaction};
+use super::plan::{Manners, Quirk, Reaction};
 use crate::support::corpus;
 use crate::support::sink::{Action, Sink, SinkOptions, Step, address};
 
+/// The rejections after which [`Quirk::Bans`] bans a host.
+const REJECTIONS_UNTIL_BAN: usize = 5;
+/// The messages of a connection that [`Quirk::CountsMessages`] delivers at once.
+const MESSAGES_AT_ONCE: usize = 5;
+const FAILS_SPF: &str = "550 5.7.23 The message was rejected because of an SPF violation";
+
+// A sink has a thread for each connection.
 thread_local! {
-    /// The sender of the current transaction. A sink has a thread for each connection.
+    /// The name in EHLO, by which a server knows a host: all hosts have the same address here.
+    static HOST: RefCell<String> = const { RefCell::new(String::new()) };
+    /// The sender of the current transaction.
     static SENDER: RefCell<String> = const { RefCell::new(String::new()) };
+    /// The messages that the connection has delivered.
+    static MESSAGES: Cell<usize> = const { Cell::new(0) };
 }
 
 /// What the servers behind one relay have in common.
@@ -28,29 +40,50 @@ pub struct Common {
     pub texts: AtomicUsize,
 }
 
-struct Server {
+/// What a server remembers.
+pub struct Server {
     manners: Manners,
     common: Arc<Common>,
     /// The senders and recipients that were greylisted.
     seen: Mutex<HashSet<(String, String)>>,
-}
-
-/// Start a server at this address.
-pub fn start(listen: SocketAddr, manners: &Manners, common: &Arc<Common>) -> Sink {
-    let (manners, common) = (manners.clone(), Arc::clone(common));
-    let server = Server { manners, common, seen: Mutex::default() };
-    let script = Box::new(move |step: &Step<'_>| server.act(step));
-    Sink::with(SinkOptions { listen: Some(listen), script: Some(script), ..SinkOptions::default() })
+    /// The negative replies from MAIL on, by host.
+    rejections: Mutex<HashMap<String, usize>>,
+    /// The time of the day at which it has first banned a host.
+    pub banned_at: OnceLock<Duration>,
 }
 
 impl Server {
+    /// Start a server at this address.
+    pub fn start(listen: SocketAddr, manners: &Manners, common: &Arc<Common>) -> (Sink, Arc<Self>) {
+        let connections_max = matches!(manners.quirk, Some(Quirk::FewConnections)).then_some(2);
+        let (manners, common) = (manners.clone(), Arc::clone(common));
+        let (seen, rejections, banned_at) = Default::default();
+        let server = Arc::new(Self { manners, common, seen, rejections, banned_at });
+        let playing = Arc::clone(&server);
+        let sink = Sink::with(SinkOptions {
+            listen: Some(listen),
+            connections_max,
+            script: Some(Box::new(move |step| playing.act(step))),
+            ..SinkOptions::default()
+        });
+        (sink, server)
+    }
+
+    /// The negative replies to all hosts, from MAIL on.
+    pub fn rejections(&self) -> usize {
+        self.rejections.lock().values().sum()
+    }
+
     fn act(&self, step: &Step<'_>) -> Action {
-        if let Step::Mail(argument) = step {
-            SENDER.set(address(argument).to_owned());
+        match step {
+            Step::Hello(host) => HOST.set((*host).to_owned()),
+            Step::Mail(argument) => SENDER.set(address(argument).to_owned()),
+            Step::Dot => _ = self.common.texts.fetch_add(1, Ordering::Relaxed),
+            Step::Connect | Step::Rcpt(_) | Step::Data => {}
         }
         let sender = SENDER.with_borrow(Clone::clone);
         let (reaction, about) = match step {
-            Step::Connect if self.is_down() => return Action::Drop,
+            Step::Connect | Step::Hello(_) if self.is_unreachable() => return Action::Drop,
             Step::Connect | Step::Hello(_) => return Action::Default,
             Step::Mail(_) => (self.to_sender(Stage::Mail, &sender), &*sender),
             Step::Rcpt(argument) => match self.to_sender(Stage::Rcpt, &sender) {
@@ -58,31 +91,65 @@ impl Server {
                 reaction => (reaction, &*sender),
             },
             Step::Data => (self.to_sender(Stage::Data, &sender), &*sender),
-            Step::Dot => {
-                self.common.texts.fetch_add(1, Ordering::Relaxed);
-                (self.to_sender(Stage::FinalDot, &sender), &*sender)
-            }
+            Step::Dot => (self.to_sender(Stage::FinalDot, &sender), &*sender),
         };
-        let Some(Reaction { pause, reply }) = reaction else { return Action::Default };
+        let Some(Reaction { pause, reply }) = reaction else { return self.accept(step) };
         std::thread::sleep(pause);
-        reply.map_or(Action::Drop, |reply| Action::Reply(reply.replace("ADDRESS", about)))
+        let Some(reply) = reply else { return Action::Drop };
+        self.count_rejection();
+        Action::Reply(reply.replace("ADDRESS", about))
     }
 
-    fn is_down(&self) -> bool {
-        let both = self.manners.outage.as_ref().zip(self.common.start.get());
-        both.is_some_and(|(outage, start)| outage.contains(&start.elapsed()))
+    fn accept(&self, step: &Step<'_>) -> Action {
+        let counts =
+            matches!((step, &self.manners.quirk), (Step::Dot, Some(Quirk::CountsMessages)));
+        if counts && MESSAGES.replace(MESSAGES.get() + 1) >= MESSAGES_AT_ONCE {
+            // The sink does not keep this message, as if the next queue run came after the day.
+            return Action::Raw(b"250 2.0.0 no immediate delivery\r\n".to_vec());
+        }
+        Action::Default
+    }
+
+    fn count_rejection(&self) {
+        *self.rejections.lock().entry(HOST.with_borrow(Clone::clone)).or_default() += 1;
+        if self.is_banned() {
+            self.banned_at.get_or_init(|| self.common.start.get().unwrap().elapsed());
+        }
+    }
+
+    fn is_banned(&self) -> bool {
+        let count = HOST.with_borrow(|host| self.rejections.lock().get(host).copied());
+        matches!(self.manners.quirk, Some(Quirk::Bans)) && count >= Some(REJECTIONS_UNTIL_BAN)
+    }
+
+    fn is_unreachable(&self) -> bool {
+        matches!(&self.manners.quirk, Some(Quirk::Outage(time)) if self.is_now(time))
+            || self.is_banned()
+    }
+
+    fn is_now(&self, time: &Range<Duration>) -> bool {
+        self.common.start.get().is_some_and(|start| time.contains(&start.elapsed()))
     }
 
     fn to_sender(&self, stage: Stage, sender: &str) -> Option<Reaction> {
-        let forgery = (Stage::FinalDot, Reaction::replying(corpus::FAILS_DMARC));
-        let Manners { spam, authentic_spam, .. } = &self.manners;
-        let rules = [("spam", spam), ("bulk", authentic_spam), ("forgery", &forgery)];
+        let at_dot = |reply| (Stage::FinalDot, Reaction::replying(reply));
+        let (forgery, spf) = (at_dot(corpus::FAILS_DMARC), at_dot(FAILS_SPF));
+        let Manners { spam, authentic_spam, quirk, .. } = &self.manners;
+        let mut rules = vec![("spam", spam), ("bulk", authentic_spam), ("forgery", &forgery)];
+        if matches!(quirk, Some(Quirk::ChecksSpf)) {
+            rules.extend([("good0", &spf), ("good1", &spf)]);
+        }
         let rule =
             rules.into_iter().find(|(kind, rule)| sender.starts_with(kind) && rule.0 == stage);
         rule.map(|(_, (_, reaction))| reaction.clone())
     }
 
     fn to_recipient(&self, sender: &str, recipient: &str) -> Option<Reaction> {
+        if let Some(Quirk::BadHalfMinute(time, reply)) = &self.manners.quirk
+            && self.is_now(time)
+        {
+            return Some(Reaction::replying(reply));
+        }
         if recipient.starts_with("guess") {
             return self.manners.unknown.clone();
         }

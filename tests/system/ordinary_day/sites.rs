@@ -10,35 +10,40 @@ use memchr::memmem;
 
 use super::Replies;
 use super::plan::{Day, Kind, Mail};
-use super::server::{self, Common};
+use super::server::{Common, Server};
 use crate::support::dns::{NameServer, Software};
 use crate::support::fleet::{Fleet, on_loopback};
+use crate::support::free_address;
 use crate::support::node::Setup;
 use crate::support::postfix::Postfix;
 use crate::support::sink::{Sink, SinkOptions};
 use crate::support::smtp::{Smtp, connect_from, stuffed};
-use crate::support::{fixtures, free_address};
 
 /// The names outside the customers' domains. The office gets bounces and notifications.
 const WORLD: &str = "partner TXT \"v=spf1 ip4:127.200.0.0/16 -all\"\npartner MX 10 office\n\
                      bulk TXT \"v=spf1 ip4:127.100.0.0/16 -all\"\nbulk MX 10 office\n\
                      junk MX 10 office\nbank TXT \"v=spf1 -all\"\n\
                      _dmarc.bank TXT \"v=DMARC1; p=reject\"\noffice A 127.3.0.1\n";
-const CONTACT: &str = "ops@office.test";
+/// The contact of every customer.
+pub const CONTACT: &str = "ops@office.test";
 
 /// Everything that runs.
 pub struct Sites {
     pub ours: Site,
     pub postfix: Site,
     pub fleet: Fleet,
+    /// The program behind the site `postfix`.
+    pub relay: Postfix,
     office: Sink,
-    _programs: (Postfix, NameServer),
+    _dns: NameServer,
 }
 
 /// A relay, as its clients and the customers see it.
 pub struct Site {
     hosts: Vec<SocketAddr>,
-    servers: Vec<Sink>,
+    sinks: Vec<Sink>,
+    /// In the order of the day's servers.
+    pub servers: Vec<Arc<Server>>,
     common: Arc<Common>,
 }
 
@@ -58,7 +63,7 @@ impl Sites {
             ..on_loopback(name)
         }));
         for domain in &day.domains {
-            let (name, fixed) = (&*domain.name, ours.servers[domain.server].route());
+            let (name, fixed) = (&*domain.name, ours.sinks[domain.server].route());
             let (customer, route) =
                 (&name[..name.len() - 5], if domain.is_backup { "mx" } else { &fixed });
             fleet.nodes[0].admin(&["customer", "add", customer, "--contact", CONTACT]);
@@ -72,11 +77,11 @@ impl Sites {
                 route,
             ]);
         }
-        let routes = day.domains.iter().map(|to| (&*to.name, postfix.servers[to.server].address()));
+        let routes = day.domains.iter().map(|to| (&*to.name, postfix.sinks[to.server].address()));
         let relay = Postfix::that_relays(&routes.collect::<Vec<_>>());
         ours.hosts = fleet.nodes.iter().map(|node| node.smtp()).collect();
         postfix.hosts = vec![relay.address()];
-        let mut sites = Self { ours, postfix, fleet, office, _programs: (relay, dns) };
+        let mut sites = Self { ours, postfix, fleet, relay, office, _dns: dns };
         sites.fleet.await_same_state();
         sites
     }
@@ -88,10 +93,10 @@ impl Sites {
         start
     }
 
-    /// The subjects of the notifications to customers.
-    pub fn notifications(&self) -> impl Iterator<Item = String> {
-        let all = fixtures::incidents::subjects(&self.office).into_iter();
-        all.filter(|subject| subject.contains(CONTACT))
+    /// The texts that the fleet has sent to this address: notifications to `CONTACT`, or bounces.
+    pub fn mail_to(&self, address: &str) -> Vec<String> {
+        let all = self.office.received().into_iter().filter(|mail| mail.to() == [address]);
+        all.map(|mail| String::from_utf8_lossy(&mail.text).into_owned()).collect()
     }
 
     /// What the fleet has recorded about a message, to which it has given this reply.
@@ -108,7 +113,7 @@ impl Sites {
 fn zone(day: &Day, site: &Site) -> String {
     let mut zone = WORLD.to_owned();
     for domain in &day.domains {
-        let (name, server) = (&domain.name, site.servers[domain.server].address().ip());
+        let (name, server) = (&domain.name, site.sinks[domain.server].address().ip());
         writeln!(zone, "{name}. MX 20 mx1.relay.example.").unwrap();
         if domain.is_backup {
             writeln!(zone, "{name}. MX 10 mail.{name}.\nmail.{name}. A {server}").unwrap();
@@ -122,10 +127,10 @@ impl Site {
     fn start(day: &Day, network: u8, port: u16) -> Self {
         let common = Arc::default();
         let start = |(host, manners)| {
-            server::start((Ipv4Addr::new(127, network, 0, host), port).into(), manners, &common)
+            Server::start((Ipv4Addr::new(127, network, 0, host), port).into(), manners, &common)
         };
-        let servers = (1..).zip(&day.servers).map(start).collect();
-        Self { hosts: Vec::new(), servers, common }
+        let (sinks, servers) = (1..).zip(&day.servers).map(start).unzip();
+        Self { hosts: Vec::new(), sinks, servers, common }
     }
 
     /// Send a message to one of the hosts.
@@ -151,8 +156,8 @@ impl Site {
     /// The times of the day at which a server has accepted a message for a recipient.
     pub fn arrivals(&self, mail: &Mail, to: &str) -> Vec<Duration> {
         let (field, mut times) = (format!("Message-ID: <{}>", mail.id()), Vec::new());
-        for server in &self.servers {
-            server.each(|received| {
+        for sink in &self.sinks {
+            sink.each(|received| {
                 let header = &received.text[..received.text.len().min(2000)];
                 if received.to().contains(&to) && memmem::find(header, field.as_bytes()).is_some() {
                     times.push(received.at - *self.common.start.get().unwrap());

@@ -307,8 +307,6 @@ recipients_max: usize = 1000, 100..=2000;
     /// The number of messages after which an outbound connection is closed, so that no connection
     /// lasts forever.
     messages_per_connection_max: u32 = 1000, 1..;
-    /// An idle connection is closed after this time, as in Postfix. Until then new mail reuses it.
-    connection_idle_timeout: Duration = 2 * SECOND, Duration::ZERO..;
     /// How long to wait for a server's reply to DATA (RFC 5321 section 4.5.3.2.4).
     data_reply_timeout: Duration = 2 * MINUTE, MILLISECOND..;
     /// The time limit for sending one block of message text (RFC 5321 section 4.5.3.2.5).

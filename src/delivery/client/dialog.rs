@@ -340,7 +340,7 @@ impl<'a> Transaction<'a> {
             command => command.map_or(Stage::Mail, |command| command.stage()),
         };
         self.closed = true;
-        if self.mail_refused.is_none() && !self.was_closed_while_idle(stage) {
+        if self.mail_refused.is_none() && !self.was_closed_between_messages(stage) {
             self.fail_remaining(Failure::broken(stage, cause, why));
         }
     }
@@ -415,7 +415,7 @@ impl<'a> Transaction<'a> {
         self.closed = true;
         self.note_closed_at(Some(command));
         let stage = command.stage();
-        if self.mail_refused.is_none() && !self.was_closed_while_idle(stage) {
+        if self.mail_refused.is_none() && !self.was_closed_between_messages(stage) {
             self.fail_remaining(Failure::from_reply(stage, reply.clone()));
         }
     }
@@ -430,9 +430,9 @@ impl<'a> Transaction<'a> {
         }
     }
 
-    /// Returns whether the server closed an idle connection before it received MAIL. That shows
+    /// Returns whether the server closed a used connection before it received MAIL. That shows
     /// nothing about the message or the server, so the caller uses a new connection.
-    fn was_closed_while_idle(&self, stage: Stage) -> bool {
+    fn was_closed_between_messages(&self, stage: Stage) -> bool {
         self.before != StartState::Fresh && stage == Stage::Mail
     }
 

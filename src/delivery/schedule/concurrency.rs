@@ -61,7 +61,7 @@ pub(super) struct ConcurrencyWindow {
     refused_at: Option<ScheduleTime>,
     /// The configured maximum of connections from this host to the server.
     limit: ConnectionLimit,
-    /// The number of current connections, whether opening, busy or idle.
+    /// The number of current connections, whether opening, busy or closing.
     pub(super) connections: u32,
     /// From this time on, one more connection than the window allows may be started.
     extra_at: ScheduleTime,

@@ -1,6 +1,5 @@
 //! Tracks the connections in the schedule: the server of each, its next job, and its results.
 
-use std::collections::HashMap;
 use std::net::SocketAddr;
 use std::time::Instant;
 
@@ -12,21 +11,13 @@ use super::priority::set_non_reputable;
 use super::server::Server;
 use super::suspension::jitter_seed;
 use super::time::ScheduleTime;
-use super::{AfterJob, ConnectionAction, Id, Permit, Schedule, Ticket};
+use super::{Id, Permit, Schedule, Ticket};
 
 /// The most messages that a connection delivers while other destinations wait for a connection.
 const SHARED_MESSAGES_MAX: u32 = 20;
 /// The fewest due jobs at which a connection takes its next job early. With fewer, another
 /// connection could begin that job sooner.
 const BACKLOG_MIN: usize = 10;
-
-/// A connection that is opening, busy or idle.
-#[derive(Debug, Clone, Copy)]
-pub(super) struct Connection {
-    destination: u32,
-    /// The number of the server toward whose limit the connection counts.
-    pub(super) server: u32,
-}
 
 impl<I: Id> Schedule<I> {
     /// Chooses the server for a connection that is about to be opened. `servers` has the
@@ -44,7 +35,7 @@ impl<I: Id> Schedule<I> {
         now: Instant,
     ) -> Option<usize> {
         let now = self.epoch.floor(now);
-        let old = server_at(&self.open, permit)?;
+        let old = self.open.get(&permit.serial).copied()?;
         let queue = self.jobs.destinations.get(permit.number)?;
         let (limit, numbers) = (queue.limit, self.servers.find_or_add(servers, queue));
         let mut in_order: Vec<(usize, u32)> = numbers.iter().copied().enumerate().collect();
@@ -78,9 +69,8 @@ impl<I: Id> Schedule<I> {
         });
         if number != old && (chosen.is_some() || servers.is_empty()) {
             self.servers.add_connection(number, permit.serial, now);
-            let connection = Connection { destination: permit.number, server: number };
             let is_doubtful = set_non_reputable(self, permit.serial, false);
-            self.open.insert(permit.serial, connection);
+            self.open.insert(permit.serial, number);
             set_non_reputable(self, permit.serial, is_doubtful);
             self.servers.remove_connection(
                 old,
@@ -100,16 +90,15 @@ impl<I: Id> Schedule<I> {
         chosen.map(|(at, _)| at)
     }
 
-    /// Decides whether a connection that has delivered `carried` messages takes another job, idles
-    /// or closes.
-    pub fn take_next(&mut self, permit: &Permit, carried: u32, now: Instant) -> AfterJob<I> {
+    /// Starts the next job for a connection that has delivered `carried` messages. `None` means
+    /// that the connection closes, because nothing is due or others need it.
+    pub fn take_next(&mut self, permit: &Permit, carried: u32, now: Instant) -> Option<Ticket<I>> {
         let now = self.epoch.floor(now);
         let number = permit.number;
         set_non_reputable(self, permit.serial, false);
         let scarce = self.open.len() >= self.connections_max;
-        let Some(destination) = self.jobs.destinations.get(number) else { return AfterJob::Close };
-        let server = server_at(&self.open, permit).and_then(|at| self.servers.rows.get(at));
-        let Some(server) = server else { return AfterJob::Close };
+        let destination = self.jobs.destinations.get(number)?;
+        let server = self.servers.rows.get(self.open.get(&permit.serial).copied()?)?;
         let concurrency = &server.concurrency;
         let is_full = concurrency.connections >= concurrency.window();
         let rivals_wait = is_full && server.waiting.len() > usize::from(destination.is_waiting);
@@ -138,17 +127,11 @@ impl<I: Id> Schedule<I> {
                         > self.servers.fair_share(self.connections_max)))
             || (rivals_wait && has_its_turn)
         {
-            return AfterJob::Close;
+            return None;
         }
-        if let Some(ticket) = self.start(number, now) {
-            set_non_reputable(self, permit.serial, !ticket.is_reputable);
-            return AfterJob::Deliver(ticket);
-        }
-        if others_wait || rivals_wait {
-            return AfterJob::Close;
-        }
-        self.idle(permit);
-        AfterJob::Idle
+        let ticket = self.start(number, now)?;
+        set_non_reputable(self, permit.serial, !ticket.is_reputable);
+        Some(ticket)
     }
 
     /// Starts the job that a connection will deliver after its current job, if its destination has
@@ -160,57 +143,24 @@ impl<I: Id> Schedule<I> {
         now: Instant,
     ) -> Option<Ticket<I>> {
         let queue = self.jobs.destinations.get(permit.number)?;
-        let server = self.servers.rows.get(server_at(&self.open, permit)?)?;
+        let server = self.servers.rows.get(self.open.get(&permit.serial).copied()?)?;
         let is_doubtful = server.doubtful.contains(&permit.serial);
         // A reputable job must not wait behind possible junk, which the server may delay.
         if queue.due() < BACKLOG_MIN || (is_doubtful && !queue.preferred.is_empty()) {
             return None;
         }
-        match self.take_next(permit, carried + 1, now) {
-            AfterJob::Deliver(ticket) => Some(ticket),
-            AfterJob::Idle | AfterJob::Close => {
-                set_non_reputable(self, permit.serial, is_doubtful);
-                None
-            }
+        let ticket = self.take_next(permit, carried + 1, now);
+        if ticket.is_none() {
+            set_non_reputable(self, permit.serial, is_doubtful);
         }
+        ticket
     }
 
     /// Returns whether other jobs wait for the server of a connection.
     pub(crate) fn has_waiting_jobs(&self, permit: &Permit) -> bool {
-        let server = server_at(&self.open, permit).and_then(|at| self.servers.rows.get(at));
+        let server =
+            self.open.get(&permit.serial).copied().and_then(|at| self.servers.rows.get(at));
         server.is_some_and(|server| !server.waiting.is_empty())
-    }
-
-    fn idle(&mut self, permit: &Permit) {
-        let Some(server) = server_at(&self.open, permit) else { return };
-        self.idle.insert(permit.serial);
-        if let Some(destination) = self.jobs.destinations.get_mut(permit.number) {
-            destination.idle.push(permit.serial);
-        }
-        if let Some(server) = self.servers.rows.get_mut(server) {
-            server.idle.push(permit.serial);
-        }
-    }
-
-    /// Marks a connection as no longer idle, because it closes or has received a job.
-    pub(crate) fn stop_idling(&mut self, serial: u64) {
-        self.idle.remove(&serial);
-        let Some(Connection { destination, server }) = self.open.get(&serial).copied() else {
-            return;
-        };
-        if let Some(destination) = self.jobs.destinations.get_mut(destination) {
-            destination.idle.retain(|other| *other != serial);
-        }
-        if let Some(server) = self.servers.rows.get_mut(server) {
-            server.idle.retain(|other| *other != serial);
-        }
-    }
-
-    /// Returns the idle connection to close first, if a server waits for a connection and the node
-    /// is at its limit.
-    pub(crate) fn idle_to_close(&self) -> Option<u64> {
-        let is_short = self.open.len() >= self.connections_max && !self.servers.ready.is_empty();
-        self.idle.first().copied().filter(|_| is_short)
     }
 
     /// Records that an address of the connection's server has greeted (`is_up`), or is down.
@@ -262,7 +212,7 @@ impl<I: Id> Schedule<I> {
     pub(crate) fn record_failure(&mut self, permit: &Permit, error: &Failure, now: Instant) {
         let now = self.epoch.floor(now);
         let entropy = jitter_seed(self, permit);
-        let Some(number) = server_at(&self.open, permit) else { return };
+        let Some(number) = self.open.get(&permit.serial).copied() else { return };
         let newest = self.serial;
         self.servers.update_window(number, |concurrency, bounds| {
             let failure = ConnectionFailure { bounds, error, now, entropy };
@@ -278,7 +228,7 @@ impl<I: Id> Schedule<I> {
     #[expect(clippy::needless_pass_by_value, reason = "a permit is used once")]
     pub fn record_close(&mut self, permit: Permit, now: Instant) {
         let now = self.epoch.floor(now);
-        let Some(Connection { server, .. }) = self.open.remove(&permit.serial) else { return };
+        let Some(server) = self.open.remove(&permit.serial) else { return };
         if let Some(destination) = self.jobs.destinations.get_mut(permit.number) {
             destination.connections -= 1;
             if let Some(concurrency) = destination.concurrency_mut() {
@@ -287,46 +237,28 @@ impl<I: Id> Schedule<I> {
         }
         let close = |server: &mut Server| {
             server.doubtful.remove(&permit.serial);
-            server.closing.retain(|serial| *serial != permit.serial);
             server.concurrency.close(permit.serial, now);
         };
         self.servers.remove_connection(server, close, now);
         self.update(permit.number, now);
     }
 
-    /// Starts a connection to the server `number`, or closes an idle connection to make room.
+    /// Starts a connection to the server `number`, if one may be opened and a job is due.
     pub(super) fn start_at(
         &mut self,
         number: u32,
         now: ScheduleTime,
-    ) -> Option<ConnectionAction<I>> {
-        let server = self.servers.rows.get_mut(number)?;
-        server.is_ready = false;
-        if let Some(serial) = server.excess_connection() {
-            return Some(self.close_idle(number, serial, now));
-        }
+    ) -> Option<(Permit, Ticket<I>)> {
+        self.servers.rows.get_mut(number)?.is_ready = false;
         let destination = self.servers.pick_destination(number, &mut self.jobs, now)?;
-        let server = self.servers.rows.get_mut(number)?;
-        if server.may_open(now) {
-            server.waiting.pop_front();
-            self.jobs.destinations.get_mut(destination)?.is_waiting = false;
-            let ticket = self.start(destination, now)?;
-            let permit = open_at(self, destination, number, now)?;
-            set_non_reputable(self, permit.serial, !ticket.is_reputable);
-            self.update(destination, now);
-            return Some(ConnectionAction::Open(permit, ticket));
-        }
-        let serial = server.evictable_connection()?;
-        Some(self.close_idle(number, serial, now))
-    }
-
-    fn close_idle(&mut self, number: u32, serial: u64, now: ScheduleTime) -> ConnectionAction<I> {
-        if let Some(server) = self.servers.rows.get_mut(number) {
-            server.closing.push(serial);
-        }
-        self.stop_idling(serial);
-        self.servers.update(number, now);
-        ConnectionAction::Close(serial)
+        let server = self.servers.rows.get_mut(number).filter(|server| server.may_open(now))?;
+        server.waiting.pop_front();
+        self.jobs.destinations.get_mut(destination)?.is_waiting = false;
+        let ticket = self.start(destination, now)?;
+        let permit = open_at(self, destination, number, now)?;
+        set_non_reputable(self, permit.serial, !ticket.is_reputable);
+        self.update(destination, now);
+        Some((permit, ticket))
     }
 }
 
@@ -338,7 +270,7 @@ fn record<I: Id>(
     change: impl FnOnce(&mut ConcurrencyWindow) -> bool,
     now: ScheduleTime,
 ) {
-    let Some(number) = server_at(&schedule.open, permit) else { return };
+    let Some(number) = schedule.open.get(&permit.serial).copied() else { return };
     if schedule.servers.update_window(number, |concurrency, _| change(concurrency)) == Some(true) {
         // The destination returns to the recovered server. During the probe it waited for the next
         // server, which may fail as well.
@@ -364,12 +296,7 @@ fn open_at<I: Id>(
         concurrency.open(schedule.serial, now);
     }
     let (serial, destination) = (schedule.serial, destination.destination.clone());
-    schedule.open.insert(serial, Connection { destination: number, server });
+    schedule.open.insert(serial, server);
     schedule.servers.add_connection(server, serial, now);
     Some(Permit { number, serial, destination })
-}
-
-/// Returns the number of the server to which an open connection leads.
-fn server_at(open: &HashMap<u64, Connection>, permit: &Permit) -> Option<u32> {
-    open.get(&permit.serial).map(|connection| connection.server)
 }

@@ -61,10 +61,8 @@ pub(super) struct DestinationQueue {
     pub(super) origins: Vec<(HostId, u32)>,
     /// The total size of the messages that are queued for the destination.
     pub(super) bytes: u64,
-    /// The number of current connections, whether opening, busy or idle.
+    /// The number of current connections, whether opening, busy or closing.
     pub(super) connections: u32,
-    /// The serial numbers of the destination's idle connections, oldest first.
-    pub(super) idle: Vec<u64>,
     /// When a message was last accepted for the destination.
     pub(super) arrived_at: ScheduleTime,
     /// When an attempt last ended. A job that is started and given back was not attempted.
@@ -73,9 +71,6 @@ pub(super) struct DestinationQueue {
     pub(super) alarm_at: ScheduleTime,
     /// Whether the destination is in its server's queue for a new connection.
     pub(super) is_waiting: bool,
-    /// Whether the destination has an idle connection and due jobs, and so is in
-    /// `Schedule::resumable`.
-    pub(super) is_resumable: bool,
 }
 
 impl DestinationQueue {
@@ -102,12 +97,10 @@ impl DestinationQueue {
             origins: Vec::new(),
             bytes: 0,
             connections: 0,
-            idle: Vec::new(),
             arrived_at: ScheduleTime::EPOCH,
             attempted_at: ScheduleTime::EPOCH,
             alarm_at: ScheduleTime::MAX,
             is_waiting: false,
-            is_resumable: false,
         }
     }
 

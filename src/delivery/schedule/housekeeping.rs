@@ -18,11 +18,6 @@ impl<I: Id> Schedule<I> {
         if destination.is_empty() {
             return self.remove_destination(number, now);
         }
-        let is_idle = !destination.idle.is_empty() && !destination.is_resumable;
-        if is_idle && destination.has_due(slab, now) {
-            destination.is_resumable = true;
-            self.resumable.push_back(number);
-        }
         if let Some(server) = self.servers.rows.get_mut(destination.server)
             && !destination.is_waiting
             && destination.needs_connection(slab, now)
@@ -90,9 +85,6 @@ impl<I: Id> Schedule<I> {
         let Some(queue) = self.jobs.destinations.remove(number) else { return };
         self.jobs.numbers.remove(&queue.destination);
         self.dead.remove(&number);
-        if queue.is_resumable {
-            self.resumable.retain(|other| *other != number);
-        }
         self.servers.detach(queue.server, queue.is_waiting.then_some(number), now);
     }
 }

@@ -44,13 +44,12 @@ mod time;
 mod turns;
 
 use std::cmp::Reverse;
-use std::collections::{BTreeSet, BinaryHeap, HashMap, VecDeque};
+use std::collections::{BTreeSet, BinaryHeap, HashMap};
 use std::time::Instant;
 
 use mxfleet_base::smtp::Destination;
 
 use concurrency::WindowBounds;
-use connections::Connection;
 use job::Lane;
 use servers::Servers;
 use time::{Epoch, ScheduleTime};
@@ -72,8 +71,8 @@ pub(crate) use suspension::set_addressing;
 pub use suspension::suspend;
 pub use sweep::SweepResult;
 pub use terms::{
-    Addressing, AfterJob, ConnectionAction, ConnectionLimit, DeferredBy, DeferredJob, Due, Id,
-    NewJob, Permit, ScheduleLimits, Ticket,
+    Addressing, ConnectionLimit, DeferredBy, DeferredJob, Due, Id, NewJob, Permit, ScheduleLimits,
+    Ticket,
 };
 pub use turns::Flow;
 
@@ -88,14 +87,10 @@ pub struct Schedule<I> {
     servers: Servers,
     /// The numbers of the destinations that are suspended and have failed several probes.
     dead: BTreeSet<u32>,
-    /// The open connections, by their serial numbers.
-    open: HashMap<u64, Connection>,
-    /// The serial numbers of the open connections that are idle.
-    idle: BTreeSet<u64>,
+    /// The server toward whose limit each open connection counts, by the connection's serial number.
+    open: HashMap<u64, u32>,
     /// The serial number of the newest connection.
     serial: u64,
-    /// The numbers of the destinations that have due jobs and an idle connection.
-    resumable: VecDeque<u32>,
     /// The times at which a job or a probe becomes due, each with the number of its destination.
     alarms: BinaryHeap<Reverse<(ScheduleTime, u32)>>,
     /// The destination at which [`Schedule::take_expired`] continues.
@@ -119,9 +114,7 @@ impl<I: Id> Schedule<I> {
             }),
             dead: BTreeSet::new(),
             open: HashMap::new(),
-            idle: BTreeSet::new(),
             serial: 0,
-            resumable: VecDeque::new(),
             alarms: BinaryHeap::new(),
             expiry_cursor: 0,
         }
@@ -153,24 +146,11 @@ impl<I: Id> Schedule<I> {
         is_new
     }
 
-    /// Returns the next connection to open, reuse or close. Call this after each change until it
-    /// returns `None`.
-    pub fn next(&mut self, now: Instant) -> Option<ConnectionAction<I>> {
+    /// Returns the next connection to open, with its first job. Call this after each change until
+    /// it returns `None`.
+    pub fn next(&mut self, now: Instant) -> Option<(Permit, Ticket<I>)> {
         let now = self.epoch.floor(now);
         self.fire_alarms(now);
-        while let Some(number) = self.resumable.pop_front() {
-            let Some(destination) = self.jobs.destinations.get_mut(number) else { continue };
-            destination.is_resumable = false;
-            // The most recently used connection is taken, because servers close connections that
-            // have been idle for long.
-            let Some(serial) = destination.idle.last().copied() else { continue };
-            if let Some(ticket) = self.start(number, now) {
-                self.stop_idling(serial);
-                priority::set_non_reputable(self, serial, !ticket.is_reputable);
-                self.update(number, now);
-                return Some(ConnectionAction::Resume(serial, ticket));
-            }
-        }
         while self.open.len() < self.connections_max {
             let server = self.servers.ready.pop_front()?;
             let started = self.start_at(server, now);

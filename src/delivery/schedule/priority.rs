@@ -32,8 +32,8 @@ pub(super) fn set_non_reputable<I>(
     serial: u64,
     is_doubtful: bool,
 ) -> bool {
-    let connection = schedule.open.get(&serial);
-    let server = connection.and_then(|connection| schedule.servers.rows.get_mut(connection.server));
+    let server =
+        schedule.open.get(&serial).and_then(|number| schedule.servers.rows.get_mut(*number));
     server.is_some_and(|server| match is_doubtful {
         true => !server.doubtful.insert(serial),
         false => server.doubtful.remove(&serial),

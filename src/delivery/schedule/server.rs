@@ -30,10 +30,6 @@ pub(super) struct Server {
     pub(super) destinations: usize,
     /// The destinations that have due jobs for this server, in round-robin order.
     pub(super) waiting: VecDeque<u32>,
-    /// The serial numbers of the idle connections, oldest first.
-    pub(super) idle: Vec<u64>,
-    /// The idle connections that have been asked to close and are still open.
-    pub(super) closing: Vec<u64>,
     /// The connections whose current job is not reputable.
     pub(super) doubtful: BTreeSet<u64>,
     /// Whether the server is in the list of servers that may get a new connection.
@@ -53,8 +49,6 @@ impl Server {
             concurrency: ConcurrencyWindow::new(bounds, limit),
             destinations: 0,
             waiting: VecDeque::new(),
-            idle: Vec::new(),
-            closing: Vec::new(),
             doubtful: BTreeSet::new(),
             is_ready: false,
             alarm_at: ScheduleTime::MAX,
@@ -65,33 +59,15 @@ impl Server {
         self.concurrency.failing().is_some()
     }
 
-    /// Returns an idle connection to close, if more connections are open than allowed.
-    pub(super) fn excess_connection(&self) -> Option<u64> {
-        let open = (self.concurrency.connections as usize).saturating_sub(self.closing.len());
-        self.idle.first().copied().filter(|_| open > self.concurrency.limit() as usize)
-    }
-
-    /// Returns an idle connection that can be closed to make room for a waiting destination.
-    pub(super) fn evictable_connection(&self) -> Option<u64> {
-        let is_needed = self.waiting.len() > self.closing.len() && !self.is_failing();
-        self.idle.first().copied().filter(|_| is_needed)
-    }
-
     /// Returns whether a new connection to the server may be opened now.
     pub(super) fn may_open(&self, now: ScheduleTime) -> bool {
-        self.concurrency.may_open(now) || self.extra_connection_at().is_some_and(|at| at <= now)
+        self.concurrency.may_open(now)
+            || self.concurrency.extra_connection_at().is_some_and(|at| at <= now)
     }
 
-    /// Returns when an extra connection may be opened although the concurrency window is full.
-    /// Returns `None` while a connection is idle, because closing it makes room.
-    fn extra_connection_at(&self) -> Option<ScheduleTime> {
-        self.concurrency.extra_connection_at().filter(|_| self.idle.is_empty())
-    }
-
-    /// Returns whether a connection to the server should be opened or closed now.
+    /// Returns whether a connection to the server should be opened now.
     pub(super) fn has_work(&self, now: ScheduleTime) -> bool {
-        let can_start = self.may_open(now) || self.evictable_connection().is_some();
-        (!self.waiting.is_empty() && can_start) || self.excess_connection().is_some()
+        !self.waiting.is_empty() && self.may_open(now)
     }
 
     /// Returns whether the server can be forgotten: nothing uses it, and its concurrency window
@@ -110,7 +86,7 @@ impl Server {
         }
         match self.concurrency.failing() {
             Some(failing) => (!failing.is_being_probed()).then_some(failing.probe_at),
-            None => self.extra_connection_at(),
+            None => self.concurrency.extra_connection_at(),
         }
     }
 

@@ -139,7 +139,7 @@ impl Servers {
     ///
     /// Destinations with a preferred job go first (`priority.rs`), then destinations without a
     /// connection, because the connections of others may hang. A destination whose jobs have
-    /// meanwhile gone to idle connections is removed from the list.
+    /// meanwhile gone to open connections is removed from the list.
     pub(super) fn pick_destination<I: Id>(
         &mut self,
         number: u32,

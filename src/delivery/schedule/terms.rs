@@ -152,29 +152,6 @@ impl Permit {
     }
 }
 
-/// An action on a connection that the schedule asks the worker to carry out.
-#[derive(Debug)]
-pub enum ConnectionAction<I> {
-    /// The worker opens a new connection for a job.
-    Open(Permit, Ticket<I>),
-    /// The worker passes a job to the idle connection with this serial number.
-    Resume(u64, Ticket<I>),
-    /// The worker closes the idle connection with this serial number, to make room for another
-    /// destination.
-    Close(u64),
-}
-
-/// What a connection does after a job.
-#[derive(Debug)]
-pub enum AfterJob<I> {
-    /// The connection delivers another message.
-    Deliver(Ticket<I>),
-    /// The connection stays open and waits for another message.
-    Idle,
-    /// The connection closes, so that other destinations get a connection.
-    Close,
-}
-
 /// A destination's names for its servers, and whether it uses the PROXY protocol with them.
 #[derive(Debug, Clone, Default)]
 pub struct Addressing {

@@ -14,11 +14,10 @@ use mxfleet_base::system::clock::{self, micros};
 use mxfleet_base::telemetry::delivery_log::Delays;
 use mxfleet_cluster::{panics, settings};
 use mxfleet_spool::ReadError;
-use tokio::sync::oneshot;
 
 use super::maintenance::current_maintenance;
 use super::servers::{RouteServers, ServerConnection, TriedServers};
-use super::state::{ConnectionStep, Job};
+use super::state::Job;
 use super::{Engine, QueueManager};
 use crate::attempt::{self, Attempt, AttemptResults, LoadedMessage, NextStep, Progress};
 use crate::client::Hop;
@@ -108,8 +107,7 @@ impl Engine {
             }
             self.prefetch_next_job(permit, &mut servers).await;
             let (id, crashes) = (job.ticket.id, &self.parts.crashes);
-            let after = crashes.run_tracked(id, pin!(self.offer(permit, &mut servers, job))).await;
-            next = self.next_job(permit, after).await;
+            next = crashes.run_tracked(id, pin!(self.offer(permit, &mut servers, job))).await;
         }
         servers.close().await;
     }
@@ -140,13 +138,13 @@ impl Engine {
     }
 
     /// Offers a message to the servers of its route in order, until no recipient is left that the
-    /// next server may accept.
+    /// next server may accept. Returns the next job of the connection.
     async fn offer(
         self: &Arc<Self>,
         permit: &Permit,
         servers: &mut RouteServers,
         mut job: Job,
-    ) -> ConnectionStep {
+    ) -> Option<Job> {
         let mut tried = TriedServers::default();
         let messages_max = self.parts.limits.messages_per_connection_max;
         let message = match self.load(&mut job).await {
@@ -216,12 +214,12 @@ impl Engine {
             // cannot repeat endlessly.
             let has_new = judged.untried.iter().any(|one| message.attempts(*one) == 0);
             judged.has_progress |= judged.is_interrupted && !tried.has_moved && has_new;
-
             let sent = servers.sent_if_reusable(&tried, messages_max);
             return self.finish(permit, job, attempt, judged, sent).await;
         }
         job.message = Some(message);
-        self.end_without_attempt(permit, job, tried).await
+        self.end_without_attempt(permit, job, tried).await;
+        None
     }
 
     /// Sends a message to its next batch of recipients. Returns the server's response for each, and
@@ -257,12 +255,7 @@ impl Engine {
     }
 
     /// Returns a job to the schedule when its message could not be offered to any server.
-    async fn end_without_attempt(
-        self: &Arc<Self>,
-        permit: &Permit,
-        job: Job,
-        tried: TriedServers,
-    ) -> ConnectionStep {
+    async fn end_without_attempt(self: &Arc<Self>, permit: &Permit, job: Job, tried: TriedServers) {
         if let Some((relay, failure)) = tried.own_error {
             suspend(self, permit, Some(relay), &failure);
         }
@@ -270,7 +263,6 @@ impl Engine {
             Some((relay, why)) => self.postpone(permit, job, Some(relay), why).await,
             None => self.update(|state, now| state.give_back(job, now)),
         }
-        ConnectionStep::Close
     }
 
     async fn deliver_locally(self: &Arc<Self>, permit: &Permit, mut job: Job) {
@@ -286,26 +278,6 @@ impl Engine {
         let judged = self.parts.local.deliver(id, &message, recipients).await;
         let attempt = self.describe_attempt(&job, message, Some(Arc::from(LOCAL_RELAY)), began);
         self.finish(permit, job, attempt, judged, None).await;
-    }
-
-    /// Returns the next job for this connection, waiting for one if the connection is idle. `None`
-    /// means that the connection should close.
-    async fn next_job(&self, permit: &Permit, next: ConnectionStep) -> Option<Job> {
-        match next {
-            ConnectionStep::Deliver(job) => Some(job),
-            ConnectionStep::Wait(job) => self.wait(permit, job).await,
-            ConnectionStep::Close => None,
-        }
-    }
-
-    async fn wait(&self, permit: &Permit, mut job: oneshot::Receiver<Job>) -> Option<Job> {
-        let timeout = self.parts.limits.connection_idle_timeout;
-        match tokio::time::timeout(timeout, &mut job).await {
-            Ok(job) => job.ok(),
-            Err(_) if self.lock().close_idle(permit.serial()) => None,
-            // A job was handed to this connection just as its idle timeout expired.
-            Err(_) => job.await.ok(),
-        }
     }
 
     /// Announces to the holders of copies that a message is about to be sent. Returns `false` if
@@ -335,14 +307,14 @@ impl Engine {
     }
 
     /// Postpones a job whose message cannot be loaded, or drops it if the message is gone. Returns
-    /// what the connection does next.
+    /// the next job of the connection.
     pub(super) fn skip_job(
         self: &Arc<Self>,
         permit: &Permit,
         job: Job,
         error: &LoadError,
         sent: Option<u32>,
-    ) -> ConnectionStep {
+    ) -> Option<Job> {
         let pause = match error {
             LoadError::Gone => None,
             LoadError::Unreadable => {

@@ -156,7 +156,7 @@ impl QueueManager {
         Self { engine: Arc::new(engine) }
     }
 
-    /// Schedules a message that was just stored. An idle connection receives it at once.
+    /// Schedules a message that was just stored.
     pub fn accept(&self, queued: Queued) {
         self.engine.accept(queued);
     }
@@ -237,13 +237,6 @@ impl QueueManager {
     #[cfg(feature = "testing")]
     pub fn start_due(&self) {
         self.engine.update(|_, _| ());
-    }
-
-    /// Returns the number of connections that are not idle.
-    #[cfg(feature = "testing")]
-    pub fn busy_connections(&self) -> usize {
-        let state = self.engine.lock();
-        state.schedule.counts().connections - state.idle_connections()
     }
 
     /// Returns the IDs of the messages with an attempt in progress.
@@ -402,12 +395,7 @@ impl Engine {
 
     /// Stops delivering, and waits up to `shutdown_timeout` for running transactions to end.
     async fn stop(self: &Arc<Self>) {
-        let dismissed = {
-            let mut state = self.lock();
-            state.is_running = false;
-            state.close_all_idle()
-        };
-        tracing::debug!(dismissed, "closing idle connections");
+        self.lock().is_running = false;
         self.tasks.close();
         let timeout = self.parts.limits.shutdown_timeout;
         if tokio::time::timeout(timeout, self.tasks.wait()).await.is_err() {

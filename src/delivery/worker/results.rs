@@ -16,7 +16,7 @@ use mxfleet_cluster::settings;
 use mxfleet_spool::{EntryId, Queued, StatusUpdate};
 
 use super::Engine;
-use super::state::{ConnectionStep, Job, QueueState};
+use super::state::{Job, QueueState};
 use super::verdicts::{is_blocked, is_junk, junk_pause_max};
 use crate::attempt::{Attempt, AttemptResults, LoadedMessage, RecipientResult};
 use crate::schedule::{DeferredBy, DeferredJob, Permit, Recipients, Ticket, retry};
@@ -54,7 +54,7 @@ struct PendingResults {
 }
 
 impl Engine {
-    /// Processes the results of an attempt, and returns what the connection does next. `sent` is
+    /// Processes the results of an attempt, and returns the next job of the connection. `sent` is
     /// the number of messages that the connection has sent, or `None` if it cannot send more.
     ///
     /// The connection does not wait for reports, which may need DNS lookups and a disk, unless too
@@ -66,7 +66,7 @@ impl Engine {
         attempt: Attempt,
         judged: AttemptResults,
         sent: Option<u32>,
-    ) -> ConnectionStep {
+    ) -> Option<Job> {
         let (is_recorded, unblocks) =
             (judged.is_interrupted, self.should_unblock(&job, &attempt, &judged));
         let mut ticket = job.ticket;

@@ -1,4 +1,4 @@
-//! The state under the queue manager's lock: the schedule, texts of new messages, idle connections.
+//! The state under the queue manager's lock: the schedule, and the texts of new messages.
 
 use std::collections::{HashMap, VecDeque};
 use std::sync::Arc;
@@ -6,10 +6,9 @@ use std::time::{Duration, Instant};
 
 use mxfleet_base::smtp::Destination;
 use mxfleet_spool::{EntryId, Hold, Queued};
-use tokio::sync::oneshot;
 
 use crate::attempt::LoadedMessage;
-use crate::schedule::{self, ConnectionAction, Permit, Schedule, Ticket};
+use crate::schedule::{Permit, Schedule, Ticket};
 
 /// A message to be delivered to the recipients at one destination.
 pub(super) struct Job {
@@ -18,16 +17,6 @@ pub(super) struct Job {
     pub(super) message: Option<Arc<LoadedMessage>>,
     /// When a connection received the job.
     pub(super) started: Instant,
-}
-
-/// What a connection does after it has finished a job.
-pub(super) enum ConnectionStep {
-    /// The connection delivers this job.
-    Deliver(Job),
-    /// The connection stays idle until a job arrives on this channel.
-    Wait(oneshot::Receiver<Job>),
-    /// The connection closes.
-    Close,
 }
 
 /// A new message whose text is kept in memory.
@@ -53,9 +42,6 @@ pub(super) struct QueueState {
     fresh: HashMap<EntryId, CachedMessage>,
     /// The arrival times and IDs of cached messages, oldest first. Most have since been delivered.
     fresh_since: VecDeque<(Instant, EntryId)>,
-    /// The channel to each idle connection, by serial number. Dropping a sender closes its
-    /// connection.
-    idle: HashMap<u64, oneshot::Sender<Job>>,
     /// The job that each busy connection has reserved to deliver next, by the connection's serial
     /// number.
     ahead: HashMap<u64, Job>,
@@ -73,7 +59,6 @@ impl QueueState {
             unread: VecDeque::new(),
             fresh: HashMap::new(),
             fresh_since: VecDeque::new(),
-            idle: HashMap::new(),
             ahead: HashMap::new(),
             armed: None,
         }
@@ -141,63 +126,32 @@ impl QueueState {
         self.schedule.give_back(job.ticket, now);
     }
 
-    /// Passes due jobs to idle connections. Returns the new connections to open, each with its
-    /// first job.
+    /// Returns the new connections to open, each with its first job.
     pub(super) fn dispatch_due_jobs(&mut self, now: Instant) -> Vec<(Permit, Job)> {
         let mut opened = Vec::new();
         if !self.is_running {
             return opened;
         }
-        while let Some(start) = self.schedule.next(now) {
-            match start {
-                ConnectionAction::Open(permit, ticket) => {
-                    opened.push((permit, self.job(ticket, now)))
-                }
-                ConnectionAction::Resume(connection, ticket) => {
-                    let job = self.job(ticket, now);
-                    let returned = match self.idle.remove(&connection) {
-                        Some(idle) => idle.send(job).err(),
-                        None => Some(job),
-                    };
-                    if let Some(job) = returned {
-                        self.give_back(job, now);
-                    }
-                }
-                ConnectionAction::Close(connection) => drop(self.idle.remove(&connection)),
-            }
-        }
-        if let Some(connection) = self.schedule.idle_to_close() {
-            self.close_idle(connection);
+        while let Some((permit, ticket)) = self.schedule.next(now) {
+            opened.push((permit, self.job(ticket, now)));
         }
         opened
     }
 
-    /// Decides what a connection does after a message. `sent` is the number of messages that the
-    /// connection has sent, or `None` if it cannot send more.
-    pub(super) fn next(
-        &mut self,
-        permit: &Permit,
-        sent: Option<u32>,
-        now: Instant,
-    ) -> ConnectionStep {
+    /// Returns the next job of a connection, or `None` if it closes. `sent` is the number of
+    /// messages that the connection has sent, or `None` if it cannot send more.
+    pub(super) fn next(&mut self, permit: &Permit, sent: Option<u32>, now: Instant) -> Option<Job> {
         let ahead = self.ahead.get(&permit.serial());
         let is_held = ahead.is_some_and(|job| self.schedule.jobs.is_held(&job.ticket));
         let Some(sent) = sent.filter(|_| self.is_running && !is_held) else {
             self.release_next_job(permit, now);
-            return ConnectionStep::Close;
+            return None;
         };
         if let Some(job) = self.ahead.remove(&permit.serial()) {
-            return ConnectionStep::Deliver(Job { started: now, ..job });
+            return Some(Job { started: now, ..job });
         }
-        match self.schedule.take_next(permit, sent, now) {
-            schedule::AfterJob::Deliver(ticket) => ConnectionStep::Deliver(self.job(ticket, now)),
-            schedule::AfterJob::Idle => {
-                let (sender, job) = oneshot::channel();
-                self.idle.insert(permit.serial(), sender);
-                ConnectionStep::Wait(job)
-            }
-            schedule::AfterJob::Close => ConnectionStep::Close,
-        }
+        let ticket = self.schedule.take_next(permit, sent, now)?;
+        Some(self.job(ticket, now))
     }
 
     /// Reserves `job` for a connection to deliver after its current job.
@@ -210,27 +164,6 @@ impl QueueState {
         if let Some(job) = self.ahead.remove(&permit.serial()) {
             self.give_back(job, now);
         }
-    }
-
-    /// Closes an idle connection. Returns `false` if it has just received a job, or is already
-    /// closing.
-    pub(super) fn close_idle(&mut self, connection: u64) -> bool {
-        let is_idle = self.idle.remove(&connection).is_some();
-        if is_idle {
-            self.schedule.stop_idling(connection);
-        }
-        is_idle
-    }
-
-    /// Closes all idle connections, and returns their number.
-    pub(super) fn close_all_idle(&mut self) -> usize {
-        let idle: Vec<u64> = self.idle.keys().copied().collect();
-        idle.into_iter().filter(|connection| self.close_idle(*connection)).count()
-    }
-
-    #[cfg(feature = "testing")]
-    pub(super) fn idle_connections(&self) -> usize {
-        self.idle.len()
     }
 
     /// Returns when the main loop must wake up next, and records that its timer is set to that

@@ -1,11 +1,10 @@
 //! Tracks the waiting callouts of each domain, and the verifier tasks that make them. Does no I/O.
 
 use std::collections::{HashMap, VecDeque};
-use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 use mxfleet_base::smtp::Recipient;
-use tokio::sync::{Notify, oneshot};
+use tokio::sync::oneshot;
 
 use super::Finding;
 
@@ -41,8 +40,6 @@ struct DomainQueue {
     /// All callouts by key, including those in progress.
     callouts: HashMap<String, PendingCallout>,
     verifiers: usize,
-    idle: usize,
-    added: Arc<Notify>,
     /// Why no callouts are made, and until when.
     pause: Option<(Finding, Instant)>,
 }
@@ -101,12 +98,8 @@ impl Queue {
             PendingCallout { recipient: recipient.clone(), since: now, receivers: vec![sender] };
         queue.callouts.insert(key.clone(), callout);
         queue.waiting.push_back(key);
-        let needs_verifier = queue.idle == 0 && queue.verifiers < self.verifiers_max;
-        if needs_verifier {
-            queue.verifiers += 1;
-        } else {
-            queue.added.notify_one();
-        }
+        let needs_verifier = queue.verifiers < self.verifiers_max;
+        queue.verifiers += usize::from(needs_verifier);
         Queued::Waiting { finding, needs_verifier }
     }
 
@@ -136,20 +129,6 @@ impl Queue {
         queue.waiting.clear();
         for callout in std::mem::take(&mut queue.callouts).into_values() {
             callout.finish(why);
-        }
-    }
-
-    /// Counts a verifier of `domain` as idle. Returns the signal that wakes it for a new callout.
-    pub(super) fn begin_idle(&mut self, domain: &str) -> Option<Arc<Notify>> {
-        let queue = self.domains.get_mut(domain)?;
-        queue.idle += 1;
-        Some(Arc::clone(&queue.added))
-    }
-
-    /// Records that a verifier of `domain` is no longer idle.
-    pub(super) fn end_idle(&mut self, domain: &str) {
-        if let Some(queue) = self.domains.get_mut(domain) {
-            queue.idle -= 1;
         }
     }
 

@@ -61,14 +61,12 @@ fn clients_stop_waiting_once_all_verifiers_are_late() {
 }
 
 #[test]
-fn an_idle_verifier_is_woken_before_another_is_started() {
-    let (mut queue, now) = (Queue::new(2, 5), Instant::now());
+fn a_verifier_does_not_end_while_a_callout_waits() {
+    let (mut queue, now) = (Queue::new(1, 5), Instant::now());
     let _first = ask(&mut queue, 0, now);
     let (key, _) = queue.next("acme.test").unwrap();
     queue.finish("acme.test", &key, Finding::Valid);
-    let _more = queue.begin_idle("acme.test").unwrap();
     assert!(matches!(ask(&mut queue, 1, now), Queued::Waiting { needs_verifier: false, .. }));
-    queue.end_idle("acme.test");
     assert!(!queue.remove_verifier("acme.test", now), "a callout was added meanwhile");
 }
 

@@ -20,7 +20,7 @@ use super::{Finding, Inner};
 /// seconds, and tarpits by up to a minute.
 const STEP_TIMEOUT: Duration = Duration::from_secs(75);
 
-/// Makes the callouts for `destination` until its queue has been empty for a while, or the server
+/// Makes the callouts for `destination` until its queue is empty, or the server
 /// is unreachable.
 pub(super) async fn run(inner: Arc<Inner>, destination: Destination) {
     let domain = destination.to_string();
@@ -30,7 +30,7 @@ pub(super) async fn run(inner: Arc<Inner>, destination: Destination) {
         let next = verifier.inner.queue.lock().next(&verifier.domain);
         match next {
             Some((key, recipient)) => verifier.verify(&key, &recipient).await,
-            None => verifier.wait().await,
+            None => verifier.quit().await,
         }
         let is_connected = verifier.connection.is_some();
         if !is_connected
@@ -139,15 +139,8 @@ impl Verifier {
         None
     }
 
-    /// Waits for a new callout, and closes the connection if none arrives within the idle timeout.
-    async fn wait(&mut self) {
-        let Some(added) = self.inner.queue.lock().begin_idle(&self.domain) else { return };
-        let idle_timeout = self.inner.parts.limits.connection_idle_timeout;
-        let woken = timeout(idle_timeout, added.notified()).await;
-        self.inner.queue.lock().end_idle(&self.domain);
-        if woken.is_err()
-            && let Some(connection) = self.connection.take()
-        {
+    async fn quit(&mut self) {
+        if let Some(connection) = self.connection.take() {
             connection.quit().await;
         }
     }
@@ -157,9 +150,7 @@ impl Verifier {
     async fn give_up(&mut self, why: Finding) {
         let pause = self.inner.parts.limits.callout_pause;
         self.inner.queue.lock().pause(&self.domain, why, Instant::now() + pause);
-        if let Some(connection) = self.connection.take() {
-            connection.quit().await;
-        }
+        self.quit().await;
     }
 }
 

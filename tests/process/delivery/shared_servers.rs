@@ -1,8 +1,12 @@
 //! Customers whose domains are on one server do not affect each other.
 
+use std::sync::mpsc;
+
+use parking_lot::Mutex;
+
 use crate::support::fixtures::shared_servers::{make_fail, node_without_probes, send};
 use crate::support::node::{Node, Setup};
-use crate::support::sink::{Action, Sink, SinkOptions, Step};
+use crate::support::sink::{Action, Sink, Step};
 use crate::support::{SOON, eventually};
 
 #[test]
@@ -39,20 +43,27 @@ fn no_fault_of_one_domain_delays_another() {
 
 #[test]
 fn a_changed_option_applies_to_the_next_message() {
-    let script = |step: &Step<'_>| match step {
+    // The first text keeps the only connection open until the second message is due.
+    let (release, released) = mpsc::channel::<()>();
+    let released = Mutex::new(released);
+    let server = Sink::scripted(move |step| match step {
         Step::Mail(from) if from.contains("sender1@") && from.contains("SIZE=") => {
             Action::Reply("451 4.0.0 this has the old options".into())
         }
+        Step::Dot => {
+            _ = released.lock().recv();
+            Action::Default
+        }
         _ => Action::Default,
-    };
-    let server = Sink::with(SinkOptions { script: Some(Box::new(script)), ..Default::default() });
-    let limits = vec![("connection_idle_timeout", "\"1m\"".to_owned())];
-    let node = Node::with(&Setup { limits, ..Setup::default() });
+    });
+    let node = Node::start();
     node.serve("acme.test", &server.route());
+    node.admin(&["domain", "set", "acme.test", "--connections-max", "1"]);
     send(&node, 0, "first@acme.test");
-    node.await_log("to=<first@acme.test>");
+    eventually("the first connection", SOON, || server.connections() == 1);
     node.admin(&["domain", "set", "acme.test", "--without", "size"]);
     send(&node, 1, "second@acme.test");
+    drop(release);
     let line = node.await_log("to=<second@acme.test>");
     assert!(line.contains("status=sent") && server.connections() == 2, "{line}");
 }

@@ -38,10 +38,7 @@ impl World {
             dns: Some(dns.address()),
             mx_port: Some(port),
             verify_domains: true,
-            limits: vec![
-                ("connection_idle_timeout", "\"10ms\"".to_owned()),
-                ("dns_timeout", "\"3s\"".to_owned()),
-            ],
+            limits: vec![("dns_timeout", "\"3s\"".to_owned())],
             ..Setup::default()
         });
         let route = Sink::start();

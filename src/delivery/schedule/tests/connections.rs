@@ -3,22 +3,6 @@
 use super::*;
 
 #[test]
-fn a_fresh_message_goes_to_an_idle_connection_before_a_new_one_is_opened() {
-    let mut world = World::new(100);
-    world.fresh("a.test", 1);
-    let (permit, ticket) = world.open_one();
-    world.delivered(&permit, ticket);
-    assert!(matches!(world.schedule.take_next(&permit, 1, world.now), AfterJob::Idle));
-    let id = world.fresh("a.test", 1)[0];
-    let Some(ConnectionAction::Resume(connection, ticket)) = world.schedule.next(world.now) else {
-        panic!("an idle connection is there");
-    };
-    assert_eq!((connection, ticket.id), (permit.serial(), id));
-    world.fresh("a.test", 1);
-    assert!(matches!(world.schedule.next(world.now), Some(ConnectionAction::Open(..))));
-}
-
-#[test]
 fn the_window_limits_connections_and_grows_with_success() {
     let mut world = World::new(100);
     world.fresh("a.test", 1000);
@@ -28,7 +12,7 @@ fn the_window_limits_connections_and_grows_with_success() {
         let mut busy = Vec::new();
         for (permit, ticket) in opened {
             world.delivered(&permit, ticket);
-            if let AfterJob::Deliver(ticket) = world.schedule.take_next(&permit, 1, world.now) {
+            if let Some(ticket) = world.schedule.take_next(&permit, 1, world.now) {
                 busy.push((permit, ticket));
             }
         }
@@ -51,7 +35,7 @@ fn a_lower_limit_closes_connections_at_once() {
     let mut open = opened.len();
     for (permit, ticket) in opened {
         world.delivered(&permit, ticket);
-        if matches!(world.schedule.take_next(&permit, 1, world.now), AfterJob::Close) {
+        if world.schedule.take_next(&permit, 1, world.now).is_none() {
             world.schedule.record_close(permit, world.now);
             open -= 1;
         }
@@ -105,7 +89,7 @@ fn destinations_share_the_connections_when_all_are_in_use() {
             }
             world.delivered(&permit, ticket);
             match world.schedule.take_next(&permit, 1, world.now) {
-                AfterJob::Deliver(ticket) => next_round.push((permit, ticket)),
+                Some(ticket) => next_round.push((permit, ticket)),
                 _ => world.schedule.record_close(permit, world.now),
             }
         }
@@ -132,7 +116,7 @@ fn more_destinations_than_connections_take_turns() {
             seen.insert(permit.destination().to_string());
             world.delivered(&permit, ticket);
             match world.schedule.take_next(&permit, carried + 1, world.now) {
-                AfterJob::Deliver(ticket) => next_round.push((permit, ticket, carried + 1)),
+                Some(ticket) => next_round.push((permit, ticket, carried + 1)),
                 _ => world.schedule.record_close(permit, world.now),
             }
         }
@@ -140,21 +124,4 @@ fn more_destinations_than_connections_take_turns() {
         busy = next_round;
     }
     assert_eq!(seen.len(), 100);
-}
-
-#[test]
-fn idle_connections_are_in_the_way_when_others_wait() {
-    let mut world = World::new(1);
-    world.fresh("a.test", 1);
-    let (permit, ticket) = world.open_one();
-    world.delivered(&permit, ticket);
-    assert!(matches!(world.schedule.take_next(&permit, 1, world.now), AfterJob::Idle));
-    assert_eq!(world.schedule.idle_to_close(), None);
-    world.fresh("b.test", 1);
-    assert!(world.schedule.next(world.now).is_none());
-    assert_eq!(world.schedule.idle_to_close(), Some(permit.serial()));
-    world.schedule.stop_idling(permit.serial());
-    world.schedule.record_close(permit, world.now);
-    let (permit, _ticket) = world.open_one();
-    assert_eq!(&permit.destination().to_string(), "b.test");
 }

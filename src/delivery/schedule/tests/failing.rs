@@ -87,9 +87,7 @@ fn a_backlog_starts_slowly_when_its_server_recovers() {
         let mut next = Vec::new();
         for (permit, ticket) in busy {
             world.delivered(&permit, ticket);
-            let AfterJob::Deliver(ticket) = world.schedule.take_next(&permit, 1, world.now) else {
-                panic!()
-            };
+            let ticket = world.schedule.take_next(&permit, 1, world.now).unwrap();
             next.push((permit, ticket));
             next.extend(world.open());
         }
@@ -105,9 +103,7 @@ fn a_backlog_starts_slowly_when_its_server_recovers() {
         let mut next = Vec::new();
         for (permit, ticket) in busy {
             world.delivered(&permit, ticket);
-            let AfterJob::Deliver(ticket) = world.schedule.take_next(&permit, 1, world.now) else {
-                panic!()
-            };
+            let ticket = world.schedule.take_next(&permit, 1, world.now).unwrap();
             next.push((permit, ticket));
             next.extend(world.open());
         }
@@ -123,12 +119,12 @@ fn a_deferred_message_waits_for_its_time() {
     world.fresh("a.test", 1);
     let (permit, ticket) = world.open_one();
     world.deferred(&permit, ticket, Duration::from_secs(300));
-    assert!(matches!(world.schedule.take_next(&permit, 1, world.now), AfterJob::Idle));
+    world.schedule.record_close(permit, world.now);
     world.advance(Duration::from_millis(299_999));
     assert!(world.schedule.next(world.now).is_none());
     assert_eq!(world.schedule.next_wake(), Some(world.now + Duration::from_millis(1)));
     world.advance(Duration::from_millis(1));
-    assert!(matches!(world.schedule.next(world.now), Some(ConnectionAction::Resume(..))));
+    assert!(world.schedule.next(world.now).is_some());
 }
 
 #[test]

@@ -8,7 +8,6 @@ struct History {
     world: World,
     numbers: u64,
     busy: Vec<(Permit, Ticket<u32>)>,
-    idle: Vec<Permit>,
     alive: BTreeSet<u32>,
 }
 
@@ -16,7 +15,7 @@ impl History {
     fn new(seed: u64) -> Self {
         let numbers = seed * 1_000_003;
         let world = World::new(12);
-        Self { world, numbers, busy: Vec::new(), idle: Vec::new(), alive: BTreeSet::new() }
+        Self { world, numbers, busy: Vec::new(), alive: BTreeSet::new() }
     }
 
     fn pick(&mut self, below: usize) -> usize {
@@ -36,14 +35,9 @@ impl History {
                 let later = Due::At(self.world.now + self.seconds(100));
                 self.alive.insert(self.world.add(&domain, later));
             }
-            4 => {
+            4 | 5 => {
                 let by = self.seconds(20);
                 self.world.advance(by);
-            }
-            5 if !self.idle.is_empty() => {
-                let at = self.pick(self.idle.len());
-                let permit = self.idle.swap_remove(at);
-                self.close(permit);
             }
             6 => self.operate(&domain),
             7 => _ = self.world.schedule.retry_destination(&domain.as_str().into(), self.world.now),
@@ -51,18 +45,8 @@ impl History {
             _ if !self.busy.is_empty() => self.end_one(),
             _ => {}
         }
-        while let Some(start) = self.world.schedule.next(self.world.now) {
-            match start {
-                ConnectionAction::Open(permit, ticket) => self.connect(permit, ticket),
-                ConnectionAction::Resume(connection, ticket) => {
-                    let permit = self.take_idle(connection);
-                    self.busy.push((permit, ticket));
-                }
-                ConnectionAction::Close(connection) => {
-                    let permit = self.take_idle(connection);
-                    self.world.schedule.record_close(permit, self.world.now);
-                }
-            }
+        while let Some((permit, ticket)) = self.world.schedule.next(self.world.now) {
+            self.connect(permit, ticket);
         }
     }
 
@@ -85,16 +69,6 @@ impl History {
             schedule.give_back(ticket, *now);
             schedule.record_close(permit, *now);
         }
-    }
-
-    fn take_idle(&mut self, connection: u64) -> Permit {
-        let at = self.idle.iter().position(|permit| permit.serial() == connection).unwrap();
-        self.idle.swap_remove(at)
-    }
-
-    fn close(&mut self, permit: Permit) {
-        self.world.schedule.stop_idling(permit.serial());
-        self.world.schedule.record_close(permit, self.world.now);
     }
 
     /// Visit some jobs without changing them.
@@ -138,16 +112,15 @@ impl History {
             }
         }
         match self.world.schedule.take_next(&permit, 0, self.world.now) {
-            AfterJob::Deliver(ticket) => self.busy.push((permit, ticket)),
-            AfterJob::Idle => self.idle.push(permit),
-            AfterJob::Close => self.world.schedule.record_close(permit, self.world.now),
+            Some(ticket) => self.busy.push((permit, ticket)),
+            None => self.world.schedule.record_close(permit, self.world.now),
         }
     }
 
     fn check(&self) {
         let schedule = &self.world.schedule;
         assert_eq!(schedule.counts().jobs, self.alive.len());
-        assert_eq!(schedule.counts().connections, self.busy.len() + self.idle.len());
+        assert_eq!(schedule.counts().connections, self.busy.len());
         let mut doubtful = schedule.servers.rows.iter().flat_map(|server| &server.doubtful);
         let junk = self.busy.iter().filter(|(_, ticket)| !ticket.is_reputable);
         let mut junk: BTreeSet<u64> = junk.map(|(permit, _)| permit.serial()).collect();
@@ -167,19 +140,15 @@ fn random_histories_lose_nothing() {
             history.step();
             history.check();
         }
-        let History { mut world, busy, idle, alive, .. } = history;
+        let History { mut world, busy, alive, .. } = history;
         let jobs = world.schedule.jobs.list(None, None, usize::MAX);
         assert_eq!(jobs.iter().map(|job| job.id).collect::<BTreeSet<u32>>(), alive);
-        settle(&mut world, busy, idle);
+        settle(&mut world, busy);
     }
 }
 
 /// Finish a history with servers that work: everything is delivered.
-fn settle(world: &mut World, busy: Vec<(Permit, Ticket<u32>)>, idle: Vec<Permit>) {
-    for permit in idle {
-        world.schedule.stop_idling(permit.serial());
-        world.schedule.record_close(permit, world.now);
-    }
+fn settle(world: &mut World, busy: Vec<(Permit, Ticket<u32>)>) {
     for (permit, ticket) in busy {
         world.drain(permit, ticket);
     }

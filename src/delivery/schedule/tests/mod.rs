@@ -77,16 +77,7 @@ impl World {
 
     /// All connections that may be opened now.
     fn open(&mut self) -> Vec<(Permit, Ticket<u32>)> {
-        let mut opened = Vec::new();
-        while let Some(start) = self.schedule.next(self.now) {
-            match start {
-                ConnectionAction::Open(permit, ticket) => opened.push((permit, ticket)),
-                ConnectionAction::Resume(..) | ConnectionAction::Close(_) => {
-                    panic!("nothing is idle")
-                }
-            }
-        }
-        opened
+        std::iter::from_fn(|| self.schedule.next(self.now)).collect()
     }
 
     fn open_one(&mut self) -> (Permit, Ticket<u32>) {
@@ -116,11 +107,10 @@ impl World {
     fn drain(&mut self, permit: Permit, ticket: Ticket<u32>) -> Vec<u32> {
         let mut order = vec![ticket.id];
         self.delivered(&permit, ticket);
-        while let AfterJob::Deliver(ticket) = self.schedule.take_next(&permit, 0, self.now) {
+        while let Some(ticket) = self.schedule.take_next(&permit, 0, self.now) {
             order.push(ticket.id);
             self.delivered(&permit, ticket);
         }
-        self.schedule.stop_idling(permit.serial());
         self.schedule.record_close(permit, self.now);
         order
     }
@@ -142,8 +132,7 @@ fn a_fresh_message_starts_at_once() {
     let (permit, ticket) = world.open_one();
     assert_eq!(&permit.destination().to_string(), "a.test");
     world.delivered(&permit, ticket);
-    assert!(matches!(world.schedule.take_next(&permit, 1, world.now), AfterJob::Idle));
-    world.schedule.stop_idling(permit.serial());
+    assert!(world.schedule.take_next(&permit, 1, world.now).is_none());
     world.schedule.record_close(permit, world.now);
     assert!(world.schedule.counts().jobs == 0);
     assert_eq!(summary(&world.schedule).count(), 0);
@@ -226,9 +215,7 @@ fn a_job_keeps_only_its_remaining_recipients() {
     world.schedule.record_success(&permit, world.now);
     world.schedule.finish(ticket, Some(rest(Recipients::One(1), world.now)), world.now);
     assert_eq!(world.destination("a.test").recipients, 1);
-    let AfterJob::Deliver(ticket) = world.schedule.take_next(&permit, 1, world.now) else {
-        panic!("due")
-    };
+    let ticket = world.schedule.take_next(&permit, 1, world.now).unwrap();
     assert_eq!(ticket.recipients.as_slice(), [1]);
 }
 
@@ -284,9 +271,7 @@ fn the_size_of_a_destination_is_the_sum_of_its_messages() {
     assert_eq!(size(&world), 10, "what is being delivered is still there");
     world.schedule.finish(ticket, Some(rest(Recipients::One(0), world.now)), world.now);
     assert_eq!(size(&world), 10);
-    let AfterJob::Deliver(ticket) = world.schedule.take_next(&permit, 1, world.now) else {
-        panic!("due")
-    };
+    let ticket = world.schedule.take_next(&permit, 1, world.now).unwrap();
     world.schedule.finish(ticket, None, world.now);
     assert_eq!(size(&world), 0);
 }

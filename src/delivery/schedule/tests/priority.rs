@@ -24,9 +24,7 @@ fn reputable_mail_gets_half_of_the_connections_out_of_turn() {
     assert!(world.schedule.take_ahead(&open[0].0, 2, world.now).is_none(), "not behind junk");
     let next = open.into_iter().map(|(permit, ticket)| {
         world.delivered(&permit, ticket);
-        let AfterJob::Deliver(next) = world.schedule.take_next(&permit, 1, world.now) else {
-            panic!()
-        };
+        let next = world.schedule.take_next(&permit, 1, world.now).unwrap();
         next.id
     });
     assert_eq!(next.collect::<Vec<_>>(), [good[0], good[1], 4, 5]);
@@ -48,7 +46,7 @@ fn junk_yields_to_reputable_mail_of_another_domain_that_is_in_the_tarpit_too() {
 
     let (permit, ticket) = open.remove(0);
     world.delivered(&permit, ticket);
-    assert!(matches!(world.schedule.take_next(&permit, 1, world.now), AfterJob::Close));
+    assert!(world.schedule.take_next(&permit, 1, world.now).is_none());
     world.schedule.record_close(permit, world.now);
     assert_eq!(world.open_one().1.id, good);
 }

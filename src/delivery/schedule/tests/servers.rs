@@ -42,12 +42,8 @@ impl Small {
             *delivered.entry(permit.destination().to_string()).or_default() += 1;
             world.delivered(&permit, ticket);
             match world.schedule.take_next(&permit, 20, world.now) {
-                AfterJob::Deliver(ticket) => self.open.push((permit, ticket)),
-                AfterJob::Idle => {
-                    world.schedule.stop_idling(permit.serial());
-                    world.schedule.record_close(permit, world.now);
-                }
-                AfterJob::Close => world.schedule.record_close(permit, world.now),
+                Some(ticket) => self.open.push((permit, ticket)),
+                None => world.schedule.record_close(permit, world.now),
             }
         }
         delivered
@@ -158,28 +154,6 @@ fn a_domain_with_a_second_server_does_not_wait_for_the_first() {
     assert_eq!((tried, delivered), (1, 10), "the first server was tried once");
     assert!(world.destination("one.test").failing.is_some());
     assert!(world.open().is_empty());
-}
-
-#[test]
-fn idle_connections_of_other_domains_make_room() {
-    let mut world = World::new(1000);
-    world.fresh("a.test", 1);
-    world.schedule.set_limits(|_| ConnectionLimit::Default(1), world.now);
-    let (idle, ticket) = world.open_one();
-    assert_eq!(world.schedule.choose_server(&idle, &[server(1)], world.now), Some(0));
-    world.delivered(&idle, ticket);
-    assert!(matches!(world.schedule.take_next(&idle, 1, world.now), AfterJob::Idle));
-    world.fresh("b.test", 1);
-    let (permit, ticket) = world.open_one();
-    assert_eq!(world.schedule.choose_server(&permit, &[server(1)], world.now), None);
-    world.schedule.give_back(ticket, world.now);
-    world.schedule.record_close(permit, world.now);
-    assert!(
-        matches!(world.schedule.next(world.now), Some(ConnectionAction::Close(n)) if n == idle.serial())
-    );
-    assert!(world.schedule.next(world.now).is_none());
-    world.schedule.record_close(idle, world.now);
-    assert_eq!(world.open_one().0.destination().domain(), "b.test");
 }
 
 #[test]

@@ -75,7 +75,7 @@ fn a_destination_with_all_connections_gives_one_up_after_its_next_message() {
     world.schedule.set_limits(|_| ConnectionLimit::Default(5), world.now);
     let (permit, ticket) = busy.remove(0);
     world.delivered(&permit, ticket);
-    assert!(matches!(world.schedule.take_next(&permit, 1, world.now), AfterJob::Close));
+    assert!(world.schedule.take_next(&permit, 1, world.now).is_none());
     world.schedule.record_close(permit, world.now);
     assert_eq!(connect(&mut world).0.destination().domain(), "good.test");
 }

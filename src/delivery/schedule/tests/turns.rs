@@ -41,9 +41,7 @@ fn recipients_with_a_result_do_not_count_as_queued() {
     world.schedule.finish(ticket, Some(rest(Recipients::One(2), world.now)), world.now);
     assert_eq!(world.schedule.unknown_recipients(&"a.test".into()).0, 1);
     world.advance(Duration::from_secs(1));
-    let AfterJob::Deliver(ticket) = world.schedule.take_next(&permit, 1, world.now) else {
-        panic!()
-    };
+    let ticket = world.schedule.take_next(&permit, 1, world.now).unwrap();
     world.deferred(&permit, ticket, Duration::from_mins(5));
     assert_eq!(world.schedule.unknown_recipients(&"a.test".into()).0, 0, "a deferral is one");
 }

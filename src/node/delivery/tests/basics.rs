@@ -29,21 +29,14 @@ async fn large_messages_come_from_the_disk_in_pieces() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn messages_in_turn_share_a_connection_and_it_is_closed_when_idle() {
+async fn a_connection_is_closed_as_soon_as_nothing_is_due() {
     let server = CustomerServer::start(Manners::default()).await;
     let world = World::new(&[("acme.test", server.address.to_string())]).await;
-    for n in 1..=20 {
+    for n in 1..=5 {
         world.send(&["a@acme.test"], "text\r\n").await;
-        wait_until("it is taken", || server.taken() == n).await;
+        wait_until("the client quits", || server.seen.lock().quits == n).await;
     }
-    world.empty().await;
-    let counts = || {
-        let seen = server.seen.lock();
-        (seen.connections, seen.quits)
-    };
-    wait_until("all are closed", || counts().0 == counts().1).await;
-    // A message may arrive before the reply to the previous one.
-    assert!(counts().0 < 5, "{} connections for 20 messages", counts().0);
+    assert_eq!((server.taken(), server.seen.lock().connections), (5, 5));
 }
 
 #[tokio::test(flavor = "multi_thread")]

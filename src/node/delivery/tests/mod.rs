@@ -74,7 +74,6 @@ fn limits() -> Limits {
     Limits {
         probe_pause_min: Duration::from_millis(60),
         probe_pause_max: Duration::from_millis(120),
-        connection_idle_timeout: Duration::from_millis(300),
         shutdown_timeout: Duration::from_millis(3000),
         reply_timeout: Duration::from_millis(5000),
         dns_timeout: Duration::from_millis(300),

@@ -217,12 +217,13 @@ async fn an_operator_has_waiting_mail_tried_now() {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn a_new_route_takes_effect_on_connections_that_are_open() {
-    let old = CustomerServer::start(Manners::default()).await;
+    let slow = Manners { pause: Duration::from_millis(400), ..Manners::default() };
+    let old = CustomerServer::start(slow).await;
     let new = CustomerServer::start(Manners::default()).await;
-    let bounds = Limits { connection_idle_timeout: Duration::from_millis(60_000), ..limits() };
-    let mut world = World::with(&[("acme.test", old.address.to_string())], bounds).await;
+    let mut world = World::new(&[("acme.test", old.address.to_string())]).await;
+    world.set("delivery.connections_max", "1").await;
     world.send(&["a@acme.test"], "text\r\n").await;
-    wait_until("the old one takes it", || old.taken() == 1).await;
+    wait_until("it is offered", || !old.seen.lock().offered.is_empty()).await;
     let route = Some(new.address.to_string().parse().unwrap());
     let change = mxfleet_cluster::DomainChange { route, ..Default::default() };
     world.propose(Command::Domain(DomainCommand::Set { name: "acme.test".into(), change })).await;

@@ -26,22 +26,12 @@ async fn queued_mail_is_delivered_after_a_restart() {
 async fn shutdown_finishes_running_transactions_and_sends_quit() {
     let slow = Manners { pause: Duration::from_millis(400), ..Manners::default() };
     let server = CustomerServer::start(slow).await;
-    let idle = CustomerServer::start(Manners::default()).await;
-    let routes =
-        [("slow.test", server.address.to_string()), ("idle.test", idle.address.to_string())];
-    let mut world = World::with(
-        &routes,
-        Limits { connection_idle_timeout: Duration::from_millis(60_000), ..limits() },
-    )
-    .await;
-    world.send(&["a@idle.test"], "text\r\n").await;
-    wait_until("it is taken", || idle.taken() == 1).await;
+    let mut world = World::new(&[("slow.test", server.address.to_string())]).await;
     world.send(&["a@slow.test"], "text\r\n").await;
     wait_until("it is offered", || !server.seen.lock().offered.is_empty()).await;
     world.stop().await;
     assert_eq!((server.taken(), world.spool.stats().messages), (1, 0));
-    let quits = |server: &CustomerServer| server.seen.lock().quits;
-    assert_eq!((quits(&server), quits(&idle)), (1, 1));
+    assert_eq!(server.seen.lock().quits, 1);
 }
 
 #[tokio::test(flavor = "multi_thread")]

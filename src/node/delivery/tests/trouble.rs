@@ -15,8 +15,7 @@ async fn one_server_that_hangs_delays_no_other_destination() {
     routes.push(("slow.test", slow.address.to_string()));
     let bounds = Limits {
         outbound_connections_max: 10,
-        // Neither an idle connection nor the slow server must be waited for.
-        connection_idle_timeout: Duration::from_hours(1),
+        // The slow server must not be waited for.
         reply_timeout: Duration::from_hours(1),
         shutdown_timeout: Duration::from_millis(100),
         ..limits()

@@ -3,6 +3,7 @@
 use std::net::IpAddr;
 
 use super::guide::{Guide, GuideInputs, Instruction};
+use super::servers::deliver_backlogs_at_once;
 use crate::probe::Obstacle::{Address, Authentication, Connection, Later};
 
 /// Returns the setup guide for cPanel. See "Email Routing", "Exim Configuration Manager" and
@@ -34,6 +35,9 @@ pub(super) fn cpanel(values: GuideInputs<'_>) -> Guide {
              our hosts to \"Backup MX hosts\" on the tab \"Access Lists\".",
         )
         .solves(&[Address, Later, Connection]),
+        deliver_backlogs_at_once(
+            "In the Advanced Editor of the Exim Configuration Manager, set this option:",
+        ),
         Instruction::new(
             "If you use greylisting: do not delay us",
             "In WHM, go to Email > Greylisting, and add our addresses to \"Trusted Hosts\".",

@@ -101,6 +101,17 @@ pub(super) fn postfix(values: GuideInputs<'_>) -> Guide {
     Guide::new("postfix", "Postfix", steps)
 }
 
+/// Returns the step that lifts Exim's limit on the messages that one connection delivers at once.
+/// `how` is the sentence that tells where the setting goes.
+pub(super) fn deliver_backlogs_at_once(how: &str) -> Instruction {
+    let text = format!(
+        "After an outage, we send many messages over one connection. By default, Exim leaves all \
+         but the first few for its next queue run. {how}"
+    );
+    Instruction::new("Deliver waiting mail at once", &text)
+        .lines(["smtp_accept_queue_per_connection = 0"])
+}
+
 /// Returns the setup guide for Exim. The fleet is exempted by a condition in each affected ACL
 /// statement, so the order of the statements does not matter.
 pub(super) fn exim(values: GuideInputs<'_>) -> Guide {
@@ -123,6 +134,7 @@ pub(super) fn exim(values: GuideInputs<'_>) -> Guide {
         )
         .lines(["!hosts = /etc/exim4/mail-relay-hosts"])
         .solves(&[Authentication, Address, Later]),
+        deliver_backlogs_at_once("Add this line to the main section of the configuration:"),
         fail2ban(values, "exim", "Do the same for the jail exim-spam, if it is enabled."),
         Instruction::new(
             "If you use greylistd: do not delay us",

@@ -156,7 +156,7 @@ impl Scenario {
             let queue = &self.world.deliveries;
             let running: u32 =
                 queue.with_schedule(|all| schedule::summary(all).map(|row| row.running).sum());
-            let busy = queue.busy_connections();
+            let busy = queue.with_schedule(|all| all.counts().connections);
             let silent = self.activity.silent();
             quiet = if running as usize == silent && busy == silent { quiet + 1 } else { 0 };
         }

@@ -233,7 +233,7 @@ async fn draft(
     let mut incidents = state.incidents().open(admin.now());
     incidents.retain(|incident| incident.customer == id);
     if kind == NotificationKind::Incident && !incidents.is_empty() {
-        return Ok((incident_notification(state, customer, &incidents), None));
+        return Ok((incident_notification(state, customer, &incidents, false), None));
     }
     let domain = state.domains().of_customer(id).next();
     let facts = example(kind, domain.map_or("customer.example", |row| &row.name));

@@ -48,7 +48,12 @@ impl ServerCheck {
     pub async fn check(&self, destination: &Destination) -> Finding {
         let since = wall_time();
         let fails = |failure: &Failure, reply| {
-            Finding::Fails(ServerProblem { kind: problem_kind(failure), since, reply })
+            Finding::Fails(ServerProblem {
+                kind: problem_kind(failure),
+                since,
+                is_partial: false,
+                reply,
+            })
         };
         let hops = match self.router.hops(destination).await {
             Ok(hops) => hops,

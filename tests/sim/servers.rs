@@ -209,10 +209,6 @@ impl Session {
                     (sender, recipients) = (None, Vec::new());
                     self.reply(Stage::Ehlo, "250-mail.test\r\n250 PIPELINING", || ()).await?
                 }
-                // The control envelope has no text, and so no number.
-                ("MAIL", None) if address.starts_with("postmaster@") => {
-                    self.reply(Stage::Mail, "250 2.1.0 Ok", || sender = Some(usize::MAX)).await?
-                }
                 ("MAIL", None) => {
                     began = history::now();
                     let accept = || sender = Some(oracle::number_of(&address));

@@ -73,7 +73,12 @@ fn reports(version: u64) -> [Command; 3] {
     let is_known = Some(true);
     let answer = RecipientObservation::Answered { address, is_known, version, at, reply: reply() };
     let all = RecipientObservation::CatchAll { domain: domain(), is_catch_all: true, version, at };
-    let problem = ServerProblem { kind: ProblemKind::Down, since: at - HOUR, reply: reply() };
+    let problem = ServerProblem {
+        is_partial: false,
+        kind: ProblemKind::Down,
+        since: at - HOUR,
+        reply: reply(),
+    };
     let reports = vec![ServerReport { domain: domain(), finding: Finding::Fails(problem) }];
     [
         Command::Observations { observations: vec![answer] },

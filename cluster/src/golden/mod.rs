@@ -356,7 +356,12 @@ fn certificates() -> Vec<Command> {
 fn incidents() -> Vec<Command> {
     let (domain, customer) = ("acme.test".to_owned(), "acme".to_owned());
     let reply = "connection refused".to_owned();
-    let problem = ServerProblem { kind: ProblemKind::Down, since: at_ms(1_700_000_000_000), reply };
+    let problem = ServerProblem {
+        is_partial: false,
+        kind: ProblemKind::Down,
+        since: at_ms(1_700_000_000_000),
+        reply,
+    };
     let reports = vec![
         ServerReport { domain: domain.clone(), finding: Finding::Fails(problem) },
         ServerReport { domain: "else.test".to_owned(), finding: Finding::Works { at: at_ms(7) } },
@@ -369,7 +374,11 @@ fn incidents() -> Vec<Command> {
         |window| IncidentCommand::SetMaintenance { domains: vec![domain.clone()], window };
     let commands = vec![
         IncidentCommand::Report { host: 1, servers: 7, reports },
-        IncidentCommand::Notified { customer, started: vec![domain.clone()], ended: Vec::new() },
+        IncidentCommand::Notified {
+            customer,
+            started: vec![(domain.clone(), crate::IncidentNotice::AllMail)],
+            ended: Vec::new(),
+        },
         maintenance(Some(window)),
     ];
     commands.into_iter().map(Command::Incident).collect()

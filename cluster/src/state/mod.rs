@@ -81,9 +81,9 @@ pub use hosts::{
 };
 pub(crate) use hosts::{Hash, PeerMembership, TOKEN_LIFE_MAX};
 pub use incidents::{
-    Cause, Detour, Finding, Incident, IncidentCommand, IncidentNotifications, IncidentsView,
-    MaintenanceWindow, OUTAGE_RETENTION_DAYS, Outage, OutagesView, OwnReport, ProblemKind,
-    ServerProblem, ServerReport, WaitedMail,
+    Cause, Detour, Finding, Incident, IncidentCommand, IncidentNotice, IncidentNotifications,
+    IncidentsView, MaintenanceWindow, OUTAGE_RETENTION_DAYS, Outage, OutagesView, OwnReport,
+    ProblemKind, ServerProblem, ServerReport, WaitedMail,
 };
 pub use links::{LinkCommand, LinkRequest, LinksView};
 pub use losses::{LossCommand, Losses};

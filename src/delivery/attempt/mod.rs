@@ -13,8 +13,7 @@ use mxfleet_base::system::clock::micros;
 use mxfleet_base::telemetry::delivery_log::Delays;
 use mxfleet_spool::{EntryId, Outcome, Queued};
 
-use crate::health::RejectionContext;
-use crate::verdict::{ControlOutcome, DeferralScope, FailureContext, Verdict, judge};
+use crate::verdict::{DeferralScope, FailureContext, Verdict, judge};
 
 pub use form::MessageForm;
 pub use message::LoadedMessage;
@@ -34,15 +33,6 @@ pub struct Attempt {
     pub domain: Option<Arc<str>>,
     /// Whether the server sends DSNs itself (RFC 3461).
     pub offers_dsn: bool,
-    /// Whether the server is the smarthost.
-    pub is_smarthost: bool,
-    /// What was known about the server before this attempt. Later knowledge would mislead: a
-    /// delivery on another connection may follow a repair of the server that came too late for this
-    /// attempt.
-    pub(crate) standing: RejectionContext,
-    /// How the server answered the control envelope, a neutral MAIL and RCPT that shows whether it
-    /// refuses this relay.
-    pub control: Option<ControlOutcome>,
     /// How long each step of the attempt took.
     pub delays: Delays,
 }
@@ -51,17 +41,7 @@ impl Attempt {
     /// Creates an attempt in which no server was contacted, for a message of this age.
     pub(crate) fn without_server(id: EntryId, message: Arc<LoadedMessage>, age: Duration) -> Self {
         let delays = Delays { due_us: micros(age), ..Delays::default() };
-        Self {
-            id,
-            message,
-            relay: None,
-            domain: None,
-            offers_dsn: false,
-            is_smarthost: false,
-            standing: RejectionContext::default(),
-            control: None,
-            delays,
-        }
+        Self { id, message, relay: None, domain: None, offers_dsn: false, delays }
     }
 }
 
@@ -116,13 +96,10 @@ impl RecipientResult {
         self.verdict.failure().is_some_and(Failure::ends_connection)
     }
 
-    /// Returns whether the other recipients must wait for the next attempt, because the server
-    /// rejects this relay, or has timed out and could do so for each of them.
-    fn stops_others(&self, control: Option<ControlOutcome>) -> bool {
-        let is_timeout = self.verdict.failure().is_some_and(|it| it.cause == Cause::Timeout);
-        is_timeout
-            || (self.verdict.scope() == Some(DeferralScope::Relay)
-                && control == Some(ControlOutcome::Refused))
+    /// Returns whether the other recipients must wait for the next attempt, because the server has
+    /// timed out and could do so for each of them.
+    fn stops_others(&self) -> bool {
+        self.verdict.failure().is_some_and(|failure| failure.cause == Cause::Timeout)
     }
 }
 

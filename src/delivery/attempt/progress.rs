@@ -4,7 +4,7 @@
 use std::collections::BTreeSet;
 
 use super::{AttemptResults, MessageForm, RecipientResult};
-use crate::verdict::{ControlOutcome, DeferralScope};
+use crate::verdict::DeferralScope;
 
 /// The most servers that may reject this relay before the attempt ends.
 const REJECTIONS_MAX: u32 = 2;
@@ -98,11 +98,7 @@ impl Progress {
     }
 
     /// Records the results of a transaction, and decides how the attempt continues.
-    pub fn advance(
-        &mut self,
-        judged: &AttemptResults,
-        control: Option<ControlOutcome>,
-    ) -> NextStep {
+    pub fn advance(&mut self, judged: &AttemptResults) -> NextStep {
         self.server.recipients_max = recipients_max(judged).or(self.server.recipients_max);
         let mut rejects_relay = false;
         for RecipientResult { recipient, verdict, .. } in &judged.results {
@@ -113,23 +109,19 @@ impl Progress {
                 Some(DeferralScope::Unsupported) => {}
                 Some(scope) => {
                     self.deferred.insert(*recipient);
-                    rejects_relay |= matches!(
-                        scope,
-                        DeferralScope::Relay
-                            | DeferralScope::Unclear
-                            | DeferralScope::Authentication
-                    );
+                    rejects_relay |=
+                        matches!(scope, DeferralScope::Relay | DeferralScope::Authentication);
                 }
             }
         }
         self.rejections += u32::from(rejects_relay);
-        let step = self.step(judged, control);
+        let step = self.step(judged);
         let skips = self.server.has_skipped && !judged.untried.is_empty();
         self.left.clone_from(if skips { &judged.untried } else { &self.open });
         step
     }
 
-    fn step(&mut self, judged: &AttemptResults, control: Option<ControlOutcome>) -> NextStep {
+    fn step(&mut self, judged: &AttemptResults) -> NextStep {
         let AttemptResults { results, untried, .. } = judged;
         let is_open = |result: &RecipientResult| result.verdict.may_try_next_server();
         if self.open.is_empty() || results.iter().any(RecipientResult::is_unconfirmed) {
@@ -141,7 +133,7 @@ impl Progress {
         self.server.hang_ups = before + u32::from(has_hung_up);
         let is_about_recipients = (has_hung_up || !has_final)
             && self.server.hang_ups < HANG_UPS_MAX
-            && !results.iter().any(|result| result.stops_others(control));
+            && !results.iter().any(RecipientResult::stops_others);
         if !untried.is_empty() && is_about_recipients {
             self.server.has_skipped = true;
             return NextStep::SameServer;
@@ -177,7 +169,7 @@ mod tests {
         let after = |codes: &[u16], untried: &[u32]| {
             let all: Vec<u32> = (0..).take(codes.len() + untried.len()).collect();
             let mut progress = Progress::new(&all, |_| 0);
-            let step = progress.advance(&replies(codes, untried), None);
+            let step = progress.advance(&replies(codes, untried));
             (step, progress.recipients(usize::from(step == NextServer)).0.to_vec())
         };
         assert_eq!(after(&[250], &[]), (Finish, vec![]));
@@ -195,7 +187,7 @@ mod tests {
         let mut progress = Progress::new(&[0, 1, 2, 3, 4, 5, 6], |_| 0);
         let steps = [(); 5].map(|()| {
             let untried = progress.recipients(0).0[1..].to_vec();
-            progress.advance(&replies(&[421], &untried), None)
+            progress.advance(&replies(&[421], &untried))
         });
         assert_eq!(steps, [SameServer, SameServer, SameServer, SameServer, NextServer]);
     }
@@ -203,7 +195,7 @@ mod tests {
     #[test]
     fn the_next_server_gets_all_recipients_if_the_first_one_is_gone_after_a_hang_up() {
         let mut progress = Progress::new(&[0, 1], |_| 0);
-        assert_eq!(progress.advance(&replies(&[421], &[1]), None), SameServer);
+        assert_eq!(progress.advance(&replies(&[421], &[1])), SameServer);
         assert_eq!(progress.recipients(0).0, [1]);
         assert_eq!(progress.recipients(1).0, [0, 1]);
     }
@@ -213,6 +205,6 @@ mod tests {
         let mut lost = replies(&[451], &[]);
         let failure = Failure::broken(Stage::FinalDot, Cause::Closed, "lost connection");
         lost.results.push(RecipientResult::new(1, judge(failure, &FailureContext::NONE)));
-        assert_eq!(Progress::new(&[0, 1], |_| 0).advance(&lost, None), Finish);
+        assert_eq!(Progress::new(&[0, 1], |_| 0).advance(&lost), Finish);
     }
 }

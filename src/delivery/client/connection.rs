@@ -24,6 +24,7 @@ use super::introduce::{ForwardedClient, require_xclient};
 use super::wire::Wire;
 use super::{Client, Hop, OutgoingMessage, Text};
 use crate::health::Workarounds;
+use crate::verdict::HopRole;
 
 /// An open connection to one server.
 #[derive(Debug)]
@@ -134,24 +135,6 @@ impl Connection {
         self.verify_from(None, recipient).await
     }
 
-    /// Asks whether the server accepts mail for `recipient` from the postmaster of this host.
-    /// Reconnects if necessary.
-    pub(crate) async fn verify_as_postmaster(&mut self, recipient: &Address) -> Response {
-        let sender = Address::parse(&format!("postmaster@{}", self.client.hostname), false).ok();
-        self.cancel_plan();
-        if self.is_usable() {
-            let response = self.verify_from(sender.clone(), recipient).await;
-            if response != Response::NotTried {
-                return response;
-            }
-        }
-        self.send_quit().await;
-        match self.try_reopen(self.workarounds).await {
-            Ok(()) => self.verify_from(sender, recipient).await,
-            Err(failure) => Response::Failed(failure),
-        }
-    }
-
     /// Asks whether the server accepts mail for `recipient` from `sender`, without sending a
     /// message.
     pub(super) async fn verify_from(
@@ -233,9 +216,15 @@ impl Connection {
         self.capabilities.dsn
     }
 
-    /// Returns whether the server is the smarthost from the setting `delivery.smarthost`.
-    pub fn is_smarthost(&self) -> bool {
-        self.hop.is_smarthost
+    /// Returns whom the rejections on this connection concern.
+    pub(crate) fn role(&self) -> HopRole {
+        if self.hop.is_smarthost {
+            HopRole::Smarthost
+        } else if self.has_forwarded_client() {
+            HopRole::SeesClient
+        } else {
+            HopRole::Server
+        }
     }
 
     /// Sends QUIT and closes the connection, without waiting long. Returns whether the server

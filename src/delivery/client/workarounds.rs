@@ -109,9 +109,11 @@ pub(crate) fn objects_to_pipelining(reply: &Reply) -> bool {
 }
 
 /// Returns whether a rejection may be about the parameters of MAIL or RCPT. A rejection of the
-/// address has a status code X.1.X instead.
+/// address has a status code X.1.X instead, or names the address, as Postfix does with
+/// `504 5.5.2 Sender address rejected`.
 pub(crate) fn is_about_parameters(reply: &Reply) -> bool {
-    let is_address = matches!(reply.enhanced, Some(Enhanced(_, 1, _)));
+    let is_address =
+        matches!(reply.enhanced, Some(Enhanced(_, 1, _))) || mentions(reply, &["address"]);
     match reply.code {
         555 => true,
         500..=504 => !is_address,

@@ -3,8 +3,7 @@
 //!
 //! | File | For each | What | What follows |
 //! | --- | --- | --- | --- |
-//! | `relay.rs` | domain | Accepted and rejected senders | Rule 8, an incident |
-//! | `recipients.rs` | domain | Refused recipients, slow messages | An incident |
+//! | `recipients.rs` | domain | Deliveries, refusals, slow messages | Rule 4, an incident |
 //! | `uncounted.rs` | domain | Rejections that do not count | A line in `domain show` |
 //! | `unknown.rs` | domain | Results for unknown recipients | Guesses are deferred at RCPT |
 //! | `addresses.rs` | address | Failed connections | Another address is tried first |
@@ -15,9 +14,9 @@
 
 mod addresses;
 mod recipients;
-mod relay;
 mod saved;
 mod streak;
+mod symptom;
 mod uncounted;
 mod unknown;
 mod workarounds;
@@ -26,7 +25,7 @@ use std::collections::{BTreeMap, BTreeSet, HashMap};
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
-use mxfleet_base::smtp::{Address, Failure};
+use mxfleet_base::smtp::Failure;
 use mxfleet_cluster::duration::days;
 use mxfleet_cluster::{Finding, ServerProblem, UnixTime};
 use mxfleet_spool::EntryId;
@@ -34,16 +33,16 @@ use parking_lot::{Mutex, MutexGuard};
 
 use self::addresses::FailedAddresses;
 use self::recipients::RecipientHistory;
-pub(crate) use self::relay::RejectionContext;
-use self::relay::RelayHistory;
 use self::saved::WorkaroundStore;
+use self::streak::Evidence;
 use self::uncounted::UncountedRejections;
 use self::unknown::UnknownResults;
 use self::workarounds::WorkaroundCache;
 use crate::verdict::{Reason, Verdict};
 
 pub use recipients::Observation;
-pub(crate) use recipients::{problem_kind, suspected_problem};
+pub use symptom::Symptom;
+pub(crate) use symptom::problem_kind;
 pub use uncounted::Wording;
 pub use workarounds::{ServerName, Workarounds};
 
@@ -66,10 +65,7 @@ pub struct ServerHealth {
 
 #[derive(Debug, Default)]
 struct DomainHistory {
-    /// When the first reply of the domain's server was recorded.
-    first_at: UnixTime,
     last_at: UnixTime,
-    relay: RelayHistory,
     recipients: RecipientHistory,
     uncounted: UncountedRejections,
     unknown: UnknownResults,
@@ -84,51 +80,38 @@ impl DomainHistory {
 }
 
 impl ServerHealth {
-    /// Returns what the earlier replies of a domain's server mean for a rejection of `sender`, on a
-    /// connection that was opened at `connected_at`.
-    pub(crate) fn rejection_context(
-        &self,
-        domain: &str,
-        sender: Option<&Address>,
-        connected_at: UnixTime,
-    ) -> RejectionContext {
-        self.domains.lock().get(domain).map_or_else(RejectionContext::default, |row| {
-            RejectionContext {
-                watched_since: Some(row.first_at),
-                ..row.relay.rejection_context(sender, connected_at)
-            }
-        })
+    /// Returns when this host last delivered to a domain, if that is known.
+    pub(crate) fn last_delivery_at(&self, domain: &str) -> Option<UnixTime> {
+        self.domains.lock().get(domain)?.recipients.accepted_at
     }
 
-    /// Returns whether the server of a domain rejects this relay.
-    pub(crate) fn is_rejecting(&self, domain: &str) -> bool {
-        self.domains.lock().get(domain).is_some_and(|row| row.relay.problem().is_some())
+    /// Returns the rejection or the reported problem for which mail of a domain waits, even if it
+    /// has not lasted long.
+    pub(crate) fn obstacle(&self, domain: &str) -> Option<ServerProblem> {
+        let domains = self.domains.lock();
+        let streak = domains.get(domain)?.recipients.refused.as_ref()?;
+        let is_certain = streak.is_reported || streak.evidence >= Evidence::Relay;
+        (is_certain && !streak.waiting.is_empty()).then(|| streak.problem())
     }
 
-    /// Tries to make the rejected message `id` the one that is retried early to probe the server.
-    /// Returns its pause, within `bounds`; `None` if another message is the probe.
-    pub(crate) fn claim_probe(
-        &self,
-        domain: &str,
-        id: EntryId,
-        bounds: (Duration, Duration),
-        now: UnixTime,
-    ) -> Option<Duration> {
-        self.domains.lock().get_mut(domain)?.relay.claim_probe(id, bounds, now)
+    /// Returns the messages that wait because the server of a domain has refused them.
+    pub fn refused_messages(&self, domain: &str) -> BTreeSet<EntryId> {
+        let domains = self.domains.lock();
+        let streak = domains.get(domain).and_then(|row| row.recipients.refused.as_ref());
+        streak.into_iter().flat_map(|streak| streak.waiting.keys()).map(|(id, _)| *id).collect()
     }
 
-    /// Records how an attempt ended for a recipient, after all servers were tried.
-    pub fn observe(&self, domain: &str, seen: &Observation<'_>, now: UnixTime) {
+    /// Records how an attempt ended for a recipient, after all servers were tried. Returns whether
+    /// the waiting mail of the domain should be retried, because its server accepts mail again.
+    pub fn observe(&self, domain: &str, seen: &Observation<'_>, now: UnixTime) -> bool {
         let is_counted = matches!(seen.verdict, Verdict::Fail { reason: Reason::UnknownUser, .. });
         let rejection = seen.verdict.failure().and_then(Failure::rejection_of_recipient);
         self.change(domain, now, |row| {
-            let is_credible = seen.is_reputable || row.relay.has_accepted(seen.sender);
-            row.recipients.record(seen, is_credible, now);
-            row.relay.record(seen, now);
             if let Some(reply) = rejection.filter(|_| !is_counted) {
                 row.uncounted.record(reply, now);
             }
-        });
+            row.recipients.record(seen, now)
+        })
     }
 
     /// Records how an attempt ended for a recipient that was unknown when its mail was accepted.
@@ -154,15 +137,6 @@ impl ServerHealth {
         self.domains.lock().get(domain).map_or(UnixTime::EPOCH, |row| row.last_at)
     }
 
-    /// Returns the domains whose servers reject this relay, each with its problem.
-    pub fn rejecting_domains(&self) -> HashMap<String, ServerProblem> {
-        let domains = self.domains.lock();
-        let rejecting = |(domain, row): (&String, &DomainHistory)| {
-            row.relay.problem().map(|problem| (domain.clone(), problem))
-        };
-        domains.iter().filter_map(rejecting).collect()
-    }
-
     /// Returns a finding for each domain whose server has worked recently, or has refused
     /// recipients or been slow for at least `after`. `frozen` has the domains whose servers the
     /// fleet knows to reject valid recipients.
@@ -179,11 +153,26 @@ impl ServerHealth {
         self.domains.lock().iter().filter_map(finding).collect()
     }
 
+    /// Forgets the refusals that no mail waits for any longer, because it has moved, expired or
+    /// been deleted at least `after` ago.
+    pub(crate) fn forget_departed(
+        &self,
+        is_queued: impl Fn(EntryId) -> bool,
+        after: Duration,
+        now: UnixTime,
+    ) {
+        for row in self.domains.lock().values_mut() {
+            row.recipients.refused.take_if(|streak| {
+                streak.forget_departed(&is_queued, after, now);
+                streak.is_over(now)
+            });
+        }
+    }
+
     /// Forgets that a domain's server has rejected this relay or refused recipients.
     pub fn forget_problem(&self, domain: &str) {
         if let Some(row) = self.domains.lock().get_mut(domain) {
-            row.relay.forget_rejections();
-            row.recipients.forget_refusals();
+            row.recipients.refused = None;
         }
     }
 
@@ -197,7 +186,6 @@ impl ServerHealth {
     pub fn expire(&self, now: UnixTime) {
         let oldest = now - FORGET_AFTER;
         self.domains.lock().retain(|_, row| {
-            row.relay.forget_before(oldest);
             row.uncounted.forget_before(oldest);
             row.last_at > oldest && !row.is_in_future(now)
         });
@@ -212,10 +200,9 @@ impl ServerHealth {
         let mut domains = self.domains.lock();
         let row = match domains.get_mut(domain).filter(|row| !row.is_in_future(now)) {
             Some(row) => row,
-            None => domains
-                .entry(domain.to_owned())
-                .insert_entry(DomainHistory { first_at: now, ..DomainHistory::default() })
-                .into_mut(),
+            None => {
+                domains.entry(domain.to_owned()).insert_entry(DomainHistory::default()).into_mut()
+            }
         };
         row.last_at = now;
         change(row)
@@ -257,10 +244,12 @@ mod tests {
     #[test]
     fn a_history_begins_anew_when_the_clock_is_set_back() {
         let (health, now) = (ServerHealth::default(), UnixTime::EPOCH + days(100));
-        let first_at = |time| health.change("a.test", time, |row| row.first_at);
-        let ahead = first_at(now + days(40));
-        assert_eq!(first_at(ahead - Duration::from_secs(1)), ahead);
-        assert_eq!(first_at(now), now);
+        let last_delivery = |time| {
+            health.change("a.test", time, |row| *row.recipients.accepted_at.get_or_insert(time))
+        };
+        let ahead = last_delivery(now + days(40));
+        assert_eq!(last_delivery(ahead - Duration::from_secs(1)), ahead);
+        assert_eq!(last_delivery(now), now);
         health.expire(now - days(1));
         assert_eq!(health.last_reply_at("a.test"), UnixTime::EPOCH);
     }

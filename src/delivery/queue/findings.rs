@@ -18,12 +18,15 @@ impl QueueManager {
         let now = wall_time();
         let frozen = state.blacklist().frozen(now).filter(|row| row.signs > 0);
         let frozen: BTreeSet<&str> = frozen.map(|row| row.domain).collect();
+        self.health().forget_departed(|id| self.spool().owns(id), after, now);
         let mut found = self.health().findings(&frozen, after, now);
-        add_problems(&mut found, self.problems(state, after, now), after, now);
+        // A server that is down keeps all mail waiting, so that overrides other findings.
+        let down = self.problems(state, after, now).into_iter();
+        found.extend(down.map(|(domain, problem)| (domain, Finding::Fails(problem))));
         found
     }
 
-    /// Returns the domains with queued mail whose servers reject this relay, or have failed several
+    /// Returns the domains with queued mail whose servers have failed several
     /// probes that span the time `after`. The time since the last probe does not count, because a
     /// server may be back long before its next probe.
     fn problems(
@@ -32,39 +35,20 @@ impl QueueManager {
         after: Duration,
         wall_time: UnixTime,
     ) -> Vec<(String, ServerProblem)> {
-        let (mut rejecting, now) = (self.health().rejecting_domains(), clock::now());
+        let now = clock::now();
         self.with_schedule(|schedule| {
             let queued = schedule::summary(schedule).filter(|row| row.messages > 0);
             let problems = queued.filter_map(|row| {
                 let domain = row.destination.row(state).and(row.destination.relayed_domain())?;
-                let problem = rejecting.remove(domain).or_else(|| {
-                    let failing =
-                        row.failing.filter(|it| it.dead && it.last_at - it.since >= after)?;
-                    let since = wall_time - now.saturating_duration_since(failing.since);
-                    let kind = problem_kind(&failing.failure);
-                    Some(ServerProblem { kind, since, reply: failing.error })
-                });
-                Some((domain.to_owned(), problem?))
+                let failing = row.failing.filter(|it| it.dead && it.last_at - it.since >= after)?;
+                let since = wall_time - now.saturating_duration_since(failing.since);
+                let kind = problem_kind(&failing.failure);
+                let problem =
+                    ServerProblem { kind, since, is_partial: false, reply: failing.error };
+                Some((domain.to_owned(), problem))
             });
             problems.collect()
         })
-    }
-}
-
-/// Adds problems that keep all mail of a domain waiting to `found`, where they override other
-/// findings. A problem younger than `after` only removes the finding.
-pub fn add_problems(
-    found: &mut BTreeMap<String, Finding>,
-    problems: Vec<(String, ServerProblem)>,
-    after: Duration,
-    now: UnixTime,
-) {
-    for (domain, problem) in problems {
-        if problem.since + after <= now {
-            found.insert(domain, Finding::Fails(problem));
-        } else {
-            found.remove(&domain); // it may be over soon, so nothing is known
-        }
     }
 }
 

@@ -5,7 +5,7 @@ mod findings;
 mod text;
 mod view;
 
-pub use findings::{StallDetector, add_problems};
+pub use findings::StallDetector;
 pub use text::TextPart;
 pub use view::{
     DestinationState, DestinationView, EntryView, QueueGauges, QueueSummary, RecipientStatus,

@@ -296,14 +296,16 @@ impl QueueManager {
             let wanted = schedule::summary_where(schedule, is_wanted);
             wanted.map(|summary| view(summary, now, &timeline, after)).collect()
         });
-        let (mut rejecting, state) = (self.health().rejecting_domains(), self.state());
+        let state = self.state();
         for view in &mut found {
             let to = view.destination();
             if to.has_new_owner(&state) {
                 (view.domain, view.state) = (to.to_string(), DestinationState::Failing);
                 view.error = Some(RouteFailure::EarlierOwner(to.domain().into()).to_string());
             } else if view.messages > 0
-                && let Some(ServerProblem { kind, since, reply }) = rejecting.remove(&view.domain)
+                && view.error.is_none()
+                && let Some(ServerProblem { kind, since, reply, .. }) =
+                    self.health().obstacle(&view.domain)
             {
                 let is_rejected = kind == ProblemKind::RejectsRelay;
                 view.state = if is_rejected {

@@ -197,16 +197,6 @@ impl<I: Id> Schedule<I> {
         record(self, permit, answered, now);
     }
 
-    /// Makes the jobs of this destination due that were deferred by
-    /// [`DeferredBy::Server`](super::DeferredBy).
-    pub(crate) fn unblock(&mut self, permit: &Permit, now: Instant) {
-        let now = self.epoch.floor(now);
-        if let Some(destination) = self.jobs.destinations.get_mut(permit.number) {
-            destination.wake_blocked(&mut self.jobs.slab, now);
-        }
-        self.update(permit.number, now);
-    }
-
     /// Records that the server cannot be reached, or does not greet. All destinations of the server
     /// may see `error`, so it must not contain the name that one of them has for the server.
     pub(crate) fn record_failure(&mut self, permit: &Permit, error: &Failure, now: Instant) {

@@ -42,7 +42,6 @@ pub(super) struct DestinationQueue {
     fresh: Heap,
     backlog: Heap,
     waiting: Heap,
-    blocked: Heap,
     age: Heap,
     /// The position in [`LANES`] of the lane that is served next.
     next_lane: usize,
@@ -84,7 +83,6 @@ impl DestinationQueue {
             fresh: Heap::new(Order::Lane(Lane::Fresh)),
             backlog: Heap::new(Order::Lane(Lane::Backlog)),
             waiting: Heap::new(Order::Lane(Lane::Waiting)),
-            blocked: Heap::new(Order::Lane(Lane::Blocked)),
             age: Heap::new(Order::Age),
             next_lane: 0,
             turns: Turns::default(),
@@ -121,7 +119,7 @@ impl DestinationQueue {
             Lane::Held => self.held += 1,
             Lane::Running | Lane::RunningToHold => self.running += 1,
             Lane::Vacant => {}
-            Lane::Fresh | Lane::Backlog | Lane::Waiting | Lane::Blocked => {
+            Lane::Fresh | Lane::Backlog | Lane::Waiting => {
                 self.lane(lane).push(slab, slot);
                 self.age.push(slab, slot);
                 return; // the heap has stored the position
@@ -197,50 +195,25 @@ impl DestinationQueue {
         count: usize,
     ) -> impl Iterator<Item = u32> {
         let due = [&self.fresh, &self.backlog].map(|lane| lane.first(slab, count));
-        let waiting = [&self.waiting, &self.blocked].map(|lane| lane.first(slab, count));
+        let waiting = self.waiting.first(slab, count);
         let is_due = move |slot: &u32| slab[*slot].due_at <= now;
-        due.into_iter().flatten().chain(waiting.into_iter().flatten().filter(is_due))
+        due.into_iter().flatten().chain(waiting.into_iter().filter(is_due))
     }
 
-    /// Returns the first job of a lane, if that job is due. Blocked jobs share the turns of waiting
-    /// jobs.
+    /// Returns the first job of a lane, if that job is due.
     fn head<K>(&self, slab: &Slab<K>, lane: Lane, now: ScheduleTime) -> Option<u32> {
         let is_due = |slot: &u32| slab[*slot].due_at <= now;
         match lane {
             Lane::Fresh => self.fresh.peek(),
-            Lane::Waiting => [&self.waiting, &self.blocked]
-                .into_iter()
-                .filter_map(Heap::peek)
-                .filter(is_due)
-                .min_by_key(|slot| slab[*slot].due_at),
+            Lane::Waiting => self.waiting.peek().filter(is_due),
             _ => self.backlog.peek(),
         }
     }
 
-    /// Makes all waiting and blocked jobs due.
+    /// Makes all waiting jobs due.
     pub(super) fn wake_all<K: Copy + Ord + Hash>(&mut self, slab: &mut Slab<K>, now: ScheduleTime) {
         let waiting = std::mem::replace(&mut self.waiting, Heap::new(Order::Lane(Lane::Waiting)));
-        self.make_due(&waiting, slab, now);
-        self.wake_blocked(slab, now);
-    }
-
-    /// Makes the jobs due that were deferred because of the server.
-    pub(super) fn wake_blocked<K: Copy + Ord + Hash>(
-        &mut self,
-        slab: &mut Slab<K>,
-        now: ScheduleTime,
-    ) {
-        let blocked = std::mem::replace(&mut self.blocked, Heap::new(Order::Lane(Lane::Blocked)));
-        self.make_due(&blocked, slab, now);
-    }
-
-    fn make_due<K: Copy + Ord + Hash>(
-        &mut self,
-        jobs: &Heap,
-        slab: &mut Slab<K>,
-        now: ScheduleTime,
-    ) {
-        for slot in jobs.iter() {
+        for slot in waiting.iter() {
             slab[slot].due_at = slab[slot].due_at.min(now);
             self.backlog.push(slab, slot);
         }
@@ -250,7 +223,7 @@ impl DestinationQueue {
     /// the destination is failing.
     pub(super) fn oldest_to_expire<K>(&self, slab: &Slab<K>, is_failing: bool) -> Option<u32> {
         let slot = self.age.peek()?;
-        let waits = matches!(slab[slot].place.lane(), Lane::Waiting | Lane::Blocked);
+        let waits = slab[slot].place.lane() == Lane::Waiting;
         (waits || is_failing).then_some(slot)
     }
 
@@ -280,16 +253,15 @@ impl DestinationQueue {
         self.fresh.len() + self.backlog.len()
     }
 
-    /// Returns when the first waiting or blocked job is due.
+    /// Returns when the first waiting job is due.
     pub(super) fn next_due<K>(&self, slab: &Slab<K>) -> Option<ScheduleTime> {
-        let heads = [&self.waiting, &self.blocked].into_iter().filter_map(Heap::peek);
-        heads.map(|slot| slab[slot].due_at).min()
+        self.waiting.peek().map(|slot| slab[slot].due_at)
     }
 
     /// Returns since when due jobs have had no attempt. The time is in the future while no job is
     /// due.
     pub(super) fn stuck_since<K>(&self, slab: &Slab<K>) -> Option<ScheduleTime> {
-        let heads = [&self.fresh, &self.backlog, &self.waiting, &self.blocked];
+        let heads = [&self.fresh, &self.backlog, &self.waiting];
         let due_at = heads.into_iter().filter_map(Heap::peek).map(|slot| slab[slot].due_at).min();
         due_at.map(|due_at| due_at.max(self.attempted_at))
     }
@@ -301,7 +273,7 @@ impl DestinationQueue {
 
     #[cfg(test)]
     pub(super) fn bytes(&self) -> usize {
-        let heaps = [&self.fresh, &self.backlog, &self.waiting, &self.blocked, &self.age];
+        let heaps = [&self.fresh, &self.backlog, &self.waiting, &self.age];
         heaps.into_iter().map(Heap::len).sum::<usize>() * size_of::<u32>()
     }
 
@@ -309,7 +281,6 @@ impl DestinationQueue {
         match lane {
             Lane::Fresh => &mut self.fresh,
             Lane::Waiting => &mut self.waiting,
-            Lane::Blocked => &mut self.blocked,
             _ => &mut self.backlog,
         }
     }

@@ -9,7 +9,7 @@ use super::time::ScheduleTime;
 /// The order of a heap, which also selects the position that a job stores for it.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(super) enum Order {
-    /// The heap holds one lane. `Waiting` and `Blocked` are ordered by due time, the other lanes by
+    /// The heap holds one lane. `Waiting` is ordered by due time, the other lanes by
     /// turn, and ties by ID.
     Lane(Lane),
     /// The heap holds all jobs of a destination that may expire, ordered by ID and thus by age.
@@ -118,7 +118,7 @@ impl Heap {
     fn key<'a, K>(&self, slab: &'a Slab<K>, slot: u32) -> (ScheduleTime, u32, &'a K) {
         let job = &slab[slot];
         match self.order {
-            Order::Lane(Lane::Waiting | Lane::Blocked) => (job.due_at, 0, &job.id),
+            Order::Lane(Lane::Waiting) => (job.due_at, 0, &job.id),
             Order::Lane(_) => (ScheduleTime::EPOCH, job.turn.number(), &job.id),
             Order::Age => (ScheduleTime::EPOCH, 0, &job.id),
         }

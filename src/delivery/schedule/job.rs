@@ -46,9 +46,6 @@ pub(super) enum Lane {
     Backlog,
     /// The job waits for the time of its next attempt.
     Waiting,
-    /// The server has rejected the job. It is due later, or as soon as the server accepts other
-    /// mail.
-    Blocked,
     /// An operator has put the job on hold.
     Held,
     /// The job is being delivered.
@@ -59,11 +56,10 @@ pub(super) enum Lane {
     Vacant,
 }
 
-const LANES: [Lane; 8] = [
+const LANES: [Lane; 7] = [
     Lane::Fresh,
     Lane::Backlog,
     Lane::Waiting,
-    Lane::Blocked,
     Lane::Held,
     Lane::Running,
     Lane::RunningToHold,

@@ -115,7 +115,6 @@ impl<I: Id> Jobs<I> {
             id: job.id,
             recipients: self.slab.recipients(slot),
             due: self.epoch.instant(job.due_at),
-            is_blocked: job.place.lane() == Lane::Blocked,
             is_reputable: job.turn.is_reputable(),
             is_separate: self.separate.contains(&slot),
         };
@@ -273,7 +272,7 @@ impl<I: Id> Jobs<I> {
         let queue = self.destinations.get(job.destination)?;
         let state = match job.place.lane() {
             Lane::Fresh | Lane::Backlog => JobState::Due,
-            Lane::Waiting | Lane::Blocked => JobState::Waiting(self.epoch.instant(job.due_at)),
+            Lane::Waiting => JobState::Waiting(self.epoch.instant(job.due_at)),
             Lane::Held => JobState::Held,
             Lane::Running | Lane::RunningToHold | Lane::Vacant => JobState::Running,
         };

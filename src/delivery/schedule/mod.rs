@@ -9,7 +9,7 @@
 //! suspend only one destination (`suspension.rs`). At first, nothing is known about the server of a
 //! destination; [`Schedule::choose_server`] reports it before the first connection is opened.
 //!
-//! **Invariant:** a job is in exactly one lane (fresh, backlog, waiting, blocked, held or running).
+//! **Invariant:** a job is in exactly one lane (fresh, backlog, waiting, held or running).
 //! A [`Ticket`] exists for each running job and for no other.
 //!
 //! **Invariant:** a server never waits for another, unless all connections of the node are in use.
@@ -181,7 +181,6 @@ impl<I: Id> Schedule<I> {
                 }
                 _ if is_repeated => (Lane::Backlog, now),
                 DeferredBy::Message => (Lane::Waiting, self.epoch.ceil(due)),
-                DeferredBy::Server => (Lane::Blocked, self.epoch.ceil(due)),
             };
             match ticket.is_separate {
                 true => self.jobs.separate.insert(ticket.slot),
@@ -203,8 +202,7 @@ impl<I: Id> Schedule<I> {
     /// Puts back a job that was started for a purpose other than its delivery. The job keeps its
     /// due time.
     pub fn restore(&mut self, ticket: Ticket<I>, now: Instant) {
-        let lane = if ticket.is_blocked { Lane::Blocked } else { Lane::Waiting };
-        self.put_back(ticket, lane, now);
+        self.put_back(ticket, Lane::Waiting, now);
     }
 
     #[expect(clippy::needless_pass_by_value, reason = "a ticket is used once")]

@@ -35,8 +35,8 @@ impl<I: Id> Schedule<I> {
     }
 
     /// Retries the matching destinations, as for ETRN, without ending the pause after an
-    /// unconfirmed delivery. During that pause, only jobs that wait for a connection or were
-    /// rejected become due.
+    /// unconfirmed delivery. During that pause, only jobs that wait for a connection are
+    /// retried.
     pub(crate) fn retry_for_client(&mut self, wanted: &Destination, now: Instant) {
         let (instant, now) = (now, self.epoch.floor(now));
         for number in self.jobs.matching_destinations(wanted) {
@@ -46,7 +46,6 @@ impl<I: Id> Schedule<I> {
                 self.retry_destination(&destination, instant);
                 continue;
             }
-            queue.wake_blocked(&mut self.jobs.slab, now);
             self.servers.probe_now(queue, now);
             self.update(number, now);
         }
@@ -78,7 +77,7 @@ impl<I: Id> Schedule<I> {
         let Some(slot) = self.jobs.find(id, destination) else { return false };
         match self.jobs.slab[slot].place.lane() {
             Lane::Held | Lane::RunningToHold => return false,
-            Lane::Waiting | Lane::Blocked => self.jobs.reschedule(slot, Lane::Backlog, now),
+            Lane::Waiting => self.jobs.reschedule(slot, Lane::Backlog, now),
             Lane::Running => self.jobs.repeat(slot),
             Lane::Fresh | Lane::Backlog | Lane::Vacant => {}
         }

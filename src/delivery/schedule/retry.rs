@@ -3,8 +3,8 @@
 use std::time::Duration;
 
 /// Returns the pause after `failures` failed attempts. The first pause is `least`, and each further
-/// failure doubles it, up to `most`. Jitter of up to 20% either way keeps messages that failed
-/// together from being retried together.
+/// failure doubles it, up to `most`. Jitter of up to 20% keeps messages that failed together
+/// from being retried together. It only lengthens a pause, because greylisting often lasts `least`.
 pub fn backoff(failures: u32, least: Duration, most: Duration, entropy: u64) -> Duration {
     // More than 20 doublings would exceed any sensible maximum pause.
     let doublings = failures.saturating_sub(1).min(20);
@@ -13,8 +13,8 @@ pub fn backoff(failures: u32, least: Duration, most: Duration, entropy: u64) -> 
     if mxfleet_base::system::simulated::wall_us().is_some() {
         return plain;
     }
-    let spread = splitmix64(entropy) % 401; // 0 ..= 400, in thousandths
-    let thousandths = u32::try_from(800 + spread).unwrap_or(1000);
+    let spread = splitmix64(entropy) % 201; // 0 ..= 200, in thousandths
+    let thousandths = u32::try_from(1000 + spread).unwrap_or(1000);
     plain.saturating_mul(thousandths) / 1000
 }
 
@@ -38,10 +38,7 @@ mod tests {
             let plain = MINUTE * plain;
             for entropy in 0..200 {
                 let pause = backoff(failures, MINUTE * 5, MINUTE * 60, entropy);
-                assert!(
-                    pause >= plain * 8 / 10 && pause <= plain * 12 / 10,
-                    "{failures} {pause:?}"
-                );
+                assert!(pause >= plain && pause <= plain * 12 / 10, "{failures} {pause:?}");
             }
         }
     }
@@ -49,15 +46,15 @@ mod tests {
     #[test]
     fn the_jitter_covers_its_whole_range() {
         let pauses: Vec<_> = (0..1000).map(|n| backoff(1, MINUTE, MINUTE, n)).collect();
-        assert!(pauses.iter().any(|p| *p < MINUTE * 81 / 100));
+        assert!(pauses.iter().any(|p| *p < MINUTE * 101 / 100));
         assert!(pauses.iter().any(|p| *p > MINUTE * 119 / 100));
         let mean = pauses.iter().sum::<Duration>() / 1000;
-        assert!(mean > MINUTE * 98 / 100 && mean < MINUTE * 102 / 100, "{mean:?}");
+        assert!(mean > MINUTE * 108 / 100 && mean < MINUTE * 112 / 100, "{mean:?}");
     }
 
     #[test]
     fn a_maximum_below_the_minimum_is_ignored() {
-        assert!(backoff(9, MINUTE, Duration::ZERO, 1) >= MINUTE * 8 / 10);
+        assert!(backoff(9, MINUTE, Duration::ZERO, 1) >= MINUTE);
     }
 
     #[test]

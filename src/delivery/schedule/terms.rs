@@ -100,8 +100,6 @@ pub struct Ticket<I> {
     pub recipients: Recipients,
     /// The time at which the job became due.
     pub due: Instant,
-    /// Whether the job was last deferred with [`DeferredBy::Server`].
-    pub(crate) is_blocked: bool,
     /// Whether each mailbox needs an SMTP transaction of its own. The job keeps this flag for its
     /// next attempt.
     pub(crate) is_separate: bool,
@@ -121,11 +119,8 @@ pub struct DeferredJob {
 /// Why a message was deferred.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum DeferredBy {
-    /// The cause is the message or its recipients. The message keeps its retry time, whatever
-    /// happens to other mail.
+    /// The server does not have the message.
     Message,
-    /// The cause may be the server. The message is retried early if the server accepts other mail.
-    Server,
     /// The server may already have the message. Only the pause between attempts limits the number
     /// of duplicates.
     Unconfirmed,

@@ -106,9 +106,9 @@ fn grounds_from_code(code: u16, enhanced: Option<Enhanced>) -> Option<(Rejection
         (_, Some(Enhanced(_, 7, detail))) => match detail {
             // These are the codes of RFC 7372, and Microsoft's codes for DMARC.
             23 | 24 | 26 | 509 | 515 => Authentication,
-            // These codes concern credentials, encryption and reverse DNS, and, at Microsoft,
-            // connectors, relaying and banned addresses.
-            8 | 10 | 11 | 25 | 51 | 54 | 57 | 64 | 511 | 513 | 606..=649 | 700..=799 => Client,
+            // These codes concern credentials, encryption, reverse DNS and a flood from our
+            // address, and, at Microsoft, connectors, relaying and banned addresses.
+            8 | 10 | 11 | 25 | 28 | 51 | 54 | 57 | 64 | 511 | 513 | 606..=649 | 700..=799 => Client,
             // These codes concern mailing lists, accounts, DKIM (which a relay does not break) and
             // restricted recipients.
             2 | 13 | 17 | 18 | 20..=22 | 120..=139 => Message,

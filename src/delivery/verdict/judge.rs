@@ -4,30 +4,22 @@
 //! | --- | --- | --- |
 //! | 1 | `2xx` to the final dot | is delivered |
 //! | 2 | Any failure before MAIL, also `5xx` | waits for the server, with all other mail |
-//! | 3 | No reply to the final dot | waits; pauses grow sixfold |
-//! | 4 | Garbage as the reply to the final dot | the same; fails the second time |
-//! | 5 | Any `4xx`; no reply to another command | waits |
-//! | 6 | No SMTPUTF8, or too small a SIZE | fails if all servers agree |
-//! | 7 | `5xx` at RCPT: no such mailbox | fails; counts for the blacklist |
-//! | 8 | `5xx` about this relay, or without a reason | fails once the server accepts other mail |
-//! | 9 | `5xx` about SPF or DMARC | waits if it has passed them here |
-//! | 10 | Any other `5xx` | fails |
-//! | 11 | 8 or 9, after XCLIENT or PROXY | fails, unless about the setup |
-//! | 12 | A deferral after `queue.lifetime` | fails |
-//! | 13 | A failure whose bounce cannot be stored | waits |
+//! | 3 | `4xx`, or no reply | waits |
+//! | 4 | `5xx` that names this relay, for credible mail | waits, but fails if it is rejected again after a delivery |
+//! | 5 | `5xx` about SPF or DMARC | waits if it has passed them here |
+//! | 6 | Any other `5xx`, or expiry | fails, and is kept |
 //!
 //! **Invariant:** from MAIL on, a reply concerns only its own message. Other mail is sent.
 //!
-//! A deferred recipient is first offered to the next server of the route, unless rule 3 or 4
-//! applies. A refusal of the message text is judged only when no other form of the text is left to
-//! try (`attempt/form.rs`). `ops/docs/design/delivery.md` explains the rules.
+//! A deferred recipient is first offered to the next server of the route, unless the server may
+//! have accepted it. A refusal of the message text is judged only when no other form of the text is
+//! left to try (`attempt/form.rs`). `ops/docs/design/delivery.md` explains the rules.
 
 use std::time::Duration;
 
 use mxfleet_base::smtp::{Cause, Enhanced, Failure, FailureKind, Reply, Stage};
 
 use super::classify::{Classification, RejectionClass, classify};
-use super::control::ControlOutcome;
 use super::grounds::RejectionGrounds;
 use super::normalize::normalize;
 use super::patterns::PATTERNS;
@@ -37,33 +29,32 @@ use super::{DeferralScope, Reason, Verdict};
 /// confirms receives six copies in five days instead of 120.
 const UNCONFIRMED_BACKOFF_FACTOR: u32 = 6;
 
-/// The facts about the server and earlier attempts that are needed to judge a failure.
+/// What a server is to us, which determines whom its rejections concern.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub enum HopRole {
+    /// The server sees this relay as its client.
+    Server,
+    /// The server sees the original client, through XCLIENT or the PROXY protocol.
+    SeesClient,
+    /// The server is the smarthost, whose policy concerns our account and not a recipient.
+    Smarthost,
+}
+
+/// The facts about the message and its earlier attempts that are needed to judge a failure.
 #[derive(Debug, Clone, Copy)]
 pub struct FailureContext {
+    pub role: HopRole,
     /// How the previous attempt failed, if there was one.
     pub last: Option<FailureKind>,
-    /// How the server answered the control envelope, if one was sent right after this failure.
-    pub control: Option<ControlOutcome>,
-    /// Whether the server has accepted other mail since it last rejected this message.
-    pub has_accepted_since: bool,
-    /// Whether the server has accepted this message for another recipient, or belongs to no
-    /// customer.
-    pub accepts_relay: bool,
-    /// Whether the server used to accept this sender, or seems to reject everybody.
-    pub is_suspect: bool,
-    /// Whether the server still refused every envelope when this connection was opened, or later.
-    pub was_blocking: bool,
-    /// Whether the server has rejected this message before, and this host has tracked the server's
-    /// replies ever since. A restart or a takeover loses that history.
-    pub is_repeated: bool,
+    /// Whether SPF or DKIM confirms the message, and it is not marked as spam.
+    pub is_reputable: bool,
+    /// Whether the recipient was listed or verified, or had received mail before.
+    pub is_known: bool,
+    /// Whether this host has delivered to the domain since it last got this rejection.
+    pub has_delivered_since: bool,
     /// Whether another server of the route has not been tried yet, or may accept the recipient
     /// later.
     pub has_other_server: bool,
-    /// Whether the server sees the original client instead of this relay, through XCLIENT or the
-    /// PROXY protocol.
-    pub sees_client: bool,
-    /// Whether the server is the smarthost, whose policy concerns our account and not a recipient.
-    pub is_smarthost: bool,
     /// Whether an operator has declared that this rejection means an unknown recipient.
     pub is_declared_unknown: bool,
 }
@@ -71,16 +62,12 @@ pub struct FailureContext {
 impl FailureContext {
     /// The context for judging a reply in isolation, as in a test of a server.
     pub const NONE: Self = Self {
+        role: HopRole::Server,
         last: None,
-        control: None,
-        has_accepted_since: false,
-        accepts_relay: true,
-        is_suspect: false,
-        was_blocking: false,
-        is_repeated: false,
+        is_reputable: true,
+        is_known: false,
+        has_delivered_since: false,
         has_other_server: false,
-        sees_client: false,
-        is_smarthost: false,
         is_declared_unknown: false,
     };
 }
@@ -91,12 +78,12 @@ enum RetryOrFail {
     Fail(Reason),
 }
 
-/// Decides whether a recipient is deferred or fails permanently after `failure` (rules 3 to 11 of
+/// Decides whether a recipient is deferred or fails permanently after `failure` (rules 3 to 6 of
 /// this module).
 pub fn judge(mut failure: Failure, facts: &FailureContext) -> Verdict {
     let ruling = match &failure.reply {
         _ if lacks_extension(&failure) => match facts.has_other_server {
-            true => RetryOrFail::Retry(DeferralScope::Unsupported), // 6
+            true => RetryOrFail::Retry(DeferralScope::Unsupported),
             false => RetryOrFail::Fail(Reason::Unsupported),
         },
         Some(reply) if reply.is_permanent() && failure.stage >= Stage::Mail => {
@@ -113,7 +100,7 @@ pub fn judge(mut failure: Failure, facts: &FailureContext) -> Verdict {
                 (None, RejectionClass::RelayRejected, Enhanced(_, 0, 0)) => Enhanced(5, 7, 1),
                 (_, _, status) => status,
             };
-            judge_rejection(reply, &found, facts)
+            judge_rejection(failure.stage, reply, &found, facts)
         }
         Some(_) | None => judge_deferral(&failure, facts),
     };
@@ -123,26 +110,25 @@ pub fn judge(mut failure: Failure, facts: &FailureContext) -> Verdict {
     }
 }
 
-/// Judges a 4xx reply, a missing reply or a garbled reply (rules 3 to 5 of this module).
+/// Judges a 4xx reply, a missing reply or a garbled reply (rule 3 of this module).
 fn judge_deferral(failure: &Failure, facts: &FailureContext) -> RetryOrFail {
     let kind = failure.kind();
     RetryOrFail::Retry(match kind.stage {
         // The server has probably delivered the message twice, so it does not get a third copy.
         Stage::FinalDot if kind.cause == Cause::Garbled && facts.last == Some(kind) => {
-            return RetryOrFail::Fail(Reason::Unconfirmed); // 4
+            return RetryOrFail::Fail(Reason::Unconfirmed);
         }
-        Stage::FinalDot if kind.is_unconfirmed() => DeferralScope::Unconfirmed, // 3, 4
+        Stage::FinalDot if kind.is_unconfirmed() => DeferralScope::Unconfirmed,
         // Servers check the client before they take the text, so a deferral this late concerns the
         // message.
         Stage::FinalDot => DeferralScope::Message,
         // The server has refused the XCLIENT command itself, so it has not seen the original
         // client.
         Stage::Banner if kind.cause == Cause::Unsupported => DeferralScope::Message,
-        _ if facts.sees_client && !failure.reply.as_ref().is_some_and(is_server_fault) => {
+        _ if facts.role == HopRole::SeesClient
+            && !failure.reply.as_ref().is_some_and(is_server_fault) =>
+        {
             DeferralScope::Client
-        }
-        _ if failure.ends_connection() && facts.control == Some(ControlOutcome::Refused) => {
-            DeferralScope::Relay
         }
         Stage::Rcpt => DeferralScope::Recipient,
         Stage::Mail | Stage::Data => DeferralScope::Message,
@@ -154,44 +140,32 @@ fn judge_deferral(failure: &Failure, facts: &FailureContext) -> RetryOrFail {
     })
 }
 
-/// Judges a 5xx reply to MAIL or a later command (rules 7 to 11 of this module).
-fn judge_rejection(reply: &Reply, found: &Classification, facts: &FailureContext) -> RetryOrFail {
-    use RetryOrFail::{Fail, Retry};
-    match found.grounds {
-        None if found.class == RejectionClass::UnknownUser => Fail(Reason::UnknownUser), // 7
-        _ if facts.is_smarthost && is_policy_rejection(reply, found) => {
-            judge_relay_rejection(true, facts)
+/// Judges a 5xx reply to MAIL or a later command (rules 4 to 6 of this module).
+fn judge_rejection(
+    stage: Stage,
+    reply: &Reply,
+    found: &Classification,
+    facts: &FailureContext,
+) -> RetryOrFail {
+    use RejectionGrounds::{Authentication, Client, Message, Unclear};
+    if found.class == RejectionClass::UnknownUser {
+        return RetryOrFail::Fail(Reason::UnknownUser);
+    }
+    // Before the text, a server cannot have recognized junk by its content.
+    let is_credible = facts.is_reputable || (facts.is_known && stage < Stage::Data);
+    let waits = match (facts.role, found.grounds) {
+        (HopRole::Smarthost, _) if is_policy_rejection(reply, found) => {
+            (!facts.has_delivered_since).then_some(DeferralScope::Relay)
         }
-        None | Some(RejectionGrounds::Message) => Fail(Reason::OtherPermanent), // 10
-        Some(_) if facts.sees_client && is_setup_problem(reply) => Retry(DeferralScope::Client), // 11
-        Some(_) if facts.sees_client => Fail(Reason::OtherPermanent), // 11
-        Some(RejectionGrounds::Authentication) => Retry(DeferralScope::Authentication), // 9
-        Some(RejectionGrounds::Client) => judge_relay_rejection(true, facts),
-        Some(RejectionGrounds::Unclear) => judge_relay_rejection(false, facts),
-    }
-}
-
-/// Judges a 5xx reply that may concern this relay instead of the message (rule 8 of this module).
-/// `is_named` means that the reply gives this relay as its reason.
-fn judge_relay_rejection(is_named: bool, facts: &FailureContext) -> RetryOrFail {
-    let (fails, waits) =
-        (RetryOrFail::Fail(Reason::OtherPermanent), RetryOrFail::Retry(DeferralScope::Relay));
-    match facts.control {
-        // The server may have stopped blocking this relay between the message and the control
-        // envelope.
-        Some(ControlOutcome::Accepted) if facts.was_blocking => waits,
-        Some(ControlOutcome::Accepted) => fails,
-        // The message waits even if the server has accepted other mail meanwhile: the server may
-        // limit our rate, or exempt some mailboxes.
-        Some(ControlOutcome::Refused) if is_named => waits,
-        _ if facts.has_accepted_since => fails,
-        _ if is_named => waits,
-        _ if facts.accepts_relay => fails,
-        Some(ControlOutcome::Refused) => waits,
-        None if facts.is_suspect => waits,
-        None if facts.is_repeated => fails,
-        None => RetryOrFail::Retry(DeferralScope::Unclear),
-    }
+        (_, None | Some(Message)) => None,
+        (HopRole::SeesClient, _) => is_setup_problem(reply).then_some(DeferralScope::Client),
+        (_, Some(Client)) => {
+            (is_credible && !facts.has_delivered_since).then_some(DeferralScope::Relay)
+        }
+        (_, Some(Authentication)) => Some(DeferralScope::Authentication),
+        (_, Some(Unclear)) => None,
+    };
+    waits.map_or(RetryOrFail::Fail(Reason::OtherPermanent), RetryOrFail::Retry)
 }
 
 /// Returns whether a failure to connect affects every domain at this address, so that all of them
@@ -233,7 +207,7 @@ pub enum RevisionCause<'a> {
     NotReported(&'a str),
 }
 
-/// Revises a verdict for a fact that became known after the attempt (rules 9, 12 and 13 of this
+/// Revises a verdict for a fact that became known after the attempt (rules 5 and 6 of this
 /// module). A verdict changes in no other way.
 pub(crate) fn revise(verdict: &mut Verdict, later: RevisionCause<'_>) {
     *verdict = match (&*verdict, later) {

@@ -4,7 +4,6 @@
 //! of a rejection, and [`dsn`] interprets the text of a bounce.
 
 pub mod classify;
-mod control;
 pub mod dsn;
 mod grounds;
 mod judge;
@@ -19,11 +18,9 @@ pub use classify::{
     Classification, RejectionClass, classify, classify_deferral, classify_text,
     mentions_greylisting,
 };
-pub use control::ControlOutcome;
-pub(crate) use control::{blames_relay, may_concern_relay};
 pub use dsn::{DsnEntry, DsnRecipient, classify_dsn, parse_dsn};
 pub use grounds::RejectionGrounds;
-pub use judge::{FailureContext, RevisionCause, judge};
+pub use judge::{FailureContext, HopRole, RevisionCause, judge};
 pub(crate) use judge::{is_server_down, is_setup_problem, pause_after_unconfirmed, revise};
 pub(crate) use normalize::normalize;
 
@@ -102,10 +99,8 @@ pub enum DeferralScope {
     Unconfirmed,
     /// This server will never accept the message, but another server may.
     Unsupported,
-    /// The server appears to reject this relay itself.
+    /// The reply names this relay as the reason for a rejection.
     Relay,
-    /// The server has rejected the message without giving a reason. The message is probably junk.
-    Unclear,
     /// SPF or DMARC fails at the server, as it does behind any relay.
     Authentication,
     /// The server rejects the original client, whose address it sees instead of this relay's.

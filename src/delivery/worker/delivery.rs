@@ -164,8 +164,9 @@ impl Engine {
                 return self.skip_job(permit, job, &LoadError::NoPermit, sent);
             }
             panics::failpoint("deliver", || format!("{:?}", message.envelope.recipients));
-            let (before, standing) =
-                (*progress.form(), self.reply_history(permit.destination(), server, &message));
+            let before = *progress.form();
+            let domain = permit.destination().relayed_domain();
+            let delivered_at = domain.and_then(|domain| self.health().last_delivery_at(domain));
             let (responses, later) =
                 self.send_transaction(server, &job, &message, &mut progress).await;
             if responses.iter().all(|(_, response)| *response == Response::NotTried) {
@@ -177,15 +178,13 @@ impl Engine {
                 continue;
             }
             server.sent += 1;
-            let sees_client = server.connection.has_forwarded_client();
-            let mut attempt =
-                Attempt { standing, ..self.describe_smtp_attempt(permit, server, &job, &message) };
-            attempt.control = self.try_control_envelopes(server, &attempt, &responses).await;
+            let attempt = self.describe_smtp_attempt(permit, server, &job, &message);
+            let facts = (server.connection.role(), delivered_at);
             let has_other = |one| servers.has_other_server(&tried) || progress.is_deferred(one);
-            let mut judged = self.judge(&attempt, responses, sees_client, has_other);
+            let mut judged = self.judge(&attempt, responses, facts, has_other);
             judged.untried.extend(later);
             judged.is_separate = progress.form().is_separate;
-            let goes_on = match progress.advance(&judged, attempt.control) {
+            let goes_on = match progress.advance(&judged) {
                 NextStep::Finish => false,
                 NextStep::SameServer => {
                     !(progress.can_pause() && self.should_yield(permit, servers, &judged, &tried))
@@ -393,11 +392,9 @@ impl Engine {
             Destination::Generated(..) => None,
         };
         let offers_dsn = server.connection.offers_dsn();
-        let is_smarthost = server.connection.is_smarthost();
         Attempt {
             domain,
             offers_dsn,
-            is_smarthost,
             ..self.describe_attempt(job, Arc::clone(message), relay, began)
         }
     }

@@ -11,7 +11,6 @@
 //!
 //! **Invariant:** the lock on the queue's state is not held during I/O or an `await`.
 
-mod control;
 mod crashes;
 mod delays;
 mod delivery;

@@ -17,11 +17,10 @@ use mxfleet_spool::{EntryId, Queued, StatusUpdate};
 
 use super::Engine;
 use super::state::{Job, QueueState};
-use super::verdicts::{is_blocked, is_junk, junk_pause_max};
 use crate::attempt::{Attempt, AttemptResults, LoadedMessage, RecipientResult};
 use crate::schedule::{DeferredBy, DeferredJob, Permit, Recipients, Ticket, retry};
 use crate::verdict::{
-    ControlOutcome, DeferralScope, Reason, RevisionCause, Verdict, pause_after_unconfirmed, revise,
+    DeferralScope, Reason, RevisionCause, Verdict, pause_after_unconfirmed, revise,
 };
 
 /// The maximum length of a server's reply as it is stored in the spool.
@@ -67,17 +66,13 @@ impl Engine {
         judged: AttemptResults,
         sent: Option<u32>,
     ) -> Option<Job> {
-        let (is_recorded, unblocks) =
-            (judged.is_interrupted, self.should_unblock(&job, &attempt, &judged));
+        let is_recorded = judged.is_interrupted;
         let mut ticket = job.ticket;
         ticket.is_separate = judged.is_separate && !judged.untried.is_empty();
         let unrecorded = self.begin_recording(ticket, attempt, judged);
         let record = |state: &mut QueueState, now: Instant| {
             if !is_recorded {
                 state.schedule.record_success(permit, now);
-            }
-            if unblocks {
-                state.schedule.unblock(permit, now);
             }
         };
         let select = |state: &mut QueueState, now: Instant| state.next(permit, sent, now);
@@ -101,18 +96,6 @@ impl Engine {
             record(state, now);
             select(state, now)
         })
-    }
-
-    /// Returns whether the messages that the server has rejected should be retried now: the server
-    /// has accepted mail, or no longer turns away the message that probes it.
-    fn should_unblock(&self, job: &Job, attempt: &Attempt, judged: &AttemptResults) -> bool {
-        let is_turned_away =
-            |result: &RecipientResult| result.verdict.scope() == Some(DeferralScope::Relay);
-        let is_rejecting = |domain: &str| self.health().is_rejecting(domain);
-        judged.results.iter().any(RecipientResult::is_delivered)
-            || (job.ticket.is_blocked
-                && !judged.results.iter().any(is_turned_away)
-                && attempt.domain.as_deref().is_some_and(is_rejecting))
     }
 
     /// Records the final results from one server before the message goes to the next server, and
@@ -164,7 +147,7 @@ impl Engine {
 
     /// Records the results that need no report, and returns the work that remains.
     fn begin_recording(
-        &self,
+        self: &Arc<Self>,
         ticket: Ticket<EntryId>,
         attempt: Attempt,
         judged: AttemptResults,
@@ -268,7 +251,7 @@ impl Engine {
     /// Records successful deliveries, and results that need no report. Returns the results that
     /// still need a report, and then the rest.
     fn record_ready(
-        &self,
+        self: &Arc<Self>,
         attempt: &Attempt,
         results: Vec<RecipientResult>,
         retry: &RetryPlan,
@@ -282,26 +265,33 @@ impl Engine {
 
     /// Records results after they have been reported, except successful deliveries, which are
     /// already recorded.
-    fn record_reported(&self, attempt: &Attempt, results: &[RecipientResult], retry: &RetryPlan) {
+    fn record_reported(
+        self: &Arc<Self>,
+        attempt: &Attempt,
+        results: &[RecipientResult],
+        retry: &RetryPlan,
+    ) {
         self.record(attempt, results.iter().filter(|result| !result.is_delivered()), retry);
     }
 
     fn record<'a>(
-        &self,
+        self: &Arc<Self>,
         attempt: &Attempt,
         results: impl Iterator<Item = &'a RecipientResult>,
         retry: &RetryPlan,
     ) {
+        let results: Vec<&RecipientResult> = results.collect();
         let updates: Vec<StatusUpdate> = results
+            .iter()
             .map(|result| {
                 self.log(attempt, result);
-                self.update_server_health(attempt, result);
                 self.parts.reporter.on_record(attempt, result);
                 status_update(&attempt.message, result, retry)
             })
             .collect();
         if !updates.is_empty() {
             self.store_results(attempt.id, &attempt.message.envelope, updates);
+            self.update_server_health(attempt, &results);
         }
     }
 
@@ -324,33 +314,14 @@ impl Engine {
         let view = self.parts.cluster.view();
         let min = view.settings().get(settings::queue::RETRY_MIN);
         let max = view.settings().get(settings::queue::RETRY_MAX);
-        let mut scopes = results.iter().filter_map(|result| result.verdict.scope()).peekable();
-        let is_all_junk = scopes.peek().is_some() && scopes.all(|scope| is_junk(attempt, scope));
-        // Probable junk is offered again after the next delivery, or after the longest pause.
-        let (min, max) = match is_all_junk && !self.rejects_everybody(attempt) {
-            true => (max, junk_pause_max(attempt, results, max)),
-            false => (min, max),
-        };
         let pause = retry::backoff(attempts, min, max, attempt.id.micros() ^ u64::from(attempts));
         let (deferred_by, pause) = if results.iter().any(RecipientResult::is_unconfirmed) {
             (DeferredBy::Unconfirmed, unconfirmed_pause(&attempt.message, results, pause))
-        } else if results.iter().any(|result| is_blocked(attempt, result)) {
-            (DeferredBy::Server, self.probe_pause(attempt).map_or(pause, |early| early.min(pause)))
         } else {
             (DeferredBy::Message, pause)
         };
         let due_us = wall_us().saturating_add(clock::micros(pause));
         RetryPlan { deferred_by, attempts, due: clock::now() + pause, due_us }
-    }
-
-    /// Returns the pause before a refused message is retried, if that message is chosen to probe
-    /// the server.
-    fn probe_pause(&self, attempt: &Attempt) -> Option<Duration> {
-        let bounds = (self.parts.limits.probe_pause_min, self.parts.limits.probe_pause_max);
-        let (health, domain) = (self.health(), attempt.domain.as_deref()?);
-        let is_general =
-            attempt.control == Some(ControlOutcome::Refused) || health.is_rejecting(domain);
-        is_general.then(|| health.claim_probe(domain, attempt.id, bounds, clock::wall_time()))?
     }
 
     /// Writes a result to the delivery log, and counts it in the metrics.

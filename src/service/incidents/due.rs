@@ -3,7 +3,7 @@
 use std::collections::BTreeMap;
 use std::time::{Duration, Instant};
 
-use mxfleet_cluster::{AgreedTime, Cause, Incident, ProblemKind, State};
+use mxfleet_cluster::{AgreedTime, Cause, Incident, IncidentNotice, ProblemKind, State};
 
 /// A customer is notified when an incident has lasted this multiple of `incident.after`. A server
 /// restart takes less time.
@@ -14,8 +14,16 @@ const PATH_NOTIFY_DELAY_FACTOR: u32 = 15;
 /// When one domain recovers, the notification waits up to this multiple of `incident.after` for the
 /// customer's other domains to recover too.
 const RECOVERY_WAIT_FACTOR: u32 = 15;
+/// A customer is reminded when the queue lifetime divided by this number is left, which is a day by
+/// default.
+const REMINDER_DIVISOR: u32 = 5;
 
-/// Returns the new incidents whose notification is due, by customer ID. `after` is the setting
+/// Returns what the first notification about an incident states.
+pub(super) fn first_notice(incident: &Incident<'_>) -> IncidentNotice {
+    if incident.is_partial { IncidentNotice::SomeMail } else { IncidentNotice::AllMail }
+}
+
+/// Returns the new or worse incidents whose notification is due, by customer ID. `after` is the setting
 /// `incident.after`.
 pub(super) fn incidents_to_notify<'a>(
     state: &'a State,
@@ -24,8 +32,7 @@ pub(super) fn incidents_to_notify<'a>(
 ) -> BTreeMap<&'a str, Vec<Incident<'a>>> {
     let mut new: BTreeMap<&str, Vec<Incident<'_>>> = BTreeMap::new();
     for incident in state.incidents().open(agreed) {
-        let is_known =
-            || state.incidents().notifications(incident.customer).domains.contains(incident.domain);
+        let is_known = || last_notice(state, &incident) >= Some(first_notice(&incident));
         // Customers are not notified of problems that our hosts cause. The operators must repair
         // those.
         if incident.cause != Cause::Host && !is_known() {
@@ -47,6 +54,38 @@ pub(super) fn incidents_to_notify<'a>(
             && state.incidents().notifications(customer).may_notify(agreed.time())
     });
     new
+}
+
+/// Returns the incidents of which customers must be reminded, because the first waiting message will
+/// soon expire, by customer ID.
+pub(super) fn incidents_to_remind(
+    state: &State,
+    agreed: AgreedTime,
+) -> BTreeMap<&str, Vec<Incident<'_>>> {
+    let expires_within = |incident: &Incident<'_>, divisor: u32| {
+        let lifetime = state.incidents().queue_lifetime(state.domains().get(incident.domain));
+        let expires_at = incident.since + lifetime;
+        (expires_at - lifetime / divisor..expires_at).contains(&agreed.time())
+    };
+    let mut old: BTreeMap<&str, Vec<Incident<'_>>> = BTreeMap::new();
+    for incident in state.incidents().open(agreed) {
+        // If some hosts can deliver, the mail moves to them and does not expire.
+        let has_waiting_mail =
+            incident.cause == Cause::Server && incident.kind != ProblemKind::Slow;
+        // One reminder covers all incidents that have used up half of the lifetime.
+        if has_waiting_mail
+            && expires_within(&incident, 2)
+            && last_notice(state, &incident).is_some_and(|last| last < IncidentNotice::Reminder)
+        {
+            old.entry(incident.customer).or_default().push(incident);
+        }
+    }
+    old.retain(|_, incidents| incidents.iter().any(|one| expires_within(one, REMINDER_DIVISOR)));
+    old
+}
+
+fn last_notice(state: &State, incident: &Incident<'_>) -> Option<IncidentNotice> {
+    state.incidents().notifications(incident.customer).domains.get(incident.domain).copied()
 }
 
 /// The time at which each notified incident was first seen to have ended, by domain.
@@ -74,7 +113,7 @@ impl EndedIncidents {
         let mut before = std::mem::take(&mut self.0);
         for (customer, domains) in incidents.notified_customers() {
             let mut ended = Vec::new();
-            for domain in domains.iter().filter(|domain| !is_open(domain)) {
+            for domain in domains.keys().filter(|domain| !is_open(domain)) {
                 let since = before.remove(domain).unwrap_or(now);
                 ended.push((domain.clone(), now.saturating_duration_since(since)));
                 self.0.insert(domain.clone(), since);

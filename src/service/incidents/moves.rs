@@ -3,14 +3,15 @@
 //! A server may refuse only some of our addresses, or only some hosts may reach it. All mail for it
 //! goes to hosts that have delivered to it since the problem began. Until there is one, a few
 //! messages at a time try a host that reports no problem, or only slowness. So a server that fails
-//! for everybody causes few moves or none.
+//! for everybody causes few moves or none. If a server refuses only some mail, or refuses
+//! recipients, only the refused mail moves.
 
 use std::collections::{HashMap, HashSet};
 use std::time::{Duration, Instant};
 
 use mxfleet_base::smtp::Destination;
 use mxfleet_base::system::clock::wall_time;
-use mxfleet_cluster::{Cluster, Detour, HostId, State, settings, tick};
+use mxfleet_cluster::{Cluster, Detour, HostId, ProblemKind, State, settings, tick};
 use mxfleet_delivery::worker::QueueManager;
 use mxfleet_fleet::copies::TransferRequest;
 use mxfleet_spool::EntryId;
@@ -99,11 +100,15 @@ impl Mover {
                 (Destination::for_domain(state, detour.domain), !detour.proven.is_empty());
             let known = waits.remove(detour.domain).filter(|wait| wait.is_proven == is_proven);
             let wait = known.unwrap_or_else(|| {
-                self.queue.retry_for_client(detour.domain, "the plan to move its mail");
+                // The server may have recovered, since it works for another host.
+                if concerns_all_mail(&detour) && (is_proven || detour.problem.kind.is_unreachable())
+                {
+                    self.queue.retry_for_client(detour.domain, "the plan to move its mail");
+                }
                 MoveDelay { is_proven, until: Instant::now() + grace }
             });
             if wait.until <= Instant::now()
-                && let Some((ids, hosts)) = choose_move(&detour, self.movable(&to, grace))
+                && let Some((ids, hosts)) = choose_move(&detour, self.movable(&detour, &to, grace))
             {
                 let ((moved, result), count) = (oneshot::channel(), ids.len());
                 // Sending fails only when the node is stopping.
@@ -152,14 +157,24 @@ impl Mover {
 
     /// Returns the messages for `to` that may move, oldest first. Messages younger than `age_min`
     /// stay, so that this host tries them first.
-    fn movable(&self, to: &Destination, age_min: Duration) -> Vec<EntryId> {
+    fn movable(&self, detour: &Detour<'_>, to: &Destination, age_min: Duration) -> Vec<EntryId> {
         let (mut ids, newest) =
             (self.queue.ids(Some(to)), self.queue.timeline().cutoff_for_age(age_min));
+        if !concerns_all_mail(detour) {
+            let refused = self.queue.health().refused_messages(detour.domain);
+            ids.retain(|id| refused.contains(id));
+        }
         ids.retain(|id| {
             id.time() <= newest && !self.moved.contains(id) && !self.queue.is_held(*id)
         });
         ids
     }
+}
+
+/// Returns whether a problem keeps this host from delivering any mail. Otherwise a move would only
+/// make the server defer junk once more.
+fn concerns_all_mail(detour: &Detour<'_>) -> bool {
+    !detour.problem.is_partial && detour.problem.kind != ProblemKind::RejectsRecipients
 }
 
 /// Chooses which of the messages `ids` move now, and the hosts that may get them.
@@ -182,9 +197,20 @@ mod tests {
     #[test]
     fn all_mail_goes_to_proven_hosts_and_a_trial_never_goes_back() {
         let ids: Vec<_> = (1..=100).map(|at_us| EntryId::new(at_us, 1).unwrap()).collect();
+        let (kind, since) = (ProblemKind::Down, wall_time());
+        let problem = &mxfleet_cluster::ServerProblem {
+            kind,
+            since,
+            is_partial: false,
+            reply: String::new(),
+        };
         let chosen = |proven: &[HostId], untried: &[HostId]| {
-            let detour =
-                Detour { domain: "a.test", proven: proven.into(), untried: untried.into() };
+            let detour = Detour {
+                domain: "a.test",
+                problem,
+                proven: proven.into(),
+                untried: untried.into(),
+            };
             choose_move(&detour, ids.clone()).map(|(ids, hosts)| (ids.len(), hosts))
         };
         assert_eq!(chosen(&[1, 4], &[3]), Some((100, vec![1, 4])));

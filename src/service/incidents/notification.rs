@@ -12,8 +12,14 @@ use crate::customers::mail::{Draft, NotificationKind};
 /// The most domains that a notification lists. Further domains are only counted.
 const DOMAINS_MAX: usize = 20;
 
-/// Builds the notification that `incidents` have started. The slice must not be empty.
-pub fn incident_started(state: &State, customer: &Customer, incidents: &[Incident<'_>]) -> Draft {
+/// Builds the notification that `incidents` have started, or the reminder that their mail will
+/// soon expire. The slice must not be empty.
+pub fn incident_started(
+    state: &State,
+    customer: &Customer,
+    incidents: &[Incident<'_>],
+    is_reminder: bool,
+) -> Draft {
     let kinds: BTreeSet<ProblemKind> = incidents.iter().map(|incident| incident.kind).collect();
     let since = incidents.iter().map(|incident| incident.since).min().unwrap_or_default();
     let lifetimes =
@@ -25,17 +31,26 @@ pub fn incident_started(state: &State, customer: &Customer, incidents: &[Inciden
         since: Time(incident.since),
         details: incident.reply.to_owned(),
     });
+    let is_some_mail = incidents.iter().all(|one| one.is_partial || one.cause == Cause::Path);
     let facts = KindVariables::Incident(Incidents {
         incidents: listed.collect(),
         more_domains: incidents.len().saturating_sub(DOMAINS_MAX),
         problems: kinds.into_iter().map(ProblemKind::as_str).collect(),
         is_partial: incidents.iter().any(|incident| incident.cause == Cause::Path),
+        is_some_mail,
+        is_reminder,
         addresses: HostAddress::all(state),
         lifetime: spell_duration(lifetime),
         lifetime_hours: lifetime.as_secs() / 3600,
         expires: Time(since + lifetime),
     });
-    let id = format!("incident-{}.{}", since.ms(), customer.id);
+    // Mail programs hide a message whose ID they have seen.
+    let name = match (is_reminder, incidents.iter().all(|one| one.is_partial)) {
+        (true, _) => "incident-reminder",
+        (false, true) => "incident-partial",
+        (false, false) => "incident",
+    };
+    let id = format!("{name}-{}.{}", since.ms(), customer.id);
     Draft::new(NotificationKind::Incident, id, state, customer, facts)
 }
 

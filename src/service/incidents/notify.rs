@@ -1,4 +1,4 @@
-//! The leader notifies customers when an incident starts and when it ends.
+//! The leader notifies customers when an incident starts, before mail expires, and when it ends.
 //!
 //! A notification is queued first and recorded after that. If the leader stops in between, the next
 //! one sends it again with the same Message-ID.
@@ -8,11 +8,13 @@ use std::time::Instant;
 
 use mxfleet_base::smtp::Address;
 use mxfleet_base::system::clock::wall_time;
-use mxfleet_cluster::{Cluster, Incident, IncidentCommand, Request, State, random_id, tick};
+use mxfleet_cluster::{
+    Cluster, Incident, IncidentCommand, IncidentNotice, Request, State, random_id, tick,
+};
 use tokio::time::sleep;
 
 use super::contacts::contacts_outside;
-use super::due::{EndedIncidents, incidents_to_notify};
+use super::due::{EndedIncidents, first_notice, incidents_to_notify, incidents_to_remind};
 use super::{notification, timing};
 use crate::customers::mail::{Draft, Mailer, are_notifications_on};
 
@@ -36,13 +38,26 @@ impl IncidentNotifier {
                 let agreed = self.cluster.clock(wall_time()).agreed();
                 // Nothing is recorded while notifications are off, as in a pilot. Incidents that
                 // are still open become due when notifications are turned on.
-                let new = match are_notifications_on(&state) {
-                    true => incidents_to_notify(&state, after, agreed),
-                    false => BTreeMap::new(),
+                let (new, old) = match are_notifications_on(&state) {
+                    true => (
+                        incidents_to_notify(&state, after, agreed),
+                        incidents_to_remind(&state, agreed),
+                    ),
+                    false => (BTreeMap::new(), BTreeMap::new()),
                 };
-                unreachable.retain(|customer: &String| new.contains_key(customer.as_str()));
-                for (customer, incidents) in new {
-                    self.notify_started(&state, customer, &incidents, &mut unreachable).await;
+                unreachable
+                    .retain(|id: &String| new.contains_key(&**id) || old.contains_key(&**id));
+                for (due, is_reminder) in [(new, false), (old, true)] {
+                    for (customer, incidents) in due {
+                        self.notify_open(
+                            &state,
+                            customer,
+                            &incidents,
+                            is_reminder,
+                            &mut unreachable,
+                        )
+                        .await;
+                    }
                 }
                 for (customer, domains) in ended.due(&state, after, Instant::now(), agreed) {
                     self.notify_ended(&state, &customer, domains).await;
@@ -52,13 +67,14 @@ impl IncidentNotifier {
         }
     }
 
-    /// Notifies `customer` that `incidents` have started. `unreachable` holds the customers whose
-    /// lack of a reachable contact has been logged already.
-    async fn notify_started(
+    /// Notifies `customer` of `incidents`, or reminds it of them. `unreachable` holds the customers
+    /// whose lack of a reachable contact has been logged already.
+    async fn notify_open(
         &self,
         state: &State,
         customer: &str,
         incidents: &[Incident<'_>],
+        is_reminder: bool,
         unreachable: &mut BTreeSet<String>,
     ) {
         let (Some(row), Some(first)) = (state.customers().get(customer), incidents.first()) else {
@@ -66,11 +82,12 @@ impl IncidentNotifier {
         };
         let (domain, reply) = (first.domain, first.reply);
         let to = contacts_outside(state, row, &incidents.iter().map(|incident| incident.domain));
-        if self
-            .send(state, customer, &to, notification::incident_started(state, row, incidents))
-            .await
-        {
-            let domains = incidents.iter().map(|incident| incident.domain.to_owned()).collect();
+        let draft = notification::incident_started(state, row, incidents, is_reminder);
+        if self.send(state, customer, &to, draft).await {
+            let notice =
+                |one| if is_reminder { IncidentNotice::Reminder } else { first_notice(one) };
+            let domains =
+                incidents.iter().map(|one| (one.domain.to_owned(), notice(one))).collect();
             tracing::warn!(
                 customer,
                 domain,
@@ -127,7 +144,12 @@ impl IncidentNotifier {
 
     /// Records a notification in the replicated state. Retries until the command is applied or
     /// refused, because an unrecorded notification would be sent again.
-    async fn record(&self, customer: &str, started: Vec<String>, ended: Vec<String>) {
+    async fn record(
+        &self,
+        customer: &str,
+        started: Vec<(String, IncidentNotice)>,
+        ended: Vec<String>,
+    ) {
         let customer = customer.to_owned();
         let command = IncidentCommand::Notified { customer, started, ended };
         let request = Request::new(random_id(), ACTOR, wall_time(), command);

@@ -51,6 +51,8 @@ struct ServerProbes {
     /// The domains whose problem this host has forgotten because another host can deliver again. A
     /// probe decides whether the problem lasts.
     doubted: HashSet<String>,
+    /// The domains whose incident has ended, and whose customer has not been told so yet.
+    ending: HashSet<String>,
 }
 
 impl IncidentReporter {
@@ -78,6 +80,7 @@ impl IncidentReporter {
         for incident in checks.repaired(&open) {
             self.forget_if_idle(state, incident.domain, checks);
         }
+        self.retry_before_all_clear(state, &open, checks);
         let mut findings = self.queue.findings(state, after);
         let servers = incidents.count_servers(findings.keys().map(String::as_str)) as u64;
         checks.collect_results();
@@ -123,6 +126,24 @@ impl IncidentReporter {
             Ok(Err(refusal)) => tracing::error!(%refusal, "the fleet refused a report"),
             Err(error) => tracing::debug!(%error, "cannot report problems of servers yet"),
         }
+    }
+
+    /// Retries the mail of each domain whose incident has just ended. A host that has restarted does
+    /// not know why its mail waits. If that mail is still refused, the incident opens again before
+    /// the customer is told that the server works.
+    fn retry_before_all_clear(
+        &self,
+        state: &State,
+        open: &[Incident<'_>],
+        checks: &mut ServerProbes,
+    ) {
+        let notified = state.incidents().notified_customers().flat_map(|(_, all)| all.keys());
+        let ending: HashSet<String> =
+            notified.filter(|domain| Incident::find(open, domain).is_none()).cloned().collect();
+        for domain in ending.difference(&checks.ending) {
+            self.queue.retry_for_client(domain, "the end of its incident");
+        }
+        checks.ending = ending;
     }
 
     /// Forgets this host's problem with `domain`, which works again for another host, if no mail is
@@ -226,7 +247,9 @@ fn is_new(finding: &Finding, reported: Option<&OwnReport<'_>>, now: UnixTime) ->
         (Finding::Works { at } | Finding::Greets { at }, _) if at <= since => false,
         (Finding::Works { .. } | Finding::Greets { .. }, Some(Finding::Works { at }))
         | (Finding::Greets { .. }, Some(Finding::Greets { at })) => at <= since,
-        (Finding::Fails(new), Some(Finding::Fails(known))) => new.kind != known.kind,
+        (Finding::Fails(new), Some(Finding::Fails(known))) => {
+            (new.kind, new.is_partial) != (known.kind, known.is_partial)
+        }
         (Finding::Works { .. } | Finding::Greets { .. } | Finding::Fails(_), _) => true,
     }
 }

@@ -9,14 +9,14 @@ use mxfleet_base::testing::new_host;
 use mxfleet_cluster::duration::{MINUTE, SECOND};
 use mxfleet_cluster::{
     AgreedTime, CLUSTER_VERSION, ClusterCommand, Command, Customer, CustomerCommand,
-    CustomerStatus, Domain, DomainCommand, Finding, HostCommand, HostId, IncidentCommand, NewHost,
-    ProblemKind, Request, ServerProblem, ServerReport, State, UnixTime,
+    CustomerStatus, Domain, DomainCommand, Finding, HostCommand, HostId, IncidentCommand,
+    IncidentNotice, NewHost, ProblemKind, Request, ServerProblem, ServerReport, State, UnixTime,
 };
-use mxfleet_delivery::health::{Observation, ServerHealth};
-use mxfleet_delivery::queue::add_problems;
+use mxfleet_delivery::health::{Observation, ServerHealth, Symptom};
 use mxfleet_delivery::verdict::{FailureContext, Verdict, judge};
+use mxfleet_spool::EntryId;
 
-use super::due::{EndedIncidents, incidents_to_notify};
+use super::due::{EndedIncidents, first_notice, incidents_to_notify, incidents_to_remind};
 use super::report::due_reports;
 use super::{contacts, notification};
 use crate::customers::mail::Templates;
@@ -105,11 +105,10 @@ impl World {
         };
         let took = Duration::from_millis(50 + self.roll(3000));
         let seen = Observation {
-            sender: None,
             is_reputable: true,
-            control: None,
-            earlier: None,
-            is_overdue: false,
+            key: (EntryId::new(self.rng >> 16, 1).unwrap(), 0),
+            symptom: Symptom::of(&verdict, Duration::ZERO),
+            reported: &[],
             recipient: &recipient,
             is_valid: false,
             verdict: &verdict,
@@ -130,7 +129,7 @@ impl World {
                 let now = self.now;
                 if let Some((_, kind, reply)) = failing.iter().find(|(n, ..)| *n == customer) {
                     let (kind, reply) = (*kind, (*reply).to_owned());
-                    let new = ServerProblem { kind, since: now, reply };
+                    let new = ServerProblem { is_partial: false, kind, since: now, reply };
                     self.problems[host].entry(customer).or_insert(new);
                 } else {
                     self.deliver(host, customer);
@@ -140,7 +139,12 @@ impl World {
             let restarting = CUSTOMERS - 1 - self.now.periods(MINUTE) % 50;
             if self.now.periods(10 * SECOND) % 6 < 3 {
                 let (kind, since) = (ProblemKind::Down, self.now);
-                let new = ServerProblem { kind, since, reply: "connection refused".to_owned() };
+                let new = ServerProblem {
+                    is_partial: false,
+                    kind,
+                    since,
+                    reply: "connection refused".to_owned(),
+                };
                 self.problems[host].entry(restarting).or_insert(new);
             } else {
                 self.problems[host].retain(|n, _| failing.iter().any(|(m, ..)| n == m));
@@ -153,7 +157,8 @@ impl World {
         let problems = self.problems[host].iter();
         let problems = problems.map(|(n, problem)| (format!("c{n}.test"), problem.clone()));
         let mut found = self.hosts[host].findings(&BTreeSet::new(), AFTER, self.now);
-        add_problems(&mut found, problems.collect(), AFTER, self.now);
+        let lasting = problems.filter(|(_, problem)| problem.since + AFTER <= self.now);
+        found.extend(lasting.map(|(domain, problem)| (domain, Finding::Fails(problem))));
         let servers = self.state.incidents().count_servers(found.keys().map(String::as_str)) as u64;
         let id = HostId::try_from(host + 1).unwrap();
         let reports = due_reports(&self.state, id, found, AgreedTime::new(self.now));
@@ -200,9 +205,10 @@ fn two_failing_servers_of_500_are_named_within_five_minutes() {
                 let row = world.state.customers().get(customer).unwrap();
                 let domains = incidents.iter().map(|incident| incident.domain);
                 assert_eq!(contacts::contacts_outside(&world.state, row, &domains).len(), 1);
-                let started = incidents.iter().map(|i| i.domain.to_owned()).collect();
+                let started =
+                    incidents.iter().map(|i| (i.domain.to_owned(), first_notice(i))).collect();
                 (
-                    notification::incident_started(&world.state, row, &incidents),
+                    notification::incident_started(&world.state, row, &incidents, false),
                     customer.to_owned(),
                     started,
                 )
@@ -234,6 +240,38 @@ fn two_failing_servers_of_500_are_named_within_five_minutes() {
     recover(&mut world);
 }
 
+#[test]
+fn a_customer_learns_of_some_mail_then_of_all_mail_and_once_of_its_expiry() {
+    let (mut world, mut subjects) = (World::new(), Vec::new());
+    for hour in 0..130 {
+        world.now = START + 60 * MINUTE * hour + 2 * AFTER;
+        let (kind, reply) = (ProblemKind::RejectsRelay, "550 5.7.23 SPF".to_owned());
+        let finding =
+            Finding::Fails(ServerProblem { kind, since: START, is_partial: hour < 9, reply });
+        let reports = vec![ServerReport { domain: "c1.test".to_owned(), finding }];
+        world.apply(IncidentCommand::Report { host: 1, servers: 500, reports });
+        let (state, now) = (world.state.clone(), AgreedTime::new(world.now));
+        let due = [incidents_to_notify(&state, AFTER, now), incidents_to_remind(&state, now)];
+        for (mut due, is_reminder) in due.into_iter().zip([false, true]) {
+            let Some(incidents) = due.remove("c1") else { continue };
+            let row = state.customers().get("c1").unwrap();
+            let draft = notification::incident_started(&state, row, &incidents, is_reminder);
+            let subject = Templates::default().fill(&draft).unwrap().subject;
+            subjects.push(format!("{hour} {}", subject.trim_start_matches("Action required: ")));
+            let notice =
+                if is_reminder { IncidentNotice::Reminder } else { first_notice(&incidents[0]) };
+            let (customer, started) = ("c1".to_owned(), vec![("c1.test".to_owned(), notice)]);
+            world.apply(IncidentCommand::Notified { customer, started, ended: Vec::new() });
+        }
+    }
+    let expected = [
+        "0 your mail server rejects some mail",
+        "9 your mail server rejects your mail",
+        "96 your waiting mail will soon expire",
+    ];
+    assert_eq!(subjects, expected);
+}
+
 /// The servers work again, and the customers are notified.
 fn recover(world: &mut World) {
     let (mut ended, started) = (EndedIncidents::default(), Instant::now());
@@ -263,6 +301,7 @@ fn recover(world: &mut World) {
 fn problems_that_the_fleet_has_no_room_for_do_not_delay_the_report_of_a_recovery() {
     let (mut world, name) = (World::new(), |n| format!("d{n:04}.test"));
     let down = Finding::Fails(ServerProblem {
+        is_partial: false,
         kind: ProblemKind::Down,
         since: START,
         reply: String::new(),

@@ -65,31 +65,3 @@ fn a_server_that_rejects_us_for_a_while_gets_every_message_once() {
     let looked_up = "mxfleet_authentication_checks_total{";
     assert!(!metrics.contains(looked_up), "mail that is delivered costs no lookup:\n{metrics}");
 }
-
-#[test]
-fn a_block_that_ends_between_a_message_and_its_control_envelope_causes_no_bounce() {
-    // The senders take turns: the message, the postmaster, the message, and then the block ends.
-    let turns = Mutex::new(Vec::new());
-    let sink = Sink::scripted(move |step| {
-        let mut turns = turns.lock();
-        if let Step::Mail(from) = step {
-            turns.push(from.contains("postmaster@"));
-            turns.dedup();
-        }
-        match step {
-            Step::Rcpt(_) if turns.len() <= 3 => {
-                Action::Reply("554 5.7.1 Client host rejected".to_owned())
-            }
-            _ => Action::Default,
-        }
-    });
-    let limits = vec![("probe_pause_min", "\"50ms\"".into())];
-    let node = Node::with(&Setup { limits, ..Setup::default() });
-    node.admin(&["settings", "set", "filter.authentication", "needed"]);
-    node.admin(&["settings", "set", "queue.retry_min", "1s"]);
-    node.serve("acme.test", &sink.route());
-    let reply = node.client().deliver("s@client.test", &["jane@acme.test"], TEXT.as_bytes());
-    assert_eq!(reply.code, 250);
-    node.await_empty_queue(SOON);
-    assert_eq!(sink.count(), 1);
-}

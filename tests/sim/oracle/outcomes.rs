@@ -60,12 +60,11 @@ pub(crate) fn replied(transaction: &Transaction) {
     }
 }
 
-/// A server replies that a recipient does not exist. The control envelope has no message.
+/// A server replies that a recipient does not exist.
 pub(crate) fn rejected(number: usize, address: &str) {
-    if let Some(mail) = MAIL.lock().get_mut(number) {
-        let at = mail.position(address);
-        mail.recipients[at].is_rejected = true;
-    }
+    let mail = &mut MAIL.lock()[number];
+    let at = mail.position(address);
+    mail.recipients[at].is_rejected = true;
 }
 
 /// A host has added a line to its delivery log.

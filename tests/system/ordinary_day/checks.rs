@@ -90,7 +90,10 @@ impl Outcome {
         let (mut faults, mut worst) = (Vec::new(), 0.0_f64);
         for (index, manners) in self.day.servers.iter().enumerate() {
             let both = [ours, postfix].map(|site| &site.servers[index]);
-            let [own, usual] = both.map(|server| server.rejections());
+            // Postfix may end the day with a backlog, so only the senders that it has offered count.
+            let [own, usual] = both.map(|server| server.rejections.lock().clone());
+            let own: usize = usual.keys().filter_map(|sender| own.get(sender)).sum();
+            let usual: usize = usual.values().sum();
             let [is_banned, is_usual] = both.map(|server| server.banned_at.get().is_some());
             if is_banned && !is_usual {
                 faults.push(format!("only we are banned by {manners:?}"));

@@ -47,7 +47,9 @@ pub struct Server {
     /// The senders and recipients that were greylisted.
     seen: Mutex<HashSet<(String, String)>>,
     /// The negative replies from MAIL on, by host.
-    rejections: Mutex<HashMap<String, usize>>,
+    strikes: Mutex<HashMap<String, usize>>,
+    /// The same by sender, for each sender that it has seen.
+    pub rejections: Mutex<HashMap<String, usize>>,
     /// The time of the day at which it has first banned a host.
     pub banned_at: OnceLock<Duration>,
 }
@@ -57,8 +59,8 @@ impl Server {
     pub fn start(listen: SocketAddr, manners: &Manners, common: &Arc<Common>) -> (Sink, Arc<Self>) {
         let connections_max = matches!(manners.quirk, Some(Quirk::FewConnections)).then_some(2);
         let (manners, common) = (manners.clone(), Arc::clone(common));
-        let (seen, rejections, banned_at) = Default::default();
-        let server = Arc::new(Self { manners, common, seen, rejections, banned_at });
+        let (seen, strikes, rejections, banned_at) = Default::default();
+        let server = Arc::new(Self { manners, common, seen, strikes, rejections, banned_at });
         let playing = Arc::clone(&server);
         let sink = Sink::with(SinkOptions {
             listen: Some(listen),
@@ -69,15 +71,13 @@ impl Server {
         (sink, server)
     }
 
-    /// The negative replies to all hosts, from MAIL on.
-    pub fn rejections(&self) -> usize {
-        self.rejections.lock().values().sum()
-    }
-
     fn act(&self, step: &Step<'_>) -> Action {
         match step {
             Step::Hello(host) => HOST.set((*host).to_owned()),
-            Step::Mail(argument) => SENDER.set(address(argument).to_owned()),
+            Step::Mail(argument) => {
+                SENDER.set(address(argument).to_owned());
+                self.rejections.lock().entry(address(argument).to_owned()).or_default();
+            }
             Step::Dot => _ = self.common.texts.fetch_add(1, Ordering::Relaxed),
             Step::Connect | Step::Rcpt(_) | Step::Data => {}
         }
@@ -111,14 +111,15 @@ impl Server {
     }
 
     fn count_rejection(&self) {
-        *self.rejections.lock().entry(HOST.with_borrow(Clone::clone)).or_default() += 1;
+        *self.rejections.lock().entry(SENDER.with_borrow(Clone::clone)).or_default() += 1;
+        *self.strikes.lock().entry(HOST.with_borrow(Clone::clone)).or_default() += 1;
         if self.is_banned() {
             self.banned_at.get_or_init(|| self.common.start.get().unwrap().elapsed());
         }
     }
 
     fn is_banned(&self) -> bool {
-        let count = HOST.with_borrow(|host| self.rejections.lock().get(host).copied());
+        let count = HOST.with_borrow(|host| self.strikes.lock().get(host).copied());
         matches!(self.manners.quirk, Some(Quirk::Bans)) && count >= Some(REJECTIONS_UNTIL_BAN)
     }
 

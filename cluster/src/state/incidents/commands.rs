@@ -5,8 +5,8 @@ use std::sync::Arc;
 use serde::{Deserialize, Serialize};
 
 use super::{
-    DOMAINS_MAX, Finding, Incidents, MaintenanceWindow, Reported, ServerReport, WaitedMail,
-    maintenance, outages,
+    DOMAINS_MAX, Finding, IncidentNotice, Incidents, MaintenanceWindow, Reported, ServerReport,
+    WaitedMail, maintenance, outages,
 };
 use crate::clocks::UnixTime;
 use crate::state::text::clip;
@@ -33,8 +33,8 @@ pub enum IncidentCommand {
     Notified {
         /// The customer's ID.
         customer: String,
-        /// The domains for which the notification reported a new incident.
-        started: Vec<String>,
+        /// The domains for which the notification reported an incident, and what it stated.
+        started: Vec<(String, IncidentNotice)>,
         /// The domains for which the notification reported the end of an incident.
         ended: Vec<String>,
     },
@@ -91,7 +91,7 @@ impl IncidentCommand {
                 // Only existing domains are recorded, so that the customer's storage budget also
                 // bounds its notification record.
                 let mut started = started.clone();
-                started.retain(|domain| state.domains.get(domain).is_some());
+                started.retain(|(domain, _)| state.domains.get(domain).is_some());
                 state.incidents.notifications.record(customer, &started, ended, now);
                 Ok(1)
             }

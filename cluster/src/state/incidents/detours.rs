@@ -1,6 +1,6 @@
 //! The hosts that may be able to deliver mail that one host cannot.
 
-use super::{DomainReports, Finding, IncidentsView, ProblemKind};
+use super::{DomainReports, Finding, IncidentsView, ProblemKind, ServerProblem};
 use crate::clocks::AgreedTime;
 use crate::state::HostId;
 
@@ -10,6 +10,8 @@ use crate::state::HostId;
 pub struct Detour<'a> {
     /// The domain whose server the host cannot deliver to.
     pub domain: &'a str,
+    /// The problem that the host has with that server.
+    pub problem: &'a ServerProblem,
     /// The hosts that have delivered to the domain since the problem began.
     pub proven: Vec<HostId>,
     /// The hosts that may be able to deliver to the domain, but have yet to prove it with a
@@ -34,9 +36,10 @@ impl<'a> IncidentsView<'a> {
     ) -> Option<Detour<'a>> {
         let report =
             |host| self.current_reports(row, now).find(|(of, _)| *of == host).map(|(_, one)| one);
+        let problem = report(host)?.problem()?;
         // Hosts probe an unreachable server even without mail for it, so in that case a candidate
         // must have received a greeting.
-        let needs_greeting = match report(host)?.problem()?.kind {
+        let needs_greeting = match problem.kind {
             ProblemKind::Slow | ProblemKind::Loop => return None,
             ProblemKind::Down | ProblemKind::Forbidden => true,
             ProblemKind::RejectsRelay
@@ -46,14 +49,17 @@ impl<'a> IncidentsView<'a> {
         if self.maintenance_until(domain, now).is_some() {
             return None;
         }
-        let mut detour = Detour { domain, proven: Vec::new(), untried: Vec::new() };
+        let mut detour = Detour { domain, problem, proven: Vec::new(), untried: Vec::new() };
         for other in self.state.hosts.iter().filter(|other| other.is_in_service()) {
             // Customers' servers may not know the addresses of a new host yet.
             let is_allowed = self.state.address_notice_ends_at(other) <= now.time();
             match report(other.id).map(|report| &report.finding) {
                 // A host for which the server is only slow remains a candidate: a late delivery is
-                // better than none.
-                Some(Finding::Fails(problem)) if problem.kind == ProblemKind::Slow => {
+                // better than none. And some mail is better than none.
+                Some(Finding::Fails(theirs))
+                    if theirs.kind == ProblemKind::Slow
+                        || (theirs.is_partial && !problem.is_partial) =>
+                {
                     detour.untried.push(other.id);
                 }
                 Some(Finding::Fails(_)) => {}

@@ -29,7 +29,7 @@ use serde::{Deserialize, Serialize};
 pub use commands::IncidentCommand;
 pub use detours::Detour;
 pub use maintenance::MaintenanceWindow;
-pub use notifications::IncidentNotifications;
+pub use notifications::{IncidentNotice, IncidentNotifications};
 pub use outages::{OUTAGE_RETENTION_DAYS, Outage, OutagesView, WaitedMail};
 pub use queries::{Cause, Incident, IncidentsView, OwnReport};
 
@@ -90,6 +90,8 @@ impl ProblemKind {
 pub struct ServerProblem {
     pub kind: ProblemKind,
     pub since: UnixTime,
+    /// Whether the server refuses only some mail from the host.
+    pub is_partial: bool,
     /// The server's last reply, or why it cannot be reached.
     pub reply: String,
 }

@@ -3,7 +3,7 @@
 //! A notification is recorded after it was queued. If the leader stops in between, the next leader
 //! sends it again with the same Message-ID.
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -19,11 +19,22 @@ const INTERVAL_MIN: Duration = Duration::from_hours(1);
 /// server fails.
 const NOTIFICATIONS_PER_DAY_MAX: usize = 4;
 
+/// What a customer was told about an incident. Each notice can follow only the earlier ones.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
+pub enum IncidentNotice {
+    /// The server refuses some mail.
+    SomeMail,
+    /// The server refuses all mail from at least one host.
+    AllMail,
+    /// The first waiting message will soon expire.
+    Reminder,
+}
+
 /// The notifications that a customer received about incidents.
 #[derive(Debug, Clone, PartialEq, Eq, Default, Serialize, Deserialize)]
 pub struct IncidentNotifications {
-    /// Domains with an incident that the customer was notified of.
-    pub domains: BTreeSet<String>,
+    /// Domains with an incident that the customer was notified of, each with the last notice.
+    pub domains: BTreeMap<String, IncidentNotice>,
     /// When notifications about new incidents were sent, within the last day.
     pub sent_at: Vec<UnixTime>,
 }
@@ -55,13 +66,13 @@ impl Notifications {
     pub(super) fn record(
         &mut self,
         customer: &str,
-        started: &[String],
+        started: &[(String, IncidentNotice)],
         ended: &[String],
         now: UnixTime,
     ) {
         let row = Arc::make_mut(&mut self.0).entry(customer.to_owned()).or_default();
         row.domains.extend(started.iter().cloned());
-        row.domains.retain(|domain| !ended.contains(domain));
+        row.domains.retain(|domain, _| !ended.contains(domain));
         if !started.is_empty() {
             row.sent_at.retain(|at| now < *at + DAY);
             row.sent_at.push(now);

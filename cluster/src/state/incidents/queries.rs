@@ -1,6 +1,7 @@
 //! Derives incidents and their causes from the reports of all hosts.
 //!
 //! - If all hosts that report on a server have the problem, the server is the cause.
+//! - So it is if the server refuses only some mail: the other hosts may just have none of that.
 //! - If only some hosts have the problem, the network path is broken, or the server does not accept
 //!   all of our addresses.
 //! - If a host has problems with many servers that other hosts reach, or with most of the servers
@@ -12,7 +13,10 @@ use std::time::Duration;
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
-use super::{DomainReports, Finding, IncidentNotifications, ProblemKind, Reported, ServerProblem};
+use super::{
+    DomainReports, Finding, IncidentNotice, IncidentNotifications, ProblemKind, Reported,
+    ServerProblem,
+};
 use crate::clocks::{AgreedTime, UnixTime};
 use crate::state::settings::queue;
 use crate::state::{Domain, HostId, HostState, Route, State};
@@ -59,6 +63,8 @@ pub struct Incident<'a> {
     /// Whether the server, the network path or our own hosts cause the incident.
     pub cause: Cause,
     pub since: UnixTime,
+    /// Whether the server refuses only some mail, on every host that has the problem.
+    pub is_partial: bool,
     /// The server's last reply, or why it cannot be reached.
     pub reply: &'a str,
     /// The names of the hosts that have the problem.
@@ -107,9 +113,17 @@ impl<'a> IncidentsView<'a> {
     pub fn is_down(self, domain: &str, now: AgreedTime) -> bool {
         self.state.incidents.domains.get(domain).is_some_and(|row| {
             let mut problems = self.current_reports(row, now).filter_map(|(_, one)| one.problem());
-            problems.any(|problem| problem.kind.is_unreachable())
+            problems.any(|problem| problem.kind.is_unreachable() && !problem.is_partial)
                 && !self.current_reports(row, now).any(|(_, one)| one.works_since(row.since))
         })
+    }
+
+    /// Returns the problems that hosts have reported for a domain. This is cheap enough for each
+    /// delivery.
+    pub fn reported_problems(self, domain: &str) -> Vec<ProblemKind> {
+        let row = self.state.incidents.domains.get(domain);
+        let reports = row.into_iter().flat_map(|row| row.hosts.values());
+        reports.filter_map(Reported::problem).map(|problem| problem.kind).collect()
     }
 
     /// Returns the domains about which any host reports a problem, each with the last report of
@@ -142,7 +156,9 @@ impl<'a> IncidentsView<'a> {
 
     /// Returns the customers that were notified of an incident but not yet of its end, each with
     /// the affected domains.
-    pub fn notified_customers(self) -> impl Iterator<Item = (&'a str, &'a BTreeSet<String>)> {
+    pub fn notified_customers(
+        self,
+    ) -> impl Iterator<Item = (&'a str, &'a BTreeMap<String, IncidentNotice>)> {
         let rows = self.state.incidents.notifications.iter();
         rows.map(|(customer, row)| (customer, &row.domains)).filter(|(_, row)| !row.is_empty())
     }
@@ -170,7 +186,7 @@ impl<'a> IncidentsView<'a> {
         let is_sound = |host: &HostId| !faulty.contains(host);
         let first = |only_sound: bool| {
             let of_hosts = problems().filter(|(host, _)| !only_sound || is_sound(host));
-            of_hosts.map(|(_, problem)| problem).min_by_key(|problem| problem.since)
+            of_hosts.map(|(_, problem)| problem).min_by_key(|it| (it.is_partial, it.since))
         };
         let names = |hosts: &mut dyn Iterator<Item = HostId>| -> Vec<&'a str> {
             let hosts = hosts.filter_map(|id| self.state.hosts.get(id));
@@ -178,8 +194,9 @@ impl<'a> IncidentsView<'a> {
         };
         let working =
             names(&mut reports().filter(|(_, r)| r.works_since(row.since)).map(|(id, _)| id));
+        let accepts_mail = !working.is_empty() || problems().any(|(_, it)| it.is_partial);
         let (problem, cause) = match first(true) {
-            Some(problem) if working.is_empty() => (problem, Cause::Server),
+            Some(problem) if problem.is_partial || !accepts_mail => (problem, Cause::Server),
             Some(problem) => (problem, Cause::Path),
             None => (first(false)?, Cause::Host),
         };
@@ -189,6 +206,7 @@ impl<'a> IncidentsView<'a> {
             kind: problem.kind,
             cause,
             since: row.since,
+            is_partial: problem.is_partial,
             reply: &problem.reply,
             failing: names(&mut problems().map(|(host, _)| host)),
             working,
@@ -209,8 +227,8 @@ impl<'a> IncidentsView<'a> {
         row.hosts.iter().filter(is_current).map(|(host, reported)| (*host, reported))
     }
 
-    /// Returns the hosts that have problems with many servers. A server that is slow or rejects
-    /// valid recipients never counts against a host.
+    /// Returns the hosts that have problems with many servers. A server that is slow, or rejects
+    /// valid recipients or only some mail, never counts against a host.
     fn faulty_hosts(self, now: AgreedTime) -> BTreeSet<HostId> {
         /// The servers that one host fails with: `all` of them, and in `own` those that another
         /// host reaches. The sets are only counted, so their order does not matter.
@@ -225,7 +243,8 @@ impl<'a> IncidentsView<'a> {
             let Some(server) = self.server_of(domain) else { continue };
             let server = *numbers.entry(server).or_insert(at);
             let is_relevant = |problem: &ServerProblem| {
-                problem.kind.is_unreachable() || problem.kind == ProblemKind::RejectsRelay
+                !problem.is_partial
+                    && (problem.kind.is_unreachable() || problem.kind == ProblemKind::RejectsRelay)
             };
             let works_elsewhere =
                 self.current_reports(row, now).any(|(_, r)| r.works_since(row.since));

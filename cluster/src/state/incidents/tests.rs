@@ -79,7 +79,12 @@ impl Fleet {
 const WORKS: Finding = Finding::Works { at: UnixTime::from_secs(2 * 60) };
 
 fn fails(kind: ProblemKind) -> Finding {
-    Finding::Fails(ServerProblem { kind, since: EPOCH + MINUTE, reply: "no".to_owned() })
+    Finding::Fails(ServerProblem {
+        is_partial: false,
+        kind,
+        since: EPOCH + MINUTE,
+        reply: "no".to_owned(),
+    })
 }
 
 #[test]
@@ -146,7 +151,8 @@ fn a_customer_is_notified_once_an_hour_and_four_times_a_day() {
         if fleet.state.incidents().notifications("c0").may_notify(fleet.now) {
             assert!(sent > 0 || minute == 0);
             sent += 1;
-            let (customer, started) = ("c0".to_owned(), vec!["c0.test".to_owned()]);
+            let (customer, started) =
+                ("c0".to_owned(), vec![("c0.test".to_owned(), IncidentNotice::AllMail)]);
             fleet.apply(IncidentCommand::Notified { customer, started, ended: Vec::new() });
             assert!(
                 !fleet.state.incidents().notifications("c0").may_notify(fleet.now + 59 * MINUTE)
@@ -325,7 +331,9 @@ fn mail_takes_a_detour_only_where_it_may_help() {
         value: Some("0s".to_owned()),
     });
     let (since, at) = (fleet.now, fleet.now + MILLISECOND);
-    let fails = |kind| Finding::Fails(ServerProblem { kind, since, reply: "no".to_owned() });
+    let fails = |kind| {
+        Finding::Fails(ServerProblem { is_partial: false, kind, since, reply: "no".to_owned() })
+    };
     let mut after = |host, finding: Finding| {
         fleet.report(host, 0..1, &finding);
         let detour = fleet.state.incidents().detours(3, AgreedTime::new(fleet.now)).pop();

@@ -14,8 +14,6 @@ use crate::state::{State, domain_of};
 /// How often the record of a known recipient is renewed within `outage.known_lifetime`, which is
 /// daily by default. Records last one renewal interval longer than that lifetime.
 const RENEWALS_PER_LIFETIME: u32 = 90;
-/// The most known recipients of a domain that `known_neighbors` scans, which bounds its run time.
-const NEIGHBORS_MAX: usize = 1000;
 
 impl<'a> RecipientsView<'a> {
     /// Returns whether the server of an address has accepted mail for it within
@@ -42,22 +40,6 @@ impl<'a> RecipientsView<'a> {
         let rows = || self.state.known.of_domain(domain).filter(move |row| row.1 >= since);
         let step = rows().count().div_ceil(count.max(1)).max(1);
         rows().step_by(step).map(|(recipient, _)| format!("{recipient}@{domain}")).collect()
-    }
-
-    /// Returns the local parts of other mailboxes in the domain of `address` that have received
-    /// mail, most recent first. `postmaster` and `abuse` are left out, because servers exempt them
-    /// from their checks.
-    pub fn known_neighbors(self, address: &str, now: UnixTime) -> Vec<&'a str> {
-        let Some((domain, recipient)) = key(self.state, address) else { return Vec::new() };
-        let (since, (own, wanted)) = (known_since(self.state, now), split(&recipient));
-        let rows = self.state.known.of_domain(domain).take(NEIGHBORS_MAX);
-        let rows = rows.map(|(recipient, at)| (at, split(recipient)));
-        let fits = |(at, (local, subdomain)): &(UnixTime, (&str, &str))| {
-            *at >= since && *subdomain == wanted && ![own, "postmaster", "abuse"].contains(local)
-        };
-        let mut rows: Vec<_> = rows.filter(fits).collect();
-        rows.sort_unstable();
-        rows.into_iter().rev().map(|(_, (local, _))| local).collect()
     }
 
     /// Returns whether a delivery to an address without rejections should be reported, because it

@@ -38,25 +38,6 @@ fn fresh_mail_for_a_dead_destination_does_not_probe_it() {
 }
 
 #[test]
-fn a_delivery_makes_only_the_jobs_due_that_the_server_has_rejected() {
-    let mut world = World::new(100);
-    world.fresh("back.test", 5);
-    let due = world.now + Duration::from_hours(1);
-    let mut causes = [DeferredBy::Message, DeferredBy::Server].into_iter().cycle();
-    let mut permits = Vec::new();
-    for (permit, ticket) in world.open() {
-        let rest =
-            DeferredJob { deferred_by: causes.next().unwrap(), ..rest(Recipients::One(0), due) };
-        world.schedule.finish(ticket, Some(rest), world.now);
-        permits.push(permit);
-    }
-    world.schedule.record_success(&permits[0], world.now);
-    assert_eq!(world.destination("back.test").due, 0, "any reply is a success");
-    world.schedule.unblock(&permits[0], world.now);
-    assert_eq!(world.destination("back.test").due, 2);
-}
-
-#[test]
 fn new_mail_probes_a_server_whose_pause_has_grown() {
     let mut world = World::new(100);
     world.fresh("back.test", 1);

@@ -49,8 +49,7 @@ fn a_running_job_that_is_retried_gets_another_attempt_at_once() {
         retry(&mut world);
         world.schedule.record_failure(&permit, &REFUSED, world.now);
         let due = world.now + Duration::from_hours(1);
-        let rest = DeferredJob { deferred_by: DeferredBy::Server, ..rest(Recipients::One(0), due) };
-        world.schedule.finish(ticket, Some(rest), world.now);
+        world.schedule.finish(ticket, Some(rest(Recipients::One(0), due)), world.now);
         world.schedule.record_close(permit, world.now);
         let (permit, ticket) = world.open_one();
         world.deferred(&permit, ticket, Duration::from_hours(1));

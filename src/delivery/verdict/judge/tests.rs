@@ -33,12 +33,10 @@ fn assert_judged(facts: FailureContext, pairs: &[(&str, &str)]) {
     }
 }
 
-const FIRST: FailureContext = FailureContext { accepts_relay: false, ..FailureContext::NONE };
-
 #[test]
 fn mail_waits_if_the_smarthost_rejects_it_by_policy() {
     assert_judged(
-        FailureContext { is_smarthost: true, ..FailureContext::NONE },
+        FailureContext { role: HopRole::Smarthost, is_reputable: false, ..FailureContext::NONE },
         &[
             ("rcpt 554 5.7.1 Recipient address rejected: Access denied", "retry 4.7.1 Relay"),
             ("mail 553 5.7.1 Sender address rejected: not owned by user", "retry 4.7.1 Relay"),
@@ -51,7 +49,7 @@ fn mail_waits_if_the_smarthost_rejects_it_by_policy() {
 #[test]
 fn a_deferral_concerns_the_smallest_thing_that_explains_it() {
     assert_judged(
-        FIRST,
+        FailureContext::NONE,
         &[
             ("mail 451 4.3.0 later", "retry 4.3.0 Message"),
             ("rcpt 451 4.3.0 later", "retry 4.3.0 Recipient"),
@@ -74,7 +72,7 @@ fn a_deferral_concerns_the_smallest_thing_that_explains_it() {
 #[test]
 fn only_a_rejection_at_rcpt_can_mean_an_unknown_user() {
     assert_judged(
-        FIRST,
+        FailureContext::NONE,
         &[
             ("rcpt 550 no such user", "fail 5.1.1 UnknownUser"),
             ("mail 550 no such user", "fail 5.0.0 OtherPermanent"),
@@ -104,30 +102,35 @@ fn a_rejection_of_the_relay_is_retried_at_every_stage() {
 }
 
 #[test]
-fn a_doubtful_rejection_is_final_when_the_relay_is_not_the_reason() {
+fn a_rejection_that_names_the_relay_defers_credible_mail_until_other_mail_passes() {
     let (waits, fails) = ("retry 4.7.1 Relay", "fail 5.7.1 OtherPermanent");
-    let (accepted, refused) = (Some(ControlOutcome::Accepted), Some(ControlOutcome::Refused));
-    let later = FailureContext { is_repeated: true, ..FIRST };
-    for (facts, if_named, otherwise) in [
-        (FIRST, waits, "retry 4.7.1 Unclear"),
-        (later, waits, fails),
-        (FailureContext { is_suspect: true, ..later }, waits, waits),
-        (FailureContext { has_accepted_since: true, is_suspect: true, ..later }, fails, fails),
-        (FailureContext { accepts_relay: true, is_suspect: true, ..FIRST }, waits, fails),
-        (FailureContext { control: accepted, is_suspect: true, ..FIRST }, fails, fails),
-        (FailureContext { control: accepted, was_blocking: true, ..later }, waits, waits),
-        (FailureContext { control: refused, ..later }, waits, waits),
-        (FailureContext { control: refused, has_accepted_since: true, ..later }, waits, fails),
+    let (reputable, junk) =
+        (FailureContext::NONE, FailureContext { is_reputable: false, ..FailureContext::NONE });
+    for (facts, at_rcpt, after_text) in [
+        (reputable, waits, waits),
+        (FailureContext { is_known: true, ..junk }, waits, fails),
+        (junk, fails, fails),
+        (FailureContext { has_delivered_since: true, ..reputable }, fails, fails),
     ] {
-        let named = "rcpt 554 5.7.1 Client host rejected";
-        assert_judged(facts, &[(named, if_named), ("rcpt 554 5.7.1 no", otherwise)]);
+        assert_judged(
+            facts,
+            &[
+                ("rcpt 554 5.7.1 Client host rejected", at_rcpt),
+                ("final-dot 554 5.7.1 Client host rejected", after_text),
+                ("rcpt 554 5.7.1 no", fails),
+                ("rcpt 550 5.7.1 Administrative prohibition", fails),
+                ("mail 550 5.7.1 Blocked by policy", fails),
+            ],
+        );
     }
+    let google = "final-dot 550 5.7.28 To protect our users from spam, mail has been blocked";
+    assert_judged(reputable, &[(google, "retry 4.7.28 Relay")]);
 }
 
 #[test]
 fn another_server_may_support_smtputf8() {
     assert_judged(
-        FailureContext { has_other_server: true, ..FIRST },
+        FailureContext { has_other_server: true, ..FailureContext::NONE },
         &[
             ("mail 555 5.5.4 SMTPUTF8 not supported", "retry 4.5.4 Unsupported"),
             ("mail 501 unknown option smtputf8", "retry 4.5.0 Unsupported"),
@@ -135,7 +138,7 @@ fn another_server_may_support_smtputf8() {
             ("rcpt 451 4.6.7 ASCII only", "retry 4.6.7 Recipient"),
         ],
     );
-    assert_judged(FIRST, &[("rcpt 553 5.6.7 ASCII only", "fail 5.6.7 Unsupported")]);
+    assert_judged(FailureContext::NONE, &[("rcpt 553 5.6.7 ASCII only", "fail 5.6.7 Unsupported")]);
 }
 
 #[test]
@@ -145,7 +148,7 @@ fn a_server_with_unclear_replies_receives_a_message_twice_at_most() {
         ("final-dot closed", "retry 4.5.0 Unconfirmed"),
         ("rcpt garbled", "retry 4.5.0 Unconfirmed"),
     ] {
-        let facts = FailureContext { last: Some(failure(last).kind()), ..FIRST };
+        let facts = FailureContext { last: Some(failure(last).kind()), ..FailureContext::NONE };
         assert_judged(facts, &[("final-dot garbled", expected)]);
     }
 }
@@ -153,7 +156,7 @@ fn a_server_with_unclear_replies_receives_a_message_twice_at_most() {
 #[test]
 fn a_rejection_of_the_original_client_is_final_unless_the_server_can_be_repaired() {
     assert_judged(
-        FailureContext { sees_client: true, ..FIRST },
+        FailureContext { role: HopRole::SeesClient, ..FailureContext::NONE },
         &[
             ("rcpt 554 5.7.1 Client host rejected: Access denied", "fail 5.7.1 OtherPermanent"),
             ("mail 550 5.7.23 SPF validation failed", "fail 5.7.23 OtherPermanent"),
@@ -197,7 +200,7 @@ fn what_is_known_later_changes_only_the_verdicts_that_it_concerns() {
         ("rcpt 550 no such user", RevisionCause::Expired, "fail 5.1.1 UnknownUser"),
         ("rcpt 550 no such user", RevisionCause::NotReported("full"), "retry 4.3.1 Message"),
     ] {
-        let mut verdict = judge(failure(text), &FIRST);
+        let mut verdict = judge(failure(text), &FailureContext::NONE);
         revise(&mut verdict, later);
         assert_eq!(short(&verdict), expected, "{text}");
     }
@@ -207,6 +210,6 @@ fn what_is_known_later_changes_only_the_verdicts_that_it_concerns() {
 fn the_documentation_has_the_same_table() {
     let rows = |text: &'static str| text.lines().filter(|line| line.starts_with("//! |"));
     let table: Vec<&str> = rows(include_str!("../judge.rs")).map(|line| &line[4..]).collect();
-    assert!(table.len() > 10);
+    assert!(table.len() == 8);
     assert!(include_str!("../../../../ops/docs/design/delivery.md").contains(&table.join("\n")));
 }

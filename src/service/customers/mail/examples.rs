@@ -82,6 +82,8 @@ fn incidents(domain: &str) -> Incidents {
         more_domains: 0,
         problems: vec![problem],
         is_partial: false,
+        is_some_mail: false,
+        is_reminder: false,
         addresses: vec![address(1)],
         lifetime: "5 days".to_owned(),
         lifetime_hours: 120,

@@ -107,6 +107,10 @@ pub struct Incidents {
     pub problems: Vec<&'static str>,
     /// Whether some of the fleet's hosts can still deliver.
     pub is_partial: bool,
+    /// Whether the problems concern only some of the mail.
+    pub is_some_mail: bool,
+    /// Whether this is the reminder that the first waiting message will soon expire.
+    pub is_reminder: bool,
     /// The IP addresses that the fleet delivers from.
     pub addresses: Vec<HostAddress>,
     /// How long mail stays queued before it expires, in English, such as "5 days".

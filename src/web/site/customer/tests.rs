@@ -88,7 +88,8 @@ fn add(name: &str) -> Command {
 
 fn fails(domain: &str) -> Command {
     let (kind, reply) = (ProblemKind::RejectsRelay, format!("550 blocked {HOSTILE}"));
-    let finding = Finding::Fails(ServerProblem { kind, since: NOW - HOUR, reply });
+    let finding =
+        Finding::Fails(ServerProblem { is_partial: false, kind, since: NOW - HOUR, reply });
     let reports = vec![ServerReport { domain: domain.to_owned(), finding }];
     Command::Incident(IncidentCommand::Report { host: 1, servers: 9, reports })
 }

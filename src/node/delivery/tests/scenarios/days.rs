@@ -107,17 +107,21 @@ async fn live(seed: u64) {
     days.run("wait 1s").await;
     for domain in 1..DOMAINS {
         days.send_good(domain).await;
+        days.run("wait 1h").await;
         let queued = days.scenario.world.deliveries.destinations(|to| to.domain() != "d0.test");
         let is_left =
             |row: &DestinationView| row.domain == format!("d{domain}.test") && row.messages > 0;
-        days.check(!queued.iter().any(is_left), "rejected junk has outlasted a delivery");
+        days.check(
+            !queued.iter().any(is_left),
+            "rejected junk has outlasted a delivery and a retry",
+        );
     }
     let texts = days.history.lines().filter_map(|line| line.split_once(" receives "));
     // Postfix, too, sends a deferred text again.
     let texts: Vec<_> =
         texts.filter(|(server, _)| !server.ends_with("s0")).map(|it| it.1).collect();
     let messages = texts.iter().collect::<HashSet<_>>().len();
-    days.check(texts.len() <= 2 * messages, "the servers get too many texts");
+    days.check(texts.len() == messages, "the servers get too many texts");
 }
 
 #[test]

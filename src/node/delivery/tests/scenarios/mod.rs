@@ -108,8 +108,12 @@ impl Scenario {
         let sender = format!("{from}{}@x.test", if smtputf8 { "\u{fc}" } else { "" });
         let mut envelope = Envelope { smtputf8, ..envelope(&to) };
         envelope.mail_from = Some(Address::parse(&sender, true).unwrap());
-        // Bounces would fill the output.
-        envelope.recipients.iter_mut().for_each(|to| to.notify = Some(Notify::NEVER));
+        for to in &mut envelope.recipients {
+            to.is_unknown =
+                !self.world.cluster.view().recipients().is_known(&to.key(), wall_time());
+            // Bounces would fill the output.
+            to.notify = Some(Notify::NEVER);
+        }
         envelope.origin.ip = Some([192, 0, 2, 1].into());
         let spf = options.iter().find_map(|word| word.strip_prefix("spf=")).unwrap_or("pass");
         let (result, policy) = (Finding::Fail, Some(DmarcPolicy::Reject));

@@ -40,7 +40,7 @@ impl RecipientSlot {
     }
 
     pub(super) fn is_kept(self) -> bool {
-        self.outcome == Some(Outcome::Kept)
+        self.outcome.is_some_and(Outcome::is_kept)
     }
 
     pub(super) fn apply(&mut self, update: UpdateItem) {

@@ -261,6 +261,7 @@ pub(super) fn outcome_code(outcome: Outcome) -> u8 {
         Outcome::Suppressed => 3,
         Outcome::Removed => 4,
         Outcome::Kept => 5,
+        Outcome::KeptAfterBounce => 6,
     }
 }
 
@@ -271,6 +272,7 @@ pub(super) fn outcome_of(code: u8) -> Option<Outcome> {
         3 => Outcome::Suppressed,
         4 => Outcome::Removed,
         5 => Outcome::Kept,
+        6 => Outcome::KeptAfterBounce,
         _ => return None,
     })
 }

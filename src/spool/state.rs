@@ -24,6 +24,15 @@ pub enum Outcome {
     /// Delivery failed without a bounce, and the message stays in the spool for this recipient
     /// until [`super::Spool::release_kept`] changes the outcome to `Suppressed`.
     Kept,
+    /// The same as `Kept`, but the sender has received a bounce.
+    KeptAfterBounce,
+}
+
+impl Outcome {
+    /// Returns whether the message stays in the spool for a recipient with this outcome.
+    pub fn is_kept(self) -> bool {
+        matches!(self, Self::Kept | Self::KeptAfterBounce)
+    }
 }
 
 /// A change in the state of a recipient or an entry.

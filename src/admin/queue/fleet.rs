@@ -44,7 +44,7 @@ pub struct QueuesSummary {
     pub recipients: u64,
     /// The number of messages that an operator has put on hold.
     pub held: u64,
-    /// The number of messages that failed without a bounce and are kept. The other figures do not
+    /// The number of messages that have failed and are kept. The other figures do not
     /// include these messages.
     pub kept: u64,
     /// The number of messages that have no copy and would be lost with their host, if
@@ -65,7 +65,7 @@ pub struct QueuesSummary {
 pub struct HostQueue {
     /// The number of queued messages.
     pub messages: u64,
-    /// The number of messages that failed without a bounce, and are kept only on this host.
+    /// The number of messages that have failed, and are kept only on this host.
     pub kept: u64,
     /// The number of messages that have no copy and would be lost with the host, if `spool.copies`
     /// is not off.

@@ -7,7 +7,6 @@ use mxfleet_delivery::kept::KeptFilter;
 use mxfleet_delivery::queue::EntryView;
 use mxfleet_delivery::worker::{OperateError, QueueManager};
 use mxfleet_fleet::copies::Copies;
-use mxfleet_reports::trace::Outcome;
 use mxfleet_spool::EntryId;
 
 use super::{Conditions, QueueChanged, Selection, parse_queue_id};
@@ -100,7 +99,7 @@ async fn change<F: Future<Output = Result<bool, OperateError>>>(
 }
 
 /// Explains from the trace of a message why no host keeps it any more. Returns `None` if the
-/// message never failed without a bounce.
+/// message never failed.
 ///
 /// The trace does not record when kept mail expires or is displaced, because nearly all such
 /// records would be about junk.
@@ -108,14 +107,14 @@ pub(super) fn why_no_longer_kept(trace: &FleetTrace, state: &State) -> Option<St
     let recipients = trace.histories.iter().flat_map(|host| {
         host.row.history.recipients.iter().map(move |recipient| (&host.host, &recipient.attempts))
     });
-    let failed = recipients.filter(|(_, all)| all.iter().any(|one| one.status == Outcome::Failed));
+    let failed = recipients.filter(|(_, all)| all.iter().any(|one| one.status.is_failure()));
     let ends = failed.filter_map(|(host, attempts)| Some((host, attempts.last()?)));
     let (host, last) = ends.max_by_key(|(_, last)| last.last_us)?;
     let (at, lifetime) =
         (UnixTime::from_us(last.last_us), state.settings().get(settings::queue::KEEP_FAILED));
     let (when, end) = (format_exact_time(at), format_exact_time(at + lifetime));
     let is_in_fleet = state.hosts().named(host).is_some_and(|row| !row.is_retired());
-    Some(if last.status != Outcome::Failed {
+    Some(if !last.status.is_failure() {
         format!("on {when}, it was {}", last.reply)
     } else if lifetime.is_zero() {
         format!("it failed on {when}, and this fleet keeps no failed mail")

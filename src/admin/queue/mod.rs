@@ -197,7 +197,7 @@ pub struct Conditions {
     /// Only messages that were received from this IP address or network
     #[arg(long, value_name = "NETWORK")]
     pub client: Option<String>,
-    /// Instead of queued mail: mail that failed without a bounce, and is kept for queue.keep_failed
+    /// Instead of queued mail: mail that has failed, and is kept for queue.keep_failed
     #[arg(long)]
     #[serde(default)]
     pub failed: bool,
@@ -216,7 +216,7 @@ impl Conditions {
         Self { domain: Some(domain), ..Self::default() }
     }
 
-    /// Creates conditions that select all kept mail: mail that failed without a bounce.
+    /// Creates conditions that select all kept mail: mail that has failed.
     pub fn kept() -> Self {
         Self { failed: true, ..Self::default() }
     }

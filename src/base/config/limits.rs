@@ -64,7 +64,7 @@ limits! {
     /// take. Beyond this share, the customer's recipients are answered 452, so that one failing
     /// server cannot block all mail.
     spool_share_percent: u64 = 20, 0..=100;
-    /// The maximum disk space for mail that failed without a bounce and is kept for
+    /// The maximum disk space for mail that has failed and is kept for
     /// `queue.keep_failed`. Kept mail never gets more than a quarter of the free disk space. A busy
     /// host rewrites all kept mail about once an hour.
     kept_bytes_max: u64 = 512 * MIB, 0..;

@@ -44,6 +44,9 @@ pub struct Recipient {
     /// received mail. Such an address may be a guess.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub is_unknown: bool,
+    /// Whether the sender received a bounce for this recipient before the message was queued again.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub has_bounced: bool,
 }
 
 impl Recipient {
@@ -60,6 +63,7 @@ impl Recipient {
             has_own_mx: false,
             is_local: false,
             is_unknown: false,
+            has_bounced: false,
         }
     }
 

@@ -115,7 +115,7 @@ declare! {
 
     // The spool.
     spool_messages: gauges(&["state"]), "Messages in the spool by state: queued, held, quarantined";
-    spool_kept_messages: gauge(), "Messages that failed without a bounce, and are kept";
+    spool_kept_messages: gauge(), "Messages that have failed, and are kept";
     spool_poison_message: gauges(&["id"]),
         "1 for each of the 20 oldest messages that are held because they ended a node three times";
     spool_recipients: gauge(), "Recipients that still have to be delivered to";

@@ -1,5 +1,4 @@
-//! Kept mail: messages that failed without a bounce, and can be queued again. This module does no
-//! I/O.
+//! Kept mail: messages that have failed, and can be queued again. This module does no I/O.
 //!
 //! The spool has the messages, and `worker/kept.rs` has one `KeptRecipient` in memory for each of
 //! their failed recipients. This module selects among these recipients, and decides which are
@@ -27,8 +26,7 @@ const RECIPIENT_BYTES_MIN: u64 = 16 << 10;
 /// The most rows in a summary of kept mail, which fill one page.
 const ROWS_MAX: usize = 25;
 
-/// A recipient whose delivery failed without a bounce, and for which the message stays in the
-/// spool.
+/// A recipient whose delivery has failed, and for which the message stays in the spool.
 #[derive(Debug, Clone)]
 pub(crate) struct KeptRecipient {
     pub(crate) id: EntryId,
@@ -51,13 +49,16 @@ impl KeptRecipient {
         let envelope = &message.envelope;
         let all = (0..).zip(envelope.recipients.iter().zip(&message.states));
         let kept = all.filter(|(_, (_, state))| {
-            state.outcome == Some(Outcome::Kept) && message.hold.is_ours()
+            state.outcome.is_some_and(Outcome::is_kept) && message.hold.is_ours()
         });
         let count = kept.clone().count() as u64;
         let rows = kept.map(|(index, (to, state))| Self {
             id: message.id,
             index,
-            to: to.clone(),
+            to: Recipient {
+                has_bounced: state.outcome == Some(Outcome::KeptAfterBounce),
+                ..to.clone()
+            },
             // `now` is the default and the upper bound: an update that is not written yet has no
             // time, and a clock may have been ahead.
             failed_at: state.at_us.filter(|at| *at > 0).map_or(now, UnixTime::from_us).min(now),
@@ -101,7 +102,7 @@ impl KeptFilter {
     }
 }
 
-/// A summary of kept mail: messages that failed without a bounce, and can be queued again.
+/// A summary of kept mail: messages that have failed, and can be queued again.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 pub struct KeptSummary {
     /// The number of kept messages.
@@ -112,7 +113,7 @@ pub struct KeptSummary {
     pub first: Vec<KeptRow>,
 }
 
-/// A message that failed for one recipient without a bounce, and can be queued again.
+/// A message that has failed for one recipient, and can be queued again.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 pub struct KeptRow {
     /// The queue ID of the message.
@@ -123,6 +124,8 @@ pub struct KeptRow {
     pub to: String,
     /// Whether the recipient was listed or verified, or had received mail before.
     pub is_known: bool,
+    /// Whether the sender has received a bounce, and so may have sent the message again.
+    pub bounced: bool,
     /// When the delivery failed.
     pub failed_at: UnixTime,
     /// The server's reply to the last delivery attempt.
@@ -139,6 +142,7 @@ impl KeptSummary {
             from: row.from.as_ref().map(Address::to_string).unwrap_or_default(),
             to: row.to.address.to_string(),
             is_known: !row.to.is_unknown,
+            bounced: row.to.has_bounced,
             failed_at: row.failed_at,
             reply: row.reply.clone(),
         });

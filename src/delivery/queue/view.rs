@@ -29,7 +29,7 @@ pub struct QueueSummary {
     pub recipients: u64,
     /// The number of messages that an operator has put on hold.
     pub held: u64,
-    /// The number of messages kept after failing without a bounce. Other figures exclude them.
+    /// The number of messages kept after failing. Other figures exclude them.
     pub kept: u64,
     /// The number of messages that would be lost with this host, unless `spool.copies` is off.
     pub without_copy: u64,
@@ -170,6 +170,8 @@ pub struct RecipientView {
     /// The address to which the message is delivered.
     pub address: String,
     pub state: RecipientStatus,
+    /// Whether the sender has received a bounce, and so may have sent the message again.
+    pub bounced: bool,
     /// The number of delivery attempts so far.
     pub attempts: u32,
     /// The time until the next attempt, if the recipient is deferred.
@@ -192,7 +194,7 @@ pub enum RecipientStatus {
     Delivered,
     Failed,
     Suppressed,
-    /// Delivery failed without a bounce, and the message can be queued again.
+    /// Delivery failed, and the message can be queued again.
     Kept,
     Removed,
 }
@@ -208,6 +210,7 @@ impl RecipientView {
             RecipientStatus::Delivered => "delivered",
             RecipientStatus::Failed => "bounced",
             RecipientStatus::Suppressed => "failed",
+            RecipientStatus::Kept if self.bounced => "kept, bounced",
             RecipientStatus::Kept => "kept",
             RecipientStatus::Removed => "removed",
         }
@@ -439,7 +442,7 @@ fn recipient(queue: &QueueManager, message: &Message, index: usize) -> Option<Re
         (Some(Outcome::Delivered), _) => RecipientStatus::Delivered,
         (Some(Outcome::Failed), _) => RecipientStatus::Failed,
         (Some(Outcome::Suppressed), _) => RecipientStatus::Suppressed,
-        (Some(Outcome::Kept), _) => RecipientStatus::Kept,
+        (Some(Outcome::Kept | Outcome::KeptAfterBounce), _) => RecipientStatus::Kept,
         (Some(Outcome::Removed), _) => RecipientStatus::Removed,
         (None, Some(JobState::Waiting(_))) => RecipientStatus::Waiting,
         (None, Some(JobState::Held)) => RecipientStatus::Held,
@@ -453,6 +456,7 @@ fn recipient(queue: &QueueManager, message: &Message, index: usize) -> Option<Re
     Some(RecipientView {
         address: recipient.address.to_string(),
         state: name,
+        bounced: matches!(state.outcome, Some(Outcome::Failed | Outcome::KeptAfterBounce)),
         attempts: state.attempts,
         due_seconds: due.map(|due| until(due, clock::now())),
         dsn: state.dsn.map(|dsn| dsn.to_string()),

@@ -1,5 +1,4 @@
-//! Keeps and indexes mail that has failed without a bounce, and releases it after
-//! `queue.keep_failed`.
+//! Keeps and indexes mail that has failed, and releases it after `queue.keep_failed`.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
@@ -21,7 +20,7 @@ const FREE_SPACE_DIVISOR: u64 = 4;
 /// so that it is released in batches that share a sync.
 const GRACE_DIVISOR: u32 = 1000;
 
-/// The queue manager's state for kept mail, which has failed without a bounce and can be requeued.
+/// The queue manager's state for kept mail, which has failed and can be requeued.
 #[derive(Default)]
 pub(super) struct KeptMailState {
     /// The index of kept mail. The disk is read under this lock, so only blocking threads may wait
@@ -132,8 +131,7 @@ impl QueueManager {
 }
 
 impl Engine {
-    /// Records delivery results in the spool. Customers' mail that fails without a bounce is marked
-    /// as kept.
+    /// Records delivery results in the spool. Customers' mail that fails is marked as kept.
     pub(super) fn store_results(
         &self,
         id: EntryId,
@@ -141,13 +139,15 @@ impl Engine {
         mut updates: Vec<StatusUpdate>,
     ) {
         for update in &mut updates {
-            if let StatusUpdate::Final { recipient, outcome: outcome @ Outcome::Suppressed, .. } =
-                update
-                && envelope.recipients.get(*recipient as usize).is_some_and(|to| to.owner.is_some())
+            if let StatusUpdate::Final { recipient, outcome, .. } = update
+                && matches!(outcome, Outcome::Failed | Outcome::Suppressed)
+                && let Some(to) = envelope.recipients.get(*recipient as usize)
+                && to.owner.is_some()
                 && !envelope.is_generated()
                 && !self.keep_failed().is_zero()
             {
-                *outcome = Outcome::Kept;
+                let has_bounced = *outcome == Outcome::Failed || to.has_bounced;
+                *outcome = if has_bounced { Outcome::KeptAfterBounce } else { Outcome::Kept };
             }
         }
         self.parts.spool.record(id, updates);

@@ -90,7 +90,7 @@ impl QueueManager {
             };
             let status = match outcome {
                 Outcome::Delivered => Status::Sent,
-                Outcome::Failed | Outcome::Removed => Status::Bounced,
+                Outcome::Failed | Outcome::KeptAfterBounce | Outcome::Removed => Status::Bounced,
                 Outcome::Suppressed | Outcome::Kept => Status::Failed,
             };
             engine.log_status(&message, *recipient, (status, *dsn), reply, None);

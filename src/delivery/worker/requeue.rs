@@ -111,7 +111,7 @@ impl QueueManager {
         while let Some(piece) = text.next_chunk().await? {
             draft.push(&piece).await?;
         }
-        // The sender may be forged, so the customer's server must send no bounce either.
+        // The sender may be forged, or has had its bounce, so the customer's server must send none.
         let silent =
             |row: &KeptRecipient| Recipient { notify: Some(Notify::NEVER), ..row.to.clone() };
         let indexes = rows.iter().map(|row| row.index).collect();

@@ -182,7 +182,7 @@ fn earlier_result((recipient, state): (u32, &RecipientState)) -> Option<EarlierR
     let status = match state.outcome {
         None => Status::Deferred,
         Some(Outcome::Delivered) => Status::Sent,
-        Some(Outcome::Failed) => Status::Bounced,
+        Some(Outcome::Failed | Outcome::KeptAfterBounce) => Status::Bounced,
         Some(Outcome::Suppressed | Outcome::Kept) => Status::Failed,
         Some(Outcome::Removed) => Status::Removed,
     };

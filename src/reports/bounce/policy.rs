@@ -86,7 +86,7 @@ pub enum NoBounce {
     BudgetExceeded,
     /// The success DSN could not be stored, and the message was already delivered.
     NotStored,
-    /// The message has failed without a bounce before, and was queued again.
+    /// The message has failed before, and was queued again.
     Requeued,
 }
 

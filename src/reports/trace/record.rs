@@ -35,7 +35,7 @@ pub enum Outcome {
     Removed,
     /// Rejected during the SMTP session, so never accepted
     Rejected,
-    /// Failed without a bounce, and was queued again under another ID
+    /// Failed, and was queued again under another ID
     Requeued,
     /// Finished, but the result was not recorded: the host crashed, or its trace was full
     #[value(skip)]
@@ -43,6 +43,11 @@ pub enum Outcome {
 }
 
 impl Outcome {
+    /// Returns whether the delivery has failed, with or without a bounce.
+    pub fn is_failure(self) -> bool {
+        matches!(self, Self::Bounced | Self::Failed)
+    }
+
     /// The outcomes that can be stored, indexed by their code in the database.
     const ALL: [Self; 8] = [
         Self::Queued,

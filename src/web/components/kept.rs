@@ -1,5 +1,4 @@
-//! Renders the list of kept mail (mail that failed without a bounce), and the forms that queue it
-//! again.
+//! Renders the list of kept mail, and the forms that queue it again.
 
 use maud::{Markup, html};
 use mxfleet_admin::protocol::ApiError;
@@ -9,7 +8,6 @@ use mxfleet_admin::{Answer, time};
 use mxfleet_cluster::duration::round_duration;
 use mxfleet_cluster::{OwnerId, State, settings};
 use mxfleet_delivery::kept::{KeptRow, KeptSummary};
-use mxfleet_reports::trace::Outcome;
 use serde::Deserialize;
 
 use super::form::Field;
@@ -72,10 +70,10 @@ impl KeptForm {
         html! {
             @if let Some(count) = self.queued { (self.result_alert(count)) }
             p .aside {
-                "Most mail that a server rejects has a forged sender, and a bounce would go to a \
-                 stranger. So these senders were not notified."
+                "Senders that pass SPF or DKIM get a bounce, and may have sent their mail again. \
+                 Others are not notified, because a bounce would usually go to a stranger."
                 @if let Some(time) = round_duration(lifetime) {
-                    " We keep such mail for up to " (time) ". If it was rejected by mistake, repair \
+                    " We keep failed mail for up to " (time) ". If it was rejected by mistake, repair \
                      the server first, and then deliver the mail again."
                 }
             }
@@ -122,7 +120,12 @@ impl KeptForm {
                     @if !row.is_known { small { "no recent delivery" } }
                 }
             })
-            .column("Sender", |row| html! { (sender_label(&row.from)) })
+            .column("Sender", |row| {
+                html! {
+                    (sender_label(&row.from))
+                    small { @if row.bounced { "got a bounce" } @else { "not notified" } }
+                }
+            })
             .column("Failed", |row| moment(row.failed_at))
             .text_column("Reply", |row| html! { (row.reply) });
         if place.may_deliver {
@@ -162,11 +165,11 @@ pub(crate) fn kept_mail_link(mail: &str, address: &str, kept: &KeptSummary) -> M
     }
 }
 
-/// Renders the "Deliver again" button for a message that has failed without a bounce. If the
-/// message is no longer kept, pressing the button shows why.
+/// Renders the "Deliver again" button for a message that has failed. If the message
+/// is no longer kept, pressing the button shows why.
 pub(crate) fn deliver_again_button(mail: &str, found: &FleetTrace) -> Markup {
     let mut histories = found.histories.iter().map(|host| &host.row.history);
-    let failed = histories.find(|it| it.recipients.iter().any(|to| to.status == Outcome::Failed));
+    let failed = histories.find(|it| it.recipients.iter().any(|to| to.status.is_failure()));
     html! {
         @if let Some(message) = failed {
             form action={ (mail) "/failures" } method="post" {

@@ -39,7 +39,7 @@ const STATUS_CHOICES: &[(&str, &str, &[Outcome])] = &[
 
 /// The tab that shows all mail, as a path below the mail search and a label.
 pub(crate) const ALL_MAIL_TAB: (&str, &str) = ("", "All mail");
-pub(crate) const FAILURES_TAB: (&str, &str) = ("/failures", "Failed without a bounce");
+pub(crate) const FAILURES_TAB: (&str, &str) = ("/failures", "Failed and kept");
 
 /// Renders the tabs of the mail pages, with `chosen` marked as current. `mail` is the URL path of
 /// the search.

@@ -46,7 +46,7 @@ async fn search(session: Session, Query(form): Query<MailForm>) -> PageResult {
     Ok(response)
 }
 
-/// Handles `GET /mail/failures`: lists the mail that failed without a bounce and is kept.
+/// Handles `GET /mail/failures`: lists the mail that has failed and is kept.
 async fn list_kept(session: Session, Query(form): Query<KeptForm>) -> PageResult {
     let find = async {
         session.try_call(on_all_hosts(QueueCall::Kept(form.selection(None)?.conditions))).await

@@ -1,4 +1,4 @@
-//! Mail that fails without a bounce is kept, and can be read, delivered again or deleted.
+//! Mail that fails is kept, and can be read, delivered again or deleted.
 
 use std::sync::atomic::Ordering;
 
@@ -7,6 +7,7 @@ use crate::support::fixtures::customer_page::{post, see};
 use crate::support::fleet::assert_fails;
 use crate::support::node::{Node, Setup};
 use crate::support::process::stderr;
+use crate::support::sink::Sink;
 use crate::support::{SOON, eventually, free_address};
 
 fn kept(node: &Node, options: &[&str]) -> Vec<String> {
@@ -24,6 +25,25 @@ fn fail(node: &Node, to: &[&str], text: &[u8]) -> String {
 
 fn await_gone(node: &Node, id: &str, why: &str) {
     eventually(why, SOON, || stderr(&node.try_admin(&["queue", "show", id])).contains(why));
+}
+
+#[test]
+fn bounced_mail_is_kept_too_and_never_bounces_twice() {
+    let (node, (sink, broken), sender) = (Node::start(), server(), Sink::start());
+    node.serve("acme.test", &sink.route());
+    node.serve("partner.test", &sender.route());
+    node.admin(&["settings", "set", "bounce.non_customer", "send"]);
+    broken.store(true, Ordering::SeqCst);
+    let first = fail(&node, &["jane@acme.test"], TEXT);
+    sender.await_count(1, SOON);
+    node.admin(&["queue", "retry", "--failed", &first]);
+    eventually("the second failure", SOON, || kept(&node, &[]).len() == 1);
+    assert!(node.admin(&["queue", "list", "--failed"]).contains("kept, bounced"));
+    broken.store(false, Ordering::SeqCst);
+    node.admin(&["queue", "retry", "--failed", "--domain", "acme.test"]);
+    sink.await_count(1, SOON);
+    node.await_empty_queue(SOON);
+    assert_eq!(sender.count(), 1);
 }
 
 #[test]

@@ -55,7 +55,7 @@ super::settings! {
         KEEP_FAILED: Duration {
             name: "queue.keep_failed", default: "5d",
             kind: SettingKind::Duration { min: Duration::ZERO, max: days(60) },
-            about: "how long a message that failed or expired without a bounce is kept, so that it \
+            about: "how long a message that failed or expired is kept, so that it \
                     can be delivered again; `0` keeps none",
             caution: "too low: mail that a customer's server rejects by mistake is lost; too high: \
                       the texts of rejected mail stay on disk for longer",

@@ -116,7 +116,7 @@ pub use state::{
     SenderRules, Server, ServerProblem, ServerReport, SettingCommand, Settings, Size, SmtpOptions,
     SourceCommand, SourceRow, Sources, State, Survey, SurveyRow, TRAFFIC_COUNTS_MAX, TlsPolicy,
     TrafficCount, Ttl, Verification, Verify, WaitedMail, abbreviated_list, address_of_key,
-    domain_of, parse_size, recipient_key, settings, wildcard_parent,
+    domain_of, parse_size, recipient_key, settings, shorten_reply, wildcard_parent,
 };
 pub use state::{AuditEntry, AuditEvent, AuditKind};
 pub use state::{Availability, Downtime};

@@ -115,7 +115,7 @@ use settings::ConfiguredFilters;
 pub use settings::{SettingCommand, Settings};
 pub use size::{Size, parse_size};
 pub use sources::{SourceCommand, SourceRow, Sources};
-pub use text::{abbreviated_list, domain_of, is_host_name};
+pub use text::{abbreviated_list, domain_of, is_host_name, shorten_reply};
 pub use trace_log::{Tenure, TraceLogCommand, TraceLogView};
 
 /// The number that identifies a host in the tables, in Raft, and in queue IDs, which have 16 bits

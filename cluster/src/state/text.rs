@@ -26,6 +26,15 @@ pub fn domain_of(address: &str) -> &str {
     address.rsplit_once('@').map_or("", |(_, domain)| domain)
 }
 
+/// Cuts a server's reply to at most `max` bytes. A reply that was cut ends with `...`.
+pub fn shorten_reply(reply: &str, max: usize) -> String {
+    const MARK: &str = "...";
+    match reply.len() > max {
+        true => [clip(reply, max.saturating_sub(MARK.len())), MARK].concat(),
+        false => reply.to_owned(),
+    }
+}
+
 /// Truncates `text` to at most `max` bytes, at a character boundary.
 pub(super) fn clip(text: &str, max: usize) -> &str {
     let mut end = text.len().min(max);

@@ -118,8 +118,9 @@ impl Failure {
         Self { stage, cause, status, reply: None, text: without_errno(text.into()) }
     }
 
-    /// Creates a failure from a server's negative reply.
+    /// Creates a failure from a server's negative reply, which is cut if it is long.
     pub fn from_reply(stage: Stage, reply: Reply) -> Self {
+        let reply = reply.shortened();
         let (status, text) = (status_of(stage, &reply), reply.to_string());
         Self { stage, cause: Cause::Reply, status, reply: Some(reply), text }
     }
@@ -222,7 +223,7 @@ impl Response {
     /// Creates the response for a transaction that ended with `reply` at `stage`.
     pub fn from_reply(stage: Stage, reply: Reply) -> Self {
         match reply.is_positive() && matches!(stage, Stage::Rcpt | Stage::FinalDot) {
-            true => Self::Accepted { stage, reply },
+            true => Self::Accepted { stage, reply: reply.shortened() },
             false => Self::Failed(Failure::from_reply(stage, reply)),
         }
     }

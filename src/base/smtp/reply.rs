@@ -2,7 +2,12 @@
 
 use std::fmt;
 
+use mxfleet_cluster::shorten_reply;
 use serde::{Deserialize, Serialize};
+
+/// The most bytes of a reply's text that become part of a result, which is copied to every recipient
+/// and classified. The longest replies of large providers have about 600.
+const TEXT_BYTES_MAX: usize = 1000;
 
 /// An enhanced status code (RFC 3463), such as 5.1.1.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
@@ -76,6 +81,21 @@ impl Reply {
         self.lines.join(" ")
     }
 
+    /// Cuts the text to [`TEXT_BYTES_MAX`], and marks the cut.
+    #[must_use]
+    pub(super) fn shortened(mut self) -> Self {
+        let mut room = TEXT_BYTES_MAX;
+        for (index, line) in self.lines.iter_mut().enumerate() {
+            if line.len() > room {
+                *line = shorten_reply(line, room);
+                self.lines.truncate(index + 1);
+                break;
+            }
+            room -= line.len();
+        }
+        self
+    }
+
     /// Appends the reply to `out` in wire format. Control characters become `?`, so that quoted
     /// text cannot end the line.
     pub fn write_to(&self, out: &mut Vec<u8>) {
@@ -134,6 +154,14 @@ mod tests {
         reply.write_to(&mut out);
         assert_eq!(out, b"250-2.1.0 one\r\n250 2.1.0 two\r\n");
         assert_eq!(reply.to_string(), "250 2.1.0 one two");
+    }
+
+    #[test]
+    fn a_long_reply_is_cut_visibly() {
+        let reply = |lines: Vec<String>| Reply { code: 451, enhanced: None, lines }.shortened();
+        assert_eq!(reply(vec!["x".repeat(1000)]).text().len(), 1000);
+        assert_eq!(reply(vec!["ä".repeat(4000)]).text(), "ä".repeat(498) + "...");
+        assert_eq!(reply(vec!["x".repeat(500); 9]).lines[2..], ["..."]);
     }
 
     #[test]

@@ -405,9 +405,9 @@ impl DeliveryLog {
     }
 }
 
-/// Truncates `text` to at most [`REPLY_BYTES_MAX`] bytes, at a character boundary.
-fn truncate_reply(text: &str) -> &str {
-    &text[..text.floor_char_boundary(REPLY_BYTES_MAX)]
+/// Cuts a reply to the length that the log shows.
+fn truncate_reply(reply: &str) -> String {
+    mxfleet_cluster::shorten_reply(reply, REPLY_BYTES_MAX)
 }
 
 /// Untrusted text that is displayed with control characters escaped, so that it cannot forge log

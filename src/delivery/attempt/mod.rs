@@ -130,12 +130,22 @@ impl AttemptResults {
         facts: impl Fn(u32, &Failure) -> FailureContext,
     ) -> Self {
         let mut judged = Self::default();
+        // One reply may apply to a thousand recipients, so equal cases are judged only once.
+        let mut precedents: Vec<(FailureContext, Failure, Verdict)> = Vec::new();
         for (recipient, response) in responses {
             let verdict = match response {
                 Response::Accepted { reply, .. } => Verdict::Delivered { reply },
                 Response::Failed(failure) => {
                     let facts = facts(recipient, &failure);
-                    judge(failure, &facts)
+                    precedents.retain(|(_, known, _)| *known == failure);
+                    match precedents.iter().find(|(known, ..)| *known == facts) {
+                        Some((.., verdict)) => verdict.clone(),
+                        None => {
+                            let verdict = judge(failure.clone(), &facts);
+                            precedents.push((facts, failure, verdict.clone()));
+                            verdict
+                        }
+                    }
                 }
                 Response::NotTried => {
                     judged.untried.push(recipient);

@@ -19,7 +19,6 @@ use super::capabilities::Capabilities;
 use super::commands::Request;
 use super::connect::{NO_OBSERVER, Opened};
 use super::dialog::{EndState, StartState, Transaction};
-use super::echo::remove_addresses;
 use super::introduce::{ForwardedClient, require_xclient};
 use super::wire::Wire;
 use super::{Client, Hop, OutgoingMessage, Text};
@@ -179,9 +178,7 @@ impl Connection {
                     let (cause, why) = self.wire.unusable_reason();
                     transaction.fail(cause, &why);
                 }
-                let mut responses = self.run(transaction, text).await;
-                remove_addresses(request, &mut responses);
-                responses
+                self.run(transaction, text).await
             }
         }
     }

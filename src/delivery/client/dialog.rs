@@ -10,6 +10,7 @@ use mxfleet_base::smtp::{Cause, Enhanced, Failure, Reply, Response, Stage};
 
 use super::capabilities::Capabilities;
 use super::commands::{self, Request};
+use super::echo::remove_addresses;
 
 /// The most extra replies, which belong to no command, that are read before the connection is given
 /// up.
@@ -274,7 +275,7 @@ impl<'a> Transaction<'a> {
             Command::Data => self.handle_data_reply(reply),
             Command::Text => {
                 self.open = false;
-                self.fill_responses(Stage::FinalDot, &Response::from_reply(Stage::FinalDot, reply));
+                self.fill_responses(Stage::FinalDot, Response::from_reply(Stage::FinalDot, reply));
             }
         }
     }
@@ -384,7 +385,7 @@ impl<'a> Transaction<'a> {
             return; // the server has no transaction
         }
         if self.is_question {
-            self.responses[index] = Response::from_reply(Stage::Rcpt, reply);
+            self.set_rcpt_response(index, reply);
         } else if reply.is_positive() {
             self.accepted[index] = true;
         } else if is_too_many_recipients(&reply) && self.accepted.contains(&true) {
@@ -392,8 +393,13 @@ impl<'a> Transaction<'a> {
             // transaction at once (RFC 5321 section 4.5.3.1.10).
             self.script.retain(|command| !matches!(command, Command::Rcpt(_)));
         } else {
-            self.responses[index] = Response::from_reply(Stage::Rcpt, reply);
+            self.set_rcpt_response(index, reply);
         }
+    }
+
+    fn set_rcpt_response(&mut self, index: usize, reply: Reply) {
+        self.responses[index] = Response::from_reply(Stage::Rcpt, reply);
+        remove_addresses(self.request, index, &mut self.responses[index]);
     }
 
     fn handle_data_reply(&mut self, reply: Reply) {
@@ -438,16 +444,21 @@ impl<'a> Transaction<'a> {
 
     /// Sets the response of all recipients that have none yet. From DATA on, the response applies
     /// only to accepted recipients.
-    fn fill_responses(&mut self, stage: Stage, response: &Response) {
-        for (slot, is_accepted) in self.responses.iter_mut().zip(&self.accepted) {
-            if *slot == Response::NotTried && (stage < Stage::Data || *is_accepted) {
-                slot.clone_from(response);
-            }
+    fn fill_responses(&mut self, stage: Stage, mut response: Response) {
+        let is_open = |at: &usize| {
+            self.responses[*at] == Response::NotTried && (stage < Stage::Data || self.accepted[*at])
+        };
+        let open: Vec<usize> = (0..self.responses.len()).filter(is_open).collect();
+        // The reply is cleaned only once, because it may be copied to a thousand recipients.
+        let Some(first) = open.first() else { return };
+        remove_addresses(self.request, *first, &mut response);
+        for at in open {
+            self.responses[at].clone_from(&response);
         }
     }
 
     fn fail_remaining(&mut self, failure: Failure) {
-        self.fill_responses(failure.stage, &Response::Failed(failure));
+        self.fill_responses(failure.stage, Response::Failed(failure));
     }
 }
 

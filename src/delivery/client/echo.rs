@@ -3,7 +3,7 @@
 //! Strangers choose the addresses in an envelope. With a sender such as `client/1@junk.example`,
 //! they would also choose the words by which a reply is classified.
 
-use mxfleet_base::smtp::{Address, Response};
+use mxfleet_base::smtp::{Address, Failure, Response};
 
 use super::commands::Request;
 
@@ -12,43 +12,53 @@ use super::commands::Request;
 const ADDRESS_PLACEHOLDER: &str = "x@x.invalid";
 const DOMAIN_PLACEHOLDER: &str = "x.invalid";
 
-/// Replaces the sender and the recipient by placeholders in the replies that will be classified.
-/// The failure texts that people see stay unchanged.
-pub(super) fn remove_addresses(request: Request<'_>, responses: &mut [Response]) {
-    let envelope = request.envelope;
-    for (response, index) in responses.iter_mut().zip(request.recipients) {
-        let Response::Failed(failure) = response else { continue };
-        let recipient = envelope.recipients.get(*index as usize).map(|to| &to.address);
-        for line in failure.reply.iter_mut().flat_map(|reply| &mut reply.lines) {
-            envelope.mail_from.iter().chain(recipient).for_each(|address| remove(line, address));
-        }
+/// Replaces the sender, and the recipient at position `at` of the request, by placeholders in a
+/// reply that will be classified. The failure text that people see stays unchanged.
+pub(super) fn remove_addresses(request: Request<'_>, at: usize, response: &mut Response) {
+    let Response::Failed(Failure { reply: Some(reply), .. }) = response else { return };
+    let (envelope, index) = (request.envelope, request.recipients.get(at));
+    let recipient = index.and_then(|index| envelope.recipients.get(*index as usize));
+    let addresses = envelope.mail_from.iter().chain(recipient.map(|to| &to.address));
+    let spellings: Vec<_> = addresses.flat_map(spellings).collect();
+    for line in &mut reply.lines {
+        *line = replace(line, &spellings);
     }
 }
 
-fn remove(line: &mut String, address: &Address) {
+/// Returns the ways in which a server may repeat an address, each with its placeholder.
+fn spellings(address: &Address) -> [(String, &'static str); 7] {
     let (local, domain) = (address.local_part().replace(['"', '\\'], ""), address.domain());
     // A local part without its domain is removed only where it cannot be a word of the server.
-    let spellings = [
-        address.as_str().to_owned(),
-        address.mailbox().into_owned(),
-        format!("{local}@{domain}"),
-        format!("<{local}>"),
-        format!("\"{local}\""),
-        format!("'{local}'"),
-    ];
-    spellings.iter().for_each(|spelling| replace(line, spelling, ADDRESS_PLACEHOLDER));
-    replace(line, domain, DOMAIN_PLACEHOLDER);
+    [
+        (address.as_str().to_owned(), ADDRESS_PLACEHOLDER),
+        (address.mailbox().into_owned(), ADDRESS_PLACEHOLDER),
+        (format!("{local}@{domain}"), ADDRESS_PLACEHOLDER),
+        (format!("<{local}>"), ADDRESS_PLACEHOLDER),
+        (format!("\"{local}\""), ADDRESS_PLACEHOLDER),
+        (format!("'{local}'"), ADDRESS_PLACEHOLDER),
+        (domain.to_owned(), DOMAIN_PLACEHOLDER),
+    ]
 }
 
-/// Replaces `old` by `new` in `line`, ignoring case, except inside a longer word.
-fn replace(line: &mut String, old: &str, new: &str) {
-    let lower = line.to_ascii_lowercase();
-    for (start, _) in lower.rmatch_indices(&old.to_ascii_lowercase()) {
-        let (before, after) = (&lower[..start], &lower[start + old.len()..]);
-        if !before.ends_with(char::is_alphanumeric) && !after.starts_with(char::is_alphanumeric) {
-            line.replace_range(start..start + old.len(), new);
-        }
+/// Replaces the spellings in `line` in one pass, ignoring case, except inside a longer word.
+fn replace(line: &str, spellings: &[(String, &'static str)]) -> String {
+    let (mut replaced, mut rest) = (String::with_capacity(line.len()), line);
+    while let Some(first) = rest.chars().next() {
+        let begins_rest = |(old, _): &&(String, &str)| {
+            rest.split_at_checked(old.len()).is_some_and(|(start, after)| {
+                start.eq_ignore_ascii_case(old) && !after.starts_with(char::is_alphanumeric)
+            })
+        };
+        let is_inside_word = replaced.ends_with(char::is_alphanumeric);
+        let found = spellings.iter().filter(|(old, _)| !is_inside_word && !old.is_empty());
+        let (length, new) = match found.filter(begins_rest).max_by_key(|(old, _)| old.len()) {
+            Some((old, new)) => (old.len(), *new),
+            None => (first.len_utf8(), &rest[..first.len_utf8()]),
+        };
+        replaced.push_str(new);
+        rest = &rest[length..];
     }
+    replaced
 }
 
 #[cfg(test)]
@@ -63,11 +73,13 @@ mod tests {
             ("\"my ip\"@j.test", "\"my ip\"@j.test... unknown", "x@x.invalid... unknown"),
             ("relay@j.test", "Relay denied for 'relay'", "Relay denied for x@x.invalid"),
             ("a@YourIp.test", "YourIp.test is unknown", "x.invalid is unknown"),
+            ("x@x", "x@x x@x x", "x@x.invalid x@x.invalid x.invalid"),
             ("a@ser", "user unknown", "user unknown"),
         ] {
-            let mut line = reply.to_owned();
-            remove(&mut line, &Address::parse_sender(address).unwrap());
-            assert_eq!(line, expected);
+            assert_eq!(
+                replace(reply, &spellings(&Address::parse_sender(address).unwrap())),
+                expected
+            );
         }
     }
 }

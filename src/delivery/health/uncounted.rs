@@ -5,7 +5,7 @@
 
 use std::hash::{DefaultHasher, Hash as _, Hasher as _};
 
-use mxfleet_cluster::UnixTime;
+use mxfleet_cluster::{UnixTime, shorten_reply};
 use serde::{Deserialize, Serialize};
 
 use crate::verdict::normalize;
@@ -58,9 +58,7 @@ impl UncountedRejections {
 /// include seeing who gets mail.
 fn without_addresses(reply: &str) -> String {
     let words = reply.split(' ').map(|word| if word.contains('@') { "<...>" } else { word });
-    let mut reply = words.collect::<Vec<_>>().join(" ");
-    reply.truncate(reply.floor_char_boundary(REPLY_BYTES_MAX));
-    reply
+    shorten_reply(&words.collect::<Vec<_>>().join(" "), REPLY_BYTES_MAX)
 }
 
 #[cfg(test)]

@@ -41,7 +41,7 @@ pub enum HopRole {
 }
 
 /// The facts about the message and its earlier attempts that are needed to judge a failure.
-#[derive(Debug, Clone, Copy)]
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct FailureContext {
     pub role: HopRole,
     /// How the previous attempt failed, if there was one.

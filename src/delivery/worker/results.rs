@@ -12,7 +12,7 @@ use mxfleet_base::smtp::{Destination, Enhanced, Failure};
 use mxfleet_base::system::clock::{self, wall_us};
 use mxfleet_base::telemetry::attempts;
 use mxfleet_base::telemetry::delivery_log::{self, DuplicateCause, Status};
-use mxfleet_cluster::settings;
+use mxfleet_cluster::{settings, shorten_reply};
 use mxfleet_spool::{EntryId, Queued, StatusUpdate};
 
 use super::Engine;
@@ -348,7 +348,7 @@ impl Engine {
                     Some(why) => {
                         // The log truncates long texts, so the reply is shortened to leave room for
                         // the reason why no bounce was sent.
-                        let text = &text[..text.floor_char_boundary(REPLY_LOGGED_MAX)];
+                        let text = shorten_reply(&text, REPLY_LOGGED_MAX);
                         (Status::Failed, format!("{text}, no bounce: {why}"))
                     }
                 }
@@ -394,7 +394,7 @@ fn status_update(
     retry: &RetryPlan,
 ) -> StatusUpdate {
     let (recipient, dsn) = (result.recipient, result.verdict.enhanced_status());
-    let (reply, at_us) = (truncate_reply(result.verdict.text()), wall_us());
+    let (reply, at_us) = (truncate_reply(&result.verdict.text()), wall_us());
     match result.outcome() {
         Some(outcome) => StatusUpdate::Final { recipient, outcome, dsn, reply, at_us },
         None => StatusUpdate::Deferred {
@@ -411,7 +411,6 @@ fn status_update(
 }
 
 /// Truncates a reply to the length that is stored in the spool.
-pub fn truncate_reply(mut reply: String) -> String {
-    reply.truncate(reply.floor_char_boundary(REPLY_BYTES_MAX));
-    reply
+pub fn truncate_reply(reply: &str) -> String {
+    shorten_reply(reply, REPLY_BYTES_MAX)
 }

@@ -90,23 +90,29 @@ impl Engine {
         let (age, is_reputable) =
             (Duration::from_micros(delays.total_us()), message.envelope.is_reputable());
         let mut is_repaired = false;
-        for RecipientResult { recipient: index, verdict, .. } in results {
-            let Some(to) = message.envelope.recipients.get(*index as usize) else { continue };
-            let seen = Observation {
-                key: (attempt.id, *index),
-                is_reputable,
-                recipient: &to.address,
-                is_valid: is_valid_recipient(&view, to, verdict, now),
-                verdict,
-                symptom: Symptom::of(verdict, age),
-                reported: &reported,
-                age,
-                bytes: message.bytes,
-                took: Duration::from_micros(delays.connect_us.saturating_add(delays.transmit_us)),
-            };
-            is_repaired |= self.health().observe(domain, &seen, now);
-            if to.is_unknown {
-                self.health().observe_unknown(domain, verdict, now);
+        // Recipients that share a reply share its classification.
+        for alike in results.chunk_by(|one, next| one.verdict == next.verdict) {
+            let symptom = Symptom::of(&alike[0].verdict, age);
+            for RecipientResult { recipient: index, verdict, .. } in alike {
+                let Some(to) = message.envelope.recipients.get(*index as usize) else { continue };
+                let seen = Observation {
+                    key: (attempt.id, *index),
+                    is_reputable,
+                    recipient: &to.address,
+                    is_valid: symptom.is_some() && is_valid_recipient(&view, to, verdict, now),
+                    verdict,
+                    symptom,
+                    reported: &reported,
+                    age,
+                    bytes: message.bytes,
+                    took: Duration::from_micros(
+                        delays.connect_us.saturating_add(delays.transmit_us),
+                    ),
+                };
+                is_repaired |= self.health().observe(domain, &seen, now);
+                if to.is_unknown {
+                    self.health().observe_unknown(domain, verdict, now);
+                }
             }
         }
         if is_repaired {

@@ -16,6 +16,6 @@ pub fn rejection(id: EntryId, address: String, at: UnixTime, reply: &str) -> Rec
 
 /// Returns the start of a server's reply, with control characters replaced by `?`.
 pub fn excerpt(reply: &str) -> String {
-    let start = reply.get(..reply.floor_char_boundary(REPLY_BYTES_MAX)).unwrap_or_default();
+    let start = mxfleet_cluster::shorten_reply(reply, REPLY_BYTES_MAX);
     start.chars().map(|c| if is_unprintable(c) { '?' } else { c }).collect()
 }

@@ -16,11 +16,9 @@ pub(super) fn report(cluster: &Cluster, mail: &MigrationMail, verdict: &Verdict)
     let result = match verdict {
         Verdict::Delivered { .. } => NotificationResult::Sent,
         Verdict::Retry { failure, .. } => {
-            NotificationResult::Deferred(truncate_reply(failure.text.clone()))
+            NotificationResult::Deferred(truncate_reply(&failure.text))
         }
-        Verdict::Fail { failure, .. } => {
-            NotificationResult::Failed(truncate_reply(failure.text.clone()))
-        }
+        Verdict::Fail { failure, .. } => NotificationResult::Failed(truncate_reply(&failure.text)),
     };
     let is_deferred = matches!(result, NotificationResult::Deferred(_));
     let (cluster, mail) = (cluster.clone(), mail.clone());

@@ -373,7 +373,7 @@ impl Notifier {
             return;
         }
         let Some(to) = envelope.recipients.get(report.recipient as usize) else { return };
-        let reply = truncate_reply(report.text.clone());
+        let reply = truncate_reply(&report.text);
         let notification = Notification {
             at_us: wall_us(),
             kind,

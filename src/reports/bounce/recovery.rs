@@ -73,7 +73,7 @@ impl CrashRecovery {
             recipient: found.recipient,
             outcome: found.outcome,
             dsn: found.dsn,
-            reply: truncate_reply(found.reply),
+            reply: truncate_reply(&found.reply),
             at_us: wall_us(),
         }));
         updates

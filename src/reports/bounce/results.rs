@@ -250,7 +250,7 @@ fn warned_update(message: &LoadedMessage, report: &RecipientReport, due_us: u64)
         attempts: message.attempts(report.recipient),
         due_us,
         dsn: report.dsn,
-        reply: truncate_reply(report.text.clone()),
+        reply: truncate_reply(&report.text),
         at_us: report.attempted_at_us.unwrap_or_else(wall_us),
         failure: message.last_failure(report.recipient),
         warned: true,

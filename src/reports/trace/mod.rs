@@ -214,7 +214,7 @@ impl Trace {
         if recipient.is_some_and(|to| self.rejections.is_beyond_share(to, wall_us())) {
             return;
         }
-        let reply = record::truncate_reply(&notification.reply).to_owned();
+        let reply = record::truncate_reply(&notification.reply);
         let notification = Notification { reply, ..notification };
         let to = stored_address(to.as_str()).into_owned();
         let notified = |id| Box::new(Notified { id, to, dsn, notification });
@@ -286,7 +286,7 @@ impl Observer for Trace {
             code: value::result_code(result.dsn, None),
             repeated: None,
             server: None,
-            reply: record::truncate_reply(result.reply).to_owned(),
+            reply: record::truncate_reply(result.reply),
         });
         self.send(Request::Accepted(Box::new(Accepted {
             id,
@@ -309,7 +309,7 @@ impl Observer for Trace {
                     + value::duplicate_code(attempt.duplicate),
                 repeated: None,
                 server: attempt.relay.map(str::to_owned),
-                reply: record::truncate_reply(attempt.reply).to_owned(),
+                reply: record::truncate_reply(attempt.reply),
             },
         };
         self.ends.attempted(&attempted);

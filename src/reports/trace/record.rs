@@ -351,7 +351,7 @@ pub struct PastAttempt {
     pub possible_duplicate: Option<DuplicateCause>,
 }
 
-/// Truncates `reply` to the length that the trace stores, at a character boundary.
-pub(super) fn truncate_reply(reply: &str) -> &str {
-    &reply[..reply.floor_char_boundary(REPLY_BYTES_MAX)]
+/// Cuts `reply` to the length that the trace stores.
+pub(super) fn truncate_reply(reply: &str) -> String {
+    mxfleet_cluster::shorten_reply(reply, REPLY_BYTES_MAX)
 }

@@ -138,7 +138,7 @@ impl Rejections {
             recipient: Some(to.to_owned()),
             owner,
             reason: reason.into(),
-            reply: truncate_reply(rejection.reply).to_owned(),
+            reply: truncate_reply(rejection.reply),
             count: 1,
             first_us: at_us,
             last_us: at_us,

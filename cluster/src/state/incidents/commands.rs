@@ -9,7 +9,7 @@ use super::{
     WaitedMail, maintenance, outages,
 };
 use crate::clocks::UnixTime;
-use crate::state::text::clip;
+use crate::state::text::shorten_reply;
 use crate::state::{CommandError, HostId, Outcome, State};
 
 /// The most server reports, or counts of waiting mail, in one command.
@@ -112,7 +112,7 @@ impl Incidents {
         let row = domains.entry(domain.clone()).or_default();
         let mut finding = finding.clone();
         if let Finding::Fails(problem) = &mut finding {
-            problem.reply = clip(&problem.reply, REPLY_BYTES_MAX).to_owned();
+            problem.reply = shorten_reply(&problem.reply, REPLY_BYTES_MAX);
             problem.since = problem.since.min(now);
             if !is_known {
                 row.since = problem.since;

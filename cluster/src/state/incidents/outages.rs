@@ -12,7 +12,7 @@ use serde::{Deserialize, Serialize};
 use super::{Cause, Incident, ProblemKind};
 use crate::clocks::{AgreedTime, UnixTime};
 use crate::duration::days;
-use crate::state::text::clip;
+use crate::state::text::shorten_reply;
 use crate::state::{HostId, State};
 
 /// How long an outage is kept after its end, in days: as long as the status page looks back.
@@ -90,7 +90,7 @@ impl Outage {
     /// Returns the outage, updated with the current state of its `incident`.
     fn updated_from(mut self, incident: &Incident<'_>, now: UnixTime) -> Self {
         self.kind = incident.kind;
-        clip(incident.reply, REPLY_BYTES_MAX).clone_into(&mut self.reply);
+        self.reply = shorten_reply(incident.reply, REPLY_BYTES_MAX);
         self.failed.extend(incident.failing.iter().map(|name| (*name).to_owned()));
         self.is_partial = incident.working.iter().any(|name| !self.failed.contains(*name));
         self.ours_at = match incident.cause {

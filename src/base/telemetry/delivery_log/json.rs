@@ -83,7 +83,7 @@ fn result_line(attempt: &Attempt<'_>, time: Time) -> String {
         delays: [due_us, queued_us, connect_us, transmit_us].map(seconds),
         dsn: attempt.dsn.to_string(),
         status: attempt.status,
-        reply: truncate_reply(attempt.reply),
+        reply: &truncate_reply(attempt.reply),
         failure: attempt.failure,
     };
     line(time, Some(attempt.id), "attempt", content)
@@ -123,6 +123,6 @@ pub(super) fn rejected(rejection: &Rejection<'_>, time: Time) -> String {
     let RejectionKind { name: check, command, is_error } = kind;
     let (from, to) = addresses.unzip();
     let event = if is_error { "error" } else { "rejected" };
-    let reply = truncate_reply(reply);
+    let reply = &truncate_reply(reply);
     line(time, id, event, Rejected { client, helo, tls, command, from, to, check, reply })
 }

@@ -78,7 +78,7 @@ impl PostfixFormat {
             Seconds(delays.connect_us),
             Seconds(delays.transmit_us),
             status.as_str(),
-            Escaped(truncate_reply(reply)),
+            Escaped(&truncate_reply(reply)),
         );
         line
     }
@@ -122,7 +122,7 @@ impl PostfixFormat {
         let mut line = String::with_capacity(320);
         self.write_prefix(&mut line, time, "smtpd");
         let word = if *is_error { "error" } else { "reject" };
-        let (client, reply) = (Client(*client), Escaped(truncate_reply(reply)));
+        let (client, reply) = (Client(*client), Escaped(&truncate_reply(reply)));
         let _ = write!(line, "{id}: {word}: {command} from {client}: {reply};");
         if let Some((from, to)) = addresses {
             let _ = write!(line, " from=<{}> to=<{}>", Escaped(from), Escaped(to));

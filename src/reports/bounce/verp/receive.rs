@@ -238,7 +238,7 @@ impl VerpReceiver {
             kind: DsnKind::Failed,
             suppressed: Some(why.as_str().to_owned()),
             dsn: None,
-            reply: why.append_to(&truncate_reply(reply_of(&bounce.report))),
+            reply: why.append_to(&truncate_reply(&reply_of(&bounce.report))),
         };
         let status = bounce.report.status.unwrap_or(Enhanced(5, 0, 0));
         self.notifier.trace.record_notification(

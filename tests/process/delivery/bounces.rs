@@ -1,10 +1,7 @@
 //! A server that rejects the relay for a while causes no bounce.
 
-use parking_lot::Mutex;
-
 use crate::support::fixtures::bounces::{TEXT, rejecting};
 use crate::support::node::{Node, Setup, http_get};
-use crate::support::sink::{Action, Sink, Step};
 use crate::support::{SOON, eventually};
 
 #[test]

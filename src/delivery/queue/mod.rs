@@ -2,12 +2,11 @@
 //! servers.
 
 mod findings;
+mod recipient;
 mod text;
 mod view;
 
 pub use findings::StallDetector;
+pub use recipient::{RecipientStatus, RecipientView};
 pub use text::TextPart;
-pub use view::{
-    DestinationState, DestinationView, EntryView, QueueGauges, QueueSummary, RecipientStatus,
-    RecipientView,
-};
+pub use view::{DestinationState, DestinationView, EntryView, QueueGauges, QueueSummary};

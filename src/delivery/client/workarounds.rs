@@ -100,7 +100,8 @@ fn mentions(reply: &Reply, phrases: &[&str]) -> bool {
 /// Returns whether a reply shows that the server has lost pipelined commands, or objects to
 /// pipelining.
 fn is_pipelining_failure(stage: Stage, reply: &Reply) -> bool {
-    (reply.code == 503 && stage >= Stage::Rcpt) || objects_to_pipelining(reply)
+    let is_policy = matches!(reply.enhanced, Some(Enhanced(_, 7, _)));
+    (reply.code == 503 && stage >= Stage::Rcpt && !is_policy) || objects_to_pipelining(reply)
 }
 
 /// Returns whether a reply complains of commands that were sent too early.
@@ -108,16 +109,16 @@ pub(crate) fn objects_to_pipelining(reply: &Reply) -> bool {
     mentions(reply, &["pipelin", "synchroni"])
 }
 
-/// Returns whether a rejection may be about the parameters of MAIL or RCPT. A rejection of the
-/// address has a status code X.1.X instead, or names the address, as Postfix does with
-/// `504 5.5.2 Sender address rejected`.
+/// Returns whether a rejection may be about the parameters of MAIL or RCPT. A rejection of an
+/// address or by policy has a status code X.1.X or X.7.X instead, or names its subject, as Postfix
+/// does with `504 5.5.2 Sender address rejected`.
 pub(crate) fn is_about_parameters(reply: &Reply) -> bool {
-    let is_address =
-        matches!(reply.enhanced, Some(Enhanced(_, 1, _))) || mentions(reply, &["address"]);
+    let has_other_cause = matches!(reply.enhanced, Some(Enhanced(_, 1 | 7, _)))
+        || mentions(reply, &["address", "helo command"]);
     match reply.code {
         555 => true,
-        500..=504 => !is_address,
-        505..600 => !is_address && mentions(reply, &["parameter", "option"]),
+        500..=504 => !has_other_cause,
+        505..600 => !has_other_cause && mentions(reply, &["parameter", "option"]),
         _ => false,
     }
 }

@@ -126,7 +126,7 @@ impl Engine {
 /// stage. A deferral does not count.
 fn previous_rejection_at(attempt: &Attempt, recipient: u32, failure: &Failure) -> Option<UnixTime> {
     let state = attempt.message.state(recipient)?;
-    // The stored status of a waiting recipient is always 4.x.x, so only the reply code tells.
+    // The stored status of a waiting recipient is always 4.x.x, so only the reply code shows that.
     let was_rejected = state.last_reply.as_ref().is_some_and(|reply| reply.starts_with('5'));
     let is_same = was_rejected && state.failure == Some(failure.kind());
     state.at_us.filter(|_| is_same).map(UnixTime::from_us)

@@ -51,7 +51,7 @@ struct ServerProbes {
     /// The domains whose problem this host has forgotten because another host can deliver again. A
     /// probe decides whether the problem lasts.
     doubted: HashSet<String>,
-    /// The domains whose incident has ended, and whose customer has not been told so yet.
+    /// The domains whose incident has ended, and whose customer has not been notified of that yet.
     ending: HashSet<String>,
 }
 
@@ -130,7 +130,7 @@ impl IncidentReporter {
 
     /// Retries the mail of each domain whose incident has just ended. A host that has restarted does
     /// not know why its mail waits. If that mail is still refused, the incident opens again before
-    /// the customer is told that the server works.
+    /// the customer is notified that the server works.
     fn retry_before_all_clear(
         &self,
         state: &State,

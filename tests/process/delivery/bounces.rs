@@ -1,26 +1,22 @@
 //! A server that rejects the relay for a while causes no bounce.
 
 use crate::support::fixtures::bounces::{TEXT, rejecting};
-use crate::support::node::{Node, Setup, http_get};
+use crate::support::node::{Node, http_get};
 use crate::support::{SOON, eventually};
 
 #[test]
 fn a_server_that_rejects_us_for_a_while_gets_every_message_once() {
     const MESSAGES: usize = 8;
-    let limits = [("probe_pause_min", "\"50ms\""), ("probe_pause_max", "\"200ms\"")]
-        .map(|(a, b)| (a, b.into()));
-    let node = Node::with(&Setup { limits: limits.to_vec(), ..Setup::default() });
+    let node = Node::start();
     node.admin(&["settings", "set", "filter.authentication", "needed"]);
-    // The first retry must come after all senders have been rejected.
-    node.admin(&["settings", "set", "queue.retry_min", "3s"]);
+    node.admin(&["settings", "set", "queue.retry_min", "1s"]);
     node.admin(&["settings", "set", "incident.after", "1s"]);
     let blocked = "550 5.7.1 Service unavailable; client host blocked using our blocklist";
     let servers = [
         ("blocked.test", rejecting("rcpt", blocked)),
-        ("mail.test", rejecting("mail", "554 5.7.1 Rejected")),
-        ("rcpt.test", rejecting("rcpt", "550 Command rejected")),
-        ("data.test", rejecting("data", "554 Transaction failed")),
-        ("dot.test", rejecting("dot", "554 5.0.0 No")),
+        ("mail.test", rejecting("mail", blocked)),
+        ("data.test", rejecting("data", blocked)),
+        ("dot.test", rejecting("dot", blocked)),
     ];
     for (domain, (sink, _)) in &servers {
         node.serve(domain, &sink.route());

@@ -6,6 +6,8 @@ use std::path::PathBuf;
 use mxfleet_base::smtp::Stage;
 use mxfleet_delivery::verdict::{Classification, RejectionClass, classify_dsn, classify_text};
 
+use crate::support::corpus;
+
 /// Counts of true positives, false positives and misses.
 #[derive(Debug, Default)]
 struct Score {
@@ -118,4 +120,19 @@ fn labelled_notifications_give_no_false_positive_and_few_misses() {
         }
     }
     score.check(0.85);
+}
+
+#[test]
+fn a_rejection_of_a_message_names_the_relay_at_no_stage() {
+    let replies = corpus::rejections_of_messages().into_iter().chain(corpus::unknown_users());
+    let mut wrong = Vec::new();
+    for reply in replies.chain(corpus::UNEXPLAINED.map(str::to_owned)) {
+        for stage in [Stage::Rcpt, Stage::FinalDot] {
+            let found = classify_text(stage, &reply);
+            if found.class == RejectionClass::RelayRejected {
+                wrong.push(format!("{stage} {reply}: {}", found.why));
+            }
+        }
+    }
+    assert!(wrong.is_empty(), "{wrong:#?}");
 }

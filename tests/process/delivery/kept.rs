@@ -7,7 +7,6 @@ use crate::support::fixtures::customer_page::{post, see};
 use crate::support::fleet::assert_fails;
 use crate::support::node::{Node, Setup};
 use crate::support::process::stderr;
-use crate::support::sink::Sink;
 use crate::support::{SOON, eventually, free_address};
 
 fn kept(node: &Node, options: &[&str]) -> Vec<String> {
@@ -29,21 +28,21 @@ fn await_gone(node: &Node, id: &str, why: &str) {
 
 #[test]
 fn bounced_mail_is_kept_too_and_never_bounces_twice() {
-    let (node, (sink, broken), sender) = (Node::start(), server(), Sink::start());
+    let (node, (sink, broken)) = (Node::start(), server());
     node.serve("acme.test", &sink.route());
-    node.serve("partner.test", &sender.route());
     node.admin(&["settings", "set", "bounce.non_customer", "send"]);
     broken.store(true, Ordering::SeqCst);
     let first = fail(&node, &["jane@acme.test"], TEXT);
-    sender.await_count(1, SOON);
+    node.await_log("from=<>");
     node.admin(&["queue", "retry", "--failed", &first]);
     eventually("the second failure", SOON, || kept(&node, &[]).len() == 1);
     assert!(node.admin(&["queue", "list", "--failed"]).contains("kept, bounced"));
     broken.store(false, Ordering::SeqCst);
     node.admin(&["queue", "retry", "--failed", "--domain", "acme.test"]);
     sink.await_count(1, SOON);
-    node.await_empty_queue(SOON);
-    assert_eq!(sender.count(), 1);
+    node.await_log("status=sent");
+    let log = std::fs::read_to_string(node.delivery_log()).unwrap();
+    assert_eq!(log.matches("from=<>").count(), 1, "{log}");
 }
 
 #[test]

@@ -130,9 +130,10 @@ fn an_operator_finds_a_new_wording_and_declares_that_it_means_an_unknown_recipie
     node.admin(&["domain", "set", "acme.test", "--unknown-replies", "Left the building"]);
     assert!(!shown().contains("5.9.9"));
     assert!(rcpt(&node, "ghost3@acme.test").starts_with("550 "));
-    node.deliver_all(SOON);
+    node.admin(&["domain", "set", "acme.test", "--verify", "off"]);
+    assert_eq!(send("ghost4@acme.test"), 250);
     eventually("a rejection that counts", SOON, || {
-        node.json(&["blacklist", "show", "ghost1@acme.test"])["rejections"][0].is_object()
+        node.json(&["blacklist", "show", "ghost4@acme.test"])["rejections"][0].is_object()
     });
 }
 

@@ -18,7 +18,9 @@ fn a_domain_that_postfix_rejects_does_not_affect_another() {
     let node = node_without_probes();
     node.serve("good.test", &postfix.address().to_string());
     node.serve("gone.test", &postfix.address().to_string());
-    make_fail(&node, "gone.test");
+    // Postfix only defers, so it takes a retry to show that this lasts.
+    node.admin(&["settings", "set", "queue.retry_min", "1s"]);
+    (0..3).for_each(|n| send(&node, n, &format!("user{n}@gone.test")));
     eventually("the incident", SOON, || incident(&node, "gone.test")["problem"] == "rejects_relay");
     send(&node, 0, "jane@good.test");
     let line = node.await_log("to=<jane@good.test>");

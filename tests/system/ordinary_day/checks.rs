@@ -77,7 +77,7 @@ impl Outcome {
                 && !self.sites.mail_to(&mail.from).iter().any(is_its_bounce)
                 && !is_reported
             {
-                faults.push(self.describe(mail, to, reply, "nobody was told"));
+                faults.push(self.describe(mail, to, reply, "nobody was notified"));
             }
         }
         println!("{compared} good messages that Postfix has bounced");

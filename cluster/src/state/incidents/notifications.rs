@@ -19,7 +19,7 @@ const INTERVAL_MIN: Duration = Duration::from_hours(1);
 /// server fails.
 const NOTIFICATIONS_PER_DAY_MAX: usize = 4;
 
-/// What a customer was told about an incident. Each notice can follow only the earlier ones.
+/// What a notification has stated about an incident. Each notice can follow only the earlier ones.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
 pub enum IncidentNotice {
     /// The server refuses some mail.

@@ -136,7 +136,7 @@ fn a_reply_cannot_forge_a_line_and_is_cut() {
     let reply = format!("550 no\r\n1 2: to=<x@y.test>\x1b[31m{}", "é".repeat(300));
     let line = postfix().attempt(&Attempt { relay: None, reply: &reply, ..*ATTEMPT }, TIME);
     assert!(line.contains(r"(550 no\r\n1 2: to=<x@y.test>\u{1b}[31mé"), "{line}");
-    assert!(line.contains("relay=none, ") && line.ends_with("é)\n"));
+    assert!(line.contains("relay=none, ") && line.ends_with("é...)\n"));
     assert!(line.len() < 600);
     assert_eq!(line.lines().count(), 1);
 }

@@ -25,7 +25,7 @@ struct Host {
 impl Host {
     /// Records the reply to RCPT for the message of a mailbox. Mailboxes whose names begin with
     /// "guess" are not valid, and those with "junk" get mail that is not reputable.
-    fn hear(&mut self, mailbox: &str, reply: &str) -> &mut Self {
+    fn reply(&mut self, mailbox: &str, reply: &str) -> &mut Self {
         let reply = parse_reply(format!("{reply}\r\n").as_bytes()).unwrap().unwrap();
         let verdict = match reply.code {
             250 => Verdict::Delivered { reply },
@@ -48,8 +48,8 @@ impl Host {
     }
 
     /// Gives three mailboxes with this prefix the same reply.
-    fn hear_three(&mut self, prefix: &str, reply: &str) -> &mut Self {
-        (1..=3).fold(self, |host, n| host.hear(&format!("{prefix}{n}"), reply))
+    fn reply_three(&mut self, prefix: &str, reply: &str) -> &mut Self {
+        (1..=3).fold(self, |host, n| host.reply(&format!("{prefix}{n}"), reply))
     }
 
     fn wait(&mut self, minutes: u32) -> &mut Self {
@@ -67,7 +67,11 @@ impl Host {
 /// The problem after three mailboxes have had a reply twice, five minutes apart.
 fn after_a_retry(prefix: &str, reply: &str, age: Duration) -> Option<ProblemKind> {
     let mut host = Host { age, ..Host::default() };
-    host.hear_three(prefix, reply).wait(5).hear_three(prefix, reply).problem().map(|found| found.0)
+    host.reply_three(prefix, reply)
+        .wait(5)
+        .reply_three(prefix, reply)
+        .problem()
+        .map(|found| found.0)
 }
 
 #[test]
@@ -100,18 +104,18 @@ fn only_refusals_that_point_to_the_server_are_a_problem() {
 #[test]
 fn a_short_fault_is_no_problem_although_only_junk_follows() {
     let mut host = Host::default();
-    host.hear_three("user", FULL_DISK).wait(4).hear_three("junk", BLOCKED);
+    host.reply_three("user", FULL_DISK).wait(4).reply_three("junk", BLOCKED);
     assert_eq!(host.problem(), None);
-    assert_eq!(host.hear("jane", OK).retries, 0, "deferred mail keeps its time");
-    assert_eq!(host.hear("gone", "550 5.1.1 User unknown").wait(60).problem(), None);
+    assert_eq!(host.reply("jane", OK).retries, 0, "deferred mail keeps its time");
+    assert_eq!(host.reply("gone", "550 5.1.1 User unknown").wait(60).problem(), None);
 }
 
 #[test]
 fn a_rejection_for_spf_is_a_problem_until_that_message_ends() {
     let mut host = Host::default();
-    host.hear("jane", SPF).hear("joe", OK).wait(1).hear("joe", OK).wait(600);
+    host.reply("jane", SPF).reply("joe", OK).wait(1).reply("joe", OK).wait(600);
     assert_eq!((host.problem(), host.retries), (Some((ProblemKind::RejectsRelay, true)), 0));
-    assert_eq!(host.hear("jane", OK).problem(), None);
+    assert_eq!(host.reply("jane", OK).problem(), None);
 }
 
 #[test]
@@ -120,19 +124,19 @@ fn the_first_delivery_retries_the_waiting_mail_but_ends_no_incident() {
         [(BLOCKED, ProblemKind::RejectsRelay), (FULL_DISK, ProblemKind::RejectsRecipients)]
     {
         let mut host = Host::default();
-        host.hear_three("user", reply).wait(1).hear_three("user", reply).wait(0);
+        host.reply_three("user", reply).wait(1).reply_three("user", reply).wait(0);
         assert_eq!(host.problem(), Some((kind, false)));
-        assert_eq!(host.hear("postmaster", OK).retries, 0);
-        host.hear("jane", OK).hear("user1", reply).hear("user2", OK).hear("user3", OK);
+        assert_eq!(host.reply("postmaster", OK).retries, 0);
+        host.reply("jane", OK).reply("user1", reply).reply("user2", OK).reply("user3", OK);
         assert_eq!((host.problem(), host.retries), (Some((kind, true)), 1));
-        assert_eq!(host.hear("user1", "550 5.2.2 Mailbox full").problem(), None);
+        assert_eq!(host.reply("user1", "550 5.2.2 Mailbox full").problem(), None);
     }
 }
 
 #[test]
 fn mail_that_has_moved_keeps_the_problem_until_the_next_host_can_report_it() {
     let mut host = Host::default();
-    let start = host.hear("jane", SPF).now;
+    let start = host.reply("jane", SPF).now;
     let streak = host.history.refused.as_mut().unwrap();
     let is_over = [(9, true), (9, false), (10, false)].map(|(minutes, is_queued)| {
         streak.forget_departed(|_| is_queued, MINUTE, start + MINUTE * minutes);
@@ -144,8 +148,8 @@ fn mail_that_has_moved_keeps_the_problem_until_the_next_host_can_report_it() {
 #[test]
 fn three_slow_messages_in_a_row_are_a_problem() {
     let mut host = Host { took: Duration::from_secs(40), ..Host::default() };
-    assert_eq!(host.wait(1).hear("jane", OK).wait(1).hear("jane", OK).problem(), None);
-    assert_eq!(host.hear("jane", OK).problem(), Some((ProblemKind::Slow, false)));
+    assert_eq!(host.wait(1).reply("jane", OK).wait(1).reply("jane", OK).problem(), None);
+    assert_eq!(host.reply("jane", OK).problem(), Some((ProblemKind::Slow, false)));
     host.took = Duration::from_secs(1);
-    assert_eq!(host.hear("jane", OK).problem(), None);
+    assert_eq!(host.reply("jane", OK).problem(), None);
 }

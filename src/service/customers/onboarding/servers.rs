@@ -102,7 +102,7 @@ pub(super) fn postfix(values: GuideInputs<'_>) -> Guide {
 }
 
 /// Returns the step that lifts Exim's limit on the messages that one connection delivers at once.
-/// `how` is the sentence that tells where the setting goes.
+/// `how` is the sentence that states where the setting goes.
 pub(super) fn deliver_backlogs_at_once(how: &str) -> Instruction {
     let text = format!(
         "After an outage, we send many messages over one connection. By default, Exim leaves all \

@@ -2,7 +2,7 @@
 
 use std::sync::Arc;
 
-use mxfleet_base::smtp::{Enhanced, Envelope, FailureKind};
+use mxfleet_base::smtp::{Enhanced, Envelope};
 use mxfleet_base::system::clock::micros;
 use mxfleet_base::telemetry::delivery_log::{
     Acceptance, Attempt, Delays, DuplicateCause, EarlierResult, Status,
@@ -94,19 +94,7 @@ impl QueueManager {
         let (envelope, bytes) = (&message.envelope, message.bytes);
         let results: Vec<_> = (0..).zip(&message.states).filter_map(earlier_result).collect();
         self.engine.parts.log.transferred(&Acceptance { id: &id, envelope, bytes }, &results);
-        let (view, mut pending) = (self.state(), message.pending());
-        // During an incident, this host may succeed where the last one failed. If it fails too, it
-        // must report that before the incident seems to be over.
-        let is_unconfirmed = message.states.iter().any(|state| {
-            state.outcome.is_none() && state.failure.is_some_and(FailureKind::is_unconfirmed)
-        });
-        for to in pending.destinations.iter_mut().filter(|_| !is_unconfirmed) {
-            let domain = to.destination.relayed_domain().unwrap_or_default();
-            if !view.incidents().reported_problems(domain).is_empty() {
-                to.due_us = 0;
-            }
-        }
-        self.engine.schedule(&pending);
+        self.engine.schedule(&message.pending());
     }
 
     /// Logs that this host has taken over a message from `host`. `is_possible` means that a

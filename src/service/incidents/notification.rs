@@ -4,7 +4,7 @@
 use std::collections::BTreeSet;
 
 use mxfleet_cluster::duration::spell_duration;
-use mxfleet_cluster::{Cause, Customer, Incident, ProblemKind, State};
+use mxfleet_cluster::{Cause, Customer, Incident, IncidentNotice, ProblemKind, State};
 
 use crate::customers::mail::variables::{self, HostAddress, Incidents, KindVariables, Time};
 use crate::customers::mail::{Draft, NotificationKind};
@@ -56,11 +56,13 @@ pub fn incident_started(
 
 /// Builds the notification that the incidents of `domains` have ended.
 pub(super) fn incident_ended(state: &State, customer: &Customer, domains: &[String]) -> Draft {
+    let notifications = state.incidents().notifications(&customer.id);
+    let had_stopped = |domain| notifications.domains.get(domain) == Some(&IncidentNotice::AllMail);
     let facts = KindVariables::IncidentEnded {
+        is_repaired: domains.iter().all(had_stopped),
         domains: domains.iter().take(DOMAINS_MAX).cloned().collect(),
         more_domains: domains.len().saturating_sub(DOMAINS_MAX),
     };
-    let notifications = state.incidents().notifications(&customer.id);
     let sent_at = notifications.sent_at.last().copied().unwrap_or_default();
     let id = format!("incident-end-{}.{}.{}", sent_at.ms(), domains.len(), customer.id);
     Draft::new(NotificationKind::IncidentEnded, id, state, customer, facts)

@@ -35,9 +35,11 @@ pub fn example(kind: NotificationKind, domain: &str) -> KindVariables {
             addresses: vec![address(1), address(2)],
         },
         NotificationKind::Incident => KindVariables::Incident(incidents(domain)),
-        NotificationKind::IncidentEnded => {
-            KindVariables::IncidentEnded { domains: vec![domain.to_owned()], more_domains: 0 }
-        }
+        NotificationKind::IncidentEnded => KindVariables::IncidentEnded {
+            domains: vec![domain.to_owned()],
+            more_domains: 0,
+            is_repaired: true,
+        },
         NotificationKind::LoginLink => {
             KindVariables::LoginLink { link: LINK.to_owned(), ends: EXAMPLE_TIME }
         }

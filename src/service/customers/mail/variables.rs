@@ -48,6 +48,9 @@ pub enum KindVariables {
         domains: Vec<String>,
         /// The number of recovered domains that `domains` omits.
         more_domains: usize,
+        /// Whether a repair was seen. Otherwise the waiting mail may just have expired or been
+        /// deleted.
+        is_repaired: bool,
     },
     LoginLink {
         /// The URL of the login link, which is a secret.

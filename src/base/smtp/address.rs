@@ -195,6 +195,12 @@ impl Address {
     pub fn is_postmaster(&self) -> bool {
         self.plain_local_part().eq_ignore_ascii_case("postmaster")
     }
+
+    /// Returns whether this is `postmaster` or `abuse` (RFC 2142), which many servers exempt from all
+    /// checks.
+    pub fn is_usually_exempt(&self) -> bool {
+        self.is_postmaster() || self.plain_local_part().eq_ignore_ascii_case("abuse")
+    }
 }
 
 impl fmt::Display for Address {

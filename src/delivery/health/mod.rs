@@ -34,7 +34,7 @@ use parking_lot::{Mutex, MutexGuard};
 use self::addresses::FailedAddresses;
 use self::recipients::RecipientHistory;
 use self::saved::WorkaroundStore;
-use self::streak::Evidence;
+use self::streak::{Evidence, Streak};
 use self::uncounted::UncountedRejections;
 use self::unknown::UnknownResults;
 use self::workarounds::WorkaroundCache;
@@ -89,16 +89,16 @@ impl ServerHealth {
     /// has not lasted long.
     pub(crate) fn obstacle(&self, domain: &str) -> Option<ServerProblem> {
         let domains = self.domains.lock();
-        let streak = domains.get(domain)?.recipients.refused.as_ref()?;
-        let is_certain = streak.is_reported || streak.evidence >= Evidence::Relay;
-        (is_certain && !streak.waiting.is_empty()).then(|| streak.problem())
+        let mut waiting =
+            domains.get(domain)?.recipients.streaks().filter(|it| !it.waiting.is_empty());
+        waiting.find(|it| it.is_reported || it.evidence >= Evidence::Relay).map(Streak::problem)
     }
 
     /// Returns the messages that wait because the server of a domain has refused them.
     pub fn refused_messages(&self, domain: &str) -> BTreeSet<EntryId> {
         let domains = self.domains.lock();
-        let streak = domains.get(domain).and_then(|row| row.recipients.refused.as_ref());
-        streak.into_iter().flat_map(|streak| streak.waiting.keys()).map(|(id, _)| *id).collect()
+        let streaks = domains.get(domain).into_iter().flat_map(|row| row.recipients.streaks());
+        streaks.flat_map(|streak| streak.waiting.keys()).map(|(id, _)| *id).collect()
     }
 
     /// Records how an attempt ended for a recipient, after all servers were tried. Returns whether
@@ -161,8 +161,8 @@ impl ServerHealth {
         after: Duration,
         now: UnixTime,
     ) {
-        for row in self.domains.lock().values_mut() {
-            row.recipients.refused.take_if(|streak| {
+        for slot in self.domains.lock().values_mut().flat_map(|row| row.recipients.slots()) {
+            slot.take_if(|streak| {
                 streak.forget_departed(&is_queued, after, now);
                 streak.is_over(now)
             });
@@ -172,7 +172,7 @@ impl ServerHealth {
     /// Forgets that a domain's server has rejected this relay or refused recipients.
     pub fn forget_problem(&self, domain: &str) {
         if let Some(row) = self.domains.lock().get_mut(domain) {
-            row.recipients.refused = None;
+            row.recipients.slots().into_iter().for_each(|slot| *slot = None);
         }
     }
 

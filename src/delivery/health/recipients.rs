@@ -69,7 +69,9 @@ impl Observation<'_> {
 pub(super) struct RecipientHistory {
     /// When the server last accepted a message.
     pub(super) accepted_at: Option<UnixTime>,
-    pub(super) refused: Option<Streak>,
+    refused: Option<Streak>,
+    /// The rejections for SPF or DMARC. They may go on for days, and must not hide other refusals.
+    unauthenticated: Option<Streak>,
     slow: Option<SlowStreak>,
 }
 
@@ -86,27 +88,36 @@ impl RecipientHistory {
     /// after refusals of all mail, so that the waiting mail should be retried.
     pub(super) fn record(&mut self, seen: &Observation<'_>, now: UnixTime) -> bool {
         let is_repaired = seen.verdict.failure().is_none() && self.record_delivery(seen, now);
-        if !self.record_refusal(seen, now) {
-            // The streak ends with the last recipient that has waited for it, even without a
+        let evidence = self.record_refusal(seen, now);
+        let is_authentication = evidence == Some(Evidence::Authentication);
+        let renewed = [evidence.is_some() && !is_authentication, is_authentication];
+        for (streak, _) in self.slots().into_iter().zip(renewed).filter(|(_, is_own)| !is_own) {
+            // A streak ends with the last recipient that has waited for it, even without a
             // delivery: a backup MX may get nothing but junk for days.
-            self.refused.take_if(|streak| {
-                streak.waiting.remove(&seen.key).is_some() && streak.waiting.is_empty()
-            });
+            streak.take_if(|it| it.waiting.remove(&seen.key).is_some() && it.waiting.is_empty());
         }
         is_repaired
     }
 
+    /// Returns the streaks, the more serious one first.
+    pub(super) fn streaks(&self) -> impl Iterator<Item = &Streak> {
+        self.refused.iter().chain(&self.unauthenticated)
+    }
+
+    /// Returns the places of both streaks, so that they can be ended.
+    pub(super) fn slots(&mut self) -> [&mut Option<Streak>; 2] {
+        [&mut self.refused, &mut self.unauthenticated]
+    }
+
     fn record_delivery(&mut self, seen: &Observation<'_>, now: UnixTime) -> bool {
-        // Many servers exempt their postmaster from all checks.
-        if seen.recipient.is_postmaster() {
+        if seen.recipient.is_usually_exempt() {
             return false;
         }
         self.accepted_at = Some(now);
         self.record_duration(seen, now);
         let Some(streak) = &mut self.refused else { return false };
         streak.is_reported |= seen.reported.contains(&streak.kind);
-        let lasts = !streak.waiting.is_empty()
-            && (streak.is_reported || streak.evidence == Evidence::Authentication);
+        let lasts = streak.is_reported && !streak.waiting.is_empty();
         // Deferred mail keeps its retry times unless there was an incident, as with Postfix.
         let is_block = streak.kind == ProblemKind::RejectsRelay && streak.is_reported;
         let is_repaired =
@@ -116,19 +127,26 @@ impl RecipientHistory {
         is_repaired
     }
 
-    /// Adds a refusal to the streak. Returns `false` if the result is no refusal that counts.
-    fn record_refusal(&mut self, seen: &Observation<'_>, now: UnixTime) -> bool {
-        let Some(failure) = seen.verdict.failure() else { return false };
-        let Some(Symptom { kind, evidence }) = seen.counted_symptom(failure) else { return false };
-        self.refused.take_if(|old| old.evidence < evidence && old.waiting.is_empty());
-        let streak = self.refused.get_or_insert_with(|| Streak::new(kind, failure.clone(), now));
+    /// Adds a refusal to its streak, and returns its evidence; `None` if the result does not count.
+    fn record_refusal(&mut self, seen: &Observation<'_>, now: UnixTime) -> Option<Evidence> {
+        let failure = seen.verdict.failure()?;
+        let Symptom { kind, evidence } = seen.counted_symptom(failure)?;
+        let slot = match evidence {
+            Evidence::Authentication => &mut self.unauthenticated,
+            Evidence::Weak | Evidence::Recipients | Evidence::Relay => &mut self.refused,
+        };
+        slot.take_if(|old| old.evidence < evidence && old.waiting.is_empty());
+        let streak = slot.get_or_insert_with(|| Streak::new(kind, failure.clone(), now));
         // Junk must not make a short fault look like a long one.
         if evidence < streak.evidence {
-            return false;
+            return None;
         }
+        streak.is_partial &= evidence == streak.evidence;
         (streak.kind, streak.evidence, streak.last_at) = (kind, evidence, now);
         streak.last.clone_from(failure);
-        streak.is_reported |= seen.reported.contains(&kind);
+        // Deferred mail that has moved here must keep its incident open. A rejection soon opens one
+        // by itself.
+        streak.is_reported |= evidence == Evidence::Recipients && seen.reported.contains(&kind);
         streak.add_recipient(seen.recipient.as_str());
         if evidence == Evidence::Authentication {
             // Such a server accepts other senders. The problem is as old as the message, also on a
@@ -139,7 +157,7 @@ impl RecipientHistory {
             Some(_) if evidence > Evidence::Weak => streak.add_waiting(seen.key, now),
             Some(_) | None => _ = streak.waiting.remove(&seen.key),
         }
-        true
+        Some(evidence)
     }
 
     fn record_duration(&mut self, seen: &Observation<'_>, now: UnixTime) {
@@ -169,9 +187,7 @@ impl RecipientHistory {
     /// Returns the server's problem, if that has lasted for at least `after`. `is_frozen` means
     /// that the fleet knows that the server rejects valid recipients.
     fn problem(&self, after: Duration, is_frozen: bool, now: UnixTime) -> Option<ServerProblem> {
-        if let Some(streak) = &self.refused
-            && streak.is_problem(after, is_frozen, now)
-        {
+        if let Some(streak) = self.streaks().find(|it| it.is_problem(after, is_frozen, now)) {
             return Some(streak.problem());
         }
         let slow =

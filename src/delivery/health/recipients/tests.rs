@@ -119,6 +119,15 @@ fn a_rejection_for_spf_is_a_problem_until_that_message_ends() {
 }
 
 #[test]
+fn a_rejection_for_spf_hides_no_block() {
+    let mut host = Host::default();
+    host.reply("jane", SPF).wait(1).reply("joe", BLOCKED).wait(1);
+    assert_eq!(host.problem(), Some((ProblemKind::RejectsRelay, false)));
+    assert_eq!(host.reply("jim", OK).retries, 1);
+    assert_eq!(host.reply("joe", OK).problem(), Some((ProblemKind::RejectsRelay, true)));
+}
+
+#[test]
 fn the_first_delivery_retries_the_waiting_mail_but_ends_no_incident() {
     for (reply, kind) in
         [(BLOCKED, ProblemKind::RejectsRelay), (FULL_DISK, ProblemKind::RejectsRecipients)]
@@ -126,7 +135,7 @@ fn the_first_delivery_retries_the_waiting_mail_but_ends_no_incident() {
         let mut host = Host::default();
         host.reply_three("user", reply).wait(1).reply_three("user", reply).wait(0);
         assert_eq!(host.problem(), Some((kind, false)));
-        assert_eq!(host.reply("postmaster", OK).retries, 0);
+        assert_eq!(host.reply("postmaster", OK).reply("abuse", OK).retries, 0);
         host.reply("jane", OK).reply("user1", reply).reply("user2", OK).reply("user3", OK);
         assert_eq!((host.problem(), host.retries), (Some((kind, true)), 1));
         assert_eq!(host.reply("user1", "550 5.2.2 Mailbox full").problem(), None);
@@ -137,7 +146,7 @@ fn the_first_delivery_retries_the_waiting_mail_but_ends_no_incident() {
 fn mail_that_has_moved_keeps_the_problem_until_the_next_host_can_report_it() {
     let mut host = Host::default();
     let start = host.reply("jane", SPF).now;
-    let streak = host.history.refused.as_mut().unwrap();
+    let streak = host.history.unauthenticated.as_mut().unwrap();
     let is_over = [(9, true), (9, false), (10, false)].map(|(minutes, is_queued)| {
         streak.forget_departed(|_| is_queued, MINUTE, start + MINUTE * minutes);
         streak.is_over(start + MINUTE * minutes)

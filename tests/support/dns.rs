@@ -70,6 +70,11 @@ impl NameServer {
         Self::with(software, zones, &DnsOptions::default())
     }
 
+    /// A server with which all mail from `sender.test` passes SPF, and so is credible.
+    pub fn for_credible_senders() -> Self {
+        Self::start(Software::Bind, &[("sender.test", "@ TXT \"v=spf1 +all\"")])
+    }
+
     /// Serve these zones with these options.
     pub fn with(software: Software, zones: &[(&str, &str)], options: &DnsOptions) -> Self {
         let folder = scratch();

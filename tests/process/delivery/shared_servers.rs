@@ -17,7 +17,7 @@ fn no_fault_of_one_domain_delays_another() {
         Step::Rcpt(to) if to.contains("@vague.test") => Action::Reply("554 no".into()),
         _ => Action::Default,
     });
-    let node = node_without_probes();
+    let node = node_without_probes(Setup::default());
     node.serve("good.test", &server.route());
     for (sent, (domain, options)) in (1..).zip([
         ("busy.test", &[][..]),

@@ -4,14 +4,17 @@
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 
+use crate::support::dns::NameServer;
 use crate::support::fixtures::incidents::{hurry, incident, see, send, setup, subjects};
 use crate::support::fleet::Fleet;
-use crate::support::node::{Node, http_get};
+use crate::support::node::{Node, Setup, http_get};
 use crate::support::sink::{Action, Sink, SinkOptions, Step};
 use crate::support::{SOON, eventually, free_address};
 
 #[test]
 fn failing_servers_are_named_everywhere_and_their_customers_notified() {
+    let dns = NameServer::for_credible_senders();
+    let setup = |name| Setup { dns: Some(dns.address()), ..setup(name) };
     let fleet = Fleet::with(&["mx1", "mx2"].map(setup));
     let node = &fleet.nodes[0];
     hurry(node);

@@ -15,7 +15,8 @@ fn incident(node: &Node, domain: &str) -> Value {
 #[test]
 fn a_domain_that_postfix_rejects_does_not_affect_another() {
     let postfix = Postfix::that_rejects_other_domains("good.test", &["jane"]);
-    let node = node_without_probes();
+    let dns = NameServer::for_credible_senders();
+    let node = node_without_probes(Setup { dns: Some(dns.address()), ..Setup::default() });
     node.serve("good.test", &postfix.address().to_string());
     node.serve("gone.test", &postfix.address().to_string());
     // Postfix only defers, so it takes a retry to show that this lasts.

@@ -2,29 +2,43 @@
 
 use std::net::SocketAddr;
 
+use crate::support::dns::NameServer;
 use crate::support::fleet::{Fleet, on_loopback};
 use crate::support::network::Network;
+use crate::support::node::Setup;
 use crate::support::postfix::Postfix;
 use crate::support::sink::{Action, Sink, Step};
-use crate::support::{SOON, eventually, message};
+use crate::support::{SOON, eventually, message, scratch};
 
 /// More than try a host together.
 const MESSAGES: u64 = 100;
+const USERS: [&str; 3] = ["jane", "bob", "eve"];
 
-/// The other hosts have no mail of their own, so nothing shows at first that they could deliver.
+/// The other hosts have no mail of their own, so nothing shows at first that they could deliver. The
+/// mail is credible only because its recipients are known.
 fn all_mail_arrives_once(settings: &str) {
     let network = Network::of(3);
     let settings = settings.replace("BLOCKED", &network.address(2).to_string());
     let address = SocketAddr::from((network.here(), 2525));
-    let postfix = Postfix::at(address, "acme.test", &["jane"], &settings);
+    let postfix = Postfix::at(address, "acme.test", &USERS, &settings);
     let mut fleet = Fleet::with(&[0, 1, 2].map(|host| network.setup(host)));
     fleet.nodes[0].admin(&["settings", "set", "incident.after", "2s"]);
     fleet.nodes[0].serve("acme.test", &address.to_string());
+    let folder = scratch();
+    let list = folder.path().join("users.txt");
+    std::fs::write(&list, USERS.join("\n")).unwrap();
+    fleet.nodes[0].admin(&["domain", "set", "acme.test", "--recipients", list.to_str().unwrap()]);
+    // It takes a retry to show that the rejections last.
+    fleet.nodes[0].admin(&["settings", "set", "queue.retry_min", "10s"]);
     fleet.await_same_state();
     let mut client = fleet.nodes[2].client();
-    for number in 0..MESSAGES {
+    for (number, user) in (0..MESSAGES).zip(USERS.iter().cycle()) {
         let text = format!("Subject: {number}\r\n\r\nx\r\n");
-        let reply = client.deliver(&message::sender(number), &["jane@acme.test"], text.as_bytes());
+        let reply = client.deliver(
+            &message::sender(number),
+            &[&format!("{user}@acme.test")],
+            text.as_bytes(),
+        );
         assert_eq!(reply.code, 250, "{reply:?}");
     }
     // A message that is moving is in no queue, so empty queues alone would prove nothing.
@@ -64,11 +78,13 @@ fn mail_does_not_go_back_and_forth_if_a_server_rejects_all_hosts() {
         Step::Rcpt(_) => Action::Reply("554 5.7.1 Client host rejected: Access denied".into()),
         _ => Action::Default,
     });
-    let mut fleet = Fleet::with(&["mx1", "mx2", "mx3"].map(on_loopback));
+    let dns = NameServer::for_credible_senders();
+    let setup = |name| Setup { dns: Some(dns.address()), ..on_loopback(name) };
+    let mut fleet = Fleet::with(&["mx1", "mx2", "mx3"].map(setup));
     fleet.nodes[0].admin(&["settings", "set", "incident.after", "1s"]);
     fleet.nodes[0].serve("acme.test", &sink.route());
     fleet.await_same_state();
-    let reply = fleet.nodes[0].client().deliver("a@b.test", &["jane@acme.test"], b"x\r\n");
+    let reply = fleet.nodes[0].client().deliver("a@sender.test", &["jane@acme.test"], b"x\r\n");
     assert_eq!(reply.code, 250);
     let sent = "mxfleet_messages_transferred_total{direction=\"sent\"}";
     let moves = || fleet.nodes.iter().map(|node| node.metric(sent)).sum::<f64>();

@@ -104,8 +104,9 @@ fn drain_with_crashes(copies: &str, check: impl Fn(&[u64])) {
     eventually("the host is retired", DRAIN, || host(other(&fleet), "mx1")["state"] == "retired");
     println!("{} messages in {:?}", messages(), start.elapsed());
     assert_eq!(fleet.nodes[0].queued(), 0);
-    let greeting = Smtp::open(fleet.nodes[0].smtp()).unwrap().reply();
-    assert!(greeting.is(521, "5.3.2"), "{greeting:?}");
+    eventually("the greeting of a retired host", SOON, || {
+        Smtp::open(fleet.nodes[0].smtp()).unwrap().reply().is(521, "5.3.2")
+    });
     let status = fleet.status(1);
     let members = status["members"].as_array().unwrap();
     let mx1 = members.iter().find(|member| member["name"] == "mx1").unwrap();

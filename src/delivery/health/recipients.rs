@@ -50,8 +50,8 @@ impl Observation<'_> {
     /// Returns the symptom, as far as it counts for this message and recipient.
     fn counted_symptom(&self, failure: &Failure) -> Option<Symptom> {
         let symptom = self.symptom?;
-        // Some servers turn unknown recipients away with words such as "relaying denied".
-        let may_be_guess = failure.stage == Stage::Rcpt && !self.is_valid;
+        let may_be_guess =
+            failure.stage == Stage::Rcpt && !self.is_valid && symptom.fits_unknown_recipient;
         let evidence = match (self.verdict, symptom.evidence) {
             (_, Evidence::Authentication) if self.is_reputable => Evidence::Authentication,
             _ if may_be_guess => return None,
@@ -130,7 +130,7 @@ impl RecipientHistory {
     /// Adds a refusal to its streak, and returns its evidence; `None` if the result does not count.
     fn record_refusal(&mut self, seen: &Observation<'_>, now: UnixTime) -> Option<Evidence> {
         let failure = seen.verdict.failure()?;
-        let Symptom { kind, evidence } = seen.counted_symptom(failure)?;
+        let Symptom { kind, evidence, .. } = seen.counted_symptom(failure)?;
         let slot = match evidence {
             Evidence::Authentication => &mut self.unauthenticated,
             Evidence::Weak | Evidence::Recipients | Evidence::Relay => &mut self.refused,

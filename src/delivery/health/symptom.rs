@@ -22,6 +22,9 @@ const GREYLISTING_DELAY_MAX: Duration = Duration::from_mins(15);
 pub struct Symptom {
     pub(super) kind: ProblemKind,
     pub(super) evidence: Evidence,
+    /// Whether a server that works could turn an unknown recipient away like this. Some do so with
+    /// words such as "relaying denied", but none by naming the client.
+    pub(super) fits_unknown_recipient: bool,
 }
 
 impl Symptom {
@@ -54,7 +57,10 @@ impl Symptom {
                 (suspected_problem(failure, age)?, Evidence::Recipients)
             }
         };
-        Some(Self { kind, evidence })
+        let reply = verdict.failure().and_then(|failure| failure.reply.as_ref());
+        let fits_unknown_recipient =
+            evidence != Evidence::Relay || reply.is_none_or(is_setup_problem);
+        Some(Self { kind, evidence, fits_unknown_recipient })
     }
 }
 

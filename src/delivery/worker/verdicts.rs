@@ -142,7 +142,9 @@ fn is_spf_rejection(result: &RecipientResult) -> bool {
 fn is_valid_recipient(view: &State, to: &Recipient, verdict: &Verdict, now: UnixTime) -> bool {
     if !matches!(verdict, Verdict::Fail { reason: Reason::UnknownUser, .. }) {
         let mut known = view.recipients().known_local_parts(to.domain_or_wildcard(), now);
-        return !to.is_unknown || known.next().is_none();
+        return !to.is_unknown
+            || known.next().is_none()
+            || view.recipients().is_known(&to.key(), now);
     }
     let address = to.key();
     let entry = view.blacklist().entry(&address, now);

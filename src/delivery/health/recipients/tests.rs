@@ -92,6 +92,7 @@ fn only_refusals_that_point_to_the_server_are_a_problem() {
         ("user", no_name, old, Some(RejectsRelay)),
         ("user", "454 4.7.1 Relay access denied", young, Some(RejectsRelay)),
         ("guess", "554 5.7.1 Relay access denied", young, None),
+        ("guess", BLOCKED, young, Some(RejectsRelay)),
         ("junk", BLOCKED, young, Some(RejectsRelay)),
         ("user", "550 Administrative prohibition", young, Some(RejectsRecipients)),
         ("junk", "550 Administrative prohibition", young, None),

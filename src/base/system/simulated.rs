@@ -7,6 +7,10 @@ use tokio::time::Instant;
 
 use super::clock::{micros, wall_us as real_wall_us};
 
+/// How far ahead of the real time a simulation begins. Blocking threads still see the real time, and
+/// the queue clock would follow it if it were the later one.
+const LEAD_US: u64 = 3_600_000_000;
+
 thread_local! {
     /// The wall time at which the simulation began, and tokio's time then.
     static START: Cell<Option<(u64, Instant)>> = const { Cell::new(None) };
@@ -15,7 +19,7 @@ thread_local! {
 /// Begin the simulation on this thread. tokio's clock must be paused.
 pub fn start() {
     // At a whole second, because the spool rounds the times of retries.
-    START.set(Some((real_wall_us() / 1_000_000 * 1_000_000, Instant::now())));
+    START.set(Some((real_wall_us() / 1_000_000 * 1_000_000 + LEAD_US, Instant::now())));
 }
 
 /// Microseconds since 1970; `None` if this thread has real time.

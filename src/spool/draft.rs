@@ -20,7 +20,7 @@ use super::format::CHUNK_BYTES;
 use super::fresh::Reservation;
 use super::message::TextReader;
 use super::replica::{Replica, TextStream};
-use super::requests::{Commit, ExpectedCommit, Receipt, Request};
+use super::requests::{Commit, IncomingGuard, Receipt, Request};
 use super::shared::Shared;
 use super::state::{MessageCopy, Queued, RecipientState, updates_for};
 use super::{EntryId, Ownership};
@@ -37,9 +37,8 @@ const ENVELOPE_BYTES_MAX: usize = 16 * 1024 * 1024;
 /// A message being written. Dropping it without [`Draft::commit`] discards it.
 pub struct Draft {
     shared: Arc<Shared>,
-    /// Announces the coming commit to the writer, which may wait for it so that several messages
-    /// share one sync.
-    expected: Option<ExpectedCommit>,
+    /// Counts the message for [`Spool::incoming`](super::Spool::incoming) until it is stored.
+    incoming: Option<IncomingGuard>,
     id: EntryId,
     /// The text that the writer has not received yet.
     buffer: Vec<u8>,
@@ -68,7 +67,7 @@ impl Draft {
         replica: Option<Arc<dyn Replica>>,
     ) -> Self {
         Self {
-            expected: Some(shared.queue.expect_commit()),
+            incoming: Some(shared.queue.count_incoming()),
             shared: Arc::clone(shared),
             id,
             buffer: Vec::new(),
@@ -308,10 +307,10 @@ impl Draft {
             states,
             hold: ownership.hold_for(self.shared.node_id),
         };
-        let expected = self.expected.take();
+        let incoming = self.incoming.take();
         let stored = async move {
             let receipt = answered.await.map_err(|_| SpoolError::Closed)?;
-            drop(expected);
+            drop(incoming);
             receipt
         };
         Ok((queued, stored))

@@ -9,7 +9,6 @@ use mxfleet_cluster::simulation::Machine;
 use tokio::time::timeout_at;
 
 use super::recover::recover;
-use super::requests::CommitRate;
 use super::sim_fs::SimFs;
 use super::writer::Writer;
 use super::{EntryId, OpenError, Ownership, Recovered, Spool, SpoolConfig, SpoolFs};
@@ -73,8 +72,8 @@ async fn run(mut writer: Writer, machine: Arc<dyn Machine>) {
             Some(deadline) => drop(timeout_at(deadline.into(), queue.pushed.notified()).await),
             None => queue.pushed.notified().await,
         }
-        // With a fresh commit rate and a deadline that has passed, `take` does not block.
-        queue.take(&mut requests, &mut CommitRate::new(), Some(Instant::now()));
+        // With a deadline that has passed, `take` does not block.
+        queue.take(&mut requests, Some(Instant::now()));
         let close = writer.begin_round(&mut requests);
         machine.access_disk().await;
         if writer.sync_needed && writer.write() {

@@ -23,7 +23,7 @@ use super::format::{Cut, Kind, Location, RECORD_HEADER_BYTES, RecordHeader};
 use super::index::{Applied, Index};
 use super::item::UpdateItem;
 use super::record::{self, ChunkLocation, EntryChange, EntryMeta};
-use super::requests::{Commit, CommitRate, LiveRecord, Receipt, Request};
+use super::requests::{Commit, LiveRecord, Receipt, Request};
 use super::shared::Shared;
 use super::state::StatusUpdate;
 use super::{EntryId, codec};
@@ -114,9 +114,9 @@ impl Writer {
 
     /// Serves requests until [`Request::Close`] arrives.
     pub(super) fn run(mut self) {
-        let (mut requests, mut rate) = (Vec::new(), CommitRate::new());
+        let mut requests = Vec::new();
         loop {
-            self.shared.queue.take(&mut requests, &mut rate, self.deadline());
+            self.shared.queue.take(&mut requests, self.deadline());
             let close = self.begin_round(&mut requests);
             self.finish_round(close.is_some());
             if let Some(answer) = close {

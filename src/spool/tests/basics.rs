@@ -5,6 +5,9 @@ use std::time::{Duration, Instant};
 
 use mxfleet_base::smtp::{DsnKind, Envelope, Generated, GeneratedKind};
 
+use futures_util::FutureExt as _;
+use futures_util::future::join_all;
+
 use super::support::*;
 use crate::sim_fs::SimFs;
 use crate::{OpenError, OsFs, Outcome, RecoveredDestination, Spool, SpoolConfig};
@@ -118,27 +121,17 @@ async fn one_message_on_one_connection_costs_exactly_one_sync() {
     }
 }
 
-#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn simultaneous_messages_share_a_sync() {
+#[tokio::test]
+async fn messages_that_wait_for_the_writer_share_a_sync() {
     let fs = SimFs::new();
-    let (spool, _) = open_with(&fs, mxfleet_base::config::Limits::default());
+    let config = config(mxfleet_base::config::Limits::default());
+    let (spool, _, writer) = Spool::open_without_threads(config, Arc::new(fs.clone())).unwrap();
     let before = fs.syncs();
-    let writers: Vec<_> = (0..50)
-        .map(|_| {
-            let spool = spool.clone();
-            tokio::spawn(async move {
-                for _ in 0..40 {
-                    put(&spool, &["a@one.test"], &[7; 4096]).await.unwrap();
-                }
-            })
-        })
-        .collect();
-    for writer in writers {
-        writer.await.unwrap();
-    }
-    let syncs = fs.syncs() - before;
-    assert_eq!(spool.stats().messages, 2000);
-    assert!(syncs < 400, "{syncs} syncs for 2000 messages");
+    let mut stored = join_all((0..20).map(|_| put(&spool, &["a@one.test"], &[7; 4096])));
+    assert!((&mut stored).now_or_never().is_none());
+    std::thread::spawn(move || writer.run());
+    assert!(stored.await.iter().all(Result::is_ok));
+    assert_eq!(fs.syncs() - before, 1);
 }
 
 #[tokio::test]

@@ -66,6 +66,7 @@ mod scan;
 mod segments;
 mod shared;
 mod sidecar;
+#[cfg(any(test, feature = "testing"))]
 pub mod sim_fs;
 #[cfg(feature = "testing")]
 mod simulated;

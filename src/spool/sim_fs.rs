@@ -4,6 +4,8 @@
 //! call can fail. After a failed sync the next one succeeds, as on Linux, although the data of the
 //! failed one may be lost.
 
+mod random;
+
 use std::any::Any;
 use std::collections::BTreeMap;
 use std::io;
@@ -13,6 +15,8 @@ use std::sync::Arc;
 use parking_lot::{Mutex, MutexGuard};
 
 use super::fs::{SpoolFile, SpoolFs};
+
+pub use random::Random;
 
 /// A fault that a test injects into one file system call.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -463,26 +467,5 @@ impl SpoolFile for SimFile {
     fn bytes(&self) -> io::Result<u64> {
         let disk = self.fs.plain_call()?;
         disk.files.get(&self.number).map(|file| file.now.len() as u64).ok_or_else(missing)
-    }
-}
-
-/// A small seeded random number generator (SplitMix64) that chooses what a crash loses.
-#[derive(Debug, Clone)]
-pub struct Random(pub u64);
-
-impl Random {
-    /// Returns the next 64 random bits.
-    pub fn next_u64(&mut self) -> u64 {
-        self.0 = self.0.wrapping_add(0x9e37_79b9_7f4a_7c15);
-        let mut bits = self.0;
-        bits = (bits ^ (bits >> 30)).wrapping_mul(0xbf58_476d_1ce4_e5b9);
-        bits = (bits ^ (bits >> 27)).wrapping_mul(0x94d0_49bb_1331_11eb);
-        bits ^ (bits >> 31)
-    }
-
-    /// Returns a random number below `bound`, or 0 if `bound` is 0.
-    pub fn below(&mut self, bound: usize) -> usize {
-        let bound = bound.max(1) as u64;
-        usize::try_from(self.next_u64() % bound).unwrap_or(0)
     }
 }

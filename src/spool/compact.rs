@@ -3,7 +3,6 @@
 
 use std::io;
 use std::sync::Arc;
-use std::sync::mpsc;
 use std::time::{Duration, Instant};
 
 use tokio::sync::oneshot;
@@ -11,7 +10,7 @@ use tokio::sync::oneshot;
 use super::format::{Kind, Location, RecordHeader};
 use super::item::UpdateItem;
 use super::read::{Fault, ReadMode, Reader, Snapshot};
-use super::record::{self, ChunkLocation};
+use super::record;
 use super::requests::{CompactionRequest, LiveRecord, Request};
 use super::scan::{Scan, ScanDepth, ScannedPart};
 use super::shared::Shared;
@@ -23,7 +22,7 @@ const WINDOW_BYTES: u64 = 1024 * 1024;
 const RECORD_BYTES: u64 = 256;
 
 /// Copies all live records out of segment `number`. Returns whether the segment can be removed.
-pub(super) fn compact(shared: &Arc<Shared>, number: u32) -> io::Result<bool> {
+pub(super) async fn compact(shared: &Arc<Shared>, number: u32) -> io::Result<bool> {
     let found = shared.index.lock().segments.get(number).cloned();
     let Some(segment) = found else { return Ok(true) };
     let file = shared.open_segment(number)?;
@@ -34,7 +33,7 @@ pub(super) fn compact(shared: &Arc<Shared>, number: u32) -> io::Result<bool> {
             return Ok(false);
         }
         match found {
-            ScannedPart::Record { at, header, meta } => run.copy_record(at, &header, meta)?,
+            ScannedPart::Record { at, header, meta } => run.copy_record(at, &header, meta).await?,
             // A valid header identifies a damaged record, so that an entry can be quarantined by
             // its ID. Without a header the record is unknown, and the segment must stay.
             ScannedPart::Bad(bad) => match bad.header {
@@ -45,7 +44,7 @@ pub(super) fn compact(shared: &Arc<Shared>, number: u32) -> io::Result<bool> {
             },
         }
     }
-    run.await_replies();
+    run.await_replies().await;
     let mut index = shared.index.lock();
     let Some(segment) = index.segments.get_mut(number) else { return Ok(true) };
     if run.failed {
@@ -61,7 +60,7 @@ struct Compaction<'a> {
     shared: &'a Arc<Shared>,
     number: u32,
     /// The writer's pending replies. `window` is the total size of their records.
-    waiting: Vec<mpsc::Receiver<bool>>,
+    waiting: Vec<oneshot::Receiver<bool>>,
     window: u64,
     start: Instant,
     bytes: u64,
@@ -82,13 +81,18 @@ impl<'a> Compaction<'a> {
         }
     }
 
-    fn copy_record(&mut self, at: u32, header: &RecordHeader, meta: Vec<u8>) -> io::Result<()> {
+    async fn copy_record(
+        &mut self,
+        at: u32,
+        header: &RecordHeader,
+        meta: Vec<u8>,
+    ) -> io::Result<()> {
         let here = Location { segment: self.number, offset: at };
         let id = header.id;
         match header.kind {
             Kind::Message | Kind::Commit => {
                 if self.shared.index.lock().get(id).is_some_and(|entry| entry.home == here) {
-                    self.copy_entry(id)?;
+                    self.copy_entry(id).await?;
                 }
             }
             Kind::Chunk => {
@@ -100,14 +104,15 @@ impl<'a> Compaction<'a> {
                     .iter()
                     .any(|part| part.segment == self.number && part.offset == at);
                 if of_entry {
-                    self.copy_entry(id)?;
+                    self.copy_entry(id).await?;
                 }
             }
             Kind::Update if !header.ends => {
                 if let Some((_, update)) = record::decode_update_meta(&meta) {
                     let item = UpdateItem::from(&update);
                     if self.shared.index.lock().is_latest_update(id, item, here) {
-                        self.send(LiveRecord::Update { id, update, from: here }, RECORD_BYTES);
+                        self.send(LiveRecord::Update { id, update, from: here }, RECORD_BYTES)
+                            .await;
                     }
                 }
             }
@@ -120,7 +125,8 @@ impl<'a> Compaction<'a> {
                     self.send(
                         LiveRecord::Ending { kind: header.kind, id, meta, home },
                         RECORD_BYTES,
-                    );
+                    )
+                    .await;
                 }
             }
         }
@@ -142,61 +148,49 @@ impl<'a> Compaction<'a> {
     /// Copies an entry with its updates folded in. Of a large message, only the chunks in this
     /// segment are copied. Moving all chunks would leave a message that spans two segments in new
     /// sparse segments each time, so it would be moved forever.
-    fn copy_entry(&mut self, id: EntryId) -> io::Result<()> {
+    async fn copy_entry(&mut self, id: EntryId) -> io::Result<()> {
         let Some(snapshot) = Snapshot::of(self.shared, id) else { return Ok(()) };
-        let mut reader = Reader::new(self.shared);
-        let copied = match reader.read_entry(&snapshot, ReadMode::Exact) {
-            Ok(stored) => {
-                let here = |part: &&ChunkLocation| part.segment == self.number;
-                let moving: Vec<ChunkLocation> =
-                    stored.parts.iter().filter(here).copied().collect();
-                let sent = moving.iter().try_for_each(|part| {
-                    let text = reader.segment(part.segment)?.chunk(id, *part)?;
-                    self.copy_chunk(id, text.into());
-                    Ok(())
-                });
-                sent.map(|()| LiveRecord::IndexEntry {
-                    id,
-                    ownership: snapshot.ownership,
-                    updates: stored.updates,
-                    envelope: stored.envelope.into(),
-                    text: stored.text.into(),
-                    parts: stored.parts,
-                    from: self.number,
-                    snapshot: snapshot.entry,
-                })
-            }
-            Err(fault) => Err(fault),
-        };
-        match copied {
-            Ok(copy) => {
-                let LiveRecord::IndexEntry { text, parts, .. } = &copy else { return Ok(()) };
-                let (bytes, large) = (text.len() as u64, !parts.is_empty());
-                self.send(copy, bytes + RECORD_BYTES);
-                // Wait until the copy is indexed, so that the scan skips the message's other chunks
-                // in this segment.
-                if large {
-                    self.await_replies();
-                }
+        let Err(fault) = self.try_copy_entry(snapshot).await else { return Ok(()) };
+        self.shared.queue.push(Request::GiveUp(id));
+        match fault {
+            Fault::Io(error) => Err(error),
+            // The entry has just ended, or another segment with a part of the entry is lost.
+            Fault::Gone => {
+                self.failed = true;
                 Ok(())
             }
-            Err(fault) => {
-                self.shared.queue.push(Request::GiveUp(id));
-                match fault {
-                    Fault::Io(error) => Err(error),
-                    // The entry has just ended, or another segment with a part of the entry is
-                    // lost.
-                    Fault::Gone => {
-                        self.failed = true;
-                        Ok(())
-                    }
-                    Fault::Damaged => quarantine::set_aside(self.shared, id),
-                }
-            }
+            Fault::Damaged => quarantine::set_aside(self.shared, id),
         }
     }
 
-    fn copy_chunk(&mut self, id: EntryId, text: Vec<u8>) {
+    async fn try_copy_entry(&mut self, snapshot: Snapshot) -> Result<(), Fault> {
+        let (id, from, mut reader) = (snapshot.id, self.number, Reader::new(self.shared));
+        let stored = reader.read_entry(&snapshot, ReadMode::Exact)?;
+        for part in stored.parts.iter().filter(|part| part.segment == from) {
+            let text = reader.segment(from)?.chunk(id, *part)?;
+            self.copy_chunk(id, text.into()).await;
+        }
+        let (bytes, is_large) = (stored.text.len() as u64, !stored.parts.is_empty());
+        let copy = LiveRecord::IndexEntry {
+            id,
+            ownership: snapshot.ownership,
+            updates: stored.updates,
+            envelope: stored.envelope.into(),
+            text: stored.text.into(),
+            parts: stored.parts,
+            from,
+            snapshot: snapshot.entry,
+        };
+        self.send(copy, bytes + RECORD_BYTES).await;
+        // Wait until the copy is indexed, so that the scan skips the message's other chunks in this
+        // segment.
+        if is_large {
+            self.await_replies().await;
+        }
+        Ok(())
+    }
+
+    async fn copy_chunk(&mut self, id: EntryId, text: Vec<u8>) {
         self.throttle(text.len() as u64);
         let (answer, answered) = oneshot::channel();
         self.shared.queue.push(Request::Chunks {
@@ -207,24 +201,24 @@ impl<'a> Compaction<'a> {
         });
         // An error can be ignored here: the copy of the entry then fails because of the missing
         // chunk.
-        let _ = answered.blocking_recv();
+        let _ = answered.await;
     }
 
-    fn send(&mut self, what: LiveRecord, bytes: u64) {
+    async fn send(&mut self, what: LiveRecord, bytes: u64) {
         self.throttle(bytes);
-        let (answer, answered) = mpsc::channel();
+        let (answer, answered) = oneshot::channel();
         self.shared.queue.push(Request::Copy(Box::new(CompactionRequest { what, answer })));
         self.waiting.push(answered);
         self.window += bytes;
         if self.window >= WINDOW_BYTES {
-            self.await_replies();
+            self.await_replies().await;
         }
     }
 
     /// Waits for all pending replies of the writer, and notes any failure.
-    fn await_replies(&mut self) {
+    async fn await_replies(&mut self) {
         for answered in self.waiting.drain(..) {
-            if answered.recv() != Ok(true) {
+            if answered.await != Ok(true) {
                 self.failed = true;
             }
         }

@@ -43,7 +43,7 @@ impl Writer {
                 Unsynced::Chunk { answer: Some(answer) } => {
                     drop(answer.send(Err(to_spool_error(error))))
                 }
-                Unsynced::Copy { answer, .. } => drop(answer.send(false)),
+                Unsynced::Copy { answer, .. } => _ = answer.send(false),
                 Unsynced::Flush(answer) => drop(answer.send(Err(to_spool_error(error)))),
                 Unsynced::Chunk { answer: None } | Unsynced::Change { .. } => {}
             }

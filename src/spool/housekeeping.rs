@@ -2,12 +2,14 @@
 //! compacts.
 
 use std::io;
+use std::sync::Arc;
 use std::sync::atomic::Ordering;
-use std::sync::{Arc, mpsc};
 use std::time::Duration;
 
+use futures_executor::block_on;
 use mxfleet_base::system::clock::{micros, wall_us};
 use mxfleet_base::telemetry::metrics::METRICS;
+use tokio::sync::oneshot;
 
 use super::compact;
 use super::item;
@@ -24,7 +26,7 @@ pub(super) fn run(shared: &Arc<Shared>) {
     while shared.housekeeping.wait(TICK) {
         update_metrics(shared);
         loop {
-            match step(shared) {
+            match block_on(step(shared)) {
                 Ok(true) => {}
                 Ok(false) => break,
                 // The next housekeeping run retries the failed task.
@@ -38,14 +40,16 @@ pub(super) fn run(shared: &Arc<Shared>) {
 }
 
 /// Does one housekeeping task. Returns `false` if there is none, or if it must wait.
-pub(super) fn step(shared: &Arc<Shared>) -> io::Result<bool> {
+///
+/// The task blocks on the disk, but awaits the writer, which shares its thread in the simulator.
+pub(super) async fn step(shared: &Arc<Shared>) -> io::Result<bool> {
     let done = shared.index.lock().segments.next_to_remove();
     if let Some(number) = done {
         let is_newest = || shared.index.lock().segments.newest() == Some(number);
         // The newest segment records the latest queue ID. If it were removed without a successor,
         // the next start would mistake the spool for a new one.
         if is_newest() {
-            seal(shared, number);
+            seal(shared, number).await;
         }
         if is_newest() {
             return Ok(false); // the spool is closed, or the disk is full
@@ -65,12 +69,12 @@ pub(super) fn step(shared: &Arc<Shared>) -> io::Result<bool> {
     let age_us = micros(shared.limits.delivered_text_retention);
     let overdue = shared.index.lock().segments.overdue(now_us, age_us);
     let overdue = match overdue {
-        Some((number, false)) => return Ok(seal(shared, number)),
+        Some((number, false)) => return Ok(seal(shared, number).await),
         overdue => overdue.map(|(number, _)| number),
     };
     let wasteful = shared.index.lock().segments.next_to_compact(shared.limits.compact_live_percent);
     let Some(number) = wasteful.or(overdue) else { return Ok(false) };
-    let compacted = compact::compact(shared, number);
+    let compacted = compact::compact(shared, number).await;
     if !matches!(compacted, Ok(true)) {
         shared.index.lock().segments.postpone(number, now_us);
     }
@@ -79,10 +83,10 @@ pub(super) fn step(shared: &Arc<Shared>) -> io::Result<bool> {
 
 /// Makes the writer start a new segment, so that `segment` can be compacted. Returns `false` if the
 /// writer has ended.
-fn seal(shared: &Shared, segment: u32) -> bool {
-    let (answer, answered) = mpsc::channel();
+async fn seal(shared: &Shared, segment: u32) -> bool {
+    let (answer, answered) = oneshot::channel();
     shared.queue.push(Request::Seal { segment, answer });
-    answered.recv().is_ok()
+    answered.await.is_ok()
 }
 
 /// Deletes a segment's files. The directory is synced before the index forgets the segment, because

@@ -3,8 +3,8 @@
 //! The writer takes all waiting requests at once, so the commits that arrive during one sync share
 //! the next one (group commit).
 
+use std::sync::Arc;
 use std::sync::atomic::{AtomicUsize, Ordering};
-use std::sync::{Arc, mpsc};
 use std::time::Instant;
 
 use bytes::Bytes;
@@ -39,7 +39,7 @@ pub(super) enum Request {
     /// Copies a record for compaction.
     Copy(Box<CompactionRequest>),
     /// Seals `segment` if it is the active segment.
-    Seal { segment: u32, answer: mpsc::Sender<()> },
+    Seal { segment: u32, answer: oneshot::Sender<()> },
     /// Makes all earlier requests durable.
     Flush(oneshot::Sender<Result<(), SpoolError>>),
     /// Makes all earlier requests durable, then ends the writer thread.
@@ -97,7 +97,7 @@ impl Drop for Receipt {
 pub(super) struct CompactionRequest {
     pub(super) what: LiveRecord,
     /// Receives whether the copy is on stable storage.
-    pub(super) answer: mpsc::Sender<bool>,
+    pub(super) answer: oneshot::Sender<bool>,
 }
 
 /// The record that compaction asks the writer to copy.

@@ -10,7 +10,6 @@
 
 use std::collections::HashMap;
 use std::sync::Arc;
-use std::sync::mpsc;
 use std::time::{Duration, Instant};
 
 use bytes::Bytes;
@@ -78,7 +77,7 @@ pub(super) enum Unsynced {
         moved: Vec<ChunkLocation>,
         parts: Vec<ChunkLocation>,
         at: Location,
-        answer: mpsc::Sender<bool>,
+        answer: oneshot::Sender<bool>,
     },
     Flush(oneshot::Sender<Result<(), SpoolError>>),
 }

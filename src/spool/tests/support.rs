@@ -130,7 +130,8 @@ pub(super) fn housekeeping(spool: &Spool) {
 /// Run one task of housekeeping in its own thread.
 pub(super) fn housekeeping_step(spool: &Spool) -> io::Result<bool> {
     let shared = &spool.handle.shared;
-    thread::scope(|scope| scope.spawn(|| crate::housekeeping::step(shared)).join().unwrap())
+    let step = || futures_executor::block_on(crate::housekeeping::step(shared));
+    thread::scope(|scope| scope.spawn(step).join().unwrap())
 }
 
 /// The entries a restart would schedule.

@@ -19,7 +19,7 @@ use super::shared::Shared;
 use super::sidecar::Sidecar;
 
 /// How often housekeeping runs if nothing wakes it earlier.
-const TICK: Duration = Duration::from_secs(1);
+pub(super) const TICK: Duration = Duration::from_secs(1);
 
 /// Runs housekeeping until the spool is closed.
 pub(super) fn run(shared: &Arc<Shared>) {

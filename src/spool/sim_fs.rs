@@ -4,16 +4,19 @@
 //! call can fail. After a failed sync the next one succeeds, as on Linux, although the data of the
 //! failed one may be lost.
 
+mod file;
 mod random;
 
 use std::any::Any;
 use std::collections::BTreeMap;
 use std::io;
+use std::ops::Range;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
 use parking_lot::{Mutex, MutexGuard};
 
+use self::file::SimFile;
 use super::fs::{SpoolFile, SpoolFs};
 
 pub use random::Random;
@@ -49,6 +52,8 @@ struct Disk {
     vain_syncs: u64,
     faults: BTreeMap<u64, Fault>,
     sync_error: Option<i32>,
+    write_error: Option<i32>,
+    unreadable: Vec<(PathBuf, Range<u64>)>,
     capacity: Option<u64>,
     stopped: bool,
     locked: bool,
@@ -179,6 +184,16 @@ impl SimFs {
         self.0.lock().sync_error = errno;
     }
 
+    /// Makes every write fail with `errno`, or work again if it is `None`.
+    pub fn fail_writes(&self, errno: Option<i32>) {
+        self.0.lock().write_error = errno;
+    }
+
+    /// Makes reads fail with `EIO` if they touch these bytes of a file, or of all files in a folder.
+    pub fn fail_reads(&self, unreadable: Vec<(PathBuf, Range<u64>)>) {
+        self.0.lock().unreadable = unreadable;
+    }
+
     /// Sets the size of the disk in bytes; `None` removes the limit.
     pub fn set_capacity(&self, size: Option<u64>) {
         self.0.lock().capacity = size;
@@ -283,6 +298,9 @@ impl Disk {
     }
 
     fn change(&mut self, number: u64, change: Change) -> io::Result<()> {
+        if let Some(errno) = self.write_error {
+            return Err(io::Error::from_raw_os_error(errno));
+        }
         let capacity = self.capacity.unwrap_or(u64::MAX);
         let used = self.used();
         let file = self.files.get_mut(&number).ok_or_else(missing)?;
@@ -387,85 +405,5 @@ struct Lock(SimFs);
 impl Drop for Lock {
     fn drop(&mut self) {
         self.0.0.lock().locked = false;
-    }
-}
-
-struct SimFile {
-    fs: SimFs,
-    number: u64,
-}
-
-impl SpoolFile for SimFile {
-    fn write_at(&self, offset: u64, bytes: &[u8]) -> io::Result<()> {
-        let offset = usize::try_from(offset).map_err(io::Error::other)?;
-        match self.fs.call() {
-            Ok(mut disk) => {
-                let written = disk.change(self.number, Change::Write(offset, bytes.to_vec()));
-                if written.is_err() {
-                    // A write to a full disk still stores the bytes that fit.
-                    let room = disk.capacity.unwrap_or(0).saturating_sub(disk.used());
-                    let room = usize::try_from(room).unwrap_or(0).min(bytes.len());
-                    drop(disk.change(self.number, Change::Write(offset, bytes[..room].to_vec())));
-                }
-                written
-            }
-            Err((mut disk, fault)) => {
-                if matches!(fault, Fault::Short(_) | Fault::Stop) {
-                    let half = bytes[..bytes.len() / 2].to_vec();
-                    disk.change(self.number, Change::Write(offset, half))?;
-                }
-                Err(error(fault))
-            }
-        }
-    }
-
-    fn read_at(&self, offset: u64, buffer: &mut [u8]) -> io::Result<usize> {
-        let disk = self.fs.plain_call()?;
-        let file = disk.files.get(&self.number).ok_or_else(missing)?;
-        let rest = usize::try_from(offset).ok().and_then(|offset| file.now.get(offset..));
-        let rest = rest.unwrap_or_default();
-        let size = rest.len().min(buffer.len());
-        buffer[..size].copy_from_slice(&rest[..size]);
-        Ok(size)
-    }
-
-    fn sync_data(&self) -> io::Result<()> {
-        let (mut disk, fault) = match self.fs.call() {
-            Ok(disk) => {
-                let fault = disk.sync_error.map(Fault::Errno);
-                (disk, fault)
-            }
-            Err((disk, fault)) => (disk, Some(fault)),
-        };
-        disk.syncs += 1;
-        let failed = disk.files.get(&self.number).is_some_and(|file| file.sync_failed);
-        disk.vain_syncs += u64::from(failed);
-        let file = disk.files.get_mut(&self.number).ok_or_else(missing)?;
-        if let Some(fault) = fault {
-            file.sync_failed = true;
-            // After a failed sync, the kernel treats the dirty pages as clean.
-            file.hopeless = file.unsynced.len();
-            return Err(error(fault));
-        }
-        let synced = file.unsynced.split_off(file.hopeless);
-        synced.iter().for_each(|change| change.apply(&mut file.durable));
-        Ok(())
-    }
-
-    fn truncate(&self, size: u64) -> io::Result<()> {
-        let size = usize::try_from(size).map_err(io::Error::other)?;
-        self.fs.plain_call()?.change(self.number, Change::Length(size))
-    }
-
-    fn preallocate(&self, size: u64) -> io::Result<()> {
-        let size = usize::try_from(size).map_err(io::Error::other)?;
-        let mut disk = self.fs.plain_call()?;
-        let length = disk.files.get(&self.number).map_or(0, |file| file.now.len());
-        disk.change(self.number, Change::Length(size.max(length)))
-    }
-
-    fn bytes(&self) -> io::Result<u64> {
-        let disk = self.fs.plain_call()?;
-        disk.files.get(&self.number).map(|file| file.now.len() as u64).ok_or_else(missing)
     }
 }

@@ -1,17 +1,17 @@
-//! The spool of a simulated machine. Its writer is a task, and it has no housekeeping:
-//! `tests/model.rs` covers compaction.
+//! The spool of a simulated machine. Its writer and its housekeeping are tasks.
 
 use std::path::Path;
 use std::sync::Arc;
 use std::time::Instant;
 
 use mxfleet_cluster::simulation::Machine;
-use tokio::time::timeout_at;
+use tokio::time::{sleep, timeout_at};
 
 use super::recover::recover;
+use super::shared::Shared;
 use super::sim_fs::SimFs;
 use super::writer::Writer;
-use super::{EntryId, OpenError, Ownership, Recovered, Spool, SpoolConfig, SpoolFs};
+use super::{EntryId, OpenError, Ownership, Recovered, Spool, SpoolConfig, SpoolFs, housekeeping};
 
 /// A message or a copy that would be in a spool after a power loss.
 #[derive(Debug, Clone)]
@@ -27,15 +27,15 @@ pub struct DurableEntry {
 }
 
 impl Spool {
-    /// Returns the entries that the spool in `dir` would have after a power loss, without changing
-    /// the spool.
+    /// Returns the entries that the spool in `dir` would have after a start. Recovery changes `fs`,
+    /// so pass a copy, such as [`SimFs::synced`].
     ///
     /// # Errors
     ///
     /// Returns [`OpenError::Version`] if a segment has an unknown format, and [`OpenError::Io`] if
     /// recovery cannot read a file.
     pub fn durable_entries(fs: &SimFs, dir: &Path) -> Result<Vec<DurableEntry>, OpenError> {
-        let found = recover(&fs.synced(), dir, 0)?;
+        let found = recover(fs, dir, 0)?;
         let (index, node) = (found.index, found.writers.last().copied().unwrap_or_default());
         let durable = |(id, ownership): (EntryId, Ownership)| {
             let hold = ownership.hold_for(node);
@@ -46,7 +46,7 @@ impl Spool {
         Ok(index.ownerships().filter_map(durable).collect())
     }
 
-    /// Opens a spool like [`Spool::open`], but runs its writer as a task, and starts no threads.
+    /// Opens a spool like [`Spool::open`], but starts tasks instead of threads.
     ///
     /// # Errors
     ///
@@ -58,6 +58,7 @@ impl Spool {
         machine: Arc<dyn Machine>,
     ) -> Result<(Self, Recovered), OpenError> {
         let (spool, recovered, writer) = Self::open_without_threads(config, fs)?;
+        tokio::spawn(keep_house(Arc::clone(&writer.shared), Arc::clone(&machine)));
         tokio::spawn(run(writer, machine));
         Ok((spool, recovered))
     }
@@ -82,6 +83,17 @@ async fn run(mut writer: Writer, machine: Arc<dyn Machine>) {
         writer.finish_round(close.is_some());
         if let Some(answer) = close {
             return writer.close(answer);
+        }
+    }
+}
+
+/// Runs housekeeping like its thread, as a task.
+async fn keep_house(shared: Arc<Shared>, machine: Arc<dyn Machine>) {
+    while !shared.housekeeping.is_stopped() {
+        machine.access_disk().await;
+        // A step that has failed is repeated after the pause.
+        if !housekeeping::step(&shared).await.unwrap_or(false) {
+            sleep(housekeeping::TICK).await;
         }
     }
 }

@@ -16,6 +16,8 @@ pub(crate) static PROFILE: LazyLock<Profile> = LazyLock::new(|| {
         Profile::Maintenance,
         Profile::Crashes,
         Profile::Outages,
+        Profile::Outages,
+        Profile::Damage,
     ])
 });
 
@@ -29,8 +31,10 @@ pub(crate) enum Profile {
     Maintenance,
     /// Processes end in quick succession, and servers greet late, so that attempts are under way.
     Crashes,
-    /// One host is gone for long enough that the others must do its work.
+    /// One host is gone or cannot write for long enough that the others must do its work.
     Outages,
+    /// Disks cannot be read, and only one host restarts.
+    Damage,
 }
 
 pub(crate) fn seed(seed: u64) {

@@ -1,10 +1,12 @@
 //! The faults of hosts. A run has one or two episodes, and each has a few faults that overlap.
 
 use std::net::IpAddr;
+use std::ops::Range;
 use std::time::Duration;
 
 use futures_util::future::{join_all, select_all};
 use mxfleet_cluster::{HostCommand, HostState, State};
+use mxfleet_spool::sim_fs::SimFs;
 use strum::{EnumIter, IntoEnumIterator as _};
 use tokio::time::{sleep, timeout};
 
@@ -14,10 +16,18 @@ use crate::injected::{self, Effect};
 use crate::network::{Link, OUTSIDE, disturb};
 use crate::oracle::REPAIR;
 use crate::settings::{SETTINGS, Timers};
-use crate::{fleet, history, oracle, servers, traffic};
+use crate::{disk_faults, fleet, history, oracle, servers, traffic};
 
 /// The longest `spool.isolation_wait` that a fault outlasts.
 const ISOLATION_MAX: Duration = Duration::from_mins(10);
+/// A disk that is reverted to this time has an empty spool.
+const FIRST_WRITE: Duration = Duration::from_millis(1);
+/// When most faults begin.
+const EARLY_MS: Range<u64> = 2000..20_000;
+/// A long fault shows the most if a backlog has built up.
+const BACKLOG_MS: Range<u64> = 15_000..25_000;
+/// When other hosts fail during a long fault.
+const MEANWHILE_MS: Range<u64> = 25_000..70_000;
 /// Without a transfer in this time, none is interrupted.
 const TRANSFER_WAIT: Duration = Duration::from_secs(20);
 
@@ -37,8 +47,20 @@ pub(crate) enum Fault {
     /// All hosts are isolated, so there is no quorum and no takeover.
     Split,
     LostDisk,
+    /// All hosts of a failure zone lose their disks at once.
+    LostZone,
     RevertedDisk,
     FullDisk,
+    /// The disk is full for as long as an outage lasts, and the operator may restart the node.
+    StaysFull,
+    /// Writes or syncs of the spool fail with EIO for a while.
+    WriteErrors,
+    /// The same for as long as an outage lasts.
+    FailedDisk,
+    /// All reads of the spool fail with EIO for a while.
+    ReadErrors,
+    /// A sector with waiting mail can never be read again.
+    BadSector,
     StalledDisk,
     SlowDisk,
     SlowNetwork,
@@ -66,20 +88,34 @@ impl Fault {
     }
 
     fn is_long(self) -> bool {
-        matches!(self, Self::Outage | Self::Isolation | Self::Split)
+        use Fault::*;
+        matches!(self, Outage | Isolation | Split | StaysFull | FailedDisk)
     }
 
     /// Whether the fleet loses a disk or a member. It survives only one of these at a time.
     fn is_final(self) -> bool {
-        matches!(self, Self::LostDisk | Self::RevertedDisk | Self::Drain | Self::Rejoin)
+        use Fault::*;
+        matches!(self, LostDisk | LostZone | RevertedDisk | Drain | Rejoin)
+    }
+
+    /// Whether it can happen to this fleet. One of two hosts cannot remove the other.
+    fn is_possible(self) -> bool {
+        match self {
+            Self::LostDisk | Self::Rejoin => HOSTS.len() > 2,
+            Self::LostZone => HOSTS[0].zone.is_some(),
+            _ => true,
+        }
     }
 }
 
 /// The faults of this run, the frequent ones several times.
 fn kinds() -> Vec<Fault> {
     use Fault::*;
-    match *PROFILE {
-        Profile::Mixed => Fault::iter().filter(|one| !one.is_long()).collect(),
+    let mut kinds = match *PROFILE {
+        Profile::Mixed => {
+            let is_short = |one: &Fault| !one.is_long() && ![ReadErrors, BadSector].contains(one);
+            Fault::iter().filter(is_short).collect()
+        }
         Profile::Outages => vec![Restart, Crash, PowerLoss, FullDisk, SlowDisk, WrongClock],
         Profile::Maintenance => {
             Fault::iter().filter(|one| one.is_gentle()).chain([InterruptedTransfer]).collect()
@@ -87,31 +123,59 @@ fn kinds() -> Vec<Fault> {
         Profile::Crashes => {
             [SecondRestart; 6].into_iter().chain([PowerLoss, RevertedDisk, SlowDisk]).collect()
         }
+        Profile::Damage => vec![Restart, Crash, PowerLoss],
+    };
+    kinds.retain(|one| one.is_possible());
+    kinds
+}
+
+/// The faults of an episode, each with its host and the range of its delay in milliseconds.
+fn draw_episode() -> Vec<(Fault, &'static Host, Range<u64>)> {
+    use Fault::*;
+    let (mut kinds, victim) = (kinds(), Host::any());
+    let mut draw = |count| {
+        let one = |_| {
+            let fault = one_of(&kinds);
+            kinds.retain(|other| !(fault.is_final() && other.is_final()));
+            (fault, if *PROFILE == Profile::Damage { victim } else { Host::any() }, EARLY_MS)
+        };
+        Vec::from_iter((0..number(count)).map(one))
+    };
+    match *PROFILE {
+        Profile::Mixed | Profile::Maintenance | Profile::Crashes => draw(2..6),
+        Profile::Outages => {
+            let mut faults = draw(0..2);
+            let long = one_of(&[Outage, Outage, Isolation, Split, StaysFull, FailedDisk]);
+            faults.push((long, victim, BACKLOG_MS));
+            for _ in 0..one_of(&[0, 0, 1, 2]) {
+                let later = one_of(&[Restart, Crash, PowerLoss, Outage]);
+                faults.push((later, one_of(&victim.others()), MEANWHILE_MS));
+            }
+            faults
+        }
+        // No mail is lost if the errors pass, or if they hit only one of its disks.
+        Profile::Damage if percent(60) => {
+            draw(0..3).into_iter().chain(vec![(BadSector, victim, EARLY_MS); 2]).collect()
+        }
+        Profile::Damage => {
+            let hosts = HOSTS.iter().filter(|host| *host == victim || percent(70));
+            draw(0..2).into_iter().chain(hosts.map(|host| (ReadErrors, host, BACKLOG_MS))).collect()
+        }
     }
 }
 
 pub(crate) async fn episodes() {
     history::note(None, format!("the profile is {:?}", *PROFILE));
     // All faults end long before the first message can expire.
-    let is_short = SETTINGS.timers == Timers::ShortLifetime || *PROFILE == Profile::Outages;
+    let is_short = SETTINGS.timers == Timers::ShortLifetime
+        || [Profile::Outages, Profile::Damage].contains(&PROFILE);
     for _ in 0..if is_short { 1 } else { one_of(&[1, 1, 2]) } {
-        let mut kinds = kinds();
-        let draw = |_| {
-            let fault = one_of(&kinds);
-            kinds.retain(|other| !(fault.is_final() && other.is_final()));
-            fault
-        };
-        let faults: Vec<Fault> = match *PROFILE {
-            Profile::Outages => {
-                let long = one_of(&[Fault::Outage, Fault::Isolation, Fault::Split]);
-                (0..number(0..2)).map(draw).chain([long]).collect()
-            }
-            Profile::Mixed | Profile::Maintenance | Profile::Crashes => {
-                (0..number(2..6)).map(draw).collect()
-            }
+        let delayed = async |(fault, host, delay_ms)| {
+            wait(delay_ms).await;
+            inject(fault, host).await;
         };
         let faults = async {
-            join_all(faults.into_iter().map(|fault| inject(fault, Host::any()))).await;
+            join_all(draw_episode().into_iter().map(delayed)).await;
             fleet::await_recovery().await;
         };
         tokio::select! {
@@ -130,8 +194,6 @@ pub(crate) async fn episodes() {
 }
 
 async fn inject(fault: Fault, mut host: &'static Host) {
-    // A long fault shows the most if a backlog has built up.
-    wait(if fault.is_long() { 15_000..25_000 } else { 2000..20_000 }).await;
     if fault == Fault::InterruptedTransfer {
         let transfers = select_all(HOSTS.iter().map(|host| Box::pin(host.transfer.notified())));
         let Ok(((), sender, _)) = timeout(TRANSFER_WAIT, transfers).await else { return };
@@ -153,13 +215,16 @@ async fn inject(fault: Fault, mut host: &'static Host) {
         Fault::Isolation => isolate(host, a_long_while()).await,
         Fault::Split => split().await,
         Fault::LostDisk | Fault::Rejoin => replace(host, fault).await,
+        Fault::LostZone if lose_zone(host).await => {}
+        Fault::LostZone => return note("would destroy mail that an earlier fault has left there"),
         Fault::RevertedDisk => revert(host).await,
-        Fault::FullDisk => {
-            let _full = injected::begin(host, Effect::DiskFull);
-            host.set_full(true);
-            a_while().await;
-            host.set_full(false);
-        }
+        Fault::FullDisk => disk_faults::fill(host, a_while()).await,
+        Fault::StaysFull => disk_faults::fill(host, a_long_repair(host)).await,
+        Fault::WriteErrors => disk_faults::fail_writes(host, a_while()).await,
+        Fault::FailedDisk => disk_faults::fail_writes(host, a_long_repair(host)).await,
+        Fault::ReadErrors => disk_faults::fail_reads(host, a_while()).await,
+        Fault::BadSector if disk_faults::spoil_sector(host) => {}
+        Fault::BadSector => return note("finds no sector"),
         Fault::StalledDisk => stall(host).await,
         Fault::SlowDisk => {
             let _slow = injected::begin(host, Effect::DiskSlow);
@@ -210,6 +275,18 @@ async fn a_long_while() {
         servers::end_backlog();
     }
     sleep(SETTINGS.lost_after + REPAIR + rest).await;
+}
+
+/// The operator restarts the node, which does not help, and repairs its disk much later.
+async fn a_long_repair(host: &'static Host) {
+    let restarts = async {
+        for _ in 0..number(0..3) {
+            wait(5000..25_000).await;
+            restart(host, &[Fault::Restart]).await;
+        }
+    };
+    tokio::join!(restarts, a_long_while());
+    sleep(oracle::GIVE_UP).await;
 }
 
 /// Most faults of ordering need a crash within milliseconds after something has happened.
@@ -326,6 +403,38 @@ async fn replace(host: &'static Host, fault: Fault) {
     a_while().await;
     let _removed = injected::begin(host, Effect::Removed);
     fleet::replace(host, true).await;
+}
+
+/// Destroy the hosts in the zone of `one`. If they are no minority, they keep their Raft logs,
+/// because the simulator lacks `mxfleet cluster recover`. Returns `false` if it is too early for that.
+async fn lose_zone(one: &'static Host) -> bool {
+    let zone = Vec::from_iter(HOSTS.iter().filter(|host| host.shares_zone(one)));
+    let (is_minority, mut turns) = (2 * zone.len() < HOSTS.len(), Vec::new());
+    for host in &zone {
+        turns.push(host.power.lock().await);
+    }
+    a_bad_moment(one).await;
+    if !oracle::must_survive(&zone) {
+        return false;
+    }
+    zone.iter().for_each(|host| host.cut_power());
+    for host in &zone {
+        match is_minority {
+            true => erase(host, Disk::default(), Duration::ZERO),
+            false => erase(host, Disk { files: SimFs::new(), ..host.disk() }, FIRST_WRITE),
+        }
+    }
+    a_while().await;
+    let come_back = async |host: &'static Host| {
+        if !is_minority {
+            return host.start();
+        }
+        let _removed = injected::begin(host, Effect::Removed);
+        fleet::replace(host, true).await;
+    };
+    join_all(zone.into_iter().map(come_back)).await;
+    wait(20..21).await;
+    true
 }
 
 /// When the host is retired, it gets an empty disk.

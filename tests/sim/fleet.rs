@@ -7,7 +7,7 @@ use mxfleet_base::system::clock::wall_time;
 use mxfleet_cluster::settings::CopyRule;
 use mxfleet_cluster::{
     Cluster, ClusterCommand, Command, Customer, CustomerCommand, CustomerStatus, Domain,
-    DomainCommand, MemberRole, SettingCommand, State,
+    DomainCommand, HostCommand, MemberRole, SettingCommand, State,
 };
 
 use crate::chance::wait;
@@ -23,6 +23,8 @@ pub(crate) async fn create() {
     Cluster::init(&cluster_config(first), &first.name).unwrap();
     first.start();
     history::note(None, format!("{:?}", *SETTINGS));
+    history::count(format!("hosts: {}", HOSTS.len()));
+    history::note(None, format!("zones: {:?}", Vec::from_iter(HOSTS.iter().map(|it| it.zone))));
     history::count(format!("timers: {:?}", SETTINGS.timers));
     for (name, value) in SETTINGS.values() {
         let set = SettingCommand::Set { name: name.to_owned(), value: Some(value) };
@@ -38,10 +40,13 @@ pub(crate) async fn create() {
         let domain = DomainCommand::Add(domain);
         assert!(try_change(customer.into()).await && try_change(domain.into()).await);
     }
+    set_zone(first).await;
     for host in first.others() {
         join(host).await;
     }
     await_recovery().await;
+    // The hosts learn the zones, and that the last one has started.
+    tokio::time::sleep(oracle::RECONNECT).await;
 }
 
 async fn running_host() -> &'static Host {
@@ -101,22 +106,30 @@ async fn join(host: &'static Host) {
         let admit =
             sponsor.run(|node| async move { node.cluster.admit(&config, &host.name).await });
         if matches!(admit.await, Some(Ok(()))) {
-            return host.start();
+            host.start();
+            return set_zone(host).await;
         }
         wait(100..500).await;
         remove(host, true).await; // only the answer may have been lost
     }
 }
 
-/// Wait until all hosts run and agree that none is lost, and three of them vote.
+async fn set_zone(host: &Host) {
+    let (name, zone) = (host.name.clone(), host.zone.map(str::to_owned));
+    let is_set = |state: &State| state.hosts().named(&name).is_some_and(|row| row.zone == zone);
+    change(HostCommand::SetZone { name: name.clone(), zone: zone.clone() }, is_set).await;
+}
+
+/// Wait until all hosts run and agree that none is lost, and all vote that should.
 pub(crate) async fn await_recovery() {
+    let wanted = if HOSTS.len() == 4 { 3 } else { HOSTS.len() };
     for host in HOSTS.iter() {
         let is_ready = || {
             host.run(|node| async move {
                 let (state, status) = (node.cluster.view(), node.cluster.status().await.unwrap());
                 let voters =
                     status.members.iter().filter(|member| member.role == MemberRole::Voter);
-                node.cluster.is_current() && lost(&state).is_empty() && voters.count() >= 3
+                node.cluster.is_current() && lost(&state).is_empty() && voters.count() >= wanted
             })
         };
         while is_ready().await != Some(true) {

@@ -30,6 +30,10 @@ pub(crate) enum Situation {
     Expired,
     Held,
     Deleted,
+    Requeued,
+    AcknowledgedInOneZone,
+    GivenUpUnread,
+    HostExited,
     HostLost,
     HostReturned,
     MovedToAnotherHost,
@@ -74,6 +78,7 @@ pub(crate) fn start(is_printed: bool) {
     let situations = Situation::iter().map(|one| format!("{one:?}"));
     let names = situations.chain(Fault::iter().map(|one| format!("fault: {one:?}")));
     let names = names.chain(Timers::iter().map(|one| format!("timers: {one:?}")));
+    let names = names.chain((2..=5).map(|count| format!("hosts: {count}")));
     HISTORY.lock().counts = names.map(|name| (name, 0)).collect();
     HISTORY.lock().is_printed = is_printed;
     let ours = Targets::new()

@@ -2,19 +2,20 @@
 
 use std::io;
 use std::net::{IpAddr, SocketAddr};
+use std::ops::Range;
 use std::path::PathBuf;
 use std::sync::{Arc, LazyLock, Weak};
 
 use futures_util::future::BoxFuture;
 use mxfleet_base::system::clock::micros;
 use mxfleet_cluster::simulation::{Machine, SimDisk, Stream};
-use mxfleet_spool::sim_fs::SimFs;
+use mxfleet_spool::sim_fs::{EIO, SimFs};
 use mxfleet_spool::{DurableEntry, Spool};
 use parking_lot::Mutex;
 use tokio::sync::Notify;
 use tokio_util::sync::CancellationToken;
 
-use crate::chance::{number, one_of, wait};
+use crate::chance::{number, one_of, percent, wait};
 use crate::injected::{self, Effect, Lasting};
 use crate::node::Node;
 use crate::{history, network, run};
@@ -24,11 +25,17 @@ const EPOCH_US: u64 = 1_800_000_000_000_000;
 /// The folder of the spool on each disk.
 pub(crate) const SPOOL: &str = "/spool";
 
-pub(crate) static HOSTS: LazyLock<Vec<Host>> =
-    LazyLock::new(|| (1..=one_of(&[3, 3, 3, 3, 4, 5])).map(Host::new).collect());
+/// In half of the runs, the hosts are in two failure zones.
+pub(crate) static HOSTS: LazyLock<Vec<Host>> = LazyLock::new(|| {
+    let count = one_of(&[2, 3, 3, 3, 3, 4, 5]);
+    let (has_zones, in_first) = (percent(50), one_of(&Vec::from_iter(1..count)));
+    let zone = |number| has_zones.then_some(if number <= in_first { "a" } else { "b" });
+    (1..=count).map(|number| Host::new(number, zone(number))).collect()
+});
 
 pub(crate) struct Host {
     pub(crate) name: String,
+    pub(crate) zone: Option<&'static str>,
     pub(crate) ip: IpAddr,
     pub(crate) state: Mutex<HostState>,
     /// Only one fault at a time switches the host off and on.
@@ -51,12 +58,29 @@ pub(crate) struct HostState {
     /// Asks the process to stop.
     pub(crate) stop: CancellationToken,
     pub(crate) has_stopped: bool,
+    /// The process has ended by itself, so its supervisor will start another one.
+    has_exited: bool,
     pub(crate) node: Weak<Node>,
-    pub(crate) is_full: bool,
+    pub(crate) errors: DiskErrors,
+    /// The bad sectors that recovery has met at the last start.
+    sectors_at_start: Vec<Sector>,
     downtime: Option<Lasting>,
     /// The entries of the spool, and the number of syncs of the disk when they were read.
     durable: Option<(u64, Vec<DurableEntry>)>,
     switch: Option<Switch>,
+}
+
+/// A file, and some of its bytes.
+pub(crate) type Sector = (PathBuf, Range<u64>);
+
+/// The calls that fail on the disk of a host.
+#[derive(Default)]
+pub(crate) struct DiskErrors {
+    pub(crate) is_full: bool,
+    pub(crate) fails_writes: bool,
+    pub(crate) fails_syncs: bool,
+    pub(crate) fails_reads: bool,
+    pub(crate) bad_sectors: Vec<Sector>,
 }
 
 /// What the simulation must do with the process before its next turn.
@@ -101,10 +125,11 @@ impl PartialEq for Host {
 }
 
 impl Host {
-    fn new(number: u8) -> Self {
+    fn new(number: u8, zone: Option<&'static str>) -> Self {
         let (state, power, activity, transfer) = Default::default();
         Self {
             name: format!("mx{number}"),
+            zone,
             ip: [192, 168, 0, number].into(),
             state,
             power,
@@ -125,6 +150,10 @@ impl Host {
         HOSTS.iter().filter(|host| host.ip != self.ip).collect()
     }
 
+    pub(crate) fn shares_zone(&self, other: &Self) -> bool {
+        self == other || self.zone.is_some() && self.zone == other.zone
+    }
+
     pub(crate) fn note(&self, what: &str) {
         history::note(None, format!("{} {what}", self.name));
     }
@@ -138,11 +167,16 @@ impl Host {
         self.state.lock().node.upgrade()
     }
 
-    /// What its spool would have after a power loss.
+    /// What its spool would have after a power loss. A record in a bad sector counts until the host
+    /// has had to read it at a start.
     pub(crate) fn durable_entries(&self) -> Vec<DurableEntry> {
         let files = self.disk().files;
         let known = self.state.lock().durable.take().filter(|(syncs, _)| *syncs == files.syncs());
-        let read = || (files.syncs(), Spool::durable_entries(&files, SPOOL.as_ref()).unwrap());
+        let read = || {
+            let synced = files.synced();
+            synced.fail_reads(self.state.lock().sectors_at_start.clone());
+            (files.syncs(), Spool::durable_entries(&synced, SPOOL.as_ref()).unwrap())
+        };
         let durable = known.unwrap_or_else(read);
         self.state.lock().durable.insert(durable).1.clone()
     }
@@ -171,7 +205,27 @@ impl Host {
         let state = &mut *self.state.lock();
         (state.is_on, state.has_stopped, state.downtime) = (true, false, None);
         (state.stop, state.switch) = (CancellationToken::new(), Some(Switch::On));
+        (state.has_exited, state.durable) = (false, None);
+        state.sectors_at_start = state.errors.bad_sectors.clone();
         state.limit_disk();
+    }
+
+    /// The process ends by itself.
+    pub(crate) fn exit(&'static self) {
+        let state = &mut *self.state.lock();
+        (state.has_stopped, state.has_exited) = (true, true);
+        state.end_process(injected::begin(self, Effect::Stopped));
+    }
+
+    /// Start the process again when it has exited, as systemd does.
+    pub(crate) async fn supervise(&self) {
+        loop {
+            wait(2000..2001).await;
+            let has_exited = self.state.lock().has_exited;
+            if has_exited && self.power.try_lock().is_ok() {
+                self.start();
+            }
+        }
     }
 
     /// End the process as SIGTERM does.
@@ -199,9 +253,9 @@ impl Host {
         state.end_process(injected::begin(self, Effect::PoweredOff));
     }
 
-    pub(crate) fn set_full(&self, is_full: bool) {
+    pub(crate) fn set_errors(&self, change: impl FnOnce(&mut DiskErrors)) {
         let mut state = self.state.lock();
-        state.is_full = is_full;
+        change(&mut state.errors);
         state.limit_disk();
     }
 }
@@ -215,8 +269,13 @@ impl HostState {
     }
 
     fn limit_disk(&self) {
-        self.disk.files.set_capacity(self.is_full.then_some(0));
-        self.disk.raft_log.set_full(self.is_full);
+        let (files, errors) = (&self.disk.files, &self.errors);
+        files.set_capacity(errors.is_full.then_some(0));
+        self.disk.raft_log.set_full(errors.is_full);
+        files.fail_writes(errors.fails_writes.then_some(EIO));
+        files.fail_syncs(errors.fails_syncs.then_some(EIO));
+        let all = errors.fails_reads.then(|| (SPOOL.into(), 0..u64::MAX));
+        files.fail_reads(errors.bad_sectors.iter().cloned().chain(all).collect());
     }
 }
 

@@ -25,7 +25,7 @@ pub(crate) type Period = RangeInclusive<Duration>;
 pub(crate) enum Effect {
     /// From SIGTERM until the process ends.
     Stopping,
-    /// From a clean stop until the next start.
+    /// From a clean stop, or an exit because of the disk, until the next start.
     Stopped,
     /// From SIGKILL until the next start.
     Killed,
@@ -36,6 +36,12 @@ pub(crate) enum Effect {
     Removed,
     Draining,
     DiskFull,
+    /// All writes or all syncs of the spool fail with EIO.
+    WritesFail,
+    /// All reads of the spool fail with EIO.
+    ReadsFail,
+    /// A sector of the spool becomes unreadable for good. The effect itself lasts only a moment.
+    BadSector,
     DiskStalled,
     DiskSlow,
     /// No call between the host and this address succeeds.
@@ -102,7 +108,15 @@ impl Injected {
     }
 
     pub(crate) fn hinders_disk(&self) -> bool {
-        matches!(self.effect, Effect::DiskFull | Effect::DiskStalled | Effect::DiskSlow)
+        self.rejects_writes() || matches!(self.effect, Effect::DiskStalled | Effect::DiskSlow)
+    }
+
+    pub(crate) fn rejects_writes(&self) -> bool {
+        matches!(self.effect, Effect::DiskFull | Effect::WritesFail)
+    }
+
+    pub(crate) fn rejects_reads(&self) -> bool {
+        matches!(self.effect, Effect::ReadsFail | Effect::BadSector)
     }
 
     /// The other end of the link, if this is a fault of the network.

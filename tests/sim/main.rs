@@ -1,4 +1,4 @@
-//! Runs the real Raft, spool, copies and deliveries of three to five hosts on one thread, with
+//! Runs the real Raft, spool, copies and deliveries of two to five hosts on one thread, with
 //! simulated time, disks and networks. A seed decides everything, so each failure can be repeated.
 //! `ops/docs/design/simulator.md` describes it.
 //!
@@ -7,6 +7,7 @@
 #![allow(clippy::unwrap_used, clippy::panic, reason = "a test that panics has failed")]
 
 mod chance;
+mod disk_faults;
 mod faults;
 mod fleet;
 mod history;

@@ -28,6 +28,7 @@ use tokio_util::task::TaskTracker;
 use turmoil::net::TcpListener;
 
 use crate::host::{Host, SPOOL};
+use crate::oracle;
 use crate::settings::SETTINGS;
 use crate::stand_ins::{self, NoReports};
 use crate::trace::Trace;
@@ -71,7 +72,14 @@ pub(crate) async fn run(host: &'static Host) -> turmoil::Result {
     cluster.wait_until_joined().await;
     cluster.catch_up(SETTINGS.limits().catch_up_timeout).await;
     host.access_disk().await;
-    let node = Arc::new(Node::build(host, cluster)?);
+    let node = match Node::build(host, cluster) {
+        Ok(node) => Arc::new(node),
+        Err(error) => {
+            oracle::gave_up(host, error);
+            host.exit();
+            return std::future::pending().await;
+        }
+    };
     host.state.lock().node = Arc::downgrade(&node);
     node.start();
     node.stop.cancelled().await;

@@ -47,7 +47,7 @@ fn simulate(seed: u64, is_printed: bool) {
         .rng_seed(seed)
         .tick_duration(TICK)
         .max_message_latency(chance::one_of(&[1, 3, 6]) * TICK)
-        .simulation_duration(FAULTS_MAX + 2 * healing_max())
+        .simulation_duration(FAULTS_MAX + 3 * healing_max())
         .tcp_capacity(4096)
         .build();
     for host in HOSTS.iter() {
@@ -95,6 +95,15 @@ async fn script() -> turmoil::Result {
         oracle::fail_stuck("the hosts do not recover");
     }
     history::note(None, "all faults have ended, and the operator has left");
+    await_empty_queues().await;
+    oracle::check_all();
+    traffic::requeue_kept().await;
+    await_empty_queues().await;
+    oracle::check_requeued();
+    Ok(())
+}
+
+async fn await_empty_queues() {
     let is_empty = |host: &Host| host.node().is_some_and(|node| node.remaining() == 0);
     let deadline = history::now() + healing_max();
     while !HOSTS.iter().all(is_empty) {
@@ -104,12 +113,11 @@ async fn script() -> turmoil::Result {
         sleep(Duration::from_secs(1)).await;
     }
     sleep(Duration::from_secs(1)).await; // the traces write their last records
-    oracle::check_all();
-    Ok(())
 }
 
 async fn disturb() {
     fleet::create().await;
+    HOSTS.iter().for_each(|host| drop(tokio::spawn(host.supervise())));
     tokio::spawn(fleet::watch_losses());
     tokio::spawn(oracle::watch_disks());
     faults::episodes().await;

@@ -18,7 +18,7 @@ use crate::oracle::Transaction;
 use crate::settings::{SETTINGS, Timers};
 use crate::{history, oracle};
 
-/// The local part that no server knows.
+/// The local part that no server knows until the kept mail is queued again.
 pub(crate) const UNKNOWN: &str = "nobody";
 
 /// The first server always works, and the next two misbehave. The last one is down until
@@ -89,7 +89,12 @@ enum Condition {
 fn draw_refused() -> Vec<&'static Host> {
     let count = if *PROFILE == Profile::Maintenance { 2 } else { usize::from(percent(20)) };
     let first = Host::any().ip;
-    HOSTS.iter().cycle().skip_while(|host| host.ip != first).take(count).collect()
+    HOSTS
+        .iter()
+        .cycle()
+        .skip_while(|host| host.ip != first)
+        .take(count.min(HOSTS.len() - 1))
+        .collect()
 }
 
 pub(crate) async fn start() -> io::Result<()> {
@@ -140,6 +145,11 @@ pub(crate) fn end_backlog() {
         *condition = Condition::Reliable { since: history::now() };
         history::note(None, format!("the server of {}: Working", SERVERS[3].customer));
     }
+}
+
+/// Let the last server work, even if it is dead.
+pub(crate) fn revive() {
+    *SERVERS[3].condition.lock() = Condition::Working;
 }
 
 /// End the effects of [`misbehave`].
@@ -214,7 +224,9 @@ impl Session {
                     let accept = || sender = Some(oracle::number_of(&address));
                     self.reply(Stage::Mail, "250 2.1.0 Ok", accept).await?
                 }
-                ("RCPT", Some(number)) if address.starts_with(UNKNOWN) => {
+                ("RCPT", Some(number))
+                    if address.starts_with(UNKNOWN) && !oracle::is_requeuing() =>
+                {
                     let reject = || oracle::rejected(number, &address);
                     self.reply(Stage::Rcpt, "550 5.1.1 User unknown", reject).await?
                 }

@@ -94,7 +94,10 @@ impl Settings {
     /// The sizes are always small enough that a few hundred messages reach them.
     pub(crate) fn limits(&self) -> Limits {
         let limits = Limits {
-            segment_bytes: 128 << 10,
+            segment_bytes: 64 << 10,
+            delivered_text_retention: Duration::from_secs(20),
+            // A pause of compaction would block the only thread.
+            compact_bytes_per_second: u64::MAX,
             inline_message_bytes_max: 4 << 10,
             fresh_message_bytes_max: 8 << 10,
             ..Limits::default()

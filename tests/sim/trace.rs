@@ -49,7 +49,7 @@ impl Trace {
 
     pub(crate) fn write(&self) {
         let records = std::mem::take(&mut *self.unwritten.lock());
-        if !self.host.state.lock().is_full {
+        if !self.host.state.lock().errors.is_full {
             records.into_iter().for_each(oracle::written);
         }
     }

@@ -1,4 +1,4 @@
-//! The senders of mail, and the operators who hold and delete it.
+//! The senders of mail, and the operators who hold, delete and requeue it.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -6,6 +6,7 @@ use std::time::Duration;
 use mxfleet_base::smtp::Address;
 use mxfleet_base::system::clock::wall_us;
 use mxfleet_base::testing::envelope;
+use mxfleet_delivery::kept::KeptFilter;
 use mxfleet_delivery::matcher::Matcher;
 use mxfleet_spool::{EntryId, SpoolError};
 
@@ -14,7 +15,7 @@ use crate::history::now;
 use crate::host::{HOSTS, Host};
 use crate::node::Node;
 use crate::oracle::{self, Answer, Order};
-use crate::servers::{SERVERS, UNKNOWN};
+use crate::servers::{self, SERVERS, UNKNOWN};
 
 const OPERATOR: &str = "jane";
 /// After this time, a fault is a long one, and less mail is enough.
@@ -113,10 +114,34 @@ pub(crate) async fn release_all() {
     drop(TERMINAL.lock().await);
     let held = |host: &'static Host| {
         let node = host.node()?;
-        let own = node.spool.select(|_, it| it.owner() == node.id && it.is_held());
-        own.into_iter().find(|(id, _)| oracle::may_be_held(*id)).map(|(id, _)| (host, id))
+        let held = node.spool.select(|id, it| it.is_held() && oracle::may_be_held(id));
+        Some(Vec::from_iter(held.into_iter().map(|(id, it)| (host, id, it.owner() == node.id))))
     };
-    while let Some((host, id)) = HOSTS.iter().find_map(held) {
-        host.run(|node| carry_out(host, node, id, Order::Release)).await;
+    // A message that its owner gives up is only a copy for some seconds, and is released afterward.
+    while let Some((host, id, is_own)) =
+        HOSTS.iter().filter_map(held).flatten().max_by_key(|(_, _, is_own)| *is_own)
+    {
+        if is_own {
+            host.run(|node| carry_out(host, node, id, Order::Release)).await;
+        }
+        wait(10..100).await;
+    }
+}
+
+/// All servers know all recipients now, and the operator queues the kept mail again.
+pub(crate) async fn requeue_kept() {
+    servers::revive();
+    oracle::begin_requeuing();
+    for host in HOSTS.iter() {
+        let requeue = |node: Arc<Node>| async move {
+            let all = KeptFilter::default();
+            for id in node.queue.kept_ids(&all).await.unwrap() {
+                // The oracle notices a message that is missing without a cause.
+                if let Err(error) = node.queue.requeue(id, &all, OPERATOR).await {
+                    host.note(&format!("cannot requeue {id}: {error}"));
+                }
+            }
+        };
+        host.run(requeue).await.unwrap();
     }
 }

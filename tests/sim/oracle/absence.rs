@@ -1,11 +1,12 @@
 //! Hosts that others cannot reach: when they may be declared lost, and what they may deliver.
 
+use std::fmt::Display;
 use std::time::Duration;
 
 use super::mail::{Mail, Recipient, Transaction};
-use super::{Excuse, RECONNECT, REPAIR};
+use super::{Excuse, GIVE_UP, RECONNECT, REPAIR};
 use crate::history::{self, Situation, now};
-use crate::host::Host;
+use crate::host::{HOSTS, Host};
 use crate::injected::{self, Effect, Injected, Period};
 use crate::network::OUTSIDE;
 use crate::settings::SETTINGS;
@@ -44,6 +45,33 @@ pub(crate) fn declared_lost(host: &Host) {
     }
 }
 
+/// A process ends by itself, or does not start. Only a disk with errors is a cause for that.
+pub(crate) fn gave_up(host: &Host, why: impl Display) {
+    host.note(&format!("exits: {why}"));
+    history::reach(Situation::HostExited);
+    let is_cause = |fault: Injected| {
+        fault.host == host && matches!(fault.effect, Effect::WritesFail | Effect::ReadsFail)
+    };
+    if !injected::recent(RECONNECT).any(is_cause) {
+        history::fail(None, format!("a host exits without a cause: {}", host.name));
+    }
+}
+
+/// A host whose spool has failed for good does not go on, even after a restart.
+pub(super) fn check_failed_disks() {
+    for failed in injected::recent(Duration::ZERO).filter(|it| it.effect == Effect::WritesFail) {
+        let host = failed.host;
+        let delays = |it: &Injected| {
+            it.host == host && it.hinders_disk() && it.effect != Effect::WritesFail
+                || it.effect == Effect::WritesFail && it.host == host && it.until < now()
+        };
+        let is_running = host.node().is_some_and(|node| !node.stop.is_cancelled());
+        if is_running && injected::done_at(failed.from, GIVE_UP, delays) < now() {
+            history::fail(None, format!("a host goes on without its spool: {}", host.name));
+        }
+    }
+}
+
 /// Since when a host has been cut off from all other hosts, if it is.
 pub(super) fn isolated_since(host: &Host) -> Option<Duration> {
     let cut = |other: &Host| {
@@ -54,9 +82,10 @@ pub(super) fn isolated_since(host: &Host) -> Option<Duration> {
 }
 
 /// An isolated host must not deliver mail that has a copy before `spool.isolation_wait` is over.
+/// One of two hosts may, because the other one cannot take the mail over.
 pub(super) fn check_isolation(mail: &Mail, transaction: &Transaction) {
     let Transaction { host, began, .. } = *transaction;
-    let Some(since) = isolated_since(host) else { return };
+    let Some(since) = isolated_since(host).filter(|_| HOSTS.len() > 2) else { return };
     // After an earlier fault, the host may have been waiting already.
     let faults = injected::during(Duration::ZERO..=since);
     let lasts = |fault: &Injected| injected::done_at(fault.from, REPAIR, |_| true) >= since;

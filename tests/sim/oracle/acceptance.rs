@@ -1,4 +1,4 @@
-//! The reply to a sender: `250` means two disks, and anything less needs a fault.
+//! The reply to a sender: `250` means two disks in two zones, and anything less needs a fault.
 
 use std::sync::atomic::{AtomicU64, Ordering};
 
@@ -8,7 +8,7 @@ use super::absence::absence;
 use super::mail::{MAIL, Mail};
 use super::{Excuse, REPAIR, RETRY};
 use crate::history::{Situation, now, reach};
-use crate::host::{Host, names};
+use crate::host::{HOSTS, Host, names};
 use crate::injected::{self, Effect, Injected};
 use crate::settings::SETTINGS;
 
@@ -36,9 +36,14 @@ pub(crate) fn acknowledged(number: usize, lacks_copy: bool) {
         mail.fail("it is acknowledged before it is on stable storage");
     } else if disks.len() > 1 && !lacks_copy || is_erased {
         mail.has_copy = !is_erased;
+        if !is_erased {
+            check_zones(mail, &disks);
+        }
     } else if requires_copy(mail) {
         mail.fail("it is acknowledged without the copy that is required");
-    } else if !lacks_copy || counted <= WITHOUT_COPY.fetch_add(1, Ordering::Relaxed) {
+    } else if !may_be_alone(mail)
+        && (!lacks_copy || counted <= WITHOUT_COPY.fetch_add(1, Ordering::Relaxed))
+    {
         mail.fail("it is acknowledged without a copy, and not counted");
     } else if let Some(fault) = lack_of_holders(mail) {
         Excuse::NoHolder.grant(number, fault);
@@ -49,6 +54,26 @@ pub(crate) fn acknowledged(number: usize, lacks_copy: bool) {
     mail.disks = if mail.has_copy { disks } else { vec![mail.accepted_by] };
 }
 
+/// Whether a drain has left only one host in service. Such a fleet does not count missing copies.
+fn may_be_alone(mail: &Mail) -> bool {
+    let mut faults = injected::during(mail.submitted.saturating_sub(RETRY)..=now());
+    HOSTS.len() == 2
+        && faults.any(|fault| fault.effect == Effect::Draining && fault.host != mail.accepted_by)
+}
+
+/// The copy of a new message is in another zone, if there is one.
+fn check_zones(mail: &Mail, disks: &[&Host]) {
+    let is_elsewhere = |host: &&Host| !host.shares_zone(mail.accepted_by);
+    if disks.iter().any(is_elsewhere) {
+        return;
+    }
+    match obstacle_to(mail, HOSTS.iter().filter(is_elsewhere).collect()) {
+        Some(fault) => Excuse::NoHolder.grant(mail.number, fault),
+        None => mail.fail("it is acknowledged in one zone, although another could store a copy"),
+    }
+    reach(Situation::AcknowledgedInOneZone);
+}
+
 /// A host replies `451`.
 pub(crate) fn refused(number: usize, reason: &str) {
     let mail = &mut MAIL.lock()[number];
@@ -57,7 +82,7 @@ pub(crate) fn refused(number: usize, reason: &str) {
     reach(Situation::NotAcknowledged);
     let is_own_disk = |fault: &Injected| {
         fault.host == mail.accepted_by
-            && matches!(fault.effect, Effect::DiskFull | Effect::DiskStalled)
+            && (fault.rejects_writes() || fault.effect == Effect::DiskStalled)
     };
     if let Some(fault) = faults_around(mail).find(is_own_disk) {
         Excuse::FailingDisk.grant(number, fault);
@@ -97,7 +122,12 @@ fn faults_around(mail: &Mail) -> impl Iterator<Item = Injected> {
 
 /// One of the faults that have kept a new message from its possible holders.
 fn lack_of_holders(mail: &Mail) -> Option<Injected> {
-    let host = mail.accepted_by;
+    obstacle_to(mail, mail.accepted_by.others())
+}
+
+/// One of the faults that have kept a new message from `hosts`, or from as many as must be tried.
+fn obstacle_to(mail: &Mail, hosts: Vec<&Host>) -> Option<Injected> {
+    let (host, tried) = (mail.accepted_by, HOLDERS_TRIED.min(hosts.len()));
     let obstacle = |other: &Host| faults_around(mail).find(|fault| fault.separates(host, other));
-    host.others().into_iter().filter_map(obstacle).nth(HOLDERS_TRIED - 1)
+    hosts.into_iter().filter_map(obstacle).nth(tried - 1)
 }

@@ -110,15 +110,16 @@ impl Duplicate<'_> {
         let is_here = |fault: &Injected| fault.host == self.first.host;
         let delays =
             |it: &Injected| is_here(it) && (it.hinders_disk() || it.peer() == Some(OUTSIDE));
-        let is_full =
-            |at| injected::during(at..=at).any(|it| is_here(&it) && it.effect == Effect::DiskFull);
         let since = self.first.at.saturating_sub(WRITE);
         let mut ends = injected::during(since..=self.second.at)
             .filter(|it| is_here(it) && it.is_downtime() && it.until > self.first.began);
         let done = |time| injected::done_at(self.replied(), time, delays);
         let end = ends.next().filter(|end| end.from <= done(SYNC))?;
-        if end.effect != Effect::Killed || end.from <= done(WRITE) {
-            return (end.is_crash() || is_full(end.from)).then_some(end);
+        let mut faults = injected::during(self.first.at..=end.from);
+        if faults.any(|it| is_here(&it) && it.rejects_writes()) {
+            return self.missed_by_holder(end);
+        } else if end.effect != Effect::Killed || end.from <= done(WRITE) {
+            return end.is_crash().then_some(end);
         }
         // The kernel has the result, and the next process syncs it when it recovers the spool.
         let synced =
@@ -126,10 +127,24 @@ impl Duplicate<'_> {
         ends.find(|next| next.effect == Effect::PoweredOff && next.from <= synced)
     }
 
-    /// Whether a fault stands between the first host and another one that has had the message.
+    /// The first host could not write the result until its process came to an `end`. That alone is
+    /// no excuse, because its holder has the result.
+    fn missed_by_holder(&self, end: Injected) -> Option<Injected> {
+        let is_sudden = end.is_crash() && end.from <= self.replied() + REPORT;
+        let is_own_restart = |it: &Injected| {
+            it.host == self.first.host && (it.is_downtime() || it.effect == Effect::Stopping)
+        };
+        let mut faults = injected::during(self.first.at.saturating_sub(RETRY)..=self.second.at);
+        let other = faults.find(|it| self.is_obstacle(it) && !is_own_restart(it));
+        other.or((is_sudden || !self.first.had_copy).then_some(end))
+    }
+
+    /// Whether a fault stands between the first host and another one that has had the message. A
+    /// host that cannot write can still report.
     fn is_obstacle(&self, fault: &Injected) -> bool {
         let mut others = self.mail.hosts.iter().filter(|host| **host != self.first.host);
-        others.any(|other| fault.separates(self.first.host, other))
+        !(fault.host == self.first.host && fault.rejects_writes())
+            && others.any(|other| fault.separates(self.first.host, other))
     }
 
     /// The first fault that has kept the result from another host.

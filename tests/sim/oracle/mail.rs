@@ -7,6 +7,7 @@ use mxfleet_base::telemetry::delivery_log::Status;
 use mxfleet_spool::EntryId;
 use parking_lot::Mutex;
 
+use super::REPAIR;
 use super::orders::{Command, Order};
 use crate::history::{self, now};
 use crate::host::{HOSTS, Host};
@@ -34,6 +35,8 @@ pub(super) struct Mail {
     pub(super) hosts: Vec<&'static Host>,
     /// A fault has erased it from its only disk.
     pub(super) is_destroyed: bool,
+    /// When a host last gave it up because it could not read it.
+    pub(super) given_up: Option<Duration>,
 }
 
 pub(super) struct Recipient {
@@ -94,7 +97,7 @@ pub(crate) fn text(number: usize) -> String {
     format!("Subject: Test\r\n\r\n{body}{}", last_line(number))
 }
 
-fn last_line(number: usize) -> String {
+pub(super) fn last_line(number: usize) -> String {
     format!("The end of message {number}.\r\n")
 }
 
@@ -123,11 +126,17 @@ pub(crate) fn submitted(host: &'static Host, id: EntryId, recipients: &[String])
         disks: Vec::new(),
         hosts: vec![host],
         is_destroyed: false,
+        given_up: None,
     });
     number
 }
 
 impl Mail {
+    /// A bad sector takes effect when it is read, so the time for the repair begins then.
+    pub(super) fn was_just_given_up(&self) -> bool {
+        self.given_up.is_some_and(|at| now() < at + REPAIR)
+    }
+
     pub(super) fn note(&self, text: impl Display) {
         history::note(Some(self.number), text);
     }

@@ -8,6 +8,7 @@
 mod absence;
 mod acceptance;
 mod duplicates;
+mod kept;
 mod mail;
 mod orders;
 mod outcomes;
@@ -16,12 +17,13 @@ mod verdicts;
 
 use std::time::Duration;
 
-pub(crate) use absence::declared_lost;
+pub(crate) use absence::{declared_lost, gave_up};
 pub(crate) use acceptance::{acknowledged, refused};
+pub(crate) use kept::{begin_requeuing, check_requeued, is_requeuing};
 pub(crate) use mail::{Transaction, number_of, submitted, text};
 pub(crate) use orders::{Answer, Order, answered, may_be_held, ordered};
 pub(crate) use outcomes::{RecordId, delivered, logged, rejected, replied, written};
-pub(crate) use storage::{check_disks, fail_stuck, watch_disks};
+pub(crate) use storage::{check_disks, copied_texts, fail_stuck, must_survive, watch_disks};
 pub(crate) use verdicts::{Excuse, is_documented};
 
 /// A reply of a server has reached the host, and the kernel has the result, after this time.
@@ -31,11 +33,13 @@ const SYNC: Duration = Duration::from_millis(1500);
 /// A result is on stable storage of a second host after this time.
 const REPORT: Duration = Duration::from_secs(5);
 /// A host that starts, or whose link is repaired, answers calls after this time.
-const RECONNECT: Duration = Duration::from_secs(4);
+pub(crate) const RECONNECT: Duration = Duration::from_secs(4);
 /// This long after a fault, the calls that it has broken have timed out and were repeated.
 const RETRY: Duration = Duration::from_secs(10);
 /// This long after a fault, the fleet has a leader, its hosts agree, and all mail has a copy.
 pub(crate) const REPAIR: Duration = Duration::from_secs(30);
+/// A host whose spool cannot be written has begun to stop after this time.
+pub(crate) const GIVE_UP: Duration = Duration::from_secs(20);
 
 /// The checks that need the whole history of a message.
 pub(crate) fn check_all() {

@@ -75,7 +75,10 @@ fn check_stored(mail: &Mail, order: Order) {
         Order::Delete => reach(Situation::Deleted),
         Order::Release => {}
     }
-    if working_hosts().len() < HOSTS.len() || mail.acknowledged.is_none() {
+    if working_hosts().len() < HOSTS.len()
+        || mail.acknowledged.is_none()
+        || mail.was_just_given_up()
+    {
         return;
     }
     let lacks_order =

@@ -7,7 +7,7 @@ use mxfleet_base::telemetry::delivery_log::{Attempt, DuplicateCause, Status};
 
 use super::mail::{Delivery, MAIL, Mail, Recipient, Record, Transaction, number_of, text};
 use super::orders::{self, Order};
-use super::{Excuse, SYNC, absence};
+use super::{Excuse, SYNC, absence, kept};
 use crate::history::{Situation, now, reach};
 use crate::host::Host;
 use crate::injected::{self, Effect, Injected};
@@ -33,7 +33,9 @@ pub(crate) fn delivered(transaction: &Transaction, received: &str, server: &Serv
         if mail.recipients[at].server.address != server.address || received != text(number) {
             mail.fail("its server or its text is wrong");
         }
-        orders::check_delivery(mail, &mail.recipients[at], transaction);
+        if !kept::is_requeuing() {
+            orders::check_delivery(mail, &mail.recipients[at], transaction);
+        }
         let deliveries = &mut mail.recipients[at].deliveries;
         reach(if deliveries.is_empty() { Situation::Delivered } else { Situation::DeliveredTwice });
         deliveries.push(Delivery {
@@ -100,8 +102,12 @@ pub(crate) fn written(id: RecordId) {
 fn is_true(mail: &Mail, recipient: &Recipient, status: Status) -> bool {
     match status {
         Status::Deferred => true,
-        // No simulated operator changes kept mail.
-        Status::Requeued | Status::Discarded => false,
+        Status::Requeued => {
+            reach(Situation::Requeued);
+            kept::is_requeuing() && kept::has_failed(recipient)
+        }
+        // No simulated operator deletes kept mail.
+        Status::Discarded => false,
         Status::Sent => recipient.deliveries.iter().any(|one| one.replied.is_some()),
         Status::Removed => mail.was_ordered(Order::Delete),
         Status::Bounced | Status::Failed if recipient.is_rejected => {

@@ -7,10 +7,10 @@ use std::time::Duration;
 use mxfleet_base::telemetry::metrics::METRICS;
 use mxfleet_spool::{DurableEntry, EntryId};
 
-use super::absence::{absence, isolated_since};
-use super::mail::{MAIL, Mail, number_with};
+use super::absence::{absence, check_failed_disks, isolated_since};
+use super::mail::{MAIL, Mail, last_line, number_with};
 use super::{Excuse, REPAIR, REPORT, orders};
-use crate::history::{self, now};
+use crate::history::{self, Situation, now};
 use crate::host::{HOSTS, Host, names};
 use crate::injected::{self, Effect, Injected};
 use crate::settings::SETTINGS;
@@ -25,6 +25,7 @@ pub(crate) async fn watch_disks() {
     loop {
         tokio::time::sleep(CHECK_EVERY).await;
         check_disks();
+        check_failed_disks();
     }
 }
 
@@ -39,13 +40,35 @@ pub(crate) fn check_disks() {
         }
         entries.retain(|(_, entry)| waiting.iter().all(|at| entry.is_open[*at]));
         check_kept(mail, hosts_of(&entries));
+        if mail.was_just_given_up() {
+            continue;
+        }
         check_progress(mail, &entries, &working);
         entries.retain(|(host, _)| working.contains(host));
         if !entries.is_empty() {
-            check_repaired(mail, &entries);
+            check_repaired(mail, &entries, &working);
             orders::check_hold(mail, &entries);
         }
     }
+}
+
+/// The last lines of the waiting messages on a host; none if one of them is on no other disk.
+pub(crate) fn copied_texts(host: &Host) -> Vec<String> {
+    check_disks();
+    let all = MAIL.lock();
+    let here = all.iter().filter(|mail| !mail.waiting().is_empty() && mail.disks.contains(&host));
+    let line = |mail: &Mail| (mail.disks.len() > 1).then(|| last_line(mail.number));
+    here.map(line).collect::<Option<_>>().unwrap_or_default()
+}
+
+/// Whether the fleet has promised to survive the loss of a zone now: all mail is outside it, or no
+/// fault has kept it from getting there.
+pub(crate) fn must_survive(zone: &[&Host]) -> bool {
+    check_disks();
+    let is_safe = |mail: &Mail| {
+        mail.waiting().is_empty() || mail.disks.iter().any(|host| !zone.contains(host))
+    };
+    injected::recent(REPAIR).next().is_none() || MAIL.lock().iter().all(is_safe)
 }
 
 pub(super) fn read_disks() -> BTreeMap<EntryId, Entries> {
@@ -71,13 +94,23 @@ pub(super) fn working_hosts() -> Vec<&'static Host> {
     };
     let time = SETTINGS.lost_after + REPAIR;
     let downtime = injected::recent(Duration::ZERO).find(Injected::is_downtime);
-    let gone_since = downtime.map(|fault| fault.from).or_else(|| isolated_since(host));
+    let down_since = failed_since(host).or(downtime.map(|fault| fault.from));
+    let gone_since = down_since.or_else(|| isolated_since(host));
     // A host that returns while another one is away waits for spool.isolation_wait.
     let was_away =
         |since| host.others().iter().any(|other| absence(other, since..=now()).is_some());
     let is_gone = gone_since.is_some_and(|since| since + time <= now() && !was_away(since));
     let is_alone = injected::recent(time).filter(matters).all(|fault| fault.host == host);
     if is_gone && is_alone { host.others() } else { Vec::new() }
+}
+
+/// When a host first went down with a spool that still cannot be written. It stays away from then
+/// on, however often it is started.
+fn failed_since(host: &Host) -> Option<Duration> {
+    let mut lasting = injected::recent(Duration::ZERO).filter(|fault| fault.host == host);
+    let failure = lasting.find(|fault| fault.effect == Effect::WritesFail)?;
+    let mut later = injected::during(failure.from..=now());
+    Some(later.find(|fault| fault.host == host && fault.is_downtime())?.from)
 }
 
 /// A message is always on a disk, and no host gives up its second one.
@@ -87,10 +120,19 @@ fn check_kept(mail: &mut Mail, disks: Vec<&'static Host>) {
         return;
     }
     mail.note(format!("it is on the disks of {}", names(&mail.disks)));
-    let erasure =
-        injected::recent(Duration::ZERO).find(|fault| matches!(fault.effect, Effect::Erased(_)));
+    let is_erasure = |fault: &Injected| matches!(fault.effect, Effect::Erased(_));
+    let erasure = injected::recent(Duration::ZERO).filter(is_erasure).last();
     before.retain(|host| erasure.is_none_or(|fault| fault.host != *host));
+    let is_unreadable = |fault: Injected| {
+        let is_current = fault.effect == Effect::BadSector || fault.until + REPAIR >= now();
+        let has_left = before.contains(&fault.host) && !mail.disks.contains(&fault.host);
+        fault.rejects_reads() && is_current && has_left
+    };
     match (mail.disks.len(), erasure) {
+        (1.., _) if injected::during(Duration::ZERO..=now()).any(is_unreadable) => {
+            history::reach(Situation::GivenUpUnread);
+            (mail.has_copy, mail.given_up) = (false, Some(now()));
+        }
         (0, Some(fault)) if before.is_empty() && !mail.has_copy => {
             Excuse::OnlyDiskErased.grant(mail.number, fault);
             mail.is_destroyed = true;
@@ -118,10 +160,15 @@ fn check_deleted_copy(mail: &mut Mail, before: &[&Host]) {
     }
 }
 
-/// Two of the working hosts have a message.
-fn check_repaired(mail: &mut Mail, entries: &Entries) {
-    if entries.len() < 2 {
+/// Two of the working hosts have a message, in two zones if they are in two.
+fn check_repaired(mail: &mut Mail, entries: &Entries, working: &[&Host]) {
+    let spans_zones = |hosts: &[&Host]| hosts.iter().any(|host| !host.shares_zone(hosts[0]));
+    if working.len() < 2 {
+        return;
+    } else if entries.len() < 2 {
         mail.fail("it has no copy, although a host could store one");
+    } else if spans_zones(working) && !spans_zones(&hosts_of(entries)) {
+        mail.fail("it is in one zone, although another could store a copy");
     }
     mail.has_copy = true;
 }
@@ -144,6 +191,18 @@ fn check_progress(mail: &Mail, entries: &Entries, working: &[&Host]) {
         }
         if working.len() == HOSTS.len() && injected::recent(REPAIR + retry).next().is_none() {
             mail.fail("it is not delivered, although its server and all hosts work");
+        }
+        let faults = injected::recent(REPAIR + retry);
+        let is_full =
+            |host| faults.clone().all(|it| it.host == host && it.effect == Effect::DiskFull);
+        if faults.clone().next().is_some_and(|first| is_full(first.host)) {
+            mail.fail("it is not delivered, although only one disk is full");
+        }
+        // One of two hosts needs no quorum.
+        let spares_owner = |fault: Injected| fault.host != mail.accepted_by && fault.is_downtime();
+        let is_owner = entries.iter().any(|(host, it)| *host == mail.accepted_by && it.is_owned);
+        if HOSTS.len() == 2 && is_owner && faults.clone().all(spares_owner) {
+            mail.fail("it is not delivered while the other one of two hosts is down");
         }
         let wait = SETTINGS.isolation_wait + retry;
         for (host, _) in entries.iter().filter(|(_, entry)| entry.is_owned) {
@@ -168,12 +227,14 @@ pub(crate) fn fail_stuck(why: impl Display) -> ! {
     history::fail(oldest, why)
 }
 
-/// No host reports that its disk has gone back in time, unless a disk was reverted.
+/// No host reports that its disk has lost data, unless a disk was reverted or could not be read.
 pub(super) fn check_alarms() {
-    let is_revert =
-        |fault: Injected| matches!(fault.effect, Effect::Erased(snapshot) if !snapshot.is_zero());
+    let is_cause = |fault: Injected| {
+        matches!(fault.effect, Effect::Erased(snapshot) if !snapshot.is_zero())
+            || fault.rejects_reads()
+    };
     if METRICS.disk_rollbacks_total.get() > 0
-        && !injected::during(Duration::ZERO..=now()).any(is_revert)
+        && !injected::during(Duration::ZERO..=now()).any(is_cause)
     {
         history::fail(None, "a host reports a rollback of its disk without a cause");
     }

@@ -27,6 +27,7 @@ pub(crate) enum Excuse {
     OrderNotReported,
     OrderErased,
     ClockSkew,
+    KeptMailLost,
 }
 
 impl Excuse {

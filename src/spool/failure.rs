@@ -16,7 +16,7 @@ use super::error::SpoolError;
 use super::format::{CUTS_MAX, Cut};
 use super::item::UpdateItem;
 use super::record::{self, EntryChange};
-use super::writer::{RETRY_AFTER, RedoChange, Unsynced, Writer, discard_draft};
+use super::writer::{PendingChange, RETRY_AFTER, Unsynced, Writer, discard_draft};
 
 impl Writer {
     /// Abandons the active segment after a disk error, tries to open a new one, and fails all
@@ -45,7 +45,7 @@ impl Writer {
                 }
                 Unsynced::Copy { answer, .. } => _ = answer.send(false),
                 Unsynced::Flush(answer) => drop(answer.send(Err(to_spool_error(error)))),
-                Unsynced::Chunk { answer: None } | Unsynced::Change { .. } => {}
+                Unsynced::Chunk { answer: None } | Unsynced::Change(_) => {}
             }
         }
     }
@@ -56,9 +56,7 @@ impl Writer {
         let mut waiting = Vec::new();
         for record in std::mem::take(&mut self.unsynced) {
             match record {
-                Unsynced::Change { id, change, at, home, ends } => {
-                    self.redo.push(RedoChange::Again { id, change, from: at, home, ends });
-                }
+                Unsynced::Change(pending) => self.redo.push(pending),
                 Unsynced::Commit { ref parts, .. } | Unsynced::Copy { moved: ref parts, .. } => {
                     discard_draft(&mut self.shared.index.lock(), parts);
                     waiting.push(record);
@@ -89,8 +87,7 @@ impl Writer {
         if self.active.is_some() { Ok(()) } else { Err(self.failure.clone()) }
     }
 
-    /// Creates a segment if none is active, and rewrites the status changes that failed segments
-    /// have lost.
+    /// Creates a segment if none is active, and writes the status changes that have waited for one.
     pub(super) fn reopen(&mut self) {
         if self.active.is_some() {
             return;
@@ -137,33 +134,23 @@ impl Writer {
 
     fn write_again(&mut self) {
         let mut waiting = std::mem::take(&mut self.redo).into_iter();
-        while let Some(redo) = waiting.next() {
-            let bytes = match &redo {
-                RedoChange::New { change, .. } | RedoChange::Again { change, .. } => {
-                    record::change_bytes(change)
-                }
-            };
+        while let Some(pending) = waiting.next() {
             // Making room may fail this segment as well, which queues its changes ahead of the
             // remaining ones.
-            match (self.reserve(bytes), redo) {
-                (Err(_), redo) => {
-                    self.redo.push(redo);
-                    self.redo.extend(waiting);
-                    return;
+            let Ok(at) = self.reserve(record::change_bytes(&pending.change)) else {
+                self.redo.push(pending);
+                self.redo.extend(waiting);
+                return;
+            };
+            let mut index = self.shared.index.lock();
+            match &pending.change {
+                EntryChange::Update(update) if !pending.applied.ends => {
+                    index.move_update(pending.id, UpdateItem::from(update), pending.at, at);
                 }
-                (Ok(_), RedoChange::New { id, change }) => self.write_change(id, change),
-                (Ok(at), RedoChange::Again { id, change, from, home, ends }) => {
-                    let mut index = self.shared.index.lock();
-                    match &change {
-                        EntryChange::Update(update) if !ends => {
-                            index.move_update(id, UpdateItem::from(update), from, at);
-                        }
-                        _ => index.segments.note_ending(at.segment, home),
-                    }
-                    drop(index);
-                    self.put_change(id, change, at, home, ends);
-                }
+                _ => index.segments.note_ending(at.segment, pending.applied.home),
             }
+            drop(index);
+            self.put_change(PendingChange { at, ..pending });
         }
     }
 }

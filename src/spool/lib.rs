@@ -293,8 +293,8 @@ impl Spool {
     /// # Errors
     ///
     /// Returns [`SpoolError::Full`] or [`SpoolError::Disk`] if the updates cannot be written or
-    /// synced; they are written again once the disk works. Returns [`SpoolError::Closed`] if the
-    /// spool is closed.
+    /// synced. They are in effect anyway, and are written once the disk works. Returns
+    /// [`SpoolError::Closed`] if the spool is closed.
     pub async fn flush(&self) -> Result<(), SpoolError> {
         self.ask_writer(Request::Flush).await
     }

@@ -42,8 +42,10 @@ pub(super) struct Writer {
     pub(super) cuts: Vec<Cut>,
     /// Records that are not synced yet, in order; empty without an active segment.
     pub(super) unsynced: Vec<Unsynced>,
-    /// Changes that must be written again after a segment failed.
-    pub(super) redo: Vec<RedoChange>,
+    /// Changes that are in the index, and wait for a segment; empty while one is active.
+    pub(super) redo: Vec<PendingChange>,
+    /// The number of changes that were applied without a segment, which wraps around.
+    unwritten: u32,
     /// Chunks of messages that are not committed yet.
     pub(super) drafts: HashMap<EntryId, Vec<ChunkLocation>>,
     pub(super) retry_at: Option<Instant>,
@@ -65,13 +67,7 @@ pub(super) enum Unsynced {
     Chunk {
         answer: Option<oneshot::Sender<Result<(), SpoolError>>>,
     },
-    Change {
-        id: EntryId,
-        change: EntryChange,
-        at: Location,
-        home: u32,
-        ends: bool,
-    },
+    Change(PendingChange),
     Copy {
         copy: LiveRecord,
         moved: Vec<ChunkLocation>,
@@ -85,13 +81,13 @@ pub(super) enum Unsynced {
 type CloseSender = oneshot::Sender<Result<(), SpoolError>>;
 pub(super) type ReceiptSender = oneshot::Sender<Result<Receipt, SpoolError>>;
 
-/// A change of an entry that must be written to a new segment, because the active segment has
-/// failed.
-pub(super) enum RedoChange {
-    /// The change has not been applied to the index yet.
-    New { id: EntryId, change: EntryChange },
-    /// The change has been applied to the index, and its first record was at `from`.
-    Again { id: EntryId, change: EntryChange, from: Location, home: u32, ends: bool },
+/// A change of an entry that is in the index, but not on stable storage yet.
+pub(super) struct PendingChange {
+    pub(super) id: EntryId,
+    pub(super) change: EntryChange,
+    /// Where the index expects the record of the change.
+    pub(super) at: Location,
+    pub(super) applied: Applied,
 }
 
 impl Writer {
@@ -103,6 +99,7 @@ impl Writer {
             cuts,
             unsynced: Vec::new(),
             redo: Vec::new(),
+            unwritten: 0,
             drafts: HashMap::new(),
             retry_at: None,
             failure: SpoolError::Closed,
@@ -170,7 +167,7 @@ impl Writer {
         } else {
             self.write();
         }
-        let waiting = self.unsynced.iter().any(|record| matches!(record, Unsynced::Change { .. }));
+        let waiting = self.unsynced.iter().any(|record| matches!(record, Unsynced::Change(_)));
         if !waiting {
             self.sync_due = None;
         } else if self.sync_due.is_none() {
@@ -287,41 +284,43 @@ impl Writer {
         }
     }
 
-    /// Writes a change of an entry, now or after the disk has recovered.
-    pub(super) fn write_change(&mut self, id: EntryId, change: EntryChange) {
-        // The changes of an entry must stay in order.
-        if !self.redo.is_empty() {
-            // To bound memory, updates that only postpone a retry are dropped: after a restart the
-            // retry is merely too early.
-            let harmless = matches!(change, EntryChange::Update(StatusUpdate::Deferred { .. }));
-            if !harmless || self.redo.len() < self.shared.limits.status_updates_waiting_max {
-                self.redo.push(RedoChange::New { id, change });
-            }
-            return;
-        }
+    /// Applies a change of an entry, and writes it now or after the disk has recovered.
+    ///
+    /// **Invariant:** the index has each result even if the disk cannot store it. So the holder
+    /// learns of it, and the message is not delivered again when this process has ended.
+    fn write_change(&mut self, id: EntryId, change: EntryChange) {
         if self.shared.index.lock().get(id).is_none() {
             return;
         }
-        let Ok(at) = self.reserve(record::change_bytes(&change)) else {
-            self.redo.push(RedoChange::New { id, change });
+        let reserved = self.reserve(record::change_bytes(&change)).ok();
+        // To bound memory, updates that only postpone a retry are dropped: after a restart the
+        // retry is merely too early.
+        if matches!(change, EntryChange::Update(StatusUpdate::Deferred { .. }))
+            && reserved.is_none()
+            && self.redo.len() >= self.shared.limits.status_updates_waiting_max
+        {
             return;
-        };
-        let applied = self.shared.index.lock().change(id, &change, at);
-        if let Some(Applied { home, ends }) = applied {
-            self.put_change(id, change, at, home, ends);
+        }
+        let at = reserved.unwrap_or_else(|| self.placeholder());
+        let Some(applied) = self.shared.index.lock().change(id, &change, at) else { return };
+        let pending = PendingChange { id, change, at, applied };
+        match reserved {
+            Some(_) => self.put_change(pending),
+            None => self.redo.push(pending),
         }
     }
 
-    /// Appends the record of a change at the reserved position `at`.
-    pub(super) fn put_change(
-        &mut self,
-        id: EntryId,
-        change: EntryChange,
-        at: Location,
-        home: u32,
-        ends: bool,
-    ) {
-        let (kind, meta) = match &change {
+    /// Returns a unique location in segment 0, which never exists. A reader then takes the state of
+    /// the recipient from the index.
+    fn placeholder(&mut self) -> Location {
+        self.unwritten = self.unwritten.checked_add(1).unwrap_or(1);
+        Location { segment: 0, offset: self.unwritten }
+    }
+
+    /// Appends the record of a change at its reserved position.
+    pub(super) fn put_change(&mut self, pending: PendingChange) {
+        let PendingChange { id, ref change, at, applied: Applied { home, ends } } = pending;
+        let (kind, meta) = match change {
             EntryChange::Update(update) => (Kind::Update, record::encode_update_meta(home, update)),
             EntryChange::Removal(reason) => {
                 (Kind::Removal, record::encode_removal_meta(home, *reason))
@@ -330,7 +329,7 @@ impl Writer {
         let header = RecordHeader { ends, ..record::header(kind, id, &meta, &[]) };
         let placed = self.put(&header, &meta, &[]);
         debug_assert_eq!(placed, at, "the record is at the reserved position");
-        self.unsynced.push(Unsynced::Change { id, change, at, home, ends });
+        self.unsynced.push(Unsynced::Change(pending));
     }
 
     /// Writes and syncs the buffer, and confirms all waiting messages.
@@ -395,7 +394,7 @@ impl Writer {
                     copies.push(answer);
                 }
                 Unsynced::Flush(answer) => flushes.push(answer),
-                Unsynced::Change { .. } | Unsynced::Chunk { .. } => {}
+                Unsynced::Change(_) | Unsynced::Chunk { .. } => {}
             }
         }
         // Changes that must be written again are not durable yet.

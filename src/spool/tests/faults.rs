@@ -278,3 +278,36 @@ async fn a_disk_that_fills_up_during_a_write_loses_nothing() {
         check(&fs.crash(room), &outcomes, &format!("{room} KiB")).await;
     }
 }
+
+#[tokio::test]
+async fn a_result_takes_effect_on_a_full_disk_and_is_written_later() {
+    let fs = SimFs::new();
+    let (spool, _) = open(&fs);
+    let ended = put(&spool, &["a@one.test"], b"text").await.unwrap().id;
+    let open_id = put(&spool, &["a@one.test", "b@two.test"], b"text").await.unwrap().id;
+    let fs = fs.kill();
+    fs.set_capacity(Some(0));
+    let (spool, _) = open(&fs);
+    spool.record(ended, vec![delivered(0)]);
+    spool.record(open_id, vec![delivered(0)]);
+    assert!(matches!(spool.flush().await, Err(SpoolError::Full)));
+    let has_results = |spool: &Spool| {
+        let states = spool.load(open_id).unwrap().unwrap().states;
+        spool.ids() == [open_id] && states[0].outcome.is_some() && states[1].outcome.is_none()
+    };
+    assert!(has_results(&spool));
+
+    fs.set_capacity(None);
+    writable_again(&spool).await;
+    spool.flush().await.unwrap();
+    assert!(has_results(&open(&fs.crash(1)).0));
+}
+
+#[tokio::test]
+async fn a_spool_whose_syncs_fail_does_not_open() {
+    let fs = SimFs::new();
+    put(&open(&fs).0, &["a@one.test"], b"text").await.unwrap();
+    let fs = fs.kill();
+    fs.fail_syncs(Some(EIO));
+    assert!(Spool::open_with_writer(config(limits()), std::sync::Arc::new(fs)).is_err());
+}

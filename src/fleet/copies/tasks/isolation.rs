@@ -137,7 +137,7 @@ async fn check(cx: &Arc<Context>, queue: &QueueManager) {
 fn note_loss(cx: &Context, index: u64) {
     let losses = cx.track(|tracker| tracker.losses);
     if losses.is_none_or(|(_, last)| last != index) {
-        let (copied, jobs) = (messages_with_copy(cx, &[]), suspended_job_state(cx));
+        let copied = messages_with_copy(cx, &[]);
         cx.track(|tracker| {
             tracker.losses = Some((losses.map_or(index, |(first, _)| first), index));
             tracker.overdue.clear();
@@ -145,8 +145,11 @@ fn note_loss(cx: &Context, index: u64) {
             let (now, unverified) =
                 (tracker.uptime, Vec::from_iter(tracker.unverified.keys().copied()));
             for id in unverified.into_iter().chain(copied) {
-                let jobs =
-                    if tracker.unverified.contains_key(&id) { JobStatus::Scheduled } else { jobs };
+                let jobs = if tracker.unverified.contains_key(&id) {
+                    JobStatus::Scheduled
+                } else {
+                    JobStatus::Suspended
+                };
                 tracker.mark_unverified(id, VerifyCause::Loss, jobs).since = now;
             }
         });
@@ -162,7 +165,7 @@ fn note_isolation(cx: &Context) {
     {
         return;
     }
-    let (mut up, jobs) = (cx.live_peers(), suspended_job_state(cx));
+    let mut up = cx.live_peers();
     up.retain(|host| !cx.track(|tracker| tracker.peer(*host).is_failing(Lane::Changes)));
     for id in messages_with_copy(cx, &up) {
         cx.track(|tracker| {
@@ -170,7 +173,8 @@ fn note_isolation(cx: &Context) {
                 && !tracker.unverified.contains_key(&id)
                 && !cx.spool.is_storing(id)
             {
-                tracker.mark_unverified(id, VerifyCause::Record, jobs).since = since;
+                tracker.mark_unverified(id, VerifyCause::Record, JobStatus::Suspended).since =
+                    since;
             }
         });
     }
@@ -187,12 +191,6 @@ fn messages_with_copy(cx: &Context, except: &[HostId]) -> Vec<EntryId> {
         None => it.has_moved() || it.is_parked() && was_sent(*id),
     });
     own.into_iter().map(|(id, _)| id).collect()
-}
-
-/// Returns the state for the jobs of a message that must wait. While the disk fails, the jobs stay
-/// scheduled, because withdrawn jobs could not be scheduled again.
-fn suspended_job_state(cx: &Context) -> JobStatus {
-    if cx.spool.is_writable() { JobStatus::Suspended } else { JobStatus::Scheduled }
 }
 
 async fn announce_return(cx: &Context, command: LossCommand) {

@@ -225,11 +225,13 @@ pub(crate) async fn finish(cx: &Context, queue: &QueueManager) {
 async fn park(cx: &Context, is_idle: impl Fn(EntryId, ActiveMessage) -> bool) {
     let mut idle = cx.track(|tracker| tracker.active.clone());
     idle.retain(|id, active| is_idle(*id, *active));
-    // A parked record promises that all results are stored. So the results of the last attempts,
-    // and the duplicate marks of attempts without a reply, are synced first.
-    if idle.is_empty() || cx.spool.flush().await.is_err() {
+    if idle.is_empty() {
         return;
     }
+    // A parked record promises that it has all results. So the results of the last attempts, and
+    // the duplicate marks of attempts without a reply, come first. If the disk cannot store the
+    // results, it cannot store the promise either, and the holder gets both from the index.
+    let _ = cx.spool.flush().await;
     if idle.values().any(|active| active.stage == UnparkStage::Sent) {
         bulk::write_marks(cx).await;
     }

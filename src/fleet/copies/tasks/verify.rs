@@ -69,10 +69,12 @@ async fn withdraw_jobs(cx: &Context, queue: &QueueManager, ids: &[EntryId]) {
     let withdraw = move |message: Message| (!queue.withdraw(&message)).then_some(message.id);
     let (busy, unread) = bulk::read(cx, &due, withdraw).await;
     let failed: HashSet<EntryId> = busy.into_iter().chain(unread).collect();
-    let is_synced = failed.len() < due.len() && cx.spool.flush().await.is_ok();
-    let after = if is_synced { JobStatus::Withdrawn } else { JobStatus::Outdated };
+    if failed.len() < due.len() {
+        let _ = cx.spool.flush().await; // the index has the last results even if this fails
+    }
     for (id, before) in due.iter().zip(before) {
-        advance(id, JobStatus::Withdrawing, if failed.contains(id) { before } else { after });
+        let after = if failed.contains(id) { before } else { JobStatus::Withdrawn };
+        advance(id, JobStatus::Withdrawing, after);
     }
     cx.collect_changes();
     for id in ids {
@@ -145,7 +147,7 @@ fn decide(
         tracker.has_lost_data && matches!(state.cause, VerifyCause::Start | VerifyCause::Transfer);
     let mark = match rules::verify(known, claim, &replies) {
         Decision::Wait => {
-            if state.jobs == JobStatus::Scheduled && cx.spool.is_writable() {
+            if state.jobs == JobStatus::Scheduled {
                 tracker.mark_unverified(id, state.cause, JobStatus::Suspended);
             }
             return None;

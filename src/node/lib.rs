@@ -44,7 +44,7 @@ use mxfleet_inbound::connection;
 use mxfleet_reports::bounce::verp;
 use mxfleet_service::customers::announcement;
 use mxfleet_service::incidents::Mover;
-use mxfleet_spool::{Spool, SpoolError};
+use mxfleet_spool::Spool;
 use mxfleet_web::console::Console;
 use tokio::runtime::{Builder, Handle};
 use tokio::signal::unix::{Signal, SignalKind, signal};
@@ -57,11 +57,8 @@ use listen::{Listeners, listen};
 use reload::ConfigFile;
 use renewal::CertificateWatcher;
 
-/// How often the spool's disk is checked for a hung write, and tested if Raft has stopped.
-const DISK_TEST_INTERVAL: Duration = Duration::from_secs(2);
-/// The number of disk tests that must fail in a row before the node exits. Network storage returns
-/// errors for a few seconds during a path failover.
-const DISK_FAILURES_MAX: u32 = 5;
+/// How often the spool's disk is checked for a hung write.
+const HANG_CHECK_INTERVAL: Duration = Duration::from_secs(2);
 /// The time that the log thread gets to write the reason before the process exits abruptly.
 const EXIT_LOG_DELAY: Duration = Duration::from_secs(1);
 
@@ -365,7 +362,7 @@ async fn wait_for_signal(
     file: &mut ConfigFile,
     renewal: &CertificateWatcher,
 ) -> anyhow::Result<()> {
-    let mut disk_failure = std::pin::pin!(wait_for_disk_failure(node));
+    let mut disk_failure = std::pin::pin!(node.spool.wait_for_failure());
     loop {
         tokio::select! {
             _ = signals.terminate.recv() => return Ok(()),
@@ -376,7 +373,9 @@ async fn wait_for_signal(
                 supervisor::notify_ready();
             }
             error = node.cluster.wait_for_fatal_error() => anyhow::bail!(PermanentError(error)),
-            error = &mut disk_failure => anyhow::bail!("Raft and the spool have failed: {error}"),
+            error = &mut disk_failure => anyhow::bail!(
+                "the spool has failed ({error}); exiting, so that other hosts deliver its mail"
+            ),
             Some(ended) = tasks.join_next() => {
                 ended.context("a task panicked")??;
                 anyhow::bail!("a task exited unexpectedly");
@@ -385,31 +384,11 @@ async fn wait_for_signal(
     }
 }
 
-/// Waits until Raft has stopped and the spool's disk keeps failing too. Such a node cannot deliver
-/// its mail, and other hosts take the mail over only if the node exits.
-async fn wait_for_disk_failure(node: &Node) -> SpoolError {
-    let mut failures = 0;
-    loop {
-        tick(DISK_TEST_INTERVAL).await;
-        if node.cluster.raft_failure().is_some()
-            && node.spool.test_disk().await.is_err()
-            && let Err(error @ SpoolError::Disk(_)) = node.spool.flush().await
-        {
-            failures += 1;
-            if failures == DISK_FAILURES_MAX {
-                return error;
-            }
-        } else {
-            failures = 0;
-        }
-    }
-}
-
 /// Ends the process once a write to the spool has hung for `limit`, because other hosts take over
 /// no mail while this one answers them. An orderly shutdown would wait for that write.
 async fn exit_if_disk_hangs(spool: Spool, limit: Duration) {
     while spool.busy_for() < limit {
-        tick(DISK_TEST_INTERVAL).await;
+        tick(HANG_CHECK_INTERVAL).await;
     }
     tracing::error!(
         "a write to the spool has hung for {} seconds (limits.disk_hang_timeout); exiting, so that \

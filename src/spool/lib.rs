@@ -44,6 +44,7 @@ mod failure;
 mod format;
 mod fresh;
 mod fs;
+mod health;
 mod housekeeping;
 mod id;
 mod index;
@@ -152,7 +153,7 @@ impl Spool {
     /// # Errors
     ///
     /// Returns [`OpenError::InUse`] if another process holds the lock, and [`OpenError::Version`]
-    /// if a segment has an unknown format. Also fails if the files cannot be accessed or a thread
+    /// if a segment has an unknown format. Also fails if the files cannot be read or written, or a thread
     /// cannot start. Damaged records are quarantined instead.
     pub fn open(config: SpoolConfig, fs: Arc<dyn SpoolFs>) -> Result<(Self, Recovered), OpenError> {
         let (spool, recovered) = Self::open_with_writer(config, fs)?;
@@ -195,8 +196,11 @@ impl Spool {
         let entries = Recovered::new(&shared, report, found.writers);
         let mut writer = Writer::new(Arc::clone(&shared), found.next_segment, found.cuts);
         // On a full disk no segment can be created, but the spool must still open to deliver its
-        // queue.
+        // queue. After any other error it stays closed, so that other hosts take the queue over.
         writer.reopen();
+        if let SpoolError::Disk(why) = &writer.failure {
+            return Err(recover::io_error("write to", &dir)(io::Error::other(why.as_str())));
+        }
         let handle = Handle { shared, threads: Mutex::default() };
         let spool = Self { handle: Arc::new(handle) };
         spool.release_originals(found.requeued);

@@ -12,7 +12,7 @@ use super::index::Index;
 use super::record::{EntryChange, RemovalReason};
 use super::requests::Request;
 use super::state::{Outcome, RecipientState, StatusUpdate, updates_for};
-use super::{Digest, Draft, EntryId, Full, Hold, MessageRecord, Ownership, Spool, SpoolError};
+use super::{Digest, Draft, EntryId, Full, Hold, MessageRecord, Ownership, Spool};
 
 impl Spool {
     /// Begins a draft for the copy of another host's message, whose text has a size of `bytes`.
@@ -28,18 +28,6 @@ impl Spool {
         }
         shared.space.check(bytes)?;
         Ok(Draft::new(shared, id, None))
-    }
-
-    /// Tests the disk by writing and syncing a small text that belongs to no message.
-    ///
-    /// # Errors
-    ///
-    /// Fails if the spool is full, closed or not writable, or if the write or the sync fails.
-    pub async fn test_disk(&self) -> Result<(), SpoolError> {
-        let mut draft = self.begin_copy(self.handle.shared.next_id(), 0)?;
-        draft.send_chunks(bytes::Bytes::from_static(b"test")).await?;
-        draft.chunks_written().await?;
-        self.flush().await
     }
 
     /// Returns whether an entry is deliverable, held by an operator, or a copy; `None` if the entry

@@ -28,6 +28,7 @@ use tokio_util::task::TaskTracker;
 use turmoil::net::TcpListener;
 
 use crate::host::{Host, SPOOL};
+use crate::injected::{self, Effect};
 use crate::oracle;
 use crate::settings::SETTINGS;
 use crate::stand_ins::{self, NoReports};
@@ -64,7 +65,7 @@ pub(crate) fn cluster_config(host: &'static Host) -> ClusterConfig {
     }
 }
 
-/// Run the node until it is asked to stop.
+/// Run the node until it is asked to stop, or its disk fails.
 pub(crate) async fn run(host: &'static Host) -> turmoil::Result {
     simulation::enter(Arc::new(host));
     let (config, log) = (cluster_config(host), host.disk().raft_log);
@@ -82,7 +83,12 @@ pub(crate) async fn run(host: &'static Host) -> turmoil::Result {
     };
     host.state.lock().node = Arc::downgrade(&node);
     node.start();
-    node.stop.cancelled().await;
+    let failure = node.stop.run_until_cancelled(node.spool.wait_for_failure()).await;
+    let exiting = failure.map(|error| {
+        oracle::gave_up(host, error);
+        node.stop.cancel();
+        injected::begin(host, Effect::Stopping)
+    });
     node.tasks.close();
     node.tasks.wait().await;
     node.copies.finish(&node.queue).await;
@@ -91,7 +97,11 @@ pub(crate) async fn run(host: &'static Host) -> turmoil::Result {
     }
     node.trace.write();
     node.cluster.shutdown().await;
-    host.state.lock().has_stopped = true;
+    match exiting {
+        Some(_) => host.exit(),
+        None => host.state.lock().has_stopped = true,
+    }
+    drop(exiting);
     std::future::pending().await
 }
 

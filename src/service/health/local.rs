@@ -218,7 +218,8 @@ fn disk_problem(fault: DiskFault) -> Problem {
     let remedy = match fault {
         DiskFault::Full => "Free space in node.data_dir, or enlarge its file system.",
         DiskFault::Failing | DiskFault::Stalled => {
-            "Look for errors of the disk with `dmesg`. Repair it, or drain the host."
+            "Look for errors of the disk with `dmesg`. If they last, the node exits, and other hosts \
+             deliver its mail."
         }
     };
     Failing.problem(Check::Disk, fault.to_string(), remedy)

@@ -242,7 +242,7 @@ fn a_node_whose_disk_keeps_failing_exits() {
     disk.cut_power();
     assert!(!node.try_admin(&["settings", "set", "queue.lifetime", "3d"]).status.success());
     eventually("the exit", 2 * SOON, || !node.is_running());
-    assert!(node.process().output().contains("Raft and the spool have failed"));
+    assert!(node.process().output().contains("the spool has failed"));
 }
 
 /// Let a few of these calls fail in each thread.

@@ -13,7 +13,7 @@ use mxfleet_base::smtp::Destination;
 use mxfleet_base::telemetry::delivery_log::DuplicateCause;
 use mxfleet_cluster::{HostId, timers};
 use mxfleet_delivery::worker::{Holders, QueueManager};
-use mxfleet_spool::EntryId;
+use mxfleet_spool::{EntryId, SpoolError};
 use tokio::time::timeout;
 
 use super::bulk;
@@ -97,7 +97,12 @@ async fn prepare_delivery(
         }
         return false;
     }
-    let is_synced = unpark(cx, queue, id, to).await;
+    let is_synced = match unpark(cx, queue, id, to).await {
+        Ok(()) => true,
+        // Deliveries free space. Any other fault passes within seconds, or the node exits.
+        Err(SpoolError::Full) => false,
+        Err(_) => return false,
+    };
     let mut is_confirmed = await_holder(cx, id).await;
     if !is_confirmed && cx.is_sole_owner() {
         // A holder that does not confirm is replaced. Before a takeover it asks all hosts, and so
@@ -129,8 +134,13 @@ async fn prepare_delivery(
 }
 
 /// Unparks a message, together with those that its destination will probably take in the next
-/// seconds. Returns whether the change is synced to this disk.
-async fn unpark(cx: &Context, queue: &QueueManager, id: EntryId, to: &Destination) -> bool {
+/// seconds. Fails if the change cannot be synced to this disk.
+async fn unpark(
+    cx: &Context,
+    queue: &QueueManager,
+    id: EntryId,
+    to: &Destination,
+) -> Result<(), SpoolError> {
     let (active, pace) = cx.track(|tracker| {
         tracker.active.entry(id).and_modify(|active| active.used = Instant::now());
         (tracker.active.get(&id).copied(), tracker.pace.get(to).copied())
@@ -138,7 +148,7 @@ async fn unpark(cx: &Context, queue: &QueueManager, id: EntryId, to: &Destinatio
     let mut ids = match active.map(|active| active.stage) {
         None => queue.upcoming(to, AHEAD_MAX.min(2 * pace.unwrap_or(0))),
         Some(UnparkStage::Unparked) => Vec::new(),
-        Some(UnparkStage::Synced | UnparkStage::Confirmed | UnparkStage::Sent) => return true,
+        Some(UnparkStage::Synced | UnparkStage::Confirmed | UnparkStage::Sent) => return Ok(()),
     };
     ids.push(id);
     let unparked = cx.track(|tracker| {
@@ -157,16 +167,16 @@ async fn unpark(cx: &Context, queue: &QueueManager, id: EntryId, to: &Destinatio
         }
         now
     });
-    let is_synced = cx.spool.flush().await.is_ok();
+    cx.spool.flush().await?;
     cx.track(|tracker| {
-        for id in ids.iter().filter(|_| is_synced) {
+        for id in &ids {
             if let Some(active) = tracker.active.get_mut(id).filter(|it| it.since <= unparked) {
                 (active.stage, active.used) =
                     (active.stage.max(UnparkStage::Synced), Instant::now());
             }
         }
     });
-    is_synced
+    Ok(())
 }
 
 /// Waits until the holder has the current record of a message, or calls to the holder fail. Returns

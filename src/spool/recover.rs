@@ -9,23 +9,23 @@
 //! part of the last write without an earlier one. This is treated as damage too, since a false
 //! alarm is better than a lost message.
 
+mod damage;
+
 use std::collections::{BTreeMap, BTreeSet, HashMap, HashSet};
 use std::io;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
-use mxfleet_base::telemetry::metrics::METRICS;
 use mxfleet_cluster::HostId;
 
 use super::entry::IndexEntry;
 use super::error::OpenError;
-use super::format::{Cut, HeaderError, Kind, Location, SEGMENT_HEADER_BYTES, SegmentHeader};
-use super::fs::{SpoolFile, SpoolFs};
+use super::format::{Cut, HeaderError, Location, SEGMENT_HEADER_BYTES, SegmentHeader};
+use super::fs::SpoolFs;
 use super::index::Index;
 use super::item::{self, EntryItem, Item, ItemKind};
 use super::kept::Requeued;
-use super::quarantine;
-use super::scan::{Damage, Scan, ScanDepth, ScannedPart, SegmentTail};
+use super::scan::{Damage, Scan, ScanDepth, ScannedPart};
 use super::segments::Segment;
 use super::shared::{read_file, segment_path, sidecar_path, write_file};
 use super::sidecar::Sidecar;
@@ -201,38 +201,6 @@ impl Recovery<'_> {
         Ok(headers)
     }
 
-    /// Handles a segment with a damaged header. Records are written only after the header is
-    /// synced, so an empty segment was never used and is removed. Any other is quarantined.
-    fn handle_bad_header(&mut self, path: &Path) -> Result<(), OpenError> {
-        let file = self.fs.open(path).map_err(io_error("open", path))?;
-        // The salt is unknown, so the scan only finds out whether all bytes are zero.
-        let size = file.bytes().map_err(io_error("read", path))?;
-        let mut scan = Scan::new(file, 0, size, ScanDepth::Meta);
-        let empty = match scan.next().map_err(io_error("read", path))? {
-            None => !scan.tail().garbage,
-            Some(_) => false,
-        };
-        if empty {
-            return self.fs.remove(path).map_err(io_error("remove", path));
-        }
-        let name = path.file_name().unwrap_or_default();
-        tracing::error!(?path, "segment with a damaged header moved to the quarantine");
-        let mut kept = self.quarantine.join(name);
-        kept.set_extension("seg.rec");
-        self.fs.rename(path, &kept).map_err(io_error("quarantine", path))?;
-        self.fs.sync_dir(&self.quarantine).map_err(io_error("sync", &self.quarantine))?;
-        self.fs.sync_dir(self.dir).map_err(io_error("sync", self.dir))?;
-        self.count_quarantined();
-        Ok(())
-    }
-
-    /// Returns the numbers of the segments that are in the quarantine for a damaged header.
-    fn quarantined_segments(&self) -> Result<BTreeSet<u32>, OpenError> {
-        let names = self.fs.list(&self.quarantine).map_err(io_error("list", &self.quarantine))?;
-        let digits = names.iter().filter_map(|name| name.strip_suffix(".seg.rec"));
-        Ok(digits.filter_map(|digits| u32::from_str_radix(digits, 16).ok()).collect())
-    }
-
     /// Returns whether a segment with chunks of `entry` is gone. Segments are removed only when
     /// they are no longer needed, so such an entry has ended, or a newer copy exists.
     fn is_obsolete(&self, entry: &EntryItem) -> bool {
@@ -322,61 +290,6 @@ impl Recovery<'_> {
         Ok(sidecar)
     }
 
-    /// Handles damage that is followed by a valid record, and so is not an unfinished write.
-    fn handle_damage(
-        &mut self,
-        file: &Arc<dyn SpoolFile>,
-        segment: u32,
-        bad: Damage,
-        sidecar: &mut Sidecar,
-    ) -> Result<(), OpenError> {
-        tracing::error!(segment, ?bad, "damaged record in the spool");
-        match bad.header {
-            // For a record that ends an entry, the valid header has all that is needed.
-            Some(header) if header.ends => {
-                let what = ItemKind::Removal { home: 0 };
-                sidecar.push(&Item { id: header.id, at: bad.at, what });
-            }
-            // The quarantine can wait, because later records may have ended the entry.
-            Some(header) if matches!(header.kind, Kind::Message | Kind::Commit) => {
-                self.damaged.insert(header.id, (segment, bad));
-            }
-            // A message with a damaged chunk goes to the quarantine when it is read.
-            Some(header) if header.kind == Kind::Chunk => {}
-            _ => self.set_aside(file, segment, bad)?,
-        }
-        Ok(())
-    }
-
-    fn cut_tail(
-        &mut self,
-        file: &Arc<dyn SpoolFile>,
-        segment: u32,
-        tail: &SegmentTail,
-    ) -> Result<(), OpenError> {
-        if !tail.is_torn() {
-            return Ok(());
-        }
-        tracing::warn!(
-            segment,
-            end = tail.end,
-            "unfinished write removed from the end of a segment"
-        );
-        self.report.torn_tails += 1;
-        METRICS.spool_torn_tails_total.inc();
-        self.cuts.push(Cut { segment, end: tail.end });
-        // An unfinished record was most likely never acknowledged. In case it was, and the disk is
-        // damaged, the operator finds it in the quarantine.
-        for bad in &tail.unfinished {
-            let bytes = read_damaged(file, *bad).map_err(io_error("read", self.dir))?;
-            let name = format!("{segment:08x}-{:08x}.torn", bad.at);
-            if let Err(error) = write_file(self.fs, &self.quarantine.join(name), &bytes) {
-                self.keep_segment(segment, &error);
-            }
-        }
-        Ok(())
-    }
-
     fn replay(&mut self, sidecar: &Sidecar) {
         let (number, mut position) = (sidecar.segment, 0);
         while let Some(Item { id, at, what }) = sidecar.item_at(&mut position) {
@@ -410,49 +323,6 @@ impl Recovery<'_> {
             self.index.segments.note_ending(at, home);
         }
     }
-
-    /// Quarantines the damaged entries that no later record has ended.
-    fn quarantine_damaged(&mut self) -> Result<(), OpenError> {
-        for (id, (segment, bad)) in std::mem::take(&mut self.damaged) {
-            // If the index has the entry, only an unfinished copy by compaction is damaged.
-            if self.index.get(id).is_some() {
-                continue;
-            }
-            let path = segment_path(self.dir, segment);
-            let file = self.fs.open(&path).map_err(io_error("open", &path))?;
-            self.set_aside(&file, segment, bad)?;
-        }
-        Ok(())
-    }
-
-    fn set_aside(
-        &mut self,
-        file: &Arc<dyn SpoolFile>,
-        segment: u32,
-        bad: Damage,
-    ) -> Result<(), OpenError> {
-        let id = bad.header.map(|header| format!("{}-", header.id)).unwrap_or_default();
-        let name = format!("{id}{segment:08x}-{:08x}", bad.at);
-        let kept = read_damaged(file, bad)
-            .and_then(|bytes| quarantine::save_record(self.fs, &self.quarantine, &name, &bytes));
-        if let Err(error) = kept {
-            self.keep_segment(segment, &error);
-        }
-        self.count_quarantined();
-        Ok(())
-    }
-
-    fn keep_segment(&mut self, segment: u32, error: &io::Error) {
-        tracing::error!(segment, %error, "cannot copy to the quarantine; the segment is kept");
-        if let Some(segment) = self.index.segments.get_mut(segment) {
-            segment.kept = true;
-        }
-    }
-
-    fn count_quarantined(&mut self) {
-        self.report.quarantined += 1;
-        METRICS.spool_quarantined_records_total.inc();
-    }
 }
 
 /// Reads the sidecar (index file) of a segment. Returns `None` if it is missing or invalid.
@@ -470,18 +340,6 @@ fn indexed(item: &EntryItem, home: Location) -> IndexEntry {
     let mut entry = IndexEntry::new(home, item.size, item.recipient_count());
     entry.restore_state(item.ownership, &item.updates);
     entry
-}
-
-/// Reads the raw bytes of a damaged part of a segment.
-fn read_damaged(file: &Arc<dyn SpoolFile>, bad: Damage) -> io::Result<Vec<u8>> {
-    let size = match bad.header {
-        Some(_) => bad.size,
-        None => bad.size.min(quarantine::UNSIZED_BYTES_MAX),
-    };
-    let mut bytes = vec![0; size as usize];
-    let filled = file.read_at(u64::from(bad.at), &mut bytes)?;
-    bytes.truncate(filled);
-    Ok(bytes)
 }
 
 pub(super) fn io_error(

@@ -127,7 +127,7 @@ groups:
         annotations:
           summary: "The disk of {{ $labels.instance }} loses or corrupts data"
           description: >-
-            Spool records had a wrong checksum, or a sync failed. Replace the disk.
+            Spool records had a wrong checksum, or a read or a sync failed. Replace the disk.
           runbook_url: https://docs.example/mxfleet/runbooks/SpoolDamaged.md
       - alert: DiskWentBack
         expr: |

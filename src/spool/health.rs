@@ -1,10 +1,11 @@
-//! Tests the disk of the spool, and finds out when it has failed for good.
+//! Tests the disk of the spool: whether it has failed for good, and which entries it cannot read.
 
+use std::sync::atomic::Ordering;
 use std::time::Duration;
 
-use mxfleet_cluster::tick;
+use mxfleet_cluster::{spawn_blocking, tick};
 
-use super::{Spool, SpoolError};
+use super::{EntryId, ReadError, Spool, SpoolError};
 
 /// How often a disk that has returned an error is tested.
 const TEST_EVERY: Duration = Duration::from_secs(2);
@@ -43,5 +44,45 @@ impl Spool {
                 Ok(()) | Err(_) => failures = 0,
             }
         }
+    }
+
+    /// Reads the whole text of an entry, if it exists, and verifies its checksums.
+    ///
+    /// # Errors
+    ///
+    /// Fails like [`Spool::load`].
+    pub async fn verify(&self, id: EntryId) -> Result<(), ReadError> {
+        let spool = self.clone();
+        let read = spawn_blocking(move || spool.load_any(id)).await;
+        let read = read.map_err(|error| ReadError::Io { id, source: error.into() })?;
+        let Some(mut text) = read?.map(|message| message.text()) else { return Ok(()) };
+        while text.next_chunk().await?.is_some() {}
+        Ok(())
+    }
+
+    /// Reads the entries again whose last read has failed, and returns those that still fail. They
+    /// stay in the spool, because the error may pass, and no other host may have them.
+    pub async fn unreadable(&self) -> Vec<EntryId> {
+        let (unreadable, mut failed) = (&self.handle.shared.unreadable, Vec::new());
+        let ids = unreadable.lock().clone();
+        for id in ids {
+            match self.verify(id).await {
+                Err(ReadError::Io { .. }) => failed.push(id),
+                Ok(()) | Err(ReadError::Quarantined(_)) => _ = unreadable.lock().remove(&id),
+            }
+        }
+        failed
+    }
+
+    /// Returns whether a read of an entry has failed, and [`Spool::unreadable`] has not read it since.
+    pub fn is_unreadable(&self, id: EntryId) -> bool {
+        self.handle.shared.unreadable.lock().contains(&id)
+    }
+
+    /// Returns how many damaged or unreadable records were found since the spool was opened, and how
+    /// many entries are unreadable now.
+    pub fn damage(&self) -> (u64, usize) {
+        let shared = &self.handle.shared;
+        (shared.damaged.load(Ordering::Relaxed), shared.unreadable.lock().len())
     }
 }

@@ -193,6 +193,7 @@ impl Spool {
         let ids = IdSource::new(config.node_id, found.id_floor);
         let recovered = (found.index, ids, quarantined);
         let shared = Arc::new(Shared::new(config, fs, lock, recovered));
+        shared.damaged.store(report.quarantined, std::sync::atomic::Ordering::Relaxed);
         let entries = Recovered::new(&shared, report, found.writers);
         let mut writer = Writer::new(Arc::clone(&shared), found.next_segment, found.cuts);
         // On a full disk no segment can be created, but the spool must still open to deliver its
@@ -256,7 +257,7 @@ impl Spool {
     /// # Errors
     ///
     /// Returns [`ReadError::Quarantined`] if the entry is damaged, which removes it from the queue.
-    /// After [`ReadError::Io`] the entry remains, and a retry may succeed.
+    /// After [`ReadError::Io`] the entry remains, and [`Spool::unreadable`] lists it.
     pub fn load(&self, id: EntryId) -> Result<Option<Message>, ReadError> {
         let is_open =
             |message: &Message| message.states.iter().any(|state| state.outcome.is_none());

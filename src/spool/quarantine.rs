@@ -5,8 +5,6 @@ use std::io;
 use std::path::Path;
 use std::sync::atomic::Ordering;
 
-use mxfleet_base::telemetry::metrics::METRICS;
-
 use super::EntryId;
 use super::format::{Location, RECORD_HEADER_BYTES, RecordHeader};
 use super::fs::SpoolFs;
@@ -37,7 +35,7 @@ pub(super) fn set_aside(shared: &Shared, id: EntryId) -> io::Result<()> {
     save_record(shared.fs.as_ref(), &shared.quarantine_dir(), &id.to_string(), &kept)?;
     let count = names(shared.fs.as_ref(), &shared.quarantine_dir())?.len();
     shared.quarantined.store(count as u64, Ordering::Relaxed);
-    METRICS.spool_quarantined_records_total.inc();
+    shared.count_damage();
     tracing::error!(%id, ?segments, offset = home.offset,
         "entry is damaged on disk; it was set aside in the quarantine");
     let change = EntryChange::Removal(RemovalReason::Quarantined);

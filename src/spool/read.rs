@@ -195,7 +195,11 @@ impl OpenSegment {
         const HEADER: usize = RECORD_HEADER_BYTES as usize;
         let guess = usize::try_from(guess).unwrap_or(0).min(1 << 20);
         let mut bytes = vec![0; HEADER + guess];
-        let filled = self.file.read_at(u64::from(offset), &mut bytes)?;
+        let filled = match self.file.read_at(u64::from(offset), &mut bytes) {
+            // The bad sector may lie beyond the end of this record.
+            Err(_) if guess > 0 => return self.record(offset, 0),
+            read => read?,
+        };
         bytes.truncate(filled);
         let head = bytes.get(..HEADER).ok_or(Fault::Damaged)?;
         let header = RecordHeader::decode(head, self.salt, offset).ok_or(Fault::Damaged)?;

@@ -8,16 +8,20 @@
 //! bytes before a valid record go to the quarantine. After a power loss the disk may have a later
 //! part of the last write without an earlier one. This is treated as damage too, since a false
 //! alarm is better than a lost message.
+//!
+//! A segment with bad sectors stays as it is, and is scanned at each start, since its sectors may
+//! become readable again.
 
 mod damage;
+mod salvage;
 
 use std::collections::{BTreeMap, BTreeSet, HashMap, HashSet};
 use std::io;
 use std::path::{Path, PathBuf};
-use std::sync::Arc;
 
 use mxfleet_cluster::HostId;
 
+use self::salvage::Salvage;
 use super::entry::IndexEntry;
 use super::error::OpenError;
 use super::format::{Cut, HeaderError, Location, SEGMENT_HEADER_BYTES, SegmentHeader};
@@ -85,7 +89,7 @@ pub(super) fn recover(
     };
     let numbers = recovery.tidy_up()?;
     let headers = recovery.headers(&numbers)?;
-    recovery.headless = recovery.quarantined_segments()?;
+    recovery.headless.extend(recovery.quarantined_segments()?);
     let mut ends: BTreeMap<u32, u32> = BTreeMap::new();
     for (number, (header, size)) in &headers {
         let segment = Segment {
@@ -147,7 +151,7 @@ struct Recovery<'a> {
     cuts: Vec<Cut>,
     /// Damaged entries that no later record has ended or replaced.
     damaged: HashMap<EntryId, (u32, Damage)>,
-    /// Segments moved to the quarantine because of a damaged header.
+    /// The segments whose header is damaged or unreadable.
     headless: BTreeSet<u32>,
     requeued: Requeued,
 }
@@ -181,12 +185,21 @@ impl Recovery<'_> {
         for number in numbers {
             let path = segment_path(self.dir, *number);
             let mut bytes = vec![0; SEGMENT_HEADER_BYTES as usize];
-            let read = self.fs.open(&path).and_then(|file| {
-                let filled = file.read_at(0, &mut bytes)?;
-                bytes.truncate(filled);
-                file.bytes()
-            });
-            let size = read.map_err(io_error("read", &path))?;
+            let file = self.fs.open(&path).map_err(io_error("open", &path))?;
+            let size = file.bytes().map_err(io_error("read", &path))?;
+            match file.read_at(0, &mut bytes) {
+                Ok(filled) => bytes.truncate(filled),
+                // The other hosts take the whole queue over if the disk has failed as a whole.
+                Err(error) if file.read_at(size / 2, &mut [0]).is_err() => {
+                    return Err(io_error("read", &path)(error));
+                }
+                Err(error) => {
+                    tracing::error!(?path, %error, "cannot read the header; the segment is skipped");
+                    self.headless.insert(*number);
+                    self.count_quarantined();
+                    continue;
+                }
+            }
             match SegmentHeader::decode(&bytes) {
                 Ok(header) if header.segment == *number => {
                     self.id_floor = self.id_floor.max(header.id_floor);
@@ -240,7 +253,8 @@ impl Recovery<'_> {
         let path = segment_path(self.dir, number);
         self.report.scanned += 1;
         let file = self.fs.open(&path).map_err(io_error("open", &path))?;
-        let mut scan = Scan::new(Arc::clone(&file), header.salt, end, depth);
+        let salvage = Salvage::new(&*file);
+        let mut scan = Scan::new(&salvage, header.salt, end, depth);
         let mut sidecar = Sidecar::new(number, header.salt, 0);
         let mut chunks = HashSet::new();
         while let Some(found) = scan.next().map_err(io_error("read", &path))? {
@@ -270,16 +284,23 @@ impl Recovery<'_> {
         }
         let tail = scan.tail().clone();
         sidecar.end = tail.end;
-        self.cut_tail(&file, number, &tail)?;
-        if u64::from(tail.end) < end
-            && let Ok(file) = self.fs.open_write(&path)
-        {
-            // Truncating only frees space: the next segment's header records where this one ends.
-            let _ = file.truncate(u64::from(tail.end));
+        if salvage.has_bad_sectors() {
+            self.keep_segment(number, &io::Error::other("it has unreadable sectors"));
+            self.count_quarantined();
+        } else {
+            self.cut_tail(&file, number, &tail)?;
+            if u64::from(tail.end) < end
+                && let Ok(file) = self.fs.open_write(&path)
+            {
+                // Truncating only frees space: the next segment's header records where this one
+                // ends.
+                let _ = file.truncate(u64::from(tail.end));
+            }
         }
         // After a killed process, the data may exist only in the kernel's memory. It must be
         // durable from now on, because older records are removed and the sidecar refers to it.
         match file.sync_data() {
+            Ok(()) if salvage.has_bad_sectors() => {}
             // A write error is harmless: without a sidecar, the next start scans the segment again.
             Ok(()) => {
                 let path = sidecar_path(self.dir, number);

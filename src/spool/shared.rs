@@ -1,7 +1,7 @@
 //! State shared by the handles and the two threads of a spool.
 
 use std::any::Any;
-use std::collections::HashSet;
+use std::collections::{BTreeSet, HashSet};
 use std::io;
 use std::path::{Path, PathBuf};
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
@@ -11,6 +11,7 @@ use std::time::{Duration, Instant};
 use mxfleet_base::config::Limits;
 use mxfleet_base::system::clock::wall_us;
 use mxfleet_base::system::queue_clock::QueueClock;
+use mxfleet_base::telemetry::metrics::METRICS;
 use mxfleet_cluster::HostId;
 use parking_lot::{Condvar, Mutex};
 
@@ -40,6 +41,10 @@ pub(super) struct Shared {
     pub(super) space: DiskSpace,
     pub(super) fresh: Arc<FreshCache>,
     pub(super) quarantined: AtomicU64,
+    /// The number of damaged or unreadable records that were found since the spool was opened.
+    pub(super) damaged: AtomicU64,
+    /// The entries whose last read has failed; see [`super::Spool::unreadable`].
+    pub(super) unreadable: Mutex<BTreeSet<EntryId>>,
     /// The number of writes and syncs that have failed since the spool was opened.
     pub(super) errors: AtomicU64,
     /// Copies new messages to another host.
@@ -75,6 +80,8 @@ impl Shared {
             space: DiskSpace::new(Arc::clone(&fs), dir.clone(), limits.disk_reserve_bytes),
             fresh: FreshCache::new(limits.fresh_cache_bytes_max),
             quarantined: AtomicU64::new(quarantined.len() as u64),
+            damaged: AtomicU64::new(0),
+            unreadable: Mutex::default(),
             errors: AtomicU64::new(0),
             replica: OnceLock::new(),
             storing: Mutex::default(),
@@ -106,6 +113,11 @@ impl Shared {
 
     pub(super) fn is_storing(&self, id: EntryId) -> bool {
         self.storing.lock().contains(&id)
+    }
+
+    pub(super) fn count_damage(&self) {
+        self.damaged.fetch_add(1, Ordering::Relaxed);
+        METRICS.spool_quarantined_records_total.inc();
     }
 
     pub(super) fn is_writable(&self) -> bool {

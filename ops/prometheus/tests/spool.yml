@@ -13,7 +13,7 @@ tests:
           - exp_labels: {cluster: "main", instance: "mx1:9090", job: "mxfleet", severity: "critical"}
             exp_annotations:
               description: >-
-                Spool records had a wrong checksum, or a sync failed. Replace the disk.
+                Spool records had a wrong checksum, or a read or a sync failed. Replace the disk.
               runbook_url: "https://docs.example/mxfleet/runbooks/SpoolDamaged.md"
               summary: "The disk of mx1:9090 loses or corrupts data"
   - name: SpoolDamaged is silent

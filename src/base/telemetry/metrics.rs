@@ -130,7 +130,8 @@ declare! {
     spool_writable: gauge(), "1 if the spool can store mail, 0 if its disk is full or failing";
     spool_fsync_duration_seconds: histogram(SYNC_BUCKETS), "Duration of a sync of the spool";
     spool_fsync_errors_total: counter(), "Failed syncs of the spool";
-    spool_quarantined_records_total: counter(), "Spool records quarantined for a wrong checksum";
+    spool_quarantined_records_total: counter(),
+        "Spool records that had a wrong checksum, or could not be read";
     spool_torn_tails_total: counter(), "Incomplete records removed from the spool at startup";
 
     // Outgoing mail.

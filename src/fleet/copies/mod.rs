@@ -44,6 +44,7 @@ use self::tasks::replicate::Replicator;
 use self::tasks::transfer::Transfer;
 use self::tasks::{
     Responder, anti_entropy, isolation, parking, probe, repair, report, surplus, takeover,
+    unreadable,
 };
 use self::tracker::{JobStatus, VerifyCause};
 
@@ -172,6 +173,7 @@ impl Copies {
                 isolation::run(&cx, &queue),
                 repair::run(&cx),
                 surplus::run(&cx),
+                unreadable::run(&cx, &queue),
                 takeover::run(&cx, &queue),
                 stop.run_until_cancelled(Transfer::new(&cx, &queue).run(is_leaving, moves)),
                 probe::run(&cx),

@@ -121,6 +121,13 @@ pub(crate) fn may_delete(record: Ownership, needs_copy: bool, replies: &Replies)
     has_text(record.owner()) && (!needs_copy || record.holder().is_some_and(has_text))
 }
 
+/// Returns whether the host `node` may delete a text that it cannot read, because the record names
+/// another host, and each such host has the text and the same record.
+pub(crate) fn may_give_up(record: Ownership, node: HostId, replies: &Replies) -> bool {
+    let mut others = record.hosts().filter(|host| *host != node).peekable();
+    others.peek().is_some() && others.all(|host| replies.get(&host) == Some(&Reply::Same))
+}
+
 fn deliver_or_mark(is_unsent: bool) -> Decision {
     if is_unsent { Decision::Deliver } else { Decision::MarkAndDeliver }
 }
@@ -213,6 +220,17 @@ mod tests {
             assert!(!may_delete(parked(), true, &[(1, Same), (2, other)].into()));
             assert!(may_delete(parked(), false, &[(1, Same), (2, other)].into()));
             assert!(!may_delete(parked(), false, &[(1, other), (2, Same)].into()));
+        }
+    }
+
+    #[test]
+    fn an_unreadable_text_stays_until_the_other_named_hosts_confirm_theirs() {
+        assert!(may_give_up(parked(), 1, &[(2, Same)].into()));
+        assert!(may_give_up(parked(), 2, &[(1, Same)].into()));
+        assert!(!may_give_up(parked().with_holder(None), 1, &[(2, Same)].into()));
+        for other in [Missing, Changing, Unknown, Lost(1)] {
+            assert!(!may_give_up(parked(), 1, &[(2, other), (3, Same)].into()));
+            assert!(!may_give_up(parked(), 3, &[(1, Same), (2, other)].into()));
         }
     }
 }

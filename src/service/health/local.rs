@@ -71,6 +71,14 @@ impl HealthChecker {
             problems.retain(|problem| problem.check != Check::Disk);
             problems.push(disk_problem(fault));
         }
+        if let (damaged @ 1.., unreadable) = spool.damage() {
+            let cause = format!(
+                "the spool has had damaged or unreadable records since the node started \
+                 (records: {damaged}; unreadable messages that are still here: {unreadable})"
+            );
+            let remedy = "Follow the runbook SpoolDamaged: drain the host, and replace its disk.";
+            problems.push(Degraded.problem(Check::Disk, cause, remedy));
+        }
         let rule = cluster.view().settings().get(settings::spool::COPIES);
         if rule == CopyRule::Require && copies.lacks_holder() {
             let cause = "no other host can store copies of mail, and spool.copies is `require`";

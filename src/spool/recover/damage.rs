@@ -136,14 +136,14 @@ impl Recovery<'_> {
         Ok(())
     }
 
-    fn keep_segment(&mut self, segment: u32, error: &io::Error) {
+    pub(super) fn keep_segment(&mut self, segment: u32, error: &io::Error) {
         tracing::error!(segment, %error, "cannot copy to the quarantine; the segment is kept");
         if let Some(segment) = self.index.segments.get_mut(segment) {
             segment.kept = true;
         }
     }
 
-    fn count_quarantined(&mut self) {
+    pub(super) fn count_quarantined(&mut self) {
         self.report.quarantined += 1;
         METRICS.spool_quarantined_records_total.inc();
     }

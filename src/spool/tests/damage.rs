@@ -93,6 +93,56 @@ async fn a_damaged_text_is_quarantined_when_it_is_read() {
     assert_eq!(recovered_ids(recovered), [good.id]);
 }
 
+/// Makes one sector of the first segment unreadable.
+fn spoil_sector(fs: &SimFs) {
+    fs.fail_reads(vec![(segments(fs)[0].clone(), 8192..12_288)]);
+}
+
+/// Stores three entries, of which only the second one lies in the sector of [`spoil_sector`].
+async fn put_around_sector(spool: &Spool) -> Vec<EntryId> {
+    let mut ids = Vec::new();
+    for bytes in [100, 8000, 100] {
+        ids.push(put(spool, &["a@one.test"], &text(1, bytes)).await.unwrap().id);
+    }
+    ids
+}
+
+#[tokio::test]
+async fn an_unreadable_entry_stays_and_is_listed_until_it_can_be_read() {
+    let fs = SimFs::new();
+    let (spool, _) = open(&fs);
+    let ids = put_around_sector(&spool).await;
+    spoil_sector(&fs);
+    for id in &ids {
+        let is_unreadable = matches!(spool.verify(*id).await, Err(ReadError::Io { .. }));
+        assert_eq!(is_unreadable, *id == ids[1]);
+    }
+    assert_eq!((spool.unreadable().await, spool.damage()), (vec![ids[1]], (1, 1)));
+    fs.fail_reads(Vec::new());
+    assert_eq!((spool.unreadable().await, spool.damage()), (Vec::new(), (1, 0)));
+    assert_eq!(spool.ids(), ids);
+}
+
+#[tokio::test]
+async fn a_bad_sector_neither_prevents_a_start_nor_lets_its_segment_be_deleted() {
+    let fs = SimFs::new();
+    let (spool, _) = open(&fs);
+    let ids = put_around_sector(&spool).await;
+    let fs = fs.kill();
+    spoil_sector(&fs);
+    let (spool, recovered) = open(&fs);
+    assert_eq!(recovered_ids(recovered), [ids[0], ids[2]]);
+    assert!(spool.damage().0 > 0);
+    [ids[0], ids[2]].into_iter().for_each(|id| spool.record(id, vec![delivered(0)]));
+    spool.flush().await.unwrap();
+    housekeeping(&spool);
+    spool.close().await.unwrap();
+
+    let fs = fs.kill();
+    fs.fail_reads(Vec::new());
+    assert_eq!(recovered_ids(open(&fs).1), [ids[1]]);
+}
+
 #[tokio::test]
 async fn a_damaged_record_of_an_ended_entry_is_ignored() {
     let fs = SimFs::new();
@@ -161,6 +211,20 @@ async fn a_segment_with_a_damaged_header_is_quarantined() {
     assert_eq!(recovered_ids(recovered), []);
     assert_eq!(spool.stats().quarantined, 1);
     put(&spool, &["a@one.test"], b"new").await.unwrap();
+}
+
+#[tokio::test]
+async fn a_segment_with_an_unreadable_header_is_skipped_until_it_can_be_read() {
+    let fs = SimFs::new();
+    let ids = put_around_sector(&open(&fs).0).await;
+    let fs = fs.kill();
+    fs.fail_reads(vec![(segments(&fs)[0].clone(), 0..4096)]);
+    let (spool, recovered) = open(&fs);
+    assert_eq!((recovered_ids(recovered), spool.damage().0), (Vec::new(), 1));
+    housekeeping(&spool);
+    let fs = fs.kill();
+    fs.fail_reads(Vec::new());
+    assert_eq!(recovered_ids(open(&fs).1), ids);
 }
 
 #[tokio::test]

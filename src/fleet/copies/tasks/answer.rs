@@ -111,7 +111,7 @@ impl Responder {
                 self.queue.crashes().release(*id);
             }
             if assurance == Assurance::Intact
-                && let Err(error @ ReadError::Io { .. }) = self.verify_text(*id).await
+                && let Err(error @ ReadError::Io { .. }) = spool.verify(*id).await
             {
                 return Err(CopyRefusal::Spool(error.to_string()));
             }
@@ -136,9 +136,11 @@ impl Responder {
             let (is_storing, ours) = (self.cx.spool.is_storing(*id), self.cx.spool.record_of(*id));
             tracker.note_copy(caller, *id, ours.as_ref().and_then(MessageRecord::ownership));
             // A verification needs the record that the caller is about to delete, and a transfer
-            // may be about to make the caller the owner.
-            let needs_copy =
-                tracker.unverified.contains_key(id) || tracker.transferring.contains(id);
+            // may be about to make the caller the owner. Two hosts whose disks fail now and then
+            // must not both give a message up.
+            let needs_copy = tracker.unverified.contains_key(id)
+                || tracker.transferring.contains(id)
+                || self.cx.spool.is_unreadable(*id);
             match ours {
                 Some(ours) if tracker.is_tentative(*id, &ours) => RowReply::Busy,
                 Some(ours) if !theirs.includes(&ours) => RowReply::Newer(ours),
@@ -148,14 +150,5 @@ impl Responder {
                 None => RowReply::Missing,
             }
         })
-    }
-
-    /// Reads the whole text of a message to verify it. Reading moves a damaged message to the
-    /// quarantine.
-    async fn verify_text(&self, id: EntryId) -> Result<(), ReadError> {
-        let Some(message) = self.queue.read(id).await? else { return Ok(()) };
-        let mut text = message.text();
-        while text.next_chunk().await?.is_some() {}
-        Ok(())
     }
 }

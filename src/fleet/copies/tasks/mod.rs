@@ -19,6 +19,7 @@ mod store;
 pub(super) mod surplus;
 pub(super) mod takeover;
 pub(super) mod transfer;
+pub(super) mod unreadable;
 mod verify;
 
 use std::collections::HashMap;

@@ -21,7 +21,7 @@ const GRACE: Duration = Duration::from_mins(1);
 /// How often a host that leaves service tries to delete its copies.
 const CHECK_EVERY: Duration = Duration::from_secs(1);
 /// The most messages in one call. The called hosts read the whole text of each message.
-const BATCH_SIZE: usize = 64;
+pub(super) const BATCH_SIZE: usize = 64;
 
 /// Deletes surplus copies until the node stops.
 pub(crate) async fn run(cx: &Arc<Context>) {

@@ -190,6 +190,16 @@ groups:
             No other host could store a copy before the reply 250, or queued messages have had no
             copy for ten minutes. They would be lost with the disk of their host.
           runbook_url: https://docs.example/mxfleet/runbooks/MessagesWithoutCopy.md
+      - alert: CopiesInOneZone
+        expr: |
+          sum by (cluster) (mxfleet_messages_in_one_zone) > 0
+        for: 15m
+        labels: {severity: warning}
+        annotations:
+          summary: "Fleet {{ $labels.cluster }} has {{ $value }} messages that are in one failure zone only"
+          description: >-
+            No host in another zone can store their copies. They would be lost with that zone.
+          runbook_url: https://docs.example/mxfleet/runbooks/CopiesInOneZone.md
       - alert: PoisonMessage
         expr: |
           mxfleet_spool_poison_message == 1

@@ -190,6 +190,27 @@ tests:
         values: "0x5 1x30"
     alert_rule_test:
       - {eval_time: 20m, alertname: MessagesWithoutCopy, exp_alerts: []}
+  - name: CopiesInOneZone fires
+    interval: 1m
+    input_series:
+      - {series: 'mxfleet_messages_in_one_zone{job="mxfleet", instance="mx2", cluster="relay"}', values: '0 50x20'}
+    alert_rule_test:
+      - eval_time: 17m
+        alertname: CopiesInOneZone
+        exp_alerts:
+          - exp_labels: {severity: "warning", cluster: "relay"}
+            exp_annotations:
+              description: >-
+                No host in another zone can store their copies. They would be lost with that zone.
+              runbook_url: "https://docs.example/mxfleet/runbooks/CopiesInOneZone.md"
+              summary: "Fleet relay has 50 messages that are in one failure zone only"
+  - name: CopiesInOneZone is silent
+    interval: 1m
+    input_series:
+      - {series: 'mxfleet_messages_in_one_zone{job="mxfleet", instance="mx2", cluster="relay"}', values: '0x5 50x5 0x10'}
+    alert_rule_test:
+      - {eval_time: 10m, alertname: CopiesInOneZone, exp_alerts: []}
+      - {eval_time: 21m, alertname: CopiesInOneZone, exp_alerts: []}
   - name: PoisonMessage fires
     interval: 1m
     input_series:

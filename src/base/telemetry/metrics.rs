@@ -248,11 +248,14 @@ declare! {
         "If this node is the leader: hosts that are lost, whose mail other hosts deliver";
     message_copies: gauge(), "Copies that this host has of other hosts' queued messages";
     message_copies_total: counters(&["event"]),
-        "Copies of queued messages on other hosts, by event: stored, failed, refused, repeated \
-         (sent twice and stored once), parked, unparked, updated, released, taken_over, \
+        "Copies of queued messages on other hosts, by event: stored, same_zone (stored in the \
+         zone of the owner, although there is another), failed, refused, repeated (sent twice and \
+         stored once), parked, unparked, updated, released, taken_over, \
          possible_duplicate";
     messages_without_copy: gauge(),
         "Queued messages that have no copy on another host, if spool.copies is not off";
+    messages_in_one_zone: gauge(),
+        "Queued messages whose copy is in the failure zone of this host, although there is another";
     messages_accepted_without_copy_total: counter(),
         "Messages that were acknowledged although no other host had stored a copy, if \
          spool.copies is not off";

@@ -70,8 +70,6 @@ pub(crate) struct Wakers {
     pub(crate) progress: Notify,
     /// Wakes the repair task, because messages may need a copy.
     pub(crate) repair: Notify,
-    /// Wakes the probe task, because a host must be tested as a holder.
-    pub(crate) probe: Notify,
 }
 
 impl Context {
@@ -122,7 +120,7 @@ impl Context {
         tick(time).await;
         let (stats, others) = (self.spool.stats(), self.live_peers());
         let agrees = |host: &HostId| {
-            self.track(|it| !it.peer(*host).is_silent() && it.peer(*host).is_in_sync())
+            self.track(|it| !it.peer(*host).is_last_resort() && it.peer(*host).is_in_sync())
         };
         let has_mail = stats.messages + stats.copies > 0 || !self.track(|it| it.active.is_empty());
         if !has_mail && self.is_sole_owner() && others.iter().all(agrees) {
@@ -150,7 +148,7 @@ impl Context {
                 changes.iter().filter(|it| tracker.note_change(**it)).map(|it| it.id),
             );
             if !unwitnessed.is_empty() {
-                tracker.send_to_witness(&unwitnessed, &self.candidates());
+                tracker.send_to_witness(&unwitnessed, self.candidates());
             }
         });
     }

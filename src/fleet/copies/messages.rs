@@ -26,8 +26,6 @@ pub(crate) enum Call {
     Store(Vec<Copied>),
     /// Streams the text of a large message while it arrives from the client. `Store` comes later.
     Text(EntryId),
-    /// Tests whether the host could store a copy now. A test text follows the call.
-    Test,
     /// Asks the host to merge these message records into its own. The answer is [`Merged`].
     Merge { rows: Vec<RecordRow>, ends: Ends, assurance: Assurance },
     /// Reports how often the caller has crashed while processing each of these messages.
@@ -127,7 +125,7 @@ pub(crate) struct Status {
     pub(crate) digest: Digest,
     /// Whether the caller's disk lacks data that the caller had synced.
     pub(crate) has_lost_data: bool,
-    /// The free disk space that the answering host has for mail.
+    /// The free disk space that the answering host has for mail; 0 if it cannot store any.
     pub(crate) room_bytes: u64,
     /// The time in the newest queue ID of the answering host.
     pub(crate) queue_time_us: u64,

@@ -31,7 +31,6 @@ use std::path::PathBuf;
 use std::sync::{Arc, Weak};
 
 use mxfleet_base::telemetry::metrics::METRICS;
-use mxfleet_cluster::settings::CopyRule;
 use mxfleet_cluster::{Cluster, HostId, Topic};
 use mxfleet_delivery::worker::QueueManager;
 use mxfleet_spool::{EntryId, Recovered, Replica, Spool};
@@ -40,11 +39,11 @@ use tokio_util::sync::CancellationToken;
 use tokio_util::task::TaskTracker;
 
 use self::context::Context;
+use self::peer::Peer;
 use self::tasks::replicate::Replicator;
 use self::tasks::transfer::Transfer;
 use self::tasks::{
-    Responder, anti_entropy, isolation, parking, probe, repair, report, surplus, takeover,
-    unreadable,
+    Responder, anti_entropy, isolation, parking, repair, report, surplus, takeover, unreadable,
 };
 use self::tracker::{JobStatus, VerifyCause};
 
@@ -132,7 +131,14 @@ impl Copies {
 
     /// Returns whether no other host can store the copy of a new message.
     pub fn lacks_holder(&self) -> bool {
-        self.cx.choose_holder(&[], CopyRule::Prefer).is_none()
+        let is_unfit = |peer: &mut Peer| peer.is_down || peer.room_bytes == Some(0);
+        self.cx.candidates().iter().all(|host| self.cx.track(|it| is_unfit(it.peer(host.id))))
+    }
+
+    /// Returns the number of queued messages whose copy is in this host's failure zone, although
+    /// the fleet has another one. The count is cached.
+    pub fn in_one_zone(&self) -> u64 {
+        self.cx.in_one_zone()
     }
 
     /// Returns whether each host that answers has the same message records as this host. Until
@@ -176,7 +182,6 @@ impl Copies {
                 unreadable::run(&cx, &queue),
                 takeover::run(&cx, &queue),
                 stop.run_until_cancelled(Transfer::new(&cx, &queue).run(is_leaving, moves)),
-                probe::run(&cx),
                 cx.watch_hosts(),
                 responder.tidy_up(),
             );

@@ -14,6 +14,10 @@ use super::messages::Heartbeat;
 /// A host is down when it has been silent for this long: for two heartbeats, or a usual restart.
 const DOWN_AFTER: Duration = timers::round_trips(10);
 
+/// How long a host is tried last after it has failed to store a copy. If its fault lasts, only the
+/// messages of one timeout in each such period wait for it.
+const FAILED_FOR: Duration = Duration::from_secs(15);
+
 /// The kinds of message records that are sent to a peer. Each kind has its own outbox and one call
 /// at a time, so that no kind waits for another.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -105,6 +109,10 @@ pub(crate) struct Peer {
     /// The length of the peer's queue at the last heartbeat, plus the messages that were
     /// transferred to the peer since.
     pub(crate) queued: u64,
+    /// The disk space that the peer had for mail at the last heartbeat.
+    pub(crate) room_bytes: Option<u64>,
+    /// When the peer last failed to store a copy, unless it has stored one or restarted since.
+    pub(crate) failed_at: Option<Instant>,
     /// The last heartbeat that the peer has sent to this host.
     received: Heartbeat,
     /// Whether the peer's disk lacks data that the peer had synced.
@@ -119,6 +127,12 @@ impl Peer {
     /// Returns whether the peer has not answered the last heartbeat.
     pub(crate) fn is_silent(&self) -> bool {
         self.silent_since.is_some()
+    }
+
+    /// Returns whether the peer would probably fail to store a copy, so that others are tried first.
+    pub(crate) fn is_last_resort(&self) -> bool {
+        let has_failed = self.failed_at.is_some_and(|at| at.elapsed() < FAILED_FOR);
+        has_failed || self.is_silent() || self.room_bytes == Some(0)
     }
 
     /// Returns whether a call to the peer in this lane would probably fail.
@@ -182,6 +196,7 @@ impl Peer {
         let has_restarted = heartbeat.process != self.received.process;
         if has_restarted {
             self.has_lost_data = heartbeat.position_at_start < self.received.position;
+            (self.is_down, self.failed_at) = (false, None);
         }
         self.received = Heartbeat {
             position: heartbeat.position.max(heartbeat.position_at_start),

@@ -124,11 +124,6 @@ impl IncomingTexts {
         Ok(Some(self.rest.split_to(now)))
     }
 
-    /// Reads and discards the remaining data.
-    pub(crate) async fn skip(mut self) {
-        while let Ok(Some(_)) = self.next(u64::MAX).await {}
-    }
-
     /// Checks that no data follows the last text.
     pub(crate) async fn expect_end(mut self) -> Result<(), CopyRefusal> {
         match self.next(u64::MAX).await? {

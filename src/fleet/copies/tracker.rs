@@ -10,13 +10,12 @@ use std::time::{Duration, Instant};
 
 use mxfleet_base::smtp::Destination;
 use mxfleet_cluster::HostId;
-use mxfleet_cluster::settings::CopyRule;
 use mxfleet_spool::{EntryId, MessageRecord, Ownership, RecordChange, Spool};
 use tokio::sync::Notify;
 
 use super::messages::Takeover;
 use super::peer::{Lane, Peer};
-use super::placement::{Candidate, Placement};
+use super::placement::{Candidate, choose_holder};
 
 /// The in-memory state of message copies on this host. The message records themselves are in the
 /// spool.
@@ -25,7 +24,6 @@ pub(crate) struct Tracker {
     /// The ID of this host.
     pub(crate) node: HostId,
     pub(crate) peers: BTreeMap<HostId, Peer>,
-    pub(crate) placement: Placement,
     /// The messages that this process has accepted or unparked, and not parked since.
     pub(crate) active: HashMap<EntryId, ActiveMessage>,
     /// The approximate number of deliveries in the last second, for each destination.
@@ -46,6 +44,8 @@ pub(crate) struct Tracker {
     pub(crate) disowned: BTreeSet<EntryId>,
     /// The messages that need a copy, and have none on a host that answers.
     pub(crate) uncopied: HashSet<EntryId>,
+    /// The number of messages whose copy is in this host's failure zone, although there is another.
+    pub(crate) in_one_zone: u64,
     /// The messages whose domains have turned out to want no copy.
     pub(crate) exempt: HashSet<EntryId>,
     /// How long this process has been running. The time in which it was frozen does not count.
@@ -190,6 +190,12 @@ impl Tracker {
         };
     }
 
+    /// Returns the hosts that have a surplus copy of a message, with its current record.
+    pub(crate) fn surplus_holders(&self, id: EntryId) -> impl Iterator<Item = HostId> {
+        let has_text = move |peer: &Peer| peer.surplus.contains(&id) && !peer.lacks_record(id);
+        self.peers.iter().filter(move |(_, peer)| has_text(peer)).map(|(host, _)| *host)
+    }
+
     /// Queues a change in the spool for the hosts that have the message. Returns whether the
     /// message has ended and needs a witness for its tombstone.
     pub(crate) fn note_change(&mut self, change: RecordChange) -> bool {
@@ -234,10 +240,9 @@ impl Tracker {
 
     /// Reports ended messages that have no reachable holder to one of `hosts`, so that each
     /// tombstone is on two disks.
-    pub(crate) fn send_to_witness(&mut self, ids: &[EntryId], hosts: &[Candidate]) {
-        let failing = self.peers.iter().filter(|(_, peer)| peer.is_failing(Lane::Ends));
-        let failing = Vec::from_iter(failing.map(|(host, _)| *host));
-        if let Some(witness) = self.placement.choose_holder(hosts, &failing, CopyRule::Require) {
+    pub(crate) fn send_to_witness(&mut self, ids: &[EntryId], mut hosts: Vec<Candidate>) {
+        hosts.retain(|host| !self.peer(host.id).is_failing(Lane::Ends));
+        if let Some(witness) = choose_holder(&hosts, &self.peers, &[]) {
             ids.iter().for_each(|id| self.peer(witness).outbox(Lane::Ends).add(*id));
         }
     }

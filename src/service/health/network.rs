@@ -110,6 +110,14 @@ pub(super) fn problems(cluster: &Cluster, copies: &Copies) -> Vec<Problem> {
                       on this host delivers it now, perhaps for the second time.";
         problems.push(Degraded.problem(Check::Copies, cause, remedy));
     }
+    if let count @ 1.. = copies.in_one_zone() {
+        let cause = format!(
+            "queued mail has its copies in the same failure zone, and would be lost with that zone \
+             (messages: {count})"
+        );
+        let remedy = "Start or repair a host in another zone. The copies then move there.";
+        problems.push(Degraded.problem(Check::Copies, cause, remedy));
+    }
     problems
 }
 

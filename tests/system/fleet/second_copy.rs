@@ -35,7 +35,11 @@ fn mail_without_a_copy_is_counted_at_once_and_keeps_its_host_from_being_stopped(
     (1..3).for_each(|host| queue.begin(host));
     ok_to_stop(&queue.fleet.nodes[1], "mx1");
     queue.send(0, 4..=MESSAGES);
-    assert_eq!(queue.fleet.nodes[0].metric(UNCOPIED), 3.0, "the hosts were tested at once");
+    assert_eq!(
+        queue.fleet.nodes[0].metric(UNCOPIED),
+        3.0,
+        "the restarted hosts get copies at once"
+    );
     lose(&mut queue, 0, 1);
     queue.deliver_once(&[1, 2], MESSAGES);
 }

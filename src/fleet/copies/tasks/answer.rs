@@ -2,7 +2,7 @@
 
 use futures_util::future::BoxFuture;
 use mxfleet_cluster::{HostId, PeerHandler, PeerStream};
-use mxfleet_spool::{DiskFault, EntryId, Full, MessageRecord, ReadError};
+use mxfleet_spool::{DiskFault, EntryId, Full, MessageRecord, Ownership, ReadError};
 use serde::Serialize;
 
 use super::{Responder, status};
@@ -41,7 +41,6 @@ impl Responder {
         match call {
             Call::Store(messages) => encode(&self.store(caller, messages, texts).await),
             Call::Text(id) => encode(&self.keep_text(caller, id, texts).await),
-            Call::Test => encode(&self.answer_test(caller, texts).await),
             Call::Merge { rows, ends, assurance } => {
                 self.learn_ends(caller, ends);
                 encode(&self.merge(caller, &rows, assurance).await)
@@ -130,6 +129,7 @@ impl Responder {
     }
 
     fn reply(&self, caller: HostId, (id, theirs, _): &RecordRow, assurance: Assurance) -> RowReply {
+        let is_needed = assurance == Assurance::Intact && self.belongs_on(caller, *id);
         self.cx.track(|tracker| {
             // `is_storing` is read first, because an entry enters the index before its storing
             // ends.
@@ -138,7 +138,8 @@ impl Responder {
             // A verification needs the record that the caller is about to delete, and a transfer
             // may be about to make the caller the owner. Two hosts whose disks fail now and then
             // must not both give a message up.
-            let needs_copy = tracker.unverified.contains_key(id)
+            let needs_copy = is_needed
+                || tracker.unverified.contains_key(id)
                 || tracker.transferring.contains(id)
                 || self.cx.spool.is_unreadable(*id);
             match ours {
@@ -150,5 +151,13 @@ impl Responder {
                 None => RowReply::Missing,
             }
         })
+    }
+
+    /// Returns whether this host owns a message, and will make `host` its holder, whose copy is
+    /// therefore not surplus.
+    fn belongs_on(&self, host: HostId, id: EntryId) -> bool {
+        let own = self.cx.spool.ownership_of(id).filter(|it| it.owner() == self.cx.node);
+        let Some(holder) = own.and_then(Ownership::holder) else { return false };
+        holder != host && self.cx.choose_holder(&[holder, host], &[]) == Some(host)
     }
 }

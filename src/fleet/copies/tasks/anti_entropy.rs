@@ -89,9 +89,8 @@ fn handle_status(cx: &Context, queue: &QueueManager, host: HostId, status: &Stat
     }
     let applied = cx.cluster.view().applied_index();
     let is_first_loss = cx.track(|tracker| {
-        tracker.placement.note_status(host, status.room_bytes, status.process);
         let peer = tracker.peer(host);
-        peer.queued = status.queued;
+        (peer.queued, peer.room_bytes) = (status.queued, Some(status.room_bytes));
         if peer.outbox(Lane::Comparisons).is_empty() {
             peer.compared_at = Some(applied);
         }

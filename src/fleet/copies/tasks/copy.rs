@@ -10,12 +10,12 @@ use mxfleet_spool::{EntryId, Message, Ownership, Queued, TextStream};
 use tokio::time::timeout;
 
 use super::bulk;
-use super::probe::is_slow;
 use super::replicate::copy_rule_for;
 use super::report::OutboxBatch;
 use crate::copies::batch::{BATCH_BYTES_MAX, CopyText, NotStored};
 use crate::copies::context::{Context, count};
 use crate::copies::peer::Lane;
+use crate::copies::placement;
 use crate::copies::texts::SentMessage;
 
 /// The number of hosts that are tried for one copy even if they seem to fail. Each may cost a
@@ -35,7 +35,6 @@ impl Context {
         queued: &Queued,
         ownership: Ownership,
         mut stream: Option<TextStream>,
-        rule: CopyRule,
     ) -> impl Future<Output = bool> + use<> {
         let (message, text) = (SentMessage::new(queued, ownership), queued.text.clone());
         async move {
@@ -53,8 +52,7 @@ impl Context {
                 if self.copy_to(first, message.clone(), source()?).await.is_ok() {
                     return Some(first);
                 }
-                let holder =
-                    self.copy_to_any(&message, rule, TRIES - tried.len(), tried, source).await?;
+                let holder = self.place_copy(&message, &[], tried, source).await?;
                 self.spool.flush().await.ok()?; // then the index has the message
                 Some(holder)
             };
@@ -63,8 +61,8 @@ impl Context {
         }
     }
 
-    /// Gives a message another holder, unless it needs no copy. Returns `false` if the copy is
-    /// still missing.
+    /// Moves the copy of a message to where it belongs, unless it needs none. A holder that does not
+    /// confirm its record is replaced. Returns `false` if no host could take the copy.
     pub(crate) async fn replace_copy(&self, id: EntryId) -> bool {
         let Some(before) = self.spool.ownership_of(id).map(Ownership::holder) else { return false };
         // A host that may be lost must not replace a holder, because that holder may be taking the
@@ -84,21 +82,15 @@ impl Context {
                 self.track(|tracker| (tracker.exempt.insert(id), tracker.uncopied.remove(&id)));
                 return Some(());
             }
-            let (mut unfit, mut hosts) = (self.other_members(), self.usable_holders());
-            hosts.retain(|host| {
-                Some(*host) != before && !self.track(|it| it.peer(*host).is_silent())
+            let (with_text, failing) = self.track(|tracker| {
+                let is_failing = |host: &HostId| tracker.peer(*host).is_failing(Lane::Changes);
+                let (failing, mut with_text): (Vec<_>, Vec<_>) =
+                    before.into_iter().partition(is_failing);
+                with_text.extend(tracker.surplus_holders(id));
+                (with_text, failing)
             });
-            unfit.retain(|host| !hosts.contains(host));
-            let has_text = |host: &HostId| {
-                self.track(|it| {
-                    it.peer(*host).surplus.contains(&id) && !it.peer(*host).lacks_record(id)
-                })
-            };
             let source = || Some(CopyText::Spool(Arc::clone(&message)));
-            let holder = match hosts.into_iter().find(has_text) {
-                Some(holder) => holder,
-                None => self.copy_to_any(&(&*message).into(), rule, TRIES, unfit, source).await?,
-            };
+            let holder = self.place_copy(&(&*message).into(), &with_text, failing, source).await?;
             is_permitted().then(|| self.set_holder(id, Some(holder)))
         };
         self.while_queued(id, copy).await.is_some()
@@ -135,40 +127,36 @@ impl Context {
         bulk::read(self, &[id], |message| Some(Arc::new(message))).await.0.pop()
     }
 
-    /// Copies a message to a host that is not in `tried`, and returns that host. After `tries`
-    /// attempts, only hosts that seem to work are tried.
-    async fn copy_to_any(
+    /// Returns the host on which the copy of a message belongs, apart from those in `tried`. The text
+    /// is sent there unless the host is in `with_text`.
+    async fn place_copy(
         &self,
         message: &SentMessage,
-        rule: CopyRule,
-        tries: usize,
+        with_text: &[HostId],
         mut tried: Vec<HostId>,
         mut source: impl FnMut() -> Option<CopyText>,
     ) -> Option<HostId> {
-        for count in 0.. {
-            if count >= tries {
-                let fails = |host| {
-                    self.track(|it| it.peer(host).is_silent() || it.placement.fault(host).is_some())
-                };
-                tried.extend(self.other_members().into_iter().filter(|host| fails(*host)));
-            }
-            let holder = self.choose_holder(&tried, rule)?;
-            if self.copy_to(holder, message.clone(), source()?).await.is_ok() {
+        loop {
+            let holder = self.choose_holder(with_text, &tried)?;
+            if with_text.contains(&holder) {
+                return Some(holder);
+            } else if tried.len() >= TRIES && self.track(|it| it.peer(holder).is_last_resort()) {
+                return None;
+            } else if self.copy_to(holder, message.clone(), source()?).await.is_ok() {
                 return Some(holder);
             }
             tried.push(holder);
         }
-        None
     }
 
-    /// Stores a copy on `holder`, and requests a test of that host if it is slow or fails.
+    /// Stores a copy on `holder`. If that host fails, it is tried last for a while.
     pub(super) async fn copy_to(
         &self,
         holder: HostId,
         message: SentMessage,
         source: CopyText,
     ) -> Result<(), NotStored> {
-        let (id, start, is_small) = (message.id, Instant::now(), message.bytes <= BATCH_BYTES_MAX);
+        let (id, is_small) = (message.id, message.bytes <= BATCH_BYTES_MAX);
         let is_named = message.ownership.holder() == Some(holder);
         // Even a call that fails may store the copy, so the host must be notified when the message
         // ends.
@@ -180,32 +168,32 @@ impl Context {
         if !is_named {
             self.track(|tracker| tracker.peer(holder).outbox(Lane::Comparisons).add(id));
         }
+        let set_failure =
+            |at| self.track(|it| std::mem::replace(&mut it.peer(holder).failed_at, at));
         match &stored {
             Ok(()) => {
-                if is_small && is_slow(self, holder, start.elapsed()) {
-                    self.track(|tracker| tracker.placement.request_test(holder));
-                    self.wake.probe.notify_one();
-                }
+                set_failure(None);
                 count("stored", 1);
+                count("same_zone", self.same_zone_hosts().contains(&holder).into());
             }
-            Err(NotStored::Host(why))
-                if self.track(|it| it.placement.avoid(holder, Instant::now())) =>
-            {
+            Err(NotStored::Host(why)) if set_failure(Some(Instant::now())).is_none() => {
                 let host = self.name_of(holder);
-                tracing::warn!(
-                    "host {host} did not store a copy of a message, and is avoided until it passes \
-                     a test: {why}"
-                );
-                self.wake.probe.notify_one();
+                tracing::warn!("host {host} did not store a copy, and is tried last: {why}");
             }
             Err(why) => tracing::debug!(%id, holder, "cannot copy: {why}"),
         }
         stored
     }
 
-    /// Returns the best holder for a new copy among the hosts that are not in `tried`.
-    pub(crate) fn choose_holder(&self, tried: &[HostId], rule: CopyRule) -> Option<HostId> {
-        let hosts = self.candidates();
-        self.track(|tracker| tracker.placement.choose_holder(&hosts, tried, rule))
+    /// Returns the result of [`placement::choose_holder`] for the hosts that are not in `tried`.
+    pub(crate) fn choose_holder(&self, with_text: &[HostId], tried: &[HostId]) -> Option<HostId> {
+        let mut hosts = self.candidates();
+        hosts.retain(|host| !tried.contains(&host.id));
+        self.track(|tracker| placement::choose_holder(&hosts, &tracker.peers, with_text))
+    }
+
+    /// Returns the possible holders in this host's failure zone, if the fleet has another zone.
+    pub(super) fn same_zone_hosts(&self) -> Vec<HostId> {
+        self.candidates().iter().filter(|host| host.is_in_same_zone).map(|host| host.id).collect()
     }
 }

@@ -10,7 +10,6 @@ mod exchange;
 pub(super) mod isolation;
 mod operator_changes;
 pub(super) mod parking;
-pub(super) mod probe;
 pub(super) mod repair;
 pub(super) mod replicate;
 pub(super) mod report;

@@ -1,11 +1,11 @@
-//! The owner replaces the copies that are missing, or whose holder is down or leaves service.
+//! The owner replaces the copies that are missing, and moves those that belong on another host.
 
 use std::collections::HashSet;
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 use mxfleet_cluster::HostId;
-use mxfleet_spool::EntryId;
+use mxfleet_spool::{EntryId, Ownership};
 use tokio::task::JoinSet;
 use tokio::time::{sleep, timeout};
 
@@ -28,33 +28,50 @@ const REPLACED_AT_ONCE: usize = 16;
 pub(crate) async fn run(cx: &Arc<Context>) {
     let (mut copying, mut rules) = (JoinSet::new(), Vec::new());
     loop {
-        let (state, hosts, start) = (cx.cluster.view(), cx.usable_holders(), Instant::now());
+        let (state, hosts, start) = (cx.cluster.view(), cx.rightful_holders(), Instant::now());
         let now = Vec::from_iter(copy_rules(&state).map(|(name, rule)| (name.to_owned(), rule)));
         if std::mem::replace(&mut rules, now) != rules {
             cx.track(|tracker| tracker.exempt = HashSet::new());
         }
         // No copy is missing in a fleet of one host, which has nowhere to copy its messages.
-        let mut lacking = match wants_copies(&state) && cx.has_others() {
-            true => cx.own_messages(|it| it.holder().is_none_or(|host| !hosts.contains(&host))),
+        let own = match wants_copies(&state) && cx.has_others() {
+            true => cx.spool.select(|_, it| it.owner() == cx.node),
             false => Vec::new(),
         };
         drop(state);
-        lacking.retain(|id| !cx.spool.is_storing(*id));
-        cx.track(|tracker| {
-            lacking.retain(|id| !tracker.exempt.contains(id) && cx.spool.owns(*id));
-            tracker.uncopied = lacking.iter().copied().collect();
-            lacking.retain(|id| !tracker.unverified.contains_key(id) && !cx.copying.is_locked(*id));
-        });
+        let lacking = count_and_select(cx, own, &hosts);
         let has_more = !hosts.is_empty()
             && timeout(REPLACE_FOR, replace(cx, lacking, &mut copying)).await.is_err();
         sleep(PAUSE).await;
-        while !has_more && cx.usable_holders() == hosts && start.elapsed() < ROUND_EVERY {
+        while !has_more && cx.rightful_holders() == hosts && start.elapsed() < ROUND_EVERY {
             tokio::select! {
                 () = cx.wake.repair.notified() => break,
                 () = cx.pause(CHECK_EVERY) => {}
             }
         }
     }
+}
+
+/// Counts the messages among `own` that lack a copy, or one in another zone. Returns those whose
+/// holder is not one of `rightful`, and that can get another one now.
+fn count_and_select(
+    cx: &Context,
+    mut own: Vec<(EntryId, Ownership)>,
+    rightful: &[HostId],
+) -> Vec<EntryId> {
+    let (usable, same_zone) = (cx.usable_holders(), cx.same_zone_hosts());
+    let is_on =
+        |it: &Ownership, hosts: &[HostId]| it.holder().is_some_and(|at| hosts.contains(&at));
+    let in_one_zone = own.iter().filter(|(_, it)| is_on(it, &same_zone)).count() as u64;
+    own.retain(|(id, it)| !is_on(it, rightful) && !cx.spool.is_storing(*id));
+    cx.track(|tracker| {
+        own.retain(|(id, _)| !tracker.exempt.contains(id) && cx.spool.owns(*id));
+        let uncopied = own.iter().filter(|(_, it)| !is_on(it, &usable));
+        (tracker.uncopied, tracker.in_one_zone) = (uncopied.map(|it| it.0).collect(), in_one_zone);
+        let ids = own.into_iter().map(|(id, _)| id);
+        ids.filter(|id| !tracker.unverified.contains_key(id) && !cx.copying.is_locked(*id))
+            .collect()
+    })
 }
 
 async fn replace(cx: &Arc<Context>, ids: Vec<EntryId>, copying: &mut JoinSet<bool>) {
@@ -74,8 +91,20 @@ async fn replace(cx: &Arc<Context>, ids: Vec<EntryId>, copying: &mut JoinSet<boo
 }
 
 impl Context {
-    /// Returns the other hosts that are in service and neither lost nor down. Copies on any other
-    /// host are replaced.
+    /// Returns the hosts on which copies may stay, because no better host could store them.
+    fn rightful_holders(&self) -> Vec<HostId> {
+        let mut hosts = self.usable_holders();
+        hosts.retain(|host| self.choose_holder(&[*host], &[]) == Some(*host));
+        hosts
+    }
+
+    /// Returns `Tracker::in_one_zone`, which an idle host does not update.
+    pub(crate) fn in_one_zone(&self) -> u64 {
+        self.spool.stats().messages.min(self.track(|tracker| tracker.in_one_zone))
+    }
+
+    /// Returns the other hosts that are in service and neither lost nor down. A copy on any other
+    /// host counts as missing.
     pub(super) fn usable_holders(&self) -> Vec<HostId> {
         let mut hosts = self.live_peers();
         hosts.retain(|host| self.is_in_service(*host) && !self.track(|it| it.peer(*host).is_down));

@@ -46,7 +46,7 @@ impl Replica for Replicator {
             return None;
         }
         let turn = Arc::clone(&self.streams).try_acquire_owned().ok()?;
-        let to = cx.choose_holder(&[], CopyRule::Prefer)?;
+        let to = cx.choose_holder(&[], &[])?;
         let (pieces, tail) = mpsc::channel(BUFFERED_PIECES_MAX);
         let (cluster, call) = (cx.cluster.clone(), Call::Text(id));
         let call = AbortOnDropHandle::new(tokio::spawn(async move {
@@ -61,7 +61,9 @@ impl Replica for Replicator {
     fn holder_for(&self, envelope: &Envelope, text: Option<&TextStream>) -> Option<HostId> {
         match copy_rule_for(&self.cx.cluster.view(), envelope) {
             CopyRule::Off => None,
-            rule => text.map(|text| text.to).or_else(|| self.cx.choose_holder(&[], rule)),
+            CopyRule::Prefer | CopyRule::Require => {
+                text.map(|text| text.to).or_else(|| self.cx.choose_holder(&[], &[]))
+            }
         }
     }
 
@@ -84,7 +86,7 @@ impl Replica for Replicator {
             if rule == CopyRule::Off && ownership.holder().is_none() {
                 return Ok(());
             }
-            let mut copy = Box::pin(Arc::clone(cx).copy_new(queued, ownership, text, rule));
+            let mut copy = Box::pin(Arc::clone(cx).copy_new(queued, ownership, text));
             let is_late = match timeout(WAIT_MAX, &mut copy).await {
                 Ok(true) => return Ok(()),
                 result => result.is_err(),

@@ -155,7 +155,7 @@ impl Drop for OutboxBatch<'_> {
             outbox.finish(&self.ids, self.is_confirmed);
             if is_first_failure && self.lane == Lane::Ends {
                 let ids = Vec::from_iter(outbox.waiting().iter().copied());
-                tracker.send_to_witness(&ids, &self.cx.candidates());
+                tracker.send_to_witness(&ids, self.cx.candidates());
             }
         });
         self.cx.wake.progress.notify_waiters();

@@ -100,7 +100,8 @@ impl Context {
 
     /// Returns the status with which this host answers a heartbeat from `caller`.
     pub(crate) fn status(&self, caller: HostId) -> Status {
-        let (room_bytes, queued) = (self.spool.room_bytes(), self.spool.stats().messages);
+        let room_bytes = if self.spool.is_writable() { self.spool.room_bytes() } else { 0 };
+        let queued = self.spool.stats().messages;
         let is_recent = |takeover: &&Takeover| wall_time() - takeover.at < SHOWN_FOR;
         self.track(|tracker| Status {
             process: self.start.process,

@@ -43,18 +43,6 @@ impl Responder {
         }
     }
 
-    /// Answers `Call::Test`: checks that this host accepts copies from `owner` and can write to its
-    /// disk.
-    pub(super) async fn answer_test(
-        &self,
-        owner: HostId,
-        texts: IncomingTexts,
-    ) -> Result<(), CopyRefusal> {
-        texts.skip().await;
-        self.check_ready(owner)?;
-        Ok(self.cx.spool.test_disk().await?)
-    }
-
     /// Stores copies for `owner`, and returns those that were refused. A copy that fails does not
     /// affect the others.
     pub(super) async fn store(
@@ -144,7 +132,9 @@ impl Responder {
                 (self.cx.spool.stats().copies, self.cx.track(|it| it.uncopied.len() as u64));
             METRICS.message_copies.set(copies.cast_signed());
             METRICS.messages_without_copy.set(uncopied.cast_signed());
-            is_zero = copies + uncopied == 0;
+            let in_one_zone = self.cx.in_one_zone();
+            METRICS.messages_in_one_zone.set(in_one_zone.cast_signed());
+            is_zero = copies + uncopied + in_one_zone == 0;
         }
     }
 }

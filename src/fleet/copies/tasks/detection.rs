@@ -1,4 +1,4 @@
-//! Finds hosts that are lost: they answer no other host, and do not greet on port 25.
+//! Finds hosts that are lost: they answer no other host, and do not greet on port 25 by name.
 
 use std::collections::HashMap;
 use std::net::SocketAddr;
@@ -8,7 +8,7 @@ use futures_util::future::join_all;
 use mxfleet_base::system::clock::wall_time;
 use mxfleet_base::telemetry::metrics::METRICS;
 use mxfleet_cluster::{Host, HostId, HostState, LossCommand, Ticks, settings};
-use tokio::io::AsyncReadExt as _;
+use tokio::io::{AsyncBufReadExt as _, AsyncReadExt as _, BufReader};
 use tokio::net::TcpStream;
 use tokio::time::timeout;
 
@@ -23,6 +23,8 @@ const CHECK_EVERY: Duration = Duration::from_secs(1);
 /// still remembers how long other hosts have been silent.
 const QUORUM_GAP_MAX: Duration = Duration::from_secs(10);
 const SMTP_PORT: u16 = 25;
+/// The longest line of a reply (RFC 5321 section 4.5.3.1.5).
+const LINE_BYTES_MAX: u64 = 512;
 /// The actor that the audit log shows when a host is declared lost.
 const ACTOR: &str = "fleet";
 
@@ -121,20 +123,24 @@ impl Context {
             return true;
         }
         let state = self.cluster.view();
-        let addresses = state.hosts().get(id).map(|host| host.addresses.clone());
-        let greet = |address| greets(SocketAddr::new(address, SMTP_PORT));
-        join_all(addresses.unwrap_or_default().into_iter().map(greet)).await.contains(&true)
+        let Some(Host { addresses, outbound, .. }) = state.hosts().get(id) else { return false };
+        let greet = |ip: &_| greets(SocketAddr::new(*ip, SMTP_PORT), &outbound.hostname);
+        join_all(addresses.iter().map(greet)).await.contains(&true)
     }
 }
 
-/// Returns whether a server greets with 220 (RFC 5321 section 4.3.1). An open port shows nothing:
-/// the kernel accepts connections for a process that hangs, and systemd for one that is dead.
-async fn greets(server: SocketAddr) -> bool {
+/// Returns whether a server greets with 220 and `hostname` (RFC 5321 section 4.3.1). An open port
+/// shows nothing: the kernel accepts connections for a process that hangs, and systemd for one that
+/// is dead. Neither does another name, because the address may have moved to another machine.
+async fn greets(server: SocketAddr, hostname: &str) -> bool {
+    let mut line = String::new();
     let greeting = async {
-        let mut code = [0; 3];
-        TcpStream::connect(server).await?.read_exact(&mut code).await.map(|_| code)
+        let stream = TcpStream::connect(server).await?.take(LINE_BYTES_MAX);
+        BufReader::new(stream).read_line(&mut line).await
     };
-    matches!(timeout(STATUS_TIMEOUT, greeting).await, Ok(Ok(code)) if code == *b"220")
+    let is_read = matches!(timeout(STATUS_TIMEOUT, greeting).await, Ok(Ok(_)));
+    let name = line.strip_prefix("220 ").and_then(|text| text.split_whitespace().next());
+    is_read && name.is_some_and(|name| name.eq_ignore_ascii_case(hostname))
 }
 
 #[cfg(test)]
@@ -145,17 +151,23 @@ mod tests {
     use super::*;
 
     #[tokio::test]
-    async fn only_a_server_that_is_ready_greets() {
-        for (greeting, is_ready) in
-            [("220 mx1\r\n", true), ("421 no backend\r\n", false), ("", false)]
-        {
+    async fn only_the_greeting_of_the_host_itself_counts() {
+        for (greeting, is_ready) in [
+            ("220 MX1.test ESMTP\r\n", true),
+            ("220 mx3.test ESMTP\r\n", false),
+            ("421 mx1.test\r\n", false),
+            ("", false),
+        ] {
             let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
             let serve = async {
                 let mut client = listener.accept().await.unwrap().0;
                 client.write_all(greeting.as_bytes()).await.unwrap();
                 client
             };
-            assert_eq!(tokio::join!(greets(listener.local_addr().unwrap()), serve).0, is_ready);
+            assert_eq!(
+                tokio::join!(greets(listener.local_addr().unwrap(), "mx1.test"), serve).0,
+                is_ready
+            );
         }
     }
 }

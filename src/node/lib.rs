@@ -120,6 +120,7 @@ async fn serve(
     let mut tasks = Tasks::new();
     node.copies.recover(&node.delivery.queue, recovered);
     tokio::spawn(exit_if_disk_hangs(node.spool.clone(), config.limits.disk_hang_timeout));
+    node.copies.rejoin().await;
     node.start(listeners, &stop, &mut tasks);
     let (outbound, token) = (OutboundReporter::new(node.cluster.clone(), &config), stop.clone());
     tasks.spawn(async move {

@@ -81,6 +81,7 @@ pub(crate) async fn run(host: &'static Host) -> turmoil::Result {
             return std::future::pending().await;
         }
     };
+    node.copies.rejoin().await;
     host.state.lock().node = Arc::downgrade(&node);
     node.start();
     let failure = node.stop.run_until_cancelled(node.spool.wait_for_failure()).await;

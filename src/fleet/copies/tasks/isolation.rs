@@ -11,13 +11,13 @@ use mxfleet_base::system::clock::wall_time;
 use mxfleet_cluster::{HostId, LossCommand, Presence, settings};
 use mxfleet_delivery::worker::QueueManager;
 use mxfleet_spool::EntryId;
-use tokio::time::sleep;
+use tokio::time::{sleep, timeout};
 
 use super::verify::{self, USUAL_WAIT};
 use crate::copies::Copies;
-use crate::copies::context::Context;
+use crate::copies::context::{CALL_TIMEOUT, Context};
 use crate::copies::peer::Lane;
-use crate::copies::tracker::{JobStatus, VerifyCause};
+use crate::copies::tracker::{JobStatus, Tracker, VerifyCause};
 
 const CHECK_EVERY: Duration = Duration::from_secs(1);
 /// How long an unverified message waits for further ones, so that they are verified together.
@@ -29,6 +29,16 @@ const LOST_AFTER_DIVISOR: u32 = 3;
 const ACTOR: &str = "node";
 
 impl Copies {
+    /// Returns to the fleet if it has declared this host lost, and has a quorum. Call this before mail
+    /// is accepted, because a lost host can store no copies.
+    pub async fn rejoin(&self) {
+        let cx = &self.cx;
+        if let Some(epoch) = cx.cluster.view().loss_epoch(cx.node) {
+            note_loss(cx, epoch);
+            let _ = timeout(CALL_TIMEOUT, return_to_fleet(cx, epoch)).await; // `run` tries again
+        }
+    }
+
     /// Returns the queued messages that are not scheduled because other hosts may have taken them
     /// over, in the order of their IDs.
     pub fn suspended(&self) -> Vec<EntryId> {
@@ -108,7 +118,7 @@ async fn check(cx: &Arc<Context>, queue: &QueueManager) {
         if std::mem::replace(&mut tracker.isolated, count) == 0 && count > 0 {
             tracing::warn!("{count} messages wait until this host has asked others whether they have taken them over");
         }
-        (tracker.losses, tracker.unverified.values().all(|it| it.cause != VerifyCause::Loss))
+        (tracker.losses, is_loss_settled(tracker))
     });
     let (name, state) = (cx.name_of(cx.node), cx.cluster.view());
     let is_removed = |host: &&u16| state.hosts().presence(**host) == Presence::RemovedLost;
@@ -117,12 +127,8 @@ async fn check(cx: &Arc<Context>, queue: &QueueManager) {
         .range(..cx.node)
         .filter(is_removed)
         .find(|host| state.loss_epoch(**host).is_some());
-    // The loss is saved before this host returns to the fleet, because afterward only this disk
-    // shows that other hosts may have taken the messages over.
     if let Some(epoch) = loss {
-        if cx.cluster.is_current() && (is_settled || cx.dir.save(losses).await) {
-            announce_return(cx, LossCommand::Return { name, epoch }).await;
-        }
+        return_to_fleet(cx, epoch).await;
     } else if losses.is_some() && is_settled {
         if cx.spool.flush().await.is_ok() && cx.dir.save(None).await {
             cx.track(|tracker| tracker.losses = None);
@@ -191,6 +197,20 @@ fn messages_with_copy(cx: &Context, except: &[HostId]) -> Vec<EntryId> {
         None => it.has_moved() || it.is_parked() && was_sent(*id),
     });
     own.into_iter().map(|(id, _)| id).collect()
+}
+
+/// Returns whether all messages from the time of this host's last loss are verified.
+fn is_loss_settled(tracker: &Tracker) -> bool {
+    tracker.unverified.values().all(|it| it.cause != VerifyCause::Loss)
+}
+
+async fn return_to_fleet(cx: &Context, epoch: u64) {
+    let (losses, is_settled) = cx.track(|tracker| (tracker.losses, is_loss_settled(tracker)));
+    // The loss is saved first, because afterward only this disk shows that other hosts may have taken
+    // the messages over.
+    if cx.cluster.is_current() && (is_settled || cx.dir.save(losses).await) {
+        announce_return(cx, LossCommand::Return { name: cx.name_of(cx.node), epoch }).await;
+    }
 }
 
 async fn announce_return(cx: &Context, command: LossCommand) {

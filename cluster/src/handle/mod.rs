@@ -217,6 +217,16 @@ impl Cluster {
         self.is_leader() && !self.view().hosts().is_standby()
     }
 
+    /// Returns whether the other hosts can form a quorum without this one, which they cannot if it is
+    /// one of at most two voters. The answer is reliable without a quorum, because the voters cannot
+    /// change without such a host either.
+    pub fn can_be_outvoted(&self) -> bool {
+        let Ok(node) = self.node() else { return false };
+        let membership = Arc::clone(&node.raft.metrics().borrow().membership_config);
+        let voters = Vec::from_iter(membership.membership().voter_ids());
+        voters.len() > 2 || !voters.contains(&node.id())
+    }
+
     /// Waits until the fleet is not on standby.
     pub async fn wait_until_active(&self) {
         let mut applied = self.watch();

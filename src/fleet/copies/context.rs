@@ -10,7 +10,7 @@ use std::time::Duration;
 use mxfleet_base::system::random::random_u64;
 use mxfleet_base::telemetry::metrics::METRICS;
 use mxfleet_cluster::settings::CopyRule;
-use mxfleet_cluster::{Cluster, Host, HostId, HostState, Presence, State, settings, tick, timers};
+use mxfleet_cluster::{Cluster, Host, HostId, HostState, State, settings, tick, timers};
 use mxfleet_spool::{EntryId, Ownership, Spool};
 use parking_lot::Mutex;
 use serde::de::DeserializeOwned;
@@ -32,9 +32,6 @@ use super::tracker::Tracker;
 pub(crate) const CALL_TIMEOUT: Duration = timers::round_trips(12);
 /// A host that takes longer than this to answer a heartbeat counts as silent.
 pub(crate) const STATUS_TIMEOUT: Duration = timers::ANSWER_TIMEOUT;
-/// The ID of the third host to join. With fewer than three hosts, no quorum can declare a host lost
-/// while it is cut off.
-const THIRD_HOST: HostId = 3;
 /// The longest sleep of an idle host. On waking, the host learns the clocks and the free space of
 /// the other hosts.
 const IDLE_MAX: Duration = Duration::from_mins(1);
@@ -160,14 +157,7 @@ impl Context {
         let is_current = self.cluster.is_current();
         let state = self.cluster.view();
         state.loss_epoch(self.node).is_none()
-            && (is_current || !self.can_be_outvoted() || !wants_copies(&state))
-    }
-
-    /// Returns whether the other hosts may be able to declare this host lost. A removed host
-    /// counts: without a quorum, the state of this host may be too old to show the replacement.
-    pub(crate) fn can_be_outvoted(&self) -> bool {
-        let state = self.cluster.view();
-        state.hosts().iter().count() > 1 && state.hosts().presence(THIRD_HOST) != Presence::Unknown
+            && (is_current || !self.cluster.can_be_outvoted() || !wants_copies(&state))
     }
 
     /// Returns the hosts that may store copies for this host.

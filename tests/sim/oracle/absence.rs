@@ -4,7 +4,7 @@ use std::fmt::Display;
 use std::time::Duration;
 
 use super::mail::{Mail, Recipient, Transaction};
-use super::{Excuse, GIVE_UP, RECONNECT, REPAIR};
+use super::{Excuse, GIVE_UP, RECONNECT, REPAIR, RETRY};
 use crate::history::{self, Situation, now};
 use crate::host::{HOSTS, Host};
 use crate::injected::{self, Effect, Injected, Period};
@@ -81,11 +81,18 @@ pub(super) fn isolated_since(host: &Host) -> Option<Duration> {
     host.others().into_iter().map(cut).collect::<Option<Vec<_>>>()?.into_iter().max()
 }
 
+/// Whether only two hosts may have voted `at` that time, because a third one was being replaced.
+fn may_have_two_voters(at: Duration) -> bool {
+    let leaves = |fault: Injected| matches!(fault.effect, Effect::Removed | Effect::Draining);
+    HOSTS.len() == 2
+        || HOSTS.len() < 5 && injected::during(at.saturating_sub(RETRY)..=at).any(leaves)
+}
+
 /// An isolated host must not deliver mail that has a copy before `spool.isolation_wait` is over.
-/// One of two hosts may, because the other one cannot take the mail over.
+/// One of two voters may, because no other host can take the mail over.
 pub(super) fn check_isolation(mail: &Mail, transaction: &Transaction) {
     let Transaction { host, began, .. } = *transaction;
-    let Some(since) = isolated_since(host).filter(|_| HOSTS.len() > 2) else { return };
+    let Some(since) = isolated_since(host).filter(|at| !may_have_two_voters(*at)) else { return };
     // After an earlier fault, the host may have been waiting already.
     let faults = injected::during(Duration::ZERO..=since);
     let lasts = |fault: &Injected| injected::done_at(fault.from, REPAIR, |_| true) >= since;

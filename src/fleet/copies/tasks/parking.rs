@@ -112,7 +112,7 @@ async fn prepare_delivery(
     }
     let (is_overdue, is_marked) =
         cx.track(|it| (it.overdue.contains(&id), it.marked.contains(&id)));
-    let is_exposed = is_overdue || !is_confirmed && cx.can_be_outvoted();
+    let is_exposed = is_overdue || !is_confirmed && cx.cluster.can_be_outvoted();
     // The quorum is confirmed anew, because a host that has just been cut off still considers its
     // state current.
     let has_quorum = async || cx.is_sole_owner() && cx.cluster.confirm_quorum(CALL_TIMEOUT).await;

@@ -146,9 +146,12 @@ impl Peer {
     }
 
     /// Returns whether the peer has received all changed records and ended messages, or cannot
-    /// receive them now.
+    /// receive them now. One missed heartbeat does not show that: the peer may just have started.
     pub(crate) fn is_informed(&self) -> bool {
-        let is_done = |lane| self.is_failing(lane) || self.outboxes[lane as usize].is_empty();
+        let is_done = |lane| {
+            let outbox = &self.outboxes[lane as usize];
+            self.is_down || outbox.is_failing || outbox.is_empty()
+        };
         is_done(Lane::Changes) && is_done(Lane::Ends)
     }
 

@@ -46,12 +46,16 @@ fn a_host_that_is_reverted_to_a_snapshot_loses_nothing_and_repeats_nothing() {
     let image = snapshot(&mut queue.fleet.nodes[1]);
     queue.deliver_once(&[1], 10);
     queue.await_copies(&[0, 2], 0);
+    // Only a parked record or a later heartbeat shows the holders that the host had synced a message.
+    let parked = || sum(&queue.nodes(&[0, 2]), |node| count(node, "updated"));
+    let before = parked();
     queue.send(1, 11..=MESSAGES);
+    eventually("the parked records", SOON, || parked() >= before + (MESSAGES - 10) as f64);
     revert(&mut queue.fleet.nodes[1], &image);
     queue.begin(1);
     queue.deliver_once(&[0, 1, 2], MESSAGES);
-    assert!(queue.fleet.nodes[1].metric(ROLLBACKS) > 0.0);
     await_line(&queue.fleet.nodes[1], "the disk of this host has gone back in time");
+    assert_eq!(queue.fleet.nodes[1].metric(ROLLBACKS), 1.0);
 }
 
 /// Two hosts, and a server that does not answer the final dot while the flag is set.

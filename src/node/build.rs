@@ -87,15 +87,17 @@ impl Node {
         config: &Config,
         file: &ConfigFile,
         joined: JoinedCluster,
-    ) -> anyhow::Result<(Self, Recovered)> {
+        spool: Spool,
+        recovered: &Recovered,
+    ) -> anyhow::Result<Self> {
         let JoinedCluster { cluster, node_id, dns } = joined;
         let limits = Arc::new(config.limits.clone());
         let hostname = &config.node.hostname;
         let fleet = cluster.clone();
         let clock: Clock = Arc::new(move || fleet.settled_time(wall_time()));
         let stats = open_stats(&config.node.data_dir, &cluster, &limits);
-        let Stores { spool, recovered, queue_clock, blacklist, trace, verp_records, store } =
-            Stores::open(config, node_id, &limits, &cluster, Arc::clone(&clock))?;
+        let Stores { queue_clock, blacklist, trace, verp_records, store } =
+            Stores::open(config, node_id, &spool, &limits, &cluster, Arc::clone(&clock))?;
         let parts = copies::Parts {
             cluster: cluster.clone(),
             spool: spool.clone(),
@@ -104,7 +106,7 @@ impl Node {
             trace: Arc::new(trace.clone()),
             ended_bytes_max: limits.ended_bytes_max,
         };
-        let copies = Copies::new(parts, &recovered);
+        let copies = Copies::new(parts, recovered);
         let trace_log =
             TraceReplicator::new(cluster.clone(), trace.clone(), stats.clone(), node_id);
         let log = delivery_log(config)?
@@ -313,7 +315,7 @@ impl Node {
                 policies: mta_sts,
             },
         );
-        let node = Self {
+        Ok(Self {
             cluster,
             spool,
             inbound: Arc::new(inbound),
@@ -339,8 +341,7 @@ impl Node {
             incidents,
             site,
             retention,
-        };
-        Ok((node, recovered))
+        })
     }
 }
 

@@ -104,16 +104,19 @@ async fn serve(
     let mut signals = Signals::new()?;
     let listeners = listen(&config, inherited, inbound)?;
     let joined = mxfleet_fleet::start_cluster(&config).await?;
+    // A node whose spool fails must exit before it can win an election. Otherwise it would lead again
+    // after each restart, and no other host could declare it lost.
+    let (spool, recovered) = stores::open_spool(&config, joined.node_id)?;
     // Without the replicated state every recipient would be rejected.
     tokio::select! {
         // The failure is polled first, so that a program that is too old for the replicated state
-        // does not open the spool.
+        // accepts no mail.
         biased;
         error = joined.cluster.wait_for_fatal_error() => anyhow::bail!(PermanentError(error)),
         () = catch_up(&joined.cluster, &config.limits, ) => {}
         () = signals.stop() => return Ok(()),
     }
-    let (node, recovered) = Node::build(&config, &file, joined)?;
+    let node = Node::build(&config, &file, joined, spool, &recovered)?;
     pid_file::write(data_dir)
         .with_context(|| format!("cannot write into {}", data_dir.display()))?;
     let stop = CancellationToken::new();

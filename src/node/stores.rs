@@ -14,10 +14,14 @@ use mxfleet_reports::stats::Stats;
 use mxfleet_reports::trace::{Trace, TraceLimits};
 use mxfleet_spool::{OsFs, Recovered, Spool, SpoolConfig};
 
-/// The open stores in a node's data folder.
+/// Opens the spool, and returns it with the messages that it has recovered.
+pub(super) fn open_spool(config: &Config, node_id: HostId) -> anyhow::Result<(Spool, Recovered)> {
+    let (dir, limits) = (config.node.data_dir.join("spool"), Arc::new(config.limits.clone()));
+    Ok(Spool::open(SpoolConfig { dir, node_id, limits }, Arc::new(OsFs))?)
+}
+
+/// The other open stores in a node's data folder.
 pub(super) struct Stores {
-    pub(super) spool: Spool,
-    pub(super) recovered: Recovered,
     pub(super) queue_clock: Arc<QueueClock>,
     pub(super) blacklist: EventRecorder,
     pub(super) trace: Trace,
@@ -29,14 +33,12 @@ impl Stores {
     pub(super) fn open(
         config: &Config,
         node_id: HostId,
+        spool: &Spool,
         limits: &Arc<Limits>,
         cluster: &Cluster,
         clock: Clock,
     ) -> anyhow::Result<Self> {
         let data_dir = &config.node.data_dir;
-        let spool_config =
-            SpoolConfig { dir: data_dir.join("spool"), node_id, limits: Arc::clone(limits) };
-        let (spool, recovered) = Spool::open(spool_config, Arc::new(OsFs))?;
         let queue_clock =
             QueueClock::open(&data_dir.join("queue-time"), spool.newest_id_time(), cluster.clone());
         queue_clock.catch_up(AgreedTime::new(clock()));
@@ -45,7 +47,7 @@ impl Stores {
         let trace = open_trace(data_dir, limits).context("cannot write the trace")?;
         let store = Store::new(data_dir.join("store"), Arc::clone(&clock), limits);
         let verp_records = VerpRecords::open(&data_dir.join("returns"), clock);
-        Ok(Self { spool, recovered, queue_clock, blacklist, trace, verp_records, store })
+        Ok(Self { queue_clock, blacklist, trace, verp_records, store })
     }
 }
 

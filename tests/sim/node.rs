@@ -20,7 +20,7 @@ use mxfleet_delivery::worker::{self, CrashCounts, PreviousExit, QueueManager};
 use mxfleet_fleet::copies::{self, Copies};
 use mxfleet_service::customers::mail::Mailer;
 use mxfleet_service::incidents::{self, Incidents, Mover};
-use mxfleet_spool::{Spool, SpoolConfig};
+use mxfleet_spool::{Recovered, Spool, SpoolConfig};
 use tokio::runtime::Handle;
 use tokio::sync::mpsc;
 use tokio_util::sync::CancellationToken;
@@ -70,17 +70,20 @@ pub(crate) async fn run(host: &'static Host) -> turmoil::Result {
     simulation::enter(Arc::new(host));
     let (config, log) = (cluster_config(host), host.disk().raft_log);
     let cluster = Cluster::start_simulated(config, &log, listen().await?).await?;
-    cluster.wait_until_joined().await;
-    cluster.catch_up(SETTINGS.limits().catch_up_timeout).await;
     host.access_disk().await;
-    let node = match Node::build(host, cluster) {
-        Ok(node) => Arc::new(node),
+    let (node_id, limits) = (cluster.node_id().unwrap(), Arc::new(SETTINGS.limits()));
+    let (config, files) = (SpoolConfig { dir: SPOOL.into(), node_id, limits }, host.disk().files);
+    let (spool, recovered) = match Spool::open_simulated(config, Arc::new(files), Arc::new(host)) {
+        Ok(opened) => opened,
         Err(error) => {
             oracle::gave_up(host, error);
             host.exit();
             return std::future::pending().await;
         }
     };
+    cluster.wait_until_joined().await;
+    cluster.catch_up(SETTINGS.limits().catch_up_timeout).await;
+    let node = Arc::new(Node::build(host, cluster, spool, recovered)?);
     node.copies.rejoin().await;
     host.state.lock().node = Arc::downgrade(&node);
     node.start();
@@ -116,12 +119,14 @@ async fn listen() -> io::Result<mpsc::UnboundedReceiver<Box<dyn Stream>>> {
 }
 
 impl Node {
-    fn build(host: &'static Host, cluster: Cluster) -> turmoil::Result<Self> {
+    fn build(
+        host: &'static Host,
+        cluster: Cluster,
+        spool: Spool,
+        recovered: Recovered,
+    ) -> turmoil::Result<Self> {
         let (id, disk, limits) =
             (cluster.node_id().unwrap(), host.disk(), Arc::new(SETTINGS.limits()));
-        let config = SpoolConfig { dir: SPOOL.into(), node_id: id, limits: Arc::clone(&limits) };
-        let (spool, recovered) =
-            Spool::open_simulated(config, Arc::new(disk.files), Arc::new(host))?;
         let clock = QueueClock::open(
             &disk.folder.join("queue-time"),
             spool.newest_id_time(),

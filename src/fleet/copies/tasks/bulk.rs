@@ -61,7 +61,8 @@ pub(crate) async fn read<T: Send + 'static>(
 
 fn load(spool: &Spool, id: EntryId, unread: &mut Vec<EntryId>) -> Option<Message> {
     spool.load(id).unwrap_or_else(|error| {
-        tracing::warn!(%id, %error, "cannot read a message");
+        // The spool has logged the first error, and this read is repeated every few seconds.
+        tracing::debug!(%id, %error, "cannot read a message");
         unread.extend(matches!(error, ReadError::Io { .. }).then_some(id));
         None
     })

@@ -34,9 +34,12 @@ async fn give_up(cx: &Arc<Context>, queue: &QueueManager, ids: &[EntryId]) {
     let named = rows.iter().filter_map(|row| row.1.ownership()).flat_map(Ownership::hosts);
     let hosts = Vec::from_iter(BTreeSet::from_iter(named.filter(|host| *host != cx.node)));
     let poll = cx.poll_hosts(&hosts, &rows, Assurance::Intact, 0).await;
+    // An ended message stays until its jobs are withdrawn, and that needs its unreadable envelope.
+    let ended = cx.find_ended(ids.to_vec()).await;
     let running = queue.running();
     for (id, sent, _) in rows {
-        let may_give_up = |record| rules::may_give_up(record, cx.node, &poll.replies(id));
+        let may_give_up =
+            |record| ended.contains(&id) || rules::may_give_up(record, cx.node, &poll.replies(id));
         cx.track(|tracker| {
             // The result of a delivery that has its text in memory would be lost with the entry.
             let is_busy = running.contains(&id)
@@ -44,7 +47,7 @@ async fn give_up(cx: &Arc<Context>, queue: &QueueManager, ids: &[EntryId]) {
                 || tracker.transferring.contains(&id);
             let is_unchanged = cx.spool.record_of(id).as_ref() == Some(&sent);
             if !is_busy && is_unchanged && sent.ownership().is_some_and(may_give_up) {
-                tracing::warn!(%id, "giving up an unreadable message, which another host has");
+                tracing::warn!(%id, "giving up an unreadable message that another host has or has ended");
                 tracker.mark_unverified(id, VerifyCause::Record, JobStatus::Outdated);
                 cx.spool.remove_copy(id);
             }

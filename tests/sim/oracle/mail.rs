@@ -171,9 +171,7 @@ impl Mail {
             return Vec::new();
         }
         // A false outcome has ended the run when it was logged.
-        let waits = |to: &Recipient| {
-            to.deliveries.is_empty() && !to.is_rejected && to.outcomes().next().is_none()
-        };
+        let waits = |to: &Recipient| to.deliveries.is_empty() && to.outcomes().next().is_none();
         (0..self.recipients.len()).filter(|at| waits(&self.recipients[*at])).collect()
     }
 

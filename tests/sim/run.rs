@@ -15,8 +15,9 @@ use crate::{chance, faults, fleet, history, network, node, oracle, servers, traf
 
 /// The hosts take turns, each for this long. Shorter turns cost more time than the hosts' work.
 const TICK: Duration = Duration::from_millis(10);
-/// A run is stuck if its hosts have not recovered from all faults after this time.
-const FAULTS_MAX: Duration = Duration::from_mins(20);
+/// A run is stuck if its hosts have not recovered from all faults after this time. With default
+/// settings, one outage lasts 11 minutes, and three of them may hit one host in turn.
+const FAULTS_MAX: Duration = Duration::from_mins(45);
 
 /// The folder for the few real files: keys, snapshots and saved clocks.
 pub(crate) static FILES: LazyLock<PathBuf> = LazyLock::new(|| {

@@ -134,6 +134,9 @@ pub(crate) struct Status {
     /// The number of the answering host's messages that lack a copy.
     pub(crate) without_copy: u64,
     pub(crate) takeovers: Vec<Takeover>,
+    /// Whether the answering process has found damaged or unreadable records in its spool.
+    #[serde(default)]
+    pub(crate) is_damaged: bool,
 }
 
 /// The record that a host has begun to deliver another host's messages.

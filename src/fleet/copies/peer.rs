@@ -111,6 +111,8 @@ pub(crate) struct Peer {
     pub(crate) queued: u64,
     /// The disk space that the peer had for mail at the last heartbeat.
     pub(crate) room_bytes: Option<u64>,
+    /// Whether the peer has reported damaged or unreadable records at the last heartbeat.
+    pub(crate) is_damaged: bool,
     /// When the peer last failed to store a copy, unless it has stored one or restarted since.
     pub(crate) failed_at: Option<Instant>,
     /// The last heartbeat that the peer has sent to this host.
@@ -181,10 +183,14 @@ impl Peer {
             (self.is_down, self.compared_at) = (false, None);
             self.outboxes.iter_mut().for_each(|outbox| outbox.is_failing = false);
             (true, difference)
-        } else if self.outbox(Lane::Comparisons).is_empty() {
-            (false, difference.intersection(&before))
-        } else {
+        } else if !self.outbox(Lane::Comparisons).is_empty() {
             (false, Digest::default())
+        } else if self.is_damaged {
+            // The peer may have given a message up. While others in its bucket are retried, the
+            // difference is never the same twice.
+            (false, difference)
+        } else {
+            (false, difference.intersection(&before))
         }
     }
 
@@ -226,6 +232,20 @@ mod tests {
             outbox.finish(&[id], is_confirmed);
         }
         assert!(outbox.is_empty() && !outbox.is_failing);
+    }
+
+    #[test]
+    fn a_difference_that_keeps_changing_is_compared_only_with_a_damaged_peer() {
+        let difference = |sum| serde_json::from_value(serde_json::json!({ "7": sum })).unwrap();
+        let mut peer = Peer::default();
+        peer.note_heartbeat_answer(1, Digest::default());
+        for (sum, is_damaged, is_compared) in
+            [(1, false, false), (2, false, false), (2, false, true), (3, true, true)]
+        {
+            peer.is_damaged = is_damaged;
+            let (_, buckets) = peer.note_heartbeat_answer(1, difference(sum));
+            assert_eq!(!buckets.is_empty(), is_compared, "sum {sum}");
+        }
     }
 
     #[test]

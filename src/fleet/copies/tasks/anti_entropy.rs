@@ -91,6 +91,7 @@ fn handle_status(cx: &Context, queue: &QueueManager, host: HostId, status: &Stat
     let is_first_loss = cx.track(|tracker| {
         let peer = tracker.peer(host);
         (peer.queued, peer.room_bytes) = (status.queued, Some(status.room_bytes));
+        peer.is_damaged = status.is_damaged;
         if peer.outbox(Lane::Comparisons).is_empty() {
             peer.compared_at = Some(applied);
         }

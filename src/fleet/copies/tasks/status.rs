@@ -102,6 +102,7 @@ impl Context {
     pub(crate) fn status(&self, caller: HostId) -> Status {
         let room_bytes = if self.spool.is_writable() { self.spool.room_bytes() } else { 0 };
         let queued = self.spool.stats().messages;
+        let (damaged, _) = self.spool.damage();
         let is_recent = |takeover: &&Takeover| wall_time() - takeover.at < SHOWN_FOR;
         self.track(|tracker| Status {
             process: self.start.process,
@@ -112,6 +113,7 @@ impl Context {
             queued,
             without_copy: tracker.uncopied.len() as u64,
             takeovers: tracker.takeovers.iter().filter(is_recent).cloned().collect(),
+            is_damaged: damaged > 0,
         })
     }
 

@@ -60,7 +60,8 @@ pub(crate) fn candidates(
 /// 1. The host has the text, or will probably store it.
 /// 2. It is in another failure zone.
 /// 3. It is the holder, or at least has the text.
-/// 4. It is neither short of space nor far away.
+/// 4. Its spool is not damaged.
+/// 5. It is neither short of space nor far away.
 pub(crate) fn choose_holder(
     hosts: &[Candidate],
     peers: &BTreeMap<HostId, Peer>,
@@ -69,7 +70,8 @@ pub(crate) fn choose_holder(
     let rank = |host: &Candidate| {
         let place = with_text.iter().position(|id| *id == host.id);
         let may_fail = place.is_none() && peers.get(&host.id).is_some_and(Peer::is_last_resort);
-        (may_fail, host.is_in_same_zone, place.unwrap_or(usize::MAX))
+        let is_damaged = peers.get(&host.id).is_some_and(|peer| peer.is_damaged);
+        (may_fail, host.is_in_same_zone, place.unwrap_or(usize::MAX), is_damaged)
     };
     let room = |host: &Candidate| peers.get(&host.id)?.room_bytes;
     let latency = |host: &Candidate| host.round_trip.unwrap_or(Duration::MAX);
@@ -105,6 +107,15 @@ mod tests {
         assert_eq!(best(&[(300, 4), (900, 1)]), Some(0), "they are similar");
         assert_eq!(best(&[(100, 1), (900, 30)]), Some(1), "space comes first");
         assert_eq!(best(&[(900, 30), (100, 1), (500, 9)]), Some(2));
+    }
+
+    #[test]
+    fn a_damaged_host_keeps_its_copies_but_new_ones_go_to_its_neighbor() {
+        let hosts = [1, 2].map(|id| Candidate { id, is_in_same_zone: false, round_trip: None });
+        let mut peers = BTreeMap::<_, Peer>::new();
+        peers.entry(1).or_default().is_damaged = true;
+        assert_eq!(choose_holder(&hosts, &peers, &[1]), Some(1));
+        assert_eq!(choose_holder(&hosts, &peers, &[]), Some(2));
     }
 
     #[test]

@@ -3,6 +3,8 @@
 use std::io;
 use std::path::PathBuf;
 
+use rustix::io::Errno;
+
 /// Why the spool cannot be opened.
 #[derive(Debug, thiserror::Error)]
 pub enum OpenError {
@@ -96,4 +98,18 @@ pub enum ReadError {
     /// A checksum is wrong. The entry was moved to the quarantine.
     #[error("entry {0} is damaged and was moved to the quarantine")]
     Quarantined(super::EntryId),
+}
+
+impl ReadError {
+    /// Returns whether the disk is at fault, and not a lack of file descriptors or memory.
+    /// [`Spool::damage`](super::Spool::damage) counts these errors.
+    pub fn is_damage(&self) -> bool {
+        match self {
+            Self::Io { source, .. } => !matches!(
+                Errno::from_io_error(source),
+                Some(Errno::MFILE | Errno::NFILE | Errno::NOMEM)
+            ),
+            Self::Quarantined(_) => true,
+        }
+    }
 }

@@ -6,7 +6,6 @@ use std::sync::Arc;
 use bytes::Bytes;
 use mxfleet_base::smtp::Envelope;
 use mxfleet_cluster::spawn_blocking;
-use rustix::io::Errno;
 
 use super::error::ReadError;
 use super::format::CHUNK_BYTES;
@@ -200,12 +199,10 @@ fn handle_fault(shared: &Shared, id: EntryId, fault: Fault) -> ReadError {
             Err(source) => source,
         },
     };
-    // A lack of file descriptors or memory is no fault of the disk.
-    let is_shortage =
-        matches!(Errno::from_io_error(&source), Some(Errno::MFILE | Errno::NFILE | Errno::NOMEM));
-    if !is_shortage && shared.unreadable.lock().insert(id) {
-        tracing::error!(%id, error = %source, "cannot read an entry of the spool");
+    let error = ReadError::Io { id, source };
+    if error.is_damage() && shared.unreadable.lock().insert(id) {
+        tracing::error!(%error, "cannot read an entry of the spool");
         shared.count_damage();
     }
-    ReadError::Io { id, source }
+    error
 }

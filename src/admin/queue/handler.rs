@@ -23,6 +23,7 @@ const DESTINATIONS_MAX: usize = 1000;
 const LIST_BYTES_MAX: usize = 1 << 20;
 
 const PAUSED_WARNING: &str = "it delivers nothing while delivery.paused is set";
+const DAMAGE_WARNING: &str = "messages that it cannot read from its disk are left out";
 
 /// Answers queries from other hosts about this host's queue.
 pub struct QueueHandler {
@@ -49,7 +50,7 @@ impl QueueHandler {
                  domain or a customer"
             )),
         };
-        let caveat = caveat.into_iter().chain(omitted).reduce(|one, more| format!("{one}; {more}"));
+        let caveat = join_caveats(caveat, omitted);
         Ok(QueueAnswer::Value { value: to_json(&summary)?, is_cut: false, caveat })
     }
 
@@ -136,6 +137,7 @@ impl QueryHandler for QueueHandler {
         if let QueueCall::Summary(scope) = &call {
             return Ok(self.summary(scope, caveat).await.unwrap_or_else(QueueAnswer::Error));
         }
+        let (damaged, unreadable) = queue.spool().damage();
         let answer = tokio::spawn(async move {
             if let (QueueCall::Retry(selection), true) = (&call, ends_wait) {
                 isolated::end_wait(&queue, &copies, selection).await?;
@@ -145,11 +147,17 @@ impl QueryHandler for QueueHandler {
         Ok(match answer.await.map_err(|error| error.to_string())? {
             Ok(mut value) => {
                 let is_cut = value.as_array_mut().is_some_and(truncate_to_fit);
-                QueueAnswer::Value { value, is_cut, caveat }
+                let may_have_skipped = unreadable > 0 || self.queue.spool().damage().0 > damaged;
+                let skipped = may_have_skipped.then(|| DAMAGE_WARNING.to_owned());
+                QueueAnswer::Value { value, is_cut, caveat: join_caveats(caveat, skipped) }
             }
             Err(error) => QueueAnswer::Error(error),
         })
     }
+}
+
+fn join_caveats(first: Option<String>, second: Option<String>) -> Option<String> {
+    first.into_iter().chain(second).reduce(|first, second| format!("{first}; {second}"))
 }
 
 /// Truncates `rows` to `LIST_BYTES_MAX` of JSON, but keeps at least one row. Returns whether the

@@ -3,7 +3,7 @@
 
 use mxfleet_delivery::matcher::Matcher;
 use mxfleet_delivery::queue::{EntryView, RecipientStatus};
-use mxfleet_delivery::worker::{OperateError, QueueManager};
+use mxfleet_delivery::worker::QueueManager;
 use mxfleet_fleet::copies::Copies;
 use mxfleet_spool::EntryId;
 
@@ -24,7 +24,7 @@ pub(super) async fn list(
     let mut entries = Vec::new();
     for id in matching_ids(queue, copies, matcher, after, limit).await? {
         match queue.show(id).await {
-            Err(OperateError::NotFound(_)) => {} // it has just left the queue
+            Err(error) if error.is_skippable() => {}
             entry => entries.push(with_isolation_reason(entry?)),
         }
     }

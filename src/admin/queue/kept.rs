@@ -30,8 +30,7 @@ pub(super) async fn list(
         && let Some(id) = ids.find(|id| Some(*id) > after)
     {
         match queue.show(id).await {
-            // The message has left the spool since its ID was listed.
-            Err(OperateError::NotFound(_)) => {}
+            Err(error) if error.is_skippable() => {}
             entry => entries.push(entry?),
         }
     }
@@ -82,6 +81,7 @@ async fn change<F: Future<Output = Result<bool, OperateError>>>(
                 Err(OperateError::Running(_)) => counts.busy += 1,
                 // A concurrent request has already removed the message.
                 Err(OperateError::NotFound(_)) => {}
+                Err(error) if error.is_skippable() && filter.ids.is_empty() => {}
                 Err(error) => failure = Some(error),
             }
         }

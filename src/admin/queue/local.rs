@@ -125,7 +125,7 @@ async fn retry(
 }
 
 /// Applies `operation` to the selected messages, and adds those that are now in the requested state
-/// to `done`. A message that is busy or gone is an error only if it was selected by ID.
+/// to `done`. A message that is busy, damaged or gone is an error only if it was selected by ID.
 async fn change(
     queue: &QueueManager,
     selection: &Selection,
@@ -160,8 +160,7 @@ async fn change(
                 done.push(id);
             }
             Err(OperateError::Running(_) | OperateError::InTransfer(_)) => counts.busy += 1,
-            // The message has left the queue since its ID was listed.
-            Err(OperateError::NotFound(_)) => {}
+            Err(error) if error.is_skippable() => {}
             Err(error) => return Err(error.into()),
         }
     }

@@ -211,7 +211,7 @@ impl QueueManager {
     ///
     /// # Errors
     ///
-    /// Fails if the oldest message of such a destination cannot be read from the spool.
+    /// Fails like [`QueueManager::read_matching`].
     pub async fn summary_with_replies(
         &self,
         is_wanted: impl Fn(&Destination) -> bool,
@@ -283,7 +283,7 @@ impl QueueManager {
     ///
     /// # Errors
     ///
-    /// Fails at the first message that is damaged or cannot be read from the spool.
+    /// Fails like [`QueueManager::read_matching`].
     pub async fn list(
         &self,
         matcher: &Matcher,
@@ -313,17 +313,21 @@ impl QueueManager {
         Ok(entries)
     }
 
-    /// Reads a message; `None` if it does not match, is only a copy, or has left the queue.
+    /// Reads a message; `None` if it does not match, is only a copy, is damaged, or has left the
+    /// queue.
     ///
     /// # Errors
     ///
-    /// Returns [`OperateError::Unreadable`] if the message is damaged or cannot be read.
+    /// Returns [`OperateError::Unreadable`] if the process lacks file descriptors or memory.
     pub async fn read_matching(
         &self,
         id: EntryId,
         matcher: &Matcher,
     ) -> Result<Option<Message>, OperateError> {
-        Ok(self.read(id).await?.filter(|found| !found.hold.is_copy() && matcher.matches(found)))
+        match self.read(id).await {
+            Err(error) if error.is_damage() => Ok(None),
+            read => Ok(read?.filter(|found| !found.hold.is_copy() && matcher.matches(found))),
+        }
     }
 
     /// Returns the IDs of the messages queued for `destination`, or of all, oldest first.

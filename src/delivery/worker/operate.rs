@@ -51,6 +51,22 @@ pub enum OperateError {
     Stopping,
 }
 
+impl OperateError {
+    /// Returns whether a command for many messages goes on without this one, because it has left the
+    /// queue since its ID was listed, or is damaged.
+    pub fn is_skippable(&self) -> bool {
+        match self {
+            Self::NotFound(_) => true,
+            Self::Unreadable(error) => error.is_damage(),
+            Self::Running(_)
+            | Self::InTransfer(_)
+            | Self::NotReported(..)
+            | Self::NotStored(_)
+            | Self::Stopping => false,
+        }
+    }
+}
+
 impl QueueManager {
     /// Makes all waiting messages due. Returns the numbers of due and of held messages, where a
     /// message counts once for each of its destinations.

@@ -1,5 +1,7 @@
 //! The queue commands select by sender, recipient and client.
 
+use std::os::unix::fs::FileExt as _;
+
 use crate::support::node::Node;
 use crate::support::sink::{Sink, SinkOptions};
 use crate::support::{SOON, eventually, free_address};
@@ -58,4 +60,41 @@ fn removing_the_mail_of_a_domain_spares_the_recipients_of_others() {
     });
     let count = |to| node.json(&["queue", "list", "--to", to]).as_array().unwrap().len();
     eventually("only the other recipient", SOON, || to.map(count) == [0, 1]);
+}
+
+#[test]
+fn a_damaged_message_stops_no_command_for_the_others() {
+    let mut node = Node::start();
+    node.serve("acme.test", &free_address().to_string());
+    for name in ["first", "second", "third"] {
+        let (to, text) = (format!("{name}@acme.test"), format!("Subject: {name}\r\n\r\nx\r\n"));
+        assert_eq!(node.client().deliver("a@list.test", &[&to], text.as_bytes()).code, 250);
+    }
+    // After this, only the commands read the messages, and only from the disk.
+    node.admin(&["queue", "hold", "--all"]);
+    node.restart();
+    let count = || node.json(&["queue", "list"]).as_array().unwrap().len();
+    eventually("the recovery", SOON, || count() == 3);
+    for (name, command, expected) in [
+        ("first", &["queue", "list"][..], "third@acme.test"),
+        ("second", &["queue", "release", "--all"], "1 message released"),
+    ] {
+        damage(&node, &format!("Subject: {name}"));
+        let output = node.try_admin(command);
+        let printed = String::from_utf8([output.stdout, output.stderr].concat()).unwrap();
+        assert!(printed.contains(expected) && printed.contains("left out"), "{printed}");
+    }
+}
+
+/// Overwrites the first byte of `text` in the files of the spool.
+fn damage(node: &Node, text: &str) {
+    let files = std::fs::read_dir(node.folder().join("data/spool")).unwrap();
+    for path in files.map(|file| file.unwrap().path()).filter(|path| path.is_file()) {
+        let bytes = std::fs::read(&path).unwrap();
+        let mut windows = bytes.windows(text.len()).take(100_000); // the rest is preallocated
+        if let Some(offset) = windows.position(|window| window == text.as_bytes()) {
+            let file = std::fs::File::options().write(true).open(path).unwrap();
+            file.write_all_at(b"?", offset as u64).unwrap();
+        }
+    }
 }

@@ -2,7 +2,7 @@
 
 use futures_util::future::BoxFuture;
 use mxfleet_cluster::{HostId, PeerHandler, PeerStream};
-use mxfleet_spool::{DiskFault, EntryId, Full, MessageRecord, Ownership, ReadError};
+use mxfleet_spool::{DiskFault, EntryId, Full, MessageRecord, Ownership};
 use serde::Serialize;
 
 use super::{Responder, status};
@@ -109,8 +109,10 @@ impl Responder {
             if was_held && !self.queue.is_held(*id) {
                 self.queue.crashes().release(*id);
             }
+            // Damage concerns only its own row, which `reply` does not confirm.
             if assurance == Assurance::Intact
-                && let Err(error @ ReadError::Io { .. }) = spool.verify(*id).await
+                && let Err(error) = spool.verify(*id).await
+                && !error.is_damage()
             {
                 return Err(CopyRefusal::Spool(error.to_string()));
             }

@@ -121,7 +121,7 @@ groups:
     rules:
       - alert: SpoolDamaged
         expr: |
-          increase(mxfleet_spool_quarantined_records_total[1h]) > 0 or increase(mxfleet_spool_fsync_errors_total[1h]) > 0
+          increase(mxfleet_spool_corrupt_records_total[1h]) > 0 or increase(mxfleet_spool_fsync_errors_total[1h]) > 0
           or increase(mxfleet_ended_records_damaged_total[1h]) > 0
         labels: {severity: critical}
         annotations:

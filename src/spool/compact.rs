@@ -14,7 +14,7 @@ use super::record;
 use super::requests::{CompactionRequest, LiveRecord, Request};
 use super::scan::{Scan, ScanDepth, ScannedPart};
 use super::shared::Shared;
-use super::{EntryId, quarantine};
+use super::{EntryId, corrupt};
 
 /// The number of bytes that compaction sends to the writer before it waits for the replies.
 const WINDOW_BYTES: u64 = 1024 * 1024;
@@ -34,7 +34,7 @@ pub(super) async fn compact(shared: &Arc<Shared>, number: u32) -> io::Result<boo
         }
         match found {
             ScannedPart::Record { at, header, meta } => run.copy_record(at, &header, meta).await?,
-            // A valid header identifies a damaged record, so that an entry can be quarantined by
+            // A valid header identifies a damaged record, so that an entry can be set aside by
             // its ID. Without a header the record is unknown, and the segment must stay.
             ScannedPart::Bad(bad) => match bad.header {
                 Some(header) => {
@@ -138,7 +138,7 @@ impl<'a> Compaction<'a> {
         let is_home =
             self.shared.index.lock().get(header.id).is_some_and(|entry| entry.home == here);
         if is_home {
-            quarantine::set_aside(self.shared, header.id)?;
+            corrupt::set_aside(self.shared, header.id)?;
         } else if matches!(header.kind, Kind::Update | Kind::Removal) {
             self.failed = true;
         }
@@ -159,7 +159,7 @@ impl<'a> Compaction<'a> {
                 self.failed = true;
                 Ok(())
             }
-            Fault::Damaged => quarantine::set_aside(self.shared, id),
+            Fault::Damaged => corrupt::set_aside(self.shared, id),
         }
     }
 

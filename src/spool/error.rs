@@ -95,9 +95,9 @@ pub enum ReadError {
         /// The I/O error that the read returned.
         source: io::Error,
     },
-    /// A checksum is wrong. The entry was moved to the quarantine.
-    #[error("entry {0} is damaged and was moved to the quarantine")]
-    Quarantined(super::EntryId),
+    /// A checksum is wrong. The entry was moved to the folder `corrupt`.
+    #[error("entry {0} is damaged and was moved to the folder `corrupt`")]
+    Corrupt(super::EntryId),
 }
 
 impl ReadError {
@@ -109,7 +109,7 @@ impl ReadError {
                 Errno::from_io_error(source),
                 Some(Errno::MFILE | Errno::NFILE | Errno::NOMEM)
             ),
-            Self::Quarantined(_) => true,
+            Self::Corrupt(_) => true,
         }
     }
 }

@@ -68,7 +68,7 @@ impl Spool {
         for id in ids {
             match self.verify(id).await {
                 Err(ReadError::Io { .. }) => failed.push(id),
-                Ok(()) | Err(ReadError::Quarantined(_)) => _ = unreadable.lock().remove(&id),
+                Ok(()) | Err(ReadError::Corrupt(_)) => _ = unreadable.lock().remove(&id),
             }
         }
         failed

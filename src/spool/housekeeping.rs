@@ -140,12 +140,9 @@ fn write_sidecar(shared: &Shared, number: u32) -> io::Result<()> {
 /// Updates the metrics of the spool's messages and disk space.
 pub(super) fn update_metrics(shared: &Shared) {
     let stats = shared.index.lock().stats();
-    let quarantined = shared.quarantined.load(Ordering::Relaxed);
-    let states = [
-        ("queued", stats.messages - stats.held),
-        ("held", stats.held),
-        ("quarantined", quarantined),
-    ];
+    let corrupt = shared.corrupt.load(Ordering::Relaxed);
+    let states =
+        [("queued", stats.messages - stats.held), ("held", stats.held), ("corrupt", corrupt)];
     for (state, count) in states {
         METRICS.spool_messages.with_label_values(&[state]).set(gauge(count));
     }

@@ -276,7 +276,7 @@ impl Index {
         }
     }
 
-    /// Returns the spool's statistics, with the quarantine count left at 0.
+    /// Returns the spool's statistics, with the count of corrupt records left at 0.
     pub(super) fn stats(&self) -> Stats {
         let copies = self.totals.copies.values().sum();
         Stats {
@@ -289,7 +289,7 @@ impl Index {
             oldest: self.oldest.map(EntryId::time),
             segments: self.segments.len() as u64,
             segment_bytes: self.segments.iter().map(|(_, s)| u64::from(s.end)).sum(),
-            quarantined: 0,
+            corrupt: 0,
         }
     }
 

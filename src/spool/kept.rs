@@ -21,7 +21,7 @@ impl Spool {
     ///
     /// # Errors
     ///
-    /// Returns [`ReadError::Quarantined`] if the entry is damaged, and [`ReadError::Io`] if a read
+    /// Returns [`ReadError::Corrupt`] if the entry is damaged, and [`ReadError::Io`] if a read
     /// fails, which may be temporary.
     pub fn load_any(&self, id: EntryId) -> Result<Option<Message>, ReadError> {
         message::load(&self.handle.shared, id)

@@ -36,6 +36,7 @@ mod active;
 mod changes;
 mod codec;
 mod compact;
+mod corrupt;
 mod digest;
 mod draft;
 mod entry;
@@ -53,7 +54,6 @@ mod kept;
 mod merge;
 mod message;
 mod ownership;
-mod quarantine;
 mod read;
 #[cfg(test)]
 mod reader;
@@ -154,7 +154,7 @@ impl Spool {
     ///
     /// Returns [`OpenError::InUse`] if another process holds the lock, and [`OpenError::Version`]
     /// if a segment has an unknown format. Also fails if the files cannot be read or written, or a thread
-    /// cannot start. Damaged records are quarantined instead.
+    /// cannot start. Damaged records are set aside instead.
     pub fn open(config: SpoolConfig, fs: Arc<dyn SpoolFs>) -> Result<(Self, Recovered), OpenError> {
         let (spool, recovered) = Self::open_with_writer(config, fs)?;
         let shared = Arc::clone(&spool.handle.shared);
@@ -178,9 +178,9 @@ impl Spool {
         fs: Arc<dyn SpoolFs>,
     ) -> Result<(Self, Recovered, Writer), OpenError> {
         let dir = config.dir.clone();
-        let quarantine = dir.join("quarantine");
+        let corrupt_dir = dir.join("corrupt");
         make_dir(fs.as_ref(), &dir)?;
-        make_dir(fs.as_ref(), &quarantine)?;
+        make_dir(fs.as_ref(), &corrupt_dir)?;
         let lock = fs.lock(&dir.join("lock")).map_err(|source| match source.kind() {
             io::ErrorKind::WouldBlock => OpenError::InUse(dir.clone()),
             _ => recover::io_error("lock", &dir)(source),
@@ -188,12 +188,12 @@ impl Spool {
         let found = recover::recover(fs.as_ref(), &dir, config.node_id)?;
         let report = found.report;
         tracing::info!(?report, "spool recovered");
-        let quarantined = quarantine::names(fs.as_ref(), &quarantine)
-            .map_err(recover::io_error("list", &quarantine))?;
+        let corrupt = corrupt::names(fs.as_ref(), &corrupt_dir)
+            .map_err(recover::io_error("list", &corrupt_dir))?;
         let ids = IdSource::new(config.node_id, found.id_floor);
-        let recovered = (found.index, ids, quarantined);
+        let recovered = (found.index, ids, corrupt);
         let shared = Arc::new(Shared::new(config, fs, lock, recovered));
-        shared.damaged.store(report.quarantined, std::sync::atomic::Ordering::Relaxed);
+        shared.damaged.store(report.corrupt, std::sync::atomic::Ordering::Relaxed);
         let entries = Recovered::new(&shared, report, found.writers);
         let mut writer = Writer::new(Arc::clone(&shared), found.next_segment, found.cuts);
         // On a full disk no segment can be created, but the spool must still open to deliver its
@@ -256,7 +256,7 @@ impl Spool {
     ///
     /// # Errors
     ///
-    /// Returns [`ReadError::Quarantined`] if the entry is damaged, which removes it from the queue.
+    /// Returns [`ReadError::Corrupt`] if the entry is damaged, which removes it from the queue.
     /// After [`ReadError::Io`] the entry remains, and [`Spool::unreadable`] lists it.
     pub fn load(&self, id: EntryId) -> Result<Option<Message>, ReadError> {
         let is_open =
@@ -284,8 +284,8 @@ impl Spool {
     /// Returns the current counts and sizes of the spool's messages and segments.
     pub fn stats(&self) -> Stats {
         let shared = &self.handle.shared;
-        let quarantined = shared.quarantined.load(std::sync::atomic::Ordering::Relaxed);
-        Stats { quarantined, ..shared.index.lock().stats() }
+        let corrupt = shared.corrupt.load(std::sync::atomic::Ordering::Relaxed);
+        Stats { corrupt, ..shared.index.lock().stats() }
     }
 
     /// Returns the IDs of all messages and copies that have not ended, oldest first.

@@ -13,7 +13,7 @@ use super::read::{Fault, OpenSegment, ReadMode, Reader, Snapshot, StoredEntry};
 use super::record::{self, ChunkLocation};
 use super::shared::Shared;
 use super::state::{RecipientState, RecoveredDestination, RecoveredEntry};
-use super::{EntryId, Hold, Ownership, quarantine};
+use super::{EntryId, Hold, Ownership, corrupt};
 
 /// How often reading an entry is attempted, since compaction can move the entry during a read.
 const READ_ATTEMPTS: usize = 4;
@@ -116,7 +116,7 @@ impl TextReader {
     ///
     /// # Errors
     ///
-    /// Returns [`ReadError::Quarantined`] if a chunk is damaged, and [`ReadError::Io`] if it cannot
+    /// Returns [`ReadError::Corrupt`] if a chunk is damaged, and [`ReadError::Io`] if it cannot
     /// be read. The text is then incomplete, and the delivery must be aborted.
     pub async fn next_chunk(&mut self) -> Result<Option<Bytes>, ReadError> {
         let (segment, part) = match &mut self.body {
@@ -188,14 +188,14 @@ fn assemble(
     })
 }
 
-/// Converts a read fault to the caller's error. A damaged entry is moved to the quarantine, so that
+/// Converts a read fault to the caller's error. A damaged entry is set aside, so that
 /// it is not retried forever.
 fn handle_fault(shared: &Shared, id: EntryId, fault: Fault) -> ReadError {
     let source = match fault {
         Fault::Io(source) => source,
         Fault::Gone => io::ErrorKind::NotFound.into(),
-        Fault::Damaged => match quarantine::set_aside(shared, id) {
-            Ok(()) => return ReadError::Quarantined(id),
+        Fault::Damaged => match corrupt::set_aside(shared, id) {
+            Ok(()) => return ReadError::Corrupt(id),
             Err(source) => source,
         },
     };

@@ -102,8 +102,8 @@ pub(super) fn decode_update_meta(meta: &[u8]) -> Option<(u32, StatusUpdate)> {
 /// Why an entry was removed before all recipients had a result.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(super) enum RemovalReason {
-    /// The entry is damaged and was moved to the quarantine.
-    Quarantined = 1,
+    /// The entry is damaged and was moved to the folder `corrupt`.
+    Corrupt = 1,
     /// The client disconnected before our 250, so it will send the message again.
     Abandoned = 2,
     /// Another host has the message, so this host no longer needs it.

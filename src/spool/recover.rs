@@ -5,7 +5,7 @@
 //! the writer starts a new one.
 //!
 //! Damaged bytes at the end of the last segment come from an unfinished write, and are cut. Damaged
-//! bytes before a valid record go to the quarantine. After a power loss the disk may have a later
+//! bytes before a valid record are set aside. After a power loss the disk may have a later
 //! part of the last write without an earlier one. This is treated as damage too, since a false
 //! alarm is better than a lost message.
 //!
@@ -49,8 +49,8 @@ pub struct RecoveryReport {
     pub scanned: u64,
     /// The number of segments with an unfinished write at the end.
     pub torn_tails: u64,
-    /// The number of damaged records that were moved to the quarantine.
-    pub quarantined: u64,
+    /// The number of damaged records that were moved to the folder `corrupt`.
+    pub corrupt: u64,
     /// The segment and offset at which the log ends; see [`super::Spool::synced_position`].
     pub position: (u32, u32),
 }
@@ -78,7 +78,7 @@ pub(super) fn recover(
     let mut recovery = Recovery {
         fs,
         dir,
-        quarantine: dir.join("quarantine"),
+        corrupt_dir: dir.join("corrupt"),
         index: Index::new(node),
         report: RecoveryReport::default(),
         id_floor: 0,
@@ -89,7 +89,7 @@ pub(super) fn recover(
     };
     let numbers = recovery.tidy_up()?;
     let headers = recovery.headers(&numbers)?;
-    recovery.headless.extend(recovery.quarantined_segments()?);
+    recovery.headless.extend(recovery.corrupt_segments()?);
     let mut ends: BTreeMap<u32, u32> = BTreeMap::new();
     for (number, (header, size)) in &headers {
         let segment = Segment {
@@ -118,7 +118,7 @@ pub(super) fn recover(
             recovery.index.changes.take();
         }
     }
-    recovery.quarantine_damaged()?;
+    recovery.set_aside_damaged()?;
     // The time when a text became obsolete is unknown, so its segment's creation time is used.
     for (number, (header, _)) in &headers {
         let segment = recovery.index.segments.get_mut(*number);
@@ -144,7 +144,7 @@ pub(super) fn recover(
 struct Recovery<'a> {
     fs: &'a dyn SpoolFs,
     dir: &'a Path,
-    quarantine: PathBuf,
+    corrupt_dir: PathBuf,
     index: Index,
     report: RecoveryReport,
     id_floor: u64,
@@ -196,7 +196,7 @@ impl Recovery<'_> {
                 Err(error) => {
                     tracing::error!(?path, %error, "cannot read the header; the segment is skipped");
                     self.headless.insert(*number);
-                    self.count_quarantined();
+                    self.count_corrupt();
                     continue;
                 }
             }
@@ -286,7 +286,7 @@ impl Recovery<'_> {
         sidecar.end = tail.end;
         if salvage.has_bad_sectors() {
             self.keep_segment(number, &io::Error::other("it has unreadable sectors"));
-            self.count_quarantined();
+            self.count_corrupt();
         } else {
             self.cut_tail(&file, number, &tail)?;
             if u64::from(tail.end) < end

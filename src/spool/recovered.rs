@@ -21,7 +21,7 @@ use super::state::{RecoveredDestination, RecoveredEntry};
 /// Iterator over the recovered entries, oldest segment first. Compaction starts after it is
 /// dropped.
 ///
-/// An `Err` is an entry that could not be read. Unless it was moved to the quarantine, it is still
+/// An `Err` is an entry that could not be read. Unless it was set aside as corrupt, it is still
 /// in the spool, and [`super::Spool::load`] may succeed later.
 pub struct Recovered {
     shared: Arc<Shared>,

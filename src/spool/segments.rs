@@ -24,7 +24,7 @@ pub(super) struct Segment {
     /// another segment.
     pub(super) suspect: bool,
     /// Whether the file is kept for the operator, because a damaged record could not be copied to
-    /// the quarantine.
+    /// the folder `corrupt`.
     pub(super) kept: bool,
     /// The sync count at which all changes that have released bytes of this segment are durable.
     pub(super) released: u64,

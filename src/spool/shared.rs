@@ -40,7 +40,7 @@ pub(super) struct Shared {
     pub(super) clock: OnceLock<Arc<QueueClock>>,
     pub(super) space: DiskSpace,
     pub(super) fresh: Arc<FreshCache>,
-    pub(super) quarantined: AtomicU64,
+    pub(super) corrupt: AtomicU64,
     /// The number of damaged or unreadable records that were found since the spool was opened.
     pub(super) damaged: AtomicU64,
     /// The entries whose last read has failed; see [`super::Spool::unreadable`].
@@ -71,7 +71,7 @@ impl Shared {
         recovered: (Index, IdSource, Vec<String>),
     ) -> Self {
         let SpoolConfig { dir, node_id, limits } = config;
-        let (index, ids, quarantined) = recovered;
+        let (index, ids, corrupt) = recovered;
         Self {
             node_id,
             queue: Arc::new(Queue::new(limits.spool_queue_bytes_max)),
@@ -79,7 +79,7 @@ impl Shared {
             clock: OnceLock::new(),
             space: DiskSpace::new(Arc::clone(&fs), dir.clone(), limits.disk_reserve_bytes),
             fresh: FreshCache::new(limits.fresh_cache_bytes_max),
-            quarantined: AtomicU64::new(quarantined.len() as u64),
+            corrupt: AtomicU64::new(corrupt.len() as u64),
             damaged: AtomicU64::new(0),
             unreadable: Mutex::default(),
             errors: AtomicU64::new(0),
@@ -117,7 +117,7 @@ impl Shared {
 
     pub(super) fn count_damage(&self) {
         self.damaged.fetch_add(1, Ordering::Relaxed);
-        METRICS.spool_quarantined_records_total.inc();
+        METRICS.spool_corrupt_records_total.inc();
     }
 
     pub(super) fn is_writable(&self) -> bool {
@@ -151,8 +151,8 @@ impl Shared {
         sidecar_path(&self.dir, segment)
     }
 
-    pub(super) fn quarantine_dir(&self) -> PathBuf {
-        self.dir.join("quarantine")
+    pub(super) fn corrupt_dir(&self) -> PathBuf {
+        self.dir.join("corrupt")
     }
 
     /// Opens a segment file for reading.

@@ -226,6 +226,6 @@ pub struct Stats {
     pub segments: u64,
     /// Size of all segment files.
     pub segment_bytes: u64,
-    /// Number of files in the quarantine.
-    pub quarantined: u64,
+    /// Number of files in the folder `corrupt`.
+    pub corrupt: u64,
 }

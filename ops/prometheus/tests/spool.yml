@@ -5,7 +5,7 @@ tests:
   - name: SpoolDamaged fires
     interval: 1m
     input_series:
-      - {series: 'mxfleet_spool_quarantined_records_total{cluster="main", instance="mx1:9090", job="mxfleet"}', values: '0x5 1x20'}
+      - {series: 'mxfleet_spool_corrupt_records_total{cluster="main", instance="mx1:9090", job="mxfleet"}', values: '0x5 1x20'}
     alert_rule_test:
       - eval_time: 20m
         alertname: SpoolDamaged
@@ -19,7 +19,7 @@ tests:
   - name: SpoolDamaged is silent
     interval: 1m
     input_series:
-      - {series: 'mxfleet_spool_quarantined_records_total{cluster="main", instance="mx1:9090", job="mxfleet"}', values: '3x30'}
+      - {series: 'mxfleet_spool_corrupt_records_total{cluster="main", instance="mx1:9090", job="mxfleet"}', values: '3x30'}
       - {series: 'mxfleet_spool_fsync_errors_total{cluster="main", instance="mx1:9090", job="mxfleet"}', values: '0x30'}
     alert_rule_test:
       - {eval_time: 20m, alertname: SpoolDamaged, exp_alerts: []}

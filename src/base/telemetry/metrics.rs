@@ -114,7 +114,7 @@ declare! {
          degraded)";
 
     // The spool.
-    spool_messages: gauges(&["state"]), "Messages in the spool by state: queued, held, quarantined";
+    spool_messages: gauges(&["state"]), "Messages in the spool by state: queued, held, corrupt";
     spool_kept_messages: gauge(), "Messages that have failed, and are kept";
     spool_poison_message: gauges(&["id"]),
         "1 for each of the 20 oldest messages that are held because they ended a node three times";
@@ -130,7 +130,7 @@ declare! {
     spool_writable: gauge(), "1 if the spool can store mail, 0 if its disk is full or failing";
     spool_fsync_duration_seconds: histogram(SYNC_BUCKETS), "Duration of a sync of the spool";
     spool_fsync_errors_total: counter(), "Failed syncs of the spool";
-    spool_quarantined_records_total: counter(),
+    spool_corrupt_records_total: counter(),
         "Spool records that had a wrong checksum, or could not be read";
     spool_torn_tails_total: counter(), "Incomplete records removed from the spool at startup";
 

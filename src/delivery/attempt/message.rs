@@ -68,7 +68,7 @@ impl LoadedMessage {
     /// # Errors
     ///
     /// Returns `ReadError::Io` if the spool cannot be read, perhaps temporarily, and
-    /// `ReadError::Quarantined` if the text is damaged. `see` may have received a part of the text
+    /// `ReadError::Corrupt` if the text is damaged. `see` may have received a part of the text
     /// by then.
     pub async fn read(
         &self,

@@ -299,7 +299,7 @@ impl Engine {
                 tracing::error!(%id, %error, "cannot read a message");
                 Err(match error {
                     ReadError::Io { .. } => LoadError::Unreadable,
-                    ReadError::Quarantined(_) => LoadError::Gone,
+                    ReadError::Corrupt(_) => LoadError::Gone,
                 })
             }
         }

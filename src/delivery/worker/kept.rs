@@ -56,7 +56,7 @@ impl KeptIndex {
                     let rows = KeptRecipient::from_message(&message, wall_time());
                     self.messages.extend((!rows.is_empty()).then_some((id, rows)));
                 }
-                Ok(None) | Err(ReadError::Quarantined(_)) => {}
+                Ok(None) | Err(ReadError::Corrupt(_)) => {}
                 Err(error @ ReadError::Io { .. }) => {
                     if !unread.contains(&id) {
                         tracing::warn!(%error, "cannot read kept mail; trying again later");

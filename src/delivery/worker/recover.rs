@@ -31,8 +31,8 @@ impl QueueManager {
                     self.engine.schedule(&entry);
                     recovered += 1;
                 }
-                Err(ReadError::Quarantined(id)) => {
-                    tracing::error!(%id, "moved a damaged message into quarantine");
+                Err(ReadError::Corrupt(id)) => {
+                    tracing::error!(%id, "moved a damaged message into the folder `corrupt`");
                 }
                 Err(ReadError::Io { id, source }) => {
                     tracing::error!(%id, %source, "cannot read a message; trying again later");
@@ -65,7 +65,7 @@ impl QueueManager {
         for id in ids {
             match engine.read(id).await {
                 Ok(Some(message)) => self.recover_message(message, true).await,
-                Ok(None) | Err(ReadError::Quarantined(_)) => {}
+                Ok(None) | Err(ReadError::Corrupt(_)) => {}
                 Err(ReadError::Io { .. }) => engine.lock().unread.push_back(id),
             }
         }

@@ -8,18 +8,18 @@ use std::sync::Arc;
 use mxfleet_base::telemetry::metrics::METRICS;
 
 use super::{Recovery, io_error};
+use crate::corrupt;
 use crate::error::OpenError;
 use crate::format::{Cut, Kind};
 use crate::fs::SpoolFile;
 use crate::item::{Item, ItemKind};
-use crate::quarantine;
 use crate::scan::{Damage, Scan, ScanDepth, SegmentTail};
 use crate::shared::{segment_path, write_file};
 use crate::sidecar::Sidecar;
 
 impl Recovery<'_> {
     /// Handles a segment with a damaged header. Records are written only after the header is
-    /// synced, so an empty segment was never used and is removed. Any other is quarantined.
+    /// synced, so an empty segment was never used and is removed. Any other is set aside.
     pub(super) fn handle_bad_header(&mut self, path: &Path) -> Result<(), OpenError> {
         let file = self.fs.open(path).map_err(io_error("open", path))?;
         // The salt is unknown, so the scan only finds out whether all bytes are zero.
@@ -33,19 +33,19 @@ impl Recovery<'_> {
             return self.fs.remove(path).map_err(io_error("remove", path));
         }
         let name = path.file_name().unwrap_or_default();
-        tracing::error!(?path, "segment with a damaged header moved to the quarantine");
-        let mut kept = self.quarantine.join(name);
+        tracing::error!(?path, "segment with a damaged header moved to the folder `corrupt`");
+        let mut kept = self.corrupt_dir.join(name);
         kept.set_extension("seg.rec");
-        self.fs.rename(path, &kept).map_err(io_error("quarantine", path))?;
-        self.fs.sync_dir(&self.quarantine).map_err(io_error("sync", &self.quarantine))?;
+        self.fs.rename(path, &kept).map_err(io_error("set aside", path))?;
+        self.fs.sync_dir(&self.corrupt_dir).map_err(io_error("sync", &self.corrupt_dir))?;
         self.fs.sync_dir(self.dir).map_err(io_error("sync", self.dir))?;
-        self.count_quarantined();
+        self.count_corrupt();
         Ok(())
     }
 
-    /// Returns the numbers of the segments that are in the quarantine for a damaged header.
-    pub(super) fn quarantined_segments(&self) -> Result<BTreeSet<u32>, OpenError> {
-        let names = self.fs.list(&self.quarantine).map_err(io_error("list", &self.quarantine))?;
+    /// Returns the numbers of the segments that are in the folder `corrupt` for a damaged header.
+    pub(super) fn corrupt_segments(&self) -> Result<BTreeSet<u32>, OpenError> {
+        let names = self.fs.list(&self.corrupt_dir).map_err(io_error("list", &self.corrupt_dir))?;
         let digits = names.iter().filter_map(|name| name.strip_suffix(".seg.rec"));
         Ok(digits.filter_map(|digits| u32::from_str_radix(digits, 16).ok()).collect())
     }
@@ -65,11 +65,11 @@ impl Recovery<'_> {
                 let what = ItemKind::Removal { home: 0 };
                 sidecar.push(&Item { id: header.id, at: bad.at, what });
             }
-            // The quarantine can wait, because later records may have ended the entry.
+            // Setting it aside can wait, because later records may have ended the entry.
             Some(header) if matches!(header.kind, Kind::Message | Kind::Commit) => {
                 self.damaged.insert(header.id, (segment, bad));
             }
-            // A message with a damaged chunk goes to the quarantine when it is read.
+            // A message with a damaged chunk goes to the folder `corrupt` when it is read.
             Some(header) if header.kind == Kind::Chunk => {}
             _ => self.set_aside(file, segment, bad)?,
         }
@@ -94,19 +94,19 @@ impl Recovery<'_> {
         METRICS.spool_torn_tails_total.inc();
         self.cuts.push(Cut { segment, end: tail.end });
         // An unfinished record was most likely never acknowledged. In case it was, and the disk is
-        // damaged, the operator finds it in the quarantine.
+        // damaged, the operator finds it in the folder `corrupt`.
         for bad in &tail.unfinished {
             let bytes = read_damaged(file, *bad).map_err(io_error("read", self.dir))?;
             let name = format!("{segment:08x}-{:08x}.torn", bad.at);
-            if let Err(error) = write_file(self.fs, &self.quarantine.join(name), &bytes) {
+            if let Err(error) = write_file(self.fs, &self.corrupt_dir.join(name), &bytes) {
                 self.keep_segment(segment, &error);
             }
         }
         Ok(())
     }
 
-    /// Quarantines the damaged entries that no later record has ended.
-    pub(super) fn quarantine_damaged(&mut self) -> Result<(), OpenError> {
+    /// Sets aside the damaged entries that no later record has ended.
+    pub(super) fn set_aside_damaged(&mut self) -> Result<(), OpenError> {
         for (id, (segment, bad)) in std::mem::take(&mut self.damaged) {
             // If the index has the entry, only an unfinished copy by compaction is damaged.
             if self.index.get(id).is_some() {
@@ -128,24 +128,24 @@ impl Recovery<'_> {
         let id = bad.header.map(|header| format!("{}-", header.id)).unwrap_or_default();
         let name = format!("{id}{segment:08x}-{:08x}", bad.at);
         let kept = read_damaged(file, bad)
-            .and_then(|bytes| quarantine::save_record(self.fs, &self.quarantine, &name, &bytes));
+            .and_then(|bytes| corrupt::save_record(self.fs, &self.corrupt_dir, &name, &bytes));
         if let Err(error) = kept {
             self.keep_segment(segment, &error);
         }
-        self.count_quarantined();
+        self.count_corrupt();
         Ok(())
     }
 
     pub(super) fn keep_segment(&mut self, segment: u32, error: &io::Error) {
-        tracing::error!(segment, %error, "cannot copy to the quarantine; the segment is kept");
+        tracing::error!(segment, %error, "cannot copy to the folder `corrupt`; the segment is kept");
         if let Some(segment) = self.index.segments.get_mut(segment) {
             segment.kept = true;
         }
     }
 
-    pub(super) fn count_quarantined(&mut self) {
-        self.report.quarantined += 1;
-        METRICS.spool_quarantined_records_total.inc();
+    pub(super) fn count_corrupt(&mut self) {
+        self.report.corrupt += 1;
+        METRICS.spool_corrupt_records_total.inc();
     }
 }
 
@@ -153,7 +153,7 @@ impl Recovery<'_> {
 fn read_damaged(file: &Arc<dyn SpoolFile>, bad: Damage) -> io::Result<Vec<u8>> {
     let size = match bad.header {
         Some(_) => bad.size,
-        None => bad.size.min(quarantine::UNSIZED_BYTES_MAX),
+        None => bad.size.min(corrupt::UNSIZED_BYTES_MAX),
     };
     let mut bytes = vec![0; size as usize];
     let filled = file.read_at(u64::from(bad.at), &mut bytes)?;

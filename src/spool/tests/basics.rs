@@ -64,7 +64,7 @@ async fn entries_survive_a_restart_with_their_updates() {
 
     let (spool, recovered) = open(&fs.kill());
     assert_eq!(recovered.report().entries, 3);
-    assert_eq!((recovered.report().torn_tails, recovered.report().quarantined), (0, 0));
+    assert_eq!((recovered.report().torn_tails, recovered.report().corrupt), (0, 0));
     let entries: Vec<_> = recovered.map(Result::unwrap).collect();
     assert_eq!(entries[0].id, one.id);
     let destination = |destination: &str, recipient, due_us| RecoveredDestination {

@@ -1,4 +1,4 @@
-//! Damaged data is detected, counted and moved to the quarantine, and nothing else is lost.
+//! Damaged data is detected, counted and moved to the folder `corrupt`, and nothing else is lost.
 
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
@@ -29,22 +29,22 @@ async fn three() -> (SimFs, Vec<EntryId>) {
 }
 
 #[tokio::test]
-async fn a_damaged_text_is_quarantined_at_the_start() {
+async fn a_damaged_text_is_set_aside_at_the_start() {
     let (fs, ids) = three().await;
     fs.damage(&segments(&fs)[0], |content| {
         let at = find(content, b"second text");
         content[at] ^= 1;
     });
     let (spool, recovered) = open(&fs);
-    assert_eq!(recovered.report().quarantined, 1);
+    assert_eq!(recovered.report().corrupt, 1);
     assert_eq!(recovered_ids(recovered), [ids[0], ids[2]]);
-    assert_eq!(spool.stats().quarantined, 1);
-    let kept = fs.names().into_iter().find(|path| path.starts_with("/spool/quarantine")).unwrap();
+    assert_eq!(spool.stats().corrupt, 1);
+    let kept = fs.names().into_iter().find(|path| path.starts_with("/spool/corrupt")).unwrap();
     assert!(kept.to_str().unwrap().contains(&ids[1].to_string()));
     find(&fs.content(&kept).unwrap(), b"recond text".as_slice());
     spool.close().await.unwrap();
     let (spool, recovered) = open(&fs);
-    assert_eq!((recovered.report().quarantined, spool.stats().quarantined), (0, 1));
+    assert_eq!((recovered.report().corrupt, spool.stats().corrupt), (0, 1));
     assert_eq!(recovered_ids(recovered), [ids[0], ids[2]]);
 }
 
@@ -56,13 +56,13 @@ async fn a_damaged_record_header_does_not_affect_later_records() {
         content[at + 9] ^= 0x40;
     });
     let (spool, recovered) = open(&fs);
-    assert_eq!(recovered.report().quarantined, 1);
+    assert_eq!(recovered.report().corrupt, 1);
     assert_eq!(recovered_ids(recovered), [ids[0], ids[2]]);
-    assert_eq!(spool.stats().quarantined, 1);
+    assert_eq!(spool.stats().corrupt, 1);
 }
 
 #[tokio::test]
-async fn a_damaged_text_is_quarantined_when_it_is_read() {
+async fn a_damaged_text_is_set_aside_when_it_is_read() {
     let fs = SimFs::new();
     let (spool, _) = open(&fs);
     let small = put(&spool, &["a@one.test"], b"small text").await.unwrap();
@@ -75,7 +75,7 @@ async fn a_damaged_text_is_quarantined_when_it_is_read() {
         }
     });
     let error = spool.load(small.id).err();
-    assert!(matches!(error, Some(ReadError::Quarantined(id)) if id == small.id), "{error:?}");
+    assert!(matches!(error, Some(ReadError::Corrupt(id)) if id == small.id), "{error:?}");
     let mut reader = spool.load(large.id).unwrap().unwrap().text();
     let mut read = 0;
     let error = loop {
@@ -84,10 +84,10 @@ async fn a_damaged_text_is_quarantined_when_it_is_read() {
             Err(error) => break error,
         }
     };
-    assert!(read <= 20_000 && matches!(error, ReadError::Quarantined(id) if id == large.id));
+    assert!(read <= 20_000 && matches!(error, ReadError::Corrupt(id) if id == large.id));
     spool.flush().await.unwrap();
     assert_eq!(spool.ids(), [good.id]);
-    assert_eq!(spool.stats().quarantined, 2);
+    assert_eq!(spool.stats().corrupt, 2);
     spool.close().await.unwrap();
     let (_, recovered) = open(&fs.kill());
     assert_eq!(recovered_ids(recovered), [good.id]);
@@ -156,9 +156,9 @@ async fn a_damaged_record_of_an_ended_entry_is_ignored() {
         content[at] ^= 1;
     });
     let (spool, recovered) = open(&fs.kill());
-    assert_eq!(recovered.report().quarantined, 0);
+    assert_eq!(recovered.report().corrupt, 0);
     assert_eq!(recovered_ids(recovered), [kept.id]);
-    assert_eq!(spool.stats().quarantined, 0);
+    assert_eq!(spool.stats().corrupt, 0);
 }
 
 #[tokio::test]
@@ -178,7 +178,7 @@ async fn an_unfinished_write_is_removed_and_counted() {
             let (spool, recovered) = open(&fs);
             let report = recovered.report();
             assert_eq!(report.torn_tails, u64::from(end > start), "at {end}");
-            assert_eq!(report.quarantined, 0);
+            assert_eq!(report.corrupt, 0);
             assert_eq!(recovered_ids(recovered), ids[..2]);
             spool.close().await.unwrap();
             let (_, recovered) = open(&fs.kill());
@@ -203,13 +203,13 @@ async fn an_unfinished_write_does_not_prevent_a_start_on_a_full_disk() {
 }
 
 #[tokio::test]
-async fn a_segment_with_a_damaged_header_is_quarantined() {
+async fn a_segment_with_a_damaged_header_is_set_aside() {
     let (fs, _) = three().await;
     fs.damage(&segments(&fs)[0], |content| content[..4096].fill(0));
     let (spool, recovered) = open(&fs);
-    assert_eq!(recovered.report().quarantined, 1);
+    assert_eq!(recovered.report().corrupt, 1);
     assert_eq!(recovered_ids(recovered), []);
-    assert_eq!(spool.stats().quarantined, 1);
+    assert_eq!(spool.stats().corrupt, 1);
     put(&spool, &["a@one.test"], b"new").await.unwrap();
 }
 

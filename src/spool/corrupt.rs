@@ -1,4 +1,4 @@
-//! The quarantine: damaged records, kept for the operator.
+//! The folder `corrupt`, as in Postfix: damaged records, kept for the operator.
 
 use std::collections::BTreeSet;
 use std::io;
@@ -12,10 +12,10 @@ use super::record::{EntryChange, RemovalReason};
 use super::requests::Request;
 use super::shared::{Shared, write_file};
 
-/// The maximum number of bytes that are quarantined of a damaged record of unknown size.
+/// The maximum number of bytes that are set aside of a damaged record of unknown size.
 pub(super) const UNSIZED_BYTES_MAX: u32 = 1024 * 1024;
 
-/// Copies the remains of a damaged entry to the quarantine, and removes the entry from the queue.
+/// Moves the remains of a damaged entry from the queue to the folder `corrupt`.
 pub(super) fn set_aside(shared: &Shared, id: EntryId) -> io::Result<()> {
     let (home, size, parts) = {
         let index = shared.index.lock();
@@ -32,13 +32,13 @@ pub(super) fn set_aside(shared: &Shared, id: EntryId) -> io::Result<()> {
         kept.extend(read_raw(shared, at, part.size)?);
         segments.insert(part.segment);
     }
-    save_record(shared.fs.as_ref(), &shared.quarantine_dir(), &id.to_string(), &kept)?;
-    let count = names(shared.fs.as_ref(), &shared.quarantine_dir())?.len();
-    shared.quarantined.store(count as u64, Ordering::Relaxed);
+    save_record(shared.fs.as_ref(), &shared.corrupt_dir(), &id.to_string(), &kept)?;
+    let count = names(shared.fs.as_ref(), &shared.corrupt_dir())?.len();
+    shared.corrupt.store(count as u64, Ordering::Relaxed);
     shared.count_damage();
     tracing::error!(%id, ?segments, offset = home.offset,
-        "entry is damaged on disk; it was set aside in the quarantine");
-    let change = EntryChange::Removal(RemovalReason::Quarantined);
+        "entry is damaged on disk; it was set aside in the folder `corrupt`");
+    let change = EntryChange::Removal(RemovalReason::Corrupt);
     shared.queue.push(Request::Change { id, change });
     Ok(())
 }
@@ -64,7 +64,7 @@ fn read_raw(shared: &Shared, at: Location, guess: u32) -> io::Result<Vec<u8>> {
     Ok(bytes)
 }
 
-/// Writes a file to the quarantine and syncs it.
+/// Writes a file to the folder `corrupt` and syncs it.
 pub(super) fn save_record(
     fs: &dyn SpoolFs,
     dir: &Path,
@@ -74,7 +74,7 @@ pub(super) fn save_record(
     write_file(fs, &dir.join(format!("{name}.rec")), bytes)
 }
 
-/// Returns the names of the records in the quarantine. A message is named by its queue ID.
+/// Returns the names of the records in the folder `corrupt`. A message is named by its queue ID.
 pub(super) fn names(fs: &dyn SpoolFs, dir: &Path) -> io::Result<Vec<String>> {
     let names = fs.list(dir)?.into_iter();
     Ok(names.filter_map(|name| name.strip_suffix(".rec").map(str::to_owned)).collect())

@@ -10,6 +10,7 @@ mod tests;
 
 use std::cmp::Reverse;
 use std::net::IpAddr;
+use std::sync::Arc;
 
 use mxfleet_base::smtp::{Address, Recipient, ReversePath};
 use mxfleet_cluster::{OwnerId, Person, UnixTime};
@@ -21,8 +22,8 @@ pub(crate) use budget::select_evictions;
 
 use crate::matcher::Matcher;
 
-/// A recipient counts as at least this many bytes, so that the budget also bounds memory.
-const RECIPIENT_BYTES_MIN: u64 = 16 << 10;
+/// The charge for a kept recipient besides its texts: its records on disk and its row in memory.
+const ROW_BYTES: u64 = 1024;
 /// The most rows in a summary of kept mail, which fill one page.
 const ROWS_MAX: usize = 25;
 
@@ -34,13 +35,19 @@ pub(crate) struct KeptRecipient {
     pub(crate) index: u32,
     pub(crate) to: Recipient,
     pub(crate) failed_at: UnixTime,
-    /// The recipient's share of the message's size, which counts toward the budget.
+    /// The recipient's share of the space that the message takes, which counts toward the budget.
     bytes: u64,
+    reply: String,
+    message: Arc<KeptMessage>,
+}
+
+/// What the kept recipients of one message have in common.
+#[derive(Debug, Default)]
+struct KeptMessage {
     from: ReversePath,
     /// The From field in the header of the message.
     author: Option<String>,
     client: Option<IpAddr>,
-    reply: String,
 }
 
 impl KeptRecipient {
@@ -51,7 +58,12 @@ impl KeptRecipient {
         let kept = all.filter(|(_, (_, state))| {
             state.outcome.is_some_and(Outcome::is_kept) && message.hold.is_ours()
         });
-        let count = kept.clone().count() as u64;
+        let (count, bytes) = (kept.clone().count() as u64, stored_bytes(message));
+        let common = Arc::new(KeptMessage {
+            from: envelope.mail_from.clone(),
+            author: envelope.origin.from.clone(),
+            client: envelope.origin.ip,
+        });
         let rows = kept.map(|(index, (to, state))| Self {
             id: message.id,
             index,
@@ -62,21 +74,28 @@ impl KeptRecipient {
             // `now` is the default and the upper bound: an update that is not written yet has no
             // time, and a clock may have been ahead.
             failed_at: state.at_us.filter(|at| *at > 0).map_or(now, UnixTime::from_us).min(now),
-            bytes: (message.bytes / count).max(RECIPIENT_BYTES_MIN),
-            from: envelope.mail_from.clone(),
-            author: envelope.origin.from.clone(),
-            client: envelope.origin.ip,
+            bytes: bytes / count + ROW_BYTES,
             reply: state.last_reply.clone().unwrap_or_default(),
+            message: Arc::clone(&common),
         });
         rows.collect()
     }
 
     /// Returns whether `person` is the envelope sender, the author or the recipient.
     pub(crate) fn concerns(&self, person: &Person) -> bool {
-        let mut addresses = self.from.iter().chain([&self.to.address, self.to.given_address()]);
+        let KeptMessage { from, author, .. } = &*self.message;
+        let mut addresses = from.iter().chain([&self.to.address, self.to.given_address()]);
         addresses.any(|address| person.has_address(address.as_str()))
-            || self.author.as_ref().is_some_and(|field| person.is_named_in(field))
+            || author.as_ref().is_some_and(|field| person.is_named_in(field))
     }
+}
+
+/// Returns the size of a message's text, envelope and replies, all of which stay on disk as long as
+/// one recipient is kept.
+fn stored_bytes(message: &Message) -> u64 {
+    let envelope = serde_json::to_vec(&message.envelope).map_or(0, |json| json.len());
+    let replies = message.states.iter().flat_map(|state| &state.last_reply).map(String::len);
+    message.bytes + (envelope + replies.sum::<usize>()) as u64
 }
 
 /// Conditions for kept mail, which must all hold. The default selects everything.
@@ -97,7 +116,7 @@ impl KeptFilter {
         (self.ids.is_empty() || self.ids.contains(&kept.id))
             && (self.owner.is_none() || self.owner == kept.to.owner)
             && self.since.is_none_or(|since| kept.failed_at >= since)
-            && self.matcher.includes_origin(kept.from.as_ref(), kept.client)
+            && self.matcher.includes_origin(kept.message.from.as_ref(), kept.message.client)
             && self.matcher.includes_recipient(&kept.to, || kept.to.destination())
     }
 }
@@ -139,7 +158,7 @@ impl KeptSummary {
         kept.sort_by_key(|row| (row.to.is_unknown, Reverse(row.failed_at)));
         let first = kept.iter().take(ROWS_MAX).map(|row| KeptRow {
             id: row.id.to_string(),
-            from: row.from.as_ref().map(Address::to_string).unwrap_or_default(),
+            from: row.message.from.as_ref().map(Address::to_string).unwrap_or_default(),
             to: row.to.address.to_string(),
             is_known: !row.to.is_unknown,
             bounced: row.to.has_bounced,

@@ -17,10 +17,8 @@ fn survivors<const N: usize>(groups: [(u64, bool, usize, u64); N]) -> [usize; N]
             to: Recipient { owner: OwnerId::new(owner), is_unknown, ..to },
             failed_at: UnixTime::from_ms(index.into()),
             bytes,
-            from: None,
-            author: None,
-            client: None,
             reply: String::new(),
+            message: Arc::default(),
         };
         all.extend(vec![row; count]);
     }

@@ -115,7 +115,7 @@ fn a_customer_reaches_only_its_own_recipients_of_a_message() {
 
 #[test]
 fn kept_mail_is_displaced_erased_or_expires() {
-    let limits = vec![("kept_bytes_max", "40000".to_owned())];
+    let limits = vec![("kept_bytes_max", "6000".to_owned())];
     let (node, (sink, _)) = (Node::with(&Setup { limits, ..Setup::default() }), server());
     node.serve("acme.test", &sink.route());
     let [oldest, _, newest] =

@@ -15,7 +15,7 @@ use rustls::ServerConfig;
 use rustls::pki_types::{CertificateDer, PrivateKeyDer};
 use tokio_rustls::TlsAcceptor;
 
-use crate::smtp::{Address, BodyType, Envelope, Origin, Recipient};
+use crate::smtp::{Address, Envelope, Origin, Recipient};
 use crate::system::clock::wall_time;
 
 /// A PEM file with a root certificate that has signed nothing. Tests trust it instead of the
@@ -29,23 +29,13 @@ pub fn envelope(recipients: &[&str]) -> Envelope {
     Envelope {
         mail_from: Some(Address::parse("sender@example.test", false).unwrap()),
         recipients: recipients.iter().map(recipient).collect(),
-        body: BodyType::SevenBit,
-        smtputf8: false,
-        ret: None,
-        envid: None,
-        authentication: None,
-        generated: None,
-        is_notification: false,
-        requeued_from: None,
-        migration: None,
-        filter_fields: String::new(),
-        insertions: Vec::new(),
         origin: Origin {
             ip: None,
             helo: "client.example.test".to_owned(),
             received_at_us: 0,
             ..Origin::default()
         },
+        ..Envelope::default()
     }
 }
 

@@ -10,7 +10,7 @@ use mxfleet_base::smtp::command;
 use mxfleet_base::smtp::dots::{Framing, TextScanner};
 use mxfleet_base::smtp::envelope::Origin;
 use mxfleet_base::smtp::parse::ReplyParser;
-use mxfleet_base::smtp::{Address, BodyType, Envelope, Recipient};
+use mxfleet_base::smtp::{Address, Envelope, Recipient};
 use mxfleet_delivery::verdict::classify_dsn;
 use mxfleet_inbound::session::{Framed, LineReader, Normalizer, OwnFields};
 use mxfleet_reports::bounce::verp::VerpToken;
@@ -212,25 +212,14 @@ async fn base() -> Base {
 fn envelope() -> Envelope {
     let address = Address::parse("user@acme.test", false).expect("an address");
     Envelope {
-        mail_from: None,
         recipients: vec![Recipient::new(address)],
-        body: BodyType::SevenBit,
-        smtputf8: false,
-        ret: None,
-        envid: None,
-        authentication: None,
-        generated: None,
-        is_notification: false,
-        requeued_from: None,
-        migration: None,
-        filter_fields: String::new(),
-        insertions: Vec::new(),
         origin: Origin {
             ip: None,
             helo: "client.test".into(),
             received_at_us: 1_780_000_000_000_000,
             ..Origin::default()
         },
+        ..Envelope::default()
     }
 }
 

@@ -18,7 +18,7 @@ pub const SPAM_FLAG: &str = "X-Spam-Flag: YES\r\n";
 
 /// The sender, recipients and SMTP parameters of a message, with what this relay has recorded about
 /// it.
-#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Envelope {
     /// The sender from MAIL FROM, or `None` for the null reverse-path `<>`.
     pub mail_from: ReversePath,
@@ -111,20 +111,11 @@ impl Envelope {
             ..Recipient::new(address.clone())
         });
         Self {
-            mail_from: None,
             recipients: to.collect(),
             body: if is_ascii { BodyType::SevenBit } else { BodyType::EightBitMime },
             smtputf8,
-            ret: None,
-            envid: None,
-            authentication: None,
-            generated: None,
-            is_notification: false,
-            requeued_from: None,
-            migration: None,
-            filter_fields: String::new(),
-            insertions: Vec::new(),
             origin: Origin { helo: host.to_owned(), received_at_us, ..Origin::default() },
+            ..Self::default()
         }
     }
 
@@ -145,22 +136,7 @@ impl Envelope {
     /// Creates the envelope of a callout, which verifies `recipient` without sending a message.
     pub fn for_callout(recipient: &Address) -> Self {
         let recipient = Recipient::new(recipient.clone());
-        Self {
-            mail_from: None,
-            recipients: vec![recipient],
-            body: BodyType::default(),
-            smtputf8: false,
-            ret: None,
-            envid: None,
-            authentication: None,
-            generated: None,
-            is_notification: false,
-            requeued_from: None,
-            migration: None,
-            filter_fields: String::new(),
-            insertions: Vec::new(),
-            origin: Origin::default(),
-        }
+        Self { recipients: vec![recipient], ..Self::default() }
     }
 
     /// Returns whether the message is not marked as spam, and is either authenticated or was not

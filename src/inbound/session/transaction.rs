@@ -162,12 +162,6 @@ impl IncomingEnvelope {
             ret: parameters.ret,
             envid: parameters.envid,
             authentication,
-            generated: None,
-            is_notification: false,
-            requeued_from: None,
-            migration: None,
-            filter_fields: String::new(),
-            insertions: Vec::new(),
             origin: Origin {
                 ip: Some(self.ip),
                 name: None,
@@ -178,6 +172,7 @@ impl IncomingEnvelope {
                 message_id: fields.message_id,
                 from: fields.from,
             },
+            ..Envelope::default()
         }
     }
 }

@@ -16,7 +16,7 @@ use std::time::{Duration, Instant};
 
 use mxfleet_base::config::Limits;
 use mxfleet_base::smtp::envelope::Origin;
-use mxfleet_base::smtp::{Address, BodyType, Envelope, Recipient};
+use mxfleet_base::smtp::{Address, Envelope, Recipient};
 use mxfleet_base::telemetry::metrics::METRICS;
 use mxfleet_spool::{
     EntryId, MessageCopy, OsFs, Outcome, Ownership, RecipientState, Recovered, Spool, SpoolConfig,
@@ -88,23 +88,13 @@ fn envelope(number: u64) -> Envelope {
         recipients: vec![Recipient::new(
             Address::parse(&format!("user{number}@d{}.test", number % 1000), false).unwrap(),
         )],
-        body: BodyType::SevenBit,
-        smtputf8: false,
-        ret: None,
-        envid: None,
-        authentication: None,
-        generated: None,
-        is_notification: false,
-        requeued_from: None,
-        migration: None,
-        filter_fields: String::new(),
-        insertions: Vec::new(),
         origin: Origin {
             ip: Some("192.0.2.1".parse().unwrap()),
             helo: "client.elsewhere.test".into(),
             received_at_us: 1_780_000_000_000_000,
             ..Origin::default()
         },
+        ..Envelope::default()
     }
 }
 

@@ -49,22 +49,13 @@ pub(super) fn envelope(recipients: &[&str]) -> Envelope {
             .map(|address| Recipient::new(Address::parse(address, false).unwrap()))
             .collect(),
         body: BodyType::EightBitMime,
-        smtputf8: false,
-        ret: None,
-        envid: None,
-        authentication: None,
-        generated: None,
-        is_notification: false,
-        requeued_from: None,
-        migration: None,
-        filter_fields: String::new(),
-        insertions: Vec::new(),
         origin: Origin {
             ip: Some("192.0.2.1".parse().unwrap()),
             helo: "client.test".into(),
             received_at_us: 1_780_000_000_000_000,
             ..Origin::default()
         },
+        ..Envelope::default()
     }
 }
 

@@ -38,7 +38,7 @@ pub(super) fn run(call: QueuesCall, client: &AdminClient, output: Output) -> any
         }
         QueueCall::Kept(_) => return write_json(&read::<KeptSummary>(client, call)?.result),
         QueueCall::Retry(selection) if selection.conditions.failed => {
-            ("queued again", "their domain has left their customer")
+            ("queued again", "queued again too often, or their domain has left their customer")
         }
         QueueCall::Show { .. } => return show(&client.call(&Call::Queues(call))?, output),
         QueueCall::Retry(_) => ("scheduled for delivery now", "held, release them first"),

@@ -79,6 +79,8 @@ async fn change<F: Future<Output = Result<bool, OperateError>>>(
             match result {
                 Ok(has_changed) => counts.count(has_changed),
                 Err(OperateError::Running(_)) => counts.busy += 1,
+                Err(OperateError::Refused(..)) if filter.ids.is_empty() => counts.count(false),
+                Err(error @ OperateError::Refused(..)) => return Err(error.into()),
                 // A concurrent request has already removed the message.
                 Err(OperateError::NotFound(_)) => {}
                 Err(error) if error.is_skippable() && filter.ids.is_empty() => {}

@@ -187,7 +187,9 @@ impl From<OperateError> for ApiError {
     fn from(error: OperateError) -> Self {
         let kind = match error {
             OperateError::NotFound(_) => ErrorKind::NotFound,
-            OperateError::Running(_) | OperateError::InTransfer(_) => ErrorKind::Conflict,
+            OperateError::Running(_) | OperateError::InTransfer(_) | OperateError::Refused(..) => {
+                ErrorKind::Conflict
+            }
             OperateError::Unreadable(_)
             | OperateError::NotReported(..)
             | OperateError::NotStored(_)

@@ -95,7 +95,8 @@ pub enum QueueCall {
     /// Attempt delivery now
     #[command(
         after_help = "With --failed, each message is queued again under a new ID. If it fails \
-        again, it is kept again, and its sender is not notified.\n\n\
+        again, it is kept again, and its sender is not notified. After three times, it must \
+        wait longer each time, unless you name its ID.\n\n\
         Example: mxfleet queue retry --failed --domain acme.test --since 3h"
     )]
     Retry(Selection),
@@ -318,7 +319,8 @@ pub struct QueueChanged {
     /// The number of messages that changed.
     pub changed: u64,
     /// The number of messages that already were in the requested state, or are held. For kept mail,
-    /// the number of messages whose domain no longer belongs to the same customer.
+    /// the number of messages whose domain no longer belongs to the same customer, or that an
+    /// operator must name by their queue IDs.
     pub unchanged: u64,
     /// The number of messages that could not be changed because a delivery attempt or transfer is
     /// in progress.

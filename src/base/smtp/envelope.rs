@@ -51,6 +51,9 @@ pub struct Envelope {
     /// recipients had in that message.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub requeued_from: Option<Box<(String, Vec<u32>)>>,
+    /// How often the text has been requeued.
+    #[serde(default)]
+    pub requeues: u8,
     /// The migration that this notification announces, if any. The fleet records the delivery
     /// results of such mail.
     #[serde(default, skip_serializing_if = "Option::is_none")]

@@ -112,6 +112,11 @@ pub struct KeptFilter {
 }
 
 impl KeptFilter {
+    /// Returns whether an operator, not a customer, has selected the messages one by one.
+    pub(crate) fn is_explicit(&self) -> bool {
+        self.owner.is_none() && !self.ids.is_empty()
+    }
+
     pub(crate) fn matches(&self, kept: &KeptRecipient) -> bool {
         (self.ids.is_empty() || self.ids.contains(&kept.id))
             && (self.owner.is_none() || self.owner == kept.to.owner)

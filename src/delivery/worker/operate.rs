@@ -37,6 +37,9 @@ pub enum OperateError {
          with the fleet; try again later"
     )]
     InTransfer(EntryId),
+    /// A rule forbids this request for the kept message, for the given reason.
+    #[error("message {0} {1}")]
+    Refused(EntryId, String),
     /// The message cannot be read from the spool.
     #[error(transparent)]
     Unreadable(#[from] ReadError),
@@ -60,6 +63,7 @@ impl OperateError {
             Self::Unreadable(error) => error.is_damage(),
             Self::Running(_)
             | Self::InTransfer(_)
+            | Self::Refused(..)
             | Self::NotReported(..)
             | Self::NotStored(_)
             | Self::Stopping => false,

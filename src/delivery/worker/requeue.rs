@@ -5,16 +5,24 @@
 //!
 //! **Invariant:** the new message is on stable storage before the kept one is released.
 
+use std::time::Duration;
+
 use mxfleet_base::smtp::{Enhanced, Envelope, Notify, Recipient};
-use mxfleet_base::system::clock::{wall_time, wall_us};
+use mxfleet_base::system::clock::{format_time, wall_time, wall_us};
 use mxfleet_base::telemetry::delivery_log::Status;
-use mxfleet_cluster::spawn_blocking;
+use mxfleet_cluster::{UnixTime, spawn_blocking};
 use mxfleet_spool::{EntryId, Message, Queued, SpoolError};
 
 use super::kept::KeptMailState;
 use super::operate::REMOVED_BY_OPERATOR;
 use super::{OperateError, QueueManager};
 use crate::kept::{KeptFilter, KeptRecipient};
+
+/// How often a text can be requeued without a pause, which is enough to try out a repair.
+const PROMPT_REQUEUES_MAX: u8 = 3;
+/// The pause before the next requeue. It doubles each time, so that requests of a few bytes cannot
+/// make the hosts write and copy the same mail without end.
+const FIRST_PAUSE: Duration = Duration::from_mins(10);
 
 /// The exclusive right to change a kept message, so that two requests cannot both queue it.
 struct KeptMessageGuard<'a>(&'a KeptMailState, EntryId);
@@ -42,7 +50,8 @@ impl QueueManager {
     ///
     /// # Errors
     /// Fails if the message is not kept for a matching recipient, is being changed by another
-    /// request, or cannot be read or stored.
+    /// request, or cannot be read or stored. Returns [`OperateError::Refused`] if it was requeued
+    /// too often, unless an operator names it.
     pub async fn requeue(
         &self,
         id: EntryId,
@@ -53,6 +62,9 @@ impl QueueManager {
         rows.retain(|row| row.to.destination().row(&self.state()).is_some());
         if rows.is_empty() {
             return Ok(false);
+        }
+        if !filter.is_explicit() {
+            check_unattended(&message, wall_time())?;
         }
         let queued = self.store_again(&message, &rows).await?;
         self.engine.parts.log.operator_action(Some(&id.to_string()), "requeued", by);
@@ -118,6 +130,7 @@ impl QueueManager {
         let mut envelope = Envelope {
             recipients: rows.iter().map(silent).collect(),
             requeued_from: Some(Box::new((message.id.to_string(), indexes))),
+            requeues: message.envelope.requeues.saturating_add(1),
             ..Envelope::clone(&message.envelope)
         };
         envelope.origin.received_at_us = wall_us();
@@ -130,4 +143,17 @@ impl QueueManager {
             self.spool().release_kept(row.id, row.index);
         }
     }
+}
+
+/// Checks that a message may be requeued without an operator who names it.
+fn check_unattended(message: &Message, now: UnixTime) -> Result<(), OperateError> {
+    let requeues = message.envelope.requeues;
+    let Some(pauses) = requeues.checked_sub(PROMPT_REQUEUES_MAX) else { return Ok(()) };
+    let pause = FIRST_PAUSE.saturating_mul(2_u32.saturating_pow(pauses.into()));
+    let allowed_at = UnixTime::from_us(message.received_at_us) + pause;
+    if now >= allowed_at {
+        return Ok(());
+    }
+    let why = format!("has failed again {requeues} times; try after {}", format_time(allowed_at));
+    Err(OperateError::Refused(message.id, why))
 }

@@ -96,8 +96,8 @@ impl KeptForm {
         let words = html! {
             "Queued again: " (pluralize(count, "message")) ". Mail that fails again returns to this list."
             @if self.partly {
-                " Some mail may not be queued yet: a host was busy or did not answer, or a domain \
-                 was removed. Check this list again in a few minutes."
+                " Some mail may not be queued: a host was busy or did not answer, a domain was \
+                 removed, or the mail has failed several times and must wait. Try again later."
             }
         };
         alert(if self.partly { Level::Reduced } else { Level::Good }, &words)

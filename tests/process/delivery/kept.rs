@@ -114,6 +114,21 @@ fn a_customer_reaches_only_its_own_recipients_of_a_message() {
 }
 
 #[test]
+fn mail_that_keeps_failing_must_wait_unless_an_operator_names_it() {
+    let (node, (sink, _)) = (Node::start(), server());
+    node.serve("acme.test", &sink.route());
+    fail(&node, &["guess@acme.test"], TEXT);
+    for changed in [1, 1, 1, 0] {
+        assert_eq!(node.json(&["queue", "retry", "--failed"])["changed"], changed);
+        eventually("the next failure", SOON, || kept(&node, &[]).len() == 1);
+    }
+    let (id, link) = (kept(&node, &[]).remove(0), node.json(&["customer", "link", "acme"]));
+    let page = format!("{}/mail/failures", link["link"].as_str().unwrap());
+    assert_eq!(post(&node, &page, &format!("id={id}")).0, 409);
+    assert_eq!(node.json(&["queue", "retry", "--failed", &id])["changed"], 1);
+}
+
+#[test]
 fn kept_mail_is_displaced_erased_or_expires() {
     let limits = vec![("kept_bytes_max", "6000".to_owned())];
     let (node, (sink, _)) = (Node::with(&Setup { limits, ..Setup::default() }), server());

@@ -31,7 +31,8 @@ pub(super) fn run(call: &TraceCall, client: &AdminClient, output: Output) -> any
         }
         Output::Table if found.rows.is_empty() => {}
         Output::Table => {
-            let header = ["RECEIVED", "HOST", "ID", "FROM", "TO", "STATUS", "LAST REPLY"];
+            let header =
+                ["RECEIVED", "HOST", "ID", "CLIENT", "FROM", "TO", "STATUS", "SCORE", "LAST REPLY"];
             output.print(&found.rows, &header, |rows| rows.iter().map(cells).collect())?;
         }
     }
@@ -58,13 +59,19 @@ fn cells(found: &OnHost<TraceRow>) -> Vec<String> {
         format_time_us(row.at_us),
         found.host.clone(),
         or_dash(row.id.as_ref()),
+        row.client.map_or("-".to_owned(), |client| client.to_string()),
         match row.from.as_str() {
             "" => "<>".to_owned(),
             "*" => "several senders".to_owned(),
             from => from.to_owned(),
         },
         to,
-        if row.is_held { "held" } else { row.status.as_str() }.to_owned(),
+        match (row.is_held, row.is_spam) {
+            (true, _) => "held".to_owned(),
+            (false, true) => format!("{} (spam)", row.status.as_str()),
+            (false, false) => row.status.as_str().to_owned(),
+        },
+        row.score.map_or("-".to_owned(), |score| format!("{score:.1}")),
         row.reply.as_deref().map_or("-".to_owned(), |reply| ellipsize(reply, REPLY_CHARS_MAX)),
     ]
 }

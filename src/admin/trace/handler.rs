@@ -58,7 +58,7 @@ pub enum Subject {
 }
 
 /// A host's answer to a `TraceQuery`.
-#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
 pub enum TraceAnswer {
     /// Answers a search with the matching rows.
@@ -68,7 +68,7 @@ pub enum TraceAnswer {
 }
 
 /// All that a host knows about a message.
-#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
+#[derive(Debug, Clone, PartialEq, Serialize, Deserialize, JsonSchema)]
 pub struct KnownMessage {
     /// The recorded events of the message on this host.
     pub history: MessageHistory,

@@ -145,6 +145,8 @@ mod tests {
             is_queued: false,
             is_held: false,
             size: None,
+            score: None,
+            is_spam: false,
             possible_duplicate: None,
         }
     }

@@ -86,7 +86,7 @@ fn default_limit() -> usize {
 }
 
 /// The combined result of a trace search on all hosts.
-#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
+#[derive(Debug, Clone, Default, PartialEq, Serialize, Deserialize, JsonSchema)]
 pub struct FleetTrace {
     /// The matching messages and rejections, newest first. In a search for a full sender address,
     /// rows that combine the rejections of several senders in that domain come last.

@@ -166,6 +166,9 @@ fn describe_acceptance(host: &str, message: &MessageHistory) -> Vec<String> {
         let results: Vec<&str> = results.split_whitespace().collect();
         text.push(format!("Its authentication results are: {}.", results.join(" ")));
     }
+    if let Some(score) = message.score {
+        text.push(format!("Its spam score is {score:.1}."));
+    }
     if !message.filters.is_empty() {
         text.push(format!("Filters reported: {}.", message.filters.join("; ")));
     }
@@ -301,6 +304,7 @@ mod tests {
             message_id: Some("<1@partner.test>".to_owned()),
             authentication: None,
             filters: vec!["Yes, score=7.5, Rspamd".to_owned()],
+            score: Some(7.5),
             recipients: vec![RecipientHistory {
                 owner: None,
                 address,
@@ -351,6 +355,7 @@ mod tests {
                 "It was sent by mail.partner.test [192.0.2.9], encrypted with TLSv1.3.",
                 "Its From field is Carol <carol@partner.test>.",
                 "Its Message-ID is <1@partner.test>.",
+                "Its spam score is 7.5.",
                 "Filters reported: Yes, score=7.5, Rspamd.",
             ]
         );

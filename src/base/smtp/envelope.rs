@@ -18,7 +18,7 @@ pub const SPAM_FLAG: &str = "X-Spam-Flag: YES\r\n";
 
 /// The sender, recipients and SMTP parameters of a message, with what this relay has recorded about
 /// it.
-#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Debug, Clone, Default, PartialEq, Serialize, Deserialize)]
 pub struct Envelope {
     /// The sender from MAIL FROM, or `None` for the null reverse-path `<>`.
     pub mail_from: ReversePath,
@@ -61,6 +61,12 @@ pub struct Envelope {
     /// Header fields with which this relay reports the results of filters, each with its CRLF.
     #[serde(default, skip_serializing_if = "String::is_empty")]
     pub filter_fields: String,
+    /// The score that Rspamd has given the message.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub spam_score: Option<f64>,
+    /// Remarks about the filtering of the message, which only the trace shows.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub filter_notes: Vec<String>,
     /// The header fields that filters have added, ordered by their position in the header.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub insertions: Vec<Insertion>,

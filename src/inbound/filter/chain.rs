@@ -226,6 +226,7 @@ impl Chain<'_> {
                     );
                 }
             };
+        self.envelope.spam_score = Some(score);
         breaker.count(match &outcome {
             Ok(SpamStatus::Clean) => CheckResult::Accept,
             Ok(SpamStatus::Spam) => CheckResult::Tag,

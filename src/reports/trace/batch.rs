@@ -14,7 +14,7 @@ use serde::{Deserialize, Serialize};
 
 use super::record::{Notification, Outcome};
 use super::rejections::RejectionRow;
-use super::{days, value};
+use super::{days, findings, value};
 
 /// The trace event for a message that was accepted here or transferred from another host.
 pub(super) struct Accepted {
@@ -70,7 +70,7 @@ pub(super) struct Head {
     pub(super) helo: Option<String>,
     pub(super) tls: Option<String>,
     pub(super) message_id: Option<String>,
-    /// The header fields that the relay added to the message.
+    /// The header fields that the relay added to the message, and what its filters have found.
     pub(super) fields: Option<String>,
     pub(super) to: Vec<To>,
 }
@@ -109,7 +109,7 @@ impl Head {
             helo: origin.ip.map(|_| origin.helo.clone()),
             tls: origin.tls.clone(),
             message_id: origin.message_id.clone(),
-            fields: Some(envelope.added_fields()).filter(|fields| !fields.is_empty()),
+            fields: Some(findings::encode(envelope)).filter(|fields| !fields.is_empty()),
             to: recipients.iter().map(to).collect(),
         }
     }

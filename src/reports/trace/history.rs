@@ -8,7 +8,7 @@ use mxfleet_spool::EntryId;
 use rusqlite::{Connection, OptionalExtension as _, Row, params};
 
 use super::record::{MessageHistory, Outcome, PastAttempt, RecipientHistory};
-use super::{days, notifications, search, value};
+use super::{days, findings, notifications, search, value};
 
 const LOCATE: &str = "SELECT id FROM message WHERE (id = ? AND queue_id IS NULL) OR queue_id = ?";
 const MESSAGE: &str = "SELECT s.value, m.client, h.value, t.value, m.bytes, m.message_id, \
@@ -48,21 +48,10 @@ pub(super) fn locate(dir: &Path, id: EntryId) -> io::Result<Option<EntryId>> {
     Ok(None)
 }
 
-/// Extracts `Authentication-Results` and the filters' `X-Spam-Status` values from the added header
-/// fields.
-fn parse_added_fields(added: &str) -> (Option<String>, Vec<String>) {
-    let unfolded = added.replace("\r\n\t", " ").replace("\r\n ", " ");
-    let with = |name: &str| -> Vec<String> {
-        unfolded.lines().filter_map(|line| line.strip_prefix(name)).map(str::to_owned).collect()
-    };
-    (with("Authentication-Results: ").into_iter().next(), with("X-Spam-Status: "))
-}
-
 fn read(db: &Connection, key: EntryId, id: EntryId) -> rusqlite::Result<Option<MessageHistory>> {
     let (start_us, row) = (days::day_start(key.micros()), days::row_id(key));
     let message = |found: &Row<'_>| {
-        let added: Option<String> = found.get(6)?;
-        let (authentication, filters) = parse_added_fields(&added.unwrap_or_default());
+        let findings = findings::decode(found.get(6)?);
         Ok(MessageHistory {
             id: id.to_string(),
             at_us: key.micros(),
@@ -73,8 +62,9 @@ fn read(db: &Connection, key: EntryId, id: EntryId) -> rusqlite::Result<Option<M
             tls: found.get(3)?,
             bytes: found.get(4)?,
             message_id: found.get(5)?,
-            authentication,
-            filters,
+            authentication: findings.authentication,
+            filters: findings.remarks,
+            score: findings.score,
             recipients: Vec::new(),
         })
     };

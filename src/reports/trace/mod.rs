@@ -16,6 +16,7 @@ mod day;
 mod days;
 mod dropped;
 mod failures;
+mod findings;
 mod history;
 mod junk;
 mod lines;

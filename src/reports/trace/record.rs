@@ -128,7 +128,7 @@ pub struct Filter {
 }
 
 /// The result of a search on one host.
-#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Debug, Clone, Default, PartialEq, Serialize, Deserialize)]
 pub struct SearchResult {
     /// The matches, newest first. Rejections that match only the sender's domain come last.
     pub rows: Vec<TraceRow>,
@@ -191,7 +191,7 @@ impl SearchResult {
 }
 
 /// One result of a trace search: a message to one recipient, or the rejections of a recipient.
-#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
+#[derive(Debug, Clone, PartialEq, Serialize, Deserialize, JsonSchema)]
 pub struct TraceRow {
     /// When the message was accepted, or the recipient last rejected.
     #[serde(rename = "at", with = "json_time::us")]
@@ -221,6 +221,10 @@ pub struct TraceRow {
     pub client: Option<IpAddr>,
     /// The size of the message in bytes, if it is recorded.
     pub size: Option<u64>,
+    /// The score that Rspamd has given the message.
+    pub score: Option<f64>,
+    /// Whether the message was marked as spam.
+    pub is_spam: bool,
     /// The number of rejections; 1 for a message.
     pub count: u64,
     /// The delivery status notifications about this recipient that were sent or suppressed.
@@ -247,7 +251,7 @@ impl TraceRow {
         let texts = [&self.to, &self.orig_to, &self.server, &self.reply].into_iter().flatten();
         let replies = self.notifications.iter().map(|notification| &notification.reply);
         // The constant covers field names and numbers, and the factor covers escaped characters.
-        460 + 2 * (self.from.len() + texts.chain(replies).map(String::len).sum::<usize>())
+        500 + 2 * (self.from.len() + texts.chain(replies).map(String::len).sum::<usize>())
     }
 }
 
@@ -269,7 +273,7 @@ pub struct Notification {
 }
 
 /// All that a host knows about a message.
-#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
+#[derive(Debug, Clone, PartialEq, Serialize, Deserialize, JsonSchema)]
 pub struct MessageHistory {
     /// The queue ID of the message.
     pub id: String,
@@ -293,8 +297,10 @@ pub struct MessageHistory {
     pub message_id: Option<String>,
     /// The Authentication-Results field, if SPF and DKIM were verified.
     pub authentication: Option<String>,
-    /// What filters reported, if the message was marked or not checked.
+    /// What filters reported, and which rules about the sender applied or did not.
     pub filters: Vec<String>,
+    /// The score that Rspamd has given the message.
+    pub score: Option<f64>,
     /// The delivery history of each recipient, in the order of the envelope.
     pub recipients: Vec<RecipientHistory>,
 }

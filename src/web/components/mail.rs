@@ -196,13 +196,21 @@ fn table<'a>(link: &'a impl Fn(&TraceRow) -> Option<String>) -> Table<'a, &'a Tr
             html! { @match link(row) { Some(path) => a href=(path) { (to) }, None => (to) } }
         })
         .sortable_by(|a, b| a.to.cmp(&b.to))
-        .column("Sender", |row| html! { (sender_label(&row.from)) })
+        .column("Sender", |row| {
+            html! {
+                (sender_label(&row.from))
+                @if let (Outcome::Rejected, Some(client)) = (row.status, row.client) {
+                    small { "sent by " (client) }
+                }
+            }
+        })
         .sortable_by(|a, b| a.from.cmp(&b.from))
         .column("Received", |row| exact_time(UnixTime::from_us(row.at_us)))
         .sortable_by(|a, b| a.at_us.cmp(&b.at_us))
         .column("Status", |row| {
             html! {
-                @if row.is_held { (status(Level::Planned, "held")) } @else { (outcome(row.status)) }
+                @if row.is_held { (status(Level::Planned, "held")) } @else { (outcome(row)) }
+                @if let Some(score) = row.score { small { (format!("score {score:.1}")) } }
                 @if row.count > 1 { small { (number(row.count)) " times" } }
             }
         })
@@ -229,6 +237,9 @@ pub(super) fn level(outcome: Outcome) -> Level {
     }
 }
 
-fn outcome(outcome: Outcome) -> Markup {
-    status(level(outcome), outcome.as_str())
+fn outcome(row: &TraceRow) -> Markup {
+    match row.status {
+        Outcome::Delivered if row.is_spam => status(Level::Reduced, "delivered as spam"),
+        outcome => status(level(outcome), outcome.as_str()),
+    }
 }

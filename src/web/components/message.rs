@@ -88,6 +88,7 @@ fn details(message: &MessageHistory) -> Markup {
         ("Client", text(&client)),
         ("Encryption", text(&tls)),
         ("Authentication", html! { @for result in results { div { (result.trim()) } } }),
+        ("Spam score", text(&message.score.map(|score| format!("{score:.1}")))),
         ("Filters", html! { @for report in &message.filters { div { (report) } } }),
     ])
 }

@@ -23,7 +23,7 @@ const DAY_S: u64 = 86_400;
 const SUFFIX: &str = ".returns";
 
 /// The record of a VERP delivery, from which a DSN is composed if the message bounces later.
-#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
 pub struct Sent {
     /// The queue ID of the delivered message.
     pub id: EntryId,

@@ -7,7 +7,7 @@ use rusqlite::types::Value;
 use rusqlite::{Connection, Row, params_from_iter};
 
 use super::super::record::{Filter, Outcome, TraceRow};
-use super::super::{days, notifications, value};
+use super::super::{days, findings, notifications, value};
 use super::addresses::{COUNT_MAX, MatchMode, MatchingAddresses};
 use super::sql_list;
 
@@ -135,7 +135,8 @@ impl<'a> Search<'a> {
             "SELECT m.id, s.value, a.value, r.status, iif(r.count, r.last, NULL), w.value, \
              r.reply, m.client, r.number, r.address, o.value, max(r.dsn, ( \
              SELECT ifnull(max(dsn), 0) FROM attempt WHERE message = m.id AND number = r.number)), \
-             m.queue_id, m.bytes FROM {tables} LEFT JOIN address o ON o.id = r.original \
+             m.queue_id, m.bytes, m.authentication FROM {tables} \
+             LEFT JOIN address o ON o.id = r.original \
              JOIN address s ON s.id = m.sender JOIN address a ON a.id = r.address \
              LEFT JOIN address u ON u.id = m.author LEFT JOIN word w ON w.id = r.server \
              WHERE {order} >= ?2 AND {order} <= ?3 AND {key}"
@@ -205,6 +206,7 @@ impl<'a> Search<'a> {
     fn decode_match(&self, row: &Row<'_>) -> rusqlite::Result<Match> {
         let message = row.get(0)?;
         let id = days::key_from_row_id(self.start_us, message);
+        let findings = findings::decode(row.get(14)?);
         let trace_row = TraceRow {
             at_us: id.map_or(0, |id| id.micros()),
             id: row.get::<_, Option<String>>(12)?.or_else(|| id.map(|id| id.to_string())),
@@ -217,6 +219,8 @@ impl<'a> Search<'a> {
             reply: row.get(6)?,
             client: value::decode_ip(row.get(7)?),
             size: row.get(13)?,
+            score: findings.score,
+            is_spam: findings.is_spam,
             count: 1,
             notifications: Vec::new(),
             is_queued: false,

@@ -154,6 +154,8 @@ impl Search<'_> {
             is_queued: false,
             is_held: false,
             size: None,
+            score: None,
+            is_spam: false,
             possible_duplicate: None,
         })
     }

@@ -74,6 +74,12 @@ answers! {
     Replay { envelopes } => Vec<Replayed> = replay(admin, &envelopes).await?;
 }
 
+/// Returns whether the recipient `address` is rejected now, whoever sends the mail.
+pub fn is_rejected(admin: &Admin, address: &str) -> bool {
+    let Ok(address) = Address::parse(address, true) else { return false };
+    matches!(admin.policy.explain(&None, address, wall_time()).decision, Decision::Reject { .. })
+}
+
 /// Explains the reply to RCPT TO for `address`. As in an SMTP session, the addresses are parsed
 /// first, and then the policy decides.
 async fn rcpt(

@@ -146,7 +146,8 @@ fn describe_acceptance(host: &str, message: &MessageHistory) -> Vec<String> {
     };
     let size = message.bytes.map_or(String::new(), |bytes| format!(", {bytes} bytes"));
     let (at, id) = (format_time_us(message.at_us), &message.id);
-    let mut text = vec![format!("On {at}, {host} accepted message {id} {from}{size}.")];
+    let verb = if message.is_rejected() { "received" } else { "accepted" };
+    let mut text = vec![format!("On {at}, {host} {verb} message {id} {from}{size}.")];
     if let Some(client) = message.client {
         let name = message.helo.as_deref().unwrap_or("a client");
         let how = match &message.tls {

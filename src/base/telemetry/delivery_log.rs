@@ -34,7 +34,7 @@ use super::line_writer::LineWriter;
 pub use super::line_writer::Target;
 use super::metrics::METRICS;
 use crate::config::Limits;
-use crate::smtp::{Address, Enhanced, Envelope, FailureKind, RejectionKind, is_unprintable};
+use crate::smtp::{Address, Enhanced, Envelope, FailureKind, RejectionKind, Reply, is_unprintable};
 use crate::system::clock::wall_us;
 
 /// The length at which SMTP replies are truncated in the log.
@@ -163,7 +163,7 @@ impl Attempt<'_> {
     }
 }
 
-/// The log entry for a message that was accepted into the queue.
+/// The log entry for a message whose text was received.
 #[derive(Debug, Clone, Copy)]
 pub struct Acceptance<'a> {
     /// The queue ID that the message was given.
@@ -227,6 +227,8 @@ pub trait Observer: Send + Sync {
     fn attempted(&self, attempt: &Attempt<'_>);
     /// Handles the rejection of a recipient, message or connection.
     fn rejected(&self, rejection: &Rejection<'_>);
+    /// Handles a message that was rejected with `reply` after its text, once for all recipients.
+    fn rejected_message(&self, _message: &Acceptance<'_>, _kind: RejectionKind, _reply: &Reply) {}
     /// Counts a rejection without keeping its details, because its domain has exceeded the budget
     /// of logged rejections.
     fn counted(&self, rejection: &Rejection<'_>);
@@ -375,6 +377,29 @@ impl DeliveryLog {
             Some(postfix) => postfix.rejected(rejection, time),
             None => json::rejected(rejection, time),
         });
+    }
+
+    /// Logs a message that the filter `check` has rejected after its text, with one line for each
+    /// recipient.
+    pub fn rejected_message(&self, message: &Acceptance<'_>, check: &'static str, reply: &Reply) {
+        let Envelope { origin, recipients, .. } = &**message.envelope;
+        let Some(client) = origin.ip else { return };
+        let kind = RejectionKind { name: check, command: "DATA", is_error: false };
+        for observer in &self.observers {
+            observer.rejected_message(message, kind, reply);
+        }
+        for to in recipients {
+            self.rejected(&Rejection {
+                id: Some(message.id),
+                client,
+                helo: Some(&origin.helo),
+                tls: origin.tls.is_some(),
+                kind,
+                addresses: Some((message.from(), to.given_address().as_str())),
+                domain: to.owner.map(|owner| (to.domain_or_wildcard(), owner)),
+                reply: &reply.to_string(),
+            });
+        }
     }
 
     fn log_omitted_rejections(&self, omitted: &OmittedRejections) {

@@ -6,14 +6,15 @@ use futures_util::future::BoxFuture;
 use mxfleet_base::authentication::{Authenticator, Client};
 use mxfleet_base::smtp::canned::{self, Canned};
 use mxfleet_base::smtp::dots::{Framing, Unstuffer};
-use mxfleet_base::smtp::{Authentication, Envelope, Recipient, ReversePath};
+use mxfleet_base::smtp::{Authentication, Recipient};
 use mxfleet_base::system::clock;
 use tokio::time::Instant;
 
 use super::Inbound;
+use super::filtered::FilteredMessage;
 use super::intake::{Draft, Intake};
 use super::original::OriginalText;
-use crate::filter::{ArrivedMessage, Filters, PieceReader, Refusal, RereadableText, Screening};
+use crate::filter::{ArrivedMessage, Filters, PieceReader, RereadableText, Screening};
 use crate::policy::IncomingMessage;
 use crate::session::{IncomingEnvelope, OwnFields, Text};
 
@@ -50,15 +51,6 @@ pub(super) enum NotAccepted {
     Rejected(Canned),
     /// A filter has rejected the message.
     Filtered(Box<FilteredMessage>),
-}
-
-/// A message that a filter has rejected.
-pub(super) struct FilteredMessage {
-    /// The queue ID that the rejected message would have had.
-    pub(super) id: String,
-    pub(super) refusal: Refusal,
-    pub(super) sender: ReversePath,
-    pub(super) recipients: Vec<Recipient>,
 }
 
 impl From<Canned> for NotAccepted {
@@ -205,7 +197,11 @@ impl<D: Draft> Message<D> {
             match filters.check_message(screening, arrived).await {
                 Ok(None) => {}
                 Ok(Some(text)) => draft = replace_text(draft, text).await?,
-                Err(refusal) => return Err(filter_rejection(id, envelope, refusal)),
+                Err(refusal) => {
+                    let filtered =
+                        FilteredMessage { id, envelope, bytes: self.text.bytes(), refusal };
+                    return Err(NotAccepted::Filtered(Box::new(filtered)));
+                }
             }
         }
         let queued = draft.commit(envelope).await.map_err(|_| canned::NOT_STORED)?;
@@ -231,11 +227,6 @@ fn own_fields<I: Intake>(inbound: &Inbound<I>, recipients: &[Recipient]) -> OwnF
     let view = inbound.policy.view();
     let is_filtered = recipients.iter().any(|to| view.is_filtered(to.address.domain()));
     OwnFields::new(view.authserv_ids(), inbound.server.hostname(), is_filtered)
-}
-
-fn filter_rejection(id: String, envelope: Envelope, refusal: Refusal) -> NotAccepted {
-    let Envelope { mail_from: sender, recipients, .. } = envelope;
-    NotAccepted::Filtered(Box::new(FilteredMessage { id, refusal, sender, recipients }))
 }
 
 /// Replaces the text of `draft` with the text that filters have changed.

@@ -6,6 +6,7 @@ mod conversation;
 mod counters;
 mod deadline;
 mod etrn;
+mod filtered;
 mod greeting_pause;
 mod intake;
 mod listener;
@@ -59,7 +60,6 @@ use admission::Ticket;
 use counters::COUNTERS;
 use etrn::Etrn;
 use greeting_pause::PatientClients;
-use message::FilteredMessage;
 use proxy::{Preamble, Proxies};
 use role_quota::RoleQuota;
 use turn::TurnQueues;
@@ -207,29 +207,6 @@ impl<I: Intake> Inbound<I> {
         let refusal =
             self.filters.as_ref()?.ask_milters(screening, link, helo, mail, recipient).await?;
         Some((refusal.reply, refusal.check.into()))
-    }
-
-    /// Logs a message that a filter has rejected, with one line for each recipient.
-    fn log_filtered(&self, session: &Session, filtered: &FilteredMessage) {
-        let Some(log) = &self.log else { return };
-        let FilteredMessage { id, refusal, sender, recipients } = filtered;
-        let from = sender.as_ref().map_or("", Address::as_str);
-        for recipient in recipients {
-            log.rejected(&Rejection {
-                id: Some(id),
-                client: session.ip(),
-                helo: session.helo(),
-                tls: session.is_secured(),
-                kind: RejectionKind {
-                    name: refusal.check.into(),
-                    command: "DATA",
-                    is_error: false,
-                },
-                addresses: Some((from, recipient.given_address().as_str())),
-                domain: recipient.owner.map(|owner| (recipient.domain_or_wildcard(), owner)),
-                reply: &refusal.reply.to_string(),
-            });
-        }
     }
 
     /// Logs the error replies that a connection has collected in `rejections`. Rejections by

@@ -167,8 +167,8 @@ where
                 self.check_end(&step)
             }
             Err(NotAccepted::Filtered(filtered)) => {
-                self.inbound.log_filtered(&self.session, &filtered);
                 let step = self.session.reject_filtered(&filtered.refusal.reply, &mut self.out);
+                inbound.record_filtered(*filtered);
                 self.check_end(&step)
             }
         }

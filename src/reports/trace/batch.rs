@@ -154,6 +154,11 @@ impl Batch {
         change.earlier.extend(earlier);
     }
 
+    pub(super) fn rejected(&mut self, rejected: Accepted) {
+        let change = self.change(rejected.id, &rejected.envelope);
+        (change.accepted, change.results) = (Some(rejected.bytes), rejected.earlier);
+    }
+
     pub(super) fn attempted(&mut self, attempted: Attempted) {
         let Attempted { id, envelope, result } = attempted;
         self.change(id, &envelope).results.push(result);

@@ -19,14 +19,22 @@ const RECORD_BYTES: u64 = 300;
 /// The number of junk records that each customer may have in a day, however many others have.
 const RECORDS_MIN: u64 = 200;
 
+/// A customer's share of junk, or with `None` that of the junk that concerns no customer.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Hash)]
+pub(super) enum Share {
+    Recipients(Option<OwnerId>),
+    /// Messages that were rejected after their text have their own share, so that a dictionary
+    /// attack hides no false positive of a filter.
+    Messages(Option<OwnerId>),
+}
+
 /// The number of junk records of each customer on the current day. A restart resets the counts.
 #[derive(Debug)]
 pub(super) struct JunkShares {
     records_max: u64,
     day_us: u64,
     total: u64,
-    /// The number of junk records by customer; `None` counts the junk that concerns no customer.
-    owners: HashMap<Option<OwnerId>, u64>,
+    owners: HashMap<Share, u64>,
 }
 
 impl JunkShares {
@@ -36,7 +44,7 @@ impl JunkShares {
         Self { records_max, day_us: 0, total: 0, owners: HashMap::new() }
     }
 
-    pub(super) fn has_room(&mut self, owner: Option<OwnerId>, at_us: u64) -> bool {
+    pub(super) fn has_room(&mut self, owner: Share, at_us: u64) -> bool {
         if self.day_us != days::day_start(at_us) {
             (self.day_us, self.total, self.owners) = (days::day_start(at_us), 0, HashMap::new());
         }
@@ -45,7 +53,7 @@ impl JunkShares {
     }
 
     /// Charges `records` junk records to `owner`. Returns `false` instead if its share is used up.
-    pub(super) fn take(&mut self, owner: Option<OwnerId>, records: u64, at_us: u64) -> bool {
+    pub(super) fn take(&mut self, owner: Share, records: u64, at_us: u64) -> bool {
         let has_room = self.has_room(owner, at_us);
         if has_room {
             *self.owners.entry(owner).or_default() += records;
@@ -62,8 +70,11 @@ mod tests {
     #[test]
     fn each_flooded_customer_leaves_room_for_the_next_one() {
         let mut shares = JunkShares::new(2000 * DAILY_SIZE_DIVISOR * RECORD_BYTES);
-        let mut taken =
-            |owner, at_us| (0..5000).filter(|_| shares.take(OwnerId::new(owner), 1, at_us)).count();
+        let mut taken = |owner, at_us| {
+            (0..5000)
+                .filter(|_| shares.take(Share::Recipients(OwnerId::new(owner)), 1, at_us))
+                .count()
+        };
         assert_eq!([1, 2, 3, 4, 5, 1].map(|owner| taken(owner, 0)), [1000, 500, 250, 200, 200, 0]);
         assert_eq!(taken(1, days::DAY_US), 1000);
     }

@@ -40,7 +40,7 @@ use std::sync::Arc;
 use std::sync::mpsc::{self, TrySendError};
 use std::time::Duration;
 
-use mxfleet_base::smtp::{Address, Enhanced, Envelope};
+use mxfleet_base::smtp::{Address, Enhanced, Envelope, RejectionKind, Reply};
 use mxfleet_base::system::clock::wall_us;
 use mxfleet_base::telemetry::delivery_log::{
     Acceptance, Attempt, EarlierResult, Observer, Rejection,
@@ -112,6 +112,8 @@ pub struct ErasedRecords {
 /// A request to the writing thread.
 enum Request {
     Accepted(Box<Accepted>),
+    /// Like `Accepted`, but the results in `earlier` are this host's own rejections.
+    Rejected(Box<Accepted>),
     Attempted(Box<Attempted>),
     Notified(Box<Notified>),
     /// Like `Notified`, but the message has left the queue, so its key in the trace must be looked
@@ -321,6 +323,28 @@ impl Observer for Trace {
         {
             self.send(Request::Attempted(Box::new(attempted)));
         }
+    }
+
+    fn rejected_message(&self, message: &Acceptance<'_>, kind: RejectionKind, reply: &Reply) {
+        let (Ok(id), envelope, at_us) = (message.id.parse(), message.envelope, wall_us()) else {
+            return;
+        };
+        if !self.rejections.admit_message(&envelope.recipients, kind.name, at_us) {
+            return;
+        }
+        let text = record::truncate_reply(&reply.to_string());
+        let results = (0..).zip(&envelope.recipients).map(|(recipient, _)| AttemptResult {
+            recipient,
+            at_us,
+            outcome: Outcome::Rejected,
+            code: 0,
+            repeated: None,
+            server: None,
+            reply: text.clone(),
+        });
+        let (envelope, earlier) = (Arc::clone(envelope), results.collect());
+        let rejected = Accepted { id, envelope, bytes: message.bytes, earlier };
+        self.send(Request::Rejected(Box::new(rejected)));
     }
 
     fn counted(&self, rejection: &Rejection<'_>) {

@@ -197,7 +197,7 @@ pub struct TraceRow {
     #[serde(rename = "at", with = "json_time::us")]
     #[schemars(with = "Rfc3339")]
     pub at_us: u64,
-    /// The queue ID of the message; `None` if the recipient was rejected.
+    /// The queue ID of the message; `None` if the recipient was rejected before the text.
     pub id: Option<String>,
     /// The sender's address; empty is the null reverse-path. In rejections, `*@partner.test`
     /// stands for several senders in this domain, and `*` for several in any.
@@ -306,6 +306,12 @@ pub struct MessageHistory {
 }
 
 impl MessageHistory {
+    /// Returns whether the message was rejected after its text, and so was never accepted.
+    pub fn is_rejected(&self) -> bool {
+        let mut attempts = self.recipients.iter().flat_map(|recipient| &recipient.attempts);
+        attempts.any(|attempt| attempt.status == Outcome::Rejected)
+    }
+
     /// The time of the first attempt on this host.
     pub fn first_attempt_us(&self) -> Option<u64> {
         let attempts = self.recipients.iter().flat_map(|recipient| &recipient.attempts);

@@ -11,7 +11,7 @@ use mxfleet_cluster::OwnerId;
 use parking_lot::Mutex;
 use serde::{Deserialize, Serialize};
 
-use super::junk::JunkShares;
+use super::junk::{JunkShares, Share};
 use super::record::truncate_reply;
 use super::value;
 
@@ -23,8 +23,8 @@ const CLIENTS_MAX: usize = 50_000;
 /// The placeholder for the sender and the recipient's local part in rejections that were only
 /// counted.
 pub(super) const ANY: &str = "*";
-/// The space that an accepted recipient and its result take in the trace, measured in rejections.
-const RECORDS_PER_GUESS: u64 = 3;
+/// The space that a message to one recipient and its result take in the trace, measured in rejections.
+const RECORDS_PER_MESSAGE: u64 = 3;
 /// The reason shown for guessed recipients that were accepted, failed later, and were only counted.
 const GUESS_REASON: &str =
     "unknown recipients that were accepted, and that their server has rejected";
@@ -95,10 +95,12 @@ impl Pending {
 }
 
 /// Returns the sender and recipient to record for a rejected recipient or a failed TLS handshake.
-/// Other rejections give `None`, and appear only in the delivery log.
+/// Other rejections give `None`: a message has a record of its own, and the rest appear only in the
+/// delivery log.
 fn addresses<'a>(rejection: &Rejection<'a>) -> Option<(&'a str, &'a str)> {
     let is_handshake = rejection.kind == RejectionKind::TLS_HANDSHAKE;
-    rejection.addresses.or(is_handshake.then_some((UNKNOWN_ADDRESS, UNKNOWN_ADDRESS)))
+    let addresses = rejection.addresses.filter(|_| rejection.id.is_none());
+    addresses.or(is_handshake.then_some((UNKNOWN_ADDRESS, UNKNOWN_ADDRESS)))
 }
 
 impl Rejections {
@@ -112,7 +114,8 @@ impl Rejections {
         let Some((from, to)) = addresses(rejection) else { return };
         let (reason, pending) = (rejection.kind.name, &mut *self.0.lock());
         let (client, owner) = (Some(rejection.client), rejection.domain.map(|(_, owner)| owner));
-        let has_room = pending.rows.len() < CLIENTS_MAX && pending.shares.has_room(owner, at_us);
+        let has_room = pending.rows.len() < CLIENTS_MAX
+            && pending.shares.has_room(Share::Recipients(owner), at_us);
         if !has_room {
             return pending.count(None, rejection.domain, reason, at_us);
         }
@@ -131,7 +134,7 @@ impl Rejections {
         if rows.len() >= PER_CLIENT_MAX {
             return pending.count(client, rejection.domain, reason, at_us);
         }
-        pending.shares.take(owner, 1, at_us);
+        pending.shares.take(Share::Recipients(owner), 1, at_us);
         rows.push(RejectionRow {
             client,
             sender: from.to_owned(),
@@ -156,14 +159,15 @@ impl Rejections {
     /// Such a recipient is recorded only with its first result, and not at all if its mailbox does
     /// not exist.
     pub(super) fn is_beyond_share(&self, to: &Recipient, at_us: u64) -> bool {
-        to.is_unknown && !self.0.lock().shares.has_room(to.owner, at_us)
+        to.is_unknown && !self.0.lock().shares.has_room(Share::Recipients(to.owner), at_us)
     }
 
     /// Returns whether the "no such user" failure of `to` should be recorded in full. If the share
     /// of junk is used up, the failure is counted here instead.
     pub(super) fn admit_unknown_user_failure(&self, to: &Recipient, at_us: u64) -> bool {
         let mut pending = self.0.lock();
-        let is_kept = !to.is_unknown || pending.shares.take(to.owner, RECORDS_PER_GUESS, at_us);
+        let is_kept = !to.is_unknown
+            || pending.shares.take(Share::Recipients(to.owner), RECORDS_PER_MESSAGE, at_us);
         if !is_kept {
             pending.count(
                 None,
@@ -171,6 +175,24 @@ impl Rejections {
                 GUESS_REASON,
                 at_us,
             );
+        }
+        is_kept
+    }
+
+    /// Returns whether a message that was rejected after its text should be recorded in full. If no
+    /// customer among the `recipients` has room for it, it is counted here instead.
+    pub(super) fn admit_message(
+        &self,
+        recipients: &[Recipient],
+        reason: &'static str,
+        at_us: u64,
+    ) -> bool {
+        let (mut pending, records) = (self.0.lock(), RECORDS_PER_MESSAGE * recipients.len() as u64);
+        let mut shares = recipients.iter().map(|to| Share::Messages(to.owner));
+        let is_kept = shares.any(|share| pending.shares.take(share, records, at_us));
+        for to in recipients.iter().filter(|_| !is_kept) {
+            let domain = to.owner.map(|owner| (to.domain_or_wildcard(), owner));
+            pending.count(None, domain, reason, at_us);
         }
         is_kept
     }

@@ -111,6 +111,7 @@ impl Writer {
     fn process(&mut self, request: Request, batch: &mut Batch, waiting: &mut FlushWaiters) {
         match request {
             Request::Accepted(accepted) => batch.accepted(*accepted),
+            Request::Rejected(rejected) => batch.rejected(*rejected),
             Request::Attempted(attempted) => batch.attempted(*attempted),
             Request::Notified(notified) => batch.notified.push(*notified),
             Request::Returned(notified) => {

@@ -16,16 +16,17 @@ pub(crate) fn history(found: &FleetTrace) -> Option<Markup> {
     let first = found.histories.first()?;
     let (host, message) =
         (first.row.accepted_by.as_ref().unwrap_or(&first.host), &first.row.history);
+    let verb = if message.is_rejected() { "received" } else { "accepted" };
     let timeline = |events: &[Event]| {
         html! {
             ol .timeline {
                 li {
                     (status_icon(Level::Planned))
                     p {
-                        strong { "accepted" } " "
+                        strong { (verb) } " "
                         span .aside { (exact_time(UnixTime::from_us(message.at_us))) }
                     }
-                    p { (host) " accepted message " (message.id) "." }
+                    p { (host) " " (verb) " message " (message.id) "." }
                 }
                 @for event in events { (timeline_item(event)) }
             }

@@ -6,6 +6,7 @@ use axum::response::{IntoResponse as _, Redirect};
 use axum::routing::{get, post};
 use maud::{Markup, html};
 use mxfleet_admin::call::Call;
+use mxfleet_admin::explain;
 use mxfleet_admin::protocol::ApiError;
 use mxfleet_admin::queue::{FromHosts, QueueCall, QueueChanged, QueuesCall, Selection};
 use mxfleet_admin::trace::{FleetTrace, TraceCall, is_queue_id};
@@ -35,7 +36,7 @@ async fn search(session: Session, Query(form): Query<MailForm>) -> PageResult {
         (heading(&[], "Mail", &tabs("/mail", ALL_MAIL_TAB)))
         (form.render("/mail"))
         @match &found {
-            Ok(found) => (form.results("/mail", found, detail_path)),
+            Ok(found) => (form.results("/mail", found, |row| detail_path(&session, row))),
             Err(error) => (alert(Level::Issue, &html! { (error.error) })),
         }
     };
@@ -72,14 +73,15 @@ pub(super) fn on_all_hosts(call: QueueCall) -> Call {
     Call::Queues(QueuesCall { host: None, call })
 }
 
-/// Returns the path that a search result links to: the message's page, or for a rejection the page
-/// that checks the recipient.
-fn detail_path(row: &TraceRow) -> Option<String> {
-    match (&row.id, &row.to) {
-        (Some(id), _) => Some(format!("/mail/{id}")),
-        (None, Some(to)) => Some(format!("/recipients?address={}", percent_encode(to))),
-        (None, None) => None,
+/// Returns the path that a search result links to: the message's page, or the page that explains
+/// why the recipient is rejected. Other rejections have no page, since it would state that the
+/// recipient is accepted.
+fn detail_path(session: &Session, row: &TraceRow) -> Option<String> {
+    if let Some(id) = &row.id {
+        return Some(format!("/mail/{id}"));
     }
+    let to = row.to.as_ref().filter(|to| explain::is_rejected(&session.admin, to))?;
+    Some(format!("/recipients?address={}", percent_encode(to)))
 }
 
 /// Handles `GET /mail/ID`: shows the history of one message.

@@ -157,10 +157,7 @@ fn matching_rows(
     search: &Search<'_>,
     filter: &Filter,
 ) -> rusqlite::Result<(Vec<TraceRow>, Option<CountedOnly>)> {
-    let mut rows = match filter.status[..] {
-        [Outcome::Rejected] => Vec::new(),
-        _ => search.messages()?,
-    };
+    let mut rows = search.messages()?;
     let mut counted_only = None;
     if filter.message_id.is_none()
         && (filter.status.is_empty() || filter.status.contains(&Outcome::Rejected))

@@ -63,6 +63,8 @@ pub struct Explanation {
     pub recipient: Option<String>,
     /// The route that the mail would take.
     pub route: Option<String>,
+    /// Whether a rule allows the sender or the client, or why it does not apply.
+    pub rule: Option<String>,
     /// The last callout for the recipient.
     pub last_check: Option<CalloutRow>,
 }
@@ -107,19 +109,18 @@ async fn rcpt(
     };
     let found = admin.policy.explain(&sender, address, wall_time());
     let (to, ok) = (&found.recipient, canned::RCPT_OK.to_string());
+    let mut screening = Screening::default();
+    let refusal = filter_refusal(admin, &mut screening, client, &sender, to.given_address()).await;
     let (accepted, check, reply) = match &found.decision {
-        Decision::Accept => {
-            match filter_refusal(admin, client, &sender, to.given_address()).await {
-                None => (true, "all", ok),
-                Some(refusal) => (false, refusal.check.into(), refusal.reply.to_string()),
-            }
-        }
+        Decision::Accept => match refusal {
+            None => (true, "all", ok),
+            Some(refusal) => (false, refusal.check.into(), refusal.reply.to_string()),
+        },
         Decision::Operators => (true, "role_address", ok),
         Decision::OnlyBounces => {
             (true, "return_path", format!("{ok}, but DATA: {}", canned::ONLY_BOUNCES))
         }
-        Decision::Callout => match filter_refusal(admin, client, &sender, to.given_address()).await
-        {
+        Decision::Callout => match refusal {
             Some(refusal) => (false, refusal.check.into(), refusal.reply.to_string()),
             None => match admin.view().domains().options(to.domain_or_wildcard()).outage_recipients
             {
@@ -136,6 +137,7 @@ async fn rcpt(
         domain: found.matched_row().map(|row| row.name.clone()),
         recipient: found.row().map(|_| to.address.mailbox().into_owned()),
         route: found.row().map(|row| row.route.to_string()),
+        rule: screening.rule_note,
         last_check: last_callout(&admin.view(), &to.key()),
     })
 }
@@ -144,13 +146,14 @@ async fn rcpt(
 /// might record the attempt.
 async fn filter_refusal(
     admin: &Admin,
+    screening: &mut Screening,
     client: Option<IpAddr>,
     sender: &ReversePath,
     recipient: &Address,
 ) -> Option<Refusal> {
     let ip = client.unwrap_or(IpAddr::V4(Ipv4Addr::UNSPECIFIED));
     let client = Client { ip, helo: "" };
-    admin.filters.check_recipient(&mut Screening::default(), client, sender, &[], recipient).await
+    admin.filters.check_recipient(screening, client, sender, &[], recipient).await
 }
 
 /// Turns `parsed` into an API error if `text` is not an address at all, which is the operator's

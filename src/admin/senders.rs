@@ -1,7 +1,7 @@
 //! Calls about the fleet's rules for senders and clients.
 
 use clap::Subcommand;
-use mxfleet_cluster::{SenderCommand, SenderRule, State, sender_pattern};
+use mxfleet_cluster::{RuleTable, SenderCommand, SenderRule, SenderRules, State, sender_pattern};
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
@@ -20,6 +20,10 @@ const PATTERNS_HELP: &str = "Patterns:\n  \
     either blocks, the mail is rejected. A domain's own rules come first. To test a rule, run \
     `mxfleet explain rcpt`.";
 
+/// When a rule that allows an address or a domain applies, for commands and pages.
+pub const WHEN_ALLOWED: &str = "An allowed address or domain must pass SPF in MAIL FROM, or SPF or \
+    DKIM in the From field. For a sender with neither, allow the IP address of its server";
+
 /// Calls about the rules for the whole fleet.
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize, JsonSchema, Subcommand)]
 #[serde(tag = "verb", rename_all = "snake_case")]
@@ -32,7 +36,7 @@ pub enum SenderCall {
         patterns: Vec<String>,
     },
     /// Exempt senders or clients from wider rules, DNS lists and Rspamd; for the last two, a sender
-    /// must pass SPF
+    /// must pass SPF, or in the From field SPF or DKIM
     #[command(after_help = PATTERNS_HELP)]
     Allow {
         /// Addresses, domains, networks or names of clients
@@ -76,12 +80,20 @@ pub enum RuleName {
 answers! {
     SenderCall(admin: &Admin, options: &CallOptions);
     Block { patterns } => Changed = set_rules(admin, &patterns, Some(SenderRule::Block), options).await?;
-    Allow { patterns } => Changed = set_rules(admin, &patterns, Some(SenderRule::Allow), options).await?;
+    Allow { patterns } => Changed =
+        set_rules(admin, &patterns, Some(SenderRule::Allow), options).await?.warn(allow_warning(&patterns));
     Forget { patterns } => Changed = set_rules(admin, &patterns, None, options).await?;
     List { search, page } => Vec<SenderRow> = {
         let (view, search) = (admin.view(), search.unwrap_or_default());
         run_blocking(move || page.rows(|after, count| list(&view, &search, after, count))).await??
     };
+}
+
+/// Returns the condition under which rules that allow `patterns` apply, if there is one.
+pub(crate) fn allow_warning(patterns: &[String]) -> Option<String> {
+    let patterns = patterns.iter().filter_map(|text| sender_pattern(text).ok());
+    let rules: SenderRules = patterns.map(|pattern| (pattern, SenderRule::Allow)).collect();
+    rules.has_senders(SenderRule::Allow).then(|| WHEN_ALLOWED.to_owned())
 }
 
 /// Sets `rule` for each pattern in `texts`. `None` removes the rules of these patterns.

@@ -7,7 +7,7 @@ use mxfleet_admin::explain::{ExplainCall, Explanation};
 
 use super::Output;
 use super::blacklist::callout_text;
-use super::output::write_out;
+use super::output::{sanitize, write_out};
 
 pub(super) fn run(call: ExplainCall, client: &AdminClient, output: Output) -> anyhow::Result<()> {
     let explanation: Explanation = client.call(&Call::Explain(call))?;
@@ -21,6 +21,9 @@ pub(super) fn run(call: ExplainCall, client: &AdminClient, output: Output) -> an
         && output == Output::Table
     {
         write_out(&format!("\nDomain:     {domain}\nRecipient:  {to}\nRoute:      {route}"))?;
+    }
+    if let (Some(rule), Output::Table) = (&explanation.rule, output) {
+        write_out(&format!("Rule:       {}", sanitize(rule)))?;
     }
     match &explanation.last_check {
         Some(callout) if output == Output::Table => write_out(&callout_text(callout)),

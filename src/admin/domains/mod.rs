@@ -206,7 +206,7 @@ pub struct DomainArgs {
 #[serde(default)]
 pub struct SenderChanges {
     /// Never treat mail from this address, domain or network as spam; may be repeated. An
-    /// address or domain must pass SPF
+    /// address or domain must pass SPF, or in the From field SPF or DKIM
     #[arg(long = "allow-sender", value_name = "SENDER", help_heading = "Spam")]
     pub allow_senders: Vec<String>,
     /// Reject mail from this address, domain or network; may be repeated
@@ -357,6 +357,7 @@ async fn with_warnings(admin: &Admin, name: &str, args: &DomainArgs, changed: Ch
     let mut changed = aliases::with_warning(&state, name, changed);
     if changed.changed > 0 {
         changed = changed.warn(stranded_mail(admin, &[name.to_owned()]).await);
+        changed = changed.warn(crate::senders::allow_warning(&args.senders.allow_senders));
     }
     if changed.changed > 0 && args.values.route.is_some() {
         changed = changed.warn(route_warning(admin, name).await);

@@ -83,7 +83,7 @@ values! {
         #[arg(long, $($clap)*)]
         $name: <$type as OptionValue>::Plain,
     )*
-    /// All senders whose mail is never treated as spam
+    /// All senders whose mail is not treated as spam, if SPF or DKIM confirms them
     #[arg(skip)]
     allowed_senders: Vec<String>,
     /// All senders whose mail is rejected

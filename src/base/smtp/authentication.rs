@@ -130,6 +130,18 @@ impl Authentication {
         self.has_spf_pass() || self.dkim.iter().any(|signature| signature.is_valid_for(domain))
     }
 
+    /// Returns whether SPF for the sender's `domain`, or DKIM, is aligned with the From field, whose
+    /// only domain must be `author`. Without a DMARC record the organizational domain is unknown,
+    /// so only the author's domain and its parents count.
+    pub fn confirms_author(&self, author: &str, domain: &str) -> bool {
+        let Some(dmarc) = self.dmarc.as_ref().filter(|dmarc| dmarc.from == author) else {
+            return false;
+        };
+        let is_aligned = (self.has_spf_pass() && signer_covers_domain(domain, author))
+            || self.dkim.iter().any(|signature| signature.is_valid_for(author));
+        dmarc.result == Finding::Pass || (dmarc.policy.is_none() && is_aligned)
+    }
+
     /// Returns whether SPF allows the client to send for the sender's domain. Unlike a DKIM
     /// signature, an SPF pass cannot be replayed by somebody who resends the message.
     pub fn has_spf_pass(&self) -> bool {

@@ -87,21 +87,38 @@ impl Filters {
     /// fails and may not be skipped.
     pub async fn check_message(
         &self,
-        screening: Screening,
-        arrived: ArrivedMessage<'_>,
+        mut screening: Screening,
+        mut arrived: ArrivedMessage<'_>,
     ) -> Result<Option<Box<dyn PieceReader>>, Refusal> {
-        if !screening.authors.is_empty() {
-            let (id, recipients) = (arrived.id, &arrived.envelope.recipients);
-            Box::pin(self.check_authors(&screening.authors, id, recipients, arrived.text)).await?;
+        let Some(mut rules) = screening.rules else { return Ok(None) };
+        Box::pin(self.check_senders(&mut rules, &mut screening, &mut arrived)).await?;
+        if rules.mode == FilterMode::Off {
+            return Ok(None);
         }
-        if let Some(rules) = screening.rules {
-            dmarc::apply(rules.dmarc, &self.cluster.view(), arrived.envelope)?;
+        // Without the box, this future would add 11 KB to each session.
+        Box::pin(self.run_chain(rules, screening, arrived)).await
+    }
+
+    /// Applies the rules about the From field and DMARC, which also decide whether a rule allows
+    /// the message.
+    async fn check_senders(
+        &self,
+        rules: &mut Rules,
+        screening: &mut Screening,
+        arrived: &mut ArrivedMessage<'_>,
+    ) -> Result<(), Refusal> {
+        let view = self.cluster.view();
+        arrived.envelope.filter_notes.extend(screening.rule_note.take());
+        let checked = screening.authors.check(&view, arrived).await.and_then(|is_allowed| {
+            rules.is_allowed |= is_allowed;
+            dmarc::apply(rules, &view, arrived.envelope)
+        });
+        let Envelope { recipients, filter_notes, .. } = arrived.envelope;
+        // All customers among the recipients see the notes, which reveal the rules of one.
+        if recipients.windows(2).any(|pair| pair[0].owner != pair[1].owner) {
+            filter_notes.clear();
         }
-        match screening.rules.filter(|rules| rules.mode != FilterMode::Off) {
-            // Without the box, this future would add 11 KB to each session.
-            Some(rules) => Box::pin(self.run_chain(rules, screening, arrived)).await,
-            None => Ok(None),
-        }
+        checked
     }
 
     async fn run_chain(

@@ -7,14 +7,29 @@ use mxfleet_base::telemetry::metrics::METRICS;
 use mxfleet_cluster::State;
 use mxfleet_cluster::settings::{FilterKind, FilterMode};
 
-use super::{Refusal, may_reject_author, rules};
+use super::rules::{self, Rules};
+use super::{Refusal, may_reject_author};
+
+/// Returns whether a message fails DMARC under the policy `reject`.
+pub(super) fn is_forged(envelope: &Envelope) -> bool {
+    let dmarc = envelope.authentication.as_ref().and_then(|results| results.dmarc.as_ref());
+    dmarc.is_some_and(|dmarc| dmarc.disposition() == DmarcPolicy::Reject)
+}
 
 /// Marks or rejects a message that has failed DMARC. No policy applies after a temporary error.
+///
+/// A rule that allows the message lifts only the policy `quarantine`. Under `reject` it is void,
+/// because it may allow a mailing service, whose other users must not be able to forge a bank.
 pub(super) fn apply(
-    mode: FilterMode,
+    rules: &mut Rules,
     view: &State,
     envelope: &mut Envelope,
 ) -> Result<(), Refusal> {
+    if rules.is_allowed && rules.dmarc != FilterMode::Off && is_forged(envelope) {
+        rules.is_allowed = false;
+        envelope.filter_notes.push("but no rule lifts the DMARC policy `reject`".to_owned());
+    }
+    let mode = if rules.is_allowed { FilterMode::Off } else { rules.dmarc };
     let results = envelope.authentication.as_ref();
     let Some(dmarc) = results.and_then(|results| results.dmarc.as_ref()) else { return Ok(()) };
     let why = || match dmarc.from.as_str() {

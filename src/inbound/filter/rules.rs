@@ -38,10 +38,9 @@ impl Rules {
         let mode = own.filter.unwrap_or_else(|| settings.get(settings::filter::MODE));
         let on_failure = own.filter_failure;
         let dmarc = own.dmarc.unwrap_or_else(|| settings.get(settings::filter::DMARC).min(mode));
-        let is_checked = state.filters().authentication && !is_allowed;
         Self {
             mode,
-            dmarc: if is_checked { dmarc } else { FilterMode::Off },
+            dmarc: if state.filters().authentication { dmarc } else { FilterMode::Off },
             on_failure: on_failure.unwrap_or_else(|| settings.get(settings::filter::ON_FAILURE)),
             tag_score: own.tag_score.map(Score::tenths),
             reject_score: own.reject_score.map(Score::tenths),

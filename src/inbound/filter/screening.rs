@@ -17,7 +17,7 @@ use super::authors::AuthorRules;
 use super::milter::{ConnectionInfo, Session, SessionInfo, Verdict};
 use super::rules::Rules;
 use super::senders::{RefusalReason, Ruling, SenderLookups};
-use super::{Filters, Refusal, command_timeout, is_customer_recipient};
+use super::{Filters, Refusal, command_timeout, is_customer_recipient, reply_text};
 
 /// What filters know about one SMTP transaction. Dropping it ends the dialogs with milters.
 #[derive(Default)]
@@ -26,6 +26,8 @@ pub struct Screening {
     pub(super) rules: Option<Rules>,
     /// The sender rules that apply to the message's From field.
     pub(super) authors: AuthorRules,
+    /// Whether a rule allows the sender or the client, or why it does not apply, for people.
+    pub rule_note: Option<String>,
     known: SenderLookups,
     /// The cached result of the DNS lists: `None` until it is needed, then the reason if the client
     /// is listed.
@@ -56,6 +58,7 @@ impl Filters {
         let filters = view.filters();
         let ruling = self.match_rules(&mut screening.known, &view, domain, client, sender).await;
         let rules = Rules::new(&view, domain, matches!(ruling, Ruling::Allowed(_)));
+        let note = ruling.note(sender.as_ref().map_or("", Address::as_str), "no SPF record");
         // The postmaster is exempt, so that rejected senders can ask for help (RFC 5321 section
         // 4.5.1).
         if !recipient.is_postmaster() {
@@ -65,7 +68,9 @@ impl Filters {
             }
             if objection.is_none() && !rules.is_allowed && rules.mode == FilterMode::Reject {
                 let why = self.listing_reason(screening, &view, client.ip).await;
-                objection = why.map(|why| RefusalReason::policy(FilterKind::DnsList, why));
+                let note = note.as_ref().map_or(String::new(), |note| format!("; {note}"));
+                let why = why.map(|why| reply_text(&format!("{why}{note}")));
+                objection = why.map(|why| RefusalReason::policy(FilterKind::DnsList, &why));
             }
             if let Some(objection) = objection {
                 let labels = [objection.check.into(), "reject"];
@@ -80,6 +85,11 @@ impl Filters {
             None => false,
             Some(earlier) if filters.text => earlier != rules,
             Some(earlier) if earlier.dmarc != rules.dmarc => true,
+            Some(earlier)
+                if rules.dmarc != FilterMode::Off && earlier.is_allowed != rules.is_allowed =>
+            {
+                true
+            }
             // Without text filters and with equal DMARC modes, the rules can differ only in marking
             // a listed client.
             Some(earlier) => {
@@ -95,7 +105,7 @@ impl Filters {
             });
         }
         screening.rules = earlier.or(Some(rules));
-        screening.authors = authors;
+        (screening.authors, screening.rule_note) = (authors, note);
         None
     }
 

@@ -13,6 +13,7 @@
 //! exception from wider rules in the same table and from check 3. A forger gains nothing by that:
 //! any other name passes them, too.
 
+use std::fmt::Display;
 use std::net::IpAddr;
 
 use mxfleet_base::authentication::Client;
@@ -46,7 +47,7 @@ pub(super) enum Ruling {
     BlockedClient(RuleScope),
     /// A rule allows the sender or client, so DNS lists and Rspamd do not check the mail.
     Allowed(RuleScope),
-    /// A rule allows the sender, but SPF does not confirm it.
+    /// A rule allows the sender, but its address may be forged.
     Unconfirmed,
     NoRule,
 }
@@ -84,6 +85,18 @@ impl RefusalReason {
 }
 
 impl Ruling {
+    /// Explains whether a rule allows mail from `sender`. `proofs` names what would have had to
+    /// confirm that address.
+    pub(super) fn note(self, sender: impl Display, proofs: &str) -> Option<String> {
+        match self {
+            Self::Allowed(_) => Some(format!("a rule allows this mail from <{sender}>")),
+            Self::Unconfirmed => Some(format!(
+                "the rule that allows <{sender}> does not apply: {proofs} confirms that address"
+            )),
+            Self::BlockedSender(_) | Self::BlockedClient(_) | Self::NoRule => None,
+        }
+    }
+
     pub(super) fn refusal_reason(self) -> Option<RefusalReason> {
         let (check, why) = match self {
             Self::BlockedSender(RuleScope::Domain) | Self::BlockedClient(RuleScope::Domain) => {

@@ -44,8 +44,7 @@ impl RuleTable for SenderRules {
         self.keys().any(|pattern| pattern::is_client_name(pattern))
     }
 
-    fn blocks_senders(&self) -> bool {
-        let mut rules = self.iter();
-        rules.any(|(pattern, rule)| *rule == SenderRule::Block && pattern::is_sender(pattern))
+    fn has_senders(&self, rule: SenderRule) -> bool {
+        self.iter().any(|(pattern, other)| *other == rule && pattern::is_sender(pattern))
     }
 }

@@ -28,8 +28,8 @@ pub trait RuleTable {
     /// Returns whether any rule needs the client's hostname, which takes two DNS lookups.
     fn has_client_names(&self) -> bool;
 
-    /// Returns whether any rule blocks an address or a domain, so that the From field matters.
-    fn blocks_senders(&self) -> bool;
+    /// Returns whether any address or domain has `rule`, so that the From field matters.
+    fn has_senders(&self, rule: SenderRule) -> bool;
 
     /// Returns the rule for a sender. Like Postfix's access(5), it tries the address, the address
     /// without an extension that begins with one of `delimiters`, the domain, and the parent

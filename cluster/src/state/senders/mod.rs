@@ -139,7 +139,10 @@ impl RuleTable for Senders {
         self.shapes.contains_key(&RuleKind::ClientName)
     }
 
-    fn blocks_senders(&self) -> bool {
-        self.shapes.contains_key(&RuleKind::BlockedSender)
+    fn has_senders(&self, rule: SenderRule) -> bool {
+        self.shapes.contains_key(&match rule {
+            SenderRule::Allow => RuleKind::AllowedSender,
+            SenderRule::Block => RuleKind::BlockedSender,
+        })
     }
 }

@@ -5,6 +5,7 @@ use std::time::Duration;
 
 use maud::{Markup, html};
 use mxfleet_admin::permission::Permission;
+use mxfleet_admin::senders::WHEN_ALLOWED;
 use mxfleet_cluster::duration::{DAY, HOUR, days, round_duration, spell_duration};
 use mxfleet_cluster::{Domain, SenderRule, UnixTime, abbreviated_list, settings};
 use serde::Deserialize;
@@ -204,7 +205,7 @@ impl Forms<'_> {
         let mut table = Table::<Row<'_>>::new("Senders", "No sender has a rule.")
             .column("Sender", |((sender, _), _)| html! { (sender) })
             .column("Rule", |((_, is_allowed), _)| match is_allowed {
-                true => status(Level::Good, "never treated as spam"),
+                true => status(Level::Good, "allowed"),
                 false => status(Level::Issue, "always rejected"),
             });
         if self.name.is_empty() {
@@ -225,7 +226,8 @@ impl Forms<'_> {
         html! {
             p .aside {
                 "If we reject legitimate mail as spam, allow its sender: an email address, a \
-                 domain, *.example.org for subdomains, or the IP address of its server."
+                 domain, *.example.org for subdomains, or the IP address of its server. "
+                (WHEN_ALLOWED) "."
             }
             (table.render_page(rules.into_iter().collect(), &path, listing))
             (self.form("senders", &fields, "Add rule"))

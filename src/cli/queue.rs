@@ -11,7 +11,7 @@ use mxfleet_admin::queue::{
 use mxfleet_base::smtp::dots::Unstuffer;
 use mxfleet_cluster::duration::abbreviate_seconds;
 use mxfleet_delivery::kept::KeptSummary;
-use mxfleet_delivery::queue::{DestinationView, EntryView, TextPart};
+use mxfleet_delivery::queue::{DestinationView, EntryView, RecipientStatus, TextPart};
 use serde::Serialize;
 use serde::de::DeserializeOwned;
 
@@ -21,6 +21,8 @@ use super::output::{ellipsize, or_dash, pluralize, sanitize, write_json, write_o
 
 /// The most characters of a reply in a list; `queue show` and JSON have the whole reply.
 const REPLY_CHARS_MAX: usize = 100;
+/// The most characters of a subject in a list.
+const SUBJECT_CHARS_MAX: usize = 40;
 
 pub(super) fn run(call: QueuesCall, client: &AdminClient, output: Output) -> anyhow::Result<()> {
     let host = call.host.as_deref();
@@ -29,14 +31,20 @@ pub(super) fn run(call: QueuesCall, client: &AdminClient, output: Output) -> any
             let totals = if *scope == Scope::default() { "" } else { "whole queue: " };
             return print_summary(&read(client, call)?, totals, output);
         }
-        QueueCall::List { limit, .. } => {
-            let limit = *limit;
-            return print_list(&read(client, call)?.result, limit, output);
+        QueueCall::List { limit, conditions, .. } => {
+            let print = if conditions.quarantined { print_quarantine } else { print_list };
+            let (limit, entries) = (*limit, read::<Vec<_>>(client, call)?.result);
+            warn_if_cut(&entries, limit);
+            return print(&entries, output);
         }
         QueueCall::Show { id, text: true } | QueueCall::Text { id, .. } => {
             return print_text(client, host, id);
         }
         QueueCall::Kept(_) => return write_json(&read::<KeptSummary>(client, call)?.result),
+        QueueCall::Retry(selection) if selection.conditions.quarantined => (
+            if selection.allow { "released, and its sender allowed" } else { "released" },
+            "possible malware, which needs its ID, or their domain has left their customer",
+        ),
         QueueCall::Retry(selection) if selection.conditions.failed => {
             ("queued again", "queued again too often, or their domain has left their customer")
         }
@@ -187,7 +195,7 @@ fn print_summary(
         return write_json(&WithProblems { result: summary, problems });
     }
     write_out(&format!(
-        "{totals}{} to {}, {} held, {}{} bytes, oldest {}, {}{}\n",
+        "{totals}{} to {}, {} held, {}{} bytes, oldest {}, {}{}{}\n",
         pluralize(summary.messages, "message"),
         pluralize(summary.recipients, "recipient"),
         summary.held,
@@ -201,6 +209,10 @@ fn print_summary(
         match summary.kept {
             0 => String::new(),
             count => format!("; {} kept", pluralize(count, "failed message")),
+        },
+        match summary.quarantined {
+            0 => String::new(),
+            count => format!("; {count} in the quarantine"),
         },
     ))?;
     let header = [
@@ -239,13 +251,8 @@ fn print_summary(
     })
 }
 
-/// Prints a list of queued messages. The notice that the list was cut at `limit` is printed even
-/// with JSON output, which is a bare array.
-fn print_list(
-    entries: &Vec<OnHost<EntryView>>,
-    limit: usize,
-    output: Output,
-) -> anyhow::Result<()> {
+/// Warns that a list was cut at `limit`, even with JSON output, which is a bare array.
+fn warn_if_cut(entries: &[OnHost<EntryView>], limit: usize) {
     if let Some(last) = entries.last().filter(|_| entries.len() >= limit) {
         let last = last.row.id;
         eprintln!(
@@ -253,6 +260,32 @@ fn print_list(
              see the next ones"
         );
     }
+}
+
+fn print_quarantine(entries: &Vec<OnHost<EntryView>>, output: Output) -> anyhow::Result<()> {
+    let header = ["ID", "AGE", "AUTHOR", "RECIPIENT", "SUBJECT", "SCORE", "REASON"];
+    output.print(entries, &header, |entries| {
+        let mut rows = Vec::new();
+        for OnHost { row: entry, .. } in entries {
+            let Some(about) = &entry.quarantined else { continue };
+            for to in entry.recipients.iter().filter(|to| to.state == RecipientStatus::Quarantined)
+            {
+                rows.push(vec![
+                    entry.id.to_string(),
+                    abbreviate_seconds(entry.age_seconds),
+                    about.author.as_ref().map_or("-".to_owned(), ToString::to_string),
+                    to.address.clone(),
+                    ellipsize(&about.subject, SUBJECT_CHARS_MAX),
+                    about.score.map_or("-".to_owned(), |score| format!("{score:.1}")),
+                    brief_reply(to.last_reply.as_ref()),
+                ]);
+            }
+        }
+        rows
+    })
+}
+
+fn print_list(entries: &Vec<OnHost<EntryView>>, output: Output) -> anyhow::Result<()> {
     let header =
         ["ID", "HOST", "AGE", "BYTES", "FROM", "RECIPIENT", "STATE", "NEXT IN", "LAST REPLY"];
     output.print(entries, &header, |entries| {

@@ -22,7 +22,7 @@ use super::message::TextReader;
 use super::replica::{Replica, TextStream};
 use super::requests::{Commit, IncomingGuard, Receipt, Request};
 use super::shared::Shared;
-use super::state::{MessageCopy, Queued, RecipientState, updates_for};
+use super::state::{MessageCopy, Outcome, Queued, RecipientState, updates_for};
 use super::{EntryId, Ownership};
 
 /// How often a waiting draft checks whether the disk has stalled. Nearly all messages are stored
@@ -250,6 +250,24 @@ impl Draft {
         Ok(queued)
     }
 
+    /// Stores a rejected message in the quarantine, without a copy. Each of the `states` must have
+    /// an outcome. Returns after the next sync, which may take a second.
+    ///
+    /// # Errors
+    ///
+    /// Fails like [`Draft::commit_copy`].
+    pub async fn quarantine(
+        mut self,
+        envelope: Envelope,
+        states: Vec<RecipientState>,
+    ) -> Result<(), SpoolError> {
+        (self.stream, self.streams) = (None, false);
+        let ownership = Ownership::new(self.shared.node_id, None);
+        let (_, stored) = self.store(MessageCopy { envelope, states, ownership }).await?;
+        stored.await?.claim();
+        Ok(())
+    }
+
     /// Replaces the time of arrival if the wall clock is or has been wrong. If a message's ID is
     /// ahead of the clock, the trace files the message under this time, so the time must be as
     /// unique as the ID.
@@ -269,8 +287,9 @@ impl Draft {
     ) -> Result<(Queued, impl Future<Output = Result<Receipt, SpoolError>> + use<>), SpoolError>
     {
         let MessageCopy { envelope, states, ownership } = copied;
-        let pending = states.iter().filter(|state| state.outcome.is_none()).count();
-        if self.broken || pending == 0 || states.len() != envelope.recipients.len() {
+        let is_needed =
+            states.iter().any(|state| matches!(state.outcome, None | Some(Outcome::Quarantined)));
+        if self.broken || !is_needed || states.len() != envelope.recipients.len() {
             return Err(SpoolError::Incomplete);
         }
         let json = serde_json::to_vec(&envelope).map_err(|_| SpoolError::Incomplete)?;

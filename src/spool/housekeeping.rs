@@ -141,8 +141,12 @@ fn write_sidecar(shared: &Shared, number: u32) -> io::Result<()> {
 pub(super) fn update_metrics(shared: &Shared) {
     let stats = shared.index.lock().stats();
     let corrupt = shared.corrupt.load(Ordering::Relaxed);
-    let states =
-        [("queued", stats.messages - stats.held), ("held", stats.held), ("corrupt", corrupt)];
+    let states = [
+        ("queued", stats.messages - stats.held),
+        ("held", stats.held),
+        ("quarantined", stats.quarantined),
+        ("corrupt", corrupt),
+    ];
     for (state, count) in states {
         METRICS.spool_messages.with_label_values(&[state]).set(gauge(count));
     }

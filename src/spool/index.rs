@@ -280,7 +280,11 @@ impl Index {
     pub(super) fn stats(&self) -> Stats {
         let copies = self.totals.copies.values().sum();
         Stats {
-            messages: self.entries.len() as u64 - copies - self.totals.kept,
+            messages: self.entries.len() as u64
+                - copies
+                - self.totals.kept
+                - self.totals.quarantined,
+            quarantined: self.totals.quarantined,
             kept: self.totals.kept,
             copies,
             recipients: self.totals.recipients,

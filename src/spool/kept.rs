@@ -1,4 +1,4 @@
-//! Kept mail: entries that stay in the spool after a recipient has failed.
+//! Kept mail: entries that stay in the spool after a recipient has failed, or in the quarantine.
 //!
 //! [`Outcome::Kept`] is a final outcome, so keeping a message needs no extra record. Once every
 //! recipient has an outcome, the message has ended, and only the functions in this file still find

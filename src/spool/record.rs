@@ -262,6 +262,7 @@ pub(super) fn outcome_code(outcome: Outcome) -> u8 {
         Outcome::Removed => 4,
         Outcome::Kept => 5,
         Outcome::KeptAfterBounce => 6,
+        Outcome::Quarantined => 7,
     }
 }
 
@@ -273,6 +274,7 @@ pub(super) fn outcome_of(code: u8) -> Option<Outcome> {
         4 => Outcome::Removed,
         5 => Outcome::Kept,
         6 => Outcome::KeptAfterBounce,
+        7 => Outcome::Quarantined,
         _ => return None,
     })
 }

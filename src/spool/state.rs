@@ -26,12 +26,14 @@ pub enum Outcome {
     Kept,
     /// The same as `Kept`, but the sender has received a bounce.
     KeptAfterBounce,
+    /// The same as `Kept`, but the message was rejected after its text, and was never queued.
+    Quarantined,
 }
 
 impl Outcome {
     /// Returns whether the message stays in the spool for a recipient with this outcome.
     pub fn is_kept(self) -> bool {
-        matches!(self, Self::Kept | Self::KeptAfterBounce)
+        matches!(self, Self::Kept | Self::KeptAfterBounce | Self::Quarantined)
     }
 }
 
@@ -214,6 +216,8 @@ pub struct Stats {
     /// The number of messages that have ended, and stay only for recipients with [`Outcome::Kept`].
     /// The other figures about messages do not include them.
     pub kept: u64,
+    /// The number of messages in the quarantine, which the other figures do not include either.
+    pub quarantined: u64,
     /// The number of recipients that this host still has to deliver to.
     pub recipients: u64,
     /// The number of messages that an operator has put on hold.

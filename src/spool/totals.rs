@@ -4,9 +4,9 @@ use std::collections::BTreeMap;
 
 use mxfleet_cluster::HostId;
 
-use super::EntryId;
 use super::digest::{self, Digest};
 use super::entry::IndexEntry;
+use super::{EntryId, Outcome};
 
 /// Running sums over the spool's entries. `recipients`, `bytes` and `held` exclude copies and ended
 /// messages.
@@ -16,6 +16,8 @@ pub(super) struct Totals {
     pub(super) copies: BTreeMap<HostId, u64>,
     /// The number of entries that have ended, and are kept.
     pub(super) kept: u64,
+    /// The number of entries in the quarantine, which `kept` does not include.
+    pub(super) quarantined: u64,
     /// The number of recipients that have no outcome yet.
     pub(super) recipients: u64,
     pub(super) bytes: u64,
@@ -31,6 +33,9 @@ impl Totals {
         let add = |sum: &mut u64, value: u64| {
             *sum = sum.wrapping_add_signed(value.cast_signed() * i64::from(sign));
         };
+        if entry.slots().iter().any(|slot| slot.outcome == Some(Outcome::Quarantined)) {
+            return add(&mut self.quarantined, 1);
+        }
         if !entry.is_open() {
             return add(&mut self.kept, 1);
         }

@@ -167,7 +167,10 @@ impl Writer {
         } else {
             self.write();
         }
-        let waiting = self.unsynced.iter().any(|record| matches!(record, Unsynced::Change(_)));
+        let waiting = self
+            .unsynced
+            .iter()
+            .any(|record| matches!(record, Unsynced::Change(_) | Unsynced::Commit { .. }));
         if !waiting {
             self.sync_due = None;
         } else if self.sync_due.is_none() {
@@ -273,8 +276,9 @@ impl Writer {
             ownership,
             &meta.updates.iter().map(UpdateItem::from).collect::<Vec<_>>(),
         );
+        // No client waits for quarantined mail, so it shares the sync of other records.
+        self.sync_needed |= entry.is_open();
         self.unsynced.push(Unsynced::Commit { id, entry, parts: meta.parts, answer });
-        self.sync_needed = true;
     }
 
     /// Discards the chunks of an uncommitted message.

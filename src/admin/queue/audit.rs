@@ -19,7 +19,7 @@ pub(super) fn command_line(call: &QueueCall, host: Option<&str>) -> Option<Strin
         QueueCall::Delete { selection, .. } => ("delete", selection),
         QueueCall::Bounce { selection, .. } => ("bounce", selection),
     };
-    let Selection { ids, conditions, all } = selection;
+    let Selection { ids, conditions, all, allow } = selection;
     let mut text = format!("queue {verb}");
     ids.iter().take(IDS_MAX).for_each(|id| text += &format!(" {id}"));
     if ids.len() > IDS_MAX {
@@ -29,6 +29,9 @@ pub(super) fn command_line(call: &QueueCall, host: Option<&str>) -> Option<Strin
     text.extend(host.into_iter().flat_map(|host| [" --host ", host]));
     if *all {
         text += " --all";
+    }
+    if *allow {
+        text += " --allow";
     }
     Some(text)
 }

@@ -47,6 +47,8 @@ pub struct QueuesSummary {
     /// The number of messages that have failed and are kept. The other figures do not
     /// include these messages.
     pub kept: u64,
+    /// The number of messages in the quarantine, which the other figures do not include either.
+    pub quarantined: u64,
     /// The number of messages that have no copy and would be lost with their host, if
     /// `spool.copies` is not off.
     pub without_copy: u64,
@@ -128,7 +130,7 @@ answers! {
 async fn change(hosts: &FleetQueues<'_>, mut call: QueueCall) -> Answer<FromHosts<QueueChanged>> {
     let selection = call.selection().map(|selection| selection.clone()).unwrap_or_default();
     match call {
-        QueueCall::Retry(_) | QueueCall::Delete { .. } if selection.conditions.failed => {
+        QueueCall::Retry(_) | QueueCall::Delete { .. } if selection.conditions.is_kept() => {
             drop(selection.kept_filter()?)
         }
         _ => drop(selection.messages()?),
@@ -299,7 +301,7 @@ impl<'a> FleetQueues<'a> {
         // A change of queued mail has not searched the kept mail, so its error must not claim that
         // the message is no longer kept.
         if self.host.is_none()
-            && conditions.as_ref().is_none_or(|conditions| conditions.failed)
+            && conditions.as_ref().is_none_or(|conditions| conditions.is_kept())
             && let Ok(trace) = trace::search(self.traces, &history, owner).await
             && let Some(why) = kept::why_no_longer_kept(&trace, &self.queues.local().queue.state())
         {
@@ -333,6 +335,7 @@ async fn summary(hosts: &FleetQueues<'_>, scope: Scope) -> Answer<FromHosts<Queu
         all.recipients += one.recipients;
         all.held += one.held;
         all.kept += one.kept;
+        all.quarantined += one.quarantined;
         all.without_copy += one.without_copy;
         all.bytes += one.bytes;
         all.oldest_seconds = all.oldest_seconds.max(one.oldest_seconds);

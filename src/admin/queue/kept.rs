@@ -1,4 +1,4 @@
-//! Answers calls about the mail that this node keeps after a failure.
+//! Answers calls about the mail that this node keeps after a failure, or in the quarantine.
 
 use futures_util::future::join_all;
 use mxfleet_base::system::clock::{format_exact_time, wall_time};
@@ -7,6 +7,7 @@ use mxfleet_delivery::kept::KeptFilter;
 use mxfleet_delivery::queue::EntryView;
 use mxfleet_delivery::worker::{OperateError, QueueManager};
 use mxfleet_fleet::copies::Copies;
+use mxfleet_reports::trace::Outcome;
 use mxfleet_spool::EntryId;
 
 use super::{Conditions, QueueChanged, Selection, parse_queue_id};
@@ -43,8 +44,15 @@ pub(super) async fn requeue(
     selection: &Selection,
     actor: &str,
 ) -> Answer<QueueChanged> {
+    require_choice(selection, &Conditions::quarantine())?;
     let filter = &selection.kept_filter()?;
-    change(queue, copies, filter, |id| queue.requeue(id, filter, actor)).await
+    let requeue = |id| async move {
+        if selection.allow {
+            queue.allow_sender(id, filter, actor).await?;
+        }
+        queue.requeue(id, filter, actor).await
+    };
+    change(queue, copies, filter, requeue).await
 }
 
 pub(super) async fn delete(
@@ -53,14 +61,20 @@ pub(super) async fn delete(
     selection: &Selection,
     actor: &str,
 ) -> Answer<QueueChanged> {
-    // Deleting all kept mail requires `--all`, so that an empty variable in a script does not
-    // select everything.
-    if selection.ids.is_empty() && selection.conditions == Conditions::kept() && !selection.all {
-        return Err(ApiError::invalid("select messages by queue ID, by conditions, or with --all"));
-    }
+    require_choice(selection, &Conditions::kept())?;
+    require_choice(selection, &Conditions::quarantine())?;
     let filter = &selection.kept_filter()?;
     let delete = |id| async move { queue.discard(id, filter, actor).await.map(|()| true) };
     change(queue, copies, filter, delete).await
+}
+
+/// Requires `--all` for a selection of `everything`, so that an empty variable in a script does not
+/// delete all kept mail, or release all spam.
+fn require_choice(selection: &Selection, everything: &Conditions) -> Answer<()> {
+    if selection.ids.is_empty() && selection.conditions == *everything && !selection.all {
+        return Err(ApiError::invalid("select messages by queue ID, by conditions, or with --all"));
+    }
+    Ok(())
 }
 
 async fn change<F: Future<Output = Result<bool, OperateError>>>(
@@ -101,7 +115,7 @@ async fn change<F: Future<Output = Result<bool, OperateError>>>(
 }
 
 /// Explains from the trace of a message why no host keeps it any more. Returns `None` if the
-/// message never failed.
+/// message neither failed nor was rejected.
 ///
 /// The trace does not record when kept mail expires or is displaced, because nearly all such
 /// records would be about junk.
@@ -109,22 +123,27 @@ pub(super) fn why_no_longer_kept(trace: &FleetTrace, state: &State) -> Option<St
     let recipients = trace.histories.iter().flat_map(|host| {
         host.row.history.recipients.iter().map(move |recipient| (&host.host, &recipient.attempts))
     });
-    let failed = recipients.filter(|(_, all)| all.iter().any(|one| one.status.is_failure()));
+    let can_be_kept = |status: Outcome| status.is_failure() || status == Outcome::Rejected;
+    let failed = recipients.filter(|(_, all)| all.iter().any(|one| can_be_kept(one.status)));
     let ends = failed.filter_map(|(host, attempts)| Some((host, attempts.last()?)));
     let (host, last) = ends.max_by_key(|(_, last)| last.last_us)?;
     let (at, lifetime) =
         (UnixTime::from_us(last.last_us), state.settings().get(settings::queue::KEEP_FAILED));
     let (when, end) = (format_exact_time(at), format_exact_time(at + lifetime));
     let is_in_fleet = state.hosts().named(host).is_some_and(|row| !row.is_retired());
-    Some(if !last.status.is_failure() {
+    let is_rejected = last.status == Outcome::Rejected;
+    let what = if is_rejected { "was rejected" } else { "failed" };
+    Some(if !can_be_kept(last.status) {
         format!("on {when}, it was {}", last.reply)
     } else if lifetime.is_zero() {
-        format!("it failed on {when}, and this fleet keeps no failed mail")
+        format!("it {what} on {when}, and this fleet keeps no such mail")
     } else if at + lifetime <= wall_time() {
-        format!("it failed on {when}, and its time ended on {end}")
-    } else if is_in_fleet {
-        format!("it failed on {when}, and was displaced by other mail or erased")
+        format!("it {what} on {when}, and its time ended on {end}")
+    } else if !is_in_fleet {
+        format!("it {what} on {when} on {host}, which has left the fleet")
+    } else if is_rejected {
+        format!("it {what} on {when}, and was not quarantined, or was displaced or erased")
     } else {
-        format!("it failed on {when} on {host}, which has left the fleet")
+        format!("it {what} on {when}, and was displaced by other mail or erased")
     })
 }

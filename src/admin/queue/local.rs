@@ -36,11 +36,11 @@ answers! {
     QueueCall(queue: &QueueManager, copies: &Copies, actor: &str);
     Summary(scope) => QueueSummary = summary(queue, &scope, usize::MAX).await?.0;
     Kept(conditions) => KeptSummary = queue.kept_summary(&conditions.kept_filter()?).await?;
-    List { conditions, after, limit } if conditions.failed => Vec<EntryView> =
+    List { conditions, after, limit } if conditions.is_kept() => Vec<EntryView> =
         kept::list(queue, &conditions, after.as_deref(), limit.min(LIST_MAX)).await?;
-    Retry(selection) if selection.conditions.failed => QueueChanged =
+    Retry(selection) if selection.conditions.is_kept() => QueueChanged =
         kept::requeue(queue, copies, &selection, actor).await?;
-    Delete { selection, .. } if selection.conditions.failed => QueueChanged =
+    Delete { selection, .. } if selection.conditions.is_kept() => QueueChanged =
         kept::delete(queue, copies, &selection, actor).await?;
     Text { id, position } => TextPart = queue.text(parse_queue_id(&id)?, position).await?;
     List { conditions, after, limit } => Vec<EntryView> = {

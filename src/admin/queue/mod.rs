@@ -89,7 +89,7 @@ pub enum QueueCall {
         /// 0, or `next` of the last part
         position: usize,
     },
-    /// Count the mail that is kept after a failure, and show the first recipients
+    /// Count failed or quarantined mail, and show the first recipients
     #[command(skip)]
     Kept(Conditions),
     /// Attempt delivery now
@@ -97,7 +97,11 @@ pub enum QueueCall {
         after_help = "With --failed, each message is queued again under a new ID. If it fails \
         again, it is kept again, and its sender is not notified. After three times, it must \
         wait longer each time, unless you name its ID.\n\n\
-        Example: mxfleet queue retry --failed --domain acme.test --since 3h"
+        With --quarantined, each message is released: it is queued under a new ID, and is not \
+        filtered again. Possible malware is released only by its ID.\n\n\
+        Examples:\n  \
+        mxfleet queue retry --failed --domain acme.test --since 3h\n  \
+        mxfleet queue retry --quarantined --allow 0dcS3dZg2R001"
     )]
     Retry(Selection),
     /// Stop delivery of messages, to all their recipients, until you release them
@@ -107,6 +111,7 @@ pub enum QueueCall {
     #[command(mut_args(only_queued), mut_group("messages", |_| selection_arg_group()))]
     Release(Selection),
     /// Delete messages without notifying anyone
+    #[command(mut_arg("allow", |arg| arg.hide(true)))]
     Delete {
         /// The messages
         #[command(flatten)]
@@ -144,7 +149,7 @@ fn selection_arg_group() -> ArgGroup {
 
 /// Hides the options for kept mail in the help of a command that refuses them.
 fn only_queued(arg: Arg) -> Arg {
-    let is_for_kept = ["failed", "since"].contains(&arg.get_id().as_str());
+    let is_for_kept = ["failed", "quarantined", "since", "allow"].contains(&arg.get_id().as_str());
     arg.hide(is_for_kept)
 }
 
@@ -160,9 +165,9 @@ pub struct Scope {
 }
 
 impl QueueCall {
-    /// Returns whether the call changes kept mail (`--failed`) instead of queued mail.
+    /// Returns whether the call changes kept mail (`--failed` or `--quarantined`) instead of queued mail.
     fn is_about_kept(&self) -> bool {
-        self.clone().selection().is_some_and(|selection| selection.conditions.failed)
+        self.clone().selection().is_some_and(|selection| selection.conditions.is_kept())
     }
 
     /// Returns the selection of messages that the call changes, or `None` if the call only reads.
@@ -199,14 +204,19 @@ pub struct Conditions {
     #[arg(long, value_name = "NETWORK")]
     pub client: Option<String>,
     /// Instead of queued mail: mail that has failed, and is kept for queue.keep_failed
-    #[arg(long)]
+    #[arg(long, group = "kept")]
     #[serde(default)]
     pub failed: bool,
-    /// With --failed: only mail that failed at or after this time: `today`, `yesterday`, `2h` (2
-    /// hours ago), a date, or a date and time
-    #[arg(long, value_name = "TIME", requires = "failed", value_parser = time::parse_past)]
+    /// Instead of queued mail: mail that a filter or a rule has rejected after its text. --from then
+    /// also matches the From field
+    #[arg(long, group = "kept")]
+    #[serde(default)]
+    pub quarantined: bool,
+    /// With --failed or --quarantined: only mail that failed or was rejected at or after this time:
+    /// `today`, `yesterday`, `2h` (2 hours ago), a date, or a date and time
+    #[arg(long, value_name = "TIME", requires = "kept", value_parser = time::parse_past)]
     pub since: Option<UnixTime>,
-    /// With `failed`: only mail that was accepted for this owner
+    /// With `failed` or `quarantined`: only mail that was accepted for this owner
     #[arg(skip)]
     pub owner: Option<OwnerId>,
 }
@@ -217,29 +227,39 @@ impl Conditions {
         Self { domain: Some(domain), ..Self::default() }
     }
 
-    /// Creates conditions that select all kept mail: mail that has failed.
+    /// Creates conditions that select all mail that has failed and is kept.
     pub fn kept() -> Self {
         Self { failed: true, ..Self::default() }
     }
 
+    /// Creates conditions that select all mail in the quarantine.
+    pub fn quarantine() -> Self {
+        Self { quarantined: true, ..Self::default() }
+    }
+
+    fn is_kept(&self) -> bool {
+        self.failed || self.quarantined
+    }
+
     /// Formats the conditions as command-line options, each preceded by a space.
     pub fn to_cli_options(&self) -> String {
-        let Self { domain, from, to, client, failed, since, owner: _ } = self;
+        let Self { domain, from, to, client, failed, quarantined, since, owner: _ } = self;
         let since = &since.map(time::to_rfc3339);
         let all =
             [("domain", domain), ("from", from), ("to", to), ("client", client), ("since", since)];
         let option =
             |(name, value): (&str, &Option<String>)| Some(format!(" --{name} {}", value.as_ref()?));
         let failed = failed.then(|| " --failed".to_owned());
-        failed.into_iter().chain(all.into_iter().filter_map(option)).collect()
+        let quarantined = quarantined.then(|| " --quarantined".to_owned());
+        failed.into_iter().chain(quarantined).chain(all.into_iter().filter_map(option)).collect()
     }
 
     /// Converts the conditions into a matcher for queued mail. Conditions that apply only to kept
     /// mail are rejected.
     fn queued_matcher(&self) -> Result<Matcher, ApiError> {
-        if self.failed || self.since.is_some() || self.owner.is_some() {
+        if self.is_kept() || self.since.is_some() || self.owner.is_some() {
             return Err(ApiError::invalid(
-                "only `list`, `retry` and `delete` select kept mail, and they need --failed for that",
+                "only `list`, `retry` and `delete` select kept mail, with --failed or --quarantined",
             ));
         }
         self.matcher()
@@ -247,6 +267,7 @@ impl Conditions {
 
     fn kept_filter(&self) -> Result<KeptFilter, ApiError> {
         Ok(KeptFilter {
+            is_quarantined: self.quarantined,
             ids: Vec::new(),
             matcher: self.matcher()?,
             owner: self.owner,
@@ -275,7 +296,7 @@ impl Conditions {
 
 /// Messages: by their IDs, by conditions, or all.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema, Args)]
-#[command(group = selection_arg_group().arg("failed"))]
+#[command(group = selection_arg_group().args(["failed", "quarantined"]))]
 pub struct Selection {
     /// Queue IDs
     #[arg(value_name = "ID", conflicts_with = "all", conflicts_with_all = CONDITION_ARGS)]
@@ -290,6 +311,11 @@ pub struct Selection {
     #[arg(long, conflicts_with_all = CONDITION_ARGS)]
     #[serde(default, deserialize_with = "is_set")]
     pub all: bool,
+    /// With --quarantined and queue IDs: also add a rule that allows each sender to the domains of
+    /// the recipients
+    #[arg(long, requires_all = ["quarantined", "ids"])]
+    #[serde(default)]
+    pub allow: bool,
 }
 
 /// Deserializes a list of queue IDs. A single string, as in `"id": "0dcS3dZg2R001"`, is read as a
@@ -355,6 +381,9 @@ enum ParsedSelection {
 impl Selection {
     fn kept_filter(&self) -> Result<KeptFilter, ApiError> {
         let ids = self.ids.iter().map(|id| parse_queue_id(id)).collect::<Result<_, _>>()?;
+        if self.allow && (self.ids.is_empty() || !self.conditions.quarantined) {
+            return Err(ApiError::invalid("--allow needs --quarantined and queue IDs"));
+        }
         Ok(KeptFilter { ids, ..self.conditions.kept_filter()? })
     }
 

@@ -11,6 +11,7 @@ use super::address::Address;
 use super::authentication::{Authentication, Checked, Finding};
 use super::generated::Generated;
 use super::insertion::{Inserter, Insertion};
+use super::quarantine::Quarantined;
 use super::recipient::{Notify, Recipient};
 
 /// The header field with which this relay marks spam.
@@ -67,6 +68,9 @@ pub struct Envelope {
     /// Remarks about the filtering of the message, which only the trace shows.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub filter_notes: Vec<String>,
+    /// The description of the message, if it is or was in the quarantine.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub quarantined: Option<Box<Quarantined>>,
     /// The header fields that filters have added, ordered by their position in the header.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub insertions: Vec<Insertion>,

@@ -38,13 +38,23 @@ impl<K: Eq + Hash> RateLimiter<K> {
     /// Returns the time until the next token is available if the bucket is empty. The refused use
     /// is not counted.
     pub fn take(&self, user: K, now: Instant) -> Result<(), Duration> {
+        self.take_many(user, 1, now)
+    }
+
+    /// Takes `tokens` from the bucket of `user`, but at most as many as a full bucket holds.
+    ///
+    /// # Errors
+    ///
+    /// Returns the time until they are available if the bucket has too few. None is taken then.
+    pub fn take_many(&self, user: K, tokens: u32, now: Instant) -> Result<(), Duration> {
+        let cost = self.interval.saturating_mul(tokens).min(self.period);
         let mut buckets = self.buckets.lock();
         if buckets.swept.is_none_or(|at| now.saturating_duration_since(at) >= self.period) {
             buckets.full_at.retain(|_, at| *at > now);
             buckets.swept = Some(now);
         }
         let full_at = buckets.full_at.entry(user).or_insert(now);
-        let debt = full_at.saturating_duration_since(now) + self.interval;
+        let debt = full_at.saturating_duration_since(now) + cost;
         if debt > self.period {
             return Err(debt.saturating_sub(self.period));
         }
@@ -67,5 +77,7 @@ mod tests {
         assert_eq!((taken("acme", at(10)), taken("bolt", at(10))), (1, 6));
         assert_eq!(taken("acme", at(3600)), 6, "a long pause saves no more");
         assert_eq!(rate.buckets.lock().full_at.len(), 1, "bolt is forgotten");
+        let many = |tokens| rate.take_many("dale", tokens, at(3600));
+        assert_eq!([many(99), many(2)], [Ok(()), Err(Duration::from_secs(20))]);
     }
 }

@@ -303,7 +303,7 @@ impl DeliveryLog {
                 delays: Delays::default(),
                 dsn: Enhanced(4, 0, 0),
                 status: Status::Deferred,
-                reply: &format!("queued again after it had failed as message {original}"),
+                reply: &format!("queued again after it was kept as message {original}"),
                 failure: None,
                 is_unknown_user: false,
                 duplicate: None,

@@ -114,8 +114,10 @@ declare! {
          degraded)";
 
     // The spool.
-    spool_messages: gauges(&["state"]), "Messages in the spool by state: queued, held, corrupt";
+    spool_messages: gauges(&["state"]), "Messages in the spool by state: queued, held, quarantined, corrupt";
     spool_kept_messages: gauge(), "Messages that have failed, and are kept";
+    quarantine_skipped_total: counter(),
+        "Rejected messages that were not kept, because of overload, a flood or the disk";
     spool_poison_message: gauges(&["id"]),
         "1 for each of the 20 oldest messages that are held because they ended a node three times";
     spool_recipients: gauge(), "Recipients that still have to be delivered to";

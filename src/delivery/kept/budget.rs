@@ -8,6 +8,13 @@ use super::KeptRecipient;
 /// in batches that share a sync.
 const FREED_FRACTION: u64 = 16;
 
+/// Kept mail of one kind may use at most the free disk space divided by this number, so that it
+/// gives way to queued mail.
+const FREE_SPACE_DIVISOR: u64 = 4;
+/// Failed mail leaves the budget divided by this number to the quarantine. Most of it is junk, which
+/// would otherwise fill the whole budget.
+const QUARANTINE_DIVISOR: u64 = 4;
+
 /// The priority of a kept message when the budget is full, the highest first.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 enum KeepPriority {
@@ -20,10 +27,29 @@ enum KeepPriority {
     Unknown,
 }
 
-/// Returns the recipients that must be evicted so that the others fit into `budget` bytes. At equal
-/// priority, the customer who uses most loses its oldest mail.
-pub(crate) fn select_evictions(mut kept: Vec<&KeptRecipient>, budget: u64) -> Vec<&KeptRecipient> {
-    if kept.iter().map(|row| row.bytes).sum::<u64>() <= budget {
+/// Returns the recipients that must be evicted so that the others fit into `budget` bytes, on a disk
+/// with `free` bytes. The quarantine gets only what failed mail leaves.
+pub(crate) fn select_evictions<'a>(
+    kept: impl Iterator<Item = &'a KeptRecipient>,
+    budget: u64,
+    free: u64,
+) -> Vec<&'a KeptRecipient> {
+    let (quarantined, failed): (Vec<_>, Vec<_>) = kept.partition(|row| row.quarantined().is_some());
+    // The space of the quarantine counts as free for failed mail, so that it displaces none.
+    let usable = free.saturating_add(total_bytes(&quarantined)) / FREE_SPACE_DIVISOR;
+    let for_failed = (budget - budget / QUARANTINE_DIVISOR).min(usable);
+    let rest = budget - total_bytes(&failed).min(for_failed);
+    [evict(failed, for_failed), evict(quarantined, rest.min(free / FREE_SPACE_DIVISOR))].concat()
+}
+
+fn total_bytes(kept: &[&KeptRecipient]) -> u64 {
+    kept.iter().map(|row| row.bytes).sum()
+}
+
+/// Selects the evictions among mail of one kind. At equal priority, the customer who uses most loses
+/// its oldest mail.
+pub(super) fn evict(mut kept: Vec<&KeptRecipient>, budget: u64) -> Vec<&KeptRecipient> {
+    if total_bytes(&kept) <= budget {
         return Vec::new();
     }
     kept.sort_by_key(|row| (row.to.owner, row.to.is_unknown, Reverse((row.failed_at, row.id))));

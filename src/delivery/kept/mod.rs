@@ -1,7 +1,8 @@
-//! Kept mail: messages that have failed, and can be queued again. This module does no I/O.
+//! Kept mail: messages that have failed or are in the quarantine, and can be queued. This module
+//! does no I/O.
 //!
 //! The spool has the messages, and `worker/kept.rs` has one `KeptRecipient` in memory for each of
-//! their failed recipients. This module selects among these recipients, and decides which are
+//! their kept recipients. This module selects among these recipients, and decides which are
 //! evicted when the budget is full.
 
 mod budget;
@@ -12,7 +13,7 @@ use std::cmp::Reverse;
 use std::net::IpAddr;
 use std::sync::Arc;
 
-use mxfleet_base::smtp::{Address, Recipient, ReversePath};
+use mxfleet_base::smtp::{Address, Quarantined, Recipient, ReversePath};
 use mxfleet_cluster::{OwnerId, Person, UnixTime};
 use mxfleet_spool::{EntryId, Message, Outcome};
 use schemars::JsonSchema;
@@ -27,7 +28,7 @@ const ROW_BYTES: u64 = 1024;
 /// The most rows in a summary of kept mail, which fill one page.
 const ROWS_MAX: usize = 25;
 
-/// A recipient whose delivery has failed, and for which the message stays in the spool.
+/// A recipient for which a failed or rejected message stays in the spool.
 #[derive(Debug, Clone)]
 pub(crate) struct KeptRecipient {
     pub(crate) id: EntryId,
@@ -48,6 +49,8 @@ struct KeptMessage {
     /// The From field in the header of the message.
     author: Option<String>,
     client: Option<IpAddr>,
+    /// The description of the message, while it is in the quarantine.
+    quarantined: Option<Box<Quarantined>>,
 }
 
 impl KeptRecipient {
@@ -63,6 +66,7 @@ impl KeptRecipient {
             from: envelope.mail_from.clone(),
             author: envelope.origin.from.clone(),
             client: envelope.origin.ip,
+            quarantined: envelope.quarantined.clone().filter(|_| envelope.requeues == 0),
         });
         let rows = kept.map(|(index, (to, state))| Self {
             id: message.id,
@@ -81,12 +85,20 @@ impl KeptRecipient {
         rows.collect()
     }
 
-    /// Returns whether `person` is the envelope sender, the author or the recipient.
+    /// Returns the description of the message if it is in the quarantine, or `None` if it has failed.
+    pub(crate) fn quarantined(&self) -> Option<&Quarantined> {
+        self.message.quarantined.as_deref()
+    }
+
+    /// Returns whether `person` is the envelope sender, the author or the recipient, or is named in
+    /// a subject that the quarantine shows.
     pub(crate) fn concerns(&self, person: &Person) -> bool {
         let KeptMessage { from, author, .. } = &*self.message;
-        let mut addresses = from.iter().chain([&self.to.address, self.to.given_address()]);
+        let senders = from.iter().chain(self.quarantined().and_then(|it| it.author.as_ref()));
+        let mut addresses = senders.chain([&self.to.address, self.to.given_address()]);
+        let mut texts = author.iter().chain(self.quarantined().map(|it| &it.subject));
         addresses.any(|address| person.has_address(address.as_str()))
-            || author.as_ref().is_some_and(|field| person.is_named_in(field))
+            || texts.any(|text| person.is_named_in(text))
     }
 }
 
@@ -98,9 +110,11 @@ fn stored_bytes(message: &Message) -> u64 {
     message.bytes + (envelope + replies.sum::<usize>()) as u64
 }
 
-/// Conditions for kept mail, which must all hold. The default selects everything.
+/// Conditions for kept mail, which must all hold. The default selects all failed mail.
 #[derive(Debug, Clone, Default)]
 pub struct KeptFilter {
+    /// Selects the mail in the quarantine instead of failed mail.
+    pub is_quarantined: bool,
     /// The queue IDs of the messages to select; if empty, any ID matches.
     pub ids: Vec<EntryId>,
     /// The conditions on sender, recipient, client and destination, as for queued mail.
@@ -118,16 +132,19 @@ impl KeptFilter {
     }
 
     pub(crate) fn matches(&self, kept: &KeptRecipient) -> bool {
-        (self.ids.is_empty() || self.ids.contains(&kept.id))
+        let is_from = |sender| self.matcher.includes_origin(sender, kept.message.client);
+        let author = kept.quarantined().and_then(|it| it.author.as_ref());
+        self.is_quarantined == kept.quarantined().is_some()
+            && (self.ids.is_empty() || self.ids.contains(&kept.id))
             && (self.owner.is_none() || self.owner == kept.to.owner)
             && self.since.is_none_or(|since| kept.failed_at >= since)
-            && self.matcher.includes_origin(kept.message.from.as_ref(), kept.message.client)
+            && (is_from(kept.message.from.as_ref()) || (author.is_some() && is_from(author)))
             && self.matcher.includes_recipient(&kept.to, || kept.to.destination())
     }
 }
 
-/// A summary of kept mail: messages that have failed, and can be queued again.
-#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
+/// A summary of kept mail: messages that have failed, or that are in the quarantine.
+#[derive(Debug, Clone, Default, PartialEq, Serialize, Deserialize, JsonSchema)]
 pub struct KeptSummary {
     /// The number of kept messages.
     pub messages: u64,
@@ -137,8 +154,8 @@ pub struct KeptSummary {
     pub first: Vec<KeptRow>,
 }
 
-/// A message that has failed for one recipient, and can be queued again.
-#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
+/// A message that is kept for one recipient, and can be queued.
+#[derive(Debug, Clone, PartialEq, Serialize, Deserialize, JsonSchema)]
 pub struct KeptRow {
     /// The queue ID of the message.
     pub id: String,
@@ -150,10 +167,14 @@ pub struct KeptRow {
     pub is_known: bool,
     /// Whether the sender has received a bounce, and so may have sent the message again.
     pub bounced: bool,
-    /// When the delivery failed.
+    /// When the delivery failed, or the message was rejected.
     pub failed_at: UnixTime,
-    /// The server's reply to the last delivery attempt.
+    /// The server's reply to the last delivery attempt, or the reply that rejected the message.
     pub reply: String,
+    /// The IP address of the SMTP client.
+    pub client: Option<IpAddr>,
+    /// The description of the message, if it is in the quarantine.
+    pub quarantined: Option<Quarantined>,
 }
 
 impl KeptSummary {
@@ -169,6 +190,8 @@ impl KeptSummary {
             bounced: row.to.has_bounced,
             failed_at: row.failed_at,
             reply: row.reply.clone(),
+            client: row.message.client,
+            quarantined: row.quarantined().cloned(),
         });
         Self { messages, recipients: kept.len() as u64, first: first.collect() }
     }

@@ -42,6 +42,8 @@ pub enum RecipientStatus {
     Suppressed,
     /// Delivery failed, and the message can be queued again.
     Kept,
+    /// The message was rejected after its text, and can be released.
+    Quarantined,
     Removed,
 }
 
@@ -58,6 +60,7 @@ impl RecipientView {
             RecipientStatus::Suppressed => "failed",
             RecipientStatus::Kept if self.bounced => "kept, bounced",
             RecipientStatus::Kept => "kept",
+            RecipientStatus::Quarantined => "quarantined",
             RecipientStatus::Removed => "removed",
         }
     }
@@ -87,6 +90,7 @@ pub(super) fn recipient(
         (Some(Outcome::Failed), _) => RecipientStatus::Failed,
         (Some(Outcome::Suppressed), _) => RecipientStatus::Suppressed,
         (Some(Outcome::Kept | Outcome::KeptAfterBounce), _) => RecipientStatus::Kept,
+        (Some(Outcome::Quarantined), _) => RecipientStatus::Quarantined,
         (Some(Outcome::Removed), _) => RecipientStatus::Removed,
         (None, Some(JobState::Waiting(_))) => RecipientStatus::Waiting,
         (None, Some(JobState::Held)) => RecipientStatus::Held,

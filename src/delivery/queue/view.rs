@@ -2,7 +2,7 @@
 
 use std::time::{Duration, Instant};
 
-use mxfleet_base::smtp::Destination;
+use mxfleet_base::smtp::{Destination, Quarantined};
 use mxfleet_base::system::clock::{self, timestamp};
 use mxfleet_base::system::queue_clock::Timeline;
 use mxfleet_base::telemetry::metrics::METRICS;
@@ -32,6 +32,8 @@ pub struct QueueSummary {
     pub held: u64,
     /// The number of messages kept after failing. Other figures exclude them.
     pub kept: u64,
+    /// The number of messages in the quarantine. Other figures exclude them.
+    pub quarantined: u64,
     /// The number of messages that would be lost with this host, unless `spool.copies` is off.
     pub without_copy: u64,
     /// The total size of the queued messages in bytes.
@@ -161,6 +163,8 @@ pub struct EntryView {
     pub client: Option<String>,
     /// Whether an operator has put the message on hold.
     pub held: bool,
+    /// The description of the message, if it is or was in the quarantine.
+    pub quarantined: Option<Box<Quarantined>>,
     /// All recipients of the message, including those that have a final outcome.
     pub recipients: Vec<RecipientView>,
 }
@@ -198,6 +202,7 @@ impl QueueManager {
             recipients: stats.recipients,
             held: stats.held,
             kept: stats.kept,
+            quarantined: stats.quarantined,
             without_copy: u64::try_from(METRICS.messages_without_copy.get()).unwrap_or(0),
             bytes: stats.bytes,
             oldest_seconds: stats.oldest.map(|oldest| timeline.age(oldest).as_secs()),
@@ -373,6 +378,7 @@ fn entry(queue: &QueueManager, message: &Message) -> EntryView {
         mail_from: envelope.mail_from.as_ref().map(ToString::to_string).unwrap_or_default(),
         client: envelope.origin.ip.map(|ip| format!("{}[{ip}]", envelope.origin.helo)),
         held: message.hold.is_held(),
+        quarantined: envelope.quarantined.clone(),
         recipients: recipients.flatten().collect(),
     }
 }

@@ -1,4 +1,4 @@
-//! Keeps and indexes mail that has failed, and releases it after `queue.keep_failed`.
+//! Keeps and indexes failed and quarantined mail, and releases it after `queue.keep_failed`.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
@@ -13,14 +13,11 @@ use parking_lot::Mutex;
 use super::{Engine, OperateError, QueueManager};
 use crate::kept::{KeptFilter, KeptRecipient, KeptSummary, select_evictions};
 
-/// Kept mail may use at most the free disk space divided by this number, so that it gives way to
-/// queued mail.
-const FREE_SPACE_DIVISOR: u64 = 4;
 /// Kept mail may overstay by `queue.keep_failed` divided by this number, seven minutes by default,
 /// so that it is released in batches that share a sync.
 const GRACE_DIVISOR: u32 = 1000;
 
-/// The queue manager's state for kept mail, which has failed and can be requeued.
+/// The queue manager's state for kept mail, which can be requeued.
 #[derive(Default)]
 pub(super) struct KeptMailState {
     /// The index of kept mail. The disk is read under this lock, so only blocking threads may wait
@@ -174,8 +171,8 @@ impl Engine {
         if kept.rows().any(|row| is_older(row, lifetime + lifetime / GRACE_DIVISOR)) {
             kept.release(spool, |all| all.rows().filter(|row| is_older(row, lifetime)).collect());
         }
-        let budget = self.parts.limits.kept_bytes_max.min(spool.room_bytes() / FREE_SPACE_DIVISOR);
-        kept.release(spool, |all| select_evictions(all.rows().collect(), budget));
+        let budget = self.parts.limits.kept_bytes_max;
+        kept.release(spool, |all| select_evictions(all.rows(), budget, spool.room_bytes()));
     }
 
     fn keep_failed(&self) -> Duration {

@@ -91,7 +91,7 @@ impl QueueManager {
             let status = match outcome {
                 Outcome::Delivered => Status::Sent,
                 Outcome::Failed | Outcome::KeptAfterBounce | Outcome::Removed => Status::Bounced,
-                Outcome::Suppressed | Outcome::Kept => Status::Failed,
+                Outcome::Suppressed | Outcome::Kept | Outcome::Quarantined => Status::Failed,
             };
             engine.log_status(&message, *recipient, (status, *dsn), reply, None);
             if let Some(state) = message.states.get_mut(*recipient as usize) {

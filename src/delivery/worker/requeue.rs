@@ -1,16 +1,18 @@
-//! Queues kept mail again, or deletes it.
+//! Queues failed mail again, releases quarantined mail, or deletes either.
 //!
 //! A kept message has ended, and other hosts have a tombstone for its ID. So it returns as a new
 //! message, like one that Postfix requeues, with a new copy and a new lifetime.
 //!
 //! **Invariant:** the new message is on stable storage before the kept one is released.
 
+use std::collections::BTreeSet;
+use std::fmt::Display;
 use std::time::Duration;
 
-use mxfleet_base::smtp::{Enhanced, Envelope, Notify, Recipient};
+use mxfleet_base::smtp::{AllowRule, Enhanced, Envelope, Notify, Recipient};
 use mxfleet_base::system::clock::{format_time, wall_time, wall_us};
 use mxfleet_base::telemetry::delivery_log::Status;
-use mxfleet_cluster::{UnixTime, spawn_blocking};
+use mxfleet_cluster::{DomainChange, DomainCommand, SenderRule, UnixTime, spawn_blocking};
 use mxfleet_spool::{EntryId, Message, Queued, SpoolError};
 
 use super::kept::KeptMailState;
@@ -51,7 +53,7 @@ impl QueueManager {
     /// # Errors
     /// Fails if the message is not kept for a matching recipient, is being changed by another
     /// request, or cannot be read or stored. Returns [`OperateError::Refused`] if it was requeued
-    /// too often, unless an operator names it.
+    /// too often or may contain malware, unless an operator names it.
     pub async fn requeue(
         &self,
         id: EntryId,
@@ -64,15 +66,49 @@ impl QueueManager {
             return Ok(false);
         }
         if !filter.is_explicit() {
-            check_unattended(&message, wall_time())?;
+            check_unattended(&message, filter, wall_time())?;
         }
         let queued = self.store_again(&message, &rows).await?;
         self.engine.parts.log.operator_action(Some(&id.to_string()), "requeued", by);
-        let text = format!("queued again as message {}", queued.id);
+        let what = if filter.is_quarantined { "released" } else { "queued again" };
+        let text = format!("{what} as message {}", queued.id);
         self.release_rows(&message, &rows, Status::Requeued, &text);
         self.accept(queued);
         self.spool().flush().await?;
         Ok(true)
+    }
+
+    /// Adds the rule that would have allowed a quarantined message to the domains of its recipients
+    /// that match `filter`.
+    ///
+    /// # Errors
+    /// Fails like [`QueueManager::requeue`], and with [`OperateError::Refused`] if no rule would
+    /// have allowed the message, or the fleet does not accept the rule.
+    pub async fn allow_sender(
+        &self,
+        id: EntryId,
+        filter: &KeptFilter,
+        by: &str,
+    ) -> Result<(), OperateError> {
+        let (_claim, _, rows) = self.lock_kept_message(id, filter).await?;
+        let refused = |why: &dyn Display| {
+            let why = format!("stays in the quarantine, and its sender is not allowed: {why}");
+            OperateError::Refused(id, why)
+        };
+        let pattern = match rows.iter().find_map(KeptRecipient::quarantined).map(|it| &it.allow) {
+            Some(AllowRule::Sender(pattern)) => pattern,
+            Some(AllowRule::Impossible(why)) => return Err(refused(why)),
+            None => return Err(OperateError::NotFound(id)),
+        };
+        let senders = vec![(pattern.clone(), Some(SenderRule::Allow))];
+        let (change, state) = (DomainChange { senders, ..DomainChange::default() }, self.state());
+        let domains = rows.iter().filter_map(|row| row.to.destination().row(&state));
+        for name in domains.map(|domain| domain.name.clone()).collect::<BTreeSet<_>>() {
+            let command = DomainCommand::Set { name, change: change.clone() };
+            let outcome = self.engine.parts.cluster.change(by, wall_time(), command).await;
+            outcome.map_err(|error| refused(&error))?.map_err(|error| refused(&error))?;
+        }
+        Ok(())
     }
 
     /// Deletes a kept message for the recipients that match `filter`.
@@ -146,7 +182,16 @@ impl QueueManager {
 }
 
 /// Checks that a message may be requeued without an operator who names it.
-fn check_unattended(message: &Message, now: UnixTime) -> Result<(), OperateError> {
+fn check_unattended(
+    message: &Message,
+    filter: &KeptFilter,
+    now: UnixTime,
+) -> Result<(), OperateError> {
+    let may_be_malware = message.envelope.quarantined.as_ref().is_some_and(|it| it.may_be_malware);
+    if filter.is_quarantined && may_be_malware {
+        let why = "may contain malware, so only an operator can release it";
+        return Err(OperateError::Refused(message.id, why.to_owned()));
+    }
     let requeues = message.envelope.requeues;
     let Some(pauses) = requeues.checked_sub(PROMPT_REQUEUES_MAX) else { return Ok(()) };
     let pause = FIRST_PAUSE.saturating_mul(2_u32.saturating_pow(pauses.into()));

@@ -171,7 +171,7 @@ fn earlier_result((recipient, state): (u32, &RecipientState)) -> Option<EarlierR
         None => Status::Deferred,
         Some(Outcome::Delivered) => Status::Sent,
         Some(Outcome::Failed | Outcome::KeptAfterBounce) => Status::Bounced,
-        Some(Outcome::Suppressed | Outcome::Kept) => Status::Failed,
+        Some(Outcome::Suppressed | Outcome::Kept | Outcome::Quarantined) => Status::Failed,
         Some(Outcome::Removed) => Status::Removed,
     };
     let (at_us, dsn, reply) =

@@ -6,7 +6,8 @@ use std::{fmt, io};
 use bytes::Bytes;
 use futures_util::future::BoxFuture;
 use mxfleet_base::smtp::Envelope;
-use mxfleet_spool::{DiskFault, Queued, Spool, SpoolError, TextReader};
+use mxfleet_base::telemetry::metrics::METRICS;
+use mxfleet_spool::{DiskFault, Queued, RecipientState, Spool, SpoolError, TextReader};
 
 use crate::filter::PieceReader;
 
@@ -73,6 +74,10 @@ pub trait Draft: Send {
         self,
         envelope: Envelope,
     ) -> impl Future<Output = Result<Self::Queued, NotStored>> + Send;
+
+    /// Starts to store a rejected message in the quarantine, with the `states` of its recipients. A
+    /// failure is only counted.
+    fn quarantine(self, envelope: Envelope, states: Vec<RecipientState>);
 }
 
 /// Adapts the spool's reader of a draft to the interface through which filters read text.
@@ -120,6 +125,15 @@ impl Draft for mxfleet_spool::Draft {
 
     async fn commit(self, envelope: Envelope) -> Result<Queued, NotStored> {
         unless_stalled(self.stall(), Self::commit(self, envelope)).await.map_err(|_| NotStored)
+    }
+
+    fn quarantine(self, envelope: Envelope, states: Vec<RecipientState>) {
+        tokio::spawn(async {
+            let stored = unless_stalled(self.stall(), Self::quarantine(self, envelope, states));
+            if stored.await.is_err() {
+                METRICS.quarantine_skipped_total.inc();
+            }
+        });
     }
 }
 

@@ -14,7 +14,7 @@ use super::Inbound;
 use super::filtered::FilteredMessage;
 use super::intake::{Draft, Intake};
 use super::original::OriginalText;
-use crate::filter::{ArrivedMessage, Filters, PieceReader, RereadableText, Screening};
+use crate::filter::{ArrivedMessage, PieceReader, RereadableText, Screening};
 use crate::policy::IncomingMessage;
 use crate::session::{IncomingEnvelope, OwnFields, Text};
 
@@ -46,14 +46,14 @@ struct SizeCounter {
 }
 
 /// Why a message was not accepted.
-pub(super) enum NotAccepted {
+pub(super) enum NotAccepted<D> {
     /// The message is rejected with a fixed reply.
     Rejected(Canned),
     /// A filter has rejected the message.
-    Filtered(Box<FilteredMessage>),
+    Filtered(Box<FilteredMessage<D>>),
 }
 
-impl From<Canned> for NotAccepted {
+impl<D> From<Canned> for NotAccepted<D> {
     fn from(reply: Canned) -> Self {
         Self::Rejected(reply)
     }
@@ -173,33 +173,34 @@ impl<D: Draft> Message<D> {
     }
 
     /// Authenticates, filters and stores the complete message, or returns why it is rejected.
-    pub(super) async fn commit(
+    pub(super) async fn commit<I: Intake>(
         mut self,
-        authenticator: Option<&Authenticator>,
-        filters: Option<&Filters>,
+        inbound: &Inbound<I>,
         screening: Screening,
-    ) -> Result<Stored<D::Queued>, NotAccepted> {
+    ) -> Result<Stored<D::Queued>, NotAccepted<D>> {
         let rest = self.text.finish();
         self.push(&rest).await;
         if let Some(fault) = self.text.fault() {
             return Err(fault.into());
         }
-        let authentication = self.authenticate(authenticator).await;
+        let authentication = self.authenticate(inbound.authenticator.as_ref()).await;
         let mut draft = self.draft.take().ok_or(canned::NOT_STORED)?;
         let id = draft.id().to_string();
         let (bytes, started) = (self.text.bytes(), self.incoming.started());
         let fields = self.text.header_fields();
         let mut envelope = self.incoming.take_envelope(clock::wall_us(), fields, authentication);
         envelope.origin.name = self.client_name;
-        if let Some(filters) = filters {
+        if let Some(filters) = &inbound.filters {
             let (text, bytes) = (&mut DraftText(&mut draft), self.size.map(|size| size.bytes));
-            let arrived = ArrivedMessage { id: &id, envelope: &mut envelope, text, bytes };
+            let may_quarantine = !inbound.admission.is_overloaded();
+            let arrived =
+                ArrivedMessage { id: &id, envelope: &mut envelope, text, bytes, may_quarantine };
             match filters.check_message(screening, arrived).await {
                 Ok(None) => {}
                 Ok(Some(text)) => draft = replace_text(draft, text).await?,
                 Err(refusal) => {
                     let filtered =
-                        FilteredMessage { id, envelope, bytes: self.text.bytes(), refusal };
+                        FilteredMessage { draft, envelope, bytes: self.text.bytes(), refusal };
                     return Err(NotAccepted::Filtered(Box::new(filtered)));
                 }
             }

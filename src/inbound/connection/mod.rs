@@ -30,7 +30,7 @@ use std::sync::atomic::Ordering;
 use std::time::{Duration, Instant};
 
 use ipnet::IpNet;
-use mxfleet_cluster::panics;
+use mxfleet_cluster::{OwnerId, panics};
 use parking_lot::Mutex;
 use tokio::net::{TcpListener, TcpStream};
 use tokio::sync::{OwnedSemaphorePermit, Semaphore};
@@ -50,6 +50,7 @@ use mxfleet_base::config::Limits;
 use mxfleet_base::smtp::canned::{self, Canned};
 use mxfleet_base::smtp::{Address, Recipient, RejectionKind, RejectionLog, Reply, rejections};
 use mxfleet_base::system::gate::{ConnectionPermit, Gate, GateLimits, LimitReached};
+use mxfleet_base::system::rate::RateLimiter;
 use mxfleet_base::telemetry::delivery_log::{DeliveryLog, Rejection};
 use mxfleet_base::telemetry::metrics::METRICS;
 
@@ -120,6 +121,7 @@ pub struct Inbound<I: Intake> {
     serving: Serving,
     shares: Option<SpoolShares>,
     role_quota: Mutex<RoleQuota>,
+    quarantine_rate: RateLimiter<OwnerId>,
     /// Allows one search through the customers' contacts at a time, because there may be many
     /// customers.
     contact_search: Semaphore,
@@ -151,6 +153,7 @@ impl<I: Intake> Inbound<I> {
             serving: parts.serving,
             shares: parts.shares,
             role_quota: Mutex::new(role_quota),
+            quarantine_rate: filtered::quarantine_rate(),
             contact_search: Semaphore::new(1),
             log: parts.log,
         }

@@ -139,10 +139,9 @@ where
     /// Commits the complete message to the spool, and replies to the client.
     async fn finish(&mut self, message: Message<I::Draft>) -> Result<(), End> {
         let inbound = self.inbound;
-        let (authenticator, filters) = (&inbound.authenticator, &inbound.filters);
         panics::failpoint("receive", || format!("{:?}", message.incoming.recipients()));
         let screening = std::mem::take(&mut self.screening);
-        let stored = message.commit(authenticator.as_ref(), filters.as_ref(), screening).await;
+        let stored = message.commit(inbound, screening).await;
         self.shrink_input();
         self.start_command_timeout();
         match stored {

@@ -35,6 +35,8 @@ pub struct ArrivedMessage<'a> {
     /// The size of the text without dot-stuffing, or `None` if [`Filters::checks_text`] was false
     /// when the message began.
     pub bytes: Option<u64>,
+    /// Whether the host has the time to prepare the message for the quarantine, if it is rejected.
+    pub may_quarantine: bool,
 }
 
 /// A message on its way through the filters.
@@ -47,6 +49,7 @@ struct Chain<'a> {
     id: &'a str,
     envelope: &'a mut Envelope,
     text: Text<'a>,
+    may_be_malware: &'a mut bool,
 }
 
 /// One stage of the filter chain that reads the message text.
@@ -84,19 +87,27 @@ impl Filters {
     ///
     /// Returns the refusal for the client if a sender rule, DMARC, a milter or Rspamd rejects or
     /// defers the message. The refusal is temporary if the text cannot be read, or if a filter
-    /// fails and may not be skipped.
+    /// fails and may not be skipped. If the message belongs in the quarantine, its envelope then
+    /// has the description.
     pub async fn check_message(
         &self,
         mut screening: Screening,
         mut arrived: ArrivedMessage<'_>,
     ) -> Result<Option<Box<dyn PieceReader>>, Refusal> {
         let Some(mut rules) = screening.rules else { return Ok(None) };
-        Box::pin(self.check_senders(&mut rules, &mut screening, &mut arrived)).await?;
-        if rules.mode == FilterMode::Off {
-            return Ok(None);
-        }
         // Without the box, this future would add 11 KB to each session.
-        Box::pin(self.run_chain(rules, screening, arrived)).await
+        Box::pin(async move {
+            let (screening, arrived) = (&mut screening, &mut arrived);
+            let checked = match self.check_senders(&mut rules, screening, arrived).await {
+                Ok(()) => self.run_chain(rules, screening, arrived).await,
+                Err(refusal) => Err(refusal),
+            };
+            if let Err(refusal) = &checked {
+                self.prepare_quarantine(refusal, rules, screening, arrived).await;
+            }
+            checked
+        })
+        .await
     }
 
     /// Applies the rules about the From field and DMARC, which also decide whether a rule allows
@@ -121,33 +132,45 @@ impl Filters {
         checked
     }
 
-    async fn run_chain(
+    pub(super) async fn run_chain(
         &self,
         rules: Rules,
-        mut screening: Screening,
-        ArrivedMessage { id, envelope, text, bytes }: ArrivedMessage<'_>,
+        screening: &mut Screening,
+        ArrivedMessage { id, envelope, text, bytes, .. }: &mut ArrivedMessage<'_>,
     ) -> Result<Option<Box<dyn PieceReader>>, Refusal> {
         let view = self.cluster.view();
         // Mail for no customer's domain goes to the operators, who must receive even reports of
         // spam.
-        if !envelope.recipients.iter().any(|to| is_customer_recipient(&view, to)) {
+        if rules.mode == FilterMode::Off
+            || !envelope.recipients.iter().any(|to| is_customer_recipient(&view, to))
+        {
             return Ok(None);
         }
         if rules.marks_listed()
             && let Some(client) = envelope.origin.ip
-            && let Some(why) = self.listing_reason(&mut screening, &view, client).await
+            && let Some(why) = self.listing_reason(screening, &view, client).await
         {
             rules::mark_as_spam(&mut envelope.filter_fields, why);
         }
         let readers: Vec<_> = FilterKind::ALL
             .iter()
-            .filter_map(|kind| Some((*kind, Stage::of(*kind, &view, rules, &mut screening)?)))
+            .filter_map(|kind| Some((*kind, Stage::of(*kind, &view, rules, screening)?)))
             .collect();
-        let (Some(bytes), Some(&(check, _))) = (bytes, readers.first()) else { return Ok(None) };
+        let (Some(bytes), Some(&(check, _))) = (*bytes, readers.first()) else { return Ok(None) };
         let unreadable = |error| unreadable(id, check, &error);
-        let text = Text::read(text, bytes).await.map_err(unreadable)?;
+        let text = Text::read(*text, bytes).await.map_err(unreadable)?;
         let deadline = Instant::now() + view.settings().get(settings::filter::TIMEOUT);
-        let mut chain = Chain { filters: self, view: &view, rules, deadline, id, envelope, text };
+        let may_be_malware = &mut screening.may_be_malware;
+        let mut chain = Chain {
+            filters: self,
+            view: &view,
+            rules,
+            deadline,
+            id,
+            envelope,
+            text,
+            may_be_malware,
+        };
         for (_, stage) in readers {
             match stage {
                 Stage::Milters(milters) => chain.ask_milters(*milters).await?,
@@ -197,6 +220,7 @@ impl Chain<'_> {
                     }
                 }
                 Ok(Verdict::Refuse(reply)) => {
+                    *self.may_be_malware = true;
                     return Err(Refusal { reply, check: FilterKind::Milter });
                 }
                 Err(failure) => {
@@ -224,6 +248,7 @@ impl Chain<'_> {
         let ask = async {
             let report = filters.rspamd.check(url, about, &mut self.text).await?;
             let outcome = rules.outcome(&report);
+            *self.may_be_malware |= report.has_virus;
             let changes = match outcome {
                 Ok(_) => report.changes?,
                 Err(_) => Changes::default(),

@@ -131,7 +131,7 @@ mod tests {
     };
 
     fn report(action: Action, score: f64) -> Report {
-        Report { action, score, text: None, changes: Ok(Changes::default()) }
+        Report { action, score, has_virus: false, text: None, changes: Ok(Changes::default()) }
     }
 
     #[test]

@@ -111,8 +111,13 @@ impl<'a> Transaction<'a> {
     async fn data(mut self, text: &str) -> Result<(Envelope, String), Refusal> {
         let mut stuffed = TextScanner::new(Framing::Chunks).scan(text.as_bytes()).text.into_owned();
         let (bytes, text) = (Some(text.len() as u64), &mut Text(stuffed.clone().into()));
-        let arrived =
-            ArrivedMessage { id: "0bVxK2pqzr001", envelope: &mut self.envelope, text, bytes };
+        let arrived = ArrivedMessage {
+            id: "0bVxK2pqzr001",
+            envelope: &mut self.envelope,
+            text,
+            bytes,
+            may_quarantine: true,
+        };
         if let Some(mut new) = self.filters.check_message(self.screening, arrived).await? {
             stuffed.clear();
             while let Some(piece) = new.next().await.unwrap() {

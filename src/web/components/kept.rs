@@ -48,7 +48,7 @@ impl KeptForm {
         let since = filled(&self.since).map(|text| time::parse_past(&text)).transpose();
         let (to, since) = (filled(&self.to), since.map_err(ApiError::invalid)?);
         let conditions = Conditions { to, since, owner, ..Conditions::kept() };
-        Ok(Selection { ids: Vec::from_iter(filled(&self.id)), conditions, all: false })
+        Ok(Selection { ids: Vec::from_iter(filled(&self.id)), conditions, ..Selection::default() })
     }
 
     /// Returns the URL to redirect to after the form was submitted, which shows the result `done`.

@@ -109,6 +109,14 @@ pub enum FilterFailure {
     Defer,
 }
 
+/// Whether mail that is rejected after its text is kept, so that it can be released.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Display, EnumString, VariantArray, VariantNames)]
+#[strum(serialize_all = "lowercase")]
+pub enum QuarantineMode {
+    Off,
+    On,
+}
+
 /// What happens to the TLSA records of MX names.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Display, EnumString, VariantArray, VariantNames)]
 #[strum(serialize_all = "lowercase")]
@@ -143,5 +151,6 @@ words!(
     AuthenticatedMail,
     FilterMode,
     FilterFailure,
+    QuarantineMode,
     TlsaMode
 );

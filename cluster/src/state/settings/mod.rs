@@ -26,7 +26,7 @@ pub use catalog::{
 };
 pub use choices::{
     AuthenticatedMail, BlockScope, CopyRule, FilterFailure, FilterMode, NonCustomerBounces,
-    TlsaMode,
+    QuarantineMode, TlsaMode,
 };
 pub use commands::SettingCommand;
 pub use dns_lists::{DnsList, Zone};

@@ -24,6 +24,8 @@ pub(in crate::filter) enum Action {
 pub(in crate::filter) struct Report {
     pub(in crate::filter) action: Action,
     pub(in crate::filter) score: f64,
+    /// Whether one of Rspamd's virus scanners has found something.
+    pub(in crate::filter) has_virus: bool,
     /// The text that Rspamd suggests for the SMTP reply, if any.
     pub(in crate::filter) text: Option<String>,
     /// The changes that Rspamd requests. An invalid change must not cancel a rejection, because the
@@ -40,6 +42,9 @@ struct ScanResult {
     subject: Option<String>,
     #[serde(default)]
     messages: Value,
+    /// The rules that have matched, by their names.
+    #[serde(default)]
+    symbols: Value,
     /// The requested header and envelope changes, in the form that a milter would make them.
     #[serde(default)]
     milter: Value,
@@ -75,7 +80,11 @@ pub(in crate::filter) fn read(json: &[u8]) -> Result<Report, FilterError> {
         Ok(changes)
     });
     let text = answer.messages["smtp_message"].as_str().filter(|text| !text.is_empty());
-    Ok(Report { action, score, text: text.map(reply_text), changes })
+    // These are the default symbols of the module `antivirus`, and its default reply.
+    let mut symbols = answer.symbols.as_object().into_iter().flatten();
+    let has_virus = symbols.any(|(name, _)| name.ends_with("_VIRUS"))
+        || text.is_some_and(|text| text.to_lowercase().contains("virus"));
+    Ok(Report { action, score, has_virus, text: text.map(reply_text), changes })
 }
 
 fn parse_changes(milter: &Value) -> Result<Changes, FilterError> {
@@ -158,6 +167,18 @@ mod tests {
             let field = Field::text("X-Rspamd-Action", "phish").unwrap();
             assert_eq!(report.action, action);
             assert_eq!(report.changes.unwrap().header, [Edit::Insert { index: usize::MAX, field }]);
+        }
+    }
+
+    #[test]
+    fn a_virus_is_recognized_by_its_symbol_or_its_reply() {
+        for (fields, has_virus) in [
+            (r#""symbols": {"CLAM_VIRUS": {}}"#, true),
+            (r#""messages": {"smtp_message": "clamav: virus found: \"Eicar\""}"#, true),
+            (r#""symbols": {"RBL_VIRUSFREE_BOTNET": {}, "GTUBE": {}}"#, false),
+        ] {
+            let report = read(format!(r#"{{"action": "reject", {fields}}}"#).as_bytes()).unwrap();
+            assert_eq!(report.has_virus, has_virus, "{fields}");
         }
     }
 

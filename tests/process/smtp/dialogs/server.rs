@@ -114,6 +114,10 @@ impl Draft for MemoryDraft {
         }
         Ok(Accepted { envelope, text: self.text })
     }
+
+    fn quarantine(self, _: Envelope, _: Vec<mxfleet_spool::RecipientState>) {
+        unreachable!("this server has no filters");
+    }
 }
 
 /// A running server.

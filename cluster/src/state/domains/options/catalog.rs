@@ -121,6 +121,11 @@ macro_rules! domain_options {
             [value_name = "RULE", help_heading = "Spam"]
             filter_failure: Option<$crate::settings::FilterFailure> = None;
 
+            /// Whether mail that is rejected after its text is kept, so that it can be released:
+            /// `on` or `off`; `default` restores the setting filter.quarantine
+            [value_name = "ON|OFF", help_heading = "Spam"]
+            quarantine: Option<$crate::settings::QuarantineMode> = None;
+
             /// Minimum Rspamd score at which a message is marked as spam; 0 uses Rspamd's own
             /// threshold
             [value_name = "SCORE", help_heading = "Spam"]

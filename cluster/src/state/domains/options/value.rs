@@ -6,7 +6,7 @@ use serde::{Deserialize, Serialize};
 use strum::{Display, VariantArray};
 
 use crate::duration::{parse_duration, render_duration};
-use crate::state::settings::{CopyRule, FilterFailure, FilterMode, Phrases};
+use crate::state::settings::{CopyRule, FilterFailure, FilterMode, Phrases, QuarantineMode};
 use crate::state::{Extensions, Size, TlsPolicy, parse_size};
 
 /// A type that a domain option can have, with its conversions to and from text.
@@ -128,7 +128,7 @@ option_values! {
     Verify, OutageRecipients, MtaStsMode, ReturnPath => String,
         word,
         |value: &Self| Some(value.to_string());
-    Option<CopyRule>, Option<FilterMode>, Option<FilterFailure> => String,
+    Option<CopyRule>, Option<FilterMode>, Option<FilterFailure>, Option<QuarantineMode> => String,
         |text| word(text).map(Some),
         |value: &Self| value.map(|word| word.to_string());
     Option<u32> => u32, count, Self::clone;

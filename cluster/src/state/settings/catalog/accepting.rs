@@ -120,6 +120,14 @@ super::settings! {
             caution: "`accept`: spam and malware pass during a failure; `defer`: no mail is \
                       accepted during a failure",
         }
+        QUARANTINE: QuarantineMode {
+            name: "filter.quarantine", default: "on",
+            kind: SettingKind::Choice(QuarantineMode::WORDS),
+            about: "whether mail that a filter, DMARC or a sender rule rejects after its text is \
+                    kept for queue.keep_failed, so that it can be released",
+            caution: "`on`: hosts store spam, and customers and operators see its subjects; `off`: \
+                      mail that is rejected by mistake must be sent again",
+        }
         RSPAMD: Option<&'static str> {
             name: "filter.rspamd", default: "", kind: SettingKind::LocalServer,
             about: "URL of the Rspamd worker that each host asks, such as http://127.0.0.1:11333",

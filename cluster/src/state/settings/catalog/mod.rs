@@ -25,7 +25,7 @@ use super::dns_lists::DnsList;
 use super::unknown_domain::UnknownDomain;
 use super::{
     AuthenticatedMail, BlockScope, CopyRule, FilterFailure, FilterMode, NonCustomerBounces,
-    Phrases, Rate, SettingKind, TlsaMode,
+    Phrases, QuarantineMode, Rate, SettingKind, TlsaMode,
 };
 use super::{Key, Setting};
 use crate::duration::{DAY, SECOND, days};

@@ -14,6 +14,7 @@ mod message;
 pub(crate) mod mx_records;
 mod outages;
 mod parts;
+pub(crate) mod quarantine;
 pub(crate) mod side_by_side;
 mod table;
 pub(crate) mod time_format;

@@ -16,12 +16,14 @@ use super::session::Session;
 use super::{Console, ErrorPage, PageResult, page};
 use crate::components::kept::{KeptForm, KeptListContext, deliver_again_button};
 use crate::components::mail::{ALL_MAIL_TAB, FAILURES_TAB, MailForm, tabs};
+use crate::components::quarantine::{QuarantineContext, QuarantineForm, quarantine_link};
 use crate::components::{Level, alert, heading, history, percent_encode};
 
 pub(super) fn router() -> Router<Console> {
     Router::new()
         .route("/mail", get(search))
         .route("/mail/failures", get(list_kept).post(requeue))
+        .route("/quarantine", get(list_quarantine).post(release))
         .route("/mail/{id}", get(message))
         .route("/mail/{id}/{action}", post(change_message).get(redirect_to_message))
 }
@@ -69,6 +71,23 @@ async fn requeue(session: Session, request: Request) -> PageResult {
     Ok(Redirect::to(&form.result_url("/mail", &done)).into_response())
 }
 
+/// Handles `GET /quarantine`: lists the mail that was rejected after its text.
+async fn list_quarantine(session: Session, Query(form): Query<QuarantineForm>) -> PageResult {
+    let found = session.try_call(on_all_hosts(QueueCall::Kept(form.search(None)))).await;
+    let may_release = session.may_call(&on_all_hosts(QueueCall::Retry(Selection::default())));
+    let state = &session.admin.cluster.view();
+    let place = QuarantineContext { base: "", may_release, is_operator: true, state };
+    let content = html! { (heading(&[], "Quarantine", &html! {})) (form.render(&place, &found)) };
+    Ok(page(&session, "Quarantine", "/quarantine", &content))
+}
+
+/// Handles `POST /quarantine`: releases one message.
+async fn release(session: Session, request: Request) -> PageResult {
+    let form: QuarantineForm = session.parse_form(request).await?;
+    let done = session.call(on_all_hosts(QueueCall::Retry(form.selection(None)))).await?;
+    Ok(Redirect::to(&form.result_url("", &done)).into_response())
+}
+
 pub(super) fn on_all_hosts(call: QueueCall) -> Call {
     Call::Queues(QueuesCall { host: None, call })
 }
@@ -105,6 +124,7 @@ async fn message(session: Session, Path(id): Path<String>) -> PageResult {
             (action_button(&id, "hold", "Hold"))
         }
         @if may(QueueCall::Retry(one())) { (deliver_again_button("/mail", &found)) }
+        (quarantine_link("", &found))
         @if !holds.is_empty() && may(QueueCall::Release(one())) {
             (action_button(&id, "release", "Release"))
         }

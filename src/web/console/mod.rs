@@ -50,6 +50,7 @@ const NAVIGATION: &[(&str, &str)] = &[
     ("/", "Overview"),
     ("/mail", "Mail"),
     ("/queue", "Queue"),
+    ("/quarantine", "Quarantine"),
     ("/customers", "Customers"),
     ("/domains", "Domains"),
     ("/blacklist", "Blacklist"),

@@ -54,7 +54,7 @@ impl FromRequestParts<Console> for Session {
 /// pages also read the replicated state directly.
 fn required_permission(path: &str) -> Permission {
     match path.split('/').nth(1) {
-        Some("mail" | "blacklist" | "recipients") => Permission::Inspect,
+        Some("mail" | "quarantine" | "blacklist" | "recipients") => Permission::Inspect,
         Some("audit" | "audit.csv") => Permission::Audit,
         _ => Permission::Read,
     }

@@ -145,6 +145,7 @@ pub(super) fn router() -> Router<SiteState> {
         .route("/customer/{secret}/mail", get(mail::search))
         .route("/customer/{secret}/mail/failures", get(mail::list_failures).post(mail::requeue))
         .route("/customer/{secret}/mail/{id}", get(mail::message))
+        .route("/customer/{secret}/quarantine", get(mail::list_quarantine).post(mail::release))
         .route("/customer/{secret}/unblock", post(blacklist::unblock).get(redirect_to_overview))
         .route("/customer/{secret}/deliver", post(changes::deliver).get(redirect_to_overview))
         .route(

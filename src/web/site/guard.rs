@@ -27,10 +27,10 @@ const NO_QUORUM_MESSAGE: &str =
 /// admin call. `action` is the first path segment after the secret.
 fn required_permission(is_form: bool, action: &str) -> Permission {
     match (is_form, action) {
-        (false, "mail" | "blacklist") => Permission::Inspect,
+        (false, "mail" | "quarantine" | "blacklist") => Permission::Inspect,
         (false, "tools") | (true, "test-message") => Permission::Assist,
         (false, _) | (true, "end") => Permission::Read,
-        (true, "unblock" | "deliver" | "mail") => Permission::Support,
+        (true, "unblock" | "deliver" | "mail" | "quarantine") => Permission::Support,
         (true, "maintenance" | "lifetime" | "senders") => Permission::Provision,
         // A form that is not listed above requires the admin role, so that a new form is closed by
         // default.
@@ -87,7 +87,7 @@ async fn admit(
     shared.quotas.count_request(account)?;
     if needed.is_change() {
         shared.quotas.count_change(account)?;
-    } else if action == "mail" {
+    } else if matches!(action, "mail" | "quarantine") {
         shared.quotas.count_search(account)?;
     }
     needed.await_state(User::Person, &shared.cluster).await

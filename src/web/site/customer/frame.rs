@@ -13,9 +13,10 @@ use crate::components::{Level, PageLayout, Width, alert, time};
 
 /// The navigation entries, each with its path below the login link, its label, and the permission
 /// that is needed to see it.
-const NAVIGATION: [(&str, &str, Permission); 5] = [
+const NAVIGATION: [(&str, &str, Permission); 6] = [
     ("", "Domains", Permission::Read),
     ("/mail", "Mail", Permission::Inspect),
+    ("/quarantine", "Quarantine", Permission::Inspect),
     ("/blacklist", "Blacklist", Permission::Inspect),
     ("/options", "Options", Permission::Read),
     ("/setup", "Setup", Permission::Read),

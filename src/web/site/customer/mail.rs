@@ -15,6 +15,7 @@ use super::visit::{CustomerRequest, ErrorPage, PageResult};
 use super::{failures, queued};
 use crate::components::kept::{KeptForm, KeptListContext, deliver_again_button};
 use crate::components::mail::{ALL_MAIL_TAB, FAILURES_TAB, MailForm, tabs};
+use crate::components::quarantine::{QuarantineContext, QuarantineForm, quarantine_link};
 use crate::components::{heading, history};
 
 /// Handles `GET /customer/SECRET/mail`: searches the trace for the customer's mail.
@@ -64,6 +65,31 @@ pub(super) async fn requeue(visit: CustomerRequest, request: Request) -> PageRes
     Ok(Redirect::to(&form.result_url(&visit.login.mail_path(), &done)).into_response())
 }
 
+/// Handles `GET /customer/SECRET/quarantine`: lists the customer's mail that was rejected after its
+/// text.
+pub(super) async fn list_quarantine(visit: CustomerRequest) -> PageResult {
+    let _turn = visit.page_turn().await?;
+    let (form, actor, login) = (visit.query::<QuarantineForm>(), visit.actor(), &visit.login);
+    let found = visit.fleet_queues(&actor).kept_summary(form.search(Some(login.owner()))).await;
+    let what = format!("queue list --quarantined (mail of customer {})", login.customer.id);
+    visit.shared.audit.record(&actor, Event::Search { what });
+    let (base, may_release) = (&login.path(), login.may_change(Permission::Support));
+    let place = QuarantineContext { base, may_release, is_operator: false, state: &login.tables };
+    Ok(visit.page("Quarantine", "/quarantine", &form.render(&place, &found)))
+}
+
+/// Handles `POST /customer/SECRET/quarantine`: releases one message.
+pub(super) async fn release(visit: CustomerRequest, request: Request) -> PageResult {
+    visit.require_active()?;
+    let (form, actor): (QuarantineForm, _) = (visit.parse_form(request).await?, visit.actor());
+    let _turn = visit.change_turn().await?;
+    let done = visit.fleet_queues(&actor).retry(form.selection(Some(visit.login.owner()))).await;
+    let done = done.map_err(|error| {
+        visit.error_page(error.kind.status(), &format!("Nothing was released: {error}."))
+    })?;
+    Ok(Redirect::to(&form.result_url(&visit.login.path(), &done)).into_response())
+}
+
 fn tabbed_page(visit: &CustomerRequest, chosen: (&str, &str), content: &Markup) -> Response {
     let head = heading(&[], "Mail", &tabs(&visit.login.mail_path(), chosen));
     page(StatusCode::OK, visit.render_page(chosen.1, "/mail", &head, content))
@@ -92,7 +118,10 @@ pub(super) async fn message(
     };
     let (path, may_deliver) =
         (visit.login.mail_path(), visit.login.may_change(Permission::Support));
-    let button = html! { @if may_deliver { (deliver_again_button(&path, &found)) } };
+    let button = html! {
+        @if may_deliver { (deliver_again_button(&path, &found)) }
+        (quarantine_link(&visit.login.path(), &found))
+    };
     let head = heading(&[(&path, "Mail")], "Message", &button);
     Ok(page(StatusCode::OK, visit.render_page("Message", "/mail", &head, &history)))
 }

@@ -8,7 +8,7 @@ use super::item;
 use super::record::EntryMeta;
 use super::scan::{Scan, ScanDepth, ScannedPart};
 
-#[derive(Debug, Clone, PartialEq, Eq, Default)]
+#[derive(Debug, Clone, PartialEq, Default)]
 pub struct SegmentContent {
     /// Small messages: ID, envelope and text.
     pub messages: Vec<(EntryId, Envelope, Vec<u8>)>,

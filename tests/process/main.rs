@@ -93,6 +93,7 @@ mod smtp {
     }
     mod load_balancer;
     mod outage;
+    mod quarantine;
     mod recipient_list;
     mod results;
     mod senders;

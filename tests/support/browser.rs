@@ -267,6 +267,15 @@ pub fn inspect(browser: &Browser) {
     assert_eq!(browser.evaluate("return document.cookie"), "", "{place}");
 }
 
+/// Check the page with axe-core.
+pub fn assert_accessible(browser: &Browser) {
+    let cache = std::env::var("MXFLEET_TEST_CACHE").unwrap();
+    let axe = std::fs::read_to_string(format!("{cache}/axe-core/axe.min.js")).unwrap();
+    let run = "return axe.run({preload: false, rules: {'target-size': {enabled: true}}})
+        .then(found => found.violations.map(rule => `${rule.id}: ${rule.nodes[0].html}`))";
+    assert_eq!(browser.evaluate(&format!("{axe};\n{run}")), json!([]), "{}", browser.address());
+}
+
 /// Save a screenshot if `SITE_PICTURES` names a folder.
 pub fn picture(browser: &Browser, screen: Screen, name: &str) {
     if let Some(folder) = std::env::var_os("SITE_PICTURES") {

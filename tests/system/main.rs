@@ -130,6 +130,7 @@ mod smtp {
     mod load_balancer;
     mod milters;
     mod outage;
+    mod quarantine;
     mod recipient_list;
     mod results;
     mod senders;

@@ -53,7 +53,7 @@ pub struct Envelope {
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub requeued_from: Option<Box<(String, Vec<u32>)>>,
     /// How often the text has been requeued.
-    #[serde(default)]
+    #[serde(default, skip_serializing_if = "is_default")]
     pub requeues: u8,
     /// The migration that this notification announces, if any. The fleet records the delivery
     /// results of such mail.
@@ -173,6 +173,10 @@ impl Envelope {
     pub fn is_generated(&self) -> bool {
         self.generated.is_some() || self.is_notification
     }
+}
+
+fn is_default<T: Default + PartialEq>(value: &T) -> bool {
+    *value == T::default()
 }
 
 /// The argument of MAIL FROM: an address, or `None` for the null reverse-path `<>`.

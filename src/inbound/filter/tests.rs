@@ -1,5 +1,6 @@
 //! Filters with a scripted Rspamd and scripted milters.
 
+mod allowed;
 mod scripted;
 
 use std::io;

@@ -60,7 +60,7 @@ fn the_most_specific_rule_applies_in_both_kinds_of_table() {
     let senders = rules.map(|(pattern, rule)| (pattern.to_owned(), rule)).into();
     let own: crate::SenderRules = senders;
     for table in [&own as &dyn RuleTable, state.senders()] {
-        assert!(table.has_client_names() && table.has_senders(SenderRule::Block));
+        assert!(table.has_client_names() && table.has_senders(Block));
         for (local_part, domain, rule) in [
             ("Sales", "shop.test", Some(Block)),
             ("sales-x+y", "shop.test", Some(Block)),
@@ -99,7 +99,7 @@ fn a_change_counts_what_differs_and_applies_completely_or_not_at_all() {
     assert!(restored.senders().iter().eq([("10.0.0.0/8", Allow), ("a.test", Block)]));
     assert_eq!(restored.senders().client_rule([10, 1, 1, 1].into(), None), Some(Allow));
     assert_eq!(change(&mut state, &[("a.test", None), ("10.0.0.0/8", None)]), Ok(2));
-    assert!(state.senders().is_empty() && !state.senders().has_senders(SenderRule::Block));
+    assert!(state.senders().is_empty() && !state.senders().has_senders(Block));
     assert!(!state.parts().any(|part| matches!(part, Part::Senders(_))));
 }
 

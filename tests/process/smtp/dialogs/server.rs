@@ -52,7 +52,7 @@ pub(crate) enum SpoolState {
 }
 
 /// A message that was accepted.
-#[derive(Debug, Clone, PartialEq, Eq)]
+#[derive(Debug, Clone, PartialEq)]
 pub(crate) struct Accepted {
     pub(crate) envelope: Envelope,
     pub(crate) text: Vec<u8>,

@@ -49,7 +49,7 @@ fn provisioning_sees_no_mail_and_read_only_changes_nothing() {
 
     let [billing, reader, _] = roles.each_ref().map(|(_, link)| log_in(&node, link));
     let recipient = "/recipients?address=gone@acme.test";
-    for path in ["/mail?to=acme.test", "/blacklist", recipient] {
+    for path in ["/mail?to=acme.test", "/quarantine", "/blacklist", recipient] {
         assert_eq!(page(&node, &billing, path).status, 403, "{path}");
         assert!(page(&node, &reader, path).body.contains("gone@acme.test"), "{path}");
     }

@@ -15,7 +15,7 @@ use super::rules::Rules;
 use super::text::read_header;
 use super::{Filters, Refusal, Screening, dmarc};
 
-/// The length at which a subject or a reply is cut: two lines of a table.
+/// The length at which a subject or a reply is cut, which hardly any genuine one reaches.
 const TEXT_BYTES_MAX: usize = 200;
 
 /// Returns whether rejected mail to `to` is kept in the quarantine.

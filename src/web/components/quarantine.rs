@@ -137,7 +137,7 @@ impl QuarantineForm {
         html! {
             form action={ (place.base) "/quarantine" } method="post" {
                 @for (name, value) in fields { input type="hidden" name=(name) value=(value); }
-                button .quiet .small { "Release" (which) }
+                button .quiet .small { "Release" @if about.may_be_malware { " possible malware" } (which) }
                 @if let AllowRule::Sender(_) = about.allow {
                     " " button .quiet .small name="allow" value="true" { "Release and allow" (which) }
                 }

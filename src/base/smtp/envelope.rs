@@ -52,7 +52,7 @@ pub struct Envelope {
     /// recipients had in that message.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub requeued_from: Option<Box<(String, Vec<u32>)>>,
-    /// How often the text has been requeued.
+    /// How often the text has been requeued since an operator last named it.
     #[serde(default, skip_serializing_if = "is_default")]
     pub requeues: u8,
     /// The migration that this notification announces, if any. The fleet records the delivery

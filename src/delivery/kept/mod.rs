@@ -66,7 +66,7 @@ impl KeptRecipient {
             from: envelope.mail_from.clone(),
             author: envelope.origin.from.clone(),
             client: envelope.origin.ip,
-            quarantined: envelope.quarantined.clone().filter(|_| envelope.requeues == 0),
+            quarantined: envelope.quarantined.clone().filter(|_| envelope.requeued_from.is_none()),
         });
         let rows = kept.map(|(index, (to, state))| Self {
             id: message.id,

@@ -65,10 +65,12 @@ impl QueueManager {
         if rows.is_empty() {
             return Ok(false);
         }
+        let mut requeues = 0;
         if !filter.is_explicit() {
             check_unattended(&message, filter, wall_time())?;
+            requeues = message.envelope.requeues.saturating_add(1);
         }
-        let queued = self.store_again(&message, &rows).await?;
+        let queued = self.store_again(&message, &rows, requeues).await?;
         self.engine.parts.log.operator_action(Some(&id.to_string()), "requeued", by);
         let what = if filter.is_quarantined { "released" } else { "queued again" };
         let text = format!("{what} as message {}", queued.id);
@@ -153,6 +155,7 @@ impl QueueManager {
         &self,
         message: &Message,
         rows: &[KeptRecipient],
+        requeues: u8,
     ) -> Result<Queued, OperateError> {
         let mut draft = self.spool().begin(message.bytes).map_err(SpoolError::from)?;
         let mut text = message.text();
@@ -166,7 +169,7 @@ impl QueueManager {
         let mut envelope = Envelope {
             recipients: rows.iter().map(silent).collect(),
             requeued_from: Some(Box::new((message.id.to_string(), indexes))),
-            requeues: message.envelope.requeues.saturating_add(1),
+            requeues,
             ..Envelope::clone(&message.envelope)
         };
         envelope.origin.received_at_us = wall_us();

@@ -126,6 +126,8 @@ fn mail_that_keeps_failing_must_wait_unless_an_operator_names_it() {
     let page = format!("{}/mail/failures", link["link"].as_str().unwrap());
     assert_eq!(post(&node, &page, &format!("id={id}")).0, 409);
     assert_eq!(node.json(&["queue", "retry", "--failed", &id])["changed"], 1);
+    eventually("the next failure", SOON, || kept(&node, &[]).len() == 1);
+    assert_eq!(node.json(&["queue", "retry", "--failed"])["changed"], 1);
 }
 
 #[test]

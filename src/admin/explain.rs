@@ -76,7 +76,7 @@ answers! {
     Replay { envelopes } => Vec<Replayed> = replay(admin, &envelopes).await?;
 }
 
-/// Returns whether the recipient `address` is rejected now, whoever sends the mail.
+/// Returns whether the recipient `address` is rejected now, regardless of the sender.
 pub fn is_rejected(admin: &Admin, address: &str) -> bool {
     let Ok(address) = Address::parse(address, true) else { return false };
     matches!(admin.policy.explain(&None, address, wall_time()).decision, Decision::Reject { .. })

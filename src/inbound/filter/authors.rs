@@ -11,9 +11,8 @@ use mxfleet_base::telemetry::metrics::METRICS;
 use mxfleet_cluster::settings::{BlockScope, FilterKind, sender};
 use mxfleet_cluster::{Domain, RuleTable, SenderRule, State};
 
-use super::chain::ArrivedMessage;
 use super::senders::{RuleScope, Ruling, rule_for};
-use super::text::read_header;
+use super::text::{RereadableText, read_header};
 use super::{Refusal, may_reject_author, unreadable};
 
 /// The maximum number of addresses in From fields that are checked. Genuine mail has one, rarely a
@@ -47,7 +46,7 @@ impl AuthorRules {
         one == two && self.fleet_blocks == other.fleet_blocks
     }
 
-    /// Returns whether a rule allows the author of `message`, and notes that in its envelope.
+    /// Returns whether a rule allows the author of message `id`, and notes that in its envelope.
     ///
     /// # Errors
     ///
@@ -56,16 +55,18 @@ impl AuthorRules {
     pub(super) async fn check(
         &self,
         view: &State,
-        message: &mut ArrivedMessage<'_>,
+        id: &str,
+        envelope: &mut Envelope,
+        text: &mut dyn RereadableText,
     ) -> Result<bool, Refusal> {
         let fleet_allows = view.senders().has_senders(SenderRule::Allow);
         if self.domain.is_none() && !self.fleet_blocks && !fleet_allows {
             return Ok(false);
         }
-        let read = read_header(message.text).await;
+        let read = read_header(text).await;
         let (header, ..) =
-            read.map_err(|error| unreadable(message.id, FilterKind::BlockedSender, &error))?;
-        let (authors, envelope) = (authors(&Entity::parse(&header)), &mut *message.envelope);
+            read.map_err(|error| unreadable(id, FilterKind::BlockedSender, &error))?;
+        let authors = authors(&Entity::parse(&header));
         let ruling = self.ruling(view, &authors, confirmed_author(&authors, envelope).is_some());
         let note = authors.first().and_then(|author| ruling.note(author, "neither SPF nor DKIM"));
         let is_allowed = matches!(ruling, Ruling::Allowed(_));

@@ -116,18 +116,18 @@ impl Filters {
         &self,
         rules: &mut Rules,
         screening: &mut Screening,
-        arrived: &mut ArrivedMessage<'_>,
+        ArrivedMessage { id, envelope, text, .. }: &mut ArrivedMessage<'_>,
     ) -> Result<(), Refusal> {
         let view = self.cluster.view();
-        arrived.envelope.filter_notes.extend(screening.rule_note.take());
-        let checked = screening.authors.check(&view, arrived).await.and_then(|is_allowed| {
-            rules.is_allowed |= is_allowed;
-            dmarc::apply(rules, &view, arrived.envelope)
-        });
-        let Envelope { recipients, filter_notes, .. } = arrived.envelope;
+        envelope.filter_notes.extend(screening.rule_note.take());
+        let checked =
+            screening.authors.check(&view, id, envelope, *text).await.and_then(|is_allowed| {
+                rules.is_allowed |= is_allowed;
+                dmarc::apply(rules, &view, envelope)
+            });
         // All customers among the recipients see the notes, which reveal the rules of one.
-        if recipients.windows(2).any(|pair| pair[0].owner != pair[1].owner) {
-            filter_notes.clear();
+        if envelope.recipients.windows(2).any(|pair| pair[0].owner != pair[1].owner) {
+            envelope.filter_notes.clear();
         }
         checked
     }

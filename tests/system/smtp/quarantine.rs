@@ -78,7 +78,7 @@ fn a_customer_in_a_browser_releases_and_allows_a_rejected_invoice() {
     assert_eq!(send(mx1, JANE, &invoice("Invoice 1 for January")), 550);
     assert_eq!(send(mx3, JANE, &virus), 550);
     assert_eq!(send(mx3, JANE, &spam("security@bank.test", "Confirm your account")), 550);
-    assert_eq!(send(mx3, "bob@bolt.test", &spam("news@club.test", "Newsletter")), 550);
+    assert_eq!(send(mx3, "bob@bolt.test", &spam("info@club.test", "Newsletter")), 550);
     let [first, virus, _, foreign] = ["billing@shop.test", "evil.test", "bank.test", "club.test"]
         .map(|author| await_quarantined(mx2, author));
     look_at_pages(mx2, &first);

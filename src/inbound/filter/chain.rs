@@ -216,6 +216,8 @@ impl Chain<'_> {
                     self.text.header.apply(Reader::Milter, ending.changes.header);
                     edits.extend(ending.changes.envelope);
                     if let Some(body) = ending.body.finish() {
+                        // The quarantine would keep the old body, which may have been infected.
+                        *self.may_be_malware = true;
                         self.text.replace_body(body);
                     }
                 }
@@ -224,6 +226,7 @@ impl Chain<'_> {
                     return Err(Refusal { reply, check: FilterKind::Milter });
                 }
                 Err(failure) => {
+                    *self.may_be_malware = true;
                     self.rules.handle_failure(
                         FilterKind::Milter,
                         failure,
@@ -261,6 +264,7 @@ impl Chain<'_> {
             match breaker.run(wait, || filters.rspamd.test(url), ask).await {
                 Ok(answer) => answer,
                 Err(failure) => {
+                    *self.may_be_malware = true;
                     return rules.handle_failure(
                         FilterKind::Rspamd,
                         failure,

@@ -28,7 +28,8 @@ pub struct Screening {
     pub(super) authors: AuthorRules,
     /// Whether a rule allows the sender or the client, or why it does not apply, for people.
     pub rule_note: Option<String>,
-    /// Whether a milter has refused the text, or Rspamd has found a virus in it.
+    /// Whether a milter has refused or replaced the text, Rspamd has found a virus in it, or one of
+    /// them could not check it.
     pub(super) may_be_malware: bool,
     known: SenderLookups,
     /// The cached result of the DNS lists: `None` until it is needed, then the reason if the client

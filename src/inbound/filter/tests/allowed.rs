@@ -1,4 +1,4 @@
-//! Which From fields a rule allows, and which rule the quarantine proposes.
+//! Which From fields a rule allows, and how the quarantine describes a message.
 
 use mxfleet_base::smtp::authentication::{Checked, Dmarc, DmarcPolicy, Finding, Signature};
 use mxfleet_base::smtp::{AllowRule, Authentication};
@@ -18,11 +18,14 @@ async fn filter(pattern: &str, from: &str, results: Authentication) -> (bool, En
     let senders = vec![(pattern.to_owned(), Some(SenderRule::Allow))];
     let (url, _received) = rspamd(vec![SCORED]);
     let change = DomainChange { senders, ..DomainChange::default() };
-    let filters = filters(&url, &[("a.test", change)]).await;
-    let mut transaction = Transaction::new(&filters);
+    check(&filters(&url, &[("a.test", change)]).await, from, Some(results)).await
+}
+
+async fn check(filters: &Filters, from: &str, results: Option<Authentication>) -> (bool, Envelope) {
+    let mut transaction = Transaction::new(filters);
     transaction.rcpt("u@a.test").await.unwrap();
     let Transaction { screening, mut envelope, .. } = transaction;
-    envelope.authentication = Some(results);
+    envelope.authentication = results;
     let text = format!("From: {from}\r\n\r\nx\r\n");
     let (bytes, text) = (Some(text.len() as u64), &mut Text(text.into()));
     let message =
@@ -68,5 +71,19 @@ async fn the_quarantine_proposes_the_author_or_else_the_sender_but_nothing_for_a
             AllowRule::Sender(pattern) => assert_eq!(Some(&*pattern), expected),
             AllowRule::Impossible(why) => assert_eq!(None, expected, "{why}"),
         }
+    }
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn spam_may_be_malware_if_a_milter_has_cleaned_or_missed_it() {
+    let [accepts, cleans] = [ending(&[b"a"]), ending(&[b"bclean\r\n", b"a"])];
+    for (milter, expected) in
+        [(&*accepts.address, false), (&cleans.address, true), ("unix:/nowhere", true)]
+    {
+        let (url, _received) = rspamd(vec![SCORED]);
+        let filters = filters(&url, &[]).await;
+        set(&filters, "filter.milters", milter).await;
+        let (_, envelope) = check(&filters, "b@shop.test", None).await;
+        assert_eq!(envelope.quarantined.unwrap().may_be_malware, expected);
     }
 }

@@ -67,7 +67,7 @@ pub struct QueuesSummary {
 pub struct HostQueue {
     /// The number of queued messages.
     pub messages: u64,
-    /// The number of messages that have failed, and are kept only on this host.
+    /// The number of messages that have failed or are quarantined, and are kept only on this host.
     pub kept: u64,
     /// The number of messages that have no copy and would be lost with the host, if `spool.copies`
     /// is not off.
@@ -79,9 +79,10 @@ impl HostQueue {
     pub(crate) fn kept_mail_warning(&self, host: &str) -> Option<String> {
         (self.kept > 0).then(|| {
             format!(
-                "the drain leaves behind the mail that {host} has kept after failures (messages: {}); \
-                 if any of it is needed, run `mxfleet host resume {host}` and `mxfleet queue retry --failed`",
-self.kept
+                "the drain leaves behind the failed and quarantined mail of {host} (messages: {}); \
+                 if any of it is needed, run `mxfleet host resume {host}`, and `mxfleet queue retry` \
+                 with --failed or --quarantined",
+                self.kept
             )
         })
     }
@@ -149,9 +150,9 @@ async fn change(hosts: &FleetQueues<'_>, mut call: QueueCall) -> Answer<FromHost
 /// Returns the message counts of the queue of `host`, or `None` if the host does not answer.
 pub(crate) async fn queue_of_host(admin: &Admin, host: &str) -> Option<HostQueue> {
     let hosts = FleetQueues::new(admin, Some(host), "");
-    let QueuesSummary { messages, kept, without_copy, .. } =
+    let QueuesSummary { messages, kept, quarantined, without_copy, .. } =
         summary(&hosts, Scope::default()).await.ok()?.result;
-    Some(HostQueue { messages, kept, without_copy })
+    Some(HostQueue { messages, kept: kept + quarantined, without_copy })
 }
 
 /// Sends calls about queued mail to all hosts, or to one, on behalf of one caller.
@@ -303,11 +304,17 @@ impl<'a> FleetQueues<'a> {
         if self.host.is_none()
             && conditions.as_ref().is_none_or(|conditions| conditions.is_kept())
             && let Ok(trace) = trace::search(self.traces, &history, owner).await
+            && let is_rejected = trace.histories.iter().any(|host| host.row.history.is_rejected())
+            && conditions.as_ref().is_none_or(|conditions| conditions.quarantined == is_rejected)
             && let Some(why) = kept::why_no_longer_kept(&trace, &self.queues.local().queue.state())
         {
             return ApiError::not_found(format!("message {id} is no longer kept: {why}"));
         }
-        let place = if call.is_about_kept() { "among the kept mail" } else { "in the queue" };
+        let place = match conditions {
+            Some(Conditions { quarantined: true, .. }) => "in the quarantine",
+            Some(Conditions { failed: true, .. }) => "among the failed mail",
+            Some(_) | None => "in the queue",
+        };
         let host = self.host.unwrap_or("any host");
         let missing = format!("message {id} is not {place} of {host}");
         ApiError::not_found(match owner {

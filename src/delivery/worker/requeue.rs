@@ -105,9 +105,17 @@ impl QueueManager {
         let senders = vec![(pattern.clone(), Some(SenderRule::Allow))];
         let (change, state) = (DomainChange { senders, ..DomainChange::default() }, self.state());
         let domains = rows.iter().filter_map(|row| row.to.destination().row(&state));
-        for name in domains.map(|domain| domain.name.clone()).collect::<BTreeSet<_>>() {
+        let names: BTreeSet<_> = domains.map(|domain| domain.name.clone()).collect();
+        let cluster = &self.engine.parts.cluster;
+        if names.is_empty() {
+            return Err(refused(&"its domain has left its customer"));
+        }
+        if !cluster.is_current() {
+            return Err(refused(&"its host cannot reach a quorum"));
+        }
+        for name in names {
             let command = DomainCommand::Set { name, change: change.clone() };
-            let outcome = self.engine.parts.cluster.change(by, wall_time(), command).await;
+            let outcome = cluster.change(by, wall_time(), command).await;
             outcome.map_err(|error| refused(&error))?.map_err(|error| refused(&error))?;
         }
         Ok(())

@@ -42,6 +42,10 @@ fn a_rejected_message_is_traced_survives_a_restart_and_is_released_once() {
     assert_eq!(["messages", "kept", "quarantined"].map(|key| summary[key].clone()), [0, 0, 1]);
     assert_eq!(node.json(&["queue", "retry", "--failed"])["changed"], 0);
     assert_fails(&node.try_admin(&["queue", "retry", "--quarantined"]), "--all");
+    assert_fails(
+        &node.try_admin(&["queue", "retry", "--failed", &id]),
+        "not among the failed mail",
+    );
     let allow = node.try_admin(&["queue", "retry", "--quarantined", "--allow", &id]);
     assert_fails(&allow, "neither SPF nor DKIM");
 

@@ -49,10 +49,11 @@ fn provisioning_sees_no_mail_and_read_only_changes_nothing() {
 
     let [billing, reader, _] = roles.each_ref().map(|(_, link)| log_in(&node, link));
     let recipient = "/recipients?address=gone@acme.test";
-    for path in ["/mail?to=acme.test", "/quarantine", "/blacklist", recipient] {
+    for path in ["/mail?to=acme.test", "/blacklist", recipient] {
         assert_eq!(page(&node, &billing, path).status, 403, "{path}");
         assert!(page(&node, &reader, path).body.contains("gone@acme.test"), "{path}");
     }
+    assert_eq!([&billing, &reader].map(|who| page(&node, who, "/quarantine").status), [403, 200]);
     let link = customer_link(&node, &roles[0].0, "acme");
     let pages = ["/", "/queue", "/customers", "/customers/acme", "/hosts", "/hosts/mx1"];
     let pages = pages.map(|path| page(&node, &billing, path));
@@ -63,6 +64,7 @@ fn provisioning_sees_no_mail_and_read_only_changes_nothing() {
         }
     }
     assert_eq!(curl(node.http(), &format!("{link}/mail?since=today"), &[]).status, 403);
+    assert_eq!(curl(node.http(), &format!("{link}/quarantine"), &[]).status, 403);
 }
 
 #[test]

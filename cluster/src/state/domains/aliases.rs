@@ -57,7 +57,6 @@ impl Domains {
     /// Adds a row that enters the table to the derived counts and budgets.
     pub(super) fn add_to_counts(&mut self, row: &Domain) {
         self.budgets.add(row);
-        self.below.count(row, 1);
         self.wildcards += usize::from(row.is_wildcard());
         self.with_verp += usize::from(row.options.return_path == ReturnPath::Verp);
         let Some(target) = row.alias_of() else { return };
@@ -69,7 +68,6 @@ impl Domains {
     /// Subtracts a removed or replaced row from the derived counts and budgets.
     pub(super) fn subtract_from_counts(&mut self, row: &Domain) {
         self.budgets.remove(row);
-        self.below.count(row, -1);
         self.wildcards -= usize::from(row.is_wildcard());
         self.with_verp -= usize::from(row.options.return_path == ReturnPath::Verp);
         let Some(target) = row.alias_of() else { return };

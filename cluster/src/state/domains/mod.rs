@@ -11,6 +11,7 @@ mod ownership;
 mod row;
 mod senders;
 mod smtp;
+mod subdomains;
 #[cfg(test)]
 mod tests;
 
@@ -44,7 +45,8 @@ pub struct Domains {
     owned: Sharded<CompactString, Arc<BTreeSet<CompactString>>>,
     /// The former owners of domain names.
     pub(super) former: ownership::FormerOwners,
-    below: overlap::SubdomainCounts,
+    /// The names of the rows, for finding those below a wildcard.
+    subdomains: subdomains::Subdomains,
     /// The number of wildcard domains. Like `with_verp` and `targets`, it is derived from `rows`.
     wildcards: usize,
     /// The number of domains with VERP return paths.
@@ -146,6 +148,7 @@ impl Domains {
         self.check_no_aliases(name, "be removed")?;
         if let Some(old) = self.rows.remove(name) {
             self.sorted = Arc::default();
+            self.subdomains.remove(name);
             self.budgets.set_list(&old.value, 0);
             self.subtract_from_counts(&old.value);
             self.disown(&old.value);
@@ -187,7 +190,7 @@ impl Domains {
         match old.inspect(|old| self.subtract_from_counts(&old.value)) {
             Some(old) if old.value.customer == domain.customer => return,
             Some(old) => self.disown(&old.value),
-            None => {}
+            None => self.subdomains.insert(&name),
         }
         let customer = domain.customer.as_str();
         let add = |names: &mut Arc<BTreeSet<_>>| _ = Arc::make_mut(names).insert(name.clone());

@@ -5,42 +5,15 @@
 
 use std::time::Duration;
 
-use compact_str::CompactString;
-
-use super::lookup::parents;
+use super::ownership::matching_names;
 use super::{Claim, Domain, Domains, wildcard_parent};
 use crate::clocks::UnixTime;
 use crate::duration::days;
-use crate::state::collections::Sharded;
 use crate::state::{CommandError, OwnerId, State};
 
 /// How long a domain stays reserved after its owner has given it up, because its MX records may
 /// still bring that owner's mail here.
 const RESERVED_FOR: Duration = days(90);
-
-/// The number of rows below each parent domain, in total and for each owner. The counts are derived
-/// from the rows.
-#[derive(Debug, Clone, Default)]
-pub(super) struct SubdomainCounts(Sharded<CompactString, u32>);
-
-impl SubdomainCounts {
-    pub(super) fn count(&mut self, row: &Domain, step: i32) {
-        for key in parents(&row.name).flat_map(|parent| keys(parent, row.owner)) {
-            match self.get(&key).saturating_add_signed(step) {
-                0 => self.0.remove(key.as_str()),
-                count => self.0.put(key.into(), 0, count),
-            };
-        }
-    }
-
-    fn get(&self, key: &str) -> u32 {
-        self.0.get(key).map_or(0, |row| row.value)
-    }
-}
-
-fn keys(parent: &str, owner: OwnerId) -> [String; 2] {
-    [parent.to_owned(), format!("{parent} {owner}")]
-}
 
 impl Domains {
     /// Returns a description of how `name` would overlap the domains of other owners, or `None` if
@@ -51,20 +24,25 @@ impl Domains {
         if let Some(Domain { name: wildcard, customer, .. }) = above {
             return Some(format!("{name} is below {wildcard} of customer {customer}"));
         }
-        let [all, own] = keys(parent?, owner).map(|key| self.below.get(&key));
-        let itself = self.get(name).is_some_and(|row| row.owner != owner);
-        (all > own + u32::from(itself)).then(|| format!("{name} covers domains of other customers"))
+        let is_foreign =
+            |other: String| other != name && self.get(&other).is_some_and(|row| row.owner != owner);
+        let covers_others = self.subdomains.below(parent?).any(is_foreign);
+        covers_others.then(|| format!("{name} covers domains of other customers"))
     }
 
-    /// Returns whether another owner has given up a domain that overlaps `name`, at or after
-    /// `since`.
-    fn was_given_up(&self, name: &str, owner: OwnerId, since: UnixTime) -> bool {
-        let below = wildcard_parent(name).into_iter().flat_map(|parent| {
-            self.former.rows().filter(move |(other, _)| parents(other).any(|one| one == parent))
-        });
-        let all =
-            self.former.matching(name).into_iter().chain(below.flat_map(|(_, owners)| owners));
-        all.into_iter().any(|(former, at)| former != owner && at >= since)
+    /// Returns the names that overlap `name` and were given up within the last 90 days before
+    /// `now`, each with its former owner.
+    pub fn given_up<'a>(
+        &'a self,
+        name: &'a str,
+        now: UnixTime,
+    ) -> impl Iterator<Item = (String, OwnerId)> {
+        let below = wildcard_parent(name).into_iter().flat_map(|it| self.former.names.below(it));
+        matching_names(name).chain(below).flat_map(move |other| {
+            let recent =
+                self.former.of(&other).iter().filter(move |(_, at)| *at + RESERVED_FOR >= now);
+            recent.map(move |(owner, _)| (other.clone(), *owner))
+        })
     }
 }
 
@@ -85,7 +63,7 @@ impl State {
         // another customer.
         let is_reserved = || {
             domains.get(name).is_none()
-                && domains.was_given_up(name, owner, self.clock - RESERVED_FOR)
+                && domains.given_up(name, self.clock).any(|(_, former)| former != owner)
         };
         let objection = match claim {
             Claim::Override | Claim::TxtRecord => None,

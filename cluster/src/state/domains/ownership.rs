@@ -10,6 +10,7 @@ use compact_str::CompactString;
 
 use super::Domains;
 use super::lookup::parents;
+use super::subdomains::Subdomains;
 use crate::clocks::UnixTime;
 use crate::duration::days;
 use crate::state::collections::Sharded;
@@ -25,17 +26,20 @@ const OWNERS_MAX: usize = 16;
 /// The former owners of each domain name, oldest first, with the time at which their ownership
 /// ended.
 #[derive(Debug, Clone, Default)]
-pub(in crate::state) struct FormerOwners(Sharded<CompactString, Vec<(OwnerId, UnixTime)>>);
+pub(in crate::state) struct FormerOwners {
+    rows: Sharded<CompactString, Vec<(OwnerId, UnixTime)>>,
+    /// The keys of `rows`, for finding those below a wildcard.
+    pub(super) names: Subdomains,
+}
+
+/// Returns the names of the wildcards that would match the domain `name`, and that name itself.
+pub(super) fn matching_names(name: &str) -> impl Iterator<Item = String> {
+    parents(name).map(|parent| format!("*.{parent}")).chain([name.to_owned()])
+}
 
 impl FormerOwners {
-    fn of(&self, name: &str) -> &[(OwnerId, UnixTime)] {
-        self.0.get(name).map_or(&[], |row| &row.value)
-    }
-
-    /// Returns the former owners of the domain `name` and of the wildcards that match it.
-    pub(super) fn matching(&self, name: &str) -> Vec<(OwnerId, UnixTime)> {
-        let wildcards = parents(name).flat_map(|parent| self.of(&format!("*.{parent}")));
-        wildcards.chain(self.of(name)).copied().collect()
+    pub(super) fn of(&self, name: &str) -> &[(OwnerId, UnixTime)] {
+        self.rows.get(name).map_or(&[], |row| &row.value)
     }
 
     /// Returns when the last period of ownership of the domain `name` ended, or the epoch if none
@@ -48,13 +52,23 @@ impl FormerOwners {
         let others = self.of(name).iter().copied().filter(|(other, _)| *other != owner);
         let mut all: Vec<_> = others.chain([(owner, now)]).collect();
         all.drain(..all.len().saturating_sub(OWNERS_MAX));
-        self.0.put(name.into(), 0, all);
+        self.put(name, all);
+    }
+
+    fn put(&mut self, name: &str, owners: Vec<(OwnerId, UnixTime)>) {
+        self.rows.put(name.into(), 0, owners);
+        self.names.insert(name);
+    }
+
+    pub(in crate::state) fn forget(&mut self, name: &str) {
+        self.rows.remove(name);
+        self.names.remove(name);
     }
 
     pub(in crate::state) fn sweep(&mut self, now: UnixTime) {
-        for row in self.0.clone().sorted() {
+        for row in self.rows.clone().sorted() {
             if self.ended_at(&row.key) + RETENTION <= now {
-                self.0.remove(row.key.as_str());
+                self.forget(&row.key);
             }
         }
     }
@@ -62,12 +76,12 @@ impl FormerOwners {
     pub(in crate::state) fn rows(
         &self,
     ) -> impl Iterator<Item = (String, Vec<(OwnerId, UnixTime)>)> {
-        self.0.sorted().into_iter().map(|row| (row.key.to_string(), row.value.clone()))
+        self.rows.sorted().into_iter().map(|row| (row.key.to_string(), row.value.clone()))
     }
 
     pub(in crate::state) fn restore(&mut self, rows: Vec<(String, Vec<(OwnerId, UnixTime)>)>) {
         for (name, owners) in rows {
-            self.0.put(name.into(), 0, owners);
+            self.put(&name, owners);
         }
     }
 }
@@ -80,8 +94,8 @@ impl Domains {
     }
 
     /// Returns the former owners of the domain `name` and of the wildcards that match it.
-    pub fn former_owners(&self, name: &str) -> impl Iterator<Item = OwnerId> + use<> {
-        self.former.matching(name).into_iter().map(|(owner, _)| owner)
+    pub fn former_owners(&self, name: &str) -> impl Iterator<Item = OwnerId> {
+        matching_names(name).flat_map(|name| self.former.of(&name)).map(|(owner, _)| *owner)
     }
 }
 

@@ -148,14 +148,17 @@ impl Step {
 }
 
 /// Applies the steps of one row to a copy of the state, and returns an error for each step that the
-/// fleet would refuse.
-pub(super) fn dry_run_steps(copy: &mut State, steps: &[Step]) -> Vec<FieldError> {
+/// fleet would refuse. `batch` creates the command for the edits of a step.
+pub(super) fn dry_run_steps(
+    copy: &mut State,
+    steps: &[Step],
+    batch: impl Fn(Vec<Edit>) -> Command,
+) -> Vec<FieldError> {
     let mut faults = Vec::new();
     for step in steps {
         let key = (step.needs_verp_key() && copy.return_paths().keys().is_empty())
             .then(|| ReturnPathCommand::AddKey { number: 1, sealed: Vec::new() }.into());
-        let mut commands =
-            key.into_iter().chain(step.edits(random_id()).into_iter().map(Command::from));
+        let mut commands = key.into_iter().chain([batch(step.edits(random_id()))]);
         if let Err(refusal) = commands.try_for_each(|command| copy.try_out(&command)) {
             faults
                 .push(FieldError::new(step.field, ApiError::from(refusal).for_field(step.suspect)));
@@ -223,16 +226,21 @@ impl Admin {
     /// `refusal`.
     async fn attribute_refusal(&self, steps: Vec<Step>, refusal: ApiError) -> Answer<ApiError> {
         let mut copy = State::clone(&self.view());
-        let faults = run_blocking(move || dry_run_steps(&mut copy, &steps)).await?;
+        let faults = run_blocking(move || dry_run_steps(&mut copy, &steps, Command::Batch)).await?;
         let is_same = faults.first().is_some_and(|fault| fault.error.error == refusal.error);
         Ok(if is_same { FieldError::joined(faults) } else { refusal })
     }
 
-    /// Applies many steps in batches, so that they need few Raft requests.
-    pub(super) async fn take_in_batches(&self, steps: Vec<Step>, actor: &str) -> Answer<()> {
+    /// Applies the steps of `apply` with `source` in batches, so that they need few Raft requests.
+    pub(super) async fn take_in_batches(
+        &self,
+        steps: Vec<Step>,
+        source: Option<&str>,
+        actor: &str,
+    ) -> Answer<()> {
         self.ensure_verp_key(&steps).await?;
         let edits = steps.into_iter().flat_map(|step| step.edits(random_id())).collect();
-        self.cluster.edit(edits, actor, &clock()).await??;
+        self.cluster.edit(edits, source, actor, &clock()).await??;
         Ok(())
     }
 

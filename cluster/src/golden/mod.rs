@@ -181,8 +181,22 @@ fn blacklist_and_lists() -> Vec<Command> {
             upload: 1006,
             parts: 1,
         }),
-        Command::Source(SourceCommand::Mark(listed(), Some("panel".to_owned()))),
-        Command::Source(SourceCommand::Remember(listed())),
+        Command::Apply {
+            source: Some("panel".to_owned()),
+            edits: [
+                SourceCommand::Adopt(listed()).into(),
+                DomainCommand::Remove { name: "list.test".to_owned() }.into(),
+                DomainCommand::Add(Domain { name: "list.test".to_owned(), ..domain() }).into(),
+            ]
+            .into_iter()
+            .chain(crate::Edit::replace_recipients(
+                "acme",
+                "list.test",
+                &[name(), "a*".to_owned()],
+                1007,
+            ))
+            .collect(),
+        },
         Command::Source(SourceCommand::Restore(name())),
         Command::Recipients(RecipientsCommand::Remove { domain: name() }),
         Command::ReturnPath(ReturnPathCommand::AddKey { number: 1, sealed: vec![4; 60] }),

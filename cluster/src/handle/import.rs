@@ -55,8 +55,8 @@ impl Cluster {
         id: u128,
         command: &Command,
     ) -> Result<(), CommandError> {
-        use Command::{Batch, Domain, Link, Recipients};
-        if !matches!(command, Batch(_) | Domain(_) | Link(_) | Recipients(_)) {
+        use Command::{Apply, Batch, Domain, Link, Recipients};
+        if !matches!(command, Apply { .. } | Batch(_) | Domain(_) | Link(_) | Recipients(_)) {
             return Ok(());
         }
         let check = || {
@@ -71,8 +71,8 @@ impl Cluster {
         check()
     }
 
-    /// Applies `edits` in order, in as few batches as fit the log. Stops at the first batch that is
-    /// refused; earlier batches stay in effect.
+    /// Applies `edits` for a run of `mxfleet apply` with `source`, in order, in as few batches as
+    /// fit the log. Stops at the first batch that is refused; earlier batches stay in effect.
     ///
     /// # Errors
     ///
@@ -81,6 +81,7 @@ impl Cluster {
     pub async fn edit(
         &self,
         edits: Vec<Edit>,
+        source: Option<&str>,
         actor: &str,
         clock: &Clock,
     ) -> Result<Outcome, ProposeError> {
@@ -94,9 +95,8 @@ impl Cluster {
                     bytes <= BATCH_BYTES
                 })
             }));
-            if let Err(refusal) =
-                self.propose_with_retry(actor, clock, Command::Batch(batch)).await?
-            {
+            let command = Command::Apply { source: source.map(str::to_owned), edits: batch };
+            if let Err(refusal) = self.propose_with_retry(actor, clock, command).await? {
                 return Ok(Err(refusal));
             }
         }

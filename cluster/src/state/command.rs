@@ -134,8 +134,11 @@ pub enum Command {
         /// The selector of the key to replace, or `None` if the fleet has no key yet.
         replaces: Option<String>,
     },
-    /// Changes the sources of customers and domains, or the rows that they have pruned.
+    /// Changes the source of a customer or domain, or restores a pruned customer.
     Source(SourceCommand),
+    /// Applies a batch for `mxfleet apply`. The rows that it adds belong to its source, it changes
+    /// no others, and those that it removes leave tombstones.
+    Apply { source: Option<String>, edits: Vec<Edit> },
 }
 
 impl Command {
@@ -160,8 +163,8 @@ impl Command {
             Self::Sender(command) => Some(command.summary()),
             Self::Failover(command) => command.summary(),
             Self::Incident(command) => command.summary(),
-            Self::Source(command) => command.summary(),
-            Self::Batch(edits) => Some(batch::summary(edits)),
+            Self::Source(command) => Some(command.summary()),
+            Self::Batch(edits) | Self::Apply { edits, .. } => Some(batch::summary(edits)),
             Self::DkimKey { key, replaces: Some(_) } => {
                 Some(format!("notification dkim --replace: selector {}", key.selector))
             }
@@ -181,7 +184,10 @@ impl Command {
     /// Returns whether this command only applies other commands, which the audit log records
     /// instead.
     pub(super) fn is_compound(&self) -> bool {
-        matches!(self, Self::Batch(_) | Self::Link(LinkCommand::SetDomains { .. }))
+        matches!(
+            self,
+            Self::Batch(_) | Self::Apply { .. } | Self::Link(LinkCommand::SetDomains { .. })
+        )
     }
 
     /// Returns the row whose version [`Request::expected_version`] refers to.
@@ -190,7 +196,7 @@ impl Command {
             Self::Customer(command) => command.row(),
             Self::Domain(command) => Some(RowKey::Domain(command.name())),
             Self::Source(command) => Some(command.row()),
-            Self::Batch(edits) => batch::row(edits),
+            Self::Batch(edits) | Self::Apply { edits, .. } => batch::row(edits),
             Self::Recipients(command) => command.row(),
             Self::Setting(SettingCommand::Set { name, .. }) => Some(RowKey::Setting(name)),
             Self::Blacklist(_)
@@ -222,7 +228,7 @@ impl Command {
     /// Returns the cluster version that this command needs, or 0 if every version supports it.
     pub fn since(&self) -> u16 {
         let of_values = match self {
-            Self::Batch(edits) => batch::since(edits),
+            Self::Batch(edits) | Self::Apply { edits, .. } => batch::since(edits),
             Self::Setting(SettingCommand::Set { name, value }) => {
                 settings::find(name).map_or(0, |setting| setting.needs(value.as_deref()))
             }

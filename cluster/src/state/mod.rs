@@ -227,7 +227,7 @@ impl State {
 
     fn change(&mut self, at: u64, command: &Command) -> Outcome {
         let change = audit::RowChange::of(self, command);
-        let changed = self.change_table(at, command)?;
+        let changed = sources::track(self, at, command)?;
         self.changes.extend(change);
         self.update_availability(command);
         if let Command::Name(_) | Command::Migration(_) | Command::Tick = command {
@@ -284,6 +284,9 @@ impl State {
             }
             Command::Batch(edits) => {
                 self.all_or_nothing(|state| command::batch::apply(state, at, edits))
+            }
+            Command::Apply { source, edits } => {
+                self.all_or_nothing(|state| sources::apply(state, at, source.as_deref(), edits))
             }
             Command::Audit(_) => Ok(0),
             Command::Tick => {

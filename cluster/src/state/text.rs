@@ -3,6 +3,9 @@
 /// The longest address that a table stores (RFC 5321 section 4.5.3.1).
 pub(super) const ADDRESS_BYTES_MAX: usize = 320;
 
+/// The memory that a short `String` takes in addition to its text, which budgets count.
+pub(super) const TEXT_OVERHEAD_BYTES: usize = 32;
+
 /// The most customers that an error message lists by ID.
 const CUSTOMERS_SHOWN_MAX: usize = 10;
 const HOST_BYTES_MAX: usize = 253;

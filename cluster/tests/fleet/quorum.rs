@@ -170,7 +170,8 @@ async fn many_domains_are_added_in_batches_through_a_follower() {
     };
     let clock: mxfleet_cluster::Clock = Arc::new(support::now);
     let follower = fleet.others(fleet.leader().await)[0];
-    let added = fleet.node(follower).edit((0..30_000).map(add).collect(), "ops", &clock).await;
+    let added =
+        fleet.node(follower).edit((0..30_000).map(add).collect(), None, "ops", &clock).await;
     assert_eq!(added, Ok(Ok(30_000)));
     fleet.eventually_equal().await;
     assert_eq!(fleet.view(2).domains().of_customer("acme").count(), 30_000);

@@ -6,8 +6,8 @@ use std::sync::Arc;
 
 use mxfleet_cluster::settings::{find, without_secrets};
 use mxfleet_cluster::{
-    CustomerCommand, Domain, DomainCommand, SenderCommand, SenderRule, SettingCommand,
-    SourceCommand, SourceRow, State, UnixTime, sender_pattern,
+    CustomerCommand, Domain, DomainCommand, SenderCommand, SenderRule, SettingCommand, State,
+    UnixTime, sender_pattern,
 };
 use mxfleet_delivery::route::{FleetIdentity, HostIdentity};
 use serde::Serialize;
@@ -18,7 +18,7 @@ use super::super::domain_name;
 use super::super::domains::{self, DEFAULTS, DomainArgs, DomainValues};
 use super::super::own::Own;
 use super::super::protocol::ApiError;
-use super::super::steps::{FieldError, Plan, Step, WHOLE_ROW, dry_run_steps};
+use super::super::steps::{FieldError, Plan, Step, WHOLE_ROW};
 use super::{Checked, Difference, Key, Mode, Problem, Row, Table, sources};
 
 /// A copy of the state in which the rows that were checked so far have taken effect.
@@ -94,7 +94,7 @@ impl Draft {
             // not all fail too.
             if let Row::Customer { .. } = row {
                 let bare = customers::plan_new(&key.name, &CustomerValues::default());
-                dry_run_steps(&mut self.state, &bare.unwrap_or_default());
+                mode.dry_run(&mut self.state, &bare.unwrap_or_default());
             }
             checked.problems.extend(faults.into_iter().map(|FieldError { field, error }| {
                 Problem { row: at, field: field.to_owned(), text: error.error }
@@ -114,8 +114,8 @@ impl Draft {
     ) -> Result<Option<(Difference, Vec<Step>)>, Vec<FieldError>> {
         let refused = |error| vec![FieldError::new(WHOLE_ROW, error)];
         mode.check_rights(&self.state, row, key).map_err(refused)?;
-        let mut steps = self.plan(row, &key.name, mode)?;
-        steps.extend(mode.source_step(&self.state, key, &steps).map_err(refused)?);
+        let mut steps = Vec::from_iter(mode.adoption(&self.state, key).map_err(refused)?);
+        steps.extend(self.plan(row, &key.name, mode)?);
         let former = self.moved.get(&key.name).cloned();
         if steps.is_empty() && former.is_none() {
             return Ok(None);
@@ -136,7 +136,7 @@ impl Draft {
         let owner = self.state.domains().get(&key.name).map(|row| row.customer.clone());
         // Only several steps need a copy for rollback: a single refused step changes nothing.
         let saved = (steps.len() > 1).then(|| self.state.clone());
-        let faults = dry_run_steps(&mut self.state, &steps);
+        let faults = mode.dry_run(&mut self.state, &steps);
         if !faults.is_empty() {
             if let Some(saved) = saved {
                 self.state = saved;
@@ -203,14 +203,7 @@ impl Draft {
                 sources::restore_values(state, &mut args);
                 let (old, claim) =
                     (state.domains().get(name), mode.claim(state, name, &args.values));
-                let mut steps = domains::plan(us, old, &args, claim, self.now)?;
-                if old
-                    .zip(sources::customer_of(state, values))
-                    .is_some_and(|(old, id)| old.customer != *id)
-                {
-                    steps.insert(0, tombstone_step(SourceRow::Domain(name.to_owned())));
-                }
-                Ok(steps)
+                domains::plan(us, old, &args, claim, self.now)
             }
             Row::Absent(key) if values(state, key).is_some() => removal(key),
             Row::Absent(_) | Row::Skipped(_) => Ok(Vec::new()),
@@ -254,11 +247,7 @@ fn removal(key: &Key) -> Plan {
             )]);
         }
     };
-    Ok(key.source_row().map(tombstone_step).into_iter().chain([remove]).collect())
-}
-
-fn tombstone_step(row: SourceRow) -> Step {
-    Step::new(WHOLE_ROW, SourceCommand::Remember(row))
+    Ok(vec![remove])
 }
 
 /// Returns the key of `row` in the form that the tables use. An invalid name is returned unchanged,

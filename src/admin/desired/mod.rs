@@ -242,6 +242,7 @@ fn past_mail(row: TraceRow) -> Option<PastMail> {
 /// changed since the check.
 async fn apply(admin: &Admin, rows: Vec<Row>, mode: Mode, actor: &str) -> Answer<Changed> {
     let mut draft = Draft::new(&admin.view(), Arc::clone(&admin.own), admin.now().time());
+    let source = mode.source.clone();
     let ((checked, steps), rows) = run_blocking(move || (draft.check(&rows, &mode), rows)).await?;
     if let Some(problem) = checked.problems.first() {
         let name = rows.get(problem.row).map(|row| row.key().name).unwrap_or_default();
@@ -249,7 +250,7 @@ async fn apply(admin: &Admin, rows: Vec<Row>, mode: Mode, actor: &str) -> Answer
         return Err(ApiError::conflict(why));
     }
     let warnings = Step::warnings(&steps);
-    admin.take_in_batches(steps, actor).await?;
+    admin.take_in_batches(steps, source.as_deref(), actor).await?;
     let mut answer = changed(checked.differences.len() as u64);
     for row in &rows {
         if let Row::Setting { name, value } = row {

@@ -1,14 +1,14 @@
 //! Decides which rows a source of `apply` may change, and restores the rows that it has pruned.
 //! This module does no I/O.
 
-use mxfleet_cluster::{Claim, Domain, SourceCommand, SourceRow, State};
+use mxfleet_cluster::{Claim, Command, Domain, SourceCommand, SourceRow, State};
 
 use super::{Key, Mode, Row, Table};
 use crate::customers::{self, CustomerValues};
 use crate::domains::{DEFAULTS, DomainArgs, DomainValues};
 use crate::own::{Own, explicit_value};
 use crate::protocol::ApiError;
-use crate::steps::{Plan, Step, WHOLE_ROW, dry_run_steps};
+use crate::steps::{FieldError, Plan, Step, WHOLE_ROW, dry_run_steps};
 use crate::{Answer, domain_name};
 
 impl Key {
@@ -63,41 +63,32 @@ impl Mode {
 
     /// Returns whether another source has pruned the customer `id` and can still restore it.
     fn is_reserved(&self, state: &State, id: &str) -> bool {
-        let removed = state.sources().removed_customer(id);
         state.customers().get(id).is_none()
-            && removed.is_some_and(|(_, by)| by != self.source.as_deref())
+            && state.sources().removed_customer(id).is_some()
+            && state.sources().removed_by(&SourceRow::Customer(id.to_owned()))
+                != self.source.as_deref()
     }
 
-    /// Returns the step that assigns a row to this run's source, if one is needed after the `steps`
-    /// that change the row.
+    /// Returns the step that takes a row over from another source, if the run may and must do so.
     ///
     /// # Errors
-    /// Fails if the row has another source and is not adopted. An unchanged row is allowed, so that
-    /// an export can be applied and sources can share a customer; but no source may name the domain
-    /// of another source.
-    pub(super) fn source_step(
-        &self,
-        state: &State,
-        key: &Key,
-        steps: &[Step],
-    ) -> Answer<Option<Step>> {
+    /// Fails if a source names a domain that is not its own. Other rows of other sources are
+    /// refused only if they change, so that an export can be applied and sources can share a
+    /// customer.
+    pub(super) fn adoption(&self, state: &State, key: &Key) -> Answer<Option<Step>> {
         let Some(row) = key.source_row() else { return Ok(None) };
-        let (exists, is_claim) = match &row {
-            SourceRow::Customer(id) => (state.customers().get(id).is_some(), false),
-            SourceRow::Domain(name) => (state.domains().get(name).is_some(), self.source.is_some()),
-        };
-        let is_foreign = exists && !self.owns(state, Some(&row));
-        if (is_foreign && self.adopt) || (!exists && !steps.is_empty() && self.source.is_some()) {
-            return Ok(Some(Step::new(WHOLE_ROW, SourceCommand::Mark(row, self.source.clone()))));
+        match state.check_source(&row, self.source.as_deref()) {
+            Err(_) if self.adopt => Ok(Some(Step::new(WHOLE_ROW, SourceCommand::Adopt(row)))),
+            Err(conflict) if key.table == Table::Domain && self.source.is_some() => {
+                Err(conflict.into())
+            }
+            Ok(()) | Err(_) => Ok(None),
         }
-        if !is_foreign || (steps.is_empty() && !is_claim) {
-            return Ok(None);
-        }
-        let origin = match state.sources().source_of(&row) {
-            Some(source) => format!("belongs to the source {source}"),
-            None => "was added without a source".to_owned(),
-        };
-        Err(ApiError::conflict(format!("conflict: it {origin}; --adopt takes it over")))
+    }
+
+    /// Applies the steps of one row to a copy of the state, as this run would.
+    pub(super) fn dry_run(&self, copy: &mut State, steps: &[Step]) -> Vec<FieldError> {
+        dry_run_steps(copy, steps, |edits| Command::Apply { source: self.source.clone(), edits })
     }
 
     /// Returns the claim with which this run gives the domain `name` to a customer. A restricted
@@ -123,9 +114,9 @@ pub(super) fn customer_of<'a>(state: &'a State, values: &'a DomainValues) -> Opt
 /// pruned is restored, unless a different name or entirely new contacts show that the ID is being
 /// reused.
 pub(super) fn plan_missing(state: &State, id: &str, values: &CustomerValues, mode: &Mode) -> Plan {
-    let is_same = state.sources().removed_customer(id).is_some_and(|(old, by)| {
+    let is_same = state.sources().removed_customer(id).is_some_and(|old| {
         let is_known = |new: &String| old.contacts.iter().any(|it| it.eq_ignore_ascii_case(new));
-        by == mode.source.as_deref()
+        state.sources().removed_by(&SourceRow::Customer(id.to_owned())) == mode.source.as_deref()
             && values.name.as_ref().is_none_or(|name| *name == old.name)
             && values
                 .contacts
@@ -137,7 +128,7 @@ pub(super) fn plan_missing(state: &State, id: &str, values: &CustomerValues, mod
     }
     let (mut steps, mut restored) =
         (vec![Step::new(WHOLE_ROW, SourceCommand::Restore(id.to_owned()))], state.clone());
-    dry_run_steps(&mut restored, &steps);
+    mode.dry_run(&mut restored, &steps);
     steps.extend(customers::plan_change(&restored, id, values)?);
     Ok(steps)
 }

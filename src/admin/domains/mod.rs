@@ -16,7 +16,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use clap::{Args, Subcommand};
-use mxfleet_cluster::{Claim, CustomerCommand, Domain, DomainCommand, State, UnixTime};
+use mxfleet_cluster::{Claim, Command, CustomerCommand, Domain, DomainCommand, State, UnixTime};
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
@@ -336,7 +336,7 @@ pub fn check_first_domain(admin: &Admin, mut args: DomainArgs) -> Answer<()> {
     let us = FleetIdentity { own: &admin.own, fleet: &copy };
     let steps =
         plan(us, None, &args, Claim::Admin, admin.now().time()).map_err(FieldError::joined)?;
-    let faults = dry_run_steps(&mut copy, &steps);
+    let faults = dry_run_steps(&mut copy, &steps, Command::Batch);
     if faults.is_empty() { Ok(()) } else { Err(FieldError::joined(faults)) }
 }
 

@@ -1,4 +1,4 @@
-//! Batches: many changes of the desired state in one request, as `mxfleet apply` makes them.
+//! Batches: many changes of the desired state in one request.
 
 use serde::{Deserialize, Serialize};
 

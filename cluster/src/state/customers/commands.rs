@@ -118,7 +118,6 @@ fn remove(state: &mut State, id: &str) -> Outcome {
         )));
     }
     state.customers.remove(id)?;
-    state.sources.forget_customer(id);
     state.assignments.put(id, Vec::new());
     state.usages.forget(id);
     state.traffic.forget(id);

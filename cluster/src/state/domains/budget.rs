@@ -99,7 +99,8 @@ impl Budgets {
         self.lists.get(row.name.as_str()).map_or(0, |list| list.value)
     }
 
-    fn size(&self, row: &Domain) -> u64 {
+    /// Returns the bytes that a domain counts, with its sender rules and its recipient list.
+    pub(in crate::state) fn size(&self, row: &Domain) -> u64 {
         let encoded = codec::size(row).unwrap_or_default(); // texts and numbers always encode
         ROW_OVERHEAD_BYTES
             + encoded as u64

@@ -85,7 +85,7 @@ fn add(state: &mut State, at: u64, row: &Domain) -> Outcome {
         let why = format!("{name} is the service's own domain");
         return Err(CommandError::conflict(why));
     }
-    put(state, at, row.clone()).inspect(|_| state.sources.forget_domain(name))
+    put(state, at, row.clone())
 }
 
 /// Applies `change` to the domain `name`. If the domain moves to another customer, its aliases move

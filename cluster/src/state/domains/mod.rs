@@ -19,6 +19,7 @@ use std::collections::BTreeSet;
 use std::sync::{Arc, LazyLock, OnceLock};
 
 use compact_str::CompactString;
+use rpds::RedBlackTreeSetSync;
 
 pub use change::DomainChange;
 pub use commands::DomainCommand;
@@ -42,7 +43,7 @@ pub struct Domains {
     /// A lazily filled cache of the rows in order of name. Sorting 100,000 rows takes 50 ms.
     sorted: Arc<OnceLock<Vec<Arc<Domain>>>>,
     /// The names of each customer's domains. Derived from the rows.
-    owned: Sharded<CompactString, Arc<BTreeSet<CompactString>>>,
+    owned: Sharded<CompactString, Arc<RedBlackTreeSetSync<CompactString>>>,
     /// The former owners of domain names.
     pub(super) former: ownership::FormerOwners,
     /// The names of the rows, for finding those below a wildcard.
@@ -193,15 +194,16 @@ impl Domains {
             None => self.subdomains.insert(&name),
         }
         let customer = domain.customer.as_str();
-        let add = |names: &mut Arc<BTreeSet<_>>| _ = Arc::make_mut(names).insert(name.clone());
+        let add =
+            |names: &mut Arc<RedBlackTreeSetSync<_>>| Arc::make_mut(names).insert_mut(name.clone());
         if !self.owned.change(customer, add) {
-            self.owned.put(customer.into(), 0, Arc::new([name].into()));
+            self.owned.put(customer.into(), 0, Arc::new([name].into_iter().collect()));
         }
     }
 
     fn disown(&mut self, domain: &Domain) {
         let (name, customer) = (domain.name.as_str(), domain.customer.as_str());
-        self.owned.change(customer, |names| _ = Arc::make_mut(names).remove(name));
+        self.owned.change(customer, |names| _ = Arc::make_mut(names).remove_mut(name));
         if self.owned.get(customer).is_some_and(|row| row.value.is_empty()) {
             self.owned.remove(customer);
         }

@@ -110,7 +110,7 @@ pub(super) fn end_period(state: &mut State, name: &str, owner: OwnerId) {
         blacklist: _,
         // The MTA-STS policy needs no deletion: it is public, and follows the row of the domain.
         mta_sts: _,
-        // Tombstones can stay: each records its owner, and is restored for no other owner.
+        // `sources::track` decides about the tombstone, which is restored for no other owner.
         sources: _,
         // The audit log can stay, because only admins read it.
         audit: _, changes: _,

@@ -9,6 +9,7 @@ use std::sync::Arc;
 use serde::{Deserialize, Serialize};
 
 use crate::state::collections::{Sharded, Staged, Staging, in_pieces};
+use crate::state::text::TEXT_OVERHEAD_BYTES;
 use crate::state::{CommandError, Outcome};
 
 /// The most entries in one recipient list. That many take about 4 MiB.
@@ -102,7 +103,8 @@ impl RecipientList {
     }
 
     fn bytes(&self) -> usize {
-        self.text.len() + 4 * self.ends.len() + self.patterns.iter().map(String::len).sum::<usize>()
+        let patterns = self.patterns.iter().map(|pattern| TEXT_OVERHEAD_BYTES + pattern.len());
+        self.text.len() + 4 * self.ends.len() + patterns.sum::<usize>()
     }
 
     /// Appends a local part, which must sort after all others in the list.
@@ -169,6 +171,11 @@ impl RecipientLists {
         self.lists.get(domain).map(|row| row.value.as_ref())
     }
 
+    /// Returns a domain's recipient list without copying it.
+    pub(crate) fn shared(&self, domain: &str) -> Option<Arc<RecipientList>> {
+        self.lists.get(domain).map(|row| Arc::clone(&row.value))
+    }
+
     /// Returns the size of a domain's recipient list in bytes, or 0 if it has none.
     pub(crate) fn bytes_of(&self, domain: &str) -> u64 {
         self.get(domain).map_or(0, RecipientList::bytes) as u64
@@ -195,7 +202,7 @@ impl RecipientLists {
         let entries = self.uploads.finish(upload, parts)?;
         let list = RecipientList::from_entries(at, entries.iter().map(String::as_str).collect());
         let count = list.len() as u64;
-        self.put(at, domain, list)?;
+        self.put(domain, list)?;
         Ok(count)
     }
 
@@ -230,17 +237,12 @@ impl RecipientLists {
         let added = (new.len() + removed.len()).saturating_sub(list.len());
         let count = added + removed.len();
         if count > 0 {
-            self.put(at, domain, new)?;
+            self.put(domain, new)?;
         }
         Ok(count as u64)
     }
 
-    pub(crate) fn put(
-        &mut self,
-        at: u64,
-        domain: &str,
-        list: RecipientList,
-    ) -> Result<(), CommandError> {
+    fn put(&mut self, domain: &str, list: RecipientList) -> Result<(), CommandError> {
         if list.len() > ENTRIES_MAX || list.bytes() > BYTES_MAX {
             return Err(CommandError::invalid(format!(
                 "a list has at most {ENTRIES_MAX} recipients and {BYTES_MAX} bytes"
@@ -252,15 +254,20 @@ impl RecipientLists {
             )));
         }
         let before = self.get(domain).map_or(0, RecipientList::bytes);
-        let bytes = self.bytes - before + list.bytes();
-        if bytes > ALL_BYTES_MAX {
+        if self.bytes - before + list.bytes() > ALL_BYTES_MAX {
             return Err(CommandError::OverBudget(
                 "the recipient lists of all domains would take more than 512 MiB".to_owned(),
             ));
         }
-        self.bytes = bytes;
-        self.lists.put(domain.into(), at, Arc::new(list));
+        self.insert(domain, Arc::new(list));
         Ok(())
+    }
+
+    /// Replaces a domain's recipient list without checking any limit.
+    pub(crate) fn insert(&mut self, domain: &str, list: Arc<RecipientList>) {
+        self.remove(domain);
+        self.bytes += list.bytes();
+        self.lists.put(domain.into(), list.version, list);
     }
 
     /// Removes the domain's recipient list, and returns whether it had one.
@@ -293,8 +300,7 @@ impl RecipientLists {
         list.version = piece.version;
         list.patterns.extend(piece.patterns);
         piece.exact.iter().for_each(|local| list.push(local));
-        self.bytes += list.bytes();
-        self.lists.put(piece.domain.as_str().into(), piece.version, Arc::new(list));
+        self.insert(&piece.domain, Arc::new(list));
     }
 
     /// Drops abandoned uploads. Runs about once a minute.

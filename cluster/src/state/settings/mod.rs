@@ -22,7 +22,7 @@ use serde::{Deserialize, Serialize};
 pub use catalog::{
     SETTINGS, blacklist, bounce, callout, cluster, console, customer, delivery, filter, host,
     incident, mta_sts, mx, outage, queue, recipient, return_path, sender, service, site, smtp,
-    spool, trace,
+    source, spool, trace,
 };
 pub use choices::{
     AuthenticatedMail, BlockScope, CopyRule, FilterFailure, FilterMode, NonCustomerBounces,

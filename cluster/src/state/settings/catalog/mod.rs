@@ -18,7 +18,7 @@ use ipnet::IpNet;
 pub use accepting::{blacklist, callout, filter, outage, recipient, sender, smtp};
 pub use delivering::{bounce, delivery, queue, return_path, spool};
 pub use hosts::{cluster, host, mta_sts, mx, trace};
-pub use people::{console, customer, incident, service, site};
+pub use people::{console, customer, incident, service, site, source};
 
 use super::declare::settings;
 use super::dns_lists::DnsList;

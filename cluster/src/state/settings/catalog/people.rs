@@ -44,6 +44,19 @@ super::settings! {
         }
     }
 
+    /// Settings for the sources of `mxfleet apply`.
+    source {
+        BUDGET_MIB: u64 {
+            name: "source.budget_mib", default: "64",
+            kind: SettingKind::Count { min: 1, max: 2048 },
+            about: "memory that the customers, domains, recipient lists and pruned rows of one \
+                    source of `apply` may take on each host, in MiB; a customer with a domain and \
+                    ten recipients counts about 2 KiB",
+            caution: "too low: pruning cannot be undone, and new rows are refused; too high: a \
+                      compromised panel can use up the memory of all hosts",
+        }
+    }
+
     /// Settings that decide when a failure of a customer's server becomes an incident.
     incident {
         AFTER: Duration {

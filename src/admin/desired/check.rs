@@ -16,9 +16,10 @@ use serde_json::{Map, Value, json};
 use super::super::customers::{self, CustomerValues, customer_row};
 use super::super::domain_name;
 use super::super::domains::{self, DEFAULTS, DomainArgs, DomainValues};
-use super::super::own::Own;
+use super::super::own::{Own, explicit_value};
 use super::super::protocol::ApiError;
 use super::super::steps::{FieldError, Plan, Step, WHOLE_ROW};
+use super::restricted::Rights;
 use super::{Checked, Difference, Key, Mode, Problem, Row, Table, sources};
 
 /// A copy of the state in which the rows that were checked so far have taken effect.
@@ -113,7 +114,10 @@ impl Draft {
         mode: &Mode,
     ) -> Result<Option<(Difference, Vec<Step>)>, Vec<FieldError>> {
         let refused = |error| vec![FieldError::new(WHOLE_ROW, error)];
-        mode.check_rights(&self.state, row, key).map_err(refused)?;
+        if mode.restricted {
+            let (source, state, now) = (mode.source.as_deref(), &self.state, self.now);
+            Rights { source, state, now }.check(row, key).map_err(refused)?;
+        }
         let mut steps = Vec::from_iter(mode.adoption(&self.state, key).map_err(refused)?);
         steps.extend(self.plan(row, &key.name, mode)?);
         let former = self.moved.get(&key.name).cloned();
@@ -125,8 +129,7 @@ impl Draft {
         if let (Some(_), Row::Domain { values, .. }, Some(Domain { name, customer, .. })) =
             (&former, row, self.state.domains().get(&key.name))
         {
-            let claimed =
-                self.state.check_claim(name, customer, mode.claim(&self.state, name, values));
+            let claimed = self.state.check_claim(name, customer, sources::claim(values));
             claimed.map_err(|refusal| vec![FieldError::new(WHOLE_ROW, refusal)])?;
         }
         let mut before = values(&self.state, key);
@@ -201,8 +204,7 @@ impl Draft {
                 let us = FleetIdentity { own: &self.own, fleet: state };
                 let mut args = domain_args(name, values, lines.clone(), mode);
                 sources::restore_values(state, &mut args);
-                let (old, claim) =
-                    (state.domains().get(name), mode.claim(state, name, &args.values));
+                let (old, claim) = (state.domains().get(name), sources::claim(&args.values));
                 domains::plan(us, old, &args, claim, self.now)
             }
             Row::Absent(key) if values(state, key).is_some() => removal(key),
@@ -269,6 +271,9 @@ fn domain_args(
 ) -> DomainArgs {
     let mut args =
         DomainArgs { name: name.to_owned(), values: values.clone(), ..DomainArgs::default() };
+    if explicit_value(&values.alias_of).is_none() && values.route.is_none() {
+        args.values.route = mode.route.clone().and_then(Own::given);
+    }
     // The safety checks for a single recipient list are skipped, because `harm.rs` judges the run
     // as a whole.
     (args.list.allow_empty, args.list.force) = (true, true);
@@ -325,7 +330,8 @@ impl Values {
     }
 }
 
-fn fields(row: &impl Serialize) -> Map<String, Value> {
+/// Returns the fields of a row by name.
+pub(super) fn fields(row: &impl Serialize) -> Map<String, Value> {
     // Rows are objects of texts and numbers, which always serialize.
     match serde_json::to_value(row) {
         Ok(Value::Object(fields)) => fields,

@@ -8,6 +8,7 @@ mod check;
 mod drafts;
 mod export;
 mod harm;
+mod restricted;
 mod sources;
 
 use std::sync::Arc;
@@ -74,9 +75,13 @@ pub struct Mode {
     /// Take over the customers and domains in the file that have another source, or none
     #[arg(long)]
     pub adopt: bool,
-    /// For a file from another machine: allow only the source's own customers and domains, read no
-    /// other file, and require `# end` as the last line
-    #[arg(long, requires = "source", conflicts_with = "adopt")]
+    /// Route of each domain for which the file has neither a route nor alias_of
+    #[arg(long, value_name = "HOST:PORT,...")]
+    pub route: Option<String>,
+    /// For a file from another machine: allow only the name and contacts of the source's own
+    /// customers, and the customer, alias_of and recipients of its domains. Read no other file, and
+    /// require `# end` as the last line
+    #[arg(long, requires_all = ["source", "route"], conflicts_with = "adopt")]
     pub restricted: bool,
 }
 

@@ -3,11 +3,10 @@
 
 use mxfleet_cluster::{Claim, Command, Domain, SourceCommand, SourceRow, State};
 
-use super::{Key, Mode, Row, Table};
+use super::{Key, Mode, Table};
 use crate::customers::{self, CustomerValues};
 use crate::domains::{DEFAULTS, DomainArgs, DomainValues};
 use crate::own::{Own, explicit_value};
-use crate::protocol::ApiError;
 use crate::steps::{FieldError, Plan, Step, WHOLE_ROW, dry_run_steps};
 use crate::{Answer, domain_name};
 
@@ -28,45 +27,6 @@ impl Mode {
     /// without one.
     pub(super) fn owns(&self, state: &State, row: Option<&SourceRow>) -> bool {
         row.and_then(|row| state.sources().source_of(row)) == self.source.as_deref()
-    }
-
-    /// Fails if the run is `--restricted` and `row` exceeds its rights.
-    pub(super) fn check_rights(&self, state: &State, row: &Row, key: &Key) -> Answer<()> {
-        if !self.restricted {
-            return Ok(());
-        }
-        let refuse =
-            |what: &str| Err(ApiError::forbidden(format!("--restricted does not allow {what}")));
-        let wanted = match row {
-            Row::Setting { .. } | Row::Sender { .. } => {
-                return refuse("settings, or sender rules for the whole fleet");
-            }
-            Row::Customer { values, .. } if values.names.is_some() || values.status.is_some() => {
-                return refuse("names or status");
-            }
-            Row::Customer { id, .. } if self.is_reserved(state, id) => {
-                return refuse("an ID that another source has pruned this week");
-            }
-            Row::Domain { values, .. } if values.allow_overlap.is_some() => {
-                return refuse("allow_overlap");
-            }
-            Row::Domain { values, .. } => customer_of(state, values),
-            Row::Customer { .. } | Row::Absent(_) | Row::Skipped(_) => None,
-        };
-        let present = state.domains().get(&key.name).filter(|_| key.table == Table::Domain);
-        let mut customers = wanted.into_iter().chain(present.map(|row| &row.customer));
-        match customers.all(|id| self.owns(state, Some(&SourceRow::Customer(id.clone())))) {
-            true => Ok(()),
-            false => refuse("a domain of a customer that this source has not added"),
-        }
-    }
-
-    /// Returns whether another source has pruned the customer `id` and can still restore it.
-    fn is_reserved(&self, state: &State, id: &str) -> bool {
-        state.customers().get(id).is_none()
-            && state.sources().removed_customer(id).is_some()
-            && state.sources().removed_by(&SourceRow::Customer(id.to_owned()))
-                != self.source.as_deref()
     }
 
     /// Returns the step that takes a row over from another source, if the run may and must do so.
@@ -90,18 +50,11 @@ impl Mode {
     pub(super) fn dry_run(&self, copy: &mut State, steps: &[Step]) -> Vec<FieldError> {
         dry_run_steps(copy, steps, |edits| Command::Apply { source: self.source.clone(), edits })
     }
+}
 
-    /// Returns the claim with which this run gives the domain `name` to a customer. A restricted
-    /// source is trusted only as far as provisioning is, except for names that it has had before.
-    pub(super) fn claim(&self, state: &State, name: &str, values: &DomainValues) -> Claim {
-        if values.allow_overlap == Own::given(true) {
-            Claim::Override
-        } else if self.restricted && !self.owns(state, Some(&SourceRow::Domain(name.to_owned()))) {
-            Claim::Order
-        } else {
-            Claim::Admin
-        }
-    }
+/// Returns the claim with which `apply` gives a domain to a customer.
+pub(super) fn claim(values: &DomainValues) -> Claim {
+    if values.allow_overlap == Own::given(true) { Claim::Override } else { Claim::Admin }
 }
 
 /// Returns the customer that `values` name for a domain, or else the customer of its alias target.
@@ -134,7 +87,7 @@ pub(super) fn plan_missing(state: &State, id: &str, values: &CustomerValues, mod
 }
 
 /// Fills in the former values that the file lacks, if a domain returns to the owner that `apply`
-/// took it from.
+/// took it from. That includes an admin's consent to an overlap, which ends with the tombstone.
 pub(super) fn restore_values(state: &State, args: &mut DomainArgs) {
     let Some((old, list)) = state.sources().removed_domain(&args.name) else { return };
     let owner = customer_of(state, &args.values).map(|id| state.customers().owner(id));

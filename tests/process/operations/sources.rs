@@ -8,6 +8,7 @@ use crate::support::sink::{Sink, SinkOptions};
 use crate::support::{SOON, eventually, free_address};
 
 const USERS: &str = "['a', 'b', 'c', 'd', 'e', 'f']";
+const RESTRICTED: [&str; 3] = ["--restricted", "--route", "192.0.2.1:25"];
 
 fn accounts(numbers: std::ops::Range<usize>, route: &str) -> String {
     let account = |n| {
@@ -17,6 +18,17 @@ fn accounts(numbers: std::ops::Range<usize>, route: &str) -> String {
         )
     };
     numbers.map(account).collect()
+}
+
+/// Accounts as a panel sends them.
+fn unrouted(numbers: std::ops::Range<usize>) -> String {
+    accounts(numbers, "").replace("route = ''\n", "")
+}
+
+/// Applies a file with the options of a panel's key.
+#[track_caller]
+fn panel(node: &Node, text: &str, code: i32) -> String {
+    sync(node, &format!("{text}\n# end\n"), &[&RESTRICTED[..], &["--keep-going"]].concat(), code)
 }
 
 /// Apply a file as the source `panel`, which must end with this exit code. Returns the output.
@@ -147,25 +159,68 @@ fn a_source_changes_only_its_own_rows() {
     assert_eq!(outcome(&apply(&node, &node.admin(&["export"]), &["--dry-run", "--prune"])).0, 0);
     apply(&node, &accounts(7..9, "mx"), &["--source", "git"]);
     assert_eq!(other(&["--source", "git", "--prune", "--yes"]), 0);
-    let new = "[domains.'new.test']\nroute = 'mx'\ncustomer = ";
+    let (file, new) = (unrouted(0..2), "[domains.'new.test']\ncustomer = ");
     for beyond in [
         "[settings]\n'queue.lifetime' = '9d'".to_owned(),
         "[customers.d8]".to_owned(),
         "[senders]\nallowed = ['spam.test']".to_owned(),
         "[customers.d7]\ncontacts = ['thief@else.test']".to_owned(),
         "[domains.'d7.test']\ncustomer = 'd0'".to_owned(),
+        "[domains.'d8.test']\ncustomer = 'd0'".to_owned(),
+        "[domains.'hand.test']\nrecipients = []".to_owned(),
         "[domains.'new.test']\nalias_of = 'd7.test'".to_owned(),
+        "[domains.'new.test']\nalias_of = 'hand.test'".to_owned(),
         format!("{new}'d7'"),
         format!("{new}'d0'\nallow_overlap = true"),
         format!("{new}'d0'\nrecipients_file = '/dev/null'"),
     ] {
-        let printed = sync(&node, &format!("{file}{beyond}\n# end\n"), &["--restricted"], 1);
+        let printed = panel(&node, &format!("{file}{beyond}"), 3);
         assert!(printed.contains("--restricted") || printed.contains("conflict"), "{printed}");
     }
-    assert!(sync(&node, &file, &["--restricted"], 1).contains("incomplete"));
-    sync(&node, &(accounts(0..1, "mx") + "# end\n"), &["--restricted"], 0);
+    assert!(sync(&node, &file, &RESTRICTED, 1).contains("incomplete"));
+    panel(&node, &unrouted(0..1), 0);
     let to = ["a@d0.test", "a@d1.test", "a@d7.test", "a@hand.test"];
     assert_eq!(to.map(|to| rcpt(&node, to)), [250, 550, 250, 250]);
+}
+
+#[test]
+fn a_forbidden_field_skips_its_row_and_prunes_nothing() {
+    let node = Node::start();
+    panel(&node, &unrouted(0..3), 0);
+    let file = unrouted(0..4)
+        .replace("customer = 'd0'", "customer = 'd0'\nroute = 'mx'")
+        .replace("customer = 'd1'", "customer = 'd1'\nconnections_max = 1")
+        .replace("[customers.d2]", "[customers.d2]\nstatus = 'active'");
+    let printed = panel(&node, &file, 3);
+    for (row, field) in [("d0.test", "route"), ("d1.test", "connections_max"), ("d2", "status")] {
+        let refusal = format!("{row}: --restricted does not allow {field},");
+        assert!(printed.contains(&refusal), "{printed}");
+    }
+    for n in 0..4 {
+        assert_eq!(node.json(&["domain", "show", &format!("d{n}.test")])["route"], RESTRICTED[2]);
+    }
+}
+
+#[test]
+fn a_panel_does_not_get_back_a_name_that_an_admin_has_taken() {
+    let (node, file) = (Node::start(), unrouted(0..4));
+    node.serve("*.acme.test", "mx");
+    let row = |name: &str| format!("[domains.'{name}']\ncustomer = 'd0'\n");
+    let all = format!("{file}{}{}", row("pay.acme.test"), row("shop.d0.test"));
+    let consent = all.replace("'pay.acme.test']", "'pay.acme.test']\nallow_overlap = true");
+    sync(&node, &consent, &RESTRICTED[1..], 0);
+    // What the panel has pruned by mistake comes back, with the admin's consent.
+    panel(&node, &file, 0);
+    panel(&node, &all, 0);
+    panel(&node, &format!("{file}{}", row("shop.d0.test")), 0);
+    for name in ["pay.acme.test", "shop.d0.test"] {
+        node.admin(&["domain", "remove", name]);
+    }
+    node.admin(&["domain", "set", "d1.test", "--customer", "d2"]);
+    let before = node.admin(&["export"]);
+    let printed = panel(&node, &format!("{all}{}", row("*.d0.test")), 3);
+    assert_eq!(printed.matches("skipped").count(), 4, "{printed}");
+    assert_eq!(node.admin(&["export"]), before);
 }
 
 #[test]

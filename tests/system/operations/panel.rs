@@ -1,7 +1,9 @@
 //! The recipe `sync-domains` with real MariaDB and OpenSSH, and with the queries and the key of its
 //! guide.
 
-use std::path::PathBuf;
+use std::io::Write as _;
+use std::path::{Path, PathBuf};
+use std::process::{Command, Stdio};
 
 use crate::support::fixtures::apply::outcome;
 use crate::support::node::{Node, PROGRAM};
@@ -68,8 +70,11 @@ impl Panel {
         let (at, address) = (self.0.display(), free_address());
         output("ssh-keygen", &["-t", "ed25519", "-N", "", "-f", &format!("{at}/key")]);
         let key = std::fs::read_to_string(self.0.join("key.pub")).unwrap();
-        let program = format!("MXFLEET_ADMIN={} {PROGRAM}", node.socket().display());
-        let line = blocks("text")[0].replace("KEY", &key).replace("mxfleet", &program);
+        let line = blocks("text")[0].replace("KEY", &key);
+        let programs = Path::new(PROGRAM).parent().unwrap().display();
+        let server_config =
+            format!("SetEnv PATH={programs}:/usr/bin MXFLEET_ADMIN={}\n", node.socket().display());
+        std::fs::write(self.0.join("sshd_config"), server_config).unwrap();
         let config = format!(
             "HostName {}\nIdentityFile {at}/key\nUserKnownHostsFile {at}/known\n\
              StrictHostKeyChecking accept-new\nHost mx1\nPort {}\nHost down\nPort 1\n",
@@ -80,7 +85,7 @@ impl Panel {
         std::fs::write(self.0.join("ssh_config"), config).unwrap();
         std::fs::create_dir_all("/run/sshd").unwrap();
         let server = format!(
-            "/usr/sbin/sshd -De -f /dev/null -h {at}/key -oListenAddress={address} -oPidFile=none \
+            "/usr/sbin/sshd -De -f {at}/sshd_config -h {at}/key -oListenAddress={address} -oPidFile=none \
              -oAuthorizedKeysFile={at}/authorized -oStrictModes=no"
         );
         let process = Process::start(&words(&server), &self.0.join("sshd.log"));
@@ -104,13 +109,28 @@ impl Panel {
     fn sync(&self, query: &str, code: i32, expected: &str) {
         let (at, client) = (self.0.display(), self.client());
         let line = format!(
-            "{RECIPE} --route 127.0.0.1:9 --ssh-config {at}/ssh_config --host down --host mx1 \
+            "{RECIPE} --ssh-config {at}/ssh_config --host down --host mx1 \
              --metrics {at}/sync.prom -- {client}"
         );
         let (found, printed) = outcome(&attempt_with(&words(&line), query));
         assert!(found == code && printed.contains(expected), "{found}: {printed}");
         assert_eq!(std::fs::remove_file(self.0.join("sync.prom")).is_ok(), code == 0);
     }
+}
+
+/// Checks that the key opens no shell, takes bounded memory, and runs once at a time.
+fn check_limits_of_the_key(panel: &Panel, query: &str) {
+    let shell = words(&format!("ssh -F {}/ssh_config mx1 id", panel.0.display()));
+    assert!(outcome(&attempt_with(&shell, "")).1.contains("incomplete"));
+    let hostile = format!("x = [{}]\n# end\n", "1,".repeat(4_000_000));
+    let printed = outcome(&attempt_with(&shell, &hostile)).1;
+    assert!(printed.contains("memory allocation of"), "{printed}");
+    let mut first =
+        Command::new(&shell[0]).args(&shell[1..]).stdin(Stdio::piped()).spawn().unwrap();
+    // This is more than the buffers of SSH hold, so the command has the lock when it is written.
+    first.stdin.as_mut().unwrap().write_all(&vec![b'#'; 7 << 20]).unwrap();
+    panel.sync(query, 1, "still busy");
+    assert_eq!(first.wait().unwrap().code(), Some(1));
 }
 
 #[test]
@@ -131,8 +151,8 @@ fn a_database_that_fails_changes_no_reply_and_the_recipe_reports_it() {
     panel.sql("INSERT INTO domain (domain) VALUES ('hand.test'), ('no \"name'), ('new.test')");
     panel.sync(postfixadmin, 3, "hand.test: --restricted");
     assert_eq!(rcpt("postmaster@new.test"), 250);
-    let shell = format!("ssh -F {}/ssh_config mx1 id", panel.0.display());
-    assert!(outcome(&attempt_with(&words(&shell), "")).1.contains("incomplete"));
+    assert_eq!(node.json(&["domain", "show", "new.test"])["route"], "panel.hoster.test:25");
+    check_limits_of_the_key(&panel, postfixadmin);
 
     let before = node.admin(&["export"]);
     panel.sync(&postfixadmin.replace(';', " LIMIT 0"), 1, "printed nothing");

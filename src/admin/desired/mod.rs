@@ -204,8 +204,10 @@ answers! {
         admin.drafts.remove(draft).await?;
         moved
     };
-    Apply { rows, mode } => Changed =
-        apply(admin, rows, mode, &options.actor).await?;
+    Apply { rows, mode } => Changed = {
+        let actor = mode.actor(&admin.node, &options.actor);
+        apply(admin, rows, mode, &actor).await?
+    };
 }
 
 /// Replays recent deliveries against a draft to find the mail that it would reject. A host that

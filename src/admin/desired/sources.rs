@@ -29,6 +29,17 @@ impl Mode {
         row.and_then(|row| state.sources().source_of(row)) == self.source.as_deref()
     }
 
+    /// Returns the actor of this run for the audit log, where `caller` is the user of the admin
+    /// socket of `host`. A person's run is not the same actor as the key of that source, which
+    /// could otherwise push the person's records out of the log.
+    pub(super) fn actor(&self, host: &str, caller: &str) -> String {
+        match &self.source {
+            Some(source) if self.restricted => format!("source {source} at {host}"),
+            Some(source) => format!("source {source}, run by {caller}"),
+            None => caller.to_owned(),
+        }
+    }
+
     /// Returns the step that takes a row over from another source, if the run may and must do so.
     ///
     /// # Errors

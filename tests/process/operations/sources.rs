@@ -221,6 +221,11 @@ fn a_panel_does_not_get_back_a_name_that_an_admin_has_taken() {
     let printed = panel(&node, &format!("{all}{}", row("*.d0.test")), 3);
     assert_eq!(printed.matches("skipped").count(), 4, "{printed}");
     assert_eq!(node.admin(&["export"]), before);
+    let records = node.json(&["cluster", "audit", "--contains", "pay.acme.test"]);
+    let actors = records.as_array().unwrap().iter().map(|it| it["actor"].as_str().unwrap());
+    let of_sources: Vec<_> = actors.filter_map(|it| it.strip_prefix("source panel")).collect();
+    let of_key = of_sources.iter().filter(|rest| rest.starts_with(" at ")).count();
+    assert_eq!((of_sources.len(), of_key), (4, 3), "{records}");
 }
 
 #[test]

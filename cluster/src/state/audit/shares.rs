@@ -20,6 +20,8 @@ pub(super) const CHANGES_BYTES_MAX: usize = 16 << 20;
 const ENTRY_OVERHEAD_BYTES: usize = 64;
 /// The prefix of the actor for actions on a customer page.
 const CUSTOMER_PREFIX: &str = "customer ";
+/// The prefix of the actor for the changes of a source of `apply`.
+const SOURCE_PREFIX: &str = "source ";
 
 /// A class of audit records that share one size limit.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
@@ -55,8 +57,12 @@ pub(super) fn size(entry: &AuditEntry) -> usize {
         + refused
 }
 
-/// Returns the bare name in an actor: `jane` in `jane at mx1 (API)`, and `acme` in `customer acme`.
+/// Returns the bare name in an actor: `jane` in `jane at mx1 (API)`, `acme` in `customer acme`, and
+/// `source panel` in `source panel at mx1`.
 fn actor_name(actor: &str) -> &str {
+    if actor.starts_with(SOURCE_PREFIX) {
+        return actor.rsplit_once(" at ").map_or(actor, |(source, _)| source);
+    }
     let rest = actor.strip_prefix(CUSTOMER_PREFIX).unwrap_or(actor);
     rest.split(' ').next().unwrap_or(rest)
 }

@@ -40,6 +40,16 @@ fn a_flood_pushes_out_only_the_oldest_records_of_its_actor() {
 }
 
 #[test]
+fn a_source_pushes_out_nothing_of_admins_or_of_other_sources() {
+    let mut log = AuditLog::default();
+    for actor in ["root at mx1", "source git at mx1", "source root, run by root at mx1"] {
+        add(&mut log, AuditKind::Change, "mx1", actor, "evidence");
+    }
+    flood(&mut log, AuditKind::Change, "mx1", |_| "source root at mx1".to_owned());
+    assert_eq!(count(&log, "evidence"), 3);
+}
+
+#[test]
 fn many_actors_push_out_nothing_of_other_kinds_of_operators_or_of_other_hosts() {
     let mut log = AuditLog::default();
     (0..1000).for_each(|_| add(&mut log, AuditKind::Change, "mx1", "root at mx1", "evidence"));

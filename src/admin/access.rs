@@ -324,7 +324,8 @@ fn describe(call: &Call) -> String {
 }
 
 /// Answers a call made with a customer's token, which reaches only the customer's own domains and
-/// their recipients. Calls that are not listed here are forbidden.
+/// their recipients. Calls that are not listed here are forbidden. The patterns of changes have no
+/// `..`, so that a new field must be allowed here too.
 async fn answer_to_customer(
     admin: &Admin,
     customer: &str,
@@ -355,8 +356,8 @@ async fn answer_to_customer(
         Call::Customer(CustomerCall::Show { id }) => id == customer,
         Call::Domain(
             DomainCall::Show { name }
-            | DomainCall::Recipients { name, .. }
-            | DomainCall::Maintenance { name, .. },
+            | DomainCall::Recipients { name, add: _, remove: _, entries: _, force: _ }
+            | DomainCall::Maintenance { name, starts_at: _, ends_at: _, over: _ },
         ) => owns(name),
         Call::Blacklist(BlacklistCall::Show { address } | BlacklistCall::Remove { address }) => {
             let domain = domain_name(domain_of(address)).ok();

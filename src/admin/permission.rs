@@ -46,9 +46,11 @@ impl Permission {
     /// Returns whether `role` has this permission for the whole fleet. A customer's role never
     /// does.
     pub fn is_granted_to(self, role: &OperatorRole) -> bool {
-        use Permission::{Assist, Inspect, Provision, Read, Socket, Support};
+        use Permission::{Admin, Assist, Audit, Inspect, Provision, Read, Support};
         match role {
-            OperatorRole::Admin => self != Socket,
+            OperatorRole::Admin => {
+                matches!(self, Read | Inspect | Audit | Assist | Support | Provision | Admin)
+            }
             OperatorRole::Support => matches!(self, Read | Inspect | Assist | Support),
             OperatorRole::Provisioning => matches!(self, Read | Assist | Provision),
             OperatorRole::ReadOnly => matches!(self, Read | Inspect),
@@ -57,9 +59,11 @@ impl Permission {
     }
 
     /// Returns whether a login link to a customer page grants this permission for its customer.
-    /// `maker` is the operator who created the link, if any.
+    /// `maker` is the operator who created the link, if any, whose role limits it further.
     pub fn is_granted_to_link(self, maker: Option<&Operator>) -> bool {
-        maker.is_none_or(|operator| self.is_granted_to(&operator.role))
+        use Permission::{Assist, Inspect, Provision, Read, Support};
+        matches!(self, Read | Inspect | Assist | Support | Provision)
+            && maker.is_none_or(|operator| self.is_granted_to(&operator.role))
     }
 
     /// Returns whether this permission allows changes, and not only reading.

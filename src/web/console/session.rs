@@ -56,7 +56,11 @@ fn required_permission(path: &str) -> Permission {
     match path.split('/').nth(1) {
         Some("mail" | "quarantine" | "blacklist" | "recipients") => Permission::Inspect,
         Some("audit" | "audit.csv") => Permission::Audit,
-        _ => Permission::Read,
+        Some("" | "hosts" | "queue" | "logout") => Permission::Read,
+        Some("customers" | "domains" | "notices") => Permission::Read,
+        Some("add-customer" | "add-domain" | "add-notice") => Permission::Read,
+        // A new page is closed to all other roles until it is listed here.
+        _ => Permission::Admin,
     }
 }
 

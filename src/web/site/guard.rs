@@ -29,12 +29,16 @@ fn required_permission(is_form: bool, action: &str) -> Permission {
     match (is_form, action) {
         (false, "mail" | "quarantine" | "blacklist") => Permission::Inspect,
         (false, "tools") | (true, "test-message") => Permission::Assist,
-        (false, _) | (true, "end") => Permission::Read,
+        (false, "" | "domains" | "options" | "setup") | (_, "end") => Permission::Read,
+        // The paths of forms only redirect to the overview.
+        (
+            false,
+            "unblock" | "deliver" | "maintenance" | "lifetime" | "senders" | "test-message",
+        ) => Permission::Read,
         (true, "unblock" | "deliver" | "mail" | "quarantine") => Permission::Support,
         (true, "maintenance" | "lifetime" | "senders") => Permission::Provision,
-        // A form that is not listed above requires the admin role, so that a new form is closed by
-        // default.
-        (true, _) => Permission::Admin,
+        // No link has this permission, so a new page or form is closed by default.
+        _ => Permission::Admin,
     }
 }
 

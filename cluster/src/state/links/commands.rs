@@ -38,8 +38,8 @@ pub enum LinkCommand {
         domains: Vec<String>,
         window: Option<MaintenanceWindow>,
     },
-    /// The user of a login link changes domains of the customer. The customer pages restrict which
-    /// values may change.
+    /// The user of a login link changes the queue lifetime or the sender rules of domains of the
+    /// customer. Any other change is refused.
     SetDomains {
         /// The SHA-256 hash of the link's secret.
         hash: [u8; 32],
@@ -124,6 +124,7 @@ impl LinkCommand {
                 maintenance::set(state, domains, *window)
             }
             Self::SetDomains { hash, domains, change } => {
+                require_allowed(change)?;
                 domains.iter().try_for_each(|domain| require_own_domain(state, hash, domain))?;
                 let (at, mut changed) = (state.applied_index, 0);
                 for domain in domains {
@@ -139,6 +140,16 @@ impl LinkCommand {
             }
         }
     }
+}
+
+/// Checks that `change` sets only values that customers may set.
+fn require_allowed(change: &DomainChange) -> Result<(), CommandError> {
+    let (senders, mut options) = (change.senders.clone(), change.options.clone());
+    options.retain(|name, _| name == "queue_lifetime");
+    if *change != (DomainChange { senders, options, ..DomainChange::default() }) {
+        return Err(CommandError::invalid("a login link cannot make this change"));
+    }
+    Ok(())
 }
 
 /// Checks that the login link is valid, that `domain` belongs to its customer, and that the

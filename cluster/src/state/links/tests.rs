@@ -8,8 +8,8 @@ use super::*;
 use crate::clocks::testing::{EPOCH, at_ms};
 use crate::duration::{MILLISECOND, SECOND, millis};
 use crate::state::{
-    BlacklistCommand, Command, Customer, CustomerCommand, CustomerStatus, Domain, DomainCommand,
-    MessageKey, RecipientEvent, Request, SettingCommand, State,
+    BlacklistCommand, Command, Customer, CustomerCommand, CustomerStatus, Domain, DomainChange,
+    DomainCommand, MessageKey, RecipientEvent, Request, SettingCommand, State,
 };
 
 /// Two customers with a domain each, which has a rejected recipient.
@@ -106,6 +106,24 @@ fn a_link_is_valid_for_its_customer_and_a_limited_time() {
     bench.ask(EPOCH + DAY, Command::Tick).unwrap();
     assert_eq!(bench.whose(1, at_ms(5)), None);
     assert!(bench.state.links.rows.is_empty(), "expired links are deleted");
+}
+
+#[test]
+fn a_link_sets_only_the_queue_lifetime_and_sender_rules() {
+    let mut bench = Bench::new();
+    bench.issue(EPOCH, 1, "acme").unwrap();
+    let none = DomainChange::default;
+    for (change, is_allowed) in [
+        (DomainChange::option("queue_lifetime", "10d"), true),
+        (DomainChange { senders: vec![("spam.test".into(), None)], ..none() }, true),
+        (DomainChange::option("connections_max", "1"), false),
+        (DomainChange { route: "10.1.2.3:25".parse().ok(), ..none() }, false),
+        (DomainChange { customer: Some("bolt".into()), ..none() }, false),
+    ] {
+        let set =
+            LinkCommand::SetDomains { hash: [1; 32], domains: vec!["acme.test".into()], change };
+        assert_eq!(bench.ask(EPOCH, set.clone().into()).is_ok(), is_allowed, "{set:?}");
+    }
 }
 
 #[test]

@@ -138,8 +138,19 @@ fn commands() -> Vec<Command> {
     .collect()
 }
 
+/// Leaves `list.test` with a source and a tombstone.
+fn pruning() -> Command {
+    let listed = || "list.test".to_owned();
+    let mut edits = vec![
+        SourceCommand::Adopt(SourceRow::Domain(listed())).into(),
+        DomainCommand::Remove { name: listed() }.into(),
+        DomainCommand::Add(Domain { name: listed(), ..domain() }).into(),
+    ];
+    edits.extend(crate::Edit::replace_recipients("acme", &listed(), &[name(), "a*".into()], 1007));
+    Command::Apply { source: Some("panel".to_owned()), edits }
+}
+
 fn blacklist_and_lists() -> Vec<Command> {
-    let listed = || SourceRow::Domain("list.test".to_owned());
     let address = || "someone@acme.test".to_owned();
     let rejected = RecipientEvent::Rejected {
         address: address(),
@@ -181,22 +192,7 @@ fn blacklist_and_lists() -> Vec<Command> {
             upload: 1006,
             parts: 1,
         }),
-        Command::Apply {
-            source: Some("panel".to_owned()),
-            edits: [
-                SourceCommand::Adopt(listed()).into(),
-                DomainCommand::Remove { name: "list.test".to_owned() }.into(),
-                DomainCommand::Add(Domain { name: "list.test".to_owned(), ..domain() }).into(),
-            ]
-            .into_iter()
-            .chain(crate::Edit::replace_recipients(
-                "acme",
-                "list.test",
-                &[name(), "a*".to_owned()],
-                1007,
-            ))
-            .collect(),
-        },
+        pruning(),
         Command::Source(SourceCommand::Restore(name())),
         Command::Recipients(RecipientsCommand::Remove { domain: name() }),
         Command::ReturnPath(ReturnPathCommand::AddKey { number: 1, sealed: vec![4; 60] }),

@@ -98,9 +98,14 @@ fn the_files_of_a_release_do_not_depend_on_the_builder_and_pass_their_checkers()
 }
 
 #[test]
-fn the_workflow_is_valid() {
-    let workflow = root(".github/workflows/test.yml");
-    output("actionlint", &[workflow.to_str().unwrap()]);
+fn the_workflows_are_valid_and_use_no_third_party_action() {
+    for entry in std::fs::read_dir(root(".github/workflows")).unwrap() {
+        let path = entry.unwrap().path();
+        output("actionlint", &[path.to_str().unwrap()]);
+        for rest in std::fs::read_to_string(&path).unwrap().split("uses: ").skip(1) {
+            assert!(rest.starts_with("actions/"), "{}: {rest}", path.display());
+        }
+    }
 }
 
 #[test]

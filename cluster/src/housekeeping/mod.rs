@@ -48,7 +48,9 @@ pub(crate) fn start(cluster: &Cluster) {
     spawn_periodic(&shared, seconds(60), async |cluster| save_time(&cluster).await);
     spawn_periodic(&shared, seconds(60), async |cluster| commands::tick(&cluster).await);
     spawn_periodic(&shared, seconds(3600), async |cluster| {
-        renewal::renew(&cluster);
+        if let Ok(node) = cluster.node() {
+            renewal::renew(node, node.now());
+        }
     });
 }
 

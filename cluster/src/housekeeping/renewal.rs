@@ -10,15 +10,13 @@ use rustls::pki_types::PrivateKeyDer;
 
 use crate::clocks::UnixTime;
 use crate::duration::HOUR;
-use crate::handle::Cluster;
 use crate::identity::Identity;
 use crate::identity::authority::{self, Authority, NODE_CERT_LIFETIME, RENEW_BEFORE};
 use crate::node::Node;
 
-/// Renews this node's certificate if that is due. Returns whether it was renewed.
-pub(crate) fn renew(cluster: &Cluster) -> bool {
-    let Ok(node) = cluster.node() else { return false };
-    let (now, certified_at) = (node.now(), *node.certified_at.lock());
+/// Renews this node's certificate if that is due at `now`. Returns whether it was renewed.
+pub(crate) fn renew(node: &Node, now: UnixTime) -> bool {
+    let certified_at = *node.certified_at.lock();
     // A certificate that was signed while the clock was ahead is not valid yet.
     let is_valid = certified_at <= now + HOUR;
     if is_valid && now + RENEW_BEFORE < certified_at + NODE_CERT_LIFETIME {
@@ -64,7 +62,6 @@ mod tests {
     use std::net::{Ipv4Addr, SocketAddr};
     use std::path::Path;
     use std::sync::Arc;
-    use std::sync::atomic::{AtomicU64, Ordering};
     use std::time::Duration;
 
     use quinn::{ClientConfig, Endpoint};
@@ -72,6 +69,7 @@ mod tests {
 
     use super::*;
     use crate::duration::{DAY, MINUTE};
+    use crate::handle::Cluster;
     use crate::identity::DataDir;
     use crate::node::ClusterConfig;
     use crate::node::admission::Admission;
@@ -84,8 +82,7 @@ mod tests {
         UnixTime::EPOCH + now.duration_since(std::time::UNIX_EPOCH).unwrap()
     }
 
-    fn config(dir: &Path, clock: &Arc<AtomicU64>, port: &Port) -> ClusterConfig {
-        let clock = Arc::clone(clock);
+    fn config(dir: &Path, past: UnixTime, port: &Port) -> ClusterConfig {
         ClusterConfig {
             dir: dir.to_owned(),
             listen: port.address,
@@ -93,7 +90,7 @@ mod tests {
             resolver: crate::no_resolver(),
             version: String::new(),
             protocol_version: crate::CLUSTER_VERSION,
-            clock: Arc::new(move || UnixTime::from_ms(clock.load(Ordering::Relaxed))),
+            clock: Arc::new(move || past),
             segmentation_offload: true,
             on_failure: Default::default(),
             observer: Arc::new(|_| ()),
@@ -124,12 +121,12 @@ mod tests {
     async fn an_expiring_certificate_is_renewed_once_and_used_at_once() {
         let dir = tempfile::tempdir().unwrap();
         let now = system_time();
-        let clock = Arc::new(AtomicU64::new((now - 240 * DAY).ms()));
+        let past = now - 240 * DAY;
         let ports = [Port::reserve(), Port::reserve()];
-        let leading = config(&dir.path().join("mx1"), &clock, &ports[0]);
+        let leading = config(&dir.path().join("mx1"), past, &ports[0]);
         Cluster::init(&leading, "mx1").unwrap();
         let leader = Cluster::start(leading.clone()).await.unwrap();
-        let following = config(&dir.path().join("mx2"), &clock, &ports[1]);
+        let following = config(&dir.path().join("mx2"), past, &ports[1]);
         let token = leader.issue_join_token("mx2", MINUTE, "ops").await.unwrap();
         Cluster::join(&following, "mx2", leading.listen, &token).await.unwrap();
         let follower = Cluster::start(following.clone()).await.unwrap();
@@ -146,12 +143,11 @@ mod tests {
         {
             let caller = credentials(&leading);
             let roster = &leader.node().unwrap().forwarder.network.admission;
-            clock.store((now - 240 * DAY).ms(), Ordering::Relaxed);
+            let node = cluster.node().unwrap();
             let old = shown(config.listen, name, &caller, roster).await;
-            assert!(!renew(cluster), "it is too early");
-            clock.store((now + 6 * DAY).ms(), Ordering::Relaxed);
-            assert!(renew(cluster));
-            assert!(!renew(cluster), "once is enough");
+            assert!(!renew(node, past), "it is too early");
+            assert!(renew(node, now + 6 * DAY));
+            assert!(!renew(node, now + 6 * DAY), "once is enough");
             let new = shown(config.listen, name, &caller, roster).await;
             assert_ne!(new, old);
             let kept = DataDir::new(config.dir.clone()).load().unwrap();

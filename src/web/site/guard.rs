@@ -29,7 +29,7 @@ fn required_permission(is_form: bool, action: &str) -> Permission {
     match (is_form, action) {
         (false, "mail" | "quarantine" | "blacklist") => Permission::Inspect,
         (false, "tools") | (true, "test-message") => Permission::Assist,
-        (false, "" | "domains" | "options" | "setup") | (_, "end") => Permission::Read,
+        (false, "domains" | "options" | "setup") | (_, "" | "end") => Permission::Read,
         // The paths of forms only redirect to the overview.
         (
             false,

@@ -92,13 +92,11 @@ impl Rights<'_> {
             sources.source_of(&row).or(sources.removed_by(&row)) == self.source
         };
         let mut given_up = self.state.domains().given_up(name, self.now);
-        match given_up.find(|(other, _)| !is_own(other)) {
-            Some((other, _)) if !is_own(name) => Err(refusal(&format!(
-                "this name, because an admin or another source has removed {other} within the last \
-                 90 days; an admin can apply the row without --restricted"
-            ))),
-            Some(_) | None => Ok(()),
-        }
+        let Some((other, _)) = given_up.find(|(other, _)| !is_own(other)) else { return Ok(()) };
+        Err(refusal(&format!(
+            "this name, because an admin or another source has removed {other} within the last 90 \
+             days; an admin can apply the row without --restricted"
+        )))
     }
 }
 

@@ -204,14 +204,16 @@ fn a_forbidden_field_skips_its_row_and_prunes_nothing() {
 #[test]
 fn a_panel_does_not_get_back_a_name_that_an_admin_has_taken() {
     let (node, file) = (Node::start(), unrouted(0..4));
-    node.serve("*.acme.test", "mx");
+    node.serve("acme.test", "mx");
+    node.admin(&["domain", "add", "*.acme.test", "--customer", "acme", "--route", "mx"]);
     let row = |name: &str| format!("[domains.'{name}']\ncustomer = 'd0'\n");
     let all = format!("{file}{}{}", row("pay.acme.test"), row("shop.d0.test"));
     let consent = all.replace("'pay.acme.test']", "'pay.acme.test']\nallow_overlap = true");
     sync(&node, &consent, &RESTRICTED[1..], 0);
     // What the panel has pruned by mistake comes back, with the admin's consent.
     panel(&node, &file, 0);
-    panel(&node, &all, 0);
+    // The tombstone of this wildcard must not help later.
+    panel(&node, &format!("{all}{}", row("*.d0.test")), 0);
     panel(&node, &format!("{file}{}", row("shop.d0.test")), 0);
     for name in ["pay.acme.test", "shop.d0.test"] {
         node.admin(&["domain", "remove", name]);

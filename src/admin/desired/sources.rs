@@ -45,7 +45,7 @@ impl Mode {
     /// # Errors
     /// Fails if a source names a domain that is not its own. Other rows of other sources are
     /// refused only if they change, so that an export can be applied and sources can share a
-    /// customer.
+    /// customer that was added by hand.
     pub(super) fn adoption(&self, state: &State, key: &Key) -> Answer<Option<Step>> {
         let Some(row) = key.source_row() else { return Ok(None) };
         match state.check_source(&row, self.source.as_deref()) {

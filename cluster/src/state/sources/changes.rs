@@ -81,6 +81,9 @@ fn change_row(state: &mut State, at: u64, command: &Command, row: &SourceRow) ->
     };
     let outcome = state.change_table(at, command)?;
     let has_changed_hands = row.owner(state) != owner;
+    if has_changed_hands {
+        check_customer(state, &key)?;
+    }
     match state.sources.author.clone() {
         Author::Person if has_changed_hands => state.sources.assign(row, None),
         Author::Apply(source) if owner.is_none() => state.sources.assign(row, source.as_deref()),
@@ -96,6 +99,19 @@ fn change_row(state: &mut State, at: u64, command: &Command, row: &SourceRow) ->
     }
     evict(state, source.as_deref());
     Ok(outcome)
+}
+
+/// Fails if `apply` has given the domain `name` to a customer of another source. That source chooses
+/// the contacts, and may have added the ID in the hope of getting the domain.
+fn check_customer(state: &State, name: &str) -> Result<(), CommandError> {
+    let Author::Apply(source) = &state.sources.author else { return Ok(()) };
+    let Some(id) = state.domains.get(name).map(|row| &row.customer) else { return Ok(()) };
+    match state.sources.source_of(&SourceRow::Customer(id.clone())) {
+        Some(other) if Some(other) != source.as_deref() => Err(CommandError::conflict(format!(
+            "conflict: its customer {id} belongs to the source {other}"
+        ))),
+        Some(_) | None => Ok(()),
+    }
 }
 
 impl Sources {

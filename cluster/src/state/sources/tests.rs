@@ -94,6 +94,16 @@ fn only_an_adoption_changes_the_row_of_another_source() {
 }
 
 #[test]
+fn no_file_gives_a_domain_to_the_customer_of_another_source() {
+    let mut state = with_budget(1);
+    state.try_out(&customer("bolt").into()).unwrap();
+    let add = |id| vec![DomainCommand::Add(Domain::new("new.test", id, Route::Mx)).into()];
+    assert!(sync(&mut state, "git", add("acme")).is_err());
+    assert!(state.try_out(&Command::Apply { source: None, edits: add("acme") }).is_err());
+    sync(&mut state, "git", add("bolt")).unwrap();
+}
+
+#[test]
 fn a_name_that_an_admin_removes_or_moves_is_no_longer_the_sources() {
     let remove = || removal("acme").remove(0);
     let add = DomainCommand::Add(Domain::new("acme.test", "acme", Route::Mx));

@@ -10,7 +10,6 @@ use mxfleet_cluster::{
     UnixTime, sender_pattern,
 };
 use mxfleet_delivery::route::{FleetIdentity, HostIdentity};
-use serde::Serialize;
 use serde_json::{Map, Value, json};
 
 use super::super::customers::{self, CustomerValues, customer_row};
@@ -20,7 +19,7 @@ use super::super::own::{Own, explicit_value};
 use super::super::protocol::ApiError;
 use super::super::steps::{FieldError, Plan, Step, WHOLE_ROW};
 use super::restricted::Rights;
-use super::{Checked, Difference, Key, Mode, Problem, Row, Table, sources};
+use super::{Checked, Difference, Key, Mode, Problem, Row, Table, fields, sources};
 
 /// A copy of the state in which the rows that were checked so far have taken effect.
 pub(super) struct Draft {
@@ -327,14 +326,5 @@ impl Values {
             }
             (Self::Other(these), _) => these.clone(),
         }
-    }
-}
-
-/// Returns the fields of a row by name.
-pub(super) fn fields(row: &impl Serialize) -> Map<String, Value> {
-    // Rows are objects of texts and numbers, which always serialize.
-    match serde_json::to_value(row) {
-        Ok(Value::Object(fields)) => fields,
-        Ok(_) | Err(_) => Map::new(),
     }
 }

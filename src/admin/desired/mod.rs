@@ -268,3 +268,12 @@ async fn apply(admin: &Admin, rows: Vec<Row>, mode: Mode, actor: &str) -> Answer
     let names: Vec<_> = domains.filter_map(|key| domain_name(&key.name).ok()).collect();
     Ok(answer.warn(warnings).warn(stranded_mail(admin, &names).await))
 }
+
+/// Returns the fields of a row by name.
+fn fields(row: &impl Serialize) -> Map<String, Value> {
+    // Rows are objects of texts and numbers, which always serialize.
+    match serde_json::to_value(row) {
+        Ok(Value::Object(fields)) => fields,
+        Ok(_) | Err(_) => Map::new(),
+    }
+}

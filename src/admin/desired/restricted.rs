@@ -5,9 +5,8 @@
 
 use mxfleet_cluster::{SourceRow, State, UnixTime};
 
-use super::check::fields;
 use super::sources::customer_of;
-use super::{Key, Row, Table};
+use super::{Key, Row, Table, fields};
 use crate::domains::DomainValues;
 use crate::own::explicit_value;
 use crate::protocol::ApiError;

@@ -14,7 +14,7 @@ use super::{
     FailoverCommand, HostCommand, IncidentCommand, LinkCommand, LossCommand, MigrationCommand,
     MtaStsCommand, NameCommand, NoticeCommand, OperatorCommand, RecipientObservation,
     RecipientsCommand, ReturnPathCommand, RowKey, SenderCommand, SettingCommand, SourceCommand,
-    TrafficCount, UsedNames,
+    SourceRow, TrafficCount, UsedNames,
 };
 use crate::clocks::UnixTime;
 use crate::codec;
@@ -187,6 +187,24 @@ impl Command {
         matches!(
             self,
             Self::Batch(_) | Self::Apply { .. } | Self::Link(LinkCommand::SetDomains { .. })
+        )
+    }
+
+    /// Returns the customer or domain that this command changes itself, not through other commands.
+    pub(super) fn source_row(&self) -> Option<SourceRow> {
+        match self.row().filter(|_| !self.is_compound())? {
+            RowKey::Customer(id) => Some(SourceRow::Customer(id.to_owned())),
+            RowKey::Domain(name) => Some(SourceRow::Domain(name.to_owned())),
+            RowKey::Setting(_) => None,
+        }
+    }
+
+    /// Returns whether this command removes a customer or domain.
+    pub(super) fn is_removal(&self) -> bool {
+        matches!(
+            self,
+            Self::Customer(CustomerCommand::Remove { .. })
+                | Self::Domain(DomainCommand::Remove { .. })
         )
     }
 

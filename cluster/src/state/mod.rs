@@ -227,7 +227,11 @@ impl State {
 
     fn change(&mut self, at: u64, command: &Command) -> Outcome {
         let change = audit::RowChange::of(self, command);
-        let changed = sources::track(self, at, command)?;
+        let apply = |state: &mut Self| state.change_table(at, command);
+        let changed = match command.source_row() {
+            Some(row) => sources::track(self, &row, command.is_removal(), apply)?,
+            None => apply(self)?,
+        };
         self.changes.extend(change);
         self.update_availability(command);
         if let Command::Name(_) | Command::Migration(_) | Command::Tick = command {
@@ -286,7 +290,7 @@ impl State {
                 self.all_or_nothing(|state| command::batch::apply(state, at, edits))
             }
             Command::Apply { source, edits } => {
-                self.all_or_nothing(|state| sources::apply(state, at, source.as_deref(), edits))
+                command::batch::apply_for_source(self, at, source.as_deref(), edits)
             }
             Command::Audit(_) => Ok(0),
             Command::Tick => {

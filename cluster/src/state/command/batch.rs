@@ -4,7 +4,7 @@ use serde::{Deserialize, Serialize};
 
 use crate::state::{
     Command, CommandError, CustomerCommand, DomainCommand, Outcome, RecipientsCommand, RowKey,
-    SenderCommand, SettingCommand, SourceCommand, State,
+    SenderCommand, SettingCommand, SourceCommand, State, sources,
 };
 
 /// A command that can be part of a batch. Batches cannot be nested, so decoding never recurses.
@@ -75,6 +75,25 @@ pub(super) fn since(edits: &[Edit]) -> u16 {
 pub(in crate::state) fn apply(state: &mut State, at: u64, edits: &[Edit]) -> Outcome {
     commands(edits).try_for_each(|command| state.change(at, &command).map(drop))?;
     Ok(edits.len() as u64)
+}
+
+/// Applies a batch of `mxfleet apply` with `source`, which may change only its own rows.
+pub(in crate::state) fn apply_for_source(
+    state: &mut State,
+    at: u64,
+    source: Option<&str>,
+    edits: &[Edit],
+) -> Outcome {
+    sources::on_behalf_of(state, source, |state| {
+        for command in commands(edits) {
+            let is_adoption = matches!(command, Command::Source(SourceCommand::Adopt(_)));
+            if let Some(row) = command.source_row().filter(|_| !is_adoption) {
+                state.check_source(&row, source)?;
+            }
+            state.change(at, &command)?;
+        }
+        Ok(edits.len() as u64)
+    })
 }
 
 impl State {

@@ -3,7 +3,7 @@
 
 use super::{Author, Mark, SourceCommand, SourceRow, Sources, Tombstone};
 use crate::state::settings::source::BUDGET_MIB;
-use crate::state::{Command, CommandError, CustomerCommand, DomainCommand, Edit, Outcome, State};
+use crate::state::{CommandError, Outcome, State};
 
 impl State {
     /// Checks that a customer or domain belongs to `source`, if it exists. A run of `apply` without
@@ -22,55 +22,50 @@ impl State {
     }
 }
 
-/// Applies `edits` on behalf of `source`. After a refusal, the caller must restore the state.
-pub(in crate::state) fn apply(
+/// Makes `changes` on behalf of `apply` with `source`, all of them or none.
+pub(in crate::state) fn on_behalf_of(
     state: &mut State,
-    at: u64,
     source: Option<&str>,
-    edits: &[Edit],
+    changes: impl FnOnce(&mut State) -> Outcome,
 ) -> Outcome {
     source.map(SourceCommand::check_name).transpose()?;
-    state.sources.author = Author::Apply(source.map(str::to_owned));
-    for command in edits.iter().cloned().map(Command::from) {
-        let is_adoption = matches!(command, Command::Source(SourceCommand::Adopt(_)));
-        if let Some(row) = command.row().and_then(SourceRow::of).filter(|_| !is_adoption) {
-            state.check_source(&row, source)?;
-        }
-        state.change(at, &command)?;
-    }
-    state.sources.author = Author::Person;
-    Ok(edits.len() as u64)
+    state.all_or_nothing(|state| {
+        state.sources.author = Author::Apply(source.map(str::to_owned));
+        let outcome = changes(state);
+        state.sources.author = Author::Person;
+        outcome
+    })
 }
 
-/// Applies any command, and updates the table of sources if it changes a customer or domain.
-pub(in crate::state) fn track(state: &mut State, at: u64, command: &Command) -> Outcome {
-    let row = command.row().filter(|_| !command.is_compound()).and_then(SourceRow::of);
-    let Some(row) = row else { return state.change_table(at, command) };
+/// Makes a `change` of a customer or domain, and updates the table of sources. `is_removal` is
+/// whether the change removes the row.
+pub(in crate::state) fn track(
+    state: &mut State,
+    row: &SourceRow,
+    is_removal: bool,
+    change: impl FnOnce(&mut State) -> Outcome,
+) -> Outcome {
     let sources = &state.sources;
     if sources.author != Author::Person {
-        return change_row(state, at, command, &row);
+        return change_row(state, row, change);
     }
-    if sources.source_of(&row).is_none() && sources.tombstone(&row).is_none() {
-        return state.change_table(at, command);
+    if sources.source_of(row).is_none() && sources.tombstone(row).is_none() {
+        return change(state);
     }
     // A pruned row can be removed too. Otherwise a source could keep its rights to a name by
     // pruning it whenever an admin is about to take it away.
-    if is_removal(command) && row.owner(state).is_none() {
-        state.sources.assign(&row, None);
+    if is_removal && row.owner(state).is_none() {
+        state.sources.assign(row, None);
         return Ok(1);
     }
-    state.all_or_nothing(|state| change_row(state, at, command, &row))
+    state.all_or_nothing(|state| change_row(state, row, change))
 }
 
-fn is_removal(command: &Command) -> bool {
-    matches!(
-        command,
-        Command::Customer(CustomerCommand::Remove { .. })
-            | Command::Domain(DomainCommand::Remove { .. })
-    )
-}
-
-fn change_row(state: &mut State, at: u64, command: &Command, row: &SourceRow) -> Outcome {
+fn change_row(
+    state: &mut State,
+    row: &SourceRow,
+    change: impl FnOnce(&mut State) -> Outcome,
+) -> Outcome {
     let key = row.key();
     let (owner, list) = (row.owner(state), state.recipient_lists.shared(&key));
     let tombstone = Tombstone {
@@ -79,7 +74,7 @@ fn change_row(state: &mut State, at: u64, command: &Command, row: &SourceRow) ->
         bytes: row.bytes(state),
         values: row.values(state),
     };
-    let outcome = state.change_table(at, command)?;
+    let outcome = change(state)?;
     let has_changed_hands = row.owner(state) != owner;
     if has_changed_hands {
         check_customer(state, &key)?;

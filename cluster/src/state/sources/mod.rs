@@ -23,7 +23,7 @@ use compact_str::CompactString;
 use rpds::RedBlackTreeSetSync;
 use serde::{Deserialize, Serialize};
 
-pub(super) use changes::{apply, track};
+pub(super) use changes::{on_behalf_of, track};
 pub use commands::SourceCommand;
 pub use values::SourceRow;
 

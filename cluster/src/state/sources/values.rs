@@ -7,7 +7,7 @@ use serde::{Deserialize, Serialize};
 
 use super::Key;
 use crate::state::text::TEXT_OVERHEAD_BYTES;
-use crate::state::{Customer, Domain, OwnerId, RowKey, State};
+use crate::state::{Customer, Domain, OwnerId, State};
 
 /// The memory that a row or its tombstone takes in the tables and indexes that name it.
 const ROW_OVERHEAD_BYTES: usize = 512;
@@ -24,14 +24,6 @@ pub enum SourceRow {
 }
 
 impl SourceRow {
-    pub(super) fn of(row: RowKey<'_>) -> Option<Self> {
-        match row {
-            RowKey::Customer(id) => Some(Self::Customer(id.to_owned())),
-            RowKey::Domain(name) => Some(Self::Domain(name.to_owned())),
-            RowKey::Setting(_) => None,
-        }
-    }
-
     /// Returns the row's key in the table. Customer IDs get the prefix `@`, with which no domain
     /// begins.
     pub(super) fn key(&self) -> Key {

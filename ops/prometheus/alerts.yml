@@ -166,18 +166,6 @@ groups:
             The queued mail of each of these customers has used up the customer's share of the disk.
             Other customers are not affected.
           runbook_url: https://docs.example/mxfleet/runbooks/SpoolShareFull.md
-      - alert: SpoolOldMail
-        expr: |
-          mxfleet_spool_oldest_message_age_seconds > 4 * 86400
-            and on (cluster)
-          (mxfleet_customer_server_problem_seconds > 86400 or mxfleet_destinations_dead > 0)
-        for: 15m
-        labels: {severity: warning}
-        annotations:
-          summary: "The oldest mail on {{ $labels.instance }} is {{ $value | humanizeDuration }} old"
-          description: >-
-            The message is bounced after queue.lifetime (5 days by default).
-          runbook_url: https://docs.example/mxfleet/runbooks/SpoolOldMail.md
       - alert: MessagesWithoutCopy
         expr: |
           sum by (cluster) (increase(mxfleet_messages_accepted_without_copy_total[10m])) > 0
@@ -253,19 +241,6 @@ groups:
             back to the fleet. The customer is notified by mail. With the cause `path`, only some
             hosts are affected.
           runbook_url: https://docs.example/mxfleet/runbooks/CustomerServerFailing.md
-      - alert: DeliveriesFailing
-        expr: |
-          sum by (cluster) (rate(mxfleet_delivery_attempts_total{outcome="failed", reason!~"unknown_user|other_permanent"}[15m]))
-            > 5 * sum by (cluster) (rate(mxfleet_delivery_attempts_total{outcome="failed", reason!~"unknown_user|other_permanent"}[1d])) + 0.1
-            and sum by (cluster) (mxfleet_delivery_attempts_total{outcome="failed"} offset 1d) >= 0
-        for: 15m
-        labels: {severity: warning}
-        annotations:
-          summary: "Unusually many deliveries of fleet {{ $labels.cluster }} fail permanently"
-          description: >-
-            Five times as much mail expires or has no route as in the last day. Mail that customers'
-            servers reject is not included, because most of it is junk.
-          runbook_url: https://docs.example/mxfleet/runbooks/DeliveriesFailing.md
       - alert: DeliveryUnconfirmed
         expr: |
           sum by (cluster) (increase(mxfleet_delivery_attempts_total{outcome="failed", reason="unconfirmed"}[1h])) > 0
@@ -312,19 +287,11 @@ groups:
             recipients are added to the blacklist. The last contact with a quorum was
             {{ $value | humanizeDuration }} ago.
           runbook_url: https://docs.example/mxfleet/runbooks/ClusterNoQuorum.md
-      - alert: HostLost
-        expr: |
-          max by (cluster) (mxfleet_hosts_lost) > 0
-        labels: {severity: critical}
-        annotations:
-          summary: "Fleet {{ $labels.cluster }} has lost a host"
-          description: >-
-            No other host can reach it; `mxfleet host list` names it. Hosts with copies of its
-            queued mail deliver them. Messages without a copy wait until it returns.
-          runbook_url: https://docs.example/mxfleet/runbooks/HostLost.md
       - alert: StateStale
         expr: |
           mxfleet_cluster_state_age_seconds > 120
+            unless on (cluster, instance) mxfleet_raft_stopped == 1
+            unless on (cluster) min by (cluster) (mxfleet_cluster_state_age_seconds) > 30
         for: 2m
         labels: {severity: warning}
         annotations:
@@ -480,7 +447,8 @@ groups:
       - alert: MxfleetNodeDown
         expr: |
           up{job="mxfleet"} == 0 or changes(process_start_time_seconds{job="mxfleet"}[30m]) > 3
-        for: 2m
+        # A reboot takes less time.
+        for: 10m
         labels: {severity: warning}
         annotations:
           summary: "{{ $labels.instance }} is down or keeps restarting"

@@ -25,35 +25,11 @@ tests:
       - {series: 'mxfleet_cluster_state_age_seconds{cluster="main", instance="mx2:9090", job="mxfleet"}', values: '0x20'}
     alert_rule_test:
       - {eval_time: 12m, alertname: ClusterNoQuorum, exp_alerts: []}
-  - name: HostLost fires
-    interval: 1m
-    input_series:
-      - series: 'mxfleet_hosts_lost{job="mxfleet", instance="mx1", cluster="relay"}'
-        values: "0 0 1x10"
-      - series: 'mxfleet_hosts_lost{job="mxfleet", instance="mx2", cluster="relay"}'
-        values: "0x12"
-    alert_rule_test:
-      - eval_time: 3m
-        alertname: HostLost
-        exp_alerts:
-          - exp_labels: {severity: "critical", cluster: "relay"}
-            exp_annotations:
-              description: >-
-                No other host can reach it; `mxfleet host list` names it. Hosts with copies of its
-                queued mail deliver them. Messages without a copy wait until it returns.
-              runbook_url: "https://docs.example/mxfleet/runbooks/HostLost.md"
-              summary: "Fleet relay has lost a host"
-  - name: HostLost is silent
-    interval: 1m
-    input_series:
-      - series: 'mxfleet_hosts_lost{job="mxfleet", instance="mx1", cluster="relay"}'
-        values: "0x12"
-    alert_rule_test:
-      - {eval_time: 10m, alertname: HostLost, exp_alerts: []}
   - name: StateStale fires
     interval: 1m
     input_series:
       - {series: 'mxfleet_cluster_state_age_seconds{cluster="main", instance="mx1:9090", job="mxfleet"}', values: '0x5 130+60x15'}
+      - {series: 'mxfleet_cluster_state_age_seconds{cluster="main", instance="mx2:9090", job="mxfleet"}', values: '1x20'}
     alert_rule_test:
       - eval_time: 15m
         alertname: StateStale
@@ -70,6 +46,15 @@ tests:
     interval: 1m
     input_series:
       - {series: 'mxfleet_cluster_state_age_seconds{cluster="main", instance="mx1:9090", job="mxfleet"}', values: '1x20'}
+    alert_rule_test:
+      - {eval_time: 15m, alertname: StateStale, exp_alerts: []}
+  - name: StateStale is silent (another alert has the cause)
+    interval: 1m
+    input_series:
+      - {series: 'mxfleet_cluster_state_age_seconds{cluster="main", instance="mx1:9090", job="mxfleet"}', values: '130+60x20'}
+      - {series: 'mxfleet_cluster_state_age_seconds{cluster="main", instance="mx2:9090", job="mxfleet"}', values: '1x20'}
+      - {series: 'mxfleet_raft_stopped{cluster="main", instance="mx1:9090", job="mxfleet"}', values: '1x20'}
+      - {series: 'mxfleet_cluster_state_age_seconds{cluster="other", instance="mx9:9090", job="mxfleet"}', values: '130+60x20'}
     alert_rule_test:
       - {eval_time: 15m, alertname: StateStale, exp_alerts: []}
   - name: StateDiffers fires

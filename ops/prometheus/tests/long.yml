@@ -26,28 +26,6 @@ tests:
       - {series: 'mxfleet_spool_reserve_bytes{cluster="main", instance="mx1:9090", job="mxfleet"}', values: '268435456x200'}
     alert_rule_test:
       - {eval_time: 3h10m, alertname: SpoolDiskLow, exp_alerts: []}
-  - name: DeliveriesFailing fires
-    interval: 1m
-    input_series:
-      - {series: 'mxfleet_delivery_attempts_total{cluster="main", instance="mx1:9090", job="mxfleet", outcome="failed", reason="expired", provider="other"}', values: '0+1x1500 1500+60x60'}
-    alert_rule_test:
-      - eval_time: 25h45m
-        alertname: DeliveriesFailing
-        exp_alerts:
-          - exp_labels: {cluster: "main", severity: "warning"}
-            exp_annotations:
-              description: >-
-                Five times as much mail expires or has no route as in the last day. Mail that
-                customers' servers reject is not included, because most of it is junk.
-              runbook_url: "https://docs.example/mxfleet/runbooks/DeliveriesFailing.md"
-              summary: "Unusually many deliveries of fleet main fail permanently"
-  - name: DeliveriesFailing is silent
-    interval: 1m
-    input_series:
-      - {series: 'mxfleet_delivery_attempts_total{cluster="main", instance="mx1:9090", job="mxfleet", outcome="failed", reason="other_permanent", provider="other"}', values: '0+1x1500 1500+600x60'}
-      - {series: 'mxfleet_delivery_attempts_total{cluster="main", instance="mx1:9090", job="mxfleet", outcome="failed", reason="expired", provider="other"}', values: '0+1x1600'}
-    alert_rule_test:
-      - {eval_time: 25h45m, alertname: DeliveriesFailing, exp_alerts: []}
   - name: CertificateExpiring fires
     interval: 1m
     input_series:

@@ -7,7 +7,7 @@ tests:
     input_series:
       - {series: 'up{cluster="main", instance="mx1:9090", job="mxfleet"}', values: '1x5 0x15'}
     alert_rule_test:
-      - eval_time: 10m
+      - eval_time: 17m
         alertname: MxfleetNodeDown
         exp_alerts:
           - exp_labels: {cluster: "main", instance: "mx1:9090", job: "mxfleet", severity: "warning"}
@@ -40,12 +40,12 @@ tests:
       - {series: 'up{cluster="main", instance="mx1:9090", job="mxfleet"}', values: '1x20'}
     alert_rule_test:
       - {eval_time: 10m, alertname: MxfleetNodeDown, exp_alerts: []}
-  - name: MxfleetNodeDown is silent (2)
+  - name: MxfleetNodeDown is silent (reboot)
     interval: 1m
     input_series:
-      - {series: 'up{cluster="main", instance="mx1:9090", job="mxfleet"}', values: '1x5 0x1 1x14'}
+      - {series: 'up{cluster="main", instance="mx1:9090", job="mxfleet"}', values: '1x5 0x7 1x7'}
     alert_rule_test:
-      - {eval_time: 10m, alertname: MxfleetNodeDown, exp_alerts: []}
+      - {eval_time: 13m, alertname: MxfleetNodeDown, exp_alerts: []}
   - name: MxfleetNodeDown is silent (restarts)
     interval: 1m
     input_series:

@@ -115,35 +115,6 @@ tests:
       - {series: 'mxfleet_spool_shares_full{cluster="main", instance="mx1:9090", job="mxfleet"}', values: '0x5 1x2 0x15'}
     alert_rule_test:
       - {eval_time: 15m, alertname: SpoolShareFull, exp_alerts: []}
-  - name: SpoolOldMail fires
-    interval: 1m
-    input_series:
-      - {series: 'mxfleet_spool_oldest_message_age_seconds{cluster="main", instance="mx1:9090", job="mxfleet"}', values: '350000x30'}
-      - {series: 'mxfleet_destinations_dead{cluster="main", instance="mx1:9090", job="mxfleet"}', values: '1x30'}
-    alert_rule_test:
-      - eval_time: 20m
-        alertname: SpoolOldMail
-        exp_alerts:
-          - exp_labels: {cluster: "main", instance: "mx1:9090", job: "mxfleet", severity: "warning"}
-            exp_annotations:
-              description: >-
-                The message is bounced after queue.lifetime (5 days by default).
-              runbook_url: "https://docs.example/mxfleet/runbooks/SpoolOldMail.md"
-              summary: "The oldest mail on mx1:9090 is 4d 1h 13m 20s old"
-  - name: SpoolOldMail is silent (junk that a working server defers)
-    interval: 1m
-    input_series:
-      - {series: 'mxfleet_spool_oldest_message_age_seconds{cluster="main", instance="mx1:9090", job="mxfleet"}', values: '350000x30'}
-      - {series: 'mxfleet_destinations_dead{cluster="main", instance="mx1:9090", job="mxfleet"}', values: '0x30'}
-    alert_rule_test:
-      - {eval_time: 20m, alertname: SpoolOldMail, exp_alerts: []}
-  - name: SpoolOldMail is silent
-    interval: 1m
-    input_series:
-      - {series: 'mxfleet_spool_oldest_message_age_seconds{cluster="main", instance="mx1:9090", job="mxfleet"}', values: '200000x30'}
-      - {series: 'mxfleet_destinations_dead{cluster="main", instance="mx1:9090", job="mxfleet"}', values: '1x30'}
-    alert_rule_test:
-      - {eval_time: 20m, alertname: SpoolOldMail, exp_alerts: []}
   - name: MessagesWithoutCopy fires
     interval: 1m
     input_series:

@@ -2,7 +2,8 @@
 # runbooks where your colleagues can read them, and adapt the links:
 #   sed -i 's|https://docs.example/mxfleet|https://wiki.your.domain/mxfleet|' alerts.yml
 # An alert means that a person must act; everything else is a panel of a dashboard in ops/grafana.
-# Severity `critical` pages the engineer on call, `warning` can wait for working hours.
+# Severity `critical` means that somebody must act now, or mail is lost or stops. It pages the engineer
+# on call. A fault of one host that the others make up for is a `warning`, which can wait for working hours.
 groups:
   - name: mxfleet_inbound
     rules:
@@ -33,7 +34,7 @@ groups:
         expr: |
           mxfleet_host_problem{health="failing"} == 1
         for: 1m
-        labels: {severity: critical}
+        labels: {severity: warning}
         annotations:
           summary: "{{ $labels.instance }} accepts no mail because of its {{ $labels.check }}"
           description: >-
@@ -133,7 +134,7 @@ groups:
         expr: |
           increase(mxfleet_disk_rollbacks_total[1h]) > 0
           or (mxfleet_disk_rollbacks_total > 0 and time() - process_start_time_seconds < 3600)
-        labels: {severity: critical}
+        labels: {severity: warning}
         annotations:
           summary: "The disk of {{ $labels.instance }} has gone back in time or lost data"
           description: >-
@@ -278,6 +279,10 @@ groups:
       - alert: ClusterNoQuorum
         expr: |
           min by (cluster) (mxfleet_cluster_state_age_seconds) > 30
+            and count by (cluster) (up{job="mxfleet"}) != 2
+            or
+          # In a fleet of two hosts, every reboot ends the quorum.
+          min by (cluster) (mxfleet_cluster_state_age_seconds) > 600
         for: 1m
         labels: {severity: critical}
         annotations:
@@ -346,7 +351,7 @@ groups:
       - alert: RaftStopped
         expr: |
           mxfleet_raft_stopped == 1
-        labels: {severity: critical}
+        labels: {severity: warning}
         annotations:
           summary: "Raft has stopped on {{ $labels.instance }}"
           description: >-
@@ -422,7 +427,7 @@ groups:
           runbook_url: https://docs.example/mxfleet/runbooks/CertificateStuck.md
       - alert: CertificateExpiring
         expr: |
-          mxfleet_certificate_expiry_timestamp_seconds - time() < 21 * 86400
+          2 * 86400 <= mxfleet_certificate_expiry_timestamp_seconds - time() < 21 * 86400
         for: 1h
         labels: {severity: warning}
         annotations:
@@ -433,7 +438,7 @@ groups:
           runbook_url: https://docs.example/mxfleet/runbooks/CertificateExpiring.md
       - alert: CertificateExpiring
         expr: |
-          mxfleet_certificate_expiry_timestamp_seconds - time() < 7 * 86400
+          mxfleet_certificate_expiry_timestamp_seconds - time() < 2 * 86400
         for: 1h
         labels: {severity: critical}
         annotations:
@@ -509,7 +514,7 @@ groups:
             (sum by (cluster) (increase(mxfleet_operator_mail_attempts_total{outcome="delivered"}[30m])) > 0)
           )
         for: 15m
-        labels: {severity: critical}
+        labels: {severity: warning}
         annotations:
           summary: "Mail to the operators of fleet {{ $labels.cluster }} is not delivered"
           description: >-

@@ -7,6 +7,9 @@ tests:
     input_series:
       - {series: 'mxfleet_cluster_state_age_seconds{cluster="main", instance="mx1:9090", job="mxfleet"}', values: '0x5 60+60x15'}
       - {series: 'mxfleet_cluster_state_age_seconds{cluster="main", instance="mx2:9090", job="mxfleet"}', values: '0x5 90+60x15'}
+      - {series: 'up{cluster="main", instance="mx1:9090", job="mxfleet"}', values: '1x20'}
+      - {series: 'up{cluster="main", instance="mx2:9090", job="mxfleet"}', values: '1x20'}
+      - {series: 'up{cluster="main", instance="mx3:9090", job="mxfleet"}', values: '1x20'}
     alert_rule_test:
       - eval_time: 12m
         alertname: ClusterNoQuorum
@@ -18,9 +21,30 @@ tests:
                 recipients are added to the blacklist. The last contact with a quorum was 7m 0s ago.
               runbook_url: "https://docs.example/mxfleet/runbooks/ClusterNoQuorum.md"
               summary: "Fleet main has no quorum"
+  - name: ClusterNoQuorum fires (two hosts, but not during a reboot)
+    interval: 1m
+    input_series:
+      - {series: 'mxfleet_cluster_state_age_seconds{cluster="main", instance="mx1:9090", job="mxfleet"}', values: '0+60x20'}
+      - {series: 'up{cluster="main", instance="mx1:9090", job="mxfleet"}', values: '1x20'}
+      - {series: 'up{cluster="main", instance="mx2:9090", job="mxfleet"}', values: '1x20'}
+    alert_rule_test:
+      - {eval_time: 7m, alertname: ClusterNoQuorum, exp_alerts: []}
+      - eval_time: 12m
+        alertname: ClusterNoQuorum
+        exp_alerts:
+          - exp_labels: {cluster: "main", severity: "critical"}
+            exp_annotations:
+              description: >-
+                Mail is accepted and delivered, but no settings or customers can be changed, and no new
+                recipients are added to the blacklist. The last contact with a quorum was 12m 0s ago.
+              runbook_url: "https://docs.example/mxfleet/runbooks/ClusterNoQuorum.md"
+              summary: "Fleet main has no quorum"
   - name: ClusterNoQuorum is silent
     interval: 1m
     input_series:
+      - {series: 'up{cluster="main", instance="mx1:9090", job="mxfleet"}', values: '1x20'}
+      - {series: 'up{cluster="main", instance="mx2:9090", job="mxfleet"}', values: '1x20'}
+      - {series: 'up{cluster="main", instance="mx3:9090", job="mxfleet"}', values: '1x20'}
       - {series: 'mxfleet_cluster_state_age_seconds{cluster="main", instance="mx1:9090", job="mxfleet"}', values: '0x5 60+60x15'}
       - {series: 'mxfleet_cluster_state_age_seconds{cluster="main", instance="mx2:9090", job="mxfleet"}', values: '0x20'}
     alert_rule_test:
@@ -130,7 +154,7 @@ tests:
       - eval_time: 16m
         alertname: RaftStopped
         exp_alerts:
-          - exp_labels: {cluster: "main", instance: "mx1:9090", severity: "critical"}
+          - exp_labels: {cluster: "main", instance: "mx1:9090", severity: "warning"}
             exp_annotations:
               description: >-
                 The node relays mail from its last state, but receives no changes and does not vote.

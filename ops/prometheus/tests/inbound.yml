@@ -65,7 +65,7 @@ tests:
       - eval_time: 10m
         alertname: HostFailing
         exp_alerts:
-          - exp_labels: {cluster: "main", instance: "mx1:9090", job: "mxfleet", check: "disk", health: "failing", severity: "critical"}
+          - exp_labels: {cluster: "main", instance: "mx1:9090", job: "mxfleet", check: "disk", health: "failing", severity: "warning"}
             exp_annotations:
               description: >-
                 Senders try the other hosts, or retry later. `mxfleet doctor` has the cause and a

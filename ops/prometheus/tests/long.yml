@@ -47,10 +47,10 @@ tests:
       - {series: 'mxfleet_certificate_expiry_timestamp_seconds{cluster="main", instance="mx1:9090", job="mxfleet", kind="smtp"}', values: '1900800x200'}
     alert_rule_test:
       - {eval_time: 2h, alertname: CertificateExpiring, exp_alerts: []}
-  - name: CertificateExpiring fires (critical in the last week)
+  - name: CertificateExpiring fires (critical in the last two days)
     interval: 1m
     input_series:
-      - {series: 'mxfleet_certificate_expiry_timestamp_seconds{cluster="main", instance="mx1:9090", job="mxfleet", kind="smtp"}', values: '518400x200'}
+      - {series: 'mxfleet_certificate_expiry_timestamp_seconds{cluster="main", instance="mx1:9090", job="mxfleet", kind="smtp"}', values: '172800x200'}
     alert_rule_test:
       - eval_time: 2h
         alertname: CertificateExpiring
@@ -61,11 +61,4 @@ tests:
                 Kind: smtp. With an expired `smtp` certificate, strict senders do not deliver. With
                 an expired `cluster` certificate, the node is cut off from the fleet.
               runbook_url: "https://docs.example/mxfleet/runbooks/CertificateExpiring.md"
-              summary: "A certificate of mx1:9090 expires in 5d 22h 0m 0s"
-          - exp_labels: {cluster: "main", instance: "mx1:9090", job: "mxfleet", kind: "smtp", severity: "warning"}
-            exp_annotations:
-              description: >-
-                Kind: smtp. With an expired `smtp` certificate, strict senders do not deliver. With
-                an expired `cluster` certificate, the node is cut off from the fleet.
-              runbook_url: "https://docs.example/mxfleet/runbooks/CertificateExpiring.md"
-              summary: "A certificate of mx1:9090 expires in 5d 22h 0m 0s"
+              summary: "A certificate of mx1:9090 expires in 1d 22h 0m 0s"

@@ -33,7 +33,7 @@ tests:
       - eval_time: 30m
         alertname: OperatorMailFailing
         exp_alerts:
-          - exp_labels: {cluster: "main", severity: "critical"}
+          - exp_labels: {cluster: "main", severity: "warning"}
             exp_annotations:
               description: >-
                 Somebody wrote to support, trouble or another role address. The operators' mail
@@ -48,7 +48,7 @@ tests:
       - eval_time: 30m
         alertname: OperatorMailFailing
         exp_alerts:
-          - exp_labels: {cluster: "main", severity: "critical"}
+          - exp_labels: {cluster: "main", severity: "warning"}
             exp_annotations:
               description: >-
                 Somebody wrote to support, trouble or another role address. The operators' mail

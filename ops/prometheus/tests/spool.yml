@@ -34,7 +34,7 @@ tests:
       - eval_time: 5m
         alertname: DiskWentBack
         exp_alerts:
-          - exp_labels: {severity: critical, cluster: relay, instance: mx2, job: mxfleet}
+          - exp_labels: {severity: warning, cluster: relay, instance: mx2, job: mxfleet}
             exp_annotations:
               summary: "The disk of mx2 has gone back in time or lost data"
               description: "Other hosts know of messages or results that it lacks. They deliver the messages that they have copies of."

@@ -8,7 +8,8 @@ const INTRODUCTION: &str = "\
 # Alerts
 
 An alert means that a person must act, and its name leads to a runbook with the steps. `critical`
-pages the engineer on call, and `warning` can wait for working hours. An alert fires when its
+means that somebody must act now, or mail is lost or stops, so it pages the engineer on call.
+`warning` can wait for working hours. An alert fires when its
 condition has held for the time under \"After\". The conditions are in
 [alerts.yml](../../prometheus/alerts.yml); to load them, see
 [Watch the fleet](../guides/monitoring.md).

@@ -53,6 +53,12 @@ impl Availability {
         self.rows.iter().rev()
     }
 
+    /// Returns the downtimes of the whole service, the most recently recorded first. The downtime of
+    /// one host is no outage, because senders try the others.
+    pub fn outages(&self) -> impl Iterator<Item = &Downtime> {
+        self.downtimes().filter(|row| row.host.is_none())
+    }
+
     /// Returns a copy of this table for a snapshot, or `None` while the table is unused.
     pub(super) fn part(&self) -> Option<Self> {
         self.since.map(|_| self.clone())
@@ -60,7 +66,7 @@ impl Availability {
 
     /// Records a period without a quorum, except for any part that is already recorded.
     pub(super) fn add_quorum_loss(&mut self, starts_at: UnixTime, ends_at: UnixTime) -> Outcome {
-        let known = self.downtimes().filter(|row| row.host.is_none()).filter_map(|row| row.ends_at);
+        let known = self.outages().filter_map(|row| row.ends_at);
         let starts_at = known.chain(self.since).fold(starts_at, UnixTime::max);
         if ends_at - starts_at < QUORUM_LOSS_MIN {
             return Ok(0);

@@ -30,17 +30,15 @@ struct Status<'a> {
     planned: Vec<NoticeRow>,
     information: Vec<NoticeRow>,
     recent: Vec<NoticeRow>,
-    /// The outages that are ongoing or ended recently.
-    outages: Vec<Outage<'a>>,
+    /// The outages of the whole service that are ongoing or ended recently.
+    outages: Vec<Outage>,
     availability: &'a Uptime,
 }
 
 #[derive(Serialize)]
-struct Outage<'a> {
+struct Outage {
     id: u64,
-    title: String,
-    /// The name of the affected server; `null` for an outage of the whole service.
-    server: Option<&'a str>,
+    title: &'static str,
     starts: String,
     /// The time at which the outage ended; `null` while it is ongoing.
     ends: Option<String>,
@@ -73,11 +71,10 @@ fn row(notice: &Notice) -> NoticeRow {
     row
 }
 
-fn outage(row: &Downtime) -> Outage<'_> {
+fn outage(row: &Downtime) -> Outage {
     Outage {
         id: row.id,
         title: describe(row).0,
-        server: row.host.as_ref().map(|(_, name)| name.as_str()),
         starts: rfc3339(row.starts_at),
         ends: row.ends_at.map(rfc3339),
     }

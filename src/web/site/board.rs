@@ -173,7 +173,7 @@ impl StatusBoard {
     /// Returns all notices and outages, newest first.
     pub(super) fn events(&self) -> Vec<Event<'_>> {
         let state = &self.snapshot.state;
-        let outages = state.availability().downtimes().map(Event::Outage);
+        let outages = state.availability().outages().map(Event::Outage);
         let mut events: Vec<_> = state.notices().iter().map(Event::Notice).chain(outages).collect();
         events.sort_by_key(|event| Reverse(event.at()));
         events
@@ -182,7 +182,7 @@ impl StatusBoard {
     /// Returns up to `RECENT_MAX` outages that are ongoing or ended recently.
     pub(super) fn recent_outages(&self) -> impl Iterator<Item = &Downtime> {
         let since = self.snapshot.now - RECENT_PERIOD;
-        let all = self.snapshot.state.availability().downtimes();
+        let all = self.snapshot.state.availability().outages();
         all.filter(move |row| row.ends_at.is_none_or(|at| at >= since)).take(RECENT_MAX)
     }
 
@@ -319,18 +319,14 @@ impl StatusBoard {
 }
 
 /// Returns the title of an outage, and a sentence about its effect on mail.
-pub(super) fn describe(outage: &Downtime) -> (String, &'static str) {
-    match (&outage.host, outage.ends_at) {
-        (Some((_, name)), None) => (format!("{name} is down"), "Senders try the other servers."),
-        (Some((_, name)), Some(_)) => {
-            (format!("{name} was down"), "Senders tried the other servers.")
-        }
-        (None, None) => (
-            "The service is interrupted".to_owned(),
+pub(super) fn describe(outage: &Downtime) -> (&'static str, &'static str) {
+    match outage.ends_at {
+        None => (
+            "The service is interrupted",
             "No server accepts mail. Senders keep it, and try again.",
         ),
-        (None, Some(_)) => (
-            "The service was interrupted".to_owned(),
+        Some(_) => (
+            "The service was interrupted",
             "Too many servers were down or cut off. Mail may have been delayed.",
         ),
     }

@@ -19,8 +19,7 @@ pub(super) fn render(board: &StatusBoard) -> String {
     let zone = settings.get(settings::mx::ZONE);
     let id = format!("tag:{},2010:mxfleet", zone.unwrap_or("mxfleet.invalid"));
     let notices: Vec<&Notice> = board.snapshot.state.notices().iter().take(ENTRIES_MAX).collect();
-    let outages: Vec<_> =
-        board.snapshot.state.availability().downtimes().take(ENTRIES_MAX).collect();
+    let outages: Vec<_> = board.snapshot.state.availability().outages().take(ENTRIES_MAX).collect();
     let hosts = board.snapshot.state.hosts();
     let changed = notices.iter().map(|notice| changed_at(notice));
     let changed =

@@ -184,6 +184,8 @@ canned! {
     TIMED_OUT = "421 4.4.2 Timed out";
     /// The node is stopping.
     STOPPING = "421 4.3.2 Service is stopping, try again";
+    /// The fleet was restored from a backup, and has not been activated.
+    STANDBY = "421 4.3.2 This service is on standby, try again later";
     /// The host is retired (RFC 7504).
     RETIRED = "521 5.3.2 This host no longer accepts mail";
 }

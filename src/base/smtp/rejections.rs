@@ -67,7 +67,7 @@ pub fn kind(reply: Canned) -> RejectionKind {
         canned::ETRN_BUSY | canned::ETRN_FOREIGN => error("etrn"),
         canned::BUSY => rejected("busy", "CONNECT"),
         canned::OVERLOADED => rejected("overloaded", "CONNECT"),
-        canned::STOPPING | canned::RETIRED => rejected("not_serving", "CONNECT"),
+        canned::STOPPING | canned::STANDBY | canned::RETIRED => rejected("not_serving", "CONNECT"),
         canned::LITERAL | canned::SOURCE_ROUTE => rejected("relay_syntax", "RCPT"),
         canned::SPOOL_FULL | canned::NOT_STORED => rejected("storage", "DATA"),
         canned::ONLY_BOUNCES => rejected("return_path", "DATA"),

@@ -236,6 +236,7 @@ impl<I: Intake> Inbound<I> {
         match self.serving.state() {
             ServingState::Serving => {}
             ServingState::Closed => return Err(canned::STOPPING),
+            ServingState::Standby => return Err(canned::STANDBY),
             ServingState::Retired => return Err(canned::RETIRED),
         }
         let ticket = self.admission.admit(ip).ok_or_else(|| self.shed())?;

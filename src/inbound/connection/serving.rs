@@ -10,6 +10,8 @@ pub enum ServingState {
     Serving,
     /// The host does not accept mail, temporarily or ahead of its retirement: clients get 421.
     Closed,
+    /// The fleet is on standby after a restore: clients get 421.
+    Standby,
     /// The host is retired: clients get 521 (RFC 7504).
     Retired,
 }
@@ -20,11 +22,12 @@ pub enum ServingState {
 pub struct Serving(Arc<AtomicU8>);
 
 impl Serving {
-    /// Returns whether the host is serving, closed or retired.
+    /// Returns whether the host is serving, closed, on standby or retired.
     pub fn state(&self) -> ServingState {
         match self.0.load(Ordering::Relaxed) {
             0 => ServingState::Serving,
             1 => ServingState::Closed,
+            2 => ServingState::Standby,
             _ => ServingState::Retired,
         }
     }

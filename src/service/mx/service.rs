@@ -96,6 +96,7 @@ impl DrainController {
             // state, the host may have been resumed since.
             Some(HostState::Retired { .. }) if self.cluster.is_current() => ServingState::Retired,
             Some(HostState::Retired { .. }) => ServingState::Closed,
+            Some(_) if state.hosts().is_standby() => ServingState::Standby,
             Some(_) if !state.accepts_mail(self.node, now) => ServingState::Closed,
             Some(_) => ServingState::Serving,
             None => match state.hosts().presence(self.node) {

@@ -67,7 +67,8 @@ fn a_backup_is_restored_as_a_new_fleet_that_others_can_join() {
         answer.is_some_and(|(status, text)| status == 503 && text.contains("standby"))
     });
     let mut client = Smtp::open(restored.smtp()).unwrap();
-    assert_eq!(client.reply().code, 421);
+    let reply = client.reply();
+    assert!(reply.code == 421 && format!("{reply:?}").contains("on standby"), "{reply:?}");
     restored.activate();
     let domain = restored.json(&["domain", "show", "acme.test"]);
     assert_eq!(domain["route"], "mail.acme.test:25");

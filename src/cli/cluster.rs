@@ -13,6 +13,7 @@ use mxfleet_admin::client::AdminClient;
 use mxfleet_admin::cluster::{BackupRow, ClusterCall, TokenRow};
 use mxfleet_admin::protocol::{Changed, serialized_name};
 use mxfleet_base::config::Config;
+use mxfleet_base::system::clock::wall_time;
 use mxfleet_cluster::duration::render_duration;
 use mxfleet_cluster::{
     Cluster, Difference, DifferingHost, Member, Status, Token, Upgrade, abbreviated_list,
@@ -20,7 +21,7 @@ use mxfleet_cluster::{
 
 use super::output::{display_exact_time, ellipsize, or_dash, write_json, write_out};
 use super::run::{in_runtime, load_config};
-use super::{Output, input};
+use super::{Output, input, restore};
 
 /// The maximum number of characters of a change or an error in the table of audit records. JSON
 /// output has the full text.
@@ -118,12 +119,20 @@ async fn offline(verb: &OfflineVerb, config: &Config) -> anyhow::Result<()> {
         OfflineVerb::Restore { file, .. } => {
             let (place, name, file) = (place, name.clone(), file.clone());
             let restore = move || Cluster::restore(&place, &file, &name);
-            let orphaned = tokio::task::spawn_blocking(restore).await??;
+            let former = tokio::task::spawn_blocking(restore).await??;
             eprintln!(
                 "created a fleet from the backup; {START_NODE_HINT}. The fleet is on standby, and does nothing to \
                  the outside world until you run `mxfleet cluster activate`"
             );
-            warn_of_orphans(&orphaned);
+            let commands = restore::host_commands(&former, wall_time());
+            if !commands.is_empty() {
+                eprintln!(
+                    "warning: the hosts' addresses, outbound addresses, zones and MX names are not restored. \
+                     If the same machines return, run these commands after they have joined, and before you \
+                     activate the fleet:"
+                );
+                write_out(&commands.join("\n"))?;
+            }
         }
         OfflineVerb::Recover { .. } => {
             let recovered = tokio::task::spawn_blocking(move || Cluster::recover(&place)).await??;

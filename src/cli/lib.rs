@@ -46,6 +46,7 @@ mod pagination;
 mod postfix;
 mod probe;
 mod queue;
+mod restore;
 mod run;
 mod sender;
 mod settings;

@@ -20,7 +20,6 @@ use parking_lot::Mutex;
 use rustls::pki_types::CertificateDer;
 use serde::{Deserialize, Serialize};
 
-use crate::clocks::UnixTime;
 use crate::duration::render_duration;
 use crate::file::replace_file;
 use crate::handle::{Cluster, ManageError};
@@ -151,7 +150,7 @@ impl Cluster {
     }
 
     /// Creates a fleet from a backup, with this host, named `name`, as its only member. Returns the
-    /// MX names, which still point to hosts of the old fleet. This function blocks. Call
+    /// state in the backup, whose hosts the new fleet lacks. This function blocks. Call
     /// [`Cluster::start`] next.
     ///
     /// # Errors
@@ -163,7 +162,7 @@ impl Cluster {
         config: &ClusterConfig,
         backup: &Path,
         name: &str,
-    ) -> Result<Vec<String>, RecoveryError> {
+    ) -> Result<State, RecoveryError> {
         let data_dir = DataDir::new(config.dir.clone());
         if data_dir.is_member() {
             return Err(RecoveryError::AlreadyInFleet(config.dir.clone()));
@@ -175,7 +174,8 @@ impl Cluster {
         file.by_ref().take(HEAD_BYTES_MAX).read_until(b'\n', &mut line).map_err(io)?;
         let head: Head = serde_json::from_slice(&line).map_err(|e| io(e.into()))?;
         check_version_file(&head.needs, backup, config)?;
-        let (_, mut state) = snapshot::read_from(file, None).map_err(io)?;
+        let (_, former) = snapshot::read_from(file, None).map_err(io)?;
+        let mut state = former.clone();
         check_program_version(config, &state)?;
         let certificate = CertificateDer::from(
             HEXLOWER.decode(head.authority_hex.as_bytes()).unwrap_or_default(),
@@ -219,7 +219,7 @@ impl Cluster {
             takeover::finish(&data_dir).map(|_| ())
         };
         install().map_err(io)?;
-        Ok(orphaned_names(&state, now))
+        Ok(former)
     }
 
     /// Creates a new fleet from this stopped node, after the permanent loss of a quorum. Commands
@@ -265,7 +265,8 @@ impl Cluster {
         let identity = Identity { fleet: format!("{:032x}", random_id()), ..stored.identity };
         let peer = Peer { name: host.name, address: host.address, key: host.key };
         let applied_index = state.applied_index();
-        let orphaned = orphaned_names(&state, (config.clock)());
+        let orphaned =
+            state.names().orphaned((config.clock)()).map(|row| row.name.clone()).collect();
         let recovered = Recovered { applied_index, uncertain_entries: uncertain, lost, orphaned };
         let install = || {
             let new = takeover::begin(&data_dir)?;
@@ -277,10 +278,6 @@ impl Cluster {
         install().map_err(io)?;
         Ok(recovered)
     }
-}
-
-fn orphaned_names(state: &State, now: UnixTime) -> Vec<String> {
-    state.names().orphaned(now).map(|row| row.name.clone()).collect()
 }
 
 fn check_version_file(

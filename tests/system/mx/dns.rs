@@ -3,7 +3,7 @@
 use std::time::Duration;
 
 use crate::support::dns::{DnsOptions, NameServer, Software, tsig_key};
-use crate::support::fleet::{Fleet, on_loopback};
+use crate::support::fleet::{Fleet, assert_succeeds, join, on_loopback, token};
 use crate::support::node::{Node, Setup, http_get};
 use crate::support::{SOON, eventually};
 use serde_json::Value;
@@ -342,8 +342,7 @@ fn a_restored_fleet_keeps_the_records_of_missing_hosts() {
     let setup = Setup { tsig_key: Some(key), ..on_loopback("mx1") };
     let mut restored = Node::stopped(&setup);
     let done = restored.offline(&["cluster", "restore", &file], "");
-    let printed = crate::support::process::stderr(&done);
-    assert!(printed.contains("2 MX names point to hosts that are not in this fleet"), "{printed}");
+    assert_succeeds("restore", &done);
     restored.activate();
     await_reason(&restored, "not in the fleet");
     std::thread::sleep(A_FEW_LOOKS);
@@ -369,6 +368,47 @@ fn a_restored_fleet_keeps_the_records_of_missing_hosts() {
         addresses(&server) == ["127.0.0.11", "127.0.0.11"]
             && survivor.metric("mxfleet_mx_names_orphaned") == 0.0
     });
+}
+
+#[test]
+fn the_commands_that_a_restore_prints_bring_back_the_hosts() {
+    let key = tsig_key("mxfleet");
+    let server = primary(Software::Bind, &key);
+    let old = fleet(&key, &[&server]);
+    two_names(&old);
+    old.nodes[0].admin(&["host", "set", "mx2", "--outbound", "127.0.0.22", "--zone", "rack-2"]);
+    old.nodes[0].admin(&["name", "point", "mx-a.relay.test", "mx2", "--at", "2d", "--home"]);
+    let hosts = |fleet: &Fleet| {
+        ["mx1", "mx2"].map(|name| {
+            let row = fleet.nodes[0].json(&["host", "show", name]);
+            let has_outbound = row["delivery_addresses"].to_string().contains("127.0.0.22");
+            (["addresses", "zone", "names"].map(|field| row[field].clone()), has_outbound)
+        })
+    };
+    let (before, folder) = (hosts(&old), crate::support::scratch());
+    let file = folder.path().join("backup").to_str().unwrap().to_owned();
+    old.nodes[0].admin(&["cluster", "backup", &file]);
+    drop(old);
+
+    let setup = |name| Setup { tsig_key: Some(key.clone()), ..on_loopback(name) };
+    let mut first = Node::stopped(&setup("mx1"));
+    let printed = first.offline(&["cluster", "restore", &file], "").stdout;
+    first.begin();
+    eventually("a leader", SOON, || first.try_admin(&["host", "list"]).status.success());
+    let mut second = Node::stopped(&setup("mx2"));
+    assert_succeeds("join", &join(&second, first.cluster(), &token(&first, "mx2")));
+    second.begin();
+    eventually("the second node", SOON, || second.try_admin(&["host", "list"]).status.success());
+    let mut new = Fleet { nodes: vec![first, second] };
+    new.await_voters(2);
+    for command in String::from_utf8(printed).unwrap().lines() {
+        new.nodes[0].admin(&Vec::from_iter(command.split(' ').skip(1)));
+    }
+    new.nodes[0].activate();
+    eventually("the names in DNS", SOON, || name(&new.nodes[0])["points_at"] == "mx1");
+    assert_eq!(hosts(&new), before);
+    assert!(new.nodes[0].admin(&["name", "list"]).contains("its date"), "the move still waits");
+    assert_eq!(addresses(&server), ["127.0.0.11", "127.0.0.12"]);
 }
 
 #[test]

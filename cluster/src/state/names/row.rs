@@ -162,7 +162,7 @@ impl MxName {
 
     /// Returns the host that the MX name should point to at `now`, or `None` if the name should not
     /// be in DNS.
-    pub(in crate::state) fn desired_host_at(&self, now: UnixTime) -> Option<HostId> {
+    pub fn desired_host_at(&self, now: UnixTime) -> Option<HostId> {
         match &self.pending {
             Some(pending) if pending.starts_at <= now => pending.to,
             Some(pending) => pending.meanwhile.or(self.observed_host),

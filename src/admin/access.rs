@@ -356,9 +356,11 @@ async fn answer_to_customer(
         Call::Customer(CustomerCall::Show { id }) => id == customer,
         Call::Domain(
             DomainCall::Show { name }
-            | DomainCall::Recipients { name, add: _, remove: _, entries: _, force: _ }
-            | DomainCall::Maintenance { name, starts_at: _, ends_at: _, over: _ },
+            | DomainCall::Recipients { name, add: _, remove: _, entries: _, force: _ },
         ) => owns(name),
+        Call::Domain(DomainCall::Maintenance { name, more, starts_at: _, ends_at: _, over: _ }) => {
+            owns(name) && more.iter().all(|name| owns(name))
+        }
         Call::Blacklist(BlacklistCall::Show { address } | BlacklistCall::Remove { address }) => {
             let domain = domain_name(domain_of(address)).ok();
             domain.and_then(|name| state.row_of(&name)).is_some_and(|row| row.customer == customer)

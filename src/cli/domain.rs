@@ -58,11 +58,13 @@ pub(super) fn run(
             read_recipient_file(&mut args.list)?;
             format!("domain {} changed", args.name)
         }
-        DomainCall::Maintenance { name, over: true, .. } => {
-            format!("the maintenance of {name} is over")
-        }
-        DomainCall::Maintenance { name, .. } => {
-            format!("maintenance of {name} announced: its mail waits until it ends")
+        DomainCall::Maintenance { name, more, over, .. } => {
+            let which =
+                if more.is_empty() { name } else { &pluralize(more.len() as u64 + 1, "domain") };
+            match over {
+                true => format!("the maintenance of {which} is over"),
+                false => format!("maintenance of {which} announced: mail waits until it ends"),
+            }
         }
         DomainCall::HandOver { name } => format!("{name} gets the queued mail of earlier owners"),
         DomainCall::Remove { name, yes } => {

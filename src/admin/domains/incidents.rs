@@ -1,6 +1,11 @@
 //! The incidents and the maintenance windows of a domain's servers, in the admin API.
 
-use mxfleet_cluster::{Cause, Incident, IncidentCommand, MaintenanceWindow, ProblemKind, UnixTime};
+use std::collections::BTreeSet;
+
+use futures_util::future::join_all;
+use mxfleet_cluster::{
+    Cause, Domain, Incident, IncidentCommand, MaintenanceWindow, ProblemKind, State, UnixTime,
+};
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
@@ -52,10 +57,10 @@ impl MaintenanceRow {
     }
 }
 
-/// Schedules maintenance of a domain or, if `is_over`, ends it and delivers the waiting mail.
+/// Schedules maintenance of `domains` or, if `is_over`, ends it and delivers the waiting mail.
 pub(super) async fn set_maintenance(
     admin: &Admin,
-    domain: &str,
+    domains: Vec<String>,
     starts_at: Option<UnixTime>,
     ends_at: Option<UnixTime>,
     is_over: bool,
@@ -67,12 +72,30 @@ pub(super) async fn set_maintenance(
     let starts_at = starts_at.unwrap_or_else(|| admin.now().time());
     let window =
         ends_at.filter(|_| !is_over).map(|ends_at| MaintenanceWindow { starts_at, ends_at });
-    let command = IncidentCommand::SetMaintenance { domains: vec![domain.to_owned()], window };
+    if window.is_some() {
+        check_aliases(&admin.view(), &domains)?;
+    }
+    let command = IncidentCommand::SetMaintenance { domains: domains.clone(), window };
     let changed = admin.change(command, options).await?;
-    if window.is_none()
-        && let Some(row) = admin.view().domains().get(domain)
-    {
-        admin.portal.deliver_now(&row.customer).await;
+    if window.is_none() {
+        let state = admin.view();
+        let rows = domains.iter().filter_map(|domain| state.domains().get(domain));
+        let customers: BTreeSet<&str> = rows.map(|row| row.customer.as_str()).collect();
+        join_all(customers.into_iter().map(|customer| admin.portal.deliver_now(customer))).await;
     }
     Ok(changed)
+}
+
+/// Refuses an alias without its target, because only the maintenance of the target holds its mail.
+fn check_aliases(state: &State, domains: &[String]) -> Answer<()> {
+    for name in domains {
+        if let Some(target) = state.domains().get(name).and_then(Domain::alias_of)
+            && !domains.iter().any(|other| other == target)
+        {
+            return Err(ApiError::invalid(format!(
+                "{name} is an alias of {target}: announce the maintenance of that domain"
+            )));
+        }
+    }
+    Ok(())
 }

@@ -68,14 +68,17 @@ pub enum DomainCall {
         mxfleet domain set acme.test --recipients users.txt\n  \
         mxfleet domain set acme.test --verify callout")]
     Set(Box<DomainArgs>),
-    /// Schedule maintenance of a domain's servers: its mail stays queued, and no alerts are sent
+    /// Schedule maintenance of the servers of domains: their mail stays queued, and no alerts are sent
     #[command(after_help = "Examples:\n  \
         mxfleet domain maintenance acme.test --ends 4h\n  \
-        mxfleet domain maintenance acme.test --starts 7d --ends 8d\n  \
+        mxfleet domain maintenance acme.test bolt.test --starts 7d --ends 8d\n  \
         mxfleet domain maintenance acme.test --over")]
     Maintenance {
         /// The domain
         name: String,
+        /// More domains. If one does not exist, none is changed
+        #[serde(default)]
+        more: Vec<String>,
         /// Start; now by default
         #[arg(long = "starts", value_name = "TIME", value_parser = parse)]
         #[serde(rename = "starts")]
@@ -260,9 +263,9 @@ HandOver { name } => Changed = {
     let changed = admin.change(DomainCommand::HandOver { name: name.clone() }, options).await?;
     changed.warn(ownership::nothing_to_hand_over(&admin.view(), &name))
 };
-Maintenance { name, starts_at, ends_at, over } => Changed = {
-    let name = domain_name(&name)?;
-    incidents::set_maintenance(admin, &name, starts_at, ends_at, over, options).await?
+Maintenance { name, more, starts_at, ends_at, over } => Changed = {
+    let names = [name].iter().chain(&more).map(|name| domain_name(name)).collect::<Answer<_>>()?;
+    incidents::set_maintenance(admin, names, starts_at, ends_at, over, options).await?
 };
 Recipients { name, add, remove, entries: None, .. } if add.is_empty() && remove.is_empty() =>
     Vec<String> = recipients::listed(&admin.view(), &domain_name(&name)?)?;

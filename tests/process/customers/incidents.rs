@@ -5,6 +5,7 @@ use serde_json::Value;
 
 use crate::support::fixtures::incidents::{hurry, incident, see, send, setup, subjects};
 use crate::support::fleet::Fleet;
+use crate::support::fleet::assert_fails;
 use crate::support::node::{Node, http_post};
 use crate::support::process::stderr;
 use crate::support::sink::{Sink, SinkOptions};
@@ -60,6 +61,34 @@ fn mail_waits_during_announced_maintenance_and_is_delivered_when_it_is_over() {
     let (status, page) = http_post(node.http(), &path, "domain=acme.test&days=14").unwrap();
     assert_eq!(status, 200, "{page}");
     assert_eq!(node.json(&["domain", "show", "acme.test"])["queue_lifetime"], "14d");
+}
+
+#[test]
+fn maintenance_of_several_domains_changes_all_or_none() {
+    let (node, server) = (Node::start(), Sink::start());
+    let domains = ["acme.test", "bolt.test"];
+    for (domain, customer) in domains.into_iter().zip(["acme", "bolt"]) {
+        node.admin(&["customer", "add", customer, "--contact", "it@example.test"]);
+        node.admin(&["domain", "add", domain, "--customer", customer, "--route", &server.route()]);
+    }
+    let windows =
+        || domains.map(|name| node.json(&["domain", "show", name])["maintenance"].is_object());
+    let typo = node.try_admin(&["domain", "maintenance", "acme.test", "blot.test", "--ends", "4h"]);
+    assert_fails(&typo, "blot.test");
+    node.admin(&["domain", "add", "al.test", "--customer", "acme", "--alias-of", "acme.test"]);
+    let alias = node.try_admin(&["domain", "maintenance", "bolt.test", "al.test", "--ends", "4h"]);
+    assert_fails(&alias, "is an alias of acme.test");
+    assert_eq!(windows(), [false; 2]);
+    node.admin(&["domain", "maintenance", "acme.test", "bolt.test", "--ends", "4h"]);
+    assert_eq!(windows(), [true; 2]);
+    let reply = node.client().deliver("a@sender.test", &["x@acme.test", "x@bolt.test"], b"x\r\n");
+    assert_eq!(reply.code, 250);
+    eventually("both recipients wait", SOON, || {
+        let log = std::fs::read_to_string(node.delivery_log()).unwrap_or_default();
+        log.matches("announced maintenance").count() == 2
+    });
+    node.admin(&["domain", "maintenance", "acme.test", "bolt.test", "--over"]);
+    node.await_empty_queue(SOON);
 }
 
 #[test]

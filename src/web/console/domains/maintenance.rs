@@ -18,7 +18,7 @@ use super::find_domain;
 /// the call ends the maintenance instead.
 pub(super) fn call(name: &str, starts_at: Option<UnixTime>, ends_at: Option<UnixTime>) -> Call {
     let (name, over) = (name.to_owned(), ends_at.is_none());
-    Call::Domain(DomainCall::Maintenance { name, starts_at, ends_at, over })
+    Call::Domain(DomainCall::Maintenance { name, more: Vec::new(), starts_at, ends_at, over })
 }
 
 /// Returns the domain's maintenance window if it is in progress or still to come.

@@ -33,6 +33,11 @@ fn provisioning_sees_no_mail_and_read_only_changes_nothing() {
         ("domain/recipients", json!({ "name": "bolt.test", "entries": ["a"] }), [200, 403, 403]),
         ("domain/recipients", json!({ "name": "bolt.test", "add": ["b"] }), [200, 403, 200]),
         ("domain/maintenance", json!({ "name": "bolt.test", "over": true }), [200, 403, 403]),
+        (
+            "domain/maintenance",
+            json!({ "name": "acme.test", "more": ["bolt.test"], "over": true }),
+            [200, 403, 403],
+        ),
         ("domain/show", json!({ "name": "bolt.test" }), [200, 200, 200]),
         ("customer/link", json!({ "id": "bolt" }), [200, 403, 200]),
         ("trace", json!({}), [403, 200, 200]),

@@ -161,7 +161,7 @@ fn queue_permission(call: &QueueCall) -> Permission {
         // unnoticed.
         QueueCall::Hold(selection) if selection.ids.is_empty() => Admin,
         QueueCall::Hold(_) | QueueCall::Release(_) => Support,
-        QueueCall::Delete { .. } | QueueCall::Bounce { .. } => Admin,
+        QueueCall::Delete(_) | QueueCall::Bounce(_) => Admin,
     }
 }
 

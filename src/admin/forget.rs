@@ -25,10 +25,6 @@ pub struct ForgetCall {
     /// The person's mail address. Other spellings are erased too: in any case, with an extension
     /// such as `+lists`, and in alias domains
     pub address: String,
-    /// Do not ask for confirmation
-    #[arg(long)]
-    #[serde(skip)]
-    pub yes: bool,
 }
 
 /// The number of records that `forget` has erased.

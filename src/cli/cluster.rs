@@ -19,6 +19,7 @@ use mxfleet_cluster::{
     Cluster, Difference, DifferingHost, Member, Status, Token, Upgrade, abbreviated_list,
 };
 
+use super::confirm::confirm;
 use super::output::{display_exact_time, ellipsize, or_dash, write_json, write_out};
 use super::run::{in_runtime, load_config};
 use super::{Output, input, restore};
@@ -79,24 +80,21 @@ pub(super) enum OfflineVerb {
         /// Configuration file of the node
         #[arg(long, value_name = "FILE")]
         config: PathBuf,
-        /// Confirm that the other hosts are lost permanently
-        #[arg(long, required = true)]
-        yes: bool,
     },
 }
 
-pub(super) fn run_offline(verb: &OfflineVerb) -> ExitCode {
+pub(super) fn run_offline(verb: &OfflineVerb, yes: bool) -> ExitCode {
     let (OfflineVerb::Init { config }
     | OfflineVerb::Join { config, .. }
     | OfflineVerb::Restore { config, .. }
-    | OfflineVerb::Recover { config, .. }) = verb;
+    | OfflineVerb::Recover { config }) = verb;
     match load_config(config) {
-        Ok(config) => in_runtime(async { offline(verb, &config).await }),
+        Ok(config) => in_runtime(async { offline(verb, yes, &config).await }),
         Err(code) => code,
     }
 }
 
-async fn offline(verb: &OfflineVerb, config: &Config) -> anyhow::Result<()> {
+async fn offline(verb: &OfflineVerb, yes: bool, config: &Config) -> anyhow::Result<()> {
     let (place, name) = (mxfleet_fleet::config(config), &config.node.name);
     anyhow::ensure!(
         config.cluster.listen.is_some(),
@@ -135,6 +133,10 @@ async fn offline(verb: &OfflineVerb, config: &Config) -> anyhow::Result<()> {
             }
         }
         OfflineVerb::Recover { .. } => {
+            confirm(
+                yes,
+                "the other hosts leave the fleet for good, with the changes that only they have",
+            )?;
             let recovered = tokio::task::spawn_blocking(move || Cluster::recover(&place)).await??;
             write_json(&recovered)?;
             eprintln!("this host is now the only member; {START_NODE_HINT}");

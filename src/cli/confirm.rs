@@ -15,10 +15,9 @@ pub(super) fn confirm(yes: bool, consequence: &str) -> anyhow::Result<()> {
     ask(consequence)
 }
 
-/// Asks the operator to confirm `consequence` only if standard input is a terminal, so that scripts
-/// need no `--yes`.
-pub(super) fn confirm_if_interactive(consequence: &str) -> anyhow::Result<()> {
-    if std::io::stdin().is_terminal() { ask(consequence) } else { Ok(()) }
+/// Asks the operator to confirm `consequence` like [`confirm`], but scripts need no `--yes`.
+pub(super) fn confirm_if_interactive(yes: bool, consequence: &str) -> anyhow::Result<()> {
+    confirm(yes || !std::io::stdin().is_terminal(), consequence)
 }
 
 fn ask(consequence: &str) -> anyhow::Result<()> {

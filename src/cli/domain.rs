@@ -24,6 +24,7 @@ const SENDERS_SHOWN: usize = 5;
 
 pub(super) fn run(
     mut call: DomainCall,
+    yes: bool,
     client: &AdminClient,
     output: Output,
 ) -> anyhow::Result<()> {
@@ -67,11 +68,11 @@ pub(super) fn run(
             }
         }
         DomainCall::HandOver { name } => format!("{name} gets the queued mail of earlier owners"),
-        DomainCall::Remove { name, yes } => {
-            confirm_removal(name, *yes, client)?;
+        DomainCall::Remove { name } => {
+            confirm_removal(name, yes, client)?;
             format!("domain {name} removed")
         }
-        DomainCall::Onboarding { .. } => return onboarding::run(call, client, output),
+        DomainCall::Onboarding { .. } => return onboarding::run(call, yes, client, output),
     };
     let changed: Changed = client.call(&Call::Domain(call))?;
     output.print_change_or_noop(&changed, &message)

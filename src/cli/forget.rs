@@ -8,9 +8,14 @@ use super::Output;
 use super::confirm::confirm;
 use super::output::{pluralize, sanitize};
 
-pub(super) fn run(call: ForgetCall, client: &AdminClient, output: Output) -> anyhow::Result<()> {
+pub(super) fn run(
+    call: ForgetCall,
+    yes: bool,
+    client: &AdminClient,
+    output: Output,
+) -> anyhow::Result<()> {
     confirm(
-        call.yes,
+        yes,
         &format!(
             "this erases all records about {} on every host: mail, rejections and reports",
             call.address

@@ -21,7 +21,12 @@ use super::{Output, drain};
 /// The pause between two checks of `ok-to-stop --wait`.
 const CHECK_EVERY: Duration = Duration::from_secs(1);
 
-pub(super) fn run(call: HostCall, client: &AdminClient, output: Output) -> anyhow::Result<()> {
+pub(super) fn run(
+    call: HostCall,
+    yes: bool,
+    client: &AdminClient,
+    output: Output,
+) -> anyhow::Result<()> {
     match call {
         HostCall::List => list(&client.call(&Call::Host(call))?, output),
         HostCall::Show { .. } => print_one(client.call(&Call::Host(call))?, output, list),
@@ -43,7 +48,9 @@ pub(super) fn run(call: HostCall, client: &AdminClient, output: Output) -> anyho
             };
             output.message(&changed, &message)
         }
-        HostCall::Drain { name, deadline, watch } => drain(&name, deadline, watch, client, output),
+        HostCall::Drain { name, deadline, watch } => {
+            drain(&name, deadline, watch, yes, client, output)
+        }
         HostCall::OkToStop { name, wait_ms } => {
             ok_to_stop(&name, Duration::from_millis(wait_ms.unwrap_or(0)), client, output)
         }
@@ -96,6 +103,7 @@ fn drain(
     name: &str,
     deadline: Option<UnixTime>,
     watch: bool,
+    yes: bool,
     client: &AdminClient,
     output: Output,
 ) -> anyhow::Result<()> {
@@ -104,7 +112,7 @@ fn drain(
     // names: the operator then manages all such records.
     let names: Vec<NameRow> = client.call(&Call::Name(NameCall::List { all: false }))?;
     if row.drain.is_none() && !names.is_empty() {
-        warn_of_tied_domains(name, client)?;
+        warn_of_tied_domains(name, yes, client)?;
     }
     let drain = Call::Host(HostCall::Drain { name: name.to_owned(), deadline, watch });
     if !watch && (output == Output::Json || !std::io::stderr().is_terminal()) {

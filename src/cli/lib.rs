@@ -91,6 +91,9 @@ struct Cli {
     #[arg(long, global = true, value_enum, default_value_t, value_name = "FORMAT")]
     #[arg(help_heading = GLOBAL_OPTIONS_HEADING)]
     output: Output,
+    /// Do not ask for confirmation
+    #[arg(long, global = true, help_heading = GLOBAL_OPTIONS_HEADING)]
+    yes: bool,
     /// Request ID from an error message, to safely retry a change whose result is unknown: it is
     /// applied only once
     #[arg(long, global = true, value_name = "ID", value_parser = request_id)]
@@ -186,7 +189,9 @@ pub fn main() -> ExitCode {
         Subject::CheckConfig(args) => return run::check_config(&args),
         Subject::Dev(args) => return run::dev(&args),
         Subject::Health(args) => return health::health(&args),
-        Subject::Cluster(cluster::Verb::Offline(verb)) => return cluster::run_offline(&verb),
+        Subject::Cluster(cluster::Verb::Offline(verb)) => {
+            return cluster::run_offline(&verb, cli.yes);
+        }
         Subject::Classify(args) => return report_result(classify::classify(&args)),
         Subject::ClassifyDsn(args) => return report_result(classify::dsn(&args)),
         Subject::Completions(args) => {
@@ -200,7 +205,8 @@ pub fn main() -> ExitCode {
             return report_result(client().and_then(|client| desired::export(&client)));
         }
         Subject::Apply(args) => {
-            let applied = client().and_then(|client| desired::apply(&args, &client, cli.output));
+            let applied =
+                client().and_then(|client| desired::apply(&args, cli.yes, &client, cli.output));
             return applied.unwrap_or_else(|error| report_result(Err(error)));
         }
         Subject::Import(source) => {
@@ -217,22 +223,22 @@ pub fn main() -> ExitCode {
         Subject::Cluster(cluster::Verb::Call(call)) => Call::Cluster(call),
         Subject::Call(call) => call,
     };
-    report_result(client().and_then(|client| run_call(call, &client, cli.output)))
+    report_result(client().and_then(|client| run_call(call, cli.yes, &client, cli.output)))
 }
 
-fn run_call(call: Call, client: &AdminClient, output: Output) -> anyhow::Result<()> {
+fn run_call(call: Call, yes: bool, client: &AdminClient, output: Output) -> anyhow::Result<()> {
     match call {
         Call::Customer(call) => customer::run(call, client, output),
-        Call::Domain(call) => domain::run(call, client, output),
+        Call::Domain(call) => domain::run(call, yes, client, output),
         Call::Doctor => doctor::run(client, output).map(drop),
         Call::Trace(call) => trace::run(&call, client, output),
-        Call::Queues(call) => queue::run(call, client, output),
-        Call::Queue(call) => queue::run(QueuesCall { host: None, call }, client, output),
+        Call::Queues(call) => queue::run(call, yes, client, output),
+        Call::Queue(call) => queue::run(QueuesCall { host: None, call }, yes, client, output),
         Call::Blacklist(call) => blacklist::run(call, client, output),
         Call::Sender(call) => sender::run(call, client, output),
         Call::Explain(call) => explain::run(call, client, output),
         Call::Probe(call) => probe::run(call, client, output),
-        Call::Host(call) => host::run(call, client, output),
+        Call::Host(call) => host::run(call, yes, client, output),
         Call::Name(call) => name::run(call, client, output),
         Call::Migration(call) => migration::run(call, client, output),
         Call::Stats(call) => stats::run(call, client, output),
@@ -240,8 +246,8 @@ fn run_call(call: Call, client: &AdminClient, output: Output) -> anyhow::Result<
         Call::Notification(call) => notification::run(&call, client, output),
         Call::Notice(call) => notice::run(call, client, output),
         Call::Operator(call) => operator::run(call, client, output),
-        Call::Settings(call) => settings::run(call, client, output),
-        Call::Forget(call) => forget::run(call, client, output),
+        Call::Settings(call) => settings::run(call, yes, client, output),
+        Call::Forget(call) => forget::run(call, yes, client, output),
         Call::Cluster(call) => cluster::run(call, client, output),
         Call::Desired(_) => anyhow::bail!("only `export` and `apply` make this call"),
     }

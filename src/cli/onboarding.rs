@@ -11,12 +11,20 @@ use super::Output;
 use super::confirm::confirm_if_interactive;
 use super::output::{sanitize, write_json, write_out};
 
-pub(super) fn run(call: DomainCall, client: &AdminClient, output: Output) -> anyhow::Result<()> {
+pub(super) fn run(
+    call: DomainCall,
+    yes: bool,
+    client: &AdminClient,
+    output: Output,
+) -> anyhow::Result<()> {
     if let DomainCall::Onboarding { name, test: Some(recipient), .. } = &call {
-        confirm_if_interactive(&format!(
-            "this sends a test message to {recipient} at {name}, which the customer must have \
+        confirm_if_interactive(
+            yes,
+            &format!(
+                "this sends a test message to {recipient} at {name}, which the customer must have \
              agreed to"
-        ))?;
+            ),
+        )?;
     }
     let row: OnboardingRow = client.call(&Call::Domain(call))?;
     if output == Output::Json {

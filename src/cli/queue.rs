@@ -24,7 +24,12 @@ const REPLY_CHARS_MAX: usize = 100;
 /// The most characters of a subject in a list.
 const SUBJECT_CHARS_MAX: usize = 40;
 
-pub(super) fn run(call: QueuesCall, client: &AdminClient, output: Output) -> anyhow::Result<()> {
+pub(super) fn run(
+    call: QueuesCall,
+    yes: bool,
+    client: &AdminClient,
+    output: Output,
+) -> anyhow::Result<()> {
     let host = call.host.as_deref();
     let (done, unchanged) = match &call.call {
         QueueCall::Summary(scope) => {
@@ -52,13 +57,13 @@ pub(super) fn run(call: QueuesCall, client: &AdminClient, output: Output) -> any
         QueueCall::Retry(_) => ("scheduled for delivery now", "held, release them first"),
         QueueCall::Hold(_) => ("held", "already held"),
         QueueCall::Release(_) => ("released", "not held"),
-        QueueCall::Delete { selection, yes } => {
+        QueueCall::Delete(selection) => {
             if !yes {
                 confirm_many(client, host, selection, "deletes", "without notifying anyone")?;
             }
             ("deleted", "")
         }
-        QueueCall::Bounce { selection, yes } => {
+        QueueCall::Bounce(selection) => {
             if !yes {
                 let notified = "and notifies the senders that pass SPF or DKIM";
                 confirm_many(client, host, selection, "bounces", notified)?;
@@ -67,7 +72,7 @@ pub(super) fn run(call: QueuesCall, client: &AdminClient, output: Output) -> any
         }
     };
     let whom = match &call.call {
-        QueueCall::Delete { selection, .. } | QueueCall::Bounce { selection, .. } => {
+        QueueCall::Delete(selection) | QueueCall::Bounce(selection) => {
             let Conditions { to, domain, .. } = &selection.conditions;
             to.as_ref().or(domain.as_ref()).map(|to| format!(" for {to}")).unwrap_or_default()
         }

@@ -14,6 +14,7 @@ use super::output::{write_json, write_out};
 
 pub(super) fn run(
     mut call: SettingsCall,
+    yes: bool,
     client: &AdminClient,
     output: Output,
 ) -> anyhow::Result<()> {
@@ -36,9 +37,10 @@ pub(super) fn run(
         }
         SettingsCall::Set { name, value: Some(value) } => {
             if name == settings::queue::LIFETIME.setting.name && is_short(value) {
-                confirm_if_interactive(&format!(
-                    "all mail that has been queued for more than {value} is bounced now"
-                ))?;
+                confirm_if_interactive(
+                    yes,
+                    &format!("all mail that has been queued for more than {value} is bounced now"),
+                )?;
             }
             match value.as_str() {
                 "" => format!("{name} is now empty"),

@@ -54,7 +54,11 @@ pub(super) fn run(call: SurveyCall, client: &AdminClient, output: Output) -> any
 
 /// Warns of domains whose MX records would still lead to `host` after its drain. On a terminal, the
 /// operator must then confirm the drain.
-pub(super) fn warn_of_tied_domains(host: &str, client: &AdminClient) -> anyhow::Result<()> {
+pub(super) fn warn_of_tied_domains(
+    host: &str,
+    yes: bool,
+    client: &AdminClient,
+) -> anyhow::Result<()> {
     let call = Call::Survey(SurveyCall { all: false, progress: false });
     let tied = match with_progress::<SurveyReport>(client, &call) {
         Ok(mut report) => report.tied.remove(host).unwrap_or_default(),
@@ -75,7 +79,10 @@ pub(super) fn warn_of_tied_domains(host: &str, client: &AdminClient) -> anyhow::
          `mxfleet survey --all` lists them"
     );
     eprintln!("{}", sanitize(&warning));
-    confirm_if_interactive(&format!("after the drain, {host} rejects the mail that follows them"))
+    confirm_if_interactive(
+        yes,
+        &format!("after the drain, {host} rejects the mail that follows them"),
+    )
 }
 
 /// Makes an admin call, and shows the progress of the survey while it waits for the answer.

@@ -155,10 +155,6 @@ pub enum DomainCall {
     Remove {
         /// The domain
         name: String,
-        /// Do not ask for confirmation
-        #[arg(long)]
-        #[serde(skip)]
-        yes: bool,
     },
 }
 
@@ -253,7 +249,7 @@ List(filter) => Vec<DomainRow> = {
 Show { name } => DomainRow = show(admin, &domain_name(&name)?).await?;
 Add(args) => Changed = add(admin, *args, options).await?;
 Set(args) => Changed = set(admin, *args, options).await?;
-Remove { name, .. } => Changed = {
+Remove { name } => Changed = {
     let name = domain_name(&name)?;
     let removed = admin.change(DomainCommand::Remove { name: name.clone() }, options).await?;
     removed.warn(stranded_mail(admin, &[name]).await)

@@ -16,8 +16,8 @@ pub(super) fn command_line(call: &QueueCall, host: Option<&str>) -> Option<Strin
         QueueCall::Retry(selection) => ("retry", selection),
         QueueCall::Hold(selection) => ("hold", selection),
         QueueCall::Release(selection) => ("release", selection),
-        QueueCall::Delete { selection, .. } => ("delete", selection),
-        QueueCall::Bounce { selection, .. } => ("bounce", selection),
+        QueueCall::Delete(selection) => ("delete", selection),
+        QueueCall::Bounce(selection) => ("bounce", selection),
     };
     let Selection { ids, conditions, all, allow } = selection;
     let mut text = format!("queue {verb}");
@@ -44,7 +44,7 @@ mod tests {
     fn a_change_is_recorded_as_a_command_line() {
         let conditions = super::super::Conditions::domain("acme.test".to_owned());
         let domain = Selection { conditions, ..Selection::default() };
-        let delete = QueueCall::Delete { selection: domain, yes: true };
+        let delete = QueueCall::Delete(domain);
         let text = command_line(&delete, Some("mx2"));
         assert_eq!(text.as_deref(), Some("queue delete --domain acme.test --host mx2"));
         let ids = (0..12).map(|id| id.to_string()).collect();

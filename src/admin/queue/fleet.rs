@@ -122,16 +122,14 @@ answers! {
     Retry(which) => FromHosts<QueueChanged> = hosts.retry(which).await?;
     Hold(which) => FromHosts<QueueChanged> = change(hosts, QueueCall::Hold(which)).await?;
     Release(which) => FromHosts<QueueChanged> = change(hosts, QueueCall::Release(which)).await?;
-    Delete { selection, yes } => FromHosts<QueueChanged> =
-        change(hosts, QueueCall::Delete { selection, yes }).await?;
-    Bounce { selection, yes } => FromHosts<QueueChanged> =
-        change(hosts, QueueCall::Bounce { selection, yes }).await?;
+    Delete(which) => FromHosts<QueueChanged> = change(hosts, QueueCall::Delete(which)).await?;
+    Bounce(which) => FromHosts<QueueChanged> = change(hosts, QueueCall::Bounce(which)).await?;
 }
 
 async fn change(hosts: &FleetQueues<'_>, mut call: QueueCall) -> Answer<FromHosts<QueueChanged>> {
     let selection = call.selection().map(|selection| selection.clone()).unwrap_or_default();
     match call {
-        QueueCall::Retry(_) | QueueCall::Delete { .. } if selection.conditions.is_kept() => {
+        QueueCall::Retry(_) | QueueCall::Delete(_) if selection.conditions.is_kept() => {
             drop(selection.kept_filter()?)
         }
         _ => drop(selection.messages()?),

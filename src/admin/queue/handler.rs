@@ -68,8 +68,8 @@ impl QueueHandler {
             QueueCall::Summary(_) => "they are missing from its destinations",
             QueueCall::Hold(_)
             | QueueCall::Release(_)
-            | QueueCall::Delete { .. }
-            | QueueCall::Bounce { .. } => "they cannot be changed meanwhile",
+            | QueueCall::Delete(_)
+            | QueueCall::Bounce(_) => "they cannot be changed meanwhile",
         };
         let count = Some(self.copies.suspended().len()).filter(|count| *count > 0)?;
         Some(format!(

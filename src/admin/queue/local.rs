@@ -40,7 +40,7 @@ answers! {
         kept::list(queue, &conditions, after.as_deref(), limit.min(LIST_MAX)).await?;
     Retry(selection) if selection.conditions.is_kept() => QueueChanged =
         kept::requeue(queue, copies, &selection, actor).await?;
-    Delete { selection, .. } if selection.conditions.is_kept() => QueueChanged =
+    Delete(selection) if selection.conditions.is_kept() => QueueChanged =
         kept::delete(queue, copies, &selection, actor).await?;
     Text { id, position } => TextPart = queue.text(parse_queue_id(&id)?, position).await?;
     List { conditions, after, limit } => Vec<EntryView> = {
@@ -63,9 +63,9 @@ answers! {
         change_and_confirm(queue, copies, &selection, Operation::Hold, actor).await?;
     Release(selection) => QueueChanged =
         change_and_confirm(queue, copies, &selection, Operation::Release, actor).await?;
-    Delete { selection, .. } => QueueChanged =
+    Delete(selection) => QueueChanged =
         change_and_confirm(queue, copies, &selection, Operation::Delete, actor).await?;
-    Bounce { selection, .. } => QueueChanged =
+    Bounce(selection) => QueueChanged =
         change_and_confirm(queue, copies, &selection, Operation::Bounce, actor).await?;
 }
 

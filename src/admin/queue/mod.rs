@@ -112,32 +112,14 @@ pub enum QueueCall {
     Release(Selection),
     /// Delete messages without notifying anyone
     #[command(mut_arg("allow", |arg| arg.hide(true)))]
-    Delete {
-        /// The messages
-        #[command(flatten)]
-        #[serde(flatten)]
-        selection: Selection,
-        /// Do not ask for confirmation
-        #[arg(long)]
-        #[serde(skip)]
-        yes: bool,
-    },
+    Delete(Selection),
     /// Bounce messages now instead of retrying until queue.lifetime
     #[command(
         after_help = "As with every bounce, a sender is notified only if it passes SPF or DKIM. \
         Held messages stay in the queue, unless you name their IDs."
     )]
     #[command(mut_args(only_queued), mut_group("messages", |_| selection_arg_group()))]
-    Bounce {
-        /// The messages
-        #[command(flatten)]
-        #[serde(flatten)]
-        selection: Selection,
-        /// Do not ask for confirmation
-        #[arg(long)]
-        #[serde(skip)]
-        yes: bool,
-    },
+    Bounce(Selection),
 }
 
 /// Returns the group of command-line options that select queued messages. A command that changes
@@ -181,8 +163,8 @@ impl QueueCall {
             Self::Retry(selection)
             | Self::Hold(selection)
             | Self::Release(selection)
-            | Self::Delete { selection, .. }
-            | Self::Bounce { selection, .. } => Some(selection),
+            | Self::Delete(selection)
+            | Self::Bounce(selection) => Some(selection),
         }
     }
 }

@@ -55,9 +55,6 @@ pub(crate) struct ApplyArgs {
     /// that allows exactly the refused changes
     #[arg(long, value_name = "DOMAIN|CODE", value_delimiter = ',')]
     force: Vec<String>,
-    /// Do not ask for confirmation before something is removed
-    #[arg(long)]
-    yes: bool,
 }
 
 /// The JSON output of `mxfleet apply`.
@@ -73,6 +70,7 @@ struct Applied<'a> {
 
 pub(crate) fn apply(
     args: &ApplyArgs,
+    yes: bool,
     client: &AdminClient,
     output: Output,
 ) -> anyhow::Result<ExitCode> {
@@ -92,7 +90,7 @@ pub(crate) fn apply(
     }
     if !args.dry_run {
         if check.mode.prune && deletions > 0 {
-            confirm(args.yes, &describe_removals(&items))?;
+            confirm(yes, &describe_removals(&items))?;
         }
         let sent = send(client, &rows, &check.mode, &status);
         status.clear();

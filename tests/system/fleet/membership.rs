@@ -146,7 +146,7 @@ fn a_fleet_is_recovered_from_one_survivor_and_grows_again() {
     assert_eq!(done.status.code(), Some(1), "it runs: {}", stderr(&done));
     survivor.kill();
     let done = survivor.offline(&["cluster", "recover"], "");
-    assert_eq!(done.status.code(), Some(2), "a question is asked first: {}", stderr(&done));
+    assert_fails(&done, "nothing was changed. Add --yes");
     let done = survivor.offline(&["cluster", "recover", "--yes"], "");
     assert_succeeds("recover", &done);
     let recovered: serde_json::Value = serde_json::from_slice(&done.stdout).unwrap();

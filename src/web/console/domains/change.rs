@@ -31,7 +31,7 @@ pub(super) fn set_call(args: DomainArgs) -> Call {
 }
 
 pub(super) fn remove_call(name: &str) -> Call {
-    Call::Domain(DomainCall::Remove { name: name.to_owned(), yes: true })
+    Call::Domain(DomainCall::Remove { name: name.to_owned() })
 }
 
 fn route_and_option_fields(form: &Form) -> Markup {

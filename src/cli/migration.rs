@@ -230,7 +230,7 @@ fn records(customer: &MigrationCustomerRow) -> String {
     };
     match customer.disallowed_by.join(" ") {
         domains if domains.is_empty() => records.to_owned(),
-        domains => format!("{records}; wrong MTA-STS policy: {domains}"),
+        domains => format!("{records}; wrong or unreadable MTA-STS policy: {domains}"),
     }
 }
 

@@ -201,12 +201,16 @@ impl Authenticator {
         Authentication { checked, spf, dkim, dmarc, ..self.no_results() }
     }
 
-    /// Returns whether SPF confirms that `client` may send for `sender`. The message text is not
-    /// needed.
+    /// Returns whether SPF confirms that `client` may send for `sender`.
     pub async fn passes_spf(&self, client: Client<'_>, sender: &Address) -> bool {
+        self.check_spf(client, sender).await == Finding::Pass
+    }
+
+    /// Returns the SPF result of `client` for `sender`. The message text is not needed.
+    pub async fn check_spf(&self, client: Client<'_>, sender: &Address) -> Finding {
         let (local_part, domain) = (sender.local_part(), sender.domain());
         let subject = SpfQuery { ip: client.ip, helo: client.helo, local_part, domain };
-        self.spf(&self.silence.dns(), subject, self.deadline()).await == Finding::Pass
+        self.spf(&self.silence.dns(), subject, self.deadline()).await
     }
 
     /// Returns a client's name in reverse DNS, if that name resolves back to the client's address.

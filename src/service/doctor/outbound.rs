@@ -7,6 +7,7 @@ use std::pin::pin;
 use futures_util::future::join_all;
 use futures_util::{StreamExt as _, stream};
 use mxfleet_base::authentication::{Client, signing};
+use mxfleet_base::smtp::authentication::Finding;
 use mxfleet_base::smtp::{Address, Destination};
 use mxfleet_cluster::{Domain, Proof, Route, State, domain_of, settings};
 use mxfleet_delivery::route::RouteFailure;
@@ -77,10 +78,22 @@ async fn check_spf(parts: &Parts, state: &State, ip: IpAddr) -> Option<Problem> 
     let is_direct = state.settings().get(settings::delivery::SMARTHOST).is_none();
     let sender = Address::parse(&format!("postmaster@{}", parts.mailer.hostname), true);
     let sender = sender.ok().filter(|_| is_direct && !is_private(ip))?;
-    if parts.authenticator.passes_spf(Client { ip, helo: &parts.mailer.hostname }, &sender).await {
-        return None;
-    }
     let (domain, kind) = (sender.domain(), if ip.is_ipv4() { "ip4" } else { "ip6" });
+    let client = Client { ip, helo: &parts.mailer.hostname };
+    match parts.authenticator.check_spf(client, &sender).await {
+        Finding::Pass => return None,
+        Finding::TempError => {
+            return Some(failed_lookup(
+                Check::Address,
+                format!("cannot look up the SPF record of {domain}"),
+            ));
+        }
+        Finding::None
+        | Finding::Fail
+        | Finding::SoftFail
+        | Finding::Neutral
+        | Finding::PermError => {}
+    }
     let cause = format!("SPF of {domain} does not allow {ip}, so notifications may be rejected");
     let remedy = format!("Add `{kind}:{ip}` to the TXT record `v=spf1 ...` of {domain}.");
     Some(Degraded.problem(Check::Address, cause, remedy))
@@ -96,12 +109,20 @@ async fn check_dkim(parts: &Parts, state: &State) -> Option<Problem> {
             match parts.router.is_published(&record).await {
                 Ok(true) => return None,
                 Ok(false) => format!("the DKIM record {} is missing or differs", record.name),
-                Err(why) => format!("cannot look up the DKIM record {}: {why}", record.name),
+                Err(why) => {
+                    let cause = format!("cannot look up the DKIM record {}: {why}", record.name);
+                    return Some(failed_lookup(Check::Notification, cause));
+                }
             }
         }
     };
     let remedy = "Publish the record that `mxfleet notification dkim` prints.";
     Some(Degraded.problem(Check::Notification, cause, remedy))
+}
+
+/// Returns the problem that a record cannot be looked up. The record itself may be right.
+fn failed_lookup(check: Check, cause: String) -> Problem {
+    Degraded.problem(check, cause, "Check the name servers of that domain, and try again.")
 }
 
 /// Checks that mail to role addresses such as `postmaster@` can reach the operators.

@@ -34,26 +34,25 @@ pub(in crate::mx) struct PolicyReader {
 impl PolicyReader {
     /// Returns whether the MTA-STS policy of `domain` allows mail to all `hosts`. An unreadable
     /// policy counts as a refusal, because many senders still cache an earlier, unknown version.
-    pub(super) async fn allows(&self, domain: &str, hosts: &[String]) -> bool {
+    /// Returns `None` if DNS does not answer whether the domain has a policy, as most have none.
+    pub(super) async fn allows(&self, domain: &str, hosts: &[String]) -> Option<bool> {
         // A policy is for one domain, and the subdomains of a wildcard are not known.
         if mxfleet_cluster::wildcard_parent(domain).is_some() {
-            return true;
+            return Some(true);
         }
-        let Ok(texts) = self.dns.txt_records(&format!("_mta-sts.{domain}")).await else {
-            return false;
-        };
+        let texts = self.dns.txt_records(&format!("_mta-sts.{domain}")).await.ok()?;
         let has_policy = texts.iter().any(|text| text.trim_start().starts_with("v=STSv1"));
         if !has_policy {
-            return true;
+            return Some(true);
         }
-        match timeout(TIMEOUT, self.fetch(domain)).await {
+        Some(match timeout(TIMEOUT, self.fetch(domain)).await {
             Ok(Ok(policy)) => hosts.iter().all(|host| allows(&policy, host)),
             Ok(Err(error)) => {
                 tracing::debug!(domain, "cannot read the MTA-STS policy: {error:#}");
                 false
             }
             Err(_) => false,
-        }
+        })
     }
 
     async fn fetch(&self, domain: &str) -> anyhow::Result<String> {

@@ -236,7 +236,7 @@ impl Surveyor {
         let Some(migration) = state.migrations().newest() else { return Ok(()) };
         let adviser = Adviser::for_planning(&state);
         let mut disallowed =
-            self.blocked_by_policy(policy_checks(&state, &adviser, findings)).await;
+            self.blocked_by_policy(&state, policy_checks(&state, &adviser, findings)).await;
         let rows = findings.iter().map(|(customer, lookups)| SurveyRow {
             customer: customer.clone(),
             survey: summarize(&adviser, lookups, at),
@@ -253,14 +253,21 @@ impl Surveyor {
     }
 
     /// Returns the domains whose MTA-STS policy does not allow their new MX names, by customer ID.
-    async fn blocked_by_policy(&self, checks: Vec<PolicyCheck>) -> BTreeMap<String, Vec<String>> {
+    async fn blocked_by_policy(
+        &self,
+        state: &State,
+        checks: Vec<PolicyCheck>,
+    ) -> BTreeMap<String, Vec<String>> {
         let one = |check: PolicyCheck| async move {
             (self.policies.allows(&check.domain, &check.names).await, check)
         };
         let mut results = stream::iter(checks).map(one).buffer_unordered(LOOKUPS_MAX);
         let mut disallowed: BTreeMap<String, Vec<String>> = BTreeMap::new();
         while let Some((is_allowed, check)) = results.next().await {
-            if !is_allowed {
+            // A failed lookup is no answer, so the result of the last survey stays.
+            let step = state.migrations().step(&check.customer);
+            let was_blocked = step.is_some_and(|step| step.disallowed_by.contains(&check.domain));
+            if !is_allowed.unwrap_or(!was_blocked) {
                 let domains = disallowed.entry(check.customer).or_default();
                 domains.push(check.domain);
                 domains.sort();

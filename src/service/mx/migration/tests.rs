@@ -21,6 +21,7 @@ use mxfleet_spool::sim_fs::SimFs;
 use super::notifier::MigrationNotifier;
 use super::{PolicyReader, Surveyor, due, notification};
 use crate::customers::mail::Mailer;
+use crate::mx::advice::Exchanger;
 
 const OLD: &str = "mx-a.relay.test";
 const STAYS: &str = "mx-b.relay.test";
@@ -276,4 +277,19 @@ async fn a_customer_that_was_suspended_until_the_end_is_notified_when_it_is_resu
     assert!(!bench.is_notified("bolt"), "its MX records are right already");
     assert!(bench.due().is_empty());
     running.abort();
+}
+
+#[tokio::test]
+async fn a_failed_lookup_of_a_policy_leaves_the_last_result() {
+    let bench = Bench::announced().await;
+    let before = surveyed("bolt", Survey::Old { at: wall_time() });
+    let rows = vec![SurveyRow { disallowed_by: vec!["bolt.test".to_owned()], ..before }];
+    bench.change(MigrationCommand::Surveyed { migration: 1, rows }).await;
+    let records = || Ok(vec![Exchanger { record: (10, OLD.to_owned()), ..Exchanger::default() }]);
+    let ids = ["acme", "bolt"];
+    let found = ids.map(|id| (id.to_owned(), vec![(format!("{id}.test"), records())]));
+    bench.notifier.surveyor.record_adoption(&found.into()).await.unwrap();
+    let state = bench.world.cluster.view();
+    let blocked = ids.map(|id| state.migrations().step(id).unwrap().disallowed_by.join(" "));
+    assert_eq!(blocked, ["", "bolt.test"]);
 }

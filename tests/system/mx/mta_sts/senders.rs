@@ -47,7 +47,7 @@ fn a_sender_follows_a_migration_through_caddy() {
         status.contains("waiting for the name servers to publish _mta-sts.test. IN TXT"),
         "{status}"
     );
-    assert!(!status.contains("wrong MTA-STS policy") && !status.contains("MTA-STS: "), "{status}");
+    assert!(!status.contains("MTA-STS policy: ") && !status.contains("MTA-STS: "), "{status}");
     assert!(site.policy("acme.test").contains(NEW), "the policy is first");
     let advice = || http_get(site.node().http(), "/help/mx?domain=acme.test").unwrap().1;
     assert!(notification("acme").is_none() && !advice().contains(NEW));

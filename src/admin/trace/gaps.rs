@@ -1,4 +1,4 @@
-//! Computes the periods for which a trace search lacks the records of an absent host. This module
+//! Computes the periods for which a trace search lacks the records of a host. This module
 //! does no I/O.
 
 use mxfleet_base::system::clock::format_exact_time;
@@ -25,8 +25,9 @@ pub struct Gap {
     #[serde(rename = "until", with = "json_time::optional_us")]
     #[schemars(with = "Option<Rfc3339>")]
     pub until_us: Option<u64>,
-    /// `true` if the host was removed from the fleet, and `false` if it did not answer.
-    pub is_removed: bool,
+    /// `true` if the host was removed from the fleet or has dropped the records, and `false` if it did
+    /// not answer.
+    pub is_permanent: bool,
     /// Whether the outcomes are still known for those of the host's messages that had a copy on
     /// another host.
     pub has_outcomes: bool,
@@ -45,7 +46,7 @@ impl Gap {
         let left_us = host.left_at.map(UnixTime::us);
         let gap = |since_us: u64, until_us, has_outcomes| {
             let (host, since_us) = (host.name.clone(), since_us.max(start_us));
-            Self { host, since_us, until_us, is_removed, has_outcomes }
+            Self { host, since_us, until_us, is_permanent: is_removed, has_outcomes }
         };
         let mut gaps = Vec::new();
         match coverage {
@@ -63,6 +64,18 @@ impl Gap {
         gaps
     }
 
+    /// Returns the gap of a period in which `host` has dropped records, and describes it.
+    pub(super) fn dropped(host: &str, (since_us, until_us): (u64, u64)) -> (Self, String) {
+        let (host, until_us) = (host.to_owned(), Some(until_us));
+        let gap = Self { host, since_us, until_us, is_permanent: true, has_outcomes: false };
+        let text = format!(
+            "{}: records {} were dropped: the trace was full or too slow",
+            gap.host,
+            gap.period()
+        );
+        (gap, text)
+    }
+
     /// Returns whether the gap overlaps the given period, which has no end if `until_us` is `None`.
     pub(super) fn overlaps(&self, since_us: u64, until_us: Option<u64>) -> bool {
         self.until_us.is_none_or(|end_us| end_us >= since_us)
@@ -72,19 +85,22 @@ impl Gap {
     /// Describes the gap in a sentence. `why` states why the host is absent, such as
     /// `did not answer`.
     pub(super) fn describe(&self, why: &str) -> String {
-        let since = format_time_us(self.since_us);
-        let period = match self.until_us {
-            // Round the end up to the next second, so that the period includes all of the missing
-            // records.
-            Some(until_us) => format!("from {since} to {}", format_time_us(until_us + 999_999)),
-            None => format!("since {since}"),
-        };
         let except = if self.has_outcomes {
             ", except the outcomes of messages that had a copy"
         } else {
             ""
         };
-        format!("{} {why}; its records {period} are missing{except}", self.host)
+        format!("{} {why}; its records {} are missing{except}", self.host, self.period())
+    }
+
+    fn period(&self) -> String {
+        let since = format_time_us(self.since_us);
+        match self.until_us {
+            // Round the end up to the next second, so that the period includes all of the missing
+            // records.
+            Some(until_us) => format!("from {since} to {}", format_time_us(until_us + 999_999)),
+            None => format!("since {since}"),
+        }
     }
 }
 

@@ -8,12 +8,12 @@ use mxfleet_reports::trace::{CountedOnly, Outcome, TraceRow, portable_address};
 
 use super::super::protocol::OnHost;
 use super::absent::MissingRecords;
-use super::{FleetTrace, TraceAnswer, TraceCall};
+use super::{FleetTrace, Gap, TraceAnswer, TraceCall};
 
-/// Merges the hosts' `replies` into one result with at most `limit` rows.
+/// Merges the hosts' `replies` into one result with at most `limit` rows, which is at least 1.
 pub(super) fn merge(
     replies: Vec<NodeAnswer<TraceAnswer>>,
-    missing: MissingRecords,
+    mut missing: MissingRecords,
     call: &TraceCall,
     limit: usize,
 ) -> FleetTrace {
@@ -25,7 +25,9 @@ pub(super) fn merge(
                 fleet.rows.extend(rows);
                 fleet.similar.extend(found.similar);
                 fleet.counted_only = CountedOnly::join(fleet.counted_only, found.counted_only);
-                fleet.may_be_counted_only = fleet.counted_only.is_some();
+                missing
+                    .gaps
+                    .extend(found.dropped_us.iter().map(|period| Gap::dropped(&host, *period)));
                 let problems = found.problems.iter().map(|problem| format!("{host}: {problem}"));
                 fleet.problems.extend(problems);
                 // A removed host may have the same name as a current member, so keep the earlier of
@@ -40,7 +42,6 @@ pub(super) fn merge(
             Err(error) => fleet.problems.push(format!("{host} {error}")),
         }
     }
-    add_missing(&mut fleet, missing);
     fleet.first_day = fleet.first_days.values().flatten().min().cloned();
     fleet.histories.sort_by_key(|OnHost { host, row }| {
         let first_us = row.history.first_attempt_us();
@@ -48,13 +49,23 @@ pub(super) fn merge(
     });
     let from = call.from.as_deref().map(super::strip_angle_brackets);
     fleet.rows = dedup_newest_first(fleet.rows, from.as_deref());
-    fleet.is_complete = call.host.is_none() && fleet.problems.is_empty();
     let is_lost = |found: &OnHost<TraceRow>| !found.row.status.is_final() && !found.row.is_queued;
     if !call.status.is_empty() {
         // Drop rows that are neither final nor queued: the message was finished on another host,
         // with a status that the search excludes.
         fleet.rows.retain(|found| !is_lost(found));
-    } else if call.host.is_none() && !fleet.retry_may_find_more() {
+    }
+    // A result that is cut at the limit covers only the time since its last row, so older gaps do
+    // not concern it. Rows that may be of another sender come after all matches, whatever their time.
+    let last =
+        fleet.rows.get(limit - 1).filter(|last| !last.row.may_be_other_sender(from.as_deref()));
+    let since_us = last.map_or(0, |last| last.row.at_us);
+    missing.gaps.retain(|(gap, _)| gap.overlaps(since_us, None));
+    fleet.counted_only = fleet.counted_only.filter(|period| period.until_us >= since_us);
+    fleet.may_be_counted_only = fleet.counted_only.is_some();
+    add_missing(&mut fleet, missing);
+    fleet.is_complete = call.host.is_none() && fleet.problems.is_empty();
+    if call.status.is_empty() && call.host.is_none() && !fleet.retry_may_find_more() {
         let lost = fleet.rows.iter_mut().filter(|found| is_lost(found));
         lost.for_each(|found| found.row.status = Outcome::Unknown);
     }
@@ -79,7 +90,8 @@ fn add_missing(fleet: &mut FleetTrace, missing: MissingRecords) {
     // If every recipient has a final outcome, the missing records of a removed host cannot change
     // it, so their gaps are not reported.
     let is_decided = !fleet.histories.is_empty() && recipients().all(|to| is_final(&to.address));
-    for (gap, text) in missing.gaps.into_iter().filter(|(gap, _)| !(gap.is_removed && is_decided)) {
+    for (gap, text) in missing.gaps.into_iter().filter(|(gap, _)| !(gap.is_permanent && is_decided))
+    {
         fleet.gaps.push(gap);
         fleet.problems.push(text);
     }
@@ -178,6 +190,28 @@ mod tests {
         let silent = NodeAnswer { node: "mx3".to_owned(), answer: Err(QueryError::Silent) };
         let fleet = merge(vec![silent], MissingRecords::default(), &TraceCall::default(), 10);
         assert_eq!(fleet.describe_first_days(), None, "nothing is known about them");
+    }
+
+    #[test]
+    fn a_result_that_is_cut_names_no_gap_before_its_last_row() {
+        let merged = |limit| {
+            let rows = [(90, "c"), (50, "b"), (10, "a")]
+                .map(|(at, id)| row(at, id, Some(at), Outcome::Delivered));
+            let counted_only = Some(CountedOnly { since_us: 20, until_us: 30 });
+            let dropped_us = vec![(20, 30), (60, 70)];
+            let found = SearchResult {
+                rows: rows.into(),
+                counted_only,
+                dropped_us,
+                ..SearchResult::default()
+            };
+            let reply =
+                NodeAnswer { node: "mx1".to_owned(), answer: Ok(TraceAnswer::SearchResult(found)) };
+            let fleet = merge(vec![reply], MissingRecords::default(), &TraceCall::default(), limit);
+            assert!(!fleet.retry_may_find_more());
+            (fleet.problems.len(), fleet.may_be_counted_only, fleet.is_complete)
+        };
+        assert_eq!([1, 2, 4].map(merged), [(0, false, true), (1, false, false), (2, true, false)]);
     }
 
     #[test]

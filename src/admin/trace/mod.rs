@@ -112,7 +112,7 @@ pub struct FleetTrace {
     pub is_complete: bool,
     /// Hosts and days that are missing from the results, with the reason.
     pub problems: Vec<String>,
-    /// The periods for which the records of unreachable or removed hosts are missing. `problems`
+    /// The periods for which the records of a host are missing. `problems`
     /// describes them in words.
     pub gaps: Vec<Gap>,
 }
@@ -134,10 +134,10 @@ impl FleetTrace {
         Some(text)
     }
 
-    /// Returns whether repeating the search may find more, because something other than the records
-    /// of removed hosts is missing.
+    /// Returns whether repeating the search may find more, because something is missing that is not
+    /// lost for good.
     pub fn retry_may_find_more(&self) -> bool {
-        self.problems.len() > self.gaps.iter().filter(|gap| gap.is_removed).count()
+        self.problems.len() > self.gaps.iter().filter(|gap| gap.is_permanent).count()
     }
 
     /// Returns a phrase such as " on the hosts that answered" to append to a sentence about an

@@ -2,10 +2,8 @@
 
 use std::path::{Path, PathBuf};
 
-use mxfleet_base::system::clock::format_exact_time;
 use mxfleet_base::system::private;
 use mxfleet_base::telemetry::metrics::METRICS;
-use mxfleet_cluster::UnixTime;
 use parking_lot::Mutex;
 
 const FILE: &str = "dropped.json";
@@ -69,16 +67,10 @@ impl DroppedPeriods {
         }
     }
 
-    /// Returns a warning for each period with dropped records that overlaps the given time range.
-    pub(super) fn describe(&self, since_us: u64, until_us: Option<u64>) -> Vec<String> {
-        let periods = self.periods.lock().all.clone();
-        let overlaps =
-            |(from, to): &(u64, u64)| *to >= since_us && *from <= until_us.unwrap_or(*to);
-        let sentence = |(from, to): (u64, u64)| {
-            let [from, to] =
-                [from, to + 999_999].map(|at| format_exact_time(UnixTime::from_us(at)));
-            format!("records from {from} to {to} were dropped: the trace was full or too slow")
-        };
-        periods.into_iter().filter(overlaps).map(sentence).collect()
+    /// Returns the start and end of each period with dropped records that overlaps the given time range.
+    pub(super) fn between(&self, since_us: u64, until_us: Option<u64>) -> Vec<(u64, u64)> {
+        let mut periods = self.periods.lock().all.clone();
+        periods.retain(|(from, to)| *to >= since_us && *from <= until_us.unwrap_or(*to));
+        periods
     }
 }

@@ -168,7 +168,7 @@ impl Trace {
     pub fn search(&self, filter: &Filter) -> SearchResult {
         self.flush(FLUSH_TIMEOUT);
         let mut found = search::search(&self.dir, filter);
-        found.problems.extend(self.dropped.describe(filter.since_us, filter.until_us));
+        found.dropped_us = self.dropped.between(filter.since_us, filter.until_us);
         // Expired days do not count as covered, because they keep only messages that were queued
         // for long.
         found.first_day = found.first_day.map(|day| day.max(days::name(self.logs.expired_us())));

@@ -138,6 +138,8 @@ pub struct SearchResult {
     pub first_day: Option<String>,
     /// The period in which rejections were counted without details, if they may include matches.
     pub counted_only: Option<CountedOnly>,
+    /// The start and end of each period in which records were dropped, in microseconds since 1970.
+    pub dropped_us: Vec<(u64, u64)>,
     /// Days that could not be searched, with the reason.
     pub problems: Vec<String>,
 }

@@ -333,9 +333,9 @@ fn a_full_disk_and_a_full_day_drop_records_only() {
         let found = world.trace.search(&Filter { limit: 5000, ..Filter::default() });
         assert!((at_least..messages).contains(&(found.rows.len() as u64)), "{limits:?}");
         assert!(METRICS.trace_records_dropped_total.get() > before);
-        assert!(found.problems[0].contains("were dropped"), "{found:?}");
+        assert!(!found.dropped_us.is_empty(), "{found:?}");
         let saved = DroppedPeriods::open(world.dir.path());
-        assert_eq!((saved.describe(0, None).len(), saved.describe(0, Some(1)).len()), (1, 0));
+        assert_eq!((saved.between(0, None).len(), saved.between(0, Some(1)).len()), (1, 0));
     }
 }
 

@@ -150,13 +150,18 @@ impl MailForm {
             .min()
             .filter(|_| rows.len() >= RESULTS_MAX);
         let older = oldest.map(|at| rfc3339(at + SECOND)).filter(|until| *until != self.until);
+        // Records that are lost for good stay missing for weeks, and nobody can do anything about it.
+        let is_footnote = found.is_found && !found.retry_may_find_more();
         html! {
-            (incomplete_alert(&found.problems))
+            @if !is_footnote { (incomplete_alert(&found.problems)) }
             @if rows.is_empty() {
                 (empty_state(&no_results_text(found)))
             } @else {
                 @if !found.is_found { (alert(Level::Planned, &html! { (no_results_text(found)) })) }
                 (table(&link).render_page(rows, &self.href(action, &self.until), &listing))
+            }
+            @if is_footnote && !found.problems.is_empty() {
+                p .aside { "Incomplete: " (found.problems.join("; ")) "." }
             }
             @if let Some(counted) = found.counted_only.filter(|_| found.is_found) {
                 p .aside { (counted) "." }

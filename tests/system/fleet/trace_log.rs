@@ -101,7 +101,8 @@ fn every_outcome_is_found_once_after_all_hosts_were_replaced() {
     assert!(story.contains("mx1 accepted") && story.contains("mx1 delivered it"), "{story}");
     let rejected = rows(node, &["--from", "hr@partner.test", "--status", "rejected"]);
     assert_eq!((rejected.len(), &rejected[0]["host"]), (1, &"mx1".into()), "{rejected:?}");
-    let all = trace(node, &[]);
+    // A result that is not cut at its limit covers all times.
+    let all = trace(node, &["--from", "hr@partner.test"]);
     let [gap] = &all["gaps"].as_array().unwrap()[..] else { panic!("{}", all["problems"]) };
     assert_eq!((&gap["host"], &gap["has_outcomes"]), (&"mx2".into(), &true.into()), "{gap}");
     assert_eq!(trace(node, &["--host", "mx1"])["problems"], serde_json::json!([]));

@@ -62,18 +62,13 @@ pub(super) fn render(board: &StatusBoard, hosts: &DeliveryHosts) -> Markup {
         }
         @if !hosts.addresses.is_empty() {
             p {
-                "Steps for "
-                @for (place, guide) in guides.iter().enumerate() {
-                    @if place > 0 { ", " }
-                    a href={ "#" (guide.id) } { (guide.server) }
-                }
-                ". With other servers and firewalls, allow these addresses on port 25, and exempt \
-                 them from SPF, DMARC, blocklists, greylisting, rate limits and automatic bans \
+                "Choose your mail server below. With other servers and firewalls, allow these addresses \
+                 on port 25, and exempt them from SPF, DMARC, blocklists, greylisting, rate limits and automatic bans \
                  (fail2ban). Keep all checks of recipients and content, and do not allow relaying. \
                  We check DMARC for you: move mail with the field "
                 code { "X-Spam-Flag: YES" } " to the junk folder."
             }
-            @for guide in &guides { div .card .guide { (render_guide(guide)) } }
+            div .card { @for guide in &guides { (render_guide(guide, false)) } }
         }
     };
     let title = "Let your mail server accept our mail";
@@ -107,11 +102,11 @@ pub(super) fn addresses(hosts: &DeliveryHosts) -> Markup {
     }
 }
 
-/// Renders the numbered setup steps for one mail server product.
-pub(super) fn render_guide(guide: &Guide) -> Markup {
+/// Renders the numbered setup steps for one mail server product, folded unless `is_open`.
+pub(super) fn render_guide(guide: &Guide, is_open: bool) -> Markup {
     html! {
-        section aria-labelledby=(guide.id) {
-            h2 id=(guide.id) { (guide.server) }
+        details .guide id=(guide.id) open[is_open] {
+            summary { h2 { (guide.server) } }
             @for (number, step) in (1..).zip(&guide.steps) {
                 h3 { (number) ". " (step.title) }
                 p { (step.text) }

@@ -88,7 +88,7 @@ fn outcome(result: &TestResult, guides: &[Guide]) -> Markup {
                 "Follow these steps to fix the problem. For other mail servers, see "
                 a href=(delivery::PAGE_PATH) { "Let your mail server accept our mail" } "."
             }
-            @for guide in guides { (render_guide(guide)) }
+            @for (place, guide) in guides.iter().enumerate() { (render_guide(guide, place == 0)) }
         }
     }
 }

@@ -13,6 +13,8 @@ use mxfleet_base::telemetry::metrics::METRICS;
 use mxfleet_inbound::connection::TlsIdentity;
 use mxfleet_service::health::{Check, Problem, Severity};
 use mxfleet_service::mx::DnsCommand;
+use rustix::fs::{Access, access};
+use rustix::io::Errno;
 
 use super::files::{self, certificate_files};
 use super::renewal::CertificateWatcher;
@@ -116,6 +118,10 @@ fn config_problems(path: &Path, started: &str) -> Vec<Problem> {
     let remedy = "Correct the file, let the node's user read it, and reload the node.";
     let unusable = files::unusable_files(&config).into_iter();
     let unusable = unusable.map(|why| problem(format!("a file cannot be used: {why}"), remedy));
+    let log = config.log.deliveries.as_deref().and_then(|path| {
+        let cause = format!("the delivery log {} cannot be opened: {}", path.display(), check_writable(path).err()?);
+        Some(problem(cause, "Create its folder, and let the node's user write to it. Without `[log] deliveries`, the lines go to standard error."))
+    });
     let waiting =
         changes(started, &text).into_iter().filter(|change| !is_applied_by_reload(change));
     let waiting: Vec<String> = waiting.map(|change| change.key).collect();
@@ -125,7 +131,17 @@ fn config_problems(path: &Path, started: &str) -> Vec<Problem> {
             "Restart the node.",
         )
     });
-    unusable.chain(restart).collect()
+    unusable.chain(log).chain(restart).collect()
+}
+
+/// Checks that this process can append to the file at `path`, or create it. The file is not created,
+/// because logrotate may be about to do that.
+fn check_writable(path: &Path) -> std::io::Result<()> {
+    match access(path, Access::WRITE_OK) {
+        Ok(()) if path.is_dir() => Err(Errno::ISDIR.into()),
+        Err(Errno::NOENT) => Ok(access(path.with_file_name("."), Access::WRITE_OK)?),
+        checked => Ok(checked?),
+    }
 }
 
 /// Returns whether `change` takes effect on reload, without a restart.

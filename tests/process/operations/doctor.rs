@@ -7,6 +7,7 @@ fn doctor_names_what_an_installation_lacks_and_exits_with_3() {
     let mut node = Node::stopped(&Setup::default());
     let config = std::fs::read_to_string(node.config()).unwrap();
     let config = config.replace("[delivery]\n", "[delivery]\ninet_protocols = \"ipv6\"\n");
+    let config = config.replace("deliveries.log", "missing/deliveries.log");
     std::fs::write(node.config(), config).unwrap();
     node.restart();
     node.serve("acme.test", "192.0.2.9:25");
@@ -17,6 +18,7 @@ fn doctor_names_what_an_installation_lacks_and_exits_with_3() {
     assert_eq!(done.status.code(), Some(3), "{found}");
     for expected in [
         "mx1: STARTTLS is not offered",
+        "missing/deliveries.log cannot be opened: No such file",
         "mx1: it cannot deliver mail for acme.test",
         "mx1: nobody reads mail to postmaster@",
         "mx1: notifications and bounces have no DKIM signature",

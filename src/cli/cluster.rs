@@ -1,7 +1,6 @@
 //! The `mxfleet cluster` commands: membership, status, audit log, backup and recovery of the fleet.
 
 use std::io::Read as _;
-use std::net::SocketAddr;
 use std::path::{Path, PathBuf};
 use std::process::ExitCode;
 use std::time::Duration;
@@ -13,10 +12,12 @@ use mxfleet_admin::client::AdminClient;
 use mxfleet_admin::cluster::{BackupRow, ClusterCall, TokenRow};
 use mxfleet_admin::protocol::{Changed, serialized_name};
 use mxfleet_base::config::Config;
+use mxfleet_base::resolver::Dns;
 use mxfleet_base::system::clock::wall_time;
 use mxfleet_cluster::duration::render_duration;
 use mxfleet_cluster::{
-    Cluster, Difference, DifferingHost, Member, Status, Token, Upgrade, abbreviated_list,
+    Cluster, ClusterConfig, Difference, DifferingHost, Member, NodeAddress, Status, Token, Upgrade,
+    abbreviated_list,
 };
 
 use super::confirm::confirm;
@@ -55,9 +56,9 @@ pub(super) enum OfflineVerb {
         /// Configuration file of the node
         #[arg(long, value_name = "FILE")]
         config: PathBuf,
-        /// Cluster address of any member, as `mxfleet cluster members` shows it
+        /// Name or IP address of any member with its cluster port, as `mxfleet cluster members` shows it
         #[arg(long, value_name = "ADDRESS")]
-        peer: SocketAddr,
+        peer: NodeAddress,
         /// Read the token from this file
         #[arg(long, value_name = "FILE")]
         token_file: Option<PathBuf>,
@@ -108,7 +109,8 @@ async fn offline(verb: &OfflineVerb, yes: bool, config: &Config) -> anyhow::Resu
         OfflineVerb::Join { peer, token_file, .. } => {
             let token: Token = read_token(token_file.as_deref())?.parse()?;
             eprintln!("asking {peer} to admit {name}");
-            Cluster::join(&place, name, *peer, &token).await?;
+            let resolver = mxfleet_fleet::resolver(&Dns::new(&config.dns_servers, &config.limits));
+            Cluster::join(&ClusterConfig { resolver, ..place }, name, peer.clone(), &token).await?;
             eprintln!(
                 "{name} has joined the fleet; {START_NODE_HINT}. It then receives the replicated state, and \
                  logs its progress"

@@ -83,7 +83,7 @@ pub fn config(config: &Config) -> ClusterConfig {
         dir: config.node.data_dir.join("cluster"),
         listen: config.cluster.listen.unwrap_or(loopback()),
         advertise: config.cluster.advertise.clone(),
-        resolver: mxfleet_cluster::no_resolver(), // only a running node looks up names
+        resolver: mxfleet_cluster::no_resolver(), // only joining and running need `resolver`
         version: env!("CARGO_PKG_VERSION").to_owned(),
         protocol_version: CLUSTER_VERSION,
         clock: Arc::new(clock::wall_time),
@@ -132,7 +132,7 @@ pub async fn start_cluster(config: &Config) -> Result<JoinedCluster, FleetError>
 
 /// Returns the resolver for the names of other hosts. It has no cache, because a host is looked up
 /// when it cannot be reached, and may have just moved.
-fn resolver(dns: &Dns) -> Resolver {
+pub fn resolver(dns: &Dns) -> Resolver {
     let dns = dns.uncached();
     Arc::new(move |name| {
         let dns = dns.clone();

@@ -1,7 +1,6 @@
 //! Creating a fleet, and joining one.
 
 use std::io;
-use std::net::SocketAddr;
 use std::path::PathBuf;
 use std::time::Duration;
 
@@ -137,11 +136,12 @@ impl Cluster {
     pub async fn join(
         config: &ClusterConfig,
         name: &str,
-        peer: SocketAddr,
+        peer: impl Into<NodeAddress>,
         token: &Token,
     ) -> Result<(), JoinError> {
+        let (peer, resolver) = (peer.into(), config.resolver.clone());
         let ask = |host, csr: Vec<u8>| async move {
-            transport::join(peer, token.fingerprint, &token.secret, &host, &csr).await
+            transport::join(peer, resolver, token.fingerprint, &token.secret, &host, &csr).await
         };
         Self::join_with(config, name, token, ask).await
     }

@@ -101,7 +101,7 @@ where
     Err(if errors.is_empty() { "its address is unknown".to_owned() } else { errors.join("; ") })
 }
 
-pub(super) async fn connect(
+async fn connect(
     endpoint: &Endpoint,
     config: ClientConfig,
     address: SocketAddr,

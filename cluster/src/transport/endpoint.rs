@@ -154,7 +154,7 @@ impl NodeEndpoint for QuicEndpoint {
 }
 
 /// Binds a UDP socket to `listen`. A host without IPv6 falls back from `[::]` to `0.0.0.0`.
-fn bind(listen: SocketAddr) -> io::Result<UdpSocket> {
+pub(super) fn bind(listen: SocketAddr) -> io::Result<UdpSocket> {
     match UdpSocket::bind(listen) {
         Err(_) if listen.ip() == Ipv6Addr::UNSPECIFIED => {
             UdpSocket::bind((Ipv4Addr::UNSPECIFIED, listen.port()))

@@ -1,20 +1,21 @@
 //! The client side of joining: a new host asks a host of the fleet to admit it.
 
-use std::net::SocketAddr;
+use std::net::Ipv6Addr;
 use std::sync::Arc;
 use std::time::Duration;
 
 use quinn::{ClientConfig, Endpoint, EndpointConfig, TokioRuntime};
 use tokio::time::timeout;
 
-use super::dial::connect;
+use super::dial::{Dialer, Resolver};
+use super::endpoint::bind;
 use super::parameters::transport_config;
 use super::progress::ANSWER_BYTES_MAX;
 use super::tls::{self, TlsError};
 use super::wire::{Answer, JOIN_MAGIC, JoinResponse};
 use crate::codec::{self, CodecError, Kind};
 use crate::identity::authority::FLEET_NAME;
-use crate::state::{Hash, NewHost};
+use crate::state::{Hash, NewHost, NodeAddress};
 use crate::timers;
 
 /// The timeout for the whole join request, including the fleet's decision.
@@ -37,7 +38,8 @@ pub(crate) enum JoinError {
 
 /// Asks the host at `address` to admit this host to the fleet whose CA has this fingerprint.
 pub(crate) async fn join(
-    address: SocketAddr,
+    address: NodeAddress,
+    resolver: Resolver,
     fingerprint: Hash,
     secret: &[u8; 32],
     host: &NewHost,
@@ -45,21 +47,16 @@ pub(crate) async fn join(
 ) -> Result<JoinResponse, JoinError> {
     let mut config = ClientConfig::new(Arc::new(tls::join_client_config(fingerprint)?));
     config.transport_config(transport_config(true));
-    let any: SocketAddr = if address.is_ipv4() {
-        (std::net::Ipv4Addr::UNSPECIFIED, 0).into()
-    } else {
-        (std::net::Ipv6Addr::UNSPECIFIED, 0).into()
-    };
-    let socket = std::net::UdpSocket::bind(any)?;
+    let socket = bind((Ipv6Addr::UNSPECIFIED, 0).into())?;
     let runtime = Arc::new(TokioRuntime);
     let endpoint = Endpoint::new(EndpointConfig::default(), None, socket, runtime)?;
+    let dialer = Dialer { endpoint, config, resolver };
     let mut ask = [JOIN_MAGIC.as_slice(), secret].concat();
     ask.extend(codec::encode(Kind::Join, &(host, csr))?);
     let work = async {
         let unreachable = |error: &dyn std::fmt::Display| JoinError::Unreachable(error.to_string());
-        let connection = connect(&endpoint, config, address, FLEET_NAME)
-            .await
-            .map_err(JoinError::Unreachable)?;
+        let connection =
+            dialer.dial(FLEET_NAME, vec![address.clone()]).await.map_err(JoinError::Unreachable)?;
         let (mut send, mut receive) = connection.open_bi().await.map_err(|e| unreachable(&e))?;
         send.write_all(&ask).await.map_err(|e| unreachable(&e))?;
         send.finish().map_err(|e| unreachable(&e))?;

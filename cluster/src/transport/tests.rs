@@ -279,7 +279,8 @@ async fn peers_that_are_not_hosts_are_refused_and_removed_hosts_are_notified() {
     let anonymous = connect(served.address, Ipv4Addr::LOCALHOST, anonymous).await.unwrap();
     anonymous.closed().await;
 
-    let joined = join(served.address, fingerprint, &[1; 32], &new_host(), &[]).await;
+    let joined =
+        join(served.address.into(), no_resolver(), fingerprint, &[1; 32], &new_host(), &[]).await;
     assert!(matches!(joined, Err(JoinError::Refused(_))), "{joined:?}");
     let expected =
         [("certificate", 1), ("identity", 1), ("removed", 1), ("token", 1), ("unknown", 1)];
@@ -354,7 +355,9 @@ async fn idle_connections_of_strangers_do_not_prevent_joins() {
         held.push((connection, send, receive));
     }
     // This is the handler's answer, so the token was accepted.
-    let joined = join(served.address, fingerprint, &GOOD_TOKEN, &new_host(), &[]).await;
+    let joined =
+        join(served.address.into(), no_resolver(), fingerprint, &GOOD_TOKEN, &new_host(), &[])
+            .await;
     assert!(
         matches!(&joined, Err(JoinError::Refused(why)) if why == "this is a test"),
         "{joined:?}"

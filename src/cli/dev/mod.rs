@@ -22,7 +22,7 @@ use mxfleet_admin::client::{AdminClient, ClientError};
 use mxfleet_admin::cluster::{ClusterCall, TokenRow};
 use mxfleet_admin::protocol::{ApiError, CallOptions, ErrorKind};
 use mxfleet_admin::settings::{SettingRow, SettingsCall};
-use mxfleet_cluster::{Cluster, MemberRole, Status, Ticks};
+use mxfleet_cluster::{Cluster, MemberRole, NodeAddress, Status, Ticks};
 use tokio::process::{Child, Command};
 use tokio::signal::unix::{Signal, SignalKind, signal};
 use tokio::time::{Instant, sleep, timeout};
@@ -163,7 +163,7 @@ async fn init_or_join(entry: &NodeEntry, through: Option<&NodeEntry>) -> anyhow:
         life_seconds: TOKEN_LIFE.as_secs(),
     });
     let row: TokenRow = retry(|| admin.call_async(&call)).await?;
-    let peer = through.cluster.parse()?;
+    let peer: NodeAddress = through.cluster.parse()?;
     Cluster::join(&place, name, peer, &row.token.parse()?)
         .await
         .with_context(|| format!("{name} cannot join the fleet"))

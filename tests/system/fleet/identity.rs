@@ -7,7 +7,7 @@ use std::sync::atomic::{AtomicBool, Ordering};
 
 use crate::support::dns::{NameServer, Software};
 use crate::support::fixtures::copies::{deferring, deliver, deliveries};
-use crate::support::fleet::{Fleet, on_loopback};
+use crate::support::fleet::{Fleet, assert_fails, assert_succeeds, on_loopback, token};
 use crate::support::node::{Node, Setup};
 use crate::support::process::output;
 use crate::support::sink::Sink;
@@ -164,7 +164,8 @@ fn hosts_find_each_other_through_the_one_that_has_kept_its_address() {
 fn hosts_that_advertise_names_find_each_other_when_all_have_new_addresses() {
     let zone = |ip: &str| format!("mx1 A {ip}\nmx2 A {ip}\nmx3 A {ip}\n");
     let mut names = NameServer::start(Software::Bind, &[("pods.test", &zone("127.0.0.1"))]);
-    let setup = |name| Setup { dns: Some(names.address()), ..on_loopback(name) };
+    let dns = Some(names.address());
+    let setup = |name| Setup { dns, ..on_loopback(name) };
     let mut fleet = Fleet::with(&["mx1", "mx2", "mx3"].map(setup));
     let name_of = |node: &Node| format!("{}.pods.test:{}", node.name(), node.cluster().port());
     let restart_at = |fleet: &mut Fleet, ip: [u8; 4]| {
@@ -187,4 +188,9 @@ fn hosts_that_advertise_names_find_each_other_when_all_have_new_addresses() {
     names.replace("pods.test", &zone("127.0.0.2"));
     add_customer(&fleet.nodes[0], "after");
     fleet.await_same_state();
+
+    let (new, secret) = (Node::stopped(&setup("mx4")), token(&fleet.nodes[0], "mx4"));
+    let join = |peer: &str| new.offline(&["cluster", "join", "--peer", peer], &secret);
+    assert_fails(&join("typo.pods.test:4190"), "typo.pods.test has no address");
+    assert_succeeds("a join by name", &join(&name_of(&fleet.nodes[1])));
 }

@@ -22,6 +22,12 @@ pub enum NodeAddress {
 )]
 pub struct NodeAddressError;
 
+impl From<SocketAddr> for NodeAddress {
+    fn from(address: SocketAddr) -> Self {
+        Self::Ip(address)
+    }
+}
+
 impl FromStr for NodeAddress {
     type Err = NodeAddressError;
 

@@ -57,11 +57,6 @@ const ROOT_TIMEOUT: Duration = Duration::from_secs(1);
 /// host, or for the name of an address.
 const UNANSWERED_TTL: Duration = Duration::from_secs(60);
 
-/// Returns the name servers in `/etc/resolv.conf`, or the local host if the file names none.
-pub fn system_name_servers() -> Vec<SocketAddr> {
-    system::name_servers(&std::fs::read_to_string("/etc/resolv.conf").unwrap_or_default())
-}
-
 /// The error of a DNS lookup for which no name server gave a usable answer.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 #[error("lookup of {name} failed: {why}")]

@@ -14,7 +14,6 @@ use mxfleet_admin::own::Own;
 use mxfleet_admin::protocol::{ApiError, CallOptions, Changed, ErrorKind};
 use mxfleet_admin::settings::SettingsCall;
 use mxfleet_cluster::NameStatus;
-use mxfleet_delivery::route::interface_addresses;
 use mxfleet_service::mx::records::preferences;
 use tokio::time::{Instant, sleep};
 
@@ -28,8 +27,6 @@ pub(super) const DEMO_DOMAIN: &str = "example.test";
 pub(super) const ZONE: &str = "relay.test";
 /// The MX names of the first three hosts. The demo customer uses the first two names.
 pub(super) const MX_NAMES: [&str; 3] = ["mx-a.relay.test", "mx-b.relay.test", "mx-c.relay.test"];
-/// The `/24` prefixes of the IPv4 networks that are reserved for documentation (RFC 5737).
-const NETWORKS: [[u8; 3]; 3] = [[192, 0, 2], [198, 51, 100], [203, 0, 113]];
 /// The initial settings of a trial fleet. They shorten to seconds what takes hours or days in a
 /// real fleet.
 const SETTINGS: [(&str, &str); 9] = [
@@ -80,6 +77,8 @@ pub(super) async fn set_up(
             set(&admin, name, value.to_owned()).await?;
         }
         set(&admin, "mx.dns_primary", dns.to_string()).await?;
+        // Bounces and notifications for any domain arrive in the mailbox of the simulated server.
+        set(&admin, "delivery.smarthost", smtp.to_string()).await?;
         add_names(&admin, nodes).await?;
     }
     add_demo(&admin, smtp, nodes.len()).await
@@ -98,19 +97,11 @@ async fn names(admin: &AdminClient) -> Result<Vec<NameRow>, ClientError> {
     admin.call_async(&Call::Name(NameCall::List { all: true })).await
 }
 
-/// Gives each host an address from a documentation network (RFC 5737). With a loopback address, a
-/// mail server on this machine would answer in place of a killed host, which then would not count
-/// as lost.
+/// Gives each host a loopback address, because other hosts and `doctor` connect to it.
 async fn add_addresses(admin: &AdminClient) -> anyhow::Result<()> {
     let hosts: Vec<HostRow> = admin.call_async(&Call::Host(HostCall::List)).await?;
-    // Avoid a documentation network that this machine uses, as some virtual machines do. A host
-    // with a local address would probe port 25, and fail.
-    let own = interface_addresses();
-    let is_unused =
-        |&[a, b, c]: &[u8; 3]| (0..=u8::MAX).all(|d| !own.contains(&[a, b, c, d].into()));
-    let [a, b, c] = NETWORKS.into_iter().find(is_unused).unwrap_or(NETWORKS[0]);
     for host in hosts.into_iter().filter(|host| host.addresses.is_empty()) {
-        let addresses = vec![Ipv4Addr::new(a, b, c, u8::try_from(host.id)?).into()];
+        let addresses = vec![Ipv4Addr::new(127, 0, 25, u8::try_from(host.id)?).into()];
         let set = HostCall::Set { name: host.name, addresses, outbound: Vec::new(), zone: None };
         change(admin, Call::Host(set)).await?;
     }

@@ -60,11 +60,6 @@ pub(super) fn domains() -> impl Iterator<Item = &'static str> {
     CUSTOMERS.into_iter().flat_map(|customer| customer.domains).map(|(name, _)| *name)
 }
 
-/// Returns the domains of all sample senders.
-pub(super) fn sender_domains() -> impl Iterator<Item = &'static str> {
-    PARTNERS.into_iter().chain(SPAMMERS).filter_map(|address| address.rsplit('@').next())
-}
-
 /// Picks the sender and recipient of a sample message from the random number `chance`.
 pub(super) fn envelope(chance: u64) -> Envelope {
     let is_wanted = chance.is_multiple_of(VALID_RECIPIENT_ONE_IN);

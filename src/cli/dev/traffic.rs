@@ -28,10 +28,9 @@ const PAUSE: Duration = Duration::from_secs(1);
 /// The time limit for sending one message, in case the user has suspended a node's process.
 const SEND_TIMEOUT: Duration = Duration::from_secs(10);
 
-/// Adds the records of the sample customers and their senders to the simulated DNS, unless they are
-/// already there.
+/// Adds the records of the sample customers to the simulated DNS, unless they are already there.
 pub(super) fn add_records(zone_file: &Path, nodes: usize) -> io::Result<()> {
-    const TITLE: &str = "\n; Customers and senders of --traffic\n";
+    const TITLE: &str = "\n; Customers of --traffic\n";
     let mut zone = std::fs::read_to_string(zone_file)?;
     if zone.contains(TITLE) {
         return Ok(());
@@ -40,9 +39,6 @@ pub(super) fn add_records(zone_file: &Path, nodes: usize) -> io::Result<()> {
     zone.extend(
         samples::domains().map(|domain| demo::mx_records(domain, demo::initial_mx_names(nodes))),
     );
-    // Give the senders SPF records, because the nodes would otherwise query the Internet for each
-    // sender.
-    zone.extend(samples::sender_domains().map(|domain| format!("{domain}. TXT \"v=spf1 ?all\"\n")));
     std::fs::write(zone_file, zone)
 }
 

@@ -1,40 +1,32 @@
-//! A simulated DNS server. It is authoritative for the MX names, serves the customers' records from
-//! a file that the user edits, and forwards all other queries to the system's resolver.
+//! A simulated DNS server. It is authoritative for the MX names, and serves the customers' records
+//! from a file that the user edits. No other name exists, so a trial sends neither queries nor mail to
+//! other machines.
 
 mod zones;
 
 use std::io;
-use std::net::{Ipv4Addr, Ipv6Addr, SocketAddr};
+use std::net::SocketAddr;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use std::time::Duration;
 
 use anyhow::Context as _;
-use hickory_proto::op::{Message, ResponseCode};
+use hickory_proto::op::Message;
 use hickory_proto::rr::{Name, Record};
-use mxfleet_base::resolver::system_name_servers;
 use parking_lot::Mutex;
 use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _};
 use tokio::net::{TcpListener, TcpStream, UdpSocket};
-use tokio::time::{sleep, timeout};
+use tokio::time::sleep;
 
 use self::zones::FleetZone;
 use super::fleet_file::{NameServer, persistent_address};
 
 /// The port on which the simulated DNS server listens, unless the port is taken at the first start.
 const PREFERRED_PORT: u16 = 8053;
-/// How long to wait for one of the system's name servers to answer a forwarded query.
-const FORWARD_TIMEOUT: Duration = Duration::from_secs(3);
 /// The pause after a socket error, such as running out of file descriptors.
 const ERROR_PAUSE: Duration = Duration::from_millis(100);
 /// The largest DNS message (RFC 1035 section 4.2.2).
 const MESSAGE_BYTES_MAX: usize = 65_535;
-
-#[derive(Debug, Clone, Copy)]
-enum Transport {
-    Udp,
-    Tcp,
-}
 
 struct Server {
     zone: Mutex<FleetZone>,
@@ -72,24 +64,22 @@ pub(super) async fn start(
         customers: Mutex::default(),
     });
     tokio::spawn(Arc::clone(&server).serve_tcp(listener));
-    tokio::spawn(server.serve_udp(Arc::new(socket)));
+    tokio::spawn(server.serve_udp(socket));
     Ok(NameServer { address, customers_file })
 }
 
 impl Server {
-    async fn serve_udp(self: Arc<Self>, socket: Arc<UdpSocket>) {
+    async fn serve_udp(self: Arc<Self>, socket: UdpSocket) {
         let mut buffer = vec![0; MESSAGE_BYTES_MAX];
         loop {
             let Ok((length, client)) = socket.recv_from(&mut buffer).await else {
                 sleep(ERROR_PAUSE).await;
                 continue;
             };
-            let (server, socket) = (Arc::clone(&self), Arc::clone(&socket));
-            let request = buffer[..length].to_vec();
             // Errors are ignored, because a client without an answer repeats its query.
-            tokio::spawn(async move {
-                socket.send_to(&server.respond(&request, Transport::Udp).await?, client).await
-            });
+            if let Ok(response) = self.respond(&buffer[..length]) {
+                let _ = socket.send_to(&response, client).await;
+            }
         }
     }
 
@@ -108,25 +98,15 @@ impl Server {
         stream.set_nodelay(true)?;
         loop {
             let request = receive(&mut stream).await?;
-            send(&mut stream, &self.respond(&request, Transport::Tcp).await?).await?;
+            send(&mut stream, &self.respond(&request)?).await?;
         }
     }
 
-    async fn respond(&self, bytes: &[u8], transport: Transport) -> io::Result<Vec<u8>> {
+    fn respond(&self, bytes: &[u8]) -> io::Result<Vec<u8>> {
         let request = Message::from_vec(bytes).map_err(io::Error::other)?;
         let customers = self.load_customer_records();
-        if let Some(response) = self.zone.lock().respond(&request, &customers) {
-            return response.to_vec().map_err(io::Error::other);
-        }
-        for server in system_name_servers() {
-            if let Ok(Ok(response)) =
-                timeout(FORWARD_TIMEOUT, forward(bytes, server, transport)).await
-            {
-                return Ok(response);
-            }
-        }
-        let mut failure = Message::error_msg(request.id, request.op_code, ResponseCode::ServFail);
-        failure.add_queries(request.queries).to_vec().map_err(io::Error::other)
+        let response = self.zone.lock().respond(&request, &customers);
+        response.ok_or(io::ErrorKind::InvalidData)?.to_vec().map_err(io::Error::other)
     }
 
     /// Reads the customers' records from their zone file. An error in the file is reported once,
@@ -143,27 +123,6 @@ impl Server {
             }
         }
         known.0.clone()
-    }
-}
-
-async fn forward(request: &[u8], server: SocketAddr, transport: Transport) -> io::Result<Vec<u8>> {
-    match transport {
-        Transport::Tcp => {
-            let mut stream = TcpStream::connect(server).await?;
-            send(&mut stream, request).await?;
-            receive(&mut stream).await
-        }
-        Transport::Udp => {
-            let socket = match server {
-                SocketAddr::V4(_) => UdpSocket::bind((Ipv4Addr::UNSPECIFIED, 0)).await?,
-                SocketAddr::V6(_) => UdpSocket::bind((Ipv6Addr::UNSPECIFIED, 0)).await?,
-            };
-            socket.connect(server).await?;
-            socket.send(request).await?;
-            let mut response = Vec::with_capacity(MESSAGE_BYTES_MAX);
-            socket.recv_buf(&mut response).await?;
-            Ok(response)
-        }
     }
 }
 

@@ -24,17 +24,16 @@ impl FleetZone {
         Self { origin, records: Vec::new() }
     }
 
-    /// Returns the response to a query or an update, or `None` if the queried name is neither in
-    /// this zone nor among the records in `customers`.
+    /// Returns the response to a query or an update, or `None` if the request has no question. A name
+    /// exists if this zone or `customers` has a record of it.
     pub(super) fn respond(&mut self, request: &Message, customers: &[Record]) -> Option<Message> {
         let query = request.queries.first()?;
-        let is_ours = self.origin.zone_of(query.name());
         let mut response = Message::response(request.id, request.op_code);
         response.add_query(query.clone());
         response.metadata.authoritative = true;
         response.metadata.recursion_available = true;
         if request.op_code == OpCode::Update {
-            match is_ours {
+            match self.origin.zone_of(query.name()) {
                 true => request.authorities.iter().for_each(|change| self.update(change)),
                 false => response.metadata.response_code = ResponseCode::NotAuth,
             }
@@ -42,9 +41,6 @@ impl FleetZone {
         }
         let all = self.records.iter().chain(customers);
         let named: Vec<&Record> = all.filter(|record| record.name == *query.name()).collect();
-        if named.is_empty() && !is_ours {
-            return None;
-        }
         if named.is_empty() && *query.name() != self.origin {
             response.metadata.response_code = ResponseCode::NXDomain;
         }

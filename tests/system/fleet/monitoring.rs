@@ -10,7 +10,7 @@ use std::time::{Duration, Instant};
 use crate::support::eventually;
 use crate::support::fleet::{Fleet, on_loopback};
 use crate::support::message;
-use crate::support::node::{Setup, http_get};
+use crate::support::node::{Node, Setup, http_get};
 use crate::support::prometheus::{Prometheus, Speed};
 use crate::support::sink::{Action, Sink, Step};
 use crate::support::smtp::Smtp;
@@ -26,16 +26,17 @@ struct Site {
     stop: Arc<AtomicBool>,
     /// Whether the server of `stuck.test` hangs at MAIL.
     stuck: Arc<AtomicBool>,
-    _customers: [Sink; 2],
+    customers: Vec<Sink>,
 }
 
 impl Site {
+    /// A site whose nodes notice stalled deliveries and sudden rejections within seconds.
     fn new() -> Self {
-        let limits = vec![
-            ("stalled_after", "\"3s\"".to_owned()),
-            ("rejections_window", "\"3s\"".to_owned()),
-        ];
-        let setup = |name: &str| Setup { limits: limits.clone(), ..on_loopback(name) };
+        Self::with(&["stalled_after", "rejections_window"].map(|name| (name, "\"3s\"".to_owned())))
+    }
+
+    fn with(limits: &[(&'static str, String)]) -> Self {
+        let setup = |name: &str| Setup { limits: limits.to_vec(), ..on_loopback(name) };
         let fleet = Fleet::with(&["mx1", "mx2", "mx3"].map(setup));
         let customer = Sink::scripted(|step| match step {
             Step::Rcpt(to) if to.contains("unknown") => {
@@ -56,7 +57,7 @@ impl Site {
         fleet.nodes[0].serve("stuck.test", &other.route());
         let stop = Arc::new(AtomicBool::new(false));
         let mut site =
-            Self { fleet, senders: Vec::new(), stop, stuck, _customers: [customer, other] };
+            Self { fleet, senders: Vec::new(), stop, stuck, customers: vec![customer, other] };
         site.fleet.await_same_state();
         site.send();
         site
@@ -271,4 +272,47 @@ fn urgent_problems_raise_alerts_and_an_hour_of_health_does_not() {
     assert!(!prometheus.fires("NoServerReachable"), "one is left, and takes mail");
     site.fleet.nodes[(leader + 2) % 3].kill();
     eventually("the alert NoServerReachable", SEEN, || prometheus.fires("NoServerReachable"));
+}
+
+/// The names of the critical alerts that have fired at any time.
+fn pages(prometheus: &Prometheus) -> Vec<Value> {
+    let fired = r#"max_over_time(ALERTS{severity="critical", alertstate="firing"}[1h])"#;
+    prometheus.query(fired).iter().map(|series| series["metric"]["alertname"].clone()).collect()
+}
+
+#[test]
+fn routine_work_pages_nobody_but_a_loss_of_all_deliveries_or_of_the_quorum_does() {
+    let mut site = Site::with(&[]);
+    site.fleet.nodes[0].admin(&["settings", "set", "host.lost_after", "10s"]);
+    let prometheus = Prometheus::watching(&site.fleet, Speed::SixtyTimes);
+    eventually("all targets up", SEEN, || prometheus.targets().0 == 6);
+    let has_state = |site: &Site, asked: usize, host: &str, state: &str| {
+        let shown = site.fleet.nodes[asked].try_admin(&["--output", "json", "host", "show", host]);
+        serde_json::from_slice::<Value>(&shown.stdout).is_ok_and(|row| row["state"] == state)
+    };
+    // Each host stays down until it is lost and has raised a warning: over ten minutes for these rules.
+    for (host, name) in ["mx1", "mx2", "mx3"].into_iter().enumerate() {
+        let other = (host + 1) % 3;
+        site.fleet.nodes[host].admin(&["host", "ok-to-stop", name, "--wait", "1m"]);
+        site.fleet.nodes[host].terminate();
+        eventually("the host is lost", SEEN, || has_state(&site, other, name, "lost"));
+        eventually("the warning", SEEN, || prometheus.fires("MxfleetNodeDown"));
+        site.fleet.nodes[host].restart();
+        eventually("the host is back", SEEN, || has_state(&site, other, name, "in service"));
+        eventually("the end of the warning", SEEN, || !prometheus.fires("MxfleetNodeDown"));
+    }
+    site.fleet.nodes[0].admin(&["host", "drain", "mx3"]);
+    eventually("the end of the drain", SEEN, || has_state(&site, 0, "mx3", "retired"));
+    site.fleet.nodes[0].admin(&["host", "resume", "mx3"]);
+    site.fleet.await_voters(3);
+    assert_eq!(pages(&prometheus), [""; 0]);
+    let (_, history) = http_get(site.fleet.nodes[0].http(), "/history").unwrap();
+    assert!(history.contains("There have been no outages"), "{history}");
+
+    site.customers.clear();
+    eventually("a page for the deliveries", SEEN, || pages(&prometheus) == ["ManyServersFailing"]);
+    site.fleet.nodes[1..].iter_mut().for_each(Node::kill);
+    eventually("a page for the quorum", SEEN, || {
+        pages(&prometheus).contains(&"ClusterNoQuorum".into())
+    });
 }

@@ -10,6 +10,7 @@
 #
 # All ports are published on loopback only, because published ports bypass most firewalls.
 #
+# The nodes find each other by name, so the containers may get any addresses.
 # `down` keeps the data in volumes; `down --volumes` deletes it.
 
 x-node: &node
@@ -37,14 +38,12 @@ x-join: &join
     - |
       test -e /var/lib/mxfleet/cluster/identity.json && exit 0
       token=$$(mxfleet --admin /mx1/admin.sock cluster token "$$NAME")
-      echo "$$token" | mxfleet cluster join --config /etc/mxfleet/mxfleet.toml --peer 172.30.25.11:4190
+      echo "$$token" | mxfleet cluster join --config /etc/mxfleet/mxfleet.toml --peer mx1.internal.example:4190
 
 services:
   begin:
     <<: *node
     restart: "no"
-    networks:
-      fleet: {ipv4_address: 172.30.25.21}
     entrypoint: ["sh", "-ec"]
     command:
       - |
@@ -63,13 +62,11 @@ services:
       - mx1:/var/lib/mxfleet
       - ./compose/mx1.toml:/etc/mxfleet/mxfleet.toml:ro
     networks:
-      fleet: {ipv4_address: 172.30.25.11, aliases: [mx1.internal.example, mx1.relay.example]}
+      default: {aliases: [mx1.internal.example, mx1.relay.example]}
 
   join-mx2:
     <<: *join
     environment: {NAME: mx2}
-    networks:
-      fleet: {ipv4_address: 172.30.25.22}
     volumes:
       - mx1:/mx1
       - mx2:/var/lib/mxfleet
@@ -84,13 +81,11 @@ services:
       - mx2:/var/lib/mxfleet
       - ./compose/mx2.toml:/etc/mxfleet/mxfleet.toml:ro
     networks:
-      fleet: {ipv4_address: 172.30.25.12, aliases: [mx2.internal.example, mx2.relay.example]}
+      default: {aliases: [mx2.internal.example, mx2.relay.example]}
 
   join-mx3:
     <<: *join
     environment: {NAME: mx3}
-    networks:
-      fleet: {ipv4_address: 172.30.25.23}
     volumes:
       - mx1:/mx1
       - mx3:/var/lib/mxfleet
@@ -105,13 +100,11 @@ services:
       - mx3:/var/lib/mxfleet
       - ./compose/mx3.toml:/etc/mxfleet/mxfleet.toml:ro
     networks:
-      fleet: {ipv4_address: 172.30.25.13, aliases: [mx3.internal.example, mx3.relay.example]}
+      default: {aliases: [mx3.internal.example, mx3.relay.example]}
 
   prometheus:
     image: prom/prometheus:v2.53.4
     restart: unless-stopped
-    networks:
-      fleet: {ipv4_address: 172.30.25.31}
     ports: ["127.0.0.1:9099:9090"]
     volumes:
       - ./prometheus:/etc/prometheus:ro
@@ -128,8 +121,6 @@ services:
   grafana:
     image: grafana/grafana:11.4.0
     restart: unless-stopped
-    networks:
-      fleet: {ipv4_address: 172.30.25.32}
     ports: ["127.0.0.1:3000:3000"]
     # Without accounts there is no default password to change.
     environment:
@@ -141,12 +132,6 @@ services:
       - ./grafana/provisioning:/etc/grafana/provisioning:ro
       - ./grafana/dashboards:/var/lib/grafana/dashboards:ro
       - grafana:/var/lib/grafana
-
-# Every container has a fixed address. Otherwise Podman may give it that of a node that starts later.
-networks:
-  fleet:
-    ipam:
-      config: [{subnet: 172.30.25.0/24}]
 
 volumes:
   mx1:

@@ -67,13 +67,13 @@ print(json.dumps(yaml.safe_load(open(sys.argv[1]))))
     // Prometheus uses the node names of its own configuration.
     let prometheus = std::fs::read_to_string(root("ops/prometheus/prometheus.yml")).unwrap();
     for (number, name) in (1..).zip(["mx1", "mx2", "mx3"]) {
-        let address = &services[name]["networks"]["fleet"]["ipv4_address"];
+        let aliases = services[name]["networks"]["default"]["aliases"].as_array().unwrap();
         let config = std::fs::read_to_string(root(&format!("ops/compose/{name}.toml"))).unwrap();
-        let advertised = format!("advertise = \"{}:4190\"", address.as_str().unwrap());
+        let advertised = format!("advertise = \"{}:4190\"", aliases[0].as_str().unwrap());
         assert!(config.contains(&advertised), "{name}: {advertised}");
         assert!(config.contains("[console]\nlisten = \"0.0.0.0:8081\""), "{name} has no console");
         assert!(services[name]["ports"].to_string().contains(":8081\""), "{name}: not published");
-        for alias in services[name]["networks"]["fleet"]["aliases"].as_array().unwrap() {
+        for alias in aliases {
             let alias = alias.as_str().unwrap();
             assert!(prometheus.contains(alias), "{alias} is not watched ({number})");
         }

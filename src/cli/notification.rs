@@ -54,17 +54,21 @@ fn print_dkim_records(rows: &Vec<DkimRecordRow>, output: Output) -> anyhow::Resu
     if output == Output::Json {
         return write_json(rows);
     }
-    for DkimRecordRow { name, text, published } in rows {
-        let state = match published {
+    for row in rows {
+        let state = match row.published {
             Some(true) => "This record is published.",
             Some(false) => "Publish this record, so that receivers can verify our signatures.",
             None => "This record is needed. DNS does not answer whether it is published.",
         };
-        let strings = text.as_bytes().chunks(TXT_STRING_BYTES_MAX).map(String::from_utf8_lossy);
-        let strings = strings.collect::<Vec<_>>().join("\" \"");
-        write_out(&sanitize(&format!("; {state}\n{name}. IN TXT \"{strings}\"")))?;
+        write_out(&sanitize(&format!("; {state}\n{}", zone_line(row))))?;
     }
     Ok(())
+}
+
+/// Formats a DKIM record as a line of a zone file.
+pub(super) fn zone_line(row: &DkimRecordRow) -> String {
+    let strings = row.text.as_bytes().chunks(TXT_STRING_BYTES_MAX).map(String::from_utf8_lossy);
+    format!("{}. IN TXT \"{}\"", row.name, strings.collect::<Vec<_>>().join("\" \""))
 }
 
 fn preview(row: &PreviewRow, output: Output) -> anyhow::Result<()> {

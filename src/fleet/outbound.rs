@@ -73,7 +73,8 @@ impl OutboundReporter {
         let Some(host) = self.cluster.node_id().and_then(|id| state.hosts().get(id)) else {
             return false;
         };
-        let mut addresses = source_addresses(&self.cluster);
+        let mut addresses =
+            if host.is_on_loopback() { Vec::new() } else { source_addresses(&self.cluster) };
         if addresses.is_empty() && self.allow_loopback {
             addresses.push(Ipv4Addr::LOCALHOST.into());
         }

@@ -106,6 +106,7 @@ mod operations {
     mod operator_mistakes;
     mod panel;
     mod queues;
+    mod quick_start;
     mod releases;
     mod shipped_files;
     mod supervision;

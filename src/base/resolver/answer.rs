@@ -16,7 +16,7 @@ const TTL_MAX: Duration = Duration::from_hours(1);
 const NEGATIVE_TTL_MAX: Duration = Duration::from_mins(5);
 /// The shortest time that a negative answer is cached. Without an SOA record it has no TTL, and the
 /// query would be repeated for each connection.
-const NEGATIVE_TTL_MIN: Duration = Duration::from_secs(5);
+pub const NEGATIVE_TTL_MIN: Duration = Duration::from_secs(5);
 /// The maximum number of CNAME records that are followed, as in BIND. A longer chain, or a loop,
 /// yields no records.
 const ALIASES_MAX: usize = 16;

@@ -28,6 +28,7 @@ use tokio::sync::Semaphore;
 use crate::config::Limits;
 use crate::telemetry::metrics::METRICS;
 
+pub use answer::NEGATIVE_TTL_MIN;
 use answer::{Answer, ttl};
 use cache::{Cache, Cached, Key, LookupResult};
 use servers::{NameServers, QueryFailure};

@@ -1,6 +1,7 @@
 //! The initial settings, MX names, customer and operator of a trial fleet.
 
 use std::net::{Ipv4Addr, SocketAddr};
+use std::path::Path;
 
 use anyhow::bail;
 use mxfleet_admin::call::Call;
@@ -9,16 +10,19 @@ use mxfleet_admin::customers::{CustomerArgs, CustomerCall, CustomerValues};
 use mxfleet_admin::domains::{DomainArgs, DomainCall, DomainValues};
 use mxfleet_admin::hosts::{HostCall, HostRow};
 use mxfleet_admin::names::{NameCall, NameRow};
+use mxfleet_admin::notifications::{DkimRecordRow, NotificationCall};
 use mxfleet_admin::operators::{LoginLinkRow, NewOperatorRow, OperatorCall};
 use mxfleet_admin::own::Own;
 use mxfleet_admin::protocol::{ApiError, CallOptions, Changed, ErrorKind};
 use mxfleet_admin::settings::SettingsCall;
+use mxfleet_base::resolver::NEGATIVE_TTL_MIN;
 use mxfleet_cluster::NameStatus;
 use mxfleet_service::mx::records::preferences;
 use tokio::time::{Instant, sleep};
 
 use super::fleet_file::NodeEntry;
 use super::{POLL_INTERVAL, START_TIMEOUT, retry};
+use crate::notification::zone_line;
 
 pub(super) const OPERATOR: &str = "dev";
 const DEMO_CUSTOMER: &str = "demo";
@@ -29,7 +33,7 @@ pub(super) const ZONE: &str = "relay.test";
 pub(super) const MX_NAMES: [&str; 3] = ["mx-a.relay.test", "mx-b.relay.test", "mx-c.relay.test"];
 /// The initial settings of a trial fleet. They shorten to seconds what takes hours or days in a
 /// real fleet.
-const SETTINGS: [(&str, &str); 9] = [
+const SETTINGS: [(&str, &str); 10] = [
     ("mx.zone", ZONE),
     ("mx.ttl_during_move", "1s"),
     ("mx.ttl", "2s"),
@@ -39,6 +43,7 @@ const SETTINGS: [(&str, &str); 9] = [
     ("incident.after", "10s"),
     ("delivery.address_notice", "0s"),
     ("service.address", "support@example.net"),
+    ("service.operators", "operators@example.net"),
 ];
 
 /// Returns the MX names that customers are initially assigned in a fleet of this size.
@@ -121,6 +126,22 @@ async fn add_names(admin: &AdminClient, nodes: &[NodeEntry]) -> anyhow::Result<(
             bail!("the MX names do not appear in the simulated DNS; see the file node.log of mx1");
         }
         sleep(POLL_INTERVAL).await;
+    }
+    Ok(())
+}
+
+/// Appends the DKIM record of the fleet to `zone_file`, unless it is there, and waits until the node
+/// has forgotten that it was missing.
+pub(super) async fn publish_dkim_record(
+    admin: &AdminClient,
+    zone_file: &Path,
+) -> anyhow::Result<()> {
+    let call = Call::Notification(NotificationCall::Dkim { replace: false });
+    let rows = retry(|| admin.call_async::<Vec<DkimRecordRow>>(&call)).await?;
+    let zone = std::fs::read_to_string(zone_file)?;
+    if let Some(row) = rows.iter().find(|row| !zone.contains(&row.name)) {
+        std::fs::write(zone_file, format!("{zone}{}\n", zone_line(row)))?;
+        sleep(NEGATIVE_TTL_MIN).await;
     }
     Ok(())
 }

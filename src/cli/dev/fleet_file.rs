@@ -18,6 +18,8 @@ const FIRST_HTTP_PORT: u16 = 8025;
 const FIRST_CONSOLE_PORT: u16 = 8125;
 const FIRST_METRICS_PORT: u16 = 9025;
 const FIRST_CLUSTER_PORT: u16 = 4191;
+/// The file in a node's data folder with its certificate for STARTTLS, and the key.
+const CERTIFICATE_FILE: &str = "smtp.pem";
 
 /// The content of `fleet.json`, which describes a running trial fleet.
 #[derive(Debug, Clone, PartialEq, Serialize)]
@@ -105,6 +107,9 @@ impl NodeEntry {
             let (console, metrics) = (address(FIRST_CONSOLE_PORT)?, address(FIRST_METRICS_PORT)?);
             let cluster = free_udp_address(FIRST_CLUSTER_PORT + id - 1)?;
             let text = render_config(&name, &data, [smtp, http, console, metrics, cluster, dns]);
+            let certified = rcgen::generate_simple_self_signed(["*.relay.test".to_owned()])?;
+            let pem = certified.cert.pem() + &certified.signing_key.serialize_pem();
+            std::fs::write(data.join(CERTIFICATE_FILE), pem)?;
             std::fs::write(&config, text)?;
         }
         let checked = read_config(&config)?;
@@ -154,6 +159,7 @@ fn render_config(
          data_dir = {data:?}\n\n\
          [smtp]\nlisten = [\"{smtp}\"]\n\
          exempt_networks = [\"127.0.0.0/8\"]  # everybody is on this machine\n\n\
+         [[smtp.certificates]]  # self-signed\ncert = {pem:?}\nkey = {pem:?}\n\n\
          [cluster]\nlisten = \"{cluster}\"\n\n\
          [http]\nlisten = \"{http}\"\n\n\
          [console]\nlisten = \"{console}\"\n\n\
@@ -162,6 +168,7 @@ fn render_config(
          [delivery]\nallow_loopback_routes = true  # so is the customer's server\n\
          verify_domains = false  # domains need no records\n\n\
          [log]\ndeliveries = {log:?}\n",
+        pem = data.join(CERTIFICATE_FILE),
         log = data.join("deliveries.log"),
     )
 }

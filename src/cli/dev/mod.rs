@@ -93,6 +93,7 @@ async fn serve(
     wait_until_all_vote(first, entries.len()).await?;
     demo::set_up(first, &entries, smtp, dns.address).await?;
     let admin = AdminClient::new(Some(first.admin.clone()), CallOptions::default())?;
+    demo::publish_dkim_record(&admin, &dns.customers_file).await?;
     if has_traffic {
         traffic::add_records(&dns.customers_file, entries.len())?;
         traffic::add_customers(&admin, smtp, entries.len()).await?;

@@ -45,7 +45,9 @@ pub(super) const VALID_RECIPIENTS: [&str; 5] = ["info", "billing", "jane", "omar
 /// blacklisted soon.
 const UNKNOWN_RECIPIENTS: [&str; 3] = ["unknown-sales", "unknown-john", "unknown-office"];
 const PARTNERS: [&str; 3] = ["orders@supplier.test", "alex@partner.test", "invoices@bank.test"];
-const SPAMMERS: [&str; 2] = ["deals@bulk.test", "winner@lottery.test"];
+/// With more spammers, the trace would take the different rejections of the initial burst for a
+/// flood.
+const SPAMMER: &str = "deals@bulk.test";
 /// One in this many messages is for a recipient that exists.
 const VALID_RECIPIENT_ONE_IN: u64 = 5;
 
@@ -73,7 +75,7 @@ pub(super) fn envelope(chance: u64) -> Envelope {
     let domain = pick(&domains().collect::<Vec<_>>());
     let (from, local) = match is_wanted {
         true => (pick(&PARTNERS), pick(&VALID_RECIPIENTS)),
-        false => (pick(&SPAMMERS), pick(&UNKNOWN_RECIPIENTS)),
+        false => (SPAMMER, pick(&UNKNOWN_RECIPIENTS)),
     };
     Envelope { from, to: format!("{local}@{domain}") }
 }

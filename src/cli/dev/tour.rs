@@ -66,17 +66,22 @@ pub(super) fn cheat_sheet(file: &FleetFile, link: &str, has_traffic: bool) -> St
 }
 
 fn mail_steps(file: &FleetFile, node: &NodeEntry) -> [Step; 2] {
-    let swaks = |local| {
+    // The first host is drained later, and would warn of the failed mail that it keeps.
+    let second = file.nodes.get(1).unwrap_or(node);
+    let swaks = |node: &NodeEntry, local| {
         format!("swaks --server {} --from me@sender.test --to {local}@{DEMO_DOMAIN}", node.smtp)
     };
     let mailbox = format!("grep -rl me@sender.test {}", quote_path(&file.customer_server.mailbox));
     [
-        ("Send a message, and find it in the customer's mailbox", vec![swaks("anybody"), mailbox]),
+        (
+            "Send a message, and find it in the customer's mailbox",
+            vec![swaks(node, "anybody"), mailbox],
+        ),
         (
             "Send messages that the customer's server rejects and defers, and see what happened",
             vec![
-                swaks("unknown-1"),
-                swaks("busy-1"),
+                swaks(second, "unknown-1"),
+                swaks(node, "busy-1"),
                 "mxfleet trace --from me@sender.test".to_owned(),
                 "mxfleet queue summary".to_owned(),
             ],

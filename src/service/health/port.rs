@@ -32,8 +32,11 @@ pub struct ListenAddresses {
 impl ListenAddresses {
     /// Returns the addresses at which senders expect this host: those that its MX names point to,
     /// or else its own addresses on port 25. The list may be empty, as in a pilot or behind a load
-    /// balancer.
+    /// balancer. The senders of a trial know the ports of its listeners.
     pub(crate) fn expected_addresses(&self, host: &Host) -> Vec<SocketAddr> {
+        if host.is_on_loopback() {
+            return self.listeners.clone();
+        }
         let own = || {
             let cluster = host.address.parse::<SocketAddr>().ok().map(|address| address.ip());
             let listeners = self.listeners.iter().filter(|address| address.port() == SMTP_PORT);
@@ -51,6 +54,9 @@ impl ListenAddresses {
     /// balancer's address is excluded: it stops forwarding to a host that is not ready, which would
     /// then never recover.
     pub(super) fn health_check_addresses(&self, host: &Host) -> Vec<SocketAddr> {
+        if host.is_on_loopback() {
+            return Vec::new();
+        }
         let mut addresses = self.expected_addresses(host);
         let is_bound = |ip| self.listeners.iter().any(|listener| listener.ip() == ip);
         addresses

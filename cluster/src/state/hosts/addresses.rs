@@ -7,6 +7,14 @@ use super::{Host, Hosts};
 use crate::state::names::ADDRESSES_MAX;
 use crate::state::{CommandError, HostId, MxName};
 
+impl Host {
+    /// Returns whether the host has only loopback addresses, as in a trial, so that its senders and
+    /// its customers' servers are on its own machine.
+    pub fn is_on_loopback(&self) -> bool {
+        !self.addresses.is_empty() && self.addresses.iter().all(IpAddr::is_loopback)
+    }
+}
+
 impl Hosts {
     /// Returns the host that an MX name points to, if DNS does not have that host's current
     /// addresses yet.

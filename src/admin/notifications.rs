@@ -5,12 +5,13 @@ use std::time::Duration;
 
 use clap::{Args, Subcommand};
 use futures_util::future::join_all;
-use mxfleet_base::authentication::signing::{self, signing_domain};
 use mxfleet_base::smtp::Address;
 use mxfleet_cluster::{
     Command, Customer, CustomerStatus, MigrationCommand, MxChangeNeed, Proof, State, random_id,
 };
 use mxfleet_inbound::policy::contacts::contacts;
+use mxfleet_reports::signing;
+use mxfleet_reports::signing::signing_domain;
 use mxfleet_service::customers::mail::{Draft, MailError, Notification, NotificationKind, example};
 use mxfleet_service::incidents::incident_notification;
 use mxfleet_service::mx::migration_notification;

@@ -1,6 +1,6 @@
 //! What follows a delivery: [`bounce`] notifies the sender of a failure, [`blacklist`] reports
 //! rejected recipients to the fleet, [`trace`] records what happened to each message, and
-//! [`stats`] counts it.
+//! [`stats`] counts it. [`signing`] signs bounces and all other mail that the fleet writes.
 //!
 //! # Example
 //!
@@ -26,5 +26,6 @@
 
 pub mod blacklist;
 pub mod bounce;
+pub mod signing;
 pub mod stats;
 pub mod trace;

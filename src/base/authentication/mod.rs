@@ -17,7 +17,6 @@ mod dns_outage;
 mod evidence;
 pub mod fuzzing;
 mod header;
-pub mod signing;
 mod spf;
 mod tags;
 #[cfg(test)]

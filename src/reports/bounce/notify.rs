@@ -15,7 +15,7 @@
 use std::collections::HashMap;
 use std::sync::Arc;
 
-use mxfleet_base::authentication::{Authenticator, Client, signing};
+use mxfleet_base::authentication::{Authenticator, Client};
 use mxfleet_base::smtp::{
     Address, Authentication, DsnKind, Enhanced, Envelope, Generated, GeneratedKind,
 };
@@ -33,6 +33,7 @@ use super::generated::GeneratedMail;
 use super::local::LocalDomains;
 use super::original::FULL_BYTES_MAX;
 use super::policy::{self, BounceInput, Cause, DsnRestrictions, NoBounce, Rule};
+use crate::signing;
 use crate::trace::{Notification, Trace};
 
 /// Decides which DSNs to send, and stores them in the spool. A node has one notifier.

@@ -6,11 +6,12 @@ use std::pin::pin;
 
 use futures_util::future::join_all;
 use futures_util::{StreamExt as _, stream};
-use mxfleet_base::authentication::{Client, signing};
+use mxfleet_base::authentication::Client;
 use mxfleet_base::smtp::authentication::Finding;
 use mxfleet_base::smtp::{Address, Destination};
 use mxfleet_cluster::{Domain, Proof, Route, State, domain_of, settings};
 use mxfleet_delivery::route::RouteFailure;
+use mxfleet_reports::signing;
 use tokio::time::sleep;
 
 use super::{CHECK_TIMEOUT, Examination, Parts, with_check_timeout};

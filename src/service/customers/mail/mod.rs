@@ -9,7 +9,12 @@ mod template;
 mod tests;
 pub(crate) mod variables;
 
+use mxfleet_base::smtp::{Address, Envelope};
+use mxfleet_base::system::clock::{wall_time, wall_us};
 use mxfleet_cluster::{Cluster, Customer, MigrationMail, State, domain_of, settings};
+use mxfleet_delivery::worker::QueueManager;
+use mxfleet_reports::signing;
+use mxfleet_spool::{Spool, SpoolError};
 
 pub use self::examples::example;
 pub use self::files::Templates;
@@ -17,11 +22,6 @@ pub use self::kind::NotificationKind;
 pub use self::notification::{Notification, wrap_paragraph};
 pub use self::template::TemplateError;
 use self::variables::{KindVariables, Variables};
-use mxfleet_base::authentication::signing;
-use mxfleet_base::smtp::{Address, Envelope};
-use mxfleet_base::system::clock::{wall_time, wall_us};
-use mxfleet_delivery::worker::QueueManager;
-use mxfleet_spool::{Spool, SpoolError};
 
 /// Signs notifications and puts them into this host's queue. Clones use the same queue.
 #[derive(Clone)]

@@ -12,12 +12,11 @@ use data_encoding::{BASE64, HEXLOWER};
 use mail_auth::common::crypto::{RsaKey, Sha256};
 use mail_auth::common::headers::HeaderWriter as _;
 use mail_auth::dkim::DkimSigner;
+use mxfleet_base::smtp::dots::Unstuffer;
+use mxfleet_base::system::clock::wall_time;
 use mxfleet_cluster::{Cluster, Command, DkimKey, ProposeError, State, VaultError, domain_of};
 use ring::digest::{SHA256, digest};
 use rustls::pki_types::PrivateKeyDer;
-
-use crate::smtp::dots::Unstuffer;
-use crate::system::clock::wall_time;
 
 /// The header fields that are signed. Listing a field twice keeps anybody from adding a second
 /// instance of it (RFC 6376 section 8.15).

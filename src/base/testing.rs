@@ -5,10 +5,7 @@ use std::io::{self, Write};
 use std::sync::Arc;
 use std::time::Duration;
 
-use mxfleet_cluster::duration::MINUTE;
-use mxfleet_cluster::{
-    CLUSTER_VERSION, Cluster, ClusterCommand, Command, NewHost, Request, random_id,
-};
+use mxfleet_cluster::{CLUSTER_VERSION, NewHost};
 use parking_lot::Mutex;
 use rcgen::{CertificateParams, KeyPair};
 use rustls::ServerConfig;
@@ -16,7 +13,6 @@ use rustls::pki_types::{CertificateDer, PrivateKeyDer};
 use tokio_rustls::TlsAcceptor;
 
 use crate::smtp::{Address, Envelope, Origin, Recipient};
-use crate::system::clock::wall_time;
 
 /// A PEM file with a root certificate that has signed nothing. Tests trust it instead of the
 /// machine's certificates, which may be missing.
@@ -47,22 +43,6 @@ pub fn new_host(n: u8) -> NewHost {
         version: "0.1.0".to_owned(),
         key: [n; 32],
         protocol_version: CLUSTER_VERSION,
-    }
-}
-
-/// Bootstraps a fleet with this host as host 1, adds host 2, and then applies the commands in
-/// `left`, by which host 2 leaves.
-pub async fn bootstrap_two_hosts(cluster: &Cluster, left: &[Command]) {
-    let (hash, expires_at) = ([7; 32], wall_time() + MINUTE);
-    let name = "mx2".to_owned();
-    let found = [
-        Command::Cluster(ClusterCommand::Bootstrap { host: new_host(1), seed: 1 }),
-        Command::Cluster(ClusterCommand::IssueToken { hash, name, expires_at }),
-        Command::Cluster(ClusterCommand::Join { token: hash, host: new_host(2) }),
-    ];
-    for command in found.iter().chain(left) {
-        let request = Request::new(random_id(), "test", wall_time(), command.clone());
-        cluster.propose(request).await.unwrap().unwrap();
     }
 }
 

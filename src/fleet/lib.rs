@@ -32,6 +32,7 @@ pub mod known_networks;
 pub mod outbound;
 pub mod peers;
 pub mod quorum;
+pub mod raft_metrics;
 pub mod stats;
 #[cfg(any(test, feature = "testing"))]
 pub mod testing;
@@ -43,7 +44,6 @@ use std::sync::Arc;
 use mxfleet_base::config::Config;
 use mxfleet_base::resolver::Dns;
 use mxfleet_base::system::clock;
-use mxfleet_base::telemetry;
 use mxfleet_cluster::{
     CLUSTER_VERSION, Cluster, ClusterConfig, HostId, JoinError, OnFailure, Resolver, StartError,
 };
@@ -87,7 +87,7 @@ pub fn config(config: &Config) -> ClusterConfig {
         version: env!("CARGO_PKG_VERSION").to_owned(),
         protocol_version: CLUSTER_VERSION,
         clock: Arc::new(clock::wall_time),
-        observer: Arc::new(telemetry::cluster::observe),
+        observer: Arc::new(raft_metrics::observe),
         segmentation_offload: config.cluster.segmentation_offload,
         on_failure: if config.cluster.skip_failed_commands {
             OnFailure::Skip

@@ -34,6 +34,22 @@ pub fn limits() -> Limits {
     Limits { dns_timeout: Duration::from_millis(300), disk_reserve_bytes: 0, ..Limits::default() }
 }
 
+/// Bootstraps a fleet with this host as host 1, adds host 2, and then applies the commands in
+/// `left`, by which host 2 leaves.
+pub async fn bootstrap_two_hosts(cluster: &Cluster, left: &[Command]) {
+    let (hash, expires_at) = ([7; 32], wall_time() + MINUTE);
+    let name = "mx2".to_owned();
+    let found = [
+        Command::Cluster(ClusterCommand::Bootstrap { host: new_host(1), seed: 1 }),
+        Command::Cluster(ClusterCommand::IssueToken { hash, name, expires_at }),
+        Command::Cluster(ClusterCommand::Join { token: hash, host: new_host(2) }),
+    ];
+    for command in found.iter().chain(left) {
+        let request = Request::new(random_id(), "test", wall_time(), command.clone());
+        cluster.propose(request).await.unwrap().unwrap();
+    }
+}
+
 /// Host 1 with a running queue. No name server answers it.
 pub struct World {
     pub dir: tempfile::TempDir,
@@ -116,3 +132,6 @@ impl World {
         self.lines.text()
     }
 }
+use mxfleet_base::testing::new_host;
+use mxfleet_cluster::duration::MINUTE;
+use mxfleet_cluster::{ClusterCommand, Command, Request, random_id};

@@ -12,7 +12,7 @@ use futures_util::future::BoxFuture;
 use ipnet::IpNet;
 use mxfleet_base::config::Limits;
 use mxfleet_base::system::clock::wall_time;
-use mxfleet_base::telemetry::{self, metrics::METRICS};
+use mxfleet_base::telemetry::metrics::METRICS;
 use mxfleet_cluster::{CLUSTER_VERSION, Cluster, Difference, Gauges, Host, HostState, UnixTime};
 use mxfleet_delivery::worker::QueueManager;
 use mxfleet_inbound::connection::TlsIdentity;
@@ -64,7 +64,7 @@ pub fn serve(
     stop: CancellationToken,
 ) -> BoxFuture<'static, ()> {
     Box::pin(async move {
-        telemetry::cluster::create_series();
+        mxfleet_fleet::raft_metrics::create_series();
         let health = sources.health.clone().router();
         let scrapes = Arc::new(Scrapes { sources, one: Mutex::default() });
         let router = Router::new().route("/metrics", get(answer)).with_state(scrapes).merge(health);

@@ -4,7 +4,7 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use mxfleet_base::system::clock::wall_time;
-use mxfleet_base::testing::{bootstrap_two_hosts, envelope};
+use mxfleet_base::testing::envelope;
 use mxfleet_cluster::{Command, HostCommand, HostId, PeerHandler as _, Request};
 use mxfleet_spool::sim_fs::{EIO, SimFs};
 use mxfleet_spool::{MessageRecord, Outcome, Ownership, RecipientState};
@@ -14,7 +14,7 @@ use super::messages::{Assurance, Call, Copied, Ends, Merged, Refusals, RowReply}
 use super::peer::Lane;
 use super::texts::SentMessage;
 use super::*;
-use crate::testing::World;
+use crate::testing::{World, bootstrap_two_hosts};
 
 const TEXT: &[u8] = b"Subject: x\r\n\r\nhello\r\n";
 

@@ -136,9 +136,8 @@ fn is_count_outdated(state: &HostState, messages: u64) -> bool {
 
 #[cfg(test)]
 mod tests {
-    use mxfleet_base::testing::bootstrap_two_hosts;
     use mxfleet_cluster::ClusterCommand;
-    use mxfleet_fleet::testing::World;
+    use mxfleet_fleet::testing::{World, bootstrap_two_hosts};
     use mxfleet_reports::blacklist::rejection;
     use mxfleet_reports::stats::Stats;
     use mxfleet_spool::EntryId;

@@ -2,10 +2,9 @@
 
 use std::sync::LazyLock;
 
+use mxfleet_base::telemetry::metrics::METRICS;
 use mxfleet_cluster::{Event, ProposalResult};
 use prometheus::IntCounter;
-
-use super::metrics::METRICS;
 
 /// Updates the Raft metrics for one event of the cluster.
 pub fn observe(event: Event) {

@@ -5,8 +5,6 @@ use std::cell::Cell;
 
 use tokio::time::Instant;
 
-use super::clock::{micros, wall_us as real_wall_us};
-
 /// How far ahead of the real time a simulation begins. Blocking threads still see the real time, and
 /// the queue clock would follow it if it were the later one.
 const LEAD_US: u64 = 3_600_000_000;
@@ -16,13 +14,14 @@ thread_local! {
     static START: Cell<Option<(u64, Instant)>> = const { Cell::new(None) };
 }
 
-/// Begin the simulation on this thread. tokio's clock must be paused.
-pub fn start() {
+/// Begins the simulation on this thread, at the real time `real_us`. tokio's clock must be paused.
+pub fn start(real_us: u64) {
     // At a whole second, because the spool rounds the times of retries.
-    START.set(Some((real_wall_us() / 1_000_000 * 1_000_000 + LEAD_US, Instant::now())));
+    START.set(Some((real_us / 1_000_000 * 1_000_000 + LEAD_US, Instant::now())));
 }
 
 /// Microseconds since 1970; `None` if this thread has real time.
 pub fn wall_us() -> Option<u64> {
-    START.get().map(|(wall_us, start)| wall_us + micros(start.elapsed()))
+    let (wall_us, start) = START.get()?;
+    Some(wall_us + u64::try_from(start.elapsed().as_micros()).ok()?)
 }

@@ -364,7 +364,7 @@ fn build_callout(
 ) -> Callout {
     let queue = queue.clone();
     Callout::new(callout::Parts {
-        cluster: cluster.clone(),
+        view: Arc::new(cluster.clone()),
         router,
         client,
         observations: blacklist.observations(),

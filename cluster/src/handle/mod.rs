@@ -13,6 +13,7 @@ mod secrets;
 pub(crate) mod status;
 pub(crate) mod token;
 pub(crate) mod upgrade;
+mod view;
 
 use std::io;
 use std::net::SocketAddr;

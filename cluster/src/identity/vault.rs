@@ -9,21 +9,12 @@ use ring::rand::{SecureRandom as _, SystemRandom};
 use rustls::pki_types::PrivateKeyDer;
 use rustls::pki_types::pem::PemObject as _;
 
+use crate::state::VaultError;
+
 /// The label for key derivation, which separates this key from keys derived for other purposes.
 const PURPOSE: &[u8] = b"mxfleet vault 1";
 
 pub(crate) type VaultKey = [u8; 32];
-
-/// Why a secret cannot be encrypted or decrypted.
-#[derive(Debug, Clone, Copy, PartialEq, Eq, thiserror::Error)]
-pub enum VaultError {
-    /// This node has not received the fleet's key for secrets yet.
-    #[error("this node does not have the fleet's key for secrets yet; try again")]
-    NoKey,
-    /// The secret is damaged, or was sealed for another purpose or fleet.
-    #[error("the secret cannot be decrypted: it is damaged, or belongs to another fleet")]
-    Damaged,
-}
 
 /// Derives the encryption key for secrets from the CA's private key.
 pub(crate) fn derive(authority_key_pem: &str) -> Option<VaultKey> {

@@ -49,6 +49,7 @@ mod tests;
 mod text;
 mod time;
 mod trace_log;
+mod view;
 
 use crate::clocks::{StateTime, UnixTime};
 pub use crate::since::CLUSTER_VERSION;
@@ -109,7 +110,7 @@ pub use recipients::{
 };
 pub use return_paths::{ReturnKey, ReturnPathCommand, ReturnPaths};
 pub use route::{Route, RouteError, Server, TlsPolicy};
-pub use secrets::SealedSecret;
+pub use secrets::{SealedSecret, VaultError};
 pub use senders::{PatternError, RuleTable, SenderCommand, SenderRule, Senders, sender_pattern};
 use settings::ConfiguredFilters;
 pub use settings::{SettingCommand, Settings};
@@ -117,6 +118,7 @@ pub use size::{Size, parse_size};
 pub use sources::{SourceCommand, SourceRow, Sources};
 pub use text::{abbreviated_list, domain_of, is_host_name, shorten_reply};
 pub use trace_log::{Tenure, TraceLogCommand, TraceLogView};
+pub use view::StateView;
 
 /// The number that identifies a host in the tables, in Raft, and in queue IDs, which have 16 bits
 /// for it. An ID is never reused.

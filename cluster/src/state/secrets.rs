@@ -4,13 +4,24 @@ use std::sync::Arc;
 
 use super::{DkimKey, ReturnKey, State};
 
-/// A secret that [`crate::Cluster::seal`] encrypted.
+/// A secret that `Cluster::seal` encrypted.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct SealedSecret {
     /// The context that the ciphertext is bound to, which is needed to decrypt it.
     pub about: Vec<u8>,
     /// The encrypted secret.
     pub sealed: Vec<u8>,
+}
+
+/// Why a secret cannot be encrypted or decrypted.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, thiserror::Error)]
+pub enum VaultError {
+    /// This node has not received the fleet's key for secrets yet.
+    #[error("this node does not have the fleet's key for secrets yet; try again")]
+    NoKey,
+    /// The secret is damaged, or was sealed for another purpose or fleet.
+    #[error("the secret cannot be decrypted: it is damaged, or belongs to another fleet")]
+    Damaged,
 }
 
 impl State {

@@ -26,8 +26,13 @@ use std::collections::BTreeSet;
 use std::net::IpAddr;
 use std::sync::Arc;
 
+use arrival::must_check;
+use dns_outage::DnsOutageDetector;
+pub use evidence::Evidence;
+use evidence::ParsedHeader;
 use futures_util::future::join_all;
-use mxfleet_cluster::{Cluster, State, settings};
+use mxfleet_cluster::{State, StateView, settings};
+use spf::SpfQuery;
 use tokio::sync::Semaphore;
 use tokio::time::{Instant, timeout, timeout_at};
 
@@ -36,12 +41,6 @@ use crate::resolver::Dns;
 use crate::smtp::authentication::{Checked, Dmarc, DmarcPolicy, Finding};
 use crate::smtp::{Address, Authentication, Recipient, ReversePath};
 use crate::telemetry::metrics::METRICS;
-
-use arrival::must_check;
-use dns_outage::DnsOutageDetector;
-pub use evidence::Evidence;
-use evidence::ParsedHeader;
-use spf::SpfQuery;
 
 /// The SMTP client that sent the message that is being authenticated.
 #[derive(Debug, Clone, Copy)]
@@ -56,7 +55,7 @@ pub struct Client<'a> {
 #[derive(Clone)]
 pub struct Authenticator {
     silence: DnsOutageDetector,
-    cluster: Cluster,
+    view: Arc<dyn StateView>,
     hostname: Arc<str>,
     limits: Arc<Limits>,
     /// The permits for parallel DNS lookups. A message needs one for each lookup beyond two at a
@@ -67,10 +66,10 @@ pub struct Authenticator {
 impl Authenticator {
     /// Creates an authenticator, which identifies itself as `hostname` if the fleet has no
     /// authserv-id.
-    pub fn new(cluster: Cluster, dns: Dns, hostname: &str, limits: Arc<Limits>) -> Self {
+    pub fn new(view: impl StateView, dns: Dns, hostname: &str, limits: Arc<Limits>) -> Self {
         let spare_lookups = Arc::new(Semaphore::new(limits.authentication_parallel_lookups_max));
         let silence = DnsOutageDetector::new(dns);
-        Self { silence, cluster, hostname: hostname.into(), limits, spare_lookups }
+        Self { silence, view: Arc::new(view), hostname: hostname.into(), limits, spare_lookups }
     }
 
     /// Starts checking an arriving message. Returns `None` if the check can wait until a delivery
@@ -80,15 +79,15 @@ impl Authenticator {
         sender: &ReversePath,
         recipients: &[Recipient],
     ) -> Option<Evidence> {
-        let view = self.cluster.view();
-        let checks_all = view.filters().authentication && is_for_customer(&view, recipients);
+        let state = self.view.state();
+        let checks_all = state.filters().authentication && is_for_customer(&state, recipients);
         let Some(sender) = sender else {
             return checks_all.then(|| self.evidence_of(""));
         };
-        let is_customer = view.row_of(sender.domain()).is_some();
-        let non_customers = view.settings().get(settings::bounce::NON_CUSTOMER);
-        let reports_later = view.domains().any_uses_verp()
-            && recipients.iter().any(|to| view.domains().uses_verp(to.domain_or_wildcard()));
+        let is_customer = state.row_of(sender.domain()).is_some();
+        let non_customers = state.settings().get(settings::bounce::NON_CUSTOMER);
+        let reports_later = state.domains().any_uses_verp()
+            && recipients.iter().any(|to| state.domains().uses_verp(to.domain_or_wildcard()));
         let needed =
             checks_all || must_check(is_customer, non_customers, reports_later, recipients);
         needed.then(|| self.evidence(sender))
@@ -98,11 +97,11 @@ impl Authenticator {
     /// `Authentication-Results` field, the first one that the customer's server finds would be the
     /// sender's.
     pub fn unchecked_result(&self, recipients: &[Recipient]) -> Option<Authentication> {
-        is_for_customer(&self.cluster.view(), recipients).then(|| self.no_results())
+        is_for_customer(&self.view.state(), recipients).then(|| self.no_results())
     }
 
     fn no_results(&self) -> Authentication {
-        let by = self.cluster.view().authserv_id().unwrap_or(&self.hostname).to_owned();
+        let by = self.view.state().authserv_id().unwrap_or(&self.hostname).to_owned();
         let (spf, dkim, dmarc) = (Finding::None, Vec::new(), None);
         Authentication { by, checked: Checked::Nothing, spf, dkim, dmarc }
     }
@@ -159,7 +158,7 @@ impl Authenticator {
         let keys = header.signed.look_up_keys(&dns, until, &self.spare_lookups);
         let policy = async {
             if let Some(author) = &header.author
-                && self.cluster.view().filters().authentication
+                && self.view.state().filters().authentication
                 && let Ok(_socket) = self.spare_lookups.try_acquire()
             {
                 records.look_up(&dns, author, until).await;
@@ -191,7 +190,7 @@ impl Authenticator {
         dkim.iter().for_each(|signature| count("dkim", signature.result));
         let identity = dmarc::SpfDkimResults { sender: &domain, spf, dkim: &dkim };
         let dmarc = match author {
-            _ if !self.cluster.view().filters().authentication => None,
+            _ if !self.view.state().filters().authentication => None,
             Some(author) => Some(self.dmarc(&dns, &author, identity, records).await),
             None => Some(self.dmarc_without_author(&dns, candidates, identity).await),
         };
@@ -286,8 +285,8 @@ fn spf_domain(client: Client<'_>, sender: Option<&Address>) -> String {
 
 /// Returns whether any recipient belongs to a customer. Only customers' servers read our
 /// authentication results.
-fn is_for_customer(view: &State, recipients: &[Recipient]) -> bool {
-    recipients.iter().any(|to| view.domains().get(to.domain_or_wildcard()).is_some())
+fn is_for_customer(state: &State, recipients: &[Recipient]) -> bool {
+    recipients.iter().any(|to| state.domains().get(to.domain_or_wildcard()).is_some())
 }
 
 fn count(method: &str, finding: Finding) {

@@ -33,7 +33,7 @@ struct World {
 
 impl World {
     async fn with(zones: Vec<(String, Zone)>, limits: Limits) -> Self {
-        let cluster = Cluster::detached();
+        let mut state = State::default();
         let (id, name) = ("acme".to_owned(), "acme.test".to_owned());
         let (contacts, status) = (Vec::new(), CustomerStatus::Active);
         let customer = Customer { id: id.clone(), name: String::new(), contacts, status };
@@ -43,13 +43,13 @@ impl World {
             Command::Domain(DomainCommand::Add(domain)),
         ];
         for (id, command) in (1..).zip(commands) {
-            let request = Request::new(id, "test", UnixTime::from_ms(1), command);
-            cluster.propose(request).await.unwrap().unwrap();
+            let request = Request::new(id.into(), "test", UnixTime::from_ms(1), command);
+            state.apply(id, &request).unwrap();
         }
         let (server, asked) = serve(zones.into_iter().collect::<HashMap<_, _>>()).await;
         let dns = Dns::new(&[server], &limits);
         let limits = Arc::new(limits);
-        let authenticator = Authenticator::new(cluster, dns, "mx1.relay.test", limits);
+        let authenticator = Authenticator::new(state, dns, "mx1.relay.test", limits);
         Self { authenticator, asked }
     }
 
@@ -355,8 +355,7 @@ async fn no_lookup_of_a_message_waits_for_the_answer_to_another() {
     let limits = Limits { authentication_timeout: never, dns_timeout: never, ..Limits::default() };
     let silent = tokio::net::UdpSocket::bind("127.0.0.1:0").await.unwrap();
     let dns = Dns::new(&[silent.local_addr().unwrap()], &limits);
-    let authenticator =
-        Authenticator::new(Cluster::detached(), dns, "mx1.relay.test", limits.into());
+    let authenticator = Authenticator::new(State::default(), dns, "mx1.relay.test", limits.into());
     let (sender, client) =
         (address("a@acme.test"), Client { ip: [192, 0, 2, 9].into(), helo: "client.test" });
     let mut evidence = authenticator.evidence(&sender);

@@ -16,7 +16,7 @@ use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 use mxfleet_cluster::duration::days;
-use mxfleet_cluster::{AgreedTime, Cluster, UnixTime};
+use mxfleet_cluster::{AgreedTime, StateView, UnixTime};
 use parking_lot::{Mutex, MutexGuard};
 use serde::{Deserialize, Serialize};
 
@@ -115,27 +115,27 @@ impl Timeline {
 pub struct QueueClock {
     path: PathBuf,
     /// The source of the fleet's time, which replaces a wrong wall clock.
-    cluster: Cluster,
+    view: Arc<dyn StateView>,
     state: Mutex<(Timeline, Instant)>,
 }
 
 impl QueueClock {
     /// Restores the clock from the file at `path`, if that is readable. The clock starts no earlier
     /// than `newest`, the time in the newest queue ID.
-    pub fn open(path: &Path, newest: QueueTime, cluster: Cluster) -> Arc<Self> {
+    pub fn open(path: &Path, newest: QueueTime, view: impl StateView) -> Arc<Self> {
         let saved = std::fs::read(path).ok();
         let saved = saved.and_then(|json| serde_json::from_slice::<Timeline>(&json).ok());
         let mut timeline = saved.unwrap_or_default();
         timeline.now_us = timeline.now_us.max(newest.us);
-        timeline.advance(Duration::ZERO, corrected_us(&cluster));
+        timeline.advance(Duration::ZERO, corrected_us(&view));
         let state = Mutex::new((timeline, clock::now()));
-        Arc::new(Self { path: path.to_owned(), cluster, state })
+        Arc::new(Self { path: path.to_owned(), view: Arc::new(view), state })
     }
 
     /// Converts a queue time to wall-clock time, in microseconds since 1970, UTC. Different queue
     /// times give different results.
     pub fn date_us(&self, time: QueueTime) -> u64 {
-        let lead = self.lock_and_advance().0.offset_from_wall_clock(corrected_us(&self.cluster));
+        let lead = self.lock_and_advance().0.offset_from_wall_clock(corrected_us(&*self.view));
         time.us.saturating_sub(micros(lead))
     }
 
@@ -190,7 +190,7 @@ impl QueueClock {
         let mut state = self.state.lock();
         let now = clock::now();
         let elapsed = now.saturating_duration_since(state.1);
-        state.0.advance(elapsed, corrected_us(&self.cluster));
+        state.0.advance(elapsed, corrected_us(&*self.view));
         state.1 = now;
         state
     }
@@ -198,10 +198,10 @@ impl QueueClock {
 
 /// Returns the wall-clock time, corrected if other hosts agree that it is wrong. A jump of the
 /// queue clock to a wrong time could not be undone.
-fn corrected_us(cluster: &Cluster) -> u64 {
+fn corrected_us(view: &dyn StateView) -> u64 {
     let wall_us = wall_us();
     let wall = UnixTime::from_us(wall_us);
-    Some(cluster.corrected_time(wall)).filter(|time| *time != wall).map_or(wall_us, UnixTime::us)
+    Some(view.corrected_time(wall)).filter(|time| *time != wall).map_or(wall_us, UnixTime::us)
 }
 
 #[cfg(test)]
@@ -289,9 +289,9 @@ mod tests {
         let dir = tempfile::tempdir().unwrap();
         let path = dir.path().join("queue-clock");
         let ahead = at(wall_us() + micros(365 * DAY));
-        let clock = QueueClock::open(&path, ahead, Cluster::detached());
+        let clock = QueueClock::open(&path, ahead, mxfleet_cluster::State::default());
         clock.save().unwrap();
-        let clock = QueueClock::open(&path, at(0), Cluster::detached());
+        let clock = QueueClock::open(&path, at(0), mxfleet_cluster::State::default());
         assert!(clock.now() >= ahead);
         assert!(clock.timeline().age(ahead) < 10 * SECOND);
     }

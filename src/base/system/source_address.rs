@@ -8,7 +8,7 @@
 use std::io;
 use std::net::{IpAddr, Ipv4Addr, Ipv6Addr, SocketAddr, UdpSocket};
 
-use mxfleet_cluster::Cluster;
+use mxfleet_cluster::StateView;
 use nix::ifaddrs::getifaddrs;
 use nix::sys::socket::{SockaddrStorage, setsockopt, sockopt};
 use tokio::net::{TcpSocket, TcpStream};
@@ -23,9 +23,9 @@ enum Scope {
 
 /// Returns the configured source address for a connection to `to`, or `None` to let the kernel
 /// choose.
-pub fn source_for(cluster: &Cluster, to: SocketAddr) -> Option<IpAddr> {
-    let view = cluster.view();
-    let configured = view.hosts().get(cluster.node_id()?)?.outbound.configured();
+pub fn source_for(view: &dyn StateView, to: SocketAddr) -> Option<IpAddr> {
+    let state = view.state();
+    let configured = state.hosts().get(view.node_id()?)?.outbound.configured();
     let fits = |from: &IpAddr| {
         from.is_ipv4() == to.is_ipv4()
             && scope(*from) == scope(to.ip())

@@ -253,7 +253,7 @@ impl Client {
             if let Some(machine) = mxfleet_cluster::simulation::machine() {
                 return machine.connect(address).await.map(Socket::Simulated);
             }
-            let from = self.sources.as_ref().and_then(|sources| source_for(&sources.0, address));
+            let from = self.sources.as_ref().and_then(|sources| source_for(&*sources.0, address));
             let stream = connect(from, address).await?;
             // Nagle's algorithm is turned off, because batches of commands and texts are written as
             // a whole.

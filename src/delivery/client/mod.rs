@@ -39,7 +39,7 @@ use mxfleet_base::smtp::Envelope;
 use mxfleet_base::store::Store;
 use mxfleet_base::system::clock;
 use mxfleet_base::telemetry::metrics::METRICS;
-use mxfleet_cluster::{Cluster, SmtpOptions, TlsPolicy};
+use mxfleet_cluster::{SmtpOptions, StateView, TlsPolicy};
 use rustls::client::ResolvesClientCert;
 
 use crate::health::{ServerHealth, ServerName, Workarounds};
@@ -134,7 +134,7 @@ pub trait LoopDetector: std::fmt::Debug + Send + Sync {
 
 /// Looks up the source address for outgoing connections in the replicated state.
 #[derive(Clone)]
-struct SourceAddresses(Cluster);
+struct SourceAddresses(Arc<dyn StateView>);
 
 impl std::fmt::Debug for SourceAddresses {
     fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
@@ -211,8 +211,8 @@ impl Client {
 
     /// Makes the client connect from the outbound addresses that this host has in the fleet.
     #[must_use]
-    pub fn with_source_addresses(self, cluster: Cluster) -> Self {
-        Self { sources: Some(SourceAddresses(cluster)), ..self }
+    pub fn with_source_addresses(self, view: impl StateView) -> Self {
+        Self { sources: Some(SourceAddresses(Arc::new(view))), ..self }
     }
 
     /// Sets the credentials for the smarthost. They are used only with the server that `login`

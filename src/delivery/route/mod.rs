@@ -25,23 +25,22 @@ use std::net::{IpAddr, SocketAddr};
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
+pub use change::RouteInUse;
+pub(crate) use change::{affects_deliveries, has_same_smarthost, is_unchanged};
 use futures_util::future::BoxFuture;
+pub use identity::{FleetIdentity, HostIdentity, interface_addresses};
+pub use loop_addresses::LoopAddresses;
 use mxfleet_base::config::Limits;
 use mxfleet_base::resolver::{Dns, LookupError};
 use mxfleet_base::smtp::{Cause, Destination, Enhanced, Failure, Stage};
 use mxfleet_base::system::random::random_u64;
-use mxfleet_cluster::{Cluster, Domain, Route, Server, SmtpOptions, State, TlsPolicy, settings};
-use tokio::task::JoinSet;
-
-use crate::client::{Hop, LoopDetector};
-
-pub use change::RouteInUse;
-pub(crate) use change::{affects_deliveries, has_same_smarthost, is_unchanged};
-pub use identity::{FleetIdentity, HostIdentity, interface_addresses};
-pub use loop_addresses::LoopAddresses;
+use mxfleet_cluster::{Domain, Route, Server, SmtpOptions, State, StateView, TlsPolicy, settings};
 pub use ownership::Ownership;
 use plan::{Exchanger, Located, PlanBounds, Target};
 pub use recipient::resolve;
+use tokio::task::JoinSet;
+
+use crate::client::{Hop, LoopDetector};
 
 /// An address that loops back must stay excluded until the route is looked up again.
 const ALIAS_LIFETIME_MIN: Duration = Duration::from_secs(1);
@@ -175,7 +174,7 @@ enum Lookup {
 /// Finds the servers of a domain.
 #[derive(Clone)]
 pub struct Router {
-    cluster: Cluster,
+    view: Arc<dyn StateView>,
     dns: Dns,
     own: Arc<HostIdentity>,
     mx_port: u16,
@@ -190,7 +189,7 @@ pub struct Router {
 impl Router {
     /// Creates a router. `mx_port` is the port of MX hosts: 25, except in tests.
     pub fn new(
-        cluster: Cluster,
+        view: impl StateView,
         dns: Dns,
         own: HostIdentity,
         mx_port: u16,
@@ -203,7 +202,16 @@ impl Router {
         let (has_route, alias_lifetime) =
             (identity::has_route, limits.probe_pause_max.max(ALIAS_LIFETIME_MIN));
         let own = Arc::new(own);
-        Self { cluster, dns, own, mx_port, bounds, alias_lifetime, has_route, verifies: true }
+        Self {
+            view: Arc::new(view),
+            dns,
+            own,
+            mx_port,
+            bounds,
+            alias_lifetime,
+            has_route,
+            verifies: true,
+        }
     }
 
     /// Makes the router assume that this machine has a network route to every address.
@@ -220,14 +228,14 @@ impl Router {
     /// Fails if the domain has left its customer, if DNS fails or yields no usable address, or if
     /// the route loops. Only `NullMx` and `NoSubdomain` are permanent.
     pub async fn hops(&self, destination: &Destination) -> Result<Vec<Hop>, RouteFailure> {
-        let view = self.cluster.view();
+        let state = self.view.state();
         let domain = destination.mx_domain();
         if let Some(name) = destination.relayed_domain() {
-            let row = destination.row(&view).ok_or_else(|| match view.row_of(name) {
+            let row = destination.row(&state).ok_or_else(|| match state.row_of(name) {
                 Some(_) => RouteFailure::EarlierOwner(name.into()),
                 None => RouteFailure::NotServed(name.into()),
             })?;
-            return match (self.by_route(row, domain, true, &view).await, destination) {
+            return match (self.by_route(row, domain, true, &state).await, destination) {
                 (Err(RouteFailure::NoAddress(host)), Destination::Subdomain(..))
                     if host == domain && row.route == Route::Mx =>
                 {
@@ -236,17 +244,17 @@ impl Router {
                 (hops, _) => hops,
             };
         }
-        let Some(row) = view.row_of(domain) else { return self.by_dns(domain, &view).await };
+        let Some(row) = state.row_of(domain) else { return self.by_dns(domain, &state).await };
         match self.ownership_of(row, domain).await {
             Ok(Ownership::Mx | Ownership::Txt | Ownership::Assumed) => {
                 if destination.owner().is_some() && !row.takes_mail_of(destination.owner()) {
                     return Err(RouteFailure::EarlierOwner(domain.into()));
                 }
-                self.by_route(row, domain, false, &view).await
+                self.by_route(row, domain, false, &state).await
             }
-            Ok(Ownership::Unverified) => self.by_dns(domain, &view).await,
+            Ok(Ownership::Unverified) => self.by_dns(domain, &state).await,
             // Ownership is unknown, but a domain's MX hosts may always get its mail.
-            Err(unknown) => self.by_dns(domain, &view).await.map_err(|_| unknown),
+            Err(unknown) => self.by_dns(domain, &state).await.map_err(|_| unknown),
         }
     }
 
@@ -315,31 +323,31 @@ impl Router {
     ///
     /// Fails if no customer has the domain, or its MX lookup fails or finds a null MX or a loop.
     pub async fn servers(&self, domain: &str) -> Result<Vec<ResolvedServer>, RouteFailure> {
-        let view = self.cluster.view();
-        let row = view.row_of(domain).ok_or_else(|| RouteFailure::NotServed(domain.to_owned()))?;
-        let mut located = match self.source(row, domain, &view) {
+        let state = self.view.state();
+        let row = state.row_of(domain).ok_or_else(|| RouteFailure::NotServed(domain.to_owned()))?;
+        let mut located = match self.source(row, domain, &state) {
             Source::Fixed(servers) => {
                 let mut exchangers: Vec<Exchanger> = servers.iter().map(exchanger).collect();
                 exchangers.sort_by_key(|exchanger| exchanger.preference);
                 self.locate(exchangers, Lookup::Configured).await
             }
-            Source::Mx(name, port) => self.located_by_mx(name, port, self.us(&view)).await?,
+            Source::Mx(name, port) => self.located_by_mx(name, port, self.us(&state)).await?,
         };
         located.truncate(self.bounds.targets_max);
-        Ok(located.into_iter().map(|located| self.server_at(located, self.us(&view))).collect())
+        Ok(located.into_iter().map(|located| self.server_at(located, self.us(&state))).collect())
     }
 
     /// Returns whether `ip` is an address of a server that receives the mail of a customer's
     /// domain; `false` if the lookup fails.
     pub async fn is_server_of(&self, domain: &str, ip: IpAddr) -> bool {
-        let view = self.cluster.view();
-        let located = match view.row_of(domain).map(|row| self.source(row, domain, &view)) {
+        let state = self.view.state();
+        let located = match state.row_of(domain).map(|row| self.source(row, domain, &state)) {
             None => return false,
             Some(Source::Fixed(servers)) => {
                 self.locate(servers.iter().map(exchanger).collect(), Lookup::Configured).await
             }
             Some(Source::Mx(name, port)) => {
-                self.located_by_mx(name, port, self.us(&view)).await.unwrap_or_default()
+                self.located_by_mx(name, port, self.us(&state)).await.unwrap_or_default()
             }
         };
         let mut addresses = located.iter().filter_map(|at| at.addresses.as_ref().ok()).flatten();
@@ -348,8 +356,8 @@ impl Router {
 
     /// Returns whether an MX host with this name and these addresses is a host of the fleet.
     pub fn is_fleet(&self, name: &str, addresses: &[IpAddr]) -> bool {
-        let view = self.cluster.view();
-        let us = self.us(&view);
+        let state = self.view.state();
+        let us = self.us(&state);
         let is_reached = |ip: &IpAddr| us.is_reached_by(SocketAddr::new(*ip, self.mx_port));
         us.is_named(name) || addresses.iter().any(is_reached)
     }
@@ -450,7 +458,7 @@ impl Router {
             Some(addresses) => addresses,
             None => {
                 let found = self.dns.addresses(&of.host).await?;
-                plan::filter_allowed(of, found, self.us(&self.cluster.view()))?
+                plan::filter_allowed(of, found, self.us(&self.view.state()))?
             }
         };
         let had_any = !addresses.is_empty();
@@ -466,7 +474,7 @@ impl Router {
 /// that are not preferred to that address get no mail either (RFC 5321 section 5.1).
 impl LoopDetector for Router {
     fn detect(&self, address: SocketAddr, greeting: &str) -> bool {
-        let is_ours = self.us(&self.cluster.view()).is_own_greeting(greeting, address.port());
+        let is_ours = self.us(&self.view.state()).is_own_greeting(greeting, address.port());
         if is_ours {
             tracing::debug!(%address, greeting, "this address leads back to the fleet");
             self.own.aliases.insert(address, Instant::now() + self.alias_lifetime);

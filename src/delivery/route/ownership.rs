@@ -53,8 +53,8 @@ impl Router {
         if !self.verifies {
             return Ok(Ownership::Assumed);
         }
-        let view = self.cluster.view();
-        let by_mx = self.ownership_by_mx(domain, name, &view).await;
+        let state = self.view.state();
+        let by_mx = self.ownership_by_mx(domain, name, &state).await;
         if by_mx == Ok(Ownership::Mx) {
             return by_mx;
         }

@@ -38,7 +38,7 @@ async fn router(
     zones: &[(&str, Zone)],
 ) -> (Router, Arc<AtomicUsize>, tempfile::TempDir) {
     let dir = tempfile::tempdir().unwrap();
-    let cluster = Cluster::detached();
+    let mut state = State::default();
     let customer = Customer {
         id: "acme".into(),
         name: "Acme".into(),
@@ -51,8 +51,7 @@ async fn router(
         Command::Domain(DomainCommand::Add(domain)),
     ];
     for (id, command) in (1..).zip(commands) {
-        let request = Request::new(id, "test", UnixTime::from_ms(1), command);
-        cluster.propose(request).await.unwrap().unwrap();
+        state.apply(id, &Request::new(id.into(), "test", UnixTime::from_ms(1), command)).unwrap();
     }
     let zones = zones.iter().map(|(name, zone)| ((*name).to_owned(), zone.clone())).collect();
     let limits = Limits { dns_timeout: Duration::from_millis(600), ..Limits::default() };
@@ -66,13 +65,13 @@ async fn router(
         allowed: AllowedAddresses { networks: vec!["10.1.0.0/16".parse().unwrap()], is_test: true },
         ..HostIdentity::default()
     };
-    (Router::new(cluster, dns, own, 25, &limits).with_default_route(), asked, dir)
+    (Router::new(state, dns, own, 25, &limits).with_default_route(), asked, dir)
 }
 
 async fn hops(route: &str, zones: &[(&str, Zone)]) -> Result<Vec<String>, RouteFailure> {
     let (router, _, _dir) = router(route, zones).await;
     Ok(router
-        .hops(&Destination::for_domain(&router.cluster.view(), "acme.test"))
+        .hops(&Destination::for_domain(&router.view.state(), "acme.test"))
         .await?
         .iter()
         .map(Hop::relay)
@@ -211,13 +210,14 @@ async fn answers_are_cached_for_their_ttl() {
     ];
     let (router, asked, _dir) = router("mx", &zones).await;
     for _ in 0..100 {
-        router.hops(&Destination::for_domain(&router.cluster.view(), "acme.test")).await.unwrap();
+        router.hops(&Destination::for_domain(&router.view.state(), "acme.test")).await.unwrap();
     }
     assert_eq!(asked.load(Ordering::Relaxed), 3, "MX, AAAA and A");
 }
 
 /// A host `mx9` of the fleet at 192.0.2.9, and an MX name that points to it.
-async fn add_host(router: &Router) {
+fn add_host(router: &mut Router) {
+    let mut state = State::clone(&router.view.state());
     let host = new_host(9);
     let addresses = vec!["192.0.2.9".parse().unwrap()];
     let (zone, name) = ("relay.test".to_owned(), "mx-c.relay.test".to_owned());
@@ -228,9 +228,9 @@ async fn add_host(router: &Router) {
         Command::Name(NameCommand::Add { name, host: "mx9".to_owned(), starts_at: None }),
     ];
     for (id, command) in (100..).zip(commands) {
-        let request = Request::new(id, "test", UnixTime::from_ms(1), command);
-        router.cluster.propose(request).await.unwrap().unwrap();
+        state.apply(id, &Request::new(id.into(), "test", UnixTime::from_ms(1), command)).unwrap();
     }
+    router.view = Arc::new(state);
 }
 
 #[tokio::test]
@@ -248,10 +248,10 @@ async fn other_hosts_of_the_fleet_are_no_better_servers() {
         ("mx-c.relay.test", Zone::Has(vec![a("192.0.2.9")])),
         ("worse.acme.test", Zone::Has(vec![a("198.51.100.2")])),
     ];
-    let (router, _, _dir) = router("mx", &zones).await;
-    add_host(&router).await;
+    let (mut router, _, _dir) = router("mx", &zones).await;
+    add_host(&mut router);
     let hops =
-        router.hops(&Destination::for_domain(&router.cluster.view(), "acme.test")).await.unwrap();
+        router.hops(&Destination::for_domain(&router.view.state(), "acme.test")).await.unwrap();
     assert_eq!(hops.iter().map(|hop| hop.name.as_str()).collect::<Vec<_>>(), ["mail.acme.test"]);
 }
 
@@ -265,11 +265,11 @@ async fn addresses_of_other_hosts_are_loops() {
         ("mx", RouteFailure::LoopsBack),
         ("alias.acme.test:25", RouteFailure::RouteLoopsBack("acme.test".to_owned())),
     ] {
-        let (router, _, _dir) = router(route, &zones).await;
-        add_host(&router).await;
+        let (mut router, _, _dir) = router(route, &zones).await;
+        add_host(&mut router);
         assert_eq!(
             router
-                .hops(&Destination::for_domain(&router.cluster.view(), "acme.test"))
+                .hops(&Destination::for_domain(&router.view.state(), "acme.test"))
                 .await
                 .unwrap_err(),
             failure,
@@ -295,7 +295,7 @@ async fn only_records_that_lead_to_the_fleet_verify_a_domain() {
     ] {
         let zones = [("acme.test", domain), ("mail.acme.test", host)];
         let (router, _, _dir) = router("203.0.113.9:25", &zones).await;
-        let row = router.cluster.view().domains().get("acme.test").unwrap().clone();
+        let row = router.view.state().domains().get("acme.test").unwrap().clone();
         assert_eq!(router.ownership(&row).await.ok(), expected);
         let hops = router.hops(&"generated:acme.test".into()).await.unwrap_or_default();
         let uses_route = hops.iter().any(|hop| hop.name == "203.0.113.9");
@@ -306,7 +306,7 @@ async fn only_records_that_lead_to_the_fleet_verify_a_domain() {
 #[tokio::test]
 async fn a_domain_without_records_is_not_verified_if_it_could_be_somebody_elses() {
     let (router, _, _dir) = router("203.0.113.9:25", &[]).await;
-    let row = router.cluster.view().domains().get("acme.test").unwrap().clone();
+    let row = router.view.state().domains().get("acme.test").unwrap().clone();
     let has_contact_of_other = Domain { customer: "other".into(), ..row.clone() };
     for row in [has_contact_of_other, Domain { name: "expired.org".into(), ..row }] {
         assert_eq!(router.ownership(&row).await, Ok(Ownership::Unverified));
@@ -322,7 +322,7 @@ async fn a_host_can_be_limited_to_one_version_of_ip() {
     ] {
         let (mut router, ..) = router(route, &zones).await;
         Arc::make_mut(&mut router.own).protocols = mxfleet_base::config::InetProtocols::Ipv4;
-        let hops = router.hops(&Destination::for_domain(&router.cluster.view(), "acme.test")).await;
+        let hops = router.hops(&Destination::for_domain(&router.view.state(), "acme.test")).await;
         assert_eq!(hops.map(|hops| Vec::from_iter(hops.iter().map(|hop| hop.address))), expected);
     }
 }

@@ -76,8 +76,8 @@ impl Callout {
     /// nothing if the domain has trusted recipients or uses VERP.
     pub(super) fn doubt_rejection(&self, recipient: &Recipient) {
         let (parts, domain) = (&self.inner.parts, recipient.domain_or_wildcard());
-        let view = parts.cluster.view();
-        if view.blacklist().has_trusted(domain) || view.domains().uses_verp(domain) {
+        let state = parts.view.state();
+        if state.blacklist().has_trusted(domain) || state.domains().uses_verp(domain) {
             return;
         }
         let keys_max = parts.limits.blacklist_checks_waiting_max;
@@ -91,14 +91,14 @@ impl Callout {
         let (mut pause, mut is_repaired) = (parts.limits.blacklist_doubt_delay, false);
         while !is_repaired && pause <= parts.limits.blacklist_check_interval {
             tokio::time::sleep(pause).await;
-            let Some(key) = doubts.lock().next(&domain, &parts.cluster.view()) else { break };
+            let Some(key) = doubts.lock().next(&domain, &parts.view.state()) else { break };
             is_repaired = self.verify_again(&key).await == Some(Finding::Valid);
             doubts.lock().put_back(&domain);
             pause = pause.saturating_mul(2);
         }
         let left = doubts.lock().0.remove(&domain).filter(|_| is_repaired).unwrap_or_default();
         for key in left.rejected {
-            if parts.cluster.view().blacklist().is_listed(&key, wall_time()) {
+            if parts.view.state().blacklist().is_listed(&key, wall_time()) {
                 self.verify_again(&key).await;
                 tokio::time::sleep(parts.limits.blacklist_check_pause).await;
             }

@@ -24,19 +24,18 @@ mod verifier;
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
+use doubts::Doubts;
 use mxfleet_base::config::Limits;
 use mxfleet_base::smtp::{Destination, Recipient};
 use mxfleet_base::system::clock;
 use mxfleet_base::system::random::random_u64;
 use mxfleet_base::telemetry::metrics::METRICS;
-use mxfleet_cluster::{Cluster, RecipientObservation, Verification, settings};
+use mxfleet_cluster::{RecipientObservation, StateView, Verification, settings};
 use mxfleet_delivery::client::Client;
 use mxfleet_delivery::route::Router;
 use mxfleet_reports::blacklist::{CalloutTrigger, Observations};
-use parking_lot::Mutex;
-
-use doubts::Doubts;
 use outage::Outages;
+use parking_lot::Mutex;
 use queue::{Queue, Queued};
 use recheck::RecheckQueue;
 
@@ -46,7 +45,7 @@ pub type IsFailing = Arc<dyn Fn(&Destination) -> bool + Send + Sync>;
 /// The dependencies from which a [`Callout`] is built.
 pub struct Parts {
     /// The replicated state, which caches the results of callouts.
-    pub cluster: Cluster,
+    pub view: Arc<dyn StateView>,
     /// Finds the servers of a domain.
     pub router: Router,
     /// The SMTP client that connects to customers' servers.
@@ -213,13 +212,13 @@ impl Callout {
         let (parts, row) = (&self.inner.parts, valid.domain_or_wildcard());
         // Read the pending observation before the state, because it is removed once the state has
         // it.
-        let (pending, view) = (parts.observations.get(row), parts.cluster.view());
+        let (pending, state) = (parts.observations.get(row), parts.view.state());
         if let Some(RecipientObservation::CatchAll { is_catch_all, version, .. }) = pending
-            && version == view.domains().version(row)
+            && version == state.domains().version(row)
         {
             return Finding::from_known(is_catch_all);
         }
-        if let Some(is_catch_all) = view.recipients().is_catch_all(row, clock::wall_time()) {
+        if let Some(is_catch_all) = state.recipients().is_catch_all(row, clock::wall_time()) {
             return Finding::from_known(is_catch_all);
         }
         match valid.with_local_part(&format!("{:016x}-nobody", random_u64())) {
@@ -231,8 +230,8 @@ impl Callout {
     /// Schedules a callout for the recipient's mailbox with an arbitrary address extension
     /// (`user+tag`). If the server accepts that address, other extensions need no callouts.
     fn try_any_extension(&self, recipient: &Recipient) {
-        let view = self.inner.parts.cluster.view();
-        let delimiters = view.settings().get(settings::recipient::DELIMITER);
+        let state = self.inner.parts.view.state();
+        let delimiters = state.settings().get(settings::recipient::DELIMITER);
         recipient.with_probe_extension(delimiters).iter().for_each(|any| self.recheck(any));
     }
 
@@ -240,13 +239,13 @@ impl Callout {
     /// Returns `None` if no result is cached, or the domain has changed since.
     pub(crate) fn cached_result(&self, key: &str, row: &str) -> Option<bool> {
         let parts = &self.inner.parts;
-        let (pending, view) = (parts.observations.get(key), parts.cluster.view());
+        let (pending, state) = (parts.observations.get(key), parts.view.state());
         if let Some(RecipientObservation::Answered { is_known, version, .. }) = pending
-            && version == view.domains().version(row)
+            && version == state.domains().version(row)
         {
             return is_known;
         }
-        match view.recipients().verification(key, clock::wall_time()) {
+        match state.recipients().verification(key, clock::wall_time()) {
             Verification::Passes => Some(true),
             Verification::Unknown => Some(false),
             Verification::Ask => None,

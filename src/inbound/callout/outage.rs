@@ -105,7 +105,7 @@ impl Callout {
     /// were accepted. Takes at most `callout_timeout`.
     pub(crate) async fn admits_unknown(&self, recipient: &Recipient) -> bool {
         let parts = &self.inner.parts;
-        let most = parts.cluster.view().settings().get(settings::outage::UNKNOWN_PER_HOUR);
+        let most = parts.view.state().settings().get(settings::outage::UNKNOWN_PER_HOUR);
         let most = usize::try_from(most).unwrap_or(usize::MAX);
         let is_failing = (parts.is_failing)(&recipient.destination());
         let admission = self.inner.outages.lock().admit(
@@ -133,14 +133,14 @@ impl Callout {
     /// Returns whether this host or the fleet has noticed that the server of a recipient is down.
     pub fn is_down(&self, recipient: &Recipient) -> bool {
         let (inner, now) = (&self.inner, Instant::now());
-        let (cluster, destination) = (&inner.parts.cluster, recipient.destination().to_string());
+        let (view, destination) = (&inner.parts.view, recipient.destination().to_string());
         let has_failed = inner.outages.lock().is_down(recipient.domain_or_wildcard(), now);
         has_failed
             || inner.queue.lock().is_unreachable(&destination, now)
-            || cluster
-                .view()
+            || view
+                .state()
                 .incidents()
-                .is_down(recipient.domain_or_wildcard(), cluster.clock(wall_time()).agreed())
+                .is_down(recipient.domain_or_wildcard(), view.clock(wall_time()).agreed())
             || (inner.parts.is_failing)(&recipient.destination())
     }
 

@@ -133,10 +133,10 @@ impl Callout {
     /// Schedules a background callout for a recipient, usually a blacklisted one whose mail was
     /// just rejected. Returns at once, and is cheap when the server's queue is full.
     pub(crate) fn recheck(&self, recipient: &Recipient) {
-        let view = self.inner.parts.cluster.view();
-        let Some(domain) = view.domains().get(recipient.domain_or_wildcard()) else { return };
+        let state = self.inner.parts.view.state();
+        let Some(domain) = state.domains().get(recipient.domain_or_wildcard()) else { return };
         // The server of a VERP domain accepts any recipient and reports failures later.
-        if view.domains().uses_verp(&domain.name) {
+        if state.domains().uses_verp(&domain.name) {
             return;
         }
         let mut queue = self.inner.rechecks.lock();
@@ -146,7 +146,7 @@ impl Callout {
         }
         let address = recipient.key();
         let interval = self.inner.parts.limits.blacklist_check_interval;
-        let last = view.recipients().last_answer(&address);
+        let last = state.recipients().last_answer(&address);
         let is_recent = last.is_some_and(|last| last.is_recent(clock::wall_time(), interval));
         if is_recent || !queue.has_room(server, last.is_some()) {
             return;
@@ -179,7 +179,7 @@ impl Callout {
     /// Returns how much of `blacklist_check_delay` remains since the last rejection of `address`.
     fn remaining_delay(&self, address: &str) -> Duration {
         let delay = self.inner.parts.limits.blacklist_check_delay;
-        let rejected_at = self.inner.parts.cluster.view().blacklist().last_rejection(address);
+        let rejected_at = self.inner.parts.view.state().blacklist().last_rejection(address);
         (rejected_at.unwrap_or_default() + delay - clock::wall_time()).min(delay)
     }
 
@@ -187,8 +187,8 @@ impl Callout {
     /// `None` if the address no longer belongs to the same domain.
     pub(super) async fn verify_again(&self, key: &str) -> Option<Finding> {
         // The key yields the canonical address, regardless of how the client spelled it.
-        let (address, view) = (&*address_of_key(key), self.inner.parts.cluster.view());
-        let found = Address::parse(address, true).ok().map(|address| resolve(&view, address));
+        let (address, state) = (&*address_of_key(key), self.inner.parts.view.state());
+        let found = Address::parse(address, true).ok().map(|address| resolve(&state, address));
         // The address may resolve to another row of the domain table by now.
         let mut recipient = found.filter(|to| to.key() == key)?;
         if recipient.has_own_mx {
@@ -196,7 +196,7 @@ impl Callout {
         }
         let finding = self.verify(&recipient, key.to_owned()).await;
         METRICS.blacklist_rechecks_total.with_label_values(&[finding.as_str()]).inc();
-        if finding == Finding::Valid && view.blacklist().is_listed(key, clock::wall_time()) {
+        if finding == Finding::Valid && state.blacklist().is_listed(key, clock::wall_time()) {
             tracing::info!(address, "removed from the blacklist because its server accepts it now");
         }
         Some(finding)

@@ -24,7 +24,7 @@ const STEP_TIMEOUT: Duration = Duration::from_secs(75);
 /// is unreachable.
 pub(super) async fn run(inner: Arc<Inner>, destination: Destination) {
     let domain = destination.to_string();
-    let route = RouteInUse::new(inner.parts.cluster.view());
+    let route = RouteInUse::new(inner.parts.view.state());
     let mut verifier = Verifier { inner, destination, domain, connection: None, route };
     loop {
         let next = verifier.inner.queue.lock().next(&verifier.domain);
@@ -54,16 +54,16 @@ impl Verifier {
     /// Makes one callout, and sends its result to the waiting sessions and to the fleet.
     async fn verify(&mut self, key: &str, recipient: &Recipient) {
         // The result is valid for the domain as it was configured before the callout.
-        let view = self.inner.parts.cluster.view();
-        let version = view.domains().version(recipient.domain_or_wildcard());
+        let state = self.inner.parts.view.state();
+        let version = state.domains().version(recipient.domain_or_wildcard());
         let (finding, reply) = self.ask(&recipient.address).await;
         let is_declared = reply.starts_with('5')
-            && view.is_unknown_recipient_reply(recipient.domain_or_wildcard(), &reply);
+            && state.is_unknown_recipient_reply(recipient.domain_or_wildcard(), &reply);
         let finding =
             if finding == Finding::Unclear && is_declared { Finding::Unknown } else { finding };
         let (is_known, at) = (finding.is_known(), clock::wall_time());
         // An unclear reply is recorded to show operators why a recipient is still blacklisted.
-        let explains = || finding == Finding::Unclear && view.blacklist().is_listed(key, at);
+        let explains = || finding == Finding::Unclear && state.blacklist().is_listed(key, at);
         let observation = if key == recipient.domain_or_wildcard() {
             METRICS.callouts_total.with_label_values(&["random"]).inc();
             is_known.map(|is_catch_all| RecipientObservation::CatchAll {
@@ -117,10 +117,10 @@ impl Verifier {
 
     /// Returns the cached connection or opens a new one. Returns `None` if no server greets.
     async fn usable_connection(&mut self) -> Option<&mut Connection> {
-        let view = self.inner.parts.cluster.view();
-        let is_current = self.route.is_current(&self.destination, Arc::clone(&view));
+        let state = self.inner.parts.view.state();
+        let is_current = self.route.is_current(&self.destination, Arc::clone(&state));
         if !is_current || !self.connection.as_mut().is_some_and(Connection::is_usable) {
-            (self.connection, self.route) = (None, RouteInUse::new(view));
+            (self.connection, self.route) = (None, RouteInUse::new(state));
             self.connection = self.connect().await;
         }
         self.connection.as_mut()

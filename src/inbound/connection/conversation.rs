@@ -229,7 +229,7 @@ where
         match step {
             SessionAction::Rcpt(rcpt) => self.handle_rcpt(rcpt).await?,
             SessionAction::Etrn(domain) => {
-                let (view, client) = (self.inbound.policy.view(), self.session.ip());
+                let (view, client) = (self.inbound.policy.state(), self.session.ip());
                 let result = self.inbound.etrn.request(&view, &domain, client);
                 let step = self.session.answer_etrn(result, &mut self.out);
                 self.check_end(&step)?;

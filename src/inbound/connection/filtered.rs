@@ -61,7 +61,7 @@ impl<I: Intake> Inbound<I> {
 
     /// Returns the state of each recipient of a message that was rejected with `reply`.
     fn states(&self, envelope: &Envelope, reply: &Reply) -> Vec<RecipientState> {
-        let (view, text) = (self.policy.view(), printable(&reply.to_string()));
+        let (view, text) = (self.policy.state(), printable(&reply.to_string()));
         let state = |to| RecipientState {
             outcome: Some(match has_quarantine(&view, to) {
                 true => Outcome::Quarantined,

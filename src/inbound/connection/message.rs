@@ -225,7 +225,7 @@ impl<D: Draft> Message<D> {
 
 /// Returns the header fields that only the fleet may write in a message to these recipients.
 fn own_fields<I: Intake>(inbound: &Inbound<I>, recipients: &[Recipient]) -> OwnFields {
-    let view = inbound.policy.view();
+    let view = inbound.policy.state();
     let is_filtered = recipients.iter().any(|to| view.is_filtered(to.address.domain()));
     OwnFields::new(view.authserv_ids(), inbound.server.hostname(), is_filtered)
 }

@@ -70,7 +70,7 @@ impl<I: Intake> Inbound<I> {
             return false;
         };
         let Ok(_turn) = self.contact_search.acquire().await else { return false };
-        let (view, contact) = (self.policy.view(), sender.clone());
+        let (view, contact) = (self.policy.state(), sender.clone());
         let search = move || !customers_of(&view, &contact, 1).is_empty();
         if !tokio::task::spawn_blocking(search).await.unwrap_or(false) {
             return false;

@@ -79,7 +79,7 @@ impl<I: Intake> Inbound<I> {
     /// Returns whether STARTTLS is offered to `client`.
     pub(super) fn offers_tls(&self, client: IpAddr) -> bool {
         let is_hidden = || {
-            let view = self.policy.view();
+            let view = self.policy.state();
             let networks = view.settings().get(settings::smtp::NO_STARTTLS_NETWORKS);
             networks.iter().any(|network| network.contains(&client))
         };

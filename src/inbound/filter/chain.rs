@@ -42,7 +42,7 @@ pub struct ArrivedMessage<'a> {
 /// A message on its way through the filters.
 struct Chain<'a> {
     filters: &'a Filters,
-    view: &'a State,
+    state: &'a State,
     rules: Rules,
     /// All filters share `filter.timeout`, so that the client gets a reply before it gives up.
     deadline: Instant,
@@ -61,14 +61,14 @@ enum Stage<'a> {
 impl<'a> Stage<'a> {
     fn of(
         kind: FilterKind,
-        view: &'a State,
+        state: &'a State,
         rules: Rules,
         screening: &mut Screening,
     ) -> Option<Self> {
         match kind {
             FilterKind::Milter => screening.milters.take().map(Self::Milters),
             FilterKind::Rspamd if rules.is_allowed => None,
-            FilterKind::Rspamd => view.settings().get(settings::filter::RSPAMD).map(Self::Rspamd),
+            FilterKind::Rspamd => state.settings().get(settings::filter::RSPAMD).map(Self::Rspamd),
             FilterKind::DnsList
             | FilterKind::BlockedSender
             | FilterKind::FleetBlockedSender
@@ -118,12 +118,12 @@ impl Filters {
         screening: &mut Screening,
         ArrivedMessage { id, envelope, text, .. }: &mut ArrivedMessage<'_>,
     ) -> Result<(), Refusal> {
-        let view = self.cluster.view();
+        let state = self.view.state();
         envelope.filter_notes.extend(screening.rule_note.take());
         let checked =
-            screening.authors.check(&view, id, envelope, *text).await.and_then(|is_allowed| {
+            screening.authors.check(&state, id, envelope, *text).await.and_then(|is_allowed| {
                 rules.is_allowed |= is_allowed;
-                dmarc::apply(rules, &view, envelope)
+                dmarc::apply(rules, &state, envelope)
             });
         // All customers among the recipients see the notes, which reveal the rules of one.
         if envelope.recipients.windows(2).any(|pair| pair[0].owner != pair[1].owner) {
@@ -138,32 +138,32 @@ impl Filters {
         screening: &mut Screening,
         ArrivedMessage { id, envelope, text, bytes, .. }: &mut ArrivedMessage<'_>,
     ) -> Result<Option<Box<dyn PieceReader>>, Refusal> {
-        let view = self.cluster.view();
+        let state = self.view.state();
         // Mail for no customer's domain goes to the operators, who must receive even reports of
         // spam.
         if rules.mode == FilterMode::Off
-            || !envelope.recipients.iter().any(|to| is_customer_recipient(&view, to))
+            || !envelope.recipients.iter().any(|to| is_customer_recipient(&state, to))
         {
             return Ok(None);
         }
         if rules.marks_listed()
             && let Some(client) = envelope.origin.ip
-            && let Some(why) = self.listing_reason(screening, &view, client).await
+            && let Some(why) = self.listing_reason(screening, &state, client).await
         {
             rules::mark_as_spam(&mut envelope.filter_fields, why);
         }
         let readers: Vec<_> = FilterKind::ALL
             .iter()
-            .filter_map(|kind| Some((*kind, Stage::of(*kind, &view, rules, screening)?)))
+            .filter_map(|kind| Some((*kind, Stage::of(*kind, &state, rules, screening)?)))
             .collect();
         let (Some(bytes), Some(&(check, _))) = (*bytes, readers.first()) else { return Ok(None) };
         let unreadable = |error| unreadable(id, check, &error);
         let text = Text::read(*text, bytes).await.map_err(unreadable)?;
-        let deadline = Instant::now() + view.settings().get(settings::filter::TIMEOUT);
+        let deadline = Instant::now() + state.settings().get(settings::filter::TIMEOUT);
         let may_be_malware = &mut screening.may_be_malware;
         let mut chain = Chain {
             filters: self,
-            view: &view,
+            state: &state,
             rules,
             deadline,
             id,
@@ -187,7 +187,7 @@ impl Chain<'_> {
     /// Returns the timeout for the next filter. Even the last filter gets at least the command
     /// timeout, since less would make it fail its health test.
     fn next_timeout(&self) -> Duration {
-        self.deadline.saturating_duration_since(Instant::now()).max(command_timeout(self.view))
+        self.deadline.saturating_duration_since(Instant::now()).max(command_timeout(self.state))
     }
 
     /// Passes the message through each milter. A milter may have found malware, so its rejection is
@@ -195,7 +195,7 @@ impl Chain<'_> {
     async fn ask_milters(&mut self, Milters { opening, sessions }: Milters) -> Result<(), Refusal> {
         // Every milter sees the original recipients, which it got at RCPT, as in Postfix.
         let recipients =
-            self.envelope.recipients.iter().filter(|to| is_customer_recipient(self.view, to));
+            self.envelope.recipients.iter().filter(|to| is_customer_recipient(self.state, to));
         let recipients: Vec<Recipient> = recipients.cloned().collect();
         let (mut edits, body_bytes_max) = (Vec::new(), self.text.body_bytes + GROWTH_BYTES_MAX);
         for mut session in sessions {
@@ -204,7 +204,7 @@ impl Chain<'_> {
             let mut ending = Modifications { changes: Changes::default(), body, body_bytes_max };
             let wait = self.next_timeout();
             let request = Request {
-                view: self.view,
+                state: self.state,
                 opening: &opening,
                 id: self.id,
                 recipients: &recipients,
@@ -239,7 +239,7 @@ impl Chain<'_> {
     }
 
     async fn ask_rspamd(&mut self, url: &str) -> Result<(), Refusal> {
-        let Self { filters, view, rules, id, .. } = *self;
+        let Self { filters, state, rules, id, .. } = *self;
         let wait = self.next_timeout();
         let client_name = match self.envelope.origin.ip {
             Some(client) => filters.client_name(client).await,
@@ -256,7 +256,7 @@ impl Chain<'_> {
                 Ok(_) => report.changes?,
                 Err(_) => Changes::default(),
             };
-            envelope::check(&changes.envelope, view)?;
+            envelope::check(&changes.envelope, state)?;
             Ok((outcome, report.score, changes))
         };
         let breaker = filters.rspamd_breaker();
@@ -294,7 +294,7 @@ impl Chain<'_> {
         check: FilterKind,
         edits: Vec<EnvelopeEdit>,
     ) -> Result<(), Refusal> {
-        if envelope::apply(edits, self.envelope, self.view) {
+        if envelope::apply(edits, self.envelope, self.state) {
             return Ok(());
         }
         let reply = Reply::new(550, Enhanced(5, 7, 1), "the message is not accepted");

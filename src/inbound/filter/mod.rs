@@ -35,29 +35,26 @@ use std::net::IpAddr;
 use std::sync::{Arc, OnceLock};
 use std::time::Duration;
 
+use breaker::Breaker;
+pub use breaker::FilterCounts;
+pub use chain::ArrivedMessage;
+use dns_lists::DnsLists;
+pub use milter::ConnectionInfo;
+use milter::{Milter, Session};
 use mxfleet_base::authentication::Authenticator;
 use mxfleet_base::config::Limits;
 use mxfleet_base::resolver::Dns;
 use mxfleet_base::smtp::{Enhanced, Recipient, Reply};
-use mxfleet_cluster::settings;
 use mxfleet_cluster::settings::FilterKind;
-use mxfleet_cluster::{Cluster, State};
+use mxfleet_cluster::{State, StateView, settings};
 use parking_lot::Mutex;
-use tokio::sync::Semaphore;
-
-use breaker::Breaker;
-use dns_lists::DnsLists;
-use milter::{Milter, Session};
-use rspamd::Rspamd;
-
-pub use breaker::FilterCounts;
-pub use chain::ArrivedMessage;
-pub use milter::ConnectionInfo;
 pub(crate) use quarantine::{has_quarantine, printable};
+use rspamd::Rspamd;
 pub use sample::{Filter, FilterFault};
 pub use screening::Screening;
 pub use senders::blocked_by_rules;
 pub use text::{PieceReader, RereadableText, memory_reader};
+use tokio::sync::Semaphore;
 
 /// The maximum length of the text in one line of a filter's reply to the client. With its codes,
 /// the line must fit into 512 bytes (RFC 5321 section 4.5.3.1.5).
@@ -70,7 +67,7 @@ const COMMAND_TIMEOUT: Duration = Duration::from_secs(30);
 /// The mail filters of a node. Clones share their state.
 #[derive(Clone)]
 pub struct Filters {
-    cluster: Cluster,
+    view: Arc<dyn StateView>,
     authenticator: Option<Authenticator>,
     dns: Dns,
     dns_lists: DnsLists,
@@ -100,14 +97,14 @@ impl Filters {
     /// Creates the filters, which query DNS lists with `dns`, and look up senders with
     /// `authenticator`.
     pub fn new(
-        cluster: Cluster,
+        view: impl StateView,
         dns: Dns,
         authenticator: Option<Authenticator>,
         hostname: &str,
         limits: Arc<Limits>,
     ) -> Self {
         Self {
-            cluster,
+            view: Arc::new(view),
             authenticator,
             dns_lists: DnsLists::new(dns.clone()),
             dns,
@@ -122,17 +119,17 @@ impl Filters {
 
     /// Returns whether any configured filter reads the text of messages.
     pub fn checks_text(&self) -> bool {
-        self.cluster.view().filters().text
+        self.view.state().filters().text
     }
 
     /// Returns why the DNS lists regard `client` as a source of spam, or `None` if they do not.
-    async fn check_dns_lists(&self, view: &State, client: IpAddr) -> Option<String> {
-        let lists = view.settings().get(settings::filter::DNS_LISTS);
+    async fn check_dns_lists(&self, state: &State, client: IpAddr) -> Option<String> {
+        let lists = state.settings().get(settings::filter::DNS_LISTS);
         // The address is unspecified when an operator tests a recipient without naming a client.
         if lists.is_empty() || client.is_unspecified() {
             return None;
         }
-        let threshold = view.settings().get(settings::filter::DNS_THRESHOLD);
+        let threshold = state.settings().get(settings::filter::DNS_THRESHOLD);
         self.dns_lists.check(client, &lists, threshold).await
     }
 
@@ -158,19 +155,19 @@ impl Filters {
 }
 
 /// Returns how long a filter may take for a recipient, or for a health check.
-fn command_timeout(view: &State) -> Duration {
-    view.settings().get(settings::filter::TIMEOUT).min(COMMAND_TIMEOUT)
+fn command_timeout(state: &State) -> Duration {
+    state.settings().get(settings::filter::TIMEOUT).min(COMMAND_TIMEOUT)
 }
 
 /// Returns whether a recipient belongs to a customer's domain. Only such recipients are filtered.
-fn is_customer_recipient(view: &State, to: &Recipient) -> bool {
-    view.domains().get(to.domain_or_wildcard()).is_some()
+fn is_customer_recipient(state: &State, to: &Recipient) -> bool {
+    state.domains().get(to.domain_or_wildcard()).is_some()
 }
 
 /// Returns whether a message to these recipients may be rejected because of its author. Mail to
 /// postmasters is exempt, so that rejected senders can ask for help (RFC 5321 section 4.5.1).
-fn may_reject_author(view: &State, recipients: &[Recipient]) -> bool {
-    recipients.iter().any(|to| is_customer_recipient(view, to) && !to.address.is_postmaster())
+fn may_reject_author(state: &State, recipients: &[Recipient]) -> bool {
+    recipients.iter().any(|to| is_customer_recipient(state, to) && !to.address.is_postmaster())
 }
 
 /// Logs that the text of message `id` cannot be read for `check`, and returns a temporary refusal.

@@ -19,11 +19,11 @@ use super::{Filters, Refusal, Screening, dmarc};
 const TEXT_BYTES_MAX: usize = 200;
 
 /// Returns whether rejected mail to `to` is kept in the quarantine.
-pub(crate) fn has_quarantine(view: &State, to: &Recipient) -> bool {
-    let Some(domain) = view.domains().get(to.domain_or_wildcard()) else { return false };
-    let usual = view.settings().get(settings::filter::QUARANTINE);
+pub(crate) fn has_quarantine(state: &State, to: &Recipient) -> bool {
+    let Some(domain) = state.domains().get(to.domain_or_wildcard()) else { return false };
+    let usual = state.settings().get(settings::filter::QUARANTINE);
     domain.options.quarantine.unwrap_or(usual) == QuarantineMode::On
-        && !view.settings().get(settings::queue::KEEP_FAILED).is_zero()
+        && !state.settings().get(settings::queue::KEEP_FAILED).is_zero()
 }
 
 /// Cuts a text of the sender or a filter, and replaces what could change the display of a page.
@@ -40,8 +40,8 @@ impl Filters {
         screening: &mut Screening,
         message: &mut ArrivedMessage<'_>,
     ) {
-        let (view, check) = (self.cluster.view(), refusal.check);
-        let is_wanted = message.envelope.recipients.iter().any(|to| has_quarantine(&view, to));
+        let (state, check) = (self.view.state(), refusal.check);
+        let is_wanted = message.envelope.recipients.iter().any(|to| has_quarantine(&state, to));
         if refusal.reply.is_transient() || !is_wanted {
             return;
         }

@@ -43,7 +43,7 @@ impl Filters {
 
     /// Returns an explanation for each configured DNS list that does not work on this host.
     pub async fn failing_lists(&self) -> Vec<String> {
-        let lists = self.cluster.view().settings().get(settings::filter::DNS_LISTS);
+        let lists = self.view.state().settings().get(settings::filter::DNS_LISTS);
         let problems = self.dns_lists.problems(&lists).await;
         problems.iter().map(|(list, why)| format!("the DNS list {list} fails: {why}")).collect()
     }

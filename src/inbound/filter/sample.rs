@@ -4,10 +4,9 @@
 //! scanner. What it does with a sender's message proves nothing, because the sender may intend
 //! that. So the test uses a message of our own, from this host, which greylisting exempts.
 
-use std::fmt;
-use std::io;
 use std::net::{Ipv4Addr, SocketAddr};
 use std::sync::Arc;
+use std::{fmt, io};
 
 use bytes::Bytes;
 use futures_util::future::BoxFuture;
@@ -71,12 +70,12 @@ impl RereadableText for Sample {
 impl Filters {
     /// Returns each configured milter and Rspamd, with its message counts so far.
     pub fn counts(&self) -> Vec<(Filter, FilterCounts)> {
-        let view = self.cluster.view();
-        let milters = view.settings().get(settings::filter::MILTERS).into_iter();
+        let state = self.view.state();
+        let milters = state.settings().get(settings::filter::MILTERS).into_iter();
         let milters = milters.flat_map(|all| all.split(',')).map(str::trim).map(|address| {
             (Filter::Milter(address.to_owned()), self.milter(address).breaker.tally())
         });
-        let rspamd = view.settings().get(settings::filter::RSPAMD);
+        let rspamd = state.settings().get(settings::filter::RSPAMD);
         let rspamd =
             rspamd.map(|url| (Filter::Rspamd(url.to_owned()), self.rspamd_breaker().tally()));
         milters.chain(rspamd).collect()
@@ -97,7 +96,7 @@ impl Filters {
     ) -> BoxFuture<'a, Result<(), FilterFault>> {
         Box::pin(async move {
             // Allow as much time as at RCPT, because a slow filter still works.
-            let wait = super::command_timeout(&self.cluster.view());
+            let wait = super::command_timeout(&self.view.state());
             let greeted = match filter {
                 Filter::Milter(address) => with_timeout(wait, self.milter(address).test()).await,
                 Filter::Rspamd(url) => with_timeout(wait, self.rspamd.test(url)).await,
@@ -162,8 +161,8 @@ impl Filters {
         };
         let (changes, body) = (Changes::default(), BodyBuilder::new(Arc::clone(&self.body_memory)));
         let ending = &mut Modifications { changes, body, body_bytes_max: BODY_BYTES_MAX };
-        let (view, recipients) = (&*self.cluster.view(), &envelope.recipients);
-        let request = Request { view, opening, id: SAMPLE_QUEUE_ID, recipients, text, ending };
+        let (state, recipients) = (&*self.view.state(), &envelope.recipients);
+        let request = Request { state, opening, id: SAMPLE_QUEUE_ID, recipients, text, ending };
         Ok(match Session::new(self.milter(address)).check_sample(request).await? {
             Verdict::Refuse(reply) if reply.is_transient() => Some(reply.to_string()),
             Verdict::Refuse(_) | Verdict::Accept => None,

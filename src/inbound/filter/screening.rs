@@ -56,21 +56,21 @@ impl Filters {
         accepted: &[Recipient],
         recipient: &Address,
     ) -> Option<Refusal> {
-        let view = self.cluster.view();
-        let domain = view.target_of(recipient.domain())?;
-        let filters = view.filters();
-        let ruling = self.match_rules(&mut screening.known, &view, domain, client, sender).await;
-        let rules = Rules::new(&view, domain, matches!(ruling, Ruling::Allowed(_)));
+        let state = self.view.state();
+        let domain = state.target_of(recipient.domain())?;
+        let filters = state.filters();
+        let ruling = self.match_rules(&mut screening.known, &state, domain, client, sender).await;
+        let rules = Rules::new(&state, domain, matches!(ruling, Ruling::Allowed(_)));
         let note = ruling.note(sender.as_ref().map_or("", Address::as_str), "no SPF record");
         // The postmaster is exempt, so that rejected senders can ask for help (RFC 5321 section
         // 4.5.1).
         if !recipient.is_postmaster() {
             let mut objection = ruling.refusal_reason();
             if ruling == Ruling::NoRule {
-                objection = self.check_sender_domain(&mut screening.known, &view, sender).await;
+                objection = self.check_sender_domain(&mut screening.known, &state, sender).await;
             }
             if objection.is_none() && !rules.is_allowed && rules.mode == FilterMode::Reject {
-                let why = self.listing_reason(screening, &view, client.ip).await;
+                let why = self.listing_reason(screening, &state, client.ip).await;
                 let note = note.as_ref().map_or(String::new(), |note| format!("; {note}"));
                 let why = why.map(|why| reply_text(&format!("{why}{note}")));
                 objection = why.map(|why| RefusalReason::policy(FilterKind::DnsList, &why));
@@ -81,9 +81,9 @@ impl Filters {
                 return Some(objection.refusal_for(recipient));
             }
         }
-        let has_earlier = accepted.iter().any(|to| is_customer_recipient(&view, to));
+        let has_earlier = accepted.iter().any(|to| is_customer_recipient(&state, to));
         let earlier = screening.rules.filter(|_| has_earlier);
-        let authors = AuthorRules::new(&view, domain, ruling);
+        let authors = AuthorRules::new(&state, domain, ruling);
         let differs = match earlier {
             None => false,
             Some(earlier) if filters.text => earlier != rules,
@@ -97,7 +97,7 @@ impl Filters {
             // a listed client.
             Some(earlier) => {
                 earlier.marks_listed() != rules.marks_listed()
-                    && self.listing_reason(screening, &view, client.ip).await.is_some()
+                    && self.listing_reason(screening, &state, client.ip).await.is_some()
             }
         };
         if differs || (has_earlier && !authors.is_same(&screening.authors)) {
@@ -123,14 +123,14 @@ impl Filters {
         recipient: &Recipient,
     ) -> Option<Refusal> {
         let rules = screening.rules.filter(|rules| rules.mode != FilterMode::Off)?;
-        let view = self.cluster.view();
-        let addresses = view.settings().get(settings::filter::MILTERS);
+        let state = self.view.state();
+        let addresses = state.settings().get(settings::filter::MILTERS);
         if (addresses.is_none() && screening.milters.is_none())
-            || !is_customer_recipient(&view, recipient)
+            || !is_customer_recipient(&state, recipient)
         {
             return None;
         }
-        let wait = command_timeout(&view);
+        let wait = command_timeout(&state);
         // The future is boxed so that sessions that ask no milter do not pay for its memory.
         Box::pin(async {
             if screening.milters.is_none() {
@@ -165,11 +165,11 @@ impl Filters {
     pub(super) async fn listing_reason<'a>(
         &self,
         screening: &'a mut Screening,
-        view: &State,
+        state: &State,
         client: IpAddr,
     ) -> Option<&'a str> {
         if screening.listing.is_none() {
-            screening.listing = Some(self.check_dns_lists(view, client).await);
+            screening.listing = Some(self.check_dns_lists(state, client).await);
         }
         screening.listing.as_ref()?.as_deref()
     }

@@ -14,14 +14,28 @@ use mxfleet_base::smtp::dots::{Framing, TextScanner};
 use mxfleet_base::smtp::{Address, Envelope};
 use mxfleet_base::system::clock::wall_time;
 use mxfleet_cluster::{
-    Command, Customer, CustomerCommand, CustomerStatus, Domain, DomainChange, DomainCommand,
-    Request, Route, SenderRule, SettingCommand, random_id,
+    Cluster, Command, Customer, CustomerCommand, CustomerStatus, Domain, DomainChange,
+    DomainCommand, Request, Route, SenderRule, SettingCommand, random_id,
 };
 
 use self::scripted::{Scripted, ending, rspamd};
 use super::*;
 
-async fn set(filters: &Filters, name: &str, value: &str) {
+/// Filters, with the cluster through which a test changes the state.
+struct Tested {
+    filters: Filters,
+    cluster: Cluster,
+}
+
+impl std::ops::Deref for Tested {
+    type Target = Filters;
+
+    fn deref(&self) -> &Filters {
+        &self.filters
+    }
+}
+
+async fn set(filters: &Tested, name: &str, value: &str) {
     let (name, value) = (name.to_owned(), Some(value.to_owned()));
     let command = Command::Setting(SettingCommand::Set { name, value });
     let request = Request::new(random_id(), "test", wall_time(), command);
@@ -38,7 +52,7 @@ impl RereadableText for Text {
 }
 
 /// Filters of a fleet with the domains `a.test` and `b.test`.
-async fn filters(url: &str, changes: &[(&str, DomainChange)]) -> Filters {
+async fn filters(url: &str, changes: &[(&str, DomainChange)]) -> Tested {
     let cluster = Cluster::detached();
     let domain =
         |name: &str| Command::Domain(DomainCommand::Add(Domain::new(name, "acme", Route::Mx)));
@@ -65,7 +79,8 @@ async fn filters(url: &str, changes: &[(&str, DomainChange)]) -> Filters {
     }
     let dns = Dns::new(&["127.0.0.1:1".parse().unwrap()], &Limits::default());
     let limits = Limits { milter_idle_sessions_max: 1, ..Limits::default() };
-    Filters::new(cluster, dns, None, "mx1.relay.test", Arc::new(limits))
+    let filters = Filters::new(cluster.clone(), dns, None, "mx1.relay.test", Arc::new(limits));
+    Tested { filters, cluster }
 }
 
 fn address(text: &str) -> Address {

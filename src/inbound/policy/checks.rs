@@ -4,7 +4,7 @@ use std::cell::OnceCell;
 
 use mxfleet_base::smtp::{Address, Enhanced, Recipient, Reply, Role};
 use mxfleet_cluster::{
-    Cluster, CustomerStatus, Domain, FleetClock, State, Verification, domain_of, settings,
+    CustomerStatus, Domain, FleetClock, State, StateView, Verification, domain_of, settings,
 };
 use mxfleet_reports::bounce::verp::{VerpToken, is_verp_token, signing_keys};
 
@@ -19,8 +19,8 @@ pub(super) const ROLE: &str = "role_address";
 
 /// Everything that the checks need to decide about one recipient.
 pub(super) struct CheckInput<'a> {
-    /// The cluster handle, which provides the signing keys of return paths.
-    pub(super) cluster: &'a Cluster,
+    /// The view, which decrypts the signing keys of return paths.
+    pub(super) view: &'a dyn StateView,
     pub(super) state: &'a State,
     /// All names of this host.
     pub(super) own_names: &'a [String],
@@ -82,7 +82,7 @@ fn valid_return_path(input: &CheckInput<'_>) -> Option<Reply> {
         return None;
     }
     let local_part = input.recipient.local_part();
-    let Ok(keys) = signing_keys(input.cluster) else {
+    let Ok(keys) = signing_keys(input.view) else {
         let why = "the return path cannot be verified yet, try again later";
         return Some(rejection(450, Enhanced(4, 3, 0), input, why));
     };

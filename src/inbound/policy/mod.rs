@@ -20,23 +20,23 @@ use std::net::IpAddr;
 use std::sync::Arc;
 use std::time::Instant;
 
+use checks::{BLACKLIST, CHECKS, CUSTOMER_ACTIVE, CheckInput, ROLE};
+pub(crate) use guesses::PendingGuess;
+pub use guesses::{GUESSES, GuessLimiter, QueuedGuesses};
 use mxfleet_base::config::Limits;
 use mxfleet_base::smtp::{Address, Enhanced, Recipient, Reply, ReversePath, Role};
 use mxfleet_base::system::clock::wall_time;
 use mxfleet_base::telemetry::metrics::METRICS;
-use mxfleet_cluster::{Cluster, Domain, State, UnixTime, settings};
+use mxfleet_cluster::{Domain, State, StateView, UnixTime, settings};
 use mxfleet_delivery::route::resolve;
 use prometheus::IntCounter;
-
-use crate::callout::Callout;
-use checks::{BLACKLIST, CHECKS, CUSTOMER_ACTIVE, CheckInput, ROLE};
-pub(crate) use guesses::PendingGuess;
-pub use guesses::{GUESSES, GuessLimiter, QueuedGuesses};
 pub use rejection_monitor::{RateChange, RejectionMonitor};
 pub use replay::{PastMail, Refused};
 pub use spool_shares::{IncomingMessage, SpoolShares};
 pub use verify::OUTAGE;
 use verify::Undecided;
+
+use crate::callout::Callout;
 
 /// The part of a domain's message size limit that is reserved for the header fields that this relay
 /// adds.
@@ -90,7 +90,7 @@ impl ExplainedDecision {
 
 /// Decides at RCPT which recipients are accepted.
 pub struct Policy {
-    cluster: Cluster,
+    view: Arc<dyn StateView>,
     hostnames: Vec<String>,
     callout: Option<Callout>,
     guesses: Option<GuessLimiter>,
@@ -123,16 +123,16 @@ struct DecisionCounters {
 impl Policy {
     /// Returns the size of the largest message that the fleet accepts.
     pub fn message_bytes_max(&self) -> u64 {
-        self.view().settings().get(settings::smtp::MESSAGE_SIZE_MAX)
+        self.state().settings().get(settings::smtp::MESSAGE_SIZE_MAX)
     }
 
     /// Returns the maximum message size for a recipient, if its domain has a limit.
     pub fn bytes_max(&self, to: &Recipient) -> Option<u64> {
-        bytes_max(&self.view(), to)
+        bytes_max(&self.state(), to)
     }
 
     /// Creates the policy of a host. `hostnames` lists all names of the host, in lowercase.
-    pub fn new(cluster: Cluster, hostnames: Vec<String>) -> Self {
+    pub fn new(view: impl StateView, hostnames: Vec<String>) -> Self {
         let counter = |check: &str, decision: &str| {
             METRICS.policy_decisions_total.with_label_values(&[check, decision])
         };
@@ -142,7 +142,7 @@ impl Policy {
         };
         let window = Limits::default().rejections_window;
         let monitor = RejectionMonitor::new(window, Instant::now());
-        Self { cluster, hostnames, callout: None, guesses: None, counted, monitor }
+        Self { view: Arc::new(view), hostnames, callout: None, guesses: None, counted, monitor }
     }
 
     /// Verifies recipients with `callout`, in domains that have callouts enabled.
@@ -166,7 +166,7 @@ impl Policy {
     /// Decides about one recipient, and counts the decision. The sender matters only for return
     /// paths: anybody may write to customers.
     pub fn rcpt(&self, sender: &ReversePath, recipient: &Recipient, now: UnixTime) -> Decision {
-        let state = self.cluster.view();
+        let state = self.view.state();
         match self.check(&state, sender, recipient, now) {
             CheckOutcome::Rejected(index, _)
                 if self.is_in_outage(&state, recipient, CHECKS[index].name) =>
@@ -218,7 +218,7 @@ impl Policy {
         client: (IpAddr, bool),
         pending: &mut Vec<PendingGuess>,
     ) -> Option<Reply> {
-        let state = self.cluster.view();
+        let state = self.view.state();
         let input = self.input(&state, to, wall_time());
         let is_unknown = input.is_unknown(self.callout.as_ref());
         to.is_unknown = is_unknown;
@@ -249,7 +249,7 @@ impl Policy {
         address: Address,
         now: UnixTime,
     ) -> ExplainedDecision {
-        let state = self.cluster.view();
+        let state = self.view.state();
         let recipient = self.recipient(&state, address);
         let decision = match self.check(&state, sender, &recipient, now) {
             CheckOutcome::Rejected(index, _)
@@ -271,14 +271,14 @@ impl Policy {
     fn input<'a>(&'a self, state: &'a State, to: &'a Recipient, now: UnixTime) -> CheckInput<'a> {
         let recipient = to.given_address();
         CheckInput {
-            cluster: &self.cluster,
+            view: &*self.view,
             state,
             own_names: &self.hostnames,
             recipient,
             to,
             row: state.domains().get(to.domain_or_wildcard()),
             key: OnceCell::new(),
-            clock: self.cluster.clock(now),
+            clock: self.view.clock(now),
         }
     }
 
@@ -294,7 +294,7 @@ impl Policy {
         let mut checks = CHECKS.iter().enumerate();
         match checks.find_map(|(index, check)| Some((index, (check.run)(&input)?))) {
             Some((index, reply)) => {
-                let is_final = !CHECKS[index].depends_on_state || self.cluster.is_current();
+                let is_final = !CHECKS[index].depends_on_state || self.view.is_current();
                 let reply = if is_final || reply.is_transient() {
                     reply
                 } else {
@@ -325,28 +325,28 @@ impl Policy {
     /// Returns a 550 reply if `given` is `None` and neither the service's domain nor a hostname
     /// yields a postmaster address.
     pub fn target(&self, given: Option<Address>) -> Result<Recipient, Reply> {
-        let view = self.cluster.view();
+        let state = self.view.state();
         let to = match given {
-            Some(address) => self.recipient(&view, address),
+            Some(address) => self.recipient(&state, address),
             None => resolve(
-                &view,
-                self.role_address(&view, Role::Postmaster).ok_or_else(no_postmaster)?,
+                &state,
+                self.role_address(&state, Role::Postmaster).ok_or_else(no_postmaster)?,
             ),
         };
-        let is_local = view.domains().get(to.domain_or_wildcard()).is_none()
-            && checks::is_own_domain(&view, &self.hostnames, to.domain_or_wildcard());
+        let is_local = state.domains().get(to.domain_or_wildcard()).is_none()
+            && checks::is_own_domain(&state, &self.hostnames, to.domain_or_wildcard());
         Ok(Recipient { is_local, ..to })
     }
 
     /// Resolves an address to a recipient. A role address at a host or MX name becomes the one at
     /// the service's domain if somebody reads it, so that any host can forward the mail.
-    fn recipient(&self, view: &State, address: Address) -> Recipient {
+    fn recipient(&self, state: &State, address: Address) -> Recipient {
         let role = Role::of(&address).filter(|_| {
-            checks::is_host(view, &self.hostnames, address.domain())
-                && checks::has_reader(view, &self.hostnames)
+            checks::is_host(state, &self.hostnames, address.domain())
+                && checks::has_reader(state, &self.hostnames)
         });
-        let address = role.and_then(|role| self.role_address(view, role)).unwrap_or(address);
-        let to = resolve(view, address);
+        let address = role.and_then(|role| self.role_address(state, role)).unwrap_or(address);
+        let to = resolve(state, address);
         // The local hostnames are checked here, because the replicated state learns them only after
         // the node has started.
         let is_host =
@@ -355,14 +355,14 @@ impl Policy {
         if is_indirect && is_host(&to) { Recipient::new(to.given_address().clone()) } else { to }
     }
 
-    fn role_address(&self, view: &State, role: Role) -> Option<Address> {
+    fn role_address(&self, state: &State, role: Role) -> Option<Address> {
         let own = self.hostnames.first().map(String::as_str);
-        role_at(role, view.settings().service_domain().or(own)?)
+        role_at(role, state.settings().service_domain().or(own)?)
     }
 
     /// Returns a snapshot of the current replicated state.
-    pub fn view(&self) -> Arc<State> {
-        self.cluster.view()
+    pub fn state(&self) -> Arc<State> {
+        self.view.state()
     }
 }
 

@@ -13,7 +13,7 @@ use mxfleet_base::config::Limits;
 use mxfleet_base::smtp::canned::{self, Canned};
 use mxfleet_base::smtp::{Address, Destination, Recipient};
 use mxfleet_base::telemetry::metrics::METRICS;
-use mxfleet_cluster::{Cluster, Domain, State};
+use mxfleet_cluster::{Domain, State, StateView};
 use mxfleet_reports::bounce::verp::is_verp_token;
 use mxfleet_spool::Spool;
 use parking_lot::Mutex;
@@ -36,7 +36,7 @@ pub struct SpoolShares {
 }
 
 struct Inner {
-    cluster: Cluster,
+    view: Arc<dyn StateView>,
     spool: Spool,
     limits: Arc<Limits>,
     queue_sizes: QueueSizes,
@@ -84,26 +84,26 @@ impl SpoolShares {
     /// Creates the accounting of shares for `spool`. `queue_sizes` returns the queued bytes of each
     /// destination.
     pub fn new(
-        cluster: Cluster,
+        view: impl StateView,
         spool: Spool,
         limits: Arc<Limits>,
         queue_sizes: QueueSizes,
     ) -> Self {
         let usage = Mutex::default();
-        Self { inner: Arc::new(Inner { cluster, spool, limits, queue_sizes, usage }) }
+        Self { inner: Arc::new(Inner { view: Arc::new(view), spool, limits, queue_sizes, usage }) }
     }
 
     /// Returns whether the spool share that `recipient` belongs to has room for another message.
     pub fn has_room(&self, recipient: &Address) -> bool {
-        self.owner_has_room(&owner(&self.inner.cluster.view(), recipient))
+        self.owner_has_room(&owner(&self.inner.view.state(), recipient))
     }
 
     /// Starts counting an incoming message against the spool shares of `recipients`.
     pub fn begin_message(&self, recipients: &[Recipient]) -> IncomingMessage {
-        let view = self.inner.cluster.view();
+        let state = self.inner.view.state();
         let mut owners: Vec<Owner> = Vec::with_capacity(1);
         for recipient in recipients {
-            let owner = owner(&view, &recipient.address);
+            let owner = owner(&state, &recipient.address);
             if !owners.contains(&owner) {
                 owners.push(owner);
             }
@@ -127,7 +127,7 @@ impl SpoolShares {
 
     /// Measures the spool, and logs which shares have become full or free.
     fn measure(&self, usage: &mut Usage, by_owner: bool) {
-        let Inner { cluster, spool, limits, queue_sizes, .. } = &*self.inner;
+        let Inner { view, spool, limits, queue_sizes, .. } = &*self.inner;
         usage.free = spool.room_bytes();
         usage.queued.clear();
         usage.received.clear();
@@ -135,10 +135,10 @@ impl SpoolShares {
         usage.unmeasured = spool.stats().bytes;
         if by_owner || usage.unmeasured >= smallest {
             usage.unmeasured = 0;
-            let view = cluster.view();
+            let state = view.state();
             for (queue, bytes) in queue_sizes() {
                 if queue.relayed_domain().is_some() {
-                    *usage.queued.entry(owner_of(queue.row(&view))).or_default() += bytes;
+                    *usage.queued.entry(owner_of(queue.row(&state))).or_default() += bytes;
                 }
             }
         }
@@ -167,11 +167,11 @@ impl IncomingMessage {
         if self.bytes - self.counted < STEP_BYTES {
             return Ok(());
         }
-        let Inner { cluster, limits, .. } = &*self.shares.inner;
+        let Inner { view, limits, .. } = &*self.shares.inner;
         // Nobody would read a large message while no operators are configured.
         if self.bytes > limits.unread_message_bytes_max
             && self.owners.contains(&Owner::Operators)
-            && cluster.view().settings().operators().next().is_none()
+            && view.state().settings().operators().next().is_none()
         {
             return Err(canned::TOO_BIG);
         }
@@ -226,8 +226,8 @@ fn share_bytes(free: u64, queued: u64, limits: &Limits) -> u64 {
     (free.saturating_add(queued) / 100).saturating_mul(limits.spool_share_percent)
 }
 
-fn owner(view: &State, recipient: &Address) -> Owner {
-    match owner_of(view.row_of(recipient.domain())) {
+fn owner(state: &State, recipient: &Address) -> Owner {
+    match owner_of(state.row_of(recipient.domain())) {
         Owner::Operators if is_verp_token(recipient.local_part()) => Owner::ReturnPaths,
         owner => owner,
     }

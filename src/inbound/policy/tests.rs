@@ -2,8 +2,9 @@
 
 use mxfleet_cluster::duration::DAY;
 use mxfleet_cluster::{
-    BlacklistCommand, ClusterCommand, Command, Customer, CustomerCommand, CustomerStatus, Domain,
-    DomainCommand, MessageKey, RecipientEvent, RecipientsCommand, Request, Route, SettingCommand,
+    BlacklistCommand, Cluster, ClusterCommand, Command, Customer, CustomerCommand, CustomerStatus,
+    Domain, DomainCommand, MessageKey, RecipientEvent, RecipientsCommand, Request, Route,
+    SettingCommand,
 };
 
 use super::*;
@@ -11,7 +12,21 @@ use super::*;
 /// A year after 1970.
 const NOW: UnixTime = UnixTime::from_ms(31_536_000_000);
 
-async fn policy() -> Policy {
+/// A policy, with the cluster through which a test changes the state.
+struct Tested {
+    policy: Policy,
+    cluster: Cluster,
+}
+
+impl std::ops::Deref for Tested {
+    type Target = Policy;
+
+    fn deref(&self) -> &Policy {
+        &self.policy
+    }
+}
+
+async fn policy() -> Tested {
     let cluster = Cluster::detached();
     let customer = |id: &str, status| {
         let (name, contacts) = (String::new(), Vec::new());
@@ -31,7 +46,7 @@ async fn policy() -> Policy {
         cluster.propose(request).await.unwrap().unwrap();
     }
     let hostnames = vec!["mx1.relay.test".to_owned()];
-    Policy::new(cluster, hostnames)
+    Tested { policy: Policy::new(cluster.clone(), hostnames), cluster }
 }
 
 fn address(text: &str) -> Address {
@@ -43,7 +58,7 @@ fn target(policy: &Policy, given: Option<Address>) -> Result<Address, Reply> {
 }
 
 fn decide(policy: &Policy, recipient: &str) -> String {
-    match policy.rcpt(&None, &resolve(&policy.view(), address(recipient)), NOW) {
+    match policy.rcpt(&None, &resolve(&policy.state(), address(recipient)), NOW) {
         Decision::Accept => "accept".to_owned(),
         Decision::Callout => "callout".to_owned(),
         Decision::Operators => "operators".to_owned(),
@@ -223,7 +238,7 @@ async fn rejections_are_temporary_while_the_state_is_out_of_date() {
     assert!(decide(&policy, "user@new.test").contains("550 5.7.1"));
 }
 
-async fn set(policy: &Policy, name: &str, value: &str) {
+async fn set(policy: &Tested, name: &str, value: &str) {
     let command = Command::Setting(SettingCommand::Set {
         name: name.to_owned(),
         value: Some(value.to_owned()),
@@ -287,7 +302,7 @@ async fn a_role_address_of_a_host_becomes_one_of_the_service() {
 }
 
 /// An MX name of a host that is in the fleet.
-async fn name(policy: &Policy, name: &str) {
+async fn name(policy: &Tested, name: &str) {
     use mxfleet_cluster::{HostCommand, NameCommand};
     set(policy, "mx.zone", "relay.test").await;
     let host = mxfleet_base::testing::new_host(1);

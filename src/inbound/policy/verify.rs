@@ -111,24 +111,24 @@ impl Policy {
     /// Decides about a recipient with the help of its server, and counts the result. Takes at most
     /// twice `callout_timeout`, and never returns [`Decision::Callout`].
     pub async fn verify(&self, to: &Recipient, now: UnixTime) -> Decision {
-        let doubt = Undecided::of(&self.input(&self.cluster.view(), to, now));
+        let doubt = Undecided::of(&self.input(&self.view.state(), to, now));
         let rejection = match (&self.callout, doubt) {
             (Some(callout), Some(doubt)) => self.resolve(callout, to, doubt).await,
             (None, _) | (_, None) => None,
         };
         let Some((reply, check)) = rejection else {
             self.counted.accepted.inc();
-            self.count_in_monitor(&self.cluster.view(), to, now, true);
+            self.count_in_monitor(&self.view.state(), to, now, true);
             return Decision::Accept;
         };
-        if check == OUTAGE || self.is_in_outage(&self.cluster.view(), to, check) {
+        if check == OUTAGE || self.is_in_outage(&self.view.state(), to, check) {
             return defer_for_outage(to);
         }
         let index = CHECKS.iter().position(|one| one.name == check);
         if let Some(counter) = index.and_then(|index| self.counted.rejected.get(index)) {
             counter.inc();
         }
-        self.count_in_monitor(&self.cluster.view(), to, now, false);
+        self.count_in_monitor(&self.view.state(), to, now, false);
         Decision::Reject { reply, check }
     }
 
@@ -158,7 +158,7 @@ impl Policy {
     ) -> Option<(Reply, &'static str)> {
         let answer = if needs_callout { callout.ask(to, is_unlisted).await } else { Answer::Open };
         // The domain may have a new server or list that this host does not know yet.
-        let unknown = || match self.cluster.is_current() {
+        let unknown = || match self.view.is_current() {
             true => checks::no_such_user(to.given_address()),
             false => checks::try_later(to.given_address()),
         };

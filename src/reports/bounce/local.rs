@@ -3,19 +3,19 @@
 use std::sync::Arc;
 
 use mxfleet_base::smtp::Recipient;
-use mxfleet_cluster::Cluster;
+use mxfleet_cluster::StateView;
 
 /// The domains whose mail is delivered locally: this host's names and the service's own domain.
 #[derive(Clone)]
 pub struct LocalDomains {
-    cluster: Cluster,
+    view: Arc<dyn StateView>,
     hostnames: Arc<[String]>,
 }
 
 impl LocalDomains {
     /// Creates the set of local domains. `hostnames` lists all names of this host, in lowercase.
-    pub fn new(cluster: Cluster, hostnames: Vec<String>) -> Self {
-        Self { cluster, hostnames: hostnames.into() }
+    pub fn new(view: impl StateView, hostnames: Vec<String>) -> Self {
+        Self { view: Arc::new(view), hostnames: hostnames.into() }
     }
 
     /// Returns whether `domain` is a name of this host.
@@ -33,7 +33,7 @@ impl LocalDomains {
         if self.is_hostname(domain) {
             return true;
         }
-        let view = self.cluster.view();
-        view.settings().service_domain() == Some(domain) && view.domains().get(domain).is_none()
+        let state = self.view.state();
+        state.settings().service_domain() == Some(domain) && state.domains().get(domain).is_none()
     }
 }

@@ -1,6 +1,7 @@
 //! Counts the events of the delivery log in memory, until they are written.
 
 use std::collections::HashMap;
+use std::sync::Arc;
 use std::sync::atomic::{AtomicUsize, Ordering};
 
 use mxfleet_base::smtp::Recipient;
@@ -10,7 +11,7 @@ use mxfleet_base::telemetry::delivery_log::{
     Acceptance, Attempt, EarlierResult, Observer, Rejection, Status,
 };
 use mxfleet_cluster::duration::MINUTE;
-use mxfleet_cluster::{Cluster, OwnerId, State, UnixTime, domain_of};
+use mxfleet_cluster::{OwnerId, State, StateView, UnixTime, domain_of};
 use parking_lot::Mutex;
 
 use super::row::{Measure, Reason, Scope, Values};
@@ -27,15 +28,15 @@ struct Entry {
 
 /// The in-memory counters of mail since the last flush of the statistics.
 pub(super) struct Tally {
-    cluster: Cluster,
+    view: Arc<dyn StateView>,
     /// The counts by configured domain. All other mail shares the empty name, so a client cannot
     /// make the maps grow.
     tables: [Mutex<HashMap<String, Vec<Entry>>>; SHARDS],
 }
 
 impl Tally {
-    pub(super) fn new(cluster: Cluster) -> Self {
-        Self { cluster, tables: Default::default() }
+    pub(super) fn new(view: impl StateView) -> Self {
+        Self { view: Arc::new(view), tables: Default::default() }
     }
 
     /// Records that this host's mail before now is missing from the statistics.
@@ -77,7 +78,7 @@ impl Tally {
                 !entries.is_empty()
             });
         }
-        let host = self.cluster.node_id().map(Scope::of_host);
+        let host = self.view.node_id().map(Scope::of_host);
         for (name, owner, minute, values) in taken {
             host.into_iter().chain([Scope::FLEET]).for_each(|scope| add(scope, minute, &values));
             if !name.is_empty() {
@@ -98,7 +99,7 @@ fn counted_domain<'a>(state: &'a State, to: &'a Recipient) -> Option<(&'a str, O
 impl Observer for Tally {
     fn accepted(&self, acceptance: &Acceptance<'_>) {
         if !acceptance.envelope.is_generated() {
-            let state = self.cluster.view();
+            let state = self.view.state();
             for to in &acceptance.envelope.recipients {
                 self.count(counted_domain(&state, to), Measure::Accepted);
             }
@@ -116,7 +117,7 @@ impl Observer for Tally {
             Status::Bounced | Status::Failed => Measure::Failed,
             Status::Removed => Measure::Removed,
         };
-        let (envelope, state) = (attempt.envelope, self.cluster.view());
+        let (envelope, state) = (attempt.envelope, self.view.state());
         if envelope.is_generated() {
             return;
         }
@@ -130,7 +131,7 @@ impl Observer for Tally {
 
     fn rejected(&self, rejection: &Rejection<'_>) {
         let Some((_, to)) = rejection.addresses else { return };
-        let (state, domain) = (self.cluster.view(), domain_of(to));
+        let (state, domain) = (self.view.state(), domain_of(to));
         let row = match domain.bytes().any(|byte| byte.is_ascii_uppercase() || !byte.is_ascii()) {
             true => domain_to_ascii(domain).ok().and_then(|domain| state.row_of(&domain)),
             false => state.row_of(domain),

@@ -53,7 +53,7 @@ pub(super) enum Verdict {
 
 /// A complete message with everything that a milter needs to check it.
 pub(super) struct Request<'a, 't> {
-    pub(super) view: &'a State,
+    pub(super) state: &'a State,
     pub(super) opening: &'a SessionInfo,
     /// The message's queue ID, which the milter gets as the macro `i`.
     pub(super) id: &'a str,
@@ -168,7 +168,7 @@ impl Session {
     }
 
     async fn ask_message(&mut self, request: Request<'_, '_>) -> Result<Verdict, FilterError> {
-        let Request { view, opening, id, recipients, text, ending } = request;
+        let Request { state, opening, id, recipients, text, ending } = request;
         let milter = Arc::clone(&self.milter);
         let _turn = milter.acquire().await?;
         let ticket = self.ticket.take();
@@ -179,7 +179,7 @@ impl Session {
         let context = MacroContext { opening, recipient: None, id: Some(id) };
         let verdict = verdict(dialog.send_message(context, text, ending).await)?;
         if verdict == Verdict::Accept {
-            envelope::check(&ending.changes.envelope, view)?;
+            envelope::check(&ending.changes.envelope, state)?;
         }
         Ok(verdict)
     }

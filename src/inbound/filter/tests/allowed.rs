@@ -21,7 +21,7 @@ async fn filter(pattern: &str, from: &str, results: Authentication) -> (bool, En
     check(&filters(&url, &[("a.test", change)]).await, from, Some(results)).await
 }
 
-async fn check(filters: &Filters, from: &str, results: Option<Authentication>) -> (bool, Envelope) {
+async fn check(filters: &Tested, from: &str, results: Option<Authentication>) -> (bool, Envelope) {
     let mut transaction = Transaction::new(filters);
     transaction.rcpt("u@a.test").await.unwrap();
     let Transaction { screening, mut envelope, .. } = transaction;

@@ -6,7 +6,9 @@ use std::time::Duration;
 use mxfleet_base::system::clock::wall_time;
 use mxfleet_base::system::random;
 use mxfleet_cluster::duration::days;
-use mxfleet_cluster::{Cluster, Command, ProposeError, ReturnKey, ReturnPathCommand, VaultError};
+use mxfleet_cluster::{
+    Cluster, Command, ProposeError, ReturnKey, ReturnPathCommand, StateView, VaultError,
+};
 use ring::hmac;
 use tokio_util::sync::CancellationToken;
 
@@ -50,12 +52,12 @@ impl SigningKey {
 /// # Errors
 ///
 /// Fails if this host cannot decrypt one of the keys.
-pub fn signing_keys(cluster: &Cluster) -> Result<Vec<SigningKey>, VaultError> {
+pub fn signing_keys(view: &dyn StateView) -> Result<Vec<SigningKey>, VaultError> {
     let open = |key: &ReturnKey| {
-        let secret = cluster.open_sealed(&ReturnKey::seal_context(key.number), &key.sealed)?;
+        let secret = view.open_sealed(&ReturnKey::seal_context(key.number), &key.sealed)?;
         Ok(SigningKey::new(key.number, &secret))
     };
-    cluster.view().return_paths().keys().iter().map(open).collect()
+    view.state().return_paths().keys().iter().map(open).collect()
 }
 
 /// Creates the first signing key, if the fleet has none.

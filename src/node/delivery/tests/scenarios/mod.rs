@@ -176,7 +176,7 @@ fn in_simulated_time<T>(work: impl Future<Output = T>) -> T {
         // While a blocking task runs, tokio does not advance its clock by itself.
         let (_running, ended) = mpsc::channel::<()>();
         tokio::task::spawn_blocking(move || ended.recv());
-        simulated::start(clock::wall_us());
+        simulated::start(wall_us());
         work.await
     })
 }

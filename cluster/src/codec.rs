@@ -14,10 +14,10 @@
 //! must be consumed to its last byte.
 
 use bincode::config::Configuration;
+use bytes::Bytes;
 use serde::Serialize;
 use serde::de::DeserializeOwned;
 
-use crate::blob::Blob;
 use crate::since::{CLUSTER_VERSION, in_oldest_layout, with_layout};
 
 /// The size of an envelope's header, which precedes the body.
@@ -175,13 +175,13 @@ pub(crate) fn encode<T: Serialize>(kind: Kind, value: &T) -> Result<Vec<u8>, Cod
 /// Compresses an envelope with LZ4 and wraps it in another of type `kind`. Large envelopes have
 /// much repeated text, and all nodes store and read them.
 pub(crate) fn pack(kind: Kind, envelope: &[u8]) -> Result<Vec<u8>, CodecError> {
-    encode(kind, &Blob(lz4_flex::block::compress_prepend_size(envelope).into()))
+    encode(kind, &Bytes::from(lz4_flex::block::compress_prepend_size(envelope)))
 }
 
 /// Returns the envelope that [`pack`] compressed. Memory use is bounded by the maximum size of an
 /// envelope.
 pub(crate) fn unpack(kind: Kind, bytes: &[u8]) -> Result<Vec<u8>, CodecError> {
-    let Blob(packed) = decode(kind, bytes)?;
+    let packed: Bytes = decode(kind, bytes)?;
     let body = |error: lz4_flex::block::DecompressError| CodecError::Body(error.to_string());
     let (size, packed) = lz4_flex::block::uncompressed_size(&packed).map_err(body)?;
     if size > HEAD_BYTES + BODY_BYTES_MAX {
@@ -365,10 +365,10 @@ mod tests {
         assert_eq!(unpack(Kind::PackedBatch, &packed), Ok(envelope));
         for claimed in [u32::MAX, 1 << 30] {
             let body = [&claimed.to_le_bytes()[..], &[0x10, 7]].concat();
-            let forged = encode(Kind::PackedBatch, &Blob(body.into())).unwrap();
+            let forged = encode(Kind::PackedBatch, &Bytes::from(body)).unwrap();
             assert_eq!(unpack(Kind::PackedBatch, &forged), Err(CodecError::TooLarge), "{claimed}");
         }
-        let empty = encode(Kind::PackedBatch, &Blob::default()).unwrap();
+        let empty = encode(Kind::PackedBatch, &Bytes::default()).unwrap();
         assert!(unpack(Kind::PackedBatch, &empty).is_err());
     }
 

@@ -5,7 +5,7 @@
 //!
 //! The modules form layers. Each uses only the ones before it:
 //!
-//! - `json_time`, `blob`, `clocks`, `since`, `codec`, `duration`, `file`, `random`, `events`,
+//! - `json_time`, `clocks`, `since`, `codec`, `duration`, `file`, `random`, `events`,
 //!   `panics`, `timers`, `ticks`: formats and small tools.
 //! - `state`: the tables, and the commands that change them. Pure.
 //! - `raft`: what openraft needs on this host: log, state machine, snapshots.
@@ -37,7 +37,6 @@
 //! }
 //! ```
 
-mod blob;
 mod clocks;
 mod codec;
 pub mod duration;

@@ -18,9 +18,9 @@ use std::borrow::Borrow;
 use std::sync::Arc;
 use std::time::Duration;
 
+use bytes::Bytes;
 use serde::{Deserialize, Serialize};
 
-use crate::blob::Blob;
 use crate::codec::{self, CodecError, Kind};
 use crate::raft::runtime::Runtime;
 use crate::raft::snapshot::SnapshotFile;
@@ -98,25 +98,25 @@ const PACKED_BYTES_MIN: usize = 8 << 10;
 /// Late decoding lets a node store and replicate a command of a newer version. When the node must
 /// apply the command, it stops with a message that names the version to install.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
-pub(crate) struct Batch(Blob);
+pub(crate) struct Batch(Bytes);
 
 impl Batch {
     pub(crate) fn new<R: Borrow<Request> + Serialize>(requests: &[R]) -> Result<Self, CodecError> {
         let bytes = codec::encode(Kind::Batch, &requests)?;
         let packed = bytes.len() >= PACKED_BYTES_MIN;
         let bytes = if packed { codec::pack(Kind::PackedBatch, &bytes)? } else { bytes };
-        Ok(Self(Blob(bytes.into())))
+        Ok(Self(bytes.into()))
     }
 
     /// Creates a batch whose content is not a list of requests, for tests.
     #[cfg(test)]
     pub(crate) fn of(value: &impl Serialize) -> Self {
-        Self(Blob(codec::encode(Kind::Batch, value).unwrap().into()))
+        Self(codec::encode(Kind::Batch, value).unwrap().into())
     }
 
     /// Decodes the requests, and returns them with their encoded size before compression.
     pub(crate) fn read(&self) -> Result<(Vec<Request>, usize), CodecError> {
-        let mut bytes = self.0.0.clone();
+        let mut bytes = self.0.clone();
         if codec::has_kind(Kind::PackedBatch, &bytes) {
             bytes = codec::unpack(Kind::PackedBatch, &bytes)?.into();
         }
@@ -124,7 +124,7 @@ impl Batch {
     }
 
     pub(crate) fn bytes(&self) -> usize {
-        self.0.0.len()
+        self.0.len()
     }
 }
 

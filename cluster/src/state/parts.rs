@@ -4,6 +4,7 @@
 
 use std::sync::Arc;
 
+use bytes::Bytes;
 use serde::{Deserialize, Serialize};
 
 use super::authserv::AuthservIds;
@@ -27,7 +28,6 @@ use super::{
     AuditEntry, AuditRecord, Certificate, Customer, Domain, Fault, Migration, MigrationStep,
     NextCertificate, Notice, Operator, OwnerId, RecipientAnswer, SenderRule, Settings, State,
 };
-use crate::blob::Blob;
 use crate::clocks::UnixTime;
 use crate::state::HostId;
 
@@ -66,7 +66,7 @@ pub(crate) enum Part {
     StagedRecipients(Staged<String>),
     CalloutResults(AnswersChunk),
     DomainAnswers(Vec<(Arc<str>, RecipientAnswer)>),
-    BlacklistLeaves(Vec<(u32, Blob)>),
+    BlacklistLeaves(Vec<(u32, Bytes)>),
     ReturnPaths(ReturnPaths),
     Links(LinksPart),
     Incidents(IncidentsPart),

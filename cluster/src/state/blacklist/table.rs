@@ -9,7 +9,6 @@ use super::leaves::{LEAF_COUNT, Leaves};
 use super::notes::{Notes, NotesChunk};
 use super::rules::{Rules, RulesPart};
 use super::{Exemption, Policies, check_address};
-use crate::blob::Blob;
 use crate::clocks::UnixTime;
 use crate::state::collections::{Sharded, hash};
 use crate::state::{Outcome, domain_of};
@@ -305,10 +304,9 @@ impl Blacklist {
         self.rules.parts()
     }
 
-    pub(in crate::state) fn leaves(&self) -> impl Iterator<Item = (u32, Blob)> {
+    pub(in crate::state) fn leaves(&self) -> impl Iterator<Item = (u32, Bytes)> {
         let number = |at| u32::try_from(at).unwrap_or(u32::MAX);
-        let bytes = |leaf| Blob(Bytes::copy_from_slice(leaf));
-        self.leaves.iter().map(move |(at, leaf)| (number(at), bytes(leaf)))
+        self.leaves.iter().map(move |(at, leaf)| (number(at), Bytes::copy_from_slice(leaf)))
     }
 
     pub(in crate::state) fn notes_chunks(&self) -> impl Iterator<Item = NotesChunk> {
@@ -323,7 +321,7 @@ impl Blacklist {
         self.rules.restore(part);
     }
 
-    pub(in crate::state) fn restore_leaves(&mut self, leaves: Vec<(u32, Blob)>) {
+    pub(in crate::state) fn restore_leaves(&mut self, leaves: Vec<(u32, Bytes)>) {
         for (at, bytes) in leaves {
             for record in leaf::records(&bytes.0) {
                 self.count(record.address, &History::default(), &record.history);

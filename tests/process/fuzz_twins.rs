@@ -61,7 +61,7 @@ fn seeds(target: &Target) -> Vec<Vec<u8>> {
 fn every_fuzz_target_has_a_test_here() {
     let stem = |file: &std::path::PathBuf| file.file_stem().unwrap().display().to_string();
     let mut targets: Vec<String> = files("fuzz_targets").iter().map(stem).collect();
-    // Targets of the cluster crate are tested in `cluster/src/fuzzing.rs`.
+    // Targets of the cluster crate are tested in `cluster/runtime/fuzzing.rs`.
     targets.retain(|target| !target.starts_with("cluster_"));
     assert_eq!(targets, TARGETS.map(|target| target.name));
 }

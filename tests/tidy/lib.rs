@@ -151,7 +151,7 @@ fn wall_time_and_chance_come_from_one_module() {
 /// They are no longer maintained, so replacing them must stay easy.
 #[test]
 fn sled_and_bincode_each_stay_behind_one_file() {
-    for (package, file) in [("sled", "src/base/store.rs"), ("bincode", "cluster/src/codec.rs")] {
+    for (package, file) in [("sled", "src/base/store.rs"), ("bincode", "cluster/runtime/codec.rs")] {
         let uses = [format!("{package}::"), format!("use {package}")];
         let mut users = sources();
         users.retain(|source| uses.iter().any(|text| source.text.contains(text)));
@@ -173,7 +173,7 @@ fn mail_parser_stays_behind_one_file() {
 #[test]
 fn only_decoders_bypass_the_cluster_version() {
     let allowed =
-        ["cluster/src/state/hosts/version.rs", "src/spool/record.rs", "src/spool/ownership.rs"];
+        ["cluster/runtime/state/hosts/version.rs", "src/spool/record.rs", "src/spool/ownership.rs"];
     let mut users = sources();
     users.retain(|source| !is_test(source) && !allowed.contains(&source.path.as_str()));
     users.retain(|source| source.text.contains("Since") && source.text.contains("::decoded("));
@@ -187,7 +187,7 @@ fn pure_stages_do_no_input_or_output() {
         "src/inbound/session",
         "src/delivery/schedule",
         "src/delivery/verdict",
-        "cluster/src/state",
+        "cluster/runtime/state",
     ];
     let io = ["std::fs", "std::net::Tcp", "std::thread", "tokio", "Instant::now"];
     let mut faults = Vec::new();

@@ -54,7 +54,7 @@ mod membership;
 mod node;
 pub mod panics;
 #[cfg(test)]
-#[path = "../tests/support/port.rs"]
+#[path = "tests/support/port.rs"]
 mod port;
 mod raft;
 mod random;

@@ -30,7 +30,7 @@ const SAMPLES: &str = "|0|1|-1|+1|1.5|1k|1e3|500ms|30s|2m|1h|2H|5d|1w|1y|1h30m|1
 
 /// The folder of each release, with its cluster version.
 fn releases() -> Vec<(PathBuf, u16)> {
-    let folder = Path::new(env!("CARGO_MANIFEST_DIR")).join("../tests/data/releases");
+    let folder = Path::new(env!("CARGO_MANIFEST_DIR")).join("../../tests/data/releases");
     let release = |folder: PathBuf| {
         let version = replay(&frozen_log(&folder)).last().unwrap().hosts().cluster_version();
         (folder, version.unwrap())

@@ -4,11 +4,11 @@
 //! Each check uses the bytes as they are, and again in an envelope with a valid checksum, so that
 //! they reach the decoder.
 
+use mxfleet_util::codec::Kind;
+use mxfleet_util::{UnixTime, codec};
 use serde::Serialize;
 use serde::de::DeserializeOwned;
 
-use crate::clocks::UnixTime;
-use crate::codec::{self, Kind};
 use crate::raft::{Entry, Outcomes, Vote, snapshot};
 use crate::state::{Command, NewHost, Part, Request, State};
 use crate::transport::wire::{Answer, Ask, Call};
@@ -108,9 +108,10 @@ pub fn snapshot(data: &[u8]) {
 
 #[cfg(test)]
 mod tests {
+    use data_encoding::HEXLOWER;
+
     use super::*;
     use crate::state::mix;
-    use data_encoding::HEXLOWER;
 
     /// The bodies of all golden files.
     fn corpus() -> Vec<Vec<u8>> {

@@ -37,11 +37,7 @@
 //! }
 //! ```
 
-mod clocks;
-mod codec;
-pub mod duration;
 mod events;
-mod file;
 #[cfg(any(test, feature = "fuzzing"))]
 pub mod fuzzing;
 #[cfg(test)]
@@ -49,29 +45,18 @@ mod golden;
 mod handle;
 mod housekeeping;
 mod identity;
-pub mod json_time;
 mod membership;
 mod node;
-pub mod panics;
-#[cfg(test)]
-#[path = "tests/support/port.rs"]
-mod port;
 mod raft;
-mod random;
 mod recovery;
 #[cfg(any(test, feature = "testing"))]
 pub mod simulation;
-mod since;
 mod start;
 mod state;
-mod tasks;
-mod ticks;
 pub mod timers;
 mod transport;
 
-pub use clocks::{AgreedTime, FleetClock, UnixTime};
 pub use events::{Event, Observer, ProposalResult};
-pub use file::replace_file;
 pub use handle::gauges::{Gauges, PeerGauges};
 pub use handle::join::JoinError;
 pub use handle::peers::PeerError;
@@ -88,14 +73,11 @@ pub use raft::apply::OnFailure;
 #[cfg(any(test, feature = "testing"))]
 pub use raft::log::testing::check_log_on_a_full_disk;
 pub use raft::replica::Difference;
-pub use raft::time::Clock;
-pub use random::random_id;
 pub use recovery::{Recovered, RecoveryError};
-pub use since::{Added, Since};
 pub use start::StartError;
 pub use state::{
     Announcement, AuditRecord, BlacklistCommand, BlacklistCounts, BlacklistEntry, BlacklistView,
-    CLUSTER_VERSION, CachedHost, Cause, Certificate, CertificateCommand, CertificatesView, Claim,
+    CachedHost, Cause, Certificate, CertificateCommand, CertificatesView, Claim,
     ClusterCommand, Command, CommandError, Customer, CustomerCommand, CustomerStatus, Customers,
     Detour, Domain, DomainChange, DomainCommand, DomainOptions, Domains, Drain, Edit, Exemption,
     Extension, Extensions, FailoverCommand, FailoverWait, FailoversView, Fault, Finding, Fleet,
@@ -123,7 +105,5 @@ pub use state::{MtaStsCommand, MtaStsMode, MtaStsPolicy, MtaStsView, MtaStsWait,
 pub use state::{PatternError, RuleTable, SenderCommand, Senders, sender_pattern};
 pub use state::{StateView, VaultError};
 pub use state::{Tenure, TraceLogCommand, TraceLogView};
-pub use tasks::{block_in_place, results_of, spawn_blocking};
-pub use ticks::{Ticks, tick};
 pub use transport::wire::Topic;
 pub use transport::{PathQuality, Resolver, no_resolver};

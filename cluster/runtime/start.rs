@@ -5,12 +5,14 @@ use std::io;
 use std::path::PathBuf;
 use std::sync::Arc;
 
+use mxfleet_util::{codec, random_id, spawn_blocking};
 use openraft::error::Fatal;
 use parking_lot::Mutex;
 use tokio_util::sync::CancellationToken;
 
 use crate::handle::gauges::report_leader_changes;
 use crate::handle::{Cluster, Mode, Shared, contact, expulsion_message, too_old_message};
+use crate::housekeeping;
 use crate::identity::hosts::HostList;
 use crate::identity::keyring::Keyring;
 use crate::identity::{DataDir, Identity, StoredIdentity, authority};
@@ -27,13 +29,10 @@ use crate::raft::runtime::HALT;
 use crate::raft::snapshot::SnapshotDir;
 use crate::raft::version_file::{VersionFile, VersionWriter};
 use crate::raft::{self, Peer, Raft};
-use crate::random::random_id;
 use crate::state::{ClusterCommand, Command, NewHost, Request};
-use crate::tasks::spawn_blocking;
 use crate::transport::{
     BoxFuture, Credentials, EndpointConfig, EndpointError, Expulsion, NodeEndpoint, QuicEndpoint,
 };
-use crate::{codec, housekeeping};
 
 /// Why a node did not start.
 #[derive(Debug, thiserror::Error)]

@@ -7,7 +7,8 @@ use std::time::Duration;
 
 use futures_util::future::BoxFuture;
 use mxfleet_cluster::settings::{self, SettingKind};
-use mxfleet_cluster::{CustomerStatus, OperatorRole, domain_of, random_id};
+use mxfleet_cluster::{CustomerStatus, OperatorRole, domain_of};
+use mxfleet_util::random_id;
 use serde_json::Value;
 use tokio::time::timeout;
 
@@ -32,9 +33,8 @@ use super::quotas::Account;
 use super::senders::SenderCall;
 use super::settings::SettingsCall;
 use super::stats::StatsCall;
-use super::trace;
 use super::turns::Turn;
-use super::{Admin, Answer, domain_name};
+use super::{Admin, Answer, domain_name, trace};
 
 /// The time limit for a read-only call. A search gives up on unresponsive hosts sooner.
 const READ_TIMEOUT: Duration = Duration::from_secs(45);

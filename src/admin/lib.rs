@@ -67,18 +67,9 @@ pub mod turns;
 use std::sync::Arc;
 
 use futures_util::future::BoxFuture;
-use mxfleet_cluster::{
-    AgreedTime, Cluster, Command, Request, State, random_id, timers, wildcard_parent,
-};
-use serde_json::Value;
-
-pub use self::answer::Answer;
-use self::call::Call;
-use self::protocol::{ApiError, CallOptions, Changed};
-use self::queue::QueueHandler;
-pub use self::server::{bind, serve};
 use mxfleet_base::smtp::address::domain_to_ascii;
 use mxfleet_base::system::clock::wall_time;
+use mxfleet_cluster::{Cluster, Command, Request, State, timers, wildcard_parent};
 use mxfleet_delivery::client::Client;
 use mxfleet_delivery::route::{HostIdentity, Router};
 use mxfleet_delivery::worker::QueueManager;
@@ -96,7 +87,14 @@ use mxfleet_service::mx::Surveyor;
 use mxfleet_service::mx::mta_sts::Policies;
 use mxfleet_service::probe::Probes;
 use mxfleet_service::retention::Retention;
+use mxfleet_util::{AgreedTime, random_id};
+use serde_json::Value;
 
+pub use self::answer::Answer;
+use self::call::Call;
+use self::protocol::{ApiError, CallOptions, Changed};
+use self::queue::QueueHandler;
+pub use self::server::{bind, serve};
 use self::trace::TraceHandler;
 
 /// The parts of a node that admin calls use.

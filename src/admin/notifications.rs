@@ -7,7 +7,7 @@ use clap::{Args, Subcommand};
 use futures_util::future::join_all;
 use mxfleet_base::smtp::Address;
 use mxfleet_cluster::{
-    Command, Customer, CustomerStatus, MigrationCommand, MxChangeNeed, Proof, State, random_id,
+    Command, Customer, CustomerStatus, MigrationCommand, MxChangeNeed, Proof, State,
 };
 use mxfleet_inbound::policy::contacts::contacts;
 use mxfleet_reports::signing;
@@ -15,6 +15,7 @@ use mxfleet_reports::signing::signing_domain;
 use mxfleet_service::customers::mail::{Draft, MailError, Notification, NotificationKind, example};
 use mxfleet_service::incidents::incident_notification;
 use mxfleet_service::mx::migration_notification;
+use mxfleet_util::random_id;
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 use serde_json::Value;

@@ -5,8 +5,9 @@ use std::time::Duration;
 use clap::Subcommand;
 use mxfleet_base::system::clock::wall_time;
 use mxfleet_base::system::secret::Secret;
-use mxfleet_cluster::duration::days;
-use mxfleet_cluster::{Operator, OperatorCommand, OperatorRole, State, UnixTime, settings};
+use mxfleet_cluster::{Operator, OperatorCommand, OperatorRole, State, settings};
+use mxfleet_util::UnixTime;
+use mxfleet_util::duration::days;
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 

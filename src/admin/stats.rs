@@ -5,17 +5,18 @@ use std::time::Duration;
 
 use clap::Args;
 use mxfleet_base::system::clock::wall_time;
-use mxfleet_cluster::{State, UnixTime};
+use mxfleet_cluster::State;
 use mxfleet_fleet::peers::{NodeAnswer, QueryAll};
+pub use mxfleet_fleet::stats::StatsHandler;
+use mxfleet_fleet::stats::{StatsAnswer, StatsQuery, Subject};
+use mxfleet_reports::stats::{Key, Measure, Row, Scope, Values};
+pub use mxfleet_reports::stats::{Period, Reason};
+use mxfleet_util::UnixTime;
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
 use super::protocol::ApiError;
 use super::{Admin, Answer, domain_name};
-pub use mxfleet_fleet::stats::StatsHandler;
-use mxfleet_fleet::stats::{StatsAnswer, StatsQuery, Subject};
-use mxfleet_reports::stats::{Key, Measure, Row, Scope, Values};
-pub use mxfleet_reports::stats::{Period, Reason};
 
 /// How long to wait for a host's statistics. The timeout is short because a web page waits, and
 /// other hosts have all but the latest counts of a late host.

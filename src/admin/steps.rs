@@ -8,10 +8,10 @@ use std::sync::Arc;
 
 use mxfleet_base::system::clock::wall_time;
 use mxfleet_cluster::{
-    Clock, Command, Domain, DomainCommand, Edit, Request, ReturnPath, ReturnPathCommand, State,
-    random_id,
+    Command, Domain, DomainCommand, Edit, Request, ReturnPath, ReturnPathCommand, State,
 };
 use mxfleet_reports::bounce::verp;
+use mxfleet_util::{Clock, random_id};
 
 use super::protocol::{ApiError, CallOptions, Changed};
 use super::{Admin, Answer, changed, request, run_blocking};

@@ -6,8 +6,8 @@ use jiff::Timestamp;
 use jiff::civil::{Date, DateTime};
 use jiff::tz::TimeZone;
 use mxfleet_base::system::clock::{timestamp, unix_time, wall_time};
-use mxfleet_cluster::UnixTime;
-use mxfleet_cluster::duration::{DAY, SECOND, days, parse_duration};
+use mxfleet_util::UnixTime;
+use mxfleet_util::duration::{DAY, SECOND, days, parse_duration};
 
 /// How far in the future a parsed time may be. A later time is rejected as a probable typing error.
 const AHEAD_MAX: Duration = days(730);
@@ -98,7 +98,7 @@ fn parse_day(text: &str) -> Result<Timestamp, String> {
 
 #[cfg(test)]
 mod tests {
-    use mxfleet_cluster::duration::{HOUR, MINUTE};
+    use mxfleet_util::duration::{HOUR, MINUTE};
 
     use super::*;
 

@@ -14,7 +14,7 @@ use mail_parser::decoders::html::html_to_text;
 use mail_parser::parsers::MessageStream;
 use mail_parser::{ContentType, HeaderValue, MessageParser};
 use memchr::memmem;
-use mxfleet_cluster::panics::contain;
+use mxfleet_util::panics::contain;
 
 /// How much of a message is parsed. The content that matters is at the beginning.
 pub const BYTES_MAX: usize = 512 << 10;

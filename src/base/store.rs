@@ -15,7 +15,7 @@ use std::io::{self, BufRead as _, Write as _};
 use std::path::{Path, PathBuf};
 use std::time::Duration;
 
-use mxfleet_cluster::{Clock, UnixTime};
+use mxfleet_util::{Clock, UnixTime};
 use ring::hmac;
 use serde::de::DeserializeOwned;
 use serde::{Deserialize, Serialize};

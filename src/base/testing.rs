@@ -5,7 +5,8 @@ use std::io::{self, Write};
 use std::sync::Arc;
 use std::time::Duration;
 
-use mxfleet_cluster::{CLUSTER_VERSION, NewHost};
+use mxfleet_cluster::NewHost;
+use mxfleet_util::CLUSTER_VERSION;
 use parking_lot::Mutex;
 use rcgen::{CertificateParams, KeyPair};
 use rustls::ServerConfig;

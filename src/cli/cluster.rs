@@ -14,11 +14,11 @@ use mxfleet_admin::protocol::{Changed, serialized_name};
 use mxfleet_base::config::Config;
 use mxfleet_base::resolver::Dns;
 use mxfleet_base::system::clock::wall_time;
-use mxfleet_cluster::duration::render_duration;
 use mxfleet_cluster::{
     Cluster, ClusterConfig, Difference, DifferingHost, Member, NodeAddress, Status, Token, Upgrade,
     abbreviated_list,
 };
+use mxfleet_util::duration::render_duration;
 
 use super::confirm::confirm;
 use super::output::{display_exact_time, ellipsize, or_dash, write_json, write_out};

@@ -9,8 +9,9 @@ use mxfleet_admin::client::AdminClient;
 use mxfleet_admin::hosts::{HostCall, HostRow, ServiceState, StopRow, TakeoverRow};
 use mxfleet_admin::names::{NameCall, NameRow};
 use mxfleet_admin::protocol::{Changed, serialized_name};
-use mxfleet_cluster::{MemberState, UnixTime};
+use mxfleet_cluster::MemberState;
 use mxfleet_service::health::{HostHealth, Problem};
+use mxfleet_util::UnixTime;
 
 use super::output::{
     display_exact_time, display_time, or_dash, pluralize, print_one, sanitize, write_out,

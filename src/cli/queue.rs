@@ -9,9 +9,9 @@ use mxfleet_admin::queue::{
     Conditions, FromHosts, QueueCall, QueueChanged, QueuesCall, QueuesSummary, Scope, Selection,
 };
 use mxfleet_base::smtp::dots::Unstuffer;
-use mxfleet_cluster::duration::abbreviate_seconds;
 use mxfleet_delivery::kept::KeptSummary;
 use mxfleet_delivery::queue::{DestinationView, EntryView, RecipientStatus, TextPart};
+use mxfleet_util::duration::abbreviate_seconds;
 use serde::Serialize;
 use serde::de::DeserializeOwned;
 

@@ -2,7 +2,8 @@
 //! hosts, because they may be other machines. This module does no I/O.
 
 use mxfleet_base::system::clock::timestamp;
-use mxfleet_cluster::{Host, MxName, State, UnixTime};
+use mxfleet_cluster::{Host, MxName, State};
+use mxfleet_util::UnixTime;
 
 use super::shell_quote;
 

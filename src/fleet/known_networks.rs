@@ -10,7 +10,8 @@ use futures_util::future::BoxFuture;
 use mxfleet_base::store::{Store, Table};
 use mxfleet_base::system::clock::wall_time;
 use mxfleet_base::system::known_networks::{KNOWN_FOR, KnownNetwork, KnownNetworks};
-use mxfleet_cluster::{Cluster, Topic, tick};
+use mxfleet_cluster::{Cluster, Topic};
+use mxfleet_util::tick;
 use tokio::time::sleep;
 use tokio_util::sync::CancellationToken;
 

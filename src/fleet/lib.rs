@@ -44,9 +44,8 @@ use std::sync::Arc;
 use mxfleet_base::config::Config;
 use mxfleet_base::resolver::Dns;
 use mxfleet_base::system::clock;
-use mxfleet_cluster::{
-    CLUSTER_VERSION, Cluster, ClusterConfig, HostId, JoinError, OnFailure, Resolver, StartError,
-};
+use mxfleet_cluster::{Cluster, ClusterConfig, HostId, JoinError, OnFailure, Resolver, StartError};
+use mxfleet_util::CLUSTER_VERSION;
 
 /// Why the cluster did not start.
 #[derive(Debug, thiserror::Error)]

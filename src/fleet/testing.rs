@@ -133,5 +133,6 @@ impl World {
     }
 }
 use mxfleet_base::testing::new_host;
-use mxfleet_cluster::duration::MINUTE;
-use mxfleet_cluster::{ClusterCommand, Command, Request, random_id};
+use mxfleet_cluster::{ClusterCommand, Command, Request};
+use mxfleet_util::duration::MINUTE;
+use mxfleet_util::random_id;

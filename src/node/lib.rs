@@ -31,31 +31,31 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use anyhow::Context as _;
+use build::Node;
 use futures_util::FutureExt as _;
 use futures_util::future::BoxFuture;
+use listen::{Listeners, listen};
 use mxfleet_admin::http::metrics::{self, Sources};
 use mxfleet_admin::http::public::{self, Endpoint, Health};
 use mxfleet_base::config::{Config, Limits};
 use mxfleet_base::system::supervisor::{self, InheritedSockets};
 use mxfleet_base::system::{pid_file, private};
-use mxfleet_cluster::{Cluster, tick};
+use mxfleet_cluster::Cluster;
 use mxfleet_fleet::outbound::OutboundReporter;
 use mxfleet_inbound::connection;
 use mxfleet_reports::bounce::verp;
 use mxfleet_service::customers::announcement;
 use mxfleet_service::incidents::Mover;
 use mxfleet_spool::Spool;
+use mxfleet_util::tick;
 use mxfleet_web::console::Console;
+use reload::ConfigFile;
+use renewal::CertificateWatcher;
 use tokio::runtime::{Builder, Handle};
 use tokio::signal::unix::{Signal, SignalKind, signal};
 use tokio::task::{JoinError, JoinSet};
 use tokio::time::interval;
 use tokio_util::sync::CancellationToken;
-
-use build::Node;
-use listen::{Listeners, listen};
-use reload::ConfigFile;
-use renewal::CertificateWatcher;
 
 /// How often the spool's disk is checked for a hung write.
 const HANG_CHECK_INTERVAL: Duration = Duration::from_secs(2);

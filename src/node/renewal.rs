@@ -5,8 +5,8 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use mxfleet_cluster::tick;
 use mxfleet_inbound::connection::{CertificateFiles, TlsError, TlsIdentity};
+use mxfleet_util::tick;
 use parking_lot::Mutex;
 use ring::digest::{Context, SHA256};
 use tokio_util::sync::CancellationToken;

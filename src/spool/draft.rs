@@ -12,7 +12,7 @@ use bytes::Bytes;
 use mxfleet_base::smtp::Envelope;
 use mxfleet_base::system::clock::micros;
 use mxfleet_base::system::queue_clock::DRIFT_MAX;
-use mxfleet_cluster::spawn_blocking;
+use mxfleet_util::spawn_blocking;
 use tokio::sync::oneshot;
 
 use super::error::SpoolError;

@@ -3,7 +3,7 @@
 use std::sync::atomic::Ordering;
 use std::time::Duration;
 
-use mxfleet_cluster::{spawn_blocking, tick};
+use mxfleet_util::{spawn_blocking, tick};
 
 use super::{EntryId, ReadError, Spool, SpoolError};
 

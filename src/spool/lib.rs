@@ -85,10 +85,6 @@ use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use std::thread::{self, JoinHandle};
 
-use mxfleet_cluster::{HostId, spawn_blocking};
-use parking_lot::Mutex;
-use tokio::sync::oneshot;
-
 pub use changes::RecordChange;
 pub use digest::Digest;
 pub use draft::Draft;
@@ -97,7 +93,12 @@ pub use fs::{OsFs, SpoolFile, SpoolFs};
 pub use id::{EntryId, IdError};
 pub use merge::MessageRecord;
 pub use message::{Message, TextReader};
+use mxfleet_base::config::Limits;
+use mxfleet_base::system::queue_clock::{QueueClock, QueueTime};
+use mxfleet_cluster::HostId;
+use mxfleet_util::spawn_blocking;
 pub use ownership::{Hold, Ownership};
+use parking_lot::Mutex;
 #[cfg(test)]
 pub use reader::{SegmentContent, read_segment};
 pub use recover::RecoveryReport;
@@ -110,9 +111,7 @@ pub use state::{
     MessageCopy, Outcome, Queued, RecipientState, RecoveredDestination, RecoveredEntry, Stats,
     StatusUpdate,
 };
-
-use mxfleet_base::config::Limits;
-use mxfleet_base::system::queue_clock::{QueueClock, QueueTime};
+use tokio::sync::oneshot;
 
 use self::id::IdSource;
 use self::record::EntryChange;

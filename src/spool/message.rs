@@ -5,7 +5,7 @@ use std::sync::Arc;
 
 use bytes::Bytes;
 use mxfleet_base::smtp::Envelope;
-use mxfleet_cluster::spawn_blocking;
+use mxfleet_util::spawn_blocking;
 
 use super::error::ReadError;
 use super::format::CHUNK_BYTES;

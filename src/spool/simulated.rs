@@ -4,7 +4,7 @@ use std::path::Path;
 use std::sync::Arc;
 use std::time::Instant;
 
-use mxfleet_cluster::simulation::Machine;
+use mxfleet_util::simulation::Machine;
 use tokio::time::{sleep, timeout_at};
 
 use super::recover::recover;

@@ -39,7 +39,7 @@ fn faults(released: &[Outline], current: &[Outline], version: u16) -> Vec<String
 #[test]
 fn released_formats_grow_only_behind_a_cluster_version() {
     if let Some(folder) = std::env::var_os("FREEZE") {
-        let text = format!("{HEADING}{}\n", mxfleet_cluster::CLUSTER_VERSION);
+        let text = format!("{HEADING}{}\n", mxfleet_util::CLUSTER_VERSION);
         let text = CURRENT.iter().fold(text, |text, outline| text + &outline.render(0));
         std::fs::write(Path::new(&folder).join("formats.txt"), text).unwrap();
     }

@@ -14,7 +14,7 @@ use crate::outline::Outline;
 /// The types here describe the input and output of the program, unless a format contains them.
 const OTHER_PLACES: [&str; 9] = [
     "cluster/runtime/handle/",
-    "cluster/runtime/since.rs",
+    "cluster/util/since.rs",
     "src/cli/",
     "src/inbound/filter/",
     "src/admin/",
@@ -38,7 +38,7 @@ struct Declarations {
 /// In order of name.
 pub(super) fn formats() -> Vec<Outline> {
     let (mut types, mut wanted) = (BTreeMap::<String, Vec<Declarations>>::new(), Vec::new());
-    for path in ["cluster/runtime", "src"].iter().flat_map(|folder| files(folder)) {
+    for path in ["cluster", "src"].iter().flat_map(|folder| files(folder)) {
         let text = std::fs::read_to_string(root().join(&path)).unwrap();
         for item in syn::parse_file(&text).unwrap().items {
             wanted.extend(queries(&item).map(|name| (path.clone(), name)));

@@ -11,11 +11,12 @@ mod strangers;
 use std::panic::catch_unwind;
 use std::path::Path;
 
-use crate::support::Rng;
-use mxfleet_cluster::simulation::sample_or_full;
+use mxfleet_util::testing::sample_or_full;
 use proptest::collection::vec;
 use proptest::prelude::*;
 use proptest::strategy::Union;
+
+use crate::support::Rng;
 
 /// A fuzz target and the amount of input that a test run has time for.
 struct Target {

@@ -6,7 +6,7 @@ use std::hash::{DefaultHasher, Hash as _, Hasher as _};
 use std::io::Write as _;
 use std::time::Duration;
 
-use mxfleet_cluster::simulation::machine;
+use mxfleet_util::simulation::machine;
 use parking_lot::Mutex;
 use strum::{EnumIter, IntoEnumIterator as _};
 use tracing::Level;

@@ -8,9 +8,10 @@ use std::sync::{Arc, LazyLock, Weak};
 
 use futures_util::future::BoxFuture;
 use mxfleet_base::system::clock::micros;
-use mxfleet_cluster::simulation::{Machine, SimDisk, Stream};
+use mxfleet_cluster::simulation::SimDisk;
 use mxfleet_spool::sim_fs::{EIO, SimFs};
 use mxfleet_spool::{DurableEntry, Spool};
+use mxfleet_util::simulation::{Machine, Stream};
 use parking_lot::Mutex;
 use tokio::sync::Notify;
 use tokio_util::sync::CancellationToken;

@@ -9,10 +9,7 @@ use mxfleet_base::resolver::Dns;
 use mxfleet_base::system::clock::wall_time;
 use mxfleet_base::system::queue_clock::QueueClock;
 use mxfleet_base::telemetry::delivery_log::{DeliveryLog, Format, Target};
-use mxfleet_cluster::simulation::{self, Machine as _, Stream};
-use mxfleet_cluster::{
-    AgreedTime, CLUSTER_VERSION, Cluster, ClusterConfig, HostId, OnFailure, UnixTime, no_resolver,
-};
+use mxfleet_cluster::{Cluster, ClusterConfig, HostId, OnFailure, no_resolver, simulation};
 use mxfleet_delivery::client::{Client, Roots};
 use mxfleet_delivery::route::{HostIdentity, Router};
 use mxfleet_delivery::worker::testing::LoneHostStub;
@@ -21,6 +18,8 @@ use mxfleet_fleet::copies::{self, Copies};
 use mxfleet_service::customers::mail::Mailer;
 use mxfleet_service::incidents::{self, Incidents, Mover};
 use mxfleet_spool::{Recovered, Spool, SpoolConfig};
+use mxfleet_util::simulation::{Machine as _, Stream};
+use mxfleet_util::{AgreedTime, CLUSTER_VERSION, UnixTime};
 use tokio::runtime::Handle;
 use tokio::sync::mpsc;
 use tokio_util::sync::CancellationToken;

@@ -8,10 +8,10 @@ use mxfleet_base::telemetry::delivery_log::{
     Acceptance, Attempt, EarlierResult, Observer, Rejection, Status,
 };
 use mxfleet_cluster::HostId;
-use mxfleet_cluster::simulation::Machine as _;
 use mxfleet_fleet::copies::TraceSink;
 use mxfleet_reports::trace::FinalResults;
 use mxfleet_spool::EntryId;
+use mxfleet_util::simulation::Machine as _;
 use parking_lot::Mutex;
 use serde_json::json;
 

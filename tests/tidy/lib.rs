@@ -151,7 +151,7 @@ fn wall_time_and_chance_come_from_one_module() {
 /// They are no longer maintained, so replacing them must stay easy.
 #[test]
 fn sled_and_bincode_each_stay_behind_one_file() {
-    for (package, file) in [("sled", "src/base/store.rs"), ("bincode", "cluster/runtime/codec.rs")] {
+    for (package, file) in [("sled", "src/base/store.rs"), ("bincode", "cluster/util/codec.rs")] {
         let uses = [format!("{package}::"), format!("use {package}")];
         let mut users = sources();
         users.retain(|source| uses.iter().any(|text| source.text.contains(text)));

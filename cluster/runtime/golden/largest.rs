@@ -6,13 +6,13 @@
 use std::collections::BTreeSet;
 use std::io::Seek as _;
 
+use mxfleet_util::codec;
+use mxfleet_util::duration::{HOUR, MILLISECOND};
 use proptest::prelude::*;
 use proptest::test_runner::{TestRng, TestRunner};
 use serde_json::Value;
 
 use super::{domain, host, releases};
-use crate::codec;
-use crate::duration::{HOUR, MILLISECOND};
 use crate::node::propose::REQUEST_BYTES_MAX;
 use crate::raft::snapshot;
 use crate::state::*;

@@ -1,12 +1,12 @@
 //! The messages between nodes.
 
+use mxfleet_util::UnixTime;
+use mxfleet_util::codec::Kind;
+use mxfleet_util::duration::MILLISECOND;
 use openraft::raft::{AppendEntriesRequest, AppendEntriesResponse, VoteRequest};
 use openraft::testing::log_id;
 
 use super::{check, entry, host, meta, name, requests};
-use crate::clocks::UnixTime;
-use crate::codec::Kind;
-use crate::duration::MILLISECOND;
 use crate::identity::hosts::{HostList, KnownHost};
 use crate::raft::replica::Difference;
 use crate::raft::{Outcomes, Vote};

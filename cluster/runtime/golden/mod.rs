@@ -12,14 +12,14 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::path::Path;
 
 use data_encoding::HEXLOWER;
+use mxfleet_util::codec::Kind;
+use mxfleet_util::duration::MILLISECOND;
+use mxfleet_util::testing::at_ms;
+use mxfleet_util::{UnixTime, codec};
 use openraft::testing::log_id;
 use openraft::{EntryPayload, Membership};
 use serde::Serialize;
 
-use crate::clocks::UnixTime;
-use crate::clocks::testing::at_ms;
-use crate::codec::{self, Kind};
-use crate::duration::MILLISECOND;
 use crate::raft::{Batch, Entry, Peer, SnapshotMeta, Vote};
 use crate::state::{
     BlacklistCommand, Certificate, CertificateCommand, ClusterCommand, Command, Customer,

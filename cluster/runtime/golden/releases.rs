@@ -3,18 +3,18 @@
 use std::path::{Path, PathBuf};
 
 use data_encoding::HEXLOWER;
+use mxfleet_util::codec::Kind;
+use mxfleet_util::duration::{DAY, MINUTE};
+use mxfleet_util::{CLUSTER_VERSION, UnixTime, codec};
 
 use super::{commands, customer, domain, host, name};
-use crate::clocks::UnixTime;
-use crate::codec::{self, Kind};
-use crate::duration::{DAY, MINUTE};
 use crate::raft::snapshot;
 use crate::state::settings::{SETTINGS, Setting};
 use crate::state::{
-    AuditEvent, AuditKind, CLUSTER_VERSION, ClusterCommand, Command, CustomerCommand,
-    CustomerStatus, Domain, DomainChange, DomainCommand, DomainOptions, FailoverCommand,
-    MtaStsCommand, NewHost, OperatorCommand, Request, SenderCommand, SenderRule, SettingCommand,
-    State, TraceLogCommand, UsedNames,
+    AuditEvent, AuditKind, ClusterCommand, Command, CustomerCommand, CustomerStatus, Domain,
+    DomainChange, DomainCommand, DomainOptions, FailoverCommand, MtaStsCommand, NewHost,
+    OperatorCommand, Request, SenderCommand, SenderRule, SettingCommand, State, TraceLogCommand,
+    UsedNames,
 };
 
 pub(super) const NOW: UnixTime = UnixTime::from_ms(1_700_000_000_000);

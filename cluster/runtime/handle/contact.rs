@@ -49,7 +49,7 @@ pub(crate) async fn introduce(node: &Node) {
 pub(crate) async fn reconnect(cluster: &Cluster) {
     let Ok(node) = cluster.node() else { return };
     let connected = node.endpoint.connected();
-    crate::tasks::results_of(greet(node, |id, _| id != node.id() && !connected.contains(&id)))
+    mxfleet_util::results_of(greet(node, |id, _| id != node.id() && !connected.contains(&id)))
         .await;
 }
 

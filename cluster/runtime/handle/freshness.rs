@@ -8,9 +8,9 @@
 use std::sync::atomic::Ordering;
 use std::time::Duration;
 
+use mxfleet_util::{AgreedTime, FleetClock, UnixTime};
 use tokio::time::{Instant, sleep, timeout_at};
 
-use crate::clocks::{AgreedTime, FleetClock, UnixTime};
 use crate::handle::{Cluster, Mode};
 use crate::node::Node;
 use crate::node::position::leader_position;
@@ -89,7 +89,7 @@ impl Cluster {
     /// detached state agrees with any clock.
     pub fn clock(&self, wall_time: UnixTime) -> FleetClock {
         let agreed = self.node().map(|_| self.shared.view.time.now());
-        FleetClock { wall_time, agreed: agreed.unwrap_or(AgreedTime::new(wall_time)) }
+        FleetClock::new(wall_time, agreed.unwrap_or(AgreedTime::new(wall_time)))
     }
 }
 

@@ -3,9 +3,9 @@
 use std::path::Path;
 use std::time::Duration;
 
+use mxfleet_util::UnixTime;
 use tokio::sync::watch;
 
-use crate::clocks::UnixTime;
 use crate::events::{Event, Observer};
 use crate::handle::status::{DifferingHost, differing};
 use crate::handle::{Cluster, Detached};

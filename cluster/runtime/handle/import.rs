@@ -1,13 +1,11 @@
 //! Applies changes of many rows, split into parts that fit into Raft log entries.
 
+use mxfleet_util::{Clock, block_in_place, codec, panics, random_id};
+
 use crate::handle::Cluster;
 use crate::node::propose::ProposeError;
-use crate::raft::time::Clock;
-use crate::random::random_id;
 use crate::state::{Command, CommandError, Edit, Outcome, RecipientsCommand, Request};
-use crate::tasks::block_in_place;
 use crate::timers;
-use crate::{codec, panics};
 
 /// The number of recipients in each part of an uploaded list. A recipient has about 12 bytes, and
 /// 255 at most.
@@ -157,8 +155,9 @@ impl Cluster {
 mod tests {
     use std::sync::Arc;
 
+    use mxfleet_util::UnixTime;
+
     use super::*;
-    use crate::clocks::UnixTime;
     use crate::state::{Customer, CustomerCommand, CustomerStatus, Domain, DomainCommand, Route};
 
     fn domain(name: &str) -> Domain {

@@ -4,6 +4,7 @@ use std::io;
 use std::path::PathBuf;
 use std::time::Duration;
 
+use mxfleet_util::{random_id, random_secret};
 use rcgen::KeyPair;
 use rustls::pki_types::CertificateDer;
 use tokio::time::timeout;
@@ -13,7 +14,6 @@ use crate::handle::{Cluster, ManageError};
 use crate::identity::authority::{self, Authority, AuthorityError};
 use crate::identity::{DataDir, Identity};
 use crate::node::{ClusterConfig, Node};
-use crate::random::{random_id, random_secret};
 use crate::state::{ClusterCommand, Command, NewHost, NodeAddress, TOKEN_LIFE_MAX};
 use crate::transport;
 use crate::transport::wire::JoinResponse;

@@ -20,19 +20,17 @@ use std::net::SocketAddr;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 
+use mxfleet_util::{UnixTime, random_id};
 use parking_lot::Mutex;
 use tokio::sync::watch;
 
-use crate::clocks::UnixTime;
 use crate::events::{Event, ProposalResult};
 use crate::node::propose::ProposeError;
 use crate::node::{ClusterConfig, Node};
 use crate::raft::halt::HaltReason;
 use crate::raft::view::View;
-use crate::random::random_id;
 use crate::state::{Command, CommandError, HostId, Outcome, Request, State};
-use crate::transport::BoxFuture;
-use crate::transport::Expulsion;
+use crate::transport::{BoxFuture, Expulsion};
 
 /// A handle on the replicated state. Clones share the same state.
 #[derive(Clone)]

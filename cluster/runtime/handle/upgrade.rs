@@ -93,6 +93,6 @@ async fn confirm_programs(node: &Node, hosts: &Hosts) -> Result<(), CommandError
                 .then(|| format!("{name} has just started with mxfleet {program}: try again"))
         });
     }
-    let obstacle = crate::tasks::results_of(calls).await.into_iter().flatten().min();
+    let obstacle = mxfleet_util::results_of(calls).await.into_iter().flatten().min();
     obstacle.map_or(Ok(()), |why| Err(CommandError::conflict(why)))
 }

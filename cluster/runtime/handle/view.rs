@@ -2,7 +2,8 @@
 
 use std::sync::Arc;
 
-use crate::clocks::{FleetClock, UnixTime};
+use mxfleet_util::{FleetClock, UnixTime};
+
 use crate::handle::Cluster;
 use crate::state::{HostId, State, StateView, VaultError};
 

@@ -69,7 +69,7 @@ async fn distribute_key(node: &Node, state: &State, pem: &str) -> Result<(), Com
         });
     }
     let mut stored: BTreeSet<HostId> =
-        crate::tasks::results_of(asked).await.into_iter().flatten().collect();
+        mxfleet_util::results_of(asked).await.into_iter().flatten().collect();
     stored.insert(node.id());
     let membership = node.raft.metrics().borrow().membership_config.membership().clone();
     let voters: BTreeSet<HostId> = membership.voter_ids().collect();

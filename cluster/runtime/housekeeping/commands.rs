@@ -76,12 +76,11 @@ mod tests {
     use std::sync::Arc;
     use std::time::Duration;
 
+    use mxfleet_util::{CLUSTER_VERSION, UnixTime};
+
     use super::*;
-    use crate::clocks::UnixTime;
     use crate::node::ClusterConfig;
-    use crate::state::{
-        CLUSTER_VERSION, Customer, CustomerCommand, CustomerStatus, RecipientsCommand,
-    };
+    use crate::state::{Customer, CustomerCommand, CustomerStatus, RecipientsCommand};
 
     const NOW: UnixTime = UnixTime::from_ms(1_800_000_000_000);
 

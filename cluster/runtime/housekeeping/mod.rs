@@ -13,11 +13,10 @@ use std::sync::atomic::AtomicU32;
 use std::sync::{Arc, Weak};
 use std::time::Duration;
 
+use mxfleet_util::{Ticks, panics, spawn_blocking};
+
 use crate::handle::{Cluster, Shared, contact, freshness};
 use crate::membership::reconcile;
-use crate::panics;
-use crate::tasks::spawn_blocking;
-use crate::ticks::Ticks;
 use crate::timers;
 
 /// Commands that the fleet issues itself have this actor in the audit log.

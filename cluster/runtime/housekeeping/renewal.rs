@@ -5,11 +5,11 @@
 
 use std::io;
 
+use mxfleet_util::UnixTime;
+use mxfleet_util::duration::HOUR;
 use rcgen::KeyPair;
 use rustls::pki_types::PrivateKeyDer;
 
-use crate::clocks::UnixTime;
-use crate::duration::HOUR;
 use crate::identity::Identity;
 use crate::identity::authority::{self, Authority, NODE_CERT_LIFETIME, RENEW_BEFORE};
 use crate::node::Node;
@@ -64,16 +64,16 @@ mod tests {
     use std::sync::Arc;
     use std::time::Duration;
 
+    use mxfleet_util::duration::{DAY, MINUTE};
+    use mxfleet_util::testing::Port;
     use quinn::{ClientConfig, Endpoint};
     use rustls::pki_types::CertificateDer;
 
     use super::*;
-    use crate::duration::{DAY, MINUTE};
     use crate::handle::Cluster;
     use crate::identity::DataDir;
     use crate::node::ClusterConfig;
     use crate::node::admission::Admission;
-    use crate::port::Port;
     use crate::transport::{Credentials, Roster};
 
     fn system_time() -> UnixTime {
@@ -89,7 +89,7 @@ mod tests {
             advertise: None,
             resolver: crate::no_resolver(),
             version: String::new(),
-            protocol_version: crate::CLUSTER_VERSION,
+            protocol_version: mxfleet_util::CLUSTER_VERSION,
             clock: Arc::new(move || past),
             segmentation_offload: true,
             on_failure: Default::default(),

@@ -10,6 +10,8 @@
 
 use std::time::Duration;
 
+use mxfleet_util::UnixTime;
+use mxfleet_util::duration::days;
 use rcgen::{
     BasicConstraints, CertificateParams, CertificateSigningRequestParams, DistinguishedName,
     DnType, ExtendedKeyUsagePurpose, IsCa, Issuer, KeyPair, KeyUsagePurpose, PublicKeyData,
@@ -18,8 +20,6 @@ use rcgen::{
 use ring::digest::{SHA256, digest};
 use rustls::pki_types::{CertificateDer, CertificateSigningRequestDer};
 
-use crate::clocks::UnixTime;
-use crate::duration::days;
 use crate::state::{Hash, HostId};
 
 /// Certificates are valid from a month ago, because a node's clock may be late.

@@ -103,8 +103,9 @@ impl Keyring {
 
 #[cfg(test)]
 mod tests {
+    use mxfleet_util::UnixTime;
+
     use super::*;
-    use crate::clocks::UnixTime;
 
     #[test]
     fn the_key_in_use_is_never_removed() {

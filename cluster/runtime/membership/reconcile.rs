@@ -152,7 +152,7 @@ async fn require_quorum(node: &Node, voters: &BTreeSet<HostId>) -> Result<(), St
         });
     }
     let others =
-        crate::tasks::results_of(calls).await.into_iter().filter(|answered| *answered).count();
+        mxfleet_util::results_of(calls).await.into_iter().filter(|answered| *answered).count();
     let up = others + usize::from(voters.contains(&node.id()));
     if 2 * up > voters.len() {
         return Ok(());

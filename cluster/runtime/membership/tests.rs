@@ -2,6 +2,7 @@
 
 use std::time::Duration;
 
+use mxfleet_util::duration::MILLISECOND;
 use proptest::collection::vec;
 use proptest::prelude::*;
 
@@ -9,7 +10,6 @@ use super::{
     BTreeMap, LEADERSHIP_MIN, LOST_AFTER, Member, MemberView, MembershipChange, Role,
     voters_wanted, votes_missing,
 };
-use crate::duration::MILLISECOND;
 use crate::handle::status::{MemberRole, MemberState};
 use crate::state::HostId;
 

@@ -81,18 +81,18 @@ mod tests {
     use std::path::Path;
     use std::time::{Duration, UNIX_EPOCH};
 
+    use mxfleet_util::UnixTime;
+    use mxfleet_util::duration::{DAY, MINUTE};
+    use mxfleet_util::testing::Port;
     use quinn::{ClientConfig, Connection, ConnectionError, Endpoint, ServerConfig, VarInt};
     use rcgen::KeyPair;
     use rustls::pki_types::{CertificateDer, PrivateKeyDer};
 
     use super::*;
-    use crate::clocks::UnixTime;
-    use crate::duration::{DAY, MINUTE};
     use crate::handle::Cluster;
     use crate::identity::DataDir;
     use crate::identity::authority::{self, Authority, node_name};
     use crate::node::ClusterConfig;
-    use crate::port::Port;
     use crate::state::{Command, Request, SettingCommand, settings};
     use crate::transport::wire::{Answer, Ask, Call};
     use crate::transport::{CallError, Credentials, OutgoingPayload};
@@ -112,7 +112,7 @@ mod tests {
             advertise: None,
             resolver: crate::no_resolver(),
             version: String::new(),
-            protocol_version: crate::CLUSTER_VERSION,
+            protocol_version: mxfleet_util::CLUSTER_VERSION,
             clock: Arc::new(now),
             segmentation_offload: true,
             on_failure: Default::default(),

@@ -22,18 +22,17 @@ use std::net::SocketAddr;
 use std::path::PathBuf;
 use std::sync::Arc;
 
+use mxfleet_util::{Clock, FleetClock, UnixTime};
 use parking_lot::Mutex;
 use tokio::time::Instant;
 use tokio_util::sync::CancellationToken;
 
 use self::peers::PeerHandlers;
 use self::propose::Forwarder;
-use crate::clocks::{FleetClock, UnixTime};
 use crate::events::Observer;
 use crate::identity::keyring::Keyring;
 use crate::identity::{DataDir, Identity};
 use crate::raft::apply::OnFailure;
-use crate::raft::time::Clock;
 use crate::raft::version_file::VersionFile;
 use crate::raft::{Metrics, Raft};
 use crate::state::{HostId, NodeAddress};
@@ -53,7 +52,7 @@ pub struct ClusterConfig {
     /// The version of the program, shown to operators.
     pub version: String,
     /// The newest cluster version that this node supports:
-    /// [`CLUSTER_VERSION`](crate::CLUSTER_VERSION), except in tests of upgrades.
+    /// [`CLUSTER_VERSION`](mxfleet_util::CLUSTER_VERSION), except in tests of upgrades.
     pub protocol_version: u16,
     /// The function that reads this host's wall clock.
     pub clock: Clock,

@@ -1,6 +1,7 @@
 //! The end of the leader's log, by which other nodes find out whether their state is current.
 
-use crate::clocks::UnixTime;
+use mxfleet_util::UnixTime;
+
 use crate::node::propose::Proposer;
 use crate::raft::time::FleetTime;
 use crate::state::HostId;

@@ -8,14 +8,13 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
+use mxfleet_util::{Clock, codec};
 use openraft::ServerState;
 use tokio::sync::{Semaphore, mpsc, oneshot};
 use tokio::time::{Instant, sleep, timeout_at};
 
-use crate::codec;
 use crate::node::network::Network;
 use crate::raft::log::DiskSpace;
-use crate::raft::time::Clock;
 use crate::raft::view::View;
 use crate::raft::{Batch, Raft};
 use crate::state::{CommandError, HostId, Outcome, Request};

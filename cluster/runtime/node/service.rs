@@ -4,6 +4,7 @@ use std::net::{IpAddr, SocketAddr};
 use std::sync::Arc;
 use std::time::Duration;
 
+use mxfleet_util::{Clock, random_id, spawn_blocking};
 use openraft::storage::Snapshot;
 use tokio::sync::Mutex;
 use tokio::task::JoinSet;
@@ -18,12 +19,9 @@ use crate::node::peers::PeerHandlers;
 use crate::node::position;
 use crate::node::propose::{Forwarder, Proposer};
 use crate::raft::machine::check_snapshot;
-use crate::raft::time::Clock;
 use crate::raft::view::View;
 use crate::raft::{Raft, SnapshotMeta, Vote};
-use crate::random::random_id;
 use crate::state::{ClusterCommand, Command, Hash, HostId, PeerMembership, Request};
-use crate::tasks::spawn_blocking;
 use crate::timers;
 use crate::transport::wire::{Answer, Ask, Call, JoinRequest, JoinResponse};
 use crate::transport::{
@@ -161,7 +159,7 @@ impl Service {
                 .await
             });
         }
-        for answer in crate::tasks::results_of(calls).await {
+        for answer in mxfleet_util::results_of(calls).await {
             if let Ok(Ok(Answer::Hosts(list))) = answer {
                 self.network.admission.update(list);
             }

@@ -1,9 +1,9 @@
 //! Applies log entries, so that a command that panics leaves a good state behind.
 
+use mxfleet_util::codec::CodecError;
+use mxfleet_util::panics;
 use openraft::EntryPayload;
 
-use crate::codec::CodecError;
-use crate::panics;
 use crate::raft::halt::HaltReason;
 use crate::raft::snapshot::FILE_BYTES_MAX;
 use crate::raft::view::View;

@@ -6,6 +6,7 @@
 use std::path::PathBuf;
 use std::sync::Arc;
 
+use mxfleet_util::{block_in_place, codec, panics, spawn_blocking};
 use openraft::storage::{RaftStateMachine, Snapshot};
 use openraft::{OptionalSend, RaftSnapshotBuilder};
 use tokio::runtime::{Handle, RuntimeFlavor};
@@ -22,8 +23,6 @@ use crate::raft::{
     Entry, LogId, Membership, Outcomes, SnapshotMeta, StorageError, StorageIOError, Types,
 };
 use crate::state::State;
-use crate::tasks::{block_in_place, spawn_blocking};
-use crate::{codec, panics};
 
 /// The replicated state machine.
 pub(crate) struct StateMachine {

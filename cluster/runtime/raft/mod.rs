@@ -19,9 +19,10 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use bytes::Bytes;
+use mxfleet_util::codec;
+use mxfleet_util::codec::{CodecError, Kind};
 use serde::{Deserialize, Serialize};
 
-use crate::codec::{self, CodecError, Kind};
 use crate::raft::runtime::Runtime;
 use crate::raft::snapshot::SnapshotFile;
 use crate::state::{Hash, HostId, Outcome, Request};

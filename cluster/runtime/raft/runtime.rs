@@ -4,9 +4,9 @@
 use std::sync::Arc;
 use std::time::Duration;
 
+use mxfleet_util::panics;
 use openraft::{AsyncRuntime, OptionalSend, TokioInstant, TokioRuntime};
 
-use crate::panics;
 use crate::raft::halt::{Halt, HaltReason};
 
 tokio::task_local! {

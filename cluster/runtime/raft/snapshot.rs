@@ -8,11 +8,11 @@ use std::fs::{self, File};
 use std::io::{self, BufReader, BufWriter, Read, Seek as _, SeekFrom, Write};
 use std::path::{Path, PathBuf};
 
+use mxfleet_util::codec::{HEAD_BYTES, Kind};
+use mxfleet_util::{codec, panics};
 use ring::digest::{Context, SHA256};
 use serde::{Deserialize, Serialize};
 
-use crate::codec::{self, HEAD_BYTES, Kind};
-use crate::panics;
 use crate::raft::{LogId, SnapshotMeta};
 use crate::state::{Hash, Part, State};
 
@@ -322,8 +322,9 @@ fn damaged(what: &str) -> io::Error {
 
 #[cfg(test)]
 mod tests {
+    use mxfleet_util::UnixTime;
+
     use super::*;
-    use crate::clocks::UnixTime;
     use crate::state::{Command, Request};
 
     fn sample() -> State {

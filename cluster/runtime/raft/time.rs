@@ -6,19 +6,15 @@
 //! trusted after an hour: the host may have been down that long.
 
 use std::collections::BTreeMap;
-use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::Duration;
 
+use mxfleet_util::duration::days;
+use mxfleet_util::{AgreedTime, UnixTime};
 use parking_lot::Mutex;
 use tokio::time::Instant;
 
-use crate::clocks::{AgreedTime, UnixTime};
-use crate::duration::days;
 use crate::state::HostId;
-
-/// A function that reads the wall clock.
-pub type Clock = Arc<dyn Fn() -> UnixTime + Send + Sync>;
 
 /// The maximum difference at which two clocks still count as equal. With NTP they differ by
 /// milliseconds.
@@ -227,8 +223,9 @@ fn majority_time(clocks: &[UnixTime], voters: usize) -> Option<UnixTime> {
 
 #[cfg(test)]
 mod tests {
+    use mxfleet_util::duration::{DAY, MILLISECOND, MINUTE, SECOND};
+
     use super::*;
-    use crate::duration::{DAY, MILLISECOND, MINUTE, SECOND};
 
     /// When the node last ran.
     const THEN: UnixTime = UnixTime::from_ms(1_728_000_000_000);

@@ -4,10 +4,9 @@
 use std::io::{self, Write as _};
 use std::path::{Path, PathBuf};
 
+use mxfleet_util::{OLDEST_VERSION, replace_file};
 use serde::{Deserialize, Serialize};
 
-use crate::file::replace_file;
-use crate::since::OLDEST_VERSION;
 use crate::state::State;
 
 const FILE: &str = "version.json";

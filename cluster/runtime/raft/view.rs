@@ -5,11 +5,11 @@ use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::Duration;
 
 use arc_swap::ArcSwap;
+use mxfleet_util::{panics, spawn_blocking};
 use parking_lot::Mutex;
 use tokio::sync::{Notify, watch};
 use tokio::time::Instant;
 
-use crate::panics;
 use crate::raft::halt::Halt;
 use crate::raft::lease::Lease;
 use crate::raft::replica::Replica;
@@ -17,7 +17,6 @@ use crate::raft::snapshot;
 use crate::raft::snapshot_status::SnapshotStatus;
 use crate::raft::time::FleetTime;
 use crate::state::{Hash, State};
-use crate::tasks::spawn_blocking;
 
 /// The digest of the state at a log index.
 #[derive(Debug, Clone, Copy)]

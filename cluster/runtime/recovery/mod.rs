@@ -14,14 +14,14 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use data_encoding::HEXLOWER;
+use mxfleet_util::duration::render_duration;
+use mxfleet_util::{random_id, replace_file, spawn_blocking};
 use openraft::storage::{RaftLogStorage as _, RaftStateMachine as _};
 use openraft::{CommittedLeaderId, RaftLogReader as _};
 use parking_lot::Mutex;
 use rustls::pki_types::CertificateDer;
 use serde::{Deserialize, Serialize};
 
-use crate::duration::render_duration;
-use crate::file::replace_file;
 use crate::handle::{Cluster, ManageError};
 use crate::identity::authority::{self, Authority};
 use crate::identity::{DataDir, Identity};
@@ -32,9 +32,7 @@ use crate::raft::machine::StateMachine;
 use crate::raft::snapshot::{self, SnapshotDir};
 use crate::raft::version_file::VersionFile;
 use crate::raft::{LogId, Membership, Peer, SnapshotMeta, Vote};
-use crate::random::random_id;
 use crate::state::{HostId, NewHost, State};
-use crate::tasks::spawn_blocking;
 use crate::timers;
 
 const FORMAT: u32 = 1;

@@ -112,8 +112,9 @@ fn sync(folder: &Path) -> io::Result<()> {
 
 #[cfg(test)]
 mod tests {
+    use mxfleet_util::UnixTime;
+
     use super::*;
-    use crate::clocks::UnixTime;
     use crate::identity::Identity;
 
     fn identity(fleet: u128) -> Identity {

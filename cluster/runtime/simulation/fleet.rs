@@ -4,6 +4,8 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 use std::time::Duration;
 
+use mxfleet_util::duration::days;
+use mxfleet_util::{Clock, UnixTime};
 use parking_lot::Mutex;
 use tokio::time::Instant;
 
@@ -11,8 +13,6 @@ use super::Bug;
 use super::disk::SimDisk;
 use super::network::{SimTransport, World};
 use super::runtime::{below, disks_fill};
-use crate::clocks::UnixTime;
-use crate::duration::days;
 use crate::identity::DataDir;
 use crate::identity::hosts::HostList;
 use crate::identity::keyring::Keyring;
@@ -23,7 +23,6 @@ use crate::node::service::Service;
 use crate::raft::log::{LogDisk, LogStore};
 use crate::raft::machine::StateMachine;
 use crate::raft::snapshot::{self, SnapshotDir};
-use crate::raft::time::Clock;
 use crate::raft::view::View;
 use crate::raft::{self, Peer, Raft};
 use crate::state::{Hash, HostId};

@@ -15,7 +15,6 @@
 mod disk;
 #[cfg(test)]
 mod fleet;
-mod machine;
 #[cfg(test)]
 mod network;
 mod node;
@@ -27,15 +26,8 @@ mod runtime;
 mod tests;
 
 pub use disk::SimDisk;
-pub use machine::{Machine, Stream, enter, machine};
 pub(crate) use port::save;
 pub(crate) use runtime::SeededRng;
-
-/// The size of a test that searches for faults: `sample` in the first tier, and `full` if
-/// `MXFLEET_TEST_FULL` is set, as by `tests/run release`.
-pub fn sample_or_full<T>(sample: T, full: T) -> T {
-    if std::env::var_os("MXFLEET_TEST_FULL").is_some() { full } else { sample }
-}
 
 /// A bug that is injected to check that the simulation detects it.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]

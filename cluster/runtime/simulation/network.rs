@@ -4,13 +4,13 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 use std::time::Duration;
 
+use mxfleet_util::UnixTime;
 use openraft::raft::AppendEntriesResponse;
 use parking_lot::Mutex;
 use tokio::time::sleep;
 
 use super::Bug;
 use super::runtime::{between, chance, next};
-use crate::clocks::UnixTime;
 use crate::raft::{Batch, Vote};
 use crate::state::{Command, HostId, Request};
 use crate::transport::wire::{Answer, Ask, Call};

@@ -2,11 +2,11 @@
 
 use std::sync::Arc;
 
+use mxfleet_util::duration::MINUTE;
 use tokio::sync::mpsc::UnboundedReceiver;
 
 use super::port::SimPort;
 use super::{SimDisk, Stream};
-use crate::duration::MINUTE;
 use crate::identity::{DataDir, authority};
 use crate::start::Substitutes;
 use crate::transport::JoinError::Unreachable;

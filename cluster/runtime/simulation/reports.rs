@@ -4,12 +4,12 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::Duration;
 
+use mxfleet_util::UnixTime;
 use parking_lot::Mutex;
 use tokio::time::timeout;
 
 use super::Bug;
 use super::runtime::{below, next};
-use crate::clocks::UnixTime;
 use crate::node::propose::Forwarder;
 use crate::state::{BlacklistCommand, Command, HostId, MessageKey, RecipientEvent, Request, State};
 

@@ -6,16 +6,15 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::Duration;
 
+use mxfleet_util::UnixTime;
+use mxfleet_util::duration::SECOND;
 use parking_lot::Mutex;
 use tokio::time::{Instant, sleep, timeout};
 
-use super::Bug;
 use super::fleet::Fleet;
 use super::reports::Reports;
 use super::runtime::{self, below, between, chance, disks_fill, next};
-use super::sample_or_full;
-use crate::clocks::UnixTime;
-use crate::duration::SECOND;
+use super::{Bug, sample_or_full};
 use crate::node::propose::{Forwarder, ProposeError};
 use crate::state::{
     ClusterCommand, Command, Customer, CustomerCommand, CustomerStatus, HostId, NewHost,
@@ -338,7 +337,7 @@ fn a_node_with_an_old_hosts_table_accepts_new_hosts() {
             address: format!("192.0.2.{n}:7946"),
             version: String::new(),
             key: [n; 32],
-            protocol_version: crate::CLUSTER_VERSION,
+            protocol_version: mxfleet_util::CLUSTER_VERSION,
         };
         let join = async |n: u8| {
             let (token, expires_at) = ([n; 32], forwarder.view.state().time().0 + 1000 * SECOND);

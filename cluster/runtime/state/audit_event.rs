@@ -1,10 +1,10 @@
 //! The kinds of records in the audit log, and the events that hosts send for it.
 
+use mxfleet_util::UnixTime;
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
 use super::text::clip;
-use crate::clocks::UnixTime;
 
 pub(super) const ACTOR_BYTES_MAX: usize = 128;
 /// The maximum length of the text of an event or a refused command. The text of an applied command

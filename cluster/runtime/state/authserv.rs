@@ -70,11 +70,10 @@ impl AuthservIds {
 
 #[cfg(test)]
 mod tests {
+    use mxfleet_util::{CLUSTER_VERSION, UnixTime};
+
     use super::*;
-    use crate::clocks::UnixTime;
-    use crate::state::{
-        CLUSTER_VERSION, ClusterCommand, Command, HostCommand, NewHost, Request, SettingCommand,
-    };
+    use crate::state::{ClusterCommand, Command, HostCommand, NewHost, Request, SettingCommand};
 
     fn apply(state: &mut State, command: Command) {
         let index = state.applied_index() + 1;

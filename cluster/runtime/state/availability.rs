@@ -8,10 +8,10 @@
 use std::sync::Arc;
 use std::time::Duration;
 
+use mxfleet_util::UnixTime;
 use serde::{Deserialize, Serialize};
 
 use super::{Command, HostId, Outcome, State, settings};
-use crate::clocks::UnixTime;
 
 /// The maximum number of downtimes that are kept: five for each day that the status page shows.
 /// They take 50 KiB at most.
@@ -151,9 +151,10 @@ impl State {
 
 #[cfg(test)]
 mod tests {
+    use mxfleet_util::duration::{MILLISECOND, SECOND};
+    use mxfleet_util::testing::{EPOCH, at_ms};
+
     use super::*;
-    use crate::clocks::testing::{EPOCH, at_ms};
-    use crate::duration::{MILLISECOND, SECOND};
 
     fn spans(table: &Availability) -> Vec<(u64, Option<u64>)> {
         table.rows.iter().map(|row| (row.starts_at.ms(), row.ends_at.map(UnixTime::ms))).collect()

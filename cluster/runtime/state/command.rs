@@ -5,9 +5,9 @@
 
 pub(super) mod batch;
 
-use serde::{Deserialize, Serialize};
-
 pub use batch::Edit;
+use mxfleet_util::{UnixTime, codec};
+use serde::{Deserialize, Serialize};
 
 use super::{
     BlacklistCommand, CertificateCommand, ClusterCommand, CustomerCommand, DkimKey, DomainCommand,
@@ -16,8 +16,6 @@ use super::{
     RecipientsCommand, ReturnPathCommand, RowKey, SenderCommand, SettingCommand, SourceCommand,
     SourceRow, TrafficCount, UsedNames,
 };
-use crate::clocks::UnixTime;
-use crate::codec;
 use crate::state::trace_log::TraceLogCommand;
 use crate::state::{AuditEvent, HostId, settings};
 

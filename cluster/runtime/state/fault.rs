@@ -1,9 +1,9 @@
 //! Problems of automatic work, shown to operators until they are over.
 
+use mxfleet_util::UnixTime;
 use serde::{Deserialize, Serialize};
 
 use super::text::clip;
-use crate::clocks::UnixTime;
 
 const TEXT_BYTES_MAX: usize = 2000;
 

@@ -51,12 +51,9 @@ mod time;
 mod trace_log;
 mod view;
 
-use crate::clocks::{StateTime, UnixTime};
-pub use crate::since::CLUSTER_VERSION;
 pub use audit::{AuditEntry, AuditRecord};
 pub use audit_event::{AuditEvent, AuditKind};
 pub use availability::{Availability, Downtime};
-
 use blacklist::{Blacklist, DefaultPolicy, Policies};
 pub use blacklist::{
     BlacklistCommand, BlacklistCounts, BlacklistEntry, BlacklistView, Exemption, FrozenDomain,
@@ -93,11 +90,11 @@ pub use migrations::{
     MxChangeNeed, NotificationResult, Notified, Survey, SurveyRow,
 };
 pub use mta_sts::{MtaStsCommand, MtaStsPolicy, MtaStsView, MtaStsWait};
+use mxfleet_util::{StateTime, UnixTime};
 pub use names::{
-    CachedHost, MxName, NameCommand, NameStage, NameStatus, NamesView, PendingMove,
-    TRAFFIC_COUNTS_MAX, TrafficCount, Ttl,
+    CachedHost, DomainMx, MxName, MxStatus, NameCommand, NameHold, NameStage, NameStatus,
+    NamesView, PendingMove, TRAFFIC_COUNTS_MAX, TrafficCount, Ttl, USED_NAMES_MAX, UsedNames,
 };
-pub use names::{DomainMx, MxStatus, NameHold, USED_NAMES_MAX, UsedNames};
 pub use notices::{Notice, NoticeCommand, NoticeKind, NoticeStatus, NoticeUpdate, Notices};
 pub use operators::{Operator, OperatorCommand, OperatorRole, Operators};
 pub use owner::OwnerId;

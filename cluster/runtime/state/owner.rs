@@ -3,10 +3,9 @@
 use std::fmt;
 use std::num::NonZeroU64;
 
+use mxfleet_util::UnixTime;
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
-
-use crate::clocks::UnixTime;
 
 /// Identifies a customer from its addition to its removal. A later customer with the same customer
 /// ID gets another owner ID. Mail and its records carry the owner ID, and every query on behalf of

@@ -5,6 +5,7 @@
 use std::sync::Arc;
 
 use bytes::Bytes;
+use mxfleet_util::UnixTime;
 use serde::{Deserialize, Serialize};
 
 use super::authserv::AuthservIds;
@@ -28,7 +29,6 @@ use super::{
     AuditEntry, AuditRecord, Certificate, Customer, Domain, Fault, Migration, MigrationStep,
     NextCertificate, Notice, Operator, OwnerId, RecipientAnswer, SenderRule, Settings, State,
 };
-use crate::clocks::UnixTime;
 use crate::state::HostId;
 
 /// A piece of the replicated state: the unit in which snapshots store it and digests hash it.

@@ -50,9 +50,10 @@ impl State {
 
 #[cfg(test)]
 mod tests {
+    use mxfleet_util::UnixTime;
+
     use super::super::{Certificate, CertificateCommand, Command, Request, ReturnPathCommand};
     use super::*;
-    use crate::clocks::UnixTime;
 
     #[test]
     fn every_sealed_secret_is_found_and_can_be_replaced() {

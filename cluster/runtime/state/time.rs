@@ -3,9 +3,10 @@
 
 use std::time::Duration;
 
+use mxfleet_util::UnixTime;
+
 use super::settings::callout;
 use super::{Command, State, certificates, hosts, incidents, migrations, names, recipients};
-use crate::clocks::UnixTime;
 
 /// How much older than an earlier request a request must be to show that the fleet's time was set
 /// back. The leader lets the time of a request differ from its own by five minutes at most.
@@ -70,8 +71,9 @@ impl State {
 
 #[cfg(test)]
 mod tests {
+    use mxfleet_util::duration::{MINUTE, days};
+
     use super::*;
-    use crate::duration::{MINUTE, days};
     use crate::state::Request;
 
     #[test]

@@ -2,8 +2,9 @@
 
 use std::sync::Arc;
 
+use mxfleet_util::{FleetClock, UnixTime};
+
 use super::{HostId, State, VaultError};
-use crate::clocks::{FleetClock, UnixTime};
 
 /// What one host knows about its fleet. No method waits, so each can be called for every RCPT.
 ///
@@ -48,7 +49,7 @@ impl StateView for State {
     }
 
     fn clock(&self, wall_time: UnixTime) -> FleetClock {
-        FleetClock { wall_time, agreed: crate::clocks::AgreedTime::new(wall_time) }
+        FleetClock::new(wall_time, mxfleet_util::AgreedTime::new(wall_time))
     }
 
     fn corrected_time(&self, wall_time: UnixTime) -> UnixTime {

@@ -8,6 +8,8 @@ use std::net::IpAddr;
 use std::sync::Arc;
 use std::time::Duration;
 
+use mxfleet_util::codec::{CodecError, Kind};
+use mxfleet_util::{codec, random_id};
 use parking_lot::Mutex;
 use quinn::{Connection, ConnectionError, ReadToEndError, RecvStream, SendStream};
 use tokio::sync::SetOnce;
@@ -18,8 +20,6 @@ use super::parameters::HOST_WINDOW;
 use super::processes::{AdmissionDecision, Process, Processes};
 use super::refusals::{RefusalReason, Refusals, Violation};
 use super::wire::{CLOSE_CLONE, CLOSE_REMOVED, Hello};
-use crate::codec::{self, CodecError, Kind};
-use crate::random::random_id;
 use crate::state::{HostId, NodeAddress};
 use crate::timers;
 

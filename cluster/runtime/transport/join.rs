@@ -4,6 +4,8 @@ use std::net::Ipv6Addr;
 use std::sync::Arc;
 use std::time::Duration;
 
+use mxfleet_util::codec;
+use mxfleet_util::codec::{CodecError, Kind};
 use quinn::{ClientConfig, Endpoint, EndpointConfig, TokioRuntime};
 use tokio::time::timeout;
 
@@ -13,7 +15,6 @@ use super::parameters::transport_config;
 use super::progress::ANSWER_BYTES_MAX;
 use super::tls::{self, TlsError};
 use super::wire::{Answer, JOIN_MAGIC, JoinResponse};
-use crate::codec::{self, CodecError, Kind};
 use crate::identity::authority::FLEET_NAME;
 use crate::state::{Hash, NewHost, NodeAddress};
 use crate::timers;

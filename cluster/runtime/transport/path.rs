@@ -102,8 +102,9 @@ fn summarize<'a>(
 
 #[cfg(test)]
 mod tests {
+    use mxfleet_util::duration::MILLISECOND as MS;
+
     use super::*;
-    use crate::duration::MILLISECOND as MS;
 
     #[test]
     fn what_a_transfer_does_to_a_path_is_not_held_against_the_path() {

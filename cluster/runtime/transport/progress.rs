@@ -9,10 +9,10 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
+use mxfleet_util::codec::{BODY_BYTES_MAX, HEAD_BYTES};
 use quinn::{ReadToEndError, RecvStream, SendStream};
 use tokio::time::timeout;
 
-use crate::codec::{BODY_BYTES_MAX, HEAD_BYTES};
 use crate::timers::round_trips;
 
 /// The interval between progress reports. Nearly all calls are answered before the first report.
@@ -98,10 +98,10 @@ impl Progress {
 
 #[cfg(test)]
 mod tests {
+    use mxfleet_util::duration::SECOND;
     use tokio::time::sleep;
 
     use super::*;
-    use crate::duration::SECOND;
 
     #[tokio::test(start_paused = true)]
     async fn a_call_may_take_any_time_while_it_advances() {

@@ -4,10 +4,9 @@ use std::fmt::Display;
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::Duration;
 
+use mxfleet_util::codec::CodecError;
 use parking_lot::Mutex;
 use tokio::time::Instant;
-
-use crate::codec::CodecError;
 
 /// The minimum interval between log lines about refused peers, so that strangers cannot flood the
 /// log.

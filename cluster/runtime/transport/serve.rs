@@ -9,6 +9,8 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use bytes::Bytes;
+use mxfleet_util::codec;
+use mxfleet_util::codec::{CodecError, HEAD_BYTES, Kind};
 use quinn::{
     Connection, ConnectionError, Endpoint, Incoming, ReadExactError, ReadToEndError, RecvStream,
     SendStream, TransportErrorCode, VarInt,
@@ -24,7 +26,6 @@ use super::slots::{Slot, Slots};
 use super::tls::{JOIN_PROTOCOL, NODE_PROTOCOL, peer_identity};
 use super::wire::{Answer, Ask, CLOSE_REMOVED, Call, JOIN_BYTES_MAX, JOIN_MAGIC, JoinRequest};
 use super::{Handler, Progress, Roster};
-use crate::codec::{self, CodecError, HEAD_BYTES, Kind};
 use crate::identity::authority;
 use crate::raft::snapshot::FILE_BYTES_MAX;
 use crate::state::{Hash, HostId, PeerMembership};

@@ -6,6 +6,8 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering};
 use std::time::Duration;
 
+use mxfleet_util::codec::{BODY_BYTES_MAX, HEAD_BYTES, Kind};
+use mxfleet_util::{UnixTime, codec};
 use openraft::raft::VoteRequest;
 use quinn::{ClientConfig, Connection, ConnectionError, Endpoint};
 use rustls::pki_types::PrivateKeyDer;
@@ -17,8 +19,6 @@ use super::serve::{HANDSHAKES_MAX, PENDING_JOINS_MAX};
 use super::tls::{self, Credentials};
 use super::wire::{Ask, Hello, Topic};
 use super::*;
-use crate::clocks::UnixTime;
-use crate::codec::{self, BODY_BYTES_MAX, HEAD_BYTES, Kind};
 use crate::identity::authority::{self, Authority, node_name};
 use crate::raft::Vote;
 use crate::state::HostId;

@@ -6,13 +6,14 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use openraft::raft::{AppendEntriesRequest, AppendEntriesResponse, SnapshotResponse};
-use openraft::raft::{VoteRequest, VoteResponse};
+use mxfleet_util::codec::{CodecError, Kind};
+use mxfleet_util::{UnixTime, codec};
+use openraft::raft::{
+    AppendEntriesRequest, AppendEntriesResponse, SnapshotResponse, VoteRequest, VoteResponse,
+};
 use quinn::VarInt;
 use serde::{Deserialize, Serialize};
 
-use crate::clocks::UnixTime;
-use crate::codec::{self, CodecError, Kind};
 use crate::identity::hosts::HostList;
 use crate::raft::replica::Difference;
 use crate::raft::{SnapshotMeta, Types, Vote};

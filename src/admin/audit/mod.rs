@@ -8,13 +8,13 @@ mod searches;
 use std::net::IpAddr;
 
 use clap::Args;
-use mxfleet_cluster::{AuditEntry, AuditKind, State, UnixTime};
+use mxfleet_base::system::clock::timestamp;
+use mxfleet_cluster::{AuditEntry, AuditKind, State};
+use mxfleet_util::UnixTime;
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
 pub use self::recorder::Recorder;
-use mxfleet_base::system::clock::timestamp;
-
 use super::protocol::ApiError;
 use super::time::parse_past;
 use super::{Admin, Answer, run_blocking};

@@ -4,7 +4,8 @@ use std::collections::{BTreeMap, HashMap, VecDeque};
 use std::net::{IpAddr, Ipv6Addr};
 use std::time::Duration;
 
-use mxfleet_cluster::{AuditEvent, AuditKind, UnixTime};
+use mxfleet_cluster::{AuditEvent, AuditKind};
+use mxfleet_util::UnixTime;
 
 /// The most events that may wait for a quorum. They take at most 7 MB.
 const WAITING_MAX: usize = 10_000;
@@ -125,7 +126,7 @@ impl PendingEvents {
 
 #[cfg(test)]
 mod tests {
-    use mxfleet_cluster::duration::MILLISECOND;
+    use mxfleet_util::duration::MILLISECOND;
 
     use super::*;
 

@@ -11,9 +11,8 @@ use std::time::Duration;
 
 use futures_util::future::BoxFuture;
 use mxfleet_base::system::clock::wall_time;
-use mxfleet_cluster::{
-    AuditEntry, AuditEvent, AuditKind, Cluster, Command, Request, Ticks, random_id, timers,
-};
+use mxfleet_cluster::{AuditEntry, AuditEvent, AuditKind, Cluster, Command, Request, timers};
+use mxfleet_util::{Ticks, random_id};
 use parking_lot::Mutex;
 use tokio::sync::Notify;
 use tokio::time::{sleep, timeout};

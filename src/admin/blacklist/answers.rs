@@ -3,10 +3,10 @@
 use mxfleet_base::smtp::Address;
 use mxfleet_base::system::clock::wall_time;
 use mxfleet_cluster::{
-    BlacklistCommand, Exemption, FrozenDomain, RejectionNote, State, UnixTime, address_of_key,
-    domain_of,
+    BlacklistCommand, Exemption, FrozenDomain, RejectionNote, State, address_of_key, domain_of,
 };
 use mxfleet_delivery::route::resolve;
+use mxfleet_util::UnixTime;
 
 use super::super::answer::answers;
 use super::super::protocol::{ApiError, CallOptions, Changed};

@@ -3,7 +3,7 @@
 pub(super) mod answers;
 
 use clap::Subcommand;
-use mxfleet_cluster::UnixTime;
+use mxfleet_util::UnixTime;
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 

@@ -7,9 +7,10 @@ use std::sync::Arc;
 use mxfleet_cluster::settings::{find, without_secrets};
 use mxfleet_cluster::{
     CustomerCommand, Domain, DomainCommand, SenderCommand, SenderRule, SettingCommand, State,
-    UnixTime, sender_pattern,
+    sender_pattern,
 };
 use mxfleet_delivery::route::{FleetIdentity, HostIdentity};
+use mxfleet_util::UnixTime;
 use serde_json::{Map, Value, json};
 
 use super::super::customers::{self, CustomerValues, customer_row};

@@ -4,7 +4,7 @@ use std::collections::HashMap;
 use std::sync::Arc;
 use std::time::Duration;
 
-use mxfleet_cluster::random_id;
+use mxfleet_util::random_id;
 use parking_lot::Mutex;
 use tokio::time::{Instant, sleep};
 

@@ -8,10 +8,9 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::fmt;
 
 use mxfleet_base::smtp::Address;
-use mxfleet_cluster::{
-    Domain, SourceRow, State, UnixTime, Verify, abbreviated_list, address_of_key,
-};
+use mxfleet_cluster::{Domain, SourceRow, State, Verify, abbreviated_list, address_of_key};
 use mxfleet_inbound::policy::{PastMail, Refused};
+use mxfleet_util::UnixTime;
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 

@@ -4,8 +4,9 @@ use std::collections::BTreeSet;
 
 use futures_util::future::join_all;
 use mxfleet_cluster::{
-    Cause, Domain, Incident, IncidentCommand, MaintenanceWindow, ProblemKind, State, UnixTime,
+    Cause, Domain, Incident, IncidentCommand, MaintenanceWindow, ProblemKind, State,
 };
+use mxfleet_util::UnixTime;
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 

@@ -16,7 +16,11 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use clap::{Args, Subcommand};
-use mxfleet_cluster::{Claim, Command, CustomerCommand, Domain, DomainCommand, State, UnixTime};
+use mxfleet_base::smtp::Destination;
+use mxfleet_cluster::{Claim, Command, CustomerCommand, Domain, DomainCommand, State};
+use mxfleet_delivery::client::Hop;
+use mxfleet_delivery::route::{FleetIdentity, RouteFailure};
+use mxfleet_util::UnixTime;
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
@@ -30,10 +34,6 @@ use self::rows::domain_row;
 pub use self::rows::{DomainRow, Observed, WorkaroundRow};
 pub use self::uncounted::{UncountedHandler, UncountedRow};
 pub use self::values::{DEFAULTS, DomainValues};
-use mxfleet_base::smtp::Destination;
-use mxfleet_delivery::client::Hop;
-use mxfleet_delivery::route::{FleetIdentity, RouteFailure};
-
 use super::answer::answers;
 use super::customers::placeholder_customer;
 use super::own::{Own, explicit_value};

@@ -104,7 +104,7 @@ async fn warnings(admin: &Admin, state: &State) -> Vec<String> {
                 .spawn(async move { (place, ip, prober.reverse_dns_problem(&hostname, ip).await) });
         }
     }
-    let mut found = mxfleet_cluster::results_of(checks).await;
+    let mut found = mxfleet_util::results_of(checks).await;
     found.sort();
     let mut warnings: Vec<String> = found.into_iter().filter_map(|(_, _, why)| why).collect();
     for host in state.hosts().iter().filter(|host| host.is_in_service()) {

@@ -2,9 +2,10 @@
 
 use mxfleet_cluster::{
     Claim, Domain, DomainChange, DomainCommand, RecipientsCommand, Route, SenderRule, State,
-    UnixTime, sender_pattern,
+    sender_pattern,
 };
 use mxfleet_delivery::route::FleetIdentity;
+use mxfleet_util::UnixTime;
 
 use super::super::own::{Own, explicit_value};
 use super::super::protocol::ApiError;

@@ -1,7 +1,8 @@
 //! The representation of domains in the answers of the admin API.
 
-use mxfleet_cluster::{AgreedTime, Domain, Incident, SourceRow, State};
+use mxfleet_cluster::{Domain, Incident, SourceRow, State};
 use mxfleet_service::mx::mta_sts::MtaStsRow;
+use mxfleet_util::AgreedTime;
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 

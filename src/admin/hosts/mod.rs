@@ -10,19 +10,19 @@ use std::net::IpAddr;
 
 use clap::Subcommand;
 use futures_util::future::OptionFuture;
-use mxfleet_cluster::duration::{millis, parse_duration};
-use mxfleet_cluster::{Fleet, HostCommand, HostId, MemberState, UnixTime};
+use mxfleet_base::system::clock::wall_time;
+use mxfleet_cluster::{Fleet, HostCommand, HostId, MemberState};
+use mxfleet_fleet::copies::Takeover;
 use mxfleet_service::doctor::{self, Machine};
 use mxfleet_service::health::HostHealth;
+use mxfleet_util::UnixTime;
+use mxfleet_util::duration::{millis, parse_duration};
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
 pub(super) use self::compromised::remove_compromised;
 pub(super) use self::removal::{check_removal, move_names_of_lost};
 pub use self::stop::StopRow;
-use mxfleet_base::system::clock::wall_time;
-use mxfleet_fleet::copies::Takeover;
-
 use self::votes::{quorum_objection, vote_waits_for};
 use super::answer::answers;
 use super::availability::{Availability, confirmed_availability, members, require_up};

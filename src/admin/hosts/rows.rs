@@ -1,9 +1,8 @@
 //! Builds the admin API's rows for hosts and their drains.
 
 use mxfleet_base::system::clock::{format_exact_time, wall_time};
-use mxfleet_cluster::{
-    Drain, Fleet, Host, HostId, HostState, Member, MemberState, MxName, State, UnixTime,
-};
+use mxfleet_cluster::{Drain, Fleet, Host, HostId, HostState, Member, MemberState, MxName, State};
+use mxfleet_util::UnixTime;
 
 use super::super::Admin;
 use super::super::availability::Availability;

@@ -57,7 +57,8 @@ fn missing_voters<'a>(
 #[cfg(test)]
 mod tests {
     use mxfleet_base::testing::new_host;
-    use mxfleet_cluster::{ClusterCommand, Command, HostCommand, Request, UnixTime};
+    use mxfleet_cluster::{ClusterCommand, Command, HostCommand, Request};
+    use mxfleet_util::UnixTime;
 
     use super::*;
 

@@ -5,10 +5,11 @@ mod status;
 use clap::Subcommand;
 use mxfleet_base::system::clock::{format_time, wall_time};
 use mxfleet_cluster::{
-    Migration, MigrationCommand, MigrationStage, MtaStsWait, MxChangeNeed, State, UnixTime,
-    abbreviated_list, settings,
+    Migration, MigrationCommand, MigrationStage, MtaStsWait, MxChangeNeed, State, abbreviated_list,
+    settings,
 };
 use mxfleet_service::customers::mail::{are_notifications_on, are_replies_read};
+use mxfleet_util::UnixTime;
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 

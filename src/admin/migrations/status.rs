@@ -5,10 +5,11 @@ use std::collections::BTreeMap;
 use mxfleet_base::system::clock::wall_time;
 use mxfleet_cluster::{
     Customer, CustomerStatus, Fleet, FleetHost, Migration, MigrationStage, MigrationStep,
-    MxChangeNeed, NotificationResult, Notified, State, Survey, UnixTime, abbreviated_list,
+    MxChangeNeed, NotificationResult, Notified, State, Survey, abbreviated_list,
 };
 use mxfleet_service::customers::mail::are_notifications_on;
 use mxfleet_service::mx::mta_sts;
+use mxfleet_util::UnixTime;
 
 use super::super::names::{LoadRow, holds, move_rows, waits_for};
 use super::super::time::to_rfc3339;

@@ -4,10 +4,9 @@ use std::path::PathBuf;
 
 use clap::Subcommand;
 use mxfleet_base::system::clock::{format_exact_time, wall_time};
-use mxfleet_cluster::{
-    Certificate, CertificateCommand, MxName, NextCertificate, State, UnixTime, settings,
-};
+use mxfleet_cluster::{Certificate, CertificateCommand, MxName, NextCertificate, State, settings};
 use mxfleet_service::mx::certificates::{CertificateError, seal_certificate};
+use mxfleet_util::UnixTime;
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 

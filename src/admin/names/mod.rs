@@ -7,7 +7,11 @@ mod rows;
 mod waits;
 
 use clap::Subcommand;
-use mxfleet_cluster::{NameCommand, NameStatus, UnixTime, settings};
+use mxfleet_base::smtp::address::domain_to_ascii;
+use mxfleet_base::system::clock::wall_time;
+use mxfleet_cluster::{NameCommand, NameStatus, settings};
+use mxfleet_service::mx::records::{desired_records, zone_file};
+use mxfleet_util::UnixTime;
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
@@ -16,10 +20,6 @@ use self::customer_counts::count_customers;
 pub(super) use self::rebalance::move_rows;
 pub use self::rebalance::{LoadRow, MoveRow, RebalanceRow};
 pub(super) use self::waits::{describe_hold, holds, removal_warnings, retiring_names, waits_for};
-use mxfleet_base::smtp::address::domain_to_ascii;
-use mxfleet_base::system::clock::wall_time;
-use mxfleet_service::mx::records::{desired_records, zone_file};
-
 use super::answer::answers;
 use super::availability::{availability, host_name, require_up};
 use super::protocol::{ApiError, CallOptions, Changed};

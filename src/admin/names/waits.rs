@@ -4,9 +4,9 @@ use std::time::Duration;
 
 use mxfleet_base::system::clock::format_exact_time;
 use mxfleet_cluster::{
-    FailoverWait, Host, MxName, NameHold, NameStage, PendingMove, State, UnixTime,
-    abbreviated_list, settings,
+    FailoverWait, Host, MxName, NameHold, NameStage, PendingMove, State, abbreviated_list, settings,
 };
+use mxfleet_util::UnixTime;
 
 use super::super::availability::host_name;
 

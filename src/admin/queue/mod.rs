@@ -13,22 +13,21 @@ pub(super) mod local;
 use std::net::IpAddr;
 
 use clap::{Arg, ArgGroup, Args, Subcommand};
-use ipnet::IpNet;
-use mxfleet_base::smtp::Destination;
-use mxfleet_cluster::{OwnerId, UnixTime};
-use mxfleet_delivery::kept::KeptFilter;
-use mxfleet_delivery::matcher::{AddressPattern, Matcher};
-use mxfleet_spool::EntryId;
-use schemars::JsonSchema;
-use serde::{Deserialize, Deserializer, Serialize};
-
-use super::domain_name;
-use super::protocol::ApiError;
-use super::time;
-
 pub(super) use fleet::queue_of_host;
 pub use fleet::{FleetQueues, FromHosts, HostQueue, QueuesSummary};
 pub use handler::{QueueAnswer, QueueHandler, QueueQuery, etrn_forwarder};
+use ipnet::IpNet;
+use mxfleet_base::smtp::Destination;
+use mxfleet_cluster::OwnerId;
+use mxfleet_delivery::kept::KeptFilter;
+use mxfleet_delivery::matcher::{AddressPattern, Matcher};
+use mxfleet_spool::EntryId;
+use mxfleet_util::UnixTime;
+use schemars::JsonSchema;
+use serde::{Deserialize, Deserializer, Serialize};
+
+use super::protocol::ApiError;
+use super::{domain_name, time};
 
 /// The number of messages that a list returns if the call sets no limit.
 const DEFAULT_LIST_LIMIT: usize = 100;

@@ -2,9 +2,10 @@
 //! does no I/O.
 
 use mxfleet_base::system::clock::format_exact_time;
-use mxfleet_cluster::json_time::{self, Rfc3339};
-use mxfleet_cluster::{Tenure, UnixTime};
+use mxfleet_cluster::Tenure;
 use mxfleet_reports::trace::Coverage;
+use mxfleet_util::json_time::Rfc3339;
+use mxfleet_util::{UnixTime, json_time};
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
@@ -111,7 +112,7 @@ pub fn format_time_us(at_us: u64) -> String {
 
 #[cfg(test)]
 mod tests {
-    use mxfleet_cluster::duration::MINUTE;
+    use mxfleet_util::duration::MINUTE;
 
     use super::*;
 

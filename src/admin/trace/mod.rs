@@ -10,18 +10,18 @@ use std::collections::BTreeMap;
 use std::net::IpAddr;
 
 use clap::Args;
-use mxfleet_cluster::{OwnerId, UnixTime};
+pub use gaps::Gap;
+pub use handler::{KnownMessage, NextAttempt, Subject, TraceAnswer, TraceHandler, TraceQuery};
+use mxfleet_cluster::OwnerId;
 use mxfleet_fleet::peers::{QUERY_TIMEOUT, QueryAll};
 use mxfleet_reports::trace::{CountedOnly, Filter, Outcome, TraceRow};
 use mxfleet_spool::EntryId;
+use mxfleet_util::UnixTime;
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
 use super::protocol::{ApiError, OnHost};
 use super::time;
-
-pub use gaps::Gap;
-pub use handler::{KnownMessage, NextAttempt, Subject, TraceAnswer, TraceHandler, TraceQuery};
 
 /// The maximum number of concurrent trace searches by operators. Customers have a separate pool of
 /// the same size.

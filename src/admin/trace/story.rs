@@ -5,13 +5,12 @@ use std::collections::BTreeMap;
 use std::fmt;
 use std::time::Duration;
 
-use mxfleet_cluster::duration::round_duration;
+use mxfleet_base::smtp::{Cause, DsnKind, FailureKind, Stage};
+use mxfleet_reports::trace::{MessageHistory, Notification, Outcome, PastAttempt};
+use mxfleet_util::duration::round_duration;
 
 use super::super::protocol::OnHost;
 pub use super::gaps::format_time_us;
-use mxfleet_base::smtp::{Cause, DsnKind, FailureKind, Stage};
-use mxfleet_reports::trace::{MessageHistory, Notification, Outcome, PastAttempt};
-
 use super::{FleetTrace, KnownMessage, NextAttempt};
 
 /// The history of a message in plain sentences.

@@ -9,8 +9,8 @@ use hickory_proto::rr::RData;
 use hickory_proto::rr::rdata::{A, MX, PTR, TXT};
 use mxfleet_cluster::{
     Command, Customer, CustomerCommand, CustomerStatus, Domain, DomainCommand, Request, Route,
-    UnixTime,
 };
+use mxfleet_util::UnixTime;
 use ring::signature::{Ed25519KeyPair, KeyPair as _};
 
 use super::*;

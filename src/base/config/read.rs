@@ -214,7 +214,7 @@ impl<'s> Section<'s> {
     /// Reads an option that is a duration, such as `"90s"`.
     pub(super) fn duration(&self, option: &str) -> Option<Duration> {
         let parse = |text: &str| {
-            mxfleet_cluster::duration::parse_duration(text)
+            mxfleet_util::duration::parse_duration(text)
                 .ok_or_else(|| "is not a duration such as 90s, 4h or 5d".to_owned())
         };
         self.text(option, parse)

@@ -3,7 +3,7 @@
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
 
-use mxfleet_cluster::duration::millis;
+use mxfleet_util::duration::millis;
 
 use super::Presence::{Absent, Full, Present};
 use super::*;

@@ -4,7 +4,7 @@
 use std::time::{Duration, Instant, SystemTime, UNIX_EPOCH};
 
 use jiff::Timestamp;
-use mxfleet_cluster::UnixTime;
+use mxfleet_util::UnixTime;
 
 /// Returns the wall time in microseconds since the Unix epoch, or 0 if the clock is set earlier
 /// than that.
@@ -14,7 +14,7 @@ pub fn wall_us() -> u64 {
         return simulated_us;
     }
     #[cfg(feature = "testing")]
-    if let Some(machine) = mxfleet_cluster::simulation::machine() {
+    if let Some(machine) = mxfleet_util::simulation::machine() {
         return machine.wall_us();
     }
     #[expect(clippy::disallowed_methods, reason = "the one place that asks for wall time")]

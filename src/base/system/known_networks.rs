@@ -11,8 +11,8 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use ipnet::IpNet;
-use mxfleet_cluster::UnixTime;
-use mxfleet_cluster::duration::days;
+use mxfleet_util::UnixTime;
+use mxfleet_util::duration::days;
 use parking_lot::Mutex;
 
 use super::client_network::{provider_network, site_network};

@@ -5,7 +5,7 @@ use std::io::{self, BufRead as _, BufReader, BufWriter, Write as _};
 use std::os::unix::fs::PermissionsExt as _;
 use std::path::Path;
 
-use mxfleet_cluster::replace_file;
+use mxfleet_util::replace_file;
 use rustix::fs::Mode;
 use serde::Serialize;
 

@@ -15,8 +15,9 @@ use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
-use mxfleet_cluster::duration::days;
-use mxfleet_cluster::{AgreedTime, StateView, UnixTime};
+use mxfleet_cluster::StateView;
+use mxfleet_util::duration::days;
+use mxfleet_util::{AgreedTime, UnixTime};
 use parking_lot::{Mutex, MutexGuard};
 use serde::{Deserialize, Serialize};
 

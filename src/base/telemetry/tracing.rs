@@ -62,7 +62,7 @@ pub fn start(format: LogFormat, lines_max: usize) -> io::Result<NodeLog> {
     std::panic::set_hook(Box::new(move |panic| {
         let trace = std::backtrace::Backtrace::capture();
         tracing::error!("{panic}\n{trace}");
-        if mxfleet_cluster::panics::is_contained() {
+        if mxfleet_util::panics::is_contained() {
             return METRICS.panics_total.inc();
         }
         panics.flush();

@@ -6,9 +6,8 @@ use std::path::{Path, PathBuf};
 
 use anyhow::Context as _;
 use mxfleet_base::config::{self, Config};
-use mxfleet_base::system::pid_file;
-use mxfleet_base::system::private;
-use mxfleet_cluster::replace_file;
+use mxfleet_base::system::{pid_file, private};
+use mxfleet_util::replace_file;
 use serde::Serialize;
 
 /// The preferred SMTP port of the first node. Ports are fixed where possible, so that the printed

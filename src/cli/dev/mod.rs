@@ -17,17 +17,17 @@ use std::process::Stdio;
 use std::time::Duration;
 
 use anyhow::{Context as _, bail};
+use fleet_file::{CustomerServer, FleetFile, NodeEntry};
 use mxfleet_admin::call::Call;
 use mxfleet_admin::client::{AdminClient, ClientError};
 use mxfleet_admin::cluster::{ClusterCall, TokenRow};
 use mxfleet_admin::protocol::{ApiError, CallOptions, ErrorKind};
 use mxfleet_admin::settings::{SettingRow, SettingsCall};
-use mxfleet_cluster::{Cluster, MemberRole, NodeAddress, Status, Ticks};
+use mxfleet_cluster::{Cluster, MemberRole, NodeAddress, Status};
+use mxfleet_util::Ticks;
 use tokio::process::{Child, Command};
 use tokio::signal::unix::{Signal, SignalKind, signal};
 use tokio::time::{Instant, sleep, timeout};
-
-use fleet_file::{CustomerServer, FleetFile, NodeEntry};
 
 /// How long to wait for a step of the startup, such as a node answering on its admin socket.
 const START_TIMEOUT: Duration = Duration::from_secs(30);

@@ -250,7 +250,7 @@ impl Client {
     async fn dial(&self, address: SocketAddr) -> Result<Socket, Failure> {
         let connecting = async {
             #[cfg(feature = "testing")]
-            if let Some(machine) = mxfleet_cluster::simulation::machine() {
+            if let Some(machine) = mxfleet_util::simulation::machine() {
                 return machine.connect(address).await.map(Socket::Simulated);
             }
             let from = self.sources.as_ref().and_then(|sources| source_for(&*sources.0, address));

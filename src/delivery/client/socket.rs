@@ -21,7 +21,7 @@ pub(crate) enum Socket {
     /// The connection is encrypted by OpenSSL, with an old version or cipher.
     OldTls(Box<SslStream<TcpStream>>),
     #[cfg(feature = "testing")]
-    Simulated(Box<dyn mxfleet_cluster::simulation::Stream>),
+    Simulated(Box<dyn mxfleet_util::simulation::Stream>),
 }
 
 trait Duplex: AsyncRead + AsyncWrite + Unpin {}

@@ -26,10 +26,16 @@ use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 use mxfleet_base::smtp::Failure;
-use mxfleet_cluster::duration::days;
-use mxfleet_cluster::{Finding, ServerProblem, UnixTime};
+use mxfleet_cluster::{Finding, ServerProblem};
 use mxfleet_spool::EntryId;
+use mxfleet_util::UnixTime;
+use mxfleet_util::duration::days;
 use parking_lot::{Mutex, MutexGuard};
+pub use recipients::Observation;
+pub use symptom::Symptom;
+pub(crate) use symptom::problem_kind;
+pub use uncounted::Wording;
+pub use workarounds::{ServerName, Workarounds};
 
 use self::addresses::FailedAddresses;
 use self::recipients::RecipientHistory;
@@ -39,12 +45,6 @@ use self::uncounted::UncountedRejections;
 use self::unknown::UnknownResults;
 use self::workarounds::WorkaroundCache;
 use crate::verdict::{Reason, Verdict};
-
-pub use recipients::Observation;
-pub use symptom::Symptom;
-pub(crate) use symptom::problem_kind;
-pub use uncounted::Wording;
-pub use workarounds::{ServerName, Workarounds};
 
 /// How long the replies of a server are remembered.
 const FORGET_AFTER: Duration = days(1);

@@ -6,8 +6,9 @@
 use std::time::Duration;
 
 use mxfleet_base::smtp::{Address, Failure, Stage};
-use mxfleet_cluster::{Finding, ProblemKind, ServerProblem, UnixTime};
+use mxfleet_cluster::{Finding, ProblemKind, ServerProblem};
 use mxfleet_spool::EntryId;
+use mxfleet_util::UnixTime;
 
 use super::streak::{Evidence, Streak};
 use super::symptom::Symptom;

@@ -8,7 +8,7 @@ use std::time::Duration;
 
 use mxfleet_base::store::{Store, Table};
 use mxfleet_base::system::clock::{self, wall_time};
-use mxfleet_cluster::UnixTime;
+use mxfleet_util::UnixTime;
 use serde::{Deserialize, Serialize};
 use tokio::sync::{Mutex, OnceCell};
 

@@ -5,7 +5,8 @@
 
 use std::hash::{DefaultHasher, Hash as _, Hasher as _};
 
-use mxfleet_cluster::{UnixTime, shorten_reply};
+use mxfleet_cluster::shorten_reply;
+use mxfleet_util::UnixTime;
 use serde::{Deserialize, Serialize};
 
 use crate::verdict::normalize;

@@ -3,7 +3,7 @@
 use std::time::Duration;
 
 use mxfleet_base::smtp::Stage;
-use mxfleet_cluster::UnixTime;
+use mxfleet_util::UnixTime;
 
 use crate::verdict::Verdict;
 

@@ -13,13 +13,13 @@ use std::cmp::Reverse;
 use std::net::IpAddr;
 use std::sync::Arc;
 
+pub(crate) use budget::select_evictions;
 use mxfleet_base::smtp::{Address, Quarantined, Recipient, ReversePath};
-use mxfleet_cluster::{OwnerId, Person, UnixTime};
+use mxfleet_cluster::{OwnerId, Person};
 use mxfleet_spool::{EntryId, Message, Outcome};
+use mxfleet_util::UnixTime;
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
-
-pub(crate) use budget::select_evictions;
 
 use crate::matcher::Matcher;
 

@@ -6,8 +6,9 @@ use mxfleet_base::smtp::{Destination, Quarantined};
 use mxfleet_base::system::clock::{self, timestamp};
 use mxfleet_base::system::queue_clock::Timeline;
 use mxfleet_base::telemetry::metrics::METRICS;
-use mxfleet_cluster::{OwnerId, ProblemKind, ServerProblem, UnixTime};
+use mxfleet_cluster::{OwnerId, ProblemKind, ServerProblem};
 use mxfleet_spool::{EntryId, Message};
+use mxfleet_util::UnixTime;
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 

@@ -443,7 +443,7 @@ impl Router {
                 (place, Located { exchanger, addresses })
             });
         }
-        let mut located = mxfleet_cluster::results_of(lookups).await;
+        let mut located = mxfleet_util::results_of(lookups).await;
         located.sort_by_key(|(place, _)| *place);
         let located = located.into_iter().map(|(_, located)| located).collect();
         plan::filter_routable(located, self.has_route)

@@ -11,8 +11,9 @@ use mxfleet_base::system::public_address::AllowedAddresses;
 use mxfleet_base::testing::new_host;
 use mxfleet_cluster::{
     ClusterCommand, Command, Customer, CustomerCommand, CustomerStatus, Domain, DomainCommand,
-    HostCommand, NameCommand, Request, SettingCommand, UnixTime,
+    HostCommand, NameCommand, Request, SettingCommand,
 };
+use mxfleet_util::UnixTime;
 
 use super::*;
 

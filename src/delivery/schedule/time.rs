@@ -4,7 +4,7 @@
 use std::ops::{Add, Sub};
 use std::time::{Duration, Instant};
 
-use mxfleet_cluster::duration::millis;
+use mxfleet_util::duration::millis;
 
 /// A time in whole milliseconds since the [`Epoch`], with saturating arithmetic.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq, PartialOrd, Ord)]

@@ -20,8 +20,8 @@ use std::pin::Pin;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::task::Poll;
 
-use mxfleet_cluster::block_in_place;
 use mxfleet_spool::EntryId;
+use mxfleet_util::block_in_place;
 use parking_lot::Mutex;
 
 /// The amount that a crash adds to a message's count. Any other death of the process adds 1, since

@@ -10,8 +10,9 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use mxfleet_base::system::clock::{self, wall_us};
-use mxfleet_cluster::{Ticks, settings};
+use mxfleet_cluster::settings;
 use mxfleet_spool::EntryId;
+use mxfleet_util::Ticks;
 use tokio_util::sync::CancellationToken;
 
 use super::Engine;

@@ -10,8 +10,9 @@ use std::time::Duration;
 
 use mxfleet_base::smtp::Destination;
 use mxfleet_base::system::clock::{self, wall_time, wall_us};
-use mxfleet_cluster::{Ticks, settings};
+use mxfleet_cluster::settings;
 use mxfleet_spool::EntryId;
+use mxfleet_util::Ticks;
 use tokio::task::JoinSet;
 use tokio_util::sync::CancellationToken;
 
@@ -105,8 +106,7 @@ impl ExpirySearch {
             }
             running.spawn(expire(Arc::clone(&self.0), job, destination));
         }
-        ended
-            + mxfleet_cluster::results_of(running).await.into_iter().filter(|ended| *ended).count()
+        ended + mxfleet_util::results_of(running).await.into_iter().filter(|ended| *ended).count()
     }
 }
 

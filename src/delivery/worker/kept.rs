@@ -6,8 +6,9 @@ use std::time::Duration;
 
 use mxfleet_base::smtp::Envelope;
 use mxfleet_base::system::clock::wall_time;
-use mxfleet_cluster::{Person, settings, spawn_blocking};
+use mxfleet_cluster::{Person, settings};
 use mxfleet_spool::{EntryId, Outcome, ReadError, Spool, StatusUpdate};
+use mxfleet_util::spawn_blocking;
 use parking_lot::Mutex;
 
 use super::{Engine, OperateError, QueueManager};

@@ -5,7 +5,8 @@ use std::time::Duration;
 
 use mxfleet_base::smtp::{Destination, Enhanced, Failure};
 use mxfleet_base::system::clock::{self, format_time, wall_time};
-use mxfleet_cluster::{Cluster, UnixTime};
+use mxfleet_cluster::Cluster;
+use mxfleet_util::UnixTime;
 
 use super::Engine;
 use super::state::Job;

@@ -36,7 +36,13 @@ use std::net::SocketAddr;
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
+pub use crashes::{CrashCounts, PreviousExit};
+use delays::DelaySearch;
+use expiry::ExpirySearch;
 use futures_util::future::BoxFuture;
+pub use interface::{
+    DelayReport, DelayedRecipients, Holders, LocalDelivery, Recovery, ReportOutcome, Reporter,
+};
 use mxfleet_base::config::Limits;
 use mxfleet_base::smtp::{Destination, Enhanced};
 use mxfleet_base::system::clock::{self, micros, wall_time};
@@ -47,32 +53,26 @@ use mxfleet_base::telemetry::delivery_log::{
     self, Acceptance, Delays, DeliveryLog, DuplicateCause, Status,
 };
 use mxfleet_base::telemetry::metrics::METRICS;
-use mxfleet_cluster::{Cluster, State, Ticks, settings, spawn_blocking};
+use mxfleet_cluster::{Cluster, State, settings};
 use mxfleet_spool::{EntryId, Message, Queued, ReadError, Spool};
+use mxfleet_util::{Ticks, spawn_blocking};
+pub use operate::OperateError;
 use parking_lot::{Mutex, MutexGuard};
+pub use results::truncate_reply;
+use servers::connection_limit;
+use state::{Job, QueueState};
+use suspended::{SuspendedSearch, log_suspended};
 use tokio::runtime::Handle;
 use tokio::sync::{Notify, Semaphore};
 use tokio_util::sync::CancellationToken;
 use tokio_util::task::TaskTracker;
+pub use transfer::TakeError;
 
 use crate::attempt::ReturnPaths;
 use crate::client::Client;
 use crate::health::ServerHealth;
 use crate::route::{Router, affects_deliveries, has_same_smarthost, is_unchanged};
 use crate::schedule::{Due, Flow, NewJob, Permit, Recipients, Schedule, ScheduleLimits};
-use delays::DelaySearch;
-use expiry::ExpirySearch;
-
-pub use crashes::{CrashCounts, PreviousExit};
-pub use interface::{
-    DelayReport, DelayedRecipients, Holders, LocalDelivery, Recovery, ReportOutcome, Reporter,
-};
-pub use operate::OperateError;
-pub use results::truncate_reply;
-use servers::connection_limit;
-use state::{Job, QueueState};
-use suspended::{SuspendedSearch, log_suspended};
-pub use transfer::TakeError;
 
 /// How often messages that could not be read at startup are read again.
 const REREAD_PAUSE: Duration = Duration::from_mins(1);

@@ -5,8 +5,8 @@ use std::time::Duration;
 
 use mxfleet_base::smtp::{Enhanced, Envelope};
 use mxfleet_base::telemetry::delivery_log::{Attempt, Delays, DeliveryLog, Status};
-use mxfleet_cluster::Ticks;
 use mxfleet_spool::EntryId;
+use mxfleet_util::Ticks;
 use tokio_util::sync::CancellationToken;
 
 use super::Engine;

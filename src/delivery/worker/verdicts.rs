@@ -6,8 +6,9 @@ use std::time::Duration;
 
 use mxfleet_base::smtp::{Destination, Failure, Recipient, Response};
 use mxfleet_base::system::clock::wall_time;
-use mxfleet_cluster::{State, UnixTime, domain_of};
+use mxfleet_cluster::{State, domain_of};
 use mxfleet_spool::Queued;
+use mxfleet_util::UnixTime;
 
 use super::Engine;
 use crate::attempt::{Attempt, AttemptResults, RecipientResult};

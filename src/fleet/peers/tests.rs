@@ -3,8 +3,9 @@
 use std::net::{Ipv4Addr, SocketAddr, UdpSocket};
 use std::time::Instant;
 
-use mxfleet_cluster::duration::MINUTE;
-use mxfleet_cluster::{CLUSTER_VERSION, ClusterConfig};
+use mxfleet_cluster::ClusterConfig;
+use mxfleet_util::CLUSTER_VERSION;
+use mxfleet_util::duration::MINUTE;
 
 use super::*;
 

@@ -4,10 +4,11 @@ use std::collections::HashMap;
 use std::io;
 
 use mxfleet_base::smtp::Destination;
-use mxfleet_cluster::{Cluster, Host, HostId, OwnerId, Topic, UnixTime};
+use mxfleet_cluster::{Cluster, Host, HostId, OwnerId, Topic};
 use mxfleet_delivery::schedule;
 use mxfleet_delivery::worker::QueueManager;
 use mxfleet_reports::stats::{Changes, Period, Row, Scope, Stats};
+use mxfleet_util::UnixTime;
 use serde::{Deserialize, Serialize};
 
 use crate::peers::QueryHandler;

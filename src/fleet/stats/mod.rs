@@ -11,12 +11,12 @@ use std::io;
 use std::time::Duration;
 
 use futures_util::future::BoxFuture;
-use mxfleet_cluster::{Host, HostId, tick};
+use mxfleet_cluster::{Host, HostId};
+use mxfleet_reports::stats::{Scope, Stats};
+use mxfleet_util::tick;
 use tokio_util::sync::CancellationToken;
 
 pub use self::handler::{StatsAnswer, StatsHandler, StatsQuery, Subject};
-use mxfleet_reports::stats::{Scope, Stats};
-
 use super::peers::QueryAll;
 
 /// How often the counts are written to the database; a crash loses those since the last write. Each

@@ -4,7 +4,8 @@
 use std::time::{Duration, Instant};
 
 use futures_util::future::join_all;
-use mxfleet_cluster::{HostId, tick};
+use mxfleet_cluster::HostId;
+use mxfleet_util::tick;
 
 use super::calls::{Call, CallAnswer};
 use super::{Inner, ROUND_EVERY};

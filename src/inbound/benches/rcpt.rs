@@ -20,10 +20,11 @@ use mxfleet_base::smtp::{Address, Envelope, Recipient};
 use mxfleet_base::system::clock::wall_time;
 use mxfleet_cluster::{
     BlacklistCommand, Cluster, Command, Customer, CustomerCommand, CustomerStatus, Domain,
-    DomainCommand, MessageKey, RecipientEvent, Request, Route, random_id,
+    DomainCommand, MessageKey, RecipientEvent, Request, Route,
 };
 use mxfleet_inbound::filter::{ArrivedMessage, Filters, PieceReader, RereadableText, Screening};
 use mxfleet_inbound::policy::{Decision, Policy};
+use mxfleet_util::random_id;
 
 /// The allocator that the `mxfleet` program uses, so that the measurements apply to it.
 #[cfg(feature = "jemalloc")]

@@ -29,22 +29,15 @@ use std::sync::Arc;
 use std::sync::atomic::Ordering;
 use std::time::{Duration, Instant};
 
-use ipnet::IpNet;
-use mxfleet_cluster::{OwnerId, panics};
-use parking_lot::Mutex;
-use tokio::net::{TcpListener, TcpStream};
-use tokio::sync::{OwnedSemaphorePermit, Semaphore};
-use tokio::task::JoinSet;
-use tokio_util::sync::CancellationToken;
-
 pub use admission::Admission;
+use admission::Ticket;
+use counters::COUNTERS;
+use etrn::Etrn;
 pub use etrn::Retry;
+use greeting_pause::PatientClients;
 pub use intake::{Draft, Full, Intake, NotStored};
+use ipnet::IpNet;
 pub use listener::{inherit, listen};
-pub use pem::{Pem, PemError};
-pub use serving::{Serving, ServingState};
-pub use tls::{CertificateFiles, CertificatePair, TlsError, TlsIdentity};
-
 use mxfleet_base::authentication::{Authenticator, Client};
 use mxfleet_base::config::Limits;
 use mxfleet_base::smtp::canned::{self, Canned};
@@ -53,17 +46,23 @@ use mxfleet_base::system::gate::{ConnectionPermit, Gate, GateLimits, LimitReache
 use mxfleet_base::system::rate::RateLimiter;
 use mxfleet_base::telemetry::delivery_log::{DeliveryLog, Rejection};
 use mxfleet_base::telemetry::metrics::METRICS;
+use mxfleet_cluster::OwnerId;
+use mxfleet_util::panics;
+use parking_lot::Mutex;
+pub use pem::{Pem, PemError};
+use proxy::{Preamble, Proxies};
+use role_quota::RoleQuota;
+pub use serving::{Serving, ServingState};
+pub use tls::{CertificateFiles, CertificatePair, TlsError, TlsIdentity};
+use tokio::net::{TcpListener, TcpStream};
+use tokio::sync::{OwnedSemaphorePermit, Semaphore};
+use tokio::task::JoinSet;
+use tokio_util::sync::CancellationToken;
+use turn::TurnQueues;
 
 use crate::filter::{ConnectionInfo, Filters, Screening};
 use crate::policy::{Policy, SpoolShares};
 use crate::session::{ServerIdentity, Session};
-use admission::Ticket;
-use counters::COUNTERS;
-use etrn::Etrn;
-use greeting_pause::PatientClients;
-use proxy::{Preamble, Proxies};
-use role_quota::RoleQuota;
-use turn::TurnQueues;
 
 /// A callback that receives each stored message once the reply has been sent, or is blocked by a
 /// slow client. The callback must not block.

@@ -9,7 +9,7 @@ use mxfleet_base::smtp::canned;
 use mxfleet_base::smtp::command::Chunk;
 use mxfleet_base::smtp::dots::{Framing, Scan};
 use mxfleet_base::telemetry::metrics::METRICS;
-use mxfleet_cluster::panics;
+use mxfleet_util::panics;
 use tokio::io::{AsyncRead, AsyncWrite};
 use tokio::time::Instant;
 

@@ -15,8 +15,9 @@ use mxfleet_base::smtp::{Address, Envelope};
 use mxfleet_base::system::clock::wall_time;
 use mxfleet_cluster::{
     Cluster, Command, Customer, CustomerCommand, CustomerStatus, Domain, DomainChange,
-    DomainCommand, Request, Route, SenderRule, SettingCommand, random_id,
+    DomainCommand, Request, Route, SenderRule, SettingCommand,
 };
+use mxfleet_util::random_id;
 
 use self::scripted::{Scripted, ending, rspamd};
 use super::*;

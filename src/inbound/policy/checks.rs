@@ -4,9 +4,10 @@ use std::cell::OnceCell;
 
 use mxfleet_base::smtp::{Address, Enhanced, Recipient, Reply, Role};
 use mxfleet_cluster::{
-    CustomerStatus, Domain, FleetClock, State, StateView, Verification, domain_of, settings,
+    CustomerStatus, Domain, State, StateView, Verification, domain_of, settings,
 };
 use mxfleet_reports::bounce::verp::{VerpToken, is_verp_token, signing_keys};
+use mxfleet_util::FleetClock;
 
 /// The name of the blacklist check, whose hits have a metric of their own.
 pub(super) const BLACKLIST: &str = "blacklist";

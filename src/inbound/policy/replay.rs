@@ -3,7 +3,8 @@
 use std::net::IpAddr;
 
 use mxfleet_base::smtp::{Address, ReversePath};
-use mxfleet_cluster::{State, UnixTime, settings};
+use mxfleet_cluster::{State, settings};
+use mxfleet_util::UnixTime;
 
 use super::checks::{CHECKS, CUSTOMER_ACTIVE, SERVED_DOMAIN};
 use super::{Policy, bytes_max};

@@ -1,11 +1,11 @@
 //! Which recipients are accepted, and which check rejects the others.
 
-use mxfleet_cluster::duration::DAY;
 use mxfleet_cluster::{
     BlacklistCommand, Cluster, ClusterCommand, Command, Customer, CustomerCommand, CustomerStatus,
     Domain, DomainCommand, MessageKey, RecipientEvent, RecipientsCommand, Request, Route,
     SettingCommand,
 };
+use mxfleet_util::duration::DAY;
 
 use super::*;
 
@@ -165,7 +165,7 @@ async fn a_blacklisted_recipient_is_rejected_unless_it_is_postmaster() {
 #[tokio::test]
 async fn a_recipient_must_be_on_the_recipient_list_unless_it_is_postmaster() {
     let policy = policy().await;
-    let clock: mxfleet_cluster::Clock = Arc::new(|| NOW);
+    let clock: mxfleet_util::Clock = Arc::new(|| NOW);
     let entries = ["jürgen.x", "sales-*"].map(str::to_owned);
     let request = |command| Request::new(77, "test", NOW, command);
     let done = policy

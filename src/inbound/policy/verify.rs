@@ -3,7 +3,8 @@
 
 use mxfleet_base::smtp::{Enhanced, Recipient, Reply, extension};
 use mxfleet_base::telemetry::metrics::METRICS;
-use mxfleet_cluster::{OutageRecipients, State, UnixTime, Verification, Verify};
+use mxfleet_cluster::{OutageRecipients, State, Verification, Verify};
+use mxfleet_util::UnixTime;
 
 use super::checks::{self, BLACKLIST, CALLOUT, CHECKS, CheckInput, RECIPIENT_LIST};
 use super::{Decision, Policy};

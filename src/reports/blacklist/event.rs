@@ -1,8 +1,9 @@
 //! Creates blacklist events from the replies of customers' servers.
 
 use mxfleet_base::smtp::is_unprintable;
-use mxfleet_cluster::{MessageKey, RecipientEvent, UnixTime};
+use mxfleet_cluster::{MessageKey, RecipientEvent};
 use mxfleet_spool::EntryId;
+use mxfleet_util::UnixTime;
 
 /// The length at which a server's reply is truncated when it is stored with a rejection.
 const REPLY_BYTES_MAX: usize = 120;

@@ -166,7 +166,7 @@ impl Observations {
 
 #[cfg(test)]
 mod tests {
-    use mxfleet_cluster::UnixTime;
+    use mxfleet_util::UnixTime;
 
     use super::*;
 

@@ -10,8 +10,9 @@ use mxfleet_base::system::clock;
 use mxfleet_base::telemetry::metrics::METRICS;
 use mxfleet_cluster::{
     BlacklistCommand, Cluster, HostId, ProposeError, RecipientEvent, RecipientObservation, Request,
-    State, UnixTime, random_id, settings,
+    State, settings,
 };
+use mxfleet_util::{UnixTime, random_id};
 use parking_lot::Mutex;
 use tokio::sync::Notify;
 use tokio_util::sync::CancellationToken;

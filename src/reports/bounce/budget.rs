@@ -4,8 +4,8 @@
 
 use std::collections::HashMap;
 
-use mxfleet_cluster::UnixTime;
 use mxfleet_cluster::settings::Rate;
+use mxfleet_util::UnixTime;
 
 /// The maximum number of domains whose bounces are counted. Further domains receive no bounces.
 const DOMAINS_MAX: usize = 100_000;
@@ -48,7 +48,7 @@ impl Budget {
 mod tests {
     use std::time::Duration;
 
-    use mxfleet_cluster::duration::{MILLISECOND, SECOND};
+    use mxfleet_util::duration::{MILLISECOND, SECOND};
 
     use super::*;
 

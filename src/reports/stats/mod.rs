@@ -15,14 +15,13 @@ use std::path::PathBuf;
 use std::sync::Arc;
 use std::time::Instant;
 
-use mxfleet_cluster::{Cluster, HostId, UnixTime};
-use parking_lot::Mutex;
-
-pub use row::{Key, Measure, Period, Reason, Row, Scope, Values};
-pub use store::Changes;
-
 use mxfleet_base::system::clock::wall_time;
 use mxfleet_base::telemetry::delivery_log::Observer;
+use mxfleet_cluster::{Cluster, HostId};
+use mxfleet_util::UnixTime;
+use parking_lot::Mutex;
+pub use row::{Key, Measure, Period, Reason, Row, Scope, Values};
+pub use store::Changes;
 
 use self::store::Store;
 use self::tally::Tally;

@@ -3,9 +3,10 @@
 use std::ops::RangeInclusive;
 use std::time::Duration;
 
-use mxfleet_cluster::duration::{HOUR, MINUTE};
 use mxfleet_cluster::settings::FilterKind;
-use mxfleet_cluster::{HostId, OwnerId, UnixTime};
+use mxfleet_cluster::{HostId, OwnerId};
+use mxfleet_util::UnixTime;
+use mxfleet_util::duration::{HOUR, MINUTE};
 use ring::digest::{SHA256, digest};
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};

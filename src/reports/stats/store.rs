@@ -6,7 +6,8 @@
 use std::path::Path;
 
 use mxfleet_base::system::clock::wall_us;
-use mxfleet_cluster::{HostId, UnixTime, random_id};
+use mxfleet_cluster::HostId;
+use mxfleet_util::{UnixTime, random_id};
 use rusqlite::types::Value;
 use rusqlite::{Connection, OpenFlags, params, params_from_iter};
 use serde::{Deserialize, Serialize};
@@ -197,7 +198,7 @@ fn decode_row(found: &rusqlite::Row<'_>) -> rusqlite::Result<Row> {
 
 #[cfg(test)]
 mod tests {
-    use mxfleet_cluster::duration::HOUR;
+    use mxfleet_util::duration::HOUR;
 
     use super::super::row::Measure;
     use super::*;

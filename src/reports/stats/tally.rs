@@ -10,8 +10,9 @@ use mxfleet_base::system::clock::wall_time;
 use mxfleet_base::telemetry::delivery_log::{
     Acceptance, Attempt, EarlierResult, Observer, Rejection, Status,
 };
-use mxfleet_cluster::duration::MINUTE;
-use mxfleet_cluster::{OwnerId, State, StateView, UnixTime, domain_of};
+use mxfleet_cluster::{OwnerId, State, StateView, domain_of};
+use mxfleet_util::UnixTime;
+use mxfleet_util::duration::MINUTE;
 use parking_lot::Mutex;
 
 use super::row::{Measure, Reason, Scope, Values};

@@ -9,8 +9,8 @@ use std::time::Duration;
 use mxfleet_base::smtp::Envelope;
 use mxfleet_base::system::clock::{micros, timestamp};
 use mxfleet_base::system::queue_clock::DRIFT_MAX;
-use mxfleet_cluster::UnixTime;
 use mxfleet_spool::EntryId;
+use mxfleet_util::UnixTime;
 
 pub(super) const DAY_US: u64 = 86_400 * 1_000_000;
 const SUFFIX: &str = ".sqlite";

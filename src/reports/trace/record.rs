@@ -5,8 +5,9 @@ use std::net::IpAddr;
 use mxfleet_base::smtp::{DsnKind, FailureKind};
 use mxfleet_base::system::clock::format_exact_time;
 use mxfleet_base::telemetry::delivery_log::{DuplicateCause, Status};
-use mxfleet_cluster::json_time::{self, Rfc3339};
-use mxfleet_cluster::{OwnerId, UnixTime};
+use mxfleet_cluster::OwnerId;
+use mxfleet_util::json_time::Rfc3339;
+use mxfleet_util::{UnixTime, json_time};
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 

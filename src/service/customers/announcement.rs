@@ -6,8 +6,9 @@
 use std::time::Duration;
 
 use mxfleet_base::system::clock::wall_time;
-use mxfleet_cluster::{Announcement, Customer, HostCommand, State, settings, tick};
+use mxfleet_cluster::{Announcement, Customer, HostCommand, State, settings};
 use mxfleet_inbound::policy::contacts::contacts;
+use mxfleet_util::tick;
 use tokio::time::sleep;
 
 use super::mail::variables::{HostAddress, KindVariables, Time};

@@ -4,8 +4,8 @@ use std::time::Duration;
 
 use futures_util::future::BoxFuture;
 use mxfleet_base::system::clock::{format_time, wall_time};
-use mxfleet_cluster::UnixTime;
-use mxfleet_cluster::duration::days;
+use mxfleet_util::UnixTime;
+use mxfleet_util::duration::days;
 use tokio::time::timeout;
 
 use super::port::Ports;

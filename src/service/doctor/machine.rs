@@ -1,7 +1,7 @@
 //! Describes a host's machine for the host's page in the console, without running slow tests.
 
-use mxfleet_cluster::UnixTime;
 use mxfleet_inbound::connection::CertificatePair;
+use mxfleet_util::UnixTime;
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 

@@ -3,7 +3,8 @@
 use std::collections::BTreeMap;
 use std::time::{Duration, Instant};
 
-use mxfleet_cluster::{AgreedTime, Cause, Incident, IncidentNotice, ProblemKind, State};
+use mxfleet_cluster::{Cause, Incident, IncidentNotice, ProblemKind, State};
+use mxfleet_util::AgreedTime;
 
 /// A customer is notified when an incident has lasted this multiple of `incident.after`. A server
 /// restart takes less time.

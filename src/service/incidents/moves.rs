@@ -11,10 +11,11 @@ use std::time::{Duration, Instant};
 
 use mxfleet_base::smtp::Destination;
 use mxfleet_base::system::clock::wall_time;
-use mxfleet_cluster::{Cluster, Detour, HostId, ProblemKind, State, settings, tick};
+use mxfleet_cluster::{Cluster, Detour, HostId, ProblemKind, State, settings};
 use mxfleet_delivery::worker::QueueManager;
 use mxfleet_fleet::copies::TransferRequest;
 use mxfleet_spool::EntryId;
+use mxfleet_util::tick;
 use tokio::sync::{mpsc, oneshot};
 
 use super::timing;

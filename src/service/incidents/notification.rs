@@ -3,8 +3,8 @@
 
 use std::collections::BTreeSet;
 
-use mxfleet_cluster::duration::spell_duration;
 use mxfleet_cluster::{Cause, Customer, Incident, IncidentNotice, ProblemKind, State};
+use mxfleet_util::duration::spell_duration;
 
 use crate::customers::mail::variables::{self, HostAddress, Incidents, KindVariables, Time};
 use crate::customers::mail::{Draft, NotificationKind};

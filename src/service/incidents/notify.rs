@@ -8,9 +8,8 @@ use std::time::Instant;
 
 use mxfleet_base::smtp::Address;
 use mxfleet_base::system::clock::wall_time;
-use mxfleet_cluster::{
-    Cluster, Incident, IncidentCommand, IncidentNotice, Request, State, random_id, tick,
-};
+use mxfleet_cluster::{Cluster, Incident, IncidentCommand, IncidentNotice, Request, State};
+use mxfleet_util::{random_id, tick};
 use tokio::time::sleep;
 
 use super::contacts::contacts_outside;

@@ -5,8 +5,9 @@ use std::time::{Duration, Instant};
 
 use mxfleet_base::smtp::Destination;
 use mxfleet_base::system::clock::wall_time;
-use mxfleet_cluster::{Cluster, HostId, IncidentCommand, State, UnixTime, WaitedMail, tick};
+use mxfleet_cluster::{Cluster, HostId, IncidentCommand, State, WaitedMail};
 use mxfleet_delivery::worker::QueueManager;
+use mxfleet_util::{UnixTime, tick};
 
 use super::timing;
 

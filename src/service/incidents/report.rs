@@ -9,12 +9,12 @@ use std::time::{Duration, Instant};
 use mxfleet_base::smtp::Destination;
 use mxfleet_base::system::clock::wall_time;
 use mxfleet_cluster::{
-    AgreedTime, Cluster, Finding, HostId, Incident, IncidentCommand, OwnReport, ServerReport,
-    State, UnixTime, tick,
+    Cluster, Finding, HostId, Incident, IncidentCommand, OwnReport, ServerReport, State,
 };
 use mxfleet_delivery::check::ServerCheck;
 use mxfleet_delivery::queue::StallDetector;
 use mxfleet_delivery::worker::QueueManager;
+use mxfleet_util::{AgreedTime, UnixTime, tick};
 use tokio::task::JoinSet;
 
 use super::timing;

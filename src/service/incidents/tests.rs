@@ -6,15 +6,16 @@ use std::time::{Duration, Instant};
 
 use mxfleet_base::smtp::{Address, Enhanced, Failure, Reply, Stage};
 use mxfleet_base::testing::new_host;
-use mxfleet_cluster::duration::{MINUTE, SECOND};
 use mxfleet_cluster::{
-    AgreedTime, CLUSTER_VERSION, ClusterCommand, Command, Customer, CustomerCommand,
-    CustomerStatus, Domain, DomainCommand, Finding, HostCommand, HostId, IncidentCommand,
-    IncidentNotice, NewHost, ProblemKind, Request, ServerProblem, ServerReport, State, UnixTime,
+    ClusterCommand, Command, Customer, CustomerCommand, CustomerStatus, Domain, DomainCommand,
+    Finding, HostCommand, HostId, IncidentCommand, IncidentNotice, NewHost, ProblemKind, Request,
+    ServerProblem, ServerReport, State,
 };
 use mxfleet_delivery::health::{Observation, ServerHealth, Symptom};
 use mxfleet_delivery::verdict::{FailureContext, Verdict, judge};
 use mxfleet_spool::EntryId;
+use mxfleet_util::duration::{MINUTE, SECOND};
+use mxfleet_util::{AgreedTime, CLUSTER_VERSION, UnixTime};
 
 use super::due::{EndedIncidents, first_notice, incidents_to_notify, incidents_to_remind};
 use super::report::due_reports;

@@ -5,8 +5,9 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use mxfleet_base::system::clock::wall_time;
-use mxfleet_cluster::{Certificate, Cluster, HostId, State, UnixTime, VaultError, tick};
+use mxfleet_cluster::{Certificate, Cluster, HostId, State, VaultError};
 use mxfleet_inbound::connection::{CertificatePair, TlsError, TlsIdentity};
+use mxfleet_util::{UnixTime, tick};
 
 /// How often the loader checks for expired certificates, and for the key that decrypts their
 /// private keys.

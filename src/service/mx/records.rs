@@ -4,7 +4,8 @@ use std::fmt::Write as _;
 use std::net::IpAddr;
 
 use data_encoding::HEXLOWER;
-use mxfleet_cluster::{State, UnixTime, settings};
+use mxfleet_cluster::{State, settings};
+use mxfleet_util::UnixTime;
 
 #[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord)]
 pub enum RecordData {

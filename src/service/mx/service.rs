@@ -6,13 +6,14 @@ use std::time::{Duration, Instant};
 
 use mxfleet_base::system::clock::wall_time;
 use mxfleet_cluster::{
-    Cluster, Command, HostCommand, HostId, HostState, Presence, State, Ticks, TraceLogCommand,
+    Cluster, Command, HostCommand, HostId, HostState, Presence, State, TraceLogCommand,
 };
 use mxfleet_fleet::copies::Copies;
 use mxfleet_fleet::trace_log::TraceReplicator;
 use mxfleet_inbound::connection::{Serving, ServingState};
 use mxfleet_reports::blacklist::EventRecorder;
 use mxfleet_spool::Spool;
+use mxfleet_util::Ticks;
 
 /// How often this host checks whether it should accept mail, and how far its drain has come.
 const CHECK_EVERY: Duration = Duration::from_secs(1);

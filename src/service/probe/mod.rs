@@ -21,6 +21,8 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use futures_util::future::BoxFuture;
+pub use grade_table::GradeTable;
+pub use limiter::{LimitExceeded, TestLimiter, TestPermit};
 use mxfleet_base::config::Limits;
 use mxfleet_base::resolver::Dns;
 use mxfleet_base::smtp::{Address, Response};
@@ -30,15 +32,12 @@ use mxfleet_cluster::{Cluster, Proof, SmtpOptions, TlsPolicy, Topic};
 use mxfleet_delivery::client::{Client, ClientError, Hop, RecipientProbe, Roots};
 use mxfleet_delivery::route::{RouteFailure, Router, resolve};
 use mxfleet_fleet::peers::{QUERY_TIMEOUT, QueryAll, QueryHandler};
-use tokio::sync::{Semaphore, mpsc};
-use tokio::task::JoinSet;
-use tokio::time::timeout;
-
-pub use grade_table::GradeTable;
-pub use limiter::{LimitExceeded, TestLimiter, TestPermit};
 pub use report::{Details, Finding, Report, Requester, ServerReport, TestRequest, Tool};
 pub(crate) use reverse_dns::is_private;
 pub use test_message::{NotTested, Obstacle, TestResult};
+use tokio::sync::{Semaphore, mpsc};
+use tokio::task::JoinSet;
+use tokio::time::timeout;
 
 /// The time limit for testing one address of a server. Other nodes wait longer than this for the
 /// result.
@@ -163,7 +162,7 @@ impl Prober {
                     async move { (place, prober.test_address(server, address, &look).await) },
                 );
             }
-            let mut seen = mxfleet_cluster::results_of(looks).await;
+            let mut seen = mxfleet_util::results_of(looks).await;
             seen.sort_by_key(|(place, _)| *place);
             let mut servers: Vec<_> = seen.into_iter().map(|(_, seen)| seen).collect();
             report::downgrade_partial_failures(&mut servers);

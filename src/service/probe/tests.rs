@@ -4,9 +4,10 @@ use std::collections::HashSet;
 use std::net::TcpListener;
 
 use mxfleet_cluster::{
-    Command, Customer, CustomerCommand, CustomerStatus, Domain, DomainCommand, Request, UnixTime,
+    Command, Customer, CustomerCommand, CustomerStatus, Domain, DomainCommand, Request,
 };
 use mxfleet_delivery::route::HostIdentity;
+use mxfleet_util::UnixTime;
 
 use super::*;
 

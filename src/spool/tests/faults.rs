@@ -4,7 +4,7 @@
 use std::time::{Duration, Instant};
 
 use mxfleet_base::config::Limits;
-use mxfleet_cluster::simulation::sample_or_full;
+use mxfleet_util::testing::sample_or_full;
 
 use super::support::*;
 use crate::sim_fs::{EIO, ENOSPC, Fault, SimFs};

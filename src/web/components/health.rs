@@ -4,7 +4,8 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use maud::Markup;
-use mxfleet_cluster::{AgreedTime, CustomerStatus, Domain, Incident, MxStatus, ProblemKind, State};
+use mxfleet_cluster::{CustomerStatus, Domain, Incident, MxStatus, ProblemKind, State};
+use mxfleet_util::AgreedTime;
 
 use super::layout::Level;
 use super::parts::status;

@@ -2,7 +2,7 @@
 
 use maud::{DOCTYPE, Markup, html};
 use mxfleet_base::system::clock::unix_time;
-use mxfleet_cluster::UnixTime;
+use mxfleet_util::UnixTime;
 use serde::Serialize;
 
 use super::assets::VERSION;

@@ -3,9 +3,9 @@
 use maud::{Markup, html};
 use mxfleet_admin::protocol::OnHost;
 use mxfleet_admin::trace::{FleetTrace, TraceCall, is_queue_id};
-use mxfleet_cluster::UnixTime;
-use mxfleet_cluster::duration::SECOND;
 use mxfleet_reports::trace::{Outcome, TraceRow};
+use mxfleet_util::UnixTime;
+use mxfleet_util::duration::SECOND;
 use serde::Deserialize;
 
 use super::form::Field;

@@ -3,8 +3,8 @@
 use maud::{Markup, html};
 use mxfleet_admin::trace::story::{Event, MessageNarrative};
 use mxfleet_admin::trace::{FleetTrace, is_queue_id};
-use mxfleet_cluster::UnixTime;
 use mxfleet_reports::trace::MessageHistory;
+use mxfleet_util::UnixTime;
 
 use super::layout::{Level, exact_time, status_icon};
 use super::mail::{level, sender_label};

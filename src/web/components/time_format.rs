@@ -4,8 +4,8 @@ use std::time::Duration;
 
 use mxfleet_base::system::clock::timestamp;
 pub(crate) use mxfleet_base::system::clock::{format_exact_time, format_time};
-use mxfleet_cluster::UnixTime;
-use mxfleet_cluster::duration::round_duration;
+use mxfleet_util::UnixTime;
+use mxfleet_util::duration::round_duration;
 
 /// Formats a time for programs: RFC 3339, in whole seconds.
 pub(crate) fn rfc3339(at: UnixTime) -> String {
@@ -51,7 +51,7 @@ pub(crate) fn age(seconds: u64) -> String {
 
 #[cfg(test)]
 mod tests {
-    use mxfleet_cluster::duration::{DAY, HOUR};
+    use mxfleet_util::duration::{DAY, HOUR};
 
     use super::*;
 

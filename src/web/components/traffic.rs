@@ -4,7 +4,7 @@ use maud::{Markup, html};
 use mxfleet_admin::protocol::serialized_name;
 use mxfleet_admin::stats::{FleetStats, Period, Reason, StatsRow};
 use mxfleet_base::system::clock::timestamp;
-use mxfleet_cluster::UnixTime;
+use mxfleet_util::UnixTime;
 
 use super::parts::{empty_state, incomplete_alert};
 use super::time_format::{day, format_time};

@@ -12,7 +12,7 @@ use maud::{Markup, html};
 use mxfleet_admin::call::Call;
 use mxfleet_admin::protocol::ApiError;
 use mxfleet_admin::time;
-use mxfleet_cluster::UnixTime;
+use mxfleet_util::UnixTime;
 
 use super::flash::strip_cli_advice;
 use super::session::Session;

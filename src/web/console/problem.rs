@@ -3,7 +3,8 @@
 use maud::{Markup, html};
 use mxfleet_admin::hosts::HostRow;
 use mxfleet_admin::names::NameRow;
-use mxfleet_cluster::{AgreedTime, State};
+use mxfleet_cluster::State;
+use mxfleet_util::AgreedTime;
 
 use super::queues::Queues;
 use crate::components::{Level, status_icon};

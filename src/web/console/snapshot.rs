@@ -8,7 +8,8 @@ use mxfleet_admin::protocol::{ApiError, serialized_name};
 use mxfleet_admin::queue::Scope;
 use mxfleet_admin::run_blocking;
 use mxfleet_admin::stats::{FleetStats, Period, StatsCall};
-use mxfleet_cluster::{AgreedTime, Cause, Customer, CustomerStatus, Domain, State};
+use mxfleet_cluster::{Cause, Customer, CustomerStatus, Domain, State};
+use mxfleet_util::AgreedTime;
 use serde::Deserialize;
 
 use super::queues::{DestinationTotals, Queues, domain_link};

@@ -5,13 +5,14 @@ use std::collections::BTreeSet;
 use std::sync::Arc;
 use std::time::Duration;
 
-use mxfleet_cluster::duration::days;
 use mxfleet_cluster::{
     Downtime, HostState, Member, MemberState, NameStatus, Notice, NoticeKind, NoticeStatus, State,
-    UnixTime, settings,
+    settings,
 };
 use mxfleet_fleet::copies::CopyStatus;
 use mxfleet_service::health::{Check, FleetHealth, HostHealth, Problem, Severity};
+use mxfleet_util::UnixTime;
+use mxfleet_util::duration::days;
 use serde::Serialize;
 
 use super::uptime::Uptime;

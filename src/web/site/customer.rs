@@ -39,10 +39,9 @@ use mxfleet_admin::permission::Permission;
 use mxfleet_admin::turns::Turns;
 use mxfleet_base::system::clock::wall_time;
 use mxfleet_base::system::secret::Secret;
-use mxfleet_cluster::{
-    Customer, CustomerStatus, Domain, OwnerId, ProposeError, State as Tables, UnixTime,
-};
+use mxfleet_cluster::{Customer, CustomerStatus, Domain, OwnerId, ProposeError, State as Tables};
 use mxfleet_service::customers::portal::{self, PortalError};
+use mxfleet_util::UnixTime;
 use serde::Deserialize;
 use tokio::sync::Semaphore;
 

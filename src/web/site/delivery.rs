@@ -5,9 +5,9 @@ use axum::extract::State;
 use axum::http::HeaderMap;
 use axum::response::Response;
 use maud::{Markup, html};
-use mxfleet_cluster::duration::round_duration;
 use mxfleet_cluster::settings;
 use mxfleet_service::customers::onboarding::{DeliveryHosts, Guide, guides};
+use mxfleet_util::duration::round_duration;
 
 use super::board::StatusBoard;
 use super::layout::Page;

@@ -10,10 +10,11 @@ use axum::http::{HeaderMap, StatusCode, header};
 use axum::response::{IntoResponse, Response};
 use crc32fast::hash;
 use mxfleet_base::system::clock::wall_time;
-use mxfleet_cluster::{Cluster, Ticks};
+use mxfleet_cluster::Cluster;
 use mxfleet_fleet::copies::{Copies, CopyStatus};
 use mxfleet_service::customers::onboarding::DeliveryHosts;
 use mxfleet_service::health::Monitor;
+use mxfleet_util::Ticks;
 use tokio_util::sync::CancellationToken;
 
 use super::board::{Snapshot, StatusBoard};

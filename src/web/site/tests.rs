@@ -4,12 +4,13 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use mxfleet_base::testing::new_host;
-use mxfleet_cluster::duration::{HOUR, MILLISECOND, MINUTE, SECOND};
 use mxfleet_cluster::{
     Cluster, ClusterCommand, Command, Member, MemberRole, MemberState, NoticeCommand, Request,
-    SettingCommand, State, UnixTime, random_id,
+    SettingCommand, State,
 };
 use mxfleet_fleet::copies::CopyStatus;
+use mxfleet_util::duration::{HOUR, MILLISECOND, MINUTE, SECOND};
+use mxfleet_util::{UnixTime, random_id};
 
 use super::board::{Snapshot, StatusBoard};
 use super::{api, badge, feed, history, home};

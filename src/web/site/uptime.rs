@@ -5,8 +5,9 @@ use std::ops::Range;
 use std::time::Duration;
 
 use maud::{Markup, html};
-use mxfleet_cluster::duration::{DAY, millis, round_duration};
-use mxfleet_cluster::{Host, State, UnixTime};
+use mxfleet_cluster::{Host, State};
+use mxfleet_util::UnixTime;
+use mxfleet_util::duration::{DAY, millis, round_duration};
 use serde::{Serialize, Serializer};
 
 use crate::components::time_format::{day, rfc3339};
@@ -186,7 +187,7 @@ fn percent(known: Duration, downtime: Duration) -> Option<String> {
 
 #[cfg(test)]
 mod tests {
-    use mxfleet_cluster::duration::{HOUR, MILLISECOND};
+    use mxfleet_util::duration::{HOUR, MILLISECOND};
 
     use super::*;
 

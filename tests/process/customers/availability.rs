@@ -2,7 +2,7 @@
 
 use std::time::{Duration, Instant};
 
-use mxfleet_cluster::duration::millis;
+use mxfleet_util::duration::millis;
 
 use crate::support::fixtures::availability::{await_status, downtime};
 use crate::support::node::Node;

@@ -3,7 +3,7 @@
 
 use std::time::Duration;
 
-use mxfleet_cluster::simulation::sample_or_full;
+use mxfleet_util::testing::sample_or_full;
 
 use crate::support::Rng;
 use crate::support::fixtures::crash::{at_once, relay, settle};

@@ -29,7 +29,7 @@ pub(crate) async fn snapshot_and_new_host() {
             fleet.node(1).propose(more).await.unwrap().unwrap();
         }
         let asked = Instant::now();
-        let id = format!("c{:x}", mxfleet_cluster::random_id());
+        let id = format!("c{:x}", mxfleet_util::random_id());
         fleet.node(1).propose(customer(&id)).await.unwrap().unwrap();
         let took = asked.elapsed();
         if is_being_written(&snapshots) {

@@ -7,7 +7,7 @@ use std::process::{Command as Program, Stdio};
 use std::time::{Duration, Instant};
 
 use mxfleet_cluster::HostId;
-use mxfleet_cluster::duration::HOUR;
+use mxfleet_util::duration::HOUR;
 use tokio::time::MissedTickBehavior;
 
 use crate::process::processor_time;

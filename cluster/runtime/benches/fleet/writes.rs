@@ -32,7 +32,7 @@ async fn write(node: &Cluster, in_flight: usize) {
                 let mut took = Vec::new();
                 while begun.elapsed() < RUN {
                     let asked = Instant::now();
-                    let id = format!("c{:x}", mxfleet_cluster::random_id());
+                    let id = format!("c{:x}", mxfleet_util::random_id());
                     node.propose(customer(&id)).await.unwrap().unwrap();
                     took.push(asked.elapsed());
                 }

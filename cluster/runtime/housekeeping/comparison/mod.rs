@@ -86,7 +86,7 @@ async fn collect_reports(node: &Node) -> BTreeMap<HostId, Option<StateReport>> {
             }
         });
     }
-    crate::tasks::results_of(calls).await.into_iter().collect()
+    mxfleet_util::results_of(calls).await.into_iter().collect()
 }
 
 /// Records which hosts differ, and replaces their states or transfers leadership. Returns whether

@@ -4,14 +4,14 @@ use std::path::Path;
 use std::sync::Arc;
 use std::time::UNIX_EPOCH;
 
+use mxfleet_util::UnixTime;
+use mxfleet_util::duration::MINUTE;
+use mxfleet_util::testing::Port;
 use tokio::time::sleep;
 
 use super::*;
-use crate::clocks::UnixTime;
-use crate::duration::MINUTE;
 use crate::identity::DataDir;
 use crate::node::ClusterConfig;
-use crate::port::Port;
 use crate::raft::snapshot::SnapshotDir;
 use crate::state::{Command, Customer, CustomerCommand, CustomerStatus, Request};
 
@@ -34,7 +34,12 @@ async fn eventually(what: &str, mut holds: impl AsyncFnMut() -> bool) {
 fn customer(id: &str) -> Request {
     let (id, contacts) = (id.to_owned(), vec!["ops@acme.test".to_owned()]);
     let row = Customer { id, name: String::new(), contacts, status: CustomerStatus::Active };
-    Request::new(crate::random_id(), "ops", now(), Command::Customer(CustomerCommand::Add(row)))
+    Request::new(
+        mxfleet_util::random_id(),
+        "ops",
+        now(),
+        Command::Customer(CustomerCommand::Add(row)),
+    )
 }
 
 struct Host {
@@ -52,7 +57,7 @@ impl Host {
             advertise: None,
             resolver: crate::no_resolver(),
             version: String::new(),
-            protocol_version: crate::CLUSTER_VERSION,
+            protocol_version: mxfleet_util::CLUSTER_VERSION,
             clock: Arc::new(now),
             observer: Arc::new(|_| ()),
             segmentation_offload: true,

@@ -97,10 +97,10 @@ impl EntryCache {
 
 #[cfg(test)]
 mod tests {
+    use mxfleet_util::UnixTime;
     use openraft::testing::{blank_ent, log_id};
 
     use super::*;
-    use crate::clocks::UnixTime;
     use crate::raft::Batch;
     use crate::state::{Command, Request};
 

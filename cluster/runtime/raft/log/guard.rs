@@ -11,10 +11,11 @@ use std::os::unix::fs::FileExt as _;
 use std::path::Path;
 use std::time::{Duration, Instant};
 
+use mxfleet_util::codec;
+use mxfleet_util::codec::Kind;
 use parking_lot::Mutex;
 use serde::{Deserialize, Serialize};
 
-use crate::codec::{self, Kind};
 use crate::raft::Vote;
 
 /// The minimum interval between two updates of the guard file after appends. Each costs a write

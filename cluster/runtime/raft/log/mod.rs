@@ -27,6 +27,8 @@ use std::ops::{Bound, RangeBounds};
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
 
+use mxfleet_util::codec::Kind;
+use mxfleet_util::{block_in_place, codec};
 use openraft::storage::{LogFlushed, LogState, RaftLogStorage};
 use openraft::{OptionalSend, RaftLogReader};
 use serde::Serialize;
@@ -42,11 +44,9 @@ pub(crate) use self::guard::Guard;
 pub(crate) use self::memory::MemoryDisk;
 pub(crate) use self::segments::OpenError;
 pub(crate) use self::space::DiskSpace;
-use crate::codec::{self, Kind};
 use crate::events::{Event, Observer};
 use crate::raft::{Entry, LogId, StorageError, StorageIOError, Types, Vote};
 use crate::state::HostId;
-use crate::tasks::block_in_place;
 
 /// The maximum size of the log entries that are read for one append. An append must arrive within
 /// one heartbeat, even on a slow link.

@@ -5,12 +5,12 @@ use std::path::Path;
 use std::sync::Arc;
 use std::time::Duration;
 
+use mxfleet_util::UnixTime;
 use openraft::storage::{RaftLogStorage as _, RaftLogStorageExt as _};
 use openraft::testing::log_id;
 use openraft::{EntryPayload, RaftLogReader as _};
 
 use super::{FileDisk, Guard, LogStore};
-use crate::clocks::UnixTime;
 use crate::raft::{Batch, Entry, Vote};
 use crate::state::{Command, Request, mix};
 

@@ -1,11 +1,10 @@
 //! Entries that cannot be applied, and snapshots that cannot be saved.
 
+use mxfleet_util::{Since, UnixTime};
 use openraft::EntryPayload;
 use openraft::testing::log_id;
 
 use super::*;
-use crate::Since;
-use crate::clocks::UnixTime;
 use crate::raft::Batch;
 use crate::state::{ClusterCommand, Command, NewHost, Request};
 

@@ -12,6 +12,8 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::Duration;
 
+use mxfleet_util::UnixTime;
+use mxfleet_util::duration::days;
 use serde::{Deserialize, Serialize};
 
 pub(super) use self::changes::RowChange;
@@ -20,8 +22,6 @@ use super::audit_event::{ACTOR_BYTES_MAX, AuditKind, WHAT_BYTES_MAX};
 use super::collections::{Ring, in_pieces};
 use super::text::clip;
 use super::{Command, CommandError, LinkCommand, LinkRequest, Person, Request, State, domain_of};
-use crate::clocks::UnixTime;
-use crate::duration::days;
 
 /// How long audit records are kept. Audits require a year, and privacy laws require a limit.
 const AGE_MAX: Duration = days(365);

@@ -2,10 +2,10 @@
 
 use std::collections::BTreeSet;
 
+use mxfleet_util::UnixTime;
 use serde::{Deserialize, Serialize};
 
 use super::{Exemption, RecipientEvent};
-use crate::clocks::UnixTime;
 use crate::state::recipients::record_known;
 use crate::state::{HostId, Outcome, Person, State, address_of_key, domain_of};
 

@@ -1,8 +1,9 @@
 //! Applies the replies of customers' servers to the blacklist.
 
+use mxfleet_util::UnixTime;
+
 use super::leaf::{CLOCK_SKEW, History, RejectionTimes};
 use super::{Blacklist, MessageKey, Policies, RecipientEvent, is_address, local_part};
-use crate::clocks::UnixTime;
 use crate::state::{CommandError, HostId, Outcome, address_of_key, domain_of};
 
 /// The maximum number of trusted addresses in one domain. Without it, a server that accepts any

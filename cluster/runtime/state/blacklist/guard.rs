@@ -14,11 +14,11 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::Duration;
 
+use mxfleet_util::UnixTime;
 use serde::{Deserialize, Serialize};
 
 use super::ADDRESS_BYTES_MAX;
 use super::leaf::CLOCK_SKEW;
-use crate::clocks::UnixTime;
 use crate::state::{CommandError, Outcome};
 
 const DOMAINS_MAX: usize = 100_000;

@@ -16,8 +16,8 @@
 use std::ops::Range;
 use std::time::Duration;
 
-use crate::clocks::UnixTime;
-use crate::duration::millis;
+use mxfleet_util::UnixTime;
+use mxfleet_util::duration::millis;
 
 /// The number of rejections that are kept for an address, which is also the highest possible
 /// threshold.

@@ -26,20 +26,19 @@ mod table;
 #[cfg(test)]
 mod tests;
 
-use serde::{Deserialize, Serialize};
-
 pub use commands::BlacklistCommand;
 pub(super) use commands::remove;
 pub use guard::FrozenDomain;
+use mxfleet_util::UnixTime;
 pub(super) use notes::NotesChunk;
 pub use notes::RejectionNote;
 pub(super) use policy::{DefaultPolicy, Policies};
 pub use queries::BlacklistView;
 pub(super) use rules::RulesPart;
+use serde::{Deserialize, Serialize};
 pub(super) use table::Blacklist;
 
 use super::{CommandError, domain_of};
-use crate::clocks::UnixTime;
 use crate::state::HostId;
 use crate::state::text::ADDRESS_BYTES_MAX;
 

@@ -5,11 +5,11 @@
 //! displaces only the former. There is no index, so adding a reply is cheap, and a lookup reads all
 //! of them.
 
+use mxfleet_util::UnixTime;
 use serde::{Deserialize, Serialize};
 
 use super::MessageKey;
 use super::leaf::RejectionTimes;
-use crate::clocks::UnixTime;
 use crate::state::HostId;
 use crate::state::collections::Ring;
 use crate::state::text::clip;

@@ -2,8 +2,9 @@
 
 use std::time::Duration;
 
+use mxfleet_util::UnixTime;
+
 use super::leaf::{History, RejectionTimes};
-use crate::clocks::UnixTime;
 use crate::state::domains::Domains;
 use crate::state::settings::{Settings, blacklist};
 

@@ -3,13 +3,14 @@
 use std::collections::BTreeSet;
 use std::time::Duration;
 
+use mxfleet_util::UnixTime;
+
 use super::guard::Guarded;
 use super::leaf::Record;
 use super::{
     Blacklist, BlacklistCounts, BlacklistEntry, Exemption, FrozenDomain, Policies,
     RejectedRecipient,
 };
-use crate::clocks::UnixTime;
 use crate::state::domain_of;
 
 /// The blacklist with the settings in force. Addresses have the form that [`super::RecipientEvent`]

@@ -3,11 +3,11 @@
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
+use mxfleet_util::UnixTime;
 use serde::{Deserialize, Serialize};
 
 use super::guard::{Freeze, FreezeGuard, Guarded};
 use super::{Exemption, Policies};
-use crate::clocks::UnixTime;
 use crate::state::collections::in_pieces;
 use crate::state::{CommandError, HostId, Outcome, domain_of};
 

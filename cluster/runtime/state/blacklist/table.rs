@@ -3,13 +3,13 @@
 use std::cmp::Reverse;
 
 use bytes::Bytes;
+use mxfleet_util::UnixTime;
 
 use super::leaf::{self, History, Record, RejectionTimes};
 use super::leaves::{LEAF_COUNT, Leaves};
 use super::notes::{Notes, NotesChunk};
 use super::rules::{Rules, RulesPart};
 use super::{Exemption, Policies, check_address};
-use crate::clocks::UnixTime;
 use crate::state::collections::{Sharded, hash};
 use crate::state::{Outcome, domain_of};
 

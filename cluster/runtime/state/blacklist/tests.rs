@@ -2,11 +2,12 @@
 
 use std::time::Duration;
 
+use mxfleet_util::duration::{DAY, HOUR, MILLISECOND};
+use mxfleet_util::testing::{EPOCH, at_ms};
+
 use super::events::TRUSTED_MAX;
 use super::table::Capacity;
 use super::*;
-use crate::clocks::testing::{EPOCH, at_ms};
-use crate::duration::{DAY, HOUR, MILLISECOND};
 use crate::state::{Domain, Domains, Outcome, Settings};
 
 mod crowd;

@@ -1,9 +1,9 @@
 //! The commands that change the certificates of MX names.
 
+use mxfleet_util::UnixTime;
 use serde::{Deserialize, Serialize};
 
 use super::{Certificate, NextCertificate, check};
-use crate::clocks::UnixTime;
 use crate::state::{CommandError, Outcome, State};
 
 /// How many TTLs a key must be in DNS before its certificate is used.

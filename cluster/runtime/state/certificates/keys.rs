@@ -9,8 +9,9 @@
 
 use std::collections::BTreeSet;
 
+use mxfleet_util::UnixTime;
+
 use super::{Certificate, NextCertificate, names_cover};
-use crate::clocks::UnixTime;
 use crate::state::settings::{TlsaMode, mx};
 use crate::state::{CommandError, Fault, MxName, NameStage, State};
 

@@ -7,18 +7,17 @@ mod keys;
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
-use rustls::pki_types::CertificateDer;
-use rustls::pki_types::pem::PemObject as _;
-use serde::{Deserialize, Serialize};
-
 pub use commands::CertificateCommand;
 pub(super) use commands::due;
 pub use keys::CertificatesView;
 pub(super) use keys::tlsa_setting_changed;
+use mxfleet_util::UnixTime;
+use rustls::pki_types::CertificateDer;
+use rustls::pki_types::pem::PemObject as _;
+use serde::{Deserialize, Serialize};
 
 use super::text::is_host_name;
 use super::{CommandError, Fault};
-use crate::clocks::UnixTime;
 
 const CERTIFICATES_MAX: usize = 1000;
 const NAMES_MAX: usize = 100;
@@ -322,8 +321,9 @@ fn check(certificate: &Certificate, now: UnixTime) -> Result<&str, CommandError>
 
 #[cfg(test)]
 mod tests {
+    use mxfleet_util::testing::at_ms;
+
     use super::*;
-    use crate::clocks::testing::at_ms;
 
     fn certificate(names: &[&str], ends_at: UnixTime) -> Certificate {
         Certificate {

@@ -1,8 +1,7 @@
 //! Splits the rows of a table into pieces for snapshots.
 
+use mxfleet_util::codec;
 use serde::Serialize;
-
-use crate::codec;
 
 /// The target size of a piece, which ends with the row that reaches it. Small pieces let snapshots
 /// be written and read with little memory.

@@ -125,8 +125,9 @@ impl State {
 
 #[cfg(test)]
 mod tests {
+    use mxfleet_util::UnixTime;
+
     use super::*;
-    use crate::clocks::UnixTime;
     use crate::state::{Customer, CustomerStatus, Domain, Request, Route};
 
     #[test]

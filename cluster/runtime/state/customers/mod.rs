@@ -4,14 +4,13 @@ mod commands;
 
 use std::sync::Arc;
 
+pub use commands::CustomerCommand;
+use mxfleet_util::UnixTime;
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
-pub use commands::CustomerCommand;
-
 use super::collections::Sharded;
 use super::{CommandError, Outcome, OwnerId};
-use crate::clocks::UnixTime;
 
 const ID_BYTES_MAX: usize = 64;
 const NAME_BYTES_MAX: usize = 200;

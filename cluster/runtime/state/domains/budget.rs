@@ -5,9 +5,9 @@
 //! own.
 
 use compact_str::CompactString;
+use mxfleet_util::codec;
 
 use super::Domain;
-use crate::codec;
 use crate::state::collections::Sharded;
 use crate::state::settings::customer::BUDGET_MIB;
 use crate::state::{CommandError, Settings};

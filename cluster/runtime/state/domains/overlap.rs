@@ -5,10 +5,11 @@
 
 use std::time::Duration;
 
+use mxfleet_util::UnixTime;
+use mxfleet_util::duration::days;
+
 use super::ownership::matching_names;
 use super::{Claim, Domain, Domains, wildcard_parent};
-use crate::clocks::UnixTime;
-use crate::duration::days;
 use crate::state::{CommandError, OwnerId, State};
 
 /// How long a domain stays reserved after its owner has given it up, because its MX records may

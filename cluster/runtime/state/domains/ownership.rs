@@ -7,12 +7,12 @@
 use std::time::Duration;
 
 use compact_str::CompactString;
+use mxfleet_util::UnixTime;
+use mxfleet_util::duration::days;
 
 use super::Domains;
 use super::lookup::parents;
 use super::subdomains::Subdomains;
-use crate::clocks::UnixTime;
-use crate::duration::days;
 use crate::state::collections::Sharded;
 use crate::state::{OwnerId, State};
 

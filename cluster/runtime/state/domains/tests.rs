@@ -1,8 +1,9 @@
 //! Valid rows, wildcards, aliases and owners.
 
+use mxfleet_util::UnixTime;
+use mxfleet_util::duration::days;
+
 use super::*;
-use crate::clocks::UnixTime;
-use crate::duration::days;
 use crate::state::{
     Command, Customer, CustomerCommand, CustomerStatus, OwnerId, Request, Route, SettingCommand,
     State, TlsPolicy, domain_of,
@@ -150,7 +151,7 @@ fn rows_and_lists_share_the_budget_of_their_customer_also_after_a_snapshot() {
             "acme",
             domain,
             &entries,
-            crate::random_id(),
+            mxfleet_util::random_id(),
         ))
     };
     let mut large = Domain::new("large.test", "acme", Route::Mx);

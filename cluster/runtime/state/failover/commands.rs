@@ -3,10 +3,10 @@
 use std::collections::BTreeSet;
 use std::sync::Arc;
 
+use mxfleet_util::UnixTime;
 use serde::{Deserialize, Serialize};
 
 use super::{Failover, Health};
-use crate::clocks::UnixTime;
 use crate::state::names::edit;
 use crate::state::{CommandError, HostId, MxName, Outcome, State};
 

@@ -4,9 +4,10 @@
 use std::collections::BTreeSet;
 use std::time::Duration;
 
+use mxfleet_util::UnixTime;
+use mxfleet_util::duration::days;
+
 use super::{Failover, FailoverCommand, Health};
-use crate::clocks::UnixTime;
-use crate::duration::days;
 use crate::state::settings::mx;
 use crate::state::{Fleet, Host, HostId, MxName, State};
 

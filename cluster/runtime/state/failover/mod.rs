@@ -14,14 +14,13 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 use std::time::Duration;
 
-use serde::{Deserialize, Serialize};
-
 pub use commands::FailoverCommand;
 pub use due::{FailoverWait, FailoversView};
+use mxfleet_util::UnixTime;
+use mxfleet_util::duration::days;
+use serde::{Deserialize, Serialize};
 
 use super::{HostId, Hosts};
-use crate::clocks::UnixTime;
-use crate::duration::days;
 
 /// A host that is lost again within this time after its MX names have returned counts as unstable.
 const UNSTABLE_FOR: Duration = days(1);

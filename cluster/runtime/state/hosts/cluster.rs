@@ -2,10 +2,10 @@
 
 use std::collections::BTreeMap;
 
+use mxfleet_util::UnixTime;
 use serde::{Deserialize, Serialize};
 
 use super::{Host, HostState, NewHost, Presence};
-use crate::clocks::UnixTime;
 use crate::state::{CommandError, HostId, Outcome, State};
 
 /// A command that changes the cluster's membership, version or keys.

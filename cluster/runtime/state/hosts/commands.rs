@@ -2,11 +2,11 @@
 
 use std::net::IpAddr;
 
+use mxfleet_util::UnixTime;
 use serde::{Deserialize, Serialize};
 
 use super::drain::{move_names, resume};
 use super::{Drain, Host, HostState, Hosts, MovedName};
-use crate::clocks::UnixTime;
 use crate::state::{CommandError, HostId, MxName, Outcome, State};
 
 const ZONE_BYTES_MAX: usize = 64;

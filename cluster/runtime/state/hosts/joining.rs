@@ -3,10 +3,10 @@
 use std::sync::Arc;
 use std::time::Duration;
 
+use mxfleet_util::UnixTime;
 use serde::{Deserialize, Serialize};
 
 use super::{Hash, Host, HostState, Hosts, NewHost, NodeAddress, Outbound};
-use crate::clocks::UnixTime;
 use crate::state::{CommandError, HostId, Outcome};
 
 const NAME_BYTES_MAX: usize = 63;
@@ -201,9 +201,10 @@ fn check_version(version: &str) -> Result<(), CommandError> {
 
 #[cfg(test)]
 mod tests {
+    use mxfleet_util::duration::MILLISECOND;
+    use mxfleet_util::testing::{EPOCH, at_ms};
+
     use super::*;
-    use crate::clocks::testing::{EPOCH, at_ms};
-    use crate::duration::MILLISECOND;
     use crate::state::hosts::{PeerMembership, Presence};
 
     fn new(name: &str, key: u8) -> NewHost {

@@ -21,19 +21,18 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::net::IpAddr;
 use std::sync::Arc;
 
-use serde::{Deserialize, Serialize};
-
 pub use cluster::{ClusterCommand, Resealed};
 pub use commands::HostCommand;
 pub(super) use commands::due;
 pub(crate) use joining::TOKEN_LIFE_MAX;
 use joining::Token;
+use mxfleet_util::UnixTime;
 pub use node_address::{NodeAddress, NodeAddressError};
 pub use outbound::{Announcement, Outbound};
+use serde::{Deserialize, Serialize};
 pub use state::{Drain, HostState, MovedName};
 
 use super::{CommandError, HostId, Outcome, State};
-use crate::clocks::UnixTime;
 
 const AUTHORITY_BYTES_MAX: usize = 4096;
 /// The number of host IDs that a recovered or restored fleet skips: hosts that joined after the

@@ -5,11 +5,11 @@
 use std::net::IpAddr;
 use std::sync::Arc;
 
+use mxfleet_util::UnixTime;
+use mxfleet_util::duration::millis;
 use serde::{Deserialize, Serialize};
 
 use super::{Host, HostState, Hosts};
-use crate::clocks::UnixTime;
-use crate::duration::millis;
 use crate::state::names::ADDRESSES_MAX;
 use crate::state::text::is_host_name;
 use crate::state::{CommandError, HostId, Outcome, State, settings};
@@ -272,12 +272,14 @@ impl State {
 
 #[cfg(test)]
 mod tests {
+    use mxfleet_util::CLUSTER_VERSION;
+    use mxfleet_util::duration::{DAY, MILLISECOND};
+    use mxfleet_util::testing::{EPOCH, at_ms};
+
     use super::*;
-    use crate::clocks::testing::{EPOCH, at_ms};
-    use crate::duration::{DAY, MILLISECOND};
     use crate::state::{
-        CLUSTER_VERSION, ClusterCommand, Command, Customer, CustomerCommand, CustomerStatus,
-        Domain, DomainCommand, HostCommand, NewHost, Request, SettingCommand,
+        ClusterCommand, Command, Customer, CustomerCommand, CustomerStatus, Domain, DomainCommand,
+        HostCommand, NewHost, Request, SettingCommand,
     };
 
     fn apply(state: &mut State, at: UnixTime, command: impl Into<Command>) -> Outcome {

@@ -1,8 +1,8 @@
 //! Whether a host is in service, being drained or retired.
 
+use mxfleet_util::UnixTime;
 use serde::{Deserialize, Serialize};
 
-use crate::clocks::UnixTime;
 use crate::state::{HostId, PendingMove};
 
 /// Whether a host is in service, being drained or retired.

@@ -8,8 +8,9 @@
 
 use std::cmp::Reverse;
 
+use mxfleet_util::{CLUSTER_VERSION, Since};
+
 use super::Hosts;
-use crate::since::{CLUSTER_VERSION, Since};
 use crate::state::{CommandError, Outcome};
 
 impl Hosts {
@@ -112,11 +113,11 @@ fn describe_outdated_host(hosts: &Hosts, version: u16) -> Option<String> {
 
 #[cfg(test)]
 mod tests {
+    use mxfleet_util::UnixTime;
+    use mxfleet_util::duration::SECOND;
+
     use super::*;
-    use crate::clocks::UnixTime;
-    use crate::duration::SECOND;
-    use crate::state::HostId;
-    use crate::state::{ClusterCommand, Command, NewHost, Request, State};
+    use crate::state::{ClusterCommand, Command, HostId, NewHost, Request, State};
 
     fn host(name: &str, protocol_version: u16) -> NewHost {
         NewHost {

@@ -2,13 +2,13 @@
 
 use std::sync::Arc;
 
+use mxfleet_util::UnixTime;
 use serde::{Deserialize, Serialize};
 
 use super::{
     DOMAINS_MAX, Finding, IncidentNotice, Incidents, MaintenanceWindow, Reported, ServerReport,
     WaitedMail, maintenance, outages,
 };
-use crate::clocks::UnixTime;
 use crate::state::text::shorten_reply;
 use crate::state::{CommandError, HostId, Outcome, State};
 

@@ -1,7 +1,8 @@
 //! The hosts that may be able to deliver mail that one host cannot.
 
+use mxfleet_util::AgreedTime;
+
 use super::{DomainReports, Finding, IncidentsView, ProblemKind, ServerProblem};
-use crate::clocks::AgreedTime;
 use crate::state::HostId;
 
 /// The other hosts in service to which a host could transfer mail that it cannot deliver to a

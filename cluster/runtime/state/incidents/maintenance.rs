@@ -3,11 +3,11 @@
 use std::sync::Arc;
 use std::time::Duration;
 
+use mxfleet_util::duration::{days, render_duration};
+use mxfleet_util::{AgreedTime, UnixTime};
 use serde::{Deserialize, Serialize};
 
 use super::{IncidentsView, outages};
-use crate::clocks::{AgreedTime, UnixTime};
-use crate::duration::{days, render_duration};
 use crate::state::{CommandError, Outcome, State};
 
 const MAINTENANCE_MAX: Duration = days(7);

@@ -16,24 +16,22 @@ mod queries;
 #[cfg(test)]
 mod tests;
 
-use crate::clocks::UnixTime;
-use crate::state::HostId;
-
 use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::Duration;
 
-use schemars::JsonSchema;
-use serde::{Deserialize, Serialize};
-
 pub use commands::IncidentCommand;
 pub use detours::Detour;
 pub use maintenance::MaintenanceWindow;
+use mxfleet_util::UnixTime;
+use notifications::Notifications;
 pub use notifications::{IncidentNotice, IncidentNotifications};
 pub use outages::{OUTAGE_RETENTION_DAYS, Outage, OutagesView, WaitedMail};
 pub use queries::{Cause, Incident, IncidentsView, OwnReport};
+use schemars::JsonSchema;
+use serde::{Deserialize, Serialize};
 
-use notifications::Notifications;
+use crate::state::HostId;
 
 /// The most domains for which problem reports are stored. If more domains fail, the customers'
 /// servers are unlikely to be the cause.

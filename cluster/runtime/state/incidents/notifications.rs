@@ -7,10 +7,9 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::Duration;
 
+use mxfleet_util::UnixTime;
+use mxfleet_util::duration::DAY;
 use serde::{Deserialize, Serialize};
-
-use crate::clocks::UnixTime;
-use crate::duration::DAY;
 
 /// The minimum time between two notifications about new incidents: a customer's domains often share
 /// a server, and hosts notice its fault in one domain after the other.

@@ -7,11 +7,11 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 use std::time::Duration;
 
+use mxfleet_util::duration::days;
+use mxfleet_util::{AgreedTime, UnixTime};
 use serde::{Deserialize, Serialize};
 
 use super::{Cause, Incident, ProblemKind};
-use crate::clocks::{AgreedTime, UnixTime};
-use crate::duration::days;
 use crate::state::text::shorten_reply;
 use crate::state::{HostId, State};
 

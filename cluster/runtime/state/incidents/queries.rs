@@ -10,6 +10,7 @@
 use std::collections::{BTreeMap, BTreeSet, HashMap, HashSet};
 use std::time::Duration;
 
+use mxfleet_util::{AgreedTime, UnixTime};
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
@@ -17,7 +18,6 @@ use super::{
     DomainReports, Finding, IncidentNotice, IncidentNotifications, ProblemKind, Reported,
     ServerProblem,
 };
-use crate::clocks::{AgreedTime, UnixTime};
 use crate::state::settings::queue;
 use crate::state::{Domain, HostId, HostState, Route, State};
 

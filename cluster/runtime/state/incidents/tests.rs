@@ -2,10 +2,11 @@
 
 use std::time::Duration;
 
+use mxfleet_util::AgreedTime;
+use mxfleet_util::duration::{MILLISECOND, MINUTE, days};
+use mxfleet_util::testing::EPOCH;
+
 use super::*;
-use crate::clocks::AgreedTime;
-use crate::clocks::testing::EPOCH;
-use crate::duration::{MILLISECOND, MINUTE, days};
 use crate::state::{
     ClusterCommand, Command, Customer, CustomerCommand, CustomerStatus, Domain, DomainChange,
     DomainCommand, HostCommand, HostId, NewHost, Request, State,
@@ -27,7 +28,7 @@ impl Fleet {
                 address: format!("192.0.2.{n}:7946"),
                 version: "0.1.0".to_owned(),
                 key: [n; 32],
-                protocol_version: crate::state::CLUSTER_VERSION,
+                protocol_version: mxfleet_util::CLUSTER_VERSION,
             };
             if n == 1 {
                 fleet.apply(ClusterCommand::Bootstrap { host, seed: 1 });

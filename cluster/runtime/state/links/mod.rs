@@ -17,16 +17,15 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::Duration;
 
-use serde::{Deserialize, Serialize};
-
 pub use commands::{LinkCommand, LinkRequest};
+use mxfleet_util::UnixTime;
+use mxfleet_util::duration::{DAY, HOUR};
 pub use queries::LinksView;
+use serde::{Deserialize, Serialize};
 
 use super::collections::in_pieces;
 use super::hosts::Hash;
 use super::{CommandError, Outcome};
-use crate::clocks::UnixTime;
-use crate::duration::{DAY, HOUR};
 
 /// The most login links of one customer for each requester. A further link replaces the one that
 /// expires first in its group, so strangers cannot displace the links of an operator or a contact.

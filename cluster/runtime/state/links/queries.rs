@@ -2,8 +2,9 @@
 
 use std::time::Duration;
 
+use mxfleet_util::UnixTime;
+
 use super::LinkRequest;
-use crate::clocks::UnixTime;
 use crate::state::settings::customer;
 use crate::state::{Customer, Operator, State};
 

@@ -2,11 +2,11 @@
 
 use std::collections::BTreeSet;
 
+use mxfleet_util::duration::{MILLISECOND, SECOND, millis};
+use mxfleet_util::testing::{EPOCH, at_ms};
 use proptest::prelude::*;
 
 use super::*;
-use crate::clocks::testing::{EPOCH, at_ms};
-use crate::duration::{MILLISECOND, SECOND, millis};
 use crate::state::{
     BlacklistCommand, Command, Customer, CustomerCommand, CustomerStatus, Domain, DomainChange,
     DomainCommand, MessageKey, RecipientEvent, Request, SettingCommand, State,

@@ -2,6 +2,7 @@
 
 use std::collections::BTreeSet;
 
+use mxfleet_util::UnixTime;
 use serde::{Deserialize, Serialize};
 
 use super::announce::announce;
@@ -11,7 +12,6 @@ use super::{
     Migration, MigrationMail, MigrationStage, MigrationStep, NotificationResult, Notified,
     SurveyRow,
 };
-use crate::clocks::UnixTime;
 use crate::state::names::{edit, remove_from_dns};
 use crate::state::text::{abbreviated_list, format_customer_count};
 use crate::state::{CommandError, MxName, NameStage, NoticeCommand, Outcome, State};

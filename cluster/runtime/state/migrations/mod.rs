@@ -12,17 +12,16 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::Duration;
 
-use serde::{Deserialize, Serialize};
-
 pub(super) use announce::begin_if_ready;
 pub use commands::MigrationCommand;
 pub(super) use commands::due;
+use mxfleet_util::UnixTime;
+use mxfleet_util::duration::days;
 pub use queries::{MigrationsView, MxChangeNeed};
+use serde::{Deserialize, Serialize};
 
 use super::CommandError;
 use super::collections::Sharded;
-use crate::clocks::UnixTime;
-use crate::duration::days;
 
 /// How many of the newest migrations are kept.
 const MIGRATIONS_MAX: usize = 1000;

@@ -3,12 +3,12 @@
 use std::cmp::Reverse;
 use std::collections::BTreeSet;
 
+use mxfleet_util::UnixTime;
+
 use super::{Migration, MigrationStage, MigrationStep};
-use crate::clocks::UnixTime;
 use crate::state::names::{Assignment, Chooser, FIRST_NAME_WEIGHT, new_name};
-use crate::state::notices;
 use crate::state::text::{abbreviated_list, format_customer_count};
-use crate::state::{CommandError, NameStage, Outcome, State};
+use crate::state::{CommandError, NameStage, Outcome, State, notices};
 
 const NAMES_MAX: usize = 100;
 const TEXT_BYTES_MAX: usize = 4000;

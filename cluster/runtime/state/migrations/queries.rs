@@ -4,9 +4,10 @@
 use std::collections::BTreeSet;
 use std::time::Duration;
 
+use mxfleet_util::UnixTime;
+use mxfleet_util::duration::days;
+
 use super::{Migration, MigrationStage, MigrationStep, Survey, SurveyRow};
-use crate::clocks::UnixTime;
-use crate::duration::days;
 use crate::state::{CustomerStatus, Domain, State};
 
 /// How long a survey that found no old MX name stays valid, and spares the customer notifications,

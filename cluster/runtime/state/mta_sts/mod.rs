@@ -13,15 +13,14 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 use std::time::Duration;
 
-use serde::{Deserialize, Serialize};
-
 pub use commands::MtaStsCommand;
 pub(super) use commands::{follow_domain, follow_fleet};
+use mxfleet_util::UnixTime;
 pub use queries::{MtaStsPolicy, MtaStsView, MtaStsWait};
+use serde::{Deserialize, Serialize};
 
 use super::MtaStsMode;
 use super::collections::{Sharded, in_pieces};
-use crate::clocks::UnixTime;
 
 /// A change of the MTA-STS policies, with the time by which all senders have seen it.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]

@@ -3,8 +3,9 @@
 use std::collections::BTreeSet;
 use std::time::Duration;
 
+use mxfleet_util::UnixTime;
+
 use super::{ExternalMxHosts, Hosted, MtaStsCommand, MtaStsMode, wildcard_for};
-use crate::clocks::UnixTime;
 use crate::state::settings::mta_sts;
 use crate::state::text::is_host_name;
 use crate::state::{Domain, MxName, State};

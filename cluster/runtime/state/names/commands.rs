@@ -3,11 +3,11 @@
 use std::collections::BTreeMap;
 use std::net::IpAddr;
 
+use mxfleet_util::UnixTime;
 use serde::{Deserialize, Serialize};
 
 use super::domains::record_domains;
 use super::{DomainMx, MxName, NameStage, assign};
-use crate::clocks::UnixTime;
 use crate::state::settings::mx;
 use crate::state::text::{abbreviated_list, format_customer_count, is_host_name};
 use crate::state::{CommandError, HostId, Outcome, State};

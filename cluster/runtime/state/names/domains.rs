@@ -2,11 +2,11 @@
 
 use std::sync::Arc;
 
+use mxfleet_util::UnixTime;
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
 use super::{NamesView, USED_NAMES_MAX};
-use crate::clocks::UnixTime;
 use crate::state::collections::Sharded;
 use crate::state::{CommandError, Outcome, State};
 

@@ -3,8 +3,9 @@
 //! **Invariant:** every removal of an MX name that is not forced passes
 //! [`NamesView::check_no_holds`].
 
+use mxfleet_util::UnixTime;
+
 use super::{MxStatus, NamesView};
-use crate::clocks::UnixTime;
 use crate::state::settings::mx;
 use crate::state::{CommandError, domain_of};
 

@@ -17,8 +17,6 @@ mod usage;
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
-use serde::{Deserialize, Serialize};
-
 pub(super) use assign::{assign, assign_new};
 pub(super) use assignments::{Assigned, Assignments};
 pub(super) use chooser::{Assignment, Chooser, FIRST_NAME_WEIGHT, weighted};
@@ -27,15 +25,16 @@ pub(super) use commands::{ADDRESSES_MAX, due, edit, new_name, remove_from_dns};
 pub(super) use domains::SurveyedDomains;
 pub use domains::{DomainMx, MxStatus};
 pub use holds::NameHold;
+use mxfleet_util::UnixTime;
 pub use queries::NamesView;
 pub use row::{CachedHost, MxName, NameStage, NameStatus, PendingMove, Ttl};
+use serde::{Deserialize, Serialize};
 pub(super) use traffic::{CustomerTraffic, Traffic, count};
 pub use traffic::{TRAFFIC_COUNTS_MAX, TrafficCount};
 pub use usage::{USED_NAMES_MAX, UsedNames};
 pub(super) use usage::{Usage, Usages, record_usage};
 
 use super::{CommandError, Fault};
-use crate::clocks::UnixTime;
 
 /// The table of MX names. Removed names are retained, because MX records may still contain them.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]

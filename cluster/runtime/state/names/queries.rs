@@ -3,8 +3,9 @@
 use std::collections::BTreeMap;
 use std::time::Duration;
 
+use mxfleet_util::UnixTime;
+
 use super::{MxName, NameStage, Ttl};
-use crate::clocks::UnixTime;
 use crate::state::settings::{Key, mx};
 use crate::state::{Fault, HostId, State};
 

@@ -6,11 +6,11 @@
 
 use std::net::IpAddr;
 
+use mxfleet_util::UnixTime;
+use mxfleet_util::duration::SECOND;
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
-use crate::clocks::UnixTime;
-use crate::duration::SECOND;
 use crate::state::{Fault, HostId};
 
 /// A hostname that customers put in their MX records.

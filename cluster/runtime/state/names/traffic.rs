@@ -2,10 +2,10 @@
 
 use std::sync::Arc;
 
+use mxfleet_util::UnixTime;
+use mxfleet_util::duration::DAY;
 use serde::{Deserialize, Serialize};
 
-use crate::clocks::UnixTime;
-use crate::duration::DAY;
 use crate::state::collections::Sharded;
 use crate::state::{CommandError, Outcome, State};
 
@@ -139,9 +139,10 @@ pub(in crate::state) fn count(state: &mut State, counts: &[TrafficCount]) -> Out
 
 #[cfg(test)]
 mod tests {
+    use mxfleet_util::duration::MILLISECOND;
+    use mxfleet_util::testing::{EPOCH, at_ms};
+
     use super::*;
-    use crate::clocks::testing::{EPOCH, at_ms};
-    use crate::duration::MILLISECOND;
 
     fn add(traffic: &mut Traffic, name: Option<&str>, messages: u64, now: UnixTime) {
         let count = TrafficCount { customer: "acme".to_owned(), name: None, messages };

@@ -1,9 +1,9 @@
 //! Commands that open, update and resolve notices on the status page.
 
+use mxfleet_util::UnixTime;
 use serde::{Deserialize, Serialize};
 
 use super::{NoticeKind, NoticeUpdate, Notices, check};
-use crate::clocks::UnixTime;
 use crate::state::{Outcome, State};
 
 /// A command that opens, updates or resolves a notice on the status page.

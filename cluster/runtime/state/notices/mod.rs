@@ -5,14 +5,13 @@ mod commands;
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
+pub use commands::NoticeCommand;
+use mxfleet_util::UnixTime;
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
-pub use commands::NoticeCommand;
-
 use super::text::clip;
 use super::{CommandError, Outcome};
-use crate::clocks::UnixTime;
 
 const TITLE_BYTES_MAX: usize = 200;
 pub(super) const TEXT_BYTES_MAX: usize = 10_000;
@@ -233,8 +232,9 @@ fn check(notice: &Notice, now: UnixTime) -> Result<(), CommandError> {
 
 #[cfg(test)]
 mod tests {
+    use mxfleet_util::testing::at_ms;
+
     use super::*;
-    use crate::clocks::testing::at_ms;
 
     fn apply(notices: &mut Notices, command: &NoticeCommand, now: UnixTime) -> Outcome {
         command.change(notices, now)

@@ -2,11 +2,11 @@
 
 use std::sync::Arc;
 
+use mxfleet_util::UnixTime;
 use serde::{Deserialize, Serialize};
 
 use super::logins::{Kind, Login};
 use super::{Operator, OperatorRole};
-use crate::clocks::UnixTime;
 use crate::state::settings::console;
 use crate::state::{CommandError, Outcome, State};
 

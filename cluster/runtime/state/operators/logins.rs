@@ -6,9 +6,9 @@
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
+use mxfleet_util::UnixTime;
 use serde::{Deserialize, Serialize};
 
-use crate::clocks::UnixTime;
 use crate::state::hosts::Hash;
 
 /// The most login links, and the most sessions, of one operator. Beyond that, the one that expires

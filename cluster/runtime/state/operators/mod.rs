@@ -13,15 +13,14 @@ use std::collections::BTreeMap;
 use std::fmt;
 use std::sync::Arc;
 
-use serde::{Deserialize, Serialize};
-
 pub use commands::OperatorCommand;
+use mxfleet_util::UnixTime;
+use serde::{Deserialize, Serialize};
 
 use self::logins::{Kind, Login, Logins};
 use super::collections::in_pieces;
 use super::hosts::Hash;
 use super::{CommandError, Outcome, State};
-use crate::clocks::UnixTime;
 
 /// The most operators that a fleet may have.
 const OPERATORS_MAX: usize = 1000;
@@ -99,7 +98,7 @@ impl State {
 
 /// How long before its expiry an API token is reported as expiring, and how long a use of it counts
 /// as recent.
-const TOKEN_EXPIRY_WARNING: std::time::Duration = crate::duration::days(14);
+const TOKEN_EXPIRY_WARNING: std::time::Duration = mxfleet_util::duration::days(14);
 
 /// An API token that needs to be replaced.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]

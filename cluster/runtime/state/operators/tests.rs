@@ -2,8 +2,9 @@
 
 use std::time::Duration;
 
+use mxfleet_util::testing::{EPOCH, at_ms};
+
 use super::*;
-use crate::clocks::testing::{EPOCH, at_ms};
 use crate::state::{Command, Customer, CustomerCommand, CustomerStatus, Request, State};
 
 fn apply(state: &mut State, command: impl Into<Command>) -> Outcome {

@@ -3,8 +3,9 @@
 
 use std::collections::BTreeSet;
 
+use mxfleet_util::UnixTime;
+
 use super::{Fleet, FleetHost, FleetName};
-use crate::clocks::UnixTime;
 use crate::state::names::{FIRST_NAME_WEIGHT, weighted};
 use crate::state::{Host, MxName, NameStage, State};
 

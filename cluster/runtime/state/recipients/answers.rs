@@ -7,9 +7,9 @@ use std::collections::BTreeSet;
 use std::sync::Arc;
 use std::time::Duration;
 
+use mxfleet_util::UnixTime;
 use serde::{Deserialize, Serialize};
 
-use crate::clocks::UnixTime;
 use crate::state::collections::{Ring, Sharded};
 use crate::state::text::clip;
 

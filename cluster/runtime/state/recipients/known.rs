@@ -8,8 +8,8 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 
 use compact_str::CompactString;
+use mxfleet_util::UnixTime;
 
-use crate::clocks::UnixTime;
 use crate::state::collections::{Sharded, in_pieces};
 use crate::state::domains::Domains;
 

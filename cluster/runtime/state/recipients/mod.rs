@@ -14,13 +14,13 @@ pub use commands::RecipientsCommand;
 pub(super) use known::{KnownPiece, KnownRecipients};
 pub use lists::RecipientList;
 pub(super) use lists::{ListPiece, RecipientLists};
+use mxfleet_util::UnixTime;
 pub use observations::RecipientObservation;
 pub(super) use observations::record;
 pub(super) use outage::{record_known, sweep_known};
 
 use super::settings::callout;
 use super::{State, Verify, domain_of};
-use crate::clocks::UnixTime;
 
 /// Whether a callout is needed for a recipient.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]

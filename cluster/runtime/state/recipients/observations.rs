@@ -4,10 +4,10 @@
 //! Observations are not counted, so duplicates do no harm. Rejections, which are counted, arrive in
 //! [`crate::state::BlacklistCommand::Report`].
 
+use mxfleet_util::UnixTime;
 use serde::{Deserialize, Serialize};
 
 use super::{RecipientAnswer, record_known};
-use crate::clocks::UnixTime;
 use crate::state::text::ADDRESS_BYTES_MAX;
 use crate::state::{CommandError, Outcome, State, domain_of};
 

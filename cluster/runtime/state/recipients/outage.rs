@@ -4,9 +4,10 @@
 use std::borrow::Cow;
 use std::time::Duration;
 
+use mxfleet_util::UnixTime;
+use mxfleet_util::duration::DAY;
+
 use super::RecipientsView;
-use crate::clocks::UnixTime;
-use crate::duration::DAY;
 use crate::state::settings::{outage, recipient};
 use crate::state::text::ADDRESS_BYTES_MAX;
 use crate::state::{State, domain_of};

@@ -4,12 +4,11 @@ mod commands;
 
 use std::sync::Arc;
 
+pub use commands::ReturnPathCommand;
+use mxfleet_util::UnixTime;
 use serde::{Deserialize, Serialize};
 
-pub use commands::ReturnPathCommand;
-
 use super::{CommandError, Outcome};
-use crate::clocks::UnixTime;
 
 /// How many signing keys are kept: the newest, and two older keys whose signatures are still valid.
 const KEYS_MAX: usize = 3;

@@ -1,7 +1,8 @@
 //! Patterns, their matching, and changes of the fleet's rules.
 
+use mxfleet_util::UnixTime;
+
 use super::*;
-use crate::clocks::UnixTime;
 use crate::state::SenderRule::{Allow, Block};
 use crate::state::{Outcome, Part, Request, State};
 

@@ -17,8 +17,6 @@ use std::marker::PhantomData;
 use std::sync::Arc;
 use std::time::Duration;
 
-use serde::{Deserialize, Serialize};
-
 pub use catalog::{
     SETTINGS, blacklist, bounce, callout, cluster, console, customer, delivery, filter, host,
     incident, mta_sts, mx, outage, queue, recipient, return_path, sender, service, site, smtp,
@@ -31,12 +29,13 @@ pub use choices::{
 pub use commands::SettingCommand;
 pub use dns_lists::{DnsList, Zone};
 pub use filters::{ConfiguredFilters, FilterKind};
+use mxfleet_util::duration::parse_duration;
 pub use phrases::Phrases;
+use serde::{Deserialize, Serialize};
 pub use unknown_domain::UnknownDomain;
 pub use value::{Rate, SettingKind, Value};
 
 use super::{CommandError, Outcome};
-use crate::duration::parse_duration;
 
 const VALUE_BYTES_MAX: usize = 1024;
 /// The pairs of settings in which the first must not exceed the second.

@@ -84,8 +84,9 @@ fn addresses(text: &str) -> impl Iterator<Item = &str> {
 
 #[cfg(test)]
 mod tests {
+    use mxfleet_util::UnixTime;
+
     use super::*;
-    use crate::clocks::UnixTime;
     use crate::state::{
         Command, Customer, CustomerCommand, CustomerStatus, Domain, DomainCommand, Request,
         SettingCommand,

@@ -5,10 +5,10 @@ use std::net::{IpAddr, SocketAddr};
 use std::time::Duration;
 
 use ipnet::IpNet;
+use mxfleet_util::duration::{parse_duration, render_duration};
 
 use super::dns_lists::{DnsList, parse_dns_lists};
 use super::phrases::{ParsePhrasesError, Phrases};
-use crate::duration::{parse_duration, render_duration};
 use crate::state::text::is_host_name;
 use crate::state::{Route, Size, parse_size};
 

@@ -19,20 +19,19 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::Duration;
 
-use compact_str::CompactString;
-use rpds::RedBlackTreeSetSync;
-use serde::{Deserialize, Serialize};
-
 pub(super) use changes::{on_behalf_of, track};
 pub use commands::SourceCommand;
+use compact_str::CompactString;
+use mxfleet_util::UnixTime;
+use mxfleet_util::duration::days;
+use rpds::RedBlackTreeSetSync;
+use serde::{Deserialize, Serialize};
 pub use values::SourceRow;
 
 use self::values::{Values, overhead_bytes};
 use super::collections::{Sharded, in_pieces};
 use super::recipients::{ListPiece, RecipientLists};
 use super::{Customer, Domain, Domains, RecipientList};
-use crate::clocks::UnixTime;
-use crate::duration::days;
 
 /// How long a removal by `mxfleet apply` can be undone: longer than the default lifetime of queued
 /// mail.

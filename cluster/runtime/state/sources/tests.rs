@@ -1,7 +1,8 @@
 //! Who has a row, the tombstones of pruned rows, and the budget of a source.
 
+use mxfleet_util::duration::SECOND;
+
 use super::*;
-use crate::duration::SECOND;
 use crate::state::{
     Command, CommandError, CustomerCommand, CustomerStatus, DomainChange, DomainCommand, Edit,
     Route, SenderRule, SettingCommand, State,

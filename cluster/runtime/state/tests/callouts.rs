@@ -1,8 +1,9 @@
 //! Results of callouts, and what follows from them.
 
+use mxfleet_util::duration::{DAY, HOUR, MILLISECOND, SECOND};
+use mxfleet_util::testing::{EPOCH, at_ms};
+
 use super::*;
-use crate::clocks::testing::{EPOCH, at_ms};
-use crate::duration::{DAY, HOUR, MILLISECOND, SECOND};
 
 /// A state with a domain that uses callouts, and a query about one of its recipients.
 fn verifying() -> (State, impl Fn(&State, UnixTime) -> Verification) {

@@ -1,8 +1,9 @@
 //! Recipients that received mail.
 
+use mxfleet_util::duration::{DAY, MILLISECOND};
+use mxfleet_util::testing::EPOCH;
+
 use super::*;
-use crate::clocks::testing::EPOCH;
-use crate::duration::{DAY, MILLISECOND};
 
 const JANE: &str = "jane@acme.test";
 

@@ -5,11 +5,13 @@ mod known;
 mod mx;
 mod privacy;
 
+use mxfleet_util::codec;
+use mxfleet_util::codec::Kind;
+use mxfleet_util::duration::{DAY, HOUR};
+use mxfleet_util::testing::at_ms;
+
 use super::collections::hash;
 use super::*;
-use crate::clocks::testing::at_ms;
-use crate::codec::{self, Kind};
-use crate::duration::{DAY, HOUR};
 
 fn request(id: u128, command: Command) -> Request {
     Request::new(id, "ops", at_ms(1000 + u64::try_from(id).unwrap()), command)

@@ -1,7 +1,8 @@
 //! Data about people is deleted: after its time, and on request.
 
+use mxfleet_util::duration::DAY;
+
 use super::*;
-use crate::duration::DAY;
 
 /// Enough ticks to sweep all tables.
 fn sweep(state: &mut State, index: &mut u64, at: UnixTime) {

@@ -9,14 +9,13 @@ mod tests;
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
-use serde::{Deserialize, Serialize};
-
 pub use commands::TraceLogCommand;
+use mxfleet_util::UnixTime;
+use mxfleet_util::duration::DAY;
+use serde::{Deserialize, Serialize};
 
 use super::collections::in_pieces;
 use super::{Host, HostId, HostState, State, settings};
-use crate::clocks::UnixTime;
-use crate::duration::DAY;
 
 /// The period during which a host served, and so wrote trace records.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]

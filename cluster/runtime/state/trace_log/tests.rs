@@ -17,7 +17,7 @@ impl Fleet {
             address: format!("192.0.2.{n}:4190"),
             version: String::new(),
             key: [n; 32],
-            protocol_version: crate::CLUSTER_VERSION,
+            protocol_version: mxfleet_util::CLUSTER_VERSION,
         };
         fleet.apply(ClusterCommand::Bootstrap { host: host(1), seed: 1 }).unwrap();
         for n in 2..=4 {

@@ -4,11 +4,11 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
-use mxfleet_cluster::duration::HOUR;
 use mxfleet_cluster::{
     Cluster, Command, HostCommand, HostId, HostState, JoinError, MemberRole, MemberState,
     ProposeError,
 };
+use mxfleet_util::duration::HOUR;
 
 use crate::support::{Fleet, customer, request};
 

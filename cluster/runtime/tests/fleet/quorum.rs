@@ -2,11 +2,12 @@
 
 use std::sync::Arc;
 
-use mxfleet_cluster::duration::{DAY, HOUR};
 use mxfleet_cluster::{
     BlacklistCommand, Command, DomainCommand, HostId, MessageKey, ProposeError, RecipientEvent,
-    Request, UnixTime,
+    Request,
 };
+use mxfleet_util::UnixTime;
+use mxfleet_util::duration::{DAY, HOUR};
 
 use crate::support::{self, Fleet, TIMEOUT, customer};
 
@@ -152,7 +153,7 @@ async fn a_retried_request_is_applied_once_on_any_node() {
     assert_eq!(fleet.node(1).propose(add.clone()).await.unwrap(), Ok(1));
     assert_eq!(fleet.node(2).propose(add.clone()).await.unwrap(), Ok(1));
     let mut another = add;
-    another.id = mxfleet_cluster::random_id();
+    another.id = mxfleet_util::random_id();
     assert!(fleet.node(2).propose(another).await.unwrap().is_err(), "the customer exists");
 }
 
@@ -168,7 +169,7 @@ async fn many_domains_are_added_in_batches_through_a_follower() {
         );
         DomainCommand::Add(domain).into()
     };
-    let clock: mxfleet_cluster::Clock = Arc::new(support::now);
+    let clock: mxfleet_util::Clock = Arc::new(support::now);
     let follower = fleet.others(fleet.leader().await)[0];
     let added =
         fleet.node(follower).edit((0..30_000).map(add).collect(), None, "ops", &clock).await;

@@ -2,8 +2,8 @@
 
 use std::time::Duration;
 
-use mxfleet_cluster::duration::HOUR;
 use mxfleet_cluster::{Cluster, Command, HostId};
+use mxfleet_util::duration::HOUR;
 
 use crate::support::{self, Fleet, TIMEOUT, customer, damage, request};
 

@@ -1,7 +1,8 @@
 //! A fleet whose nodes are upgraded one at a time.
 
-use mxfleet_cluster::duration::HOUR;
-use mxfleet_cluster::{CLUSTER_VERSION, Cluster, HostId, JoinError, StartError, Upgrade};
+use mxfleet_cluster::{Cluster, HostId, JoinError, StartError, Upgrade};
+use mxfleet_util::CLUSTER_VERSION;
+use mxfleet_util::duration::HOUR;
 
 use crate::support::{Fleet, customer};
 

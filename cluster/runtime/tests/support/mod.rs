@@ -2,21 +2,19 @@
 #![allow(dead_code, reason = "each test binary uses its own part of this")]
 #![allow(clippy::unwrap_used, reason = "a test that panics has failed, which is its job")]
 
-mod port;
-
 use std::collections::BTreeMap;
 use std::net::SocketAddr;
 use std::sync::Arc;
 use std::time::{Duration, UNIX_EPOCH};
 
-use mxfleet_cluster::duration::HOUR;
 use mxfleet_cluster::{
-    CLUSTER_VERSION, Cluster, ClusterConfig, Command, Customer, CustomerCommand, CustomerStatus,
-    HostId, MemberRole, Request, State, Status, Token, UnixTime, random_id,
+    Cluster, ClusterConfig, Command, Customer, CustomerCommand, CustomerStatus, HostId, MemberRole,
+    Request, State, Status, Token,
 };
+use mxfleet_util::duration::HOUR;
+use mxfleet_util::testing::Port;
+use mxfleet_util::{CLUSTER_VERSION, UnixTime, random_id};
 use tempfile::TempDir;
-
-use self::port::Port;
 
 pub(crate) const TIMEOUT: Duration = Duration::from_secs(20);
 

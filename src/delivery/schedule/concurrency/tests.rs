@@ -1,6 +1,6 @@
 //! Tests of the connection window.
 
-use mxfleet_cluster::duration::{MINUTE, millis};
+use mxfleet_util::duration::{MINUTE, millis};
 
 use super::*;
 use crate::schedule::tests::REFUSED;

@@ -2,7 +2,7 @@
 
 use std::io;
 
-use mxfleet_cluster::spawn_blocking;
+use mxfleet_util::spawn_blocking;
 use serde::Serialize;
 use serde::de::DeserializeOwned;
 

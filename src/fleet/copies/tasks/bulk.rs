@@ -4,9 +4,9 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 
 use mxfleet_base::telemetry::delivery_log::DuplicateCause;
-use mxfleet_cluster::spawn_blocking;
 use mxfleet_delivery::worker::QueueManager;
 use mxfleet_spool::{EntryId, Message, ReadError, Spool};
+use mxfleet_util::spawn_blocking;
 
 use crate::copies::context::{CALL_TIMEOUT, Context};
 use crate::copies::trace::TraceSink;

@@ -6,8 +6,8 @@ use std::time::{Duration, Instant};
 
 use futures_util::future::join_all;
 use mxfleet_base::system::clock::wall_time;
-use mxfleet_cluster::duration::days;
 use mxfleet_cluster::{HostId, Member, MemberState, timers};
+use mxfleet_util::duration::days;
 use tokio::time::timeout;
 
 use crate::copies::Copies;

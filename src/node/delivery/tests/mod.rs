@@ -28,7 +28,7 @@ use mxfleet_base::telemetry::delivery_log::{Format, Target};
 use mxfleet_base::testing::{self, CapturedLog, wait_until};
 use mxfleet_cluster::{
     Command, Customer, CustomerCommand, CustomerStatus, Domain, DomainCommand, Request,
-    SettingCommand, TlsPolicy, UnixTime, settings,
+    SettingCommand, TlsPolicy, settings,
 };
 use mxfleet_delivery::client::Roots;
 use mxfleet_delivery::matcher::Matcher;
@@ -40,6 +40,7 @@ use mxfleet_reports::blacklist::EventRecorder;
 use mxfleet_reports::bounce::verp::VerpRecords;
 use mxfleet_reports::trace::{Trace, TraceLimits};
 use mxfleet_spool::{EntryId, OsFs, Queued, SpoolConfig, SpoolFs};
+use mxfleet_util::UnixTime;
 use parking_lot::Mutex;
 use tokio::net::TcpSocket;
 use tokio::task::JoinHandle;

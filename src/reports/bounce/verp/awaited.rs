@@ -7,8 +7,8 @@
 use std::collections::{BTreeMap, HashMap};
 use std::sync::Arc;
 
-use mxfleet_cluster::UnixTime;
 use mxfleet_spool::EntryId;
+use mxfleet_util::UnixTime;
 
 /// The maximum number of tracked recipients, which need about 20 MiB. Further ones are ignored.
 const RECIPIENTS_MAX: usize = 100_000;

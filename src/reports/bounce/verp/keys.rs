@@ -5,10 +5,10 @@ use std::time::Duration;
 
 use mxfleet_base::system::clock::wall_time;
 use mxfleet_base::system::random;
-use mxfleet_cluster::duration::days;
 use mxfleet_cluster::{
     Cluster, Command, ProposeError, ReturnKey, ReturnPathCommand, StateView, VaultError,
 };
+use mxfleet_util::duration::days;
 use ring::hmac;
 use tokio_util::sync::CancellationToken;
 

@@ -12,7 +12,7 @@ use mxfleet_base::smtp::dots::Unstuffer;
 use mxfleet_base::smtp::{Address, DsnKind, Enhanced, Failure, Reply};
 use mxfleet_base::system::clock::{wall_time, wall_us};
 use mxfleet_base::telemetry::metrics::METRICS;
-use mxfleet_cluster::{RecipientEvent, Ticks, recipient_key};
+use mxfleet_cluster::{RecipientEvent, recipient_key};
 use mxfleet_delivery::attempt::LoadedMessage;
 use mxfleet_delivery::route::Router;
 use mxfleet_delivery::verdict::{
@@ -20,6 +20,7 @@ use mxfleet_delivery::verdict::{
 };
 use mxfleet_delivery::worker::truncate_reply;
 use mxfleet_spool::{EntryId, Queued, ReadError};
+use mxfleet_util::Ticks;
 use tokio_util::sync::CancellationToken;
 
 use super::processed::ClaimError;

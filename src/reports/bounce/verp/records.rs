@@ -11,8 +11,9 @@ use std::sync::Arc;
 
 use mxfleet_base::smtp::{Address, Envelope};
 use mxfleet_base::system::private::{self, erase_lines};
-use mxfleet_cluster::{Clock, Person, UnixTime};
+use mxfleet_cluster::Person;
 use mxfleet_spool::EntryId;
+use mxfleet_util::{Clock, UnixTime};
 use parking_lot::Mutex;
 use serde::{Deserialize, Serialize};
 

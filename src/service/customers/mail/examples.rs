@@ -1,7 +1,8 @@
 //! Example variables, for testing templates and for previews that have no real data.
 
-use mxfleet_cluster::duration::DAY;
-use mxfleet_cluster::{ProblemKind, UnixTime};
+use mxfleet_cluster::ProblemKind;
+use mxfleet_util::UnixTime;
+use mxfleet_util::duration::DAY;
 
 use super::variables::{
     DomainRecords, HostAddress, Incident, Incidents, KindVariables, Migration, Record, Time,

@@ -8,7 +8,7 @@ use std::os::unix::fs::PermissionsExt as _;
 use std::path::{Path, PathBuf};
 
 use mxfleet_base::system::text_file;
-use mxfleet_cluster::block_in_place;
+use mxfleet_util::block_in_place;
 
 use super::template::TemplateError;
 use super::{Draft, MailError, Notification, NotificationKind, examples};

@@ -2,7 +2,7 @@
 
 use data_encoding::BASE64_MIME;
 use mxfleet_base::smtp::{Address, field, is_unprintable};
-use mxfleet_cluster::UnixTime;
+use mxfleet_util::UnixTime;
 
 /// Paragraphs are wrapped at this many characters.
 const WRAP_COLUMNS: usize = 72;

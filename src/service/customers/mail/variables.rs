@@ -1,7 +1,8 @@
 //! The variables of templates. Operators rely on their names, so none is ever renamed or removed.
 
 use mxfleet_base::system::clock::timestamp;
-use mxfleet_cluster::{State, UnixTime};
+use mxfleet_cluster::State;
+use mxfleet_util::UnixTime;
 use serde::{Serialize, Serializer};
 
 /// A time that a template sees as `2010-05-31T00:00:00Z`, and can format with the filter `date`.

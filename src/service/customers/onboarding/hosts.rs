@@ -3,8 +3,9 @@
 use std::net::IpAddr;
 
 use mxfleet_base::system::clock::timestamp;
-use mxfleet_cluster::duration::SECOND;
-use mxfleet_cluster::{State, UnixTime};
+use mxfleet_cluster::State;
+use mxfleet_util::UnixTime;
+use mxfleet_util::duration::SECOND;
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 

@@ -7,9 +7,10 @@ use mxfleet_base::system::clock::wall_time;
 use mxfleet_base::system::secret::Secret;
 use mxfleet_cluster::{
     Cluster, Command, Customer, DomainChange, LinkCommand, LinkRequest, MaintenanceWindow,
-    ProposeError, Request, State, random_id, settings,
+    ProposeError, Request, State, settings,
 };
 use mxfleet_inbound::policy::contacts::{contacts, customers_of};
+use mxfleet_util::random_id;
 use tokio::time::sleep;
 
 use super::PortalError;
@@ -263,10 +264,10 @@ fn matching_contacts(state: &State, recipient: &Recipient) -> Vec<(Customer, Vec
 
 #[cfg(test)]
 mod tests {
-    use mxfleet_cluster::{CustomerStatus, Domain, UnixTime};
+    use mxfleet_cluster::{CustomerCommand, CustomerStatus, Domain, DomainCommand};
+    use mxfleet_util::UnixTime;
 
     use super::*;
-    use mxfleet_cluster::{CustomerCommand, DomainCommand};
 
     async fn state() -> std::sync::Arc<State> {
         let cluster = Cluster::detached();

@@ -5,8 +5,8 @@ use std::path::Path;
 
 use instant_acme::{Account, AccountCredentials, NewAccount};
 use mxfleet_base::system::{crypto, private};
-use mxfleet_cluster::block_in_place;
 use mxfleet_cluster::{State, settings};
+use mxfleet_util::block_in_place;
 use serde::{Deserialize, Serialize};
 
 use super::{AcmeOptions, IssueError};

@@ -18,8 +18,9 @@ use instant_acme::{
 };
 use mxfleet_base::system::clock::wall_time;
 use mxfleet_cluster::{
-    Certificate, CertificateCommand, Cluster, Command, State, VaultError, settings, tick,
+    Certificate, CertificateCommand, Cluster, Command, State, VaultError, settings,
 };
+use mxfleet_util::tick;
 use rcgen::{CertificateParams, DistinguishedName, KeyPair};
 use tokio::time::Instant;
 

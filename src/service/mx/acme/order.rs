@@ -1,6 +1,7 @@
 //! Decides which certificate to order next. This module does no I/O.
 
-use mxfleet_cluster::{Certificate, MxName, NameStage, State, UnixTime};
+use mxfleet_cluster::{Certificate, MxName, NameStage, State};
+use mxfleet_util::UnixTime;
 use rustls::pki_types::CertificateDer;
 use rustls::pki_types::pem::PemObject as _;
 
@@ -69,9 +70,8 @@ fn renew_at(row: &Certificate) -> UnixTime {
 #[cfg(test)]
 mod tests {
     use mxfleet_base::testing::new_host;
-    use mxfleet_cluster::HostId;
     use mxfleet_cluster::{
-        CertificateCommand, ClusterCommand, Command, HostCommand, NameCommand, Request,
+        CertificateCommand, ClusterCommand, Command, HostCommand, HostId, NameCommand, Request,
         SettingCommand,
     };
     use rcgen::{CertificateParams, KeyPair};

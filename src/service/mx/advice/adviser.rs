@@ -5,8 +5,9 @@ use std::net::IpAddr;
 
 use mxfleet_cluster::{
     Domain, Host, HostId, Migration, MigrationStage, MxChangeNeed, MxName, MxStatus, NameStage,
-    Route, State, UnixTime,
+    Route, State,
 };
+use mxfleet_util::UnixTime;
 
 use super::{Advice, Exchanger, Lookup, MxRecord, MxTarget, NoAdvice, NoOwnServer, wanted_records};
 use crate::mx::mta_sts::customer_wait_text;

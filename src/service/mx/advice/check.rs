@@ -4,8 +4,9 @@ use std::time::Duration;
 
 use mxfleet_base::resolver::{Dns, LookupError};
 use mxfleet_base::system::clock::wall_time;
-use mxfleet_cluster::{Domain, MxStatus, Route, State, UnixTime};
+use mxfleet_cluster::{Domain, MxStatus, Route, State};
 use mxfleet_delivery::route::Router;
+use mxfleet_util::UnixTime;
 
 use super::{Advice, Adviser, MxRecord, default_records, look_up};
 

@@ -22,7 +22,10 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::path::Path;
 use std::time::Duration;
 
-use mxfleet_cluster::{Command, MxName, NameCommand, State, UnixTime, tick};
+use mxfleet_base::system::clock::wall_time;
+use mxfleet_base::telemetry::metrics::METRICS;
+use mxfleet_cluster::{Command, MxName, NameCommand, State};
+use mxfleet_util::{UnixTime, tick};
 use tokio::time::Instant;
 use tokio_util::sync::CancellationToken;
 
@@ -32,12 +35,9 @@ use self::error::SyncErrors;
 use self::observed::ObservedRecords;
 use self::ownership::Ownership;
 pub(super) use self::publisher::{DnsAccess, Publisher};
-use self::tsig::KeyError;
-use mxfleet_base::system::clock::wall_time;
-use mxfleet_base::telemetry::metrics::METRICS;
-
 use self::publisher::{PublishMethod, SyncOutcome, Target};
 use self::sets::{RecordSets, desired_sets};
+use self::tsig::KeyError;
 
 /// How often the controller checks whether there is something to do.
 const CHECK_EVERY: Duration = Duration::from_secs(1);

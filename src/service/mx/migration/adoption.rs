@@ -3,7 +3,8 @@
 use std::cmp::Reverse;
 use std::collections::{BTreeMap, BTreeSet};
 
-use mxfleet_cluster::{Domain, DomainMx, MxStatus, Survey, USED_NAMES_MAX, UnixTime, UsedNames};
+use mxfleet_cluster::{Domain, DomainMx, MxStatus, Survey, USED_NAMES_MAX, UsedNames};
+use mxfleet_util::UnixTime;
 
 use crate::mx::advice::{Adviser, Exchanger, Lookup};
 
@@ -96,11 +97,12 @@ mod tests {
     use mxfleet_base::resolver::Dns;
     use mxfleet_base::resolver::testing::{Zone, serve};
     use mxfleet_base::testing::new_host;
-    use mxfleet_cluster::duration::{DAY, SECOND};
-    use mxfleet_cluster::{Cluster, Command, MigrationCommand, State};
-    use mxfleet_cluster::{ClusterCommand, SettingCommand};
-    use mxfleet_cluster::{HostCommand, NameCommand, Request};
+    use mxfleet_cluster::{
+        Cluster, ClusterCommand, Command, HostCommand, MigrationCommand, NameCommand, Request,
+        SettingCommand, State,
+    };
     use mxfleet_delivery::route::{HostIdentity, Router};
+    use mxfleet_util::duration::{DAY, SECOND};
 
     use super::*;
     use crate::mx::advice::look_up;

@@ -2,10 +2,9 @@
 
 use std::collections::BTreeSet;
 
-use mxfleet_cluster::{
-    Customer, CustomerStatus, Migration, MigrationStage, MigrationStep, State, UnixTime,
-};
+use mxfleet_cluster::{Customer, CustomerStatus, Migration, MigrationStage, MigrationStep, State};
 use mxfleet_inbound::policy::contacts::contacts;
+use mxfleet_util::UnixTime;
 
 /// Returns whether the notifications of `migration` can be sent at `now`: the names that they
 /// announce must serve mail. After the migration has ended, customers that were suspended until

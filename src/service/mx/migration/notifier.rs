@@ -11,9 +11,10 @@ use std::time::Duration;
 
 use mxfleet_base::system::clock::wall_time;
 use mxfleet_cluster::{
-    Cluster, Command, CommandError, Migration, MigrationCommand, Request, State, random_id, tick,
+    Cluster, Command, CommandError, Migration, MigrationCommand, Request, State,
 };
 use mxfleet_inbound::policy::contacts::contacts;
+use mxfleet_util::{random_id, tick};
 
 use super::due::{self, is_ready};
 use super::notification;

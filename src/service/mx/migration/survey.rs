@@ -10,9 +10,10 @@ use mxfleet_base::resolver::{Dns, LookupError};
 use mxfleet_base::system::clock::wall_time;
 use mxfleet_cluster::{
     Cluster, Command, CommandError, Migration, MigrationCommand, MtaStsMode, NameCommand,
-    NameStage, ProposeError, State, SurveyRow, settings, tick,
+    NameStage, ProposeError, State, SurveyRow, settings,
 };
 use mxfleet_delivery::route::Router;
+use mxfleet_util::tick;
 use parking_lot::Mutex;
 use tokio::time::{Instant, sleep};
 

@@ -6,17 +6,18 @@ use std::time::Duration;
 use mxfleet_base::resolver::Dns;
 use mxfleet_base::system::clock::wall_time;
 use mxfleet_base::testing::{new_host, wait_until};
-use mxfleet_cluster::duration::{DAY, MINUTE};
 use mxfleet_cluster::{
     Cluster, ClusterCommand, Command, Customer, CustomerCommand, CustomerStatus, Domain,
     DomainCommand, HostCommand, HostId, MigrationCommand, NameCommand, Request, SettingCommand,
-    Survey, SurveyRow, UnixTime, random_id,
+    Survey, SurveyRow,
 };
 use mxfleet_delivery::client::{self, Roots};
 use mxfleet_delivery::route::Router;
 use mxfleet_fleet::testing::{World, limits};
 use mxfleet_inbound::policy::contacts::contacts;
 use mxfleet_spool::sim_fs::SimFs;
+use mxfleet_util::duration::{DAY, MINUTE};
+use mxfleet_util::{UnixTime, random_id};
 
 use super::notifier::MigrationNotifier;
 use super::{PolicyReader, Surveyor, due, notification};

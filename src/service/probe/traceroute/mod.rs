@@ -60,7 +60,7 @@ async fn hops(from: Option<IpAddr>, to: IpAddr) -> io::Result<Vec<Hop>> {
         for number in first..first + CONCURRENT_HOPS {
             wave.spawn(async move { (number, hop(from, to, number).await) });
         }
-        let mut found = mxfleet_cluster::results_of(wave).await;
+        let mut found = mxfleet_util::results_of(wave).await;
         found.sort_by_key(|(number, _)| *number);
         for (number, hop) in found {
             let hop = match hop {

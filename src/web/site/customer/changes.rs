@@ -6,9 +6,10 @@ use axum::http::StatusCode;
 use jiff::civil::DateTime;
 use jiff::tz::TimeZone;
 use mxfleet_base::system::clock::{self, wall_time};
-use mxfleet_cluster::duration::HOUR;
-use mxfleet_cluster::{DomainChange, MaintenanceWindow, SenderRule, UnixTime, sender_pattern};
+use mxfleet_cluster::{DomainChange, MaintenanceWindow, SenderRule, sender_pattern};
 use mxfleet_service::customers::portal::PortalError;
+use mxfleet_util::UnixTime;
+use mxfleet_util::duration::HOUR;
 
 use super::frame::Confirmation;
 use super::options::{self, FormInput};

@@ -6,7 +6,8 @@ use maud::{Markup, html};
 use mxfleet_admin::permission::Permission;
 use mxfleet_admin::stats::Period;
 use mxfleet_base::system::clock::wall_time;
-use mxfleet_cluster::{AgreedTime, Domain};
+use mxfleet_cluster::Domain;
+use mxfleet_util::AgreedTime;
 use serde::Deserialize;
 
 use super::super::page;

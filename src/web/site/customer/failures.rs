@@ -5,10 +5,10 @@ use std::cmp::Reverse;
 use std::collections::BTreeMap;
 
 use maud::{Markup, html};
-use mxfleet_cluster::UnixTime;
 use mxfleet_fleet::peers::NodeAnswer;
 use mxfleet_reports::trace::Failure;
 use mxfleet_service::customers::portal::MailSummary;
+use mxfleet_util::UnixTime;
 
 use super::queued::unanswered_hosts;
 use crate::components::mail::sender_label;

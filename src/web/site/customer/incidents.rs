@@ -3,9 +3,9 @@
 
 use maud::{Markup, html};
 use mxfleet_admin::permission::Permission;
-use mxfleet_cluster::duration::spell_duration;
 use mxfleet_cluster::{Cause, Incident};
 use mxfleet_service::incidents::describe_problem;
+use mxfleet_util::duration::spell_duration;
 
 use super::Login;
 use super::queued::Queues;

@@ -4,10 +4,11 @@
 use maud::{Markup, html};
 use mxfleet_cluster::{
     Migration, MigrationStage, MigrationStep, MxChangeNeed, NotificationResult, Notified,
-    State as Tables, Survey, UnixTime,
+    State as Tables, Survey,
 };
 use mxfleet_service::mx::advice::Adviser;
 use mxfleet_service::mx::mta_sts::customer_wait_text;
+use mxfleet_util::UnixTime;
 
 use super::Login;
 use crate::components::mx_records::works_until;

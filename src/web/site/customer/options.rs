@@ -6,8 +6,9 @@ use std::time::Duration;
 use maud::{Markup, html};
 use mxfleet_admin::permission::Permission;
 use mxfleet_admin::senders::WHEN_ALLOWED;
-use mxfleet_cluster::duration::{DAY, HOUR, days, round_duration, spell_duration};
-use mxfleet_cluster::{Domain, SenderRule, UnixTime, abbreviated_list, settings};
+use mxfleet_cluster::{Domain, SenderRule, abbreviated_list, settings};
+use mxfleet_util::UnixTime;
+use mxfleet_util::duration::{DAY, HOUR, days, round_duration, spell_duration};
 use serde::Deserialize;
 
 use super::Login;

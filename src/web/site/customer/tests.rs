@@ -3,17 +3,17 @@
 use std::sync::Arc;
 
 use mxfleet_base::testing::new_host;
-use mxfleet_cluster::duration::{HOUR, MINUTE};
 use mxfleet_cluster::{
-    AgreedTime, Cluster, ClusterCommand, Command, CustomerCommand, CustomerStatus, DomainCommand,
-    Finding, HostCommand, IncidentCommand, LinkCommand, LinkRequest, MigrationCommand, MxStatus,
+    Cluster, ClusterCommand, Command, CustomerCommand, CustomerStatus, DomainCommand, Finding,
+    HostCommand, IncidentCommand, LinkCommand, LinkRequest, MigrationCommand, MxStatus,
     NameCommand, ProblemKind, Request, ServerProblem, ServerReport, SettingCommand, SurveyRow,
-    random_id,
 };
 use mxfleet_fleet::peers::{NodeAnswer, QueryError};
 use mxfleet_reports::trace::Failure;
 use mxfleet_service::customers::portal::{MailSummary, Suppressed, Waiting};
 use mxfleet_service::mx::advice::{Advice, MxCheck};
+use mxfleet_util::duration::{HOUR, MINUTE};
+use mxfleet_util::{AgreedTime, random_id};
 
 use super::super::board::{Snapshot, StatusBoard};
 use super::checks::Records;

@@ -10,7 +10,7 @@ use mxfleet_base::smtp::Envelope;
 use mxfleet_base::system::known_networks::KnownNetworks;
 use mxfleet_cluster::{
     Cluster, Command, Customer, CustomerCommand, CustomerStatus, Domain, DomainCommand, Request,
-    SettingCommand, UnixTime,
+    SettingCommand,
 };
 use mxfleet_inbound::connection::{
     Admission, CertificateFiles, Draft, Full, Inbound, Intake, NotStored, Parts, Serving,
@@ -18,6 +18,7 @@ use mxfleet_inbound::connection::{
 };
 use mxfleet_inbound::filter::{PieceReader, memory_reader};
 use mxfleet_inbound::policy::Policy;
+use mxfleet_util::UnixTime;
 use parking_lot::Mutex;
 use tokio::task::JoinHandle;
 use tokio_util::sync::CancellationToken;

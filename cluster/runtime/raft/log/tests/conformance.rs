@@ -7,6 +7,8 @@ use std::fmt::Debug;
 use std::ops::RangeBounds;
 use std::sync::Arc;
 
+use mxfleet_util::codec;
+use mxfleet_util::codec::Kind;
 use openraft::storage::{LogFlushed, RaftLogStorage, RaftLogStorageExt, RaftStateMachine};
 use openraft::testing::{StoreBuilder, Suite};
 use openraft::{
@@ -19,7 +21,6 @@ use tempfile::TempDir;
 
 use super::super::{LogStore, MemoryDisk};
 use super::{log_at, machine};
-use crate::codec::{self, Kind};
 use crate::raft::machine::StateMachine;
 use crate::raft::snapshot::SnapshotFile;
 use crate::raft::{Batch, Outcomes, Peer, Runtime, Types};

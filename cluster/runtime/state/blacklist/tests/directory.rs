@@ -2,11 +2,11 @@
 
 use std::time::Duration;
 
+use mxfleet_util::duration::{DAY, HOUR, MILLISECOND, MINUTE, SECOND};
+use mxfleet_util::testing::{EPOCH, at_ms};
 use proptest::prelude::*;
 
 use super::*;
-use crate::clocks::testing::{EPOCH, at_ms};
-use crate::duration::{DAY, HOUR, MILLISECOND, MINUTE, SECOND};
 
 fn user(n: impl std::fmt::Display) -> String {
     format!("user{n}@acme.test")

@@ -2,10 +2,10 @@
 
 use std::time::Duration;
 
+use mxfleet_util::duration::{parse_duration, render_duration};
 use serde::{Deserialize, Serialize};
 use strum::{Display, VariantArray};
 
-use crate::duration::{parse_duration, render_duration};
 use crate::state::settings::{CopyRule, FilterFailure, FilterMode, Phrases, QuarantineMode};
 use crate::state::{Extensions, Size, TlsPolicy, parse_size};
 

@@ -1,8 +1,9 @@
 //! Moves of a name, and what DNS caches may still have.
 
+use mxfleet_util::duration::{HOUR, MILLISECOND, MINUTE};
+use mxfleet_util::testing::EPOCH;
+
 use super::*;
-use crate::clocks::testing::EPOCH;
-use crate::duration::{HOUR, MILLISECOND, MINUTE};
 
 const TTL: Ttl = Ttl { normal_s: 3600, low_s: 60 };
 

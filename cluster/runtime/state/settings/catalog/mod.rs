@@ -13,22 +13,20 @@ use std::net::SocketAddr;
 use std::sync::LazyLock;
 use std::time::Duration;
 
-use ipnet::IpNet;
-
 pub use accepting::{blacklist, callout, filter, outage, recipient, sender, smtp};
 pub use delivering::{bounce, delivery, queue, return_path, spool};
 pub use hosts::{cluster, host, mta_sts, mx, trace};
+use ipnet::IpNet;
+use mxfleet_util::duration::{DAY, SECOND, days};
 pub use people::{console, customer, incident, service, site, source};
 
 use super::declare::settings;
 use super::dns_lists::DnsList;
 use super::unknown_domain::UnknownDomain;
 use super::{
-    AuthenticatedMail, BlockScope, CopyRule, FilterFailure, FilterMode, NonCustomerBounces,
-    Phrases, QuarantineMode, Rate, SettingKind, TlsaMode,
+    AuthenticatedMail, BlockScope, CopyRule, FilterFailure, FilterMode, Key, NonCustomerBounces,
+    Phrases, QuarantineMode, Rate, Setting, SettingKind, TlsaMode,
 };
-use super::{Key, Setting};
-use crate::duration::{DAY, SECOND, days};
 use crate::state::{Route, Size};
 
 const UP_TO_60_DAYS: SettingKind = SettingKind::Duration { min: SECOND, max: days(60) };

@@ -1,7 +1,8 @@
 //! Which hosts names point to, and which customers have them.
 
+use mxfleet_util::duration::{DAY, SECOND};
+
 use super::*;
-use crate::duration::{DAY, SECOND};
 
 fn drained(bench: &mut Bench, n: usize) {
     bench.must(bench.drain(n));

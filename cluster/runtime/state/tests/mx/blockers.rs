@@ -1,7 +1,8 @@
 //! When a name can be removed, and which customers block that.
 
+use mxfleet_util::duration::{DAY, MILLISECOND};
+
 use super::*;
-use crate::duration::{DAY, MILLISECOND};
 
 fn remove(n: usize) -> Command {
     Command::Name(NameCommand::Remove { name: name(n), force: false })

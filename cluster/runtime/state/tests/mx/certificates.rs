@@ -1,7 +1,8 @@
 //! Certificates and the keys in TLSA records.
 
+use mxfleet_util::duration::{DAY, HOUR, MILLISECOND};
+
 use super::*;
-use crate::duration::{DAY, HOUR, MILLISECOND};
 
 fn row(names: &[&str], key: u8) -> Certificate {
     Certificate {

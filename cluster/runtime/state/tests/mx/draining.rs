@@ -1,7 +1,8 @@
 //! Hosts that leave service and return.
 
+use mxfleet_util::duration::DAY;
+
 use super::*;
-use crate::duration::DAY;
 
 fn left(id: HostId, messages: u64) -> Command {
     counted(id, messages, u64::MAX)

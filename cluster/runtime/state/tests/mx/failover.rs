@@ -2,8 +2,9 @@
 
 use std::collections::BTreeSet;
 
+use mxfleet_util::duration::{DAY, MINUTE};
+
 use super::*;
-use crate::duration::{DAY, MINUTE};
 
 impl Bench {
     /// A fleet whose DNS is checked, so that names can move by themselves.

@@ -1,7 +1,8 @@
 //! How names and loads are distributed.
 
+use mxfleet_util::duration::DAY;
+
 use super::*;
-use crate::duration::DAY;
 
 fn names_of(bench: &Bench, customer: &str) -> usize {
     bench.state.names().of_customer(customer).len()

@@ -12,12 +12,12 @@ mod notifications;
 mod random;
 mod usage;
 
+use mxfleet_util::duration::{DAY, HOUR, SECOND};
+use mxfleet_util::testing::{EPOCH, at_ms};
 use proptest::prelude::*;
 
 use super::super::*;
 use super::rebuilt;
-use crate::clocks::testing::{EPOCH, at_ms};
-use crate::duration::{DAY, HOUR, SECOND};
 use crate::state::HostId;
 
 /// A fleet with four hosts, a zone, and a clock that the test moves.

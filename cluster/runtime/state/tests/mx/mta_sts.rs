@@ -2,8 +2,9 @@
 
 use std::time::Duration;
 
+use mxfleet_util::duration::DAY;
+
 use super::*;
-use crate::duration::DAY;
 
 const DOMAIN: &str = "c1.test";
 const TTL_S: u32 = 60;

@@ -1,7 +1,8 @@
 //! Notifications to customers about a migration: who was notified, and who is notified next.
 
+use mxfleet_util::duration::DAY;
+
 use super::*;
-use crate::duration::DAY;
 
 const REMIND: Command = Command::Migration(MigrationCommand::Remind);
 

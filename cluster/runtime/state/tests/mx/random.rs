@@ -2,10 +2,10 @@
 
 use std::time::Duration;
 
+use mxfleet_util::duration::{DAY, MINUTE, millis};
 use proptest::collection::vec;
 
 use super::*;
-use crate::duration::{DAY, MINUTE, millis};
 
 #[derive(Debug, Clone)]
 enum Op {

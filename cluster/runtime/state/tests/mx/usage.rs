@@ -1,7 +1,8 @@
 //! Customers are assigned the names that their MX records have.
 
+use mxfleet_util::duration::DAY;
+
 use super::*;
-use crate::duration::DAY;
 use crate::state::{MxChangeNeed, UsedNames};
 
 /// Four names and two customers, with this cluster version.

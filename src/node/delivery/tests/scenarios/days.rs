@@ -5,8 +5,8 @@
 #[path = "../../../../../tests/support/corpus.rs"]
 mod corpus;
 
-use mxfleet_cluster::simulation::sample_or_full;
 use mxfleet_delivery::schedule::retry::splitmix64;
+use mxfleet_util::testing::sample_or_full;
 
 use super::*;
 

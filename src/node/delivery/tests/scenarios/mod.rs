@@ -24,10 +24,10 @@ use std::sync::mpsc;
 use mxfleet_base::smtp::authentication::{Checked, Dmarc, DmarcPolicy, Finding};
 use mxfleet_base::smtp::{Authentication, Notify};
 use mxfleet_base::system::{clock, simulated};
-use mxfleet_cluster::duration::parse_duration;
 use mxfleet_cluster::{DomainOptions, RecipientObservation};
 use mxfleet_delivery::queue::DestinationView;
 use mxfleet_delivery::schedule;
+use mxfleet_util::duration::parse_duration;
 
 use self::output::Output;
 use self::server::{Activity, Server};

@@ -8,7 +8,7 @@ pub fn random_id() -> u128 {
     secret.first_chunk().map_or(0, |id| u128::from_be_bytes(*id))
 }
 
-pub(crate) fn random_secret() -> [u8; 32] {
+pub fn random_secret() -> [u8; 32] {
     let mut secret = [0; 32];
     #[expect(clippy::expect_used, reason = "without entropy no secret can be made at all")]
     SystemRandom::new().fill(&mut secret).expect("the system provides random bytes");

@@ -18,7 +18,7 @@ use serde::{Deserialize, Deserializer, Serialize, Serializer};
 /// changes what is stored or sent, or what a command does.
 pub const CLUSTER_VERSION: u16 = 16;
 /// The cluster version of mxfleet 1.0.0. Data of a lower version is refused.
-pub(crate) const OLDEST_VERSION: u16 = 16;
+pub const OLDEST_VERSION: u16 = 16;
 
 /// A value that needs the cluster version `VERSION`.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash)]

@@ -8,6 +8,7 @@
 //! | Queue: how long this host has run | `QueueTime` of the program | The age of a message |
 
 use std::ops::{Add, AddAssign, Sub};
+use std::sync::Arc;
 use std::time::Duration;
 
 use schemars::JsonSchema;
@@ -15,6 +16,9 @@ use serde::{Deserialize, Deserializer, Serialize, Serializer};
 
 use crate::duration::millis;
 use crate::json_time::Rfc3339;
+
+/// A function that reads the wall clock.
+pub type Clock = Arc<dyn Fn() -> UnixTime + Send + Sync>;
 
 /// A point in time: milliseconds since 1970, UTC. In JSON, it is a text as in RFC 3339.
 ///
@@ -154,16 +158,16 @@ impl AgreedTime {
 /// The newest time of any command that the state has applied. It goes back only by a large step,
 /// so it may be minutes ahead of the agreed time.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(crate) struct StateTime(pub(crate) UnixTime);
+pub struct StateTime(pub UnixTime);
 
 impl StateTime {
     /// Returns the time that the state would assign to a command applied now.
-    pub(crate) fn next_time(self, now: AgreedTime) -> UnixTime {
+    pub fn next_time(self, now: AgreedTime) -> UnixTime {
         self.0.max(now.0)
     }
 
     /// Returns how long ago the last command was applied.
-    pub(crate) fn age(self, now: AgreedTime) -> Duration {
+    pub fn age(self, now: AgreedTime) -> Duration {
         now.0 - self.0
     }
 }
@@ -172,11 +176,16 @@ impl StateTime {
 /// may be ahead, so the caller chooses the error that does no harm.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct FleetClock {
-    pub(crate) wall_time: UnixTime,
-    pub(crate) agreed: AgreedTime,
+    wall_time: UnixTime,
+    agreed: AgreedTime,
 }
 
 impl FleetClock {
+    /// Pairs two readings of the same moment.
+    pub fn new(wall_time: UnixTime, agreed: AgreedTime) -> Self {
+        Self { wall_time, agreed }
+    }
+
     pub fn agreed(self) -> AgreedTime {
         self.agreed
     }
@@ -190,18 +199,6 @@ impl FleetClock {
     /// Returns the later of the two readings. Use it for anything that must not last too long.
     pub fn latest(self) -> UnixTime {
         self.wall_time.max(self.agreed.0)
-    }
-}
-
-/// Short ways for tests to write a time.
-#[cfg(test)]
-pub(crate) mod testing {
-    use super::UnixTime;
-
-    pub(crate) const EPOCH: UnixTime = UnixTime::EPOCH;
-
-    pub(crate) const fn at_ms(ms: u64) -> UnixTime {
-        UnixTime::from_ms(ms)
     }
 }
 

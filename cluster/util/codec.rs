@@ -1,4 +1,4 @@
-//! The binary envelope of everything that this crate stores or sends, with a checksum over its
+//! The binary envelope of everything that the cluster stores or sends, with a checksum over its
 //! content.
 //!
 //! ```text
@@ -21,9 +21,9 @@ use serde::de::DeserializeOwned;
 use crate::since::{CLUSTER_VERSION, in_oldest_layout, with_layout};
 
 /// The size of an envelope's header, which precedes the body.
-pub(crate) const HEAD_BYTES: usize = 16;
+pub const HEAD_BYTES: usize = 16;
 /// The maximum size of an envelope's body. The largest bodies are appends of many log entries.
-pub(crate) const BODY_BYTES_MAX: usize = 4 << 20;
+pub const BODY_BYTES_MAX: usize = 4 << 20;
 /// The maximum body size of a snapshot part. Tables are split into far smaller parts, but a single
 /// row is never split.
 const PART_BYTES_MAX: usize = 128 << 20;
@@ -40,7 +40,7 @@ const CONFIG: Configuration = bincode::config::standard();
 /// The type of an envelope's body. The numbers are part of the stored format, so never reuse one.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 #[repr(u8)]
-pub(crate) enum Kind {
+pub enum Kind {
     /// The body is a Raft log entry.
     Entry = 1,
     /// The body is metadata of the Raft log: a vote, a log position, or the owner of the log.
@@ -90,7 +90,7 @@ impl Kind {
 
 /// The reason why an envelope cannot be encoded or decoded.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
-pub(crate) enum CodecError {
+pub enum CodecError {
     #[error("it is cut short")]
     Short,
     #[error("it is not an mxfleet record")]
@@ -115,7 +115,7 @@ pub(crate) enum CodecError {
 
 impl CodecError {
     /// Returns whether the data is intact, but was written by a newer version.
-    pub(crate) fn is_newer(&self) -> bool {
+    pub fn is_newer(&self) -> bool {
         match self {
             Self::Format(format) => *format > FORMAT,
             Self::Version(_) | Self::Body(_) | Self::Trailing => true,
@@ -124,7 +124,7 @@ impl CodecError {
     }
 
     /// Converts this error to an I/O error whose message names `place`, the location of the bytes.
-    pub(crate) fn at(self, place: impl Into<String>) -> std::io::Error {
+    pub fn at(self, place: impl Into<String>) -> std::io::Error {
         let placed = LocatedError { place: place.into(), error: self };
         std::io::Error::new(std::io::ErrorKind::InvalidData, placed)
     }
@@ -144,14 +144,14 @@ impl From<CodecError> for std::io::Error {
 }
 
 /// Returns whether `error` means that a newer version wrote the data.
-pub(crate) fn is_newer(error: &std::io::Error) -> bool {
+pub fn is_newer(error: &std::io::Error) -> bool {
     let Some(inner) = error.get_ref() else { return false };
     let placed = inner.downcast_ref::<LocatedError>().map(|placed| &placed.error);
     placed.or_else(|| inner.downcast_ref::<CodecError>()).is_some_and(CodecError::is_newer)
 }
 
 /// Serializes `value` and wraps it in an envelope of type `kind`.
-pub(crate) fn encode<T: Serialize>(kind: Kind, value: &T) -> Result<Vec<u8>, CodecError> {
+pub fn encode<T: Serialize>(kind: Kind, value: &T) -> Result<Vec<u8>, CodecError> {
     let (bytes, version) = in_oldest_layout(|| {
         let mut bytes = Vec::with_capacity(256);
         bytes.extend_from_slice(&MAGIC);
@@ -174,13 +174,13 @@ pub(crate) fn encode<T: Serialize>(kind: Kind, value: &T) -> Result<Vec<u8>, Cod
 
 /// Compresses an envelope with LZ4 and wraps it in another of type `kind`. Large envelopes have
 /// much repeated text, and all nodes store and read them.
-pub(crate) fn pack(kind: Kind, envelope: &[u8]) -> Result<Vec<u8>, CodecError> {
+pub fn pack(kind: Kind, envelope: &[u8]) -> Result<Vec<u8>, CodecError> {
     encode(kind, &Bytes::from(lz4_flex::block::compress_prepend_size(envelope)))
 }
 
 /// Returns the envelope that [`pack`] compressed. Memory use is bounded by the maximum size of an
 /// envelope.
-pub(crate) fn unpack(kind: Kind, bytes: &[u8]) -> Result<Vec<u8>, CodecError> {
+pub fn unpack(kind: Kind, bytes: &[u8]) -> Result<Vec<u8>, CodecError> {
     let packed: Bytes = decode(kind, bytes)?;
     let body = |error: lz4_flex::block::DecompressError| CodecError::Body(error.to_string());
     let (size, packed) = lz4_flex::block::uncompressed_size(&packed).map_err(body)?;
@@ -191,18 +191,18 @@ pub(crate) fn unpack(kind: Kind, bytes: &[u8]) -> Result<Vec<u8>, CodecError> {
 }
 
 /// Returns whether the header of an envelope names `kind`. Only [`decode`] verifies the header.
-pub(crate) fn has_kind(kind: Kind, bytes: &[u8]) -> bool {
+pub fn has_kind(kind: Kind, bytes: &[u8]) -> bool {
     bytes.get(5) == Some(&kind.number())
 }
 
 /// Returns the number of bytes that [`encode`] would produce for `value`.
-pub(crate) fn size<T: Serialize>(value: &T) -> Result<usize, CodecError> {
+pub fn size<T: Serialize>(value: &T) -> Result<usize, CodecError> {
     measure(value).0.map(|size| HEAD_BYTES + size)
 }
 
 /// Returns the cluster version that the fields and variants in `value` need, or 0 if none of them
 /// is new.
-pub(crate) fn version_needed<T: Serialize>(value: &T) -> u16 {
+pub fn version_needed<T: Serialize>(value: &T) -> u16 {
     measure(value).1
 }
 
@@ -214,12 +214,12 @@ fn measure<T: Serialize>(value: &T) -> (Result<usize, CodecError>, u16) {
 }
 
 /// Wraps arbitrary bytes in a valid envelope, truncating them to the maximum size of a body.
-#[cfg(any(test, feature = "fuzzing"))]
-pub(crate) fn seal(kind: Kind, body: &[u8]) -> Vec<u8> {
+#[cfg(any(test, feature = "testing"))]
+pub fn seal(kind: Kind, body: &[u8]) -> Vec<u8> {
     sealed(FORMAT, kind, body)
 }
 
-#[cfg(any(test, feature = "fuzzing"))]
+#[cfg(any(test, feature = "testing"))]
 fn sealed(format: u8, kind: Kind, body: &[u8]) -> Vec<u8> {
     let body = body.get(..body.len().min(BODY_BYTES_MAX)).unwrap_or_default();
     let mut bytes = [&MAGIC[..], &[format, kind.number(), 0, 0]].concat();
@@ -231,12 +231,12 @@ fn sealed(format: u8, kind: Kind, body: &[u8]) -> Vec<u8> {
 }
 
 /// Verifies and decodes the envelope in `bytes`, which must contain nothing else.
-pub(crate) fn decode<T: DeserializeOwned>(kind: Kind, bytes: &[u8]) -> Result<T, CodecError> {
+pub fn decode<T: DeserializeOwned>(kind: Kind, bytes: &[u8]) -> Result<T, CodecError> {
     decode_within::<T, { BODY_BYTES_MAX * EXPANSION_MAX }>(kind, bytes)
 }
 
 /// Decodes a part of a snapshot, like [`decode`] but with a higher size limit.
-pub(crate) fn decode_part<T: DeserializeOwned>(bytes: &[u8]) -> Result<T, CodecError> {
+pub fn decode_part<T: DeserializeOwned>(bytes: &[u8]) -> Result<T, CodecError> {
     decode_within::<T, { PART_BYTES_MAX * EXPANSION_MAX }>(Kind::SnapshotPart, bytes)
 }
 
@@ -272,7 +272,7 @@ fn decode_within<T: DeserializeOwned, const LIMIT: usize>(
 
 /// Parses the kind and the body length from a header, for readers of streams. [`decode`] verifies
 /// the checksum.
-pub(crate) fn read_head(head: &[u8; HEAD_BYTES]) -> Result<(Kind, usize), CodecError> {
+pub fn read_head(head: &[u8; HEAD_BYTES]) -> Result<(Kind, usize), CodecError> {
     let length = read_length(head)?;
     if head[4] != FORMAT {
         return Err(CodecError::Format(head[4]));

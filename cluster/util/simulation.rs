@@ -8,10 +8,9 @@ use std::io;
 use std::net::SocketAddr;
 use std::sync::Arc;
 
+use futures_util::future::BoxFuture;
 use tokio::io::{AsyncRead, AsyncWrite};
 use tokio::runtime::{Handle, Id};
-
-use crate::transport::BoxFuture;
 
 /// What differs between the machines of a simulation.
 pub trait Machine: Send + Sync {

@@ -4,13 +4,14 @@
 //! Each check uses the bytes as they are, and again in an envelope with a valid checksum, so that
 //! they reach the decoder.
 
+use mxfleet_state::hosts::NewHost;
+use mxfleet_state::{Command, Part, Request, State};
 use mxfleet_util::codec::Kind;
 use mxfleet_util::{UnixTime, codec};
 use serde::Serialize;
 use serde::de::DeserializeOwned;
 
 use crate::raft::{Entry, Outcomes, Vote, snapshot};
-use crate::state::{Command, NewHost, Part, Request, State};
 use crate::transport::wire::{Answer, Ask, Call};
 
 /// The maximum number of requests applied from one input.
@@ -109,9 +110,9 @@ pub fn snapshot(data: &[u8]) {
 #[cfg(test)]
 mod tests {
     use data_encoding::HEXLOWER;
+    use mxfleet_state::mix;
 
     use super::*;
-    use crate::state::mix;
 
     /// The bodies of all golden files.
     fn corpus() -> Vec<Vec<u8>> {

@@ -1,13 +1,11 @@
-//! The replicated state of a fleet.
+//! The running cluster, which replicates the state of `mxfleet-state` between the hosts of a fleet.
 //!
-//! [`Cluster`] is the interface. Reads use the last applied [`State`] and never wait. Commands
-//! change the state through Raft and return an [`Outcome`].
+//! [`Cluster`] is the interface. Reads use the last applied state and never wait. Commands change
+//! the state through Raft and return an outcome.
 //!
 //! The modules form layers. Each uses only the ones before it:
 //!
-//! - `json_time`, `clocks`, `since`, `codec`, `duration`, `file`, `random`, `events`,
-//!   `panics`, `timers`, `ticks`: formats and small tools.
-//! - `state`: the tables, and the commands that change them. Pure.
+//! - `timers`, `events`: the timeouts between hosts, and what a node reports for metrics.
 //! - `raft`: what openraft needs on this host: log, state machine, snapshots.
 //! - `identity`: the keys and certificates of this host and of the fleet.
 //! - `transport`: calls between hosts, over QUIC.
@@ -23,7 +21,10 @@
 //!
 //! ```
 //! use std::error::Error;
-//! use mxfleet_cluster::{Cluster, Request, SettingCommand, UnixTime, random_id, settings};
+//! use mxfleet_cluster::Cluster;
+//! use mxfleet_state::Request;
+//! use mxfleet_state::settings::{self, SettingCommand};
+//! use mxfleet_util::{UnixTime, random_id};
 //!
 //! async fn set_lifetime(cluster: &Cluster, now: UnixTime) -> Result<u64, Box<dyn Error>> {
 //!     let before = cluster.view().settings().get(settings::queue::LIFETIME);
@@ -52,7 +53,6 @@ mod recovery;
 #[cfg(any(test, feature = "testing"))]
 pub mod simulation;
 mod start;
-mod state;
 pub mod timers;
 mod transport;
 
@@ -75,35 +75,5 @@ pub use raft::log::testing::check_log_on_a_full_disk;
 pub use raft::replica::Difference;
 pub use recovery::{Recovered, RecoveryError};
 pub use start::StartError;
-pub use state::{
-    Announcement, AuditRecord, BlacklistCommand, BlacklistCounts, BlacklistEntry, BlacklistView,
-    CachedHost, Cause, Certificate, CertificateCommand, CertificatesView, Claim,
-    ClusterCommand, Command, CommandError, Customer, CustomerCommand, CustomerStatus, Customers,
-    Detour, Domain, DomainChange, DomainCommand, DomainOptions, Domains, Drain, Edit, Exemption,
-    Extension, Extensions, FailoverCommand, FailoverWait, FailoversView, Fault, Finding, Fleet,
-    FleetHost, FleetName, FrozenDomain, Health, Host, HostCommand, HostId, HostState, Hosts,
-    Incident, IncidentCommand, IncidentNotice, IncidentNotifications, IncidentsView, LinkCommand,
-    LinkRequest, LinksView, LossCommand, Losses, MaintenanceWindow, MessageKey, Migration,
-    MigrationCommand, MigrationMail, MigrationStage, MigrationStep, MigrationsView, Move,
-    MovedName, MxName, NameCommand, NameStage, NameStatus, NamesView, NewHost, NextCertificate,
-    NodeAddress, NodeAddressError, Notice, NoticeCommand, NoticeKind, NoticeStatus, NoticeUpdate,
-    Notices, NotificationResult, Notified, OUTAGE_RETENTION_DAYS, Operator, OperatorCommand,
-    OperatorRole, Operators, OptionValue, Outage, OutageRecipients, OutagesView, Outbound, Outcome,
-    OwnReport, OwnerId, ParseExtensionsError, PendingMove, Person, Plan, Presence, ProblemKind,
-    Proof, RecipientAnswer, RecipientEvent, RecipientList, RecipientObservation, RecipientsCommand,
-    RecipientsView, RejectedRecipient, RejectionNote, Request, Resealed, ReturnKey, ReturnPath,
-    ReturnPathCommand, ReturnPaths, Route, RouteError, Score, SealedSecret, SenderRule,
-    SenderRules, Server, ServerProblem, ServerReport, SettingCommand, Settings, Size, SmtpOptions,
-    SourceCommand, SourceRow, Sources, State, Survey, SurveyRow, TRAFFIC_COUNTS_MAX, TlsPolicy,
-    TrafficCount, Ttl, Verification, Verify, WaitedMail, abbreviated_list, address_of_key,
-    domain_of, parse_size, recipient_key, settings, shorten_reply, wildcard_parent,
-};
-pub use state::{AuditEntry, AuditEvent, AuditKind};
-pub use state::{Availability, Downtime};
-pub use state::{DkimKey, DomainMx, MxChangeNeed, MxStatus, NameHold, USED_NAMES_MAX, UsedNames};
-pub use state::{MtaStsCommand, MtaStsMode, MtaStsPolicy, MtaStsView, MtaStsWait, is_host_name};
-pub use state::{PatternError, RuleTable, SenderCommand, Senders, sender_pattern};
-pub use state::{StateView, VaultError};
-pub use state::{Tenure, TraceLogCommand, TraceLogView};
 pub use transport::wire::Topic;
 pub use transport::{PathQuality, Resolver, no_resolver};

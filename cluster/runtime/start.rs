@@ -5,6 +5,8 @@ use std::io;
 use std::path::PathBuf;
 use std::sync::Arc;
 
+use mxfleet_state::hosts::{ClusterCommand, NewHost};
+use mxfleet_state::{Command, Request};
 use mxfleet_util::{codec, random_id, spawn_blocking};
 use openraft::error::Fatal;
 use parking_lot::Mutex;
@@ -29,7 +31,6 @@ use crate::raft::runtime::HALT;
 use crate::raft::snapshot::SnapshotDir;
 use crate::raft::version_file::{VersionFile, VersionWriter};
 use crate::raft::{self, Peer, Raft};
-use crate::state::{ClusterCommand, Command, NewHost, Request};
 use crate::transport::{
     BoxFuture, Credentials, EndpointConfig, EndpointError, Expulsion, NodeEndpoint, QuicEndpoint,
 };

@@ -151,6 +151,10 @@ pub fn is_newer(error: &std::io::Error) -> bool {
 }
 
 /// Serializes `value` and wraps it in an envelope of type `kind`.
+///
+/// # Errors
+///
+/// Fails if the body is too large for its kind, or if serde cannot encode the value.
 pub fn encode<T: Serialize>(kind: Kind, value: &T) -> Result<Vec<u8>, CodecError> {
     let (bytes, version) = in_oldest_layout(|| {
         let mut bytes = Vec::with_capacity(256);
@@ -174,12 +178,20 @@ pub fn encode<T: Serialize>(kind: Kind, value: &T) -> Result<Vec<u8>, CodecError
 
 /// Compresses an envelope with LZ4 and wraps it in another of type `kind`. Large envelopes have
 /// much repeated text, and all nodes store and read them.
+///
+/// # Errors
+///
+/// Fails if the compressed envelope is too large for its kind.
 pub fn pack(kind: Kind, envelope: &[u8]) -> Result<Vec<u8>, CodecError> {
     encode(kind, &Bytes::from(lz4_flex::block::compress_prepend_size(envelope)))
 }
 
 /// Returns the envelope that [`pack`] compressed. Memory use is bounded by the maximum size of an
 /// envelope.
+///
+/// # Errors
+///
+/// Fails as [`decode`] does, or if the content is not an envelope compressed with LZ4.
 pub fn unpack(kind: Kind, bytes: &[u8]) -> Result<Vec<u8>, CodecError> {
     let packed: Bytes = decode(kind, bytes)?;
     let body = |error: lz4_flex::block::DecompressError| CodecError::Body(error.to_string());
@@ -196,6 +208,10 @@ pub fn has_kind(kind: Kind, bytes: &[u8]) -> bool {
 }
 
 /// Returns the number of bytes that [`encode`] would produce for `value`.
+///
+/// # Errors
+///
+/// Fails if serde cannot encode the value.
 pub fn size<T: Serialize>(value: &T) -> Result<usize, CodecError> {
     measure(value).0.map(|size| HEAD_BYTES + size)
 }
@@ -231,11 +247,19 @@ fn sealed(format: u8, kind: Kind, body: &[u8]) -> Vec<u8> {
 }
 
 /// Verifies and decodes the envelope in `bytes`, which must contain nothing else.
+///
+/// # Errors
+///
+/// Fails if the envelope is damaged, has another kind, or was written by a newer version.
 pub fn decode<T: DeserializeOwned>(kind: Kind, bytes: &[u8]) -> Result<T, CodecError> {
     decode_within::<T, { BODY_BYTES_MAX * EXPANSION_MAX }>(kind, bytes)
 }
 
 /// Decodes a part of a snapshot, like [`decode`] but with a higher size limit.
+///
+/// # Errors
+///
+/// Fails as [`decode`] does.
 pub fn decode_part<T: DeserializeOwned>(bytes: &[u8]) -> Result<T, CodecError> {
     decode_within::<T, { PART_BYTES_MAX * EXPANSION_MAX }>(Kind::SnapshotPart, bytes)
 }
@@ -272,6 +296,10 @@ fn decode_within<T: DeserializeOwned, const LIMIT: usize>(
 
 /// Parses the kind and the body length from a header, for readers of streams. [`decode`] verifies
 /// the checksum.
+///
+/// # Errors
+///
+/// Fails if the magic, the format or the kind is unknown, or if the length exceeds the limit.
 pub fn read_head(head: &[u8; HEAD_BYTES]) -> Result<(Kind, usize), CodecError> {
     let length = read_length(head)?;
     if head[4] != FORMAT {

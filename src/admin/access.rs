@@ -6,8 +6,10 @@
 use std::time::Duration;
 
 use futures_util::future::BoxFuture;
-use mxfleet_cluster::settings::{self, SettingKind};
-use mxfleet_cluster::{CustomerStatus, OperatorRole, domain_of};
+use mxfleet_state::customers::CustomerStatus;
+use mxfleet_state::operators::OperatorRole;
+use mxfleet_state::settings::SettingKind;
+use mxfleet_state::{domain_of, settings};
 use mxfleet_util::random_id;
 use serde_json::Value;
 use tokio::time::timeout;

@@ -3,7 +3,9 @@
 use std::collections::BTreeMap;
 use std::time::Duration;
 
-use mxfleet_cluster::{Fleet, HostId, Member, MemberState, State};
+use mxfleet_cluster::{Member, MemberState};
+use mxfleet_state::plan::Fleet;
+use mxfleet_state::{HostId, State};
 use tokio::time::{Instant, sleep};
 
 use super::Admin;

@@ -4,8 +4,9 @@ use std::path::PathBuf;
 use std::time::Duration;
 
 use clap::Subcommand;
-use mxfleet_cluster::{ClusterCommand, Member, Status};
+use mxfleet_cluster::{Member, Status};
 use mxfleet_reports::bounce::verp;
+use mxfleet_state::hosts::ClusterCommand;
 use mxfleet_util::duration::{millis, parse_duration};
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};

@@ -6,7 +6,9 @@ use std::time::{Duration, Instant};
 
 use mxfleet_base::system::clock::wall_time;
 use mxfleet_base::system::secret::Secret;
-use mxfleet_cluster::{Operator, OperatorCommand, OperatorRole, State, timers};
+use mxfleet_cluster::timers;
+use mxfleet_state::State;
+use mxfleet_state::operators::{Operator, OperatorCommand, OperatorRole};
 
 use super::audit::Event;
 use super::permission::{Permission, User, no_quorum};

@@ -4,9 +4,10 @@ use std::collections::BTreeMap;
 
 use clap::{Args, Subcommand};
 use mxfleet_base::system::clock::wall_time;
-use mxfleet_cluster::{Customer, CustomerCommand, CustomerStatus, State};
 use mxfleet_service::customers::portal::{PortalError, path, url};
 use mxfleet_service::mx::mta_sts;
+use mxfleet_state::State;
+use mxfleet_state::customers::{Customer, CustomerCommand, CustomerStatus};
 use mxfleet_util::random_id;
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};

@@ -7,9 +7,9 @@ use mxfleet_base::authentication::Client;
 use mxfleet_base::smtp::canned::{self, Canned};
 use mxfleet_base::smtp::{Address, AddressError, ReversePath, command};
 use mxfleet_base::system::clock::wall_time;
-use mxfleet_cluster::OutageRecipients;
 use mxfleet_inbound::filter::{Refusal, Screening};
 use mxfleet_inbound::policy::{Decision, OUTAGE};
+use mxfleet_state::domains::OutageRecipients;
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 

@@ -2,10 +2,11 @@
 
 use clap::Args;
 use mxfleet_base::smtp::Address;
-use mxfleet_cluster::{BlacklistCommand, TraceLogCommand};
 use mxfleet_fleet::peers::QUERY_TIMEOUT;
 use mxfleet_reports::trace::address_hash;
 use mxfleet_service::retention::{Erased, Forget};
+use mxfleet_state::blacklist::BlacklistCommand;
+use mxfleet_state::trace_log::TraceLogCommand;
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 

@@ -69,7 +69,7 @@ use std::sync::Arc;
 use futures_util::future::BoxFuture;
 use mxfleet_base::smtp::address::domain_to_ascii;
 use mxfleet_base::system::clock::wall_time;
-use mxfleet_cluster::{Cluster, Command, Request, State, timers, wildcard_parent};
+use mxfleet_cluster::{Cluster, timers};
 use mxfleet_delivery::client::Client;
 use mxfleet_delivery::route::{HostIdentity, Router};
 use mxfleet_delivery::worker::QueueManager;
@@ -87,6 +87,8 @@ use mxfleet_service::mx::Surveyor;
 use mxfleet_service::mx::mta_sts::Policies;
 use mxfleet_service::probe::Probes;
 use mxfleet_service::retention::Retention;
+use mxfleet_state::domains::wildcard_parent;
+use mxfleet_state::{Command, Request, State};
 use mxfleet_util::{AgreedTime, random_id};
 use serde_json::Value;
 

@@ -4,7 +4,8 @@ use std::collections::BTreeMap;
 
 use clap::Subcommand;
 use mxfleet_base::system::clock::wall_time;
-use mxfleet_cluster::{Notice, NoticeCommand, NoticeKind, NoticeStatus, NoticeUpdate, State};
+use mxfleet_state::State;
+use mxfleet_state::notices::{Notice, NoticeCommand, NoticeKind, NoticeStatus, NoticeUpdate};
 use mxfleet_util::UnixTime;
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};

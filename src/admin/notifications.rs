@@ -6,15 +6,16 @@ use std::time::Duration;
 use clap::{Args, Subcommand};
 use futures_util::future::join_all;
 use mxfleet_base::smtp::Address;
-use mxfleet_cluster::{
-    Command, Customer, CustomerStatus, MigrationCommand, MxChangeNeed, Proof, State,
-};
 use mxfleet_inbound::policy::contacts::contacts;
 use mxfleet_reports::signing;
 use mxfleet_reports::signing::signing_domain;
 use mxfleet_service::customers::mail::{Draft, MailError, Notification, NotificationKind, example};
 use mxfleet_service::incidents::incident_notification;
 use mxfleet_service::mx::migration_notification;
+use mxfleet_state::customers::{Customer, CustomerStatus};
+use mxfleet_state::domains::Proof;
+use mxfleet_state::migrations::{MigrationCommand, MxChangeNeed};
+use mxfleet_state::{Command, State};
 use mxfleet_util::random_id;
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};

@@ -3,7 +3,8 @@
 use std::time::Duration;
 
 use mxfleet_base::system::clock::wall_time;
-use mxfleet_cluster::{Cluster, Operator, OperatorRole, timers};
+use mxfleet_cluster::{Cluster, timers};
+use mxfleet_state::operators::{Operator, OperatorRole};
 
 use super::Answer;
 use super::protocol::ApiError;

@@ -3,11 +3,11 @@
 use clap::Args;
 use mxfleet_base::smtp::Address;
 use mxfleet_base::system::clock::format_time;
-use mxfleet_cluster::MxStatus;
 use mxfleet_delivery::client::Grade;
 use mxfleet_fleet::peers::QUERY_TIMEOUT;
 use mxfleet_service::mx::advice::MxCheck;
 use mxfleet_service::probe::{Details, Finding, Requester, TestRequest, Tool, tested_domain};
+use mxfleet_state::names::MxStatus;
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 

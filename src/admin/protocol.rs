@@ -7,7 +7,8 @@ use std::time::Duration;
 use axum::http::StatusCode;
 use axum::http::header::RETRY_AFTER;
 use axum::response::Response;
-use mxfleet_cluster::{CommandError, ManageError, ProposeError};
+use mxfleet_cluster::{ManageError, ProposeError};
+use mxfleet_state::CommandError;
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 

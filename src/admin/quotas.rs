@@ -7,7 +7,7 @@ use std::time::{Duration, Instant};
 use mxfleet_base::config::Limits;
 use mxfleet_base::system::quota::Quota;
 use mxfleet_base::system::rate::RateLimiter;
-use mxfleet_cluster::{Operator, OperatorRole};
+use mxfleet_state::operators::{Operator, OperatorRole};
 use parking_lot::Mutex;
 
 use super::Answer;

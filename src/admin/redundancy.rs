@@ -1,9 +1,9 @@
 //! Finds the single points of failure that the fleet will have once all drains and moves are done.
 //! This module does no I/O.
 
-use mxfleet_cluster::{State, abbreviated_list, settings};
 use mxfleet_service::health::Severity::Degraded;
 use mxfleet_service::health::{Check, Problem};
+use mxfleet_state::{State, abbreviated_list, settings};
 
 /// Returns the fleet's single points of failure. A fleet of one host is not reported, because its
 /// operator chose to have no redundancy.

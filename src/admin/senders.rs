@@ -1,7 +1,9 @@
 //! Calls about the fleet's rules for senders and clients.
 
 use clap::Subcommand;
-use mxfleet_cluster::{RuleTable, SenderCommand, SenderRule, SenderRules, State, sender_pattern};
+use mxfleet_state::State;
+use mxfleet_state::domains::SenderRules;
+use mxfleet_state::senders::{RuleTable, SenderCommand, SenderRule, sender_pattern};
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 

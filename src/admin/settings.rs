@@ -1,8 +1,8 @@
 //! Calls about settings, which the whole fleet shares.
 
 use clap::Subcommand;
-use mxfleet_cluster::settings::{SETTINGS, Setting, find, without_secrets};
-use mxfleet_cluster::{SettingCommand, State};
+use mxfleet_state::State;
+use mxfleet_state::settings::{SETTINGS, Setting, SettingCommand, find, without_secrets};
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 

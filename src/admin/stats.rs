@@ -5,12 +5,12 @@ use std::time::Duration;
 
 use clap::Args;
 use mxfleet_base::system::clock::wall_time;
-use mxfleet_cluster::State;
 use mxfleet_fleet::peers::{NodeAnswer, QueryAll};
 pub use mxfleet_fleet::stats::StatsHandler;
 use mxfleet_fleet::stats::{StatsAnswer, StatsQuery, Subject};
 use mxfleet_reports::stats::{Key, Measure, Row, Scope, Values};
 pub use mxfleet_reports::stats::{Period, Reason};
+use mxfleet_state::State;
 use mxfleet_util::UnixTime;
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};

@@ -7,10 +7,10 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 
 use mxfleet_base::system::clock::wall_time;
-use mxfleet_cluster::{
-    Command, Domain, DomainCommand, Edit, Request, ReturnPath, ReturnPathCommand, State,
-};
 use mxfleet_reports::bounce::verp;
+use mxfleet_state::domains::{Domain, DomainCommand, ReturnPath};
+use mxfleet_state::return_paths::ReturnPathCommand;
+use mxfleet_state::{Command, Edit, Request, State};
 use mxfleet_util::{Clock, random_id};
 
 use super::protocol::{ApiError, CallOptions, Changed};

@@ -3,9 +3,9 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use clap::Args;
-use mxfleet_cluster::MxStatus;
 use mxfleet_service::mx::advice::Adviser;
 use mxfleet_service::mx::{SurveyError, SurveyResults};
+use mxfleet_state::names::MxStatus;
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 

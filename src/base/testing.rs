@@ -5,7 +5,7 @@ use std::io::{self, Write};
 use std::sync::Arc;
 use std::time::Duration;
 
-use mxfleet_cluster::NewHost;
+use mxfleet_state::hosts::NewHost;
 use mxfleet_util::CLUSTER_VERSION;
 use parking_lot::Mutex;
 use rcgen::{CertificateParams, KeyPair};

@@ -15,9 +15,10 @@ use mxfleet_base::config::Config;
 use mxfleet_base::resolver::Dns;
 use mxfleet_base::system::clock::wall_time;
 use mxfleet_cluster::{
-    Cluster, ClusterConfig, Difference, DifferingHost, Member, NodeAddress, Status, Token, Upgrade,
-    abbreviated_list,
+    Cluster, ClusterConfig, Difference, DifferingHost, Member, Status, Token, Upgrade,
 };
+use mxfleet_state::abbreviated_list;
+use mxfleet_state::hosts::NodeAddress;
 use mxfleet_util::duration::render_duration;
 
 use super::confirm::confirm;

@@ -9,9 +9,9 @@ use mxfleet_admin::domains::{
 use mxfleet_admin::own::explicit_value;
 use mxfleet_admin::protocol::{Changed, OnHost};
 use mxfleet_admin::queue::{Conditions, QueueCall, QueuesCall};
-use mxfleet_cluster::{Cause, ProblemKind};
 use mxfleet_delivery::queue::EntryView;
 use mxfleet_service::mx::mta_sts::MtaStsRow;
+use mxfleet_state::incidents::{Cause, ProblemKind};
 use serde_json::Value;
 
 use super::confirm::confirm;

@@ -8,7 +8,7 @@ use mxfleet_admin::migrations::{
     NotificationState,
 };
 use mxfleet_admin::protocol::{Changed, serialized_name};
-use mxfleet_cluster::abbreviated_list;
+use mxfleet_state::abbreviated_list;
 
 use super::Output;
 use super::name::print_loads;

@@ -6,9 +6,9 @@ use mxfleet_admin::call::Call;
 use mxfleet_admin::client::AdminClient;
 use mxfleet_admin::probe::{ProbeCall, ProbeRow};
 use mxfleet_admin::protocol::serialized_name;
-use mxfleet_cluster::MxStatus;
 use mxfleet_delivery::client::Grade;
 use mxfleet_service::probe::{Details, Finding, GradeTable, Tool};
+use mxfleet_state::names::MxStatus;
 
 use super::Output;
 use super::output::write_out;

@@ -2,7 +2,9 @@
 //! hosts, because they may be other machines. This module does no I/O.
 
 use mxfleet_base::system::clock::timestamp;
-use mxfleet_cluster::{Host, MxName, State};
+use mxfleet_state::State;
+use mxfleet_state::hosts::Host;
+use mxfleet_state::names::MxName;
 use mxfleet_util::UnixTime;
 
 use super::shell_quote;

@@ -5,7 +5,7 @@ use mxfleet_admin::call::Call;
 use mxfleet_admin::client::AdminClient;
 use mxfleet_admin::protocol::Changed;
 use mxfleet_admin::settings::{SettingRow, SettingsCall};
-use mxfleet_cluster::settings;
+use mxfleet_state::settings;
 use mxfleet_util::duration::{HOUR, parse_duration};
 
 use super::Output;

@@ -8,7 +8,7 @@ use std::time::Duration;
 use mxfleet_admin::call::Call;
 use mxfleet_admin::client::AdminClient;
 use mxfleet_admin::survey::{SurveyCall, SurveyReport};
-use mxfleet_cluster::abbreviated_list;
+use mxfleet_state::abbreviated_list;
 use serde::de::DeserializeOwned;
 
 use super::Output;

@@ -5,7 +5,7 @@ use std::time::Duration;
 
 use mxfleet_base::smtp::{Cause, Destination, Failure, Stage};
 use mxfleet_base::system::clock::wall_time;
-use mxfleet_cluster::{Finding, ServerProblem};
+use mxfleet_state::incidents::{Finding, ServerProblem};
 use tokio::time::{Instant, sleep, timeout};
 
 use crate::client::Client;

@@ -44,7 +44,8 @@ use std::sync::Arc;
 use mxfleet_base::config::Config;
 use mxfleet_base::resolver::Dns;
 use mxfleet_base::system::clock;
-use mxfleet_cluster::{Cluster, ClusterConfig, HostId, JoinError, OnFailure, Resolver, StartError};
+use mxfleet_cluster::{Cluster, ClusterConfig, JoinError, OnFailure, Resolver, StartError};
+use mxfleet_state::HostId;
 use mxfleet_util::CLUSTER_VERSION;
 
 /// Why the cluster did not start.

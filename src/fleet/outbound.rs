@@ -8,7 +8,9 @@ use mxfleet_base::config::Config;
 use mxfleet_base::system::clock::wall_time;
 use mxfleet_base::system::public_address::is_public;
 use mxfleet_base::system::source_address::{effective_source, source_for};
-use mxfleet_cluster::{Cluster, Command, HostCommand};
+use mxfleet_cluster::Cluster;
+use mxfleet_state::Command;
+use mxfleet_state::hosts::HostCommand;
 use tokio::time::sleep;
 use tokio_util::sync::CancellationToken;
 

@@ -11,7 +11,9 @@ use std::time::Duration;
 
 use futures_util::FutureExt as _;
 use futures_util::future::BoxFuture;
-use mxfleet_cluster::{Cluster, HostId, HostState, PeerError, PeerHandler, PeerStream, Topic};
+use mxfleet_cluster::{Cluster, PeerError, PeerHandler, PeerStream, Topic};
+use mxfleet_state::HostId;
+use mxfleet_state::hosts::HostState;
 use serde::de::DeserializeOwned;
 use serde::{Deserialize, Serialize};
 use tokio::sync::mpsc;
@@ -150,7 +152,7 @@ impl<H: QueryHandler> QueryAll<H> {
         let inner = &self.inner;
         let state = inner.cluster.view();
         let own = inner.cluster.node_id();
-        let is_asked = |host: &&mxfleet_cluster::Host| {
+        let is_asked = |host: &&mxfleet_state::hosts::Host| {
             let is_retired = matches!(host.state, HostState::Retired { .. });
             Some(host.id) != own && (H::INCLUDES_RETIRED || !is_retired)
         };

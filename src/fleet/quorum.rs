@@ -11,7 +11,8 @@ use std::path::{Path, PathBuf};
 use std::time::{Duration, Instant, UNIX_EPOCH};
 
 use mxfleet_base::system::clock::wall_time;
-use mxfleet_cluster::{Cluster, Command, settings};
+use mxfleet_cluster::Cluster;
+use mxfleet_state::{Command, settings};
 use mxfleet_util::{Ticks, UnixTime};
 use tokio::task::JoinHandle;
 use tokio_util::sync::CancellationToken;

@@ -133,6 +133,7 @@ impl World {
     }
 }
 use mxfleet_base::testing::new_host;
-use mxfleet_cluster::{ClusterCommand, Command, Request};
+use mxfleet_state::hosts::ClusterCommand;
+use mxfleet_state::{Command, Request};
 use mxfleet_util::duration::MINUTE;
 use mxfleet_util::random_id;

@@ -19,7 +19,7 @@ use mxfleet_base::system::clock::wall_time;
 use mxfleet_base::system::known_networks::KnownNetworks;
 use mxfleet_base::system::public_address::AllowedAddresses;
 use mxfleet_base::telemetry::delivery_log::{DeliveryLog, Format, Target};
-use mxfleet_cluster::{Cluster, HostId};
+use mxfleet_cluster::Cluster;
 use mxfleet_delivery::client::{self, Client, Roots};
 use mxfleet_delivery::route::{HostIdentity, LoopAddresses, Router, interface_addresses};
 use mxfleet_delivery::worker::{CrashCounts, QueueManager};
@@ -44,6 +44,7 @@ use mxfleet_service::mx::{self, AcmeOptions, MxControllers, TrafficMeter};
 use mxfleet_service::probe::{self, Prober, Probes};
 use mxfleet_service::retention::Retention;
 use mxfleet_spool::{Queued, Recovered, Spool};
+use mxfleet_state::HostId;
 use mxfleet_util::Clock;
 use mxfleet_web::site::{self, Site};
 

@@ -7,12 +7,13 @@ use anyhow::Context as _;
 use mxfleet_base::config::{Config, Limits};
 use mxfleet_base::store::Store;
 use mxfleet_base::system::queue_clock::QueueClock;
-use mxfleet_cluster::{Cluster, HostId};
+use mxfleet_cluster::Cluster;
 use mxfleet_reports::blacklist::EventRecorder;
 use mxfleet_reports::bounce::verp::VerpRecords;
 use mxfleet_reports::stats::Stats;
 use mxfleet_reports::trace::{Trace, TraceLimits};
 use mxfleet_spool::{OsFs, Recovered, Spool, SpoolConfig};
+use mxfleet_state::HostId;
 use mxfleet_util::{AgreedTime, Clock};
 
 /// Opens the spool, and returns it with the messages that it has recovered.

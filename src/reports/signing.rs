@@ -14,7 +14,9 @@ use mail_auth::common::headers::HeaderWriter as _;
 use mail_auth::dkim::DkimSigner;
 use mxfleet_base::smtp::dots::Unstuffer;
 use mxfleet_base::system::clock::wall_time;
-use mxfleet_cluster::{Cluster, Command, DkimKey, ProposeError, State, VaultError, domain_of};
+use mxfleet_cluster::{Cluster, ProposeError};
+use mxfleet_state::dkim::DkimKey;
+use mxfleet_state::{Command, State, VaultError, domain_of};
 use ring::digest::{SHA256, digest};
 use rustls::pki_types::PrivateKeyDer;
 

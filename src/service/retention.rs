@@ -5,11 +5,12 @@ use std::io;
 use std::time::Duration;
 
 use mxfleet_base::system::clock::timestamp;
-use mxfleet_cluster::{Cluster, Person, Topic, settings};
+use mxfleet_cluster::{Cluster, Topic};
 use mxfleet_delivery::worker::QueueManager;
 use mxfleet_fleet::peers::QueryHandler;
 use mxfleet_reports::bounce::verp::VerpRecords;
 use mxfleet_reports::trace::{ErasedRecords, Trace};
+use mxfleet_state::{Person, settings};
 use mxfleet_util::Clock;
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};

@@ -6,7 +6,7 @@ use std::time::Instant;
 
 use mxfleet_base::system::random::random_u64;
 use mxfleet_base::telemetry::metrics::METRICS;
-use mxfleet_cluster::HostId;
+use mxfleet_state::HostId;
 
 use super::format::{Location, RecordHeader, SEGMENT_HEADER_BYTES, SegmentHeader};
 use super::fs::SpoolFile;

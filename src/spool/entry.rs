@@ -1,7 +1,7 @@
 //! One entry of the in-memory index: the location of a message, its ownership, and the state of its
 //! recipients.
 
-use mxfleet_cluster::HostId;
+use mxfleet_state::HostId;
 
 use super::format::Location;
 use super::item::UpdateItem;

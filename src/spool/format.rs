@@ -8,7 +8,7 @@
 //! The checksum of a record header includes the random salt of the segment and the offset of the
 //! record. A sender does not know the salt, so a message cannot contain a valid record.
 
-use mxfleet_cluster::HostId;
+use mxfleet_state::HostId;
 
 use super::codec::Input;
 use super::id::EntryId;

@@ -6,7 +6,7 @@
 
 use std::collections::{BTreeMap, BTreeSet, HashMap};
 
-use mxfleet_cluster::HostId;
+use mxfleet_state::HostId;
 
 use super::changes::Changes;
 use super::entry::{IndexEntry, recipient};

@@ -95,7 +95,7 @@ pub use merge::MessageRecord;
 pub use message::{Message, TextReader};
 use mxfleet_base::config::Limits;
 use mxfleet_base::system::queue_clock::{QueueClock, QueueTime};
-use mxfleet_cluster::HostId;
+use mxfleet_state::HostId;
 use mxfleet_util::spawn_blocking;
 pub use ownership::{Hold, Ownership};
 use parking_lot::Mutex;

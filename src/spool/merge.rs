@@ -4,7 +4,7 @@
 //! idempotent. Hosts that have seen the same records therefore agree, in whatever order and however
 //! often they have received them. A host changes a record by merging a later version into it.
 
-use mxfleet_cluster::HostId;
+use mxfleet_state::HostId;
 use serde::{Deserialize, Serialize};
 
 use super::ownership::Ownership;

@@ -1,6 +1,6 @@
 //! The versioned ownership of a message: which host delivers it, and which host has its copy.
 
-use mxfleet_cluster::HostId;
+use mxfleet_state::HostId;
 use serde::{Deserialize, Serialize};
 
 use super::codec::Input;

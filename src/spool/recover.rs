@@ -19,7 +19,7 @@ use std::collections::{BTreeMap, BTreeSet, HashMap, HashSet};
 use std::io;
 use std::path::{Path, PathBuf};
 
-use mxfleet_cluster::HostId;
+use mxfleet_state::HostId;
 
 use self::salvage::Salvage;
 use super::entry::IndexEntry;

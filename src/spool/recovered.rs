@@ -5,18 +5,17 @@ use std::sync::Arc;
 use std::sync::atomic::Ordering;
 
 use mxfleet_base::smtp::Destination;
-use mxfleet_cluster::HostId;
+use mxfleet_state::HostId;
 
-use super::EntryId;
 use super::entry::RecipientSlot;
 use super::error::ReadError;
 use super::format::Location;
 use super::item::{Item, ItemKind};
-use super::message;
 use super::recover::{RecoveryReport, stored_sidecar};
 use super::shared::Shared;
 use super::sidecar::Sidecar;
 use super::state::{RecoveredDestination, RecoveredEntry};
+use super::{EntryId, message};
 
 /// Iterator over the recovered entries, oldest segment first. Compaction starts after it is
 /// dropped.

@@ -12,7 +12,7 @@ use mxfleet_base::config::Limits;
 use mxfleet_base::system::clock::wall_us;
 use mxfleet_base::system::queue_clock::QueueClock;
 use mxfleet_base::telemetry::metrics::METRICS;
-use mxfleet_cluster::HostId;
+use mxfleet_state::HostId;
 use parking_lot::{Condvar, Mutex};
 
 use super::fresh::FreshCache;

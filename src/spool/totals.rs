@@ -2,7 +2,7 @@
 
 use std::collections::BTreeMap;
 
-use mxfleet_cluster::HostId;
+use mxfleet_state::HostId;
 
 use super::digest::{self, Digest};
 use super::entry::IndexEntry;

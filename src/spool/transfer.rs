@@ -5,7 +5,7 @@
 //! host becomes its owner.
 
 use mxfleet_base::smtp::Enhanced;
-use mxfleet_cluster::HostId;
+use mxfleet_state::HostId;
 
 use super::entry::IndexEntry;
 use super::index::Index;

@@ -5,8 +5,9 @@ use std::ops::Range;
 use std::time::Duration;
 
 use futures_util::future::{join_all, select_all};
-use mxfleet_cluster::{HostCommand, HostState, State};
 use mxfleet_spool::sim_fs::SimFs;
+use mxfleet_state::State;
+use mxfleet_state::hosts::{HostCommand, HostState};
 use strum::{EnumIter, IntoEnumIterator as _};
 use tokio::time::{sleep, timeout};
 

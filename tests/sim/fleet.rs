@@ -4,11 +4,12 @@ use std::collections::BTreeSet;
 use std::sync::Arc;
 
 use mxfleet_base::system::clock::wall_time;
-use mxfleet_cluster::settings::CopyRule;
-use mxfleet_cluster::{
-    Cluster, ClusterCommand, Command, Customer, CustomerCommand, CustomerStatus, Domain,
-    DomainCommand, HostCommand, MemberRole, SettingCommand, State,
-};
+use mxfleet_cluster::{Cluster, MemberRole};
+use mxfleet_state::customers::{Customer, CustomerCommand, CustomerStatus};
+use mxfleet_state::domains::{Domain, DomainCommand};
+use mxfleet_state::hosts::{ClusterCommand, HostCommand};
+use mxfleet_state::settings::{CopyRule, SettingCommand};
+use mxfleet_state::{Command, State};
 
 use crate::chance::wait;
 use crate::history::{self, Situation};

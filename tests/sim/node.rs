@@ -9,7 +9,7 @@ use mxfleet_base::resolver::Dns;
 use mxfleet_base::system::clock::wall_time;
 use mxfleet_base::system::queue_clock::QueueClock;
 use mxfleet_base::telemetry::delivery_log::{DeliveryLog, Format, Target};
-use mxfleet_cluster::{Cluster, ClusterConfig, HostId, OnFailure, no_resolver, simulation};
+use mxfleet_cluster::{Cluster, ClusterConfig, OnFailure, no_resolver};
 use mxfleet_delivery::client::{Client, Roots};
 use mxfleet_delivery::route::{HostIdentity, Router};
 use mxfleet_delivery::worker::testing::LoneHostStub;
@@ -18,6 +18,7 @@ use mxfleet_fleet::copies::{self, Copies};
 use mxfleet_service::customers::mail::Mailer;
 use mxfleet_service::incidents::{self, Incidents, Mover};
 use mxfleet_spool::{Recovered, Spool, SpoolConfig};
+use mxfleet_state::HostId;
 use mxfleet_util::simulation::{Machine as _, Stream};
 use mxfleet_util::{AgreedTime, CLUSTER_VERSION, UnixTime};
 use tokio::runtime::Handle;
@@ -66,7 +67,7 @@ pub(crate) fn cluster_config(host: &'static Host) -> ClusterConfig {
 
 /// Run the node until it is asked to stop, or its disk fails.
 pub(crate) async fn run(host: &'static Host) -> turmoil::Result {
-    simulation::enter(Arc::new(host));
+    mxfleet_util::simulation::enter(Arc::new(host));
     let (config, log) = (cluster_config(host), host.disk().raft_log);
     let cluster = Cluster::start_simulated(config, &log, listen().await?).await?;
     host.access_disk().await;

@@ -4,8 +4,8 @@ use std::sync::LazyLock;
 use std::time::Duration;
 
 use mxfleet_base::config::Limits;
-use mxfleet_cluster::State;
-use mxfleet_cluster::settings::{host, incident, queue, spool};
+use mxfleet_state::State;
+use mxfleet_state::settings::{host, incident, queue, spool};
 
 use crate::chance::{PROFILE, Profile, number, one_of, percent};
 

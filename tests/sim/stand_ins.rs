@@ -8,11 +8,11 @@ use std::time::Duration;
 use futures_util::future::BoxFuture;
 use mxfleet_base::smtp::Envelope;
 use mxfleet_base::system::clock::wall_time;
-use mxfleet_cluster::HostCommand;
 use mxfleet_delivery::attempt::{Attempt, LoadedMessage, RecipientResult, ReturnPaths};
 use mxfleet_delivery::verdict::Verdict;
 use mxfleet_delivery::worker::{DelayReport, DelayedRecipients, Recovery, ReportOutcome, Reporter};
 use mxfleet_spool::{EntryId, Message, RecoveredEntry, StatusUpdate};
+use mxfleet_state::hosts::HostCommand;
 
 use crate::chance;
 use crate::host::HOSTS;

@@ -7,10 +7,10 @@ use std::time::Duration;
 use mxfleet_base::telemetry::delivery_log::{
     Acceptance, Attempt, EarlierResult, Observer, Rejection, Status,
 };
-use mxfleet_cluster::HostId;
 use mxfleet_fleet::copies::TraceSink;
 use mxfleet_reports::trace::FinalResults;
 use mxfleet_spool::EntryId;
+use mxfleet_state::HostId;
 use mxfleet_util::simulation::Machine as _;
 use parking_lot::Mutex;
 use serde_json::json;

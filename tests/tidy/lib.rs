@@ -173,7 +173,7 @@ fn mail_parser_stays_behind_one_file() {
 #[test]
 fn only_decoders_bypass_the_cluster_version() {
     let allowed =
-        ["cluster/runtime/state/hosts/version.rs", "src/spool/record.rs", "src/spool/ownership.rs"];
+        ["cluster/state/hosts/version.rs", "src/spool/record.rs", "src/spool/ownership.rs"];
     let mut users = sources();
     users.retain(|source| !is_test(source) && !allowed.contains(&source.path.as_str()));
     users.retain(|source| source.text.contains("Since") && source.text.contains("::decoded("));
@@ -187,7 +187,7 @@ fn pure_stages_do_no_input_or_output() {
         "src/inbound/session",
         "src/delivery/schedule",
         "src/delivery/verdict",
-        "cluster/runtime/state",
+        "cluster/state",
     ];
     let io = ["std::fs", "std::net::Tcp", "std::thread", "tokio", "Instant::now"];
     let mut faults = Vec::new();

@@ -6,8 +6,19 @@
 use std::collections::BTreeSet;
 use std::io::Seek as _;
 
-use mxfleet_util::codec;
+use mxfleet_state::customers::CustomerCommand;
+use mxfleet_state::domains::{Domain, DomainChange, DomainCommand};
+use mxfleet_state::failover::{FailoverCommand, Health};
+use mxfleet_state::hosts::{ClusterCommand, NewHost};
+use mxfleet_state::incidents::{
+    Finding, IncidentCommand, ProblemKind, ServerProblem, ServerReport,
+};
+use mxfleet_state::losses::LossCommand;
+use mxfleet_state::recipients::RecipientObservation;
+use mxfleet_state::senders::SenderRule;
+use mxfleet_state::{Command, Part, Request, State};
 use mxfleet_util::duration::{HOUR, MILLISECOND};
+use mxfleet_util::{CLUSTER_VERSION, codec};
 use proptest::prelude::*;
 use proptest::test_runner::{TestRng, TestRunner};
 use serde_json::Value;
@@ -15,7 +26,6 @@ use serde_json::Value;
 use super::{domain, host, releases};
 use crate::node::propose::REQUEST_BYTES_MAX;
 use crate::raft::snapshot;
-use crate::state::*;
 
 /// A piece of a table, and the row that completes it.
 const PART_BYTES_MAX: usize = 2 * REQUEST_BYTES_MAX;

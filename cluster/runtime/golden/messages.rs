@@ -1,5 +1,6 @@
 //! The messages between nodes.
 
+use mxfleet_state::CommandError;
 use mxfleet_util::UnixTime;
 use mxfleet_util::codec::Kind;
 use mxfleet_util::duration::MILLISECOND;
@@ -10,7 +11,6 @@ use super::{check, entry, host, meta, name, requests};
 use crate::identity::hosts::{HostList, KnownHost};
 use crate::raft::replica::Difference;
 use crate::raft::{Outcomes, Vote};
-use crate::state::CommandError;
 use crate::transport::wire::{
     Answer, Ask, Call, Hello, JoinRequest, JoinResponse, Progress, StateReport, Topic,
 };

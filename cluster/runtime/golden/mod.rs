@@ -12,6 +12,26 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::path::Path;
 
 use data_encoding::HEXLOWER;
+use mxfleet_state::blacklist::{BlacklistCommand, MessageKey, RecipientEvent};
+use mxfleet_state::certificates::{Certificate, CertificateCommand};
+use mxfleet_state::customers::{Customer, CustomerCommand, CustomerStatus};
+use mxfleet_state::domains::{Domain, DomainChange, DomainCommand, DomainOptions};
+use mxfleet_state::hosts::{ClusterCommand, HostCommand, NewHost, Resealed};
+use mxfleet_state::incidents::{
+    Finding, IncidentCommand, MaintenanceWindow, ProblemKind, ServerProblem, ServerReport,
+};
+use mxfleet_state::links::{LinkCommand, LinkRequest};
+use mxfleet_state::losses::LossCommand;
+use mxfleet_state::migrations::{MigrationCommand, Survey, SurveyRow};
+use mxfleet_state::names::{NameCommand, TrafficCount};
+use mxfleet_state::notices::NoticeCommand;
+use mxfleet_state::operators::{OperatorCommand, OperatorRole};
+use mxfleet_state::recipients::{RecipientObservation, RecipientsCommand};
+use mxfleet_state::return_paths::ReturnPathCommand;
+use mxfleet_state::senders::SenderRule;
+use mxfleet_state::settings::SettingCommand;
+use mxfleet_state::sources::{SourceCommand, SourceRow};
+use mxfleet_state::{Command, HostId, Request, State, TlsPolicy};
 use mxfleet_util::codec::Kind;
 use mxfleet_util::duration::MILLISECOND;
 use mxfleet_util::testing::at_ms;
@@ -21,16 +41,6 @@ use openraft::{EntryPayload, Membership};
 use serde::Serialize;
 
 use crate::raft::{Batch, Entry, Peer, SnapshotMeta, Vote};
-use crate::state::{
-    BlacklistCommand, Certificate, CertificateCommand, ClusterCommand, Command, Customer,
-    CustomerCommand, CustomerStatus, Domain, DomainChange, DomainCommand, DomainOptions, Finding,
-    HostCommand, HostId, IncidentCommand, LinkCommand, LinkRequest, LossCommand, MaintenanceWindow,
-    MessageKey, MigrationCommand, NameCommand, NewHost, NoticeCommand, OperatorCommand,
-    OperatorRole, ProblemKind, RecipientEvent, RecipientObservation, RecipientsCommand, Request,
-    Resealed, ReturnPathCommand, SenderRule, ServerProblem, ServerReport, SettingCommand, State,
-    Survey, SurveyRow, TlsPolicy, TrafficCount,
-};
-use crate::{SourceCommand, SourceRow};
 
 /// The content of a golden file. If `GOLDEN` is set, a missing one is written first.
 fn golden(name: &str, found: &[u8]) -> String {
@@ -146,7 +156,12 @@ fn pruning() -> Command {
         DomainCommand::Remove { name: listed() }.into(),
         DomainCommand::Add(Domain { name: listed(), ..domain() }).into(),
     ];
-    edits.extend(crate::Edit::replace_recipients("acme", &listed(), &[name(), "a*".into()], 1007));
+    edits.extend(mxfleet_state::Edit::replace_recipients(
+        "acme",
+        &listed(),
+        &[name(), "a*".into()],
+        1007,
+    ));
     Command::Apply { source: Some("panel".to_owned()), edits }
 }
 
@@ -197,7 +212,11 @@ fn blacklist_and_lists() -> Vec<Command> {
         Command::Recipients(RecipientsCommand::Remove { domain: name() }),
         Command::ReturnPath(ReturnPathCommand::AddKey { number: 1, sealed: vec![4; 60] }),
         Command::DkimKey {
-            key: crate::DkimKey { selector: name(), public: vec![5], sealed: vec![6; 60] },
+            key: mxfleet_state::dkim::DkimKey {
+                selector: name(),
+                public: vec![5],
+                sealed: vec![6; 60],
+            },
             replaces: None,
         },
         Command::Domain(DomainCommand::Add(Domain { name: "tagged.test".to_owned(), ..domain() })),
@@ -234,8 +253,12 @@ fn migrations(at: UnixTime, addresses: Vec<std::net::IpAddr>) -> Vec<Command> {
             without_contact: vec!["bolt".to_owned()],
         },
         MigrationCommand::Attempted {
-            mail: crate::MigrationMail { migration: 1, round: 1, customer: "acme".to_owned() },
-            result: crate::NotificationResult::Failed(title()),
+            mail: mxfleet_state::migrations::MigrationMail {
+                migration: 1,
+                round: 1,
+                customer: "acme".to_owned(),
+            },
+            result: mxfleet_state::migrations::NotificationResult::Failed(title()),
         },
         MigrationCommand::Surveyed {
             migration: 1,
@@ -386,7 +409,7 @@ fn incidents() -> Vec<Command> {
         IncidentCommand::Report { host: 1, servers: 7, reports },
         IncidentCommand::Notified {
             customer,
-            started: vec![(domain.clone(), crate::IncidentNotice::AllMail)],
+            started: vec![(domain.clone(), mxfleet_state::incidents::IncidentNotice::AllMail)],
             ended: Vec::new(),
         },
         maintenance(Some(window)),

@@ -3,19 +3,23 @@
 use std::path::{Path, PathBuf};
 
 use data_encoding::HEXLOWER;
+use mxfleet_state::customers::{CustomerCommand, CustomerStatus};
+use mxfleet_state::domains::{Domain, DomainChange, DomainCommand, DomainOptions};
+use mxfleet_state::failover::FailoverCommand;
+use mxfleet_state::hosts::{ClusterCommand, NewHost};
+use mxfleet_state::mta_sts::MtaStsCommand;
+use mxfleet_state::names::UsedNames;
+use mxfleet_state::operators::OperatorCommand;
+use mxfleet_state::senders::{SenderCommand, SenderRule};
+use mxfleet_state::settings::{SETTINGS, Setting, SettingCommand};
+use mxfleet_state::trace_log::TraceLogCommand;
+use mxfleet_state::{AuditEvent, AuditKind, Command, Request, State};
 use mxfleet_util::codec::Kind;
 use mxfleet_util::duration::{DAY, MINUTE};
 use mxfleet_util::{CLUSTER_VERSION, UnixTime, codec};
 
 use super::{commands, customer, domain, host, name};
 use crate::raft::snapshot;
-use crate::state::settings::{SETTINGS, Setting};
-use crate::state::{
-    AuditEvent, AuditKind, ClusterCommand, Command, CustomerCommand, CustomerStatus, Domain,
-    DomainChange, DomainCommand, DomainOptions, FailoverCommand, MtaStsCommand, NewHost,
-    OperatorCommand, Request, SenderCommand, SenderRule, SettingCommand, State, TraceLogCommand,
-    UsedNames,
-};
 
 pub(super) const NOW: UnixTime = UnixTime::from_ms(1_700_000_000_000);
 
@@ -77,10 +81,13 @@ fn later_commands() -> Vec<Command> {
         DomainCommand::Set { name: site(), change: DomainChange::option("mta_sts", "testing") }
             .into(),
         MtaStsCommand::Observed { domains: vec![(site(), names.clone())] }.into(),
-        crate::NameCommand::Surveyed {
+        mxfleet_state::names::NameCommand::Surveyed {
             domains: vec![(
                 site(),
-                crate::DomainMx { status: crate::MxStatus::Dead, names: names.clone() },
+                mxfleet_state::names::DomainMx {
+                    status: mxfleet_state::names::MxStatus::Dead,
+                    names: names.clone(),
+                },
             )],
         }
         .into(),
@@ -138,7 +145,7 @@ fn settings(version: u16) -> Vec<String> {
 /// How an option of a domain stores each sample. The error for the empty text names its words.
 fn option(name: &str) -> String {
     let stored = |sample| {
-        let mut row = Domain::new("a.test", "acme", crate::Route::Mx);
+        let mut row = Domain::new("a.test", "acme", mxfleet_state::Route::Mx);
         row.options.set(name, sample).and(row.check()).ok()?;
         Some(format!("{sample}={:?}", row.options.non_default().get(name)))
     };

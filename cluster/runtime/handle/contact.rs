@@ -5,12 +5,12 @@
 
 use std::time::Duration;
 
+use mxfleet_state::HostId;
 use tokio::task::JoinSet;
 use tokio::time::{Instant, timeout_at};
 
 use crate::handle::Cluster;
 use crate::node::Node;
-use crate::state::HostId;
 use crate::timers;
 
 /// How long a starting node waits for other hosts to admit it. Admission takes two seconds if the

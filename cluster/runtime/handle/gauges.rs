@@ -3,6 +3,7 @@
 use std::path::Path;
 use std::time::Duration;
 
+use mxfleet_state::HostId;
 use mxfleet_util::UnixTime;
 use tokio::sync::watch;
 
@@ -12,7 +13,6 @@ use crate::handle::{Cluster, Detached};
 use crate::identity::authority::NODE_CERT_LIFETIME;
 use crate::node::network::progress;
 use crate::raft::{Metrics, Peer};
-use crate::state::HostId;
 
 /// Measurements of a node's part in Raft, such as its log position and its peers.
 #[derive(Debug, Clone, Default, PartialEq)]

@@ -1,50 +1,18 @@
 //! Applies changes of many rows, split into parts that fit into Raft log entries.
 
+use mxfleet_state::recipients::RecipientsCommand;
+use mxfleet_state::{Command, CommandError, Edit, Outcome, Request};
 use mxfleet_util::{Clock, block_in_place, codec, panics, random_id};
 
 use crate::handle::Cluster;
 use crate::node::propose::ProposeError;
-use crate::state::{Command, CommandError, Edit, Outcome, RecipientsCommand, Request};
 use crate::timers;
 
-/// The number of recipients in each part of an uploaded list. A recipient has about 12 bytes, and
-/// 255 at most.
-const RECIPIENTS_PER_PART: usize = 1500;
 /// The size limit of a batch of edits. Such a batch is sent within a heartbeat, and applied in a
 /// few milliseconds.
 const BATCH_BYTES: usize = 64 << 10;
 /// The actor of the commands that stage parts of a list. The audit log shows only the final commit.
 const UPLOADER: &str = "upload";
-
-impl Edit {
-    /// Returns the commands that replace the recipient list of a domain: one to stage each part,
-    /// and a commit.
-    pub fn replace_recipients(
-        customer: &str,
-        domain: &str,
-        entries: &[String],
-        upload: u128,
-    ) -> Vec<Self> {
-        let stages = (0..).zip(parts(entries)).map(|(part, entries)| {
-            RecipientsCommand::Stage {
-                customer: customer.to_owned(),
-                upload,
-                part,
-                entries: entries.to_vec(),
-            }
-            .into()
-        });
-        let mut edits: Vec<Self> = stages.collect();
-        let (domain, parts) = (domain.to_owned(), u32::try_from(edits.len()).unwrap_or(u32::MAX));
-        edits.push(RecipientsCommand::Commit { domain, upload, parts }.into());
-        edits
-    }
-}
-
-/// Splits a recipient list into parts for uploading. An empty list yields one empty part.
-fn parts(entries: &[String]) -> impl Iterator<Item = &[String]> {
-    entries.chunks(RECIPIENTS_PER_PART).chain(entries.is_empty().then_some(entries))
-}
 
 impl Cluster {
     /// Refuses a change that exceeds a customer's budget, before it costs every host a log entry.
@@ -155,10 +123,12 @@ impl Cluster {
 mod tests {
     use std::sync::Arc;
 
+    use mxfleet_state::Route;
+    use mxfleet_state::customers::{Customer, CustomerCommand, CustomerStatus};
+    use mxfleet_state::domains::{Domain, DomainCommand};
     use mxfleet_util::UnixTime;
 
     use super::*;
-    use crate::state::{Customer, CustomerCommand, CustomerStatus, Domain, DomainCommand, Route};
 
     fn domain(name: &str) -> Domain {
         Domain::new(name, "acme", Route::Mx)

@@ -4,6 +4,8 @@ use std::io;
 use std::path::PathBuf;
 use std::time::Duration;
 
+use mxfleet_state::Command;
+use mxfleet_state::hosts::{ClusterCommand, NewHost, NodeAddress, TOKEN_LIFE_MAX};
 use mxfleet_util::{random_id, random_secret};
 use rcgen::KeyPair;
 use rustls::pki_types::CertificateDer;
@@ -14,7 +16,6 @@ use crate::handle::{Cluster, ManageError};
 use crate::identity::authority::{self, Authority, AuthorityError};
 use crate::identity::{DataDir, Identity};
 use crate::node::{ClusterConfig, Node};
-use crate::state::{ClusterCommand, Command, NewHost, NodeAddress, TOKEN_LIFE_MAX};
 use crate::transport;
 use crate::transport::wire::JoinResponse;
 

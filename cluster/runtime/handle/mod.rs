@@ -20,6 +20,7 @@ use std::net::SocketAddr;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 
+use mxfleet_state::{Command, CommandError, HostId, Outcome, Request, State};
 use mxfleet_util::{UnixTime, random_id};
 use parking_lot::Mutex;
 use tokio::sync::watch;
@@ -29,7 +30,6 @@ use crate::node::propose::ProposeError;
 use crate::node::{ClusterConfig, Node};
 use crate::raft::halt::HaltReason;
 use crate::raft::view::View;
-use crate::state::{Command, CommandError, HostId, Outcome, Request, State};
 use crate::transport::{BoxFuture, Expulsion};
 
 /// A handle on the replicated state. Clones share the same state.

@@ -6,11 +6,11 @@ use std::sync::Weak;
 use std::time::Duration;
 
 use bytes::Bytes;
+use mxfleet_state::HostId;
 use tokio::sync::mpsc;
 
 use crate::handle::Cluster;
 use crate::node::peers::PeerHandler;
-use crate::state::HostId;
 use crate::transport::wire::{Answer, Ask, Topic};
 use crate::transport::{CallError, OutgoingPayload, PathQuality};
 

@@ -1,9 +1,10 @@
 //! Secrets in the replicated state: encrypted, so that only members of the fleet can read them.
 
+use mxfleet_state::VaultError;
+
 use crate::handle::{Cluster, Detached};
 use crate::identity::vault::{VaultKey, open, seal};
 use crate::node::Node;
-use crate::state::VaultError;
 
 impl Cluster {
     /// Encrypts a secret for the members of the fleet. `about` is associated data, which must be

@@ -1,6 +1,8 @@
 //! The state of the fleet as this node sees it: leader, members and replication lag.
 
 use data_encoding::HEXLOWER;
+use mxfleet_state::hosts::Host;
+use mxfleet_state::{HostId, State};
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 use tokio::time::timeout;
@@ -11,7 +13,6 @@ use crate::node::Node;
 use crate::node::network::progress;
 use crate::raft::Peer;
 use crate::raft::replica::Difference;
-use crate::state::{Host, HostId, State};
 use crate::timers;
 use crate::transport::wire::{Answer, Ask, Progress};
 

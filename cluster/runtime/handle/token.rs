@@ -4,8 +4,7 @@ use std::fmt;
 use std::str::FromStr;
 
 use data_encoding::HEXLOWER;
-
-use crate::state::Hash;
+use mxfleet_state::hosts::Hash;
 
 const PREFIX: &str = "mxfleet1";
 

@@ -1,6 +1,8 @@
 //! Finalizes upgrades. Until the operator does so, the fleet keeps its cluster version, and every
 //! host can return to the previous program.
 
+use mxfleet_state::CommandError;
+use mxfleet_state::hosts::{ClusterCommand, Hosts};
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 use tokio::task::JoinSet;
@@ -8,7 +10,6 @@ use tokio::time::timeout;
 
 use crate::handle::{Cluster, ManageError};
 use crate::node::Node;
-use crate::state::{ClusterCommand, CommandError, Hosts};
 use crate::timers;
 use crate::transport::wire::{Answer, Ask};
 

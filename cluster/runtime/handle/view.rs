@@ -2,10 +2,10 @@
 
 use std::sync::Arc;
 
+use mxfleet_state::{HostId, State, StateView, VaultError};
 use mxfleet_util::{FleetClock, UnixTime};
 
 use crate::handle::Cluster;
-use crate::state::{HostId, State, StateView, VaultError};
 
 impl StateView for Cluster {
     fn state(&self) -> Arc<State> {

@@ -13,6 +13,8 @@
 use std::collections::BTreeSet;
 use std::time::Duration;
 
+use mxfleet_state::hosts::{ClusterCommand, Resealed};
+use mxfleet_state::{Command, CommandError, HostId, State};
 use rustls::pki_types::CertificateDer;
 use tokio::task::JoinSet;
 use tokio::time::timeout;
@@ -22,7 +24,6 @@ use crate::housekeeping::{ACTOR, renewal};
 use crate::identity::authority::Authority;
 use crate::identity::vault;
 use crate::node::Node;
-use crate::state::{ClusterCommand, Command, CommandError, HostId, Resealed, State};
 use crate::timers;
 use crate::transport::wire::{Answer, Ask};
 

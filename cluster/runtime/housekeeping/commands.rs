@@ -1,9 +1,12 @@
 //! Commands that the fleet issues itself. Without a quorum they are issued again in the next round.
 
+use mxfleet_state::Command;
+use mxfleet_state::hosts::{ClusterCommand, HostCommand};
+use mxfleet_state::migrations::MigrationCommand;
+
 use super::ACTOR;
 use crate::handle::Cluster;
 use crate::node::propose::TIMESTAMP_SKEW_MAX;
-use crate::state::{ClusterCommand, Command, HostCommand, MigrationCommand};
 
 /// Applies the commands that are due, such as the removal of an MX name, if this node is the
 /// leader.
@@ -76,11 +79,12 @@ mod tests {
     use std::sync::Arc;
     use std::time::Duration;
 
+    use mxfleet_state::customers::{Customer, CustomerCommand, CustomerStatus};
+    use mxfleet_state::recipients::RecipientsCommand;
     use mxfleet_util::{CLUSTER_VERSION, UnixTime};
 
     use super::*;
     use crate::node::ClusterConfig;
-    use crate::state::{Customer, CustomerCommand, CustomerStatus, RecipientsCommand};
 
     const NOW: UnixTime = UnixTime::from_ms(1_800_000_000_000);
 

@@ -10,6 +10,8 @@
 
 use std::time::Duration;
 
+use mxfleet_state::HostId;
+use mxfleet_state::hosts::Hash;
 use mxfleet_util::UnixTime;
 use mxfleet_util::duration::days;
 use rcgen::{
@@ -19,8 +21,6 @@ use rcgen::{
 };
 use ring::digest::{SHA256, digest};
 use rustls::pki_types::{CertificateDer, CertificateSigningRequestDer};
-
-use crate::state::{Hash, HostId};
 
 /// Certificates are valid from a month ago, because a node's clock may be late.
 const BACKDATE_BY: Duration = days(30);

@@ -15,13 +15,13 @@ use std::fs;
 use std::io::{self, Write as _};
 use std::path::{Path, PathBuf};
 
+use mxfleet_state::HostId;
 use mxfleet_util::{UnixTime, block_in_place, replace_file};
 use rustls::pki_types::pem::PemObject as _;
 use rustls::pki_types::{CertificateDer, PrivateKeyDer};
 use serde::{Deserialize, Serialize};
 
 use crate::identity::hosts::HostList;
-use crate::state::HostId;
 
 const IDENTITY: &str = "identity.json";
 const AUTHORITY: &str = "ca.pem";

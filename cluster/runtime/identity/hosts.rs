@@ -1,8 +1,8 @@
 //! The hosts of the fleet with their public keys, as one host sends them to another.
 
+use mxfleet_state::hosts::{Hash, Host, PeerMembership};
+use mxfleet_state::{HostId, State};
 use serde::{Deserialize, Serialize};
-
-use crate::state::{Hash, Host, HostId, PeerMembership, State};
 
 /// The hosts of the fleet at one log index.
 #[derive(Debug, Clone, PartialEq, Eq, Default, Serialize, Deserialize)]

@@ -6,13 +6,13 @@
 
 use std::io;
 
+use mxfleet_state::State;
 use parking_lot::Mutex;
 use rustls::pki_types::CertificateDer;
 
 use crate::identity::DataDir;
 use crate::identity::authority::{self, Authority};
 use crate::identity::vault::{self, VaultKey};
-use crate::state::State;
 
 /// The maximum number of CA keys on a host: the key in use, its replacement, and two older keys
 /// that secrets may still be sealed with.

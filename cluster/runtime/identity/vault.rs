@@ -3,13 +3,12 @@
 //! The encryption key is derived from the key of the fleet's CA, so every host and every backup has
 //! it. There are several keys during a replacement of the CA; see `housekeeping/ca_rotation.rs`.
 
+use mxfleet_state::VaultError;
 use ring::aead::{Aad, CHACHA20_POLY1305, LessSafeKey, NONCE_LEN, Nonce, UnboundKey};
 use ring::hmac;
 use ring::rand::{SecureRandom as _, SystemRandom};
 use rustls::pki_types::PrivateKeyDer;
 use rustls::pki_types::pem::PemObject as _;
-
-use crate::state::VaultError;
 
 /// The label for key derivation, which separates this key from keys derived for other purposes.
 const PURPOSE: &[u8] = b"mxfleet vault 1";

@@ -11,8 +11,9 @@ mod tests;
 use std::collections::BTreeMap;
 use std::time::Duration;
 
+use mxfleet_state::HostId;
+
 use crate::handle::status::{Member, MemberState};
-use crate::state::HostId;
 use crate::timers;
 
 /// The silence after which a voter is replaced, if a learner is up. Only the time since the leader

@@ -3,6 +3,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
+use mxfleet_state::{HostId, State, settings};
 use openraft::ChangeMembers;
 use tokio::task::JoinSet;
 use tokio::time::{Instant, timeout};
@@ -12,7 +13,6 @@ use crate::handle::Cluster;
 use crate::node::Node;
 use crate::node::network::progress;
 use crate::raft::Peer;
-use crate::state::{HostId, State, settings};
 use crate::timers;
 use crate::transport::wire::Ask;
 

@@ -2,6 +2,7 @@
 
 use std::time::Duration;
 
+use mxfleet_state::HostId;
 use mxfleet_util::duration::MILLISECOND;
 use proptest::collection::vec;
 use proptest::prelude::*;
@@ -11,7 +12,6 @@ use super::{
     voters_wanted, votes_missing,
 };
 use crate::handle::status::{MemberRole, MemberState};
-use crate::state::HostId;
 
 /// With a leader that was elected long ago.
 fn next_step(

@@ -13,11 +13,12 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 
 use arc_swap::ArcSwap;
+use mxfleet_state::HostId;
+use mxfleet_state::hosts::{Hash, PeerMembership};
 use parking_lot::Mutex;
 
 use crate::identity::hosts::HostList;
 use crate::raft::view::View;
-use crate::state::{Hash, HostId, PeerMembership};
 use crate::transport::Roster;
 
 /// Decides which peers belong to the fleet.
@@ -81,6 +82,8 @@ mod tests {
     use std::path::Path;
     use std::time::{Duration, UNIX_EPOCH};
 
+    use mxfleet_state::settings::SettingCommand;
+    use mxfleet_state::{Command, Request, settings};
     use mxfleet_util::UnixTime;
     use mxfleet_util::duration::{DAY, MINUTE};
     use mxfleet_util::testing::Port;
@@ -93,7 +96,6 @@ mod tests {
     use crate::identity::DataDir;
     use crate::identity::authority::{self, Authority, node_name};
     use crate::node::ClusterConfig;
-    use crate::state::{Command, Request, SettingCommand, settings};
     use crate::transport::wire::{Answer, Ask, Call};
     use crate::transport::{CallError, Credentials, OutgoingPayload};
 

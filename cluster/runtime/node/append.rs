@@ -5,6 +5,7 @@
 //! on, and the next ones wait for its answer. A late answer does not extend the leader's lease,
 //! which begins when a call is sent (`raft/lease.rs`).
 
+use mxfleet_state::HostId;
 use openraft::raft::{AppendEntriesRequest, AppendEntriesResponse};
 use tokio::time::timeout;
 use tokio_util::task::AbortOnDropHandle;
@@ -12,7 +13,6 @@ use tokio_util::task::AbortOnDropHandle;
 use crate::node::network::Network;
 use crate::raft::replica::Difference;
 use crate::raft::{LogId, Types, Vote};
-use crate::state::HostId;
 use crate::timers;
 use crate::transport::wire::{Answer, Ask};
 use crate::transport::{CallError, OutgoingPayload};
@@ -101,6 +101,7 @@ mod tests {
     use std::sync::Arc;
     use std::time::Duration;
 
+    use mxfleet_state::State;
     use openraft::EntryPayload;
     use openraft::network::{RPCOption, RaftNetwork as _, RaftNetworkFactory as _};
     use openraft::testing::log_id;
@@ -111,7 +112,6 @@ mod tests {
     use crate::node::admission::Admission;
     use crate::raft::view::View;
     use crate::raft::{Entry, Peer};
-    use crate::state::State;
     use crate::transport::wire::Call;
     use crate::transport::{BoxFuture, Progress, Transport};
 

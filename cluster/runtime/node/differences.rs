@@ -3,13 +3,13 @@
 use std::collections::BTreeMap;
 use std::time::Duration;
 
+use mxfleet_state::HostId;
 use openraft::raft::{AppendEntriesRequest, AppendEntriesResponse};
 use tokio::time::{Instant, timeout};
 
 use crate::raft::replica::Difference;
 use crate::raft::view::View;
 use crate::raft::{LogId, Raft, Types, Vote};
-use crate::state::HostId;
 use crate::timers;
 use crate::transport::wire::{Answer, StateReport};
 

@@ -22,6 +22,8 @@ use std::net::SocketAddr;
 use std::path::PathBuf;
 use std::sync::Arc;
 
+use mxfleet_state::HostId;
+use mxfleet_state::hosts::NodeAddress;
 use mxfleet_util::{Clock, FleetClock, UnixTime};
 use parking_lot::Mutex;
 use tokio::time::Instant;
@@ -35,7 +37,6 @@ use crate::identity::{DataDir, Identity};
 use crate::raft::apply::OnFailure;
 use crate::raft::version_file::VersionFile;
 use crate::raft::{Metrics, Raft};
-use crate::state::{HostId, NodeAddress};
 use crate::transport::{Credentials, NodeEndpoint, Resolver};
 
 /// The configuration with which a node takes part in its fleet.
@@ -118,7 +119,7 @@ impl Node {
 
     /// Returns a time that has certainly passed, even if the local clock is ahead.
     pub(crate) fn earliest_time(&self) -> UnixTime {
-        FleetClock { wall_time: self.now(), agreed: self.forwarder.view.time.now() }.earliest()
+        FleetClock::new(self.now(), self.forwarder.view.time.now()).earliest()
     }
 
     /// Returns whether other hosts agree that the local clock is minutes off.

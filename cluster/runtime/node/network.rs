@@ -4,6 +4,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 use std::time::Duration;
 
+use mxfleet_state::HostId;
 use openraft::raft::AppendEntriesResponse::HigherVote;
 use parking_lot::Mutex;
 use tokio::time::Instant;
@@ -12,7 +13,6 @@ use crate::node::admission::Admission;
 use crate::node::differences::Comparisons;
 use crate::raft::Raft;
 use crate::raft::view::View;
-use crate::state::HostId;
 use crate::timers;
 use crate::transport::wire::{Answer, Ask, Call, Progress};
 use crate::transport::{self, CallError, OutgoingPayload, Transport};

@@ -6,9 +6,9 @@ use std::pin::Pin;
 use std::sync::{Arc, Weak};
 
 use bytes::Bytes;
+use mxfleet_state::HostId;
 use parking_lot::Mutex;
 
-use crate::state::HostId;
 use crate::transport::IncomingPayload;
 use crate::transport::wire::{Answer, Topic};
 

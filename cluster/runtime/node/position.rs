@@ -1,10 +1,10 @@
 //! The end of the leader's log, by which other nodes find out whether their state is current.
 
+use mxfleet_state::HostId;
 use mxfleet_util::UnixTime;
 
 use crate::node::propose::Proposer;
 use crate::raft::time::FleetTime;
-use crate::state::HostId;
 use crate::transport::wire::Answer;
 
 /// Records that the clock of node `from` shows `clock`, and answers with the leader's log position.

@@ -8,6 +8,7 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
+use mxfleet_state::{CommandError, HostId, Outcome, Request};
 use mxfleet_util::{Clock, codec};
 use openraft::ServerState;
 use tokio::sync::{Semaphore, mpsc, oneshot};
@@ -17,7 +18,6 @@ use crate::node::network::Network;
 use crate::raft::log::DiskSpace;
 use crate::raft::view::View;
 use crate::raft::{Batch, Raft};
-use crate::state::{CommandError, HostId, Outcome, Request};
 use crate::timers;
 use crate::transport::wire::{Answer, Ask};
 use crate::transport::{CallError, OutgoingPayload};

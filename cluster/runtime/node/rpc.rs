@@ -3,6 +3,7 @@
 use std::pin::pin;
 use std::time::Duration;
 
+use mxfleet_state::HostId;
 use openraft::error::{
     Fatal, NetworkError, RPCError, RaftError, ReplicationClosed, StreamingError, Unreachable,
 };
@@ -17,7 +18,6 @@ use tokio::time::sleep;
 use crate::node::append::Link;
 use crate::node::network::Network;
 use crate::raft::{Peer, Types, Vote};
-use crate::state::HostId;
 use crate::timers;
 use crate::transport::wire::{Answer, Ask};
 use crate::transport::{CallError, OutgoingPayload};

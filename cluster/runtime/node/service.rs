@@ -4,6 +4,8 @@ use std::net::{IpAddr, SocketAddr};
 use std::sync::Arc;
 use std::time::Duration;
 
+use mxfleet_state::hosts::{ClusterCommand, Hash, PeerMembership};
+use mxfleet_state::{Command, HostId, Request};
 use mxfleet_util::{Clock, random_id, spawn_blocking};
 use openraft::storage::Snapshot;
 use tokio::sync::Mutex;
@@ -21,7 +23,6 @@ use crate::node::propose::{Forwarder, Proposer};
 use crate::raft::machine::check_snapshot;
 use crate::raft::view::View;
 use crate::raft::{Raft, SnapshotMeta, Vote};
-use crate::state::{ClusterCommand, Command, Hash, HostId, PeerMembership, Request};
 use crate::timers;
 use crate::transport::wire::{Answer, Ask, Call, JoinRequest, JoinResponse};
 use crate::transport::{

@@ -1,5 +1,6 @@
 //! Applies log entries, so that a command that panics leaves a good state behind.
 
+use mxfleet_state::{CommandError, Outcome, Request, State};
 use mxfleet_util::codec::CodecError;
 use mxfleet_util::panics;
 use openraft::EntryPayload;
@@ -8,7 +9,6 @@ use crate::raft::halt::HaltReason;
 use crate::raft::snapshot::FILE_BYTES_MAX;
 use crate::raft::view::View;
 use crate::raft::{Batch, Entry, LogId, Membership, Outcomes};
-use crate::state::{CommandError, Outcome, Request, State};
 
 /// What becomes of a command that cannot be applied because of a bug.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]

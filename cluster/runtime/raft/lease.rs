@@ -8,12 +8,12 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
+use mxfleet_state::HostId;
 use openraft::ServerState;
 use parking_lot::Mutex;
 use tokio::time::Instant;
 
 use crate::raft::{Metrics, Vote};
-use crate::state::HostId;
 use crate::timers;
 
 /// The basis of the leader's lease: for each member, the vote and the send time of the newest call

@@ -6,6 +6,7 @@
 use std::path::PathBuf;
 use std::sync::Arc;
 
+use mxfleet_state::State;
 use mxfleet_util::{block_in_place, codec, panics, spawn_blocking};
 use openraft::storage::{RaftStateMachine, Snapshot};
 use openraft::{OptionalSend, RaftSnapshotBuilder};
@@ -22,7 +23,6 @@ use crate::raft::view::View;
 use crate::raft::{
     Entry, LogId, Membership, Outcomes, SnapshotMeta, StorageError, StorageIOError, Types,
 };
-use crate::state::State;
 
 /// The replicated state machine.
 pub(crate) struct StateMachine {

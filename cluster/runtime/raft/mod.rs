@@ -19,13 +19,14 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use bytes::Bytes;
+use mxfleet_state::hosts::Hash;
+use mxfleet_state::{HostId, Outcome, Request};
 use mxfleet_util::codec;
 use mxfleet_util::codec::{CodecError, Kind};
 use serde::{Deserialize, Serialize};
 
 use crate::raft::runtime::Runtime;
 use crate::raft::snapshot::SnapshotFile;
-use crate::state::{Hash, HostId, Outcome, Request};
 use crate::timers;
 
 openraft::declare_raft_types!(

@@ -7,6 +7,7 @@
 use std::sync::Arc;
 use std::time::Duration;
 
+use mxfleet_state::State;
 use parking_lot::Mutex;
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
@@ -14,7 +15,6 @@ use tokio::sync::oneshot;
 use tokio::time::Instant;
 
 use crate::raft::LogId;
-use crate::state::State;
 
 /// How long a replaced state is reported, so that operators see it.
 const REPORTED_FOR: Duration = Duration::from_hours(1);

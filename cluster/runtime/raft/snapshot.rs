@@ -8,13 +8,14 @@ use std::fs::{self, File};
 use std::io::{self, BufReader, BufWriter, Read, Seek as _, SeekFrom, Write};
 use std::path::{Path, PathBuf};
 
+use mxfleet_state::hosts::Hash;
+use mxfleet_state::{Part, State};
 use mxfleet_util::codec::{HEAD_BYTES, Kind};
 use mxfleet_util::{codec, panics};
 use ring::digest::{Context, SHA256};
 use serde::{Deserialize, Serialize};
 
 use crate::raft::{LogId, SnapshotMeta};
-use crate::state::{Hash, Part, State};
 
 const SUFFIX: &str = "snap";
 const PARTIAL: &str = "partial";
@@ -322,10 +323,10 @@ fn damaged(what: &str) -> io::Error {
 
 #[cfg(test)]
 mod tests {
+    use mxfleet_state::{Command, Request};
     use mxfleet_util::UnixTime;
 
     use super::*;
-    use crate::state::{Command, Request};
 
     fn sample() -> State {
         let mut state = State::default();

@@ -9,12 +9,11 @@ use std::collections::BTreeMap;
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::Duration;
 
+use mxfleet_state::HostId;
 use mxfleet_util::duration::days;
 use mxfleet_util::{AgreedTime, UnixTime};
 use parking_lot::Mutex;
 use tokio::time::Instant;
-
-use crate::state::HostId;
 
 /// The maximum difference at which two clocks still count as equal. With NTP they differ by
 /// milliseconds.

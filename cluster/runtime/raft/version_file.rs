@@ -4,10 +4,9 @@
 use std::io::{self, Write as _};
 use std::path::{Path, PathBuf};
 
+use mxfleet_state::State;
 use mxfleet_util::{OLDEST_VERSION, replace_file};
 use serde::{Deserialize, Serialize};
-
-use crate::state::State;
 
 const FILE: &str = "version.json";
 

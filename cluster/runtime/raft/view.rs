@@ -5,6 +5,8 @@ use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::Duration;
 
 use arc_swap::ArcSwap;
+use mxfleet_state::State;
+use mxfleet_state::hosts::Hash;
 use mxfleet_util::{panics, spawn_blocking};
 use parking_lot::Mutex;
 use tokio::sync::{Notify, watch};
@@ -16,7 +18,6 @@ use crate::raft::replica::Replica;
 use crate::raft::snapshot;
 use crate::raft::snapshot_status::SnapshotStatus;
 use crate::raft::time::FleetTime;
-use crate::state::{Hash, State};
 
 /// The digest of the state at a log index.
 #[derive(Debug, Clone, Copy)]

@@ -14,6 +14,8 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use data_encoding::HEXLOWER;
+use mxfleet_state::hosts::NewHost;
+use mxfleet_state::{HostId, State};
 use mxfleet_util::duration::render_duration;
 use mxfleet_util::{random_id, replace_file, spawn_blocking};
 use openraft::storage::{RaftLogStorage as _, RaftStateMachine as _};
@@ -32,7 +34,6 @@ use crate::raft::machine::StateMachine;
 use crate::raft::snapshot::{self, SnapshotDir};
 use crate::raft::version_file::VersionFile;
 use crate::raft::{LogId, Membership, Peer, SnapshotMeta, Vote};
-use crate::state::{HostId, NewHost, State};
 use crate::timers;
 
 const FORMAT: u32 = 1;

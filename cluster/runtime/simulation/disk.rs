@@ -190,7 +190,7 @@ impl LogDisk for SimDisk {
         }
         let disk = self.clone();
         tokio::spawn(async move {
-            match super::machine() {
+            match mxfleet_util::simulation::machine() {
                 Some(machine) => machine.access_disk().await,
                 None => tokio::time::sleep(between(100, 4000)).await,
             }

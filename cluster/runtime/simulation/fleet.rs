@@ -4,6 +4,8 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 use std::time::Duration;
 
+use mxfleet_state::HostId;
+use mxfleet_state::hosts::Hash;
 use mxfleet_util::duration::days;
 use mxfleet_util::{Clock, UnixTime};
 use parking_lot::Mutex;
@@ -25,7 +27,6 @@ use crate::raft::machine::StateMachine;
 use crate::raft::snapshot::{self, SnapshotDir};
 use crate::raft::view::View;
 use crate::raft::{self, Peer, Raft};
-use crate::state::{Hash, HostId};
 
 const FLEET: u128 = 7;
 const START: UnixTime = UnixTime::from_ms(1_700_000_000_000);

@@ -4,6 +4,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 use std::time::Duration;
 
+use mxfleet_state::{Command, HostId, Request};
 use mxfleet_util::UnixTime;
 use openraft::raft::AppendEntriesResponse;
 use parking_lot::Mutex;
@@ -12,7 +13,6 @@ use tokio::time::sleep;
 use super::Bug;
 use super::runtime::{between, chance, next};
 use crate::raft::{Batch, Vote};
-use crate::state::{Command, HostId, Request};
 use crate::transport::wire::{Answer, Ask, Call};
 use crate::transport::{
     BoxFuture, CallError, Handler, IDLE_TIMEOUT, IncomingPayload, OutgoingPayload, Progress,

@@ -3,10 +3,11 @@
 use std::sync::Arc;
 
 use mxfleet_util::duration::MINUTE;
+use mxfleet_util::simulation::Stream;
 use tokio::sync::mpsc::UnboundedReceiver;
 
+use super::SimDisk;
 use super::port::SimPort;
-use super::{SimDisk, Stream};
 use crate::identity::{DataDir, authority};
 use crate::start::Substitutes;
 use crate::transport::JoinError::Unreachable;

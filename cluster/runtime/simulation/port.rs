@@ -14,13 +14,14 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use bytes::Bytes;
+use mxfleet_state::HostId;
+use mxfleet_state::hosts::NodeAddress;
+use mxfleet_util::simulation::{Stream, machine};
 use parking_lot::Mutex;
 use tokio::io::{AsyncRead, AsyncReadExt as _, AsyncWrite, AsyncWriteExt as _, split};
 use tokio::sync::mpsc::{UnboundedReceiver, unbounded_channel};
 use tokio::time::{Instant, timeout};
 
-use super::{Stream, machine};
-use crate::state::{HostId, NodeAddress};
 use crate::transport::wire::{Answer, Call};
 use crate::transport::{
     BoxFuture, CallError, Expulsion, Handler, IDLE_TIMEOUT, IncomingPayload, NodeEndpoint,

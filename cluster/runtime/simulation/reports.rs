@@ -4,6 +4,8 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::Duration;
 
+use mxfleet_state::blacklist::{BlacklistCommand, MessageKey, RecipientEvent};
+use mxfleet_state::{Command, HostId, Request, State};
 use mxfleet_util::UnixTime;
 use parking_lot::Mutex;
 use tokio::time::timeout;
@@ -11,7 +13,6 @@ use tokio::time::timeout;
 use super::Bug;
 use super::runtime::{below, next};
 use crate::node::propose::Forwarder;
-use crate::state::{BlacklistCommand, Command, HostId, MessageKey, RecipientEvent, Request, State};
 
 const AT: UnixTime = UnixTime::from_ms(1_700_000_000_000);
 const EVENTS_MAX: u64 = 4;

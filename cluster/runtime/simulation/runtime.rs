@@ -4,9 +4,8 @@ use std::cell::Cell;
 use std::hash::{BuildHasher as _, RandomState};
 use std::time::Duration;
 
+use mxfleet_state::mix;
 use rand::{Error, RngCore};
-
-use crate::state::mix;
 
 thread_local! {
     static STATE: Cell<u64> = Cell::new(RandomState::new().hash_one(0));

@@ -6,20 +6,20 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::Duration;
 
+use mxfleet_state::customers::{Customer, CustomerCommand, CustomerStatus};
+use mxfleet_state::hosts::{ClusterCommand, NewHost, PeerMembership};
+use mxfleet_state::{Command, HostId, Request, State};
 use mxfleet_util::UnixTime;
 use mxfleet_util::duration::SECOND;
+use mxfleet_util::testing::sample_or_full;
 use parking_lot::Mutex;
 use tokio::time::{Instant, sleep, timeout};
 
+use super::Bug;
 use super::fleet::Fleet;
 use super::reports::Reports;
 use super::runtime::{self, below, between, chance, disks_fill, next};
-use super::{Bug, sample_or_full};
 use crate::node::propose::{Forwarder, ProposeError};
-use crate::state::{
-    ClusterCommand, Command, Customer, CustomerCommand, CustomerStatus, HostId, NewHost,
-    PeerMembership, Request, State,
-};
 
 const FAULTS: Duration = Duration::from_secs(20);
 /// Some bugs only cause rare failures.

@@ -7,7 +7,8 @@
 use std::collections::BTreeMap;
 use std::net::{IpAddr, SocketAddr};
 
-use crate::state::{HostId, NodeAddress};
+use mxfleet_state::HostId;
+use mxfleet_state::hosts::NodeAddress;
 
 /// The addresses at which one host was last seen.
 #[derive(Debug, Default)]

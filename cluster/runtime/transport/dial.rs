@@ -7,12 +7,12 @@ use std::net::{IpAddr, SocketAddr};
 use std::sync::Arc;
 use std::time::Duration;
 
+use mxfleet_state::hosts::NodeAddress;
 use quinn::{ClientConfig, Connection, Endpoint};
 use tokio::task::JoinSet;
 use tokio::time::{sleep, timeout};
 
 use super::BoxFuture;
-use crate::state::NodeAddress;
 use crate::timers;
 
 /// The timeout for connecting. A handshake takes up to two round trips, plus a second to retransmit

@@ -5,6 +5,8 @@ use std::net::{Ipv4Addr, Ipv6Addr, SocketAddr, UdpSocket};
 use std::sync::Arc;
 use std::time::Duration;
 
+use mxfleet_state::HostId;
+use mxfleet_state::hosts::NodeAddress;
 use quinn::{ServerConfig, TokioRuntime, VarInt};
 use rustix::net::sockopt::set_socket_recv_buffer_size;
 
@@ -20,7 +22,6 @@ use super::{
     BoxFuture, CallError, Handler, NodeEndpoint, OutgoingPayload, PathQuality, Progress, Roster,
     Transport,
 };
-use crate::state::{HostId, NodeAddress};
 use crate::timers;
 
 /// The requested size of the socket's receive buffer, which `net.core.rmem_max` may cap. Copies of

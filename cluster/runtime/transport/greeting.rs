@@ -8,6 +8,8 @@ use std::net::IpAddr;
 use std::sync::Arc;
 use std::time::Duration;
 
+use mxfleet_state::HostId;
+use mxfleet_state::hosts::NodeAddress;
 use mxfleet_util::codec::{CodecError, Kind};
 use mxfleet_util::{codec, random_id};
 use parking_lot::Mutex;
@@ -20,7 +22,6 @@ use super::parameters::HOST_WINDOW;
 use super::processes::{AdmissionDecision, Process, Processes};
 use super::refusals::{RefusalReason, Refusals, Violation};
 use super::wire::{CLOSE_CLONE, CLOSE_REMOVED, Hello};
-use crate::state::{HostId, NodeAddress};
 use crate::timers;
 
 /// The timeout for exchanging greetings. The other node may first have to fetch the host list, and

@@ -4,6 +4,7 @@ use std::net::Ipv6Addr;
 use std::sync::Arc;
 use std::time::Duration;
 
+use mxfleet_state::hosts::{Hash, NewHost, NodeAddress};
 use mxfleet_util::codec;
 use mxfleet_util::codec::{CodecError, Kind};
 use quinn::{ClientConfig, Endpoint, EndpointConfig, TokioRuntime};
@@ -16,7 +17,6 @@ use super::progress::ANSWER_BYTES_MAX;
 use super::tls::{self, TlsError};
 use super::wire::{Answer, JOIN_MAGIC, JoinResponse};
 use crate::identity::authority::FLEET_NAME;
-use crate::state::{Hash, NewHost, NodeAddress};
 use crate::timers;
 
 /// The timeout for the whole join request, including the fleet's decision.

@@ -6,6 +6,7 @@ use std::sync::atomic::{AtomicU64, Ordering};
 use std::sync::{Arc, Weak};
 use std::time::Duration;
 
+use mxfleet_state::HostId;
 use mxfleet_util::tick;
 use parking_lot::Mutex;
 use quinn::{Connection, PathStats, SendStream, VarInt};
@@ -21,7 +22,6 @@ use super::progress::{Progress, REPORT_EVERY};
 use super::wire::Answer;
 use super::{CallError, OutgoingPayload};
 use crate::identity::authority::node_name;
-use crate::state::HostId;
 use crate::timers;
 
 const PIECE_BYTES: usize = 256 << 10;

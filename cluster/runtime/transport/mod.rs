@@ -32,6 +32,11 @@ use std::pin::Pin;
 use std::sync::Arc;
 use std::time::Duration;
 
+use bytes::Bytes;
+use mxfleet_state::HostId;
+use mxfleet_state::hosts::{Hash, NodeAddress, PeerMembership};
+use tokio::sync::mpsc;
+
 pub use self::dial::{Resolver, no_resolver};
 pub(crate) use self::endpoint::{EndpointConfig, EndpointError, QuicEndpoint};
 pub(crate) use self::greeting::Expulsion;
@@ -43,11 +48,7 @@ pub(crate) use self::progress::Progress;
 pub(crate) use self::refusals::Refusals;
 pub(crate) use self::serve::IncomingPayload;
 pub(crate) use self::tls::Credentials;
-use bytes::Bytes;
-use tokio::sync::mpsc;
-
 use self::wire::{Answer, Call, JoinRequest};
-use crate::state::{Hash, HostId, NodeAddress, PeerMembership};
 
 /// A boxed future, as the methods of trait objects return it.
 pub(crate) type BoxFuture<'a, T> = Pin<Box<dyn Future<Output = T> + Send + 'a>>;

@@ -6,17 +6,17 @@
 //! both processes answer at the same time, or take turns. The older process then stays, so all
 //! nodes make the same choice.
 
-use crate::state::HostId;
-use crate::timers;
-
 use std::collections::BTreeMap;
 use std::net::SocketAddr;
 use std::time::Duration;
 
+use mxfleet_state::HostId;
 use parking_lot::Mutex;
 use quinn::{Connection, VarInt};
 use tokio::task::JoinSet;
 use tokio::time::timeout;
+
+use crate::timers;
 
 /// How long a process may take to prove that it is alive. A host that is killed, and restarts at
 /// another address before its old connections time out, waits this long.

@@ -9,6 +9,8 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use bytes::Bytes;
+use mxfleet_state::HostId;
+use mxfleet_state::hosts::{Hash, PeerMembership};
 use mxfleet_util::codec;
 use mxfleet_util::codec::{CodecError, HEAD_BYTES, Kind};
 use quinn::{
@@ -28,7 +30,6 @@ use super::wire::{Answer, Ask, CLOSE_REMOVED, Call, JOIN_BYTES_MAX, JOIN_MAGIC, 
 use super::{Handler, Progress, Roster};
 use crate::identity::authority;
 use crate::raft::snapshot::FILE_BYTES_MAX;
-use crate::state::{Hash, HostId, PeerMembership};
 use crate::timers;
 
 const HANDSHAKE_TIMEOUT: Duration = timers::round_trips(10);

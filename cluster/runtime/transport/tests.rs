@@ -6,6 +6,7 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering};
 use std::time::Duration;
 
+use mxfleet_state::HostId;
 use mxfleet_util::codec::{BODY_BYTES_MAX, HEAD_BYTES, Kind};
 use mxfleet_util::{UnixTime, codec};
 use openraft::raft::VoteRequest;
@@ -21,7 +22,6 @@ use super::wire::{Ask, Hello, Topic};
 use super::*;
 use crate::identity::authority::{self, Authority, node_name};
 use crate::raft::Vote;
-use crate::state::HostId;
 
 const FLEET: u128 = 7;
 const TIMEOUT: Duration = Duration::from_secs(30);
@@ -252,8 +252,8 @@ async fn invalid_calls_are_refused_and_counted_by_reason() {
     served.refused(&expected.into_iter().collect::<Vec<_>>()).await;
 }
 
-fn new_host() -> crate::state::NewHost {
-    crate::state::NewHost {
+fn new_host() -> mxfleet_state::hosts::NewHost {
+    mxfleet_state::hosts::NewHost {
         name: "mx2".to_owned(),
         address: "192.0.2.1:1".to_owned(),
         version: String::new(),

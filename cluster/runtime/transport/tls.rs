@@ -7,6 +7,8 @@
 use std::sync::Arc;
 
 use arc_swap::ArcSwap;
+use mxfleet_state::HostId;
+use mxfleet_state::hosts::{Hash, PeerMembership};
 use quinn::crypto::rustls::{QuicClientConfig, QuicServerConfig};
 use rustls::client::danger::{HandshakeSignatureValid, ServerCertVerified, ServerCertVerifier};
 use rustls::client::{ResolvesClientCert, Resumption, WebPkiServerVerifier};
@@ -15,14 +17,14 @@ use rustls::pki_types::{CertificateDer, PrivateKeyDer, ServerName, UnixTime};
 use rustls::server::danger::{ClientCertVerified, ClientCertVerifier};
 use rustls::server::{ClientHello, ResolvesServerCert};
 use rustls::sign::CertifiedKey;
+use rustls::version::TLS13;
 use rustls::{
     CertificateError, ClientConfig, DigitallySignedStruct, DistinguishedName, RootCertStore,
-    ServerConfig, SignatureScheme, version::TLS13,
+    ServerConfig, SignatureScheme,
 };
 
 use super::Roster;
 use crate::identity::authority::{self, parse_node_name};
-use crate::state::{Hash, HostId, PeerMembership};
 
 pub(crate) const NODE_PROTOCOL: &[u8] = b"mxfleet/1";
 /// The ALPN protocol name that a joining host uses.

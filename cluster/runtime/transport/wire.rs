@@ -6,6 +6,8 @@
 use std::sync::Arc;
 use std::time::Duration;
 
+use mxfleet_state::hosts::{Hash, NewHost};
+use mxfleet_state::{HostId, Outcome, Request};
 use mxfleet_util::codec::{CodecError, Kind};
 use mxfleet_util::{UnixTime, codec};
 use openraft::raft::{
@@ -17,7 +19,6 @@ use serde::{Deserialize, Serialize};
 use crate::identity::hosts::HostList;
 use crate::raft::replica::Difference;
 use crate::raft::{SnapshotMeta, Types, Vote};
-use crate::state::{Hash, HostId, NewHost, Outcome, Request};
 
 /// The QUIC close code for a host that was removed from the fleet. A host that was down at its
 /// removal has no other way to learn of it.

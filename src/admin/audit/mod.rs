@@ -9,7 +9,8 @@ use std::net::IpAddr;
 
 use clap::Args;
 use mxfleet_base::system::clock::timestamp;
-use mxfleet_cluster::{AuditEntry, AuditKind, State};
+use mxfleet_state::audit::AuditEntry;
+use mxfleet_state::{AuditKind, State};
 use mxfleet_util::UnixTime;
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};

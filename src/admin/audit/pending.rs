@@ -4,7 +4,7 @@ use std::collections::{BTreeMap, HashMap, VecDeque};
 use std::net::{IpAddr, Ipv6Addr};
 use std::time::Duration;
 
-use mxfleet_cluster::{AuditEvent, AuditKind};
+use mxfleet_state::{AuditEvent, AuditKind};
 use mxfleet_util::UnixTime;
 
 /// The most events that may wait for a quorum. They take at most 7 MB.

@@ -11,7 +11,9 @@ use std::time::Duration;
 
 use futures_util::future::BoxFuture;
 use mxfleet_base::system::clock::wall_time;
-use mxfleet_cluster::{AuditEntry, AuditEvent, AuditKind, Cluster, Command, Request, timers};
+use mxfleet_cluster::{Cluster, timers};
+use mxfleet_state::audit::AuditEntry;
+use mxfleet_state::{AuditEvent, AuditKind, Command, Request};
 use mxfleet_util::{Ticks, random_id};
 use parking_lot::Mutex;
 use tokio::sync::Notify;

@@ -2,7 +2,7 @@
 
 use std::collections::BTreeSet;
 
-use mxfleet_cluster::{abbreviated_list, domain_of};
+use mxfleet_state::{abbreviated_list, domain_of};
 
 use super::Recorder;
 use crate::trace::{FleetTrace, TraceCall};

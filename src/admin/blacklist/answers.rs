@@ -2,10 +2,10 @@
 
 use mxfleet_base::smtp::Address;
 use mxfleet_base::system::clock::wall_time;
-use mxfleet_cluster::{
-    BlacklistCommand, Exemption, FrozenDomain, RejectionNote, State, address_of_key, domain_of,
-};
 use mxfleet_delivery::route::resolve;
+use mxfleet_state::blacklist::{BlacklistCommand, Exemption, FrozenDomain, RejectionNote};
+use mxfleet_state::domains::address_of_key;
+use mxfleet_state::{State, domain_of};
 use mxfleet_util::UnixTime;
 
 use super::super::answer::answers;

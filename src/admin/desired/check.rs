@@ -4,12 +4,12 @@
 use std::collections::{BTreeMap, HashSet};
 use std::sync::Arc;
 
-use mxfleet_cluster::settings::{find, without_secrets};
-use mxfleet_cluster::{
-    CustomerCommand, Domain, DomainCommand, SenderCommand, SenderRule, SettingCommand, State,
-    sender_pattern,
-};
 use mxfleet_delivery::route::{FleetIdentity, HostIdentity};
+use mxfleet_state::State;
+use mxfleet_state::customers::CustomerCommand;
+use mxfleet_state::domains::{Domain, DomainCommand};
+use mxfleet_state::senders::{SenderCommand, SenderRule, sender_pattern};
+use mxfleet_state::settings::{SettingCommand, find, without_secrets};
 use mxfleet_util::UnixTime;
 use serde_json::{Map, Value, json};
 

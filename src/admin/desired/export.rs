@@ -1,7 +1,8 @@
 //! Exports a state as rows, which contain only the values that differ from their defaults.
 
-use mxfleet_cluster::settings::{SETTINGS, Setting, without_secrets};
-use mxfleet_cluster::{SenderRule, State};
+use mxfleet_state::State;
+use mxfleet_state::senders::SenderRule;
+use mxfleet_state::settings::{SETTINGS, Setting, without_secrets};
 
 use super::super::customers::CustomerValues;
 use super::super::domains::{DEFAULTS, DomainValues};

@@ -8,8 +8,10 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::fmt;
 
 use mxfleet_base::smtp::Address;
-use mxfleet_cluster::{Domain, SourceRow, State, Verify, abbreviated_list, address_of_key};
 use mxfleet_inbound::policy::{PastMail, Refused};
+use mxfleet_state::domains::{Domain, Verify, address_of_key};
+use mxfleet_state::sources::SourceRow;
+use mxfleet_state::{State, abbreviated_list};
 use mxfleet_util::UnixTime;
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};

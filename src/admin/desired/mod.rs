@@ -15,9 +15,9 @@ use std::sync::Arc;
 
 use clap::Args;
 use mxfleet_base::smtp::Address;
-use mxfleet_cluster::SourceCommand;
 use mxfleet_inbound::policy::PastMail;
 use mxfleet_reports::trace::{Outcome, TraceRow};
+use mxfleet_state::sources::SourceCommand;
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 use serde_json::{Map, Value};

@@ -3,7 +3,8 @@
 //! The rights are a list of what is allowed, so that a new option of a customer or domain is closed
 //! by default.
 
-use mxfleet_cluster::{SourceRow, State};
+use mxfleet_state::State;
+use mxfleet_state::sources::SourceRow;
 use mxfleet_util::UnixTime;
 
 use super::sources::customer_of;

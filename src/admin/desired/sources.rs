@@ -1,7 +1,9 @@
 //! Decides which rows a source of `apply` may change, and restores the rows that it has pruned.
 //! This module does no I/O.
 
-use mxfleet_cluster::{Claim, Command, Domain, SourceCommand, SourceRow, State};
+use mxfleet_state::domains::{Claim, Domain};
+use mxfleet_state::sources::{SourceCommand, SourceRow};
+use mxfleet_state::{Command, State};
 
 use super::{Key, Mode, Table};
 use crate::customers::{self, CustomerValues};

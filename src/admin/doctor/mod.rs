@@ -5,11 +5,13 @@ mod records;
 use std::collections::{BTreeMap, BTreeSet};
 
 use mxfleet_base::system::clock::format_time;
-use mxfleet_cluster::{Cause, State, Upgrade, settings};
+use mxfleet_cluster::Upgrade;
 use mxfleet_fleet::peers::NodeAnswer;
 use mxfleet_service::doctor::examine;
 use mxfleet_service::health::Severity::{Degraded, Failing};
 use mxfleet_service::health::{Check, NetworkPath, Problem};
+use mxfleet_state::incidents::Cause;
+use mxfleet_state::{State, settings};
 use mxfleet_util::UnixTime;
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};

@@ -3,9 +3,10 @@
 
 use std::collections::BTreeMap;
 
-use mxfleet_cluster::{MxStatus, NameHold, State, abbreviated_list};
 use mxfleet_service::health::Severity::Degraded;
 use mxfleet_service::health::{Check, Problem};
+use mxfleet_state::names::{MxStatus, NameHold};
+use mxfleet_state::{State, abbreviated_list};
 
 use super::super::names::{describe_hold, retiring_names};
 

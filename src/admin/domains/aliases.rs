@@ -1,6 +1,7 @@
 //! Checks and warnings for changes that involve alias domains. This module does no I/O.
 
-use mxfleet_cluster::{Domain, State, abbreviated_list};
+use mxfleet_state::domains::Domain;
+use mxfleet_state::{State, abbreviated_list};
 
 use super::super::Answer;
 use super::super::own::explicit_value;

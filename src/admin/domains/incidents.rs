@@ -3,9 +3,9 @@
 use std::collections::BTreeSet;
 
 use futures_util::future::join_all;
-use mxfleet_cluster::{
-    Cause, Domain, Incident, IncidentCommand, MaintenanceWindow, ProblemKind, State,
-};
+use mxfleet_state::State;
+use mxfleet_state::domains::Domain;
+use mxfleet_state::incidents::{Cause, Incident, IncidentCommand, MaintenanceWindow, ProblemKind};
 use mxfleet_util::UnixTime;
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};

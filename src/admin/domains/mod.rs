@@ -17,9 +17,11 @@ use std::time::Duration;
 
 use clap::{Args, Subcommand};
 use mxfleet_base::smtp::Destination;
-use mxfleet_cluster::{Claim, Command, CustomerCommand, Domain, DomainCommand, State};
 use mxfleet_delivery::client::Hop;
 use mxfleet_delivery::route::{FleetIdentity, RouteFailure};
+use mxfleet_state::customers::CustomerCommand;
+use mxfleet_state::domains::{Claim, Domain, DomainCommand};
+use mxfleet_state::{Command, State};
 use mxfleet_util::UnixTime;
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};

@@ -3,11 +3,12 @@
 
 use mxfleet_base::smtp::Address;
 use mxfleet_base::system::clock::wall_time;
-use mxfleet_cluster::{Domain, Route, State};
 use mxfleet_service::customers::onboarding::{
     DeliveryHosts, Guide, filter_by_obstacle, guides, sort_likely_first,
 };
 use mxfleet_service::probe::{NotTested, Requester, TestResult, tested_domain};
+use mxfleet_state::domains::Domain;
+use mxfleet_state::{Route, State};
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 use tokio::task::JoinSet;

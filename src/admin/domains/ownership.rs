@@ -4,10 +4,11 @@
 use std::collections::{BTreeSet, HashMap};
 use std::time::Duration;
 
-use mxfleet_cluster::{Claim, Domain, Proof, State, abbreviated_list};
 use mxfleet_delivery::route::{Ownership, Router};
 use mxfleet_fleet::stats::StatsQuery;
 use mxfleet_reports::stats::Scope;
+use mxfleet_state::domains::{Claim, Domain, Proof};
+use mxfleet_state::{State, abbreviated_list};
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 use tokio::time::timeout;

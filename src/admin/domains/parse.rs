@@ -3,8 +3,8 @@
 use std::net::{IpAddr, SocketAddr};
 
 use mxfleet_base::smtp::address::domain_to_ascii;
-use mxfleet_cluster::{Route, RouteError, Server};
 use mxfleet_delivery::route::FleetIdentity;
+use mxfleet_state::{Route, RouteError, Server};
 
 use super::super::Answer;
 use super::super::protocol::ApiError;

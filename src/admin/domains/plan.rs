@@ -1,10 +1,10 @@
 //! Plans the steps that give a domain the values that an operator wants. This module does no I/O.
 
-use mxfleet_cluster::{
-    Claim, Domain, DomainChange, DomainCommand, RecipientsCommand, Route, SenderRule, State,
-    sender_pattern,
-};
 use mxfleet_delivery::route::FleetIdentity;
+use mxfleet_state::domains::{Claim, Domain, DomainChange, DomainCommand};
+use mxfleet_state::recipients::RecipientsCommand;
+use mxfleet_state::senders::{SenderRule, sender_pattern};
+use mxfleet_state::{Route, State};
 use mxfleet_util::UnixTime;
 
 use super::super::own::{Own, explicit_value};

@@ -1,7 +1,8 @@
 //! Recipient lists of domains.
 
-use mxfleet_cluster::{RecipientList, RecipientsCommand, State};
 use mxfleet_inbound::policy::list;
+use mxfleet_state::State;
+use mxfleet_state::recipients::{RecipientList, RecipientsCommand};
 use mxfleet_util::UnixTime;
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};

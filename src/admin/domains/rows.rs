@@ -1,7 +1,10 @@
 //! The representation of domains in the answers of the admin API.
 
-use mxfleet_cluster::{Domain, Incident, SourceRow, State};
 use mxfleet_service::mx::mta_sts::MtaStsRow;
+use mxfleet_state::State;
+use mxfleet_state::domains::Domain;
+use mxfleet_state::incidents::Incident;
+use mxfleet_state::sources::SourceRow;
 use mxfleet_util::AgreedTime;
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};

@@ -5,7 +5,9 @@ use std::sync::LazyLock;
 use std::time::Duration;
 
 use clap::Args;
-use mxfleet_cluster::{Domain, DomainOptions, OptionValue, Route, SenderRule, State};
+use mxfleet_state::domains::{Domain, DomainOptions, OptionValue};
+use mxfleet_state::senders::SenderRule;
+use mxfleet_state::{Route, State};
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
@@ -95,7 +97,7 @@ values! {
     recipients: Vec<String>,
 }}}
 
-mxfleet_cluster::domain_options!(with_options);
+mxfleet_state::domain_options!(with_options);
 
 fn text(Own(value): &Own<impl ToString>) -> String {
     value.as_ref().map_or_else(|| DomainOptions::DEFAULT.to_owned(), ToString::to_string)

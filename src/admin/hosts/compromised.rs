@@ -2,10 +2,9 @@
 
 use std::time::Duration;
 
-use mxfleet_cluster::{
-    ClusterCommand, Command, HostCommand, HostState, Member, MemberRole, MemberState, ProposeError,
-    timers,
-};
+use mxfleet_cluster::{Member, MemberRole, MemberState, ProposeError, timers};
+use mxfleet_state::Command;
+use mxfleet_state::hosts::{ClusterCommand, HostCommand, HostState};
 use tokio::time::{Instant, sleep};
 
 use super::super::availability::{POLL_INTERVAL, members};

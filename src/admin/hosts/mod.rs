@@ -11,10 +11,13 @@ use std::net::IpAddr;
 use clap::Subcommand;
 use futures_util::future::OptionFuture;
 use mxfleet_base::system::clock::wall_time;
-use mxfleet_cluster::{Fleet, HostCommand, HostId, MemberState};
+use mxfleet_cluster::MemberState;
 use mxfleet_fleet::copies::Takeover;
 use mxfleet_service::doctor::{self, Machine};
 use mxfleet_service::health::HostHealth;
+use mxfleet_state::HostId;
+use mxfleet_state::hosts::HostCommand;
+use mxfleet_state::plan::Fleet;
 use mxfleet_util::UnixTime;
 use mxfleet_util::duration::{millis, parse_duration};
 use schemars::JsonSchema;
@@ -334,7 +337,7 @@ async fn plan_name_moves(admin: &Admin, host: &str) -> Answer<Vec<(String, Strin
 
 #[cfg(test)]
 mod tests {
-    use mxfleet_cluster::{Fleet, FleetHost, FleetName};
+    use mxfleet_state::plan::{Fleet, FleetHost, FleetName};
 
     use super::*;
 

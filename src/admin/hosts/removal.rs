@@ -1,7 +1,8 @@
 //! Checks whether a host can be removed permanently.
 
 use mxfleet_base::system::clock::wall_time;
-use mxfleet_cluster::{HostCommand, HostState, Member, MemberRole, MemberState};
+use mxfleet_cluster::{Member, MemberRole, MemberState};
+use mxfleet_state::hosts::{HostCommand, HostState};
 use tokio::time::{Instant, sleep};
 
 use super::super::Admin;

@@ -1,7 +1,11 @@
 //! Builds the admin API's rows for hosts and their drains.
 
 use mxfleet_base::system::clock::{format_exact_time, wall_time};
-use mxfleet_cluster::{Drain, Fleet, Host, HostId, HostState, Member, MemberState, MxName, State};
+use mxfleet_cluster::{Member, MemberState};
+use mxfleet_state::hosts::{Drain, Host, HostState};
+use mxfleet_state::names::MxName;
+use mxfleet_state::plan::Fleet;
+use mxfleet_state::{HostId, State};
 use mxfleet_util::UnixTime;
 
 use super::super::Admin;

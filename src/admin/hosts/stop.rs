@@ -1,6 +1,7 @@
 //! Whether a host can be stopped without endangering the quorum or a message.
 
-use mxfleet_cluster::{HostId, Member, MemberRole, MemberState};
+use mxfleet_cluster::{Member, MemberRole, MemberState};
+use mxfleet_state::HostId;
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 

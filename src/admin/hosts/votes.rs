@@ -1,8 +1,8 @@
 //! Whether the fleet keeps its quorum without the vote of a host.
 
-use mxfleet_cluster::{
-    Host, HostId, HostState, Member, MemberRole, MemberState, State, settings, votes_missing,
-};
+use mxfleet_cluster::{Member, MemberRole, MemberState, votes_missing};
+use mxfleet_state::hosts::{Host, HostState};
+use mxfleet_state::{HostId, State, settings};
 
 /// Returns why `host` cannot leave now, if too few hosts in service would be up for a quorum.
 /// Draining hosts do not count, because they are leaving too.
@@ -57,7 +57,8 @@ fn missing_voters<'a>(
 #[cfg(test)]
 mod tests {
     use mxfleet_base::testing::new_host;
-    use mxfleet_cluster::{ClusterCommand, Command, HostCommand, Request};
+    use mxfleet_state::hosts::{ClusterCommand, HostCommand};
+    use mxfleet_state::{Command, Request};
     use mxfleet_util::UnixTime;
 
     use super::*;

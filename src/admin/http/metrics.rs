@@ -13,11 +13,12 @@ use ipnet::IpNet;
 use mxfleet_base::config::Limits;
 use mxfleet_base::system::clock::wall_time;
 use mxfleet_base::telemetry::metrics::METRICS;
-use mxfleet_cluster::{Cluster, Difference, Gauges, Host, HostState};
+use mxfleet_cluster::{Cluster, Difference, Gauges};
 use mxfleet_delivery::worker::QueueManager;
 use mxfleet_inbound::connection::TlsIdentity;
 use mxfleet_inbound::policy::Policy;
 use mxfleet_service::health::{HostHealth, Problem, Severity};
+use mxfleet_state::hosts::{Host, HostState};
 use mxfleet_util::{CLUSTER_VERSION, UnixTime};
 use parking_lot::Mutex;
 use tokio::net::TcpListener;
@@ -173,7 +174,7 @@ impl Sources {
     }
 }
 
-fn update_mx_gauges(state: &mxfleet_cluster::State, now: UnixTime) {
+fn update_mx_gauges(state: &mxfleet_state::State, now: UnixTime) {
     METRICS
         .mx_names_without_certificate
         .set(to_i64(state.certificates().uncertified_names(now).count() as u64));
@@ -187,7 +188,7 @@ fn update_mx_gauges(state: &mxfleet_cluster::State, now: UnixTime) {
     METRICS.drains_overdue.set(to_i64(drains_late(state, now)));
 }
 
-fn drains_late(state: &mxfleet_cluster::State, now: UnixTime) -> u64 {
+fn drains_late(state: &mxfleet_state::State, now: UnixTime) -> u64 {
     let is_late = |host: &&Host| match &host.state {
         HostState::Draining(drain) => drain.is_late(now),
         HostState::InService | HostState::Retired { .. } => false,

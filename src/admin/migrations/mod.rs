@@ -4,11 +4,10 @@ mod status;
 
 use clap::Subcommand;
 use mxfleet_base::system::clock::{format_time, wall_time};
-use mxfleet_cluster::{
-    Migration, MigrationCommand, MigrationStage, MtaStsWait, MxChangeNeed, State, abbreviated_list,
-    settings,
-};
 use mxfleet_service::customers::mail::{are_notifications_on, are_replies_read};
+use mxfleet_state::migrations::{Migration, MigrationCommand, MigrationStage, MxChangeNeed};
+use mxfleet_state::mta_sts::MtaStsWait;
+use mxfleet_state::{State, abbreviated_list, settings};
 use mxfleet_util::UnixTime;
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};

@@ -3,12 +3,14 @@
 use std::collections::BTreeMap;
 
 use mxfleet_base::system::clock::wall_time;
-use mxfleet_cluster::{
-    Customer, CustomerStatus, Fleet, FleetHost, Migration, MigrationStage, MigrationStep,
-    MxChangeNeed, NotificationResult, Notified, State, Survey, abbreviated_list,
-};
 use mxfleet_service::customers::mail::are_notifications_on;
 use mxfleet_service::mx::mta_sts;
+use mxfleet_state::customers::{Customer, CustomerStatus};
+use mxfleet_state::migrations::{
+    Migration, MigrationStage, MigrationStep, MxChangeNeed, NotificationResult, Notified, Survey,
+};
+use mxfleet_state::plan::{Fleet, FleetHost};
+use mxfleet_state::{State, abbreviated_list};
 use mxfleet_util::UnixTime;
 
 use super::super::names::{LoadRow, holds, move_rows, waits_for};

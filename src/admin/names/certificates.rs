@@ -4,8 +4,10 @@ use std::path::PathBuf;
 
 use clap::Subcommand;
 use mxfleet_base::system::clock::{format_exact_time, wall_time};
-use mxfleet_cluster::{Certificate, CertificateCommand, MxName, NextCertificate, State, settings};
 use mxfleet_service::mx::certificates::{CertificateError, seal_certificate};
+use mxfleet_state::certificates::{Certificate, CertificateCommand, NextCertificate};
+use mxfleet_state::names::MxName;
+use mxfleet_state::{State, settings};
 use mxfleet_util::UnixTime;
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};

@@ -3,7 +3,8 @@
 
 use std::collections::BTreeMap;
 
-use mxfleet_cluster::{MxName, State};
+use mxfleet_state::State;
+use mxfleet_state::names::MxName;
 
 /// The numbers of customers that use one MX name.
 #[derive(Debug, Clone, Copy, Default)]

@@ -1,7 +1,10 @@
 //! Spreads the load over the hosts by moving MX names.
 
 use mxfleet_base::system::clock::{format_exact_time, wall_time};
-use mxfleet_cluster::{Fleet, Host, HostState, Move, NameCommand, Plan, State};
+use mxfleet_state::State;
+use mxfleet_state::hosts::{Host, HostState};
+use mxfleet_state::names::NameCommand;
+use mxfleet_state::plan::{Fleet, Move, Plan};
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 

@@ -3,14 +3,14 @@
 use std::collections::BTreeMap;
 
 use mxfleet_base::system::clock::{format_exact_time, wall_time};
-use mxfleet_cluster::{Fault, MxName, NameStage, State, settings};
+use mxfleet_state::names::{MxName, NameStage};
+use mxfleet_state::{Fault, State, settings};
 
 use super::super::availability::{Availability, host_name};
 use super::super::time::to_rfc3339;
-use super::NameRow;
-use super::certificates;
 use super::customer_counts::CustomerCounts;
 use super::waits::waits_for;
+use super::{NameRow, certificates};
 
 pub(super) fn row(
     state: &State,

@@ -3,9 +3,10 @@
 use std::time::Duration;
 
 use mxfleet_base::system::clock::format_exact_time;
-use mxfleet_cluster::{
-    FailoverWait, Host, MxName, NameHold, NameStage, PendingMove, State, abbreviated_list, settings,
-};
+use mxfleet_state::failover::FailoverWait;
+use mxfleet_state::hosts::Host;
+use mxfleet_state::names::{MxName, NameHold, NameStage, PendingMove};
+use mxfleet_state::{State, abbreviated_list, settings};
 use mxfleet_util::UnixTime;
 
 use super::super::availability::host_name;

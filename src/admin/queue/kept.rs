@@ -2,13 +2,13 @@
 
 use futures_util::future::join_all;
 use mxfleet_base::system::clock::{format_exact_time, wall_time};
-use mxfleet_cluster::{State, settings};
 use mxfleet_delivery::kept::KeptFilter;
 use mxfleet_delivery::queue::EntryView;
 use mxfleet_delivery::worker::{OperateError, QueueManager};
 use mxfleet_fleet::copies::Copies;
 use mxfleet_reports::trace::Outcome;
 use mxfleet_spool::EntryId;
+use mxfleet_state::{State, settings};
 use mxfleet_util::UnixTime;
 
 use super::{Conditions, QueueChanged, Selection, parse_queue_id};

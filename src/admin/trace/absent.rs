@@ -3,10 +3,11 @@
 
 use futures_util::future::join_all;
 use mxfleet_base::system::clock::wall_time;
-use mxfleet_cluster::{State, Tenure, settings};
 use mxfleet_fleet::peers::{NodeAnswer, QUERY_TIMEOUT, QueryAll, QueryError};
 use mxfleet_fleet::trace_log::BestReplica;
 use mxfleet_reports::trace::first_kept_us;
+use mxfleet_state::trace_log::Tenure;
+use mxfleet_state::{State, settings};
 
 use super::gaps::Gap;
 use super::handler::{Subject, TraceAnswer, TraceHandler, TraceQuery};

@@ -2,8 +2,8 @@
 //! does no I/O.
 
 use mxfleet_base::system::clock::format_exact_time;
-use mxfleet_cluster::Tenure;
 use mxfleet_reports::trace::Coverage;
+use mxfleet_state::trace_log::Tenure;
 use mxfleet_util::json_time::Rfc3339;
 use mxfleet_util::{UnixTime, json_time};
 use schemars::JsonSchema;

@@ -1,6 +1,6 @@
 //! Answers trace queries about the mail that this host has handled.
 
-use mxfleet_cluster::{Cluster, HostId, OwnerId, Topic};
+use mxfleet_cluster::{Cluster, Topic};
 use mxfleet_delivery::queue::RecipientStatus;
 use mxfleet_delivery::worker::{OperateError, QueueManager};
 use mxfleet_fleet::copies::Copies;
@@ -10,6 +10,7 @@ use mxfleet_reports::trace::{
     Filter, MessageHistory, Outcome, SearchResult, Trace, TraceRow, stored_address,
 };
 use mxfleet_spool::EntryId;
+use mxfleet_state::{HostId, OwnerId};
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 

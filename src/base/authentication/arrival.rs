@@ -1,6 +1,6 @@
 //! Decides whether SPF and DKIM are checked when a message arrives, or only if its delivery fails.
 
-use mxfleet_cluster::settings::NonCustomerBounces;
+use mxfleet_state::settings::NonCustomerBounces;
 
 use crate::smtp::{Notify, Recipient};
 

@@ -31,7 +31,7 @@ use dns_outage::DnsOutageDetector;
 pub use evidence::Evidence;
 use evidence::ParsedHeader;
 use futures_util::future::join_all;
-use mxfleet_cluster::{State, StateView, settings};
+use mxfleet_state::{State, StateView, settings};
 use spf::SpfQuery;
 use tokio::sync::Semaphore;
 use tokio::time::{Instant, timeout, timeout_at};

@@ -7,9 +7,9 @@ use std::time::Duration;
 use data_encoding::BASE64;
 use hickory_proto::rr::RData;
 use hickory_proto::rr::rdata::{A, MX, PTR, TXT};
-use mxfleet_cluster::{
-    Command, Customer, CustomerCommand, CustomerStatus, Domain, DomainCommand, Request, Route,
-};
+use mxfleet_state::customers::{Customer, CustomerCommand, CustomerStatus};
+use mxfleet_state::domains::{Domain, DomainCommand};
+use mxfleet_state::{Command, Request, Route};
 use mxfleet_util::UnixTime;
 use ring::signature::{Ed25519KeyPair, KeyPair as _};
 

@@ -270,7 +270,7 @@ fn read_smarthost(section: &Section<'_>) -> Option<SmarthostLogin> {
     // The value may be copied from `delivery.smarthost` with its port. The port is dropped, because
     // the server's certificate has only the name.
     let server = section.required("server", |text| match text.parse() {
-        Ok(mxfleet_cluster::Route::Servers(mut servers)) if servers.len() == 1 => {
+        Ok(mxfleet_state::Route::Servers(mut servers)) if servers.len() == 1 => {
             Ok(servers.remove(0).host)
         }
         _ => Err("is not a host name such as smtp.provider.example".to_owned()),
@@ -313,8 +313,8 @@ fn socket_address(text: &str) -> Result<SocketAddr, String> {
     text.parse().map_err(|_| "is not an address with a port such as 127.0.0.1:25".to_owned())
 }
 
-fn node_address(text: &str) -> Result<mxfleet_cluster::NodeAddress, String> {
-    text.parse().map_err(|error: mxfleet_cluster::NodeAddressError| error.to_string())
+fn node_address(text: &str) -> Result<mxfleet_state::hosts::NodeAddress, String> {
+    text.parse().map_err(|error: mxfleet_state::hosts::NodeAddressError| error.to_string())
 }
 
 fn name_server(text: &str) -> Result<SocketAddr, String> {

@@ -11,9 +11,8 @@ mod tests;
 use std::net::{IpAddr, SocketAddr};
 use std::path::PathBuf;
 
-use ipnet::IpNet;
-
 pub use check::check;
+use ipnet::IpNet;
 pub use limits::Limits;
 pub use read::{Problem, suggest_option};
 
@@ -74,7 +73,7 @@ pub struct Cluster {
     pub listen: Option<SocketAddr>,
     /// The IP address or DNS name at which other nodes reach this node, if it differs from
     /// `listen`.
-    pub advertise: Option<mxfleet_cluster::NodeAddress>,
+    pub advertise: Option<mxfleet_state::hosts::NodeAddress>,
     /// Whether to use UDP segmentation offload. Some network cards do not support it correctly.
     pub segmentation_offload: bool,
     /// Whether to skip a command that cannot be applied, instead of stopping Raft.

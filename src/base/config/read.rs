@@ -4,7 +4,7 @@ use std::cell::RefCell;
 use std::fmt;
 use std::time::Duration;
 
-use mxfleet_cluster::parse_size;
+use mxfleet_state::parse_size;
 use toml_edit::{Document, Item, TableLike};
 
 /// A problem in a configuration file.

@@ -4,7 +4,8 @@
 use std::fmt;
 use std::sync::Arc;
 
-use mxfleet_cluster::{Domain, OwnerId, State, wildcard_parent};
+use mxfleet_state::domains::{Domain, wildcard_parent};
+use mxfleet_state::{OwnerId, State};
 
 use super::{Envelope, Recipient};
 

@@ -4,7 +4,7 @@
 
 use std::net::IpAddr;
 
-use mxfleet_cluster::{OwnerId, State};
+use mxfleet_state::{OwnerId, State};
 use serde::{Deserialize, Serialize};
 
 use super::address::Address;
@@ -58,7 +58,7 @@ pub struct Envelope {
     /// The migration that this notification announces, if any. The fleet records the delivery
     /// results of such mail.
     #[serde(default, skip_serializing_if = "Option::is_none")]
-    pub migration: Option<Box<mxfleet_cluster::MigrationMail>>,
+    pub migration: Option<Box<mxfleet_state::migrations::MigrationMail>>,
     /// Header fields with which this relay reports the results of filters, each with its CRLF.
     #[serde(default, skip_serializing_if = "String::is_empty")]
     pub filter_fields: String,
@@ -240,8 +240,7 @@ pub enum Ret {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::smtp::DsnKind;
-    use crate::smtp::GeneratedKind;
+    use crate::smtp::{DsnKind, GeneratedKind};
 
     #[test]
     fn a_client_is_reputable_if_its_mail_is_authentic_and_no_spam() {

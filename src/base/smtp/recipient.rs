@@ -4,7 +4,8 @@
 use std::borrow::Cow;
 use std::fmt::Write as _;
 
-use mxfleet_cluster::{OwnerId, recipient_key};
+use mxfleet_state::OwnerId;
+use mxfleet_state::domains::recipient_key;
 use serde::{Deserialize, Serialize};
 
 use super::{Address, xtext};

@@ -2,7 +2,7 @@
 
 use std::fmt;
 
-use mxfleet_cluster::shorten_reply;
+use mxfleet_state::shorten_reply;
 use serde::{Deserialize, Serialize};
 
 /// The most bytes of a reply's text that become part of a result, which is copied to every recipient

@@ -15,7 +15,7 @@ use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
-use mxfleet_cluster::StateView;
+use mxfleet_state::StateView;
 use mxfleet_util::duration::days;
 use mxfleet_util::{AgreedTime, UnixTime};
 use parking_lot::{Mutex, MutexGuard};
@@ -290,9 +290,9 @@ mod tests {
         let dir = tempfile::tempdir().unwrap();
         let path = dir.path().join("queue-clock");
         let ahead = at(wall_us() + micros(365 * DAY));
-        let clock = QueueClock::open(&path, ahead, mxfleet_cluster::State::default());
+        let clock = QueueClock::open(&path, ahead, mxfleet_state::State::default());
         clock.save().unwrap();
-        let clock = QueueClock::open(&path, at(0), mxfleet_cluster::State::default());
+        let clock = QueueClock::open(&path, at(0), mxfleet_state::State::default());
         assert!(clock.now() >= ahead);
         assert!(clock.timeline().age(ahead) < 10 * SECOND);
     }

@@ -8,7 +8,7 @@
 use std::io;
 use std::net::{IpAddr, Ipv4Addr, Ipv6Addr, SocketAddr, UdpSocket};
 
-use mxfleet_cluster::StateView;
+use mxfleet_state::StateView;
 use nix::ifaddrs::getifaddrs;
 use nix::sys::socket::{SockaddrStorage, setsockopt, sockopt};
 use tokio::net::{TcpSocket, TcpStream};

@@ -23,7 +23,7 @@ use std::path::Path;
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
-use mxfleet_cluster::OwnerId;
+use mxfleet_state::OwnerId;
 use parking_lot::Mutex;
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
@@ -432,7 +432,7 @@ impl DeliveryLog {
 
 /// Cuts a reply to the length that the log shows.
 fn truncate_reply(reply: &str) -> String {
-    mxfleet_cluster::shorten_reply(reply, REPLY_BYTES_MAX)
+    mxfleet_state::shorten_reply(reply, REPLY_BYTES_MAX)
 }
 
 /// Untrusted text that is displayed with control characters escaped, so that it cannot forge log

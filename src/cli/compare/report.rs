@@ -3,7 +3,7 @@
 use std::cmp::Reverse;
 use std::collections::{BTreeMap, HashMap, HashSet};
 
-use mxfleet_cluster::domain_of;
+use mxfleet_state::domain_of;
 use serde::Serialize;
 
 use super::judge::{CAUSE_OUTGOING, Judgment, explanation};

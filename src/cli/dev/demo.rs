@@ -16,8 +16,8 @@ use mxfleet_admin::own::Own;
 use mxfleet_admin::protocol::{ApiError, CallOptions, Changed, ErrorKind};
 use mxfleet_admin::settings::SettingsCall;
 use mxfleet_base::resolver::NEGATIVE_TTL_MIN;
-use mxfleet_cluster::NameStatus;
 use mxfleet_service::mx::records::preferences;
+use mxfleet_state::names::NameStatus;
 use tokio::time::{Instant, sleep};
 
 use super::fleet_file::NodeEntry;

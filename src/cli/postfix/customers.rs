@@ -6,7 +6,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use anyhow::bail;
 use mxfleet_admin::domain_name;
 use mxfleet_base::smtp::Address;
-use mxfleet_cluster::wildcard_parent;
+use mxfleet_state::domains::wildcard_parent;
 
 use super::domains::Rows;
 use super::notes::Notes;

@@ -4,7 +4,7 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use anyhow::Context as _;
 use mxfleet_admin::domain_name;
-use mxfleet_cluster::wildcard_parent;
+use mxfleet_state::domains::wildcard_parent;
 
 use super::config::{Config, split_list};
 use super::hop::{self, Hop};

@@ -4,7 +4,7 @@
 use std::collections::BTreeSet;
 use std::fmt::{self, Write as _};
 
-use mxfleet_cluster::TlsPolicy;
+use mxfleet_state::TlsPolicy;
 use serde_json::{Value, json};
 
 use super::customers::Customers;

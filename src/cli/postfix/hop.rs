@@ -1,7 +1,7 @@
 //! Converts the transport of a domain and its next hops to a route and TLS options.
 
 use mxfleet_base::smtp::address::domain_to_ascii;
-use mxfleet_cluster::{Route, TlsPolicy};
+use mxfleet_state::{Route, TlsPolicy};
 
 use super::config::{Config, is_yes, split_list};
 use super::next_hop::{self, NextHop, SMTP_PORT};

@@ -1,8 +1,8 @@
 //! Sorts the lines of `postconf -n` into those that the import converts and all others. This module
 //! does no I/O.
 
-use mxfleet_cluster::Settings;
-use mxfleet_cluster::settings::{self, SettingKind};
+use mxfleet_state::settings;
+use mxfleet_state::settings::{SettingKind, Settings};
 
 use super::config::Config;
 use super::notes::printable;

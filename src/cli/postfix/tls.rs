@@ -1,6 +1,6 @@
 //! Converts the TLS security levels of Postfix (see its `TLS_README`) to the fleet's policies.
 
-use mxfleet_cluster::TlsPolicy;
+use mxfleet_state::TlsPolicy;
 
 use super::config::{Config, Service, split_list};
 use super::next_hop::NextHop;

@@ -1,7 +1,7 @@
 //! The extensions that a server offers in its reply to EHLO (RFC 5321 section 4.1.1.1).
 
 use mxfleet_base::smtp::Reply;
-use mxfleet_cluster::{Extension, Extensions};
+use mxfleet_state::domains::{Extension, Extensions};
 
 /// The SMTP extensions that a server offers, as far as this client uses them. A server without EHLO
 /// has none.

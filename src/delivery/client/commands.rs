@@ -7,7 +7,7 @@
 use mxfleet_base::smtp::{
     BodyType, Cause, Enhanced, Envelope, Failure, Notify, Recipient, Ret, Stage,
 };
-use mxfleet_cluster::{Extension, Extensions};
+use mxfleet_state::domains::{Extension, Extensions};
 
 use super::capabilities::Capabilities;
 

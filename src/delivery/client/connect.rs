@@ -9,8 +9,9 @@ use mxfleet_base::smtp::{Cause, Enhanced, Failure, Reply, Stage};
 use mxfleet_base::system::clock;
 use mxfleet_base::system::source_address::{connect, source_for};
 use mxfleet_base::telemetry::metrics::METRICS;
-use mxfleet_cluster::Extension::{Ehlo, StartTls};
-use mxfleet_cluster::{Extensions, TlsPolicy};
+use mxfleet_state::TlsPolicy;
+use mxfleet_state::domains::Extension::{Ehlo, StartTls};
+use mxfleet_state::domains::Extensions;
 use tokio::time::timeout;
 
 use super::capabilities::Capabilities;

@@ -12,7 +12,7 @@ use std::sync::Arc;
 use mxfleet_base::config::Limits;
 use mxfleet_base::smtp::{Address, Envelope, Failure, Response};
 use mxfleet_base::telemetry::metrics::METRICS;
-use mxfleet_cluster::TlsPolicy;
+use mxfleet_state::TlsPolicy;
 
 use self::ahead::SendAhead;
 use super::capabilities::Capabilities;

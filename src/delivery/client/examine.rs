@@ -3,8 +3,8 @@
 use std::time::Duration;
 
 use mxfleet_base::smtp::{Address, Failure, Reply, Response, Stage, is_unprintable};
-use mxfleet_cluster::Extension::{Ehlo, StartTls};
-use mxfleet_cluster::TlsPolicy;
+use mxfleet_state::TlsPolicy;
+use mxfleet_state::domains::Extension::{Ehlo, StartTls};
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 use tokio::sync::mpsc;

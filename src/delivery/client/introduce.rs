@@ -5,7 +5,7 @@
 use std::net::{IpAddr, Ipv4Addr, Ipv6Addr, SocketAddr};
 
 use mxfleet_base::smtp::{Cause, Enhanced, Failure, Origin, Stage};
-use mxfleet_cluster::SmtpOptions;
+use mxfleet_state::domains::SmtpOptions;
 
 /// Maximum length of a command with its line end (RFC 5321 section 4.5.3.1.4).
 const COMMAND_BYTES_MAX: usize = 512;

@@ -10,7 +10,7 @@ use std::path::Path;
 use data_encoding::BASE64;
 use mxfleet_base::config::SmarthostLogin;
 use mxfleet_base::smtp::{Cause, Enhanced, Failure, Stage};
-use mxfleet_cluster::TlsPolicy;
+use mxfleet_state::TlsPolicy;
 
 use super::capabilities::Capabilities;
 use super::connect::NO_OBSERVER;

@@ -32,23 +32,24 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use bytes::Bytes;
+pub(crate) use commands::Request;
+pub use connection::Connection;
+pub use examine::{DialogStep, Finding, Grade, RecipientProbe};
 use futures_util::future::BoxFuture;
+pub use login::read_password;
 use mxfleet_base::config::{Limits, SmarthostLogin};
 use mxfleet_base::resolver::Dns;
 use mxfleet_base::smtp::Envelope;
 use mxfleet_base::store::Store;
 use mxfleet_base::system::clock;
 use mxfleet_base::telemetry::metrics::METRICS;
-use mxfleet_cluster::{SmtpOptions, StateView, TlsPolicy};
+use mxfleet_state::domains::SmtpOptions;
+use mxfleet_state::{StateView, TlsPolicy};
 use rustls::client::ResolvesClientCert;
-
-use crate::health::{ServerHealth, ServerName, Workarounds};
-pub(crate) use commands::Request;
-pub use connection::Connection;
-pub use examine::{DialogStep, Finding, Grade, RecipientProbe};
-pub use login::read_password;
 pub use tls::verifying_tls_config;
 pub use transcript::{Speaker, TranscriptLine};
+
+use crate::health::{ServerHealth, ServerName, Workarounds};
 
 /// A server to deliver to.
 #[derive(Debug, Clone, PartialEq, Eq)]

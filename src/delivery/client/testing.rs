@@ -5,7 +5,11 @@ use std::pin::Pin;
 use std::sync::Arc;
 use std::time::Duration;
 
-use mxfleet_cluster::{SmtpOptions, TlsPolicy};
+use mxfleet_base::config::Limits;
+use mxfleet_base::smtp::{Cause, Envelope, Failure, Response, Stage};
+pub(crate) use mxfleet_base::testing::{acceptor, envelope, self_signed};
+use mxfleet_state::TlsPolicy;
+use mxfleet_state::domains::SmtpOptions;
 use openssl::ssl::{Ssl, SslContext};
 use tokio::io::{AsyncRead, AsyncReadExt as _, AsyncWrite, AsyncWriteExt as _};
 use tokio::net::TcpListener;
@@ -15,9 +19,6 @@ use tokio_openssl::SslStream;
 use tokio_rustls::TlsAcceptor;
 
 use super::{Client, Hop, OutgoingMessage, Roots, Text};
-use mxfleet_base::config::Limits;
-use mxfleet_base::smtp::{Cause, Envelope, Failure, Response, Stage};
-pub(crate) use mxfleet_base::testing::{acceptor, envelope, self_signed};
 
 /// What a scripted server received.
 #[derive(Debug, Default, PartialEq, Eq)]

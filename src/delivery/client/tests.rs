@@ -5,8 +5,8 @@ use std::time::Duration;
 use bytes::Bytes;
 use futures_util::future::BoxFuture;
 use mxfleet_base::smtp::{Cause, Enhanced, Response};
-use mxfleet_cluster::SmtpOptions;
-use mxfleet_cluster::TlsPolicy::Opportunistic;
+use mxfleet_state::TlsPolicy::Opportunistic;
+use mxfleet_state::domains::SmtpOptions;
 
 use super::testing::{Server, client, client_with, envelope, outgoing, short};
 use super::*;

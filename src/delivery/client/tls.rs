@@ -9,6 +9,8 @@ use std::collections::HashMap;
 use std::path::Path;
 use std::sync::{Arc, LazyLock};
 
+use mxfleet_base::system::crypto;
+use mxfleet_state::TlsPolicy;
 use parking_lot::Mutex;
 use rustls::client::danger::{HandshakeSignatureValid, ServerCertVerified, ServerCertVerifier};
 use rustls::client::{ResolvesClientCert, Resumption, WebPkiServerVerifier};
@@ -24,9 +26,6 @@ use tokio_rustls::TlsConnector;
 pub(crate) use self::fault::TlsFault;
 use self::old::OldTls;
 pub(crate) use self::old::chain as old_chain;
-use mxfleet_base::system::crypto;
-use mxfleet_cluster::TlsPolicy;
-
 use super::socket::Socket;
 use super::{ClientError, Hop, Roots};
 

@@ -154,7 +154,7 @@ impl TranscriptRecorder {
 #[cfg(test)]
 mod tests {
     use mxfleet_base::smtp::Address;
-    use mxfleet_cluster::TlsPolicy;
+    use mxfleet_state::TlsPolicy;
 
     use super::super::testing::{Server, client};
     use super::*;

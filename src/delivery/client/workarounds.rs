@@ -5,7 +5,7 @@
 //! with it.
 
 use mxfleet_base::smtp::{Cause, Enhanced, Failure, Reply, Stage};
-use mxfleet_cluster::{Extension, Extensions};
+use mxfleet_state::domains::{Extension, Extensions};
 
 use crate::health::Workarounds;
 

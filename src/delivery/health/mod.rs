@@ -26,8 +26,8 @@ use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 use mxfleet_base::smtp::Failure;
-use mxfleet_cluster::{Finding, ServerProblem};
 use mxfleet_spool::EntryId;
+use mxfleet_state::incidents::{Finding, ServerProblem};
 use mxfleet_util::UnixTime;
 use mxfleet_util::duration::days;
 use parking_lot::{Mutex, MutexGuard};

@@ -6,8 +6,8 @@
 use std::time::Duration;
 
 use mxfleet_base::smtp::{Address, Failure, Stage};
-use mxfleet_cluster::{Finding, ProblemKind, ServerProblem};
 use mxfleet_spool::EntryId;
+use mxfleet_state::incidents::{Finding, ProblemKind, ServerProblem};
 use mxfleet_util::UnixTime;
 
 use super::streak::{Evidence, Streak};

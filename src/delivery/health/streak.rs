@@ -8,8 +8,8 @@ use std::collections::BTreeMap;
 use std::time::Duration;
 
 use mxfleet_base::smtp::Failure;
-use mxfleet_cluster::{ProblemKind, ServerProblem};
 use mxfleet_spool::EntryId;
+use mxfleet_state::incidents::{ProblemKind, ServerProblem};
 use mxfleet_util::UnixTime;
 
 /// The number of different recipients that a server must refuse before the problem is taken to

@@ -6,7 +6,7 @@
 use std::time::Duration;
 
 use mxfleet_base::smtp::{Cause, Enhanced, Failure, Stage};
-use mxfleet_cluster::ProblemKind;
+use mxfleet_state::incidents::ProblemKind;
 
 use super::streak::Evidence;
 use crate::verdict::{

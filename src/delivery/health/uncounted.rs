@@ -5,7 +5,7 @@
 
 use std::hash::{DefaultHasher, Hash as _, Hasher as _};
 
-use mxfleet_cluster::shorten_reply;
+use mxfleet_state::shorten_reply;
 use mxfleet_util::UnixTime;
 use serde::{Deserialize, Serialize};
 

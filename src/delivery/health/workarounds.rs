@@ -5,7 +5,7 @@ use std::fmt;
 use std::net::SocketAddr;
 use std::time::{Duration, Instant};
 
-use mxfleet_cluster::{Extension, Extensions};
+use mxfleet_state::domains::{Extension, Extensions};
 use serde::{Deserialize, Serialize};
 
 /// The most servers whose workarounds are remembered.
@@ -141,8 +141,9 @@ impl WorkaroundCache {
 
 #[cfg(test)]
 mod tests {
-    use super::*;
     use Extension::{Ehlo, Pipelining, StartTls};
+
+    use super::*;
 
     #[test]
     fn workarounds_are_remembered_for_a_limited_number_of_servers_and_time() {

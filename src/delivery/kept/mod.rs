@@ -15,8 +15,8 @@ use std::sync::Arc;
 
 pub(crate) use budget::select_evictions;
 use mxfleet_base::smtp::{Address, Quarantined, Recipient, ReversePath};
-use mxfleet_cluster::{OwnerId, Person};
 use mxfleet_spool::{EntryId, Message, Outcome};
+use mxfleet_state::{OwnerId, Person};
 use mxfleet_util::UnixTime;
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};

@@ -5,7 +5,8 @@ use std::collections::{BTreeMap, BTreeSet, HashMap, HashSet};
 use std::time::{Duration, Instant};
 
 use mxfleet_base::system::clock::{self, wall_time};
-use mxfleet_cluster::{Finding, ServerProblem, State};
+use mxfleet_state::State;
+use mxfleet_state::incidents::{Finding, ServerProblem};
 use mxfleet_util::UnixTime;
 
 use crate::health::problem_kind;

@@ -3,7 +3,7 @@
 use std::sync::Arc;
 
 use mxfleet_base::smtp::Destination;
-use mxfleet_cluster::{State, settings};
+use mxfleet_state::{State, settings};
 
 /// Returns whether connections for a destination are the same in both states: they lead to the same
 /// servers, with the same TLS policy and SMTP options.

@@ -8,7 +8,9 @@ use mxfleet_base::config::InetProtocols;
 use mxfleet_base::smtp::GREETING;
 use mxfleet_base::system::public_address::AllowedAddresses;
 use mxfleet_base::system::source_address::effective_source;
-use mxfleet_cluster::{HostState, NameStatus, State};
+use mxfleet_state::State;
+use mxfleet_state::hosts::HostState;
+use mxfleet_state::names::NameStatus;
 
 use super::loop_addresses::LoopAddresses;
 

@@ -7,7 +7,8 @@
 
 use std::net::SocketAddr;
 
-use mxfleet_cluster::{Domain, Proof, State, domain_of};
+use mxfleet_state::domains::{Domain, Proof};
+use mxfleet_state::{State, domain_of};
 
 use super::{Lookup, RouteFailure, Router, plan};
 

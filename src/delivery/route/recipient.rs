@@ -2,7 +2,7 @@
 //! domains.
 
 use mxfleet_base::smtp::{Address, Recipient};
-use mxfleet_cluster::{Route, State};
+use mxfleet_state::{Route, State};
 
 use super::Router;
 

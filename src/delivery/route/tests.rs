@@ -9,10 +9,12 @@ use hickory_proto::rr::{Name, RData};
 use mxfleet_base::resolver::testing::{Zone, serve};
 use mxfleet_base::system::public_address::AllowedAddresses;
 use mxfleet_base::testing::new_host;
-use mxfleet_cluster::{
-    ClusterCommand, Command, Customer, CustomerCommand, CustomerStatus, Domain, DomainCommand,
-    HostCommand, NameCommand, Request, SettingCommand,
-};
+use mxfleet_state::customers::{Customer, CustomerCommand, CustomerStatus};
+use mxfleet_state::domains::{Domain, DomainCommand};
+use mxfleet_state::hosts::{ClusterCommand, HostCommand};
+use mxfleet_state::names::NameCommand;
+use mxfleet_state::settings::SettingCommand;
+use mxfleet_state::{Command, Request};
 use mxfleet_util::UnixTime;
 
 use super::*;

@@ -5,7 +5,7 @@ use std::hash::Hash;
 use std::sync::Arc;
 
 use mxfleet_base::smtp::Destination;
-use mxfleet_cluster::HostId;
+use mxfleet_state::HostId;
 
 use super::concurrency::ConcurrencyWindow;
 use super::heap::{Heap, Order};

@@ -4,7 +4,7 @@ use std::collections::{BTreeMap, BTreeSet, BinaryHeap, HashMap, HashSet};
 use std::time::Instant;
 
 use mxfleet_base::smtp::Destination;
-use mxfleet_cluster::HostId;
+use mxfleet_state::HostId;
 
 use super::destination::DestinationQueue;
 use super::index::Index;

@@ -5,8 +5,8 @@ use std::net::SocketAddr;
 use std::time::{Duration, Instant};
 
 use mxfleet_base::smtp::Destination;
-use mxfleet_cluster::HostId;
 use mxfleet_spool::EntryId;
+use mxfleet_state::HostId;
 
 use super::{Flow, Recipients};
 

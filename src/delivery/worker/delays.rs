@@ -10,8 +10,8 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use mxfleet_base::system::clock::{self, wall_us};
-use mxfleet_cluster::settings;
 use mxfleet_spool::EntryId;
+use mxfleet_state::settings;
 use mxfleet_util::Ticks;
 use tokio_util::sync::CancellationToken;
 

@@ -12,8 +12,8 @@ use std::time::{Duration, Instant};
 use mxfleet_base::smtp::{Destination, Failure, Response};
 use mxfleet_base::system::clock::{self, micros};
 use mxfleet_base::telemetry::delivery_log::Delays;
-use mxfleet_cluster::settings;
 use mxfleet_spool::ReadError;
+use mxfleet_state::settings;
 use mxfleet_util::panics;
 
 use super::maintenance::current_maintenance;

@@ -6,8 +6,8 @@ use std::time::Duration;
 
 use mxfleet_base::smtp::Envelope;
 use mxfleet_base::system::clock::wall_time;
-use mxfleet_cluster::{Person, settings};
 use mxfleet_spool::{EntryId, Outcome, ReadError, Spool, StatusUpdate};
+use mxfleet_state::{Person, settings};
 use mxfleet_util::spawn_blocking;
 use parking_lot::Mutex;
 

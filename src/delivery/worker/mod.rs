@@ -53,8 +53,9 @@ use mxfleet_base::telemetry::delivery_log::{
     self, Acceptance, Delays, DeliveryLog, DuplicateCause, Status,
 };
 use mxfleet_base::telemetry::metrics::METRICS;
-use mxfleet_cluster::{Cluster, State, settings};
+use mxfleet_cluster::Cluster;
 use mxfleet_spool::{EntryId, Message, Queued, ReadError, Spool};
+use mxfleet_state::{State, settings};
 use mxfleet_util::{Ticks, spawn_blocking};
 pub use operate::OperateError;
 use parking_lot::{Mutex, MutexGuard};

@@ -6,10 +6,10 @@ use std::time::Duration;
 
 use mxfleet_base::system::clock::wall_us;
 use mxfleet_base::telemetry::delivery_log::Status;
-use mxfleet_cluster::settings;
 use mxfleet_spool::{
     EntryId, Message, Outcome, ReadError, RecoveredDestination, RecoveredEntry, StatusUpdate,
 };
+use mxfleet_state::settings;
 
 use super::{Engine, QueueManager, connection_limit};
 use crate::schedule::{Due, Flow, NewJob, Recipients, Removal};

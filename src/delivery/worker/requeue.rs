@@ -12,8 +12,9 @@ use std::time::Duration;
 use mxfleet_base::smtp::{AllowRule, Enhanced, Envelope, Notify, Recipient};
 use mxfleet_base::system::clock::{format_time, wall_time, wall_us};
 use mxfleet_base::telemetry::delivery_log::Status;
-use mxfleet_cluster::{DomainChange, DomainCommand, SenderRule};
 use mxfleet_spool::{EntryId, Message, Queued, SpoolError};
+use mxfleet_state::domains::{DomainChange, DomainCommand};
+use mxfleet_state::senders::SenderRule;
 use mxfleet_util::{UnixTime, spawn_blocking};
 
 use super::kept::KeptMailState;

@@ -12,8 +12,8 @@ use mxfleet_base::smtp::{Destination, Enhanced, Failure};
 use mxfleet_base::system::clock::{self, wall_us};
 use mxfleet_base::telemetry::attempts;
 use mxfleet_base::telemetry::delivery_log::{self, DuplicateCause, Status};
-use mxfleet_cluster::{settings, shorten_reply};
 use mxfleet_spool::{EntryId, Queued, StatusUpdate};
+use mxfleet_state::{settings, shorten_reply};
 
 use super::Engine;
 use super::state::{Job, QueueState};

@@ -7,7 +7,8 @@ use std::time::Instant;
 
 use mxfleet_base::smtp::{Cause, Destination, Failure, Origin, Stage};
 use mxfleet_base::system::clock;
-use mxfleet_cluster::{Extension, State, settings};
+use mxfleet_state::domains::Extension;
+use mxfleet_state::{State, settings};
 
 use super::Engine;
 use super::state::QueueState;

@@ -6,8 +6,8 @@ use std::time::Duration;
 
 use mxfleet_base::smtp::{Destination, Failure, Recipient, Response};
 use mxfleet_base::system::clock::wall_time;
-use mxfleet_cluster::{State, domain_of};
 use mxfleet_spool::Queued;
+use mxfleet_state::{State, domain_of};
 use mxfleet_util::UnixTime;
 
 use super::Engine;

@@ -9,8 +9,9 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use bytes::Bytes;
-use mxfleet_cluster::{Cluster, HostId, PeerError, timers};
+use mxfleet_cluster::{Cluster, PeerError, timers};
 use mxfleet_spool::{EntryId, Message, TextStream};
+use mxfleet_state::HostId;
 use parking_lot::Mutex;
 use tokio::runtime::Handle;
 use tokio::sync::{Semaphore, mpsc, oneshot};

@@ -9,9 +9,11 @@ use std::time::Duration;
 
 use mxfleet_base::system::random::random_u64;
 use mxfleet_base::telemetry::metrics::METRICS;
-use mxfleet_cluster::settings::CopyRule;
-use mxfleet_cluster::{Cluster, Host, HostId, HostState, State, settings, timers};
+use mxfleet_cluster::{Cluster, timers};
 use mxfleet_spool::{EntryId, Ownership, Spool};
+use mxfleet_state::hosts::{Host, HostState};
+use mxfleet_state::settings::CopyRule;
+use mxfleet_state::{HostId, State, settings};
 use mxfleet_util::tick;
 use parking_lot::Mutex;
 use serde::de::DeserializeOwned;

@@ -3,9 +3,10 @@
 use std::time::Duration;
 
 use bytes::Bytes;
-use mxfleet_cluster::{Cluster, HostId, Topic};
+use mxfleet_cluster::{Cluster, Topic};
 use mxfleet_reports::trace::FinalResults;
 use mxfleet_spool::{Digest, EntryId, MessageRecord, RecipientState};
+use mxfleet_state::HostId;
 use mxfleet_util::UnixTime;
 use serde::de::DeserializeOwned;
 use serde::{Deserialize, Serialize};

@@ -31,27 +31,27 @@ use std::path::PathBuf;
 use std::sync::{Arc, Weak};
 
 use mxfleet_base::telemetry::metrics::METRICS;
-use mxfleet_cluster::{Cluster, HostId, Topic};
+use mxfleet_cluster::{Cluster, Topic};
 use mxfleet_delivery::worker::QueueManager;
 use mxfleet_spool::{EntryId, Recovered, Replica, Spool};
+use mxfleet_state::HostId;
 use tokio::sync::mpsc;
 use tokio_util::sync::CancellationToken;
 use tokio_util::task::TaskTracker;
 
 use self::context::Context;
+pub use self::error::{CopyError, CopyRefusal};
+pub use self::messages::Takeover;
 use self::peer::Peer;
 use self::tasks::replicate::Replicator;
+pub use self::tasks::status::CopyStatus;
 use self::tasks::transfer::Transfer;
+pub use self::tasks::transfer::TransferRequest;
 use self::tasks::{
     Responder, anti_entropy, isolation, parking, repair, report, surplus, takeover, unreadable,
 };
-use self::tracker::{JobStatus, VerifyCause};
-
-pub use self::error::{CopyError, CopyRefusal};
-pub use self::messages::Takeover;
-pub use self::tasks::status::CopyStatus;
-pub use self::tasks::transfer::TransferRequest;
 pub use self::trace::TraceSink;
+use self::tracker::{JobStatus, VerifyCause};
 
 /// Copies this host's messages to other hosts, and holds copies of their messages. Clones share the
 /// same state.

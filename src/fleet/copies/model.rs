@@ -5,8 +5,8 @@
 //! never. Hosts are asked one by one, and their replies may be outdated when they are used. Disks
 //! sync at once, and all hosts have the same replicated state; the simulator covers those delays.
 
-use mxfleet_cluster::HostId;
 use mxfleet_spool::{MessageRecord, Ownership};
+use mxfleet_state::HostId;
 use rustc_hash::FxHashMap;
 
 use super::rules::{self, Decision, Replies, Reply, TakeoverFacts, VerificationFacts};

@@ -9,7 +9,8 @@
 use std::collections::BTreeMap;
 use std::time::Duration;
 
-use mxfleet_cluster::{Host, HostId, State};
+use mxfleet_state::hosts::Host;
+use mxfleet_state::{HostId, State};
 
 use super::peer::Peer;
 

@@ -5,8 +5,8 @@
 
 use std::collections::BTreeMap;
 
-use mxfleet_cluster::HostId;
 use mxfleet_spool::Ownership;
+use mxfleet_state::HostId;
 
 /// What an exchange of records has shown about one message on one other host.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash)]

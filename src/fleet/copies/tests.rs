@@ -5,9 +5,11 @@ use std::time::Duration;
 use bytes::Bytes;
 use mxfleet_base::system::clock::wall_time;
 use mxfleet_base::testing::envelope;
-use mxfleet_cluster::{Command, HostCommand, HostId, PeerHandler as _, Request};
+use mxfleet_cluster::PeerHandler as _;
 use mxfleet_spool::sim_fs::{EIO, SimFs};
 use mxfleet_spool::{MessageRecord, Outcome, Ownership, RecipientState};
+use mxfleet_state::hosts::HostCommand;
+use mxfleet_state::{Command, HostId, Request};
 use serde::de::DeserializeOwned;
 
 use super::messages::{Assurance, Call, Copied, Ends, Merged, Refusals, RowReply};

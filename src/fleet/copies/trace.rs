@@ -3,9 +3,9 @@
 
 use std::time::Duration;
 
-use mxfleet_cluster::HostId;
 use mxfleet_reports::trace::{FinalResults, Trace};
 use mxfleet_spool::EntryId;
+use mxfleet_state::HostId;
 
 /// Keeps the marks of possible duplicates, and the results of ended messages.
 pub trait TraceSink: Send + Sync {

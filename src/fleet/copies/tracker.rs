@@ -9,8 +9,8 @@ use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 use mxfleet_base::smtp::Destination;
-use mxfleet_cluster::HostId;
 use mxfleet_spool::{EntryId, MessageRecord, Ownership, RecordChange, Spool};
+use mxfleet_state::HostId;
 use tokio::sync::Notify;
 
 use super::messages::Takeover;

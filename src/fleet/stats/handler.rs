@@ -4,10 +4,12 @@ use std::collections::HashMap;
 use std::io;
 
 use mxfleet_base::smtp::Destination;
-use mxfleet_cluster::{Cluster, Host, HostId, OwnerId, Topic};
+use mxfleet_cluster::{Cluster, Topic};
 use mxfleet_delivery::schedule;
 use mxfleet_delivery::worker::QueueManager;
 use mxfleet_reports::stats::{Changes, Period, Row, Scope, Stats};
+use mxfleet_state::hosts::Host;
+use mxfleet_state::{HostId, OwnerId};
 use mxfleet_util::UnixTime;
 use serde::{Deserialize, Serialize};
 

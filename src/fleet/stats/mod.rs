@@ -11,8 +11,9 @@ use std::io;
 use std::time::Duration;
 
 use futures_util::future::BoxFuture;
-use mxfleet_cluster::{Host, HostId};
 use mxfleet_reports::stats::{Scope, Stats};
+use mxfleet_state::HostId;
+use mxfleet_state::hosts::Host;
 use mxfleet_util::tick;
 use tokio_util::sync::CancellationToken;
 

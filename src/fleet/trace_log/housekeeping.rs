@@ -4,7 +4,7 @@
 use std::time::{Duration, Instant};
 
 use futures_util::future::join_all;
-use mxfleet_cluster::HostId;
+use mxfleet_state::HostId;
 use mxfleet_util::tick;
 
 use super::calls::{Call, CallAnswer};

@@ -18,9 +18,10 @@ use std::time::{Duration, Instant};
 
 use futures_util::future::{BoxFuture, join_all};
 use mxfleet_base::system::clock::wall_us;
-use mxfleet_cluster::{Cluster, HostId, Topic};
+use mxfleet_cluster::{Cluster, Topic};
 use mxfleet_reports::stats::Stats;
 use mxfleet_reports::trace::{Coverage, Trace};
+use mxfleet_state::HostId;
 use parking_lot::Mutex;
 use tokio_util::sync::CancellationToken;
 

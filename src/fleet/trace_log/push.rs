@@ -4,8 +4,8 @@
 use std::time::{Duration, Instant};
 
 use data_encoding::BASE64;
-use mxfleet_cluster::HostId;
 use mxfleet_reports::trace::{StreamLengths, TraceLogSummary};
+use mxfleet_state::HostId;
 
 use super::Inner;
 use super::calls::{Call, CallAnswer};

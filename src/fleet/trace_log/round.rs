@@ -4,8 +4,9 @@ use std::collections::{BTreeMap, HashMap, HashSet};
 use std::time::{Duration, Instant};
 
 use futures_util::future::join_all;
-use mxfleet_cluster::{Host, HostId, State};
 use mxfleet_reports::trace::{Trace, TraceLogSummary, address_hash};
+use mxfleet_state::hosts::Host;
+use mxfleet_state::{HostId, State};
 use mxfleet_util::tick;
 
 use super::push::{Push, ReplicaProgress};

@@ -18,12 +18,13 @@ use mxfleet_base::config::Limits;
 use mxfleet_base::resolver::Dns;
 use mxfleet_base::smtp::{Address, Envelope, Recipient};
 use mxfleet_base::system::clock::wall_time;
-use mxfleet_cluster::{
-    BlacklistCommand, Cluster, Command, Customer, CustomerCommand, CustomerStatus, Domain,
-    DomainCommand, MessageKey, RecipientEvent, Request, Route,
-};
+use mxfleet_cluster::Cluster;
 use mxfleet_inbound::filter::{ArrivedMessage, Filters, PieceReader, RereadableText, Screening};
 use mxfleet_inbound::policy::{Decision, Policy};
+use mxfleet_state::blacklist::{BlacklistCommand, MessageKey, RecipientEvent};
+use mxfleet_state::customers::{Customer, CustomerCommand, CustomerStatus};
+use mxfleet_state::domains::{Domain, DomainCommand};
+use mxfleet_state::{Command, Request, Route};
 use mxfleet_util::random_id;
 
 /// The allocator that the `mxfleet` program uses, so that the measurements apply to it.

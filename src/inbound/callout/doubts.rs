@@ -10,7 +10,7 @@ use std::collections::{HashMap, VecDeque};
 
 use mxfleet_base::smtp::Recipient;
 use mxfleet_base::system::clock::wall_time;
-use mxfleet_cluster::State;
+use mxfleet_state::State;
 
 use super::{Callout, Finding};
 

@@ -11,8 +11,9 @@ use std::time::{Duration, Instant};
 use mxfleet_base::smtp::Recipient;
 use mxfleet_base::system::clock::wall_time;
 use mxfleet_base::system::quota::SlidingWindow;
-use mxfleet_cluster::{Finding, settings};
 use mxfleet_delivery::check::ServerCheck;
+use mxfleet_state::incidents::Finding;
+use mxfleet_state::settings;
 use tokio::sync::watch;
 use tokio::time::timeout_at;
 

@@ -19,8 +19,9 @@ use mxfleet_base::config::Limits;
 use mxfleet_base::smtp::{Address, Recipient};
 use mxfleet_base::system::clock;
 use mxfleet_base::telemetry::metrics::METRICS;
-use mxfleet_cluster::{Domain, Route, address_of_key};
 use mxfleet_delivery::route::resolve;
+use mxfleet_state::Route;
+use mxfleet_state::domains::{Domain, address_of_key};
 
 use super::{Callout, Finding};
 

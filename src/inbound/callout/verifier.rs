@@ -6,11 +6,11 @@ use std::time::{Duration, Instant};
 use mxfleet_base::smtp::{Address, Cause, Destination, Recipient, Response, Stage};
 use mxfleet_base::system::clock;
 use mxfleet_base::telemetry::metrics::METRICS;
-use mxfleet_cluster::RecipientObservation;
 use mxfleet_delivery::client::Connection;
 use mxfleet_delivery::route::RouteInUse;
 use mxfleet_delivery::verdict::{RejectionClass, classify};
 use mxfleet_reports::blacklist::excerpt;
+use mxfleet_state::recipients::RecipientObservation;
 use tokio::time::timeout;
 
 use super::{Finding, Inner};

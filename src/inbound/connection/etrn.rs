@@ -13,7 +13,7 @@ use futures_util::future::BoxFuture;
 use mxfleet_base::config::Limits;
 use mxfleet_base::smtp::canned::{self, Canned};
 use mxfleet_base::system::quota::Quota;
-use mxfleet_cluster::State;
+use mxfleet_state::State;
 use parking_lot::Mutex;
 
 /// The period in which a client network may send `etrn_per_network_max` requests.

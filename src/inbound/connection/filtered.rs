@@ -10,8 +10,8 @@ use mxfleet_base::system::clock;
 use mxfleet_base::system::rate::RateLimiter;
 use mxfleet_base::telemetry::delivery_log::Acceptance;
 use mxfleet_base::telemetry::metrics::METRICS;
-use mxfleet_cluster::OwnerId;
 use mxfleet_spool::{Outcome, RecipientState};
+use mxfleet_state::OwnerId;
 
 use super::Inbound;
 use super::intake::{Draft, Intake};

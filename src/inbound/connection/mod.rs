@@ -46,7 +46,7 @@ use mxfleet_base::system::gate::{ConnectionPermit, Gate, GateLimits, LimitReache
 use mxfleet_base::system::rate::RateLimiter;
 use mxfleet_base::telemetry::delivery_log::{DeliveryLog, Rejection};
 use mxfleet_base::telemetry::metrics::METRICS;
-use mxfleet_cluster::OwnerId;
+use mxfleet_state::OwnerId;
 use mxfleet_util::panics;
 use parking_lot::Mutex;
 pub use pem::{Pem, PemError};

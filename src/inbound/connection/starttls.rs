@@ -4,7 +4,7 @@ use std::net::IpAddr;
 
 use mxfleet_base::smtp::rejections::RejectionKind;
 use mxfleet_base::telemetry::delivery_log::Rejection;
-use mxfleet_cluster::settings;
+use mxfleet_state::settings;
 use tokio::io::{AsyncRead, AsyncWrite};
 use tokio::time::Instant;
 

@@ -8,8 +8,10 @@ use std::sync::Arc;
 use mxfleet_base::mime::Entity;
 use mxfleet_base::smtp::{Address, Enhanced, Envelope, Reply};
 use mxfleet_base::telemetry::metrics::METRICS;
-use mxfleet_cluster::settings::{BlockScope, FilterKind, sender};
-use mxfleet_cluster::{Domain, RuleTable, SenderRule, State};
+use mxfleet_state::State;
+use mxfleet_state::domains::Domain;
+use mxfleet_state::senders::{RuleTable, SenderRule};
+use mxfleet_state::settings::{BlockScope, FilterKind, sender};
 
 use super::senders::{RuleScope, Ruling, rule_for};
 use super::text::{RereadableText, read_header};

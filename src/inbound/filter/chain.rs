@@ -5,8 +5,8 @@ use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 use mxfleet_base::smtp::{Enhanced, Envelope, Recipient, Reply};
-use mxfleet_cluster::State;
-use mxfleet_cluster::settings::{self, FilterKind, FilterMode};
+use mxfleet_state::settings::{FilterKind, FilterMode};
+use mxfleet_state::{State, settings};
 
 use super::body::BodyBuilder;
 use super::breaker::CheckResult;

@@ -4,8 +4,8 @@
 use mxfleet_base::smtp::authentication::DmarcPolicy;
 use mxfleet_base::smtp::{Enhanced, Envelope, Reply};
 use mxfleet_base::telemetry::metrics::METRICS;
-use mxfleet_cluster::State;
-use mxfleet_cluster::settings::{FilterKind, FilterMode};
+use mxfleet_state::State;
+use mxfleet_state::settings::{FilterKind, FilterMode};
 
 use super::rules::{self, Rules};
 use super::{Refusal, may_reject_author};

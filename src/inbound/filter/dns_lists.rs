@@ -15,7 +15,7 @@ use futures_util::future::join_all;
 use mxfleet_base::resolver::Dns;
 use mxfleet_base::system::random::random_u64;
 use mxfleet_base::telemetry::metrics::METRICS;
-use mxfleet_cluster::settings::{DnsList, Zone};
+use mxfleet_state::settings::{DnsList, Zone};
 use parking_lot::Mutex;
 use quick_cache::sync::Cache;
 use tokio::time::{Instant, timeout_at};
@@ -290,7 +290,7 @@ mod tests {
 
     use mxfleet_base::config::Limits;
     use mxfleet_base::resolver::testing::{Respond, serve_by};
-    use mxfleet_cluster::settings::Value as _;
+    use mxfleet_state::settings::Value as _;
 
     use super::*;
 

@@ -2,8 +2,8 @@
 
 use mxfleet_base::smtp::parameters::RcptParameters;
 use mxfleet_base::smtp::{Address, AddressError, Envelope, Recipient, ReversePath};
-use mxfleet_cluster::State;
 use mxfleet_delivery::route::resolve;
+use mxfleet_state::State;
 
 use super::error::FilterError;
 

@@ -6,8 +6,9 @@
 use mxfleet_base::mime::Entity;
 use mxfleet_base::smtp::{Address, AllowRule, Envelope, Quarantined, Recipient, is_unprintable};
 use mxfleet_base::telemetry::metrics::METRICS;
-use mxfleet_cluster::settings::{self, FilterKind, QuarantineMode};
-use mxfleet_cluster::{State, sender_pattern, shorten_reply};
+use mxfleet_state::senders::sender_pattern;
+use mxfleet_state::settings::{FilterKind, QuarantineMode};
+use mxfleet_state::{State, settings, shorten_reply};
 
 use super::authors::{authors, confirmed_author};
 use super::chain::ArrivedMessage;

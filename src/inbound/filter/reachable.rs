@@ -4,7 +4,8 @@
 use std::time::Duration;
 
 use futures_util::future::{BoxFuture, join_all};
-use mxfleet_cluster::settings::{self, DnsList, FilterKind, Value as _};
+use mxfleet_state::settings;
+use mxfleet_state::settings::{DnsList, FilterKind, Value as _};
 
 use super::breaker::with_timeout;
 use super::{Filters, milter};

@@ -2,8 +2,9 @@
 
 use mxfleet_base::smtp::envelope::SPAM_FLAG;
 use mxfleet_base::smtp::{Enhanced, Reply};
-use mxfleet_cluster::settings::{self, FilterFailure, FilterKind, FilterMode};
-use mxfleet_cluster::{Domain, Score, State};
+use mxfleet_state::domains::{Domain, Score};
+use mxfleet_state::settings::{FilterFailure, FilterKind, FilterMode};
+use mxfleet_state::{State, settings};
 
 use super::Refusal;
 use super::breaker::Failure;

@@ -13,7 +13,7 @@ use futures_util::future::BoxFuture;
 use mxfleet_base::smtp::command::Mail;
 use mxfleet_base::smtp::{Address, Envelope, date};
 use mxfleet_base::system::clock::wall_us;
-use mxfleet_cluster::settings;
+use mxfleet_state::settings;
 
 use super::Filters;
 use super::body::BodyBuilder;

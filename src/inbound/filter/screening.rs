@@ -10,8 +10,8 @@ use mxfleet_base::authentication::Client;
 use mxfleet_base::smtp::command::Mail;
 use mxfleet_base::smtp::{Address, Enhanced, Recipient, Reply, ReversePath};
 use mxfleet_base::telemetry::metrics::METRICS;
-use mxfleet_cluster::State;
-use mxfleet_cluster::settings::{self, FilterKind, FilterMode};
+use mxfleet_state::settings::{FilterKind, FilterMode};
+use mxfleet_state::{State, settings};
 
 use super::authors::AuthorRules;
 use super::milter::{ConnectionInfo, Session, SessionInfo, Verdict};

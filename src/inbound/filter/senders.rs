@@ -19,8 +19,10 @@ use std::net::IpAddr;
 use mxfleet_base::authentication::Client;
 use mxfleet_base::resolver::{Dns, LookupError};
 use mxfleet_base::smtp::{Address, Enhanced, Reply, ReversePath};
-use mxfleet_cluster::settings::{self, FilterKind, UnknownDomain};
-use mxfleet_cluster::{Domain, RuleTable, SenderRule, State};
+use mxfleet_state::domains::Domain;
+use mxfleet_state::senders::{RuleTable, SenderRule};
+use mxfleet_state::settings::{FilterKind, UnknownDomain};
+use mxfleet_state::{State, settings};
 
 use super::{Filters, Refusal};
 

@@ -13,10 +13,12 @@ use mxfleet_base::smtp::command::Mail;
 use mxfleet_base::smtp::dots::{Framing, TextScanner};
 use mxfleet_base::smtp::{Address, Envelope};
 use mxfleet_base::system::clock::wall_time;
-use mxfleet_cluster::{
-    Cluster, Command, Customer, CustomerCommand, CustomerStatus, Domain, DomainChange,
-    DomainCommand, Request, Route, SenderRule, SettingCommand,
-};
+use mxfleet_cluster::Cluster;
+use mxfleet_state::customers::{Customer, CustomerCommand, CustomerStatus};
+use mxfleet_state::domains::{Domain, DomainChange, DomainCommand};
+use mxfleet_state::senders::SenderRule;
+use mxfleet_state::settings::SettingCommand;
+use mxfleet_state::{Command, Request, Route};
 use mxfleet_util::random_id;
 
 use self::scripted::{Scripted, ending, rspamd};

@@ -3,10 +3,11 @@
 use std::cell::OnceCell;
 
 use mxfleet_base::smtp::{Address, Enhanced, Recipient, Reply, Role};
-use mxfleet_cluster::{
-    CustomerStatus, Domain, State, StateView, Verification, domain_of, settings,
-};
 use mxfleet_reports::bounce::verp::{VerpToken, is_verp_token, signing_keys};
+use mxfleet_state::customers::CustomerStatus;
+use mxfleet_state::domains::Domain;
+use mxfleet_state::recipients::Verification;
+use mxfleet_state::{State, StateView, domain_of, settings};
 use mxfleet_util::FleetClock;
 
 /// The name of the blacklist check, whose hits have a metric of their own.

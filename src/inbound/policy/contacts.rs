@@ -1,7 +1,8 @@
 //! Finds the contact addresses of a customer, and the customers of a contact.
 
 use mxfleet_base::smtp::Address;
-use mxfleet_cluster::{Customer, State};
+use mxfleet_state::State;
+use mxfleet_state::customers::Customer;
 
 /// Returns the valid contact addresses of a customer, without duplicates.
 pub fn contacts(customer: &Customer) -> Vec<Address> {
@@ -31,7 +32,7 @@ pub fn customers_of<'a>(
 
 #[cfg(test)]
 mod tests {
-    use mxfleet_cluster::CustomerStatus;
+    use mxfleet_state::customers::CustomerStatus;
 
     use super::*;
 

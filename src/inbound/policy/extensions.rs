@@ -4,7 +4,8 @@
 //! `jane`, so nothing that is known about an extension is ever held against its mailbox.
 
 use mxfleet_base::smtp::Recipient;
-use mxfleet_cluster::{RecipientList, Verification, settings};
+use mxfleet_state::recipients::{RecipientList, Verification};
+use mxfleet_state::settings;
 
 use super::checks::CheckInput;
 use super::list;

@@ -3,7 +3,7 @@
 use std::net::IpAddr;
 
 use mxfleet_base::smtp::{Address, ReversePath};
-use mxfleet_cluster::{State, settings};
+use mxfleet_state::{State, settings};
 use mxfleet_util::UnixTime;
 
 use super::checks::{CHECKS, CUSTOMER_ACTIVE, SERVED_DOMAIN};

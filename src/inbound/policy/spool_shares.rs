@@ -13,9 +13,10 @@ use mxfleet_base::config::Limits;
 use mxfleet_base::smtp::canned::{self, Canned};
 use mxfleet_base::smtp::{Address, Destination, Recipient};
 use mxfleet_base::telemetry::metrics::METRICS;
-use mxfleet_cluster::{Domain, State, StateView};
 use mxfleet_reports::bounce::verp::is_verp_token;
 use mxfleet_spool::Spool;
+use mxfleet_state::domains::Domain;
+use mxfleet_state::{State, StateView};
 use parking_lot::Mutex;
 
 /// Minimum time between two measurements of the queue.

@@ -1,10 +1,13 @@
 //! Which recipients are accepted, and which check rejects the others.
 
-use mxfleet_cluster::{
-    BlacklistCommand, Cluster, ClusterCommand, Command, Customer, CustomerCommand, CustomerStatus,
-    Domain, DomainCommand, MessageKey, RecipientEvent, RecipientsCommand, Request, Route,
-    SettingCommand,
-};
+use mxfleet_cluster::Cluster;
+use mxfleet_state::blacklist::{BlacklistCommand, MessageKey, RecipientEvent};
+use mxfleet_state::customers::{Customer, CustomerCommand, CustomerStatus};
+use mxfleet_state::domains::{Domain, DomainCommand};
+use mxfleet_state::hosts::ClusterCommand;
+use mxfleet_state::recipients::RecipientsCommand;
+use mxfleet_state::settings::SettingCommand;
+use mxfleet_state::{Command, Request, Route};
 use mxfleet_util::duration::DAY;
 
 use super::*;
@@ -171,7 +174,7 @@ async fn a_recipient_must_be_on_the_recipient_list_unless_it_is_postmaster() {
     let done = policy
         .cluster
         .edit_atomically(
-            mxfleet_cluster::Edit::replace_recipients("acme", "acme.test", &entries, 77),
+            mxfleet_state::Edit::replace_recipients("acme", "acme.test", &entries, 77),
             &clock,
             request,
         )
@@ -303,7 +306,8 @@ async fn a_role_address_of_a_host_becomes_one_of_the_service() {
 
 /// An MX name of a host that is in the fleet.
 async fn name(policy: &Tested, name: &str) {
-    use mxfleet_cluster::{HostCommand, NameCommand};
+    use mxfleet_state::hosts::HostCommand;
+    use mxfleet_state::names::NameCommand;
     set(policy, "mx.zone", "relay.test").await;
     let host = mxfleet_base::testing::new_host(1);
     let addresses = vec!["192.0.2.1".parse().unwrap()];

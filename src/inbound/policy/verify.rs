@@ -3,7 +3,9 @@
 
 use mxfleet_base::smtp::{Enhanced, Recipient, Reply, extension};
 use mxfleet_base::telemetry::metrics::METRICS;
-use mxfleet_cluster::{OutageRecipients, State, Verification, Verify};
+use mxfleet_state::State;
+use mxfleet_state::domains::{OutageRecipients, Verify};
+use mxfleet_state::recipients::Verification;
 use mxfleet_util::UnixTime;
 
 use super::checks::{self, BLACKLIST, CALLOUT, CHECKS, CheckInput, RECIPIENT_LIST};

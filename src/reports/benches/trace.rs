@@ -18,9 +18,9 @@ use mxfleet_base::system::clock::wall_us;
 use mxfleet_base::telemetry::delivery_log::{
     Acceptance, Attempt, Delays, Observer as _, Rejection, Status,
 };
-use mxfleet_cluster::OwnerId;
 use mxfleet_reports::trace::{Filter, Outcome, Trace, TraceLimits};
 use mxfleet_spool::EntryId;
+use mxfleet_state::OwnerId;
 
 /// The benchmark uses the same allocator as the `mxfleet` program.
 #[cfg(feature = "jemalloc")]

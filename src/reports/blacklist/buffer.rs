@@ -3,7 +3,7 @@
 use std::collections::{HashMap, VecDeque};
 
 use mxfleet_base::telemetry::metrics::METRICS;
-use mxfleet_cluster::RecipientEvent;
+use mxfleet_state::blacklist::RecipientEvent;
 
 /// The maximum encoded size of a batch, which keeps it within a Raft log entry of 64 KiB.
 const BATCH_BYTES_MAX: usize = 44 << 10;

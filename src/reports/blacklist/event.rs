@@ -1,8 +1,8 @@
 //! Creates blacklist events from the replies of customers' servers.
 
 use mxfleet_base::smtp::is_unprintable;
-use mxfleet_cluster::{MessageKey, RecipientEvent};
 use mxfleet_spool::EntryId;
+use mxfleet_state::blacklist::{MessageKey, RecipientEvent};
 use mxfleet_util::UnixTime;
 
 /// The length at which a server's reply is truncated when it is stored with a rejection.
@@ -17,6 +17,6 @@ pub fn rejection(id: EntryId, address: String, at: UnixTime, reply: &str) -> Rec
 
 /// Returns the start of a server's reply, with control characters replaced by `?`.
 pub fn excerpt(reply: &str) -> String {
-    let start = mxfleet_cluster::shorten_reply(reply, REPLY_BYTES_MAX);
+    let start = mxfleet_state::shorten_reply(reply, REPLY_BYTES_MAX);
     start.chars().map(|c| if is_unprintable(c) { '?' } else { c }).collect()
 }

@@ -4,7 +4,8 @@ use std::time::Duration;
 
 use mxfleet_base::system::clock;
 use mxfleet_base::telemetry::metrics::METRICS;
-use mxfleet_cluster::{BlacklistCounts, Cluster};
+use mxfleet_cluster::Cluster;
+use mxfleet_state::blacklist::BlacklistCounts;
 use mxfleet_util::Ticks;
 
 const UPDATE_INTERVAL: Duration = Duration::from_secs(1);

@@ -12,7 +12,7 @@
 //! and an address is then blacklisted a few rejections later.
 //!
 //! After a crash or a takeover, a server may reject the same message again. The fleet recognizes
-//! that rejection by the message (`cluster/runtime/state/blacklist/events.rs`).
+//! that rejection by the message (`cluster/state/blacklist/events.rs`).
 
 mod buffer;
 mod event;

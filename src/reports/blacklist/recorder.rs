@@ -8,10 +8,10 @@ use mxfleet_base::config::Limits;
 use mxfleet_base::smtp::Recipient;
 use mxfleet_base::system::clock;
 use mxfleet_base::telemetry::metrics::METRICS;
-use mxfleet_cluster::{
-    BlacklistCommand, Cluster, HostId, ProposeError, RecipientEvent, RecipientObservation, Request,
-    State, settings,
-};
+use mxfleet_cluster::{Cluster, ProposeError};
+use mxfleet_state::blacklist::{BlacklistCommand, RecipientEvent};
+use mxfleet_state::recipients::RecipientObservation;
+use mxfleet_state::{HostId, Request, State, settings};
 use mxfleet_util::{UnixTime, random_id};
 use parking_lot::Mutex;
 use tokio::sync::Notify;

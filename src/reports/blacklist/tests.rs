@@ -4,8 +4,9 @@ use std::time::Duration;
 
 use mxfleet_base::config::Limits;
 use mxfleet_base::system::clock::wall_time;
-use mxfleet_cluster::{Cluster, RecipientEvent};
+use mxfleet_cluster::Cluster;
 use mxfleet_spool::EntryId;
+use mxfleet_state::blacklist::RecipientEvent;
 
 use super::buffer::Buffer;
 use super::*;

@@ -4,7 +4,7 @@
 
 use std::collections::HashMap;
 
-use mxfleet_cluster::settings::Rate;
+use mxfleet_state::settings::Rate;
 use mxfleet_util::UnixTime;
 
 /// The maximum number of domains whose bounces are counted. Further domains receive no bounces.

@@ -3,7 +3,7 @@
 use std::sync::Arc;
 
 use mxfleet_base::smtp::Recipient;
-use mxfleet_cluster::StateView;
+use mxfleet_state::StateView;
 
 /// The domains whose mail is delivered locally: this host's names and the service's own domain.
 #[derive(Clone)]

@@ -3,9 +3,10 @@
 use std::time::Duration;
 
 use mxfleet_base::system::clock::wall_time;
-use mxfleet_cluster::{Cluster, MigrationCommand, MigrationMail, NotificationResult};
+use mxfleet_cluster::Cluster;
 use mxfleet_delivery::verdict::Verdict;
 use mxfleet_delivery::worker::truncate_reply;
+use mxfleet_state::migrations::{MigrationCommand, MigrationMail, NotificationResult};
 
 /// The delay between attempts to record a result while the fleet has no quorum.
 const RETRY_PAUSE: Duration = Duration::from_secs(5);

@@ -21,10 +21,11 @@ use mxfleet_base::smtp::{
 };
 use mxfleet_base::system::clock::{micros, wall_time, wall_us};
 use mxfleet_base::telemetry::metrics::METRICS;
-use mxfleet_cluster::{Cluster, settings};
+use mxfleet_cluster::Cluster;
 use mxfleet_delivery::attempt::LoadedMessage;
 use mxfleet_delivery::worker::truncate_reply;
 use mxfleet_spool::{EntryId, Queued, Spool, SpoolError};
+use mxfleet_state::settings;
 use parking_lot::Mutex;
 
 use super::budget::Budget;

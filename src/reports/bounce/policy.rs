@@ -6,7 +6,7 @@
 //! trace.
 
 use mxfleet_base::smtp::{DsnKind, Notify, Recipient, ReversePath};
-use mxfleet_cluster::settings::NonCustomerBounces;
+use mxfleet_state::settings::NonCustomerBounces;
 
 /// The event that a DSN would report about a recipient.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Hash)]

@@ -9,13 +9,14 @@ use mxfleet_base::smtp::{self, Authentication, Enhanced, Recipient};
 use mxfleet_base::system::clock::{wall_time, wall_us};
 use mxfleet_base::system::known_networks::KnownNetworks;
 use mxfleet_base::telemetry::metrics::METRICS;
-use mxfleet_cluster::{Cluster, RecipientEvent};
+use mxfleet_cluster::Cluster;
 use mxfleet_delivery::attempt::{Attempt, LoadedMessage, RecipientResult};
 use mxfleet_delivery::verdict::{Reason, Verdict};
 use mxfleet_delivery::worker::{
     DelayReport, DelayedRecipients, ReportOutcome, Reporter, truncate_reply,
 };
 use mxfleet_spool::StatusUpdate;
+use mxfleet_state::blacklist::RecipientEvent;
 
 use super::notify::{Notifier, OriginalMessage, RecipientReport};
 use super::policy::Cause;

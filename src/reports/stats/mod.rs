@@ -17,7 +17,8 @@ use std::time::Instant;
 
 use mxfleet_base::system::clock::wall_time;
 use mxfleet_base::telemetry::delivery_log::Observer;
-use mxfleet_cluster::{Cluster, HostId};
+use mxfleet_cluster::Cluster;
+use mxfleet_state::HostId;
 use mxfleet_util::UnixTime;
 use parking_lot::Mutex;
 pub use row::{Key, Measure, Period, Reason, Row, Scope, Values};

@@ -3,8 +3,8 @@
 use std::ops::RangeInclusive;
 use std::time::Duration;
 
-use mxfleet_cluster::settings::FilterKind;
-use mxfleet_cluster::{HostId, OwnerId};
+use mxfleet_state::settings::FilterKind;
+use mxfleet_state::{HostId, OwnerId};
 use mxfleet_util::UnixTime;
 use mxfleet_util::duration::{HOUR, MINUTE};
 use ring::digest::{SHA256, digest};

@@ -6,7 +6,7 @@
 use std::path::Path;
 
 use mxfleet_base::system::clock::wall_us;
-use mxfleet_cluster::HostId;
+use mxfleet_state::HostId;
 use mxfleet_util::{UnixTime, random_id};
 use rusqlite::types::Value;
 use rusqlite::{Connection, OpenFlags, params, params_from_iter};

@@ -10,7 +10,7 @@ use mxfleet_base::system::clock::wall_time;
 use mxfleet_base::telemetry::delivery_log::{
     Acceptance, Attempt, EarlierResult, Observer, Rejection, Status,
 };
-use mxfleet_cluster::{OwnerId, State, StateView, domain_of};
+use mxfleet_state::{OwnerId, State, StateView, domain_of};
 use mxfleet_util::UnixTime;
 use mxfleet_util::duration::MINUTE;
 use parking_lot::Mutex;

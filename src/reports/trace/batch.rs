@@ -8,8 +8,8 @@ use std::net::IpAddr;
 use std::sync::Arc;
 
 use mxfleet_base::smtp::{Address, Enhanced, Envelope, Recipient};
-use mxfleet_cluster::OwnerId;
 use mxfleet_spool::EntryId;
+use mxfleet_state::OwnerId;
 use serde::{Deserialize, Serialize};
 
 use super::record::{Notification, Outcome};

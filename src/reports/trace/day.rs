@@ -6,7 +6,7 @@
 
 use std::path::Path;
 
-use mxfleet_cluster::Person;
+use mxfleet_state::Person;
 use rusqlite::functions::FunctionFlags;
 use rusqlite::{Connection, ErrorCode, OpenFlags, params};
 

@@ -6,7 +6,7 @@ use std::path::PathBuf;
 use std::time::{Duration, Instant};
 
 use mxfleet_base::smtp::DsnKind;
-use mxfleet_cluster::{HostId, OwnerId};
+use mxfleet_state::{HostId, OwnerId};
 use rusqlite::{Connection, params};
 use serde::{Deserialize, Serialize};
 

@@ -7,7 +7,7 @@
 
 use std::collections::HashMap;
 
-use mxfleet_cluster::OwnerId;
+use mxfleet_state::OwnerId;
 
 use super::days;
 

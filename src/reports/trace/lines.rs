@@ -2,7 +2,7 @@
 
 use std::collections::BTreeSet;
 
-use mxfleet_cluster::Person;
+use mxfleet_state::Person;
 use ring::digest::{SHA256, digest};
 use serde::{Deserialize, Serialize};
 

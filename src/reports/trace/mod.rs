@@ -40,34 +40,30 @@ use std::sync::Arc;
 use std::sync::mpsc::{self, TrySendError};
 use std::time::Duration;
 
-use mxfleet_base::smtp::{Address, Enhanced, Envelope, RejectionKind, Reply};
-use mxfleet_base::system::clock::wall_us;
-use mxfleet_base::telemetry::delivery_log::{
-    Acceptance, Attempt, EarlierResult, Observer, Rejection,
-};
-use mxfleet_cluster::Person;
-use mxfleet_spool::EntryId;
-
+use batch::{Accepted, AttemptResult, Attempted, Change, Notified};
+pub(super) use day::{connect, is_corruption};
 pub use days::first_kept_us;
+pub(super) use days::{check_space, create, remove};
+use dropped::DroppedPeriods;
 pub use failures::{Failure, FailureQuery, Failures};
 pub use lines::address_hash;
 pub use logs::{
     Coverage, LINES_BYTES_MAX, Piece, Stream, StreamLengths, TraceLogSummary, TraceLogs,
 };
+use mxfleet_base::smtp::{Address, Enhanced, Envelope, RejectionKind, Reply};
+use mxfleet_base::system::clock::wall_us;
+use mxfleet_base::telemetry::delivery_log::{
+    Acceptance, Attempt, EarlierResult, Observer, Rejection,
+};
+use mxfleet_spool::EntryId;
+use mxfleet_state::Person;
 pub use record::{
     CountedOnly, Filter, MessageHistory, Notification, Outcome, PastAttempt, RecipientHistory,
     SearchResult, TraceRow,
 };
-pub use witnessed::FinalResults;
-
-pub use value::{portable_address, stored_address};
-
-pub(super) use day::{connect, is_corruption};
-pub(super) use days::{check_space, create, remove};
-
-use batch::{Accepted, AttemptResult, Attempted, Change, Notified};
-use dropped::DroppedPeriods;
 use rejections::Rejections;
+pub use value::{portable_address, stored_address};
+pub use witnessed::FinalResults;
 use witnessed::RecentResults;
 use writer::Writer;
 

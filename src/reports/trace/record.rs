@@ -5,7 +5,7 @@ use std::net::IpAddr;
 use mxfleet_base::smtp::{DsnKind, FailureKind};
 use mxfleet_base::system::clock::format_exact_time;
 use mxfleet_base::telemetry::delivery_log::{DuplicateCause, Status};
-use mxfleet_cluster::OwnerId;
+use mxfleet_state::OwnerId;
 use mxfleet_util::json_time::Rfc3339;
 use mxfleet_util::{UnixTime, json_time};
 use schemars::JsonSchema;
@@ -368,5 +368,5 @@ pub struct PastAttempt {
 
 /// Cuts `reply` to the length that the trace stores.
 pub(super) fn truncate_reply(reply: &str) -> String {
-    mxfleet_cluster::shorten_reply(reply, REPLY_BYTES_MAX)
+    mxfleet_state::shorten_reply(reply, REPLY_BYTES_MAX)
 }

@@ -7,7 +7,7 @@ use std::net::IpAddr;
 
 use mxfleet_base::smtp::{Recipient, RejectionKind};
 use mxfleet_base::telemetry::delivery_log::Rejection;
-use mxfleet_cluster::OwnerId;
+use mxfleet_state::OwnerId;
 use parking_lot::Mutex;
 use serde::{Deserialize, Serialize};
 

@@ -6,8 +6,8 @@ use std::sync::mpsc;
 use std::time::{Duration, Instant};
 
 use mxfleet_base::system::clock::wall_us;
-use mxfleet_cluster::HostId;
 use mxfleet_spool::EntryId;
+use mxfleet_state::HostId;
 
 use super::logs::{Piece, TraceLogs};
 use super::record::{Filter, MessageHistory, SearchResult};

@@ -2,12 +2,12 @@
 
 use std::sync::Arc;
 
-use mxfleet_base::telemetry::metrics::METRICS;
-
-use super::*;
 use mxfleet_base::smtp::{DsnKind, Envelope, Origin, RejectionKind};
 use mxfleet_base::telemetry::delivery_log::{Delays, Status};
-use mxfleet_cluster::OwnerId;
+use mxfleet_base::telemetry::metrics::METRICS;
+use mxfleet_state::OwnerId;
+
+use super::*;
 
 mod logs;
 mod owners;
@@ -273,10 +273,7 @@ fn a_damaged_day_is_set_aside_and_the_others_still_answer() {
     assert!(damaged.exists());
     let erased = ErasedRecords { records: 1, damaged_days: 1 };
     assert_eq!(
-        world
-            .trace
-            .erase(&mxfleet_cluster::State::default().person("new@acme.test"), None)
-            .unwrap(),
+        world.trace.erase(&mxfleet_state::State::default().person("new@acme.test"), None).unwrap(),
         erased
     );
     assert!(!damaged.exists(), "it may name the address");
@@ -298,10 +295,7 @@ fn an_address_is_erased_from_all_days() {
     std::fs::write(&unreadable, "jane@acme.test, but not in a database".repeat(100)).unwrap();
     let erased = ErasedRecords { records: 5, damaged_days: 1 };
     assert_eq!(
-        world
-            .trace
-            .erase(&mxfleet_cluster::State::default().person("Jane@acme.test"), None)
-            .unwrap(),
+        world.trace.erase(&mxfleet_state::State::default().person("Jane@acme.test"), None).unwrap(),
         erased
     );
     assert!(!unreadable.exists(), "nothing can be erased from it but the whole");
@@ -399,11 +393,7 @@ fn international_addresses_are_found_in_each_spelling() {
         2
     );
     assert_eq!(
-        world
-            .trace
-            .erase(&mxfleet_cluster::State::default().person(unicode), None)
-            .unwrap()
-            .records,
+        world.trace.erase(&mxfleet_state::State::default().person(unicode), None).unwrap().records,
         1
     );
     assert_eq!(world.find(Filter { to: text("j\u{fc}rgen"), ..Filter::default() }), []);

@@ -6,7 +6,7 @@ use std::net::IpAddr;
 use mxfleet_base::smtp::address::domain_to_ascii;
 use mxfleet_base::smtp::{Cause, DsnKind, Enhanced, FailureKind, Stage};
 use mxfleet_base::telemetry::delivery_log::DuplicateCause;
-use mxfleet_cluster::OwnerId;
+use mxfleet_state::OwnerId;
 
 /// The placeholder for an erased address. Databases add the row ID, as in `(erased 42)`.
 pub(super) const ERASED: &str = "(erased)";

@@ -12,8 +12,8 @@ use std::time::{Duration, Instant};
 
 use mxfleet_base::smtp::Envelope;
 use mxfleet_base::system::clock::wall_us;
-use mxfleet_cluster::{HostId, Person};
 use mxfleet_spool::EntryId;
+use mxfleet_state::{HostId, Person};
 use parking_lot::Mutex;
 use serde::{Deserialize, Serialize};
 

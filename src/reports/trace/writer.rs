@@ -9,7 +9,7 @@ use std::time::{Duration, Instant};
 
 use mxfleet_base::system::clock::wall_us;
 use mxfleet_base::telemetry::metrics::METRICS;
-use mxfleet_cluster::Person;
+use mxfleet_state::Person;
 
 use super::batch::{Batch, DayRecords, Notified};
 use super::day::{CACHE_BYTES, DayDatabase, is_corruption};

@@ -5,7 +5,7 @@ mod replay;
 use std::collections::HashMap;
 
 use mxfleet_base::smtp::DsnKind;
-use mxfleet_cluster::OwnerId;
+use mxfleet_state::OwnerId;
 use rusqlite::{CachedStatement, OptionalExtension as _, Transaction, params};
 
 use super::address_list::NewAddresses;

@@ -6,8 +6,10 @@
 use std::time::Duration;
 
 use mxfleet_base::system::clock::wall_time;
-use mxfleet_cluster::{Announcement, Customer, HostCommand, State, settings};
 use mxfleet_inbound::policy::contacts::contacts;
+use mxfleet_state::customers::Customer;
+use mxfleet_state::hosts::{Announcement, HostCommand};
+use mxfleet_state::{State, settings};
 use mxfleet_util::tick;
 use tokio::time::sleep;
 

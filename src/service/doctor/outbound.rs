@@ -9,9 +9,10 @@ use futures_util::{StreamExt as _, stream};
 use mxfleet_base::authentication::Client;
 use mxfleet_base::smtp::authentication::Finding;
 use mxfleet_base::smtp::{Address, Destination};
-use mxfleet_cluster::{Domain, Proof, Route, State, domain_of, settings};
 use mxfleet_delivery::route::RouteFailure;
 use mxfleet_reports::signing;
+use mxfleet_state::domains::{Domain, Proof};
+use mxfleet_state::{Route, State, domain_of, settings};
 use tokio::time::sleep;
 
 use super::{CHECK_TIMEOUT, Examination, Parts, with_check_timeout};

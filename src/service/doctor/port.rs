@@ -6,8 +6,10 @@ use std::time::Duration;
 
 use futures_util::future::join_all;
 use mxfleet_base::smtp::Stage;
-use mxfleet_cluster::{SmtpOptions, TlsPolicy, timers};
+use mxfleet_cluster::timers;
 use mxfleet_delivery::client::{Client, Hop};
+use mxfleet_state::TlsPolicy;
+use mxfleet_state::domains::SmtpOptions;
 use serde::{Deserialize, Serialize};
 use tokio::time::timeout;
 

@@ -10,13 +10,14 @@ use std::time::{Duration, Instant};
 
 use futures_util::future::join_all;
 use mxfleet_base::resolver::Dns;
-use mxfleet_cluster::settings::{self, CopyRule, FilterFailure, FilterMode, UnknownDomain};
-use mxfleet_cluster::{Cluster, State};
+use mxfleet_cluster::Cluster;
 use mxfleet_fleet::copies::Copies;
 use mxfleet_inbound::connection::Admission;
 use mxfleet_inbound::filter::{Filter, FilterCounts, FilterFault, Filters};
 use mxfleet_inbound::policy::Policy;
 use mxfleet_spool::{DiskFault, STALL_AFTER, Spool, SpoolError};
+use mxfleet_state::settings::{CopyRule, FilterFailure, FilterMode, UnknownDomain};
+use mxfleet_state::{State, settings};
 use mxfleet_util::tick;
 use parking_lot::Mutex;
 use tokio::time::timeout;

@@ -16,9 +16,10 @@ use std::time::Duration;
 
 use futures_util::future::{BoxFuture, join_all};
 use mxfleet_base::system::clock::wall_time;
-use mxfleet_cluster::{HostCommand, Topic};
+use mxfleet_cluster::Topic;
 use mxfleet_fleet::peers::{NodeAnswer, QueryAll, QueryError, QueryHandler};
 use mxfleet_inbound::connection::remote_connection_count;
+use mxfleet_state::hosts::HostCommand;
 use mxfleet_util::tick;
 use parking_lot::Mutex;
 use serde::{Deserialize, Serialize};

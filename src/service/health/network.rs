@@ -1,7 +1,8 @@
 //! Reports the quality of the network paths to other hosts, and the problems that they cause.
 
-use mxfleet_cluster::{Cluster, Host, timers};
+use mxfleet_cluster::{Cluster, timers};
 use mxfleet_fleet::copies::Copies;
+use mxfleet_state::hosts::Host;
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 

@@ -2,8 +2,9 @@
 //! I/O.
 
 use mxfleet_base::smtp::Address;
-use mxfleet_cluster::{Customer, Route, State};
 use mxfleet_inbound::policy::contacts::contacts;
+use mxfleet_state::customers::Customer;
+use mxfleet_state::{Route, State};
 
 /// Returns the contacts of `customer` whose mail does not go to the servers of `domains`.
 pub(super) fn contacts_outside<'a>(

@@ -3,7 +3,8 @@
 use std::collections::BTreeMap;
 use std::time::{Duration, Instant};
 
-use mxfleet_cluster::{Cause, Incident, IncidentNotice, ProblemKind, State};
+use mxfleet_state::State;
+use mxfleet_state::incidents::{Cause, Incident, IncidentNotice, ProblemKind};
 use mxfleet_util::AgreedTime;
 
 /// A customer is notified when an incident has lasted this multiple of `incident.after`. A server

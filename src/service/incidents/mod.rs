@@ -20,16 +20,16 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use futures_util::future::BoxFuture;
-use mxfleet_cluster::{Cluster, State, settings};
+use mxfleet_cluster::Cluster;
+use mxfleet_delivery::check::ServerCheck;
+use mxfleet_delivery::client::Client;
+use mxfleet_delivery::route::Router;
+use mxfleet_state::{State, settings};
 use tokio_util::sync::CancellationToken;
 
 pub use self::contacts::unreachable_warning;
 pub use self::moves::Mover;
 pub use self::notification::{describe_problem, incident_started as incident_notification};
-use mxfleet_delivery::check::ServerCheck;
-use mxfleet_delivery::client::Client;
-use mxfleet_delivery::route::Router;
-
 use self::notify::IncidentNotifier;
 use self::outage_mail::OutageMailCounter;
 use self::report::IncidentReporter;

@@ -11,10 +11,12 @@ use std::time::{Duration, Instant};
 
 use mxfleet_base::smtp::Destination;
 use mxfleet_base::system::clock::wall_time;
-use mxfleet_cluster::{Cluster, Detour, HostId, ProblemKind, State, settings};
+use mxfleet_cluster::Cluster;
 use mxfleet_delivery::worker::QueueManager;
 use mxfleet_fleet::copies::TransferRequest;
 use mxfleet_spool::EntryId;
+use mxfleet_state::incidents::{Detour, ProblemKind};
+use mxfleet_state::{HostId, State, settings};
 use mxfleet_util::tick;
 use tokio::sync::{mpsc, oneshot};
 
@@ -199,7 +201,7 @@ mod tests {
     fn all_mail_goes_to_proven_hosts_and_a_trial_never_goes_back() {
         let ids: Vec<_> = (1..=100).map(|at_us| EntryId::new(at_us, 1).unwrap()).collect();
         let (kind, since) = (ProblemKind::Down, wall_time());
-        let problem = &mxfleet_cluster::ServerProblem {
+        let problem = &mxfleet_state::incidents::ServerProblem {
             kind,
             since,
             is_partial: false,

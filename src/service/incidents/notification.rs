@@ -3,7 +3,9 @@
 
 use std::collections::BTreeSet;
 
-use mxfleet_cluster::{Cause, Customer, Incident, IncidentNotice, ProblemKind, State};
+use mxfleet_state::State;
+use mxfleet_state::customers::Customer;
+use mxfleet_state::incidents::{Cause, Incident, IncidentNotice, ProblemKind};
 use mxfleet_util::duration::spell_duration;
 
 use crate::customers::mail::variables::{self, HostAddress, Incidents, KindVariables, Time};

@@ -8,7 +8,9 @@ use std::time::Instant;
 
 use mxfleet_base::smtp::Address;
 use mxfleet_base::system::clock::wall_time;
-use mxfleet_cluster::{Cluster, Incident, IncidentCommand, IncidentNotice, Request, State};
+use mxfleet_cluster::Cluster;
+use mxfleet_state::incidents::{Incident, IncidentCommand, IncidentNotice};
+use mxfleet_state::{Request, State};
 use mxfleet_util::{random_id, tick};
 use tokio::time::sleep;
 

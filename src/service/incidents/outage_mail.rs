@@ -5,8 +5,10 @@ use std::time::{Duration, Instant};
 
 use mxfleet_base::smtp::Destination;
 use mxfleet_base::system::clock::wall_time;
-use mxfleet_cluster::{Cluster, HostId, IncidentCommand, State, WaitedMail};
+use mxfleet_cluster::Cluster;
 use mxfleet_delivery::worker::QueueManager;
+use mxfleet_state::incidents::{IncidentCommand, WaitedMail};
+use mxfleet_state::{HostId, State};
 use mxfleet_util::{UnixTime, tick};
 
 use super::timing;

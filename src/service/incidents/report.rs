@@ -8,12 +8,12 @@ use std::time::{Duration, Instant};
 
 use mxfleet_base::smtp::Destination;
 use mxfleet_base::system::clock::wall_time;
-use mxfleet_cluster::{
-    Cluster, Finding, HostId, Incident, IncidentCommand, OwnReport, ServerReport, State,
-};
+use mxfleet_cluster::Cluster;
 use mxfleet_delivery::check::ServerCheck;
 use mxfleet_delivery::queue::StallDetector;
 use mxfleet_delivery::worker::QueueManager;
+use mxfleet_state::incidents::{Finding, Incident, IncidentCommand, OwnReport, ServerReport};
+use mxfleet_state::{HostId, State};
 use mxfleet_util::{AgreedTime, UnixTime, tick};
 use tokio::task::JoinSet;
 

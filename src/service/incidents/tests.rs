@@ -6,14 +6,16 @@ use std::time::{Duration, Instant};
 
 use mxfleet_base::smtp::{Address, Enhanced, Failure, Reply, Stage};
 use mxfleet_base::testing::new_host;
-use mxfleet_cluster::{
-    ClusterCommand, Command, Customer, CustomerCommand, CustomerStatus, Domain, DomainCommand,
-    Finding, HostCommand, HostId, IncidentCommand, IncidentNotice, NewHost, ProblemKind, Request,
-    ServerProblem, ServerReport, State,
-};
 use mxfleet_delivery::health::{Observation, ServerHealth, Symptom};
 use mxfleet_delivery::verdict::{FailureContext, Verdict, judge};
 use mxfleet_spool::EntryId;
+use mxfleet_state::customers::{Customer, CustomerCommand, CustomerStatus};
+use mxfleet_state::domains::{Domain, DomainCommand};
+use mxfleet_state::hosts::{ClusterCommand, HostCommand, NewHost};
+use mxfleet_state::incidents::{
+    Finding, IncidentCommand, IncidentNotice, ProblemKind, ServerProblem, ServerReport,
+};
+use mxfleet_state::{Command, HostId, Request, State};
 use mxfleet_util::duration::{MINUTE, SECOND};
 use mxfleet_util::{AgreedTime, CLUSTER_VERSION, UnixTime};
 

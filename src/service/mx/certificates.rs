@@ -5,8 +5,10 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use mxfleet_base::system::clock::wall_time;
-use mxfleet_cluster::{Certificate, Cluster, HostId, State, VaultError};
+use mxfleet_cluster::Cluster;
 use mxfleet_inbound::connection::{CertificatePair, TlsError, TlsIdentity};
+use mxfleet_state::certificates::Certificate;
+use mxfleet_state::{HostId, State, VaultError};
 use mxfleet_util::{UnixTime, tick};
 
 /// How often the loader checks for expired certificates, and for the key that decrypts their

@@ -17,7 +17,15 @@ use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
 use futures_util::future::BoxFuture;
-use mxfleet_cluster::{Cluster, HostId};
+use mxfleet_base::resolver::Dns;
+use mxfleet_base::system::public_address::AllowedAddresses;
+use mxfleet_cluster::Cluster;
+use mxfleet_delivery::route::Router;
+use mxfleet_fleet::copies::Copies;
+use mxfleet_fleet::trace_log::TraceReplicator;
+use mxfleet_inbound::connection::{Serving, TlsIdentity};
+use mxfleet_reports::blacklist::EventRecorder;
+use mxfleet_state::HostId;
 use rustls::ClientConfig;
 use tokio_util::sync::CancellationToken;
 
@@ -31,14 +39,6 @@ pub use self::migration::{SurveyError, SurveyResults, Surveyor, migration_notifi
 use self::mta_sts::Policies;
 use self::service::DrainController;
 pub use self::traffic::TrafficMeter;
-use mxfleet_base::resolver::Dns;
-use mxfleet_base::system::public_address::AllowedAddresses;
-use mxfleet_delivery::route::Router;
-use mxfleet_fleet::copies::Copies;
-use mxfleet_fleet::trace_log::TraceReplicator;
-use mxfleet_inbound::connection::{Serving, TlsIdentity};
-use mxfleet_reports::blacklist::EventRecorder;
-
 use crate::customers::mail::Mailer;
 
 /// Checks that `file` contains a usable TSIG key for DNS updates.

@@ -4,7 +4,7 @@ use std::fmt::Write as _;
 use std::net::IpAddr;
 
 use data_encoding::HEXLOWER;
-use mxfleet_cluster::{State, settings};
+use mxfleet_state::{State, settings};
 use mxfleet_util::UnixTime;
 
 #[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord)]

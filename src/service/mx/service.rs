@@ -5,14 +5,15 @@ use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 use mxfleet_base::system::clock::wall_time;
-use mxfleet_cluster::{
-    Cluster, Command, HostCommand, HostId, HostState, Presence, State, TraceLogCommand,
-};
+use mxfleet_cluster::Cluster;
 use mxfleet_fleet::copies::Copies;
 use mxfleet_fleet::trace_log::TraceReplicator;
 use mxfleet_inbound::connection::{Serving, ServingState};
 use mxfleet_reports::blacklist::EventRecorder;
 use mxfleet_spool::Spool;
+use mxfleet_state::hosts::{HostCommand, HostState, Presence};
+use mxfleet_state::trace_log::TraceLogCommand;
+use mxfleet_state::{Command, HostId, State};
 use mxfleet_util::Ticks;
 
 /// How often this host checks whether it should accept mail, and how far its drain has come.
@@ -137,12 +138,12 @@ fn is_count_outdated(state: &HostState, messages: u64) -> bool {
 
 #[cfg(test)]
 mod tests {
-    use mxfleet_cluster::ClusterCommand;
     use mxfleet_fleet::testing::{World, bootstrap_two_hosts};
     use mxfleet_reports::blacklist::rejection;
     use mxfleet_reports::stats::Stats;
     use mxfleet_spool::EntryId;
     use mxfleet_spool::sim_fs::SimFs;
+    use mxfleet_state::hosts::ClusterCommand;
 
     use super::*;
 

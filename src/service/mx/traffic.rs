@@ -11,9 +11,9 @@ use std::time::Duration;
 
 use mxfleet_base::smtp::Envelope;
 use mxfleet_base::system::clock::wall_time;
-use mxfleet_cluster::{
-    Cluster, Command, NameStage, State, TRAFFIC_COUNTS_MAX, TrafficCount, settings,
-};
+use mxfleet_cluster::Cluster;
+use mxfleet_state::names::{NameStage, TRAFFIC_COUNTS_MAX, TrafficCount};
+use mxfleet_state::{Command, State, settings};
 use parking_lot::Mutex;
 use tokio::time::sleep;
 use tokio_util::sync::CancellationToken;

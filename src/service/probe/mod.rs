@@ -28,10 +28,12 @@ use mxfleet_base::resolver::Dns;
 use mxfleet_base::smtp::{Address, Response};
 use mxfleet_base::system::public_address::is_public;
 use mxfleet_base::system::source_address::source_for;
-use mxfleet_cluster::{Cluster, Proof, SmtpOptions, TlsPolicy, Topic};
+use mxfleet_cluster::{Cluster, Topic};
 use mxfleet_delivery::client::{Client, ClientError, Hop, RecipientProbe, Roots};
 use mxfleet_delivery::route::{RouteFailure, Router, resolve};
 use mxfleet_fleet::peers::{QUERY_TIMEOUT, QueryAll, QueryHandler};
+use mxfleet_state::TlsPolicy;
+use mxfleet_state::domains::{Proof, SmtpOptions};
 pub use report::{Details, Finding, Report, Requester, ServerReport, TestRequest, Tool};
 pub(crate) use reverse_dns::is_private;
 pub use test_message::{NotTested, Obstacle, TestResult};
@@ -292,7 +294,7 @@ impl Prober {
 /// Returns the domain for RCPT in a test of `name`: the name itself, or a made-up subdomain for a
 /// wildcard.
 pub fn tested_domain(name: &str) -> String {
-    match mxfleet_cluster::wildcard_parent(name) {
+    match mxfleet_state::domains::wildcard_parent(name) {
         Some(parent) => format!("mxfleet-test.{parent}"),
         None => name.to_owned(),
     }

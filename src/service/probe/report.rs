@@ -5,8 +5,8 @@ use std::time::Duration;
 
 use clap::ValueEnum;
 use mxfleet_base::smtp::{is_unprintable, without_errno};
-use mxfleet_cluster::MxStatus;
 use mxfleet_delivery::client::{self, DialogStep, Grade, Speaker, TranscriptLine};
+use mxfleet_state::names::MxStatus;
 use mxfleet_util::json_time::optional_seconds;
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};

@@ -9,13 +9,14 @@ use std::time::Duration;
 use mxfleet_base::smtp::{Address, Envelope, Reply, Response, field};
 use mxfleet_base::system::clock::wall_us;
 use mxfleet_base::system::random::random_u64;
-use mxfleet_cluster::{SmtpOptions, State, TlsPolicy, settings};
 use mxfleet_delivery::client::{Hop, OutgoingMessage, Text};
 use mxfleet_delivery::route::resolve;
 use mxfleet_delivery::verdict::{
     DeferralScope, FailureContext, Reason, RejectionClass, RejectionGrounds, Verdict,
     classify_deferral, judge, mentions_greylisting,
 };
+use mxfleet_state::domains::SmtpOptions;
+use mxfleet_state::{State, TlsPolicy, settings};
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 use tokio::time::timeout;

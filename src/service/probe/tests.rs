@@ -3,10 +3,10 @@
 use std::collections::HashSet;
 use std::net::TcpListener;
 
-use mxfleet_cluster::{
-    Command, Customer, CustomerCommand, CustomerStatus, Domain, DomainCommand, Request,
-};
 use mxfleet_delivery::route::HostIdentity;
+use mxfleet_state::customers::{Customer, CustomerCommand, CustomerStatus};
+use mxfleet_state::domains::{Domain, DomainCommand};
+use mxfleet_state::{Command, Request};
 use mxfleet_util::UnixTime;
 
 use super::*;

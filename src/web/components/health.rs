@@ -4,7 +4,11 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use maud::Markup;
-use mxfleet_cluster::{CustomerStatus, Domain, Incident, MxStatus, ProblemKind, State};
+use mxfleet_state::State;
+use mxfleet_state::customers::CustomerStatus;
+use mxfleet_state::domains::Domain;
+use mxfleet_state::incidents::{Incident, ProblemKind};
+use mxfleet_state::names::MxStatus;
 use mxfleet_util::AgreedTime;
 
 use super::layout::Level;

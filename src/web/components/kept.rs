@@ -5,8 +5,8 @@ use mxfleet_admin::protocol::ApiError;
 use mxfleet_admin::queue::{Conditions, FromHosts, QueueChanged, Selection};
 use mxfleet_admin::trace::FleetTrace;
 use mxfleet_admin::{Answer, time};
-use mxfleet_cluster::{OwnerId, State, settings};
 use mxfleet_delivery::kept::{KeptRow, KeptSummary};
+use mxfleet_state::{OwnerId, State, settings};
 use mxfleet_util::duration::round_duration;
 use serde::Deserialize;
 

@@ -2,8 +2,9 @@
 //! I/O.
 
 use maud::{Markup, html};
-use mxfleet_cluster::{MxStatus, NameStage, State};
 use mxfleet_service::mx::advice::{MxCheck, MxRecord, NoAdvice};
+use mxfleet_state::State;
+use mxfleet_state::names::{MxStatus, NameStage};
 use mxfleet_util::UnixTime;
 
 use super::health::Health;

@@ -1,7 +1,8 @@
 //! Renders the outage history of a domain's server. This module does no I/O.
 
 use maud::{Markup, html};
-use mxfleet_cluster::{OUTAGE_RETENTION_DAYS, Outage, State};
+use mxfleet_state::State;
+use mxfleet_state::incidents::{OUTAGE_RETENTION_DAYS, Outage};
 use mxfleet_util::UnixTime;
 
 use super::health::Health;

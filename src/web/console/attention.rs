@@ -5,7 +5,9 @@ use std::collections::{BTreeMap, BTreeSet};
 use maud::html;
 use mxfleet_admin::hosts::HostRow;
 use mxfleet_admin::names::NameRow;
-use mxfleet_cluster::{Notice, NoticeStatus, Upgrade, abbreviated_list};
+use mxfleet_cluster::Upgrade;
+use mxfleet_state::abbreviated_list;
+use mxfleet_state::notices::{Notice, NoticeStatus};
 
 use super::problem::{FleetSignals, Problem, ResponsibleParty};
 use super::{causes, hosts};

@@ -9,7 +9,8 @@ use maud::{Markup, html};
 use mxfleet_admin::audit::{AuditCall, AuditRow, parse_kind};
 use mxfleet_admin::protocol::ApiError;
 use mxfleet_admin::{Answer, run_blocking};
-use mxfleet_cluster::{AuditEntry, AuditKind, State};
+use mxfleet_state::audit::AuditEntry;
+use mxfleet_state::{AuditKind, State};
 use serde::Deserialize;
 
 use super::session::Session;

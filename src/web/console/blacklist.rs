@@ -6,7 +6,8 @@ use axum::routing::get;
 use maud::{Markup, html};
 use mxfleet_admin::run_blocking;
 use mxfleet_base::system::clock::wall_time;
-use mxfleet_cluster::{State, address_of_key, domain_of};
+use mxfleet_state::domains::address_of_key;
+use mxfleet_state::{State, domain_of};
 use mxfleet_util::UnixTime;
 use serde::Deserialize;
 

@@ -5,7 +5,9 @@ use std::cmp::Reverse;
 use std::collections::{BTreeMap, BTreeSet};
 
 use maud::{Markup, html};
-use mxfleet_cluster::{Cause, Domain, ProblemKind, Route};
+use mxfleet_state::Route;
+use mxfleet_state::domains::Domain;
+use mxfleet_state::incidents::{Cause, ProblemKind};
 
 use super::problem::{FleetSignals, Problem, ResponsibleParty};
 use super::queues::{customer_link, domain_link};

@@ -7,8 +7,9 @@ use mxfleet_admin::call::Call;
 use mxfleet_admin::hosts::{DrainRow, DrainStep, HostCall, HostRow, ServiceState};
 use mxfleet_admin::names::{NameCall, NameRow};
 use mxfleet_admin::protocol::serialized_name;
-use mxfleet_cluster::{MemberState, NameStatus};
+use mxfleet_cluster::MemberState;
 use mxfleet_service::health::{HostHealth, Severity};
+use mxfleet_state::names::NameStatus;
 
 use super::session::Session;
 use super::{Console, ErrorPage, PageResult, page};

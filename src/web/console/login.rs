@@ -21,7 +21,8 @@ use mxfleet_admin::operators::new_secret;
 use mxfleet_admin::permission::await_quorum;
 use mxfleet_admin::protocol::{ApiError, ErrorKind};
 use mxfleet_base::system::clock::wall_time;
-use mxfleet_cluster::{Operator, OperatorCommand, settings};
+use mxfleet_state::operators::{Operator, OperatorCommand};
+use mxfleet_state::settings;
 
 use super::Console;
 use crate::components::{PageLayout, Width, heading};

@@ -40,10 +40,10 @@ use mxfleet_admin::Admin;
 use mxfleet_admin::protocol::ApiError;
 use mxfleet_base::config::ConsoleAccess;
 use mxfleet_base::system::rate::RateLimiter;
-use mxfleet_cluster::settings;
+use mxfleet_state::settings;
+use session::Session;
 
 use crate::components::{Level, PageLayout, Width, alert, assets, heading};
-use session::Session;
 
 /// The entries of the console's navigation bar, as pairs of path and label.
 const NAVIGATION: &[(&str, &str)] = &[

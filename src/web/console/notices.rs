@@ -8,7 +8,7 @@ use maud::{Markup, html};
 use mxfleet_admin::call::Call;
 use mxfleet_admin::notices::NoticeCall;
 use mxfleet_admin::protocol::{ApiError, Changed, serialized_name};
-use mxfleet_cluster::{Notice, NoticeKind, NoticeStatus};
+use mxfleet_state::notices::{Notice, NoticeKind, NoticeStatus};
 use mxfleet_util::UnixTime;
 
 use super::flash::{self, FlashMessage};

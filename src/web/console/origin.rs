@@ -7,7 +7,7 @@ use axum::extract::{Request, State};
 use axum::http::{HeaderMap, StatusCode};
 use axum::middleware::Next;
 use axum::response::{IntoResponse as _, Response};
-use mxfleet_cluster::settings;
+use mxfleet_state::settings;
 
 use super::Console;
 

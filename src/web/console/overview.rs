@@ -11,7 +11,8 @@ use mxfleet_admin::operators::OperatorCall;
 use mxfleet_admin::queue::Scope;
 use mxfleet_admin::run_blocking;
 use mxfleet_admin::stats::{FleetStats, StatsCall};
-use mxfleet_cluster::{MigrationStage, NotificationResult, State};
+use mxfleet_state::State;
+use mxfleet_state::migrations::{MigrationStage, NotificationResult};
 
 use super::problem::{FleetSignals, Problem};
 use super::queues::Queues;

@@ -3,7 +3,7 @@
 use maud::{Markup, html};
 use mxfleet_admin::hosts::HostRow;
 use mxfleet_admin::names::NameRow;
-use mxfleet_cluster::State;
+use mxfleet_state::State;
 use mxfleet_util::AgreedTime;
 
 use super::queues::Queues;

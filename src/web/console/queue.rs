@@ -6,9 +6,10 @@ use axum::response::{IntoResponse as _, Redirect};
 use axum::routing::get;
 use maud::{Markup, html};
 use mxfleet_admin::call::Call;
-use mxfleet_admin::queue::Scope;
-use mxfleet_admin::queue::{Conditions, FromHosts, QueueCall, QueueChanged, QueuesCall, Selection};
-use mxfleet_cluster::Domain;
+use mxfleet_admin::queue::{
+    Conditions, FromHosts, QueueCall, QueueChanged, QueuesCall, Scope, Selection,
+};
+use mxfleet_state::domains::Domain;
 use serde::Deserialize;
 
 use super::queues::{DestinationTotals, Queues, customer_link, domain_link};

@@ -15,7 +15,7 @@ use mxfleet_admin::http::{Peer, Visitor};
 use mxfleet_admin::permission::Permission;
 use mxfleet_admin::protocol::{ApiError, CallOptions, ErrorKind};
 use mxfleet_admin::{Admin, Answer, access};
-use mxfleet_cluster::Operator;
+use mxfleet_state::operators::Operator;
 use serde::de::DeserializeOwned;
 
 use super::{Console, ErrorPage};

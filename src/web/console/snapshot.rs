@@ -8,7 +8,10 @@ use mxfleet_admin::protocol::{ApiError, serialized_name};
 use mxfleet_admin::queue::Scope;
 use mxfleet_admin::run_blocking;
 use mxfleet_admin::stats::{FleetStats, Period, StatsCall};
-use mxfleet_cluster::{Cause, Customer, CustomerStatus, Domain, State};
+use mxfleet_state::State;
+use mxfleet_state::customers::{Customer, CustomerStatus};
+use mxfleet_state::domains::Domain;
+use mxfleet_state::incidents::Cause;
 use mxfleet_util::AgreedTime;
 use serde::Deserialize;
 

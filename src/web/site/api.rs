@@ -2,7 +2,8 @@
 
 use mxfleet_admin::hosts::TakeoverRow;
 use mxfleet_admin::notices::{NoticeRow, notice_row};
-use mxfleet_cluster::{Downtime, Notice};
+use mxfleet_state::availability::Downtime;
+use mxfleet_state::notices::Notice;
 use serde::Serialize;
 
 use super::board::{Server, StatusBoard, describe};

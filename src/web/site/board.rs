@@ -5,12 +5,14 @@ use std::collections::BTreeSet;
 use std::sync::Arc;
 use std::time::Duration;
 
-use mxfleet_cluster::{
-    Downtime, HostState, Member, MemberState, NameStatus, Notice, NoticeKind, NoticeStatus, State,
-    settings,
-};
+use mxfleet_cluster::{Member, MemberState};
 use mxfleet_fleet::copies::CopyStatus;
 use mxfleet_service::health::{Check, FleetHealth, HostHealth, Problem, Severity};
+use mxfleet_state::availability::Downtime;
+use mxfleet_state::hosts::HostState;
+use mxfleet_state::names::NameStatus;
+use mxfleet_state::notices::{Notice, NoticeKind, NoticeStatus};
+use mxfleet_state::{State, settings};
 use mxfleet_util::UnixTime;
 use mxfleet_util::duration::days;
 use serde::Serialize;
@@ -420,8 +422,8 @@ impl Server {
     }
 }
 
-fn remark(snapshot: &Snapshot, row: &mxfleet_cluster::MxName) -> Option<String> {
-    use mxfleet_cluster::NameStage;
+fn remark(snapshot: &Snapshot, row: &mxfleet_state::names::MxName) -> Option<String> {
+    use mxfleet_state::names::NameStage;
     match (row.stage, row.status()) {
         (NameStage::Retiring { at }, _) if at <= snapshot.now => {
             Some("will be removed soon".to_owned())

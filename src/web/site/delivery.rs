@@ -5,8 +5,8 @@ use axum::extract::State;
 use axum::http::HeaderMap;
 use axum::response::Response;
 use maud::{Markup, html};
-use mxfleet_cluster::settings;
 use mxfleet_service::customers::onboarding::{DeliveryHosts, Guide, guides};
+use mxfleet_state::settings;
 use mxfleet_util::duration::round_duration;
 
 use super::board::StatusBoard;

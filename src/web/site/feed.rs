@@ -1,8 +1,10 @@
 //! Notices and outages as an Atom feed (RFC 4287).
 
 use maud::{Markup, PreEscaped, html};
-use mxfleet_cluster::{Downtime, Notice, settings};
 use mxfleet_service::customers::onboarding::{DeliveryHost, DeliveryHosts};
+use mxfleet_state::availability::Downtime;
+use mxfleet_state::notices::Notice;
+use mxfleet_state::settings;
 use mxfleet_util::UnixTime;
 
 use super::board::{StatusBoard, describe};

@@ -1,7 +1,7 @@
 //! The public history of all notices and outages by month, and the page of each notice.
 
 use maud::{Markup, html};
-use mxfleet_cluster::Notice;
+use mxfleet_state::notices::Notice;
 
 use super::board::StatusBoard;
 use super::home::{event, notice_metadata, updates};

@@ -1,8 +1,9 @@
 //! The public status page: the current state, planned work, the servers, and recent notices.
 
 use maud::{Markup, html};
-use mxfleet_cluster::{Downtime, Notice, NoticeKind, NoticeStatus};
 use mxfleet_fleet::copies::Takeover;
+use mxfleet_state::availability::Downtime;
+use mxfleet_state::notices::{Notice, NoticeKind, NoticeStatus};
 use mxfleet_util::duration::round_duration;
 
 use super::board::{Event, Server, StatusBoard, describe, ended_at};

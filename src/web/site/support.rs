@@ -1,9 +1,9 @@
 //! The page "Support": whom to write to, what is urgent, and what customers can do themselves.
 
 use maud::{Markup, html};
-use mxfleet_cluster::settings::{blacklist, service};
-use mxfleet_cluster::{Settings, State};
 use mxfleet_service::customers::mail::are_replies_read;
+use mxfleet_state::State;
+use mxfleet_state::settings::{Settings, blacklist, service};
 use mxfleet_util::duration::round_duration;
 
 use super::layout::Page;

@@ -14,10 +14,10 @@ use http_body_util::channel::{Channel, Sender};
 use maud::{Markup, html};
 use mxfleet_admin::http::Visitor;
 use mxfleet_base::system::random::random_u64;
-use mxfleet_cluster::Proof;
 use mxfleet_fleet::peers::{self, QUERY_TIMEOUT};
 use mxfleet_service::mx::advice::MxCheck;
 use mxfleet_service::probe::{Report, Requester, TestPermit, TestRequest, Tool, proof_text};
+use mxfleet_state::domains::Proof;
 use tokio::time::timeout;
 
 use super::layout::{Page, domain_form, split_for_streaming};

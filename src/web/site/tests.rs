@@ -4,11 +4,12 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use mxfleet_base::testing::new_host;
-use mxfleet_cluster::{
-    Cluster, ClusterCommand, Command, Member, MemberRole, MemberState, NoticeCommand, Request,
-    SettingCommand, State,
-};
+use mxfleet_cluster::{Cluster, Member, MemberRole, MemberState};
 use mxfleet_fleet::copies::CopyStatus;
+use mxfleet_state::hosts::ClusterCommand;
+use mxfleet_state::notices::NoticeCommand;
+use mxfleet_state::settings::SettingCommand;
+use mxfleet_state::{Command, Request, State};
 use mxfleet_util::duration::{HOUR, MILLISECOND, MINUTE, SECOND};
 use mxfleet_util::{UnixTime, random_id};
 

@@ -5,7 +5,8 @@ use std::ops::Range;
 use std::time::Duration;
 
 use maud::{Markup, html};
-use mxfleet_cluster::{Host, State};
+use mxfleet_state::State;
+use mxfleet_state::hosts::Host;
 use mxfleet_util::UnixTime;
 use mxfleet_util::duration::{DAY, millis, round_duration};
 use serde::{Serialize, Serializer};

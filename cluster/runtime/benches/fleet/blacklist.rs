@@ -3,7 +3,8 @@
 use std::hint::black_box;
 use std::time::Instant;
 
-use mxfleet_cluster::{Cluster, RecipientEvent};
+use mxfleet_cluster::Cluster;
+use mxfleet_state::blacklist::RecipientEvent;
 
 use crate::process::{processor_time, resident_bytes};
 use crate::support::{now, request};
@@ -28,10 +29,9 @@ pub(crate) async fn decisions() {
     let now = now();
     let addresses: Vec<String> = (0..LOOKUPS)
         .map(|n| match report(1, 0, n * 7919 % ADDRESSES, 1) {
-            mxfleet_cluster::Command::Blacklist(mxfleet_cluster::BlacklistCommand::Report {
-                mut events,
-                ..
-            }) => match events.remove(0) {
+            mxfleet_state::Command::Blacklist(
+                mxfleet_state::blacklist::BlacklistCommand::Report { mut events, .. },
+            ) => match events.remove(0) {
                 RecipientEvent::Rejected { address, .. } => address,
                 RecipientEvent::Accepted { address } => address,
             },

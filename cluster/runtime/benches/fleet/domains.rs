@@ -3,7 +3,9 @@
 use std::hint::black_box;
 use std::time::Instant;
 
-use mxfleet_cluster::{Cluster, Command, Domain, DomainCommand, Route};
+use mxfleet_cluster::Cluster;
+use mxfleet_state::domains::{Domain, DomainCommand};
+use mxfleet_state::{Command, Route};
 
 use crate::support::{customer, request};
 

@@ -6,7 +6,7 @@ use std::io::{BufRead as _, BufReader};
 use std::process::{Command as Program, Stdio};
 use std::time::{Duration, Instant};
 
-use mxfleet_cluster::HostId;
+use mxfleet_state::HostId;
 use mxfleet_util::duration::HOUR;
 use tokio::time::MissedTickBehavior;
 

@@ -2,7 +2,9 @@
 
 use std::time::{Duration, Instant};
 
-use mxfleet_cluster::{BlacklistCommand, Cluster, Command, HostId, MessageKey, RecipientEvent};
+use mxfleet_cluster::Cluster;
+use mxfleet_state::blacklist::{BlacklistCommand, MessageKey, RecipientEvent};
+use mxfleet_state::{Command, HostId};
 
 use crate::support::{Fleet, customer, now, request};
 

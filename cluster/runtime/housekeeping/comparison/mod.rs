@@ -13,6 +13,7 @@ mod verdict;
 use std::collections::BTreeMap;
 use std::time::Duration;
 
+use mxfleet_state::HostId;
 use tokio::task::JoinSet;
 use tokio::time::{Instant, timeout};
 
@@ -22,7 +23,6 @@ use crate::membership::leadership;
 use crate::node::Node;
 use crate::node::differences::{self, Comparisons};
 use crate::raft::replica::Difference;
-use crate::state::HostId;
 use crate::transport::wire::{Answer, Ask, StateReport};
 
 /// The pause between two comparisons of small states.

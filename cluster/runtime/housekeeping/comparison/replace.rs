@@ -6,11 +6,11 @@
 
 use std::time::Duration;
 
+use mxfleet_state::{HostId, Request};
 use tokio::time::{sleep, timeout};
 
 use crate::node::Node;
 use crate::raft::Batch;
-use crate::state::{HostId, Request};
 use crate::transport::OutgoingPayload;
 use crate::transport::wire::{Answer, Ask};
 

@@ -4,6 +4,8 @@ use std::path::Path;
 use std::sync::Arc;
 use std::time::UNIX_EPOCH;
 
+use mxfleet_state::customers::{Customer, CustomerCommand, CustomerStatus};
+use mxfleet_state::{Command, Request};
 use mxfleet_util::UnixTime;
 use mxfleet_util::duration::MINUTE;
 use mxfleet_util::testing::Port;
@@ -13,7 +15,6 @@ use super::*;
 use crate::identity::DataDir;
 use crate::node::ClusterConfig;
 use crate::raft::snapshot::SnapshotDir;
-use crate::state::{Command, Customer, CustomerCommand, CustomerStatus, Request};
 
 const TIMEOUT: Duration = Duration::from_secs(60);
 

@@ -3,7 +3,8 @@
 
 use std::collections::BTreeMap;
 
-use crate::state::{Hash, HostId};
+use mxfleet_state::HostId;
+use mxfleet_state::hosts::Hash;
 
 /// What the leader knows about the state of a member at the compared index.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]

@@ -97,12 +97,12 @@ impl EntryCache {
 
 #[cfg(test)]
 mod tests {
+    use mxfleet_state::{Command, Request};
     use mxfleet_util::UnixTime;
     use openraft::testing::{blank_ent, log_id};
 
     use super::*;
     use crate::raft::Batch;
-    use crate::state::{Command, Request};
 
     fn batch(index: u64, bytes: usize) -> Entry {
         let request = Request::new(1, "x".repeat(bytes), UnixTime::EPOCH, Command::Tick);

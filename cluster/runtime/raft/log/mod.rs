@@ -27,6 +27,7 @@ use std::ops::{Bound, RangeBounds};
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
 
+use mxfleet_state::HostId;
 use mxfleet_util::codec::Kind;
 use mxfleet_util::{block_in_place, codec};
 use openraft::storage::{LogFlushed, LogState, RaftLogStorage};
@@ -46,7 +47,6 @@ pub(crate) use self::segments::OpenError;
 pub(crate) use self::space::DiskSpace;
 use crate::events::{Event, Observer};
 use crate::raft::{Entry, LogId, StorageError, StorageIOError, Types, Vote};
-use crate::state::HostId;
 
 /// The maximum size of the log entries that are read for one append. An append must arrive within
 /// one heartbeat, even on a slow link.

@@ -5,6 +5,7 @@ use std::path::Path;
 use std::sync::Arc;
 use std::time::Duration;
 
+use mxfleet_state::{Command, Request, mix};
 use mxfleet_util::UnixTime;
 use openraft::storage::{RaftLogStorage as _, RaftLogStorageExt as _};
 use openraft::testing::log_id;
@@ -12,7 +13,6 @@ use openraft::{EntryPayload, RaftLogReader as _};
 
 use super::{FileDisk, Guard, LogStore};
 use crate::raft::{Batch, Entry, Vote};
-use crate::state::{Command, Request, mix};
 
 const ROUNDS: u64 = 4;
 /// A write that takes longer waits for space.

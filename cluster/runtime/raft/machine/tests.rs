@@ -1,12 +1,13 @@
 //! Entries that cannot be applied, and snapshots that cannot be saved.
 
+use mxfleet_state::hosts::{ClusterCommand, NewHost};
+use mxfleet_state::{Command, Request};
 use mxfleet_util::{Since, UnixTime};
 use openraft::EntryPayload;
 use openraft::testing::log_id;
 
 use super::*;
 use crate::raft::Batch;
-use crate::state::{ClusterCommand, Command, NewHost, Request};
 
 /// A machine that was given an entry between two good ones.
 async fn after(entry: Batch, rule: OnFailure) -> (tempfile::TempDir, StateMachine) {

@@ -4,10 +4,9 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
-use mxfleet_cluster::{
-    Cluster, Command, HostCommand, HostId, HostState, JoinError, MemberRole, MemberState,
-    ProposeError,
-};
+use mxfleet_cluster::{Cluster, JoinError, MemberRole, MemberState, ProposeError};
+use mxfleet_state::hosts::{HostCommand, HostState};
+use mxfleet_state::{Command, HostId};
 use mxfleet_util::duration::HOUR;
 
 use crate::support::{Fleet, customer, request};

@@ -2,10 +2,10 @@
 
 use std::sync::Arc;
 
-use mxfleet_cluster::{
-    BlacklistCommand, Command, DomainCommand, HostId, MessageKey, ProposeError, RecipientEvent,
-    Request,
-};
+use mxfleet_cluster::ProposeError;
+use mxfleet_state::blacklist::{BlacklistCommand, MessageKey, RecipientEvent};
+use mxfleet_state::domains::DomainCommand;
+use mxfleet_state::{Command, HostId, Request};
 use mxfleet_util::UnixTime;
 use mxfleet_util::duration::{DAY, HOUR};
 
@@ -162,10 +162,10 @@ async fn many_domains_are_added_in_batches_through_a_follower() {
     let fleet = Fleet::of(2).await;
     fleet.node(1).propose(customer("acme")).await.unwrap().unwrap();
     let add = |n: usize| {
-        let domain = mxfleet_cluster::Domain::new(
+        let domain = mxfleet_state::domains::Domain::new(
             &format!("domain-{n}.example"),
             "acme",
-            mxfleet_cluster::Route::Mx,
+            mxfleet_state::Route::Mx,
         );
         DomainCommand::Add(domain).into()
     };

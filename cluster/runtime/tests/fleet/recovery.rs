@@ -2,7 +2,8 @@
 
 use std::time::Duration;
 
-use mxfleet_cluster::{Cluster, Command, HostId};
+use mxfleet_cluster::Cluster;
+use mxfleet_state::{Command, HostId};
 use mxfleet_util::duration::HOUR;
 
 use crate::support::{self, Fleet, TIMEOUT, customer, damage, request};
@@ -150,14 +151,14 @@ async fn a_surviving_host_becomes_a_new_fleet_after_the_loss_of_the_quorum() {
 async fn after_a_replacement_of_the_ca_the_old_key_opens_no_secret() {
     let mut fleet = Fleet::of(2).await;
     let (about, secret) = (b"mx-a.relay.test".as_slice(), b"the key of a certificate");
-    let certificate = mxfleet_cluster::Certificate {
+    let certificate = mxfleet_state::certificates::Certificate {
         names: vec!["mx-a.relay.test".to_owned()],
         chain_pem: "chain".to_owned(),
         sealed_key: fleet.node(1).seal(about, secret).unwrap(),
         key_hash: [0; 32],
         ends_at: support::now() + HOUR,
     };
-    let put = mxfleet_cluster::CertificateCommand::Put(certificate);
+    let put = mxfleet_state::certificates::CertificateCommand::Put(certificate);
     fleet.node(1).propose(request(Command::Certificate(put))).await.unwrap().unwrap();
     let sealed = |fleet: &Fleet, id: HostId| {
         fleet.view(id).certificates().iter().next().unwrap().sealed_key.clone()

@@ -1,6 +1,7 @@
 //! A fleet whose nodes are upgraded one at a time.
 
-use mxfleet_cluster::{Cluster, HostId, JoinError, StartError, Upgrade};
+use mxfleet_cluster::{Cluster, JoinError, StartError, Upgrade};
+use mxfleet_state::HostId;
 use mxfleet_util::CLUSTER_VERSION;
 use mxfleet_util::duration::HOUR;
 

@@ -7,10 +7,9 @@ use std::net::SocketAddr;
 use std::sync::Arc;
 use std::time::{Duration, UNIX_EPOCH};
 
-use mxfleet_cluster::{
-    Cluster, ClusterConfig, Command, Customer, CustomerCommand, CustomerStatus, HostId, MemberRole,
-    Request, State, Status, Token,
-};
+use mxfleet_cluster::{Cluster, ClusterConfig, MemberRole, Status, Token};
+use mxfleet_state::customers::{Customer, CustomerCommand, CustomerStatus};
+use mxfleet_state::{Command, HostId, Request, State};
 use mxfleet_util::duration::HOUR;
 use mxfleet_util::testing::Port;
 use mxfleet_util::{CLUSTER_VERSION, UnixTime, random_id};

@@ -2,8 +2,8 @@
 
 use mxfleet_base::smtp::{Cause, Enhanced, Failure, Reply, Response, Stage};
 use mxfleet_base::system::clock;
-use mxfleet_cluster::Extension::{Dsn, Pipelining, StartTls};
-use mxfleet_cluster::TlsPolicy;
+use mxfleet_state::TlsPolicy;
+use mxfleet_state::domains::Extension::{Dsn, Pipelining, StartTls};
 
 use super::Connection;
 use crate::client::Text;

@@ -4,8 +4,8 @@ use std::time::Duration;
 
 use mxfleet_base::config::Limits;
 use mxfleet_base::smtp::{BodyType, Response};
-use mxfleet_cluster::SmtpOptions;
-use mxfleet_cluster::TlsPolicy::{Opportunistic, Require};
+use mxfleet_state::TlsPolicy::{Opportunistic, Require};
+use mxfleet_state::domains::SmtpOptions;
 
 use crate::client::testing::{Server, client_with, envelope, outgoing, short};
 use crate::client::{Client, Hop, Roots};

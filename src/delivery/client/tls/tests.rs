@@ -5,9 +5,9 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use mxfleet_base::config::Limits;
-use mxfleet_base::smtp::{Cause, Response};
-use mxfleet_base::smtp::{Envelope, Notify};
-use mxfleet_cluster::TlsPolicy::{self, Opportunistic, Pinned, Require};
+use mxfleet_base::smtp::{Cause, Envelope, Notify, Response};
+use mxfleet_state::TlsPolicy;
+use mxfleet_state::TlsPolicy::{Opportunistic, Pinned, Require};
 use openssl::asn1::Asn1Time;
 use openssl::hash::MessageDigest;
 use openssl::pkey::PKey;

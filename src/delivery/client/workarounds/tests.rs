@@ -1,7 +1,7 @@
 //! Answers of servers that do not work as they announce.
 
 use mxfleet_base::smtp::parse::parse_reply;
-use mxfleet_cluster::Extension::{Dsn, Ehlo, EightBitMime, Size, StartTls};
+use mxfleet_state::domains::Extension::{Dsn, Ehlo, EightBitMime, Size, StartTls};
 
 use super::*;
 

@@ -1,7 +1,7 @@
 //! Lookup results and the resulting plans.
 
 use mxfleet_base::resolver::LookupError;
-use mxfleet_cluster::State;
+use mxfleet_state::State;
 
 use super::*;
 use crate::route::HostIdentity;

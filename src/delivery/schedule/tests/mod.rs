@@ -277,7 +277,7 @@ fn the_size_of_a_destination_is_the_sum_of_its_messages() {
 }
 
 impl Id for u32 {
-    fn origin(self) -> mxfleet_cluster::HostId {
+    fn origin(self) -> mxfleet_state::HostId {
         u16::from(self % 2 == 1)
     }
 }

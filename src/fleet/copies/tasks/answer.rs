@@ -1,8 +1,9 @@
 //! Answers the calls of other hosts.
 
 use futures_util::future::BoxFuture;
-use mxfleet_cluster::{HostId, PeerHandler, PeerStream};
+use mxfleet_cluster::{PeerHandler, PeerStream};
 use mxfleet_spool::{DiskFault, EntryId, Full, MessageRecord, Ownership};
+use mxfleet_state::HostId;
 use serde::Serialize;
 
 use super::{Responder, status};

@@ -8,9 +8,10 @@ use std::time::{Duration, Instant};
 use futures_util::future::join_all;
 use mxfleet_base::system::queue_clock::QueueTime;
 use mxfleet_base::telemetry::metrics::METRICS;
-use mxfleet_cluster::{HostId, Presence};
 use mxfleet_delivery::worker::QueueManager;
 use mxfleet_spool::{EntryId, Ownership};
+use mxfleet_state::HostId;
+use mxfleet_state::hosts::Presence;
 use tokio_util::task::AbortOnDropHandle;
 
 use super::report;

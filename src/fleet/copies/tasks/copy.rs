@@ -4,9 +4,9 @@ use std::pin::pin;
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
-use mxfleet_cluster::HostId;
-use mxfleet_cluster::settings::CopyRule;
 use mxfleet_spool::{EntryId, Message, Ownership, Queued, TextStream};
+use mxfleet_state::HostId;
+use mxfleet_state::settings::CopyRule;
 use tokio::time::timeout;
 
 use super::bulk;

@@ -5,8 +5,9 @@ use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 use futures_util::future::join_all;
-use mxfleet_cluster::{HostId, timers};
+use mxfleet_cluster::timers;
 use mxfleet_spool::{EntryId, Full, MessageRecord, RecipientState};
+use mxfleet_state::HostId;
 use mxfleet_util::spawn_blocking;
 use tokio::time::sleep;
 

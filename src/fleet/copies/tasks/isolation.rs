@@ -8,9 +8,11 @@ use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 use mxfleet_base::system::clock::wall_time;
-use mxfleet_cluster::{HostId, LossCommand, Presence, settings};
 use mxfleet_delivery::worker::QueueManager;
 use mxfleet_spool::EntryId;
+use mxfleet_state::hosts::Presence;
+use mxfleet_state::losses::LossCommand;
+use mxfleet_state::{HostId, settings};
 use tokio::time::{sleep, timeout};
 
 use super::verify::{self, USUAL_WAIT};

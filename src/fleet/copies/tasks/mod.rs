@@ -25,9 +25,9 @@ use std::collections::HashMap;
 use std::sync::Arc;
 use std::time::Instant;
 
-use mxfleet_cluster::HostId;
 use mxfleet_delivery::worker::QueueManager;
 use mxfleet_spool::{Draft, EntryId};
+use mxfleet_state::HostId;
 use parking_lot::Mutex;
 use tokio::sync::Notify;
 

@@ -4,8 +4,9 @@
 use std::collections::HashSet;
 
 use futures_util::future::join_all;
-use mxfleet_cluster::{HostId, timers};
+use mxfleet_cluster::timers;
 use mxfleet_spool::{EntryId, MessageRecord};
+use mxfleet_state::HostId;
 use tokio::time::sleep;
 
 use super::{bulk, report};

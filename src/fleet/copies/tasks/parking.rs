@@ -11,9 +11,10 @@ use std::time::{Duration, Instant};
 use futures_util::future::{BoxFuture, join_all};
 use mxfleet_base::smtp::Destination;
 use mxfleet_base::telemetry::delivery_log::DuplicateCause;
-use mxfleet_cluster::{HostId, timers};
+use mxfleet_cluster::timers;
 use mxfleet_delivery::worker::{Holders, QueueManager};
 use mxfleet_spool::{EntryId, SpoolError};
+use mxfleet_state::HostId;
 use tokio::time::timeout;
 
 use super::bulk;

@@ -4,8 +4,8 @@ use std::collections::HashSet;
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
-use mxfleet_cluster::HostId;
 use mxfleet_spool::{EntryId, Ownership};
+use mxfleet_state::HostId;
 use tokio::task::JoinSet;
 use tokio::time::{sleep, timeout};
 

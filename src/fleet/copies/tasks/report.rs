@@ -3,8 +3,9 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use mxfleet_cluster::{HostId, timers};
+use mxfleet_cluster::timers;
 use mxfleet_spool::{EntryId, Message};
+use mxfleet_state::HostId;
 use mxfleet_util::spawn_blocking;
 use tokio::time::{sleep, timeout};
 

@@ -6,7 +6,8 @@ use std::time::{Duration, Instant};
 
 use futures_util::future::join_all;
 use mxfleet_base::system::clock::wall_time;
-use mxfleet_cluster::{HostId, Member, MemberState, timers};
+use mxfleet_cluster::{Member, MemberState, timers};
+use mxfleet_state::HostId;
 use mxfleet_util::duration::days;
 use tokio::time::timeout;
 

@@ -5,8 +5,9 @@ use std::time::{Duration, Instant};
 
 use futures_util::future::join_all;
 use mxfleet_base::telemetry::metrics::METRICS;
-use mxfleet_cluster::{HostId, timers};
+use mxfleet_cluster::timers;
 use mxfleet_spool::{Draft, EntryId, Full};
+use mxfleet_state::HostId;
 use mxfleet_util::tick;
 use tokio::time::{timeout, timeout_at};
 

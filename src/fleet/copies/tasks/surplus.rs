@@ -5,9 +5,9 @@ use std::collections::{BTreeMap, HashSet};
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
-use mxfleet_cluster::HostId;
-use mxfleet_cluster::settings::CopyRule;
 use mxfleet_spool::{EntryId, Message};
+use mxfleet_state::HostId;
+use mxfleet_state::settings::CopyRule;
 
 use super::bulk;
 use super::replicate::copy_rule_for;

@@ -9,9 +9,10 @@ use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 use mxfleet_base::system::clock::wall_time;
-use mxfleet_cluster::{HostId, settings, timers};
+use mxfleet_cluster::timers;
 use mxfleet_delivery::worker::QueueManager;
 use mxfleet_spool::{EntryId, Message, Ownership};
+use mxfleet_state::{HostId, settings};
 
 use super::bulk;
 use crate::copies::context::{CALL_TIMEOUT, Context, count};

@@ -10,9 +10,10 @@ use std::time::{Duration, Instant};
 use futures_util::future::join_all;
 use mxfleet_base::system::clock::wall_time;
 use mxfleet_base::telemetry::metrics::METRICS;
-use mxfleet_cluster::{Host, HostId};
 use mxfleet_delivery::worker::QueueManager;
 use mxfleet_spool::{EntryId, Message};
+use mxfleet_state::HostId;
+use mxfleet_state::hosts::Host;
 use tokio::sync::{mpsc, oneshot};
 use tokio::time::{sleep, timeout};
 

@@ -7,9 +7,10 @@ use std::time::Duration;
 
 use mxfleet_base::telemetry::delivery_log::DuplicateCause;
 use mxfleet_base::telemetry::metrics::METRICS;
-use mxfleet_cluster::{settings, timers};
+use mxfleet_cluster::timers;
 use mxfleet_delivery::worker::QueueManager;
 use mxfleet_spool::{EntryId, Message, Ownership};
+use mxfleet_state::settings;
 
 use super::bulk;
 use crate::copies::context::Context;

@@ -13,7 +13,8 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use futures_util::FutureExt as _;
-use mxfleet_cluster::State;
+use mxfleet_base::smtp::{Enhanced, Recipient, Reply};
+use mxfleet_state::State;
 
 pub(super) use self::answer::Modifications;
 use self::answer::Stop;
@@ -22,8 +23,6 @@ pub use self::opening::ConnectionInfo;
 use self::opening::MacroContext;
 pub(super) use self::opening::SessionInfo;
 pub(super) use self::pool::Milter;
-use mxfleet_base::smtp::{Enhanced, Recipient, Reply};
-
 use self::pool::Ticket;
 use super::breaker::{CheckResult, Failure};
 use super::envelope;

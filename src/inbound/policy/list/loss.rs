@@ -6,7 +6,8 @@
 use std::collections::BTreeSet;
 use std::fmt;
 
-use mxfleet_cluster::{RecipientList, State, settings};
+use mxfleet_state::recipients::RecipientList;
+use mxfleet_state::{State, settings};
 use mxfleet_util::UnixTime;
 
 use super::{accepts, normalize_local_part};

@@ -24,7 +24,7 @@ use std::fmt;
 pub use loss::{ListLoss, check_loss};
 use mxfleet_base::smtp::address::domain_to_ascii;
 use mxfleet_base::smtp::{Address, extension};
-use mxfleet_cluster::RecipientList;
+use mxfleet_state::recipients::RecipientList;
 use unicode_normalization::UnicodeNormalization as _;
 
 /// The maximum number of invalid lines that one error lists.

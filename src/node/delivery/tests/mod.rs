@@ -26,10 +26,6 @@ use mxfleet_base::system::clock::{wall_time, wall_us};
 use mxfleet_base::system::random::random_u64;
 use mxfleet_base::telemetry::delivery_log::{Format, Target};
 use mxfleet_base::testing::{self, CapturedLog, wait_until};
-use mxfleet_cluster::{
-    Command, Customer, CustomerCommand, CustomerStatus, Domain, DomainCommand, Request,
-    SettingCommand, TlsPolicy, settings,
-};
 use mxfleet_delivery::client::Roots;
 use mxfleet_delivery::matcher::Matcher;
 use mxfleet_delivery::queue::{DestinationState, RecipientStatus};
@@ -40,6 +36,10 @@ use mxfleet_reports::blacklist::EventRecorder;
 use mxfleet_reports::bounce::verp::VerpRecords;
 use mxfleet_reports::trace::{Trace, TraceLimits};
 use mxfleet_spool::{EntryId, OsFs, Queued, SpoolConfig, SpoolFs};
+use mxfleet_state::customers::{Customer, CustomerCommand, CustomerStatus};
+use mxfleet_state::domains::{Domain, DomainCommand};
+use mxfleet_state::settings::SettingCommand;
+use mxfleet_state::{Command, Request, TlsPolicy, settings};
 use mxfleet_util::UnixTime;
 use parking_lot::Mutex;
 use tokio::net::TcpSocket;

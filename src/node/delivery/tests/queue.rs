@@ -1,9 +1,9 @@
 //! Actions of operators, and settings.
 
 use mxfleet_base::smtp::Enhanced;
-use mxfleet_cluster::DomainCommand;
 use mxfleet_delivery::queue::EntryView;
 use mxfleet_spool::{Outcome, StatusUpdate};
+use mxfleet_state::domains::DomainCommand;
 
 use super::*;
 
@@ -225,7 +225,7 @@ async fn a_new_route_takes_effect_on_connections_that_are_open() {
     world.send(&["a@acme.test"], "text\r\n").await;
     wait_until("it is offered", || !old.seen.lock().offered.is_empty()).await;
     let route = Some(new.address.to_string().parse().unwrap());
-    let change = mxfleet_cluster::DomainChange { route, ..Default::default() };
+    let change = mxfleet_state::domains::DomainChange { route, ..Default::default() };
     world.propose(Command::Domain(DomainCommand::Set { name: "acme.test".into(), change })).await;
     for _ in 0..5 {
         world.send(&["b@acme.test"], "text\r\n").await;

@@ -4,7 +4,8 @@ use std::net::IpAddr;
 
 use mxfleet_base::smtp::Authentication;
 use mxfleet_base::smtp::authentication::{Checked, Finding};
-use mxfleet_cluster::{DomainChange, RecipientObservation};
+use mxfleet_state::domains::DomainChange;
+use mxfleet_state::recipients::RecipientObservation;
 use mxfleet_util::UnixTime;
 
 use super::*;

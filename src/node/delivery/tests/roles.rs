@@ -1,10 +1,10 @@
 //! Mail to those who run the service is handed on once, whatever is in the way.
 
 use mxfleet_base::smtp::{Generated, GeneratedKind};
-use mxfleet_cluster::DomainCommand;
 use mxfleet_delivery::attempt::LoadedMessage;
 use mxfleet_delivery::verdict::Verdict;
 use mxfleet_spool::sim_fs::{EIO, ENOSPC, Fault, SimFs};
+use mxfleet_state::domains::DomainCommand;
 use mxfleet_util::results_of;
 use tokio::task::JoinSet;
 

@@ -5,9 +5,9 @@ use std::time::Duration;
 
 use mxfleet_base::system::clock::wall_time;
 use mxfleet_base::system::random;
-use mxfleet_cluster::{
-    Cluster, Command, ProposeError, ReturnKey, ReturnPathCommand, StateView, VaultError,
-};
+use mxfleet_cluster::{Cluster, ProposeError};
+use mxfleet_state::return_paths::{ReturnKey, ReturnPathCommand};
+use mxfleet_state::{Command, StateView, VaultError};
 use mxfleet_util::duration::days;
 use ring::hmac;
 use tokio_util::sync::CancellationToken;

@@ -12,7 +12,6 @@ use mxfleet_base::smtp::dots::Unstuffer;
 use mxfleet_base::smtp::{Address, DsnKind, Enhanced, Failure, Reply};
 use mxfleet_base::system::clock::{wall_time, wall_us};
 use mxfleet_base::telemetry::metrics::METRICS;
-use mxfleet_cluster::{RecipientEvent, recipient_key};
 use mxfleet_delivery::attempt::LoadedMessage;
 use mxfleet_delivery::route::Router;
 use mxfleet_delivery::verdict::{
@@ -20,6 +19,8 @@ use mxfleet_delivery::verdict::{
 };
 use mxfleet_delivery::worker::truncate_reply;
 use mxfleet_spool::{EntryId, Queued, ReadError};
+use mxfleet_state::blacklist::RecipientEvent;
+use mxfleet_state::domains::recipient_key;
 use mxfleet_util::Ticks;
 use tokio_util::sync::CancellationToken;
 

@@ -11,8 +11,8 @@ use std::sync::Arc;
 
 use mxfleet_base::smtp::{Address, Envelope};
 use mxfleet_base::system::private::{self, erase_lines};
-use mxfleet_cluster::Person;
 use mxfleet_spool::EntryId;
+use mxfleet_state::Person;
 use mxfleet_util::{Clock, UnixTime};
 use parking_lot::Mutex;
 use serde::{Deserialize, Serialize};
@@ -296,11 +296,11 @@ mod tests {
         returns.store(&one, sent(&one)).unwrap();
         returns.store(&two, sent(&two)).unwrap();
         assert_eq!(
-            returns.erase(&mxfleet_cluster::State::default().person("b@acme.test")).unwrap(),
+            returns.erase(&mxfleet_state::State::default().person("b@acme.test")).unwrap(),
             0
         );
         assert_eq!(
-            returns.erase(&mxfleet_cluster::State::default().person("A@acme.test")).unwrap(),
+            returns.erase(&mxfleet_state::State::default().person("A@acme.test")).unwrap(),
             2
         );
         returns.store(&two, sent(&two)).unwrap();

@@ -5,9 +5,9 @@ use std::sync::Arc;
 use futures_util::future::BoxFuture;
 use mxfleet_base::smtp::{Address, Envelope};
 use mxfleet_base::system::clock::wall_time;
-use mxfleet_cluster::settings;
 use mxfleet_delivery::attempt::{LoadedMessage, ReturnPaths};
 use mxfleet_spool::EntryId;
+use mxfleet_state::settings;
 
 use super::{Sent, VerpDelivery, VerpRecords, VerpToken, signing_keys};
 use crate::blacklist::EventRecorder;

@@ -5,7 +5,7 @@ use std::io;
 
 use mxfleet_base::system::clock::wall_us;
 use mxfleet_base::telemetry::metrics::METRICS;
-use mxfleet_cluster::{HostId, Person};
+use mxfleet_state::{HostId, Person};
 
 use super::super::day::{self, DayDatabase};
 use super::super::{ErasedRecords, days, lines};

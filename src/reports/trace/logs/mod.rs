@@ -20,7 +20,7 @@ use std::io;
 use std::path::{Path, PathBuf};
 
 use mxfleet_base::system::clock::wall_us;
-use mxfleet_cluster::HostId;
+use mxfleet_state::HostId;
 use parking_lot::Mutex;
 use serde::{Deserialize, Serialize};
 

@@ -3,7 +3,7 @@
 use std::io;
 
 use mxfleet_base::system::clock::wall_us;
-use mxfleet_cluster::HostId;
+use mxfleet_state::HostId;
 
 use super::super::batch::DayRecords;
 use super::super::{day, days, lines, search};

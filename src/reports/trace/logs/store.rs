@@ -7,7 +7,7 @@ use std::path::{Path, PathBuf};
 use mxfleet_base::system::clock::wall_us;
 use mxfleet_base::system::private;
 use mxfleet_base::telemetry::metrics::METRICS;
-use mxfleet_cluster::HostId;
+use mxfleet_state::HostId;
 use serde::{Deserialize, Serialize};
 
 use super::super::days;

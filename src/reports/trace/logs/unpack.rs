@@ -6,7 +6,7 @@ use std::ops::RangeInclusive;
 use std::path::PathBuf;
 use std::time::{Duration, Instant};
 
-use mxfleet_cluster::HostId;
+use mxfleet_state::HostId;
 
 use super::super::day::{self, DayDatabase};
 use super::super::{days, lines};

@@ -3,7 +3,7 @@
 
 use std::fmt::Write as _;
 
-use mxfleet_cluster::OwnerId;
+use mxfleet_state::OwnerId;
 use rusqlite::types::Value;
 use rusqlite::{Row, params, params_from_iter};
 

@@ -116,7 +116,7 @@ fn an_erased_address_leaves_all_files_and_does_not_come_back() {
     assert_eq!(
         replica
             .trace
-            .erase(&mxfleet_cluster::State::default().person("carol@partner.test"), Some(1))
+            .erase(&mxfleet_state::State::default().person("carol@partner.test"), Some(1))
             .unwrap()
             .records,
         2
@@ -125,7 +125,7 @@ fn an_erased_address_leaves_all_files_and_does_not_come_back() {
     assert!(origin.send(&replica).unwrap_err().to_string().contains("erased"));
     let is_carol = |address: &str| address == "carol@partner.test";
     for address in origin.trace.logs().find_addresses(is_carol).unwrap() {
-        origin.trace.erase(&mxfleet_cluster::State::default().person(&address), Some(1)).unwrap();
+        origin.trace.erase(&mxfleet_state::State::default().person(&address), Some(1)).unwrap();
     }
     origin.send(&replica).unwrap();
     let rows = replica.kept();
@@ -223,7 +223,7 @@ fn a_witness_records_results_unless_they_are_safe() {
         witness.trace.witness(ORIGIN, owner.trace.final_results(&[message.0]).unwrap());
         witness
             .trace
-            .erase(&mxfleet_cluster::State::default().person("gone@acme.test"), None)
+            .erase(&mxfleet_state::State::default().person("gone@acme.test"), None)
             .unwrap();
         witness.trace.settle_witnessed(ORIGIN, |_| is_safe, Duration::ZERO);
     }

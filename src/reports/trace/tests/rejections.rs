@@ -111,7 +111,7 @@ fn a_rejected_sender_is_found_by_its_address_until_it_is_erased() {
     assert_eq!(
         world
             .trace
-            .erase(&mxfleet_cluster::State::default().person("hr@partner.test"), None)
+            .erase(&mxfleet_state::State::default().person("hr@partner.test"), None)
             .unwrap()
             .records,
         1

@@ -1,6 +1,6 @@
 //! Example variables, for testing templates and for previews that have no real data.
 
-use mxfleet_cluster::ProblemKind;
+use mxfleet_state::incidents::ProblemKind;
 use mxfleet_util::UnixTime;
 use mxfleet_util::duration::DAY;
 

@@ -11,10 +11,13 @@ pub(crate) mod variables;
 
 use mxfleet_base::smtp::{Address, Envelope};
 use mxfleet_base::system::clock::{wall_time, wall_us};
-use mxfleet_cluster::{Cluster, Customer, MigrationMail, State, domain_of, settings};
+use mxfleet_cluster::Cluster;
 use mxfleet_delivery::worker::QueueManager;
 use mxfleet_reports::signing;
 use mxfleet_spool::{Spool, SpoolError};
+use mxfleet_state::customers::Customer;
+use mxfleet_state::migrations::MigrationMail;
+use mxfleet_state::{State, domain_of, settings};
 
 pub use self::examples::example;
 pub use self::files::Templates;

@@ -3,7 +3,7 @@
 use std::fs::Permissions;
 use std::os::unix::fs::PermissionsExt as _;
 
-use mxfleet_cluster::ProblemKind;
+use mxfleet_state::incidents::ProblemKind;
 
 use super::examples::draft;
 use super::variables::{DomainRecords, Record};

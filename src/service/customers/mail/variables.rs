@@ -1,7 +1,7 @@
 //! The variables of templates. Operators rely on their names, so none is ever renamed or removed.
 
 use mxfleet_base::system::clock::timestamp;
-use mxfleet_cluster::State;
+use mxfleet_state::State;
 use mxfleet_util::UnixTime;
 use serde::{Serialize, Serializer};
 

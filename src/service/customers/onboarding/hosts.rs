@@ -3,7 +3,7 @@
 use std::net::IpAddr;
 
 use mxfleet_base::system::clock::timestamp;
-use mxfleet_cluster::State;
+use mxfleet_state::State;
 use mxfleet_util::UnixTime;
 use mxfleet_util::duration::SECOND;
 use schemars::JsonSchema;
@@ -34,7 +34,7 @@ pub struct DeliveryHost {
 impl DeliveryHosts {
     /// Lists the hosts that deliver mail. Hosts that start after `now` are marked as planned.
     pub fn of(state: &State, now: UnixTime) -> Self {
-        let row = |(host, addresses): (&mxfleet_cluster::Host, Vec<IpAddr>)| {
+        let row = |(host, addresses): (&mxfleet_state::hosts::Host, Vec<IpAddr>)| {
             let name = match host.outbound.hostname.as_str() {
                 "" => &host.name,
                 hostname => hostname,
@@ -61,7 +61,8 @@ fn iso(at: UnixTime) -> String {
 #[cfg(test)]
 mod tests {
     use mxfleet_base::testing::new_host;
-    use mxfleet_cluster::{ClusterCommand, Command, HostCommand, Request};
+    use mxfleet_state::hosts::{ClusterCommand, HostCommand};
+    use mxfleet_state::{Command, Request};
 
     use super::*;
 

@@ -5,11 +5,13 @@ use std::time::Duration;
 use mxfleet_base::smtp::Address;
 use mxfleet_base::system::clock::wall_time;
 use mxfleet_base::system::secret::Secret;
-use mxfleet_cluster::{
-    Cluster, Command, Customer, DomainChange, LinkCommand, LinkRequest, MaintenanceWindow,
-    ProposeError, Request, State, settings,
-};
+use mxfleet_cluster::{Cluster, ProposeError};
 use mxfleet_inbound::policy::contacts::{contacts, customers_of};
+use mxfleet_state::customers::Customer;
+use mxfleet_state::domains::DomainChange;
+use mxfleet_state::incidents::MaintenanceWindow;
+use mxfleet_state::links::{LinkCommand, LinkRequest};
+use mxfleet_state::{Command, Request, State, settings};
 use mxfleet_util::random_id;
 use tokio::time::sleep;
 
@@ -264,7 +266,8 @@ fn matching_contacts(state: &State, recipient: &Recipient) -> Vec<(Customer, Vec
 
 #[cfg(test)]
 mod tests {
-    use mxfleet_cluster::{CustomerCommand, CustomerStatus, Domain, DomainCommand};
+    use mxfleet_state::customers::{CustomerCommand, CustomerStatus};
+    use mxfleet_state::domains::{Domain, DomainCommand};
     use mxfleet_util::UnixTime;
 
     use super::*;

@@ -8,13 +8,13 @@ mod summary;
 
 use std::time::Duration;
 
-use mxfleet_cluster::{Cluster, CommandError, ProposeError};
+use mxfleet_cluster::{Cluster, ProposeError};
+use mxfleet_fleet::peers::QueryAll;
+use mxfleet_reports::trace::Trace;
+use mxfleet_state::CommandError;
 
 pub use self::links::{Links, Recipient, link_actor, path, url};
 pub use self::summary::{MailSummary, SummaryHandler, SummaryQuery, Suppressed, Waiting};
-use mxfleet_fleet::peers::QueryAll;
-use mxfleet_reports::trace::Trace;
-
 use crate::customers::mail::{MailError, Mailer};
 
 /// How long nodes have to start the delivery of a customer's mail.

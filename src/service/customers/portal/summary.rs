@@ -3,11 +3,12 @@
 use std::time::Duration;
 
 use mxfleet_base::smtp::Destination;
-use mxfleet_cluster::{Cluster, OwnerId, Topic};
+use mxfleet_cluster::{Cluster, Topic};
 use mxfleet_delivery::queue::{DestinationState, DestinationView};
 use mxfleet_delivery::worker::QueueManager;
 use mxfleet_fleet::peers::QueryHandler;
 use mxfleet_reports::trace::{Failure, FailureQuery, Failures, Trace};
+use mxfleet_state::OwnerId;
 use serde::{Deserialize, Serialize};
 
 /// The maximum number of domains with waiting mail in a summary. Those with the most messages are

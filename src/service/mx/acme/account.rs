@@ -5,7 +5,7 @@ use std::path::Path;
 
 use instant_acme::{Account, AccountCredentials, NewAccount};
 use mxfleet_base::system::{crypto, private};
-use mxfleet_cluster::{State, settings};
+use mxfleet_state::{State, settings};
 use mxfleet_util::block_in_place;
 use serde::{Deserialize, Serialize};
 

@@ -17,9 +17,9 @@ use instant_acme::{
     AuthorizationStatus, ChallengeType, Identifier, NewOrder, Order, OrderStatus, RetryPolicy,
 };
 use mxfleet_base::system::clock::wall_time;
-use mxfleet_cluster::{
-    Certificate, CertificateCommand, Cluster, Command, State, VaultError, settings,
-};
+use mxfleet_cluster::Cluster;
+use mxfleet_state::certificates::{Certificate, CertificateCommand};
+use mxfleet_state::{Command, State, VaultError, settings};
 use mxfleet_util::tick;
 use rcgen::{CertificateParams, DistinguishedName, KeyPair};
 use tokio::time::Instant;

@@ -1,6 +1,8 @@
 //! Decides which certificate to order next. This module does no I/O.
 
-use mxfleet_cluster::{Certificate, MxName, NameStage, State};
+use mxfleet_state::State;
+use mxfleet_state::certificates::Certificate;
+use mxfleet_state::names::{MxName, NameStage};
 use mxfleet_util::UnixTime;
 use rustls::pki_types::CertificateDer;
 use rustls::pki_types::pem::PemObject as _;
@@ -70,10 +72,11 @@ fn renew_at(row: &Certificate) -> UnixTime {
 #[cfg(test)]
 mod tests {
     use mxfleet_base::testing::new_host;
-    use mxfleet_cluster::{
-        CertificateCommand, ClusterCommand, Command, HostCommand, HostId, NameCommand, Request,
-        SettingCommand,
-    };
+    use mxfleet_state::certificates::CertificateCommand;
+    use mxfleet_state::hosts::{ClusterCommand, HostCommand};
+    use mxfleet_state::names::NameCommand;
+    use mxfleet_state::settings::SettingCommand;
+    use mxfleet_state::{Command, HostId, Request};
     use rcgen::{CertificateParams, KeyPair};
 
     use super::*;

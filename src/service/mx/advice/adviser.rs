@@ -3,10 +3,11 @@
 use std::collections::BTreeSet;
 use std::net::IpAddr;
 
-use mxfleet_cluster::{
-    Domain, Host, HostId, Migration, MigrationStage, MxChangeNeed, MxName, MxStatus, NameStage,
-    Route, State,
-};
+use mxfleet_state::domains::Domain;
+use mxfleet_state::hosts::Host;
+use mxfleet_state::migrations::{Migration, MigrationStage, MxChangeNeed};
+use mxfleet_state::names::{MxName, MxStatus, NameStage};
+use mxfleet_state::{HostId, Route, State};
 use mxfleet_util::UnixTime;
 
 use super::{Advice, Exchanger, Lookup, MxRecord, MxTarget, NoAdvice, NoOwnServer, wanted_records};

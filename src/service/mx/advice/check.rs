@@ -4,8 +4,10 @@ use std::time::Duration;
 
 use mxfleet_base::resolver::{Dns, LookupError};
 use mxfleet_base::system::clock::wall_time;
-use mxfleet_cluster::{Domain, MxStatus, Route, State};
 use mxfleet_delivery::route::Router;
+use mxfleet_state::domains::Domain;
+use mxfleet_state::names::MxStatus;
+use mxfleet_state::{Route, State};
 use mxfleet_util::UnixTime;
 
 use super::{Advice, Adviser, MxRecord, default_records, look_up};

@@ -4,8 +4,10 @@ use std::net::IpAddr;
 use std::time::Duration;
 
 use mxfleet_base::resolver::{Dns, LookupError};
-use mxfleet_cluster::{NameStage, State, wildcard_parent};
 use mxfleet_delivery::route::Router;
+use mxfleet_state::State;
+use mxfleet_state::domains::wildcard_parent;
+use mxfleet_state::names::NameStage;
 use tokio::time::{Instant, timeout_at};
 
 use super::MxRecord;

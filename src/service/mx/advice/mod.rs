@@ -11,7 +11,7 @@ mod adviser;
 mod check;
 mod lookup;
 
-use mxfleet_cluster::MxStatus;
+use mxfleet_state::names::MxStatus;
 
 pub use self::adviser::Adviser;
 pub use self::check::MxCheck;

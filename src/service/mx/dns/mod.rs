@@ -24,7 +24,8 @@ use std::time::Duration;
 
 use mxfleet_base::system::clock::wall_time;
 use mxfleet_base::telemetry::metrics::METRICS;
-use mxfleet_cluster::{Command, MxName, NameCommand, State};
+use mxfleet_state::names::{MxName, NameCommand};
+use mxfleet_state::{Command, State};
 use mxfleet_util::{UnixTime, tick};
 use tokio::time::Instant;
 use tokio_util::sync::CancellationToken;

@@ -6,7 +6,8 @@ use std::collections::BTreeSet;
 use std::net::IpAddr;
 
 use hickory_proto::rr::RecordType;
-use mxfleet_cluster::{NameStage, State};
+use mxfleet_state::State;
+use mxfleet_state::names::NameStage;
 
 use super::sets::{Data, RecordSet, RecordSets, SetName};
 

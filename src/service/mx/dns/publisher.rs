@@ -8,7 +8,8 @@ use std::time::Instant;
 
 use hickory_proto::rr::RecordType;
 use mxfleet_base::telemetry::metrics::METRICS;
-use mxfleet_cluster::{Cluster, State, settings};
+use mxfleet_cluster::Cluster;
+use mxfleet_state::{State, settings};
 
 use super::command::{DnsCommand, Program, RunResult};
 use super::error::{SyncError, SyncErrors};

@@ -7,7 +7,8 @@ use data_encoding::HEXLOWER;
 use hickory_proto::rr::rdata::tlsa::{CertUsage, Matching, Selector};
 use hickory_proto::rr::rdata::{A, AAAA, CNAME, TLSA, TXT};
 use hickory_proto::rr::{Name, RData, RecordType};
-use mxfleet_cluster::{NameStage, State, settings};
+use mxfleet_state::names::NameStage;
+use mxfleet_state::{State, settings};
 use mxfleet_util::UnixTime;
 
 use crate::mx::records::{RecordData, desired_records, mx_name_of, tlsa_owner};

@@ -4,7 +4,8 @@
 use std::collections::BTreeSet;
 
 use hickory_proto::rr::RecordType;
-use mxfleet_cluster::{CertificateCommand, State};
+use mxfleet_state::State;
+use mxfleet_state::certificates::CertificateCommand;
 use mxfleet_util::UnixTime;
 
 use super::sets::{Data, RecordSet, RecordSets, SetName};

@@ -3,7 +3,9 @@
 use std::cmp::Reverse;
 use std::collections::{BTreeMap, BTreeSet};
 
-use mxfleet_cluster::{Domain, DomainMx, MxStatus, Survey, USED_NAMES_MAX, UsedNames};
+use mxfleet_state::domains::Domain;
+use mxfleet_state::migrations::Survey;
+use mxfleet_state::names::{DomainMx, MxStatus, USED_NAMES_MAX, UsedNames};
 use mxfleet_util::UnixTime;
 
 use crate::mx::advice::{Adviser, Exchanger, Lookup};
@@ -97,11 +99,13 @@ mod tests {
     use mxfleet_base::resolver::Dns;
     use mxfleet_base::resolver::testing::{Zone, serve};
     use mxfleet_base::testing::new_host;
-    use mxfleet_cluster::{
-        Cluster, ClusterCommand, Command, HostCommand, MigrationCommand, NameCommand, Request,
-        SettingCommand, State,
-    };
+    use mxfleet_cluster::Cluster;
     use mxfleet_delivery::route::{HostIdentity, Router};
+    use mxfleet_state::hosts::{ClusterCommand, HostCommand};
+    use mxfleet_state::migrations::MigrationCommand;
+    use mxfleet_state::names::NameCommand;
+    use mxfleet_state::settings::SettingCommand;
+    use mxfleet_state::{Command, Request, State};
     use mxfleet_util::duration::{DAY, SECOND};
 
     use super::*;

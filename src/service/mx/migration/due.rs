@@ -2,8 +2,10 @@
 
 use std::collections::BTreeSet;
 
-use mxfleet_cluster::{Customer, CustomerStatus, Migration, MigrationStage, MigrationStep, State};
 use mxfleet_inbound::policy::contacts::contacts;
+use mxfleet_state::State;
+use mxfleet_state::customers::{Customer, CustomerStatus};
+use mxfleet_state::migrations::{Migration, MigrationStage, MigrationStep};
 use mxfleet_util::UnixTime;
 
 /// Returns whether the notifications of `migration` can be sent at `now`: the names that they

@@ -37,7 +37,7 @@ impl PolicyReader {
     /// Returns `None` if DNS does not answer whether the domain has a policy, as most have none.
     pub(super) async fn allows(&self, domain: &str, hosts: &[String]) -> Option<bool> {
         // A policy is for one domain, and the subdomains of a wildcard are not known.
-        if mxfleet_cluster::wildcard_parent(domain).is_some() {
+        if mxfleet_state::domains::wildcard_parent(domain).is_some() {
             return Some(true);
         }
         let texts = self.dns.txt_records(&format!("_mta-sts.{domain}")).await.ok()?;

@@ -1,8 +1,8 @@
 //! Builds the content of a notification about a migration. This module does no I/O.
 
-use mxfleet_cluster::{
-    Customer, Migration, MigrationMail, MigrationStage, MigrationStep, Route, State,
-};
+use mxfleet_state::customers::Customer;
+use mxfleet_state::migrations::{Migration, MigrationMail, MigrationStage, MigrationStep};
+use mxfleet_state::{Route, State};
 
 use super::adoption::Lookups;
 use crate::customers::mail::variables::{self, DomainRecords, KindVariables, Record, Time};

@@ -10,10 +10,10 @@
 use std::time::Duration;
 
 use mxfleet_base::system::clock::wall_time;
-use mxfleet_cluster::{
-    Cluster, Command, CommandError, Migration, MigrationCommand, Request, State,
-};
+use mxfleet_cluster::Cluster;
 use mxfleet_inbound::policy::contacts::contacts;
+use mxfleet_state::migrations::{Migration, MigrationCommand};
+use mxfleet_state::{Command, CommandError, Request, State};
 use mxfleet_util::{random_id, tick};
 
 use super::due::{self, is_ready};

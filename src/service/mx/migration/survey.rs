@@ -8,11 +8,12 @@ use std::time::Duration;
 use futures_util::{StreamExt as _, stream};
 use mxfleet_base::resolver::{Dns, LookupError};
 use mxfleet_base::system::clock::wall_time;
-use mxfleet_cluster::{
-    Cluster, Command, CommandError, Migration, MigrationCommand, MtaStsMode, NameCommand,
-    NameStage, ProposeError, State, SurveyRow, settings,
-};
+use mxfleet_cluster::{Cluster, ProposeError};
 use mxfleet_delivery::route::Router;
+use mxfleet_state::domains::MtaStsMode;
+use mxfleet_state::migrations::{Migration, MigrationCommand, SurveyRow};
+use mxfleet_state::names::{NameCommand, NameStage};
+use mxfleet_state::{Command, CommandError, State, settings};
 use mxfleet_util::tick;
 use parking_lot::Mutex;
 use tokio::time::{Instant, sleep};

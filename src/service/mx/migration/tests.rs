@@ -6,16 +6,19 @@ use std::time::Duration;
 use mxfleet_base::resolver::Dns;
 use mxfleet_base::system::clock::wall_time;
 use mxfleet_base::testing::{new_host, wait_until};
-use mxfleet_cluster::{
-    Cluster, ClusterCommand, Command, Customer, CustomerCommand, CustomerStatus, Domain,
-    DomainCommand, HostCommand, HostId, MigrationCommand, NameCommand, Request, SettingCommand,
-    Survey, SurveyRow,
-};
+use mxfleet_cluster::Cluster;
 use mxfleet_delivery::client::{self, Roots};
 use mxfleet_delivery::route::Router;
 use mxfleet_fleet::testing::{World, limits};
 use mxfleet_inbound::policy::contacts::contacts;
 use mxfleet_spool::sim_fs::SimFs;
+use mxfleet_state::customers::{Customer, CustomerCommand, CustomerStatus};
+use mxfleet_state::domains::{Domain, DomainCommand};
+use mxfleet_state::hosts::{ClusterCommand, HostCommand};
+use mxfleet_state::migrations::{MigrationCommand, Survey, SurveyRow};
+use mxfleet_state::names::NameCommand;
+use mxfleet_state::settings::SettingCommand;
+use mxfleet_state::{Command, HostId, Request};
 use mxfleet_util::duration::{DAY, MINUTE};
 use mxfleet_util::{UnixTime, random_id};
 

@@ -5,7 +5,8 @@ use std::time::Duration;
 
 use futures_util::future::join_all;
 use mxfleet_base::system::clock::wall_time;
-use mxfleet_cluster::{Domain, MtaStsMode, State, settings};
+use mxfleet_state::domains::{Domain, MtaStsMode};
+use mxfleet_state::{State, settings};
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 use tokio::time::timeout;
@@ -92,10 +93,9 @@ impl Policies {
         );
         let outdated = record::zone_line(state).filter(|_| published.differs_from(state));
         let outdated = outdated.map(|line| format!("DNS does not have this record yet: {line}"));
-        let is_suspended = state
-            .customers()
-            .get(&row.customer)
-            .is_some_and(|customer| customer.status == mxfleet_cluster::CustomerStatus::Suspended);
+        let is_suspended = state.customers().get(&row.customer).is_some_and(|customer| {
+            customer.status == mxfleet_state::customers::CustomerStatus::Suspended
+        });
         let suspended = "the policy has the mode `none` while its customer is suspended";
         let problems = missing_settings(state)
             .chain(is_suspended.then(|| suspended.to_owned()))
@@ -167,5 +167,5 @@ fn missing_settings(state: &State) -> impl Iterator<Item = String> {
 /// Returns the host name of the public site, from the setting `site.url`.
 fn site_host(state: &State) -> Option<&str> {
     let (_, authority) = state.settings().get(settings::site::URL)?.split_once("://")?;
-    authority.split(':').next().filter(|host| mxfleet_cluster::is_host_name(host))
+    authority.split(':').next().filter(|host| mxfleet_state::is_host_name(host))
 }

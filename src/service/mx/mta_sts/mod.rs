@@ -12,17 +12,17 @@ use std::fmt::Write as _;
 use std::sync::Arc;
 use std::time::Duration;
 
-use mxfleet_cluster::{
-    Cluster, MtaStsCommand, MtaStsMode, MtaStsPolicy, MtaStsWait, Route, State, is_host_name,
-    timers,
-};
+use mxfleet_base::resolver::Dns;
+use mxfleet_base::system::clock::{format_time, wall_time};
+use mxfleet_cluster::{Cluster, timers};
+use mxfleet_state::domains::MtaStsMode;
+use mxfleet_state::mta_sts::{MtaStsCommand, MtaStsPolicy, MtaStsWait};
+use mxfleet_state::{Route, State, is_host_name};
 use tokio::sync::Mutex;
 use tokio::time::{Instant, timeout};
 
 pub use self::check::{AliasRow, MtaStsRow};
 pub(super) use self::record::record;
-use mxfleet_base::resolver::Dns;
-use mxfleet_base::system::clock::{format_time, wall_time};
 
 /// The prefix of the host name that serves a domain's policy (RFC 8461 section 3.2).
 pub const HOST_PREFIX: &str = "mta-sts.";

@@ -2,7 +2,7 @@
 
 use futures_util::future::join_all;
 use mxfleet_base::resolver::Dns;
-use mxfleet_cluster::{State, settings};
+use mxfleet_state::{State, settings};
 use tokio::time::timeout;
 
 use super::LOOKUP_TIMEOUT;

@@ -5,7 +5,8 @@ use std::time::Duration;
 
 use futures_util::future::join_all;
 use mxfleet_base::system::clock::wall_time;
-use mxfleet_cluster::{MtaStsCommand, State};
+use mxfleet_state::State;
+use mxfleet_state::mta_sts::MtaStsCommand;
 use mxfleet_util::{UnixTime, tick};
 use tokio::time::{Instant, sleep};
 

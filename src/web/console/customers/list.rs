@@ -8,7 +8,8 @@ use maud::{Markup, html};
 use mxfleet_admin::customers::CustomerArgs;
 use mxfleet_admin::domain_name;
 use mxfleet_admin::queue::Scope;
-use mxfleet_cluster::{Customer, CustomerStatus, State};
+use mxfleet_state::State;
+use mxfleet_state::customers::{Customer, CustomerStatus};
 
 use super::super::PageResult;
 use super::super::flash::FlashMessage;

@@ -8,7 +8,7 @@ use mxfleet_admin::customers::{CustomerArgs, CustomerCall, CustomerRow, LinkRow}
 use mxfleet_admin::domains::DomainArgs;
 use mxfleet_admin::queue::Scope;
 use mxfleet_admin::stats::StatsCall;
-use mxfleet_cluster::CustomerStatus;
+use mxfleet_state::customers::CustomerStatus;
 
 use super::super::domains::{self, mail_path};
 use super::super::flash::FlashMessage;

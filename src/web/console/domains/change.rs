@@ -8,13 +8,13 @@ use mxfleet_admin::domain_name;
 use mxfleet_admin::domains::{DEFAULTS, DomainArgs, DomainCall, DomainValues};
 use mxfleet_admin::protocol::{ApiError, Changed};
 use mxfleet_admin::queue::Scope;
-use mxfleet_cluster::{Domain, abbreviated_list};
+use mxfleet_state::abbreviated_list;
+use mxfleet_state::domains::Domain;
 
-use super::super::PageResult;
-use super::super::flash;
 use super::super::forms::{Form, FormLayout, SubmittedFields, require_permission};
 use super::super::session::Session;
 use super::super::snapshot::{FleetSnapshot, customer_path, domain_path};
+use super::super::{PageResult, flash};
 use super::{find_domain, options};
 use crate::components::{Level, alert, pluralize};
 

@@ -7,7 +7,8 @@ use maud::{Markup, html};
 use mxfleet_admin::domain_name;
 use mxfleet_admin::domains::DomainArgs;
 use mxfleet_admin::queue::Scope;
-use mxfleet_cluster::{Domain, Route};
+use mxfleet_state::Route;
+use mxfleet_state::domains::Domain;
 
 use super::super::PageResult;
 use super::super::flash::FlashMessage;

@@ -6,7 +6,8 @@ use maud::html;
 use mxfleet_admin::call::Call;
 use mxfleet_admin::domains::DomainCall;
 use mxfleet_admin::protocol::Changed;
-use mxfleet_cluster::{MaintenanceWindow, State};
+use mxfleet_state::State;
+use mxfleet_state::incidents::MaintenanceWindow;
 use mxfleet_util::UnixTime;
 
 use super::super::forms::{Form, FormLayout, SubmittedFields, datetime_local, require_permission};

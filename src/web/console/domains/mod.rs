@@ -10,13 +10,13 @@ mod show;
 
 use axum::Router;
 use axum::routing::{get, post};
-use mxfleet_cluster::{Domain, State};
+use mxfleet_admin::domain_name;
+use mxfleet_admin::protocol::ApiError;
+use mxfleet_state::State;
+use mxfleet_state::domains::Domain;
 
 pub(super) use self::change::{ROUTE_HINT, add_call, retry_first_domain};
 pub(super) use self::list::{Row, table};
-use mxfleet_admin::domain_name;
-use mxfleet_admin::protocol::ApiError;
-
 use super::session::Session;
 use super::{Console, ErrorPage};
 use crate::components::percent_encode;

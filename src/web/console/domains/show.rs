@@ -5,11 +5,10 @@ use axum::response::Redirect;
 use maud::{Markup, html};
 use mxfleet_admin::domains::{DomainArgs, DomainValues};
 use mxfleet_admin::protocol::Changed;
-use mxfleet_admin::queue::Scope;
-use mxfleet_admin::queue::{FromHosts, QueueChanged};
+use mxfleet_admin::queue::{FromHosts, QueueChanged, Scope};
 use mxfleet_admin::stats::StatsCall;
-use mxfleet_cluster::Domain;
 use mxfleet_service::mx::advice::MxCheck;
+use mxfleet_state::domains::Domain;
 
 use super::super::PageResult;
 use super::super::flash::{self, FlashMessage};

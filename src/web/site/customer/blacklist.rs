@@ -10,7 +10,9 @@ use maud::{Markup, html};
 use mxfleet_admin::permission::Permission;
 use mxfleet_admin::queue::Conditions;
 use mxfleet_base::system::clock::wall_time;
-use mxfleet_cluster::{RejectedRecipient, address_of_key, domain_of};
+use mxfleet_state::blacklist::RejectedRecipient;
+use mxfleet_state::domain_of;
+use mxfleet_state::domains::address_of_key;
 use mxfleet_util::UnixTime;
 use serde::Deserialize;
 

@@ -6,8 +6,10 @@ use axum::http::StatusCode;
 use jiff::civil::DateTime;
 use jiff::tz::TimeZone;
 use mxfleet_base::system::clock::{self, wall_time};
-use mxfleet_cluster::{DomainChange, MaintenanceWindow, SenderRule, sender_pattern};
 use mxfleet_service::customers::portal::PortalError;
+use mxfleet_state::domains::DomainChange;
+use mxfleet_state::incidents::MaintenanceWindow;
+use mxfleet_state::senders::{SenderRule, sender_pattern};
 use mxfleet_util::UnixTime;
 use mxfleet_util::duration::HOUR;
 
@@ -41,7 +43,7 @@ impl SubmittedForm {
         }
     }
 
-    fn domain(&self) -> Option<&mxfleet_cluster::Domain> {
+    fn domain(&self) -> Option<&mxfleet_state::domains::Domain> {
         self.visit.login.domain(self.typed.domain.as_deref()?)
     }
 

@@ -6,9 +6,10 @@ use std::time::{Duration, Instant};
 
 use futures_util::{StreamExt as _, stream};
 use mxfleet_admin::domains::OwnershipRow;
-use mxfleet_cluster::{Domain, OwnerId, State as Tables};
 use mxfleet_service::mx::advice::MxCheck;
 use mxfleet_service::mx::mta_sts::AliasRow;
+use mxfleet_state::domains::Domain;
+use mxfleet_state::{OwnerId, State as Tables};
 use parking_lot::Mutex;
 use tokio::task::JoinHandle;
 use tokio::time::timeout;

@@ -3,7 +3,7 @@
 
 use maud::{Markup, html};
 use mxfleet_admin::domains::OwnershipRow;
-use mxfleet_cluster::Domain;
+use mxfleet_state::domains::Domain;
 
 use super::Login;
 use super::checks::Records;

@@ -6,7 +6,7 @@ use maud::{Markup, html};
 use mxfleet_admin::permission::Permission;
 use mxfleet_admin::stats::Period;
 use mxfleet_base::system::clock::wall_time;
-use mxfleet_cluster::Domain;
+use mxfleet_state::domains::Domain;
 use mxfleet_util::AgreedTime;
 use serde::Deserialize;
 

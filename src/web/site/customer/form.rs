@@ -11,9 +11,9 @@ use maud::{Markup, html};
 use mxfleet_admin::domain_name;
 use mxfleet_admin::http::Visitor;
 use mxfleet_base::smtp::Address;
-use mxfleet_cluster::settings;
 use mxfleet_service::customers::mail::are_notifications_on;
 use mxfleet_service::customers::portal::Recipient;
+use mxfleet_state::settings;
 use serde::Deserialize;
 
 use super::super::records::too_many_requests;

@@ -3,7 +3,8 @@
 
 use maud::{Markup, html};
 use mxfleet_admin::permission::Permission;
-use mxfleet_cluster::{CustomerStatus, settings};
+use mxfleet_state::customers::CustomerStatus;
+use mxfleet_state::settings;
 use serde::Deserialize;
 
 use super::super::board::StatusBoard;

@@ -3,8 +3,8 @@
 
 use maud::{Markup, html};
 use mxfleet_admin::permission::Permission;
-use mxfleet_cluster::{Cause, Incident};
 use mxfleet_service::incidents::describe_problem;
+use mxfleet_state::incidents::{Cause, Incident};
 use mxfleet_util::duration::spell_duration;
 
 use super::Login;

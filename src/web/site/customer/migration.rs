@@ -2,12 +2,12 @@
 //! does no I/O.
 
 use maud::{Markup, html};
-use mxfleet_cluster::{
-    Migration, MigrationStage, MigrationStep, MxChangeNeed, NotificationResult, Notified,
-    State as Tables, Survey,
-};
 use mxfleet_service::mx::advice::Adviser;
 use mxfleet_service::mx::mta_sts::customer_wait_text;
+use mxfleet_state::State as Tables;
+use mxfleet_state::migrations::{
+    Migration, MigrationStage, MigrationStep, MxChangeNeed, NotificationResult, Notified, Survey,
+};
 use mxfleet_util::UnixTime;
 
 use super::Login;

@@ -6,7 +6,8 @@ use axum::http::StatusCode;
 use maud::{Markup, html};
 use mxfleet_admin::stats::Period;
 use mxfleet_base::system::clock::wall_time;
-use mxfleet_cluster::{Domain, Route};
+use mxfleet_state::Route;
+use mxfleet_state::domains::Domain;
 use mxfleet_util::AgreedTime;
 use tokio::time::timeout;
 

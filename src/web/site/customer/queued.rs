@@ -5,9 +5,11 @@ use std::collections::BTreeMap;
 use std::time::Duration;
 
 use mxfleet_base::smtp::Destination;
-use mxfleet_cluster::{Cause, Domain, MxStatus};
 use mxfleet_fleet::peers::NodeAnswer;
 use mxfleet_service::customers::portal::{MailSummary, SummaryQuery};
+use mxfleet_state::domains::Domain;
+use mxfleet_state::incidents::Cause;
+use mxfleet_state::names::MxStatus;
 
 use super::super::SiteState;
 use super::Login;

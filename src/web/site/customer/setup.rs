@@ -4,11 +4,12 @@ use std::collections::BTreeSet;
 
 use maud::{Markup, html};
 use mxfleet_base::system::clock::wall_time;
-use mxfleet_cluster::{MxName, NameStage, NameStatus, Route};
 use mxfleet_service::customers::onboarding::DeliveryHosts;
 use mxfleet_service::mx::advice::Adviser;
 use mxfleet_service::mx::mta_sts::customer_wait_text;
 use mxfleet_service::mx::records::preferences;
+use mxfleet_state::Route;
+use mxfleet_state::names::{MxName, NameStage, NameStatus};
 use mxfleet_util::UnixTime;
 
 use super::super::delivery;

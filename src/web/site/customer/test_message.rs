@@ -6,12 +6,12 @@ use maud::{Markup, html};
 use mxfleet_admin::http::Visitor;
 use mxfleet_base::smtp::Address;
 use mxfleet_base::system::clock::wall_time;
-use mxfleet_cluster::{Route, State as Tables};
 use mxfleet_delivery::route::resolve;
 use mxfleet_service::customers::onboarding::{
     DeliveryHosts, Guide, describe_test_result, filter_by_obstacle, guides, sort_likely_first,
 };
 use mxfleet_service::probe::{NotTested, Obstacle, Requester, TestResult};
+use mxfleet_state::{Route, State as Tables};
 
 use super::super::delivery::{self, render_guide};
 use super::super::page;

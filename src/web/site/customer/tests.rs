@@ -3,15 +3,22 @@
 use std::sync::Arc;
 
 use mxfleet_base::testing::new_host;
-use mxfleet_cluster::{
-    Cluster, ClusterCommand, Command, CustomerCommand, CustomerStatus, DomainCommand, Finding,
-    HostCommand, IncidentCommand, LinkCommand, LinkRequest, MigrationCommand, MxStatus,
-    NameCommand, ProblemKind, Request, ServerProblem, ServerReport, SettingCommand, SurveyRow,
-};
+use mxfleet_cluster::Cluster;
 use mxfleet_fleet::peers::{NodeAnswer, QueryError};
 use mxfleet_reports::trace::Failure;
 use mxfleet_service::customers::portal::{MailSummary, Suppressed, Waiting};
 use mxfleet_service::mx::advice::{Advice, MxCheck};
+use mxfleet_state::customers::{CustomerCommand, CustomerStatus};
+use mxfleet_state::domains::DomainCommand;
+use mxfleet_state::hosts::{ClusterCommand, HostCommand};
+use mxfleet_state::incidents::{
+    Finding, IncidentCommand, ProblemKind, ServerProblem, ServerReport,
+};
+use mxfleet_state::links::{LinkCommand, LinkRequest};
+use mxfleet_state::migrations::{MigrationCommand, SurveyRow};
+use mxfleet_state::names::{MxStatus, NameCommand};
+use mxfleet_state::settings::SettingCommand;
+use mxfleet_state::{Command, Request};
 use mxfleet_util::duration::{HOUR, MINUTE};
 use mxfleet_util::{AgreedTime, random_id};
 
@@ -274,7 +281,7 @@ async fn a_migration_lists_the_required_changes_and_the_date() {
     };
     let words = || "Names change".to_owned();
     let announce = MigrationCommand::Announce { title: words(), text: words() };
-    let moved = mxfleet_cluster::Survey::Moved { at: NOW - HOUR };
+    let moved = mxfleet_state::migrations::Survey::Moved { at: NOW - HOUR };
     let surveyed = MigrationCommand::Surveyed {
         migration: 1,
         rows: vec![SurveyRow {

@@ -1,6 +1,6 @@
 //! The reference of settings.
 
-use mxfleet_cluster::settings::{SETTINGS, Setting, find};
+use mxfleet_state::settings::{SETTINGS, Setting, find};
 
 use super::{assert_current, columns, heading, row, sentence};
 
@@ -43,7 +43,7 @@ fn the_page_of_settings_is_current() {
         page += &heading(2, subject(group[0]));
         page.extend(group.iter().copied().map(section));
     }
-    assert_current("settings", "cluster/runtime/state/settings/catalog/", &page);
+    assert_current("settings", "cluster/state/settings/catalog/", &page);
 }
 
 fn section(setting: &Setting) -> String {

@@ -8,16 +8,17 @@ use std::{fmt, io};
 use mxfleet_base::config::Limits;
 use mxfleet_base::smtp::Envelope;
 use mxfleet_base::system::known_networks::KnownNetworks;
-use mxfleet_cluster::{
-    Cluster, Command, Customer, CustomerCommand, CustomerStatus, Domain, DomainCommand, Request,
-    SettingCommand,
-};
+use mxfleet_cluster::Cluster;
 use mxfleet_inbound::connection::{
     Admission, CertificateFiles, Draft, Full, Inbound, Intake, NotStored, Parts, Serving,
     TlsIdentity, listen, serve,
 };
 use mxfleet_inbound::filter::{PieceReader, memory_reader};
 use mxfleet_inbound::policy::Policy;
+use mxfleet_state::customers::{Customer, CustomerCommand, CustomerStatus};
+use mxfleet_state::domains::{Domain, DomainCommand};
+use mxfleet_state::settings::SettingCommand;
+use mxfleet_state::{Command, Request};
 use mxfleet_util::UnixTime;
 use parking_lot::Mutex;
 use tokio::task::JoinHandle;

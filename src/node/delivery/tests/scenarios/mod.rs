@@ -24,9 +24,10 @@ use std::sync::mpsc;
 use mxfleet_base::smtp::authentication::{Checked, Dmarc, DmarcPolicy, Finding};
 use mxfleet_base::smtp::{Authentication, Notify};
 use mxfleet_base::system::{clock, simulated};
-use mxfleet_cluster::{DomainOptions, RecipientObservation};
 use mxfleet_delivery::queue::DestinationView;
 use mxfleet_delivery::schedule;
+use mxfleet_state::domains::DomainOptions;
+use mxfleet_state::recipients::RecipientObservation;
 use mxfleet_util::duration::parse_duration;
 
 use self::output::Output;

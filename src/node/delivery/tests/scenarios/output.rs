@@ -71,7 +71,7 @@ impl Output {
         let view = world.cluster.view();
         let after = view.settings().get(settings::incident::AFTER);
         for (domain, finding) in world.deliveries.findings(&view, after) {
-            if let mxfleet_cluster::Finding::Fails(problem) = finding {
+            if let mxfleet_state::incidents::Finding::Fails(problem) = finding {
                 states.insert(format!("incident {domain}"), problem.kind.as_str().to_owned());
             }
         }

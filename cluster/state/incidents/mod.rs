@@ -1,0 +1,251 @@
+//! Incidents: faults of customers' servers that keep mail waiting.
+//!
+//! Each host reports the servers that it cannot deliver to. It reports a working server only if
+//! another host has reported a problem with that server. `queries.rs` derives the incidents and
+//! their causes from the reports of all hosts; incidents are not stored. `outages.rs` keeps their
+//! history.
+//!
+//! Reports expire unless their host repeats them, so the reports of a lost host disappear.
+
+mod commands;
+mod detours;
+pub(super) mod maintenance;
+mod notifications;
+pub(super) mod outages;
+mod queries;
+#[cfg(test)]
+mod tests;
+
+use std::collections::BTreeMap;
+use std::sync::Arc;
+use std::time::Duration;
+
+pub use commands::IncidentCommand;
+pub use detours::Detour;
+pub use maintenance::MaintenanceWindow;
+use mxfleet_util::UnixTime;
+use notifications::Notifications;
+pub use notifications::{IncidentNotice, IncidentNotifications};
+pub use outages::{OUTAGE_RETENTION_DAYS, Outage, OutagesView, WaitedMail};
+pub use queries::{Cause, Incident, IncidentsView, OwnReport};
+use schemars::JsonSchema;
+use serde::{Deserialize, Serialize};
+
+use crate::HostId;
+
+/// The most domains for which problem reports are stored. If more domains fail, the customers'
+/// servers are unlikely to be the cause.
+const DOMAINS_MAX: usize = 5000;
+/// How long a host's report about a server stays valid unless the host repeats it.
+const REPORT_LIFETIME: Duration = Duration::from_mins(30);
+
+/// What is wrong with a customer's server.
+#[derive(
+    Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize, JsonSchema,
+)]
+#[serde(rename_all = "snake_case")]
+pub enum ProblemKind {
+    /// The server does not answer, or closes every connection.
+    Down,
+    RejectsRelay,
+    /// The server accepts no recipient, although some are valid.
+    RejectsRecipients,
+    /// The server takes very long to accept a message.
+    Slow,
+    /// The route or the MX records lead back to the fleet instead of to the server.
+    Loop,
+    /// The server answers, but lacks what its domain requires: TLS with a valid certificate, or
+    /// XCLIENT.
+    Incompatible,
+    /// The host is not allowed to connect to the server's addresses, for example in a private
+    /// network.
+    Forbidden,
+}
+
+impl ProblemKind {
+    /// Returns the name of the problem kind in metrics and in JSON.
+    pub fn as_str(self) -> &'static str {
+        match self {
+            Self::Down => "down",
+            Self::RejectsRelay => "rejects_relay",
+            Self::RejectsRecipients => "rejects_recipients",
+            Self::Slow => "slow",
+            Self::Loop => "loop",
+            Self::Incompatible => "incompatible",
+            Self::Forbidden => "forbidden",
+        }
+    }
+
+    /// Returns whether the problem prevents any SMTP dialog, so that a greeting from the server
+    /// disproves it.
+    pub fn is_unreachable(self) -> bool {
+        matches!(self, Self::Down | Self::Forbidden)
+    }
+}
+
+/// A problem that one host has with a customer's server.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+pub struct ServerProblem {
+    pub kind: ProblemKind,
+    pub since: UnixTime,
+    /// Whether the server refuses only some mail from the host.
+    pub is_partial: bool,
+    /// The server's last reply, or why it cannot be reached.
+    pub reply: String,
+}
+
+/// What one host knows about the server of a domain.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+pub enum Finding {
+    /// The server accepts mail from the host.
+    Works {
+        /// When the server last accepted mail.
+        at: UnixTime,
+    },
+    /// The host has a problem with delivery to the server.
+    Fails(ServerProblem),
+    /// The server sends an SMTP greeting, but the host has no mail with which to test delivery.
+    Greets {
+        /// When the server last greeted the host.
+        at: UnixTime,
+    },
+}
+
+impl Finding {
+    /// Returns when the server last accepted mail or greeted the host, or `None` if it fails.
+    pub fn worked_at(&self) -> Option<UnixTime> {
+        match self {
+            Self::Works { at } | Self::Greets { at } => Some(*at),
+            Self::Fails(_) => None,
+        }
+    }
+}
+
+/// What a host reports about the server of a domain.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+pub struct ServerReport {
+    /// The domain name, in lowercase A-labels.
+    pub domain: String,
+    /// Whether the domain's server works for the reporting host.
+    pub finding: Finding,
+}
+
+/// The last report of a host about a domain.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+pub(crate) struct Reported {
+    at: UnixTime,
+    finding: Finding,
+}
+
+impl Reported {
+    fn is_current(&self, now: UnixTime) -> bool {
+        now < self.at + REPORT_LIFETIME
+    }
+
+    /// Returns whether the report shows that the server has worked after the time `since`.
+    fn works_since(&self, since: UnixTime) -> bool {
+        self.finding.worked_at() > Some(since)
+    }
+
+    fn problem(&self) -> Option<&ServerProblem> {
+        match &self.finding {
+            Finding::Fails(problem) => Some(problem),
+            Finding::Works { .. } | Finding::Greets { .. } => None,
+        }
+    }
+}
+
+/// The reports of all hosts about a domain's server. At least one of them reports a problem.
+#[derive(Debug, Clone, PartialEq, Eq, Default, Serialize, Deserialize)]
+pub(crate) struct DomainReports {
+    /// When the first problem began.
+    since: UnixTime,
+    /// The latest report of each host.
+    hosts: BTreeMap<HostId, Reported>,
+}
+
+/// The table of the hosts' reports about servers, the incident notifications sent to customers, and
+/// maintenance windows.
+#[derive(Debug, Clone, Default)]
+pub(super) struct Incidents {
+    domains: Arc<BTreeMap<String, DomainReports>>,
+    /// The number of customers' servers that each host delivers to.
+    servers: Arc<BTreeMap<HostId, u64>>,
+    notifications: Notifications,
+    maintenance: Arc<BTreeMap<String, MaintenanceWindow>>,
+}
+
+/// A piece of the incidents table in a snapshot.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+pub(crate) enum IncidentsPart {
+    Domains(Vec<(String, DomainReports)>),
+    Servers(Vec<(HostId, u64)>),
+    Notifications(Vec<(String, IncidentNotifications)>),
+    Maintenance(Vec<(String, MaintenanceWindow)>),
+}
+
+impl Incidents {
+    /// Forgets which incidents customers were notified of. After a restore, the reports of the old
+    /// hosts no longer count, which must not look like the end of those incidents.
+    pub(crate) fn forget_notifications(&mut self) {
+        self.notifications = Notifications::default();
+    }
+
+    /// Deletes expired reports, notification records and maintenance windows.
+    pub(super) fn sweep(&mut self, now: UnixTime) {
+        let is_old = |row: &DomainReports| row.hosts.values().any(|one| !one.is_current(now));
+        if self.domains.values().any(is_old) {
+            Arc::make_mut(&mut self.domains).retain(|_, row| {
+                row.hosts.retain(|_, reported| reported.is_current(now));
+                row.hosts.values().any(|reported| reported.problem().is_some())
+            });
+        }
+        self.notifications.sweep(now);
+        if self.maintenance.values().any(|window| window.ends_at <= now) {
+            Arc::make_mut(&mut self.maintenance).retain(|_, window| window.ends_at > now);
+        }
+    }
+
+    /// Drops the domains with reports dated after `now`, because the fleet's time was set back.
+    /// Hosts report ongoing problems again.
+    pub(super) fn set_back(&mut self, now: UnixTime) {
+        let is_past = |row: &DomainReports| row.hosts.values().all(|reported| reported.at <= now);
+        Arc::make_mut(&mut self.domains).retain(|_, row| is_past(row));
+    }
+
+    /// Deletes the reports and the maintenance window of a domain that has left its owner.
+    pub(super) fn forget_domain(&mut self, domain: &str) {
+        if self.domains.contains_key(domain) {
+            Arc::make_mut(&mut self.domains).remove(domain);
+        }
+        if self.maintenance.contains_key(domain) {
+            Arc::make_mut(&mut self.maintenance).remove(domain);
+        }
+    }
+
+    /// Deletes the notification records of a removed customer.
+    pub(super) fn forget_customer(&mut self, customer: &str) {
+        self.notifications.forget(customer);
+    }
+
+    pub(super) fn parts(&self) -> impl Iterator<Item = IncidentsPart> {
+        use crate::collections::in_pieces;
+        let domains = self.domains.iter().map(|(domain, row)| (domain.clone(), row.clone()));
+        let servers = self.servers.iter().map(|(host, count)| (*host, *count));
+        let windows = self.maintenance.iter().map(|(domain, window)| (domain.clone(), *window));
+        in_pieces(domains)
+            .map(IncidentsPart::Domains)
+            .chain(in_pieces(servers).map(IncidentsPart::Servers))
+            .chain(in_pieces(self.notifications.rows()).map(IncidentsPart::Notifications))
+            .chain(in_pieces(windows).map(IncidentsPart::Maintenance))
+    }
+
+    pub(super) fn restore(&mut self, part: IncidentsPart) {
+        match part {
+            IncidentsPart::Domains(rows) => Arc::make_mut(&mut self.domains).extend(rows),
+            IncidentsPart::Servers(rows) => Arc::make_mut(&mut self.servers).extend(rows),
+            IncidentsPart::Notifications(rows) => self.notifications.restore(rows),
+            IncidentsPart::Maintenance(rows) => Arc::make_mut(&mut self.maintenance).extend(rows),
+        }
+    }
+}

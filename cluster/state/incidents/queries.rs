@@ -1,0 +1,278 @@
+//! Derives incidents and their causes from the reports of all hosts.
+//!
+//! - If all hosts that report on a server have the problem, the server is the cause.
+//! - So it is if the server refuses only some mail: the other hosts may just have none of that.
+//! - If only some hosts have the problem, the network path is broken, or the server does not accept
+//!   all of our addresses.
+//! - If a host has problems with many servers that other hosts reach, or with most of the servers
+//!   that it delivers to, that host is the cause.
+
+use std::collections::{BTreeMap, BTreeSet, HashMap, HashSet};
+use std::time::Duration;
+
+use mxfleet_util::{AgreedTime, UnixTime};
+use schemars::JsonSchema;
+use serde::{Deserialize, Serialize};
+
+use super::{
+    DomainReports, Finding, IncidentNotice, IncidentNotifications, ProblemKind, Reported,
+    ServerProblem,
+};
+use crate::domains::Domain;
+use crate::hosts::HostState;
+use crate::settings::queue;
+use crate::{HostId, Route, State};
+
+/// A host counts as faulty if it fails with at least this many servers that other hosts reach, and
+/// they are most of its failing servers.
+const OWN_PROBLEMS_MIN: usize = 3;
+/// A host counts as faulty if it fails with at least this many servers, and they are most of the
+/// servers that it delivers to.
+const FAILING_SERVERS_MIN: usize = 5;
+
+/// Where the cause of an incident is.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Hash, Serialize, Deserialize, JsonSchema)]
+#[serde(rename_all = "snake_case")]
+pub enum Cause {
+    /// The customer's server is the cause: all hosts have the problem.
+    Server,
+    /// Only some hosts have the problem: the cause is the network, or a server that does not accept
+    /// all of our addresses.
+    Path,
+    /// Our own hosts are the cause: they have problems with many servers.
+    Host,
+}
+
+impl Cause {
+    /// Returns the name of the cause in metrics and in JSON.
+    pub fn as_str(self) -> &'static str {
+        match self {
+            Self::Server => "server",
+            Self::Path => "path",
+            Self::Host => "host",
+        }
+    }
+}
+
+/// A fault of a customer's server that keeps its mail waiting.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub struct Incident<'a> {
+    pub domain: &'a str,
+    /// The ID of the customer that owns the domain.
+    pub customer: &'a str,
+    /// What is wrong with the server, according to the host that noticed the problem first.
+    pub kind: ProblemKind,
+    /// Whether the server, the network path or our own hosts cause the incident.
+    pub cause: Cause,
+    pub since: UnixTime,
+    /// Whether the server refuses only some mail, on every host that has the problem.
+    pub is_partial: bool,
+    /// The server's last reply, or why it cannot be reached.
+    pub reply: &'a str,
+    /// The names of the hosts that have the problem.
+    pub failing: Vec<&'a str>,
+    /// The names of the hosts that can deliver.
+    pub working: Vec<&'a str>,
+}
+
+impl Incident<'_> {
+    /// Finds the incident of `domain` in `open`, the sorted result of [`IncidentsView::open`].
+    pub fn find<'a>(open: &'a [Self], domain: &str) -> Option<&'a Self> {
+        open.get(open.binary_search_by(|one| one.domain.cmp(domain)).ok()?)
+    }
+}
+
+/// What a host has reported about a domain with a problem.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub struct OwnReport<'a> {
+    /// When the problem began on the first host.
+    pub since: UnixTime,
+    /// The time and finding of this host's last report about the domain, if it has made one.
+    pub own: Option<(UnixTime, &'a Finding)>,
+}
+
+/// A view of the replicated state that derives the incidents of customers' servers.
+#[derive(Debug, Clone, Copy)]
+pub struct IncidentsView<'a> {
+    pub(crate) state: &'a State,
+}
+
+impl<'a> IncidentsView<'a> {
+    /// Returns all open incidents, sorted by domain. Domains under maintenance have none.
+    pub fn open(self, now: AgreedTime) -> Vec<Incident<'a>> {
+        let faulty = self.faulty_hosts(now);
+        let rows = self.state.incidents.domains.iter();
+        rows.filter_map(|(domain, row)| self.incident(domain, row, &faulty, now)).collect()
+    }
+
+    pub fn of_domain(self, domain: &str, now: AgreedTime) -> Option<Incident<'a>> {
+        let (domain, row) = self.state.incidents.domains.get_key_value(domain)?;
+        self.incident(domain, row, &self.faulty_hosts(now), now)
+    }
+
+    /// Returns whether a host reports that the server of a domain is down, and no host has reached
+    /// it since. This is much cheaper than [`Self::of_domain`].
+    pub fn is_down(self, domain: &str, now: AgreedTime) -> bool {
+        self.state.incidents.domains.get(domain).is_some_and(|row| {
+            let mut problems = self.current_reports(row, now).filter_map(|(_, one)| one.problem());
+            problems.any(|problem| problem.kind.is_unreachable() && !problem.is_partial)
+                && !self.current_reports(row, now).any(|(_, one)| one.works_since(row.since))
+        })
+    }
+
+    /// Returns the problems that hosts have reported for a domain. This is cheap enough for each
+    /// delivery.
+    pub fn reported_problems(self, domain: &str) -> Vec<ProblemKind> {
+        let row = self.state.incidents.domains.get(domain);
+        let reports = row.into_iter().flat_map(|row| row.hosts.values());
+        reports.filter_map(Reported::problem).map(|problem| problem.kind).collect()
+    }
+
+    /// Returns the domains about which any host reports a problem, each with the last report of
+    /// `host`.
+    pub fn reported_domains(self, host: HostId) -> BTreeMap<&'a str, OwnReport<'a>> {
+        let rows = self.state.incidents.domains.iter();
+        let own = |row: &'a DomainReports| {
+            let own = row.hosts.get(&host).map(|own| (own.at, &own.finding));
+            OwnReport { since: row.since, own }
+        };
+        rows.map(|(domain, row)| (domain.as_str(), own(row))).collect()
+    }
+
+    /// Returns the number of distinct servers that `domains` use.
+    pub fn count_servers(self, domains: impl Iterator<Item = &'a str>) -> usize {
+        let servers = domains.filter_map(|domain| self.server_of(domain));
+        servers.collect::<HashSet<_>>().len()
+    }
+
+    /// Returns whether the table of reports is full, so that problems of further domains are
+    /// ignored.
+    pub fn is_full(self) -> bool {
+        self.state.incidents.domains.len() >= super::DOMAINS_MAX
+    }
+
+    /// Returns the incident notifications that a customer has received.
+    pub fn notifications(self, customer: &str) -> IncidentNotifications {
+        self.state.incidents.notifications.get(customer).cloned().unwrap_or_default()
+    }
+
+    /// Returns the customers that were notified of an incident but not yet of its end, each with
+    /// the affected domains.
+    pub fn notified_customers(
+        self,
+    ) -> impl Iterator<Item = (&'a str, &'a BTreeMap<String, IncidentNotice>)> {
+        let rows = self.state.incidents.notifications.iter();
+        rows.map(|(customer, row)| (customer, &row.domains)).filter(|(_, row)| !row.is_empty())
+    }
+
+    /// Returns how long delivery of a message is attempted: the setting `queue.lifetime`, or the
+    /// lifetime of `domain` if that is longer.
+    pub fn queue_lifetime(self, domain: Option<&Domain>) -> Duration {
+        let own = domain.and_then(|row| row.options.queue_lifetime);
+        self.state.settings.get(queue::LIFETIME).max(own.unwrap_or_default())
+    }
+
+    fn incident(
+        self,
+        domain: &'a str,
+        row: &'a DomainReports,
+        faulty: &BTreeSet<HostId>,
+        now: AgreedTime,
+    ) -> Option<Incident<'a>> {
+        let customer = &self.state.domains.get(domain)?.customer;
+        if self.maintenance_until(domain, now).is_some() {
+            return None;
+        }
+        let reports = || self.current_reports(row, now);
+        let problems = || reports().filter_map(|(host, one)| Some((host, one.problem()?)));
+        let is_sound = |host: &HostId| !faulty.contains(host);
+        let first = |only_sound: bool| {
+            let of_hosts = problems().filter(|(host, _)| !only_sound || is_sound(host));
+            of_hosts.map(|(_, problem)| problem).min_by_key(|it| (it.is_partial, it.since))
+        };
+        let names = |hosts: &mut dyn Iterator<Item = HostId>| -> Vec<&'a str> {
+            let hosts = hosts.filter_map(|id| self.state.hosts.get(id));
+            hosts.map(|host| host.name.as_str()).collect()
+        };
+        let working =
+            names(&mut reports().filter(|(_, r)| r.works_since(row.since)).map(|(id, _)| id));
+        let accepts_mail = !working.is_empty() || problems().any(|(_, it)| it.is_partial);
+        let (problem, cause) = match first(true) {
+            Some(problem) if problem.is_partial || !accepts_mail => (problem, Cause::Server),
+            Some(problem) => (problem, Cause::Path),
+            None => (first(false)?, Cause::Host),
+        };
+        Some(Incident {
+            domain,
+            customer,
+            kind: problem.kind,
+            cause,
+            since: row.since,
+            is_partial: problem.is_partial,
+            reply: &problem.reply,
+            failing: names(&mut problems().map(|(host, _)| host)),
+            working,
+        })
+    }
+
+    /// Returns the unexpired reports in `row`, except those of retired or removed hosts.
+    pub(super) fn current_reports(
+        self,
+        row: &'a DomainReports,
+        now: AgreedTime,
+    ) -> impl Iterator<Item = (HostId, &'a Reported)> {
+        let is_current = move |(host, reported): &(&HostId, &Reported)| {
+            let host = self.state.hosts.get(**host);
+            let is_in_fleet = host.is_some_and(|h| !matches!(h.state, HostState::Retired { .. }));
+            is_in_fleet && reported.is_current(now.time())
+        };
+        row.hosts.iter().filter(is_current).map(|(host, reported)| (*host, reported))
+    }
+
+    /// Returns the hosts that have problems with many servers. A server that is slow, or rejects
+    /// valid recipients or only some mail, never counts against a host.
+    fn faulty_hosts(self, now: AgreedTime) -> BTreeSet<HostId> {
+        /// The servers that one host fails with: `all` of them, and in `own` those that another
+        /// host reaches. The sets are only counted, so their order does not matter.
+        #[derive(Default)]
+        struct FailingServers {
+            all: HashSet<usize>,
+            own: HashSet<usize>,
+        }
+        let mut hosts: BTreeMap<HostId, FailingServers> = BTreeMap::new();
+        let mut numbers = HashMap::new();
+        for (at, (domain, row)) in self.state.incidents.domains.iter().enumerate() {
+            let Some(server) = self.server_of(domain) else { continue };
+            let server = *numbers.entry(server).or_insert(at);
+            let is_relevant = |problem: &ServerProblem| {
+                !problem.is_partial
+                    && (problem.kind.is_unreachable() || problem.kind == ProblemKind::RejectsRelay)
+            };
+            let works_elsewhere =
+                self.current_reports(row, now).any(|(_, r)| r.works_since(row.since));
+            for (host, reported) in self.current_reports(row, now) {
+                if reported.problem().is_some_and(is_relevant) {
+                    let problems = hosts.entry(host).or_default();
+                    problems.all.insert(server);
+                    if works_elsewhere {
+                        problems.own.insert(server);
+                    }
+                }
+            }
+        }
+        let is_faulty = |(host, problems): &(HostId, FailingServers)| {
+            let servers = self.state.incidents.servers.get(host).copied().unwrap_or_default();
+            let (all, own) = (problems.all.len(), problems.own.len());
+            (own >= OWN_PROBLEMS_MIN && own * 2 > all)
+                || (all >= FAILING_SERVERS_MIN && all as u64 * 2 > servers)
+        };
+        hosts.into_iter().filter(is_faulty).map(|(host, _)| host).collect()
+    }
+
+    /// Identifies the server of a domain: domains with the same fixed route share one, and so do
+    /// those of a customer that are routed by their MX records.
+    fn server_of(self, domain: &str) -> Option<(&'a Route, Option<&'a str>)> {
+        let row = self.state.domains.get(domain)?;
+        Some((&row.route, (row.route == Route::Mx).then_some(&row.customer)))
+    }
+}

@@ -1,0 +1,170 @@
+//! Commands that create, use and delete login links.
+
+use std::sync::Arc;
+
+use serde::{Deserialize, Serialize};
+
+use super::Link;
+use crate::customers::CustomerStatus;
+use crate::domains::{DomainChange, DomainCommand, address_of_key};
+use crate::incidents::{MaintenanceWindow, maintenance};
+use crate::{CommandError, Outcome, State, blacklist, domain_of};
+
+/// A command that creates or deletes a login link, or makes a change on behalf of a link's user.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(rename_all = "snake_case")]
+pub enum LinkCommand {
+    /// Creates a login link to a customer page.
+    Issue {
+        /// The SHA-256 hash of the link's secret.
+        hash: [u8; 32],
+        /// The ID of the customer whose page the link opens.
+        customer: String,
+        /// Who requested the link.
+        request: LinkRequest,
+    },
+    /// The user of a login link removes one of the customer's recipients from the blacklist.
+    Unlist {
+        /// The SHA-256 hash of the link's secret.
+        hash: [u8; 32],
+        /// The recipient, as in [`crate::blacklist::BlacklistCommand::Remove`].
+        address: String,
+    },
+    /// The user of a login link announces or ends maintenance for domains of the customer.
+    SetMaintenance {
+        /// The SHA-256 hash of the link's secret.
+        hash: [u8; 32],
+        domains: Vec<String>,
+        window: Option<MaintenanceWindow>,
+    },
+    /// The user of a login link changes the queue lifetime or the sender rules of domains of the
+    /// customer. Any other change is refused.
+    SetDomains {
+        /// The SHA-256 hash of the link's secret.
+        hash: [u8; 32],
+        domains: Vec<String>,
+        change: DomainChange,
+    },
+    /// The user of a login link deletes the link.
+    End {
+        /// The SHA-256 hash of the link's secret.
+        hash: [u8; 32],
+    },
+}
+
+/// Who requested a login link, and who receives it.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(rename_all = "snake_case")]
+pub enum LinkRequest {
+    /// An operator requested the link through the admin socket of a host, and passes it on.
+    Operator,
+    /// An anonymous visitor entered one of the customer's domains. The link is mailed to all
+    /// contacts.
+    Domain,
+    /// An anonymous visitor entered this contact address, stored in lowercase. The link is mailed
+    /// only to that address.
+    Contact(String),
+    /// The named operator requested the link in the console or the HTTP API. The link has the
+    /// operator's permissions, and is deleted with the operator.
+    Named(String),
+}
+
+impl LinkRequest {
+    pub(super) fn is_mailed(&self) -> bool {
+        match self {
+            Self::Operator | Self::Named(_) => false,
+            Self::Domain | Self::Contact(_) => true,
+        }
+    }
+}
+
+impl LinkCommand {
+    pub(crate) fn summary(&self) -> String {
+        match self {
+            Self::Issue { customer, request, .. } if !request.is_mailed() => {
+                format!("customer link {customer}")
+            }
+            Self::Issue { customer, .. } => {
+                format!("customer link {customer}, to its contacts by mail")
+            }
+            Self::Unlist { address, .. } => {
+                format!("blacklist remove {}, by a link", address_of_key(address))
+            }
+            Self::SetMaintenance { domains, window, .. } => {
+                format!("{}, by a link", maintenance::summary(domains, *window))
+            }
+            Self::SetDomains { domains, change, .. } => {
+                format!("domain set {}{change}, by a link", domains.join(","))
+            }
+            Self::End { .. } => "customer link deleted".to_owned(),
+        }
+    }
+
+    pub(crate) fn apply(&self, state: &mut State) -> Outcome {
+        let (now, lifetime) = (state.clock, state.links().lifetime());
+        match self {
+            Self::Issue { hash, customer, request } => {
+                state.customers.require(customer)?;
+                if let LinkRequest::Named(operator) = request {
+                    state.operators.require(operator)?;
+                }
+                let ends_at = now + lifetime;
+                let (customer, request) = (customer.clone(), request.clone());
+                let link = Link { customer, created_at: now, ends_at, request };
+                state.links.sweep(lifetime, now);
+                state.links.issue(*hash, link, (lifetime, now))
+            }
+            Self::Unlist { hash, address } => {
+                require_own_domain(state, hash, domain_of(address))?;
+                blacklist::remove(state, address)
+            }
+            Self::SetMaintenance { hash, domains, window } => {
+                domains.iter().try_for_each(|domain| require_own_domain(state, hash, domain))?;
+                maintenance::set(state, domains, *window)
+            }
+            Self::SetDomains { hash, domains, change } => {
+                require_allowed(change)?;
+                domains.iter().try_for_each(|domain| require_own_domain(state, hash, domain))?;
+                let (at, mut changed) = (state.applied_index, 0);
+                for domain in domains {
+                    let set = DomainCommand::Set { name: domain.clone(), change: change.clone() };
+                    changed += state.change(at, &set.into())?;
+                }
+                Ok(changed)
+            }
+            Self::End { hash } => {
+                state.links.get_valid(hash, lifetime, now).ok_or_else(invalid_link)?;
+                Arc::make_mut(&mut state.links.rows).remove(hash);
+                Ok(1)
+            }
+        }
+    }
+}
+
+/// Checks that `change` sets only values that customers may set.
+fn require_allowed(change: &DomainChange) -> Result<(), CommandError> {
+    let (senders, mut options) = (change.senders.clone(), change.options.clone());
+    options.retain(|name, _| name == "queue_lifetime");
+    if *change != (DomainChange { senders, options, ..DomainChange::default() }) {
+        return Err(CommandError::invalid("a login link cannot make this change"));
+    }
+    Ok(())
+}
+
+/// Checks that the login link is valid, that `domain` belongs to its customer, and that the
+/// customer is not suspended.
+fn require_own_domain(state: &State, hash: &[u8; 32], domain: &str) -> Result<(), CommandError> {
+    let (customer, _) = state.links().customer(hash, state.clock).ok_or_else(invalid_link)?;
+    let domain = state.domains.get(domain);
+    if domain.is_none_or(|domain| domain.customer != customer.id) {
+        return Err(CommandError::not_found("this domain does not belong to the customer"));
+    }
+    if customer.status == CustomerStatus::Suspended {
+        return Err(CommandError::conflict("the customer is suspended and cannot make changes"));
+    }
+    Ok(())
+}
+
+fn invalid_link() -> CommandError {
+    CommandError::not_found("the link does not exist or has expired")
+}

@@ -1,0 +1,142 @@
+//! The MX names that customers really have in their MX records.
+//!
+//! A customer is assigned the MX names that it already uses, so nobody has to change records that
+//! work. Only an operator or a migration assigns other names.
+
+use std::sync::Arc;
+
+use serde::{Deserialize, Serialize};
+
+use super::{MxName, NameStage, NamesView};
+use crate::collections::Sharded;
+use crate::{CommandError, Outcome, State};
+
+/// The most MX names that are recorded as used by one customer. All of a customer's domains
+/// together rarely have ten.
+pub const USED_NAMES_MAX: usize = 64;
+
+/// The names that a survey found in the MX records of a customer's domains.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+pub struct UsedNames {
+    /// The customer's ID.
+    pub customer: String,
+    /// The MX names that were found, in order of preference; at most [`USED_NAMES_MAX`].
+    pub names: Vec<String>,
+    /// Whether an MX lookup failed, so that the customer may use further names.
+    pub is_incomplete: bool,
+}
+
+/// What is known about a customer's MX records.
+#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub(crate) struct Usage {
+    /// The fleet's names in the customer's MX records, in order of preference.
+    pub(crate) names: Vec<String>,
+    /// Whether an MX lookup for the customer failed in the last survey.
+    pub(crate) is_incomplete: bool,
+    /// Whether an operator has assigned names that the customer's MX records do not have yet.
+    is_overruled: bool,
+}
+
+/// What is known about each customer's MX records, keyed by customer ID.
+#[derive(Debug, Clone, Default)]
+pub(crate) struct Usages(Sharded<Arc<str>, Arc<Usage>>);
+
+static UNKNOWN: Usage = Usage { names: Vec::new(), is_incomplete: false, is_overruled: false };
+
+impl Usages {
+    pub(crate) fn of(&self, customer: &str) -> &Usage {
+        self.0.get(customer).map_or(&UNKNOWN, |row| &row.value)
+    }
+
+    fn put(&mut self, customer: &str, usage: Usage) {
+        match usage == UNKNOWN {
+            true => self.0.remove(customer),
+            false => self.0.put(customer.into(), 0, Arc::new(usage)),
+        };
+    }
+
+    pub(crate) fn forget(&mut self, customer: &str) {
+        self.0.remove(customer);
+    }
+
+    /// Marks the customer's MX names as chosen by an operator, so that surveys do not undo the
+    /// assignment.
+    pub(super) fn pin_assignment(&mut self, customer: &str) {
+        self.put(customer, Usage { is_overruled: true, ..self.of(customer).clone() });
+    }
+
+    pub(crate) fn rows(&self) -> impl Iterator<Item = (String, Usage)> {
+        self.0.sorted().into_iter().map(|row| (row.key.to_string(), Usage::clone(&row.value)))
+    }
+
+    pub(crate) fn restore(&mut self, rows: Vec<(String, Usage)>) {
+        for (customer, usage) in rows {
+            self.put(&customer, usage);
+        }
+    }
+}
+
+/// Records which MX names a survey found in customers' records. Returns the number of customers
+/// whose assigned names changed.
+pub(crate) fn record_usage(state: &mut State, rows: &[UsedNames]) -> Outcome {
+    let mut reassigned = 0;
+    for row in rows {
+        if row.names.len() > USED_NAMES_MAX {
+            return Err(CommandError::invalid("a customer uses at most 64 names"));
+        }
+        let Some((usage, names)) = updated_usage(state, row) else { continue };
+        reassigned += u64::from(names != state.assignments.of(&row.customer));
+        state.names.record_dropped(
+            &state.usages.of(&row.customer).names,
+            &usage.names,
+            state.clock,
+        );
+        state.usages.put(&row.customer, usage);
+        state.assignments.put(&row.customer, names);
+    }
+    Ok(reassigned)
+}
+
+/// Returns a customer's usage and assigned MX names after the survey result `row`, or `None` if
+/// neither would change.
+fn updated_usage(state: &State, row: &UsedNames) -> Option<(Usage, Vec<String>)> {
+    let customer = &state.customers.get(&row.customer)?.id;
+    let (before, assigned) = (state.usages.of(customer), state.assignments.of(customer));
+    // A failed lookup is no evidence that an MX name is gone, so the earlier names are kept.
+    let found = match row.is_incomplete {
+        true => before.names.iter().chain(&row.names),
+        false => [].iter().chain(&row.names),
+    };
+    let mut names: Vec<String> = Vec::new();
+    for name in found {
+        let exists = state.names.get(name).and_then(MxName::desired_host).is_some();
+        if exists && !names.contains(name) && names.len() < USED_NAMES_MAX {
+            names.push(name.clone());
+        }
+    }
+    let is_overruled = before.is_overruled && names != assigned;
+    let is_retiring = |name: &String| {
+        state.names.get(name).is_some_and(|row| matches!(row.stage, NameStage::Retiring { .. }))
+    };
+    let is_unpublished = |name: &String| state.names().published_host(name).is_none();
+    // The assignment is kept if all names found are retiring or unpublished: a customer needs a
+    // lasting MX name for new domains, and to replace those names.
+    let stays = names.iter().all(|name| is_retiring(name) || is_unpublished(name))
+        || is_overruled
+        || state.migrations().asks_to_move(customer, &names);
+    let after = if stays { assigned.to_vec() } else { names.clone() };
+    let usage = Usage { names, is_incomplete: row.is_incomplete, is_overruled };
+    (usage != *before || after != assigned).then_some((usage, after))
+}
+
+impl<'a> NamesView<'a> {
+    /// Returns the names that were last seen in a customer's MX records, in order of preference.
+    pub fn used_by(self, customer: &str) -> &'a [String] {
+        &self.state.usages.of(customer).names
+    }
+
+    /// Returns whether recording the survey result `row` would change anything.
+    pub fn is_changed_by(self, row: &UsedNames) -> bool {
+        updated_usage(self.state, row).is_some()
+    }
+}

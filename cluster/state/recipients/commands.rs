@@ -1,0 +1,116 @@
+//! Commands that upload, edit and remove the recipient lists of domains.
+
+use serde::{Deserialize, Serialize};
+
+use super::RecipientLists;
+use crate::{Outcome, RowKey, State};
+
+/// A command that changes the recipient list of a domain.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(rename_all = "snake_case")]
+pub enum RecipientsCommand {
+    /// Uploads one part of a recipient list. The list takes effect only with `Commit`.
+    Stage {
+        /// The ID of the customer whose upload quota the part counts against.
+        customer: String,
+        /// The request ID of the `Commit` that will follow.
+        upload: u128,
+        /// The number of this part of the upload, counted from 0 without gaps.
+        part: u32,
+        /// Local parts in NFC and case-folded; `*` matches any text.
+        entries: Vec<String>,
+    },
+    /// Replaces the domain's recipient list with the staged upload. Recipients that are not listed
+    /// are then rejected.
+    Commit {
+        domain: String,
+        upload: u128,
+        /// The number of parts in the upload.
+        parts: u32,
+    },
+    /// Removes the domain's recipient list.
+    Remove { domain: String },
+    /// Adds entries to the domain's recipient list and removes others. The outcome is the number of
+    /// entries that changed.
+    Change {
+        domain: String,
+        /// The local parts to add, in NFC and case-folded; `*` matches any text.
+        add: Vec<String>,
+        /// The entries to remove, which must be on the list.
+        remove: Vec<String>,
+    },
+}
+
+impl RecipientsCommand {
+    pub(crate) fn summary(&self) -> Option<String> {
+        match self {
+            Self::Stage { .. } => None,
+            Self::Commit { domain, .. } => Some(format!("domain set {domain} --recipients")),
+            Self::Remove { domain } => Some(format!("domain set {domain} --no-recipients")),
+            Self::Change { domain, add, remove } => Some(change_summary(domain, add, remove)),
+        }
+    }
+
+    /// Returns the key of the row that the command changes. A recipient list counts as part of its
+    /// domain's row.
+    pub(crate) fn row(&self) -> Option<RowKey<'_>> {
+        match self {
+            Self::Stage { .. } => None,
+            Self::Commit { domain, .. } | Self::Remove { domain } | Self::Change { domain, .. } => {
+                Some(RowKey::Domain(domain))
+            }
+        }
+    }
+
+    pub(crate) fn apply(&self, state: &mut State, at: u64) -> Outcome {
+        match self {
+            // The upload was committed already: staged entries would never be used.
+            Self::Stage { upload, .. } if state.requests.outcome(*upload).is_some() => Ok(0),
+            Self::Stage { customer, upload, part, entries } => {
+                state.recipient_lists.stage(customer, *upload, *part, entries)
+            }
+            Self::Commit { domain, upload, parts } => {
+                let count =
+                    change_list(state, domain, |lists| lists.commit(at, domain, *upload, *parts))?;
+                state.domains.touch(at, domain)?;
+                Ok(count)
+            }
+            Self::Remove { domain } => {
+                if change_list(state, domain, |lists| Ok(lists.remove(domain).into()))? == 0 {
+                    return Ok(0);
+                }
+                state.domains.touch(at, domain)
+            }
+            Self::Change { domain, add, remove } => {
+                let count =
+                    change_list(state, domain, |lists| lists.change(at, domain, add, remove))?;
+                if count > 0 {
+                    state.domains.touch(at, domain)?;
+                }
+                Ok(count)
+            }
+        }
+    }
+}
+
+/// Applies `change` to the recipient list of a domain, unless that exceeds the storage budget of
+/// its customer.
+fn change_list(
+    state: &mut State,
+    domain: &str,
+    change: impl FnOnce(&mut RecipientLists) -> Outcome,
+) -> Outcome {
+    state.domains.require(domain)?;
+    let mut lists = state.recipient_lists.clone();
+    let outcome = change(&mut lists);
+    state.domains.resize_list(domain, lists.bytes_of(domain))?;
+    state.recipient_lists = lists; // an invalid upload is deleted, too
+    outcome
+}
+
+fn change_summary(domain: &str, add: &[String], remove: &[String]) -> String {
+    let added = add.iter().map(|entry| format!(" --add {entry}"));
+    let options: String =
+        added.chain(remove.iter().map(|entry| format!(" --remove {entry}"))).collect();
+    format!("domain recipients {domain}{options}")
+}

@@ -1,0 +1,99 @@
+//! The recipients of customers' domains: recipient lists, the results of callouts, and the
+//! recipients that received mail.
+
+mod answers;
+mod commands;
+mod known;
+mod lists;
+mod observations;
+mod outage;
+
+pub use answers::RecipientAnswer;
+pub(super) use answers::{AnswersChunk, CalloutCache};
+pub use commands::RecipientsCommand;
+pub(super) use known::{KnownPiece, KnownRecipients};
+pub use lists::RecipientList;
+pub(super) use lists::{ListPiece, RecipientLists};
+use mxfleet_util::UnixTime;
+pub use observations::RecipientObservation;
+pub(super) use observations::record;
+pub(super) use outage::{record_known, sweep_known};
+
+use crate::domains::Verify;
+use crate::settings::callout;
+use crate::{State, domain_of};
+
+/// Whether a callout is needed for a recipient.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub enum Verification {
+    /// The recipient is accepted without a callout.
+    Passes,
+    /// No callout is needed, because the server has recently rejected the recipient.
+    Unknown,
+    /// A callout must ask the server whether the recipient exists.
+    Ask,
+}
+
+/// The recipients of customers' domains. Addresses have the form that [`crate::blacklist::RecipientEvent`]
+/// describes.
+#[derive(Debug, Clone, Copy)]
+pub struct RecipientsView<'a> {
+    pub(super) state: &'a State,
+}
+
+impl<'a> RecipientsView<'a> {
+    /// Returns the valid recipients of a domain, if its customer has uploaded a list.
+    pub fn list(self, domain: &str) -> Option<&'a RecipientList> {
+        self.state.recipient_lists.get(domain)
+    }
+
+    /// Returns whether `address` needs a callout, or is decided by its domain's options or a cached
+    /// answer.
+    pub fn verification(self, address: &str, now: UnixTime) -> Verification {
+        let domain = domain_of(address);
+        let verify = self.state.domains.get(domain).map(|row| row.options.verify);
+        if verify != Some(Verify::Callout) || self.is_catch_all(domain, now) == Some(true) {
+            return Verification::Passes;
+        }
+        let positive = self.state.settings.get(callout::POSITIVE_LIFETIME);
+        let negative = self.state.settings.get(callout::NEGATIVE_LIFETIME);
+        let answered = self.last_answer(address).and_then(|answer| {
+            let (verification, lifetime) = match answer.is_known? {
+                true => (Verification::Passes, positive),
+                false => (Verification::Unknown, negative),
+            };
+            answer.is_recent(now, lifetime).then_some(verification)
+        });
+        let blacklist = &self.state.blacklist;
+        // A recent successful delivery to the address counts like a positive answer to a callout.
+        let is_accepted = || {
+            blacklist.is_allowed(address, now) || blacklist.accepted_within(address, positive, now)
+        };
+        answered.unwrap_or_else(|| match is_accepted() {
+            true => Verification::Passes,
+            false => Verification::Ask,
+        })
+    }
+
+    /// Returns the server's last answer to a callout for `address`, unless the domain has changed
+    /// since.
+    pub fn last_answer(self, address: &str) -> Option<&'a RecipientAnswer> {
+        let answer = self.state.answers.get(address)?;
+        self.is_current_version(domain_of(address), answer.version).then_some(answer)
+    }
+
+    /// Returns whether a domain's server accepts every recipient, or `None` if that is not known.
+    pub fn is_catch_all(self, domain: &str, now: UnixTime) -> Option<bool> {
+        let answer = self.state.answers.of_domain(domain)?;
+        let lifetime = self.state.settings.get(callout::POSITIVE_LIFETIME);
+        let is_valid =
+            self.is_current_version(domain, answer.version) && answer.is_recent(now, lifetime);
+        answer.is_known.filter(|_| is_valid)
+    }
+
+    /// Returns whether the domain's row still has this version. A change may have routed the domain
+    /// to another server.
+    fn is_current_version(self, domain: &str, version: u64) -> bool {
+        version != 0 && self.state.domains.version(domain) == version
+    }
+}

@@ -5,7 +5,7 @@
 //! they reach the decoder.
 
 use mxfleet_state::hosts::NewHost;
-use mxfleet_state::{Command, Part, Request, State};
+use mxfleet_state::{Command, Request, State};
 use mxfleet_util::codec::Kind;
 use mxfleet_util::{UnixTime, codec};
 use serde::Serialize;
@@ -25,7 +25,6 @@ pub fn decode(data: &[u8]) {
     round_trip::<Call>(Kind::Call, data);
     round_trip::<Answer>(Kind::Answer, data);
     round_trip::<Outcomes>(Kind::Answer, data);
-    round_trip::<Part>(Kind::SnapshotPart, data);
     round_trip::<(NewHost, Vec<u8>)>(Kind::Join, data);
 }
 
@@ -76,24 +75,19 @@ fn apply(requests: &[Request]) {
         let (first, again) = (state.apply(index, request), state.apply(index, request));
         assert_eq!(first, again, "a repeated request has the same outcome");
     }
-    let mut copy = State::default();
-    for part in state.parts() {
-        assert!(codec::encode(Kind::SnapshotPart, &part).is_ok(), "a part is too large");
-        copy.restore(part);
-    }
-    assert!(snapshot::digest(&copy).ok() == snapshot::digest(&state).ok());
+    assert!(snapshot::digest(&state.restored()).ok() == snapshot::digest(&state).ok());
 }
 
-/// A snapshot file, and a part of one with valid checksums. The state that is read from it can
-/// apply commands.
+/// A snapshot file, and a piece of rows with a valid checksum, whose first byte selects its place in
+/// an empty snapshot. The state that is read from it can apply commands.
 pub fn snapshot(data: &[u8]) {
     if let Ok((_, state)) = snapshot::read_from(data, None) {
         assert!(snapshot::digest(&state).is_ok());
     }
-    let kind = Kind::SnapshotPart;
-    let Ok(part) = codec::decode::<Part>(kind, &codec::seal(kind, data)) else { return };
-    let mut state = State::default();
-    state.restore(part);
+    let Some((place, piece)) = data.split_first() else { return };
+    let mut parts = State::default().parts();
+    parts.insert(usize::from(*place) % parts.len(), codec::seal(Kind::SnapshotPart, piece));
+    let Ok(mut state) = State::load(&mut parts.into_iter().map(Ok)) else { return };
     assert!(snapshot::digest(&state).is_ok());
     let tick = Request {
         id: 1,

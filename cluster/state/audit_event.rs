@@ -4,7 +4,9 @@ use mxfleet_util::UnixTime;
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
+use crate::table::TableCommand;
 use crate::text::clip;
+use crate::{Outcome, State};
 
 pub(super) const ACTOR_BYTES_MAX: usize = 128;
 /// The maximum length of the text of an event or a refused command. The text of an applied command
@@ -92,5 +94,12 @@ impl AuditEvent {
     #[must_use]
     pub fn refused(self, why: &str) -> Self {
         Self { refused: Some(clip(why, WHAT_BYTES_MAX).to_owned()), ..self }
+    }
+}
+
+/// The audit log records these events itself, as it does every request.
+impl TableCommand for Vec<AuditEvent> {
+    fn apply(&self, _: &mut State) -> Outcome {
+        Ok(0)
     }
 }

@@ -10,6 +10,7 @@ use std::sync::Arc;
 
 use serde::{Deserialize, Serialize};
 
+use crate::table::{Table, save_whole};
 use crate::{State, settings};
 
 /// The maximum number of names that are remembered. Beyond it, the oldest unused name is forgotten.
@@ -22,6 +23,10 @@ pub(crate) struct AuthservIds {
     first: Option<String>,
     oldest_first: Arc<Vec<String>>,
     all: Arc<BTreeSet<String>>,
+}
+
+impl Table for AuthservIds {
+    save_whole!();
 }
 
 impl State {
@@ -114,8 +119,7 @@ mod tests {
             apply(&mut state, Command::Setting(SettingCommand::Set { name, value }));
             assert_eq!(state.authserv_id(), Some(id));
         }
-        let mut restored = State::default();
-        state.parts().for_each(|part| restored.restore(part));
+        let restored = state.restored();
         let all = ["a.test", "b.test", "mx1.relay.test", "new.relay.test"];
         assert!(restored.authserv_ids().iter().eq(all));
     }

@@ -11,6 +11,7 @@ use std::time::Duration;
 use mxfleet_util::UnixTime;
 use serde::{Deserialize, Serialize};
 
+use crate::table::{Table, TableCommand, save_whole};
 use crate::{Command, HostId, Outcome, State, settings};
 
 /// The maximum number of downtimes that are kept: five for each day that the status page shows.
@@ -32,6 +33,20 @@ pub struct Downtime {
     pub ends_at: Option<UnixTime>,
 }
 
+/// Records a period in which the fleet had no quorum.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+pub struct QuorumLoss {
+    pub starts_at: UnixTime,
+    /// When the fleet had a quorum again.
+    pub ends_at: UnixTime,
+}
+
+impl TableCommand for QuorumLoss {
+    fn apply(&self, state: &mut State) -> Outcome {
+        state.availability.add_quorum_loss(self.starts_at, self.ends_at)
+    }
+}
+
 /// The history of the downtimes of hosts and of the whole service.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Availability {
@@ -39,6 +54,10 @@ pub struct Availability {
     last_id: u64,
     /// The downtimes, in order of their IDs.
     rows: Arc<Vec<Downtime>>,
+}
+
+impl Table for Availability {
+    save_whole!();
 }
 
 impl Availability {
@@ -59,13 +78,8 @@ impl Availability {
         self.downtimes().filter(|row| row.host.is_none())
     }
 
-    /// Returns a copy of this table for a snapshot, or `None` while the table is unused.
-    pub(super) fn part(&self) -> Option<Self> {
-        self.since.map(|_| self.clone())
-    }
-
-    /// Records a period without a quorum, except for any part that is already recorded.
-    pub(super) fn add_quorum_loss(&mut self, starts_at: UnixTime, ends_at: UnixTime) -> Outcome {
+    /// Records the part of a period without a quorum that is not known yet.
+    fn add_quorum_loss(&mut self, starts_at: UnixTime, ends_at: UnixTime) -> Outcome {
         let known = self.outages().filter_map(|row| row.ends_at);
         let starts_at = known.chain(self.since).fold(starts_at, UnixTime::max);
         if ends_at - starts_at < QUORUM_LOSS_MIN {
@@ -164,7 +178,7 @@ mod tests {
     fn a_downtime_lasts_from_the_first_silence_until_the_host_is_not_lost() {
         let (mut table, mx2) =
             (Availability::default(), || vec![(Some((2, "mx2".to_owned())), 30 * MILLISECOND)]);
-        assert_eq!(table.part(), None);
+        assert_eq!(table.since(), None);
         table.update_downtimes(Vec::new(), at_ms(1000));
         table.update_downtimes(mx2(), at_ms(2000));
         table.update_downtimes(mx2(), at_ms(2500));

@@ -1,7 +1,10 @@
 //! The key that signs generated mail (RFC 6376).
 
+use std::sync::Arc;
+
 use serde::{Deserialize, Serialize};
 
+use crate::table::{Table, TableCommand, save_whole};
 use crate::{CommandError, Outcome, State};
 
 /// The maximum stored size of a DKIM key. A sealed 2048-bit RSA key and its public key have about
@@ -20,21 +23,40 @@ pub struct DkimKey {
     pub sealed: Vec<u8>,
 }
 
+impl Table for Option<Arc<DkimKey>> {
+    save_whole!();
+}
+
 impl DkimKey {
     /// The associated data with which the private key is sealed.
     pub const SEAL_CONTEXT: &[u8] = b"DKIM key";
+}
 
-    /// Makes this the fleet's DKIM key if `replaces` is the present selector. If two hosts create a
-    /// key at the same time, only the first key takes effect.
-    pub(super) fn put(&self, state: &mut State, replaces: Option<&str>) -> Outcome {
-        if self.selector.len() + self.public.len() + self.sealed.len() > BYTES_MAX {
+/// Sets the DKIM key that signs generated mail. If two hosts create a key at the same time, only the
+/// first takes effect, and the outcome of the other is 0.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+pub struct SetDkimKey {
+    pub key: DkimKey,
+    /// The selector of the key to replace, or `None` if the fleet has no key yet.
+    pub replaces: Option<String>,
+}
+
+impl TableCommand for SetDkimKey {
+    fn apply(&self, state: &mut State) -> Outcome {
+        let Self { key, replaces } = self;
+        if key.selector.len() + key.public.len() + key.sealed.len() > BYTES_MAX {
             return Err(CommandError::invalid("a DKIM key has at most 8 KiB"));
         }
-        if state.dkim_key().map(|key| key.selector.as_str()) != replaces {
+        if state.dkim_key().map(|key| &key.selector) != replaces.as_ref() {
             return Ok(0);
         }
-        state.dkim_key = Some(self.clone().into());
+        state.dkim_key = Some(key.clone().into());
         Ok(1)
+    }
+
+    fn summary(&self) -> Option<String> {
+        self.replaces.as_ref()?;
+        Some(format!("notification dkim --replace: selector {}", self.key.selector))
     }
 }
 

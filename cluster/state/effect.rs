@@ -56,7 +56,7 @@ impl State {
             )
             | Command::Sender(_)
             | Command::Incident(IncidentCommand::SetMaintenance { .. }) => {
-                self.clone().change(self.applied_index, command) == Ok(0)
+                self.clone().change(command) == Ok(0)
             }
             _ => false,
         }

@@ -3,8 +3,8 @@
 //! **Invariant:** no clock, no randomness, no I/O, no iteration over unordered maps. The same log
 //! produces the same bytes on every node. Time comes with each [`Request`].
 //!
-//! Each table has a folder with its rows, its commands and its queries. Callers reach a table
-//! through the state, such as `state.domains().get(name)`.
+//! Each table has a module with its rows, its commands and its queries, and one line below.
+//! Callers reach a table through the state, such as `state.domains().get(name)`.
 
 pub mod audit;
 mod audit_event;
@@ -44,6 +44,7 @@ pub mod senders;
 pub mod settings;
 mod size;
 pub mod sources;
+mod table;
 #[cfg(test)]
 mod tests;
 mod text;
@@ -51,40 +52,21 @@ mod time;
 pub mod trace_log;
 mod view;
 
+use std::sync::Arc;
+
 pub use audit_event::{AuditEvent, AuditKind};
-use availability::Availability;
-use blacklist::{Blacklist, BlacklistView, DefaultPolicy, Policies};
-use certificates::CertificatesView;
 #[cfg(any(test, feature = "testing"))]
 pub use collections::mix;
-pub use command::{Command, Edit, Request};
-use customers::Customers;
-use dkim::DkimKey;
-use domains::Domains;
+pub use command::{Edit, Request};
 pub use error::{CommandError, Outcome};
-use failover::FailoversView;
 pub use fault::Fault;
-use hosts::Hosts;
-use incidents::{IncidentsView, OutagesView};
-use links::LinksView;
-use losses::Losses;
-use migrations::MigrationsView;
-use mta_sts::MtaStsView;
 use mxfleet_util::{StateTime, UnixTime};
-use names::NamesView;
-use notices::Notices;
-use operators::Operators;
 pub use owner::OwnerId;
-pub use parts::Part;
+pub use parts::{Parts, Purpose};
 pub use person::Person;
-use recipients::RecipientsView;
-use return_paths::ReturnPaths;
 pub use route::{Route, RouteError, Server, TlsPolicy};
 pub use secrets::{SealedSecret, VaultError};
-use senders::Senders;
-use settings::{ConfiguredFilters, Settings};
 pub use size::{Size, parse_size};
-use sources::Sources;
 pub use text::{abbreviated_list, domain_of, is_host_name, shorten_reply};
 pub use view::StateView;
 
@@ -92,56 +74,70 @@ pub use view::StateView;
 /// for it. An ID is never reused.
 pub type HostId = u16;
 
-/// All replicated tables. Clones are cheap: they share what did not change.
-#[derive(Debug, Clone, Default)]
-pub struct State {
-    customers: Customers,
-    domains: Domains,
-    sources: Sources,
-    recipient_lists: recipients::RecipientLists,
-    answers: recipients::CalloutCache,
-    known: recipients::KnownRecipients,
-    blacklist: Blacklist,
-    senders: Senders,
-    /// The fleet's default blacklist policy, derived from the settings.
-    default_policy: DefaultPolicy,
-    /// The filters that are configured, derived from the settings.
-    filters: ConfiguredFilters,
-    return_paths: ReturnPaths,
-    dkim_key: Option<std::sync::Arc<DkimKey>>,
-    settings: Settings,
-    hosts: Hosts,
-    authserv_ids: authserv::AuthservIds,
-    names: names::Names,
-    assignments: names::Assignments,
-    usages: names::Usages,
-    surveyed: names::SurveyedDomains,
-    traffic: names::Traffic,
-    certificates: certificates::Certificates,
-    migrations: migrations::Migrations,
-    mta_sts: mta_sts::MtaSts,
-    notices: Notices,
-    links: links::Links,
-    operators: Operators,
-    losses: Losses,
-    trace_log: trace_log::TraceLog,
-    failovers: failover::Failovers,
-    availability: Availability,
-    incidents: incidents::Incidents,
-    outages: incidents::outages::Outages,
-    audit: audit::AuditLog,
-    requests: requests::Requests,
-    /// The newest time of any request. It goes back only when a wrong clock is corrected.
-    clock: UnixTime,
-    /// The time of the request that is applied, which may be minutes before `clock`. It is not part
-    /// of a snapshot, since each request sets it.
-    request_time: UnixTime,
-    /// The domains whose period of ownership the current request has ended.
-    ended: Vec<String>,
-    /// The rows that the current request has changed, for the audit log.
-    changes: Vec<audit::RowChange>,
-    /// The log index of the last applied entry.
-    applied_index: u64,
+table::tables! {
+    /// All replicated tables. Clones are cheap: they share what did not change.
+    pub struct State {
+        /// The fleet's default blacklist policy, derived from the settings.
+        default_policy: blacklist::DefaultPolicy,
+        /// The filters that are configured, derived from the settings.
+        filters: settings::ConfiguredFilters,
+        /// The time of the request that is applied, which may be minutes before `clock`.
+        request_time: UnixTime,
+        /// The domains whose period of ownership the current request has ended.
+        ended: Vec<String>,
+        /// The rows that the current request has changed, for the audit log.
+        changes: Vec<audit::RowChange>,
+    }
+
+    /// A change of the replicated state. The type of each table's commands describes them.
+    pub enum Command {
+        /// Advances the fleet's clock and deletes some expired rows.
+        Tick,
+        /// Applies many changes atomically.
+        Batch(Vec<Edit>),
+        /// Applies a batch for `mxfleet apply`. The rows that it adds belong to its source, it
+        /// changes no others, and those that it removes leave tombstones.
+        Apply { source: Option<String>, edits: Vec<Edit> },
+    }
+
+    // The numbers and the order are part of the stored format, so a new line goes to the end.
+
+    // The newest time of any request. It goes back only when a wrong clock is corrected.
+    1 clock: UnixTime;
+    // The log index of the entry that is being applied, or that was applied last.
+    2 applied_index: u64;
+    3 requests: requests::Requests;
+    4 audit: audit::AuditLog, Audit(Vec<AuditEvent>);
+    5 settings: settings::Settings, Setting(settings::SettingCommand);
+    6 hosts: hosts::Hosts, Cluster(hosts::ClusterCommand), Host(hosts::HostCommand);
+    7 customers: customers::Customers, Customer(customers::CustomerCommand);
+    8 domains: domains::Domains, Domain(domains::DomainCommand);
+    9 sources: sources::Sources, Source(sources::SourceCommand);
+    10 recipient_lists: recipients::RecipientLists, Recipients(recipients::RecipientsCommand);
+    11 answers: recipients::CalloutCache, Observations(Vec<recipients::RecipientObservation>);
+    12 known: recipients::KnownRecipients;
+    13 blacklist: blacklist::Blacklist, Blacklist(blacklist::BlacklistCommand);
+    14 senders: senders::Senders, Sender(senders::SenderCommand);
+    15 return_paths: return_paths::ReturnPaths, ReturnPath(return_paths::ReturnPathCommand);
+    16 dkim_key: Option<Arc<dkim::DkimKey>>, DkimKey(dkim::SetDkimKey);
+    17 authserv_ids: authserv::AuthservIds;
+    18 names: names::Names, Name(names::NameCommand);
+    19 assignments: names::Assignments;
+    20 usages: names::Usages, UsedNames(Vec<names::UsedNames>);
+    21 surveyed: names::SurveyedDomains;
+    22 traffic: names::Traffic, Traffic(Vec<names::TrafficCount>);
+    23 certificates: certificates::Certificates, Certificate(certificates::CertificateCommand);
+    24 migrations: migrations::Migrations, Migration(migrations::MigrationCommand);
+    25 mta_sts: mta_sts::MtaSts, MtaSts(mta_sts::MtaStsCommand);
+    26 notices: notices::Notices, Notice(notices::NoticeCommand);
+    27 links: links::Links, Link(links::LinkCommand);
+    28 operators: operators::Operators, Operator(operators::OperatorCommand);
+    29 losses: losses::Losses, Loss(losses::LossCommand);
+    30 trace_log: trace_log::TraceLog, TraceLog(trace_log::TraceLogCommand);
+    31 failovers: failover::Failovers, Failover(failover::FailoverCommand);
+    32 availability: availability::Availability, QuorumLoss(availability::QuorumLoss);
+    33 incidents: incidents::Incidents, Incident(incidents::IncidentCommand);
+    34 outages: incidents::outages::Outages;
 }
 
 /// Identifies a row that has a version.
@@ -178,7 +174,7 @@ impl State {
                 .hosts
                 .check_version(request.command.since())
                 .and_then(|()| check_row_version(self, request.expected_version, &request.command))
-                .and_then(|()| self.change(index, &request.command))
+                .and_then(|()| self.change(&request.command))
                 .map_err(CommandError::clipped);
             self.blacklist.forget_domains(std::mem::take(&mut self.ended));
             self.recipient_lists.abandon(request.id);
@@ -195,9 +191,9 @@ impl State {
         outcome
     }
 
-    fn change(&mut self, at: u64, command: &Command) -> Outcome {
+    fn change(&mut self, command: &Command) -> Outcome {
         let change = audit::RowChange::of(self, command);
-        let apply = |state: &mut Self| state.change_table(at, command);
+        let apply = |state: &mut Self| state.change_table(command);
         let changed = match command.source_row() {
             Some(row) => sources::track(self, &row, command.is_removal(), apply)?,
             None => apply(self)?,
@@ -215,66 +211,47 @@ impl State {
         Ok(changed)
     }
 
-    fn change_table(&mut self, at: u64, command: &Command) -> Outcome {
+    /// Applies a command to its table, with the effects on other tables that it cannot know.
+    fn change_table(&mut self, command: &Command) -> Outcome {
+        let apply = |state: &mut Self| command.of_table().map_or(Ok(0), |(_, it)| it.apply(state));
         match command {
-            Command::Customer(command) => command.apply(self, at),
-            Command::Domain(command) => {
-                command.apply(self, at).inspect(|_| mta_sts::follow_domain(self, command.name()))
+            Command::Tick => {
+                self.sweep();
+                Ok(0)
             }
-            Command::Recipients(command) => command.apply(self, at),
-            Command::Setting(command) => {
+            Command::Batch(edits) => {
+                self.all_or_nothing(|state| command::batch::apply(state, edits))
+            }
+            Command::Apply { source, edits } => {
+                command::batch::apply_for_source(self, source.as_deref(), edits)
+            }
+            Command::Domain(command) => {
+                let changed = apply(self)?;
+                mta_sts::follow_domain(self, command.name());
+                Ok(changed)
+            }
+            Command::Setting(_) => {
                 let published_tlsa = self.certificates().publishes_tlsa();
-                let changed = command.apply(self, at)?;
+                let changed = apply(self)?;
                 self.derive_from_settings();
                 self.remember_authserv_ids();
                 certificates::tlsa_setting_changed(self, published_tlsa);
                 Ok(changed)
             }
-            Command::Blacklist(command) => command.apply(self),
-            Command::Cluster(command) => self.change_fleet(|state| command.apply(state)),
-            Command::Host(command) => self.change_fleet(|state| command.apply(state)),
-            Command::Name(command) => self.all_or_nothing(|state| command.apply(state)),
-            Command::Certificate(command) => self.all_or_nothing(|state| command.apply(state, at)),
-            Command::Migration(command) => self.all_or_nothing(|state| command.apply(state)),
-            Command::Notice(command) => command.apply(self),
-            Command::Link(command) => self.all_or_nothing(|state| command.apply(state)),
-            Command::Operator(command) => command.apply(self),
-            Command::Loss(command) => command.apply(self),
-            Command::TraceLog(command) => command.apply(self),
-            Command::Failover(command) => self.all_or_nothing(|state| command.apply(state)),
-            Command::Source(command) => command.apply(self, at),
-            Command::Sender(command) => command.apply(self),
-            Command::MtaSts(command) => command.apply(self),
-            Command::DkimKey { key, replaces } => key.put(self, replaces.as_deref()),
-            Command::UsedNames { rows } => {
-                self.all_or_nothing(|state| names::record_usage(state, rows))
+            Command::Cluster(_) | Command::Host(_) => {
+                let changed = self.all_or_nothing(|state| state.change_hosts(apply))?;
+                // An outage ends if only a host that has now left still reported it.
+                incidents::outages::follow(self);
+                Ok(changed)
             }
-            Command::Incident(command) => command.apply(self),
-            Command::ReturnPath(command) => command.apply(self),
-            Command::Traffic { counts } => names::count(self, counts),
-            Command::Observations { observations } => recipients::record(self, observations),
-            Command::QuorumLoss { starts_at, ends_at } => {
-                self.availability.add_quorum_loss(*starts_at, *ends_at)
-            }
-            Command::Batch(edits) => {
-                self.all_or_nothing(|state| command::batch::apply(state, at, edits))
-            }
-            Command::Apply { source, edits } => {
-                command::batch::apply_for_source(self, at, source.as_deref(), edits)
-            }
-            Command::Audit(_) => Ok(0),
-            Command::Tick => {
-                self.sweep();
-                Ok(0)
-            }
+            _ => apply(self),
         }
     }
 
-    /// Applies a command about hosts, and ends outages that only a departed host still reported.
-    fn change_fleet(&mut self, change: impl FnOnce(&mut Self) -> Outcome) -> Outcome {
-        let changed = self.all_or_nothing(|state| state.change_hosts(change))?;
-        incidents::outages::follow(self);
-        Ok(changed)
+    fn for_each_table(&mut self, mut visit: impl FnMut(&mut dyn table::Table)) {
+        for table in TABLES {
+            visit((table.get_mut)(self));
+        }
     }
 
     /// Applies a command that consists of several steps. If one step fails, all are undone.
@@ -287,120 +264,11 @@ impl State {
         outcome
     }
 
-    pub fn customers(&self) -> &Customers {
-        &self.customers
-    }
-
-    /// Returns the customers' domains.
-    pub fn domains(&self) -> &Domains {
-        &self.domains
-    }
-
-    /// Returns the sources under which `apply` has added rows, and the rows that they pruned.
-    pub fn sources(&self) -> &Sources {
-        &self.sources
-    }
-
-    /// Returns the recipient lists and the results of callouts.
-    pub fn recipients(&self) -> RecipientsView<'_> {
-        RecipientsView { state: self }
-    }
-
-    /// Returns the recipients that are refused because their servers rejected them too often.
-    pub fn blacklist(&self) -> BlacklistView<'_> {
-        let policies = Policies { default: self.default_policy, domains: &self.domains };
-        BlacklistView { table: &self.blacklist, policies }
-    }
-
-    fn blacklist_mut(&mut self) -> (Policies<'_>, &mut Blacklist) {
-        let policies = Policies { default: self.default_policy, domains: &self.domains };
-        (policies, &mut self.blacklist)
-    }
-
-    /// Returns the fleet's rules about senders and clients.
-    pub fn senders(&self) -> &Senders {
-        &self.senders
-    }
-
-    /// Returns which mail filters the settings configure.
-    pub fn filters(&self) -> ConfiguredFilters {
-        self.filters
-    }
-
     /// Recomputes the fields that are derived from the settings.
     fn derive_from_settings(&mut self) {
-        self.default_policy = DefaultPolicy::of(&self.settings);
-        self.filters = ConfiguredFilters::of(&self.settings);
+        self.default_policy = blacklist::DefaultPolicy::of(&self.settings);
+        self.filters = settings::ConfiguredFilters::of(&self.settings);
         self.domains.budgets.read_settings(&self.settings);
-    }
-
-    /// Returns the table for the return paths of relayed mail.
-    pub fn return_paths(&self) -> &ReturnPaths {
-        &self.return_paths
-    }
-
-    /// Returns the fleet-wide settings.
-    pub fn settings(&self) -> &Settings {
-        &self.settings
-    }
-
-    /// Returns the hosts of the fleet.
-    pub fn hosts(&self) -> &Hosts {
-        &self.hosts
-    }
-
-    /// Returns the MX names, which customers put in their MX records.
-    pub fn names(&self) -> NamesView<'_> {
-        NamesView { state: self }
-    }
-
-    /// Returns the TLS certificates of the MX names.
-    pub fn certificates(&self) -> CertificatesView<'_> {
-        CertificatesView { state: self }
-    }
-
-    pub fn migrations(&self) -> MigrationsView<'_> {
-        MigrationsView { state: self }
-    }
-
-    /// Returns the MTA-STS policies that the fleet hosts.
-    pub fn mta_sts(&self) -> MtaStsView<'_> {
-        MtaStsView { state: self }
-    }
-
-    /// Returns the notices on the status page.
-    pub fn notices(&self) -> &Notices {
-        &self.notices
-    }
-
-    /// Returns the login links to customer pages.
-    pub fn links(&self) -> LinksView<'_> {
-        LinksView { state: self }
-    }
-
-    /// Returns the lost hosts, whose queues other hosts have taken over.
-    pub fn losses(&self) -> &Losses {
-        &self.losses
-    }
-
-    /// Returns the failovers, which move MX names away from lost hosts.
-    pub fn failovers(&self) -> FailoversView<'_> {
-        FailoversView { state: self }
-    }
-
-    /// Returns the operators of the web console and the HTTP API.
-    pub fn operators(&self) -> &Operators {
-        &self.operators
-    }
-
-    /// Returns the incidents of customers' servers.
-    pub fn incidents(&self) -> IncidentsView<'_> {
-        IncidentsView { state: self }
-    }
-
-    /// Returns the outages, which are the history of incidents.
-    pub fn outages(&self) -> OutagesView<'_> {
-        OutagesView { state: self }
     }
 
     pub fn time(&self) -> StateTime {

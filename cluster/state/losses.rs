@@ -10,6 +10,7 @@ use std::sync::Arc;
 use serde::{Deserialize, Serialize};
 
 use crate::hosts::Presence;
+use crate::table::{Table, TableCommand, save_fields};
 use crate::{CommandError, HostId, Outcome, State};
 
 /// The table of lost hosts, whose mail other hosts deliver from their copies.
@@ -20,6 +21,10 @@ pub struct Losses {
     /// Maps a removed host to the new host that has its disk. The new host always has the higher
     /// ID.
     successors: Arc<BTreeMap<HostId, HostId>>,
+}
+
+impl Table for Losses {
+    save_fields!(rows, successors);
 }
 
 impl Losses {
@@ -37,25 +42,18 @@ impl Losses {
         host
     }
 
-    pub(super) fn successors(&self) -> impl Iterator<Item = (HostId, HostId)> {
-        self.successors.iter().map(|(host, next)| (*host, *next))
-    }
-
-    pub(super) fn restore_successors(&mut self, rows: Vec<(HostId, HostId)>) {
-        Arc::make_mut(&mut self.successors).extend(rows);
-    }
-
     /// Returns the lost hosts, including removed ones, each with the epoch of its loss.
     pub fn iter(&self) -> impl Iterator<Item = (HostId, u64)> {
         self.rows.iter().map(|(host, epoch)| (*host, *epoch))
     }
-
-    pub(super) fn restore(&mut self, rows: Vec<(HostId, u64)>) {
-        Arc::make_mut(&mut self.rows).extend(rows);
-    }
 }
 
 impl State {
+    /// Returns the lost hosts, whose queues other hosts have taken over.
+    pub fn losses(&self) -> &Losses {
+        &self.losses
+    }
+
     /// Returns the epoch of the loss of `host`, even after its removal, until its disk has
     /// returned. Hosts that were lost together with the quorum have epoch 0.
     pub fn loss_epoch(&self, host: HostId) -> Option<u64> {
@@ -105,18 +103,8 @@ pub enum LossCommand {
     },
 }
 
-impl LossCommand {
-    pub(super) fn summary(&self) -> String {
-        match self {
-            Self::Declare { name } => format!("declare host {name} lost"),
-            Self::Return { name, .. } => format!("declare host {name} returned"),
-            Self::Succeed { name, removed } => {
-                format!("let host {name} deliver the queue of removed host {removed}")
-            }
-        }
-    }
-
-    pub(super) fn apply(&self, state: &mut State) -> Outcome {
+impl TableCommand for LossCommand {
+    fn apply(&self, state: &mut State) -> Outcome {
         match self {
             Self::Declare { name } => {
                 let id = state.hosts.require(name)?.id;
@@ -148,5 +136,15 @@ impl LossCommand {
                 Ok(u64::from(*successors.entry(*removed).or_insert(id) == id))
             }
         }
+    }
+
+    fn summary(&self) -> Option<String> {
+        Some(match self {
+            Self::Declare { name } => format!("declare host {name} lost"),
+            Self::Return { name, .. } => format!("declare host {name} returned"),
+            Self::Succeed { name, removed } => {
+                format!("let host {name} deliver the queue of removed host {removed}")
+            }
+        })
     }
 }

@@ -7,6 +7,8 @@ use mxfleet_util::UnixTime;
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
+use crate::table::{Table, save_whole};
+
 /// Identifies a customer from its addition to its removal. A later customer with the same customer
 /// ID gets another owner ID. Mail and its records carry the owner ID, and every query on behalf of
 /// a customer needs it.
@@ -14,6 +16,10 @@ use serde::{Deserialize, Serialize};
     Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize, JsonSchema,
 )]
 pub struct OwnerId(NonZeroU64);
+
+impl Table for OwnerId {
+    save_whole!();
+}
 
 impl OwnerId {
     /// Creates an owner ID from its number. Returns `None` for 0.

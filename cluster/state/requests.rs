@@ -1,8 +1,12 @@
 //! Applied requests, so that a retry gets the same answer and changes nothing.
 
+use std::io;
+
 use serde::{Deserialize, Serialize};
 
 use crate::collections::{Ring, Row, Sharded, hash};
+use crate::parts::{Purpose, Reader, Writer};
+use crate::table::Table;
 use crate::{Command, CommandError, Outcome, Request};
 
 /// How many request IDs are remembered: enough for half a minute at the highest rate measured.
@@ -15,6 +19,32 @@ pub(super) struct Requests {
     order: Ring<u128, REQUESTS_MAX>,
 }
 
+impl Table for Requests {
+    fn save(&self, out: &mut Writer<'_>) -> io::Result<()> {
+        let is_for_digest = out.purpose == Purpose::Digest;
+        let applied = |row: &Row<u128, Decided>| {
+            let mut decided = row.value.clone();
+            if is_for_digest && let Err(reason) = &mut decided.outcome {
+                *reason = CommandError::invalid("");
+            }
+            AppliedRequest { id: row.key, index: row.version, decided }
+        };
+        // The chunks are kept, so that all hosts forget the same requests at the same time.
+        out.rows(self.order.chunks().map(|chunk| {
+            chunk.iter().filter_map(|id| self.outcomes.get(id)).map(applied).collect::<Vec<_>>()
+        }))
+    }
+
+    fn load(&mut self, input: &mut Reader<'_>) -> io::Result<()> {
+        input.rows(|chunk: Vec<AppliedRequest>| {
+            self.order.push_chunk(chunk.iter().map(|row| row.id).collect());
+            for row in chunk {
+                self.outcomes.put(row.id, row.index, row.decided);
+            }
+        })
+    }
+}
+
 /// The outcome of a request, and the [`digest`] of its command.
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
 struct Decided {
@@ -24,20 +54,10 @@ struct Decided {
 
 /// An applied request in a snapshot.
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
-pub(crate) struct AppliedRequest {
+struct AppliedRequest {
     id: u128,
     index: u64,
     decided: Decided,
-}
-
-impl AppliedRequest {
-    /// Replaces the error of a refused request with an empty error, so that only the fact of the
-    /// refusal remains.
-    pub(super) fn forget_reason(&mut self) {
-        if let Err(reason) = &mut self.decided.outcome {
-            *reason = CommandError::invalid("");
-        }
-    }
 }
 
 impl Requests {
@@ -67,26 +87,6 @@ impl Requests {
             for id in dropped.iter() {
                 self.outcomes.remove(id);
             }
-        }
-    }
-
-    /// Returns the applied requests in chunks for a snapshot, oldest first.
-    pub(super) fn chunks(&self) -> impl Iterator<Item = Vec<AppliedRequest>> {
-        self.order.chunks().map(|chunk| {
-            let rows = chunk.iter().filter_map(|id| self.outcomes.get(id));
-            let keep = |row: &Row<u128, Decided>| AppliedRequest {
-                id: row.key,
-                index: row.version,
-                decided: row.value.clone(),
-            };
-            rows.map(keep).collect()
-        })
-    }
-
-    pub(super) fn restore(&mut self, chunk: Vec<AppliedRequest>) {
-        self.order.push_chunk(chunk.iter().map(|row| row.id).collect());
-        for row in chunk {
-            self.outcomes.put(row.id, row.index, row.decided);
         }
     }
 }

@@ -56,6 +56,7 @@ mod tests {
 
     use super::*;
     use crate::certificates::{Certificate, CertificateCommand};
+    use crate::dkim::SetDkimKey;
     use crate::return_paths::ReturnPathCommand;
     use crate::{Command, Request};
 
@@ -74,7 +75,7 @@ mod tests {
             Command::ReturnPath(ReturnPathCommand::AddKey { number, sealed: vec![9; 60] })
         });
         let key = DkimKey { selector: "s".to_owned(), public: vec![2], sealed: vec![3] };
-        let dkim = Command::DkimKey { key, replaces: None };
+        let dkim = Command::DkimKey(SetDkimKey { key, replaces: None });
         for (id, command) in (1_u32..).zip([put, dkim].into_iter().chain(keys)) {
             let request = Request::new(id.into(), "ops", UnixTime::from_ms(id.into()), command);
             state.apply(id.into(), &request).unwrap();

@@ -6,7 +6,7 @@ use std::time::Duration;
 use mxfleet_util::UnixTime;
 
 use crate::settings::callout;
-use crate::{Command, State, certificates, hosts, incidents, migrations, names, recipients};
+use crate::{Command, State, TABLES, certificates, hosts, migrations, names, recipients};
 
 /// How much older than an earlier request a request must be to show that the fleet's time was set
 /// back. The leader lets the time of a request differ from its own by five minutes at most.
@@ -36,6 +36,7 @@ impl State {
     pub(super) fn sweep(&mut self) {
         let (now, request_time) = (self.clock, self.request_time);
         let (policies, blacklist) = self.blacklist_mut();
+        // The large tables are searched only every few hours, after a full pass of the blacklist.
         if blacklist.sweep(policies, request_time) {
             let positive = self.settings.get(callout::POSITIVE_LIFETIME);
             let lifetime = positive.max(self.settings.get(callout::NEGATIVE_LIFETIME));
@@ -45,14 +46,9 @@ impl State {
             self.sources.sweep(&self.domains, request_time);
             self.audit.sweep(now);
         }
-        let lifetime = self.links().lifetime();
-        self.links.sweep(lifetime, now);
-        self.operators.sweep(request_time);
-        self.incidents.sweep(now);
-        incidents::outages::follow(self);
-        self.sweep_trace_log();
-        self.failovers.sweep(&self.hosts, now);
-        self.recipient_lists.tick();
+        for table in TABLES {
+            (table.expire)(self);
+        }
     }
 
     /// Returns the automatic commands that are due at `now` and would succeed, such as the
@@ -65,7 +61,7 @@ impl State {
             .chain(names::due(self, now).map(Command::Name))
             .chain(hosts::due(self).map(Command::Host))
             .chain(certificates::due(self, now).map(Command::Certificate));
-        commands.filter(|command| future.clone().change(0, command).is_ok()).collect()
+        commands.filter(|command| future.clone().change(command).is_ok()).collect()
     }
 }
 

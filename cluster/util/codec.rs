@@ -62,10 +62,12 @@ pub enum Kind {
     PackedBatch = 10,
     /// The body is the greeting at the start of a connection.
     Hello = 11,
+    /// The body is the number of the table whose parts follow in a snapshot.
+    SnapshotTable = 12,
 }
 
 impl Kind {
-    const ALL: [Self; 11] = [
+    const ALL: [Self; 12] = [
         Self::Entry,
         Self::Meta,
         Self::Batch,
@@ -77,6 +79,7 @@ impl Kind {
         Self::Join,
         Self::PackedBatch,
         Self::Hello,
+        Self::SnapshotTable,
     ];
 
     const fn number(self) -> u8 {

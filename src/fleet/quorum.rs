@@ -12,6 +12,7 @@ use std::time::{Duration, Instant, UNIX_EPOCH};
 
 use mxfleet_base::system::clock::wall_time;
 use mxfleet_cluster::Cluster;
+use mxfleet_state::availability::QuorumLoss;
 use mxfleet_state::{Command, settings};
 use mxfleet_util::{Ticks, UnixTime};
 use tokio::task::JoinHandle;
@@ -57,7 +58,7 @@ pub async fn watch(cluster: Cluster, path: PathBuf, stop: CancellationToken) {
         }
         (confirmed, before_start) = (Instant::now(), Duration::ZERO);
         if let Some((starts_at, end)) = unrecorded {
-            let loss = Command::QuorumLoss { starts_at, ends_at: end };
+            let loss = Command::QuorumLoss(QuorumLoss { starts_at, ends_at: end });
             match stop.run_until_cancelled(cluster.change(ACTOR, ends_at, loss)).await {
                 Some(Ok(Ok(_))) => unrecorded = None,
                 Some(Ok(Err(refusal))) => tracing::debug!(%refusal, "an outage is not recorded"),

@@ -15,7 +15,7 @@ use mail_auth::dkim::DkimSigner;
 use mxfleet_base::smtp::dots::Unstuffer;
 use mxfleet_base::system::clock::wall_time;
 use mxfleet_cluster::{Cluster, ProposeError};
-use mxfleet_state::dkim::DkimKey;
+use mxfleet_state::dkim::{DkimKey, SetDkimKey};
 use mxfleet_state::{Command, State, VaultError, domain_of};
 use ring::digest::{SHA256, digest};
 use rustls::pki_types::PrivateKeyDer;
@@ -76,7 +76,8 @@ pub async fn create_key(
     let sealed = cluster.seal(DkimKey::SEAL_CONTEXT, pair.as_der().map_err(key_error)?.as_ref())?;
     // The selector includes a hash of the key, because another fleet may sign for the same domain.
     let selector = format!("mxfleet-{}", HEXLOWER.encode(&digest(&SHA256, &public).as_ref()[..4]));
-    let command = Command::DkimKey { key: DkimKey { selector, public, sealed }, replaces };
+    let command =
+        Command::DkimKey(SetDkimKey { key: DkimKey { selector, public, sealed }, replaces });
     cluster.change(actor, wall_time(), command).await?.map(drop).map_err(key_error)
 }
 

@@ -58,7 +58,7 @@ fn released_formats_grow_only_behind_a_cluster_version() {
 #[test]
 fn the_formats_of_every_store_and_call_are_found() {
     let names: Vec<&str> = CURRENT.iter().map(Outline::name).collect();
-    let expected = "Command Edit Part Domain HostId Ask Head Envelope StatusUpdate Copied Line \
+    let expected = "Command Edit Tables Domain HostId Ask Head Envelope StatusUpdate Copied Line \
                     TraceQuery QueueAnswer";
     for name in expected.split(' ') {
         assert!(names.contains(&name), "no {name}");
@@ -94,4 +94,16 @@ fn only_gated_additions_at_the_end_are_accepted() {
     }
     assert_eq!(with_variants("Z(Since<7>), X, Y { y: u8 }").len(), 1);
     assert_eq!(check("struct A { a: u8, b: B }"), ["`enum B` is gone"]);
+}
+
+#[test]
+fn a_new_table_is_accepted_only_at_the_end_and_with_a_version() {
+    let outlines =
+        |lines: &str| source::outlines(&format!("tables! {{ struct S {{}} enum C {{}} {lines} }}"));
+    let check = |lines: &str| faults(&outlines("1 a: A, A(X);"), &outlines(lines), 6).len();
+    assert_eq!(check("1 a: A, A(X); 2 b since 7: B, B(Y);"), 0);
+    assert_eq!(check("1 a: A, A(X); 2 b: B, B(Y);"), 2);
+    assert_eq!(check("1 a: A, A(X); 2 b since 6: B;"), 1);
+    assert_eq!(check("2 b since 7: B; 1 a: A, A(X);"), 1);
+    assert_eq!(check("3 a: A, A(X);"), 1);
 }

@@ -6,8 +6,12 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::path::Path;
 
-use quote::ToTokens;
-use syn::{Attribute, Fields, ImplItem, Item};
+use quote::{ToTokens, format_ident, quote};
+use syn::parse::ParseStream;
+use syn::{
+    Attribute, Fields, Ident, ImplItem, Item, ItemEnum, ItemStruct, LitInt, Token, Type, Variant,
+    parse_quote,
+};
 
 use crate::outline::Outline;
 
@@ -40,7 +44,7 @@ pub(super) fn formats() -> Vec<Outline> {
     let (mut types, mut wanted) = (BTreeMap::<String, Vec<Declarations>>::new(), Vec::new());
     for path in ["cluster", "src"].iter().flat_map(|folder| files(folder)) {
         let text = std::fs::read_to_string(root().join(&path)).unwrap();
-        for item in syn::parse_file(&text).unwrap().items {
+        for item in items(&text) {
             wanted.extend(queries(&item).map(|name| (path.clone(), name)));
             let Some((outline, derives)) = outline(&item) else { continue };
             let is_manual =
@@ -96,10 +100,45 @@ fn queries(item: &Item) -> impl Iterator<Item = String> {
     })
 }
 
+/// The items of a source text. The macro `tables!` yields the two enums that it stands for.
+fn items(source: &str) -> Vec<Item> {
+    let mut all = Vec::new();
+    for item in syn::parse_file(source).unwrap().items {
+        match item {
+            Item::Macro(call) if text(&call.mac.path) == "tables" => {
+                all.extend(call.mac.parse_body_with(tables).unwrap());
+            }
+            item => all.push(item),
+        }
+    }
+    all
+}
+
+/// Reads the body of `tables!`, and treats its `since` like a field of the type `Since`.
+fn tables(body: ParseStream<'_>) -> syn::Result<[Item; 2]> {
+    let (_, mut commands): (ItemStruct, ItemEnum) = (body.parse()?, body.parse()?);
+    let mut tables: ItemEnum = parse_quote! { enum Tables {} };
+    while !body.is_empty() {
+        let (number, _): (LitInt, Ident) = (body.parse()?, body.parse()?);
+        let since: Option<Ident> = body.parse()?;
+        let version = since.map(|_| body.parse::<LitInt>()).transpose()?.into_iter();
+        let gate = quote! { #(Since<#version>)* };
+        let (_, table): (Token![:], Type) = (body.parse()?, body.parse()?);
+        let name = format_ident!("Table{}", number.base10_digits());
+        tables.variants.push(parse_quote! { #name(#table, #gate) });
+        while body.parse::<Option<Token![,]>>()?.is_some() {
+            let Variant { ident, fields, .. } = body.parse()?;
+            let command = fields.iter();
+            commands.variants.push(parse_quote! { #ident(#(#command,)* #gate) });
+        }
+        body.parse::<Token![;]>()?;
+    }
+    Ok([commands, tables].map(|one| parse_quote! { #[derive(Deserialize)] #one }))
+}
+
 /// All types in a source text.
 pub(super) fn outlines(source: &str) -> Vec<Outline> {
-    let items = syn::parse_file(source).unwrap().items;
-    items.iter().filter_map(outline).map(|(outline, _)| outline).collect()
+    items(source).iter().filter_map(outline).map(|(outline, _)| outline).collect()
 }
 
 /// The outline of a type, and whether it derives `Deserialize`.

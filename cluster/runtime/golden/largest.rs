@@ -3,7 +3,7 @@
 //! The test knows no limit of any table. It takes each command of a history that reaches all
 //! tables, enlarges its texts and lists as far as the state machine allows, and repeats it.
 
-use std::collections::BTreeSet;
+use std::collections::BTreeMap;
 use std::io::Seek as _;
 
 use mxfleet_state::customers::CustomerCommand;
@@ -16,7 +16,8 @@ use mxfleet_state::incidents::{
 use mxfleet_state::losses::LossCommand;
 use mxfleet_state::recipients::RecipientObservation;
 use mxfleet_state::senders::SenderRule;
-use mxfleet_state::{Command, Part, Request, State};
+use mxfleet_state::{Command, Purpose, Request, State};
+use mxfleet_util::codec::Kind;
 use mxfleet_util::duration::{HOUR, MILLISECOND};
 use mxfleet_util::{CLUSTER_VERSION, codec};
 use proptest::prelude::*;
@@ -79,9 +80,11 @@ fn history() -> Vec<Command> {
 /// What hosts find out about rules.test, whose row has this version.
 fn reports(version: u64) -> [Command; 3] {
     let (domain, at) = (|| "rules.test".to_owned(), releases::NOW);
-    let (address, reply) = ("jane@rules.test".to_owned(), || "a reply".to_owned());
-    let is_known = Some(true);
-    let answer = RecipientObservation::Answered { address, is_known, version, at, reply: reply() };
+    let reply = || "a reply".to_owned();
+    let answer = |address: &str, is_known| {
+        let (address, is_known) = (address.to_owned(), Some(is_known));
+        RecipientObservation::Answered { address, is_known, version, at, reply: reply() }
+    };
     let all = RecipientObservation::CatchAll { domain: domain(), is_catch_all: true, version, at };
     let problem = ServerProblem {
         is_partial: false,
@@ -91,8 +94,8 @@ fn reports(version: u64) -> [Command; 3] {
     };
     let reports = vec![ServerReport { domain: domain(), finding: Finding::Fails(problem) }];
     [
-        Command::Observations { observations: vec![answer] },
-        Command::Observations { observations: vec![all] },
+        Command::Observations(vec![answer("jane@rules.test", true), answer("x@rules.test", false)]),
+        Command::Observations(vec![all]),
         IncidentCommand::Report { host: 1, servers: 100, reports }.into(),
     ]
 }
@@ -174,38 +177,45 @@ fn filled(state: &State, mut command: Value, random: &mut TestRng) -> State {
     state
 }
 
-fn table(part: &Part) -> String {
-    format!("{part:?}").chars().take_while(char::is_ascii_alphabetic).collect()
-}
-
 fn assert_is_read_back(state: &State) {
-    for part in state.parts() {
-        let bytes = codec::size(&part).unwrap();
-        assert!(bytes <= PART_BYTES_MAX, "{bytes} bytes in a part of {}", table(&part));
-    }
     let mut file = tempfile::tempfile().unwrap();
     snapshot::write_to(&file, 7, &Default::default(), state).unwrap();
     file.rewind().unwrap();
-    let (_, read) = snapshot::read_from(file, Some(7)).unwrap();
-    let difference = state.parts().zip(read.parts()).find(|(written, read)| written != read);
-    assert_eq!(difference.map(|(written, _)| table(&written)), None);
-    assert_eq!(read.parts().count(), state.parts().count());
+    let read = snapshot::read_from(file, Some(7)).unwrap().1.pieces(Purpose::Snapshot);
+    for (table, pieces) in state.pieces(Purpose::Snapshot) {
+        let bytes = pieces.iter().map(Vec::len).max().unwrap();
+        assert!(bytes <= PART_BYTES_MAX, "{bytes} bytes in a part of {table}");
+        assert!(pieces == read[table], "{table} differs");
+    }
+}
+
+/// Each list of rows in a snapshot, by its table and its position in that table.
+fn lists(state: &State) -> BTreeMap<(&'static str, usize), Vec<Vec<u8>>> {
+    let end = codec::encode(Kind::SnapshotPart, &Vec::<u8>::new()).unwrap();
+    let mut all = BTreeMap::new();
+    for (table, pieces) in state.pieces(Purpose::Snapshot) {
+        for (at, list) in pieces.split_inclusive(|piece| *piece == end).enumerate() {
+            all.insert((table, at), list.to_vec());
+        }
+    }
+    all
 }
 
 #[test]
 fn the_history_reaches_every_table() {
-    // serde lists the variants when it meets an unknown one.
-    let error = serde_json::from_str::<Part>("\"\"").unwrap_err().to_string();
-    let mut missing: BTreeSet<&str> = error.split('`').skip(3).step_by(2).collect();
-    assert!(missing.contains("Core"), "{error}");
     let mut state = State::default();
+    let mut unchanged = lists(&state);
+    // The tests of their own tables restore these lists, and tombstones have no uploads.
+    let elsewhere = [("authserv_ids", 0), ("blacklist", 8), ("sources", 3)];
+    // No command can enlarge the rows of these: suspects, counts of freezes, and handovers.
+    let small = [("blacklist", 3), ("blacklist", 4), ("trace_log", 1)];
+    unchanged.retain(|name, _| !elsewhere.contains(name) && !small.contains(name));
     for command in history() {
         apply(&mut state, &serde_json::to_value(command).unwrap());
-        for part in state.parts() {
-            missing.remove(table(&part).as_str());
-        }
+        let now = lists(&state);
+        unchanged.retain(|name, list| now[name] == *list);
     }
-    assert!(missing.is_empty(), "add commands for {missing:?} to `history`");
+    assert!(unchanged.is_empty(), "add commands for {:?} to `history`", unchanged.keys());
 }
 
 #[test]

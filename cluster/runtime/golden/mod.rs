@@ -15,6 +15,7 @@ use data_encoding::HEXLOWER;
 use mxfleet_state::blacklist::{BlacklistCommand, MessageKey, RecipientEvent};
 use mxfleet_state::certificates::{Certificate, CertificateCommand};
 use mxfleet_state::customers::{Customer, CustomerCommand, CustomerStatus};
+use mxfleet_state::dkim::SetDkimKey;
 use mxfleet_state::domains::{Domain, DomainChange, DomainCommand, DomainOptions};
 use mxfleet_state::hosts::{ClusterCommand, HostCommand, NewHost, Resealed};
 use mxfleet_state::incidents::{
@@ -31,7 +32,7 @@ use mxfleet_state::return_paths::ReturnPathCommand;
 use mxfleet_state::senders::SenderRule;
 use mxfleet_state::settings::SettingCommand;
 use mxfleet_state::sources::{SourceCommand, SourceRow};
-use mxfleet_state::{Command, HostId, Request, State, TlsPolicy};
+use mxfleet_state::{Command, HostId, Purpose, Request, State, TlsPolicy};
 use mxfleet_util::codec::Kind;
 use mxfleet_util::duration::MILLISECOND;
 use mxfleet_util::testing::at_ms;
@@ -188,7 +189,7 @@ fn blacklist_and_lists() -> Vec<Command> {
         }),
         Command::Blacklist(BlacklistCommand::Freeze { domain: name() }),
         Command::Cluster(ClusterCommand::RaiseVersion { to: 1 }),
-        Command::Observations { observations: observations() },
+        Command::Observations(observations()),
         Command::Recipients(RecipientsCommand::Stage {
             customer: "acme".to_owned(),
             upload: 1005,
@@ -211,14 +212,14 @@ fn blacklist_and_lists() -> Vec<Command> {
         Command::Source(SourceCommand::Restore(name())),
         Command::Recipients(RecipientsCommand::Remove { domain: name() }),
         Command::ReturnPath(ReturnPathCommand::AddKey { number: 1, sealed: vec![4; 60] }),
-        Command::DkimKey {
+        Command::DkimKey(SetDkimKey {
             key: mxfleet_state::dkim::DkimKey {
                 selector: name(),
                 public: vec![5],
                 sealed: vec![6; 60],
             },
             replaces: None,
-        },
+        }),
         Command::Domain(DomainCommand::Add(Domain { name: "tagged.test".to_owned(), ..domain() })),
         Command::Domain(DomainCommand::Set {
             name: "tagged.test".to_owned(),
@@ -326,7 +327,7 @@ fn rotation() -> Vec<Command> {
                 id: "acme".to_owned(),
                 names: vec![name()],
             }),
-            Command::Traffic { counts },
+            Command::Traffic(counts),
         ])
         .chain(migrations(at, addresses()))
         .chain(notices.into_iter().map(Command::Notice))
@@ -509,7 +510,8 @@ fn stored_data_keeps_its_format() {
     for (index, request) in (1..).zip(requests()) {
         let _ = state.apply(index, &request); // refusals are part of the state too
     }
-    for (at, part) in state.parts().enumerate() {
-        check(&format!("part_{at}"), Kind::SnapshotPart, &part.without_error_texts());
+    for (table, pieces) in state.pieces(Purpose::Digest) {
+        let (name, found) = (format!("table_{table}"), pieces.concat());
+        assert_eq!(HEXLOWER.encode(&found), golden(&name, &found), "{name} has changed");
     }
 }

@@ -3,6 +3,7 @@
 use std::path::{Path, PathBuf};
 
 use data_encoding::HEXLOWER;
+use mxfleet_state::availability::QuorumLoss;
 use mxfleet_state::customers::{CustomerCommand, CustomerStatus};
 use mxfleet_state::domains::{Domain, DomainChange, DomainCommand, DomainOptions};
 use mxfleet_state::failover::FailoverCommand;
@@ -91,15 +92,13 @@ fn later_commands() -> Vec<Command> {
             )],
         }
         .into(),
-        Command::UsedNames {
-            rows: vec![UsedNames { customer: name(), names, is_incomplete: false }],
-        },
+        Command::UsedNames(vec![UsedNames { customer: name(), names, is_incomplete: false }]),
         FailoverCommand::Return { host: host().name }.into(),
         TraceLogCommand::Erase { hash: [4; 32] }.into(),
         OperatorCommand::IssueLink { name: jane(), link: [1; 32] }.into(),
         OperatorCommand::LogIn { link: [1; 32], session: [2; 32] }.into(),
         OperatorCommand::TokenUsed { token: [7; 32] }.into(),
-        Command::QuorumLoss { starts_at: NOW - MINUTE, ends_at: NOW },
+        Command::QuorumLoss(QuorumLoss { starts_at: NOW - MINUTE, ends_at: NOW }),
         Command::Audit(vec![AuditEvent {
             refused: None,
             kind: AuditKind::Search,

@@ -4,6 +4,8 @@
 use std::collections::BTreeSet;
 use std::sync::atomic::{AtomicU32, Ordering};
 
+use mxfleet_state::Command;
+
 use super::ACTOR;
 use crate::handle::Cluster;
 use crate::handle::status::MemberState;
@@ -29,6 +31,7 @@ pub(super) async fn step(cluster: &Cluster, led: &AtomicU32) {
     let up: BTreeSet<_> = up.map(|member| member.id).collect();
     let now = node.earliest_time();
     for command in cluster.view().failovers().due_commands(&up, now) {
+        let command = Command::from(command);
         let summary = command.summary();
         // A step that fails is decided again in the next round.
         match (cluster.change(ACTOR, now, command).await, summary) {

@@ -9,7 +9,7 @@ use std::io::{self, BufReader, BufWriter, Read, Seek as _, SeekFrom, Write};
 use std::path::{Path, PathBuf};
 
 use mxfleet_state::hosts::Hash;
-use mxfleet_state::{Part, State};
+use mxfleet_state::{Parts, Purpose, State};
 use mxfleet_util::codec::{HEAD_BYTES, Kind};
 use mxfleet_util::{codec, panics};
 use ring::digest::{Context, SHA256};
@@ -187,9 +187,7 @@ fn create(path: &Path) -> io::Result<File> {
     File::options().read(true).write(true).create(true).truncate(true).open(path)
 }
 
-/// Writes a snapshot at the current position of `file`, syncs it, and reads it back. Each part is
-/// decoded and dropped, because a second state would double the memory of all hosts at the same
-/// time.
+/// Writes a snapshot at the current position of `file`, syncs it, and reads it back.
 pub(crate) fn write_to(
     mut file: &File,
     fleet: u128,
@@ -203,8 +201,7 @@ pub(crate) fn write_to(
             return Err(io::Error::other("it is too large to be sent to another host"));
         }
         file.seek(SeekFrom::Start(start))?;
-        let decode = |part: &[u8]| Ok(codec::decode_part::<Part>(part).map(drop)?);
-        let read = scan(BufReader::new(file), Some(fleet), decode);
+        let read = scan(BufReader::new(file), Some(fleet), State::check_parts);
         read.map(drop).map_err(|error| io::Error::other(format!("it cannot be read back: {error}")))
     };
     panics::contain(work).map_err(io::Error::other)?
@@ -215,12 +212,11 @@ fn write_records(file: &File, fleet: u128, meta: &SnapshotMeta, state: &State) -
     out.write_all(&codec::encode(Kind::SnapshotHead, &Head { fleet, meta: meta.clone() })?)?;
     let mut digest = Context::new(&SHA256);
     let mut parts = 0;
-    for part in state.parts() {
-        let bytes = codec::encode(Kind::SnapshotPart, &part)?;
-        digest.update(&bytes);
-        out.write_all(&bytes)?;
+    state.save(Purpose::Snapshot, &mut |part| {
+        digest.update(&part);
         parts += 1;
-    }
+        out.write_all(&part)
+    })?;
     let tail = Trailer { parts, digest: finish(digest) };
     out.write_all(&codec::encode(Kind::SnapshotTail, &tail)?)?;
     out.into_inner().map_err(io::IntoInnerError::into_error)?.sync_all()
@@ -233,7 +229,7 @@ fn read_file(path: &Path, fleet: u128) -> io::Result<(SnapshotMeta, State)> {
 /// Checks that a received snapshot is complete and matches its digest.
 pub(crate) fn check(path: &Path) -> io::Result<()> {
     let input = BufReader::with_capacity(256 << 10, File::open(path)?);
-    scan(input, None, |_| Ok(())).map(drop)
+    scan(input, None, |mut parts| (&mut parts).try_for_each(|part| part.map(drop))).map(drop)
 }
 
 /// Reads and verifies a whole snapshot, which must belong to `fleet` if that is given.
@@ -241,48 +237,44 @@ pub(crate) fn read_from(
     input: impl Read,
     fleet: Option<u128>,
 ) -> io::Result<(SnapshotMeta, State)> {
-    let mut state = State::default();
-    let meta = scan(input, fleet, |part| {
-        state.restore(codec::decode_part(part)?);
-        Ok(())
-    })?;
-    Ok((meta, state))
+    scan(input, fleet, State::load)
 }
 
-/// Reads all records of a snapshot and checks its digest, passing each encoded part of the state to
-/// `restore`.
-fn scan(
+/// Reads all records of a snapshot and checks its digest. `load` must take all parts of the state.
+fn scan<T>(
     mut input: impl Read,
     fleet: Option<u128>,
-    mut restore: impl FnMut(&[u8]) -> io::Result<()>,
-) -> io::Result<SnapshotMeta> {
-    let (head, _): (Head, _) = read_record(&mut input, Kind::SnapshotHead)?;
+    load: impl FnOnce(Parts<'_>) -> io::Result<T>,
+) -> io::Result<(SnapshotMeta, T)> {
+    let head: Head = codec::decode(Kind::SnapshotHead, &read_bytes(&mut input)?)?;
     if fleet.is_some_and(|fleet| fleet != head.fleet) {
         return Err(damaged("it belongs to another fleet"));
     }
-    let mut digest = Context::new(&SHA256);
-    let mut parts = 0;
-    loop {
+    let (mut digest, mut parts, mut tail) = (Context::new(&SHA256), 0, None);
+    let mut next_part = || {
         let bytes = read_bytes(&mut input)?;
-        if bytes[5] == Kind::SnapshotTail as u8 {
-            let tail: Trailer = codec::decode(Kind::SnapshotTail, &bytes)?;
-            if (tail != Trailer { parts, digest: finish(digest) }) || input.read(&mut [0])? != 0 {
-                return Err(damaged("its parts do not match its digest"));
-            }
-            return Ok(head.meta);
+        if codec::has_kind(Kind::SnapshotTail, &bytes) {
+            tail = Some(codec::decode(Kind::SnapshotTail, &bytes)?);
+            return Ok(None);
         }
         digest.update(&bytes);
         parts += 1;
-        restore(&bytes)?;
+        Ok(Some(bytes))
+    };
+    let loaded = load(&mut std::iter::from_fn(|| next_part().transpose()))?;
+    if tail != Some(Trailer { parts, digest: finish(digest) }) || input.read(&mut [0])? != 0 {
+        return Err(damaged("its parts do not match its digest"));
     }
+    Ok((head.meta, loaded))
 }
 
 /// Returns the SHA-256 digest of a state. Equal states have equal digests.
 pub(crate) fn digest(state: &State) -> io::Result<Hash> {
     let mut digest = Context::new(&SHA256);
-    for part in state.parts() {
-        digest.update(&codec::encode(Kind::SnapshotPart, &part.without_error_texts())?);
-    }
+    state.save(Purpose::Digest, &mut |part| {
+        digest.update(&part);
+        Ok(())
+    })?;
     Ok(finish(digest))
 }
 
@@ -290,14 +282,6 @@ fn finish(digest: Context) -> Hash {
     let mut hash = [0; 32];
     hash.copy_from_slice(digest.finish().as_ref());
     hash
-}
-
-fn read_record<T: serde::de::DeserializeOwned>(
-    input: &mut impl Read,
-    kind: Kind,
-) -> io::Result<(T, Vec<u8>)> {
-    let bytes = read_bytes(input)?;
-    Ok((codec::decode(kind, &bytes)?, bytes))
 }
 
 fn read_bytes(input: &mut impl Read) -> io::Result<Vec<u8>> {

@@ -9,6 +9,7 @@ mod shares;
 mod tests;
 
 use std::collections::BTreeMap;
+use std::io;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -19,8 +20,10 @@ use serde::{Deserialize, Serialize};
 pub(super) use self::changes::RowChange;
 use self::shares::Section;
 use crate::audit_event::{ACTOR_BYTES_MAX, AuditKind, WHAT_BYTES_MAX};
-use crate::collections::{Ring, in_pieces};
+use crate::collections::Ring;
 use crate::links::{LinkCommand, LinkRequest};
+use crate::parts::{Purpose, Reader, Writer};
+use crate::table::Table;
 use crate::text::clip;
 use crate::{Command, CommandError, Person, Request, State, domain_of};
 
@@ -65,6 +68,24 @@ pub(super) struct AuditLog {
     entries: Arc<Ring<Arc<AuditEntry>, { usize::MAX }>>,
     /// The size of each section, derived from `entries`.
     bytes: BTreeMap<Section, usize>,
+}
+
+impl Table for AuditLog {
+    fn save(&self, out: &mut Writer<'_>) -> io::Result<()> {
+        let is_for_digest = out.purpose == Purpose::Digest;
+        out.rows(self.entries.iter().cloned().map(|mut entry| {
+            if is_for_digest && entry.record.refused.is_some() {
+                Arc::make_mut(&mut entry).record.refused = Some(String::new());
+            }
+            entry
+        }))
+    }
+
+    fn load(&mut self, input: &mut Reader<'_>) -> io::Result<()> {
+        input.rows(|entry| {
+            self.push(entry);
+        })
+    }
 }
 
 impl State {
@@ -183,16 +204,6 @@ impl AuditLog {
     /// Returns all entries, newest first.
     pub(super) fn iter(&self) -> impl Iterator<Item = &AuditEntry> {
         self.entries.iter().rev().map(Arc::as_ref)
-    }
-
-    pub(super) fn pieces(&self) -> impl Iterator<Item = Vec<AuditEntry>> {
-        in_pieces(self.entries.iter().map(|entry| AuditEntry::clone(entry)))
-    }
-
-    pub(super) fn restore(&mut self, piece: Vec<AuditEntry>) {
-        for entry in piece {
-            self.push(Arc::new(entry));
-        }
     }
 }
 

@@ -2,6 +2,7 @@
 
 use super::*;
 use crate::AuditEvent;
+use crate::parts::testing::{pieces_of, restored};
 
 const NOW: UnixTime = UnixTime::from_ms(1_800_000_000_000);
 /// Long records, more than the largest section holds.
@@ -61,13 +62,13 @@ fn many_actors_push_out_nothing_of_other_kinds_of_operators_or_of_other_hosts() 
 
 #[test]
 fn a_restored_log_gives_up_the_same_records() {
-    let (mut log, mut restored) = (AuditLog::default(), AuditLog::default());
+    let mut log = AuditLog::default();
     flood(&mut log, AuditKind::Search, "mx1", |n| format!("user{}", n % 7));
-    log.pieces().for_each(|piece| restored.restore(piece));
+    let mut restored = restored(&log);
     for log in [&mut log, &mut restored] {
         (0..FLOOD / 4).for_each(|_| add(log, AuditKind::Search, "mx2", "jane", &"x".repeat(500)));
     }
-    assert!(log.pieces().eq(restored.pieces()));
+    assert!(pieces_of(&log) == pieces_of(&restored));
 }
 
 #[test]

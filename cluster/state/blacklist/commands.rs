@@ -8,6 +8,7 @@ use serde::{Deserialize, Serialize};
 use super::{Exemption, RecipientEvent};
 use crate::domains::address_of_key;
 use crate::recipients::record_known;
+use crate::table::TableCommand;
 use crate::{HostId, Outcome, Person, State, domain_of};
 
 /// A change of the blacklist. Addresses have the domain as lowercase A-label, and the local part in
@@ -52,23 +53,8 @@ pub enum BlacklistCommand {
     Erase(Person),
 }
 
-impl BlacklistCommand {
-    pub(crate) fn summary(&self) -> Option<String> {
-        Some(match self {
-            Self::Report { .. } => return None,
-            Self::Remove { address } => format!("blacklist remove {}", address_of_key(address)),
-            Self::Allow { address, reason, .. } => {
-                format!("blacklist allow {}: {reason}", address_of_key(address))
-            }
-            Self::Disallow { address } => format!("blacklist disallow {}", address_of_key(address)),
-            Self::Freeze { domain } => format!("blacklist freeze {domain}"),
-            Self::Unfreeze { domain } => format!("blacklist unfreeze {domain}"),
-            // The summary omits the erased address, because the audit log must not keep it either.
-            Self::Erase(_) => "forget an address".to_owned(),
-        })
-    }
-
-    pub(crate) fn apply(&self, state: &mut State) -> Outcome {
+impl TableCommand for BlacklistCommand {
+    fn apply(&self, state: &mut State) -> Outcome {
         let now = state.request_time;
         match self {
             Self::Report { node, id, events } => {
@@ -92,6 +78,21 @@ impl BlacklistCommand {
             Self::Unfreeze { domain } => set_frozen(state, domain, false),
             Self::Erase(person) => Ok(erase(state, person)),
         }
+    }
+
+    fn summary(&self) -> Option<String> {
+        Some(match self {
+            Self::Report { .. } => return None,
+            Self::Remove { address } => format!("blacklist remove {}", address_of_key(address)),
+            Self::Allow { address, reason, .. } => {
+                format!("blacklist allow {}: {reason}", address_of_key(address))
+            }
+            Self::Disallow { address } => format!("blacklist disallow {}", address_of_key(address)),
+            Self::Freeze { domain } => format!("blacklist freeze {domain}"),
+            Self::Unfreeze { domain } => format!("blacklist unfreeze {domain}"),
+            // The summary omits the erased address, because the audit log must not keep it either.
+            Self::Erase(_) => "forget an address".to_owned(),
+        })
     }
 }
 

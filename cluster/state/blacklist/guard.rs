@@ -19,6 +19,7 @@ use serde::{Deserialize, Serialize};
 
 use super::ADDRESS_BYTES_MAX;
 use super::leaf::CLOCK_SKEW;
+use crate::table::{Table, save_fields, save_whole};
 use crate::{CommandError, Outcome};
 
 const DOMAINS_MAX: usize = 100_000;
@@ -72,6 +73,10 @@ pub(crate) struct FreezeGuard {
     pub(super) guarded: Guarded,
 }
 
+impl Table for FreezeGuard {
+    save_fields!(frozen, suspects, guarded);
+}
+
 /// Cumulative counts of the safeguards against blacklisting valid recipients.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Default, Serialize, Deserialize)]
 pub(crate) struct Guarded {
@@ -81,6 +86,10 @@ pub(crate) struct Guarded {
     pub(super) withheld: u64,
     /// The number of recipients that left the blacklist because a callout found them valid again.
     pub(super) corrected: u64,
+}
+
+impl Table for Guarded {
+    save_whole!();
 }
 
 impl Freeze {

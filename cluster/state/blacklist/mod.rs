@@ -30,11 +30,9 @@ pub use commands::BlacklistCommand;
 pub(super) use commands::remove;
 pub use guard::FrozenDomain;
 use mxfleet_util::UnixTime;
-pub(super) use notes::NotesChunk;
 pub use notes::RejectionNote;
 pub(super) use policy::{DefaultPolicy, Policies};
 pub use queries::BlacklistView;
-pub(super) use rules::RulesPart;
 use serde::{Deserialize, Serialize};
 pub(super) use table::Blacklist;
 

@@ -12,6 +12,7 @@ use super::MessageKey;
 use super::leaf::RejectionTimes;
 use crate::HostId;
 use crate::collections::Ring;
+use crate::table::{Table, save_fields};
 use crate::text::clip;
 
 const FIRST_REJECTIONS_MAX: usize = 20_000;
@@ -38,19 +39,16 @@ struct Noted {
     message: MessageKey,
 }
 
-/// A chunk of replies in a snapshot, from the ring of either first or later rejections.
-#[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
-pub(crate) struct NotesChunk {
-    later: bool,
-    rows: Vec<Noted>,
-}
-
 /// The newest rejection replies, in two ring buffers: one for the first rejection of each address,
 /// and one for later rejections.
 #[derive(Debug, Clone, Default)]
 pub(super) struct Notes {
     first: Ring<Noted, FIRST_REJECTIONS_MAX>,
     later: Ring<Noted, LATER_REJECTIONS_MAX>,
+}
+
+impl Table for Notes {
+    save_fields!(first, later);
 }
 
 impl Notes {
@@ -107,26 +105,13 @@ impl Notes {
         let matches = |noted: &Noted| is_meant(&noted.address);
         self.first.remove(matches) + self.later.remove(matches)
     }
-
-    pub(super) fn chunks(&self) -> impl Iterator<Item = NotesChunk> {
-        let first = self.first.chunks().map(|chunk| (false, chunk));
-        first
-            .chain(self.later.chunks().map(|chunk| (true, chunk)))
-            .map(|(later, chunk)| NotesChunk { later, rows: chunk.to_vec() })
-    }
-
-    pub(super) fn restore(&mut self, chunk: NotesChunk) {
-        match chunk.later {
-            false => self.first.push_chunk(chunk.rows),
-            true => self.later.push_chunk(chunk.rows),
-        }
-    }
 }
 
 #[cfg(test)]
 mod tests {
     use super::super::leaf::REJECTIONS_MAX;
     use super::*;
+    use crate::parts::testing::{pieces_of, restored};
 
     fn times(at: impl IntoIterator<Item = u64>) -> RejectionTimes {
         let mut times = RejectionTimes::default();
@@ -147,9 +132,7 @@ mod tests {
         assert_eq!(of_a, [2]);
         assert!(notes.get("u0@x.test", &times([3])).is_empty());
         assert_eq!(notes.get("u49999@x.test", &times([3])).len(), 1);
-        let mut copy = Notes::default();
-        notes.chunks().for_each(|chunk| copy.restore(chunk));
-        assert!(copy.chunks().eq(notes.chunks()));
+        assert!(pieces_of(&restored(&notes)) == pieces_of(&notes));
     }
 
     #[test]

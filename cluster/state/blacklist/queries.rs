@@ -11,7 +11,7 @@ use super::{
     Blacklist, BlacklistCounts, BlacklistEntry, Exemption, FrozenDomain, Policies,
     RejectedRecipient,
 };
-use crate::domain_of;
+use crate::{State, domain_of};
 
 /// The blacklist with the settings in force. Addresses have the form that [`super::RecipientEvent`]
 /// describes.
@@ -149,5 +149,18 @@ impl Blacklist {
         let (tracked, trusted) = (self.total.tracked.into(), self.total.trusted.into());
         let exempt = self.rules.exemption_count();
         BlacklistCounts { tracked, trusted, exempt, freezes, withheld, corrected }
+    }
+}
+
+impl State {
+    pub(crate) fn blacklist_mut(&mut self) -> (Policies<'_>, &mut Blacklist) {
+        let policies = Policies { default: self.default_policy, domains: &self.domains };
+        (policies, &mut self.blacklist)
+    }
+
+    /// Returns the recipients that are refused because their servers rejected them too often.
+    pub fn blacklist(&self) -> BlacklistView<'_> {
+        let policies = Policies { default: self.default_policy, domains: &self.domains };
+        BlacklistView { table: &self.blacklist, policies }
     }
 }

@@ -4,11 +4,10 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 
 use mxfleet_util::UnixTime;
-use serde::{Deserialize, Serialize};
 
-use super::guard::{Freeze, FreezeGuard, Guarded};
+use super::guard::FreezeGuard;
 use super::{Exemption, Policies};
-use crate::collections::in_pieces;
+use crate::table::{Table, save_fields};
 use crate::{CommandError, HostId, Outcome, domain_of};
 
 const EXEMPT_MAX: usize = 100_000;
@@ -27,13 +26,8 @@ pub(crate) struct Rules {
     pub(super) sweep_at: u64,
 }
 
-/// A piece of the rules in a snapshot.
-#[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
-pub(crate) enum RulesPart {
-    Core { reports: Arc<BTreeMap<HostId, u128>>, seed: u64, sweep_at: u64, guarded: Guarded },
-    Exempt(Vec<(String, Exemption)>),
-    Frozen(Vec<(String, Freeze)>),
-    Suspects(Vec<(String, Vec<UnixTime>)>),
+impl Table for Rules {
+    save_fields!(exemptions, reports, guard, seed, sweep_at);
 }
 
 impl Exemption {
@@ -91,32 +85,6 @@ impl Rules {
         Ok(1)
     }
 
-    /// Returns the content of all these tables, split into parts for a snapshot.
-    pub(super) fn parts(&self) -> impl Iterator<Item = RulesPart> {
-        let core = RulesPart::Core {
-            reports: Arc::clone(&self.reports),
-            seed: self.seed,
-            sweep_at: self.sweep_at,
-            guarded: self.guard.guarded,
-        };
-        std::iter::once(core)
-            .chain(in_pieces(cloned_rows(&self.exemptions)).map(RulesPart::Exempt))
-            .chain(in_pieces(cloned_rows(&self.guard.frozen)).map(RulesPart::Frozen))
-            .chain(in_pieces(cloned_rows(&self.guard.suspects)).map(RulesPart::Suspects))
-    }
-
-    pub(super) fn restore(&mut self, part: RulesPart) {
-        match part {
-            RulesPart::Core { reports, seed, sweep_at, guarded } => {
-                (self.reports, self.seed, self.sweep_at) = (reports, seed, sweep_at);
-                self.guard.guarded = guarded;
-            }
-            RulesPart::Exempt(rows) => Arc::make_mut(&mut self.exemptions).extend(rows),
-            RulesPart::Frozen(rows) => Arc::make_mut(&mut self.guard.frozen).extend(rows),
-            RulesPart::Suspects(rows) => Arc::make_mut(&mut self.guard.suspects).extend(rows),
-        }
-    }
-
     /// Deletes the exemptions, freezes and suspects of `domains`. `is_meant` returns whether an
     /// address is in one of them.
     pub(super) fn forget(&mut self, domains: &[String], is_meant: impl Fn(&str) -> bool) {
@@ -141,8 +109,4 @@ impl Rules {
             exempt.retain(|address, exemption| !has_expired(address, exemption));
         }
     }
-}
-
-fn cloned_rows<V: Clone>(table: &BTreeMap<String, V>) -> impl Iterator<Item = (String, V)> {
-    table.iter().map(|(key, value)| (key.clone(), value.clone()))
 }

@@ -1,16 +1,19 @@
 //! The table of addresses and their rejections.
 
 use std::cmp::Reverse;
+use std::io;
 
 use bytes::Bytes;
 use mxfleet_util::UnixTime;
 
 use super::leaf::{self, History, Record, RejectionTimes};
 use super::leaves::{LEAF_COUNT, Leaves};
-use super::notes::{Notes, NotesChunk};
-use super::rules::{Rules, RulesPart};
+use super::notes::Notes;
+use super::rules::Rules;
 use super::{Exemption, Policies, check_address};
 use crate::collections::{Sharded, hash};
+use crate::parts::{Reader, Writer};
+use crate::table::Table;
 use crate::{Outcome, domain_of};
 
 /// The maximum number of addresses in the table. At the limit, each new address evicts an old one.
@@ -72,6 +75,25 @@ pub(crate) struct Blacklist {
     pub(super) total: Counts,
     /// Counts by domain, keyed by a hash of its name. Like `total` they are derived from `leaves`.
     domains: Sharded<u64, Counts>,
+}
+
+impl Table for Blacklist {
+    fn save(&self, out: &mut Writer<'_>) -> io::Result<()> {
+        self.rules.save(out)?;
+        self.notes.save(out)?;
+        out.rows(self.leaves.iter().map(|(at, leaf)| (at, Bytes::copy_from_slice(leaf))))
+    }
+
+    fn load(&mut self, input: &mut Reader<'_>) -> io::Result<()> {
+        self.rules.load(input)?;
+        self.notes.load(input)?;
+        input.rows(|(at, leaf): (u32, Bytes)| {
+            for record in leaf::records(&leaf) {
+                self.count(record.address, &History::default(), &record.history);
+            }
+            self.leaves.set(at as usize, &leaf);
+        })
+    }
 }
 
 impl Default for Blacklist {
@@ -297,36 +319,5 @@ impl Blacklist {
             });
         }
         is_done
-    }
-
-    /// Returns the small tables of the blacklist, split into parts for a snapshot.
-    pub(crate) fn rules(&self) -> impl Iterator<Item = RulesPart> {
-        self.rules.parts()
-    }
-
-    pub(crate) fn leaves(&self) -> impl Iterator<Item = (u32, Bytes)> {
-        let number = |at| u32::try_from(at).unwrap_or(u32::MAX);
-        self.leaves.iter().map(move |(at, leaf)| (number(at), Bytes::copy_from_slice(leaf)))
-    }
-
-    pub(crate) fn notes_chunks(&self) -> impl Iterator<Item = NotesChunk> {
-        self.notes.chunks()
-    }
-
-    pub(crate) fn restore_notes(&mut self, chunk: NotesChunk) {
-        self.notes.restore(chunk);
-    }
-
-    pub(crate) fn restore_rules(&mut self, part: RulesPart) {
-        self.rules.restore(part);
-    }
-
-    pub(crate) fn restore_leaves(&mut self, leaves: Vec<(u32, Bytes)>) {
-        for (at, bytes) in leaves {
-            for record in leaf::records(&bytes) {
-                self.count(record.address, &History::default(), &record.history);
-            }
-            self.leaves.set(at as usize, &bytes);
-        }
     }
 }

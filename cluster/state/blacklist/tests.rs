@@ -99,7 +99,7 @@ impl Bench {
     fn domain(&mut self, options: &[(&str, &str)]) {
         let mut domain = Domain::new("acme.test", "acme", crate::Route::Mx);
         options.iter().for_each(|(name, text)| domain.options.set(name, text).unwrap());
-        self.domains.restore(vec![(1, domain)]);
+        self.domains.store(1, domain);
     }
 
     fn list(&mut self, start: UnixTime) -> UnixTime {

@@ -4,6 +4,7 @@ use mxfleet_util::UnixTime;
 use serde::{Deserialize, Serialize};
 
 use super::{Certificate, NextCertificate, check};
+use crate::table::TableCommand;
 use crate::{CommandError, Outcome, State};
 
 /// How many TTLs a key must be in DNS before its certificate is used.
@@ -45,18 +46,10 @@ pub enum CertificateCommand {
     },
 }
 
-impl CertificateCommand {
-    pub(crate) fn summary(&self) -> Option<String> {
-        Some(match self {
-            Self::Put(certificate) => format!("name cert add for {}", certificate.names.join(",")),
-            Self::Remove { name } => format!("name cert remove {name}"),
-            Self::Activate { name, .. } => format!("next certificate of {name} activated"),
-            Self::Fault { .. } | Self::KeyInDns { .. } | Self::KeysOutOfDns { .. } => return None,
-        })
-    }
-
-    pub(crate) fn apply(&self, state: &mut State, at: u64) -> Outcome {
-        match self {
+impl TableCommand for CertificateCommand {
+    fn apply(&self, state: &mut State) -> Outcome {
+        let at = state.applied_index;
+        state.all_or_nothing(|state| match self {
             Self::Put(certificate) => put(state, at, certificate),
             Self::Remove { name } => remove(state, at, name),
             Self::Fault { name, text } => record_fault(state, name, text.as_deref()),
@@ -65,7 +58,16 @@ impl CertificateCommand {
             }
             Self::KeysOutOfDns { names } => set_keys_out_of_dns(state, names),
             Self::Activate { name, key_hash } => activate(state, at, name, key_hash),
-        }
+        })
+    }
+
+    fn summary(&self) -> Option<String> {
+        Some(match self {
+            Self::Put(certificate) => format!("name cert add for {}", certificate.names.join(",")),
+            Self::Remove { name } => format!("name cert remove {name}"),
+            Self::Activate { name, .. } => format!("next certificate of {name} activated"),
+            Self::Fault { .. } | Self::KeyInDns { .. } | Self::KeysOutOfDns { .. } => return None,
+        })
     }
 }
 

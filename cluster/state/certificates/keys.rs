@@ -202,3 +202,10 @@ pub(crate) fn tlsa_setting_changed(state: &mut State, published: bool) {
         }
     }
 }
+
+impl State {
+    /// Returns the TLS certificates of the MX names.
+    pub fn certificates(&self) -> CertificatesView<'_> {
+        CertificatesView { state: self }
+    }
+}

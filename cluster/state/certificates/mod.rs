@@ -16,6 +16,7 @@ use rustls_pki_types::CertificateDer;
 use rustls_pki_types::pem::PemObject as _;
 use serde::{Deserialize, Serialize};
 
+use crate::table::{Table, save_fields};
 use crate::text::is_host_name;
 use crate::{CommandError, Fault};
 
@@ -117,6 +118,10 @@ pub(super) struct Certificates {
     /// The certificates that wait for their keys to reach TLSA records, by [`Certificate::id`].
     waiting: Arc<BTreeMap<String, Arc<NextCertificate>>>,
     former_keys: Arc<Vec<FormerKey>>,
+}
+
+impl Table for Certificates {
+    save_fields!(rows, version, faults, waiting, former_keys);
 }
 
 impl Certificates {
@@ -256,45 +261,6 @@ impl Certificates {
         if !self.faults.keys().all(|name| is_in_use(name)) {
             Arc::make_mut(&mut self.faults).retain(|name, _| is_in_use(name));
         }
-    }
-
-    pub(super) fn rows(&self) -> impl Iterator<Item = Certificate> {
-        self.rows.values().map(|certificate| Certificate::clone(certificate))
-    }
-
-    pub(super) fn waiting_rows(&self) -> impl Iterator<Item = NextCertificate> {
-        self.waiting.values().map(|next| NextCertificate::clone(next))
-    }
-
-    pub(super) fn former_key_rows(&self) -> impl Iterator<Item = FormerKey> {
-        self.former_keys.iter().cloned()
-    }
-
-    pub(super) fn fault_rows(&self) -> impl Iterator<Item = (String, Fault)> {
-        self.faults.iter().map(|(name, fault)| (name.clone(), fault.clone()))
-    }
-
-    pub(super) fn restore(&mut self, rows: Vec<Certificate>, version: u64) {
-        self.version = version;
-        let table = Arc::make_mut(&mut self.rows);
-        for certificate in rows {
-            table.insert(certificate.id(), Arc::new(certificate));
-        }
-    }
-
-    pub(super) fn restore_waiting(&mut self, rows: Vec<NextCertificate>) {
-        let table = Arc::make_mut(&mut self.waiting);
-        for next in rows {
-            table.insert(next.certificate.id(), Arc::new(next));
-        }
-    }
-
-    pub(super) fn restore_former_keys(&mut self, rows: Vec<FormerKey>) {
-        Arc::make_mut(&mut self.former_keys).extend(rows);
-    }
-
-    pub(super) fn restore_faults(&mut self, rows: Vec<(String, Fault)>) {
-        Arc::make_mut(&mut self.faults).extend(rows);
     }
 }
 

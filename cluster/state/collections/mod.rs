@@ -1,13 +1,11 @@
 //! Containers that are cheap to clone, because readers hold a copy of the whole state.
 
-mod pieces;
 mod ring;
 mod sharded;
 mod staging;
 
-pub(crate) use pieces::in_pieces;
 pub(crate) use ring::Ring;
 #[cfg(any(test, feature = "testing"))]
 pub use sharded::mix;
 pub(crate) use sharded::{Row, Sharded, hash};
-pub(crate) use staging::{Staged, Staging};
+pub(crate) use staging::Staging;

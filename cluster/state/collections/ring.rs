@@ -1,7 +1,14 @@
 //! A buffer of the newest items, cheap to clone and to add to.
 
 use std::collections::VecDeque;
+use std::io;
 use std::sync::Arc;
+
+use serde::Serialize;
+use serde::de::DeserializeOwned;
+
+use crate::parts::{Reader, Writer};
+use crate::table::Table;
 
 const CHUNK_ITEMS: usize = 128;
 
@@ -54,6 +61,16 @@ impl<T: Clone, const MAX: usize> Ring<T, MAX> {
     /// Appends a chunk that [`Self::chunks`] has returned, to restore a ring.
     pub(crate) fn push_chunk(&mut self, chunk: Vec<T>) {
         self.chunks.push_back(Arc::new(chunk));
+    }
+}
+
+impl<T: Clone + Serialize + DeserializeOwned, const MAX: usize> Table for Ring<T, MAX> {
+    fn save(&self, out: &mut Writer<'_>) -> io::Result<()> {
+        out.rows(self.chunks())
+    }
+
+    fn load(&mut self, input: &mut Reader<'_>) -> io::Result<()> {
+        input.rows(|chunk| self.push_chunk(chunk))
     }
 }
 

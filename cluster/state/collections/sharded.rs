@@ -11,9 +11,15 @@
 //! **Invariant:** no iterator returns rows in the order of hashes.
 
 use std::borrow::Borrow;
+use std::io;
 use std::sync::Arc;
 
 use compact_str::CompactString;
+use serde::de::DeserializeOwned;
+use serde::{Deserialize, Serialize};
+
+use crate::parts::{Reader, Writer};
+use crate::table::Table;
 
 const BRANCH_BITS: u32 = 6;
 const LEAF_BITS: u32 = 7;
@@ -83,7 +89,7 @@ pub(crate) fn hash(seed: u64, bytes: &[u8]) -> u64 {
 }
 
 /// One row: its key, the log index of its last change, and its value.
-#[derive(Debug, Clone, PartialEq, Eq)]
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub(crate) struct Row<K, V> {
     pub(crate) key: K,
     pub(crate) version: u64,
@@ -121,6 +127,10 @@ impl<K: ShardKey + Clone, V: Clone> Sharded<K, V> {
     /// into one leaf, which each change would have to copy.
     pub(crate) fn seeded(seed: u64) -> Self {
         Self { seed, ..Self::default() }
+    }
+
+    pub(crate) fn seed(&self) -> u64 {
+        self.seed
     }
 
     /// Returns whether one map is a clone of the other, and neither has changed since.
@@ -265,6 +275,20 @@ where
         }
     }
     Err(at)
+}
+
+impl<K, V> Table for Sharded<K, V>
+where
+    K: ShardKey + Clone + Serialize + DeserializeOwned,
+    V: Clone + Serialize + DeserializeOwned,
+{
+    fn save(&self, out: &mut Writer<'_>) -> io::Result<()> {
+        out.rows(self.sorted())
+    }
+
+    fn load(&mut self, input: &mut Reader<'_>) -> io::Result<()> {
+        input.rows(|Row { key, version, value }| drop(self.put(key, version, value)))
+    }
 }
 
 #[cfg(test)]

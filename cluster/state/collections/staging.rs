@@ -1,10 +1,14 @@
 //! Staged rows: a large import is uploaded in parts and then applied at once.
 
 use std::collections::BTreeMap;
+use std::io;
 use std::sync::Arc;
 
+use serde::de::DeserializeOwned;
 use serde::{Deserialize, Serialize};
 
+use crate::parts::{Reader, Writer};
+use crate::table::Table;
 use crate::{CommandError, Outcome};
 
 /// The maximum number of unfinished imports of one customer. `ROWS_MAX` limits their rows.
@@ -41,11 +45,31 @@ impl<T> Default for Staging<T> {
 
 /// A part of an unfinished import in a snapshot.
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
-pub(crate) struct Staged<T> {
+struct Staged<T> {
     import: u128,
     customer: String,
     idle_ticks: u64,
-    rows: Vec<T>,
+    rows: Arc<Vec<T>>,
+}
+
+impl<T: Clone + Serialize + DeserializeOwned> Table for Staging<T> {
+    fn save(&self, out: &mut Writer<'_>) -> io::Result<()> {
+        out.rows(self.open.iter().flat_map(|(id, import)| {
+            import.parts.iter().map(|part| Staged {
+                import: *id,
+                customer: import.customer.clone(),
+                idle_ticks: import.idle_ticks,
+                rows: Arc::clone(part),
+            })
+        }))
+    }
+
+    fn load(&mut self, input: &mut Reader<'_>) -> io::Result<()> {
+        input.rows(|Staged { import, customer, idle_ticks, rows }| {
+            let import = Arc::make_mut(&mut self.open).entry(import);
+            import.or_insert(Import { customer, idle_ticks, parts: Vec::new() }).parts.push(rows);
+        })
+    }
 }
 
 impl<T: Clone + PartialEq> Staging<T> {
@@ -103,24 +127,6 @@ impl<T: Clone + PartialEq> Staging<T> {
             Arc::make_mut(&mut self.open).remove(&import);
         }
     }
-
-    pub(crate) fn staged(&self) -> impl Iterator<Item = Staged<T>> {
-        self.open.iter().flat_map(|(id, import)| {
-            import.parts.iter().map(|part| Staged {
-                import: *id,
-                customer: import.customer.clone(),
-                idle_ticks: import.idle_ticks,
-                rows: part.to_vec(),
-            })
-        })
-    }
-
-    pub(crate) fn restore(&mut self, staged: Staged<T>) {
-        let Staged { import, customer, idle_ticks, rows } = staged;
-        let import = Arc::make_mut(&mut self.open).entry(import);
-        let import = import.or_insert(Import { customer, idle_ticks, parts: Vec::new() });
-        import.parts.push(Arc::new(rows));
-    }
 }
 
 /// Drops idle imports, oldest first, until `rows` more rows of `import` fit into the limits of
@@ -162,7 +168,7 @@ mod tests {
         assert!(imports.open.is_empty(), "a snapshot would not have it");
         assert_eq!(imports.stage("acme", 7, 0, &[]), Ok(0));
         assert!(imports.stage("acme", 7, 2, &[]).is_err());
-        assert_eq!(imports.staged().count(), 1);
+        assert_eq!(imports.open.values().map(|import| import.parts.len()).sum::<usize>(), 1);
     }
 
     #[test]

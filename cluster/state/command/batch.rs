@@ -8,6 +8,7 @@ use crate::recipients::RecipientsCommand;
 use crate::senders::SenderCommand;
 use crate::settings::SettingCommand;
 use crate::sources::SourceCommand;
+use crate::table::TableCommand;
 use crate::{Command, CommandError, Outcome, RowKey, State, sources};
 
 /// The number of recipients in each part of an uploaded list. A recipient has about 12 bytes, and
@@ -96,9 +97,9 @@ pub(super) fn summary(edits: &[Edit]) -> String {
 pub(super) fn row(edits: &[Edit]) -> Option<RowKey<'_>> {
     match edits.first()? {
         Edit::Customer(command) => command.row(),
-        Edit::Domain(command) => Some(RowKey::Domain(command.name())),
+        Edit::Domain(command) => command.row(),
         Edit::Recipients(command) => command.row(),
-        Edit::Source(command) => Some(command.row()),
+        Edit::Source(command) => command.row(),
         Edit::Setting(_) | Edit::Sender(_) => None,
     }
 }
@@ -109,25 +110,20 @@ pub(super) fn since(edits: &[Edit]) -> u16 {
 
 /// Applies the commands of a batch in order, until one is refused. The outcome is the number of
 /// commands.
-pub(crate) fn apply(state: &mut State, at: u64, edits: &[Edit]) -> Outcome {
-    commands(edits).try_for_each(|command| state.change(at, &command).map(drop))?;
+pub(crate) fn apply(state: &mut State, edits: &[Edit]) -> Outcome {
+    commands(edits).try_for_each(|command| state.change(&command).map(drop))?;
     Ok(edits.len() as u64)
 }
 
 /// Applies a batch of `mxfleet apply` with `source`, which may change only its own rows.
-pub(crate) fn apply_for_source(
-    state: &mut State,
-    at: u64,
-    source: Option<&str>,
-    edits: &[Edit],
-) -> Outcome {
+pub(crate) fn apply_for_source(state: &mut State, source: Option<&str>, edits: &[Edit]) -> Outcome {
     sources::on_behalf_of(state, source, |state| {
         for command in commands(edits) {
             let is_adoption = matches!(command, Command::Source(SourceCommand::Adopt(_)));
             if let Some(row) = command.source_row().filter(|_| !is_adoption) {
                 state.check_source(&row, source)?;
             }
-            state.change(at, &command)?;
+            state.change(&command)?;
         }
         Ok(edits.len() as u64)
     })
@@ -144,7 +140,7 @@ impl State {
         self.hosts.check_version(command.since())?;
         self.ended.clear();
         self.changes.clear();
-        self.change(self.applied_index, command).map(drop)
+        self.change(command).map(drop)
     }
 
     /// Refuses a command that would exceed a budget, before it is proposed. All other refusals, and

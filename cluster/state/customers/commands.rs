@@ -3,6 +3,7 @@
 use serde::{Deserialize, Serialize};
 
 use super::{Customer, CustomerStatus};
+use crate::table::{Table, TableCommand};
 use crate::{CommandError, Outcome, RowKey, State, mta_sts, names};
 
 /// A command that adds, changes or removes a customer.
@@ -39,17 +40,36 @@ pub enum CustomerCommand {
     },
 }
 
-impl CustomerCommand {
-    /// Formats a name and contacts as command-line options, for the audit log.
-    pub(crate) fn options(name: Option<&String>, contacts: Option<&Vec<String>>) -> String {
-        let name = name.map(|name| format!(" --name '{name}'"));
-        let contacts =
-            contacts.into_iter().flatten().map(|contact| format!(" --contact {contact}"));
-        name.into_iter().chain(contacts).collect()
+impl TableCommand for CustomerCommand {
+    fn apply(&self, state: &mut State) -> Outcome {
+        let at = state.applied_index;
+        match self {
+            Self::Add(customer) => {
+                state.customers.add(at, customer, state.request_time)?;
+                names::assign_new(state, &customer.id);
+                Ok(1)
+            }
+            Self::Set { id, name, contacts } => {
+                let changed = state.customers.set(at, id, name.as_deref(), contacts.as_deref())?;
+                if contacts.is_some() {
+                    state.links.forget_customer(id);
+                }
+                Ok(changed)
+            }
+            Self::SetStatus { id, status } => {
+                let changed = state.customers.set_status(at, id, *status)?;
+                let names: Vec<_> =
+                    state.domains.of_customer(id).map(|row| row.name.clone()).collect();
+                names.iter().for_each(|name| mta_sts::follow_domain(state, name));
+                Ok(changed)
+            }
+            Self::Remove { id } => remove(state, id),
+            Self::AssignNames { id, names } => names::assign(state, id, names),
+        }
     }
 
-    pub(crate) fn summary(&self) -> String {
-        match self {
+    fn summary(&self) -> Option<String> {
+        Some(match self {
             Self::Add(customer) => {
                 let (name, contacts) = (Some(&customer.name), Some(&customer.contacts));
                 format!("customer add {}{}", customer.id, Self::options(name, contacts))
@@ -67,10 +87,10 @@ impl CustomerCommand {
             Self::AssignNames { id, names } => {
                 format!("customer set {id} --names {}", names.join(","))
             }
-        }
+        })
     }
 
-    pub(crate) fn row(&self) -> Option<RowKey<'_>> {
+    fn row(&self) -> Option<RowKey<'_>> {
         match self {
             Self::Add(Customer { id, .. })
             | Self::Set { id, .. }
@@ -79,31 +99,15 @@ impl CustomerCommand {
             | Self::Remove { id } => Some(RowKey::Customer(id)),
         }
     }
+}
 
-    pub(crate) fn apply(&self, state: &mut State, at: u64) -> Outcome {
-        match self {
-            Self::Add(customer) => {
-                state.customers.add(at, customer, state.request_time)?;
-                names::assign_new(state, &customer.id);
-                Ok(1)
-            }
-            Self::Set { id, name, contacts } => {
-                let changed = state.customers.set(at, id, name.as_deref(), contacts.as_deref())?;
-                if contacts.is_some() {
-                    state.links.forget(id);
-                }
-                Ok(changed)
-            }
-            Self::SetStatus { id, status } => {
-                let changed = state.customers.set_status(at, id, *status)?;
-                let names: Vec<_> =
-                    state.domains.of_customer(id).map(|row| row.name.clone()).collect();
-                names.iter().for_each(|name| mta_sts::follow_domain(state, name));
-                Ok(changed)
-            }
-            Self::Remove { id } => remove(state, id),
-            Self::AssignNames { id, names } => names::assign(state, id, names),
-        }
+impl CustomerCommand {
+    /// Formats a name and contacts as command-line options, for the audit log.
+    pub(crate) fn options(name: Option<&String>, contacts: Option<&Vec<String>>) -> String {
+        let name = name.map(|name| format!(" --name '{name}'"));
+        let contacts =
+            contacts.into_iter().flatten().map(|contact| format!(" --contact {contact}"));
+        name.into_iter().chain(contacts).collect()
     }
 }
 
@@ -115,12 +119,6 @@ fn remove(state: &mut State, id: &str) -> Outcome {
         )));
     }
     state.customers.remove(id)?;
-    state.assignments.put(id, Vec::new());
-    state.usages.forget(id);
-    state.traffic.forget(id);
-    state.migrations.forget_step(id);
-    state.links.forget(id);
-    state.operators.forget_customer(id);
-    state.incidents.forget_customer(id);
+    state.for_each_table(|table| table.forget_customer(id));
     Ok(1)
 }

@@ -10,7 +10,8 @@ use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
 use crate::collections::Sharded;
-use crate::{CommandError, Outcome, OwnerId};
+use crate::table::{Table, save_fields};
+use crate::{CommandError, Outcome, OwnerId, State};
 
 const ID_BYTES_MAX: usize = 64;
 const NAME_BYTES_MAX: usize = 200;
@@ -55,7 +56,11 @@ pub struct Customers {
     rows: Sharded<Arc<str>, Arc<Customer>>,
     owners: Sharded<Arc<str>, OwnerId>,
     /// The owner ID that was assigned last. Its customer may have been removed since.
-    pub(super) last_owner: OwnerId,
+    last_owner: OwnerId,
+}
+
+impl Table for Customers {
+    save_fields!(rows, owners, last_owner);
 }
 
 impl Customers {
@@ -157,19 +162,10 @@ impl Customers {
         Ok(1)
     }
 
-    /// Returns the customers with their row versions and owner IDs, in order of ID, for a snapshot.
-    pub(super) fn rows(&self) -> impl Iterator<Item = (u64, OwnerId, Customer)> {
-        self.rows
-            .sorted()
-            .into_iter()
-            .map(|row| (row.version, self.owner(&row.key), Customer::clone(&row.value)))
-    }
-
-    pub(super) fn restore(&mut self, rows: Vec<(u64, OwnerId, Customer)>) {
-        for (at, owner, customer) in rows {
-            self.owners.put(customer.id.as_str().into(), 0, owner);
-            self.rows.put(customer.id.as_str().into(), at, Arc::new(customer));
-        }
+    /// Adds a pruned customer again, with the owner ID that it had.
+    pub(super) fn restore(&mut self, at: u64, owner: OwnerId, customer: Customer) {
+        self.owners.put(customer.id.as_str().into(), 0, owner);
+        self.rows.put(customer.id.as_str().into(), at, Arc::new(customer));
     }
 }
 
@@ -214,6 +210,12 @@ fn check(customer: &Customer) -> Result<(), CommandError> {
         }
     }
     Ok(())
+}
+
+impl State {
+    pub fn customers(&self) -> &Customers {
+        &self.customers
+    }
 }
 
 #[cfg(test)]

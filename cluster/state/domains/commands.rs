@@ -5,7 +5,8 @@ use serde::{Deserialize, Serialize};
 use super::options::version_needed;
 use super::ownership::end_period;
 use super::{Domain, DomainChange, ReturnPath};
-use crate::{CommandError, Outcome, State};
+use crate::table::TableCommand;
+use crate::{CommandError, Outcome, RowKey, State};
 
 /// A command that adds, changes or removes a domain.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
@@ -31,35 +32,9 @@ pub enum DomainCommand {
     },
 }
 
-impl DomainCommand {
-    pub(crate) fn summary(&self) -> String {
-        match self {
-            Self::Add(row) => format!("domain add {}{}", row.name, DomainChange::of(row)),
-            Self::Set { name, change } => format!("domain set {name}{change}"),
-            Self::Remove { name } => format!("domain remove {name}"),
-            Self::HandOver { name } => format!("domain hand-over {name}"),
-        }
-    }
-
-    /// Returns the cluster version that the options in this command need.
-    pub(crate) fn since(&self) -> u16 {
-        match self {
-            Self::Add(row) => version_needed(&row.options.non_default()),
-            Self::Set { change, .. } => change.since(),
-            Self::Remove { .. } | Self::HandOver { .. } => 0,
-        }
-    }
-
-    pub(crate) fn name(&self) -> &str {
-        match self {
-            Self::Add(Domain { name, .. })
-            | Self::Set { name, .. }
-            | Self::Remove { name }
-            | Self::HandOver { name } => name,
-        }
-    }
-
-    pub(crate) fn apply(&self, state: &mut State, at: u64) -> Outcome {
+impl TableCommand for DomainCommand {
+    fn apply(&self, state: &mut State) -> Outcome {
+        let at = state.applied_index;
         match self {
             Self::Add(row) => add(state, at, row),
             Self::Set { name, change } => set(state, at, name, change),
@@ -71,6 +46,38 @@ impl DomainCommand {
                 Domain { inherits_mail: true, .. } => Ok(0),
                 row => put(state, at, Domain { inherits_mail: true, ..row }),
             },
+        }
+    }
+
+    fn summary(&self) -> Option<String> {
+        Some(match self {
+            Self::Add(row) => format!("domain add {}{}", row.name, DomainChange::of(row)),
+            Self::Set { name, change } => format!("domain set {name}{change}"),
+            Self::Remove { name } => format!("domain remove {name}"),
+            Self::HandOver { name } => format!("domain hand-over {name}"),
+        })
+    }
+
+    fn since(&self) -> u16 {
+        match self {
+            Self::Add(row) => version_needed(&row.options.non_default()),
+            Self::Set { change, .. } => change.since(),
+            Self::Remove { .. } | Self::HandOver { .. } => 0,
+        }
+    }
+
+    fn row(&self) -> Option<RowKey<'_>> {
+        Some(RowKey::Domain(self.name()))
+    }
+}
+
+impl DomainCommand {
+    pub(crate) fn name(&self) -> &str {
+        match self {
+            Self::Add(Domain { name, .. })
+            | Self::Set { name, .. }
+            | Self::Remove { name }
+            | Self::HandOver { name } => name,
         }
     }
 }
@@ -112,7 +119,7 @@ fn set(state: &mut State, at: u64, name: &str, change: &DomainChange) -> Outcome
     state.all_or_nothing(|state| {
         end_period(state, name, before);
         put(state, at, row)?;
-        aliases.iter().try_for_each(|alias| state.change(at, alias).map(drop))?;
+        aliases.iter().try_for_each(|alias| state.change(alias).map(drop))?;
         Ok(1)
     })
 }

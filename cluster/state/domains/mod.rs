@@ -16,6 +16,7 @@ mod subdomains;
 mod tests;
 
 use std::collections::BTreeSet;
+use std::io;
 use std::sync::{Arc, LazyLock, OnceLock};
 
 pub use change::DomainChange;
@@ -31,8 +32,10 @@ use rpds::RedBlackTreeSetSync;
 pub use senders::SenderRules;
 pub use smtp::{Extension, Extensions, ParseExtensionsError, SmtpOptions};
 
-use crate::collections::Sharded;
-use crate::{CommandError, Outcome};
+use crate::collections::{Row, Sharded};
+use crate::parts::{Reader, Writer};
+use crate::table::Table;
+use crate::{CommandError, Outcome, State};
 
 /// The table of domains.
 #[derive(Debug, Clone, Default)]
@@ -54,6 +57,18 @@ pub struct Domains {
     /// The number of aliases of each domain that has any.
     targets: Sharded<CompactString, u32>,
     pub(super) budgets: budget::Budgets,
+}
+
+impl Table for Domains {
+    fn save(&self, out: &mut Writer<'_>) -> io::Result<()> {
+        self.rows.save(out)?;
+        self.former.save(out)
+    }
+
+    fn load(&mut self, input: &mut Reader<'_>) -> io::Result<()> {
+        input.rows(|row: Row<String, Domain>| self.store(row.version, row.value))?;
+        self.former.load(input)
+    }
 }
 
 impl Domains {
@@ -182,7 +197,7 @@ impl Domains {
         Ok(1)
     }
 
-    fn store(&mut self, at: u64, domain: Domain) {
+    pub(super) fn store(&mut self, at: u64, domain: Domain) {
         let (name, domain) = (CompactString::from(&domain.name), Arc::new(domain));
         self.add_to_counts(&domain);
         self.sorted = Arc::default();
@@ -207,15 +222,11 @@ impl Domains {
             self.owned.remove(customer);
         }
     }
+}
 
-    /// Returns the domains with their row versions, in order of name, for a snapshot.
-    pub(super) fn rows(&self) -> impl Iterator<Item = (u64, Domain)> {
-        self.rows.sorted().into_iter().map(|row| (row.version, Domain::clone(&row.value)))
-    }
-
-    pub(super) fn restore(&mut self, rows: Vec<(u64, Domain)>) {
-        for (at, domain) in rows {
-            self.store(at, domain);
-        }
+impl State {
+    /// Returns the customers' domains.
+    pub fn domains(&self) -> &Domains {
+        &self.domains
     }
 }

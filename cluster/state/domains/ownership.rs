@@ -4,6 +4,7 @@
 //! replicated state has about a domain is deleted when its period ends, in [`end_period`]. What
 //! hosts keep for longer (mail, the trace and the statistics) carries the [`OwnerId`].
 
+use std::io;
 use std::time::Duration;
 
 use compact_str::CompactString;
@@ -13,7 +14,9 @@ use mxfleet_util::duration::days;
 use super::Domains;
 use super::lookup::parents;
 use super::subdomains::Subdomains;
-use crate::collections::Sharded;
+use crate::collections::{Row, Sharded};
+use crate::parts::{Reader, Writer};
+use crate::table::Table;
 use crate::{OwnerId, State};
 
 /// How long the former owner of a domain is remembered. Its contacts may keep their addresses for
@@ -30,6 +33,16 @@ pub(crate) struct FormerOwners {
     rows: Sharded<CompactString, Vec<(OwnerId, UnixTime)>>,
     /// The keys of `rows`, for finding those below a wildcard.
     pub(super) names: Subdomains,
+}
+
+impl Table for FormerOwners {
+    fn save(&self, out: &mut Writer<'_>) -> io::Result<()> {
+        self.rows.save(out)
+    }
+
+    fn load(&mut self, input: &mut Reader<'_>) -> io::Result<()> {
+        input.rows(|row: Row<String, _>| self.put(&row.key, row.value))
+    }
 }
 
 /// Returns the names of the wildcards that would match the domain `name`, and that name itself.
@@ -72,16 +85,6 @@ impl FormerOwners {
             }
         }
     }
-
-    pub(crate) fn rows(&self) -> impl Iterator<Item = (String, Vec<(OwnerId, UnixTime)>)> {
-        self.rows.sorted().into_iter().map(|row| (row.key.to_string(), row.value.clone()))
-    }
-
-    pub(crate) fn restore(&mut self, rows: Vec<(String, Vec<(OwnerId, UnixTime)>)>) {
-        for (name, owners) in rows {
-            self.put(&name, owners);
-        }
-    }
 }
 
 impl Domains {
@@ -99,33 +102,13 @@ impl Domains {
 
 /// Ends the ownership of the domain `name` by `owner`, and deletes what the state knows about the
 /// domain. Runs when a domain is removed or goes to another customer.
+///
+/// Three tables keep their rows: the MTA-STS policy is public, a tombstone is restored for no other
+/// owner, and only admins read the audit log.
 pub(super) fn end_period(state: &mut State, name: &str, owner: OwnerId) {
-    // The pattern below has no `..`, so that a new table of the state cannot be forgotten here.
-    #[rustfmt::skip]
-    let State {
-        domains, recipient_lists, answers, known, incidents, outages, surveyed, ended, request_time,
-        // The blacklist has no index by domain, so it is searched once for all names in `ended`.
-        blacklist: _,
-        // The MTA-STS policy needs no deletion: it is public, and follows the row of the domain.
-        mta_sts: _,
-        // `sources::track` decides about the tombstone, which is restored for no other owner.
-        sources: _,
-        // The audit log can stay, because only admins read it.
-        audit: _, changes: _,
-        // The remaining fields hold nothing about a domain.
-        customers: _, senders: _, default_policy: _, filters: _, return_paths: _,
-        settings: _, hosts: _, authserv_ids: _, names: _, assignments: _, usages: _, traffic: _,
-        certificates: _, migrations: _, notices: _, links: _, operators: _,
-        losses: _, trace_log: _, failovers: _, availability: _, requests: _, clock: _,
-        dkim_key: _, applied_index: _,
-    } = state;
-    domains.former.add(name, owner, *request_time);
-    domains.restore_list(name, 0);
-    recipient_lists.remove(name);
-    answers.forget_domain(name);
-    known.forget_domain(name);
-    incidents.forget_domain(name);
-    outages.forget_domain(name);
-    surveyed.forget(name);
-    ended.push(name.to_owned());
+    state.domains.former.add(name, owner, state.request_time);
+    state.domains.restore_list(name, 0);
+    state.for_each_table(|table| table.forget_domain(name));
+    // The blacklist has no index by domain, so it is searched once for all names in `ended`.
+    state.ended.push(name.to_owned());
 }

@@ -159,8 +159,7 @@ fn rows_and_lists_share_the_budget_of_their_customer_also_after_a_snapshot() {
     apply(&mut state, list("acme.test")).unwrap();
     apply(&mut state, list("bravo.test")).unwrap();
 
-    let mut restored = State::default();
-    state.parts().for_each(|part| restored.restore(part));
+    let mut restored = state.restored();
     for state in [&mut state, &mut restored] {
         let refusal = apply(state, DomainCommand::Add(large.clone())).unwrap_err();
         assert!(refusal.ends_with("its budget of 1 MiB"), "{refusal}");
@@ -225,8 +224,7 @@ fn a_name_that_was_given_up_cannot_be_ordered_by_others_for_90_days() {
 
 /// Whether mail that was queued for this owner of shop.test is delivered, also after a snapshot.
 fn delivers_for(state: &State, owner: OwnerId) -> bool {
-    let mut restored = State::default();
-    state.parts().for_each(|part| restored.restore(part));
+    let restored = state.restored();
     let [before, after] =
         [state, &restored].map(|state| state.row_of_queue("shop.test", Some(owner)).is_some());
     assert_eq!(before, after);

@@ -8,6 +8,7 @@ use serde::{Deserialize, Serialize};
 
 use super::{Failover, Health};
 use crate::names::{MxName, edit};
+use crate::table::TableCommand;
 use crate::{CommandError, HostId, Outcome, State};
 
 /// A command that records a host's health for failover, or moves its MX names away or back.
@@ -26,9 +27,16 @@ pub enum FailoverCommand {
     Return { host: String },
 }
 
-impl FailoverCommand {
-    /// Describes the command for the audit log and the log. Returns `None` if it moves no MX name.
-    pub fn summary(&self) -> Option<String> {
+impl TableCommand for FailoverCommand {
+    fn apply(&self, state: &mut State) -> Outcome {
+        state.all_or_nothing(|state| match self {
+            Self::Observe { host, health } => observe(state, host, *health),
+            Self::Leave { host, moves } => move_names_away(state, host, moves),
+            Self::Return { host } => return_names(state, host),
+        })
+    }
+
+    fn summary(&self) -> Option<String> {
         match self {
             Self::Observe { .. } => None,
             Self::Leave { host, moves } => {
@@ -40,14 +48,6 @@ impl FailoverCommand {
                 ))
             }
             Self::Return { host } => Some(format!("return the MX names of {host} to it")),
-        }
-    }
-
-    pub(crate) fn apply(&self, state: &mut State) -> Outcome {
-        match self {
-            Self::Observe { host, health } => observe(state, host, *health),
-            Self::Leave { host, moves } => move_names_away(state, host, moves),
-            Self::Return { host } => return_names(state, host),
         }
     }
 }

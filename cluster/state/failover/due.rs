@@ -139,3 +139,10 @@ fn returns_at(row: &Failover, after: Duration) -> UnixTime {
     let probation = after.saturating_mul(2_u32.saturating_pow(row.returns.saturating_add(1)));
     row.since + probation.min(PROBATION_MAX)
 }
+
+impl State {
+    /// Returns the failovers, which move MX names away from lost hosts.
+    pub fn failovers(&self) -> FailoversView<'_> {
+        FailoversView { state: self }
+    }
+}

@@ -20,8 +20,9 @@ use mxfleet_util::UnixTime;
 use mxfleet_util::duration::days;
 use serde::{Deserialize, Serialize};
 
-use crate::HostId;
 use crate::hosts::Hosts;
+use crate::table::{Table, save_fields};
+use crate::{HostId, State};
 
 /// A host that is lost again within this time after its MX names have returned counts as unstable.
 const UNSTABLE_FOR: Duration = days(1);
@@ -70,6 +71,14 @@ pub(super) struct Failovers {
     rows: Arc<BTreeMap<HostId, Failover>>,
 }
 
+impl Table for Failovers {
+    save_fields!(rows);
+
+    fn expire(state: &mut State) {
+        state.failovers.sweep(&state.hosts, state.clock);
+    }
+}
+
 impl Failovers {
     /// Cancels the return of the MX name to any host that it has left, so that failover does not
     /// move it back.
@@ -92,13 +101,5 @@ impl Failovers {
         Arc::make_mut(&mut self.rows).retain(|id, row| {
             hosts.get(*id).is_some() && (row.is_in_progress() || row.is_unstable(now))
         });
-    }
-
-    pub(super) fn rows(&self) -> impl Iterator<Item = (HostId, Failover)> {
-        self.rows.iter().map(|(id, row)| (*id, row.clone()))
-    }
-
-    pub(super) fn restore(&mut self, rows: Vec<(HostId, Failover)>) {
-        Arc::make_mut(&mut self.rows).extend(rows);
     }
 }

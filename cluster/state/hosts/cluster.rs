@@ -6,6 +6,7 @@ use mxfleet_util::UnixTime;
 use serde::{Deserialize, Serialize};
 
 use super::{Host, HostState, NewHost, Presence};
+use crate::table::TableCommand;
 use crate::{CommandError, HostId, Outcome, State};
 
 /// A command that changes the cluster's membership, version or keys.
@@ -83,33 +84,8 @@ pub enum ClusterCommand {
     Activate,
 }
 
-/// A secret that was encrypted again with another key.
-#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
-pub struct Resealed {
-    /// The old ciphertext, as the replicated state has it.
-    pub before: Vec<u8>,
-    /// The new ciphertext, which replaces `before`.
-    pub after: Vec<u8>,
-}
-
-impl ClusterCommand {
-    pub(crate) fn summary(&self) -> Option<String> {
-        Some(match self {
-            Self::Bootstrap { host, .. } => format!("cluster init {}", host.name),
-            Self::IssueToken { name, .. } => format!("cluster token {name}"),
-            Self::Join { host, .. } => format!("cluster join {}", host.name),
-            Self::PreferVoter { name, .. } => format!("cluster prefer {name}"),
-            Self::Remove { name, force: true } => format!("cluster remove {name} --force"),
-            Self::Remove { name, force: false } => format!("cluster remove {name}"),
-            Self::RemoveCompromised { name } => format!("cluster remove {name} --compromised"),
-            Self::Activate => "cluster activate".to_owned(),
-            Self::RaiseVersion { to } => format!("cluster version {to}"),
-            Self::ReplaceAuthority { .. } => "cluster rotate-ca".to_owned(),
-            Self::Announce { .. } | Self::ResealSecrets { .. } => return None,
-        })
-    }
-
-    pub(crate) fn apply(&self, state: &mut State) -> Outcome {
+impl TableCommand for ClusterCommand {
+    fn apply(&self, state: &mut State) -> Outcome {
         let now = state.clock;
         match self {
             Self::Bootstrap { host, seed } => {
@@ -152,6 +128,31 @@ impl ClusterCommand {
             Self::ResealSecrets { secrets } => Ok(reseal(state, secrets)),
         }
     }
+
+    fn summary(&self) -> Option<String> {
+        Some(match self {
+            Self::Bootstrap { host, .. } => format!("cluster init {}", host.name),
+            Self::IssueToken { name, .. } => format!("cluster token {name}"),
+            Self::Join { host, .. } => format!("cluster join {}", host.name),
+            Self::PreferVoter { name, .. } => format!("cluster prefer {name}"),
+            Self::Remove { name, force: true } => format!("cluster remove {name} --force"),
+            Self::Remove { name, force: false } => format!("cluster remove {name}"),
+            Self::RemoveCompromised { name } => format!("cluster remove {name} --compromised"),
+            Self::Activate => "cluster activate".to_owned(),
+            Self::RaiseVersion { to } => format!("cluster version {to}"),
+            Self::ReplaceAuthority { .. } => "cluster rotate-ca".to_owned(),
+            Self::Announce { .. } | Self::ResealSecrets { .. } => return None,
+        })
+    }
+}
+
+/// A secret that was encrypted again with another key.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Resealed {
+    /// The old ciphertext, as the replicated state has it.
+    pub before: Vec<u8>,
+    /// The new ciphertext, which replaces `before`.
+    pub after: Vec<u8>,
 }
 
 fn remove(state: &mut State, name: &str, force: bool) -> Outcome {

@@ -8,6 +8,7 @@ use serde::{Deserialize, Serialize};
 use super::drain::{move_names, resume};
 use super::{Drain, Host, HostState, Hosts, MovedName};
 use crate::names::MxName;
+use crate::table::TableCommand;
 use crate::{CommandError, HostId, Outcome, State};
 
 const ZONE_BYTES_MAX: usize = 64;
@@ -96,32 +97,8 @@ pub enum HostCommand {
     },
 }
 
-impl HostCommand {
-    pub(crate) fn summary(&self) -> Option<String> {
-        Some(match self {
-            Self::Set { name, addresses } => {
-                let addresses = addresses.iter().map(|address| format!(" --address {address}"));
-                format!("host set {name}{}", addresses.collect::<String>())
-            }
-            Self::SetOutbound { name, addresses } => {
-                let addresses = addresses.iter().map(|address| format!(" --outbound {address}"));
-                format!("host set {name}{}", addresses.collect::<String>())
-            }
-            Self::SetZone { name, zone } => {
-                format!("host set {name} --zone {}", zone.as_deref().unwrap_or("\"\""))
-            }
-            Self::Drain { name, .. } => format!("host drain {name}"),
-            Self::Resume { name } => format!("host resume {name}"),
-            Self::Retire { name, force: true, .. } => format!("host retire {name} --force"),
-            Self::Retire { name, force: false, .. } => format!("host retire {name}"),
-            Self::QueueRemaining { .. }
-            | Self::ReportOutbound { .. }
-            | Self::ReportHealth { .. }
-            | Self::Announced { .. } => return None,
-        })
-    }
-
-    pub(crate) fn apply(&self, state: &mut State) -> Outcome {
+impl TableCommand for HostCommand {
+    fn apply(&self, state: &mut State) -> Outcome {
         match self {
             Self::Set { name, addresses } => set_addresses(state, name, addresses),
             Self::SetOutbound { name, addresses } => state.hosts.set_outbound(name, addresses),
@@ -143,6 +120,30 @@ impl HostCommand {
             Self::Retire { name, force: false, .. } => retire(state, name),
             Self::Retire { name, force: true, moves } => retire_by_force(state, name, moves),
         }
+    }
+
+    fn summary(&self) -> Option<String> {
+        Some(match self {
+            Self::Set { name, addresses } => {
+                let addresses = addresses.iter().map(|address| format!(" --address {address}"));
+                format!("host set {name}{}", addresses.collect::<String>())
+            }
+            Self::SetOutbound { name, addresses } => {
+                let addresses = addresses.iter().map(|address| format!(" --outbound {address}"));
+                format!("host set {name}{}", addresses.collect::<String>())
+            }
+            Self::SetZone { name, zone } => {
+                format!("host set {name} --zone {}", zone.as_deref().unwrap_or("\"\""))
+            }
+            Self::Drain { name, .. } => format!("host drain {name}"),
+            Self::Resume { name } => format!("host resume {name}"),
+            Self::Retire { name, force: true, .. } => format!("host retire {name} --force"),
+            Self::Retire { name, force: false, .. } => format!("host retire {name}"),
+            Self::QueueRemaining { .. }
+            | Self::ReportOutbound { .. }
+            | Self::ReportHealth { .. }
+            | Self::Announced { .. } => return None,
+        })
     }
 }
 

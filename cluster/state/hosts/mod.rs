@@ -32,6 +32,7 @@ pub use outbound::{Announcement, Outbound};
 use serde::{Deserialize, Serialize};
 pub use state::{Drain, HostState, MovedName};
 
+use crate::table::{Table, save_whole};
 use crate::{CommandError, HostId, Outcome, State};
 
 const AUTHORITY_BYTES_MAX: usize = 4096;
@@ -151,6 +152,10 @@ pub struct Hosts {
     announcement: Option<Announcement>,
     /// Whether the fleet was restored from a backup, and has not been activated yet.
     is_standby: bool,
+}
+
+impl Table for Hosts {
+    save_whole!();
 }
 
 impl Hosts {
@@ -281,6 +286,11 @@ impl Hosts {
 }
 
 impl State {
+    /// Returns the hosts of the fleet.
+    pub fn hosts(&self) -> &Hosts {
+        &self.hosts
+    }
+
     /// Returns whether `host` accepts mail: it is in service, or is being drained while MX names
     /// may still lead to it. No host of a standby fleet accepts mail.
     pub fn accepts_mail(&self, host: HostId, now: UnixTime) -> bool {

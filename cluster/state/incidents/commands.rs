@@ -9,6 +9,7 @@ use super::{
     DOMAINS_MAX, Finding, IncidentNotice, Incidents, MaintenanceWindow, Reported, ServerReport,
     WaitedMail, maintenance, outages,
 };
+use crate::table::TableCommand;
 use crate::text::shorten_reply;
 use crate::{CommandError, HostId, Outcome, State};
 
@@ -47,23 +48,8 @@ pub enum IncidentCommand {
     },
 }
 
-impl IncidentCommand {
-    pub(crate) fn summary(&self) -> Option<String> {
-        match self {
-            Self::Report { .. } | Self::Waited { .. } => None,
-            Self::Notified { customer, started, .. } if started.is_empty() => {
-                Some(format!("mail to {customer}: its server is working again"))
-            }
-            Self::Notified { customer, .. } => {
-                Some(format!("mail to {customer}: its server is failing"))
-            }
-            Self::SetMaintenance { domains, window } => {
-                Some(maintenance::summary(domains, *window))
-            }
-        }
-    }
-
-    pub(crate) fn apply(&self, state: &mut State) -> Outcome {
+impl TableCommand for IncidentCommand {
+    fn apply(&self, state: &mut State) -> Outcome {
         let now = state.clock;
         match self {
             Self::Report { host, servers, reports } => {
@@ -96,6 +82,21 @@ impl IncidentCommand {
                 Ok(1)
             }
             Self::SetMaintenance { domains, window } => maintenance::set(state, domains, *window),
+        }
+    }
+
+    fn summary(&self) -> Option<String> {
+        match self {
+            Self::Report { .. } | Self::Waited { .. } => None,
+            Self::Notified { customer, started, .. } if started.is_empty() => {
+                Some(format!("mail to {customer}: its server is working again"))
+            }
+            Self::Notified { customer, .. } => {
+                Some(format!("mail to {customer}: its server is failing"))
+            }
+            Self::SetMaintenance { domains, window } => {
+                Some(maintenance::summary(domains, *window))
+            }
         }
     }
 }

@@ -31,7 +31,8 @@ pub use queries::{Cause, Incident, IncidentsView, OwnReport};
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
-use crate::HostId;
+use crate::table::{Table, save_fields};
+use crate::{HostId, State};
 
 /// The most domains for which problem reports are stored. If more domains fail, the customers'
 /// servers are unlikely to be the cause.
@@ -175,13 +176,25 @@ pub(super) struct Incidents {
     maintenance: Arc<BTreeMap<String, MaintenanceWindow>>,
 }
 
-/// A piece of the incidents table in a snapshot.
-#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
-pub(crate) enum IncidentsPart {
-    Domains(Vec<(String, DomainReports)>),
-    Servers(Vec<(HostId, u64)>),
-    Notifications(Vec<(String, IncidentNotifications)>),
-    Maintenance(Vec<(String, MaintenanceWindow)>),
+impl Table for Incidents {
+    save_fields!(domains, servers, notifications, maintenance);
+
+    fn expire(state: &mut State) {
+        state.incidents.sweep(state.clock);
+    }
+
+    fn forget_domain(&mut self, domain: &str) {
+        if self.domains.contains_key(domain) {
+            Arc::make_mut(&mut self.domains).remove(domain);
+        }
+        if self.maintenance.contains_key(domain) {
+            Arc::make_mut(&mut self.maintenance).remove(domain);
+        }
+    }
+
+    fn forget_customer(&mut self, customer: &str) {
+        self.notifications.forget(customer);
+    }
 }
 
 impl Incidents {
@@ -211,41 +224,5 @@ impl Incidents {
     pub(super) fn set_back(&mut self, now: UnixTime) {
         let is_past = |row: &DomainReports| row.hosts.values().all(|reported| reported.at <= now);
         Arc::make_mut(&mut self.domains).retain(|_, row| is_past(row));
-    }
-
-    /// Deletes the reports and the maintenance window of a domain that has left its owner.
-    pub(super) fn forget_domain(&mut self, domain: &str) {
-        if self.domains.contains_key(domain) {
-            Arc::make_mut(&mut self.domains).remove(domain);
-        }
-        if self.maintenance.contains_key(domain) {
-            Arc::make_mut(&mut self.maintenance).remove(domain);
-        }
-    }
-
-    /// Deletes the notification records of a removed customer.
-    pub(super) fn forget_customer(&mut self, customer: &str) {
-        self.notifications.forget(customer);
-    }
-
-    pub(super) fn parts(&self) -> impl Iterator<Item = IncidentsPart> {
-        use crate::collections::in_pieces;
-        let domains = self.domains.iter().map(|(domain, row)| (domain.clone(), row.clone()));
-        let servers = self.servers.iter().map(|(host, count)| (*host, *count));
-        let windows = self.maintenance.iter().map(|(domain, window)| (domain.clone(), *window));
-        in_pieces(domains)
-            .map(IncidentsPart::Domains)
-            .chain(in_pieces(servers).map(IncidentsPart::Servers))
-            .chain(in_pieces(self.notifications.rows()).map(IncidentsPart::Notifications))
-            .chain(in_pieces(windows).map(IncidentsPart::Maintenance))
-    }
-
-    pub(super) fn restore(&mut self, part: IncidentsPart) {
-        match part {
-            IncidentsPart::Domains(rows) => Arc::make_mut(&mut self.domains).extend(rows),
-            IncidentsPart::Servers(rows) => Arc::make_mut(&mut self.servers).extend(rows),
-            IncidentsPart::Notifications(rows) => self.notifications.restore(rows),
-            IncidentsPart::Maintenance(rows) => Arc::make_mut(&mut self.maintenance).extend(rows),
-        }
     }
 }

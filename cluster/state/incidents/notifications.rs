@@ -11,6 +11,8 @@ use mxfleet_util::UnixTime;
 use mxfleet_util::duration::DAY;
 use serde::{Deserialize, Serialize};
 
+use crate::table::{Table, save_fields};
+
 /// The minimum time between two notifications about new incidents: a customer's domains often share
 /// a server, and hosts notice its fault in one domain after the other.
 const INTERVAL_MIN: Duration = Duration::from_hours(1);
@@ -50,6 +52,10 @@ impl IncidentNotifications {
 /// The incident notifications that each customer received, keyed by customer ID.
 #[derive(Debug, Clone, Default)]
 pub(super) struct Notifications(Arc<BTreeMap<String, IncidentNotifications>>);
+
+impl Table for Notifications {
+    save_fields!(0);
+}
 
 impl Notifications {
     pub(super) fn get(&self, customer: &str) -> Option<&IncidentNotifications> {
@@ -92,13 +98,5 @@ impl Notifications {
         if self.0.contains_key(customer) {
             Arc::make_mut(&mut self.0).remove(customer);
         }
-    }
-
-    pub(super) fn rows(&self) -> impl Iterator<Item = (String, IncidentNotifications)> {
-        self.0.iter().map(|(customer, row)| (customer.clone(), row.clone()))
-    }
-
-    pub(super) fn restore(&mut self, rows: Vec<(String, IncidentNotifications)>) {
-        Arc::make_mut(&mut self.0).extend(rows);
     }
 }

@@ -12,6 +12,7 @@ use mxfleet_util::{AgreedTime, UnixTime};
 use serde::{Deserialize, Serialize};
 
 use super::{Cause, Incident, ProblemKind};
+use crate::table::{Table, save_fields};
 use crate::text::shorten_reply;
 use crate::{HostId, State};
 
@@ -117,23 +118,21 @@ impl DomainOutages {
 #[derive(Debug, Clone, Default)]
 pub(crate) struct Outages(Arc<BTreeMap<Arc<str>, Arc<DomainOutages>>>);
 
-impl Outages {
-    pub(crate) fn rows(&self) -> impl Iterator<Item = (String, DomainOutages)> {
-        self.0.iter().map(|(domain, row)| (domain.to_string(), DomainOutages::clone(row)))
+impl Table for Outages {
+    save_fields!(0);
+
+    fn expire(state: &mut State) {
+        follow(state);
     }
 
-    pub(crate) fn restore(&mut self, rows: Vec<(String, DomainOutages)>) {
-        let rows = rows.into_iter().map(|(domain, row)| (domain.into(), Arc::new(row)));
-        Arc::make_mut(&mut self.0).extend(rows);
-    }
-
-    /// Deletes the outage history of `domain`.
-    pub(crate) fn forget_domain(&mut self, domain: &str) {
+    fn forget_domain(&mut self, domain: &str) {
         if self.0.contains_key(domain) {
             Arc::make_mut(&mut self.0).remove(domain);
         }
     }
+}
 
+impl Outages {
     /// Records how many messages waited during an outage. Repeating a count has no effect.
     pub(super) fn record_waited_mail(&mut self, mail: &WaitedMail) {
         let Some(mut row) = self.0.get(mail.domain.as_str()).cloned() else { return };
@@ -227,5 +226,12 @@ impl<'a> OutagesView<'a> {
 
     fn row(self, domain: &str) -> Option<&'a DomainOutages> {
         self.state.outages.0.get(domain).map(AsRef::as_ref)
+    }
+}
+
+impl State {
+    /// Returns the outages, which are the history of incidents.
+    pub fn outages(&self) -> OutagesView<'_> {
+        OutagesView { state: self }
     }
 }

@@ -276,3 +276,10 @@ impl<'a> IncidentsView<'a> {
         Some((&row.route, (row.route == Route::Mx).then_some(&row.customer)))
     }
 }
+
+impl State {
+    /// Returns the incidents of customers' servers.
+    pub fn incidents(&self) -> IncidentsView<'_> {
+        IncidentsView { state: self }
+    }
+}

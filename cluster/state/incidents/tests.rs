@@ -197,8 +197,7 @@ fn a_queue_lifetime_can_only_be_extended() {
         assert_eq!(days(&fleet), expected);
     }
     fleet.report(1, 0..1, &fails(ProblemKind::Down));
-    let mut copy = State::default();
-    fleet.state.parts().for_each(|part| copy.restore(part));
+    let copy = fleet.state.restored();
     assert_eq!(
         copy.incidents().open(AgreedTime::new(fleet.now)),
         fleet.state.incidents().open(AgreedTime::new(fleet.now))
@@ -235,15 +234,13 @@ fn an_outage_outlasts_its_incident_for_90_days_and_counts_transferred_mail_once(
     fleet.now = EPOCH + 7 * MINUTE;
     fleet.report(1, 0..1, &WORKS);
     fleet.waited(2, 4);
-    let parts: Vec<_> = fleet.state.parts().collect();
-    fleet.state = State::default();
-    parts.into_iter().for_each(|part| fleet.state.restore(part));
+    fleet.state = fleet.state.restored();
     fleet.now += days(OUTAGE_RETENTION_DAYS);
     fleet.apply(Command::Tick);
     assert_eq!(fleet.outages(), [(1, Some(7), 9)]);
     fleet.now += MILLISECOND;
     fleet.apply(Command::Tick);
-    assert_eq!(fleet.state.outages.rows().count(), 0);
+    assert!(fleet.state.is_table_empty("outages"));
 }
 
 #[test]
@@ -268,7 +265,7 @@ fn a_fault_of_our_own_host_is_no_outage_of_a_customer() {
     fleet.report(1, 1..4, &WORKS);
     assert_eq!((fleet.open().len(), fleet.outages()), (1, Vec::new()), "the last to recover");
     fleet.report(1, 0..1, &WORKS);
-    assert_eq!(fleet.state.outages.rows().count(), 0);
+    assert!(fleet.state.is_table_empty("outages"));
 }
 
 #[test]
@@ -321,7 +318,7 @@ fn a_later_customer_of_a_domain_sees_no_earlier_outage() {
     fleet.report(1, 0..1, &fails(ProblemKind::Down));
     assert_eq!(fleet.outages(), [(5, None, 0)], "it begins with the period of ownership");
     fleet.apply(DomainCommand::Remove { name });
-    assert_eq!(fleet.state.outages.rows().count(), 0);
+    assert!(fleet.state.is_table_empty("outages"));
 }
 
 #[test]

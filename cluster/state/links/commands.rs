@@ -8,6 +8,7 @@ use super::Link;
 use crate::customers::CustomerStatus;
 use crate::domains::{DomainChange, DomainCommand, address_of_key};
 use crate::incidents::{MaintenanceWindow, maintenance};
+use crate::table::TableCommand;
 use crate::{CommandError, Outcome, State, blacklist, domain_of};
 
 /// A command that creates or deletes a login link, or makes a change on behalf of a link's user.
@@ -52,6 +53,83 @@ pub enum LinkCommand {
     },
 }
 
+impl TableCommand for LinkCommand {
+    fn apply(&self, state: &mut State) -> Outcome {
+        state.all_or_nothing(|state| {
+            let (now, lifetime) = (state.clock, state.links().lifetime());
+            match self {
+                Self::Issue { hash, customer, request } => {
+                    state.customers.require(customer)?;
+                    if let LinkRequest::Named(operator) = request {
+                        state.operators.require(operator)?;
+                    }
+                    let ends_at = now + lifetime;
+                    let (customer, request) = (customer.clone(), request.clone());
+                    let link = Link { customer, created_at: now, ends_at, request };
+                    state.links.sweep(lifetime, now);
+                    state.links.issue(*hash, link, (lifetime, now))
+                }
+                Self::Unlist { hash, address } => {
+                    require_own_domain(state, hash, domain_of(address))?;
+                    blacklist::remove(state, address)
+                }
+                Self::SetMaintenance { hash, domains, window } => {
+                    domains
+                        .iter()
+                        .try_for_each(|domain| require_own_domain(state, hash, domain))?;
+                    maintenance::set(state, domains, *window)
+                }
+                Self::SetDomains { hash, domains, change } => {
+                    require_allowed(change)?;
+                    domains
+                        .iter()
+                        .try_for_each(|domain| require_own_domain(state, hash, domain))?;
+                    let mut changed = 0;
+                    for domain in domains {
+                        let set =
+                            DomainCommand::Set { name: domain.clone(), change: change.clone() };
+                        changed += state.change(&set.into())?;
+                    }
+                    Ok(changed)
+                }
+                Self::End { hash } => {
+                    state.links.get_valid(hash, lifetime, now).ok_or_else(invalid_link)?;
+                    Arc::make_mut(&mut state.links.rows).remove(hash);
+                    Ok(1)
+                }
+            }
+        })
+    }
+
+    fn summary(&self) -> Option<String> {
+        Some(match self {
+            Self::Issue { customer, request, .. } if !request.is_mailed() => {
+                format!("customer link {customer}")
+            }
+            Self::Issue { customer, .. } => {
+                format!("customer link {customer}, to its contacts by mail")
+            }
+            Self::Unlist { address, .. } => {
+                format!("blacklist remove {}, by a link", address_of_key(address))
+            }
+            Self::SetMaintenance { domains, window, .. } => {
+                format!("{}, by a link", maintenance::summary(domains, *window))
+            }
+            Self::SetDomains { domains, change, .. } => {
+                format!("domain set {}{change}, by a link", domains.join(","))
+            }
+            Self::End { .. } => "customer link deleted".to_owned(),
+        })
+    }
+
+    fn since(&self) -> u16 {
+        match self {
+            Self::SetDomains { change, .. } => change.since(),
+            _ => 0,
+        }
+    }
+}
+
 /// Who requested a login link, and who receives it.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
@@ -74,69 +152,6 @@ impl LinkRequest {
         match self {
             Self::Operator | Self::Named(_) => false,
             Self::Domain | Self::Contact(_) => true,
-        }
-    }
-}
-
-impl LinkCommand {
-    pub(crate) fn summary(&self) -> String {
-        match self {
-            Self::Issue { customer, request, .. } if !request.is_mailed() => {
-                format!("customer link {customer}")
-            }
-            Self::Issue { customer, .. } => {
-                format!("customer link {customer}, to its contacts by mail")
-            }
-            Self::Unlist { address, .. } => {
-                format!("blacklist remove {}, by a link", address_of_key(address))
-            }
-            Self::SetMaintenance { domains, window, .. } => {
-                format!("{}, by a link", maintenance::summary(domains, *window))
-            }
-            Self::SetDomains { domains, change, .. } => {
-                format!("domain set {}{change}, by a link", domains.join(","))
-            }
-            Self::End { .. } => "customer link deleted".to_owned(),
-        }
-    }
-
-    pub(crate) fn apply(&self, state: &mut State) -> Outcome {
-        let (now, lifetime) = (state.clock, state.links().lifetime());
-        match self {
-            Self::Issue { hash, customer, request } => {
-                state.customers.require(customer)?;
-                if let LinkRequest::Named(operator) = request {
-                    state.operators.require(operator)?;
-                }
-                let ends_at = now + lifetime;
-                let (customer, request) = (customer.clone(), request.clone());
-                let link = Link { customer, created_at: now, ends_at, request };
-                state.links.sweep(lifetime, now);
-                state.links.issue(*hash, link, (lifetime, now))
-            }
-            Self::Unlist { hash, address } => {
-                require_own_domain(state, hash, domain_of(address))?;
-                blacklist::remove(state, address)
-            }
-            Self::SetMaintenance { hash, domains, window } => {
-                domains.iter().try_for_each(|domain| require_own_domain(state, hash, domain))?;
-                maintenance::set(state, domains, *window)
-            }
-            Self::SetDomains { hash, domains, change } => {
-                require_allowed(change)?;
-                domains.iter().try_for_each(|domain| require_own_domain(state, hash, domain))?;
-                let (at, mut changed) = (state.applied_index, 0);
-                for domain in domains {
-                    let set = DomainCommand::Set { name: domain.clone(), change: change.clone() };
-                    changed += state.change(at, &set.into())?;
-                }
-                Ok(changed)
-            }
-            Self::End { hash } => {
-                state.links.get_valid(hash, lifetime, now).ok_or_else(invalid_link)?;
-                Arc::make_mut(&mut state.links.rows).remove(hash);
-                Ok(1)
-            }
         }
     }
 }

@@ -23,9 +23,9 @@ use mxfleet_util::duration::{DAY, HOUR};
 pub use queries::LinksView;
 use serde::{Deserialize, Serialize};
 
-use crate::collections::in_pieces;
 use crate::hosts::Hash;
-use crate::{CommandError, Outcome};
+use crate::table::{Table, save_fields};
+use crate::{CommandError, Outcome, State};
 
 /// The most login links of one customer for each requester. A further link replaces the one that
 /// expires first in its group, so strangers cannot displace the links of an operator or a contact.
@@ -54,19 +54,27 @@ pub(crate) struct Mailed {
     request: LinkRequest,
 }
 
-/// A piece of the table of login links in a snapshot.
-#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
-pub(crate) enum LinksPart {
-    Links(Vec<(Hash, Link)>),
-    Mailed(Vec<Mailed>),
-}
-
 /// The login links of all customers, and a record of those that were mailed recently.
 #[derive(Debug, Clone, Default)]
 pub(super) struct Links {
     rows: Arc<BTreeMap<Hash, Link>>,
     /// The emails with a login link that were sent in the last day, oldest first.
     mailed: Arc<Vec<Mailed>>,
+}
+
+impl Table for Links {
+    save_fields!(rows, mailed);
+
+    fn expire(state: &mut State) {
+        let lifetime = state.links().lifetime();
+        state.links.sweep(lifetime, state.clock);
+    }
+
+    fn forget_customer(&mut self, customer: &str) {
+        if self.rows.values().any(|link| link.customer == customer) {
+            Arc::make_mut(&mut self.rows).retain(|_, link| link.customer != customer);
+        }
+    }
 }
 
 impl Link {
@@ -163,32 +171,12 @@ impl Links {
         self.rows = Arc::default();
     }
 
-    /// Deletes a customer's login links. Links that were mailed still count toward the rate limits.
-    pub(super) fn forget(&mut self, customer: &str) {
-        if self.rows.values().any(|link| link.customer == customer) {
-            Arc::make_mut(&mut self.rows).retain(|_, link| link.customer != customer);
-        }
-    }
-
     /// Deletes the login links that the operator `name` created, and returns their number.
     pub(super) fn forget_operator(&mut self, name: &str) -> u64 {
         let request = LinkRequest::Named(name.to_owned());
         let before = self.rows.len();
         Arc::make_mut(&mut self.rows).retain(|_, link| link.request != request);
         (before - self.rows.len()) as u64
-    }
-
-    pub(super) fn parts(&self) -> impl Iterator<Item = LinksPart> {
-        let links = self.rows.iter().map(|(hash, link)| (*hash, link.clone()));
-        let mailed = self.mailed.iter().cloned();
-        in_pieces(links).map(LinksPart::Links).chain(in_pieces(mailed).map(LinksPart::Mailed))
-    }
-
-    pub(super) fn restore(&mut self, part: LinksPart) {
-        match part {
-            LinksPart::Links(rows) => Arc::make_mut(&mut self.rows).extend(rows),
-            LinksPart::Mailed(rows) => Arc::make_mut(&mut self.mailed).extend(rows),
-        }
     }
 }
 

@@ -45,3 +45,10 @@ impl<'a> LinksView<'a> {
         self.state.settings.get(customer::LINK_LIFETIME)
     }
 }
+
+impl State {
+    /// Returns the login links to customer pages.
+    pub fn links(&self) -> LinksView<'_> {
+        LinksView { state: self }
+    }
+}

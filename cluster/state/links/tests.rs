@@ -10,6 +10,7 @@ use super::*;
 use crate::blacklist::{BlacklistCommand, MessageKey, RecipientEvent};
 use crate::customers::{Customer, CustomerCommand, CustomerStatus};
 use crate::domains::{Domain, DomainChange, DomainCommand};
+use crate::parts::testing::restored;
 use crate::settings::SettingCommand;
 use crate::{Command, Request, State};
 
@@ -282,8 +283,7 @@ proptest! {
             });
             prop_assert!(lately.count() <= MAILED_IN_HOUR_MAX);
         }
-        let mut copy = Links::default();
-        links.parts().for_each(|part| copy.restore(part));
+        let copy = restored(&links);
         prop_assert_eq!((&copy.rows, &copy.mailed), (&links.rows, &links.mailed));
         links.sweep(DAY, now + SECOND);
         prop_assert!(links.rows.is_empty());

@@ -14,6 +14,7 @@ use super::{
 };
 use crate::names::{MxName, NameStage, edit, remove_from_dns};
 use crate::notices::NoticeCommand;
+use crate::table::TableCommand;
 use crate::text::{abbreviated_list, format_customer_count};
 use crate::{CommandError, Outcome, State};
 
@@ -74,8 +75,28 @@ pub enum MigrationCommand {
     Attempted { mail: MigrationMail, result: NotificationResult },
 }
 
-impl MigrationCommand {
-    pub(crate) fn summary(&self) -> Option<String> {
+impl TableCommand for MigrationCommand {
+    fn apply(&self, state: &mut State) -> Outcome {
+        state.all_or_nothing(|state| match self {
+            Self::Plan { retire, introduce, ends_at, text } => {
+                plan(state, retire, introduce, *ends_at, text)
+            }
+            Self::Announce { title, text } => {
+                announce(state, require_open(state)?.clone(), title, text)
+            }
+            Self::Notified { migration, round, customers, without_contact } => {
+                Ok(record_notifications(state, (*migration, *round), customers, without_contact))
+            }
+            Self::Surveyed { migration, rows } => Ok(record_surveys(state, *migration, rows)),
+            Self::Attempted { mail, result } => Ok(record_result(state, mail, result)),
+            Self::Remind => remind(state),
+            Self::Finish { force } => finish(state, *force),
+            Self::Cancel => cancel(state),
+            Self::Overdue => report_overdue(state),
+        })
+    }
+
+    fn summary(&self) -> Option<String> {
         Some(match self {
             Self::Plan { retire, introduce, .. } => {
                 let introduce: Vec<&str> =
@@ -92,7 +113,9 @@ impl MigrationCommand {
             Self::Notified { .. } | Self::Attempted { .. } | Self::Surveyed { .. } => return None,
         })
     }
+}
 
+impl MigrationCommand {
     /// Returns the text for customers that the command carries, or an empty string.
     pub(crate) fn text(&self) -> &str {
         match self {
@@ -104,26 +127,6 @@ impl MigrationCommand {
             | Self::Finish { .. }
             | Self::Cancel
             | Self::Overdue => "",
-        }
-    }
-
-    pub(crate) fn apply(&self, state: &mut State) -> Outcome {
-        match self {
-            Self::Plan { retire, introduce, ends_at, text } => {
-                plan(state, retire, introduce, *ends_at, text)
-            }
-            Self::Announce { title, text } => {
-                announce(state, require_open(state)?.clone(), title, text)
-            }
-            Self::Notified { migration, round, customers, without_contact } => {
-                Ok(record_notifications(state, (*migration, *round), customers, without_contact))
-            }
-            Self::Surveyed { migration, rows } => Ok(record_surveys(state, *migration, rows)),
-            Self::Attempted { mail, result } => Ok(record_result(state, mail, result)),
-            Self::Remind => remind(state),
-            Self::Finish { force } => finish(state, *force),
-            Self::Cancel => cancel(state),
-            Self::Overdue => report_overdue(state),
         }
     }
 }

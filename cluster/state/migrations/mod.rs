@@ -22,6 +22,7 @@ use serde::{Deserialize, Serialize};
 
 use crate::CommandError;
 use crate::collections::Sharded;
+use crate::table::{Table, save_fields};
 
 /// How many of the newest migrations are kept.
 const MIGRATIONS_MAX: usize = 1000;
@@ -219,6 +220,14 @@ pub(super) struct Migrations {
     steps: Sharded<Arc<str>, Arc<MigrationStep>>,
 }
 
+impl Table for Migrations {
+    save_fields!(rows, steps);
+
+    fn forget_customer(&mut self, customer: &str) {
+        self.steps.remove(customer);
+    }
+}
+
 impl Migrations {
     /// Returns the migrations, newest first.
     fn iter(&self) -> impl Iterator<Item = &Migration> {
@@ -268,31 +277,11 @@ impl Migrations {
         self.steps.put(customer.into(), 0, Arc::new(step));
     }
 
-    pub(super) fn forget_step(&mut self, customer: &str) {
-        self.steps.remove(customer);
-    }
-
     fn clear_steps(&mut self) {
         self.steps = Sharded::default();
     }
 
-    pub(super) fn rows(&self) -> impl Iterator<Item = Migration> {
-        self.rows.values().cloned()
-    }
-
-    pub(super) fn restore(&mut self, rows: Vec<Migration>) {
-        for migration in rows {
-            self.put(migration);
-        }
-    }
-
     pub(super) fn step_rows(&self) -> impl Iterator<Item = (String, MigrationStep)> {
         self.steps().map(|(customer, step)| (customer.to_owned(), step.clone()))
-    }
-
-    pub(super) fn restore_steps(&mut self, rows: Vec<(String, MigrationStep)>) {
-        for (customer, step) in rows {
-            self.put_step(&customer, step);
-        }
     }
 }

@@ -217,3 +217,9 @@ fn step_for(state: &State, customer: &str, survey: Survey) -> Option<MigrationSt
     let names = state.assignments.of(customer).to_vec();
     Some(MigrationStep { before: names.clone(), after: names, ..MigrationStep::default() })
 }
+
+impl State {
+    pub fn migrations(&self) -> MigrationsView<'_> {
+        MigrationsView { state: self }
+    }
+}

@@ -7,6 +7,7 @@ use serde::{Deserialize, Serialize};
 
 use super::{Change, Hosted, MtaStsMode};
 use crate::settings::mta_sts;
+use crate::table::TableCommand;
 use crate::{Outcome, State};
 
 /// A command that updates the hosted MTA-STS policies.
@@ -29,11 +30,8 @@ pub enum MtaStsCommand {
     Expire,
 }
 
-impl MtaStsCommand {
-    /// The most MX hosts that are recorded for one domain. Senders try far fewer.
-    pub const HOSTS_MAX: usize = 32;
-
-    pub(crate) fn apply(&self, state: &mut State) -> Outcome {
+impl TableCommand for MtaStsCommand {
+    fn apply(&self, state: &mut State) -> Outcome {
         match self {
             Self::Observed { domains } => {
                 Ok(domains.iter().map(|(domain, hosts)| observe(state, domain, hosts)).sum())
@@ -42,6 +40,11 @@ impl MtaStsCommand {
             Self::Expire => Ok(expire(state)),
         }
     }
+}
+
+impl MtaStsCommand {
+    /// The most MX hosts that are recorded for one domain. Senders try far fewer.
+    pub const HOSTS_MAX: usize = 32;
 }
 
 fn set_mode(state: &mut State, domain: &str, mode: MtaStsMode) {

@@ -19,8 +19,9 @@ use mxfleet_util::UnixTime;
 pub use queries::{MtaStsPolicy, MtaStsView, MtaStsWait};
 use serde::{Deserialize, Serialize};
 
-use crate::collections::{Sharded, in_pieces};
+use crate::collections::Sharded;
 use crate::domains::MtaStsMode;
+use crate::table::{Table, save_fields, save_whole};
 
 /// A change of the MTA-STS policies, with the time by which all senders have seen it.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
@@ -76,6 +77,10 @@ pub(crate) struct Common {
     expired_at: UnixTime,
 }
 
+impl Table for Arc<Common> {
+    save_whole!();
+}
+
 /// The table of hosted MTA-STS policies.
 #[derive(Debug, Clone, Default)]
 pub(super) struct MtaSts {
@@ -83,11 +88,8 @@ pub(super) struct MtaSts {
     rows: Sharded<Arc<str>, Arc<Hosted>>,
 }
 
-/// A part of the table of MTA-STS policies in a snapshot.
-#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
-pub(crate) enum MtaStsPart {
-    Common(Common),
-    Rows(Vec<(String, Hosted)>),
+impl Table for MtaSts {
+    save_fields!(common, rows);
 }
 
 impl MtaSts {
@@ -142,19 +144,6 @@ impl MtaSts {
         };
         common.patterns = patterns.into_iter().map(with_change).collect();
         common.max_age_s = max_age_s;
-    }
-
-    pub(super) fn parts(&self) -> impl Iterator<Item = MtaStsPart> {
-        let common = self.is_used().then(|| MtaStsPart::Common(Common::clone(&self.common)));
-        let rows = self.iter().map(|(domain, row)| (domain.to_owned(), row.clone()));
-        common.into_iter().chain(in_pieces(rows).map(MtaStsPart::Rows))
-    }
-
-    pub(super) fn restore(&mut self, part: MtaStsPart) {
-        match part {
-            MtaStsPart::Common(common) => self.common = Arc::new(common),
-            MtaStsPart::Rows(rows) => rows.into_iter().for_each(|(name, row)| self.put(&name, row)),
-        }
     }
 }
 

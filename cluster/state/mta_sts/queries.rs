@@ -169,3 +169,10 @@ impl<'a> MtaStsView<'a> {
 fn has_ended(row: &Hosted, now: UnixTime) -> bool {
     row.end.is_some_and(|end| end.has_propagated(now))
 }
+
+impl State {
+    /// Returns the MTA-STS policies that the fleet hosts.
+    pub fn mta_sts(&self) -> MtaStsView<'_> {
+        MtaStsView { state: self }
+    }
+}

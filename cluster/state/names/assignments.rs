@@ -1,24 +1,32 @@
 //! The MX names that each customer puts in its MX records.
 
 use std::collections::BTreeMap;
+use std::io;
 use std::sync::Arc;
 
-use serde::{Deserialize, Serialize};
-
-use crate::collections::Sharded;
-
-/// A customer's MX names, as a snapshot stores them.
-#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
-pub(crate) struct Assigned {
-    customer: String,
-    names: Vec<String>,
-}
+use crate::collections::{Row, Sharded};
+use crate::parts::{Reader, Writer};
+use crate::table::Table;
 
 /// The MX names of each customer in order of preference, and the number of customers of each name.
 #[derive(Debug, Clone, Default)]
 pub(crate) struct Assignments {
     rows: Sharded<Arc<str>, Arc<[String]>>,
     counts: Arc<BTreeMap<String, CustomerCount>>,
+}
+
+impl Table for Assignments {
+    fn save(&self, out: &mut Writer<'_>) -> io::Result<()> {
+        self.rows.save(out)
+    }
+
+    fn load(&mut self, input: &mut Reader<'_>) -> io::Result<()> {
+        input.rows(|row: Row<String, _>| self.put(&row.key, row.value))
+    }
+
+    fn forget_customer(&mut self, customer: &str) {
+        self.put(customer, Vec::new());
+    }
 }
 
 /// How many customers have an MX name, and for how many of them it is the primary.
@@ -70,22 +78,12 @@ impl Assignments {
         }
         counts.retain(|_, count| count.all > 0);
     }
-
-    pub(crate) fn rows(&self) -> impl Iterator<Item = Assigned> {
-        self.iter()
-            .map(|(customer, names)| Assigned { customer: customer.into(), names: names.into() })
-    }
-
-    pub(crate) fn restore(&mut self, rows: Vec<Assigned>) {
-        for row in rows {
-            self.put(&row.customer, row.names);
-        }
-    }
 }
 
 #[cfg(test)]
 mod tests {
     use super::*;
+    use crate::parts::testing::restored;
 
     #[test]
     fn names_are_counted_as_customers_change() {
@@ -98,8 +96,7 @@ mod tests {
         assert_eq!(["a", "b", "c"].map(|name| table.count_primary(name)), [0, 1, 1]);
         table.put("acme", Vec::new());
         assert_eq!(["a", "b", "c"].map(|name| table.count(name)), [0, 1, 1]);
-        let mut copy = Assignments::default();
-        copy.restore(table.rows().collect());
+        let copy = restored(&table);
         assert_eq!((copy.of("acme"), copy.of("bolt")), (table.of("acme"), table.of("bolt")));
         assert_eq!(copy.counts, table.counts);
     }

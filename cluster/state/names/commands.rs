@@ -9,6 +9,7 @@ use serde::{Deserialize, Serialize};
 use super::domains::record_domains;
 use super::{DomainMx, MxName, NameStage, assign};
 use crate::settings::mx;
+use crate::table::TableCommand;
 use crate::text::{abbreviated_list, format_customer_count, is_host_name};
 use crate::{CommandError, HostId, Outcome, State};
 
@@ -86,35 +87,9 @@ pub enum NameCommand {
     Missing { name: String, is_missing: bool },
 }
 
-impl NameCommand {
-    pub(crate) fn summary(&self) -> Option<String> {
-        Some(match self {
-            Self::Add { name, host, .. } => format!("name add {name} --host {host}"),
-            Self::Point { moves, rehome, .. } => {
-                let moves: Vec<String> =
-                    moves.iter().map(|(name, host)| format!("{name} {host}")).collect();
-                format!("name point {}{}", moves.join(", "), if *rehome { " --home" } else { "" })
-            }
-            Self::CancelMove { name } => format!("name point {name} --cancel"),
-            Self::Retire { name, .. } => format!("name retire {name}"),
-            Self::CancelRetire { name } => format!("name retire {name} --cancel"),
-            Self::Remove { name, force: true } => format!("name remove {name} --force"),
-            Self::Remove { name, force: false } => format!("name remove {name}"),
-            Self::Observed { name, host: Some(host), ttl_s, .. } => {
-                format!("DNS points {name} to host {host}, TTL {ttl_s} s")
-            }
-            Self::Observed { name, host: None, .. } => format!("DNS no longer has {name}"),
-            Self::Missing { name, is_missing: true } => format!("DNS has lost {name}"),
-            Self::Missing { name, is_missing: false } => format!("DNS has {name} again"),
-            Self::AssignMissing => "name rebalance: assign names to customers".to_owned(),
-            Self::DnsFaults { .. } | Self::AnnounceTtls { .. } | Self::Surveyed { .. } => {
-                return None;
-            }
-        })
-    }
-
-    pub(crate) fn apply(&self, state: &mut State) -> Outcome {
-        match self {
+impl TableCommand for NameCommand {
+    fn apply(&self, state: &mut State) -> Outcome {
+        state.all_or_nothing(|state| match self {
             Self::Add { name, host, starts_at } => add(state, name, host, *starts_at),
             Self::Point { moves, starts_at, rehome } => {
                 let starts_at = resolve_start_time(state, *starts_at)?;
@@ -144,7 +119,33 @@ impl NameCommand {
                 edit(state, name, |row, _| row.is_missing = *is_missing)
             }
             Self::Surveyed { domains } => record_domains(state, domains),
-        }
+        })
+    }
+
+    fn summary(&self) -> Option<String> {
+        Some(match self {
+            Self::Add { name, host, .. } => format!("name add {name} --host {host}"),
+            Self::Point { moves, rehome, .. } => {
+                let moves: Vec<String> =
+                    moves.iter().map(|(name, host)| format!("{name} {host}")).collect();
+                format!("name point {}{}", moves.join(", "), if *rehome { " --home" } else { "" })
+            }
+            Self::CancelMove { name } => format!("name point {name} --cancel"),
+            Self::Retire { name, .. } => format!("name retire {name}"),
+            Self::CancelRetire { name } => format!("name retire {name} --cancel"),
+            Self::Remove { name, force: true } => format!("name remove {name} --force"),
+            Self::Remove { name, force: false } => format!("name remove {name}"),
+            Self::Observed { name, host: Some(host), ttl_s, .. } => {
+                format!("DNS points {name} to host {host}, TTL {ttl_s} s")
+            }
+            Self::Observed { name, host: None, .. } => format!("DNS no longer has {name}"),
+            Self::Missing { name, is_missing: true } => format!("DNS has lost {name}"),
+            Self::Missing { name, is_missing: false } => format!("DNS has {name} again"),
+            Self::AssignMissing => "name rebalance: assign names to customers".to_owned(),
+            Self::DnsFaults { .. } | Self::AnnounceTtls { .. } | Self::Surveyed { .. } => {
+                return None;
+            }
+        })
     }
 }
 

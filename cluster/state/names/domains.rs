@@ -8,6 +8,7 @@ use serde::{Deserialize, Serialize};
 
 use super::{NamesView, USED_NAMES_MAX};
 use crate::collections::Sharded;
+use crate::table::{Table, save_fields};
 use crate::{CommandError, Outcome, State};
 
 /// What the MX records of a domain mean for its mail. The values are ordered from worst to best.
@@ -42,19 +43,11 @@ pub struct DomainMx {
 #[derive(Debug, Clone, Default)]
 pub(crate) struct SurveyedDomains(Sharded<Arc<str>, (DomainMx, UnixTime)>);
 
-impl SurveyedDomains {
-    pub(crate) fn forget(&mut self, domain: &str) {
+impl Table for SurveyedDomains {
+    save_fields!(0);
+
+    fn forget_domain(&mut self, domain: &str) {
         self.0.remove(domain);
-    }
-
-    pub(crate) fn rows(&self) -> impl Iterator<Item = (String, (DomainMx, UnixTime))> {
-        self.0.sorted().into_iter().map(|row| (row.key.to_string(), row.value.clone()))
-    }
-
-    pub(crate) fn restore(&mut self, rows: Vec<(String, (DomainMx, UnixTime))>) {
-        for (domain, row) in rows {
-            self.0.put(domain.into(), 0, row);
-        }
     }
 }
 

@@ -18,7 +18,7 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 
 pub(super) use assign::{assign, assign_new};
-pub(super) use assignments::{Assigned, Assignments};
+pub(super) use assignments::Assignments;
 pub(super) use chooser::{Assignment, Chooser, FIRST_NAME_WEIGHT, weighted};
 pub use commands::NameCommand;
 pub(super) use commands::{ADDRESSES_MAX, due, edit, new_name, remove_from_dns};
@@ -29,11 +29,12 @@ use mxfleet_util::UnixTime;
 pub use queries::NamesView;
 pub use row::{CachedHost, MxName, NameStage, NameStatus, PendingMove, Ttl};
 use serde::{Deserialize, Serialize};
-pub(super) use traffic::{CustomerTraffic, Traffic, count};
+pub(super) use traffic::Traffic;
 pub use traffic::{TRAFFIC_COUNTS_MAX, TrafficCount};
+pub(super) use usage::Usages;
 pub use usage::{USED_NAMES_MAX, UsedNames};
-pub(super) use usage::{Usage, Usages, record_usage};
 
+use crate::table::{Table, save_whole};
 use crate::{CommandError, Fault};
 
 /// The table of MX names. Removed names are retained, because MX records may still contain them.
@@ -42,6 +43,10 @@ pub(crate) struct Names {
     rows: Arc<BTreeMap<String, MxName>>,
     /// The fault that prevents all DNS updates, if there is one.
     dns_fault: Option<Fault>,
+}
+
+impl Table for Names {
+    save_whole!();
 }
 
 impl Names {

@@ -190,3 +190,10 @@ impl<'a> NamesView<'a> {
         })
     }
 }
+
+impl State {
+    /// Returns the MX names, which customers put in their MX records.
+    pub fn names(&self) -> NamesView<'_> {
+        NamesView { state: self }
+    }
+}

@@ -7,6 +7,7 @@ use mxfleet_util::duration::DAY;
 use serde::{Deserialize, Serialize};
 
 use crate::collections::Sharded;
+use crate::table::{Table, TableCommand, save_fields};
 use crate::{CommandError, Outcome, State};
 
 /// The most traffic counts in one report. A node that has more reports only the largest.
@@ -65,6 +66,14 @@ pub(crate) struct Traffic {
     rows: Sharded<Arc<str>, Arc<CustomerTraffic>>,
 }
 
+impl Table for Traffic {
+    save_fields!(rows);
+
+    fn forget_customer(&mut self, customer: &str) {
+        self.rows.remove(customer);
+    }
+}
+
 impl Traffic {
     /// Estimates a customer's messages per day as the larger of today's and yesterday's counts.
     pub(super) fn per_day(&self, customer: &str, now: UnixTime) -> u64 {
@@ -102,36 +111,23 @@ impl Traffic {
         }
         self.rows.put(count.customer.as_str().into(), 0, Arc::new(traffic));
     }
-
-    pub(crate) fn forget(&mut self, customer: &str) {
-        self.rows.remove(customer);
-    }
-
-    pub(crate) fn rows(&self) -> impl Iterator<Item = (String, CustomerTraffic)> {
-        let rows = self.rows.sorted().into_iter();
-        rows.map(|row| (row.key.to_string(), CustomerTraffic::clone(&row.value)))
-    }
-
-    pub(crate) fn restore(&mut self, rows: Vec<(String, CustomerTraffic)>) {
-        for (customer, traffic) in rows {
-            self.rows.put(customer.into(), 0, Arc::new(traffic));
-        }
-    }
 }
 
 /// Adds a node's traffic counts to the state. Customers and MX names that were removed in the
 /// meantime are skipped.
-pub(crate) fn count(state: &mut State, counts: &[TrafficCount]) -> Outcome {
-    if counts.len() > TRAFFIC_COUNTS_MAX {
-        return Err(CommandError::invalid("a report has at most 500 counts"));
+impl TableCommand for Vec<TrafficCount> {
+    fn apply(&self, state: &mut State) -> Outcome {
+        if self.len() > TRAFFIC_COUNTS_MAX {
+            return Err(CommandError::invalid("a report has at most 500 self"));
+        }
+        let mut changed = 0;
+        for count in self.iter().filter(|count| state.customers.get(&count.customer).is_some()) {
+            let name = count.name.as_deref().filter(|name| state.names.get(name).is_some());
+            state.traffic.add(count, name, state.clock);
+            changed += 1;
+        }
+        Ok(changed)
     }
-    let mut changed = 0;
-    for count in counts.iter().filter(|count| state.customers.get(&count.customer).is_some()) {
-        let name = count.name.as_deref().filter(|name| state.names.get(name).is_some());
-        state.traffic.add(count, name, state.clock);
-        changed += 1;
-    }
-    Ok(changed)
 }
 
 #[cfg(test)]
@@ -171,6 +167,6 @@ mod tests {
         }
         assert_eq!(traffic.last_use("acme", "n99.test"), Some(at_ms(109)), "the oldest made room");
         assert_eq!(traffic.last_use("acme", "mx-a.test"), None);
-        assert_eq!(traffic.rows().next().unwrap().1.names.len(), NAMES_MAX);
+        assert_eq!(traffic.rows.sorted()[0].value.names.len(), NAMES_MAX);
     }
 }

@@ -9,6 +9,7 @@ use serde::{Deserialize, Serialize};
 
 use super::{MxName, NameStage, NamesView};
 use crate::collections::Sharded;
+use crate::table::{Table, TableCommand, save_fields};
 use crate::{CommandError, Outcome, State};
 
 /// The most MX names that are recorded as used by one customer. All of a customer's domains
@@ -41,6 +42,14 @@ pub(crate) struct Usage {
 #[derive(Debug, Clone, Default)]
 pub(crate) struct Usages(Sharded<Arc<str>, Arc<Usage>>);
 
+impl Table for Usages {
+    save_fields!(0);
+
+    fn forget_customer(&mut self, customer: &str) {
+        self.0.remove(customer);
+    }
+}
+
 static UNKNOWN: Usage = Usage { names: Vec::new(), is_incomplete: false, is_overruled: false };
 
 impl Usages {
@@ -55,46 +64,11 @@ impl Usages {
         };
     }
 
-    pub(crate) fn forget(&mut self, customer: &str) {
-        self.0.remove(customer);
-    }
-
     /// Marks the customer's MX names as chosen by an operator, so that surveys do not undo the
     /// assignment.
     pub(super) fn pin_assignment(&mut self, customer: &str) {
         self.put(customer, Usage { is_overruled: true, ..self.of(customer).clone() });
     }
-
-    pub(crate) fn rows(&self) -> impl Iterator<Item = (String, Usage)> {
-        self.0.sorted().into_iter().map(|row| (row.key.to_string(), Usage::clone(&row.value)))
-    }
-
-    pub(crate) fn restore(&mut self, rows: Vec<(String, Usage)>) {
-        for (customer, usage) in rows {
-            self.put(&customer, usage);
-        }
-    }
-}
-
-/// Records which MX names a survey found in customers' records. Returns the number of customers
-/// whose assigned names changed.
-pub(crate) fn record_usage(state: &mut State, rows: &[UsedNames]) -> Outcome {
-    let mut reassigned = 0;
-    for row in rows {
-        if row.names.len() > USED_NAMES_MAX {
-            return Err(CommandError::invalid("a customer uses at most 64 names"));
-        }
-        let Some((usage, names)) = updated_usage(state, row) else { continue };
-        reassigned += u64::from(names != state.assignments.of(&row.customer));
-        state.names.record_dropped(
-            &state.usages.of(&row.customer).names,
-            &usage.names,
-            state.clock,
-        );
-        state.usages.put(&row.customer, usage);
-        state.assignments.put(&row.customer, names);
-    }
-    Ok(reassigned)
 }
 
 /// Returns a customer's usage and assigned MX names after the survey result `row`, or `None` if
@@ -138,5 +112,32 @@ impl<'a> NamesView<'a> {
     /// Returns whether recording the survey result `row` would change anything.
     pub fn is_changed_by(self, row: &UsedNames) -> bool {
         updated_usage(self.state, row).is_some()
+    }
+}
+
+/// Records which MX names a survey found in customers' records. Returns the number of customers
+/// whose assigned names changed.
+fn record_usage(state: &mut State, rows: &[UsedNames]) -> Outcome {
+    let mut reassigned = 0;
+    for row in rows {
+        if row.names.len() > USED_NAMES_MAX {
+            return Err(CommandError::invalid("a customer uses at most 64 names"));
+        }
+        let Some((usage, names)) = updated_usage(state, row) else { continue };
+        reassigned += u64::from(names != state.assignments.of(&row.customer));
+        state.names.record_dropped(
+            &state.usages.of(&row.customer).names,
+            &usage.names,
+            state.clock,
+        );
+        state.usages.put(&row.customer, usage);
+        state.assignments.put(&row.customer, names);
+    }
+    Ok(reassigned)
+}
+
+impl TableCommand for Vec<UsedNames> {
+    fn apply(&self, state: &mut State) -> Outcome {
+        state.all_or_nothing(|state| record_usage(state, self))
     }
 }

@@ -4,6 +4,7 @@ use mxfleet_util::UnixTime;
 use serde::{Deserialize, Serialize};
 
 use super::{NoticeKind, NoticeUpdate, Notices, check};
+use crate::table::TableCommand;
 use crate::{Outcome, State};
 
 /// A command that opens, updates or resolves a notice on the status page.
@@ -45,25 +46,27 @@ pub enum NoticeCommand {
     },
 }
 
-impl NoticeCommand {
-    pub(crate) fn summary(&self) -> String {
-        match self {
+impl TableCommand for NoticeCommand {
+    fn apply(&self, state: &mut State) -> Outcome {
+        self.change(&mut state.notices, state.clock)
+    }
+
+    fn summary(&self) -> Option<String> {
+        Some(match self {
             Self::Open { title, .. } => format!("notice open {title}"),
             Self::Update { id, .. } => format!("notice update {id}"),
             Self::Resolve { id, .. } => format!("notice resolve {id}"),
-        }
+        })
     }
+}
 
+impl NoticeCommand {
     /// Returns the text for customers that the command carries, or an empty string.
     pub(crate) fn text(&self) -> &str {
         match self {
             Self::Open { text, .. } | Self::Update { text, .. } => text,
             Self::Resolve { text, .. } => text.as_deref().unwrap_or_default(),
         }
-    }
-
-    pub(crate) fn apply(&self, state: &mut State) -> Outcome {
-        self.change(&mut state.notices, state.clock)
     }
 
     pub(super) fn change(&self, notices: &mut Notices, now: UnixTime) -> Outcome {

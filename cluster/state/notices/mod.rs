@@ -10,8 +10,9 @@ use mxfleet_util::UnixTime;
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
+use crate::table::{Table, save_fields};
 use crate::text::clip;
-use crate::{CommandError, Outcome};
+use crate::{CommandError, Outcome, State};
 
 const TITLE_BYTES_MAX: usize = 200;
 pub(super) const TEXT_BYTES_MAX: usize = 10_000;
@@ -103,6 +104,10 @@ pub struct Notices {
     last_id: u64,
 }
 
+impl Table for Notices {
+    save_fields!(rows, last_id);
+}
+
 impl Notices {
     fn get(&self, id: u64) -> Option<&Notice> {
         self.rows.get(&id).map(Arc::as_ref)
@@ -184,20 +189,6 @@ impl Notices {
         Arc::make_mut(&mut self.rows).insert(notice.id, Arc::new(notice));
         Ok(1)
     }
-
-    pub(super) fn rows(&self) -> impl Iterator<Item = Notice> {
-        self.rows.values().map(|notice| Notice::clone(notice))
-    }
-
-    pub(super) fn last_id(&self) -> u64 {
-        self.last_id
-    }
-
-    pub(super) fn restore(&mut self, rows: Vec<Notice>, last_id: u64) {
-        self.last_id = last_id;
-        let table = Arc::make_mut(&mut self.rows);
-        table.extend(rows.into_iter().map(|notice| (notice.id, Arc::new(notice))));
-    }
 }
 
 /// Validates the texts and times of a notice. An end before `now` is refused.
@@ -228,6 +219,13 @@ fn check(notice: &Notice, now: UnixTime) -> Result<(), CommandError> {
         return Err(CommandError::invalid("the end is in the past"));
     }
     Ok(())
+}
+
+impl State {
+    /// Returns the notices on the status page.
+    pub fn notices(&self) -> &Notices {
+        &self.notices
+    }
 }
 
 #[cfg(test)]

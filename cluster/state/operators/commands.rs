@@ -8,6 +8,7 @@ use serde::{Deserialize, Serialize};
 use super::logins::{Kind, Login};
 use super::{Operator, OperatorRole};
 use crate::settings::console;
+use crate::table::TableCommand;
 use crate::{CommandError, Outcome, State};
 
 /// A command that changes an operator, or its API token, login links or sessions.
@@ -39,21 +40,8 @@ pub enum OperatorCommand {
     EndSessions { name: String },
 }
 
-impl OperatorCommand {
-    pub(crate) fn summary(&self) -> Option<String> {
-        Some(match self {
-            Self::Add { name, role, .. } => format!("operator add {name} --role {role}"),
-            Self::Remove { name } => format!("operator remove {name}"),
-            Self::ReplaceToken { name, .. } => format!("operator token {name}"),
-            Self::IssueLink { name, .. } => format!("operator link {name}"),
-            Self::EndSessions { name } => format!("operator logout {name}"),
-            // The console writes logins to the audit log itself, because a login with single
-            // sign-on has no command.
-            Self::TokenUsed { .. } | Self::LogIn { .. } | Self::LogOut { .. } => return None,
-        })
-    }
-
-    pub(crate) fn apply(&self, state: &mut State) -> Outcome {
+impl TableCommand for OperatorCommand {
+    fn apply(&self, state: &mut State) -> Outcome {
         match self.clone() {
             Self::Add { name, role, token, expires_at } => {
                 if let OperatorRole::Customer(customer) = &role {
@@ -111,6 +99,19 @@ impl OperatorCommand {
                 Ok(links + state.operators.logins.remove_matching(|login| login.operator == name))
             }
         }
+    }
+
+    fn summary(&self) -> Option<String> {
+        Some(match self {
+            Self::Add { name, role, .. } => format!("operator add {name} --role {role}"),
+            Self::Remove { name } => format!("operator remove {name}"),
+            Self::ReplaceToken { name, .. } => format!("operator token {name}"),
+            Self::IssueLink { name, .. } => format!("operator link {name}"),
+            Self::EndSessions { name } => format!("operator logout {name}"),
+            // The console writes logins to the audit log itself, because a login with single
+            // sign-on has no command.
+            Self::TokenUsed { .. } | Self::LogIn { .. } | Self::LogOut { .. } => return None,
+        })
     }
 }
 

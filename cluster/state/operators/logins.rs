@@ -10,6 +10,7 @@ use mxfleet_util::UnixTime;
 use serde::{Deserialize, Serialize};
 
 use crate::hosts::Hash;
+use crate::table::{Table, save_fields};
 
 /// The most login links, and the most sessions, of one operator. Beyond that, the one that expires
 /// first is replaced.
@@ -34,6 +35,10 @@ pub(crate) struct Login {
 #[derive(Debug, Clone, Default)]
 pub(super) struct Logins {
     rows: Arc<BTreeMap<Hash, Login>>,
+}
+
+impl Table for Logins {
+    save_fields!(rows);
 }
 
 impl Logins {
@@ -66,9 +71,5 @@ impl Logins {
 
     pub(super) fn rows(&self) -> impl Iterator<Item = (&Hash, &Login)> {
         self.rows.iter()
-    }
-
-    pub(super) fn restore(&mut self, rows: Vec<(Hash, Login)>) {
-        Arc::make_mut(&mut self.rows).extend(rows);
     }
 }

@@ -17,9 +17,9 @@ pub use commands::OperatorCommand;
 use mxfleet_util::UnixTime;
 use serde::{Deserialize, Serialize};
 
-use self::logins::{Kind, Login, Logins};
-use crate::collections::in_pieces;
+use self::logins::{Kind, Logins};
 use crate::hosts::Hash;
+use crate::table::{Table, save_fields};
 use crate::{CommandError, Outcome, State};
 
 /// The most operators that a fleet may have.
@@ -81,14 +81,28 @@ pub struct Operators {
     uses: Arc<BTreeMap<String, UnixTime>>,
 }
 
-/// A part of a snapshot with operators' login links and sessions, or the last uses of their tokens.
-#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
-pub(crate) enum AccessPart {
-    Logins(Vec<(Hash, Login)>),
-    Uses(Vec<(String, UnixTime)>),
+impl Table for Operators {
+    save_fields!(rows, logins, uses);
+
+    fn expire(state: &mut State) {
+        state.operators.sweep(state.request_time);
+    }
+
+    fn forget_customer(&mut self, customer: &str) {
+        let role = OperatorRole::Customer(customer.to_owned());
+        let theirs = self.iter().filter(|operator| operator.role == role);
+        for name in theirs.map(|operator| operator.name.clone()).collect::<Vec<_>>() {
+            self.remove(&name);
+        }
+    }
 }
 
 impl State {
+    /// Returns the operators of the web console and the HTTP API.
+    pub fn operators(&self) -> &Operators {
+        &self.operators
+    }
+
     /// Returns the time of the last applied request. A fleet with a quorum applies a request at
     /// least every minute.
     pub fn last_request_at(&self) -> UnixTime {
@@ -205,37 +219,8 @@ impl Operators {
         }
     }
 
-    /// Removes the operators that are restricted to a removed customer, because another customer
-    /// may get its ID later.
-    pub(super) fn forget_customer(&mut self, customer: &str) {
-        let role = OperatorRole::Customer(customer.to_owned());
-        let theirs = self.iter().filter(|operator| operator.role == role);
-        for name in theirs.map(|operator| operator.name.clone()).collect::<Vec<_>>() {
-            self.remove(&name);
-        }
-    }
-
     /// Deletes the login links and sessions that have expired.
     pub(super) fn sweep(&mut self, now: UnixTime) {
         self.logins.remove_matching(|login| login.ends_at <= now);
-    }
-
-    pub(super) fn access_parts(&self) -> impl Iterator<Item = AccessPart> {
-        let logins = self.logins.rows().map(|(hash, login)| (*hash, login.clone()));
-        let uses = self.uses.iter().map(|(name, at)| (name.clone(), *at));
-        let logins = in_pieces(logins).map(AccessPart::Logins);
-        logins.chain(in_pieces(uses).map(AccessPart::Uses))
-    }
-
-    pub(super) fn restore_access(&mut self, part: AccessPart) {
-        match part {
-            AccessPart::Logins(rows) => self.logins.restore(rows),
-            AccessPart::Uses(rows) => Arc::make_mut(&mut self.uses).extend(rows),
-        }
-    }
-
-    pub(super) fn restore(&mut self, rows: Vec<Operator>) {
-        let rows = rows.into_iter().map(|operator| (operator.name.clone(), operator));
-        Arc::make_mut(&mut self.rows).extend(rows);
     }
 }

@@ -107,8 +107,7 @@ fn a_new_operator_of_the_same_name_inherits_nothing() {
     (2..=3).for_each(|link| assert_eq!(issue(&mut state, link), Ok(1)));
     log_in(&mut state, 3, 4).unwrap();
     apply(&mut state, OperatorCommand::TokenUsed { token: [1; 32] }).unwrap();
-    let mut restored = State::default();
-    state.parts().for_each(|part| restored.restore(part));
+    let restored = state.restored();
     assert_eq!(restored.operators().token_used_at("jane"), Some(at_ms(100)));
     assert_eq!(works(&restored, 4, at_ms(100)), [false, false, true]);
 

@@ -4,6 +4,7 @@
 //! Positive answers have a limit of their own, so that a dictionary attack does not drop them.
 
 use std::collections::BTreeSet;
+use std::io;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -11,6 +12,8 @@ use mxfleet_util::UnixTime;
 use serde::{Deserialize, Serialize};
 
 use crate::collections::{Ring, Sharded};
+use crate::parts::{Reader, Writer};
+use crate::table::Table;
 use crate::text::clip;
 
 const POSITIVE_ANSWERS_MAX: usize = 100_000;
@@ -49,14 +52,6 @@ impl RecipientAnswer {
     }
 }
 
-/// A piece of the callout cache in a snapshot: a chunk of addresses from its `known` or `unknown`
-/// ring buffer, with their answers.
-#[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
-pub(crate) struct AnswersChunk {
-    is_known: bool,
-    rows: Vec<(Arc<str>, Option<RecipientAnswer>)>,
-}
-
 /// The cache of servers' answers to callouts, with separate size limits for positive and other
 /// answers.
 #[derive(Debug, Clone, Default)]
@@ -68,7 +63,49 @@ pub(crate) struct CalloutCache {
     domains: Sharded<Arc<str>, RecipientAnswer>,
 }
 
+impl Table for CalloutCache {
+    fn save(&self, out: &mut Writer<'_>) -> io::Result<()> {
+        out.rows([self.rows.seed()])?;
+        out.rows(self.known.chunks().map(|chunk| self.with_answers(chunk)))?;
+        out.rows(self.unknown.chunks().map(|chunk| self.with_answers(chunk)))?;
+        self.domains.save(out)
+    }
+
+    fn load(&mut self, input: &mut Reader<'_>) -> io::Result<()> {
+        // The seed comes first, so that chosen addresses cannot crowd one leaf even while loading.
+        input.rows(|seed| self.set_seed(seed))?;
+        input.rows(|chunk| self.known.push_chunk(restore_answers(&mut self.rows, chunk)))?;
+        input.rows(|chunk| self.unknown.push_chunk(restore_answers(&mut self.rows, chunk)))?;
+        self.domains.load(input)
+    }
+
+    fn forget_domain(&mut self, domain: &str) {
+        self.domains.remove(domain);
+    }
+}
+
+/// The addresses of one chunk of a ring in a snapshot, each with its answer if it still has one.
+type AnswersChunk = Vec<(Arc<str>, Option<RecipientAnswer>)>;
+
+/// Adds the answers of a chunk to `rows`, and returns its addresses.
+fn restore_answers(
+    rows: &mut Sharded<Arc<str>, RecipientAnswer>,
+    chunk: AnswersChunk,
+) -> Vec<Arc<str>> {
+    let addresses = chunk.iter().map(|(address, _)| Arc::clone(address)).collect();
+    for (address, answer) in chunk {
+        if let Some(answer) = answer {
+            rows.put(address, 0, answer);
+        }
+    }
+    addresses
+}
+
 impl CalloutCache {
+    fn with_answers(&self, chunk: &[Arc<str>]) -> AnswersChunk {
+        chunk.iter().map(|address| (Arc::clone(address), self.get(address).cloned())).collect()
+    }
+
     /// Rehashes the cache with the fleet's secret `seed`, so that attackers cannot choose addresses
     /// that collide in one leaf.
     pub(crate) fn set_seed(&mut self, seed: u64) {
@@ -151,48 +188,12 @@ impl CalloutCache {
     pub(crate) fn remove(&mut self, address: &str) -> bool {
         self.rows.remove(address).is_some()
     }
-
-    pub(crate) fn forget_domain(&mut self, domain: &str) {
-        self.domains.remove(domain);
-    }
-
-    pub(crate) fn chunks(&self) -> impl Iterator<Item = AnswersChunk> {
-        let chunk = |is_known, chunk: &[Arc<str>]| {
-            let rows = chunk.iter().map(|each| (each.clone(), self.get(each).cloned()));
-            AnswersChunk { is_known, rows: rows.collect() }
-        };
-        let known = self.known.chunks().map(move |each| chunk(true, each));
-        known.chain(self.unknown.chunks().map(move |each| chunk(false, each)))
-    }
-
-    pub(crate) fn restore(&mut self, chunk: AnswersChunk) {
-        let addresses = chunk.rows.iter().map(|(address, _)| address.clone()).collect();
-        match chunk.is_known {
-            true => self.known.push_chunk(addresses),
-            false => self.unknown.push_chunk(addresses),
-        }
-        for (address, answer) in chunk.rows {
-            if let Some(answer) = answer {
-                self.rows.put(address, 0, answer);
-            }
-        }
-    }
-
-    /// Returns the results of the catch-all tests, sorted by domain.
-    pub(crate) fn domains(&self) -> impl Iterator<Item = (Arc<str>, RecipientAnswer)> {
-        self.domains.sorted().into_iter().map(|row| (row.key.clone(), row.value.clone()))
-    }
-
-    pub(crate) fn restore_domains(&mut self, rows: Vec<(Arc<str>, RecipientAnswer)>) {
-        for (domain, answer) in rows {
-            self.put_domain(&domain, answer);
-        }
-    }
 }
 
 #[cfg(test)]
 mod tests {
     use super::*;
+    use crate::parts::testing::{pieces_of, restored};
 
     fn answer(is_known: bool) -> RecipientAnswer {
         RecipientAnswer::new(Some(is_known), 1, UnixTime::from_ms(1), "250 ok")
@@ -209,14 +210,13 @@ mod tests {
         assert_eq!(answers.get("jane@x.test"), Some(&answer(true)));
         assert_eq!(answers.get("u0@x.test"), None, "the oldest is dropped");
         assert!(answers.remove("u9000@x.test") && !answers.remove("u9000@x.test"));
-        let mut copy = CalloutCache::default();
-        answers.chunks().for_each(|chunk| copy.restore(chunk));
-        assert!(copy.chunks().eq(answers.chunks()));
+        let mut copy = restored(&answers);
+        assert!(pieces_of(&copy) == pieces_of(&answers));
         for n in 0..1000 {
             let again = format!("u{}@x.test", n * 7);
             answers.put(&again, answer(n % 2 == 0));
             copy.put(&again, answer(n % 2 == 0));
         }
-        assert!(copy.chunks().eq(answers.chunks()));
+        assert!(pieces_of(&copy) == pieces_of(&answers));
     }
 }

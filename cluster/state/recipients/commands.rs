@@ -3,6 +3,7 @@
 use serde::{Deserialize, Serialize};
 
 use super::RecipientLists;
+use crate::table::TableCommand;
 use crate::{Outcome, RowKey, State};
 
 /// A command that changes the recipient list of a domain.
@@ -41,28 +42,9 @@ pub enum RecipientsCommand {
     },
 }
 
-impl RecipientsCommand {
-    pub(crate) fn summary(&self) -> Option<String> {
-        match self {
-            Self::Stage { .. } => None,
-            Self::Commit { domain, .. } => Some(format!("domain set {domain} --recipients")),
-            Self::Remove { domain } => Some(format!("domain set {domain} --no-recipients")),
-            Self::Change { domain, add, remove } => Some(change_summary(domain, add, remove)),
-        }
-    }
-
-    /// Returns the key of the row that the command changes. A recipient list counts as part of its
-    /// domain's row.
-    pub(crate) fn row(&self) -> Option<RowKey<'_>> {
-        match self {
-            Self::Stage { .. } => None,
-            Self::Commit { domain, .. } | Self::Remove { domain } | Self::Change { domain, .. } => {
-                Some(RowKey::Domain(domain))
-            }
-        }
-    }
-
-    pub(crate) fn apply(&self, state: &mut State, at: u64) -> Outcome {
+impl TableCommand for RecipientsCommand {
+    fn apply(&self, state: &mut State) -> Outcome {
+        let at = state.applied_index;
         match self {
             // The upload was committed already: staged entries would never be used.
             Self::Stage { upload, .. } if state.requests.outcome(*upload).is_some() => Ok(0),
@@ -88,6 +70,24 @@ impl RecipientsCommand {
                     state.domains.touch(at, domain)?;
                 }
                 Ok(count)
+            }
+        }
+    }
+
+    fn summary(&self) -> Option<String> {
+        match self {
+            Self::Stage { .. } => None,
+            Self::Commit { domain, .. } => Some(format!("domain set {domain} --recipients")),
+            Self::Remove { domain } => Some(format!("domain set {domain} --no-recipients")),
+            Self::Change { domain, add, remove } => Some(change_summary(domain, add, remove)),
+        }
+    }
+
+    fn row(&self) -> Option<RowKey<'_>> {
+        match self {
+            Self::Stage { .. } => None,
+            Self::Commit { domain, .. } | Self::Remove { domain } | Self::Change { domain, .. } => {
+                Some(RowKey::Domain(domain))
             }
         }
     }

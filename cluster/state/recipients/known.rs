@@ -5,13 +5,16 @@
 //! the customers that use most of it lose the oldest recipients of their largest domains.
 
 use std::collections::BTreeMap;
+use std::io;
 use std::sync::Arc;
 
 use compact_str::CompactString;
 use mxfleet_util::UnixTime;
 
-use crate::collections::{Sharded, in_pieces};
+use crate::collections::Sharded;
 use crate::domains::Domains;
+use crate::parts::{Reader, Writer, in_pieces};
+use crate::table::Table;
 
 /// The most bytes for the known recipients of one domain: about 200,000 recipients.
 const DOMAIN_BYTES_MAX: usize = 8 << 20;
@@ -22,8 +25,6 @@ const CHUNK_ROWS_MAX: usize = 128;
 
 /// A recipient, and when it last received mail.
 type Row = (CompactString, UnixTime);
-/// A domain with some of its known recipients, as a snapshot stores them.
-pub(crate) type KnownPiece = (String, Vec<(String, UnixTime)>);
 
 fn bytes_of(recipient: &str) -> usize {
     size_of::<[u64; 4]>() + recipient.len()
@@ -126,6 +127,29 @@ pub(crate) struct KnownRecipients {
     bytes: usize,
 }
 
+impl Table for KnownRecipients {
+    fn save(&self, out: &mut Writer<'_>) -> io::Result<()> {
+        // The pieces do not depend on the boundaries of the chunks in memory.
+        out.rows(
+            self.domains.sorted().into_iter().flat_map(|row| {
+                in_pieces(row.value.iter()).map(|recipients| (&row.key, recipients))
+            }),
+        )
+    }
+
+    fn load(&mut self, input: &mut Reader<'_>) -> io::Result<()> {
+        input.rows(|(domain, recipients): (String, Vec<(String, UnixTime)>)| {
+            for (recipient, at) in recipients {
+                self.put(&domain, &recipient, at);
+            }
+        })
+    }
+
+    fn forget_domain(&mut self, domain: &str) {
+        self.replace(domain, |_| DomainRecipients::default());
+    }
+}
+
 impl KnownRecipients {
     pub(super) fn get(&self, domain: &str, recipient: &str) -> Option<UnixTime> {
         self.domains.get(domain)?.value.get(recipient)
@@ -204,10 +228,6 @@ impl KnownRecipients {
         count
     }
 
-    pub(crate) fn forget_domain(&mut self, domain: &str) {
-        self.replace(domain, |_| DomainRecipients::default());
-    }
-
     /// Deletes the recipients whose last mail is older than `since`.
     pub(super) fn sweep(&mut self, since: UnixTime) {
         for row in self.domains.clone().sorted() {
@@ -216,26 +236,12 @@ impl KnownRecipients {
             }
         }
     }
-
-    /// Returns all known recipients in sorted pieces for a snapshot. The pieces do not depend on
-    /// the chunk boundaries in memory.
-    pub(crate) fn pieces(&self) -> impl Iterator<Item = KnownPiece> {
-        self.domains.sorted().into_iter().flat_map(|row| {
-            let rows = row.value.iter().map(|(recipient, at)| (recipient.to_owned(), at));
-            in_pieces(rows).map(|rows| (row.key.to_string(), rows))
-        })
-    }
-
-    pub(crate) fn restore(&mut self, pieces: Vec<KnownPiece>) {
-        for (domain, rows) in pieces {
-            rows.iter().for_each(|(recipient, at)| self.put(&domain, recipient, *at));
-        }
-    }
 }
 
 #[cfg(test)]
 mod tests {
     use super::*;
+    use crate::parts::testing::{pieces_of, restored};
 
     fn fill(table: &mut KnownRecipients, domain: &str, times: std::ops::Range<u64>) {
         for at in times {
@@ -249,14 +255,13 @@ mod tests {
         fill(&mut table, "a.test", 0..3000);
         table.put("a.test", "u0007919", UnixTime::from_ms(5000));
         table.sweep(UnixTime::from_ms(1000));
-        let mut copy = KnownRecipients::default();
-        copy.restore(table.pieces().collect());
-        assert!(copy.pieces().eq(table.pieces()));
+        let copy = restored(&table);
+        assert!(pieces_of(&copy) == pieces_of(&table));
         assert_eq!((copy.bytes, table.bytes), (2001 * 40, 2001 * 40));
         assert!(table.of_domain("a.test").all(|(name, at)| copy.get("a.test", name) == Some(at)));
         assert_eq!([(); 2].map(|()| table.erase("a.test", |local| local == "u0007919")), [1, 0]);
         table.forget_domain("a.test");
-        assert_eq!((table.bytes, table.pieces().count()), (0, 0));
+        assert_eq!((table.bytes, table.domains.sorted().len()), (0, 0));
     }
 
     #[test]

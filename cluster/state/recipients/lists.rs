@@ -4,13 +4,16 @@
 //! atomically. A list is never modified in place, so it is stored as one string with an index.
 
 use std::collections::HashSet;
+use std::io;
 use std::sync::Arc;
 
 use serde::{Deserialize, Serialize};
 
-use crate::collections::{Sharded, Staged, Staging, in_pieces};
+use crate::collections::{Sharded, Staging};
+use crate::parts::{Reader, Writer, in_pieces};
+use crate::table::Table;
 use crate::text::TEXT_OVERHEAD_BYTES;
-use crate::{CommandError, Outcome};
+use crate::{CommandError, Outcome, State};
 
 /// The most entries in one recipient list. That many take about 4 MiB.
 const ENTRIES_MAX: usize = 300_000;
@@ -35,8 +38,8 @@ pub struct RecipientList {
 
 /// A piece of a recipient list in a snapshot.
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
-pub(crate) struct ListPiece {
-    pub(crate) domain: String,
+struct ListPiece {
+    domain: String,
     version: u64,
     exact: Vec<String>,
     patterns: Vec<String>,
@@ -166,6 +169,26 @@ pub(crate) struct RecipientLists {
     uploads: Staging<String>,
 }
 
+impl Table for RecipientLists {
+    fn save(&self, out: &mut Writer<'_>) -> io::Result<()> {
+        out.rows(self.pieces())?;
+        self.uploads.save(out)
+    }
+
+    fn load(&mut self, input: &mut Reader<'_>) -> io::Result<()> {
+        input.rows(|piece| self.restore(piece))?;
+        self.uploads.load(input)
+    }
+
+    fn expire(state: &mut State) {
+        state.recipient_lists.uploads.tick();
+    }
+
+    fn forget_domain(&mut self, domain: &str) {
+        self.remove(domain);
+    }
+}
+
 impl RecipientLists {
     pub(crate) fn get(&self, domain: &str) -> Option<&RecipientList> {
         self.lists.get(domain).map(|row| row.value.as_ref())
@@ -277,8 +300,13 @@ impl RecipientLists {
         true
     }
 
+    /// Returns the size in bytes of each domain's list.
+    pub(crate) fn sizes(&self) -> impl Iterator<Item = (&str, u64)> {
+        self.lists.sorted().into_iter().map(|row| (&*row.key, row.value.bytes() as u64))
+    }
+
     /// Returns the recipient lists in pieces for a snapshot, sorted by domain.
-    pub(crate) fn pieces(&self) -> impl Iterator<Item = ListPiece> {
+    fn pieces(&self) -> impl Iterator<Item = ListPiece> {
         self.lists.sorted().into_iter().flat_map(|row| {
             let list = &row.value;
             let piece = |exact, patterns| ListPiece {
@@ -293,7 +321,7 @@ impl RecipientLists {
         })
     }
 
-    pub(crate) fn restore(&mut self, piece: ListPiece) {
+    fn restore(&mut self, piece: ListPiece) {
         let row = self.lists.remove(piece.domain.as_str()).map(|row| Arc::clone(&row.value));
         let mut list = row.map_or_else(RecipientList::default, Arc::unwrap_or_clone);
         self.bytes -= list.bytes();
@@ -302,24 +330,12 @@ impl RecipientLists {
         piece.exact.iter().for_each(|local| list.push(local));
         self.insert(&piece.domain, Arc::new(list));
     }
-
-    /// Drops abandoned uploads. Runs about once a minute.
-    pub(crate) fn tick(&mut self) {
-        self.uploads.tick();
-    }
-
-    pub(crate) fn staged(&self) -> impl Iterator<Item = Staged<String>> {
-        self.uploads.staged()
-    }
-
-    pub(crate) fn restore_staged(&mut self, staged: Staged<String>) {
-        self.uploads.restore(staged);
-    }
 }
 
 #[cfg(test)]
 mod tests {
     use super::*;
+    use crate::parts::testing::{pieces_of, restored};
 
     fn entries(texts: &[&str]) -> Vec<String> {
         texts.iter().map(|text| (*text).to_owned()).collect()
@@ -396,12 +412,10 @@ mod tests {
         lists.stage("acme", 2, 0, &entries(&["unfinished"])).unwrap();
         let parts = u32::try_from(names.len().div_ceil(3000)).unwrap();
         assert_eq!(lists.commit(5, "acme.test", 1, parts), Ok(100_000));
-        let mut copy = RecipientLists::default();
-        lists.pieces().for_each(|piece| copy.restore(piece));
-        lists.staged().for_each(|staged| copy.restore_staged(staged));
+        let copy = restored(&lists);
         assert_eq!(copy.get("acme.test"), lists.get("acme.test"));
         assert_eq!(copy.bytes, lists.bytes);
-        assert!(copy.pieces().eq(lists.pieces()) && copy.staged().eq(lists.staged()));
+        assert!(pieces_of(&copy) == pieces_of(&lists));
         let list = copy.get("acme.test").unwrap();
         assert!(names.iter().all(|name| list.has(name)) && !list.has("user1"));
         assert!(list.bytes() < 100_000 * 16);

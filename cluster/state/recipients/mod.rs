@@ -8,15 +8,14 @@ mod lists;
 mod observations;
 mod outage;
 
+pub(super) use answers::CalloutCache;
 pub use answers::RecipientAnswer;
-pub(super) use answers::{AnswersChunk, CalloutCache};
 pub use commands::RecipientsCommand;
-pub(super) use known::{KnownPiece, KnownRecipients};
+pub(super) use known::KnownRecipients;
 pub use lists::RecipientList;
-pub(super) use lists::{ListPiece, RecipientLists};
+pub(super) use lists::RecipientLists;
 use mxfleet_util::UnixTime;
 pub use observations::RecipientObservation;
-pub(super) use observations::record;
 pub(super) use outage::{record_known, sweep_known};
 
 use crate::domains::Verify;
@@ -95,5 +94,12 @@ impl<'a> RecipientsView<'a> {
     /// to another server.
     fn is_current_version(self, domain: &str, version: u64) -> bool {
         version != 0 && self.state.domains.version(domain) == version
+    }
+}
+
+impl State {
+    /// Returns the recipient lists and the results of callouts.
+    pub fn recipients(&self) -> RecipientsView<'_> {
+        RecipientsView { state: self }
     }
 }

@@ -8,6 +8,7 @@ use mxfleet_util::UnixTime;
 use serde::{Deserialize, Serialize};
 
 use super::{RecipientAnswer, record_known};
+use crate::table::TableCommand;
 use crate::text::ADDRESS_BYTES_MAX;
 use crate::{CommandError, Outcome, State, domain_of};
 
@@ -52,43 +53,6 @@ impl RecipientObservation {
     }
 }
 
-/// Applies a node's observations to the blacklist, the callout cache and the known recipients.
-pub(crate) fn record(state: &mut State, observations: &[RecipientObservation]) -> Outcome {
-    if observations.len() > OBSERVATIONS_MAX {
-        return Err(CommandError::invalid("a command has at most 5000 observations"));
-    }
-    let now = state.request_time;
-    for observation in observations.iter().filter(|one| one.subject().len() <= ADDRESS_BYTES_MAX) {
-        match observation {
-            RecipientObservation::Accepted { address, at } => {
-                let (policies, blacklist) = state.blacklist_mut();
-                blacklist.record_accepted(policies, address, *at, now);
-                record_known(state, address, *at);
-            }
-            RecipientObservation::Answered { address, is_known, version, at, reply } => {
-                let at = (*at).min(now);
-                let is_current =
-                    state.recipients().is_current_version(domain_of(address), *version);
-                if is_current {
-                    let answer = RecipientAnswer::new(*is_known, *version, at, reply);
-                    state.answers.put(address, answer);
-                }
-                if *is_known == Some(true) {
-                    confirm(state, address, at, is_current);
-                }
-            }
-            RecipientObservation::CatchAll { domain, is_catch_all, version, at } => {
-                if state.recipients().is_current_version(domain, *version) {
-                    let at = (*at).min(now);
-                    let answer = RecipientAnswer::new(Some(*is_catch_all), *version, at, "");
-                    state.answers.put_domain(domain, answer);
-                }
-            }
-        }
-    }
-    Ok(observations.len() as u64)
-}
-
 /// Records as known a recipient that a callout has confirmed, and removes it from the blacklist if
 /// the domain has not changed since (`is_current`). Domains with VERP return paths are skipped:
 /// their servers accept any recipient at RCPT, and report failures later.
@@ -104,4 +68,43 @@ fn confirm(state: &mut State, address: &str, at: UnixTime, is_current: bool) {
     // The delivery that follows a callout is not reported while the callout's answer is still being
     // sent. So the answer makes the recipient known in its place, even if the domain has changed.
     record_known(state, address, at);
+}
+
+/// Applies a node's observations to the blacklist, the callout cache and the known recipients.
+impl TableCommand for Vec<RecipientObservation> {
+    fn apply(&self, state: &mut State) -> Outcome {
+        if self.len() > OBSERVATIONS_MAX {
+            return Err(CommandError::invalid("a command has at most 5000 self"));
+        }
+        let now = state.request_time;
+        for observation in self.iter().filter(|one| one.subject().len() <= ADDRESS_BYTES_MAX) {
+            match observation {
+                RecipientObservation::Accepted { address, at } => {
+                    let (policies, blacklist) = state.blacklist_mut();
+                    blacklist.record_accepted(policies, address, *at, now);
+                    record_known(state, address, *at);
+                }
+                RecipientObservation::Answered { address, is_known, version, at, reply } => {
+                    let at = (*at).min(now);
+                    let is_current =
+                        state.recipients().is_current_version(domain_of(address), *version);
+                    if is_current {
+                        let answer = RecipientAnswer::new(*is_known, *version, at, reply);
+                        state.answers.put(address, answer);
+                    }
+                    if *is_known == Some(true) {
+                        confirm(state, address, at, is_current);
+                    }
+                }
+                RecipientObservation::CatchAll { domain, is_catch_all, version, at } => {
+                    if state.recipients().is_current_version(domain, *version) {
+                        let at = (*at).min(now);
+                        let answer = RecipientAnswer::new(Some(*is_catch_all), *version, at, "");
+                        state.answers.put_domain(domain, answer);
+                    }
+                }
+            }
+        }
+        Ok(self.len() as u64)
+    }
 }

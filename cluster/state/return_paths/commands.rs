@@ -2,6 +2,7 @@
 
 use serde::{Deserialize, Serialize};
 
+use crate::table::TableCommand;
 use crate::{Outcome, State};
 
 /// A command that changes the keys for signing VERP return paths.
@@ -18,8 +19,8 @@ pub enum ReturnPathCommand {
     },
 }
 
-impl ReturnPathCommand {
-    pub(crate) fn apply(&self, state: &mut State) -> Outcome {
+impl TableCommand for ReturnPathCommand {
+    fn apply(&self, state: &mut State) -> Outcome {
         match self {
             Self::AddKey { number, sealed } => {
                 state.return_paths.add_key(*number, sealed, state.clock)

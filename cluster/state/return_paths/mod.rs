@@ -8,7 +8,8 @@ pub use commands::ReturnPathCommand;
 use mxfleet_util::UnixTime;
 use serde::{Deserialize, Serialize};
 
-use crate::{CommandError, Outcome};
+use crate::table::{Table, save_fields};
+use crate::{CommandError, Outcome, State};
 
 /// How many signing keys are kept: the newest, and two older keys whose signatures are still valid.
 const KEYS_MAX: usize = 3;
@@ -41,6 +42,10 @@ pub struct ReturnPaths {
     keys: Arc<Vec<ReturnKey>>,
 }
 
+impl Table for ReturnPaths {
+    save_fields!(keys);
+}
+
 impl ReturnPaths {
     /// Returns the encrypted signing keys, newest first.
     pub fn keys(&self) -> &[ReturnKey] {
@@ -67,6 +72,13 @@ impl ReturnPaths {
         keys.insert(0, ReturnKey { number, since: now, sealed: sealed.to_vec() });
         keys.truncate(KEYS_MAX);
         Ok(1)
+    }
+}
+
+impl State {
+    /// Returns the table for the return paths of relayed mail.
+    pub fn return_paths(&self) -> &ReturnPaths {
+        &self.return_paths
     }
 }
 

@@ -4,6 +4,7 @@ use serde::{Deserialize, Serialize};
 
 use super::{BYTES_MAX, pattern};
 use crate::senders::SenderRule;
+use crate::table::TableCommand;
 use crate::{CommandError, Outcome, State};
 
 /// A command that changes the fleet-wide rules about senders and clients.
@@ -19,27 +20,8 @@ pub enum SenderCommand {
     },
 }
 
-impl SenderCommand {
-    /// The most rules in one command, chosen so that it fits into a request even with the longest
-    /// patterns.
-    pub const RULES_MAX: usize = 1500;
-
-    pub(crate) fn summary(&self) -> String {
-        let Self::Change { rules } = self;
-        let verbs = [
-            ("block", Some(SenderRule::Block)),
-            ("allow", Some(SenderRule::Allow)),
-            ("forget", None),
-        ];
-        let lines = verbs.into_iter().filter_map(|(verb, wanted)| {
-            let patterns = rules.iter().filter(|(_, rule)| *rule == wanted);
-            let patterns: Vec<&str> = patterns.map(|(pattern, _)| pattern.as_str()).collect();
-            (!patterns.is_empty()).then(|| format!("sender {verb} {}", patterns.join(" ")))
-        });
-        lines.collect::<Vec<_>>().join("; ")
-    }
-
-    pub(crate) fn apply(&self, state: &mut State) -> Outcome {
+impl TableCommand for SenderCommand {
+    fn apply(&self, state: &mut State) -> Outcome {
         let Self::Change { rules } = self;
         let (mut senders, mut changed) = (state.senders.clone(), 0);
         for (text, rule) in rules {
@@ -60,4 +42,25 @@ impl SenderCommand {
         state.senders = senders;
         Ok(changed)
     }
+
+    fn summary(&self) -> Option<String> {
+        let Self::Change { rules } = self;
+        let verbs = [
+            ("block", Some(SenderRule::Block)),
+            ("allow", Some(SenderRule::Allow)),
+            ("forget", None),
+        ];
+        let lines = verbs.into_iter().filter_map(|(verb, wanted)| {
+            let patterns = rules.iter().filter(|(_, rule)| *rule == wanted);
+            let patterns: Vec<&str> = patterns.map(|(pattern, _)| pattern.as_str()).collect();
+            (!patterns.is_empty()).then(|| format!("sender {verb} {}", patterns.join(" ")))
+        });
+        Some(lines.collect::<Vec<_>>().join("; "))
+    }
+}
+
+impl SenderCommand {
+    /// The most rules in one command, chosen so that it fits into a request even with the longest
+    /// patterns.
+    pub const RULES_MAX: usize = 1500;
 }

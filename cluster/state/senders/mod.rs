@@ -8,6 +8,7 @@ pub(super) mod pattern;
 mod tests;
 
 use std::collections::BTreeMap;
+use std::io;
 use std::net::IpAddr;
 use std::sync::Arc;
 
@@ -17,7 +18,10 @@ use ipnet::IpNet;
 pub use matching::{RuleTable, SenderRule};
 pub use pattern::{PatternError, sender_pattern};
 
+use crate::State;
 use crate::collections::Sharded;
+use crate::parts::{Reader, Writer};
+use crate::table::Table;
 
 /// The most memory that the fleet's sender rules may take on each host: enough for more than
 /// 300,000 typical rules.
@@ -35,6 +39,18 @@ pub struct Senders {
     shapes: Arc<BTreeMap<RuleKind, usize>>,
     /// The estimated memory of all rules, which is limited by [`BYTES_MAX`].
     bytes: usize,
+}
+
+impl Table for Senders {
+    fn save(&self, out: &mut Writer<'_>) -> io::Result<()> {
+        out.rows(self.iter())
+    }
+
+    fn load(&mut self, input: &mut Reader<'_>) -> io::Result<()> {
+        input.rows(|(pattern, rule): (String, _)| {
+            self.set(&pattern, Some(rule));
+        })
+    }
 }
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
@@ -106,17 +122,6 @@ impl Senders {
         }
         true
     }
-
-    /// Returns the rules in the form in which a snapshot stores them.
-    pub(super) fn rows(&self) -> impl Iterator<Item = (String, SenderRule)> {
-        self.iter().map(|(pattern, rule)| (pattern.to_owned(), rule))
-    }
-
-    pub(super) fn restore(&mut self, rows: Vec<(String, SenderRule)>) {
-        for (pattern, rule) in rows {
-            self.set(&pattern, Some(rule));
-        }
-    }
 }
 
 impl RuleTable for Senders {
@@ -143,5 +148,12 @@ impl RuleTable for Senders {
             SenderRule::Allow => RuleKind::AllowedSender,
             SenderRule::Block => RuleKind::BlockedSender,
         })
+    }
+}
+
+impl State {
+    /// Returns the fleet's rules about senders and clients.
+    pub fn senders(&self) -> &Senders {
+        &self.senders
     }
 }

@@ -4,7 +4,7 @@ use mxfleet_util::UnixTime;
 
 use super::*;
 use crate::senders::SenderRule::{Allow, Block};
-use crate::{Outcome, Part, Request, State};
+use crate::{Outcome, Request, State};
 
 fn change(state: &mut State, rules: &[(&str, Option<SenderRule>)]) -> Outcome {
     let rules = rules.iter().map(|(pattern, rule)| ((*pattern).to_owned(), *rule)).collect();
@@ -95,13 +95,12 @@ fn a_change_counts_what_differs_and_applies_completely_or_not_at_all() {
     let rules = [("a.test", Some(Block)), ("10.0.0.0/8", Some(Allow)), ("b.test", None)];
     assert_eq!((change(&mut state, &rules), change(&mut state, &rules)), (Ok(2), Ok(0)));
     change(&mut state, &[("a.test", None), ("10.0.0.1/8", Some(Block))]).unwrap_err();
-    let mut restored = State::default();
-    state.parts().for_each(|part| restored.restore(part));
+    let restored = state.restored();
     assert!(restored.senders().iter().eq([("10.0.0.0/8", Allow), ("a.test", Block)]));
     assert_eq!(restored.senders().client_rule([10, 1, 1, 1].into(), None), Some(Allow));
     assert_eq!(change(&mut state, &[("a.test", None), ("10.0.0.0/8", None)]), Ok(2));
     assert!(state.senders().is_empty() && !state.senders().has_senders(Block));
-    assert!(!state.parts().any(|part| matches!(part, Part::Senders(_))));
+    assert!(state.is_table_empty("senders"));
 }
 
 #[test]

@@ -4,7 +4,8 @@ use serde::{Deserialize, Serialize};
 
 use super::operators::check_service;
 use super::{find, mx, without_secrets};
-use crate::{CommandError, Outcome, State};
+use crate::table::TableCommand;
+use crate::{CommandError, Outcome, RowKey, State};
 
 /// A change of a fleet-wide setting.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
@@ -19,17 +20,9 @@ pub enum SettingCommand {
     },
 }
 
-impl SettingCommand {
-    pub(crate) fn summary(&self) -> String {
-        match self {
-            Self::Set { name, value: Some(value) } => {
-                format!("settings set {name} {}", without_secrets(name, value))
-            }
-            Self::Set { name, value: None } => format!("settings set {name} to its default"),
-        }
-    }
-
-    pub(crate) fn apply(&self, state: &mut State, at: u64) -> Outcome {
+impl TableCommand for SettingCommand {
+    fn apply(&self, state: &mut State) -> Outcome {
+        let at = state.applied_index;
         let Self::Set { name, value } = self;
         let setting = find(name).map_or("", |setting| setting.name);
         if setting == mx::ZONE.setting.name && state.names().iter().next().is_some() {
@@ -39,5 +32,24 @@ impl SettingCommand {
         }
         check_service(state, setting, value.as_deref().unwrap_or_default())?;
         state.settings.set(at, name, value.as_deref())
+    }
+
+    fn summary(&self) -> Option<String> {
+        Some(match self {
+            Self::Set { name, value: Some(value) } => {
+                format!("settings set {name} {}", without_secrets(name, value))
+            }
+            Self::Set { name, value: None } => format!("settings set {name} to its default"),
+        })
+    }
+
+    fn row(&self) -> Option<RowKey<'_>> {
+        let Self::Set { name, .. } = self;
+        Some(RowKey::Setting(name))
+    }
+
+    fn since(&self) -> u16 {
+        let Self::Set { name, value } = self;
+        find(name).map_or(0, |setting| setting.needs(value.as_deref()))
     }
 }

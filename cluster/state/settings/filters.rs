@@ -92,6 +92,11 @@ impl ConfiguredFilters {
 }
 
 impl State {
+    /// Returns which mail filters the settings configure.
+    pub fn filters(&self) -> ConfiguredFilters {
+        self.filters
+    }
+
     /// Returns whether content filters or DNS lists check the mail of this domain.
     pub fn is_filtered(&self, domain: &str) -> bool {
         let ConfiguredFilters { text, dns_lists, .. } = self.filters();

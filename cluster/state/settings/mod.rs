@@ -35,7 +35,8 @@ use serde::{Deserialize, Serialize};
 pub use unknown_domain::UnknownDomain;
 pub use value::{Rate, SettingKind, Value};
 
-use crate::{CommandError, Outcome};
+use crate::table::{Table, save_fields};
+use crate::{CommandError, Outcome, State};
 
 const VALUE_BYTES_MAX: usize = 1024;
 /// The pairs of settings in which the first must not exceed the second.
@@ -119,6 +120,10 @@ pub struct Settings {
     /// The settings that were set explicitly, each with its value and the log index of its last
     /// change.
     changed: Arc<BTreeMap<String, (String, u64)>>,
+}
+
+impl Table for Settings {
+    save_fields!(changed);
 }
 
 impl Settings {
@@ -219,3 +224,10 @@ pub fn find(name: &str) -> Option<&'static Setting> {
 
 #[cfg(test)]
 mod tests;
+
+impl State {
+    /// Returns the fleet-wide settings.
+    pub fn settings(&self) -> &Settings {
+        &self.settings
+    }
+}

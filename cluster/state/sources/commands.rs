@@ -3,6 +3,7 @@
 use serde::{Deserialize, Serialize};
 
 use super::{Author, SourceRow, Values};
+use crate::table::TableCommand;
 use crate::{CommandError, Outcome, RowKey, State, customers, names};
 
 /// A command that is valid only as part of [`crate::Command::Apply`], which names the source.
@@ -13,6 +14,36 @@ pub enum SourceCommand {
     Adopt(SourceRow),
     /// Restores the customer with this ID from its tombstone, with the same owner ID and MX names.
     Restore(String),
+}
+
+impl TableCommand for SourceCommand {
+    fn apply(&self, state: &mut State) -> Outcome {
+        let at = state.applied_index;
+        let Author::Apply(source) = state.sources.author.clone() else {
+            return Err(CommandError::invalid("only `apply` can make this change"));
+        };
+        match self {
+            Self::Adopt(row) => state.sources.assign(row, source.as_deref()),
+            Self::Restore(id) => restore(state, at, id)?,
+        }
+        Ok(1)
+    }
+
+    fn summary(&self) -> Option<String> {
+        Some(match self {
+            Self::Adopt(SourceRow::Customer(name) | SourceRow::Domain(name)) => {
+                format!("apply --adopt: {name}")
+            }
+            Self::Restore(id) => format!("customer add {id} (restored)"),
+        })
+    }
+
+    fn row(&self) -> Option<RowKey<'_>> {
+        Some(match self {
+            Self::Adopt(SourceRow::Customer(id)) | Self::Restore(id) => RowKey::Customer(id),
+            Self::Adopt(SourceRow::Domain(name)) => RowKey::Domain(name),
+        })
+    }
 }
 
 impl SourceCommand {
@@ -27,33 +58,6 @@ impl SourceCommand {
             || CommandError::invalid("a source is 1 to 64 lowercase letters, digits and hyphens");
         customers::is_valid_id(name).then_some(()).ok_or_else(invalid)
     }
-
-    pub(crate) fn summary(&self) -> String {
-        match self {
-            Self::Adopt(SourceRow::Customer(name) | SourceRow::Domain(name)) => {
-                format!("apply --adopt: {name}")
-            }
-            Self::Restore(id) => format!("customer add {id} (restored)"),
-        }
-    }
-
-    pub(crate) fn row(&self) -> RowKey<'_> {
-        match self {
-            Self::Adopt(SourceRow::Customer(id)) | Self::Restore(id) => RowKey::Customer(id),
-            Self::Adopt(SourceRow::Domain(name)) => RowKey::Domain(name),
-        }
-    }
-
-    pub(crate) fn apply(&self, state: &mut State, at: u64) -> Outcome {
-        let Author::Apply(source) = state.sources.author.clone() else {
-            return Err(CommandError::invalid("only `apply` can make this change"));
-        };
-        match self {
-            Self::Adopt(row) => state.sources.assign(row, source.as_deref()),
-            Self::Restore(id) => restore(state, at, id)?,
-        }
-        Ok(1)
-    }
 }
 
 fn restore(state: &mut State, at: u64, id: &str) -> Result<(), CommandError> {
@@ -62,7 +66,7 @@ fn restore(state: &mut State, at: u64, id: &str) -> Result<(), CommandError> {
     let Some(Values::Customer { row, owner, names }) = removed.cloned() else {
         return Err(CommandError::conflict(format!("customer {id} can no longer be restored")));
     };
-    state.customers.restore(vec![(at, owner, row)]);
+    state.customers.restore(at, owner, row);
     // The customer's MX records still have its former names, so it gets them back even if new
     // customers would not get them.
     let exists = |name: &String| state.names.get(name).is_some_and(|row| !row.is_removed());

@@ -16,6 +16,7 @@ mod tests;
 mod values;
 
 use std::collections::BTreeMap;
+use std::io;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -29,10 +30,13 @@ use serde::{Deserialize, Serialize};
 pub use values::SourceRow;
 
 use self::values::{Values, overhead_bytes};
-use crate::collections::{Sharded, in_pieces};
+use crate::State;
+use crate::collections::{Row, Sharded};
 use crate::customers::Customer;
 use crate::domains::{Domain, Domains};
-use crate::recipients::{ListPiece, RecipientList, RecipientLists};
+use crate::parts::{Reader, Writer};
+use crate::recipients::{RecipientList, RecipientLists};
+use crate::table::Table;
 
 /// How long a removal by `mxfleet apply` can be undone: longer than the default lifetime of queued
 /// mail.
@@ -59,14 +63,6 @@ pub(crate) struct Tombstone {
     values: Option<Values>,
 }
 
-/// A part of the table of sources in a snapshot.
-#[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
-pub(crate) enum SourcesPart {
-    Marks(Vec<(String, Mark)>),
-    Tombstones(Vec<(String, Tombstone)>),
-    List(ListPiece),
-}
-
 /// What one source has in the table. It is derived from the marks and the tombstones.
 #[derive(Debug, Clone, Default)]
 struct Usage {
@@ -87,6 +83,20 @@ pub struct Sources {
     usages: Arc<BTreeMap<Option<String>, Usage>>,
     /// Who is making the current change. It is not part of a snapshot.
     author: Author,
+}
+
+impl Table for Sources {
+    fn save(&self, out: &mut Writer<'_>) -> io::Result<()> {
+        self.marks.save(out)?;
+        self.tombstones.save(out)?;
+        self.lists.save(out)
+    }
+
+    fn load(&mut self, input: &mut Reader<'_>) -> io::Result<()> {
+        input.rows(|row: Row<Key, _>| self.set_mark(&row.key, Some(row.value)))?;
+        input.rows(|row: Row<Key, _>| self.set_tombstone(&row.key, Some(row.value)))?;
+        self.lists.load(input)
+    }
 }
 
 /// Who makes a change.
@@ -181,27 +191,11 @@ impl Sources {
             }
         }
     }
+}
 
-    pub(super) fn parts(&self) -> impl Iterator<Item = SourcesPart> {
-        let marks = self.marks.sorted().into_iter();
-        let marks = marks.map(|row| (row.key.to_string(), Mark::clone(&row.value)));
-        let tombstones = self.tombstones.sorted().into_iter();
-        let tombstones = tombstones.map(|row| (row.key.to_string(), Tombstone::clone(&row.value)));
-        in_pieces(marks)
-            .map(SourcesPart::Marks)
-            .chain(in_pieces(tombstones).map(SourcesPart::Tombstones))
-            .chain(self.lists.pieces().map(SourcesPart::List))
-    }
-
-    pub(super) fn restore(&mut self, part: SourcesPart) {
-        match part {
-            SourcesPart::Marks(rows) => {
-                rows.into_iter().for_each(|(key, row)| self.set_mark(&key, Some(row)));
-            }
-            SourcesPart::Tombstones(rows) => {
-                rows.into_iter().for_each(|(key, row)| self.set_tombstone(&key, Some(row)));
-            }
-            SourcesPart::List(piece) => self.lists.restore(piece),
-        }
+impl State {
+    /// Returns the sources under which `apply` has added rows, and the rows that they pruned.
+    pub fn sources(&self) -> &Sources {
+        &self.sources
     }
 }

@@ -58,10 +58,10 @@ fn used(state: &State) -> (u64, u64) {
 
 #[test]
 fn a_pruned_account_can_be_restored_after_a_snapshot() {
-    let (mut before, mut state) = (with_budget(1), State::default());
+    let mut before = with_budget(1);
     let owner = before.customers().owner("acme");
     sync(&mut before, "panel", [account("bolt"), removal("acme")].concat()).unwrap();
-    before.parts().for_each(|part| state.restore(part));
+    let mut state = before.restored();
     assert_eq!(used(&state), used(&before));
     let list = state.sources.removed_domain("acme.test").unwrap().1.unwrap();
     assert!(list.has("firstname.lastname0"));
@@ -82,7 +82,7 @@ fn tombstones_expire() {
     assert!(state.sources.removed_domain("acme.test").is_none());
     assert_eq!(state.sources.removed_by(&domain()), Some("panel"));
     state.sources.sweep(&Domains::default(), state.clock + days(400));
-    assert_eq!((state.sources.parts().count(), used(&state)), (0, (0, 0)));
+    assert_eq!((state.is_table_empty("sources"), used(&state)), (true, (0, 0)));
 }
 
 #[test]

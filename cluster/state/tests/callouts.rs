@@ -23,7 +23,7 @@ fn verify(state: &mut State, id: u64, verify: Verify) {
 }
 
 fn observe(state: &mut State, id: u64, at: UnixTime, observation: RecipientObservation) {
-    let command = Command::Observations { observations: vec![observation] };
+    let command = Command::Observations(vec![observation]);
     state.apply(id, &Request::new(id.into(), "node", at, command)).unwrap();
 }
 
@@ -138,7 +138,7 @@ fn times_of_a_clock_that_was_years_ahead_do_not_count() {
     let answered = |is_known, at| {
         let (address, is_known, reply) = (address(), Some(is_known), String::new());
         let answer = RecipientObservation::Answered { address, is_known, version: 3, at, reply };
-        Command::Observations { observations: vec![answer] }
+        Command::Observations(vec![answer])
     };
     let is_listed = |state: &State, at| state.blacklist().is_listed(&address(), at);
     let ahead = NOW + 3650 * DAY;

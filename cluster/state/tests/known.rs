@@ -18,18 +18,18 @@ fn after_mail() -> State {
     apply(&mut state, EPOCH, customer("acme"));
     apply(&mut state, EPOCH, domain("acme.test", "mx"));
     let accepted = RecipientObservation::Accepted { address: "jane+x@acme.test".into(), at: EPOCH };
-    apply(&mut state, EPOCH, Command::Observations { observations: vec![accepted] });
+    apply(&mut state, EPOCH, Command::Observations(vec![accepted]));
     state
 }
 
 fn has_rows(state: &State) -> bool {
-    state.parts().any(|part| matches!(part, Part::KnownRecipients(_)))
+    !state.is_table_empty("known")
 }
 
 #[test]
 fn a_recipient_is_known_for_90_days_and_then_deleted() {
     let mut state = after_mail();
-    assert!(rebuilt(&state).recipients().known_local_parts("acme.test", EPOCH).eq(["jane"]));
+    assert!(state.restored().recipients().known_local_parts("acme.test", EPOCH).eq(["jane"]));
     assert!(state.recipients().is_known("jane+y@acme.test", EPOCH + 90 * DAY));
     assert!(!state.recipients().is_known(JANE, EPOCH + 92 * DAY));
     let is_wanted = |at| state.recipients().should_report_accepted("jane+x@acme.test", at);

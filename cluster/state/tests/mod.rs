@@ -5,7 +5,6 @@ mod known;
 mod mx;
 mod privacy;
 
-use mxfleet_util::codec::Kind;
 use mxfleet_util::duration::{DAY, HOUR};
 use mxfleet_util::testing::at_ms;
 use mxfleet_util::{CLUSTER_VERSION, codec};
@@ -74,7 +73,7 @@ fn populated() -> State {
     assert_eq!(state.apply(900, &request(900, report)), Ok(500));
     let accepted =
         |n| RecipientObservation::Accepted { address: format!("t{n}@d7.test"), at: at_ms(n) };
-    let observed = Command::Observations { observations: (0..500).map(accepted).collect() };
+    let observed = Command::Observations((0..500).map(accepted).collect());
     assert_eq!(state.apply(901, &request(901, observed)), Ok(500));
     let (version, at) = (state.domains().version("d8.test"), at_ms(900));
     let answered = |n: u64| RecipientObservation::Answered {
@@ -86,8 +85,7 @@ fn populated() -> State {
     };
     let domain = "d8.test".to_owned();
     let all = RecipientObservation::CatchAll { domain, is_catch_all: true, version, at };
-    let observed =
-        Command::Observations { observations: (0..500).map(answered).chain([all]).collect() };
+    let observed = Command::Observations((0..500).map(answered).chain([all]).collect());
     assert_eq!(state.apply(902, &request(904, observed)), Ok(501));
     let entries = (0..500).map(|n| format!("r{n}")).collect();
     let stage = Command::Recipients(RecipientsCommand::Stage {
@@ -113,14 +111,6 @@ fn populated() -> State {
     state
 }
 
-fn rebuilt(state: &State) -> State {
-    let mut copy = State::default();
-    for part in state.parts() {
-        copy.restore(part);
-    }
-    copy
-}
-
 #[test]
 fn a_retry_gets_the_first_answer_and_changes_nothing() {
     let mut state = State::default();
@@ -143,7 +133,7 @@ fn a_request_id_cannot_be_used_for_another_change() {
         customer("third"),
         Command::Customer(CustomerCommand::Set { id: "other".to_owned(), name: None, contacts }),
     ];
-    for state in [&mut rebuilt(&state), &mut state] {
+    for state in [&mut state.restored(), &mut state] {
         for command in &others {
             let refused = state.apply(3, &request(9, command.clone()));
             let expected = "this request ID was used for another change";
@@ -297,9 +287,9 @@ fn an_attacker_cannot_choose_addresses_that_share_a_leaf() {
         state
             .apply(3, &request(3, Command::Cluster(ClusterCommand::Bootstrap { host, seed })))
             .unwrap();
-        assert_eq!(state.apply(4, &request(4, Command::Observations { observations })), Ok(200));
-        let copy = rebuilt(&state);
-        assert!(copy.parts().eq(state.parts()));
+        assert_eq!(state.apply(4, &request(4, Command::Observations(observations))), Ok(200));
+        let copy = state.restored();
+        assert!(copy.parts() == state.parts());
         [state, copy].map(|state| state.answers.leaf_rows_max())
     };
     assert_eq!(largest(0), [200, 200]);
@@ -309,14 +299,14 @@ fn an_attacker_cannot_choose_addresses_that_share_a_leaf() {
 #[test]
 fn a_state_restored_from_its_parts_behaves_the_same() {
     let mut state = populated();
-    let mut copy = rebuilt(&state);
+    let mut copy = state.restored();
     for index in 1000..1300 {
         let remove =
             Command::Domain(DomainCommand::Remove { name: format!("d{}.test", index - 1000) });
         let remove = request(u128::from(index), remove);
         assert_eq!(state.apply(index, &remove), copy.apply(index, &remove));
     }
-    assert!(state.parts().eq(copy.parts()));
+    assert!(state.parts() == copy.parts());
     assert_eq!(format!("{:?}", copy.default_policy), format!("{:?}", state.default_policy));
     assert_eq!(copy.blacklist().counts(), state.blacklist().counts());
     assert_eq!(state.blacklist().counts().tracked, 200, "a domain's rejections go with it");
@@ -363,8 +353,7 @@ fn a_callout_that_is_applied_late_makes_its_recipient_known_only_to_the_same_own
             reply: String::new(),
         }];
         let set = Command::Domain(DomainCommand::Set { name, change });
-        for (index, command) in (1000 + 10 * n..).zip([set, Command::Observations { observations }])
-        {
+        for (index, command) in (1000 + 10 * n..).zip([set, Command::Observations(observations)]) {
             state.apply(index, &request(index.into(), command)).unwrap();
         }
         assert_eq!(state.recipients().is_known(&address, at_ms(3000)), is_known, "{address}");
@@ -427,15 +416,14 @@ fn every_part_of_a_full_state_is_far_below_the_size_limit() {
         let (name, value) = ("blacklist.threshold".to_owned(), Some("0".repeat(400_000) + "7"));
         assert!(ask(&mut state, Command::Setting(SettingCommand::Set { name, value })).is_err());
     }
-    let mut parts = 0;
+    let mut bytes = 0;
     for part in state.parts() {
-        let bytes = codec::encode(Kind::SnapshotPart, &part).unwrap();
-        assert!(bytes.len() < codec::BODY_BYTES_MAX / 4, "{} bytes", bytes.len());
-        parts += 1;
+        assert!(part.len() < codec::BODY_BYTES_MAX / 4, "{} bytes", part.len());
+        bytes += part.len();
     }
-    assert!(parts > 150, "{parts}");
-    let copy = rebuilt(&state);
-    assert!(state.parts().eq(copy.parts()));
+    assert!(bytes > 2 * codec::BODY_BYTES_MAX, "{bytes}");
+    let copy = state.restored();
+    assert!(state.parts() == copy.parts());
     assert_eq!(copy.blacklist().allowed(copy.clock).count(), 20_000);
     assert_eq!(copy.blacklist().frozen(copy.clock).count(), 20_000);
 }
@@ -451,8 +439,10 @@ fn an_upload_can_be_repeated_after_it_was_committed() {
         entries,
     });
     let commit = request(upload, RecipientsCommand::Commit { domain, upload, parts: 1 }.into());
+    // Uploads are the last list of their table, so its last pieces are theirs and the end.
     let staged = |state: &State| {
-        state.parts().filter(|part| matches!(part, Part::StagedRecipients(_))).count()
+        let pieces = &state.pieces(Purpose::Snapshot)["recipient_lists"];
+        pieces[pieces.len() - 2..].to_vec()
     };
     let before = staged(&state);
     state.apply(1001, &request(6001, stage.clone())).unwrap();

@@ -15,10 +15,10 @@ fn sweep(state: &mut State, index: &mut u64, at: UnixTime) {
 
 /// Whether any part of a snapshot has this text.
 fn mentions(state: &State, text: &str) -> bool {
-    state.parts().any(|part| {
-        let bytes = codec::encode(Kind::SnapshotPart, &part).unwrap();
-        bytes.windows(text.len()).any(|window| window == text.as_bytes())
-    })
+    state
+        .parts()
+        .iter()
+        .any(|part| part.windows(text.len()).any(|window| window == text.as_bytes()))
 }
 
 #[test]
@@ -35,7 +35,7 @@ fn data_about_people_expires() {
     assert!(state.audit().next().is_some());
     sweep(&mut state, &mut index, UnixTime::EPOCH + 366 * DAY);
     assert!(state.audit().next().is_none());
-    assert!(rebuilt(&state).parts().eq(state.parts()), "a restored copy is the same");
+    assert!(state.restored().parts() == state.parts(), "a restored copy is the same");
 }
 
 #[test]

@@ -5,6 +5,7 @@ use std::sync::Arc;
 use serde::{Deserialize, Serialize};
 
 use super::Erasure;
+use crate::table::TableCommand;
 use crate::text::clip;
 use crate::{HostId, Outcome, State};
 
@@ -34,8 +35,8 @@ pub enum TraceLogCommand {
     },
 }
 
-impl TraceLogCommand {
-    pub(crate) fn apply(&self, state: &mut State) -> Outcome {
+impl TableCommand for TraceLogCommand {
+    fn apply(&self, state: &mut State) -> Outcome {
         let trace_log = &mut state.trace_log;
         match self {
             Self::Handover { id, waits_for } => {

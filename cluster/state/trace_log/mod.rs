@@ -14,8 +14,8 @@ use mxfleet_util::UnixTime;
 use mxfleet_util::duration::DAY;
 use serde::{Deserialize, Serialize};
 
-use crate::collections::in_pieces;
 use crate::hosts::{Host, HostState};
+use crate::table::{Table, save_fields};
 use crate::{HostId, State, settings};
 
 /// The period during which a host served, and so wrote trace records.
@@ -64,34 +64,20 @@ pub(super) struct TraceLog {
     last_erasure: u64,
 }
 
-/// A part of the trace log metadata in a snapshot. Unused tables produce no part.
-#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
-pub(crate) enum TraceLogPart {
-    Removed(Vec<(Tenure, UnixTime)>),
-    Handovers(Vec<(HostId, String)>),
-    Erasures(Vec<(u64, Erasure)>),
-    LastErasure(u64),
-}
+impl Table for TraceLog {
+    save_fields!(removed, handovers, erasures, last_erasure);
 
-impl TraceLog {
-    pub(super) fn parts(&self) -> impl Iterator<Item = TraceLogPart> {
-        let handovers = self.handovers.iter().map(|(id, what)| (*id, what.clone()));
-        let erasures = self.erasures.iter().map(|(number, erasure)| (*number, *erasure));
-        in_pieces(self.removed.values().cloned())
-            .map(TraceLogPart::Removed)
-            .chain(in_pieces(handovers).map(TraceLogPart::Handovers))
-            .chain(in_pieces(erasures).map(TraceLogPart::Erasures))
-            .chain((self.last_erasure > 0).then_some(TraceLogPart::LastErasure(self.last_erasure)))
-    }
-
-    pub(super) fn restore(&mut self, part: TraceLogPart) {
-        match part {
-            TraceLogPart::Removed(rows) => {
-                Arc::make_mut(&mut self.removed).extend(rows.into_iter().map(|r| (r.0.id, r)));
-            }
-            TraceLogPart::Handovers(rows) => Arc::make_mut(&mut self.handovers).extend(rows),
-            TraceLogPart::Erasures(rows) => Arc::make_mut(&mut self.erasures).extend(rows),
-            TraceLogPart::LastErasure(number) => self.last_erasure = number,
+    fn expire(state: &mut State) {
+        // Trace records are deleted a whole day at a time, so they may be a day older than
+        // `trace.retention`.
+        let retention = state.settings.get(settings::trace::RETENTION) + DAY;
+        let first_at = state.request_time - retention;
+        let TraceLog { removed, erasures, .. } = &mut state.trace_log;
+        if removed.values().any(|(_, at)| *at < first_at) {
+            Arc::make_mut(removed).retain(|_, (_, at)| *at >= first_at);
+        }
+        while erasures.first_key_value().is_some_and(|(_, first)| first.at < first_at) {
+            Arc::make_mut(erasures).pop_first();
         }
     }
 }
@@ -161,21 +147,6 @@ impl State {
             tenure.left_at.get_or_insert(self.clock);
             Arc::make_mut(&mut self.trace_log.removed).insert(host.id, (tenure, self.clock));
             Arc::make_mut(&mut self.trace_log.handovers).remove(&host.id);
-        }
-    }
-
-    /// Forgets removed hosts and erasures once the trace records that they concern have expired.
-    pub(super) fn sweep_trace_log(&mut self) {
-        // Trace records are deleted a whole day at a time, so they may be a day older than
-        // `trace.retention`.
-        let retention = self.settings.get(settings::trace::RETENTION) + DAY;
-        let first_at = self.request_time - retention;
-        let TraceLog { removed, erasures, .. } = &mut self.trace_log;
-        if removed.values().any(|(_, at)| *at < first_at) {
-            Arc::make_mut(removed).retain(|_, (_, at)| *at >= first_at);
-        }
-        while erasures.first_key_value().is_some_and(|(_, first)| first.at < first_at) {
-            Arc::make_mut(erasures).pop_first();
         }
     }
 }

@@ -86,8 +86,7 @@ fn removed_hosts_and_erasures_are_known_as_long_as_their_records() {
     let mut fleet = Fleet::new();
     fleet.remove("mx2");
     assert_eq!(fleet.apply(TraceLogCommand::Erase { hash: [7; 32] }), Ok(1));
-    let mut restored = State::default();
-    fleet.state.parts().for_each(|part| restored.restore(part));
+    let restored = fleet.state.restored();
     fleet.state = restored;
     for (days, count) in [(31, 1), (32, 0)] {
         fleet.now = UnixTime::EPOCH + days * DAY;

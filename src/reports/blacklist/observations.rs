@@ -121,7 +121,7 @@ impl Observations {
             }
             tokio::time::sleep(self.shared.linger).await;
             let (batch, is_all) = self.next_batch();
-            let command = Command::Observations { observations: batch.clone() };
+            let command = Command::Observations(batch.clone());
             match cluster.change(ACTOR, clock::wall_time(), command).await {
                 Ok(Ok(_)) => {}
                 Ok(Err(refusal)) => tracing::error!(%refusal, "the fleet refused observations"),

@@ -129,7 +129,7 @@ impl TrafficMeter {
         if counts.is_empty() {
             return;
         }
-        let command = Command::Traffic { counts: counts.clone() };
+        let command = Command::Traffic(counts.clone());
         if let Err(error) = self.cluster.change(ACTOR, wall_time(), command).await {
             tracing::debug!(%error, "cannot report the traffic yet");
             let mut tally = self.tally.lock();

@@ -1,6 +1,7 @@
 //! A dictionary attack with more addresses than the table can hold.
 
 use super::*;
+use crate::parts::testing::pieces_of;
 
 const CAPACITY: Capacity = Capacity { records: 160, of_domain: u32::MAX, leaves: 16 };
 
@@ -51,7 +52,7 @@ fn addresses_with_several_rejections_are_kept_longest() {
 #[test]
 fn every_node_drops_the_same_addresses() {
     let (one, two) = (attacked().0.table, attacked().0.table);
-    assert!(one.leaves().eq(two.leaves()));
+    assert!(pieces_of(&one) == pieces_of(&two));
 }
 
 #[test]

@@ -106,7 +106,7 @@ fn mail_by_an_old_name_blocks_its_removal_whatever_is_assigned() {
     bench.now = ends_at;
     let counts =
         vec![TrafficCount { customer: customer.clone(), name: Some(name(1)), messages: 1 }];
-    bench.must(Command::Traffic { counts });
+    bench.must(Command::Traffic(counts));
     let why = format!("mail still arrives by {}", name(1));
     assert_eq!(bench.state.migrations().blocking_customers(), [(customer, why)]);
     bench.now += 4 * DAY;
@@ -255,7 +255,7 @@ fn customers_that_use_a_name_after_its_date_are_listed() {
     }
     assert_eq!(overdue(&bench), 0);
     let used = TrafficCount { customer: "c2".to_owned(), name: Some(name(1)), messages: 1 };
-    bench.must(Command::Traffic { counts: vec![used] });
+    bench.must(Command::Traffic(vec![used]));
     assert_eq!(users(&bench), ["c2"], "mail arrives by it");
     bench.now += 4 * DAY;
     bench.ask(Command::Tick).unwrap();

@@ -37,7 +37,7 @@ impl Bench {
             }
             self.publish();
             self.must(Command::Tick);
-            self.state = rebuilt(&self.state);
+            self.state = self.state.restored();
             self.now += MINUTE;
         }
     }
@@ -72,7 +72,7 @@ fn names_leave_after_the_delay_and_return_after_twice_that() {
     assert_eq!((bench.hosts(), bench.wait(3)), (vec![1, 2, 3], None));
     bench.now += DAY;
     bench.must(Command::Tick);
-    assert!(!bench.state.parts().any(|part| matches!(part, Part::Failovers(_))));
+    assert!(bench.state.is_table_empty("failovers"));
 }
 
 #[test]

@@ -16,7 +16,7 @@ fn only_the_latest_loss_of_a_host_can_end() {
     let second = bench.state.losses().epoch(2).unwrap();
     assert!(second > first);
     assert_eq!(bench.must(ends(first)), 0, "a late answer to the first loss");
-    assert_eq!(rebuilt(&bench.state).losses().epoch(2), Some(second));
+    assert_eq!(bench.state.restored().losses().epoch(2), Some(second));
     assert!(bench.why(Command::Loss(LossCommand::Declare { name: host(9) })).contains("no host"));
 }
 
@@ -39,7 +39,7 @@ fn a_removed_host_is_lost_until_a_new_host_has_its_disk() {
             .contains("joined")
     );
     assert_eq!((bench.must(succeed(4)), bench.must(succeed(4))), (1, 1));
-    for state in [&bench.state, &rebuilt(&bench.state)] {
+    for state in [&bench.state, &bench.state.restored()] {
         assert_eq!((state.loss_epoch(2), state.losses().successor(2)), (None, 4));
     }
 }

@@ -18,7 +18,6 @@ use mxfleet_util::testing::{EPOCH, at_ms};
 use proptest::prelude::*;
 
 use super::super::*;
-use super::rebuilt;
 use crate::HostId;
 use crate::customers::Customer;
 use crate::tests::{
@@ -141,10 +140,10 @@ impl Bench {
     }
 
     /// What a refused command must not change.
-    fn tables(&self) -> Vec<Part> {
-        let kept =
-            |part: &Part| !matches!(part, Part::Core { .. } | Part::Audit(_) | Part::Requests(_));
-        self.state.parts().filter(kept).collect()
+    fn tables(&self) -> Vec<(&'static str, Vec<Vec<u8>>)> {
+        let mut tables = self.state.pieces(Purpose::Snapshot);
+        tables.retain(|name, _| !["clock", "applied_index", "audit", "requests"].contains(name));
+        tables.into_iter().collect()
     }
 
     fn drain(&self, n: usize) -> Command {
@@ -164,9 +163,8 @@ impl Bench {
                 prop_assert!(good, "{customer} has {name}: {row:?}");
             }
         }
-        let mut copy = State::default();
-        self.state.parts().for_each(|part| copy.restore(part));
-        prop_assert!(copy.parts().eq(self.state.parts()));
+        let copy = self.state.restored();
+        prop_assert!(copy.parts() == self.state.parts());
         Ok(())
     }
 }
@@ -362,7 +360,7 @@ fn a_migration_removes_names_only_when_no_customer_uses_them() {
     let (customer, used) = (affected[0].0.clone(), affected[0].1[0].clone());
     let old = if used == name(1) || used == name(2) { used } else { affected[0].1[1].clone() };
     let counts = vec![TrafficCount { customer, name: Some(old), messages: 3 }];
-    bench.must(Command::Traffic { counts });
+    bench.must(Command::Traffic(counts));
     assert!(bench.why(FINISH).contains(&affected[0].0), "mail still arrives by the old name");
     bench.now += 4 * DAY;
     let due = bench.state.due_commands(bench.now);

@@ -43,7 +43,7 @@ impl Bench {
             let domain = Domain::new(&format!("c{n}.test"), &format!("c{n}"), Route::Mx);
             bench.must(DomainCommand::Add(domain).into());
         }
-        assert!(!bench.state.parts().any(|part| matches!(part, Part::MtaSts(_))));
+        assert!(bench.state.is_table_empty("mta_sts"));
         bench.must(mode(DOMAIN, MtaStsMode::Enforce));
         bench.publish_id();
         bench.now += 30 * DAY;
@@ -206,7 +206,7 @@ proptest! {
                 prop_assert!(senders.iter().all(|s| s.policy.patterns.iter().any(allows)), "{n}");
             }
         }
-        let restored = rebuilt(&bench.state).mta_sts().policy(DOMAIN, bench.now);
+        let restored = bench.state.restored().mta_sts().policy(DOMAIN, bench.now);
         prop_assert_eq!(restored, bench.policy());
     }
 }

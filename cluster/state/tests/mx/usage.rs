@@ -16,7 +16,7 @@ fn bench() -> Bench {
 
 fn found(customer: &str, names: &[usize], is_incomplete: bool) -> Command {
     let (customer, names) = (customer.to_owned(), names.iter().map(|n| name(*n)).collect());
-    Command::UsedNames { rows: vec![UsedNames { customer, names, is_incomplete }] }
+    Command::UsedNames(vec![UsedNames { customer, names, is_incomplete }])
 }
 
 fn choose(names: &[usize]) -> Command {

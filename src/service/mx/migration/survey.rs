@@ -197,7 +197,7 @@ impl Surveyor {
         let rows: Vec<_> = rows.filter(|row| state.names().is_changed_by(row)).collect();
         let mut reassigned = 0;
         for rows in rows.chunks(BATCH_SIZE) {
-            let command = Command::UsedNames { rows: rows.to_vec() };
+            let command = Command::UsedNames(rows.to_vec());
             reassigned += self.cluster.change(ACTOR, wall_time(), command).await??;
         }
         if reassigned > 0 {

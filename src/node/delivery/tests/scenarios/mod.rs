@@ -78,7 +78,7 @@ impl Scenario {
     async fn learn(&self, address: &str) {
         let (address, at) = (address.to_owned(), wall_time());
         let observations = vec![RecipientObservation::Accepted { address, at }];
-        let change = self.world.cluster.change("test", at, Command::Observations { observations });
+        let change = self.world.cluster.change("test", at, Command::Observations(observations));
         change.await.unwrap().unwrap();
     }
 

@@ -24,7 +24,8 @@ use proptest::prelude::*;
 use proptest::test_runner::{TestRng, TestRunner};
 use serde_json::Value;
 
-use super::{domain, host, releases};
+use super::commands::{domain, host};
+use super::releases;
 use crate::node::propose::REQUEST_BYTES_MAX;
 use crate::raft::snapshot;
 

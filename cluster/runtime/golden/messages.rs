@@ -7,7 +7,8 @@ use mxfleet_util::duration::MILLISECOND;
 use openraft::raft::{AppendEntriesRequest, AppendEntriesResponse, VoteRequest};
 use openraft::testing::log_id;
 
-use super::{check, entry, host, meta, name, requests};
+use super::commands::{host, name};
+use super::{check, entry, meta, requests};
 use crate::identity::hosts::{HostList, KnownHost};
 use crate::raft::replica::Difference;
 use crate::raft::{Outcomes, Vote};

@@ -19,7 +19,7 @@ use mxfleet_util::codec::Kind;
 use mxfleet_util::duration::{DAY, MINUTE};
 use mxfleet_util::{CLUSTER_VERSION, UnixTime, codec};
 
-use super::{commands, customer, domain, host, name};
+use super::commands::{commands, customer, domain, host, name};
 use crate::raft::snapshot;
 
 pub(super) const NOW: UnixTime = UnixTime::from_ms(1_700_000_000_000);

@@ -7,6 +7,7 @@ use std::time::Duration;
 use hickory_proto::rr::rdata::{A, AAAA, CNAME, MX};
 use hickory_proto::rr::{Name, RData};
 use mxfleet_base::resolver::testing::{Zone, serve};
+use mxfleet_base::smtp::Enhanced;
 use mxfleet_base::system::public_address::AllowedAddresses;
 use mxfleet_base::testing::new_host;
 use mxfleet_state::customers::{Customer, CustomerCommand, CustomerStatus};

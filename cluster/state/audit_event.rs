@@ -3,6 +3,7 @@
 use mxfleet_util::UnixTime;
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
+use strum::IntoStaticStr;
 
 use crate::table::TableCommand;
 use crate::text::clip;
@@ -27,8 +28,10 @@ pub(super) const WHAT_BYTES_MAX: usize = 512;
     Serialize,
     Deserialize,
     JsonSchema,
+    IntoStaticStr,
 )]
 #[serde(rename_all = "kebab-case")]
+#[strum(serialize_all = "kebab-case")]
 pub enum AuditKind {
     /// Somebody made a change, or attempted a change that was refused.
     #[default]
@@ -72,14 +75,7 @@ impl AuditKind {
 
     /// Returns the name of the kind, as it appears in JSON.
     pub fn as_str(self) -> &'static str {
-        match self {
-            Self::Change => "change",
-            Self::Login => "login",
-            Self::FailedLogin => "failed-login",
-            Self::LinkRequest => "link-request",
-            Self::Search => "search",
-            Self::Denied => "denied",
-        }
+        self.into()
     }
 }
 

@@ -6,6 +6,7 @@ use std::time::Duration;
 
 use mxfleet_util::codec::CodecError;
 use parking_lot::Mutex;
+use strum::IntoStaticStr;
 use tokio::time::Instant;
 
 /// The minimum interval between log lines about refused peers, so that strangers cannot flood the
@@ -13,7 +14,8 @@ use tokio::time::Instant;
 pub(super) const LOG_EVERY: Duration = Duration::from_secs(60);
 
 /// Why a peer was refused.
-#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+#[derive(Debug, Clone, Copy, PartialEq, Eq, IntoStaticStr)]
+#[strum(serialize_all = "snake_case")]
 pub(crate) enum RefusalReason {
     /// Too many handshakes or joins are in progress.
     Busy,
@@ -64,23 +66,8 @@ impl RefusalReason {
         Self::Clone,
     ];
 
-    const fn label(self) -> &'static str {
-        match self {
-            Self::Busy => "busy",
-            Self::Handshake => "handshake",
-            Self::Protocol => "protocol",
-            Self::Certificate => "certificate",
-            Self::Length => "length",
-            Self::Version => "version",
-            Self::Trailing => "trailing",
-            Self::Malformed => "malformed",
-            Self::Fleet => "fleet",
-            Self::Identity => "identity",
-            Self::Token => "token",
-            Self::Removed => "removed",
-            Self::Unknown => "unknown",
-            Self::Clone => "clone",
-        }
+    fn label(self) -> &'static str {
+        self.into()
     }
 }
 

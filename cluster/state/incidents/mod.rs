@@ -30,6 +30,7 @@ pub use outages::{OUTAGE_RETENTION_DAYS, Outage, OutagesView, WaitedMail};
 pub use queries::{Cause, Incident, IncidentsView, OwnReport};
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
+use strum::IntoStaticStr;
 
 use crate::table::{Table, save_fields};
 use crate::{HostId, State};
@@ -42,9 +43,21 @@ const REPORT_LIFETIME: Duration = Duration::from_mins(30);
 
 /// What is wrong with a customer's server.
 #[derive(
-    Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize, JsonSchema,
+    Debug,
+    Clone,
+    Copy,
+    PartialEq,
+    Eq,
+    PartialOrd,
+    Ord,
+    Hash,
+    Serialize,
+    Deserialize,
+    JsonSchema,
+    IntoStaticStr,
 )]
 #[serde(rename_all = "snake_case")]
+#[strum(serialize_all = "snake_case")]
 pub enum ProblemKind {
     /// The server does not answer, or closes every connection.
     Down,
@@ -66,15 +79,7 @@ pub enum ProblemKind {
 impl ProblemKind {
     /// Returns the name of the problem kind in metrics and in JSON.
     pub fn as_str(self) -> &'static str {
-        match self {
-            Self::Down => "down",
-            Self::RejectsRelay => "rejects_relay",
-            Self::RejectsRecipients => "rejects_recipients",
-            Self::Slow => "slow",
-            Self::Loop => "loop",
-            Self::Incompatible => "incompatible",
-            Self::Forbidden => "forbidden",
-        }
+        self.into()
     }
 
     /// Returns whether the problem prevents any SMTP dialog, so that a greeting from the server

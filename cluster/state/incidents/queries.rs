@@ -13,6 +13,7 @@ use std::time::Duration;
 use mxfleet_util::{AgreedTime, UnixTime};
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
+use strum::IntoStaticStr;
 
 use super::{
     DomainReports, Finding, IncidentNotice, IncidentNotifications, ProblemKind, Reported,
@@ -31,8 +32,11 @@ const OWN_PROBLEMS_MIN: usize = 3;
 const FAILING_SERVERS_MIN: usize = 5;
 
 /// Where the cause of an incident is.
-#[derive(Debug, Clone, Copy, PartialEq, Eq, Hash, Serialize, Deserialize, JsonSchema)]
+#[derive(
+    Debug, Clone, Copy, PartialEq, Eq, Hash, Serialize, Deserialize, JsonSchema, IntoStaticStr,
+)]
 #[serde(rename_all = "snake_case")]
+#[strum(serialize_all = "snake_case")]
 pub enum Cause {
     /// The customer's server is the cause: all hosts have the problem.
     Server,
@@ -46,11 +50,7 @@ pub enum Cause {
 impl Cause {
     /// Returns the name of the cause in metrics and in JSON.
     pub fn as_str(self) -> &'static str {
-        match self {
-            Self::Server => "server",
-            Self::Path => "path",
-            Self::Host => "host",
-        }
+        self.into()
     }
 }
 

@@ -4,6 +4,7 @@
 use std::fmt::Write as _;
 
 use serde::{Deserialize, Serialize};
+use strum::IntoStaticStr;
 
 /// The name of the header field that reports SPF, DKIM and DMARC results.
 pub const RESULTS_FIELD: &str = "Authentication-Results";
@@ -89,8 +90,9 @@ pub struct Signature {
 }
 
 /// The result of an SPF, DKIM or DMARC check, as RFC 8601 section 2.7 defines it.
-#[derive(Debug, Clone, Copy, PartialEq, Eq, Hash, Serialize, Deserialize)]
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Hash, Serialize, Deserialize, IntoStaticStr)]
 #[serde(rename_all = "lowercase")]
+#[strum(serialize_all = "lowercase")]
 pub enum Finding {
     /// There is no record or signature to check.
     None,
@@ -111,15 +113,7 @@ pub enum Finding {
 impl Finding {
     /// Returns the name of this result in `Authentication-Results` and in metrics.
     pub fn as_str(self) -> &'static str {
-        match self {
-            Self::None => "none",
-            Self::Pass => "pass",
-            Self::Fail => "fail",
-            Self::SoftFail => "softfail",
-            Self::Neutral => "neutral",
-            Self::TempError => "temperror",
-            Self::PermError => "permerror",
-        }
+        self.into()
     }
 }
 

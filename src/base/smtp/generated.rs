@@ -3,10 +3,14 @@
 
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
+use strum::IntoStaticStr;
 
 /// The event that a delivery status notification (DSN) reports.
-#[derive(Debug, Clone, Copy, PartialEq, Eq, Hash, Serialize, Deserialize, JsonSchema)]
+#[derive(
+    Debug, Clone, Copy, PartialEq, Eq, Hash, Serialize, Deserialize, JsonSchema, IntoStaticStr,
+)]
 #[serde(rename_all = "snake_case")]
+#[strum(serialize_all = "snake_case")]
 pub enum DsnKind {
     /// The message could not be delivered.
     Failed,
@@ -20,11 +24,7 @@ pub enum DsnKind {
 impl DsnKind {
     /// Returns the label of this kind of DSN in metrics.
     pub fn as_str(self) -> &'static str {
-        match self {
-            Self::Failed => "failed",
-            Self::Delayed => "delayed",
-            Self::Relayed => "relayed",
-        }
+        self.into()
     }
 }
 

@@ -1,10 +1,13 @@
 //! Role addresses, whose mail goes to the operators: those of RFC 2142 and RFC 5321 section 4.5.1,
 //! `support` for questions, and `trouble` for emergencies.
 
+use strum::IntoStaticStr;
+
 use super::Address;
 
 /// An address of the service itself, such as `postmaster`, whose mail goes to the operators.
-#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash)]
+#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, IntoStaticStr)]
+#[strum(serialize_all = "snake_case")]
 pub enum Role {
     /// This address receives reports of problems with mail.
     Postmaster,
@@ -27,14 +30,7 @@ impl Role {
 
     /// Returns the local part of the role address, which is also its label in metrics.
     pub fn as_str(self) -> &'static str {
-        match self {
-            Self::Postmaster => "postmaster",
-            Self::Abuse => "abuse",
-            Self::Noc => "noc",
-            Self::Security => "security",
-            Self::Support => "support",
-            Self::Trouble => "trouble",
-        }
+        self.into()
     }
 
     /// Returns the role that the local part of `address` names, ignoring case (RFC 2142 section 2).

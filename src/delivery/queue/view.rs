@@ -12,6 +12,7 @@ use mxfleet_state::incidents::{ProblemKind, ServerProblem};
 use mxfleet_util::UnixTime;
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
+use strum::IntoStaticStr;
 
 use super::recipient::{RecipientView, recipient, until};
 use crate::matcher::Matcher;
@@ -100,8 +101,9 @@ pub struct DestinationView {
 }
 
 /// Whether mail to a destination is being delivered, or why not.
-#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize, JsonSchema, IntoStaticStr)]
 #[serde(rename_all = "lowercase")]
+#[strum(serialize_all = "snake_case")]
 pub enum DestinationState {
     Ok,
     /// Mail is due, but no delivery has been attempted for a long time.
@@ -111,19 +113,14 @@ pub enum DestinationState {
     /// The last connection to the server failed.
     Failing,
     /// Several probes of the server failed, so it counts as down.
+    #[strum(serialize = "down")]
     Dead,
 }
 
 impl DestinationState {
     /// Returns the name for display. `Dead` is shown as "down", as in incidents.
     pub fn as_str(self) -> &'static str {
-        match self {
-            Self::Ok => "ok",
-            Self::Stalled => "stalled",
-            Self::Rejected => "rejected",
-            Self::Failing => "failing",
-            Self::Dead => "down",
-        }
+        self.into()
     }
 }
 

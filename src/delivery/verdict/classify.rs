@@ -24,13 +24,15 @@
 //! `grounds.rs`. Before MAIL, it cannot be about a message.
 
 use mxfleet_base::smtp::{Enhanced, Reply, Stage};
+use strum::IntoStaticStr;
 
 use super::grounds::{RejectionGrounds, grounds};
 use super::normalize::normalize;
 use super::patterns::PATTERNS;
 
 /// What a server's negative reply means for retries and for the blacklist.
-#[derive(Debug, Clone, Copy, PartialEq, Eq, Hash)]
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Hash, IntoStaticStr)]
+#[strum(serialize_all = "snake_case")]
 pub enum RejectionClass {
     /// The mailbox does not exist. The rejection counts toward the blacklist.
     UnknownUser,
@@ -46,12 +48,7 @@ pub enum RejectionClass {
 impl RejectionClass {
     /// Returns the name of the class, as the command line prints it.
     pub fn as_str(self) -> &'static str {
-        match self {
-            Self::UnknownUser => "unknown_user",
-            Self::RelayRejected => "relay_rejected",
-            Self::OtherPermanent => "other_permanent",
-            Self::Temporary => "temporary",
-        }
+        self.into()
     }
 }
 

@@ -10,9 +10,6 @@ mod judge;
 mod normalize;
 mod patterns;
 
-use mxfleet_base::smtp::failure::status_of;
-use mxfleet_base::smtp::{Enhanced, Failure, Reply, Stage};
-
 pub(crate) use classify::may_concern_one_recipient;
 pub use classify::{
     Classification, RejectionClass, classify, classify_deferral, classify_text,
@@ -22,7 +19,10 @@ pub use dsn::{DsnEntry, DsnRecipient, classify_dsn, parse_dsn};
 pub use grounds::RejectionGrounds;
 pub use judge::{FailureContext, HopRole, RevisionCause, judge};
 pub(crate) use judge::{is_server_down, is_setup_problem, pause_after_unconfirmed, revise};
+use mxfleet_base::smtp::failure::status_of;
+use mxfleet_base::smtp::{Enhanced, Failure, Reply, Stage};
 pub(crate) use normalize::normalize;
+use strum::IntoStaticStr;
 
 /// The outcome of a delivery attempt for one recipient.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -108,7 +108,8 @@ pub enum DeferralScope {
 }
 
 /// Why a recipient failed permanently.
-#[derive(Debug, Clone, Copy, PartialEq, Eq, Hash)]
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Hash, IntoStaticStr)]
+#[strum(serialize_all = "snake_case")]
 pub enum Reason {
     /// The mailbox does not exist. Only this reason counts toward the blacklist.
     UnknownUser,
@@ -131,15 +132,6 @@ pub enum Reason {
 impl Reason {
     /// Returns the label of this reason in metrics.
     pub fn as_str(self) -> &'static str {
-        match self {
-            Self::UnknownUser => "unknown_user",
-            Self::OtherPermanent => "other_permanent",
-            Self::Unconfirmed => "unconfirmed",
-            Self::Expired => "expired",
-            Self::Unroutable => "unroutable",
-            Self::Unsupported => "unsupported",
-            Self::Loop => "loop",
-            Self::Operator => "operator",
-        }
+        self.into()
     }
 }

@@ -7,6 +7,7 @@
 
 use mxfleet_base::smtp::{DsnKind, Notify, Recipient, ReversePath};
 use mxfleet_state::settings::NonCustomerBounces;
+use strum::IntoStaticStr;
 
 /// The event that a DSN would report about a recipient.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Hash)]
@@ -70,19 +71,23 @@ pub(crate) struct DsnRestrictions {
 }
 
 /// Why the sender receives no DSN.
-#[derive(Debug, Clone, Copy, PartialEq, Eq, Hash)]
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Hash, IntoStaticStr)]
+#[strum(serialize_all = "snake_case")]
 pub enum NoBounce {
     /// The message has no sender: it is a DSN itself.
     NullSender,
     /// The sender is an address of this host, which would cause a loop.
     OwnAddress,
     /// The sender's NOTIFY parameter does not request this kind of DSN (RFC 3461 section 4.1).
+    #[strum(serialize = "not_asked")]
     NotRequested,
     /// The sender's domain is not a customer's.
+    #[strum(serialize = "not_a_customer")]
     NotCustomer,
     /// Neither SPF nor DKIM confirms the sender.
     NotAuthentic,
     /// `bounce.budget` is exceeded for the sender's domain.
+    #[strum(serialize = "budget_spent")]
     BudgetExceeded,
     /// The success DSN could not be stored, and the message was already delivered.
     NotStored,
@@ -93,16 +98,7 @@ pub enum NoBounce {
 impl NoBounce {
     /// Returns the label of this reason in metrics and the trace.
     pub fn as_str(self) -> &'static str {
-        match self {
-            Self::NullSender => "null_sender",
-            Self::OwnAddress => "own_address",
-            Self::NotRequested => "not_asked",
-            Self::NotCustomer => "not_a_customer",
-            Self::NotAuthentic => "not_authentic",
-            Self::BudgetExceeded => "budget_spent",
-            Self::NotStored => "not_stored",
-            Self::Requeued => "requeued",
-        }
+        self.into()
     }
 
     /// Returns `reply` followed by the reason why no bounce was sent, as in the delivery log.

@@ -10,6 +10,7 @@ use mxfleet_util::json_time::Rfc3339;
 use mxfleet_util::{UnixTime, json_time};
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
+use strum::IntoStaticStr;
 
 use super::value;
 
@@ -18,9 +19,20 @@ const REPLY_BYTES_MAX: usize = 300;
 
 /// What became of a message for one recipient.
 #[derive(
-    Debug, Clone, Copy, PartialEq, Eq, Hash, Serialize, Deserialize, clap::ValueEnum, JsonSchema,
+    Debug,
+    Clone,
+    Copy,
+    PartialEq,
+    Eq,
+    Hash,
+    Serialize,
+    Deserialize,
+    clap::ValueEnum,
+    JsonSchema,
+    IntoStaticStr,
 )]
 #[serde(rename_all = "lowercase")]
+#[strum(serialize_all = "snake_case")]
 pub enum Outcome {
     /// Accepted, without an attempt so far
     Queued,
@@ -71,17 +83,7 @@ impl Outcome {
 
     /// Returns the name of the outcome in tables and JSON.
     pub fn as_str(self) -> &'static str {
-        match self {
-            Self::Queued => "queued",
-            Self::Deferred => "deferred",
-            Self::Delivered => "delivered",
-            Self::Bounced => "bounced",
-            Self::Failed => "failed",
-            Self::Removed => "removed",
-            Self::Rejected => "rejected",
-            Self::Requeued => "requeued",
-            Self::Unknown => "unknown",
-        }
+        self.into()
     }
 
     /// Returns whether no further delivery attempt follows this outcome.

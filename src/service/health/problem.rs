@@ -2,12 +2,24 @@
 
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
+use strum::IntoStaticStr;
 
 /// The check that found a problem, named after what it examines.
 #[derive(
-    Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize, JsonSchema,
+    Debug,
+    Clone,
+    Copy,
+    PartialEq,
+    Eq,
+    PartialOrd,
+    Ord,
+    Serialize,
+    Deserialize,
+    JsonSchema,
+    IntoStaticStr,
 )]
 #[serde(rename_all = "snake_case")]
+#[strum(serialize_all = "snake_case")]
 pub enum Check {
     Port,
     Disk,
@@ -31,32 +43,26 @@ pub enum Check {
 impl Check {
     /// Returns the name of the check in metrics and JSON.
     pub fn as_str(self) -> &'static str {
-        match self {
-            Self::Port => "port",
-            Self::Disk => "disk",
-            Self::Filter => "filter",
-            Self::Resolver => "resolver",
-            Self::Copies => "copies",
-            Self::Delivery => "delivery",
-            Self::Cluster => "cluster",
-            Self::Configuration => "configuration",
-            Self::Network => "network",
-            Self::Tls => "tls",
-            Self::Clock => "clock",
-            Self::Address => "address",
-            Self::Route => "route",
-            Self::Notification => "notification",
-            Self::Name => "name",
-            Self::Token => "token",
-        }
+        self.into()
     }
 }
 
 /// How a problem affects mail. The values are ordered from worst to mildest.
 #[derive(
-    Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize, JsonSchema,
+    Debug,
+    Clone,
+    Copy,
+    PartialEq,
+    Eq,
+    PartialOrd,
+    Ord,
+    Serialize,
+    Deserialize,
+    JsonSchema,
+    IntoStaticStr,
 )]
 #[serde(rename_all = "snake_case")]
+#[strum(serialize_all = "snake_case")]
 pub enum Severity {
     /// The host does not accept mail.
     Failing,
@@ -69,11 +75,7 @@ pub enum Severity {
 impl Severity {
     /// Returns the name of the severity in metrics and JSON.
     pub fn as_str(self) -> &'static str {
-        match self {
-            Self::Failing => "failing",
-            Self::Paused => "paused",
-            Self::Degraded => "degraded",
-        }
+        self.into()
     }
 }
 

@@ -2,6 +2,8 @@
 
 use std::io;
 
+use strum::IntoStaticStr;
+
 /// A callback that runs once, when all earlier writes are durable or have failed.
 pub(crate) type SyncCallback = Box<dyn FnOnce(io::Result<()>) + Send>;
 
@@ -9,7 +11,8 @@ pub(crate) type SyncCallback = Box<dyn FnOnce(io::Result<()>) + Send>;
 pub(crate) type Entries = Vec<(u64, Vec<u8>)>;
 
 /// The key of a metadata value that the log stores in addition to its entries.
-#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
+#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, IntoStaticStr)]
+#[strum(serialize_all = "snake_case")]
 pub(crate) enum MetaKey {
     Owner,
     Vote,
@@ -18,13 +21,8 @@ pub(crate) enum MetaKey {
 }
 
 impl MetaKey {
-    pub(crate) const fn name(self) -> &'static str {
-        match self {
-            Self::Owner => "owner",
-            Self::Vote => "vote",
-            Self::Committed => "committed",
-            Self::Purged => "purged",
-        }
+    pub(crate) fn name(self) -> &'static str {
+        self.into()
     }
 
     /// Returns the number that identifies this key on disk.

@@ -3,10 +3,14 @@
 use clap::ValueEnum;
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
+use strum::IntoStaticStr;
 
 /// A kind of notification to customers.
-#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize, JsonSchema, ValueEnum)]
+#[derive(
+    Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize, JsonSchema, ValueEnum, IntoStaticStr,
+)]
 #[serde(rename_all = "kebab-case")]
+#[strum(serialize_all = "kebab-case")]
 pub enum NotificationKind {
     Addresses,
     Incident,
@@ -36,16 +40,7 @@ impl NotificationKind {
 
     /// Returns the name of this kind in commands and file names.
     pub fn name(self) -> &'static str {
-        match self {
-            Self::Addresses => "addresses",
-            Self::Incident => "incident",
-            Self::IncidentEnded => "incident-ended",
-            Self::LoginLink => "login-link",
-            Self::Migration => "migration",
-            Self::MigrationCanceled => "migration-canceled",
-            Self::MigrationEnded => "migration-ended",
-            Self::MigrationReminder => "migration-reminder",
-        }
+        self.into()
     }
 
     /// Returns a phrase that describes when this kind of notification is sent.

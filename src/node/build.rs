@@ -221,6 +221,7 @@ impl Node {
                 listeners: own.listeners.clone(),
                 interfaces: own.addresses.clone(),
             },
+            client: Client::new(hostname.clone(), Arc::clone(&limits), &root_certificates(config))?,
             is_paused: config.delivery.paused,
             configuration: file.checker(),
         };
@@ -269,7 +270,6 @@ impl Node {
             prober: probes.local().clone(),
             authenticator,
             mailer: mailer.clone(),
-            client: Client::new(hostname.clone(), Arc::clone(&limits), &root_certificates(config))?,
             reserve_bytes: limits.disk_reserve_bytes,
         };
         let audit = Recorder::new(cluster.clone(), name);

@@ -15,7 +15,6 @@ use std::time::Duration;
 use futures_util::future::join_all;
 use mxfleet_base::authentication::Authenticator;
 use mxfleet_cluster::Topic;
-use mxfleet_delivery::client::Client;
 use mxfleet_delivery::route::Router;
 use mxfleet_fleet::peers::{NodeAnswer, QueryAll, QueryError, QueryHandler};
 use mxfleet_inbound::connection::TlsIdentity;
@@ -55,8 +54,6 @@ pub struct Parts {
     pub authenticator: Authenticator,
     /// The mailer of notifications, whose hostname is checked in DNS.
     pub mailer: Mailer,
-    /// The SMTP client that tests other hosts. It must not treat them as a mail loop.
-    pub client: Client,
     /// The free disk space below which no mail is accepted (`limits.disk_reserve_bytes`).
     pub reserve_bytes: u64,
 }
@@ -116,7 +113,8 @@ impl QueryHandler for Examiner {
             DoctorQuery::Ports => Examination { ports: Ports::own(parts), ..nothing },
             DoctorQuery::Machine => Examination { machine: Some(Machine::own(parts)), ..nothing },
             DoctorQuery::Connect(ports) => {
-                Examination { problems: ports.connect(&parts.client).await, ..nothing }
+                let client = &parts.health.local().parts.client;
+                Examination { problems: ports.connect(client).await, ..nothing }
             }
         })
     }

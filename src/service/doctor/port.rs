@@ -7,14 +7,12 @@ use std::time::Duration;
 use futures_util::future::join_all;
 use mxfleet_base::smtp::Stage;
 use mxfleet_cluster::timers;
-use mxfleet_delivery::client::{Client, Hop};
+use mxfleet_delivery::client::Client;
 use mxfleet_state::TlsPolicy;
-use mxfleet_state::domains::SmtpOptions;
 use serde::{Deserialize, Serialize};
-use tokio::time::timeout;
 
 use super::Parts;
-use crate::health::{Check, PORT_REMEDY, Problem, Severity};
+use crate::health::{Check, PORT_REMEDY, Problem, Severity, probe};
 
 /// The time limit for connecting, the greeting and the TLS handshake together.
 const TIMEOUT: Duration = timers::round_trips(24);
@@ -52,26 +50,13 @@ impl Ports {
     }
 
     async fn probe_address(&self, client: &Client, address: SocketAddr) -> Option<Problem> {
-        let hop = Hop {
-            name: self.hostname.clone(),
-            address,
-            server: address,
-            tls: if self.has_certificate { TlsPolicy::Encrypt } else { TlsPolicy::Opportunistic },
-            smtp: SmtpOptions::default(),
-            alias_of: None,
-            is_smarthost: false,
-        };
-        let session = async { Ok(client.connect(&hop).await?.quit().await) };
-        let why = match timeout(TIMEOUT, session).await {
-            Ok(Ok(_)) => return None,
-            Ok(Err(mxfleet_base::smtp::Failure { stage: Stage::StartTls, text, .. })) => {
-                let cause = format!("STARTTLS fails at {address}: {text}");
-                return Some(Severity::Degraded.problem(Check::Tls, cause, STARTTLS_REMEDY));
-            }
-            Ok(Err(failure)) => failure.text,
-            Err(_) => format!("no answer within {} seconds", TIMEOUT.as_secs()),
-        };
-        let cause = format!("the SMTP port {address} does not work: {why}");
+        let tls = if self.has_certificate { TlsPolicy::Encrypt } else { TlsPolicy::Opportunistic };
+        let failure = probe(client, &self.hostname, address, Some(tls), TIMEOUT).await.err()?;
+        if failure.stage == Stage::StartTls {
+            let cause = format!("STARTTLS fails at {address}: {}", failure.text);
+            return Some(Severity::Degraded.problem(Check::Tls, cause, STARTTLS_REMEDY));
+        }
+        let cause = format!("the SMTP port {address} does not work: {}", failure.text);
         Some(Severity::Degraded.problem(Check::Port, cause, PORT_REMEDY))
     }
 }

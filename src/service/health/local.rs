@@ -11,6 +11,7 @@ use std::time::{Duration, Instant};
 use futures_util::future::join_all;
 use mxfleet_base::resolver::Dns;
 use mxfleet_cluster::Cluster;
+use mxfleet_delivery::client::Client;
 use mxfleet_fleet::copies::Copies;
 use mxfleet_inbound::connection::Admission;
 use mxfleet_inbound::filter::{Filter, FilterCounts, FilterFault, Filters};
@@ -47,6 +48,8 @@ pub struct Parts {
     pub policy: Arc<Policy>,
     pub dns: Dns,
     pub listening: ListenAddresses,
+    /// The SMTP client that probes other hosts. It must not treat them as a mail loop.
+    pub client: Client,
     /// Whether the option `delivery.paused` stops all deliveries from this host.
     pub is_paused: bool,
     /// A blocking check that reads the configuration file, and reports what is not in effect.

@@ -30,6 +30,7 @@ pub use self::local::Parts;
 pub use self::network::NetworkPath;
 pub use self::port::ListenAddresses;
 use self::port::Reachability;
+pub(crate) use self::port::probe;
 pub use self::problem::{Check, HostHealth, Problem, Severity};
 
 /// How often all hosts are asked for their health, and how long they have to answer.
@@ -74,7 +75,8 @@ impl QueryHandler for HealthChecker {
 
     async fn answer(&self, query: HealthQuery) -> Result<HostHealth, String> {
         if let HealthQuery::Probe(addresses) = query {
-            let results = join_all(addresses.into_iter().map(port::probe)).await;
+            let results =
+                join_all(addresses.into_iter().map(|to| port::reach(&self.parts.client, to))).await;
             results.into_iter().reduce(Result::or).unwrap_or(Ok(()))?;
         }
         Ok(self.health())

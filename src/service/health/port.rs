@@ -7,9 +7,11 @@ use std::collections::HashSet;
 use std::net::{IpAddr, SocketAddr};
 use std::time::Duration;
 
+use mxfleet_base::smtp::{Cause, Failure, Stage};
+use mxfleet_delivery::client::{Client, Hop};
+use mxfleet_state::TlsPolicy;
+use mxfleet_state::domains::{Extension, SmtpOptions};
 use mxfleet_state::hosts::Host;
-use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _};
-use tokio::net::TcpStream;
 use tokio::time::timeout;
 
 /// The time limit for a probe to connect and receive the greeting.
@@ -65,20 +67,40 @@ impl ListenAddresses {
     }
 }
 
+/// Opens an SMTP session at `address`, and ends it. With `tls`, the session uses STARTTLS under that
+/// policy.
+pub(crate) async fn probe(
+    client: &Client,
+    name: &str,
+    address: SocketAddr,
+    tls: Option<TlsPolicy>,
+    within: Duration,
+) -> Result<(), Failure> {
+    let mut smtp = SmtpOptions::default();
+    if tls.is_none() {
+        smtp.without = smtp.without.with(Extension::StartTls);
+    }
+    let (name, tls) = (name.to_owned(), tls.unwrap_or_default());
+    let hop =
+        Hop { name, address, server: address, tls, smtp, alias_of: None, is_smarthost: false };
+    let session = async {
+        client.connect(&hop).await?.quit().await;
+        Ok(())
+    };
+    timeout(within, session).await.unwrap_or_else(|_| {
+        let text = format!("no answer within {} seconds", within.as_secs());
+        Err(Failure::broken(Stage::Banner, Cause::Timeout, text))
+    })
+}
+
 /// Succeeds if a server at `address` sends any greeting, even a busy reply. The error describes the
 /// failure.
-pub(super) async fn probe(address: SocketAddr) -> Result<(), String> {
-    let dialog = async {
-        let mut stream = TcpStream::connect(address).await?;
-        stream.read_u8().await?;
-        // The server has replied, so it does not matter how the session ends.
-        let _ = stream.write_all(b"QUIT\r\n").await;
-        let _ = tokio::io::copy(&mut stream, &mut tokio::io::sink()).await;
-        Ok::<(), std::io::Error>(())
-    };
-    match timeout(TIMEOUT, dialog).await {
-        Ok(result) => result.map_err(|error| format!("{address}: {error}")),
-        Err(_) => Err(format!("{address}: no answer within {} seconds", TIMEOUT.as_secs())),
+pub(super) async fn reach(client: &Client, address: SocketAddr) -> Result<(), String> {
+    match probe(client, &address.ip().to_string(), address, None, TIMEOUT).await {
+        Err(failure) if failure.stage <= Stage::Banner && failure.reply.is_none() => {
+            Err(format!("{address}: {}", failure.text))
+        }
+        Ok(()) | Err(_) => Ok(()),
     }
 }
 

@@ -36,31 +36,7 @@ pub struct FromHosts<T> {
 }
 
 /// A summary of the mail queues of several hosts.
-#[derive(Debug, Clone, PartialEq, Default, Serialize, Deserialize, JsonSchema)]
-pub struct QueuesSummary {
-    /// The number of queued messages.
-    pub messages: u64,
-    /// The number of recipients that still wait for delivery.
-    pub recipients: u64,
-    /// The number of messages that an operator has put on hold.
-    pub held: u64,
-    /// The number of messages that have failed and are kept. The other figures do not
-    /// include these messages.
-    pub kept: u64,
-    /// The number of messages in the quarantine, which the other figures do not include either.
-    pub quarantined: u64,
-    /// The number of messages that have no copy and would be lost with their host, if
-    /// `spool.copies` is not off.
-    pub without_copy: u64,
-    /// The total size of the queued messages, in bytes.
-    pub bytes: u64,
-    /// Age of the oldest message.
-    pub oldest_seconds: Option<u64>,
-    /// The number of open connections to customers' servers.
-    pub connections: usize,
-    /// The destinations in each host's queue, in descending order of their number of messages.
-    pub destinations: Vec<OnHost<DestinationView>>,
-}
+pub type QueuesSummary = QueueSummary<OnHost<DestinationView>>;
 
 /// Counts of the messages in one host's queue.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
@@ -333,27 +309,32 @@ async fn summary(hosts: &FleetQueues<'_>, scope: Scope) -> Answer<FromHosts<Queu
     }
     let (answers, problems) =
         hosts.collect_answers(&QueueCall::Summary(scope), QUERY_TIMEOUT).await?;
-    let mut all = QueuesSummary::default();
-    for (host, one, _) in answers {
-        let one: QueueSummary = one;
-        all.messages += one.messages;
-        all.recipients += one.recipients;
-        all.held += one.held;
-        all.kept += one.kept;
-        all.quarantined += one.quarantined;
-        all.without_copy += one.without_copy;
-        all.bytes += one.bytes;
-        all.oldest_seconds = all.oldest_seconds.max(one.oldest_seconds);
-        all.connections += one.connections;
+    let (mut queues, mut destinations) = (Vec::new(), Vec::new());
+    for (host, queue, _) in answers {
+        let mut queue: QueueSummary = queue;
         let on_host = |row| OnHost { host: host.clone(), row };
-        all.destinations.extend(one.destinations.into_iter().map(on_host));
+        destinations.extend(queue.destinations.drain(..).map(on_host));
+        queues.push(queue);
     }
-    all.destinations.sort_by(|one, other| {
+    destinations.sort_by(|one, other| {
         let by_messages = other.row.messages.cmp(&one.row.messages);
         by_messages
             .then_with(|| (&one.row.domain, &one.host).cmp(&(&other.row.domain, &other.host)))
     });
-    Ok(FromHosts { result: all, problems })
+    let sum = |count: fn(&QueueSummary) -> u64| queues.iter().map(count).sum();
+    let result = QueuesSummary {
+        messages: sum(|queue| queue.messages),
+        recipients: sum(|queue| queue.recipients),
+        held: sum(|queue| queue.held),
+        kept: sum(|queue| queue.kept),
+        quarantined: sum(|queue| queue.quarantined),
+        without_copy: sum(|queue| queue.without_copy),
+        bytes: sum(|queue| queue.bytes),
+        oldest_seconds: queues.iter().filter_map(|queue| queue.oldest_seconds).max(),
+        connections: queues.iter().map(|queue| queue.connections).sum(),
+        destinations,
+    };
+    Ok(FromHosts { result, problems })
 }
 
 async fn list(

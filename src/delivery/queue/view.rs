@@ -25,9 +25,10 @@ const PAGE_SIZE: usize = 10_000;
 /// How many unknown recipients count as one address guess until their server answers clearly.
 const UNANSWERED_PER_GUESS: u64 = 10;
 
-/// The totals of a host's queue, and the state of its destinations.
+/// The totals of the queue of one or more hosts, and the state of its destinations.
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize, JsonSchema)]
-pub struct QueueSummary {
+#[schemars(rename = "{D}QueueSummary")]
+pub struct QueueSummary<D = DestinationView> {
     pub messages: u64,
     /// The number of recipients that are still to be delivered.
     pub recipients: u64,
@@ -37,7 +38,7 @@ pub struct QueueSummary {
     pub kept: u64,
     /// The number of messages in the quarantine. Other figures exclude them.
     pub quarantined: u64,
-    /// The number of messages that would be lost with this host, unless `spool.copies` is off.
+    /// The number of messages that would be lost with their host, unless `spool.copies` is off.
     pub without_copy: u64,
     /// The total size of the queued messages in bytes.
     pub bytes: u64,
@@ -46,7 +47,7 @@ pub struct QueueSummary {
     /// The number of open connections to customers' servers.
     pub connections: usize,
     /// The destinations of the queued mail, those with the most messages first.
-    pub destinations: Vec<DestinationView>,
+    pub destinations: Vec<D>,
 }
 
 /// The figures of the queue that are exported as metrics.

@@ -15,6 +15,7 @@ pub(crate) mod mx_records;
 mod outages;
 mod parts;
 pub(crate) mod quarantine;
+pub(crate) mod queued;
 pub(crate) mod side_by_side;
 mod table;
 pub(crate) mod time_format;

@@ -12,10 +12,11 @@ use mxfleet_admin::queue::{
 use mxfleet_state::domains::Domain;
 use serde::Deserialize;
 
-use super::queues::{DestinationTotals, Queues, customer_link, domain_link};
+use super::queues::{Queues, customer_link, domain_link};
 use super::session::Session;
 use super::{Console, PageResult, page};
 use crate::components::health::{DomainHealthIndex, Health};
+use crate::components::queued::DomainQueue;
 use crate::components::time_format::age;
 use crate::components::{
     Level, Table, TableQuery, alert, heading, incomplete_alert, number, percent_encode, pluralize,
@@ -27,7 +28,7 @@ pub(super) fn router() -> Router<Console> {
 }
 
 struct Row<'a> {
-    queued: &'a DestinationTotals,
+    queued: &'a DomainQueue,
     domain: Option<&'a Domain>,
     health: Health,
 }
@@ -52,9 +53,9 @@ async fn show(
 ) -> PageResult {
     let (queues, state) =
         (Queues::load(&session, Scope::default()).await?, session.admin.cluster.view());
-    let healths = DomainHealthIndex::new(&state, session.admin.now(), queues.deferred());
+    let healths = DomainHealthIndex::new(&state, session.admin.now(), queues.domains.deferred());
     let (needle, listing) = (listing.needle(), listing.with_default_sort("-messages"));
-    let rows = queues.rows.values().map(|queued| {
+    let rows = queues.domains.iter().map(|queued| {
         let domain = state.domains().get(&queued.name).filter(|_| !queued.is_generated);
         let own = if queued.is_deferred { Health::Deferred } else { Health::Ok };
         Row {
@@ -77,7 +78,7 @@ async fn show(
         (incomplete_alert(&queues.problems))
         (tiles(&[
             ("Messages", total.messages),
-            ("Domains", queues.rows.len() as u64),
+            ("Domains", queues.domains.iter().len() as u64),
             ("Held by operators", total.held),
             ("Without a copy", total.without_copy),
         ]))
@@ -103,10 +104,7 @@ fn table<'a>(session: &Session, if_empty: &'a str) -> Table<'a, Row<'a>> {
         .column("Oldest", |row| html! { @if let Some(s) = row.queued.oldest_seconds { (age(s)) } })
         .sortable_by(|a, b| b.queued.oldest_seconds.cmp(&a.queued.oldest_seconds))
         .column("Hosts", |row| html! { (row.queued.hosts.join(", ")) })
-        .text_column(
-            "Last reply",
-            |row| html! { (row.queued.reply.as_deref().unwrap_or_default()) },
-        );
+        .text_column("Last reply", |row| html! { (row.queued.reply().unwrap_or_default()) });
     if !session.may_call(&retry_call(String::new())) {
         return table;
     }
@@ -122,7 +120,7 @@ fn table<'a>(session: &Session, if_empty: &'a str) -> Table<'a, Row<'a>> {
 }
 
 fn domain_cell(row: &Row<'_>, shows_mail: bool) -> Markup {
-    let DestinationTotals { name, held, .. } = row.queued;
+    let DomainQueue { name, held, .. } = row.queued;
     // The mail search matches a part of an address, so the `*` of a wildcard domain is dropped.
     let to = name.strip_prefix('*').map_or_else(|| format!("@{name}"), str::to_owned);
     html! {

@@ -15,10 +15,11 @@ use mxfleet_state::incidents::Cause;
 use mxfleet_util::AgreedTime;
 use serde::Deserialize;
 
-use super::queues::{DestinationTotals, Queues, domain_link};
+use super::queues::{Queues, domain_link};
 use super::session::Session;
 use super::{ErrorPage, PageResult, page};
 use crate::components::health::{DomainHealthIndex, Health};
+use crate::components::queued::DomainQueue;
 use crate::components::{
     Field, Level, alert, card, incomplete_alert, percent_encode, period_tabs, pluralize, time,
     traffic,
@@ -57,7 +58,8 @@ impl FleetSnapshot {
     ) -> PageResult {
         let session = self.session.clone();
         let content = run_blocking(move || {
-            let healths = DomainHealthIndex::new(&self.state, self.now, self.queues.deferred());
+            let healths =
+                DomainHealthIndex::new(&self.state, self.now, self.queues.domains.deferred());
             render(&self, &healths)
         });
         let content = content.await.map_err(|error| ErrorPage::new(&session, &error))?;
@@ -70,8 +72,8 @@ impl FleetSnapshot {
     }
 
     /// Returns the mail that is queued for `domain`, or for its target if `domain` is an alias.
-    pub(super) fn queued(&self, domain: &Domain) -> Option<&DestinationTotals> {
-        self.queues.rows.get(domain.alias_of().unwrap_or(&domain.name))
+    pub(super) fn queued(&self, domain: &Domain) -> Option<&DomainQueue> {
+        self.queues.domains.get(domain.alias_of().unwrap_or(&domain.name))
     }
 
     /// Renders an alert with the reason why the domain's mail is delayed and its server's reply, or
@@ -88,7 +90,7 @@ impl FleetSnapshot {
             return html! {};
         }
         let queued = self.queued(domain);
-        let reply = incident.map(|one| one.reply).or(queued.and_then(|row| row.reply.as_deref()));
+        let reply = incident.map(|one| one.reply).or(queued.and_then(|row| row.reply()));
         let content = html! {
             p {
                 strong {

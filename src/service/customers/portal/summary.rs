@@ -73,6 +73,18 @@ pub struct Waiting {
     pub is_deferred: bool,
 }
 
+impl From<&DestinationView> for Waiting {
+    fn from(view: &DestinationView) -> Self {
+        Self {
+            domain: view.domain.clone(),
+            messages: view.messages,
+            oldest_seconds: view.oldest_seconds,
+            error: view.error.clone(),
+            is_deferred: view.state != DestinationState::Ok,
+        }
+    }
+}
+
 /// The counts and newest examples of mail that failed without a bounce.
 #[derive(Debug, Clone, PartialEq, Eq, Default, Serialize, Deserialize)]
 pub struct Suppressed {
@@ -161,13 +173,9 @@ fn summarize_waiting(destinations: Vec<DestinationView>) -> MailSummary {
         summary.oldest_seconds = summary.oldest_seconds.max(view.oldest_seconds);
         if view.messages > 0 && summary.waiting.len() < WAITING_DOMAINS_MAX {
             let has_room = summary.waiting.len() < ERRORS_MAX;
-            summary.waiting.push(Waiting {
-                is_deferred: view.state != DestinationState::Ok,
-                domain: view.domain,
-                messages: view.messages,
-                oldest_seconds: view.oldest_seconds,
-                error: view.error.filter(|_| has_room).map(truncate_reply),
-            });
+            let mail = Waiting::from(&view);
+            let error = mail.error.filter(|_| has_room).map(truncate_reply);
+            summary.waiting.push(Waiting { error, ..mail });
         }
     }
     summary

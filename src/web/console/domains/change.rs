@@ -180,7 +180,7 @@ async fn remove_page(session: &Session, name: &str, form: &Form) -> PageResult {
     let scope = Scope { domain: Some(name.clone()), customer: None };
     let standing = FleetSnapshot::load(session, scope).await?;
     let (path, aliases) = (domain_path(name), standing.state.domains().aliases_of(name));
-    let queued = standing.queues.messages(name);
+    let queued = standing.queues.domains.messages(name);
     let text = html! {
         @if aliases.is_empty() {
             p { "Mail to it will be rejected. Its options and its recipient list are deleted." }

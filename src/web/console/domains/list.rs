@@ -44,7 +44,7 @@ impl<'a> Row<'a> {
     }
 
     pub(in super::super) fn queued(&self) -> u64 {
-        *self.queued.get_or_init(|| self.of.queues.messages(&self.domain.name))
+        *self.queued.get_or_init(|| self.of.queues.domains.messages(&self.domain.name))
     }
 }
 

@@ -55,7 +55,7 @@ pub(super) async fn show_with_form(
     let (stats, queues) = figures::load(shared, login, period, Some(&domain.name)).await;
     let mail = html! {
         @if stats.problems.is_empty() { (incomplete_alert(&queues.problems)) }
-        (figures::totals(&stats, period, queues.messages_of(target)))
+        (figures::totals(&stats, period, queues.domains.messages(target)))
         (card("Mail", &html! {
             (period_tabs(&login.domain_path(&domain.name), period))
             (traffic(&stats))
@@ -89,7 +89,7 @@ impl DomainPage {
     pub(super) fn render(&self, login: &Login, records: &Records) -> (Markup, Markup) {
         let Self { domain, now, queues, mail, typed, listing } = self;
         let (path, name) = (login.path(), domain.name.as_str());
-        let healths = DomainHealthIndex::new(&login.tables, *now, queues.deferred());
+        let healths = DomainHealthIndex::new(&login.tables, *now, queues.domains.deferred());
         let open = Vec::from_iter(healths.incident(domain));
         let search = name.strip_prefix("*.").map_or_else(|| format!("@{name}"), str::to_owned);
         let beside = html! {
@@ -133,7 +133,7 @@ impl DomainPage {
     /// page shows the incident banner instead.
     fn queue(&self, login: &Login) -> Markup {
         let target = self.domain.alias_of().unwrap_or(&self.domain.name);
-        let Some(queued) = self.queues.get(target) else { return html! {} };
+        let Some(queued) = self.queues.domains.get(target) else { return html! {} };
         let amount = html! {
             (pluralize(queued.messages, "message"))
             @if let Some(oldest) = queued.oldest_seconds { ", the oldest for " (age(oldest)) }

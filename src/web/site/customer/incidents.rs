@@ -62,7 +62,7 @@ fn row(login: &Login, incident: &Incident<'_>, queues: &Queues) -> Markup {
             strong { a href=(login.domain_path(incident.domain)) { (incident.domain) } }
             span {
                 (describe_problem(incident.kind)) " since " (time(incident.since)) ", "
-                (pluralize(queues.messages_of(incident.domain), "message")) " queued"
+                (pluralize(queues.domains.messages(incident.domain), "message")) " queued"
             }
             span .detail {
                 "Details: " (incident.reply)

@@ -74,7 +74,7 @@ impl Overview {
     pub(super) fn render(&self, login: &Login) -> Markup {
         let Self { now, queues, checks, totals, listing } = self;
         let (needle, few) = (listing.needle(), few_domains(login));
-        let healths = DomainHealthIndex::new(&login.tables, *now, queues.deferred());
+        let healths = DomainHealthIndex::new(&login.tables, *now, queues.domains.deferred());
         let open: Vec<_> =
             login.non_alias_domains().filter_map(|domain| healths.incident(domain)).collect();
         let found = login.domains().filter(|domain| domain.name.contains(&needle));
@@ -96,7 +96,7 @@ impl Overview {
             })
             .sortable_by(|a, b| (a.1, &a.0.name).cmp(&(b.1, &b.0.name)))
             .text_column("Delivered to", |(domain, _)| route(domain))
-            .count_column("Queued", |(domain, _)| queues.messages_of(&domain.name));
+            .count_column("Queued", |(domain, _)| queues.domains.messages(&domain.name));
         let path = login.path();
         html! {
             (incidents::banner(login, &open, queues, ""))

@@ -1,7 +1,6 @@
 //! Sums up the mail that all hosts have queued for a customer, and derives the status of the
 //! customer's domains.
 
-use std::collections::BTreeMap;
 use std::time::Duration;
 
 use mxfleet_base::smtp::Destination;
@@ -14,27 +13,18 @@ use mxfleet_state::names::MxStatus;
 use super::super::SiteState;
 use super::Login;
 use crate::components::health::{DomainHealthIndex, Health};
+use crate::components::queued::DomainQueues;
 
 /// How long to wait for a host's summary of its queue.
 const QUEUE_TIMEOUT: Duration = Duration::from_secs(2);
 /// How long to wait for a host's summary if it also includes failures from the trace.
 const TRACE_TIMEOUT: Duration = Duration::from_secs(4);
 
-/// The queued mail for one domain, summed over all hosts that answered.
-#[derive(Debug, Clone, Default, PartialEq, Eq)]
-pub(super) struct DomainQueue {
-    pub(super) messages: u64,
-    pub(super) oldest_seconds: Option<u64>,
-    pub(super) is_deferred: bool,
-    /// The last delivery error of the first host that reported one.
-    pub(super) error: Option<String>,
-}
-
 /// The queued mail of a customer.
 #[derive(Debug, Default)]
 pub(super) struct Queues {
     pub(super) messages: u64,
-    domains: BTreeMap<String, DomainQueue>,
+    pub(super) domains: DomainQueues,
     /// The hosts that did not answer, each with the reason.
     pub(super) problems: Vec<String>,
 }
@@ -50,27 +40,11 @@ impl Queues {
             queues.messages += found.messages as u64;
             for row in &found.waiting {
                 let destination = Destination::from(row.domain.as_str());
-                let sum = queues.domains.entry(destination.domain().to_owned()).or_default();
-                sum.messages += row.messages as u64;
-                sum.oldest_seconds = sum.oldest_seconds.max(row.oldest_seconds);
-                sum.is_deferred |= row.is_deferred || row.error.is_some();
-                sum.error = sum.error.take().or_else(|| row.error.clone());
+                let sum = queues.domains.add(destination.domain(), row);
+                sum.is_deferred |= row.error.is_some();
             }
         }
         queues
-    }
-
-    pub(super) fn get(&self, domain: &str) -> Option<&DomainQueue> {
-        self.domains.get(domain)
-    }
-
-    pub(super) fn messages_of(&self, domain: &str) -> u64 {
-        self.get(domain).map_or(0, |queued| queued.messages)
-    }
-
-    /// Returns the names of the domains with deferred mail.
-    pub(super) fn deferred(&self) -> impl Iterator<Item = &str> {
-        self.domains.iter().filter(|(_, row)| row.is_deferred).map(|(name, _)| name.as_str())
     }
 }
 
@@ -143,10 +117,10 @@ mod tests {
             reply("mx2", Err(QueryError::Silent)),
             reply("mx3", found(third)),
         ]);
-        let error = Some("refused".to_owned());
-        let sum = DomainQueue { messages: 5, oldest_seconds: Some(60), is_deferred: true, error };
-        assert_eq!(queues.get("a.test"), Some(&sum));
-        assert_eq!(queues.deferred().collect::<Vec<_>>(), ["a.test"]);
+        let sum = queues.domains.get("a.test").unwrap();
+        assert_eq!((sum.messages, sum.oldest_seconds), (5, Some(60)));
+        assert_eq!(sum.error.as_deref(), Some("refused"));
+        assert_eq!(queues.domains.deferred().collect::<Vec<_>>(), ["a.test"]);
         assert!(matches!(&queues.problems[..], [one] if one.starts_with("mx2 ")));
     }
 }

@@ -81,17 +81,26 @@ pub(super) async fn answer(admin: &Admin) -> Diagnosis {
         diagnosis.omissions.push(format!("the MX names: {error}"));
         Vec::new()
     });
-    let (state, now) = (admin.view(), admin.now().time());
-    let of_fleet = cluster_problems(&state).chain(names.iter().flat_map(mx_name_problems));
+    let state = admin.view();
+    let of_fleet = fleet_problems(&state, &names, admin.now().time()).into_iter();
     let of_fleet = of_fleet
-        .chain(records::problems(&state))
-        .chain(redundancy::single_points_of_failure(&state))
-        .chain(orphaned_name_problems(&state, now))
-        .chain(incident_problems(admin, &state))
-        .chain(token_problems(&state, now));
+        .chain(names.iter().filter_map(name_of_host_that_is_down))
+        .chain(incident_problems(admin, &state));
     found.extend(of_fleet.map(|problem| (problem, Vec::new())));
     let findings = found.into_iter().map(|(problem, hosts)| DoctorFinding { hosts, problem });
     Diagnosis { findings: findings.collect(), ..diagnosis }
+}
+
+/// Returns the problems of the fleet as a whole that the replicated state shows, without asking any
+/// host. The console lists them, too.
+pub fn fleet_problems(state: &State, names: &[NameRow], now: UnixTime) -> Vec<Problem> {
+    cluster_problems(state)
+        .chain(name_faults(names))
+        .chain(records::problems(state))
+        .chain(redundancy::single_points_of_failure(state))
+        .chain(orphaned_name_problems(state, now))
+        .chain(token_problems(state, now))
+        .collect()
 }
 
 /// Returns the pairs of running hosts that have no connection. A host counts as running if it has
@@ -122,22 +131,28 @@ fn cluster_problems(state: &State) -> impl Iterator<Item = Problem> {
     [upgrade, pilot].into_iter().flatten()
 }
 
-fn mx_name_problems(row: &NameRow) -> impl Iterator<Item = Problem> {
+fn name_of_host_that_is_down(row: &NameRow) -> Option<Problem> {
     let host = row.points_at.as_deref().unwrap_or(&row.home);
-    let down = row.is_down.then(|| format!("it points to {host}, which is down"));
-    let faults = [
-        (down, "Repair that host, or move the name with `mxfleet name point`."),
-        (
-            row.dns_fault.as_ref().map(|why| format!("DNS is out of sync: {why}")),
-            "Repair the updates of DNS, or enter the records by hand.",
-        ),
-        (
-            row.certificate_fault.as_ref().map(|why| format!("no new certificate: {why}")),
-            "Follow the runbook CertificateStuck.",
-        ),
-    ];
-    faults.into_iter().filter_map(|(fault, remedy)| {
-        Some(Degraded.problem(Check::Name, format!("{}: {}", row.name, fault?), remedy))
+    let cause = format!("{}: it points to {host}, which is down", row.name);
+    let remedy = "Repair that host, or move the name with `mxfleet name point`.";
+    row.is_down.then(|| Degraded.problem(Check::Name, cause, remedy))
+}
+
+/// Returns the faults of DNS and of certificates. Names with the same fault share a problem.
+fn name_faults(rows: &[NameRow]) -> impl Iterator<Item = Problem> {
+    let mut names = BTreeMap::<_, Vec<&str>>::new();
+    for row in rows {
+        if let Some(why) = &row.dns_fault {
+            let remedy = "Repair the updates of DNS, or enter the records by hand.";
+            names.entry(("DNS is out of sync", why, remedy)).or_default().push(&row.name);
+        }
+        if let Some(why) = &row.certificate_fault {
+            let remedy = "Follow the runbook CertificateStuck.";
+            names.entry(("no new certificate", why, remedy)).or_default().push(&row.name);
+        }
+    }
+    names.into_iter().map(|((what, why, remedy), names)| {
+        Degraded.problem(Check::Name, format!("{}: {what}: {why}", names.join(", ")), remedy)
     })
 }
 

@@ -2,48 +2,45 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use maud::html;
+use mxfleet_admin::doctor;
 use mxfleet_admin::hosts::HostRow;
-use mxfleet_admin::names::NameRow;
-use mxfleet_cluster::Upgrade;
+use mxfleet_service::health::Check;
 use mxfleet_state::abbreviated_list;
 use mxfleet_state::notices::{Notice, NoticeStatus};
 
-use super::problem::{FleetSignals, Problem, ResponsibleParty};
+use super::problem::{AttentionRow, FleetSignals, ResponsibleParty};
 use super::{causes, hosts};
-use crate::components::{Level, percent_encode, pluralize, time};
+use crate::components::{Level, percent_encode, pluralize};
 
 /// The maximum number of domains under a dictionary attack that get a row of their own. The
 /// remaining domains share one row.
 const ATTACKED_DOMAINS_MAX: usize = 8;
 
 impl FleetSignals<'_> {
-    pub(super) fn problems(&self) -> Vec<Problem> {
-        let mut all: Vec<Problem> = self.quorum_problem().into_iter().collect();
+    pub(super) fn problems(&self) -> Vec<AttentionRow> {
+        let mut all: Vec<AttentionRow> = self.quorum_problem().into_iter().collect();
         all.extend(hosts_by_cause(self.hosts));
         all.extend(self.overload());
         all.extend(self.attacks());
         all.extend(causes::problems(self));
         all.extend(self.dead_domains());
-        all.extend(names_by_cause(self.names));
         all.extend(self.mail_problems());
         all.extend(self.open_notices());
-        all.extend(self.unfinished_upgrade());
-        if self.shows_tokens {
-            all.extend(self.expiring_tokens());
-        }
+        let mut found = doctor::fleet_problems(self.state, self.names, self.now.time());
+        found.retain(|problem| self.shows_tokens || problem.check != Check::Token);
+        all.extend(found.into_iter().map(AttentionRow::from));
         all.sort_by_key(|problem| problem.level != Level::Issue);
         all
     }
 
-    fn quorum_problem(&self) -> Option<Problem> {
+    fn quorum_problem(&self) -> Option<AttentionRow> {
         let detail = "It accepts mail, but queued mail may wait for spool.isolation_wait. Changes \
                       are impossible, and this page may be outdated.";
         let title = "This host cannot reach a quorum".to_owned();
-        (!self.is_current).then(|| Problem::new(Level::Issue, title, "/hosts", detail))
+        (!self.is_current).then(|| AttentionRow::new(Level::Issue, title, "/hosts", detail))
     }
 
-    fn overload(&self) -> Option<Problem> {
+    fn overload(&self) -> Option<AttentionRow> {
         let is_shedding =
             |row: &&HostRow| row.health.as_ref().is_some_and(|it| it.is_shedding_load);
         let names: Vec<&str> =
@@ -55,10 +52,10 @@ impl FleetSignals<'_> {
         };
         let detail = "More clients arrive than can be served. Known senders come first; the others \
                       may get 421 and try again later.";
-        Some(Problem::new(Level::Reduced, title, "/hosts", detail))
+        Some(AttentionRow::new(Level::Reduced, title, "/hosts", detail))
     }
 
-    fn attacks(&self) -> Vec<Problem> {
+    fn attacks(&self) -> Vec<AttentionRow> {
         let healths = self.hosts.iter().filter_map(|row| row.health.as_ref());
         let domains: BTreeSet<&str> =
             healths.flat_map(|it| &it.attacked_domains).map(String::as_str).collect();
@@ -67,65 +64,36 @@ impl FleetSignals<'_> {
                       would protect new ones.";
         let problem = |domain: &&str| {
             let href = format!("/domains/{}", percent_encode(domain));
-            Problem::new(Level::Reduced, format!("{domain}: dictionary attack"), &href, detail)
+            AttentionRow::new(Level::Reduced, format!("{domain}: dictionary attack"), &href, detail)
         };
         let rest: Vec<&str> = domains.iter().skip(ATTACKED_DOMAINS_MAX).copied().collect();
         let title = "More domains are under a dictionary attack".to_owned();
         let rest = (!rest.is_empty())
-            .then(|| Problem::new(Level::Reduced, title, "/domains", &rest.join(", ")));
+            .then(|| AttentionRow::new(Level::Reduced, title, "/domains", &rest.join(", ")));
         let all = domains.iter().take(ATTACKED_DOMAINS_MAX).map(problem).chain(rest);
-        all.map(|problem| Problem { side: ResponsibleParty::Senders, ..problem }).collect()
+        all.map(|problem| AttentionRow { side: ResponsibleParty::Senders, ..problem }).collect()
     }
 
-    fn dead_domains(&self) -> Option<Problem> {
+    fn dead_domains(&self) -> Option<AttentionRow> {
         let dead = self.state.names().dead_domains();
         let title =
             format!("{} without a working MX record", pluralize(dead.len() as u64, "domain"));
         let detail = format!("Senders return all mail to {}", abbreviated_list(&dead));
-        let problem = Problem::new(Level::Issue, title, "/domains?status=mx", &detail);
-        (!dead.is_empty()).then_some(Problem { side: ResponsibleParty::Unknown, ..problem })
-    }
-
-    fn unfinished_upgrade(&self) -> Option<Problem> {
-        let detail = match Upgrade::in_progress(self.state.hosts())?.waits_for.as_slice() {
-            [] => html! { "New features wait for " code { "mxfleet cluster finalize" } "." },
-            hosts => html! { "These hosts have the previous version: " (hosts.join(", ")) "." },
-        };
-        let (title, href) = ("An upgrade is unfinished".to_owned(), "/hosts".to_owned());
-        Some(Problem { level: Level::Reduced, side: ResponsibleParty::Ours, title, href, detail })
+        let problem = AttentionRow::new(Level::Issue, title, "/domains?status=mx", &detail);
+        (!dead.is_empty()).then_some(AttentionRow { side: ResponsibleParty::Unknown, ..problem })
     }
 
     /// Returns a problem for each open, unplanned notice, because the status page keeps warning
     /// customers until someone resolves the notice.
-    fn open_notices(&self) -> impl Iterator<Item = Problem> {
+    fn open_notices(&self) -> impl Iterator<Item = AttentionRow> {
         let is_open = |row: &&Notice| row.status(self.now.time()) == NoticeStatus::Open;
         self.state.notices().iter().filter(is_open).filter(|row| !row.is_planned()).map(|row| {
             let (title, href) = (format!("Notice: {}", row.title), format!("/notices/{}", row.id));
-            Problem::new(Level::Reduced, title, &href, "It is open on the status page.")
+            AttentionRow::new(Level::Reduced, title, &href, "It is open on the status page.")
         })
     }
 
-    /// Returns a problem for each API token that is still in use, and that expires soon or has
-    /// expired.
-    fn expiring_tokens(&self) -> impl Iterator<Item = Problem> {
-        let now = self.now.time();
-        self.state.operators().expiring_tokens(now).filter_map(move |token| {
-            let (name, ends_at) = (token.name, token.ends_at);
-            let verb = if ends_at > now { "expires" } else { "expired" };
-            token.is_used.then(|| Problem {
-                level: Level::Reduced,
-                side: ResponsibleParty::Ours,
-                title: format!("The token of {name} is in use, and needs to be replaced"),
-                href: format!("/audit?find={}", percent_encode(name)),
-                detail: html! {
-                    "It " (verb) " on " (time(ends_at)) ". Run "
-                    code { "mxfleet operator token " (name) } "."
-                },
-            })
-        })
-    }
-
-    fn mail_problems(&self) -> impl Iterator<Item = Problem> {
+    fn mail_problems(&self) -> impl Iterator<Item = AttentionRow> {
         let frozen = self.state.blacklist().frozen(self.now.time()).count() as u64;
         let total = &self.queues.total;
         let lost = "Such mail would be lost with its host.";
@@ -144,15 +112,15 @@ impl FleetSignals<'_> {
             (frozen, "frozen domain", "", "/blacklist", unlisted, ResponsibleParty::Customer),
         ];
         let kinds = kinds.into_iter().filter(|(count, ..)| *count > 0);
-        kinds.map(|(count, noun, more, href, why, side)| Problem {
+        kinds.map(|(count, noun, more, href, why, side)| AttentionRow {
             side,
-            ..Problem::new(Level::Reduced, pluralize(count, noun) + more, href, why)
+            ..AttentionRow::new(Level::Reduced, pluralize(count, noun) + more, href, why)
         })
     }
 }
 
 /// Returns the problems of the hosts. Hosts that are unhealthy for the same cause share one row.
-fn hosts_by_cause(rows: &[HostRow]) -> Vec<Problem> {
+fn hosts_by_cause(rows: &[HostRow]) -> Vec<AttentionRow> {
     let (mut causes, mut all) = (BTreeMap::<_, (_, Vec<&str>)>::new(), Vec::new());
     for row in rows {
         let (level, words) = hosts::overall_status(row);
@@ -172,13 +140,13 @@ fn hosts_by_cause(rows: &[HostRow]) -> Vec<Problem> {
         // Link to the first host of the group, because the page of any of these hosts shows the
         // remedy.
         let href = format!("/hosts/{}", percent_encode(names[0]));
-        Problem::new(level, title, &href, &format!("The cause: {cause}."))
+        AttentionRow::new(level, title, &href, &format!("The cause: {cause}."))
     }));
     all
 }
 
 /// Returns a problem if the host does not answer, or if its drain has missed the deadline.
-fn host_problem(row: &HostRow) -> Option<Problem> {
+fn host_problem(row: &HostRow) -> Option<AttentionRow> {
     let href = format!("/hosts/{}", percent_encode(&row.name));
     let (level, words) = hosts::overall_status(row);
     if level == Level::Issue {
@@ -186,25 +154,19 @@ fn host_problem(row: &HostRow) -> Option<Problem> {
             [] => "No MX name points to it.".to_owned(),
             names => format!("These MX names point to it: {}.", names.join(", ")),
         };
-        return Some(Problem::new(level, format!("Host {} is {words}", row.name), &href, &detail));
+        return Some(AttentionRow::new(
+            level,
+            format!("Host {} is {words}", row.name),
+            &href,
+            &detail,
+        ));
     }
     let drain = row.drain.as_ref().filter(|drain| drain.late)?;
     let title = format!("The drain of {} has missed its deadline", row.name);
-    Some(Problem::new(Level::Reduced, title, &href, &format!("It waits for {}.", drain.waits_for)))
-}
-
-fn names_by_cause(rows: &[NameRow]) -> impl Iterator<Item = Problem> {
-    let mut causes = BTreeMap::<_, Vec<&str>>::new();
-    for row in rows {
-        let faults = [
-            ("DNS is out of sync", &row.dns_fault),
-            ("no new certificate", &row.certificate_fault),
-        ];
-        for cause in faults.into_iter().filter_map(|(what, fault)| Some((what, fault.as_ref()?))) {
-            causes.entry(cause).or_default().push(&row.name);
-        }
-    }
-    causes.into_iter().map(|((what, fault), names)| {
-        Problem::new(Level::Reduced, format!("{}: {what}", names.join(", ")), "/hosts", fault)
-    })
+    Some(AttentionRow::new(
+        Level::Reduced,
+        title,
+        &href,
+        &format!("It waits for {}.", drain.waits_for),
+    ))
 }

@@ -9,7 +9,7 @@ use mxfleet_state::Route;
 use mxfleet_state::domains::Domain;
 use mxfleet_state::incidents::{Cause, ProblemKind};
 
-use super::problem::{FleetSignals, Problem, ResponsibleParty};
+use super::problem::{AttentionRow, FleetSignals, ResponsibleParty};
 use super::queues::{customer_link, domain_link};
 use super::snapshot::domain_path;
 use crate::components::health::{DomainHealthIndex, Health};
@@ -34,9 +34,9 @@ enum CommonCause<'a> {
 
 /// Returns one problem for each cause of delayed mail, and one more that sums up the causes beyond
 /// `CAUSES_MAX`.
-pub(super) fn problems(signals: &FleetSignals<'_>) -> Vec<Problem> {
+pub(super) fn problems(signals: &FleetSignals<'_>) -> Vec<AttentionRow> {
     let FleetSignals { state, now, queues, .. } = *signals;
-    let healths = DomainHealthIndex::new(state, now, queues.deferred());
+    let healths = DomainHealthIndex::new(state, now, queues.domains.deferred());
     let mut groups = BTreeMap::<_, Vec<&Domain>>::new();
     for domain in healths.delayed_domains() {
         let health = healths.delivery_health_of(domain);
@@ -55,7 +55,7 @@ pub(super) fn problems(signals: &FleetSignals<'_>) -> Vec<Problem> {
     let mut groups: Vec<_> = groups.into_iter().collect();
     for (_, domains) in &mut groups {
         domains.sort_by_cached_key(|one| {
-            (healths.delivery_health_of(one), Reverse(queues.messages(&one.name)))
+            (healths.delivery_health_of(one), Reverse(queues.domains.messages(&one.name)))
         });
     }
     // `domains[0]` is the worst domain of its group: no group is empty, and each was sorted above.
@@ -71,9 +71,9 @@ pub(super) fn problems(signals: &FleetSignals<'_>) -> Vec<Problem> {
     let rest = more.first().map(|(_, worst)| {
         let count = more.iter().map(|(_, domains)| domains.len() as u64).sum();
         let title = format!("{} with problems", pluralize(count, "more domain"));
-        Problem {
+        AttentionRow {
             side: ResponsibleParty::Unknown,
-            ..Problem::new(
+            ..AttentionRow::new(
                 healths.delivery_health_of(worst[0]).level(),
                 title,
                 PROBLEM_DOMAINS_PATH,
@@ -86,7 +86,7 @@ pub(super) fn problems(signals: &FleetSignals<'_>) -> Vec<Problem> {
 }
 
 fn queued_messages(signals: &FleetSignals<'_>, domains: &[&Domain]) -> u64 {
-    domains.iter().map(|domain| signals.queues.messages(&domain.name)).sum()
+    domains.iter().map(|domain| signals.queues.domains.messages(&domain.name)).sum()
 }
 
 fn row(
@@ -94,7 +94,7 @@ fn row(
     healths: &DomainHealthIndex<'_>,
     shared: &CommonCause<'_>,
     domains: &[&Domain],
-) -> Problem {
+) -> AttentionRow {
     let worst = domains[0];
     let (health, incident) = (healths.delivery_health_of(worst), healths.incident(worst));
     let (title, href) = match (shared, domains) {
@@ -119,7 +119,7 @@ fn row(
         Some(Cause::Server) => ResponsibleParty::Customer,
         Some(Cause::Path) | None => ResponsibleParty::Unknown,
     };
-    let last_reply = signals.queues.rows.get(&worst.name).and_then(|row| row.reply.as_deref());
+    let last_reply = signals.queues.domains.get(&worst.name).and_then(|row| row.reply());
     let since = domains.iter().filter_map(|one| Some(healths.incident(one)?.since)).min();
     let detail = html! {
         (pluralize(queued_messages(signals, domains), "message")) " queued for " (render_affected(domains))
@@ -132,7 +132,7 @@ fn row(
             ". " code { "mxfleet doctor" } " names the option that allows it."
         }
     };
-    Problem { level: health.level(), side, title, href, detail }
+    AttentionRow { level: health.level(), side, title, href, detail }
 }
 
 /// Returns the first server of `route`, as a search text that finds the domains with this route in

@@ -14,7 +14,7 @@ use mxfleet_admin::stats::{FleetStats, StatsCall};
 use mxfleet_state::State;
 use mxfleet_state::migrations::{MigrationStage, NotificationResult};
 
-use super::problem::{FleetSignals, Problem};
+use super::problem::{AttentionRow, FleetSignals};
 use super::queues::Queues;
 use super::session::Session;
 use super::snapshot::PageFilters;
@@ -73,7 +73,7 @@ fn render(signals: &FleetSignals<'_>, stats: &FleetStats) -> Markup {
         (incomplete_alert(&signals.queues.problems))
         @if !problems.is_empty() {
             (card("Needs attention", &html! {
-                ul .problems { @for problem in problems.iter().map(Problem::render) { (problem) } }
+                ul .problems { @for problem in problems.iter().map(AttentionRow::render) { (problem) } }
             }))
         } @else if signals.queues.problems.is_empty() {
             (alert(Level::Good, &html! { "Nothing needs attention." }))

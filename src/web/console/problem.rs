@@ -3,9 +3,11 @@
 use maud::{Markup, html};
 use mxfleet_admin::hosts::HostRow;
 use mxfleet_admin::names::NameRow;
+use mxfleet_service::health::{Check, Problem};
 use mxfleet_state::State;
 use mxfleet_util::AgreedTime;
 
+use super::hosts::{level, render_backticks};
 use super::queues::Queues;
 use crate::components::{Level, status_icon};
 
@@ -44,7 +46,8 @@ impl ResponsibleParty {
     }
 }
 
-pub(super) struct Problem {
+/// One row of the list.
+pub(super) struct AttentionRow {
     pub(super) level: Level,
     pub(super) side: ResponsibleParty,
     pub(super) title: String,
@@ -53,7 +56,7 @@ pub(super) struct Problem {
     pub(super) detail: Markup,
 }
 
-impl Problem {
+impl AttentionRow {
     /// Creates a problem that the fleet's operators are responsible for.
     pub(super) fn new(level: Level, title: String, href: &str, detail: &str) -> Self {
         Self {
@@ -78,5 +81,17 @@ impl Problem {
                 }
             }
         }
+    }
+}
+
+impl From<Problem> for AttentionRow {
+    fn from(problem: Problem) -> Self {
+        let href = match problem.check {
+            Check::Token => "/audit",
+            Check::Notification => "/customers",
+            _ => "/hosts",
+        };
+        let detail = render_backticks(&problem.remedy);
+        Self { detail, ..Self::new(level(problem.severity), problem.cause, href, "") }
     }
 }

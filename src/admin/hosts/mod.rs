@@ -3,6 +3,7 @@
 mod compromised;
 mod removal;
 mod rows;
+mod status;
 mod stop;
 mod votes;
 
@@ -25,13 +26,14 @@ use serde::{Deserialize, Serialize};
 
 pub(super) use self::compromised::remove_compromised;
 pub(super) use self::removal::{check_removal, move_names_of_lost};
+pub use self::status::{HostStatus, ServiceState};
 pub use self::stop::StopRow;
 use self::votes::{quorum_objection, vote_waits_for};
 use super::answer::answers;
 use super::availability::{Availability, confirmed_availability, members, require_up};
 use super::protocol::{ApiError, CallOptions, Changed};
 use super::queue::{HostQueue, queue_of_host};
-use super::time::{parse, to_rfc3339};
+use super::time::parse;
 use super::{Admin, Answer};
 
 /// Calls about hosts.
@@ -163,41 +165,7 @@ pub struct HostRow {
     /// The state of the host's disk and certificates, if the host answers. Set only by `host show`.
     pub machine: Option<Machine>,
     /// The takeovers of mail from or by this host in the last day. Set only by `host show`.
-    pub takeovers: Vec<TakeoverRow>,
-}
-
-/// Whether a host is in service.
-#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
-#[serde(rename_all = "lowercase")]
-pub enum ServiceState {
-    #[serde(rename = "in service")]
-    InService,
-    /// The host is in service but unreachable, so other hosts deliver their copies of its mail.
-    Lost,
-    Draining,
-    Retired,
-}
-
-/// A takeover, in which one host began to deliver its copies of another host's messages.
-#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
-pub struct TakeoverRow {
-    /// The host that had accepted the messages.
-    pub from: String,
-    /// The host that now delivers the messages.
-    pub by: String,
-    /// When the takeover happened.
-    pub at: String,
-    /// The number of messages taken over.
-    pub messages: u64,
-    /// The number of messages that recipients may receive twice.
-    pub possible_duplicates: u64,
-}
-
-impl From<&Takeover> for TakeoverRow {
-    fn from(takeover: &Takeover) -> Self {
-        let Takeover { from, by, at, messages, possible_duplicates } = takeover.clone();
-        Self { from, by, at: to_rfc3339(at), messages, possible_duplicates }
-    }
+    pub takeovers: Vec<Takeover>,
 }
 
 /// The progress of a drain.
@@ -293,7 +261,7 @@ async fn show(admin: &Admin, name: &str) -> Answer<HostRow> {
     let machine = OptionFuture::from(may_answer.then(|| doctor::machine(&admin.doctor, name)));
     let (queue, machine, copies) = tokio::join!(queue, machine, admin.copies.status(&members));
     let takeovers = copies.takeovers.iter().filter(|one| one.from == name || one.by == name);
-    let takeovers = takeovers.map(TakeoverRow::from).collect();
+    let takeovers = takeovers.cloned().collect();
     Ok(HostRow { queue: queue.flatten(), machine: machine.flatten(), takeovers, ..row })
 }
 

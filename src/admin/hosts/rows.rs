@@ -39,22 +39,17 @@ fn host_row(state: &State, members: &[Member], host: &Host, load: u64) -> HostRo
     let (names, former): (Vec<_>, Vec<_>) =
         state.names().leading_to(host.id, now).partition(points_here);
     let listed = |rows: Vec<&MxName>| rows.iter().map(|row| row.name.clone()).collect();
-    let (service, drain) = match &host.state {
-        HostState::InService if state.losses().epoch(host.id).is_some() => {
-            (ServiceState::Lost, None)
-        }
-        HostState::InService => (ServiceState::InService, None),
+    let drain = match &host.state {
         HostState::Draining(drain) => {
             let is_down = answers == MemberState::Down;
-            let drain = drain_row(state, host, drain, is_down, vote_waits_for.as_deref());
-            (ServiceState::Draining, Some(drain))
+            Some(drain_row(state, host, drain, is_down, vote_waits_for.as_deref()))
         }
-        HostState::Retired { .. } => (ServiceState::Retired, None),
+        HostState::InService | HostState::Retired { .. } => None,
     };
     HostRow {
         name: host.name.clone(),
         id: host.id,
-        state: service,
+        state: ServiceState::of(state, host),
         answers,
         health: None,
         zone: host.zone.clone(),

@@ -7,13 +7,16 @@ use futures_util::future::OptionFuture;
 use maud::{Markup, html};
 use mxfleet_admin::call::Call;
 use mxfleet_admin::doctor::Diagnosis;
-use mxfleet_admin::hosts::{HostCall, HostRow, TakeoverRow};
+use mxfleet_admin::hosts::{HostCall, HostRow};
 use mxfleet_admin::stats::StatsCall;
+use mxfleet_fleet::copies::Takeover;
 use mxfleet_service::doctor::OwnCertificate;
 use mxfleet_service::health::{NetworkPath, Problem};
 use serde::Deserialize;
 
-use super::hosts::{self, drain_progress, level, names_table, one_per_line, overall_status};
+use super::hosts::{
+    self, drain_progress, level, names_table, one_per_line, overall_status, render_backticks,
+};
 use super::session::Session;
 use super::snapshot::{PageFilters, button_if_allowed};
 use super::{Console, PageResult, page};
@@ -112,15 +115,6 @@ fn health(host: &HostRow, diagnosis: Option<&Diagnosis>) -> Markup {
     }
 }
 
-/// Renders `text` with the parts between backticks as `<code>` elements.
-fn render_backticks(text: &str) -> Markup {
-    html! {
-        @for (at, part) in text.split('`').enumerate() {
-            @if at % 2 == 1 { code { (part) } } @else { (part) }
-        }
-    }
-}
-
 fn details(host: &HostRow) -> Markup {
     let queue = html! {
         @match &host.queue {
@@ -166,9 +160,9 @@ fn network_paths_table<'a>() -> Table<'a, NetworkPath> {
         .column("Packet loss", |row| html! { (row.loss()) })
 }
 
-fn takeovers<'a>() -> Table<'a, TakeoverRow> {
-    Table::<TakeoverRow>::new("Takeovers", "")
-        .column("Time", |row| time_from_rfc3339(&row.at))
+fn takeovers<'a>() -> Table<'a, Takeover> {
+    Table::<Takeover>::new("Takeovers", "")
+        .column("Time", |row| time(row.at))
         .column("From", |row| html! { (row.from) })
         .column("By", |row| html! { (row.by) })
         .count_column("Messages", |row| row.messages)

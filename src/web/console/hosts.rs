@@ -4,10 +4,9 @@ use axum::Router;
 use axum::routing::get;
 use maud::{Markup, html};
 use mxfleet_admin::call::Call;
-use mxfleet_admin::hosts::{DrainRow, DrainStep, HostCall, HostRow, ServiceState};
+use mxfleet_admin::hosts::{DrainRow, DrainStep, HostCall, HostRow, HostStatus};
 use mxfleet_admin::names::{NameCall, NameRow};
 use mxfleet_admin::protocol::serialized_name;
-use mxfleet_cluster::MemberState;
 use mxfleet_service::health::{HostHealth, Severity};
 use mxfleet_state::names::NameStatus;
 
@@ -41,21 +40,18 @@ async fn list(session: Session) -> PageResult {
     Ok(page(&session, "Hosts", "/hosts", &content))
 }
 
-/// Returns the severity and the short label that sum up a host's state, its health, and whether it
-/// answers.
+/// Returns the word that sums up a host, with the level of its icon.
 pub(super) fn overall_status(host: &HostRow) -> (Level, &'static str) {
     let severity = host.health.as_ref().and_then(HostHealth::severity);
-    match (host.state, host.answers) {
-        (ServiceState::Retired, _) => (Level::Planned, "retired"),
-        (ServiceState::Lost, _) => (Level::Issue, "lost"),
-        _ if let Some(severity) = severity => (level(severity), severity.as_str()),
-        (ServiceState::InService | ServiceState::Draining, MemberState::Down) => {
-            (Level::Issue, "down")
-        }
-        (ServiceState::Draining, _) => (Level::Planned, "draining"),
-        (ServiceState::InService, MemberState::Unknown) => (Level::Reduced, "unknown"),
-        (ServiceState::InService, MemberState::Up) => (Level::Good, "in service"),
-    }
+    let status = HostStatus::of(host.state, host.answers, severity);
+    let level = match status {
+        HostStatus::InService => Level::Good,
+        HostStatus::Retired | HostStatus::Draining => Level::Planned,
+        HostStatus::Unknown => Level::Reduced,
+        HostStatus::Lost | HostStatus::Down => Level::Issue,
+        HostStatus::Unhealthy(severity) => level(severity),
+    };
+    (level, status.as_str())
 }
 
 pub(super) fn level(severity: Severity) -> Level {
@@ -135,4 +131,13 @@ pub(super) fn drain_progress(row: &DrainRow) -> Markup {
 
 pub(super) fn one_per_line(values: &[impl ToString]) -> Markup {
     html! { @for value in values { div { (value.to_string()) } } }
+}
+
+/// Renders `text` with the parts between backticks as `<code>` elements.
+pub(super) fn render_backticks(text: &str) -> Markup {
+    html! {
+        @for (at, part) in text.split('`').enumerate() {
+            @if at % 2 == 1 { code { (part) } } @else { (part) }
+        }
+    }
 }

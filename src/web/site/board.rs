@@ -5,11 +5,11 @@ use std::collections::BTreeSet;
 use std::sync::Arc;
 use std::time::Duration;
 
+use mxfleet_admin::hosts::{HostStatus, ServiceState};
 use mxfleet_cluster::{Member, MemberState};
 use mxfleet_fleet::copies::CopyStatus;
 use mxfleet_service::health::{Check, FleetHealth, HostHealth, Problem, Severity};
 use mxfleet_state::availability::Downtime;
-use mxfleet_state::hosts::HostState;
 use mxfleet_state::names::NameStatus;
 use mxfleet_state::notices::{Notice, NoticeKind, NoticeStatus};
 use mxfleet_state::{State, settings};
@@ -353,18 +353,17 @@ fn server(snapshot: &Snapshot, member: &Member) -> Option<Server> {
         .collect();
     let health = snapshot.health.get(&host.name).filter(|health| !health.is_relaying());
     let problem = health.and_then(|health| health.problems.first());
-    let (level, condition) = match (&host.state, member.state) {
-        (HostState::Retired { .. }, _) => return None,
-        _ if let Some(problem) = problem => (Level::Reduced, condition(problem)),
-        (_, MemberState::Down) if snapshot.state.losses().epoch(host.id).is_some() => {
-            (Level::Reduced, "Not responding; others deliver its mail")
-        }
-        (_, MemberState::Down) => (Level::Reduced, "Not responding"),
-        (_, MemberState::Unknown) => (Level::Reduced, "Unknown"),
-        (HostState::Draining(_), _) => (Level::Planned, "Being taken out of service"),
-        (HostState::InService, _) => (Level::Good, "Accepts mail"),
-    };
     let (is_down, fault) = (member.state == MemberState::Down, problem.map(|one| one.severity));
+    let status = HostStatus::of(ServiceState::of(&snapshot.state, host), member.state, fault);
+    let (level, condition) = match status {
+        HostStatus::Retired => return None,
+        HostStatus::Lost => (Level::Reduced, "Not responding; others deliver its mail"),
+        HostStatus::Unhealthy(_) => (Level::Reduced, condition(problem?)),
+        HostStatus::Down => (Level::Reduced, "Not responding"),
+        HostStatus::Unknown => (Level::Reduced, "Unknown"),
+        HostStatus::Draining => (Level::Planned, "Being taken out of service"),
+        HostStatus::InService => (Level::Good, "Accepts mail"),
+    };
     let messages_without_copy = snapshot.copies.without_copy.get(&host.id).copied().unwrap_or(0);
     let name = host.name.clone();
     let uptime =

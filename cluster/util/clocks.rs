@@ -14,7 +14,7 @@ use std::time::Duration;
 use schemars::JsonSchema;
 use serde::{Deserialize, Deserializer, Serialize, Serializer};
 
-use crate::duration::millis;
+use crate::duration::{SECOND, millis};
 use crate::json_time::Rfc3339;
 
 /// A function that reads the wall clock.
@@ -46,6 +46,23 @@ impl<'de> Deserialize<'de> for UnixTime {
             }),
             false => u64::deserialize(deserializer).map(Self),
         }
+    }
+}
+
+/// Writes a time, or an optional one, to the whole second in JSON. Some tools, such as `jq`, cannot
+/// parse a fraction.
+///
+/// # Errors
+///
+/// Fails only if the serializer does.
+pub fn to_the_second<T, S>(field: &T, to: S) -> Result<S::Ok, S::Error>
+where
+    T: Copy + Into<Option<UnixTime>> + Serialize,
+    S: Serializer,
+{
+    match (*field).into() {
+        Some(at) if to.is_human_readable() => at.truncate(SECOND).serialize(to),
+        _ => field.serialize(to),
     }
 }
 

@@ -20,7 +20,7 @@ pub mod testing;
 #[cfg(feature = "tokio")]
 mod ticks;
 
-pub use clocks::{AgreedTime, Clock, FleetClock, StateTime, UnixTime};
+pub use clocks::{AgreedTime, Clock, FleetClock, StateTime, UnixTime, to_the_second};
 pub use file::replace_file;
 pub use random::{random_id, random_secret};
 pub use since::{Added, CLUSTER_VERSION, OLDEST_VERSION, Since};

@@ -128,17 +128,20 @@ pub struct CustomerFilter {
 /// A customer, in a form that `customer/set` also accepts.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 pub struct CustomerRow {
-    /// The permanent ID of the customer.
-    pub id: String,
-    /// The name of the customer in emails and on pages.
-    pub name: String,
-    pub status: CustomerStatus,
-    /// The mail addresses that receive notifications about the service.
-    pub contacts: Vec<String>,
+    #[serde(flatten)]
+    pub customer: Customer,
     /// The MX names for the customer's MX records, in order of preference.
     pub names: Vec<String>,
     /// The Raft log index of the last change to the customer.
     pub version: u64,
+}
+
+impl std::ops::Deref for CustomerRow {
+    type Target = Customer;
+
+    fn deref(&self) -> &Customer {
+        &self.customer
+    }
 }
 
 /// A login link to a customer page. It is returned only once.
@@ -278,10 +281,7 @@ fn list(state: &State, filter: &CustomerFilter) -> Answer<Vec<CustomerRow>> {
 
 pub(super) fn customer_row(state: &State, customer: &Customer) -> CustomerRow {
     CustomerRow {
-        id: customer.id.clone(),
-        name: customer.name.clone(),
-        status: customer.status,
-        contacts: customer.contacts.clone(),
+        customer: customer.clone(),
         names: state.names().of_customer(&customer.id).to_vec(),
         version: state.customers().version(&customer.id),
     }

@@ -5,7 +5,7 @@ use std::collections::BTreeMap;
 use clap::Subcommand;
 use mxfleet_base::system::clock::wall_time;
 use mxfleet_state::State;
-use mxfleet_state::notices::{Notice, NoticeCommand, NoticeKind, NoticeStatus, NoticeUpdate};
+use mxfleet_state::notices::{Notice, NoticeCommand, NoticeStatus};
 use mxfleet_util::UnixTime;
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
@@ -13,7 +13,7 @@ use serde::{Deserialize, Serialize};
 use super::answer::answers;
 use super::protocol::{ApiError, CallOptions, Changed};
 use super::steps::refused_fields;
-use super::time::{parse, to_rfc3339};
+use super::time::parse;
 use super::{Admin, Answer};
 
 /// Calls about notices.
@@ -79,33 +79,9 @@ pub enum NoticeCall {
 /// A notice on the status page, such as about an outage or planned work.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 pub struct NoticeRow {
-    /// The number that identifies the notice.
-    pub id: u64,
+    #[serde(flatten)]
+    pub notice: Notice,
     pub state: NoticeStatus,
-    pub kind: NoticeKind,
-    /// The title of the notice, on one line.
-    pub title: String,
-    /// The body of the notice, as plain text.
-    pub text: String,
-    /// The affected part of the service; the whole service if absent.
-    pub component: Option<String>,
-    /// When the outage or the planned work starts.
-    pub starts: String,
-    /// When the outage or the planned work is expected to end.
-    pub ends: Option<String>,
-    /// When the notice was resolved, if it has been.
-    pub resolved: Option<String>,
-    /// The updates that were added to the notice, oldest first.
-    pub updates: Vec<NoticeUpdateRow>,
-}
-
-/// An update of a notice.
-#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
-pub struct NoticeUpdateRow {
-    /// When the update was added.
-    pub at: String,
-    /// The text of the update.
-    pub text: String,
 }
 
 answers! {
@@ -175,20 +151,5 @@ fn check_component(state: &State, component: &str) -> Result<(), ApiError> {
 
 /// Converts a notice to the form that the API and the status page return.
 pub fn notice_row(notice: &Notice) -> NoticeRow {
-    let update = |update: &NoticeUpdate| NoticeUpdateRow {
-        at: to_rfc3339(update.at),
-        text: update.text.clone(),
-    };
-    NoticeRow {
-        id: notice.id,
-        state: notice.status(wall_time()),
-        kind: notice.kind,
-        title: notice.title.clone(),
-        text: notice.text.clone(),
-        component: notice.component.clone(),
-        starts: to_rfc3339(notice.starts_at),
-        ends: notice.ends_at.map(to_rfc3339),
-        resolved: notice.resolved_at.map(to_rfc3339),
-        updates: notice.updates.iter().map(update).collect(),
-    }
+    NoticeRow { notice: notice.clone(), state: notice.status(wall_time()) }
 }

@@ -15,6 +15,7 @@ use std::time::Duration;
 
 use mxfleet_util::UnixTime;
 use mxfleet_util::duration::days;
+use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
 pub(super) use self::changes::RowChange;
@@ -34,7 +35,7 @@ const AGE_MAX: Duration = days(365);
 const DELAY_MAX: Duration = days(30);
 
 /// A record in the audit log of who did what, and when.
-#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 pub struct AuditRecord {
     /// The log index of the request.
     pub index: u64,

@@ -29,10 +29,11 @@ mod tests;
 pub use commands::BlacklistCommand;
 pub(super) use commands::remove;
 pub use guard::FrozenDomain;
-use mxfleet_util::UnixTime;
+use mxfleet_util::{UnixTime, to_the_second};
 pub use notes::RejectionNote;
 pub(super) use policy::{DefaultPolicy, Policies};
 pub use queries::BlacklistView;
+use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 pub(super) use table::Blacklist;
 
@@ -70,11 +71,12 @@ pub struct MessageKey {
 }
 
 /// An exemption that keeps an address off the blacklist.
-#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 pub struct Exemption {
     /// The reason for the exemption, as free text.
     pub reason: String,
     /// When the exemption ends, or `None` if it is permanent.
+    #[serde(serialize_with = "to_the_second")]
     pub until: Option<UnixTime>,
 }
 

@@ -19,7 +19,7 @@ const CONTACTS_MAX: usize = 20;
 const CONTACT_BYTES_MAX: usize = 320;
 
 /// An organization whose domains the fleet relays for.
-#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 pub struct Customer {
     /// The customer's short, permanent ID, made of lowercase letters, digits and hyphens.
     pub id: String,

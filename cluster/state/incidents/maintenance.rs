@@ -4,7 +4,8 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use mxfleet_util::duration::{days, render_duration};
-use mxfleet_util::{AgreedTime, UnixTime};
+use mxfleet_util::{AgreedTime, UnixTime, to_the_second};
+use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
 use super::{IncidentsView, outages};
@@ -15,9 +16,11 @@ const MAINTENANCE_MAX: Duration = days(7);
 const ADVANCE_NOTICE_MAX: Duration = days(60);
 
 /// A period of announced work on a customer's server, during which no mail is delivered to it.
-#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 pub struct MaintenanceWindow {
+    #[serde(rename = "starts", serialize_with = "to_the_second")]
     pub starts_at: UnixTime,
+    #[serde(rename = "ends", serialize_with = "to_the_second")]
     pub ends_at: UnixTime,
 }
 

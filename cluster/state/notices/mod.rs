@@ -6,7 +6,7 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 
 pub use commands::NoticeCommand;
-use mxfleet_util::UnixTime;
+use mxfleet_util::{UnixTime, to_the_second};
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
@@ -22,7 +22,7 @@ const UPDATES_MAX: usize = 200;
 const NOTICES_MAX: usize = 500;
 
 /// A notice on the status page.
-#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 pub struct Notice {
     /// The sequence number of the notice, starting at 1.
     pub id: u64,
@@ -33,13 +33,17 @@ pub struct Notice {
     /// The affected part of the service, for example a host or an MX name.
     pub component: Option<String>,
     /// When the outage or work starts.
+    #[serde(rename = "starts", serialize_with = "to_the_second")]
     pub starts_at: UnixTime,
     /// When the outage or work is expected to end.
+    #[serde(rename = "ends", serialize_with = "to_the_second")]
     pub ends_at: Option<UnixTime>,
     /// When the notice was opened.
+    #[serde(rename = "opened", serialize_with = "to_the_second")]
     pub opened_at: UnixTime,
     pub kind: NoticeKind,
     /// When the notice was explicitly resolved, if it was.
+    #[serde(rename = "resolved", serialize_with = "to_the_second")]
     pub resolved_at: Option<UnixTime>,
     /// The texts that were added to the notice later, oldest first.
     pub updates: Vec<NoticeUpdate>,
@@ -59,8 +63,9 @@ pub enum NoticeKind {
 }
 
 /// A text that was added to a notice after it was opened.
-#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 pub struct NoticeUpdate {
+    #[serde(serialize_with = "to_the_second")]
     pub at: UnixTime,
     /// The body of the update, in plain text.
     pub text: String,

@@ -9,6 +9,9 @@ mod tests;
 
 use std::cmp::Reverse;
 
+use schemars::JsonSchema;
+use serde::{Deserialize, Serialize};
+
 /// The load up to which the busiest host counts as balanced, in percent of the lowest load that a
 /// busiest host could have.
 const TOLERANCE_PERCENT: u64 = 110;
@@ -46,7 +49,7 @@ pub struct FleetName {
 }
 
 /// A proposed move of an MX name to another host.
-#[derive(Debug, Clone, PartialEq, Eq)]
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 pub struct Move {
     /// The MX name to move.
     pub name: String,

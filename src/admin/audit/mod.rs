@@ -8,8 +8,7 @@ mod searches;
 use std::net::IpAddr;
 
 use clap::Args;
-use mxfleet_base::system::clock::timestamp;
-use mxfleet_state::audit::AuditEntry;
+use mxfleet_state::audit::{AuditEntry, AuditRecord};
 use mxfleet_state::{AuditKind, State};
 use mxfleet_util::UnixTime;
 use schemars::JsonSchema;
@@ -108,36 +107,14 @@ pub fn parse_kind(text: &str) -> Result<AuditKind, String> {
 pub struct AuditRow {
     /// The ID of the record. Newer records have higher IDs.
     pub id: u64,
-    /// When the action happened.
-    pub at: String,
     pub kind: AuditKind,
-    /// Who performed the action, as reported by `host`.
-    pub actor: String,
-    /// The host that sent the record, proved by its certificate; absent for the first change.
-    pub host: Option<String>,
-    /// What was done, as a command line if there is one.
-    pub what: String,
-    /// The values that were replaced or removed.
-    pub before: Option<String>,
-    /// Why a change was refused; absent if it was applied.
-    pub refused: Option<String>,
-    /// The index of the Raft log entry that added the record.
-    pub index: u64,
+    #[serde(flatten)]
+    pub record: AuditRecord,
 }
 
 impl From<&AuditEntry> for AuditRow {
     fn from(AuditEntry { id, kind, record }: &AuditEntry) -> Self {
-        Self {
-            id: *id,
-            at: format!("{:.3}", timestamp(record.at)),
-            kind: *kind,
-            actor: record.actor.clone(),
-            host: record.host.clone(),
-            what: record.what.clone(),
-            before: record.before.clone(),
-            refused: record.refused.clone(),
-            index: record.index,
-        }
+        Self { id: *id, kind: *kind, record: record.clone() }
     }
 }
 

@@ -13,8 +13,8 @@ use super::super::protocol::{ApiError, CallOptions, Changed};
 use super::super::time::to_rfc3339;
 use super::super::{Admin, domain_name, run_blocking};
 use super::{
-    AllowedRecipientRow, AllowedRow, BlacklistCall, BlacklistEntryRow, BlacklistRow,
-    BlacklistStats, CalloutRow, FrozenRow, RejectionRow,
+    AllowedRecipientRow, BlacklistCall, BlacklistEntryRow, BlacklistRow, BlacklistStats,
+    CalloutRow, FrozenRow, RejectionRow,
 };
 
 answers! {
@@ -104,7 +104,7 @@ fn entry_row(state: &State, key: &str) -> BlacklistEntryRow {
         until: entry.listed_until.filter(|_| listed).map(to_rfc3339),
         rejections: entry.rejections.iter().zip(notes).map(row).collect(),
         trusted_until: entry.trusted_until.filter(|until| now < *until).map(to_rfc3339),
-        allowed: entry.exemption.as_ref().map(allowed_row),
+        allowed: entry.exemption.clone(),
         last_check,
         address,
     }
@@ -119,10 +119,6 @@ pub(crate) fn last_callout(state: &State, address: &str) -> Option<CalloutRow> {
     })
 }
 
-fn allowed_row(exemption: &Exemption) -> AllowedRow {
-    AllowedRow { reason: exemption.reason.clone(), until: exemption.until.map(to_rfc3339) }
-}
-
 fn allowed_recipients(
     state: &State,
     domain: Option<&str>,
@@ -133,7 +129,7 @@ fn allowed_recipients(
         state.blacklist().allowed(wall_time()).filter(|(address, _)| is_in_domain(address));
     let row = |(address, exemption): (&str, &Exemption)| AllowedRecipientRow {
         address: address_of_key(address).into_owned(),
-        allowed: allowed_row(exemption),
+        allowed: exemption.clone(),
     };
     allowed.take(limit).map(row).collect()
 }

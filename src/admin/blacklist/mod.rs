@@ -3,6 +3,7 @@
 pub(super) mod answers;
 
 use clap::Subcommand;
+use mxfleet_state::blacklist::Exemption;
 use mxfleet_util::UnixTime;
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
@@ -102,7 +103,7 @@ pub struct BlacklistEntryRow {
     /// accepted mail for it.
     pub trusted_until: Option<String>,
     /// The recipient's exemption from blacklisting, if an operator has granted one.
-    pub allowed: Option<AllowedRow>,
+    pub allowed: Option<Exemption>,
     /// The result of the last callout, which asked the server whether the recipient exists.
     pub last_check: Option<CalloutRow>,
 }
@@ -129,15 +130,6 @@ pub struct RejectionRow {
     pub reply: Option<String>,
 }
 
-/// An exemption that keeps a recipient from being blacklisted.
-#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
-pub struct AllowedRow {
-    /// The reason that the operator gave for the exemption.
-    pub reason: String,
-    /// When the exemption ends; absent if it is permanent.
-    pub until: Option<String>,
-}
-
 /// A recipient that is exempt from blacklisting.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 pub struct AllowedRecipientRow {
@@ -145,7 +137,7 @@ pub struct AllowedRecipientRow {
     pub address: String,
     /// The reason for the exemption, and when it ends.
     #[serde(flatten)]
-    pub allowed: AllowedRow,
+    pub allowed: Exemption,
 }
 
 /// The number of recipients in each state of the blacklist, and the frozen domains.

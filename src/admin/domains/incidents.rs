@@ -29,15 +29,6 @@ pub struct IncidentRow {
     pub working_hosts: Vec<String>,
 }
 
-/// An announced maintenance window of a customer's servers, during which mail stays queued.
-#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
-pub struct MaintenanceRow {
-    /// When the maintenance starts.
-    pub starts: String,
-    /// When the maintenance ends.
-    pub ends: String,
-}
-
 impl IncidentRow {
     pub(super) fn new(incident: &Incident<'_>) -> Self {
         let names = |hosts: &[&str]| hosts.iter().map(ToString::to_string).collect();
@@ -49,12 +40,6 @@ impl IncidentRow {
             failing_hosts: names(&incident.failing),
             working_hosts: names(&incident.working),
         }
-    }
-}
-
-impl MaintenanceRow {
-    pub(super) fn new(window: MaintenanceWindow) -> Self {
-        Self { starts: to_rfc3339(window.starts_at), ends: to_rfc3339(window.ends_at) }
     }
 }
 

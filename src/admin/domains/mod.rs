@@ -26,7 +26,7 @@ use mxfleet_util::UnixTime;
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
-pub use self::incidents::{IncidentRow, MaintenanceRow};
+pub use self::incidents::IncidentRow;
 pub use self::onboarding::OnboardingRow;
 pub use self::ownership::OwnershipRow;
 pub(super) use self::ownership::stranded_mail;

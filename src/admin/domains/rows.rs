@@ -3,7 +3,7 @@
 use mxfleet_service::mx::mta_sts::MtaStsRow;
 use mxfleet_state::State;
 use mxfleet_state::domains::Domain;
-use mxfleet_state::incidents::Incident;
+use mxfleet_state::incidents::{Incident, MaintenanceWindow};
 use mxfleet_state::sources::SourceRow;
 use mxfleet_util::AgreedTime;
 use schemars::JsonSchema;
@@ -11,7 +11,7 @@ use serde::{Deserialize, Serialize};
 
 use super::super::Answer;
 use super::recipients::{self, RecipientListRow};
-use super::{DomainFilter, DomainValues, IncidentRow, MaintenanceRow, OwnershipRow, UncountedRow};
+use super::{DomainFilter, DomainValues, IncidentRow, OwnershipRow, UncountedRow};
 
 /// A domain, in a form that `domain/set` also accepts.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
@@ -47,7 +47,7 @@ pub struct Observed {
     /// The open incident of the domain's servers, if any. Read-only.
     pub incident: Option<IncidentRow>,
     /// The current or next maintenance of the domain's servers. Read-only.
-    pub maintenance: Option<MaintenanceRow>,
+    pub maintenance: Option<MaintenanceWindow>,
     /// The Raft log index of the last change to the domain. Read-only.
     pub version: u64,
 }
@@ -94,7 +94,7 @@ pub(super) fn domain_row(
         ownership: None,
         mta_sts_check: None,
         incident: incident.map(IncidentRow::new),
-        maintenance: state.incidents().maintenance(name).map(MaintenanceRow::new),
+        maintenance: state.incidents().maintenance(name),
         version: state.domains().version(name),
     };
     DomainRow { name: name.clone(), values: DomainValues::of(domain), observed }

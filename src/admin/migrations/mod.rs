@@ -7,6 +7,7 @@ use mxfleet_base::system::clock::{format_time, wall_time};
 use mxfleet_service::customers::mail::{are_notifications_on, are_replies_read};
 use mxfleet_state::migrations::{Migration, MigrationCommand, MigrationStage, MxChangeNeed};
 use mxfleet_state::mta_sts::MtaStsWait;
+use mxfleet_state::plan::Move;
 use mxfleet_state::{State, abbreviated_list, settings};
 use mxfleet_util::UnixTime;
 use schemars::JsonSchema;
@@ -14,7 +15,7 @@ use serde::{Deserialize, Serialize};
 
 use super::answer::answers;
 use super::availability::{host_name, require_up};
-use super::names::{LoadRow, MoveRow, normalize_mx_name, removal_warnings};
+use super::names::{LoadRow, normalize_mx_name, removal_warnings};
 use super::protocol::{ApiError, CallOptions, Changed};
 use super::time::parse;
 use super::{Admin, Answer, run_blocking};
@@ -105,7 +106,7 @@ pub struct MigrationRow {
     pub loads: Vec<LoadRow>,
     /// The moves with which `name rebalance` would balance the load afterwards. Set only for a
     /// planned migration.
-    pub rebalance: Vec<MoveRow>,
+    pub rebalance: Vec<Move>,
     /// The wildcard domains, listed while names are being retired. Their subdomains may have MX
     /// records of their own, which cannot be checked.
     pub wildcards: Vec<String>,

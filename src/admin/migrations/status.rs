@@ -13,7 +13,7 @@ use mxfleet_state::plan::{Fleet, FleetHost};
 use mxfleet_state::{State, abbreviated_list};
 use mxfleet_util::UnixTime;
 
-use super::super::names::{LoadRow, holds, move_rows, waits_for};
+use super::super::names::{LoadRow, holds, waits_for};
 use super::super::time::to_rfc3339;
 use super::{MigrationCustomerRow, MigrationRow, MigrationState, MxRecords, NotificationState};
 
@@ -83,7 +83,7 @@ pub(super) fn row(state: &State, migration: &Migration) -> MigrationRow {
         holds: if migration.is_open() { holds(state, &migration.retire) } else { Vec::new() },
         is_overdue: stage == MigrationState::Announced && migration.ends_at <= now,
         loads: load_rows(&Fleet::observed(state, now), &after),
-        rebalance: plan.map(|plan| move_rows(&plan)).unwrap_or_default(),
+        rebalance: plan.map(|plan| plan.moves).unwrap_or_default(),
         customers: state.migrations().steps().map(step).chain(later).collect(),
     }
 }

@@ -18,24 +18,13 @@ pub struct RebalanceRow {
     /// Whether the moves have begun; `false` for a dry run.
     pub done: bool,
     /// The moves of MX names that balance the load.
-    pub moves: Vec<MoveRow>,
+    pub moves: Vec<Move>,
     /// The load of each host before and after the moves.
     pub loads: Vec<LoadRow>,
     /// The number of customers that get more MX names, because they have too few.
     pub customers: u64,
     /// Hosts in service that can get no names now, each with the reason.
     pub left_out: Vec<String>,
-}
-
-/// A move of an MX name from one host to another.
-#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
-pub struct MoveRow {
-    /// The MX name that moves.
-    pub name: String,
-    /// The host that the name points to before the move, if any.
-    pub from: Option<String>,
-    /// The host that the name points to after the move.
-    pub to: String,
 }
 
 /// The load of a host before and after a change, in messages a day.
@@ -85,7 +74,7 @@ pub(super) async fn rebalance(
     }
     let unusable = state.hosts().iter().zip(&fleet.hosts).filter(|(_, host)| !host.usable);
     let left_out = unusable.filter_map(|(host, _)| why_left_out(&state, host, &availability));
-    let (moves, loads, left_out) = (move_rows(&plan), load_rows(&plan), left_out.collect());
+    let (moves, loads, left_out) = (plan.moves.clone(), load_rows(&plan), left_out.collect());
     Ok(RebalanceRow { done: !dry_run, moves, loads, customers, left_out })
 }
 
@@ -104,15 +93,6 @@ fn why_left_out(state: &State, host: &Host, availability: &Availability) -> Opti
         )
     };
     (host.state == HostState::InService).then(|| format!("{name} gets no MX name now: {why}"))
-}
-
-pub(crate) fn move_rows(plan: &Plan) -> Vec<MoveRow> {
-    let row = |step: &Move| MoveRow {
-        name: step.name.clone(),
-        from: step.from.clone(),
-        to: step.to.clone(),
-    };
-    plan.moves.iter().map(row).collect()
 }
 
 fn load_rows(plan: &Plan) -> Vec<LoadRow> {

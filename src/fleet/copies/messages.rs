@@ -7,7 +7,8 @@ use mxfleet_cluster::{Cluster, Topic};
 use mxfleet_reports::trace::FinalResults;
 use mxfleet_spool::{Digest, EntryId, MessageRecord, RecipientState};
 use mxfleet_state::HostId;
-use mxfleet_util::UnixTime;
+use mxfleet_util::{UnixTime, to_the_second};
+use schemars::JsonSchema;
 use serde::de::DeserializeOwned;
 use serde::{Deserialize, Serialize};
 use tokio::sync::mpsc;
@@ -142,12 +143,13 @@ pub(crate) struct Status {
 }
 
 /// The record that a host has begun to deliver another host's messages.
-#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 pub struct Takeover {
     /// The name of the host that had accepted the messages.
     pub from: String,
     /// The name of the host that has taken the messages over.
     pub by: String,
+    #[serde(serialize_with = "to_the_second")]
     pub at: UnixTime,
     /// The number of messages that were taken over.
     pub messages: u64,

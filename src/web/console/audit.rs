@@ -6,10 +6,11 @@ use axum::http::header;
 use axum::response::IntoResponse as _;
 use axum::routing::get;
 use maud::{Markup, html};
-use mxfleet_admin::audit::{AuditCall, AuditRow, parse_kind};
+use mxfleet_admin::audit::{AuditCall, parse_kind};
 use mxfleet_admin::protocol::ApiError;
 use mxfleet_admin::{Answer, run_blocking};
-use mxfleet_state::audit::AuditEntry;
+use mxfleet_base::system::clock::timestamp;
+use mxfleet_state::audit::{AuditEntry, AuditRecord};
 use mxfleet_state::{AuditKind, State};
 use serde::Deserialize;
 
@@ -126,9 +127,9 @@ fn render(state: &State, listing: TableQuery, of: &KindFilter) -> Answer<Markup>
 fn to_csv(entries: &[&AuditEntry]) -> std::io::Result<Vec<u8>> {
     let mut file = csv::Writer::from_writer(Vec::new());
     file.write_record(["id", "at", "kind", "actor", "host", "what", "refused", "before"])?;
-    for entry in entries {
-        let AuditRow { id, at, kind, actor, host, what, refused, before, .. } =
-            AuditRow::from(*entry);
+    for AuditEntry { id, kind, record } in entries {
+        let AuditRecord { at, actor, host, what, refused, before, .. } = record.clone();
+        let at = format!("{:.3}", timestamp(at));
         let [host, refused, before] = [host, refused, before].map(Option::unwrap_or_default);
         let cells =
             [id.to_string(), at, kind.as_str().to_owned(), actor, host, what, refused, before];

@@ -1,7 +1,7 @@
 //! The content of the status page as JSON, served at `/api/v1/status`.
 
-use mxfleet_admin::hosts::TakeoverRow;
 use mxfleet_admin::notices::{NoticeRow, notice_row};
+use mxfleet_fleet::copies::Takeover;
 use mxfleet_state::availability::Downtime;
 use mxfleet_state::notices::Notice;
 use serde::Serialize;
@@ -26,7 +26,7 @@ struct Status<'a> {
     /// since the host started.
     agreed_ago_seconds: Option<u64>,
     servers: &'a [Server],
-    takeovers: Vec<TakeoverRow>,
+    takeovers: Vec<Takeover>,
     open: Vec<NoticeRow>,
     planned: Vec<NoticeRow>,
     information: Vec<NoticeRow>,
@@ -55,7 +55,7 @@ pub(super) fn render(board: &StatusBoard) -> String {
         at: rfc3339(board.snapshot.now),
         agreed_ago_seconds: board.snapshot.agreed_ago.map(|ago| ago.as_secs()),
         servers: &board.servers,
-        takeovers: board.snapshot.copies.takeovers.iter().map(TakeoverRow::from).collect(),
+        takeovers: board.snapshot.copies.takeovers.clone(),
         open: board.open_disruptions().map(row).collect(),
         planned: board.planned().into_iter().map(row).collect(),
         information: board.information().map(row).collect(),
@@ -68,7 +68,8 @@ pub(super) fn render(board: &StatusBoard) -> String {
 
 fn row(notice: &Notice) -> NoticeRow {
     let mut row = notice_row(notice);
-    row.updates.drain(..row.updates.len().saturating_sub(UPDATES_MAX));
+    let updates = &mut row.notice.updates;
+    updates.drain(..updates.len().saturating_sub(UPDATES_MAX));
     row
 }
 

@@ -52,7 +52,7 @@ impl<'a> DomainsSummary<'a> {
                 (row.health, row.worst) = (health, Some(domain.name.as_str()));
             }
             row.domains += 1;
-            row.queued += of.queues.messages(&domain.name);
+            row.queued += of.queues.domains.messages(&domain.name);
         }
         row
     }

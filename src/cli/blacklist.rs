@@ -1,15 +1,16 @@
 //! The `mxfleet blacklist` commands, which show and change the blacklist of recipients.
 
 use mxfleet_admin::blacklist::{
-    AllowedRecipientRow, BlacklistCall, BlacklistEntryRow, BlacklistRow, BlacklistStats,
-    CalloutRow, FrozenRow, RejectionRow,
+    AllowedRecipientRow, BlacklistCall, BlacklistEntryRow, BlacklistRow, BlacklistStats, CalloutRow,
 };
 use mxfleet_admin::call::Call;
 use mxfleet_admin::client::AdminClient;
 use mxfleet_admin::protocol::Changed;
+use mxfleet_base::system::clock::format_time;
 
 use super::Output;
-use super::output::{display_exact_time, display_time, or_dash, sanitize, write_json, write_out};
+use super::cell::cells;
+use super::output::{display_exact_time, display_time, sanitize, write_json, write_out};
 
 pub(super) fn run(call: BlacklistCall, client: &AdminClient, output: Output) -> anyhow::Result<()> {
     let (done, unchanged) = match &call {
@@ -17,10 +18,9 @@ pub(super) fn run(call: BlacklistCall, client: &AdminClient, output: Output) -> 
             return print_allowed(&client.call(&Call::Blacklist(call))?, output);
         }
         BlacklistCall::List { allowed: false, .. } => {
-            let rows: Vec<BlacklistRow> = client.call(&Call::Blacklist(call))?;
-            return output.print(&rows, &["ADDRESS", "UNTIL"], |rows| {
-                rows.iter().map(|row| vec![row.address.clone(), display_time(&row.until)]).collect()
-            });
+            let listed: Vec<BlacklistRow> = client.call(&Call::Blacklist(call))?;
+            let rows = listed.iter().map(|row| cells![row.address, display_time(&row.until)]);
+            return output.table(&listed, &["ADDRESS", "UNTIL"], rows);
         }
         BlacklistCall::Show { .. } => return show(&client.call(&Call::Blacklist(call))?, output),
         BlacklistCall::Stats => return stats(&client.call(&Call::Blacklist(call))?, output),
@@ -54,44 +54,25 @@ pub(super) fn run(call: BlacklistCall, client: &AdminClient, output: Output) -> 
     Ok(())
 }
 
-fn print_allowed(rows: &Vec<AllowedRecipientRow>, output: Output) -> anyhow::Result<()> {
-    output.print(rows, &["ADDRESS", "UNTIL", "REASON"], |rows| {
-        let until = |row: &AllowedRecipientRow| {
-            or_dash(row.allowed.until.as_deref().map(display_time).as_ref())
-        };
-        let row = |row: &AllowedRecipientRow| {
-            vec![row.address.clone(), until(row), row.allowed.reason.clone()]
-        };
-        rows.iter().map(row).collect()
-    })
+fn print_allowed(all: &Vec<AllowedRecipientRow>, output: Output) -> anyhow::Result<()> {
+    let rows = all.iter().map(|row| cells![row.address, row.allowed.until, row.allowed.reason]);
+    output.table(all, &["ADDRESS", "UNTIL", "REASON"], rows)
 }
 
 fn stats(stats: &BlacklistStats, output: Output) -> anyhow::Result<()> {
     let header =
         ["BLACKLISTED", "WITH REJECTIONS", "ACCEPTED RECENTLY", "ALLOWED", "PENDING EVENTS"];
-    output.print(stats, &header, |stats| {
-        let counts = [
-            stats.listed.to_string(),
-            stats.tracked.to_string(),
-            stats.trusted.to_string(),
-            stats.allowed.to_string(),
-            stats.unreported.to_string(),
-        ];
-        vec![counts.to_vec()]
-    })?;
+    let row = cells![stats.listed, stats.tracked, stats.trusted, stats.allowed, stats.unreported];
+    output.table(stats, &header, [row])?;
     if output == Output::Json || stats.frozen_domains.is_empty() {
         return Ok(());
     }
     write_out("")?;
-    output.print(&stats.frozen_domains, &["FROZEN DOMAIN", "SINCE", "UNTIL", "REASON"], |rows| {
-        let until = |row: &FrozenRow| {
-            row.until.as_deref().map_or_else(|| "you unfreeze it".to_owned(), display_time)
-        };
-        let row = |r: &FrozenRow| {
-            vec![r.domain.clone(), display_time(&r.since), until(r), r.reason.clone()]
-        };
-        rows.iter().map(row).collect()
-    })
+    let rows = stats.frozen_domains.iter().map(|row| {
+        let until = row.until.as_deref().map_or("you unfreeze it".to_owned(), display_time);
+        cells![row.domain, display_time(&row.since), until, row.reason]
+    });
+    output.table(stats, &["FROZEN DOMAIN", "SINCE", "UNTIL", "REASON"], rows)
 }
 
 /// Describes the last callout for a recipient in one line.
@@ -114,9 +95,9 @@ fn show(entry: &BlacklistEntryRow, output: Output) -> anyhow::Result<()> {
     }
     let state = match (&entry.until, &entry.allowed, &entry.trusted_until) {
         (Some(until), ..) => format!("is blacklisted until {}", display_time(until)),
-        (None, Some(allowed), _) => match &allowed.until {
+        (None, Some(allowed), _) => match allowed.until {
             Some(until) => {
-                format!("is not blacklisted before {}: {}", display_time(until), allowed.reason)
+                format!("is not blacklisted before {}: {}", format_time(until), allowed.reason)
             }
             None => format!("is never blacklisted: {}", allowed.reason),
         },
@@ -141,10 +122,7 @@ fn show(entry: &BlacklistEntryRow, output: Output) -> anyhow::Result<()> {
     if entry.rejections.is_empty() {
         return Ok(());
     }
-    output.print(&entry.rejections, &["REJECTED AT", "HOST", "REPLY"], |rows| {
-        let row = |r: &RejectionRow| {
-            vec![display_exact_time(&r.at), or_dash(r.node.as_ref()), or_dash(r.reply.as_ref())]
-        };
-        rows.iter().map(row).collect()
-    })
+    let rows =
+        entry.rejections.iter().map(|row| cells![display_exact_time(&row.at), row.node, row.reply]);
+    output.table(entry, &["REJECTED AT", "HOST", "REPLY"], rows)
 }

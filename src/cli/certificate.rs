@@ -10,7 +10,8 @@ use mxfleet_admin::protocol::Changed;
 use mxfleet_inbound::connection::{CertificatePair, Pem};
 
 use super::Output;
-use super::output::{display_time, or_dash, sanitize, write_out};
+use super::cell::cells;
+use super::output::{display_time, sanitize, write_out};
 
 pub(super) fn run(
     call: CertificateCall,
@@ -45,19 +46,12 @@ pub(super) fn run(
             output.message(&changed, &message)
         }
         CertificateCall::List => {
-            let rows: Vec<CertificateRow> = client.call(&Call::Name(NameCall::Cert(call)))?;
-            output.print(&rows, &["EXPIRES", "RSA", "NAMES", "WAITS FOR"], |rows| {
-                let row = |row: &CertificateRow| {
-                    let rsa = if row.rsa { "yes" } else { "no" }.to_owned();
-                    vec![
-                        display_time(&row.ends),
-                        rsa,
-                        row.names.join(" "),
-                        or_dash(row.waits_for.as_ref()),
-                    ]
-                };
-                rows.iter().map(row).collect()
-            })?;
+            let all: Vec<CertificateRow> = client.call(&Call::Name(NameCall::Cert(call)))?;
+            let rows = all.iter().map(|row| {
+                let rsa = if row.rsa { "yes" } else { "no" };
+                cells![display_time(&row.ends), rsa, row.names, row.waits_for]
+            });
+            output.table(&all, &["EXPIRES", "RSA", "NAMES", "WAITS FOR"], rows)?;
             match output {
                 Output::Table => write_faults(
                     &client.call::<Vec<NameRow>>(&Call::Name(NameCall::List { all: false }))?,

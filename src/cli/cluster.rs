@@ -13,7 +13,7 @@ use mxfleet_admin::cluster::{BackupRow, ClusterCall, TokenRow};
 use mxfleet_admin::protocol::{Changed, serialized_name};
 use mxfleet_base::config::Config;
 use mxfleet_base::resolver::Dns;
-use mxfleet_base::system::clock::wall_time;
+use mxfleet_base::system::clock::{format_exact_time, wall_time};
 use mxfleet_cluster::{
     Cluster, ClusterConfig, Difference, DifferingHost, Member, Status, Token, Upgrade,
 };
@@ -21,8 +21,9 @@ use mxfleet_state::abbreviated_list;
 use mxfleet_state::hosts::NodeAddress;
 use mxfleet_util::duration::render_duration;
 
+use super::cell::cells;
 use super::confirm::confirm;
-use super::output::{display_exact_time, ellipsize, or_dash, write_json, write_out};
+use super::output::{ellipsize, write_json, write_out};
 use super::run::{in_runtime, load_config};
 use super::{Output, input, restore};
 
@@ -303,22 +304,19 @@ fn status(status: &Status, output: Output) -> anyhow::Result<()> {
 
 fn members(members: &Vec<Member>, output: Output) -> anyhow::Result<()> {
     let header = ["HOST", "ID", "ROLE", "STATE", "LAG", "LAST CONTACT", "ADDRESS", "VERSION"];
-    output.print(members, &header, |members| {
-        let row = |member: &Member| {
-            let contact = member.last_contact_seconds;
-            vec![
-                member.name.clone(),
-                member.id.to_string(),
-                serialized_name(member.role),
-                serialized_name(member.state),
-                member.lag_entries.map_or("-".to_owned(), |lag| lag.to_string()),
-                contact.map_or("-".to_owned(), |seconds| format!("{seconds:.0}s ago")),
-                member.address.clone(),
-                member.version.clone(),
-            ]
-        };
-        members.iter().map(row).collect()
-    })
+    let rows = members.iter().map(|member| {
+        cells![
+            member.name,
+            member.id,
+            serialized_name(member.role),
+            serialized_name(member.state),
+            member.lag_entries,
+            member.last_contact_seconds.map(|seconds| format!("{seconds:.0}s ago")),
+            member.address,
+            member.version
+        ]
+    });
+    output.table(members, &header, rows)
 }
 
 fn audit(mut call: AuditCall, client: &AdminClient, output: Output) -> anyhow::Result<()> {
@@ -334,25 +332,14 @@ fn audit(mut call: AuditCall, client: &AdminClient, output: Output) -> anyhow::R
             break;
         }
     }
-    output.print(&rows, &["ID", "TIME", "KIND", "ACTOR", "HOST", "ACTION"], |rows| {
-        let row = |row: &AuditRow| {
-            let what = ellipsize(&row.what, AUDIT_TEXT_CHARS_MAX);
-            let what = match &row.refused {
-                Some(why) => format!("{what} (refused: {})", ellipsize(why, AUDIT_TEXT_CHARS_MAX)),
-                None => what,
-            };
-            let (id, kind) = (row.id.to_string(), row.kind.as_str().to_owned());
-            vec![
-                id,
-                display_exact_time(&row.at),
-                kind,
-                row.actor.clone(),
-                or_dash(row.host.as_ref()),
-                what,
-            ]
-        };
-        rows.iter().map(row).collect()
-    })
+    let row = |AuditRow { id, kind, record }: &AuditRow| {
+        let mut what = ellipsize(&record.what, AUDIT_TEXT_CHARS_MAX);
+        if let Some(why) = &record.refused {
+            what += &format!(" (refused: {})", ellipsize(why, AUDIT_TEXT_CHARS_MAX));
+        }
+        cells![id, format_exact_time(record.at), kind.as_str(), record.actor, record.host, what]
+    };
+    output.table(&rows, &["ID", "TIME", "KIND", "ACTOR", "HOST", "ACTION"], rows.iter().map(row))
 }
 
 /// Reads a join token from `file` or standard input. The token is not an argument, because it is a

@@ -5,6 +5,7 @@ use mxfleet_admin::client::AdminClient;
 use mxfleet_admin::customers::{CustomerArgs, CustomerCall, CustomerFilter, CustomerRow, LinkRow};
 use mxfleet_admin::protocol::{Changed, serialized_name};
 
+use super::cell::cells;
 use super::output::{display_time, print_one, write_json, write_out};
 use super::{Output, pagination};
 
@@ -53,11 +54,8 @@ fn print_login_link(row: &LinkRow, output: Output) -> anyhow::Result<()> {
 
 fn list(customers: &Vec<CustomerRow>, output: Output) -> anyhow::Result<()> {
     let header = ["CUSTOMER", "STATUS", "NAME", "CONTACTS", "MX NAMES"];
-    output.print(customers, &header, |customers| {
-        let row = |c: &CustomerRow| {
-            let (contacts, names) = (c.contacts.join(" "), c.names.join(" "));
-            vec![c.id.clone(), serialized_name(c.status), c.name.clone(), contacts, names]
-        };
-        customers.iter().map(row).collect()
-    })
+    let rows = customers
+        .iter()
+        .map(|row| cells![row.id, serialized_name(row.status), row.name, row.contacts, row.names]);
+    output.table(customers, &header, rows)
 }

@@ -9,13 +9,15 @@ use mxfleet_admin::domains::{
 use mxfleet_admin::own::explicit_value;
 use mxfleet_admin::protocol::{Changed, OnHost};
 use mxfleet_admin::queue::{Conditions, QueueCall, QueuesCall};
+use mxfleet_base::system::clock::format_time;
 use mxfleet_delivery::queue::EntryView;
 use mxfleet_service::mx::mta_sts::MtaStsRow;
 use mxfleet_state::incidents::{Cause, ProblemKind};
 use serde_json::Value;
 
+use super::cell::cells;
 use super::confirm::confirm;
-use super::output::{display_time, ellipsize, or_dash, pluralize, print_one, write_out};
+use super::output::{display_time, ellipsize, pluralize, print_one, write_out};
 use super::{Output, input, onboarding, pagination, queue};
 
 /// The maximum number of allowed or blocked senders that are listed by name. A longer list is shown
@@ -41,9 +43,8 @@ pub(super) fn run(
         DomainCall::Recipients { name, add, remove, .. } => {
             if add.is_empty() && remove.is_empty() {
                 let recipients: Vec<String> = client.call(&Call::Domain(call))?;
-                return output.print(&recipients, &["RECIPIENT"], |recipients| {
-                    recipients.iter().map(|recipient| vec![recipient.clone()]).collect()
-                });
+                let rows = recipients.iter().map(|recipient| cells![recipient]);
+                return output.table(&recipients, &["RECIPIENT"], rows);
             }
             let name = name.clone();
             let changed: Changed = client.call(&Call::Domain(call))?;
@@ -160,22 +161,16 @@ fn mta_sts(MtaStsRow { records, problems, waits_for }: &MtaStsRow) -> String {
 
 fn list(domains: &Vec<DomainRow>, output: Output) -> anyhow::Result<()> {
     let header = ["DOMAIN", "CUSTOMER", "SERVER", "ROUTE", "TLS", "OPTIONS"];
-    output.print(domains, &header, |domains| {
-        let row = |d: &DomainRow| {
-            vec![
-                d.name.clone(),
-                or_dash(explicit_value(&d.values.customer)),
-                server_status(d),
-                match explicit_value(&d.values.alias_of) {
-                    Some(target) => format!("alias of {target}"),
-                    None => or_dash(explicit_value(&d.values.route)),
-                },
-                or_dash(explicit_value(&d.values.tls)),
-                or_dash(Some(&options(d).join(", "))),
-            ]
+    let rows = domains.iter().map(|row| {
+        let route = match explicit_value(&row.values.alias_of) {
+            Some(target) => Some(format!("alias of {target}")),
+            None => explicit_value(&row.values.route).cloned(),
         };
-        domains.iter().map(row).collect()
-    })
+        let (customer, tls) =
+            (explicit_value(&row.values.customer), explicit_value(&row.values.tls));
+        cells![row.name, customer, server_status(row), route, tls, Some(options(row).join(", "))]
+    });
+    output.table(domains, &header, rows)
 }
 
 /// Describes the open incident or the maintenance of the domain's servers, or returns `-` if there
@@ -202,8 +197,8 @@ fn server_status(domain: &DomainRow) -> String {
     match &domain.observed.maintenance {
         Some(window) => format!(
             "maintenance {} to {}",
-            display_time(&window.starts),
-            display_time(&window.ends)
+            format_time(window.starts_at),
+            format_time(window.ends_at)
         ),
         None => "-".to_owned(),
     }

@@ -7,15 +7,15 @@ use mxfleet_admin::explain::{ExplainCall, Explanation};
 
 use super::Output;
 use super::blacklist::callout_text;
+use super::cell::cells;
 use super::output::{sanitize, write_out};
 
 pub(super) fn run(call: ExplainCall, client: &AdminClient, output: Output) -> anyhow::Result<()> {
     let explanation: Explanation = client.call(&Call::Explain(call))?;
-    output.print(&explanation, &["RESULT", "DECIDED BY", "REPLY"], |row| {
-        let result = if row.accepted { "accepted" } else { "rejected" };
-        let check = if row.check == "all" { "all checks" } else { &row.check };
-        vec![vec![result.to_owned(), check.to_owned(), row.reply.clone()]]
-    })?;
+    let result = if explanation.accepted { "accepted" } else { "rejected" };
+    let check = if explanation.check == "all" { "all checks" } else { &explanation.check };
+    let row = cells![result, check, explanation.reply];
+    output.table(&explanation, &["RESULT", "DECIDED BY", "REPLY"], [row])?;
     if let Explanation { domain: Some(domain), recipient: Some(to), route: Some(route), .. } =
         &explanation
         && output == Output::Table

@@ -2,9 +2,10 @@
 
 use mxfleet_admin::call::Call;
 use mxfleet_admin::client::AdminClient;
-use mxfleet_admin::forget::{ForgetCall, ForgetNodeRow, ForgetRow, NOT_ERASED};
+use mxfleet_admin::forget::{ForgetCall, ForgetRow, NOT_ERASED};
 
 use super::Output;
+use super::cell::cells;
 use super::confirm::confirm;
 use super::output::{pluralize, sanitize};
 
@@ -23,16 +24,11 @@ pub(super) fn run(
     )?;
     let row: ForgetRow = client.call(&Call::Forget(call))?;
     let header = ["HOST", "TRACE", "RETURN PATHS", "KEPT MAIL"];
-    output.print(&row, &header, |row| {
-        let cells = |node: &ForgetNodeRow| match (&node.erased, &node.error) {
-            (Some(erased), _) => {
-                let counts = [erased.trace, erased.returns, erased.kept];
-                [node.node.clone()].into_iter().chain(counts.map(|n| n.to_string())).collect()
-            }
-            (None, error) => vec![node.node.clone(), error.clone().unwrap_or_default()],
-        };
-        row.nodes.iter().map(cells).collect()
-    })?;
+    let rows = row.nodes.iter().map(|node| match &node.erased {
+        Some(erased) => cells![node.node, erased.trace, erased.returns, erased.kept],
+        None => cells![node.node, node.error.as_deref().unwrap_or_default()],
+    });
+    output.table(&row, &header, rows)?;
     for node in &row.nodes {
         let days = node.erased.map_or(0, |erased| erased.damaged_days);
         if output == Output::Table && days > 0 {

@@ -6,16 +6,17 @@ use std::time::{Duration, Instant};
 use anyhow::bail;
 use mxfleet_admin::call::Call;
 use mxfleet_admin::client::AdminClient;
-use mxfleet_admin::hosts::{HostCall, HostRow, ServiceState, StopRow, TakeoverRow};
+use mxfleet_admin::hosts::{HostCall, HostRow, HostStatus, StopRow};
 use mxfleet_admin::names::{NameCall, NameRow};
-use mxfleet_admin::protocol::{Changed, serialized_name};
+use mxfleet_admin::protocol::Changed;
+use mxfleet_base::system::clock::format_exact_time;
 use mxfleet_cluster::MemberState;
+use mxfleet_fleet::copies::Takeover;
 use mxfleet_service::health::{HostHealth, Problem};
 use mxfleet_util::UnixTime;
 
-use super::output::{
-    display_exact_time, display_time, or_dash, pluralize, print_one, sanitize, write_out,
-};
+use super::cell::cells;
+use super::output::{display_time, pluralize, print_one, sanitize, write_out};
 use super::survey::warn_of_tied_domains;
 use super::{Output, drain};
 
@@ -197,29 +198,19 @@ fn forced_retirement_warning(row: &HostRow) -> String {
 fn list(hosts: &Vec<HostRow>, output: Output) -> anyhow::Result<()> {
     let header =
         ["HOST", "STATE", "HEALTH", "ZONE", "MAIL/DAY", "VERSION", "ADDRESSES", "MX NAMES"];
-    output.print(hosts, &header, |hosts| {
-        let row = |host: &HostRow| {
-            let addresses: Vec<String> = host.addresses.iter().map(ToString::to_string).collect();
-            let is_down = host.answers == MemberState::Down;
-            vec![
-                host.name.clone(),
-                match (is_down, host.state) {
-                    (true, ServiceState::InService) => "down".to_owned(),
-                    (true, ServiceState::Draining | ServiceState::Retired) => {
-                        format!("down ({})", serialized_name(host.state))
-                    }
-                    (true, ServiceState::Lost) | (false, _) => serialized_name(host.state),
-                },
-                host.health.as_ref().map_or("-", HostHealth::status_label).to_owned(),
-                or_dash(host.zone.as_ref()),
-                host.load.to_string(),
-                host.version.clone(),
-                or_dash(Some(&addresses.join(" "))),
-                or_dash(Some(&names(host))),
-            ]
-        };
-        hosts.iter().map(row).collect()
-    })?;
+    let rows = hosts.iter().map(|host| {
+        cells![
+            host.name,
+            HostStatus::of(host.state, host.answers, None).as_str(),
+            host.health.as_ref().map(HostHealth::status_label),
+            host.zone,
+            host.load,
+            host.version,
+            Some(&host.addresses),
+            Some(names(host))
+        ]
+    });
+    output.table(hosts, &header, rows)?;
     if output == Output::Json {
         return Ok(());
     }
@@ -271,9 +262,9 @@ fn queue(host: &HostRow) -> Option<String> {
     Some(format!("{} has {messages} in its queue{lost}{kept}", host.name))
 }
 
-fn takeover(row: &TakeoverRow) -> String {
-    let TakeoverRow { from, by, at, possible_duplicates, .. } = row;
-    let (messages, at) = (pluralize(row.messages, "message"), display_exact_time(at));
+fn takeover(row: &Takeover) -> String {
+    let Takeover { from, by, at, possible_duplicates, .. } = row;
+    let (messages, at) = (pluralize(row.messages, "message"), format_exact_time(*at));
     format!("{by} took over {messages} from {from} at {at}; {possible_duplicates} may arrive twice")
 }
 

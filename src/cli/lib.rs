@@ -17,6 +17,7 @@
 //! ```
 
 mod blacklist;
+mod cell;
 mod certificate;
 mod classify;
 mod cluster;

@@ -11,6 +11,7 @@ use mxfleet_admin::protocol::{Changed, serialized_name};
 use mxfleet_state::abbreviated_list;
 
 use super::Output;
+use super::cell::cells;
 use super::name::print_loads;
 use super::output::{display_time, pluralize, sanitize, write_json, write_out};
 use super::survey::with_progress;
@@ -245,20 +246,11 @@ fn print_customers(
 ) -> anyhow::Result<()> {
     let shown_max = if all { usize::MAX } else { SHOWN_MAX };
     let header = ["CUSTOMER", "NAMES", "NEW NAMES", "NOTIFIED", "MX RECORDS", "WOULD LOSE MAIL"];
-    let shown: Vec<&MigrationCustomerRow> = customers.iter().take(shown_max).copied().collect();
-    output.print(&shown, &header, |customers| {
-        let row = |customer: &&MigrationCustomerRow| {
-            vec![
-                customer.customer.clone(),
-                customer.before.join(" "),
-                customer.after.join(" "),
-                serialized_name(customer.notified),
-                records(customer),
-                super::output::or_dash(customer.why.as_ref()),
-            ]
-        };
-        customers.iter().map(row).collect()
-    })?;
+    let rows = customers.iter().take(shown_max).map(|row| {
+        let notified = serialized_name(row.notified);
+        cells![row.customer, row.before, row.after, notified, records(row), row.why]
+    });
+    output.table(customers, &header, rows)?;
     if customers.len() > shown_max {
         let more = customers.len() - shown_max;
         write_out(&format!("{more} more; `mxfleet migration status --all` shows every customer"))?;

@@ -4,10 +4,11 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use mxfleet_admin::call::Call;
 use mxfleet_admin::client::AdminClient;
-use mxfleet_admin::names::{LoadRow, MoveRow, NameCall, NameRow, RebalanceRow};
+use mxfleet_admin::names::{LoadRow, NameCall, NameRow, RebalanceRow};
 use mxfleet_admin::protocol::{Changed, serialized_name};
 
-use super::output::{display_time, or_dash, pluralize, print_one, sanitize, write_json, write_out};
+use super::cell::cells;
+use super::output::{display_time, pluralize, print_one, sanitize, write_json, write_out};
 use super::survey::with_progress;
 use super::{Output, certificate};
 
@@ -88,7 +89,7 @@ fn shared_host_warnings(names: &[NameRow]) -> Vec<String> {
 fn list(names: &Vec<NameRow>, output: Output) -> anyhow::Result<()> {
     let header =
         ["NAME", "STATE", "HOME", "POINTS TO", "CUSTOMERS", "ENDS", "CERT ENDS", "WAITS FOR"];
-    output.print(names, &header, |names| names.iter().map(cells).collect())?;
+    output.table(names, &header, names.iter().map(row_of))?;
     if output == Output::Json {
         return Ok(());
     }
@@ -114,7 +115,7 @@ fn day(time: &str) -> String {
     time.split('T').next().unwrap_or(time).to_owned()
 }
 
-fn cells(row: &NameRow) -> Vec<String> {
+fn row_of(row: &NameRow) -> Vec<String> {
     let down = if row.is_down { " (down)" } else { "" };
     let points_to = match (&row.points_at, &row.moves_to) {
         (None, None) => "-".to_owned(),
@@ -129,16 +130,10 @@ fn cells(row: &NameRow) -> Vec<String> {
         let mut short = faults.filter_map(|fault| waits_for.strip_suffix(&format!(": {fault}")));
         short.next().unwrap_or(waits_for).to_owned()
     });
-    vec![
-        row.name.clone(),
-        serialized_name(row.state),
-        row.home.clone(),
-        points_to,
-        row.customers.to_string(),
-        or_dash(row.ends.as_deref().map(day).as_ref()),
-        or_dash(row.certificate_ends.as_deref().map(day).as_ref()),
-        or_dash(waits_for.as_ref()),
-    ]
+    let (ends, certificate_ends) =
+        (row.ends.as_deref().map(day), row.certificate_ends.as_deref().map(day));
+    let state = serialized_name(row.state);
+    cells![row.name, state, row.home, points_to, row.customers, ends, certificate_ends, waits_for]
 }
 
 fn rebalance(row: &RebalanceRow, output: Output) -> anyhow::Result<()> {
@@ -159,17 +154,11 @@ fn rebalance(row: &RebalanceRow, output: Output) -> anyhow::Result<()> {
         return write_out(&format!("\nthe load is balanced{among}: no MX name needs to move"));
     }
     write_out(if row.done { "\nmoves that have begun:" } else { "\nmoves that would be made:" })?;
-    output.print(&row.moves, &["NAME", "FROM", "TO"], |moves| {
-        let row =
-            |row: &MoveRow| vec![row.name.clone(), or_dash(row.from.as_ref()), row.to.clone()];
-        moves.iter().map(row).collect()
-    })
+    let rows = row.moves.iter().map(|step| cells![step.name, step.from, step.to]);
+    output.table(row, &["NAME", "FROM", "TO"], rows)
 }
 
 pub(super) fn print_loads(loads: &Vec<LoadRow>, output: Output) -> anyhow::Result<()> {
-    output.print(loads, &["HOST", "MAIL/DAY", "AFTERWARDS"], |loads| {
-        let row =
-            |row: &LoadRow| vec![row.host.clone(), row.before.to_string(), row.after.to_string()];
-        loads.iter().map(row).collect()
-    })
+    let rows = loads.iter().map(|row| cells![row.host, row.before, row.after]);
+    output.table(loads, &["HOST", "MAIL/DAY", "AFTERWARDS"], rows)
 }

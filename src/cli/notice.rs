@@ -6,7 +6,7 @@ use mxfleet_admin::notices::{NoticeCall, NoticeRow};
 use mxfleet_admin::protocol::{Changed, serialized_name};
 
 use super::Output;
-use super::output::{display_time, or_dash};
+use super::cell::cells;
 
 pub(super) fn run(call: NoticeCall, client: &AdminClient, output: Output) -> anyhow::Result<()> {
     let message = match &call {
@@ -23,21 +23,19 @@ pub(super) fn run(call: NoticeCall, client: &AdminClient, output: Output) -> any
     output.message(&changed, &message)
 }
 
-fn list(rows: &Vec<NoticeRow>, output: Output) -> anyhow::Result<()> {
+fn list(all: &Vec<NoticeRow>, output: Output) -> anyhow::Result<()> {
     let header = ["NOTICE", "STATE", "COMPONENT", "STARTS", "ENDS", "TITLE", "LATEST UPDATE"];
-    output.print(rows, &header, |rows| {
-        let row = |row: &NoticeRow| {
-            let latest = row.updates.last().map_or(&row.text, |update| &update.text);
-            vec![
-                row.id.to_string(),
-                serialized_name(row.state),
-                or_dash(row.component.as_ref()),
-                display_time(&row.starts),
-                or_dash(row.resolved.as_deref().or(row.ends.as_deref()).map(display_time).as_ref()),
-                row.title.clone(),
-                latest.lines().next().unwrap_or_default().to_owned(),
-            ]
-        };
-        rows.iter().map(row).collect()
-    })
+    let rows = all.iter().map(|NoticeRow { notice, state }| {
+        let latest = notice.updates.last().map_or(&notice.text, |update| &update.text);
+        cells![
+            notice.id,
+            serialized_name(state),
+            notice.component,
+            notice.starts_at,
+            notice.resolved_at.or(notice.ends_at),
+            notice.title,
+            latest.lines().next().unwrap_or_default()
+        ]
+    });
+    output.table(all, &header, rows)
 }

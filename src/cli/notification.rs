@@ -5,6 +5,7 @@ use mxfleet_admin::client::AdminClient;
 use mxfleet_admin::notifications::{DkimRecordRow, NotificationCall, NotificationRow, PreviewRow};
 
 use super::Output;
+use super::cell::cells;
 use super::output::{sanitize, write_json, write_out};
 
 /// The maximum length of one string in a TXT record (RFC 1035 section 3.3).
@@ -31,14 +32,11 @@ pub(super) fn run(
     }
 }
 
-fn list(rows: &Vec<NotificationRow>, output: Output) -> anyhow::Result<()> {
-    output.print(rows, &["NOTIFICATION", "TEMPLATE", "SENT WHEN"], |rows| {
-        let row = |row: &NotificationRow| {
-            let template = row.file.as_deref().unwrap_or("built-in");
-            [row.name.name(), template, &row.about].map(str::to_owned).to_vec()
-        };
-        rows.iter().map(row).collect()
-    })
+fn list(all: &Vec<NotificationRow>, output: Output) -> anyhow::Result<()> {
+    let rows = all
+        .iter()
+        .map(|row| cells![row.name.name(), row.file.as_deref().unwrap_or("built-in"), row.about]);
+    output.table(all, &["NOTIFICATION", "TEMPLATE", "SENT WHEN"], rows)
 }
 
 /// Prints the built-in template of a notification.

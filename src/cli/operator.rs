@@ -10,7 +10,8 @@ use mxfleet_admin::operators::{
 use mxfleet_admin::protocol::Changed;
 
 use super::Output;
-use super::output::{display_time, or_dash, write_json, write_out};
+use super::cell::{Cell as _, cells};
+use super::output::{display_time, write_json, write_out};
 
 /// Runs an `operator` command. A command that creates a secret prints only that secret to standard
 /// output, so that scripts can use it.
@@ -33,21 +34,16 @@ pub(super) fn run(call: OperatorCall, client: &AdminClient, output: Output) -> a
 
 fn list(operators: &[OperatorRow], output: Output) -> anyhow::Result<()> {
     let head = ["OPERATOR", "ROLE", "ADDED", "TOKEN EXPIRES", "LAST USED", "SESSIONS"];
-    output.print(&operators, &head, |operators| {
-        let row = |o: &OperatorRow| {
-            let expires = match (&o.expires, o.is_expired) {
-                (None, _) => "never".to_owned(),
-                (Some(_), true) => "expired".to_owned(),
-                (Some(time), false) => display_time(time),
-            };
-            let (used, sessions) = (
-                or_dash(o.last_used.as_deref().map(display_time).as_ref()),
-                o.sessions.to_string(),
-            );
-            vec![o.name.clone(), o.role.clone(), display_time(&o.added), expires, used, sessions]
+    let rows = operators.iter().map(|row| {
+        let expires = match (&row.expires, row.is_expired) {
+            (None, _) => "never".to_owned(),
+            (Some(_), true) => "expired".to_owned(),
+            (Some(time), false) => display_time(time),
         };
-        operators.iter().map(row).collect()
-    })
+        let used = row.last_used.as_deref().map(display_time);
+        cells![row.name, row.role, display_time(&row.added), expires, used, row.sessions]
+    });
+    output.table(operators, &head, rows)
 }
 
 fn print_new_operator(new: &NewOperatorRow, output: Output) -> anyhow::Result<()> {
@@ -58,7 +54,7 @@ fn print_new_operator(new: &NewOperatorRow, output: Output) -> anyhow::Result<()
     if let Some(link) = &new.link {
         let (link, advice) = full_login_url(link, new.console.as_deref());
         eprintln!("Login link to the web console: {link}");
-        explain_link(&or_dash(new.link_ends.as_ref()), advice);
+        explain_link(&new.link_ends.text(), advice);
     }
     if let Some(warning) = &new.warning {
         eprintln!("warning: {warning}");

@@ -20,21 +20,21 @@ pub enum Output {
 }
 
 impl Output {
-    /// Prints `data` as JSON, or as a table with `header` and the cells that `rows` returns.
+    /// Prints `data` as JSON, or as a table with `header` and `rows`, each from `cells!`.
     ///
     /// # Errors
     ///
     /// Fails if `data` cannot be serialized or standard output cannot be written. A closed pipe is
     /// not an error.
-    pub fn print<T: Serialize>(
+    pub fn table(
         self,
-        data: &T,
+        data: &(impl Serialize + ?Sized),
         header: &[&str],
-        rows: impl Fn(&T) -> Vec<Vec<String>>,
+        rows: impl IntoIterator<Item = Vec<String>>,
     ) -> anyhow::Result<()> {
         let text = match self {
             Self::Json => serde_json::to_string_pretty(data)?,
-            Self::Table => table(header, rows(data), terminal_width(&std::io::stdout())),
+            Self::Table => table(header, Vec::from_iter(rows), terminal_width(&std::io::stdout())),
         };
         write_out(&text)
     }
@@ -146,11 +146,6 @@ pub(super) fn display_time(time: &str) -> String {
 /// Formats a time from an API answer for display, to the second.
 pub(super) fn display_exact_time(time: &str) -> String {
     reformat(time, format_exact_time)
-}
-
-/// Returns `text`, or `-` if it is absent or empty.
-pub(super) fn or_dash(text: Option<&String>) -> String {
-    text.filter(|text| !text.is_empty()).cloned().unwrap_or_else(|| "-".to_owned())
 }
 
 /// A line on a terminal that is overwritten as work progresses. Nothing is shown with JSON output,

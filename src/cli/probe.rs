@@ -25,7 +25,7 @@ pub(super) fn run(call: ProbeCall, client: &AdminClient, output: Output) -> anyh
     let columns = nodes.iter().map(String::as_str);
     let header: Vec<&str> =
         ["SERVER", "ADDRESS", heading(tool)].into_iter().chain(columns).collect();
-    output.print(&rows, &header, |_| cells(of_servers, &nodes))?;
+    output.table(&rows, &header, cells(of_servers, &nodes))?;
     check_findings(tool, &rows, nodes)
 }
 

@@ -10,14 +10,15 @@ use mxfleet_admin::queue::{
 };
 use mxfleet_base::smtp::dots::Unstuffer;
 use mxfleet_delivery::kept::KeptSummary;
-use mxfleet_delivery::queue::{DestinationView, EntryView, RecipientStatus, TextPart};
+use mxfleet_delivery::queue::{EntryView, RecipientStatus, TextPart};
 use mxfleet_util::duration::abbreviate_seconds;
 use serde::Serialize;
 use serde::de::DeserializeOwned;
 
 use super::Output;
+use super::cell::cells;
 use super::confirm::confirm;
-use super::output::{ellipsize, or_dash, pluralize, sanitize, write_json, write_out};
+use super::output::{ellipsize, pluralize, sanitize, write_json, write_out};
 
 /// The most characters of a reply in a list; `queue show` and JSON have the whole reply.
 const REPLY_CHARS_MAX: usize = 100;
@@ -233,27 +234,23 @@ fn print_summary(
         "LIMIT",
         "LAST REPLY",
     ];
-    output.print(summary, &header, |summary| {
-        let row = |OnHost { host, row: d }: &OnHost<DestinationView>| {
-            let server = d.server.as_ref();
-            vec![
-                d.domain.clone(),
-                host.clone(),
-                d.state.as_str().to_owned(),
-                d.messages.to_string(),
-                d.due.to_string(),
-                d.oldest_seconds.map_or("-".to_owned(), abbreviate_seconds),
-                d.next_probe_seconds
-                    .or(d.next_due_seconds)
-                    .map_or("-".to_owned(), abbreviate_seconds),
-                or_dash(server.map(|server| &server.address)),
-                or_dash(server.map(|s| format!("{}/{}", s.connections, s.window)).as_ref()),
-                or_dash(server.map(|server| server.limit.to_string()).as_ref()),
-                brief_reply(d.error.as_ref().or(d.last_reply.as_ref())),
-            ]
-        };
-        summary.destinations.iter().map(row).collect()
-    })
+    let rows = summary.destinations.iter().map(|OnHost { host, row }| {
+        let server = row.server.as_ref();
+        cells![
+            row.domain,
+            host,
+            row.state.as_str(),
+            row.messages,
+            row.due,
+            row.oldest_seconds.map(abbreviate_seconds),
+            row.next_probe_seconds.or(row.next_due_seconds).map(abbreviate_seconds),
+            server.map(|server| &server.address),
+            server.map(|server| format!("{}/{}", server.connections, server.window)),
+            server.map(|server| server.limit),
+            brief_reply(row.error.as_ref().or(row.last_reply.as_ref()))
+        ]
+    });
+    output.table(summary, &header, rows)
 }
 
 /// Warns that a list was cut at `limit`, even with JSON output, which is a bare array.
@@ -269,50 +266,40 @@ fn warn_if_cut(entries: &[OnHost<EntryView>], limit: usize) {
 
 fn print_quarantine(entries: &Vec<OnHost<EntryView>>, output: Output) -> anyhow::Result<()> {
     let header = ["ID", "AGE", "AUTHOR", "RECIPIENT", "SUBJECT", "SCORE", "REASON"];
-    output.print(entries, &header, |entries| {
-        let mut rows = Vec::new();
-        for OnHost { row: entry, .. } in entries {
-            let Some(about) = &entry.quarantined else { continue };
-            for to in entry.recipients.iter().filter(|to| to.state == RecipientStatus::Quarantined)
-            {
-                rows.push(vec![
-                    entry.id.to_string(),
-                    abbreviate_seconds(entry.age_seconds),
-                    about.author.as_ref().map_or("-".to_owned(), ToString::to_string),
-                    to.address.clone(),
-                    ellipsize(&about.subject, SUBJECT_CHARS_MAX),
-                    about.score.map_or("-".to_owned(), |score| format!("{score:.1}")),
-                    brief_reply(to.last_reply.as_ref()),
-                ]);
-            }
+    let mut rows = Vec::new();
+    for OnHost { row: entry, .. } in entries {
+        let Some(about) = &entry.quarantined else { continue };
+        for to in entry.recipients.iter().filter(|to| to.state == RecipientStatus::Quarantined) {
+            rows.push(cells![
+                entry.id.to_string(),
+                abbreviate_seconds(entry.age_seconds),
+                about.author.as_ref().map(ToString::to_string),
+                to.address,
+                ellipsize(&about.subject, SUBJECT_CHARS_MAX),
+                about.score.map(|score| format!("{score:.1}")),
+                brief_reply(to.last_reply.as_ref())
+            ]);
         }
-        rows
-    })
+    }
+    output.table(entries, &header, rows)
 }
 
 fn print_list(entries: &Vec<OnHost<EntryView>>, output: Output) -> anyhow::Result<()> {
     let header =
         ["ID", "HOST", "AGE", "BYTES", "FROM", "RECIPIENT", "STATE", "NEXT IN", "LAST REPLY"];
-    output.print(entries, &header, |entries| {
-        let mut rows = Vec::new();
-        for OnHost { host, row: entry } in entries {
-            for (index, recipient) in entry.recipients.iter().enumerate() {
-                let first = |text: String| if index == 0 { text } else { String::new() };
-                rows.push(vec![
-                    first(entry.id.to_string()),
-                    first(host.clone()),
-                    first(abbreviate_seconds(entry.age_seconds)),
-                    first(entry.bytes.to_string()),
-                    first(format!("<{}>", entry.mail_from)),
-                    recipient.address.clone(),
-                    recipient.state_name().to_owned(),
-                    recipient.due_seconds.map_or("-".to_owned(), abbreviate_seconds),
-                    brief_reply(recipient.last_reply.as_ref()),
-                ]);
-            }
+    let mut rows = Vec::new();
+    for OnHost { host, row: entry } in entries {
+        let (age, from) = (abbreviate_seconds(entry.age_seconds), format!("<{}>", entry.mail_from));
+        let mut message = cells![entry.id.to_string(), host, age, entry.bytes, from];
+        for to in &entry.recipients {
+            let (due, reply) =
+                (to.due_seconds.map(abbreviate_seconds), brief_reply(to.last_reply.as_ref()));
+            rows.push([message.clone(), cells![to.address, to.state_name(), due, reply]].concat());
+            // Only the row of the first recipient describes the message.
+            message.fill(String::new());
         }
-        rows
-    })
+    }
+    output.table(entries, &header, rows)
 }
 
 fn show(found: &OnHost<EntryView>, output: Output) -> anyhow::Result<()> {
@@ -328,19 +315,11 @@ fn show(found: &OnHost<EntryView>, output: Output) -> anyhow::Result<()> {
             entry.client.as_deref().unwrap_or("the fleet"),
         )))?;
     }
-    output.print(found, &["RECIPIENT", "STATE", "ATTEMPTS", "NEXT IN", "LAST REPLY"], |found| {
-        let mut rows = Vec::new();
-        for recipient in &found.row.recipients {
-            rows.push(vec![
-                recipient.address.clone(),
-                recipient.state_name().to_owned(),
-                recipient.attempts.to_string(),
-                recipient.due_seconds.map_or("-".to_owned(), abbreviate_seconds),
-                recipient.last_reply.clone().unwrap_or_default(),
-            ]);
-        }
-        rows
-    })
+    let rows = entry.recipients.iter().map(|to| {
+        let (due, reply) = (to.due_seconds.map(abbreviate_seconds), to.last_reply.as_deref());
+        cells![to.address, to.state_name(), to.attempts, due, reply.unwrap_or_default()]
+    });
+    output.table(found, &["RECIPIENT", "STATE", "ATTEMPTS", "NEXT IN", "LAST REPLY"], rows)
 }
 
 fn brief_reply(reply: Option<&String>) -> String {

@@ -5,6 +5,7 @@ use mxfleet_admin::client::AdminClient;
 use mxfleet_admin::protocol::{Changed, serialized_name};
 use mxfleet_admin::senders::{SenderCall, SenderRow};
 
+use super::cell::cells;
 use super::{Output, pagination};
 
 pub(super) fn run(call: SenderCall, client: &AdminClient, output: Output) -> anyhow::Result<()> {
@@ -14,13 +15,10 @@ pub(super) fn run(call: SenderCall, client: &AdminClient, output: Output) -> any
         SenderCall::Forget { .. } => ("forgotten", "no such rule; see `mxfleet sender list`"),
         SenderCall::List { search, page } => {
             let call = |page| Call::Sender(SenderCall::List { search: search.clone(), page });
-            let rows: Vec<SenderRow> =
+            let all: Vec<SenderRow> =
                 pagination::read(client, page, call, |row: &SenderRow| &row.pattern)?;
-            return output.print(&rows, &["PATTERN", "RULE"], |rows| {
-                rows.iter()
-                    .map(|row| vec![row.pattern.clone(), serialized_name(row.rule)])
-                    .collect()
-            });
+            let rows = all.iter().map(|row| cells![row.pattern, serialized_name(row.rule)]);
+            return output.table(&all, &["PATTERN", "RULE"], rows);
         }
     };
     let changed: Changed = client.call(&Call::Sender(call))?;

@@ -9,6 +9,7 @@ use mxfleet_state::settings;
 use mxfleet_util::duration::{HOUR, parse_duration};
 
 use super::Output;
+use super::cell::cells;
 use super::confirm::confirm_if_interactive;
 use super::output::{write_json, write_out};
 
@@ -59,12 +60,9 @@ fn is_short(lifetime: &str) -> bool {
     parse_duration(lifetime).is_some_and(|lifetime| lifetime < 4 * HOUR)
 }
 
-fn list(rows: &Vec<SettingRow>, output: Output) -> anyhow::Result<()> {
-    output.print(rows, &["SETTING", "VALUE", "DEFAULT", "DESCRIPTION"], |rows| {
-        let row = |s: &SettingRow| {
-            let about = format!("{} ({})", s.about, s.caution);
-            vec![s.name.clone(), s.value.clone(), s.default.clone(), about]
-        };
-        rows.iter().map(row).collect()
-    })
+fn list(all: &Vec<SettingRow>, output: Output) -> anyhow::Result<()> {
+    let rows = all.iter().map(|row| {
+        cells![row.name, row.value, row.default, format!("{} ({})", row.about, row.caution)]
+    });
+    output.table(all, &["SETTING", "VALUE", "DEFAULT", "DESCRIPTION"], rows)
 }

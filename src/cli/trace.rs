@@ -8,7 +8,8 @@ use mxfleet_admin::trace::{FleetTrace, TraceCall};
 use mxfleet_reports::trace::TraceRow;
 
 use super::Output;
-use super::output::{ellipsize, or_dash, pluralize, write_json, write_out};
+use super::cell::cells;
+use super::output::{ellipsize, pluralize, write_json, write_out};
 
 /// The most characters of a reply in a list.
 const REPLY_CHARS_MAX: usize = 100;
@@ -33,7 +34,7 @@ pub(super) fn run(call: &TraceCall, client: &AdminClient, output: Output) -> any
         Output::Table => {
             let header =
                 ["RECEIVED", "HOST", "ID", "CLIENT", "FROM", "TO", "STATUS", "SCORE", "LAST REPLY"];
-            output.print(&found.rows, &header, |rows| rows.iter().map(cells).collect())?;
+            output.table(&found, &header, found.rows.iter().map(row_of))?;
         }
     }
     if found.is_found || !found.histories.is_empty() {
@@ -45,7 +46,7 @@ pub(super) fn run(call: &TraceCall, client: &AdminClient, output: Output) -> any
     anyhow::bail!(not_found_message(call, &found))
 }
 
-fn cells(found: &OnHost<TraceRow>) -> Vec<String> {
+fn row_of(found: &OnHost<TraceRow>) -> Vec<String> {
     let row = &found.row;
     let to = match (&row.to, row.count) {
         (Some(to), 1) => match &row.orig_to {
@@ -55,24 +56,28 @@ fn cells(found: &OnHost<TraceRow>) -> Vec<String> {
         (Some(to), count) => format!("{to} ({count} times)"),
         (None, count) => pluralize(count, "recipient"),
     };
-    vec![
+    let from = match row.from.as_str() {
+        "" => "<>",
+        "*" => "several senders",
+        from => from,
+    };
+    let status = match (row.is_held, row.is_spam) {
+        (true, _) => "held".to_owned(),
+        (false, true) => format!("{} (spam)", row.status.as_str()),
+        (false, false) => row.status.as_str().to_owned(),
+    };
+    let score = row.score.map(|score| format!("{score:.1}"));
+    let reply = row.reply.as_deref().map(|reply| ellipsize(reply, REPLY_CHARS_MAX));
+    cells![
         format_time_us(row.at_us),
-        found.host.clone(),
-        or_dash(row.id.as_ref()),
-        row.client.map_or("-".to_owned(), |client| client.to_string()),
-        match row.from.as_str() {
-            "" => "<>".to_owned(),
-            "*" => "several senders".to_owned(),
-            from => from.to_owned(),
-        },
+        found.host,
+        row.id,
+        row.client,
+        from,
         to,
-        match (row.is_held, row.is_spam) {
-            (true, _) => "held".to_owned(),
-            (false, true) => format!("{} (spam)", row.status.as_str()),
-            (false, false) => row.status.as_str().to_owned(),
-        },
-        row.score.map_or("-".to_owned(), |score| format!("{score:.1}")),
-        row.reply.as_deref().map_or("-".to_owned(), |reply| ellipsize(reply, REPLY_CHARS_MAX)),
+        status,
+        score,
+        reply
     ]
 }
 

@@ -6,7 +6,7 @@ use std::net::{SocketAddr, UdpSocket};
 use std::path::Path;
 use std::sync::{LazyLock, mpsc};
 
-use mxfleet_base::resolver::testing::serve;
+use test_servers::dns::serve;
 
 use super::process::Process;
 use super::{SOON, eventually, free_address, scratch};

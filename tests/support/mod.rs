@@ -4,7 +4,6 @@
 
 pub mod browser;
 pub mod ca;
-pub mod corpus;
 pub mod dane;
 pub mod directory;
 pub mod disk;

@@ -12,9 +12,9 @@ use mxfleet_state::domains::{Domain, DomainCommand};
 use mxfleet_state::{Command, Request, Route};
 use mxfleet_util::UnixTime;
 use ring::signature::{Ed25519KeyPair, KeyPair as _};
+use test_servers::dns::{Zone, serve};
 
 use super::*;
-use crate::resolver::testing::{Zone, serve};
 use crate::smtp::authentication::Signature;
 
 const MESSAGE: &str = "From: <a@acme.test>\r\nTo: <b@bravo.test>\r\nSubject: hello  \r\n there\r\n\

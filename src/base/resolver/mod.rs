@@ -9,8 +9,6 @@ pub mod fuzzing;
 pub(crate) mod name;
 mod servers;
 mod system;
-#[cfg(any(test, feature = "testing"))]
-pub mod testing;
 #[cfg(test)]
 mod tests;
 mod watched;

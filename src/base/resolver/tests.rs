@@ -7,8 +7,8 @@ use futures_util::FutureExt as _;
 use hickory_proto::op::{Message, ResponseCode};
 use hickory_proto::rr::RData;
 use hickory_proto::rr::rdata::{A, CNAME, MX, TXT};
+use test_servers::dns::{Protocol, Respond, Zone, answer, serve, serve_by};
 
-use super::testing::{Protocol, Respond, Zone, answer, serve, serve_by};
 use super::*;
 
 fn a(last: u8) -> RData {

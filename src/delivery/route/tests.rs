@@ -6,7 +6,6 @@ use std::time::Duration;
 
 use hickory_proto::rr::rdata::{A, AAAA, CNAME, MX};
 use hickory_proto::rr::{Name, RData};
-use mxfleet_base::resolver::testing::{Zone, serve};
 use mxfleet_base::smtp::Enhanced;
 use mxfleet_base::system::public_address::AllowedAddresses;
 use mxfleet_base::testing::new_host;
@@ -17,6 +16,7 @@ use mxfleet_state::names::NameCommand;
 use mxfleet_state::settings::SettingCommand;
 use mxfleet_state::{Command, Request};
 use mxfleet_util::UnixTime;
+use test_servers::dns::{Zone, serve};
 
 use super::*;
 

@@ -289,8 +289,8 @@ mod tests {
     use std::sync::atomic::Ordering;
 
     use mxfleet_base::config::Limits;
-    use mxfleet_base::resolver::testing::{Respond, serve_by};
     use mxfleet_state::settings::Value as _;
+    use test_servers::dns::{Respond, serve_by};
 
     use super::*;
 

@@ -5,8 +5,7 @@ use std::path::PathBuf;
 
 use mxfleet_base::smtp::Stage;
 use mxfleet_delivery::verdict::{Classification, RejectionClass, classify_dsn, classify_text};
-
-use crate::support::corpus;
+use test_servers::corpus;
 
 /// Counts of true positives, false positives and misses.
 #[derive(Debug, Default)]

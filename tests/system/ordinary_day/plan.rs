@@ -6,8 +6,9 @@ use std::ops::Range;
 use std::time::Duration;
 
 use mxfleet_base::smtp::Stage;
+use test_servers::corpus;
 
-use crate::support::{Rng, corpus};
+use crate::support::Rng;
 
 const DOMAINS: usize = 50;
 /// Fewer than the domains, so that some are shared.

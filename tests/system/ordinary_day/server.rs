@@ -10,9 +10,9 @@ use std::time::{Duration, Instant};
 
 use mxfleet_base::smtp::Stage;
 use parking_lot::Mutex;
+use test_servers::corpus;
 
 use super::plan::{Manners, Quirk, Reaction};
-use crate::support::corpus;
 use crate::support::sink::{Action, Sink, SinkOptions, Step, address};
 
 /// The rejections after which [`Quirk::Bans`] bans a host.

@@ -2,10 +2,10 @@
 
 use hickory_proto::rr::RData;
 use hickory_proto::rr::rdata::TXT;
+use test_servers::dns::{Zone, serve};
 
 use super::*;
 use crate::config::Limits;
-use crate::resolver::testing::{Zone, serve};
 
 /// The result and the policy. A record without tags is a DNS error; only `www.x.test` exists.
 async fn outcome(records: &[(&str, &str)], author: &str, signer: &str, result: Finding) -> String {

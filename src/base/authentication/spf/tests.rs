@@ -5,10 +5,10 @@ use std::time::Duration;
 
 use hickory_proto::rr::RData;
 use hickory_proto::rr::rdata::{A, MX, PTR, TXT};
+use test_servers::dns::{Zone, serve};
 
 use super::*;
 use crate::config::Limits;
-use crate::resolver::testing::{Zone, serve};
 
 fn txt(text: &str) -> RData {
     let pieces = text.as_bytes().chunks(7).map(|piece| String::from_utf8_lossy(piece).into());

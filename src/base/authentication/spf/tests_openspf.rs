@@ -8,10 +8,10 @@ use hickory_proto::rr::rdata::{CNAME, MX, PTR, TXT};
 use hickory_proto::rr::{RData, Record};
 use serde::Deserialize;
 use serde_json::Value;
+use test_servers::dns::{Protocol, Zone, serve_by};
 
 use super::{SpfQuery, check};
 use crate::config::Limits;
-use crate::resolver::testing::{Protocol, Zone, serve_by};
 use crate::resolver::{Dns, name};
 
 const SUITE: &str = include_str!("../../../../tests/data/spf/rfc7208-tests.json");

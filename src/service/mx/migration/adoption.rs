@@ -97,7 +97,6 @@ mod tests {
     use hickory_proto::rr::{Name, RData};
     use mxfleet_base::config::Limits;
     use mxfleet_base::resolver::Dns;
-    use mxfleet_base::resolver::testing::{Zone, serve};
     use mxfleet_base::testing::new_host;
     use mxfleet_cluster::Cluster;
     use mxfleet_delivery::route::{HostIdentity, Router};
@@ -107,6 +106,7 @@ mod tests {
     use mxfleet_state::settings::SettingCommand;
     use mxfleet_state::{Command, Request, State};
     use mxfleet_util::duration::{DAY, SECOND};
+    use test_servers::dns::{Zone, serve};
 
     use super::*;
     use crate::mx::advice::look_up;

@@ -1,12 +1,9 @@
 //! Five generated days of junk and good mail. `tests/system/ordinary_day` checks the same rule for
 //! minutes, with a fleet and beside Postfix.
 
-#[expect(unreachable_pub, reason = "other test programs share this file")]
-#[path = "../../../../../tests/support/corpus.rs"]
-mod corpus;
-
 use mxfleet_delivery::schedule::retry::splitmix64;
 use mxfleet_util::testing::sample_or_full;
+use test_servers::corpus;
 
 use super::*;
 

@@ -1,5 +1,4 @@
 //! A DNS server for tests.
-#![allow(clippy::unwrap_used, clippy::panic, reason = "only tests use this")]
 
 use std::collections::HashMap;
 use std::net::SocketAddr;
@@ -7,7 +6,7 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicUsize, Ordering};
 
 use hickory_proto::op::{Message, ResponseCode};
-use hickory_proto::rr::{RData, Record, RecordType};
+use hickory_proto::rr::{Name, RData, Record, RecordType};
 use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _};
 use tokio::net::{TcpListener, UdpSocket};
 
@@ -80,13 +79,13 @@ pub async fn serve_by(
 }
 
 /// The answer of a server that works.
-pub(super) fn answer(zones: &HashMap<String, Zone>, query: Message) -> Option<Message> {
+pub fn answer(zones: &HashMap<String, Zone>, query: Message) -> Option<Message> {
     let question = query.queries.first()?.clone();
     let mut response = query.into_response();
     response.metadata.recursion_available = true;
     let mut name = question.name().clone();
     loop {
-        let data = match zones.get(&super::name::to_text(&name)) {
+        let data = match zones.get(&key(&name)) {
             Some(Zone::Has(data)) => data,
             Some(Zone::ServFail) => {
                 response.metadata.response_code = ResponseCode::ServFail;
@@ -114,3 +113,15 @@ pub(super) fn answer(zones: &HashMap<String, Zone>, query: Message) -> Option<Me
         }
     }
 }
+
+/// Writes a name as the key of its zone: in lower case, without the final dot, and with unusual
+/// bytes as in RFC 1035 section 5.1.
+fn key(name: &Name) -> String {
+    let byte = |byte: &u8| match byte.is_ascii_graphic() && !b".\\".contains(byte) {
+        true => char::from(byte.to_ascii_lowercase()).to_string(),
+        false => format!("\\{byte:03}"),
+    };
+    let labels: Vec<String> = name.iter().map(|label| label.iter().map(byte).collect()).collect();
+    labels.join(".")
+}
+

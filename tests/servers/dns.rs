@@ -7,8 +7,8 @@ use std::sync::atomic::{AtomicUsize, Ordering};
 
 use hickory_proto::op::{Message, ResponseCode};
 use hickory_proto::rr::{Name, RData, Record, RecordType};
-use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _};
-use tokio::net::{TcpListener, UdpSocket};
+use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _, BufReader};
+use tokio::net::{TcpListener, TcpStream, UdpSocket};
 
 /// The behavior for a name.
 #[derive(Clone)]
@@ -35,10 +35,18 @@ pub async fn serve(zones: HashMap<String, Zone>) -> (SocketAddr, Arc<AtomicUsize
     serve_by(zones, |zones, query, _| Some(answer(zones, query)?.to_vec().unwrap())).await
 }
 
-/// The same with other answers.
+/// Starts a server like [`serve`] that answers with `respond`.
 pub async fn serve_by(
     zones: HashMap<String, Zone>,
     respond: Respond,
+) -> (SocketAddr, Arc<AtomicUsize>) {
+    serve_all(move |mut queries, over| Some(vec![respond(&zones, queries.remove(0), over)?])).await
+}
+
+/// Starts a server that passes all queries that arrive together to `respond`, and sends the answers
+/// that it returns. A TCP connection is closed after that, or stays silent after `None`.
+pub async fn serve_all(
+    respond: impl Fn(Vec<Message>, Protocol) -> Option<Vec<Vec<u8>>> + Send + Sync + 'static,
 ) -> (SocketAddr, Arc<AtomicUsize>) {
     let (socket, listener) = loop {
         let socket = UdpSocket::bind("127.0.0.1:0").await.unwrap();
@@ -47,35 +55,49 @@ pub async fn serve_by(
         }
     };
     let address = socket.local_addr().unwrap();
-    let asked = Arc::new(AtomicUsize::new(0));
-    let (count, udp_zones) = (Arc::clone(&asked), zones.clone());
+    let (asked, respond) = (Arc::new(AtomicUsize::new(0)), Arc::new(respond));
+    let (count, respond_over_udp) = (Arc::clone(&asked), Arc::clone(&respond));
     tokio::spawn(async move {
         let mut buffer = [0; 2048];
         while let Ok((length, peer)) = socket.recv_from(&mut buffer).await {
             count.fetch_add(1, Ordering::Relaxed);
             let query = Message::from_vec(&buffer[..length]).unwrap();
-            if let Some(response) = respond(&udp_zones, query, Protocol::Udp) {
-                socket.send_to(&response, peer).await.unwrap();
+            for answer in respond_over_udp(vec![query], Protocol::Udp).unwrap_or_default() {
+                socket.send_to(&answer, peer).await.unwrap();
             }
         }
     });
     tokio::spawn(async move {
         let mut unanswered = Vec::new();
-        while let Ok((mut stream, _)) = listener.accept().await {
+        while let Ok((stream, _)) = listener.accept().await {
+            let mut stream = BufReader::new(stream);
             // A client that has its answer from elsewhere goes away at any time.
-            let Ok(length) = stream.read_u16().await else { continue };
-            let mut query = vec![0; usize::from(length)];
-            stream.read_exact(&mut query).await.unwrap();
-            let query = Message::from_vec(&query).unwrap();
-            if let Some(response) = respond(&zones, query, Protocol::Tcp) {
-                let length = u16::try_from(response.len()).unwrap();
-                let _ = stream.write_all(&[&length.to_be_bytes(), &response[..]].concat()).await;
-            } else {
+            let Ok(queries) = read_queries(&mut stream).await else { continue };
+            let Some(answers) = respond(queries, Protocol::Tcp) else {
                 unanswered.push(stream);
-            }
+                continue;
+            };
+            let _ =
+                stream.write_all(&answers.into_iter().flat_map(framed).collect::<Vec<_>>()).await;
         }
     });
     (address, asked)
+}
+
+/// Reads one query, and those that came in the same write.
+async fn read_queries(stream: &mut BufReader<TcpStream>) -> std::io::Result<Vec<Message>> {
+    let mut queries = Vec::new();
+    while queries.is_empty() || !stream.buffer().is_empty() {
+        let mut query = vec![0; usize::from(stream.read_u16().await?)];
+        stream.read_exact(&mut query).await?;
+        queries.push(Message::from_vec(&query).unwrap());
+    }
+    Ok(queries)
+}
+
+/// Prefixes a message with its length (RFC 1035 section 4.2.2).
+fn framed(message: Vec<u8>) -> impl Iterator<Item = u8> {
+    u16::try_from(message.len()).unwrap().to_be_bytes().into_iter().chain(message)
 }
 
 /// The answer of a server that works.
@@ -124,4 +146,3 @@ fn key(name: &Name) -> String {
     let labels: Vec<String> = name.iter().map(|label| label.iter().map(byte).collect()).collect();
     labels.join(".")
 }
-

@@ -6,3 +6,4 @@
 
 pub mod corpus;
 pub mod dns;
+pub mod mail;

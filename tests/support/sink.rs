@@ -1,14 +1,16 @@
 //! A customer's server in the test process. It keeps the exact bytes that it receives, and a script
 //! can change each reply.
 
-use std::io::{Read, Write};
-use std::net::{Shutdown, SocketAddr, TcpListener, TcpStream};
-use std::sync::Arc;
-use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering};
+use std::net::SocketAddr;
+use std::sync::atomic::{AtomicUsize, Ordering};
+use std::sync::{Arc, LazyLock};
 use std::time::{Duration, Instant};
 
-use memchr::memmem;
 use parking_lot::Mutex;
+use test_servers::mail::{ANYWHERE, Acceptor, Listener, Script, Session, converse};
+pub use test_servers::mail::{Action, Step, address};
+use tokio::runtime::Runtime;
+use tokio_rustls::TlsAcceptor;
 
 use super::{eventually, message};
 
@@ -49,42 +51,7 @@ impl Received {
     }
 }
 
-/// The address in the argument of MAIL or RCPT.
-pub fn address(argument: &str) -> &str {
-    argument.strip_prefix('<').and_then(|rest| rest.split('>').next()).unwrap_or(argument)
-}
-
-/// A step of the session, before the sink replies.
-#[derive(Debug)]
-pub enum Step<'a> {
-    /// A new connection.
-    Connect,
-    /// EHLO or HELO with the name of the client.
-    Hello(&'a str),
-    /// The argument of MAIL.
-    Mail(&'a str),
-    /// The argument of RCPT.
-    Rcpt(&'a str),
-    /// DATA.
-    Data,
-    /// The final dot.
-    Dot,
-}
-
-/// The reaction of a script to a step.
-#[derive(Debug)]
-pub enum Action {
-    /// The default reply, which accepts.
-    Default,
-    /// This reply. After the final dot, 2xx accepts the message.
-    Reply(String),
-    /// These bytes instead of a reply line.
-    Raw(Vec<u8>),
-    /// Close the connection without a reply. After the final dot, the message is kept.
-    Drop,
-}
-
-type Script = dyn Fn(&Step<'_>) -> Action + Send + Sync;
+type Rules = dyn Fn(&Step<'_>) -> Action + Send + Sync;
 
 /// Options of a sink.
 #[derive(Default)]
@@ -97,31 +64,33 @@ pub struct SinkOptions {
     pub tls: Option<rustls::ServerConfig>,
     /// The most connections that are open at the same time. Further ones get `421`.
     pub connections_max: Option<usize>,
-    /// The script that controls the replies.
-    pub script: Option<Box<Script>>,
+    /// The script that controls the replies. It may block, and does not see `Step::Other`. After
+    /// the final dot, a reply with 2xx and `Action::Drop` keep the message.
+    pub script: Option<Box<Rules>>,
 }
-
-/// A loopback port that the kernel selects.
-const ANYWHERE: SocketAddr =
-    SocketAddr::new(std::net::IpAddr::V4(std::net::Ipv4Addr::LOCALHOST), 0);
 
 const USUAL: &[&str] =
     &["PIPELINING", "SIZE 104857600", "8BITMIME", "SMTPUTF8", "DSN", "ENHANCEDSTATUSCODES"];
 
+/// The runtime of all sinks. Each script that blocks has a thread of its own.
+static RUNTIME: LazyLock<Runtime> = LazyLock::new(|| {
+    let mut builder = tokio::runtime::Builder::new_multi_thread();
+    builder.worker_threads(2).max_blocking_threads(10_000).enable_all().build().unwrap()
+});
+
+#[derive(Default)]
 struct Shared {
     options: SinkOptions,
-    tls: Option<Arc<rustls::ServerConfig>>,
+    tls: Option<Acceptor>,
     received: Mutex<Vec<Received>>,
-    open: Mutex<Vec<TcpStream>>,
     connections: AtomicUsize,
     now: AtomicUsize,
     now_max: AtomicUsize,
-    stopped: AtomicBool,
 }
 
 /// The server, stopped on drop.
 pub struct Sink {
-    address: SocketAddr,
+    listener: Listener,
     shared: Arc<Shared>,
 }
 
@@ -138,32 +107,25 @@ impl Sink {
 
     /// Start a sink with these options.
     pub fn with(mut options: SinkOptions) -> Self {
-        let listener = TcpListener::bind(options.listen.unwrap_or(ANYWHERE)).unwrap();
-        let address = listener.local_addr().unwrap();
-        let tls = options.tls.take().map(Arc::new);
-        let shared = Arc::new(Shared {
-            options,
-            tls,
-            received: Mutex::default(),
-            open: Mutex::default(),
-            connections: AtomicUsize::new(0),
-            now: AtomicUsize::new(0),
-            now_max: AtomicUsize::new(0),
-            stopped: AtomicBool::new(false),
+        let address = options.listen.unwrap_or(ANYWHERE);
+        let tls = options.tls.take().map(|config| TlsAcceptor::from(Arc::new(config)).into());
+        let shared = Arc::new(Shared { options, tls, ..Shared::default() });
+        let (serving, _runtime) = (Arc::clone(&shared), RUNTIME.enter());
+        let listener = Listener::start(address, move |wire, _| {
+            let mut visit = Visit::begin(Arc::clone(&serving));
+            async move { converse(wire, &mut visit).await }
         });
-        let serving = Arc::clone(&shared);
-        std::thread::spawn(move || accept(&listener, &serving));
-        Self { address, shared }
+        Self { listener, shared }
     }
 
     /// Its address.
     pub fn address(&self) -> SocketAddr {
-        self.address
+        self.listener.address
     }
 
     /// Its address as a route.
     pub fn route(&self) -> String {
-        self.address.to_string()
+        self.address().to_string()
     }
 
     /// All messages received so far.
@@ -205,266 +167,82 @@ impl Sink {
 
 impl Drop for Sink {
     fn drop(&mut self) {
-        self.shared.stopped.store(true, Ordering::SeqCst);
-        let _ = TcpStream::connect(self.address);
-        for stream in self.shared.open.lock().drain(..) {
-            let _ = stream.shutdown(Shutdown::Both);
-        }
+        self.listener.stop();
     }
 }
 
-fn accept(listener: &TcpListener, shared: &Arc<Shared>) {
-    for stream in listener.incoming() {
-        if shared.stopped.load(Ordering::SeqCst) {
-            return;
-        }
-        let Ok(stream) = stream else { continue };
+/// Identifies the connection for which a script is called.
+pub fn connection() -> tokio::task::Id {
+    tokio::task::id()
+}
+
+/// One connection.
+struct Visit {
+    shared: Arc<Shared>,
+    is_open: bool,
+    is_one_too_many: bool,
+}
+
+impl Visit {
+    fn begin(shared: Arc<Shared>) -> Self {
         shared.connections.fetch_add(1, Ordering::SeqCst);
-        let shared = Arc::clone(shared);
-        std::thread::spawn(move || {
-            let now = shared.now.fetch_add(1, Ordering::SeqCst) + 1;
-            shared.now_max.fetch_max(now, Ordering::SeqCst);
-            if let Ok(copy) = stream.try_clone() {
-                let mut open = shared.open.lock();
-                // Forget closed connections, so that a long test does not run out of file
-                // descriptors.
-                open.retain(|stream| stream.peer_addr().is_ok());
-                open.push(copy);
-            }
-            let mut dialog = Dialog::new(&stream, &shared);
-            let _ = match shared.options.connections_max.is_some_and(|max| now > max) {
-                true => (&stream).write_all(b"421 4.7.0 Too many connections\r\n"),
-                false => dialog.run(),
-            };
-            let has_quit = dialog.has_quit;
-            let _ = stream.shutdown(Shutdown::Both);
-            shared.now.fetch_sub(usize::from(!has_quit), Ordering::SeqCst);
-        });
+        let now = shared.now.fetch_add(1, Ordering::SeqCst) + 1;
+        shared.now_max.fetch_max(now, Ordering::SeqCst);
+        let is_one_too_many = shared.options.connections_max.is_some_and(|max| now > max);
+        Self { shared, is_open: true, is_one_too_many }
+    }
+
+    fn end(&mut self) {
+        self.shared.now.fetch_sub(std::mem::take(&mut self.is_open).into(), Ordering::SeqCst);
     }
 }
 
-trait Wire: Read + Write {}
-impl<T: Read + Write> Wire for T {}
-
-/// One connection. An error ends it.
-struct Dialog<'a> {
-    wire: Box<dyn Wire + 'a>,
-    stream: &'a TcpStream,
-    shared: &'a Shared,
-    tls: bool,
-    pending: Vec<u8>,
-    replies: Vec<u8>,
-    mail: Option<String>,
-    rcpt: Vec<String>,
-    has_quit: bool,
+impl Drop for Visit {
+    fn drop(&mut self) {
+        self.end();
+    }
 }
 
-impl<'a> Dialog<'a> {
-    fn new(stream: &'a TcpStream, shared: &'a Shared) -> Self {
-        let _ = stream.set_nodelay(true);
-        Self {
-            wire: Box::new(stream),
-            stream,
-            shared,
-            tls: false,
-            pending: Vec::new(),
-            replies: Vec::new(),
-            mail: None,
-            rcpt: Vec::new(),
-            has_quit: false,
-        }
-    }
-
-    fn run(&mut self) -> std::io::Result<()> {
-        self.answer(&Step::Connect, "220 sink.test ESMTP")?;
-        loop {
-            let line = self.line()?;
-            let (verb, argument) = line.split_once(' ').unwrap_or((&line, ""));
-            match verb.to_ascii_uppercase().as_str() {
-                "EHLO" | "HELO" => self.hello(argument)?,
-                "STARTTLS" => self.starttls()?,
-                "MAIL" => self.mail(argument)?,
-                "RCPT" => self.rcpt(argument)?,
-                "DATA" => self.data()?,
-                "RSET" => {
-                    self.forget();
-                    self.push_reply("250 2.0.0 reset");
-                }
-                "NOOP" => self.push_reply("250 2.0.0 yes"),
-                "QUIT" => {
-                    // The client may connect again before this thread ends.
-                    self.has_quit = true;
-                    self.shared.now.fetch_sub(1, Ordering::SeqCst);
-                    self.push_reply("221 2.0.0 bye");
-                    return self.flush();
-                }
-                // The start of a PROXY header. Replies to its binary rest would vary.
-                "" => return Ok(()),
-                _ => self.push_reply("502 5.5.1 what"),
+impl Script for Visit {
+    async fn act(&mut self, step: &Step<'_>, session: &mut Session) -> Action {
+        let action = match (step, &self.shared.options.script) {
+            _ if self.is_one_too_many => Action::Last("421 4.7.0 Too many connections".to_owned()),
+            (Step::Other("QUIT"), _) => {
+                // The client may connect again before this task ends.
+                self.end();
+                Action::Default
             }
-        }
-    }
-
-    fn hello(&mut self, client: &str) -> std::io::Result<()> {
-        self.forget();
-        let own = &self.shared.options.keywords;
-        let mut lines = vec!["sink.test"];
-        lines.extend(if own.is_empty() { USUAL } else { own.as_slice() });
-        if self.shared.tls.is_some() && !self.tls {
-            lines.push("STARTTLS");
-        }
-        let last = lines.pop().unwrap_or_default();
-        let mut reply: String = lines.iter().map(|line| format!("250-{line}\r\n")).collect();
-        reply.push_str(&format!("250 {last}"));
-        self.answer(&Step::Hello(client), &reply).map(drop)
-    }
-
-    fn starttls(&mut self) -> std::io::Result<()> {
-        let Some(config) = self.shared.tls.clone() else {
-            self.push_reply("502 5.5.1 no TLS here");
-            return Ok(());
+            (Step::Data, _) if session.rcpt.is_empty() => Action::Default,
+            (Step::Other(_), _) | (_, None) => Action::Default,
+            (_, Some(script)) => tokio::task::block_in_place(|| script(step)),
         };
-        self.push_reply("220 2.0.0 go ahead");
-        self.flush()?;
-        assert!(self.pending.is_empty(), "plain text behind STARTTLS: {:?}", self.pending);
-        let connection = rustls::ServerConnection::new(config).map_err(std::io::Error::other)?;
-        self.wire = Box::new(rustls::StreamOwned::new(connection, self.stream));
-        self.tls = true;
-        self.forget();
-        Ok(())
-    }
-
-    fn mail(&mut self, argument: &str) -> std::io::Result<()> {
-        let argument = after_colon(argument);
-        if self.answer(&Step::Mail(&argument), "250 2.1.0 ok")? {
-            self.mail = Some(argument);
-        }
-        Ok(())
-    }
-
-    fn rcpt(&mut self, argument: &str) -> std::io::Result<()> {
-        let argument = after_colon(argument);
-        if self.answer(&Step::Rcpt(&argument), "250 2.1.5 ok")? {
-            self.rcpt.push(argument);
-        }
-        Ok(())
-    }
-
-    fn data(&mut self) -> std::io::Result<()> {
-        if self.rcpt.is_empty() {
-            self.push_reply("554 5.5.1 no recipients");
-            return Ok(());
-        }
-        if !self.answer(&Step::Data, "354 go on")? {
-            return Ok(());
-        }
-        let text = unstuffed(&self.text()?);
-        let (kept, reply) = match self.act(&Step::Dot) {
-            Action::Default => (true, Some(b"250 2.0.0 taken\r\n".to_vec())),
-            Action::Reply(line) => {
-                (line.starts_with('2'), Some(format!("{line}\r\n").into_bytes()))
-            }
-            Action::Raw(bytes) => (false, Some(bytes)),
-            Action::Drop => (true, None),
+        let is_kept = match &action {
+            Action::Default | Action::Drop => true,
+            Action::Reply(line) | Action::Last(line) => line.starts_with('2'),
+            Action::Raw(_) => false,
         };
-        let (mail, rcpt) = (self.mail.take().unwrap_or_default(), std::mem::take(&mut self.rcpt));
-        if kept {
-            let received = Received { mail, rcpt, text, tls: self.tls, at: Instant::now() };
-            self.shared.received.lock().push(received);
+        if matches!(step, Step::Dot) && is_kept {
+            let (mail, rcpt) = (session.mail.clone(), session.rcpt.clone());
+            let (text, tls) = (std::mem::take(&mut session.text), session.wire.is_encrypted);
+            self.shared.received.lock().push(Received {
+                mail,
+                rcpt,
+                text,
+                tls,
+                at: Instant::now(),
+            });
         }
-        let reply = reply.ok_or(std::io::ErrorKind::ConnectionAborted)?;
-        self.replies.extend_from_slice(&reply);
-        Ok(())
+        action
     }
 
-    fn forget(&mut self) {
-        self.mail = None;
-        self.rcpt.clear();
+    fn keywords(&self, session: &Session) -> Vec<String> {
+        let own = self.shared.options.keywords.as_slice();
+        let tls = (self.shared.tls.is_some() && !session.wire.is_encrypted).then_some(&"STARTTLS");
+        let usual = if own.is_empty() { USUAL } else { own };
+        usual.iter().chain(tls).map(ToString::to_string).collect()
     }
 
-    fn act(&self, step: &Step<'_>) -> Action {
-        self.shared.options.script.as_ref().map_or(Action::Default, |script| script(step))
+    fn tls(&self) -> Option<Acceptor> {
+        self.shared.tls.clone()
     }
-
-    /// Reply to a step. Returns whether the reply accepts it.
-    fn answer(&mut self, step: &Step<'_>, usual: &str) -> std::io::Result<bool> {
-        let line = match self.act(step) {
-            Action::Default => usual.to_owned(),
-            Action::Reply(line) => line,
-            Action::Raw(bytes) => {
-                self.replies.extend_from_slice(&bytes);
-                return Ok(false);
-            }
-            Action::Drop => return Err(std::io::ErrorKind::ConnectionAborted.into()),
-        };
-        self.push_reply(&line);
-        Ok(line.starts_with(['2', '3']))
-    }
-
-    fn push_reply(&mut self, line: &str) {
-        self.replies.extend_from_slice(line.as_bytes());
-        self.replies.extend_from_slice(b"\r\n");
-    }
-
-    fn flush(&mut self) -> std::io::Result<()> {
-        self.wire.write_all(&self.replies)?;
-        self.replies.clear();
-        self.wire.flush()
-    }
-
-    fn read(&mut self) -> std::io::Result<()> {
-        self.flush()?;
-        let mut piece = [0; 65_536];
-        match self.wire.read(&mut piece)? {
-            0 => Err(std::io::ErrorKind::UnexpectedEof.into()),
-            count => {
-                self.pending.extend_from_slice(&piece[..count]);
-                Ok(())
-            }
-        }
-    }
-
-    fn line(&mut self) -> std::io::Result<String> {
-        loop {
-            if let Some(end) = memmem::find(&self.pending, b"\r\n") {
-                let line: Vec<u8> = self.pending.drain(..end + 2).collect();
-                return Ok(String::from_utf8_lossy(&line[..end]).into_owned());
-            }
-            self.read()?;
-        }
-    }
-
-    /// The dot-stuffed text without the final dot. Only CRLF.CRLF ends it.
-    fn text(&mut self) -> std::io::Result<Vec<u8>> {
-        let mut looked = 0;
-        loop {
-            if self.pending.starts_with(b".\r\n") {
-                self.pending.drain(..3);
-                return Ok(Vec::new());
-            }
-            if let Some(end) = memmem::find(&self.pending[looked..], b"\r\n.\r\n") {
-                let rest = self.pending.split_off(looked + end + 5);
-                let mut text = std::mem::replace(&mut self.pending, rest);
-                text.truncate(looked + end + 2);
-                return Ok(text);
-            }
-            looked = self.pending.len().saturating_sub(4);
-            self.read()?;
-        }
-    }
-}
-
-fn after_colon(argument: &str) -> String {
-    argument.split_once(':').map_or(argument, |(_, rest)| rest).trim().to_owned()
-}
-
-fn unstuffed(wire: &[u8]) -> Vec<u8> {
-    let mut text = Vec::with_capacity(wire.len());
-    let mut rest = wire.strip_prefix(b".").unwrap_or(wire);
-    while let Some(at) = memmem::find(rest, b"\r\n.") {
-        text.extend_from_slice(&rest[..at + 2]);
-        rest = &rest[at + 3..];
-    }
-    text.extend_from_slice(rest);
-    text
 }

@@ -7,9 +7,11 @@ use futures_util::future::BoxFuture;
 use mxfleet_base::smtp::{Cause, Enhanced, Response};
 use mxfleet_state::TlsPolicy::Opportunistic;
 use mxfleet_state::domains::SmtpOptions;
+use test_servers::mail::Playback;
 
-use super::testing::{Server, client, client_with, envelope, outgoing, short};
+use super::testing::{client, client_with, envelope, outgoing, short};
 use super::*;
+use crate::client::testing::AsHop as _;
 
 const HELLO: &str = "> 220 mx\n< EHLO client.example.test\n> 250-mx\n> 250 PIPELINING\n";
 
@@ -18,7 +20,7 @@ fn script(rest: &str) -> String {
 }
 
 /// Deliver one text to two recipients on a new connection.
-async fn deliver(server: &Server, limits: Limits) -> Vec<String> {
+async fn deliver(server: &Playback, limits: Limits) -> Vec<String> {
     let envelope = envelope(&["a@example.test", "b@example.test"]);
     let mut connection =
         match client_with(&Roots::unrelated(), limits).connect(&server.hop(Opportunistic)).await {
@@ -33,9 +35,9 @@ async fn deliver(server: &Server, limits: Limits) -> Vec<String> {
 
 /// The client's responses when the server plays `script` once.
 async fn answers(script: &str) -> Vec<String> {
-    let server = Server::start(&[script]).await;
+    let server = Playback::start(&[script]);
     let answers = deliver(&server, quick()).await;
-    server.seen().await;
+    server.played().await;
     answers
 }
 
@@ -56,7 +58,7 @@ fn quick() -> Limits {
 async fn a_message_needs_two_writes_and_the_connection_is_kept() {
     let once = "< MAIL FROM:<sender@example.test>\n< RCPT TO:<a@example.test>\n< RCPT\n< DATA\n\
         >> 250 m\\r\\n250 a\\r\\n250 b\\r\\n354 go\\r\\n\n<.\n> 250 2.0.0 taken\n";
-    let server = Server::start(&[&script(&format!("{once}{once}< QUIT\n> 221 bye"))]).await;
+    let server = Playback::start(&[&script(&format!("{once}{once}< QUIT\n> 221 bye"))]);
     let mut connection = client().connect(&server.hop(Opportunistic)).await.unwrap();
     let envelope = envelope(&["a@example.test", "b@example.test"]);
     for _ in 0..2 {
@@ -67,7 +69,7 @@ async fn a_message_needs_two_writes_and_the_connection_is_kept() {
     }
     assert_eq!(connection.relay(), format!("mx.example.test[127.0.0.1]:{}", server.address.port()));
     connection.quit().await;
-    let seen = server.seen().await;
+    let seen = server.played().await;
     assert_eq!(seen.texts, ["Subject: x\r\n\r\n..y\r\n.\r\n"; 2]);
     // EHLO, two writes (commands and text), QUIT.
     assert_eq!(seen.reads, 1 + 2 * 2 + 1);
@@ -77,14 +79,14 @@ async fn a_message_needs_two_writes_and_the_connection_is_kept() {
 async fn a_text_gets_a_line_end_before_the_final_dot() {
     let texts = ["", "\r\n", "a", "a\r\n", "\n", "a\r\nb\n"];
     let once = "< MAIL\n< RCPT\n< DATA\n> 250 m\n> 250 a\n> 354 go\n<.\n> 250 taken\n";
-    let server = Server::start(&[&script(&once.repeat(texts.len()))]).await;
+    let server = Playback::start(&[&script(&once.repeat(texts.len()))]);
     let mut connection = client().connect(&server.hop(Opportunistic)).await.unwrap();
     let envelope = envelope(&["a@example.test"]);
     for text in texts {
         let responses = connection.deliver(outgoing(&envelope, &[0], text)).await;
         assert_eq!(short(&responses), ["final-dot 250"], "{text:?}");
     }
-    let seen = server.seen().await.texts;
+    let seen = server.played().await.texts;
     let expected =
         [".\r\n", "\r\n.\r\n", "a\r\n.\r\n", "a\r\n.\r\n", "\n\r\n.\r\n", "a\r\nb\n\r\n.\r\n"];
     assert_eq!(seen, expected);
@@ -167,14 +169,14 @@ async fn slow_replies_are_read_completely() {
         "< MAIL\n< RCPT\n< RCPT\n< DATA\n~ 250 m\n~ 550-5.1.1 no\n~ 550 5.1.1 such\n~ 250 b\n\
         ~ 354 go\n<.\n~ 250 taken",
     );
-    let server = Server::start(&[&dripping]).await;
+    let server = Playback::start(&[&dripping]);
     assert_eq!(deliver(&server, Limits::default()).await, ["rcpt 550", "final-dot 250"]);
 }
 
 #[tokio::test]
 async fn a_reply_has_a_total_timeout() {
     let endless = script(&format!("< MAIL\n~ {}", "x".repeat(2000)));
-    let server = Server::start(&[&endless]).await;
+    let server = Playback::start(&[&endless]);
     assert_eq!(deliver(&server, quick()).await, ["mail broken", "mail broken"]);
 }
 
@@ -232,7 +234,7 @@ async fn a_text_after_the_reply_to_ehlo_is_skipped() {
 
 #[tokio::test]
 async fn a_message_whose_final_dot_was_not_sent_can_go_elsewhere() {
-    let server = Server::start(&[&script(&format!("{ACCEPTING}reset"))]).await;
+    let server = Playback::start(&[&script(&format!("{ACCEPTING}reset"))]);
     let mut connection = client_with(&Roots::unrelated(), quick())
         .connect(&server.hop(Opportunistic))
         .await
@@ -249,7 +251,7 @@ async fn unexpected_replies_close_the_connection() {
     let surplus = script(
         "< MAIL\n< RCPT\n> 250 m\n> 250 a\n> 354 go\n<.\n>> 250 x\\r\\n250 y\\r\\n\nsilence",
     );
-    let server = Server::start(&[&surplus]).await;
+    let server = Playback::start(&[&surplus]);
     let mut connection = client().connect(&server.hop(Opportunistic)).await.unwrap();
     let envelope = envelope(&["a@example.test"]);
     let responses = connection.deliver(outgoing(&envelope, &[0], "x\r\n")).await;
@@ -258,17 +260,17 @@ async fn unexpected_replies_close_the_connection() {
     let responses = connection.deliver(outgoing(&envelope, &[0], "x\r\n")).await;
     assert_eq!(short(&responses), ["untried"]);
     connection.quit().await;
-    server.seen().await;
+    server.played().await;
 }
 
 #[tokio::test]
 async fn a_connection_closed_while_idle_has_tried_nothing() {
     let once = script("< MAIL\n< RCPT\n< DATA\n> 250 m\n> 250 a\n> 354 go\n<.\n> 250 taken");
-    let server = Server::start(&[&once]).await;
+    let server = Playback::start(&[&once]);
     let mut connection = client().connect(&server.hop(Opportunistic)).await.unwrap();
     let envelope = envelope(&["a@example.test"]);
     connection.deliver(outgoing(&envelope, &[0], "x\r\n")).await;
-    server.seen().await;
+    server.played().await;
     let responses = connection.deliver(outgoing(&envelope, &[0], "x\r\n")).await;
     assert_eq!(short(&responses), ["untried"]);
     assert!(!connection.is_usable());
@@ -276,7 +278,7 @@ async fn a_connection_closed_while_idle_has_tried_nothing() {
 
 #[tokio::test]
 async fn a_cancelled_delivery_leaves_no_usable_connection() {
-    let server = Server::start(&[&script("< MAIL\n> 250 m\nsilence")]).await;
+    let server = Playback::start(&[&script("< MAIL\n> 250 m\nsilence")]);
     let mut connection = client().connect(&server.hop(Opportunistic)).await.unwrap();
     let envelope = envelope(&["a@example.test"]);
     // The timeout covers the whole reply to MAIL.
@@ -285,26 +287,26 @@ async fn a_cancelled_delivery_leaves_no_usable_connection() {
     assert!(tokio::time::timeout(wait_max, delivery).await.is_err());
     assert!(!connection.is_usable());
     connection.quit().await;
-    server.seen().await;
+    server.played().await;
 }
 
 #[tokio::test]
 async fn a_transaction_limit_of_the_server_is_respected() {
     let limited = "> 220 mx\n< EHLO\n> 250-mx\n> 250 LIMITS MAILMAX=1\n< MAIL\n> 250 m\n< RCPT\n\
         > 250 a\n< DATA\n> 354 go\n<.\n> 250 taken\n< QUIT";
-    let server = Server::start(&[limited]).await;
+    let server = Playback::start(&[limited]);
     let mut connection = client().connect(&server.hop(Opportunistic)).await.unwrap();
     let envelope = envelope(&["a@example.test"]);
     assert!(connection.is_usable());
     connection.deliver(outgoing(&envelope, &[0], "x\r\n")).await;
     assert!(!connection.is_usable());
     connection.quit().await;
-    server.seen().await;
+    server.played().await;
 }
 
 #[tokio::test]
 async fn an_unsupported_message_is_not_sent() {
-    let server = Server::start(&[&script("< QUIT\n> 221 bye")]).await;
+    let server = Playback::start(&[&script("< QUIT\n> 221 bye")]);
     let mut connection = client().connect(&server.hop(Opportunistic)).await.unwrap();
     let mut envelope = envelope(&["a@example.test"]);
     envelope.smtputf8 = true;
@@ -312,33 +314,32 @@ async fn an_unsupported_message_is_not_sent() {
     assert_eq!(short(&responses), ["mail unsupported 5.6.7"]);
     assert!(connection.is_usable());
     connection.quit().await;
-    server.seen().await;
+    server.played().await;
 }
 
 #[tokio::test]
 async fn a_message_that_needs_smtputf8_waits_while_the_server_defers_ehlo() {
-    let server = Server::start(&["> 220 mx\n< EHLO\n> 451 later\n< HELO\n> 250 mx\n< QUIT"]).await;
+    let server = Playback::start(&["> 220 mx\n< EHLO\n> 451 later\n< HELO\n> 250 mx\n< QUIT"]);
     let mut connection = client().connect(&server.hop(Opportunistic)).await.unwrap();
     let envelope = envelope(&["é@example.test"]);
     let responses = connection.deliver(outgoing(&envelope, &[0], "x\r\n")).await;
     assert_eq!(short(&responses), ["mail unsupported 4.6.7"]);
     connection.quit().await;
-    server.seen().await;
+    server.played().await;
 }
 
 #[tokio::test]
 async fn a_recipient_that_needs_smtputf8_does_not_affect_others() {
-    let server = Server::start(&[&script(
+    let server = Playback::start(&[&script(
         "< MAIL FROM:<sender@example.test>\n< RCPT TO:<a@example.test>\n< DATA\n\
          > 250 m\n> 250 a\n> 354 go\n<.\n> 250 taken\n< QUIT\n> 221 bye",
-    )])
-    .await;
+    )]);
     let mut connection = client().connect(&server.hop(Opportunistic)).await.unwrap();
     let envelope = envelope(&["é@example.test", "a@example.test"]);
     let responses = connection.deliver(outgoing(&envelope, &[0, 1], "x\r\n")).await;
     assert_eq!(short(&responses), ["mail unsupported 5.6.7", "final-dot 250"]);
     connection.quit().await;
-    server.seen().await;
+    server.played().await;
 }
 
 struct Pieces(Vec<Result<Option<Bytes>, TextError>>);
@@ -354,7 +355,7 @@ const ACCEPTING: &str = "< MAIL\n< RCPT\n< DATA\n> 250 m\n> 250 a\n> 354 go\n";
 
 #[tokio::test]
 async fn a_large_text_is_sent_in_pieces() {
-    let server = Server::start(&[&script(&format!("{ACCEPTING}<.\n> 250 taken"))]).await;
+    let server = Playback::start(&[&script(&format!("{ACCEPTING}<.\n> 250 taken"))]);
     let mut connection = client().connect(&server.hop(Opportunistic)).await.unwrap();
     let line = "0123456789abcdef\r\n";
     let piece = Bytes::from(line.repeat(20_000));
@@ -363,7 +364,7 @@ async fn a_large_text_is_sent_in_pieces() {
     let text = Text::Pieces(Box::new(Pieces(pieces)));
     let outgoing = OutgoingMessage { text, ..outgoing(&envelope, &[0], "x") };
     assert_eq!(short(&connection.deliver(outgoing).await), ["final-dot 250"]);
-    assert_eq!(server.seen().await.texts, [format!("{}.\r\n", line.repeat(60_000))]);
+    assert_eq!(server.played().await.texts, [format!("{}.\r\n", line.repeat(60_000))]);
 }
 
 #[tokio::test]
@@ -375,7 +376,7 @@ async fn a_text_that_is_incomplete_or_taken_over_gets_no_final_dot() {
     ];
     let taken_over = Text::Whole("all\r\n".into()).fenced(|| false);
     for text in [Text::Pieces(Box::new(Pieces(pieces))), taken_over] {
-        let server = Server::start(&[&script(&format!("{ACCEPTING}silence"))]).await;
+        let server = Playback::start(&[&script(&format!("{ACCEPTING}silence"))]);
         let mut connection = client().connect(&server.hop(Opportunistic)).await.unwrap();
         let envelope = envelope(&["a@example.test"]);
         let outgoing = OutgoingMessage { text, ..outgoing(&envelope, &[0], "x") };
@@ -384,7 +385,7 @@ async fn a_text_that_is_incomplete_or_taken_over_gets_no_final_dot() {
         assert_eq!((failure.cause, failure.status), (Cause::Local, Enhanced(4, 3, 0)));
         assert!(!connection.is_usable());
         connection.quit().await;
-        server.seen().await;
+        server.played().await;
     }
 }
 
@@ -392,7 +393,7 @@ async fn a_text_that_is_incomplete_or_taken_over_gets_no_final_dot() {
 async fn a_rejection_during_the_text_is_read() {
     // The server stops reading, so the text cannot be written completely.
     let refusing = script(&format!("{ACCEPTING}> 552 5.3.4 too big\nreset"));
-    let server = Server::start(&[&refusing]).await;
+    let server = Playback::start(&[&refusing]);
     let mut connection = client_with(&Roots::unrelated(), quick())
         .connect(&server.hop(Opportunistic))
         .await
@@ -426,7 +427,7 @@ async fn what_a_server_does_before_the_final_dot_is_no_result_of_the_message() {
         ("> 221 bye", "data broken"),
         ("", "data broken"),
     ] {
-        let server = Server::start(&[&script(&format!("{ACCEPTING}{after_354}"))]).await;
+        let server = Playback::start(&[&script(&format!("{ACCEPTING}{after_354}"))]);
         let mut connection = client().connect(&server.hop(Opportunistic)).await.unwrap();
         let envelope = envelope(&["a@example.test"]);
         let text = Text::Pieces(Box::new(Slow(Some(Bytes::from("x\r\n")))));

@@ -155,14 +155,16 @@ impl TranscriptRecorder {
 mod tests {
     use mxfleet_base::smtp::Address;
     use mxfleet_state::TlsPolicy;
+    use test_servers::mail::Playback;
 
-    use super::super::testing::{Server, client};
+    use super::super::testing::client;
     use super::*;
+    use crate::client::testing::AsHop as _;
 
     const OFFER: &str = "> 220 mx\n< EHLO\n> 250-mx\n> 250 STARTTLS\n";
     const BROKEN: &str = "< STARTTLS\n> 220 go\n> this is not TLS at all";
 
-    async fn lines(server: &Server, tls: TlsPolicy) -> Vec<(Speaker, String, Option<Grade>)> {
+    async fn lines(server: &Playback, tls: TlsPolicy) -> Vec<(Speaker, String, Option<Grade>)> {
         let postmaster = Address::parse("postmaster@example.test", false).unwrap();
         let within = Duration::from_secs(20);
         let judge = |_: &Response| (Grade::Fair, Some("a remark"));
@@ -176,7 +178,7 @@ mod tests {
         let clear = "< MAIL FROM:<>\n> 250 ok\n< RCPT TO:<postmaster@example.test>\n> 450 busy\n\
                      < QUIT\n> 221 bye";
         let scripts = [format!("{OFFER}{BROKEN}"), format!("{OFFER}{clear}")];
-        let server = Server::start(&scripts.each_ref().map(|script| script.as_str())).await;
+        let server = Playback::start(&scripts.each_ref().map(|script| script.as_str()));
         let lines = lines(&server, TlsPolicy::Opportunistic).await;
         let (last, note) = (&lines[lines.len() - 4..], &lines[6]);
         assert_eq!(last[0].1, "450 busy", "{lines:?}");
@@ -185,12 +187,12 @@ mod tests {
         assert_eq!(after.collect::<Vec<_>>(), ["a remark", "QUIT", "221 bye"]);
         assert_eq!((note.0, note.2), (Speaker::Note, Some(Grade::Fair)), "{lines:?}");
         assert!(note.1.ends_with(": retrying without encryption"), "{lines:?}");
-        server.seen().await;
+        server.played().await;
     }
 
     #[tokio::test]
     async fn a_dialog_ends_if_required_tls_fails() {
-        let server = Server::start(&[&format!("{OFFER}{BROKEN}")]).await;
+        let server = Playback::start(&[&format!("{OFFER}{BROKEN}")]);
         let lines = lines(&server, TlsPolicy::Require).await;
         let last = lines.last().unwrap();
         assert_eq!((last.0, last.2), (Speaker::Note, Some(Grade::Bad)), "{lines:?}");

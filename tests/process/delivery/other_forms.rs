@@ -21,7 +21,7 @@ fn relay(to: &[&str], judge: fn(usize, &[String]) -> Action) -> (Node, Sink) {
             Step::Mail(_) => (*number, *recipients) = (*number + 1, Vec::new()),
             Step::Rcpt(to) => recipients.push((*to).to_owned()),
             Step::Dot => return judge(*number, recipients),
-            Step::Connect | Step::Hello(_) | Step::Data => {}
+            Step::Connect | Step::Hello(_) | Step::Data | Step::Other(_) => {}
         }
         Action::Default
     });

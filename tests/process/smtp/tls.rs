@@ -1,6 +1,6 @@
 //! STARTTLS in both directions, and plaintext injected around it.
 
-use std::io::Write as _;
+use test_servers::mail::Playback;
 
 use crate::support::ca::Ca;
 use crate::support::fixtures::tls::{NAMES, TEXT, USER, relay, sending_node};
@@ -243,28 +243,16 @@ fn a_server_cannot_inject_replies_before_the_tls_handshake() {
     // The reply to STARTTLS with a forged EHLO reply in the same segment (CVE-2011-0411).
     let folder = scratch();
     let ca = Ca::new(folder.path());
-    let listener = std::net::TcpListener::bind("127.0.0.1:0").unwrap();
-    let route = listener.local_addr().unwrap().to_string();
-    let server = std::thread::spawn(move || {
-        let (mut stream, _) = listener.accept().unwrap();
-        stream.set_read_timeout(Some(SOON)).unwrap();
-        let mut received = Vec::new();
-        let mut piece = [0; 4096];
-        stream.write_all(b"220 trap.test\r\n").unwrap();
-        for reply in [
-            &b"250-trap.test\r\n250 STARTTLS\r\n"[..],
-            b"220 go\r\n250 trap.test\r\n250 2.1.0 ok\r\n250 2.1.5 ok\r\n354 go\r\n",
-        ] {
-            let count = std::io::Read::read(&mut stream, &mut piece).unwrap();
-            received.extend_from_slice(&piece[..count]);
-            stream.write_all(reply).unwrap();
-        }
-        while let Ok(count @ 1..) = std::io::Read::read(&mut stream, &mut piece) {
-            received.extend_from_slice(&piece[..count]);
-        }
-        received
-    });
-    let _node = sending_node(&ca, "acme.test", &route, &[]);
-    let received = String::from_utf8_lossy(&server.join().unwrap()).into_owned();
+    let runtime = tokio::runtime::Runtime::new().unwrap();
+    let _inside = runtime.enter();
+    // The last line reads whatever the client sends until it closes the connection.
+    let server = Playback::start(&[r"> 220 trap.test
+        < EHLO
+        >> 250-trap.test\r\n250 STARTTLS\r\n
+        < STARTTLS
+        >> 220 go\r\n250 trap.test\r\n250 2.1.0 ok\r\n250 2.1.5 ok\r\n354 go\r\n
+        <."]);
+    let _node = sending_node(&ca, "acme.test", &server.address.to_string(), &[]);
+    let received = runtime.block_on(server.played()).texts.concat();
     assert!(!received.contains("MAIL FROM") && !received.contains("Subject: tls"), "{received:?}");
 }

@@ -3,7 +3,6 @@
 
 use std::collections::{BTreeMap, BTreeSet, HashMap};
 use std::sync::Arc;
-use std::thread::ThreadId;
 use std::time::Duration;
 
 use parking_lot::Mutex;
@@ -24,10 +23,10 @@ type Model = Arc<Mutex<BTreeMap<String, BTreeSet<String>>>>;
 fn strict_server() -> (Sink, Model) {
     let model = Model::default();
     let seen = Arc::clone(&model);
-    let senders: Mutex<HashMap<ThreadId, String>> = Mutex::default();
+    let senders: Mutex<HashMap<_, String>> = Mutex::default();
     let sink = Sink::scripted(move |step| {
         let mut senders = senders.lock();
-        let connection = std::thread::current().id();
+        let connection = crate::support::sink::connection();
         match step {
             Step::Mail(sender) => {
                 senders.insert(connection, inside(sender));

@@ -1,6 +1,5 @@
 //! A customer's server that follows its [`Manners`].
 
-use std::cell::{Cell, RefCell};
 use std::collections::{HashMap, HashSet};
 use std::net::SocketAddr;
 use std::ops::Range;
@@ -13,7 +12,7 @@ use parking_lot::Mutex;
 use test_servers::corpus;
 
 use super::plan::{Manners, Quirk, Reaction};
-use crate::support::sink::{Action, Sink, SinkOptions, Step, address};
+use crate::support::sink::{Action, Sink, SinkOptions, Step, address, connection};
 
 /// The rejections after which [`Quirk::Bans`] bans a host.
 const REJECTIONS_UNTIL_BAN: usize = 5;
@@ -21,14 +20,22 @@ const REJECTIONS_UNTIL_BAN: usize = 5;
 const MESSAGES_AT_ONCE: usize = 5;
 const FAILS_SPF: &str = "550 5.7.23 The message was rejected because of an SPF violation";
 
-// A sink has a thread for each connection.
-thread_local! {
+/// What a server knows about one connection.
+#[derive(Clone, Default)]
+struct Client {
     /// The name in EHLO, by which a server knows a host: all hosts have the same address here.
-    static HOST: RefCell<String> = const { RefCell::new(String::new()) };
+    host: String,
     /// The sender of the current transaction.
-    static SENDER: RefCell<String> = const { RefCell::new(String::new()) };
+    sender: String,
     /// The messages that the connection has delivered.
-    static MESSAGES: Cell<usize> = const { Cell::new(0) };
+    messages: usize,
+}
+
+impl Client {
+    fn count_message(&mut self) -> usize {
+        self.messages += 1;
+        self.messages
+    }
 }
 
 /// What the servers behind one relay have in common.
@@ -44,6 +51,7 @@ pub struct Common {
 pub struct Server {
     manners: Manners,
     common: Arc<Common>,
+    clients: Mutex<HashMap<tokio::task::Id, Client>>,
     /// The senders and recipients that were greylisted.
     seen: Mutex<HashSet<(String, String)>>,
     /// The negative replies from MAIL on, by host.
@@ -59,8 +67,9 @@ impl Server {
     pub fn start(listen: SocketAddr, manners: &Manners, common: &Arc<Common>) -> (Sink, Arc<Self>) {
         let connections_max = matches!(manners.quirk, Some(Quirk::FewConnections)).then_some(2);
         let (manners, common) = (manners.clone(), Arc::clone(common));
-        let (seen, strikes, rejections, banned_at) = Default::default();
-        let server = Arc::new(Self { manners, common, seen, strikes, rejections, banned_at });
+        let (clients, seen, strikes, rejections, banned_at) = Default::default();
+        let server =
+            Arc::new(Self { manners, common, clients, seen, strikes, rejections, banned_at });
         let playing = Arc::clone(&server);
         let sink = Sink::with(SinkOptions {
             listen: Some(listen),
@@ -71,20 +80,25 @@ impl Server {
         (sink, server)
     }
 
+    /// Reads or changes what is known about the current connection.
+    fn client<T>(&self, visit: impl FnOnce(&mut Client) -> T) -> T {
+        visit(self.clients.lock().entry(connection()).or_default())
+    }
+
     fn act(&self, step: &Step<'_>) -> Action {
         match step {
-            Step::Hello(host) => HOST.set((*host).to_owned()),
+            Step::Hello(host) => self.client(|it| it.host = (*host).to_owned()),
             Step::Mail(argument) => {
-                SENDER.set(address(argument).to_owned());
+                self.client(|it| it.sender = address(argument).to_owned());
                 self.rejections.lock().entry(address(argument).to_owned()).or_default();
             }
             Step::Dot => _ = self.common.texts.fetch_add(1, Ordering::Relaxed),
-            Step::Connect | Step::Rcpt(_) | Step::Data => {}
+            Step::Connect | Step::Rcpt(_) | Step::Data | Step::Other(_) => {}
         }
-        let sender = SENDER.with_borrow(Clone::clone);
+        let sender = self.client(|it| it.sender.clone());
         let (reaction, about) = match step {
             Step::Connect | Step::Hello(_) if self.is_unreachable() => return Action::Drop,
-            Step::Connect | Step::Hello(_) => return Action::Default,
+            Step::Connect | Step::Hello(_) | Step::Other(_) => return Action::Default,
             Step::Mail(_) => (self.to_sender(Stage::Mail, &sender), &*sender),
             Step::Rcpt(argument) => match self.to_sender(Stage::Rcpt, &sender) {
                 None => (self.to_recipient(&sender, address(argument)), address(argument)),
@@ -103,7 +117,7 @@ impl Server {
     fn accept(&self, step: &Step<'_>) -> Action {
         let counts =
             matches!((step, &self.manners.quirk), (Step::Dot, Some(Quirk::CountsMessages)));
-        if counts && MESSAGES.replace(MESSAGES.get() + 1) >= MESSAGES_AT_ONCE {
+        if counts && self.client(Client::count_message) > MESSAGES_AT_ONCE {
             // The sink does not keep this message, as if the next queue run came after the day.
             return Action::Raw(b"250 2.0.0 no immediate delivery\r\n".to_vec());
         }
@@ -111,15 +125,17 @@ impl Server {
     }
 
     fn count_rejection(&self) {
-        *self.rejections.lock().entry(SENDER.with_borrow(Clone::clone)).or_default() += 1;
-        *self.strikes.lock().entry(HOST.with_borrow(Clone::clone)).or_default() += 1;
+        let Client { host, sender, .. } = self.client(|it| it.clone());
+        *self.rejections.lock().entry(sender).or_default() += 1;
+        *self.strikes.lock().entry(host).or_default() += 1;
         if self.is_banned() {
             self.banned_at.get_or_init(|| self.common.start.get().unwrap().elapsed());
         }
     }
 
     fn is_banned(&self) -> bool {
-        let count = HOST.with_borrow(|host| self.strikes.lock().get(host).copied());
+        let host = self.client(|it| it.host.clone());
+        let count = self.strikes.lock().get(&host).copied();
         matches!(self.manners.quirk, Some(Quirk::Bans)) && count >= Some(REJECTIONS_UNTIL_BAN)
     }
 

@@ -6,8 +6,9 @@ use mxfleet_base::config::Limits;
 use mxfleet_base::smtp::{BodyType, Response};
 use mxfleet_state::TlsPolicy::{Opportunistic, Require};
 use mxfleet_state::domains::SmtpOptions;
+use test_servers::mail::Playback;
 
-use crate::client::testing::{Server, client_with, envelope, outgoing, short};
+use crate::client::testing::{AsHop as _, client_with, envelope, outgoing, short};
 use crate::client::{Client, Hop, Roots};
 
 const HELLO: &str = "> 220 mx\n< EHLO\n> 250-mx\n> 250-SIZE\n> 250-8BITMIME\n> 250 PIPELINING\n";
@@ -21,7 +22,7 @@ fn client() -> Client {
 
 /// Deliver messages on one connection. Returns the responses, and what the client has learned.
 async fn deliver(scripts: &[&str], messages: usize) -> (Vec<String>, String) {
-    let server = Server::start(scripts).await;
+    let server = Playback::start(scripts);
     let (client, hop) = (client(), server.hop(Opportunistic));
     let mut envelope = envelope(&["a@example.test"]);
     envelope.body = BodyType::EightBitMime;
@@ -31,7 +32,7 @@ async fn deliver(scripts: &[&str], messages: usize) -> (Vec<String>, String) {
         answers.extend(short(&connection.deliver(outgoing(&envelope, &[0], "x\r\n")).await));
     }
     connection.quit().await;
-    server.seen().await;
+    server.played().await;
     let known = client.learned_workarounds(&hop).map(|(workarounds, _)| workarounds.to_string());
     (answers, known.unwrap_or_default())
 }
@@ -65,14 +66,14 @@ async fn a_late_reply_to_the_last_message_rejects_nobody() {
         >> 250 taken\\r\\n250 m\\r\\n550 a\\r\\n250 b\\r\\n\n";
     let take = "< MAIL\n< RCPT\n< RCPT\n< DATA\n> 250 m\n> 550 a\n> 250 b\n> 354 go\n<.\n> 250 ok";
     let first = format!("{HELLO}{refused}< DATA\n> 503 nobody\n< RSET\n> 250 r\n{late}");
-    let server = Server::start(&[&first, &format!("{HELLO}{take}")]).await;
+    let server = Playback::start(&[&first, &format!("{HELLO}{take}")]);
     let mut connection = client().connect(&server.hop(Opportunistic)).await.unwrap();
     let envelope = envelope(&["a@b.test", "b@b.test"]);
     connection.deliver(outgoing(&envelope, &[0], "x\r\n")).await;
     let answers = short(&connection.deliver(outgoing(&envelope, &[0, 1], "x\r\n")).await);
     assert_eq!(answers, ["rcpt 550", "final-dot 250"]);
     connection.quit().await;
-    server.seen().await;
+    server.played().await;
 }
 
 #[tokio::test]
@@ -84,12 +85,12 @@ async fn a_server_that_always_hangs_up_has_no_workaround() {
 
 /// Deliver one message to four recipients.
 async fn deliver_to_four(scripts: &[&str]) -> Vec<String> {
-    let server = Server::start(scripts).await;
+    let server = Playback::start(scripts);
     let mut connection = client().connect(&server.hop(Opportunistic)).await.unwrap();
     let envelope = envelope(&["a@b.test", "b@b.test", "c@b.test", "d@b.test"]);
     let answers = short(&connection.deliver(outgoing(&envelope, &[0, 1, 2, 3], "x\r\n")).await);
     connection.quit().await;
-    server.seen().await;
+    server.played().await;
     answers
 }
 
@@ -173,7 +174,7 @@ async fn a_server_that_hangs_up_at_ehlo_gets_helo() {
 async fn a_workaround_is_kept_if_the_server_refuses_the_second_connection() {
     let busy = "> 421 too many connections from your address";
     let helo = format!("> 220 mx\n< HELO client.example.test\n> 250 mx\n{TAKE}");
-    let server = Server::start(&["> 220 mx\n< EHLO\nreset", busy, &helo]).await;
+    let server = Playback::start(&["> 220 mx\n< EHLO\nreset", busy, &helo]);
     let (client, hop) = (client(), server.hop(Opportunistic));
     assert_eq!(
         short(&[Response::Failed(client.connect(&hop).await.unwrap_err())]),
@@ -184,7 +185,7 @@ async fn a_workaround_is_kept_if_the_server_refuses_the_second_connection() {
     let responses = connection.deliver(outgoing(&envelope, &[0], "x\r\n")).await;
     assert_eq!(short(&responses), ["final-dot 250"]);
     connection.quit().await;
-    server.seen().await;
+    server.played().await;
 }
 
 #[tokio::test]
@@ -192,7 +193,7 @@ async fn a_server_that_hung_up_at_ehlo_once_gets_it_again_if_helo_fails() {
     for refusal in ["> 502 5.5.1 not implemented", "> 451 later", "> 421 use EHLO", "reset"] {
         let helo = format!("> 220 mx\n< HELO\n{refusal}");
         let scripts = ["> 220 mx\n< EHLO\nreset", "reset", &helo, &format!("{HELLO}{TAKE}")];
-        let server = Server::start(&scripts).await;
+        let server = Playback::start(&scripts);
         let (client, hop) = (client(), server.hop(Opportunistic));
         client.connect(&hop).await.unwrap_err();
         let mut connection = client.connect(&hop).await.unwrap();
@@ -200,7 +201,7 @@ async fn a_server_that_hung_up_at_ehlo_once_gets_it_again_if_helo_fails() {
         let responses = connection.deliver(outgoing(&envelope, &[0], "x\r\n")).await;
         assert_eq!(short(&responses), ["final-dot 250"], "{refusal}");
         assert_eq!(client.learned_workarounds(&hop), None, "{refusal}");
-        server.seen().await;
+        server.played().await;
     }
 }
 
@@ -208,12 +209,12 @@ async fn a_server_that_hung_up_at_ehlo_once_gets_it_again_if_helo_fails() {
 async fn a_domain_that_requires_tls_gets_ehlo_although_another_one_needed_helo() {
     let helo = format!("> 220 mx\n< HELO\n> 250 mx\n{TAKE}");
     let offer = "> 220 mx\n< EHLO\n> 250-mx\n> 250 STARTTLS\n< STARTTLS\n> 454 not now";
-    let server = Server::start(&["> 220 mx\n< EHLO\nreset", &helo, offer]).await;
+    let server = Playback::start(&["> 220 mx\n< EHLO\nreset", &helo, offer]);
     let (client, envelope) = (client(), envelope(&["a@example.test"]));
     let mut connection = client.connect(&server.hop(Opportunistic)).await.unwrap();
     connection.deliver(outgoing(&envelope, &[0], "x\r\n")).await;
     client.connect(&server.hop(Require)).await.unwrap_err();
-    server.seen().await;
+    server.played().await;
 }
 
 #[tokio::test]
@@ -235,7 +236,7 @@ async fn a_way_that_has_just_failed_is_not_tried_again() {
 
 /// Deliver a message of the client 10.0.0.7 with these options.
 async fn deliver_for_client(scripts: &[&str], smtp: SmtpOptions) -> Vec<String> {
-    let server = Server::start(scripts).await;
+    let server = Playback::start(scripts);
     let hop = Hop { smtp, ..server.hop(Opportunistic) };
     let mut envelope = envelope(&["a@example.test"]);
     envelope.origin.ip = Some([10, 0, 0, 7].into());
@@ -245,7 +246,7 @@ async fn deliver_for_client(scripts: &[&str], smtp: SmtpOptions) -> Vec<String> 
         answers.extend(short(&connection.deliver(outgoing(&envelope, &[0], "x\r\n")).await));
     }
     connection.quit().await;
-    server.seen().await;
+    server.played().await;
     answers
 }
 
@@ -268,7 +269,7 @@ async fn no_message_is_sent_without_xclient_or_in_the_name_of_another_client() {
     let quit = "< QUIT\n> 221 bye";
     let scripts =
         [format!("{first}{quit}"), format!("{hello}{TAKE}{quit}"), format!("{HELLO}{quit}")];
-    let server = Server::start(&[&scripts[0], &scripts[1]]).await;
+    let server = Playback::start(&[&scripts[0], &scripts[1]]);
     let smtp = SmtpOptions { xclient: true, ..SmtpOptions::default() };
     let mut connection =
         client().connect(&Hop { smtp, ..server.hop(Opportunistic) }).await.unwrap();
@@ -279,11 +280,11 @@ async fn no_message_is_sent_without_xclient_or_in_the_name_of_another_client() {
         assert_eq!(short(&responses), ["final-dot 250"]);
     }
     connection.quit().await;
-    server.seen().await;
-    let server = Server::start(&[&scripts[2]]).await;
+    server.played().await;
+    let server = Playback::start(&[&scripts[2]]);
     let refused = client().connect(&Hop { smtp, ..server.hop(Opportunistic) }).await.unwrap_err();
     assert!(refused.text.starts_with("XCLIENT is required"), "{refused:?}");
-    server.seen().await;
+    server.played().await;
 }
 
 #[tokio::test]

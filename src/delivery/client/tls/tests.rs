@@ -17,13 +17,14 @@ use openssl::x509::{X509, X509NameBuilder};
 use rcgen::{BasicConstraints, CertificateParams, IsCa, Issuer, KeyPair};
 use rustls::HandshakeKind;
 use tempfile::NamedTempFile;
+use test_servers::mail::{Acceptor, Playback};
 use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _};
 use tokio::net::{TcpListener, TcpStream};
 use tokio_rustls::TlsAcceptor;
 
 use super::{Socket, Tls};
 use crate::client::testing::{
-    Acceptor, Server, acceptor, client_with, envelope, outgoing, self_signed, short,
+    AsHop as _, acceptor, client_with, envelope, outgoing, self_signed, short,
 };
 use crate::client::{ClientError, OutgoingMessage, Roots};
 
@@ -77,7 +78,7 @@ async fn deliver(
     scripts: &[&str],
     tls: impl Into<Acceptor>,
 ) -> (String, bool) {
-    let server = Server::with_tls(scripts, Some(tls.into())).await;
+    let server = Playback::with_tls(scripts, Some(tls.into()));
     let limits = Limits { tls_handshake_timeout: Duration::from_millis(2000), ..Limits::default() };
     let mut connection = match client_with(roots, limits).connect(&server.hop(policy)).await {
         Ok(connection) => connection,
@@ -86,7 +87,7 @@ async fn deliver(
     let mut envelope = envelope(&["a@example.test"]);
     envelope.recipients[0].notify = Some(Notify { success: false, failure: true, delay: false });
     let responses = connection.deliver(outgoing(&envelope, &[0], "x\r\n")).await;
-    (short(&responses).remove(0), server.seen().await.handshakes > 0)
+    (short(&responses).remove(0), server.played().await.handshakes > 0)
 }
 
 fn delivered(encrypted: bool) -> (String, bool) {
@@ -165,7 +166,7 @@ async fn a_failure_of_required_tls_has_a_reason() {
         (self_signed("mx.example.test").into(), "self-signed or from an unknown issuer"),
     ] {
         let encrypted = encrypted();
-        let server = Server::with_tls(&[&encrypted, &encrypted], Some(tls)).await;
+        let server = Playback::with_tls(&[&encrypted, &encrypted], Some(tls));
         let client = client_with(&ca.roots(), Limits::default());
         let response = client.connect(&server.hop(Require)).await.unwrap_err();
         assert_eq!(response.cause, Cause::Tls, "{response:?}");
@@ -255,7 +256,7 @@ async fn a_message_whose_text_broke_over_tls_is_sent_in_plaintext_next_time() {
     for scripts in
         [vec![&*breaking, &secured, &clear], vec![&*breaking, &secured, &insisting, &working]]
     {
-        let server = Server::with_tls(&scripts, Some(self_signed("mx.test").into())).await;
+        let server = Playback::with_tls(&scripts, Some(self_signed("mx.test").into()));
         let client = client_with(&Roots::unrelated(), Limits::default());
         let (hop, envelope) = (server.hop(Opportunistic), envelope(&["a@example.test"]));
         let mut first = client.connect(&hop).await.unwrap();
@@ -287,7 +288,7 @@ async fn rejections_for_lack_of_tls_are_temporary() {
         assert_eq!(got, expected, "{rest}");
     }
     // The extensions with TLS are not known yet.
-    let server = Server::start(&[&broken, "> 220 mx\n< EHLO\n> 250 mx\n< QUIT"]).await;
+    let server = Playback::start(&[&broken, "> 220 mx\n< EHLO\n> 250 mx\n< QUIT"]);
     let client = client_with(&ca.roots(), Limits::default());
     let mut connection = client.connect(&server.hop(Opportunistic)).await.unwrap();
     let utf8 = Envelope { smtputf8: true, ..envelope(&["a@example.test"]) };
@@ -331,7 +332,7 @@ async fn a_second_connection_resumes_the_session_under_every_policy() {
     let (tls, acceptor) = (Tls::new(&ca.roots()).unwrap(), ca.acceptor(name));
     let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
     for policy in [Opportunistic, Require, Pinned(vec![name.to_owned()])] {
-        let hop = Server::start(&[]).await.hop(policy);
+        let hop = Playback::start(&[]).hop(policy);
         for expected in [HandshakeKind::Full, HandshakeKind::Resumed] {
             let stream = TcpStream::connect(listener.local_addr().unwrap()).await.unwrap();
             let accepting = acceptor.accept(listener.accept().await.unwrap().0);

@@ -6,9 +6,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use parking_lot::Mutex;
-use tokio::io::{AsyncBufRead, AsyncBufReadExt as _, AsyncWriteExt as _, BufReader, Lines};
-use tokio::net::{TcpListener, TcpStream};
-use tokio_util::sync::CancellationToken;
+use test_servers::mail::{Action, Listener, Script, Session, Step, address, converse};
 
 /// How it behaves; can be changed at any time.
 #[derive(Debug, Clone, Default)]
@@ -41,12 +39,6 @@ pub(super) struct Manners {
     pub(super) pause: Duration,
 }
 
-impl Manners {
-    fn reply_to_mail(&self, command: &str) -> &'static str {
-        self.mail.filter(|_| command.contains(self.mail_word)).unwrap_or("250 2.1.0 ok")
-    }
-}
-
 #[derive(Debug, Default)]
 pub(super) struct Seen {
     /// Recipients and text of each message taken.
@@ -66,7 +58,7 @@ pub(super) struct CustomerServer {
     pub(super) address: SocketAddr,
     pub(super) manners: Arc<Mutex<Manners>>,
     pub(super) seen: Arc<Mutex<Seen>>,
-    closed: CancellationToken,
+    listener: Listener,
 }
 
 impl CustomerServer {
@@ -75,25 +67,15 @@ impl CustomerServer {
     }
 
     pub(super) async fn start_at(address: SocketAddr, manners: Manners) -> Self {
-        let listener = TcpListener::bind(address).await.unwrap();
-        let server = Self {
-            address: listener.local_addr().unwrap(),
-            manners: Arc::new(Mutex::new(manners)),
-            seen: Arc::default(),
-            closed: CancellationToken::new(),
-        };
-        let serving = server.clone();
-        tokio::spawn(async move {
-            loop {
-                let (stream, _) = tokio::select! {
-                    accepted = listener.accept() => accepted.unwrap(),
-                    () = serving.closed.cancelled() => return,
-                };
-                let one = serving.clone();
-                tokio::spawn(async move { one.connection(stream).await });
-            }
+        let (manners, seen) = (Arc::new(Mutex::new(manners)), Arc::<Mutex<Seen>>::default());
+        let shared = (Arc::clone(&manners), Arc::clone(&seen));
+        let listener = Listener::start(address, move |wire, number| {
+            let (manners, seen) = shared.clone();
+            let mut visit = Visit { manners, seen, number, messages: 0, is_open: true };
+            visit.begin();
+            async move { converse(wire, &mut visit).await }
         });
-        server
+        Self { address: listener.address, manners, seen, listener }
     }
 
     pub(super) fn behave(&self, change: impl FnOnce(&mut Manners)) {
@@ -102,7 +84,7 @@ impl CustomerServer {
 
     /// Take no more connections, and drop those there are.
     pub(super) fn close(&self) {
-        self.closed.cancel();
+        self.listener.stop();
     }
 
     pub(super) fn taken(&self) -> usize {
@@ -116,122 +98,101 @@ impl CustomerServer {
         all.sort();
         all
     }
+}
 
-    async fn connection(&self, stream: TcpStream) {
-        let number = {
-            let mut seen = self.seen.lock();
-            seen.connections += 1;
-            seen.open += 1;
-            seen.open_max = seen.open_max.max(seen.open);
-            seen.connections
+/// One connection.
+struct Visit {
+    manners: Arc<Mutex<Manners>>,
+    seen: Arc<Mutex<Seen>>,
+    number: usize,
+    messages: usize,
+    is_open: bool,
+}
+
+impl Script for Visit {
+    async fn act(&mut self, step: &Step<'_>, session: &mut Session) -> Action {
+        let manners = self.manners.lock().clone();
+        if let Step::Mail(_) | Step::Rcpt(_) = step {
+            self.seen.lock().commands.push(session.line.clone());
+        }
+        let reply = match step {
+            Step::Connect => return self.greet(&manners, session).await,
+            Step::Dot => return self.take(&manners, session).await,
+            Step::Mail(_) => manners.mail.filter(|_| session.line.contains(manners.mail_word)),
+            Step::Rcpt(to) => self.refusal(&manners, address(to), session.rcpt.len()),
+            Step::Data => manners.data,
+            Step::Other("QUIT") => {
+                self.seen.lock().quits += 1;
+                self.end(); // the next connection may come before this one has ended
+                None
+            }
+            Step::Hello(_) | Step::Other(_) => None,
         };
-        let has_quit = tokio::select! {
-            ended = self.talk(stream, number) => ended.unwrap_or(false),
-            () = self.closed.cancelled() => false,
-        };
-        self.seen.lock().open -= usize::from(!has_quit);
+        reply.map_or(Action::Default, action)
     }
 
-    /// Returns whether the client has sent QUIT.
-    async fn talk(&self, stream: TcpStream, number: usize) -> std::io::Result<bool> {
-        stream.set_nodelay(true)?;
-        let (read, mut write) = stream.into_split();
-        let mut lines = BufReader::new(read).lines();
-        let Manners { greeting, refuses, is_silent, .. } = *self.manners.lock();
-        if is_silent {
-            return lines.next_line().await.map(|_| false);
-        }
-        let greeting = greeting.or((refuses == Some(number)).then_some("421 4.3.2 busy"));
-        write.write_all(format!("{}\r\n", greeting.unwrap_or("220 here")).as_bytes()).await?;
-        if greeting.is_some() {
-            return Ok(false);
-        }
-        let mut to = Vec::new();
-        let mut messages = 0;
-        while let Some(line) = lines.next_line().await? {
-            let manners = self.manners.lock().clone();
-            if line.starts_with("MAIL") || line.starts_with("RCPT") {
-                self.seen.lock().commands.push(line.clone());
-            }
-            let reply = match line.split_at_checked(4).map_or("", |(verb, _)| verb) {
-                "EHLO" => {
-                    let offer = manners.offer.unwrap_or("8BITMIME");
-                    format!("250-here\r\n250-PIPELINING\r\n250 {offer}")
-                }
-                "MAIL" => manners.reply_to_mail(&line).to_owned(),
-                "RCPT" => self.recipient(&manners, &line, &mut to),
-                "DATA" if manners.data.is_some() => manners.data.unwrap_or_default().to_owned(),
-                "DATA" if to.is_empty() => "554 5.5.1 no valid recipients".to_owned(),
-                "DATA" => {
-                    write.write_all(b"354 go on\r\n").await?;
-                    let Some(text) = read_text(&mut lines).await? else { return Ok(false) };
-                    // Stands for a server that scans for viruses.
-                    tokio::time::sleep(manners.pause).await;
-                    let refused = manners.text.filter(|(part, _)| text.contains(part));
-                    if let Some((_, reply)) = refused {
-                        to.clear();
-                        write.write_all(format!("{reply}\r\n").as_bytes()).await?;
-                        if reply.starts_with("421") {
-                            return Ok(false);
-                        }
-                        continue;
-                    }
-                    self.seen.lock().taken.push((std::mem::take(&mut to), text));
-                    messages += 1;
-                    if self.manners.lock().forgets_to_answer {
-                        return Ok(false);
-                    }
-                    "250 2.0.0 taken".to_owned()
-                }
-                "QUIT" => {
-                    {
-                        let mut seen = self.seen.lock();
-                        seen.quits += 1;
-                        seen.open -= 1; // the next connection may come before this one has ended
-                    }
-                    write.write_all(b"221 2.0.0 bye\r\n").await?;
-                    return Ok(true);
-                }
-                _ => {
-                    to.clear();
-                    "250 2.0.0 ok".to_owned()
-                }
-            };
-            write.write_all(format!("{reply}\r\n").as_bytes()).await?;
-            if reply.starts_with("421") || manners.messages_max.is_some_and(|max| messages >= max) {
-                return Ok(false);
-            }
-        }
-        Ok(false)
+    fn keywords(&self, _: &Session) -> Vec<String> {
+        ["PIPELINING", self.manners.lock().offer.unwrap_or("8BITMIME")].map(str::to_owned).into()
+    }
+}
+
+impl Visit {
+    fn begin(&self) {
+        let mut seen = self.seen.lock();
+        seen.connections += 1;
+        seen.open += 1;
+        seen.open_max = seen.open_max.max(seen.open);
     }
 
-    fn recipient(&self, manners: &Manners, line: &str, to: &mut Vec<String>) -> String {
-        let address = line.split(['<', '>']).nth(1).unwrap_or_default().to_owned();
-        *self.seen.lock().offered.entry(address.clone()).or_default() += 1;
-        let refusal = manners.rcpt.iter().find(|(start, _)| address.starts_with(**start));
-        match refusal {
-            Some((_, reply)) => (*reply).to_owned(),
-            None if manners.recipients_max.is_some_and(|max| to.len() >= max) => {
-                "451 4.3.0 later".to_owned()
-            }
-            None => {
-                to.push(address);
-                "250 2.1.5 ok".to_owned()
-            }
+    fn end(&mut self) {
+        self.seen.lock().open -= usize::from(std::mem::take(&mut self.is_open));
+    }
+
+    async fn greet(&self, manners: &Manners, session: &mut Session) -> Action {
+        if manners.is_silent {
+            session.wire.silence().await;
+            return Action::Drop;
+        }
+        let refusal = (manners.refuses == Some(self.number)).then_some("421 4.3.2 busy");
+        manners.greeting.or(refusal).map_or(Action::Default, |line| Action::Last(line.to_owned()))
+    }
+
+    fn refusal(&self, manners: &Manners, to: &str, accepted: usize) -> Option<&'static str> {
+        *self.seen.lock().offered.entry(to.to_owned()).or_default() += 1;
+        let refusal = manners.rcpt.iter().find(|(start, _)| to.starts_with(**start));
+        let is_full = manners.recipients_max.is_some_and(|max| accepted >= max);
+        refusal.map(|(_, reply)| *reply).or(is_full.then_some("451 4.3.0 later"))
+    }
+
+    async fn take(&mut self, manners: &Manners, session: &mut Session) -> Action {
+        // The pause stands for a server that scans for viruses.
+        tokio::time::sleep(manners.pause).await;
+        let text = String::from_utf8_lossy(&session.text).replace("\r\n", "\n");
+        if let Some((_, reply)) = manners.text.filter(|(part, _)| text.contains(part)) {
+            return action(reply);
+        }
+        self.seen.lock().taken.push((session.recipients(), text));
+        self.messages += 1;
+        if self.manners.lock().forgets_to_answer {
+            return Action::Drop;
+        }
+        match manners.messages_max.is_some_and(|max| self.messages >= max) {
+            true => Action::Last("250 2.0.0 taken".to_owned()),
+            false => Action::Default,
         }
     }
 }
 
-/// The text up to the final dot. `None` if the client closes before that.
-async fn read_text(
-    lines: &mut Lines<impl AsyncBufRead + Unpin>,
-) -> std::io::Result<Option<String>> {
-    let mut text = String::new();
-    while let Some(line) = lines.next_line().await? {
-        if line == "." {
-            return Ok(Some(text));
-        }
-        text.extend([line.as_str(), "\n"]);
+impl Drop for Visit {
+    fn drop(&mut self) {
+        self.end();
     }
-    Ok(None)
+}
+
+/// The server closes the connection after 421.
+fn action(reply: &str) -> Action {
+    match reply.starts_with("421") {
+        true => Action::Last(reply.to_owned()),
+        false => Action::Reply(reply.to_owned()),
+    }
 }

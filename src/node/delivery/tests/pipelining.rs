@@ -1,7 +1,6 @@
 //! A backlog in which each envelope follows the previous text, with servers that fail at any point.
 
-use tokio::io::{AsyncBufReadExt as _, AsyncWriteExt as _, BufReader};
-use tokio::net::{TcpListener, TcpStream};
+use test_servers::mail::{ANYWHERE, Action, Listener, Script, Session, Step, converse};
 
 use super::*;
 
@@ -36,80 +35,79 @@ struct Seen {
     may_confirm: bool,
 }
 
-/// Like Postfix, it sends its replies when it has no more input.
-async fn talk(stream: TcpStream, fault: Fault, seen: &Mutex<Seen>) -> std::io::Result<()> {
-    stream.set_nodelay(true)?;
-    let (mut stream, mut line) = (BufReader::new(stream), String::new());
-    let (mut replies, mut to, mut is_text) = ("220 here\r\n".to_owned(), String::new(), false);
-    for lines in 0.. {
-        let breaks = matches!(fault, Fault::Breaks { after, .. } if after == lines);
-        let flushes = fault == Fault::Breaks { after: lines, flushes: true };
-        while fault == Fault::Hesitates && is_waiting(&seen.lock()) {
+/// One connection, with the number of lines that it has read.
+struct Visit {
+    fault: Fault,
+    seen: Arc<Mutex<Seen>>,
+    lines: usize,
+}
+
+impl Script for Visit {
+    async fn act(&mut self, step: &Step<'_>, session: &mut Session) -> Action {
+        self.lines += match step {
+            Step::Connect => 0,
+            Step::Dot => 2,
+            _ => 1,
+        };
+        // The server breaks within the text, so it never sees the dot.
+        if matches!(self.fault, Fault::Breaks { after, .. } if after < self.lines) {
+            return Action::Drop;
+        }
+        let reply = match step {
+            Step::Connect => "220 here",
+            Step::Hello(_) => "250-here\r\n250 PIPELINING",
+            Step::Data => "354 go on",
+            Step::Dot => self.end_text(session),
+            _ => "250 ok",
+        };
+        while self.fault == Fault::Hesitates && is_waiting(&self.seen.lock()) {
             tokio::time::sleep(Duration::from_millis(5)).await;
         }
-        if flushes || !breaks && stream.buffer().is_empty() {
-            stream.write_all(std::mem::take(&mut replies).as_bytes()).await?;
+        match self.fault {
+            Fault::Breaks { after, flushes } if after == self.lines => {
+                if flushes {
+                    Action::Last(reply.to_owned())
+                } else {
+                    Action::Drop
+                }
+            }
+            _ => Action::Reply(reply.to_owned()),
         }
-        line.clear();
-        if breaks || stream.read_line(&mut line).await? == 0 {
-            break;
-        }
-        replies += match line.get(..4).unwrap_or(&line) {
-            ".\r\n" if is_text => {
-                is_text = false;
-                end_text(&mut stream, fault, &to, &mut seen.lock())
-            }
-            _ if is_text => "",
-            "EHLO" => "250-here\r\n250 PIPELINING\r\n",
-            "RCPT" => {
-                to = line.split(['<', '>']).nth(1).unwrap().to_owned();
-                "250 ok\r\n"
-            }
-            "DATA" => {
-                is_text = true;
-                "354 go on\r\n"
-            }
-            _ => "250 ok\r\n",
-        };
     }
-    Ok(())
+
+    fn keywords(&self, _: &Session) -> Vec<String> {
+        Vec::new()
+    }
+}
+
+impl Visit {
+    fn end_text(&self, session: &mut Session) -> &'static str {
+        // On one thread, the client has written its commands before this task runs.
+        let (is_followed, mut seen) = (!session.wire.input.is_empty(), self.seen.lock());
+        seen.followed += usize::from(is_followed);
+        match self.fault {
+            Fault::Refuses(reply) if is_followed => return reply.trim_end(),
+            Fault::Discards => session.wire.input.clear(),
+            Fault::None | Fault::Breaks { .. } | Fault::Refuses(_) | Fault::Hesitates => {}
+        }
+        seen.taken.extend(session.recipients());
+        "250 taken"
+    }
 }
 
 fn is_waiting(seen: &Seen) -> bool {
     seen.followed > 0 && !seen.may_confirm
 }
 
-fn end_text(
-    stream: &mut BufReader<TcpStream>,
-    fault: Fault,
-    to: &str,
-    seen: &mut Seen,
-) -> &'static str {
-    // On one thread, the client has written its commands before this task runs.
-    let waiting = stream.buffer().len();
-    seen.followed += usize::from(waiting > 0);
-    match fault {
-        Fault::Refuses(reply) if waiting > 0 => return reply,
-        Fault::Discards => stream.consume(waiting),
-        Fault::None | Fault::Breaks { .. } | Fault::Refuses(_) | Fault::Hesitates => {}
-    }
-    seen.taken.push(to.to_owned());
-    "250 taken\r\n"
-}
-
-/// Returns its route.
-async fn serve(mut fault: Fault, seen: Arc<Mutex<Seen>>) -> String {
-    let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
-    let route = listener.local_addr().unwrap().to_string();
-    tokio::spawn(async move {
-        loop {
-            drop(talk(listener.accept().await.unwrap().0, fault, &seen).await);
-            if let Fault::Breaks { .. } = fault {
-                fault = Fault::None;
-            }
-        }
+/// Starts a server with a fault, and returns its route.
+fn serve(fault: Fault, seen: Arc<Mutex<Seen>>) -> String {
+    let listener = Listener::start(ANYWHERE, move |wire, number| {
+        let is_healed = number > 1 && matches!(fault, Fault::Breaks { .. });
+        let fault = if is_healed { Fault::None } else { fault };
+        let mut visit = Visit { fault, seen: Arc::clone(&seen), lines: 0 };
+        async move { converse(wire, &mut visit).await }
     });
-    route
+    listener.address.to_string()
 }
 
 /// Deliver a backlog to a server with each fault, and check that every message arrives, and twice
@@ -119,7 +117,7 @@ async fn deliver(faults: &[Fault]) -> Vec<(usize, usize)> {
     let (mut domains, mut servers) = (Vec::new(), Vec::new());
     for (name, fault) in names.iter().zip(faults) {
         servers.push(Arc::<Mutex<Seen>>::default());
-        domains.push((name.as_str(), serve(*fault, Arc::clone(&servers[domains.len()])).await));
+        domains.push((name.as_str(), serve(*fault, Arc::clone(&servers[domains.len()]))));
     }
     let mut world = World::new(&domains).await;
     world.set("delivery.connections_max", "1").await;
@@ -178,7 +176,7 @@ async fn a_server_that_cannot_cope_gets_each_message_once_and_no_more_commands_a
 #[tokio::test]
 async fn a_message_that_is_held_after_its_envelope_was_sent_is_not_delivered() {
     let seen = Arc::<Mutex<Seen>>::default();
-    let route = serve(Fault::Hesitates, Arc::clone(&seen)).await;
+    let route = serve(Fault::Hesitates, Arc::clone(&seen));
     let mut world = World::new(&[("acme.test", route)]).await;
     world.set("delivery.connections_max", "1").await;
     let stored = (0..MESSAGES).map(|_| world.store(envelope(&["jane@acme.test"]), "text\r\n"));

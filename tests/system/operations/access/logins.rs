@@ -127,7 +127,7 @@ fn a_token_shows_its_last_use_and_can_be_replaced() {
 
     let brief = text(&one.json(&["operator", "token", "billing", "--expires", "2d"]), "token");
     let admin = log_in(two, &operator(one, "boss", "admin").1);
-    let is_warned = |cookie| page(two, cookie, "/").body.contains("The token of billing");
+    let is_warned = |cookie| page(two, cookie, "/").body.contains("The API token of billing");
     assert!(!is_warned(&admin), "nobody uses it");
     assert_eq!(status(&brief), 200);
     eventually("a warning", SOON, || is_warned(&admin));

@@ -9,8 +9,7 @@ use std::sync::atomic::{AtomicUsize, Ordering};
 
 use mxfleet_base::smtp::Stage;
 use mxfleet_base::testing::self_signed;
-use tokio::io::{AsyncBufReadExt as _, AsyncRead, AsyncWrite, AsyncWriteExt as _, BufReader};
-use tokio::net::{TcpListener, TcpStream};
+use test_servers::mail::{Acceptor, Action, Listener, Script, Session, Step, converse};
 
 use super::*;
 
@@ -33,7 +32,7 @@ impl Activity {
 }
 
 #[derive(Default)]
-struct Script {
+struct Rules {
     /// Stage, word and action.
     rules: Vec<(Stage, String, String)>,
     offers: Vec<String>,
@@ -43,12 +42,12 @@ pub(super) struct Server {
     pub(super) address: SocketAddr,
     shared: Arc<Shared>,
     /// `None` while it is down.
-    listening: Option<JoinHandle<()>>,
+    listening: Option<Listener>,
 }
 
 struct Shared {
     name: String,
-    script: Mutex<Script>,
+    script: Mutex<Rules>,
     activity: Arc<Activity>,
 }
 
@@ -68,7 +67,7 @@ impl Server {
         } else if let Some(extension) = command.strip_prefix("offers ") {
             script.offers.push(extension.to_owned());
         } else if command == "down" {
-            self.listening.take().unwrap().abort();
+            self.listening.take().unwrap().stop();
         } else {
             assert_eq!(command, "works");
             script.rules.clear();
@@ -77,123 +76,84 @@ impl Server {
     }
 }
 
-fn listen(address: SocketAddr, shared: Arc<Shared>) -> JoinHandle<()> {
-    let listener = std::net::TcpListener::bind(address).unwrap();
-    listener.set_nonblocking(true).unwrap();
-    let listener = TcpListener::from_std(listener).unwrap();
-    tokio::spawn(async move {
-        // Sessions end with this task.
-        let mut sessions = tokio::task::JoinSet::new();
-        loop {
-            let (stream, _) = listener.accept().await.unwrap();
-            sessions.spawn(Session::run(Arc::clone(&shared), stream));
-        }
+fn listen(address: SocketAddr, shared: Arc<Shared>) -> Listener {
+    Listener::start(address, move |wire, _| {
+        let mut visit = Visit { shared: Arc::clone(&shared), mail: String::new() };
+        async move { converse(wire, &mut visit).await }
     })
 }
 
-trait Stream: AsyncRead + AsyncWrite + Unpin + Send {}
-impl<T: AsyncRead + AsyncWrite + Unpin + Send> Stream for T {}
-
-struct Session {
+/// One connection.
+struct Visit {
     shared: Arc<Shared>,
-    stream: BufReader<Box<dyn Stream>>,
-    is_encrypted: bool,
     /// The last MAIL command.
     mail: String,
 }
 
-impl Session {
-    /// Returns when either side has closed the connection.
-    async fn run(shared: Arc<Shared>, stream: TcpStream) -> Option<()> {
-        stream.set_nodelay(true).unwrap();
-        let stream = BufReader::new(Box::new(stream) as Box<dyn Stream>);
-        let mut session = Self { shared, stream, is_encrypted: false, mail: String::new() };
-        session.reply(Stage::Banner, "", "220 here").await?;
-        let mut accepted = Vec::new();
-        loop {
-            let line = session.read().await?;
-            match &line[..4] {
-                "EHLO" | "HELO" => _ = session.reply(Stage::Helo, "", &session.hello()).await?,
-                "STAR" => session = session.encrypt().await?,
-                "XCLI" => _ = session.reply(Stage::Banner, "XCLIENT", "220 here").await?,
-                "MAIL" => {
-                    accepted.clear();
-                    session.mail.clone_from(&line);
-                    session.reply(Stage::Mail, &line, "250 2.1.0 ok").await?;
-                }
-                "RCPT" if session.reply(Stage::Rcpt, &line, "250 2.1.5 ok").await? => {
-                    accepted.push(line.split(['<', '>']).nth(1)?.to_owned());
-                }
-                "RCPT" => {}
-                "DATA" => session.receive(&accepted).await?,
-                "QUIT" => return session.write("221 2.0.0 bye").await,
-                _ => session.write("250 2.0.0 ok").await?,
+impl Script for Visit {
+    async fn act(&mut self, step: &Step<'_>, session: &mut Session) -> Action {
+        let (stage, input, usual) = match step {
+            Step::Connect => (Stage::Banner, String::new(), Some("220 here")),
+            Step::Other("XCLIENT") => (Stage::Banner, "XCLIENT".to_owned(), Some("220 here")),
+            Step::Hello(_) => (Stage::Helo, String::new(), None),
+            Step::Mail(_) => {
+                self.mail.clone_from(&session.line);
+                (Stage::Mail, session.line.clone(), None)
             }
-        }
-    }
-
-    fn hello(&self) -> String {
-        let offers = &self.shared.script.lock().offers;
-        let lines: String = offers.iter().map(|offer| format!("250-{offer}\r\n")).collect();
-        format!("250-here\r\n{lines}250 8BITMIME")
-    }
-
-    async fn encrypt(mut self) -> Option<Self> {
-        self.write("220 2.0.0 go on").await?;
-        let stream = self_signed("server.test").accept(self.stream.into_inner()).await.ok()?;
-        let stream = BufReader::new(Box::new(stream) as Box<dyn Stream>);
-        Some(Self { shared: self.shared, stream, is_encrypted: true, mail: String::new() })
-    }
-
-    async fn receive(&mut self, recipients: &[String]) -> Option<()> {
-        // After a rejection it closes, because the client would wait for surplus replies.
-        self.reply(Stage::Data, "", "354 go on").await.filter(|is_usual| *is_usual)?;
-        let number = loop {
-            if let Some(subject) = self.read().await?.strip_prefix("Subject: ") {
-                break subject.to_owned();
-            }
+            Step::Rcpt(_) => (Stage::Rcpt, session.line.clone(), None),
+            Step::Data => (Stage::Data, String::new(), None),
+            Step::Dot => (Stage::FinalDot, self.receive(session), Some("250 2.0.0 ok")),
+            Step::Other(_) => return Action::Default,
         };
-        while self.read().await? != "." {}
-        let name = &self.shared.name;
-        let how = if self.is_encrypted { " over TLS" } else { "" };
-        let event = format!("{name} receives {number} for {}{how}", recipients.join(", "));
-        self.shared.activity.events.lock().push(event);
-        self.reply(Stage::FinalDot, &number, "250 2.0.0 ok").await.map(drop)
-    }
-
-    /// Follow the rules for `input`. Returns whether the reply was the `usual` one.
-    async fn reply(&mut self, stage: Stage, input: &str, usual: &str) -> Option<bool> {
-        let applies = |word: &str| match word.strip_prefix("from=") {
-            Some(name) => self.mail.contains(&format!("<{name}")),
-            None => input.contains(word) || (word == "tls" && self.is_encrypted),
+        let Some(action) = self.rule(stage, &input, session.wire.is_encrypted) else {
+            return usual.map_or(Action::Default, |reply| Action::Reply(reply.to_owned()));
         };
-        let rules = self.shared.script.lock().rules.clone();
-        let rule = rules.iter().rfind(|(at, word, _)| *at == stage && applies(word));
-        match rule.map_or(usual, |(_, _, action)| action) {
-            "close" => None,
+        match action.as_str() {
+            "close" => _ = session.wire.flush().await,
             "silence" => {
                 self.shared.activity.silent.fetch_add(1, Ordering::Relaxed);
-                while self.read().await.is_some() {}
+                session.wire.silence().await;
                 self.shared.activity.silent.fetch_sub(1, Ordering::Relaxed);
-                None
             }
-            reply => {
-                self.write(reply).await?;
-                // It closes after 421, and after what is no reply.
-                let goes_on = !reply.starts_with("421") && reply.starts_with(char::is_numeric);
-                goes_on.then_some(reply == usual)
+            // It closes after 421, and after what is no reply. It also does after a rejection of
+            // DATA, because the client would wait for surplus replies.
+            reply if reply.starts_with("421") || stage == Stage::Data => {
+                return Action::Last(action);
             }
+            reply if !reply.starts_with(char::is_numeric) => return Action::Last(action),
+            _ => return Action::Reply(action),
         }
+        Action::Drop
     }
 
-    async fn read(&mut self) -> Option<String> {
-        let mut line = String::new();
-        self.stream.read_line(&mut line).await.ok().filter(|bytes| *bytes > 0)?;
-        Some(line.trim_end().to_owned())
+    fn keywords(&self, _: &Session) -> Vec<String> {
+        [self.shared.script.lock().offers.clone(), vec!["8BITMIME".to_owned()]].concat()
     }
 
-    async fn write(&mut self, reply: &str) -> Option<()> {
-        self.stream.write_all(format!("{reply}\r\n").as_bytes()).await.ok()?;
-        self.stream.flush().await.ok()
+    fn tls(&self) -> Option<Acceptor> {
+        Some(self_signed("server.test").into())
+    }
+}
+
+impl Visit {
+    /// Records the arrival of a text, and returns the number in its subject.
+    fn receive(&self, session: &Session) -> String {
+        let text = String::from_utf8_lossy(&session.text);
+        let number = text.lines().find_map(|line| line.strip_prefix("Subject: ")).unwrap();
+        let (name, to) = (&self.shared.name, session.recipients().join(", "));
+        let how = if session.wire.is_encrypted { " over TLS" } else { "" };
+        self.shared.activity.events.lock().push(format!("{name} receives {number} for {to}{how}"));
+        number.to_owned()
+    }
+
+    /// Returns the action of the newest rule that matches.
+    fn rule(&self, stage: Stage, input: &str, is_encrypted: bool) -> Option<String> {
+        let applies = |word: &str| match word.strip_prefix("from=") {
+            Some(name) => self.mail.contains(&format!("<{name}")),
+            None => input.contains(word) || (word == "tls" && is_encrypted),
+        };
+        let rules = &self.shared.script.lock().rules;
+        let (.., action) = rules.iter().rfind(|(at, word, _)| *at == stage && applies(word))?;
+        Some(action.clone())
     }
 }

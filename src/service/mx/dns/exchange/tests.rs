@@ -5,7 +5,7 @@ use std::net::IpAddr;
 use hickory_proto::op::MessageType;
 use hickory_proto::rr::rdata::{A, CNAME};
 use hickory_proto::rr::{RData, Record};
-use tokio::net::TcpListener;
+use test_servers::dns::serve_all;
 
 use super::*;
 
@@ -28,31 +28,10 @@ fn answer_to(query: &Message) -> Message {
 
 /// A server that answers the queries of each connection with `answers`.
 async fn server(
-    answers: impl Fn(Vec<Message>) -> Vec<Message> + Send + 'static,
-) -> io::Result<SocketAddr> {
-    let listener = TcpListener::bind("127.0.0.1:0").await?;
-    let address = listener.local_addr()?;
-    tokio::spawn(async move {
-        loop {
-            let (mut stream, _) = listener.accept().await.unwrap();
-            // All of them come in one write.
-            let mut bytes = vec![0; 4096];
-            let length = stream.read(&mut bytes).await.unwrap();
-            let mut left = &bytes[..length];
-            let mut queries = Vec::new();
-            while let [high, low, rest @ ..] = left {
-                let (query, rest) = rest.split_at(u16::from_be_bytes([*high, *low]).into());
-                queries.push(parse(address, query).unwrap());
-                left = rest;
-            }
-            let mut out = Vec::new();
-            for answer in answers(queries) {
-                frame(address, &answer, &mut out).unwrap();
-            }
-            stream.write_all(&out).await.unwrap();
-        }
-    });
-    Ok(address)
+    answers: impl Fn(Vec<Message>) -> Vec<Message> + Send + Sync + 'static,
+) -> SocketAddr {
+    let encode = |answer: &Message| answer.to_vec().unwrap();
+    serve_all(move |queries, _| Some(answers(queries).iter().map(encode).collect())).await.0
 }
 
 fn address() -> Data {
@@ -62,7 +41,7 @@ fn address() -> Data {
 #[tokio::test]
 async fn a_server_that_closes_after_an_answer_is_asked_for_the_rest() {
     let first = |queries: Vec<Message>| vec![answer_to(&queries[0])];
-    let found = read_sets(server(first).await.unwrap(), asked().iter()).await.unwrap();
+    let found = read_sets(server(first).await, asked().iter()).await.unwrap();
     assert_eq!(found.sets.len(), 3);
     assert!(found.sets.values().all(|set| set.data.contains(&address())));
 }
@@ -70,14 +49,14 @@ async fn a_server_that_closes_after_an_answer_is_asked_for_the_rest() {
 #[tokio::test]
 async fn a_server_that_closes_without_an_answer_is_not_asked_again() {
     let none = |_: Vec<Message>| Vec::new();
-    let error = read_sets(server(none).await.unwrap(), asked().iter()).await.unwrap_err();
+    let error = read_sets(server(none).await, asked().iter()).await.unwrap_err();
     assert!(matches!(error, ExchangeError::Unreachable(..)), "{error}");
 }
 
 #[tokio::test]
 async fn a_repeated_answer_does_not_replace_another_one() {
     let twice = |queries: Vec<Message>| vec![answer_to(&queries[0]); 3];
-    let error = read_sets(server(twice).await.unwrap(), asked().iter()).await.unwrap_err();
+    let error = read_sets(server(twice).await, asked().iter()).await.unwrap_err();
     assert!(error.to_string().contains("one query twice"), "{error}");
 }
 
@@ -90,7 +69,7 @@ async fn a_truncated_answer_is_an_error_of_its_set_only() {
         answers
     };
     let sets = asked();
-    let found = read_sets(server(cut).await.unwrap(), sets.iter()).await.unwrap();
+    let found = read_sets(server(cut).await, sets.iter()).await.unwrap();
     assert_eq!((found.sets.len(), found.sets.get(&sets[1])), (2, None));
     assert!(found.errors[&sets[1]].to_string().contains("cut short"));
 }
@@ -108,7 +87,7 @@ async fn records_of_an_aliass_target_are_not_the_names_own() {
         };
         queries.iter().map(with_alias).collect()
     };
-    let found = read_sets(server(alias).await.unwrap(), asked().iter()).await.unwrap();
+    let found = read_sets(server(alias).await, asked().iter()).await.unwrap();
     let alone = [Data::Alias("other.relay.test.".to_owned())].into();
     assert!(found.sets.values().all(|set| set.data == alone), "{:?}", found.sets);
 }

@@ -1,4 +1,4 @@
-//! Random faults in a real fleet under load: `tests/chaos` injects them and checks the guarantees.
+//! Random faults in a real fleet under load: `tests/e2e/chaos` injects them and checks the guarantees.
 
 use std::path::Path;
 use std::process::Command;
@@ -8,11 +8,12 @@ use mxfleet_base::system::random::random_u64;
 /// Run it, and fail if it has not reached its goals or if a guarantee was violated.
 fn run(options: &[&str]) {
     let folder = tempfile::tempdir().unwrap().keep();
-    let source = Path::new(env!("CARGO_MANIFEST_DIR")).join("tests/chaos");
+    let source = Path::new(env!("CARGO_MANIFEST_DIR")).join("tests/e2e");
     // For a run that hangs.
-    println!("tests/chaos {}; the logs are in {}", options.join(" "), folder.display());
+    println!("tests/e2e chaos {}; the logs are in {}", options.join(" "), folder.display());
     let run = Command::new("python3")
         .arg(source)
+        .arg("chaos")
         .args(options)
         .arg("--dir")
         .arg(folder.join("fleet"))

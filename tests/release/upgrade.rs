@@ -1,4 +1,4 @@
-//! Upgrades between two real programs under load (`tests/chaos/upgrade.py`).
+//! Upgrades between two real programs under load (`tests/e2e/chaos/upgrade.py`).
 
 use std::path::Path;
 use std::process::Command;
@@ -11,7 +11,8 @@ fn upgrade(without_gate: &str) -> (bool, String) {
     let folder = tempfile::tempdir().unwrap().keep();
     let programs = Path::new(PROGRAM).ancestors().nth(2).unwrap().join("upgrade");
     let run = Command::new("python3")
-        .arg(Path::new(env!("CARGO_MANIFEST_DIR")).join("tests/chaos"))
+        .arg(Path::new(env!("CARGO_MANIFEST_DIR")).join("tests/e2e"))
+        .arg("chaos")
         .args(["--rate", "15", "--upgrade-to"])
         .arg(programs.join("second"))
         .arg("--dir")

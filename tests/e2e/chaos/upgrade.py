@@ -1,0 +1,219 @@
+"""An upgrade under load to the program of `tests/upgrade/build`, back, and up again."""
+import collections
+import glob
+import hashlib
+import json
+import os
+import pathlib
+import shutil
+import subprocess
+
+from ..programs import BINARY, wait_for
+from .clients import Worker
+from .fleet import READY_S
+from .node import SKIPPED, Node
+from .servers import DOMAINS
+
+# What `tests/upgrade/next.patch` adds: a setting, a value, a command and a call.
+FEATURES = [("settings", "set", "site.motto", "onward"), ("settings", "set", "filter.timeout", "10m"),
+            ("notice", "pin", "1"), ("notice", "greet")]
+EXIT_CONFIG = 78
+
+
+class Failed(Exception):
+    """A guarantee is violated, and the upgrade cannot go on."""
+
+
+def require(condition, kind, text):
+    if not condition:
+        raise Failed(kind, str(text))
+
+
+def fingerprint(folder, without=None):
+    files = (path for path in pathlib.Path(folder).rglob("*") if path.is_file())
+    return {path: hashlib.sha256(path.read_bytes()).hexdigest()
+            for path in files if without not in path.parts}
+
+
+class Upgrader(Worker):
+    """Follows the guide. Two customers' servers are down meanwhile, so each program finds queued
+    mail and copies that the other has written."""
+
+    def __init__(self, run, random_, faults):
+        super().__init__(run, random_)
+        self.old, self.new, self.faults = BINARY, run.options.upgrade_to, faults
+        self.nodes = self.fleet.nodes
+        self.new_version = subprocess.check_output([self.new, "--version"], text=True).split()[1]
+
+    def step(self):
+        self.stopping.set()
+        try:
+            # Notifications about the outage would wait forever, since there is no DNS.
+            self.must(self.nodes[0], "settings", "set", "service.notifications", "off")
+            for domain in DOMAINS[:2]:
+                self.chaos.servers.set_mode(domain, "down")
+            self.open_notice(self.nodes[0])
+            self.roll(self.new)
+            self.await_snapshots()
+            self.roll(self.old)
+            self.roll(self.new, loses_spools=True)
+            node = self.random.choice(self.nodes)
+            self.restart(node, self.new, lambda: self.copy(node, "data", "before"))
+            self.finalize()
+            self.use_features()
+            self.refuse_old_program(node)
+            self.check_logs()
+        except Failed as failure:
+            self.record.violation(*failure.args)
+            self.fleet.is_lost.set()
+
+    def roll(self, program, loses_spools=False):
+        for node in self.random.sample(self.nodes, len(self.nodes)):
+            self.restart(node, program)
+            self.check_unfinished()
+            if loses_spools and any(other.program != program for other in self.nodes):
+                # Its mail is now only in the copies that the other program keeps, and the reverse.
+                spool = os.path.join(node.disk, "data", "spool")
+                result = self.faults.damage(node, "lost spool", lambda: shutil.rmtree(spool))
+                require(result is not SKIPPED, "the mail of a host gets no copies", node.name)
+
+    def restart(self, node, program, meanwhile=lambda: None):
+        is_safe = wait_for(lambda: self.fleet.check_stop(node)["ok"], READY_S)
+        require(is_safe, "a host cannot be stopped", self.fleet.check_stop(node))
+        self.record.log(f"{node.name} gets the {'new' if program == self.new else 'old'} program")
+        with node.busy:
+            node.terminate(0)
+            meanwhile()
+            node.program, node.start_at = program, None
+            node.start()
+        require(wait_for(node.is_ready, READY_S), "a node does not start", node.last_output())
+        version = node.run("--version").stdout.split()[1]
+
+        def is_known():
+            rows = [row for _, status in self.fleet.statuses() for row in status["members"]]
+            known = [(row["version"], row["state"]) for row in rows if row["name"] == node.name]
+            return known == [(version, "up")] * len(self.nodes)
+        if not wait_for(is_known, READY_S):
+            self.log_views()
+            raise Failed("a new version stays unknown", node.name)
+
+    def log_views(self):
+        """What each host knows of the others. Often only the report of a run is kept."""
+        statuses = dict(self.fleet.statuses())
+        for node in self.nodes:
+            threads = "".join(node.thread_states()) if node.is_running() else "none"
+            self.record.log(f"{node.name}: {statuses.get(node, 'no status')}; threads: {threads}")
+            self.record.log(f"{node.name}: {node.last_output()}")
+
+    def check_unfinished(self):
+        """Nothing new is possible through any host, and all hosts stay equal."""
+        accepted = [(node.name, words) for node in self.nodes for words in FEATURES
+                    if node.run(*words).returncode == 0]
+        self.open_notice(self.random.choice(self.nodes))
+        self.compare_states()
+        require(not accepted, "a new feature is accepted too early", accepted)
+        old = [node for node in self.nodes if node.program == self.old]
+        if len(old) < len(self.nodes):
+            status = self.nodes[0].run("cluster", "status").stdout
+            require("is unfinished" in status, "an unfinished upgrade is not shown", status)
+        if 0 < len(old) < len(self.nodes):
+            done = self.random.choice(self.nodes).run("cluster", "finalize")
+            require(done.returncode and old[0].name in done.stderr, "finalized too early", done)
+
+    def open_notice(self, node):
+        """The new program gives a notice one more field, once the fleet allows that."""
+        self.must(node, "notice", "open", "--title", "Upgrade", "--text", "Mail is not affected.")
+
+    def must(self, node, *words):
+        """The output of a command. It is repeated, since a leader may just have been lost."""
+        def attempt():
+            done = node.run(*words)
+            return done.returncode == 0 and done
+        if not (done := wait_for(attempt, READY_S, every=0.5)):
+            raise Failed("a command fails", f"{node.name}: {node.run(*words)}")
+        return done.stdout
+
+    def compare_states(self):
+        """Compare at one log index, sooner than the leader would find and replace a difference."""
+        workers = [*self.chaos.workers, *self.chaos.senders]
+        for worker in workers:
+            worker.is_paused = True
+        seen = collections.defaultdict(dict)
+
+        def at_one_index():
+            for node, status in self.fleet.statuses():
+                seen[status["applied_index"]][node.name] = status["state_digest"]
+            return next((all_ for all_ in seen.values() if len(all_) == len(self.nodes)), None)
+        digests = wait_for(at_one_index, READY_S, every=0.02)
+        for worker in workers:
+            worker.is_paused = False
+        require(digests, "states cannot be compared", dict(seen))
+        require(len(set(digests.values())) == 1, "states differ", digests)
+        self.record.count("steps of the upgrade with equal digests")
+
+    def await_snapshots(self):
+        """Wait for a new snapshot on each host, which its next program has to read."""
+        def snapshots():
+            return [glob.glob(f"{node.disk}/data/cluster/snapshots/*.snap") for node in self.nodes]
+        before = snapshots()
+        are_written = lambda: all(old != new for old, new in zip(before, snapshots()))
+        require(wait_for(are_written, 5 * READY_S), "no snapshot is written", snapshots())
+
+    def finalize(self):
+        self.must(self.random.choice(self.nodes), "cluster", "finalize")
+        is_over = lambda: [status["upgrade"] for _, status in self.fleet.statuses()] == [None] * 3
+        require(wait_for(is_over, READY_S), "the upgrade stays unfinished", "")
+
+    def use_features(self):
+        for words in FEATURES:
+            self.must(self.random.choice(self.nodes), *words)
+        self.open_notice(self.nodes[0])
+        self.await_snapshots()
+        for node in self.nodes:
+            self.restart(node, self.new)
+            motto = node.call({"call": "settings_get", "name": "site.motto"})[1]["value"]
+            notices = json.loads(node.run("notice", "list", "--output", "json").stdout)
+            found = motto, notices[0]["hosts"], notices[-1]["hosts"], notices[-1]["pinned"]
+            require(found == ("onward", len(self.nodes), None, True), "a new value is lost", found)
+        self.compare_states()
+
+    @staticmethod
+    def copy(node, source, target):
+        subprocess.run(["cp", "-a", f"{node.disk}/{source}", f"{node.home}/{target}"], check=True)
+
+    def refuse_old_program(self, node):
+        """For a data folder, for the fleet, for a backup, and for a host that joins."""
+        def check(done, what, is_unchanged=True):
+            is_refused = done.returncode and f"install mxfleet {self.new_version}" in done.stderr
+            require(is_refused, f"an old program is not refused for {what}", done)
+            require(is_unchanged, f"an old program has changed {what}", done)
+            self.record.log(done.stderr.splitlines()[-1])
+
+        def while_stopped():
+            data, node.program = f"{node.disk}/data", self.old
+            before, done = fingerprint(data), node.run_offline("run")
+            check(done, "a data folder", fingerprint(data) == before)
+            require(done.returncode == EXIT_CONFIG, "systemd would restart an old program", done)
+            done = node.run_offline("cluster", "recover", "--yes")
+            check(done, "a recovery", fingerprint(data) == before)
+            # The disk from before the upgrade was finalized. Only Raft's files may follow the fleet.
+            subprocess.run(["mount", "--bind", f"{node.home}/before", data], check=True)
+            before, done = fingerprint(data, "cluster"), node.run_offline("run")
+            check(done, "the fleet", fingerprint(data, "cluster") == before)
+            subprocess.run(["umount", data], check=True)
+        self.restart(node, self.new, while_stopped)
+        stranger = Node(9, self.chaos.folder, self.record, calm=True, has_own_clock=False)
+        backup = os.path.join(self.chaos.folder, "backup")
+        self.must(node, "cluster", "backup", backup)
+        check(stranger.run_offline("cluster", "restore", backup), "a backup", not fingerprint(stranger.disk))
+        token = self.must(node, "cluster", "token", stranger.name)
+        check(stranger.run_offline("cluster", "join", "--peer", node.cluster, stdin=token), "a join")
+
+    def check_logs(self):
+        """The leader replaces a state that differs, which would hide it from the last comparison."""
+        text = "the state of a host differs from the others"
+        for program in (self.old, self.new):
+            require(text.encode() in pathlib.Path(program).read_bytes(), "a check is outdated", text)
+        for node in self.nodes:
+            for line in pathlib.Path(node.home, "node.log").read_text(errors="replace").splitlines():
+                require("differs from" not in line, "states differ", f"{node.name}: {line}")

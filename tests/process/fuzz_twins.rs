@@ -1,16 +1,10 @@
 //! Runs the bodies of the fuzz targets with bounded input: seeds that are split or mutated, and
 //! generated input for each parser.
 
-#[path = "../fuzz/bodies.rs"]
-mod bodies;
-#[path = "../fuzz/filters.rs"]
-mod filters;
-#[path = "../fuzz/strangers.rs"]
-mod strangers;
-
 use std::panic::catch_unwind;
 use std::path::Path;
 
+use fuzz_checks::{bodies, filters, strangers};
 use mxfleet_util::testing::sample_or_full;
 use proptest::collection::vec;
 use proptest::prelude::*;

@@ -1,8 +1,6 @@
 //! SPF records and their macros.
 #![no_main]
 
-#[path = "../strangers.rs"]
-#[allow(dead_code, reason = "each target runs one of them")]
-mod strangers;
+use fuzz_checks::strangers;
 
 libfuzzer_sys::fuzz_target!(|data: &[u8]| strangers::spf(data));

@@ -1,8 +1,6 @@
 //! The text of messages.
 #![no_main]
 
-#[path = "../bodies.rs"]
-#[allow(dead_code, reason = "each target runs one of them")]
-mod bodies;
+use fuzz_checks::bodies;
 
 libfuzzer_sys::fuzz_target!(|data: &[u8]| bodies::text(data));

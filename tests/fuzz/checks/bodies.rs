@@ -24,7 +24,7 @@ fn pieces(data: &[u8]) -> Option<(&[u8], std::slice::Chunks<'_, u8>)> {
 }
 
 /// Command lines do not depend on how they arrive, and parsing them does not panic.
-pub(crate) fn command(data: &[u8]) {
+pub fn command(data: &[u8]) {
     let Some((whole, cut)) = pieces(data) else { return };
     let lines = lines(std::iter::once(whole));
     assert_eq!(lines, self::lines(cut), "cutting changes the lines");
@@ -66,7 +66,7 @@ fn lines<'a>(input: impl Iterator<Item = &'a [u8]>) -> Vec<(Framed, Vec<u8>)> {
 }
 
 /// A valid address has no control characters, and its text is valid again.
-pub(crate) fn address(data: &[u8]) {
+pub fn address(data: &[u8]) {
     let Ok(text) = std::str::from_utf8(data) else { return };
     for utf8 in [false, true] {
         let Ok(address) = Address::parse(text, utf8) else { continue };
@@ -82,7 +82,7 @@ pub(crate) fn address(data: &[u8]) {
 }
 
 /// Replies do not depend on how they arrive, and have a maximum size.
-pub(crate) fn reply(data: &[u8]) {
+pub fn reply(data: &[u8]) {
     let Some((whole, cut)) = pieces(data) else { return };
     let replies = replies(std::iter::once(whole));
     assert_eq!(replies, self::replies(cut), "cutting changes the replies");
@@ -109,7 +109,7 @@ fn replies<'a>(input: impl Iterator<Item = &'a [u8]>) -> Vec<String> {
 
 /// The end and the stored form of a text do not depend on how it arrives, and only CRLF.CRLF ends
 /// it.
-pub(crate) fn text(data: &[u8]) {
+pub fn text(data: &[u8]) {
     let Some((whole, cut)) = pieces(data) else { return };
     let found = ending(std::iter::once(whole));
     assert_eq!(found, ending(cut), "cutting changes the end");
@@ -136,7 +136,7 @@ fn ending<'a>(input: impl Iterator<Item = &'a [u8]>) -> (Option<usize>, Vec<u8>)
 }
 
 /// Any DSN to our return paths can be parsed, with the same result each time.
-pub(crate) fn report(data: &[u8]) {
+pub fn report(data: &[u8]) {
     let found = classify_dsn(data);
     assert!(found.len() <= 1000);
     assert_eq!(found, classify_dsn(data));
@@ -147,7 +147,7 @@ pub(crate) fn report(data: &[u8]) {
 }
 
 /// Removed header fields do not depend on how a header arrives.
-pub(crate) fn header(data: &[u8]) {
+pub fn header(data: &[u8]) {
     let Some((whole, cut)) = pieces(data) else { return };
     let found = passed(std::iter::once(whole));
     assert!(found.len() <= whole.len() + "X-Mailbox-Line: \r\n".len());
@@ -225,7 +225,7 @@ fn envelope() -> Envelope {
 
 /// A spool with damaged segments can be opened, and each text that it returns is unchanged. Five
 /// bytes of input are one damage: the position and the new byte. The first byte can cut the file.
-pub(crate) fn segment(data: &[u8]) {
+pub fn segment(data: &[u8]) {
     let Some((&cut, damages)) = data.split_first() else { return };
     let base = &*BASE;
     let disk = base.disk.kill();

@@ -12,7 +12,7 @@ const FIELDS: &str = "A: 1\r\nReceived: 2\r\n\t3\r\n..B : 4\r\nAuthentication-Re
 /// The first byte selects the inflation. The rest is the JSON of Rspamd, or a milter's packets.
 /// Whatever a filter answers, the customer gets the header that the next filter sees, with our
 /// fields, and nothing ends the header or the text early.
-pub(crate) fn answer(data: &[u8]) {
+pub fn answer(data: &[u8]) {
     let Some((size, answer)) = data.split_first() else { return };
     let times = 2500 >> (size % 16);
     let stored = format!("{RECEIVED}{}", FIELDS.repeat(times));

@@ -27,7 +27,7 @@ fn text(bytes: &[u8]) -> String {
 }
 
 /// No record expands to more than a name and one escaped value, whatever the sender is.
-pub(crate) fn spf(data: &[u8]) {
+pub fn spf(data: &[u8]) {
     let record = format!("v=spf1 {}", text(&inflated(data, 4080)));
     for local_part in ["jane".to_owned(), "+".repeat(2048), "a.".repeat(1024)] {
         for name in fuzzing::spf_names(&record, &local_part) {
@@ -38,7 +38,7 @@ pub(crate) fn spf(data: &[u8]) {
 
 /// The results are few and short, and do not depend on how a message arrives. What follows the last
 /// NUL is the record of all keys.
-pub(crate) fn dkim(data: &[u8]) {
+pub fn dkim(data: &[u8]) {
     let limits = Limits::default();
     let input = inflated(data, limits.header_bytes_max);
     let end = input.iter().rposition(|byte| *byte == 0);
@@ -56,7 +56,7 @@ pub(crate) fn dkim(data: &[u8]) {
 }
 
 /// Any text can be read as a record and as a From field, and an author is a host name.
-pub(crate) fn dmarc(data: &[u8]) {
+pub fn dmarc(data: &[u8]) {
     let record = format!("v=DMARC1; {}", text(&inflated(data, RESPONSE_BYTES_MAX)));
     std::hint::black_box(fuzzing::has_dmarc_record(&[record]));
     let bytes_max = Limits::default().header_bytes_max;
@@ -68,13 +68,13 @@ pub(crate) fn dmarc(data: &[u8]) {
 }
 
 /// No response takes much room in the cache.
-pub(crate) fn answer(data: &[u8]) {
+pub fn answer(data: &[u8]) {
     let bytes = mxfleet_base::resolver::fuzzing::cached_bytes(&inflated(data, RESPONSE_BYTES_MAX));
     assert!(bytes.unwrap_or_default() <= 320 * 1024, "{bytes:?}");
 }
 
 /// All readers of MIME end, with results of a bounded size.
-pub(crate) fn mime(data: &[u8]) {
+pub fn mime(data: &[u8]) {
     let input = inflated(data, mime::BYTES_MAX);
     let message = Entity::parse(&input);
     assert!(message.addresses("From").count() <= input.len());

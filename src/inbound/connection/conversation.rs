@@ -11,9 +11,6 @@ use std::time::Duration;
 use bytes::{Buf as _, BytesMut};
 use futures_util::poll;
 use mxfleet_base::smtp::canned::{self, Canned};
-use mxfleet_base::smtp::command::Rcpt;
-use mxfleet_base::smtp::{Recipient, Reply};
-use mxfleet_base::system::clock::wall_time;
 use mxfleet_base::system::gate::ConnectionPermit;
 use tokio::io::{AsyncRead, AsyncReadExt as _, AsyncWrite, AsyncWriteExt as _};
 use tokio::time::Instant;
@@ -28,7 +25,7 @@ use super::turn::Turn;
 use super::wire::MaybeTlsStream;
 use super::{Inbound, proxy};
 use crate::filter::{ConnectionInfo, Screening};
-use crate::policy::{Decision, GUESSES, PendingGuess};
+use crate::policy::PendingGuess;
 use crate::session::{Framed, LineContext, LineReader, ReplyBuffer, Session, SessionAction};
 
 /// Size of the read buffer for commands.
@@ -39,9 +36,6 @@ const INPUT_BYTES_MAX: usize = 64 * 1024;
 const OUTBOX_BYTES_MAX: usize = 16 * 1024;
 /// The maximum number of bytes that are read and discarded after the server has ended a session.
 const LINGER_BYTES_MAX: u64 = 64 * 1024 * 1024;
-
-/// The check name under which the log shows a rejected `<Postmaster>` without a domain.
-const POSTMASTER_CHECK: &str = "role_address";
 
 /// How a conversation ends.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -117,10 +111,10 @@ pub(super) struct Conversation<'a, 'p, 't, S, I: Intake> {
     lines: LineReader,
     pub(super) out: ReplyBuffer,
     pub(super) session: Session,
-    ticket: Ticket,
+    pub(super) ticket: Ticket,
     turn: Turn<'a>,
     /// The unknown recipients of the transaction.
-    guesses: Vec<PendingGuess>,
+    pub(super) guesses: Vec<PendingGuess>,
     /// The BDAT message in progress, while more chunks are expected.
     pub(super) message: Option<Message<I::Draft>>,
     pub(super) link: ConnectionInfo,
@@ -260,79 +254,6 @@ where
             SessionAction::Close => Err(End::Close),
             _ => Ok(()),
         }
-    }
-
-    async fn handle_rcpt(&mut self, rcpt: Rcpt) -> Result<(), End> {
-        let Rcpt { to, parameters } = rcpt;
-        let policy = &self.inbound.policy;
-        let decision = match policy.target(to) {
-            Ok(mut to) => {
-                let mut decision = policy.rcpt(self.session.sender(), &to, wall_time());
-                if to.has_own_mx && matches!(decision, Decision::Accept | Decision::Callout) {
-                    // The future is boxed because it is large and few sessions need it.
-                    Box::pin(policy.share_queue(&mut to)).await;
-                }
-                if decision == Decision::Callout {
-                    // The callout takes time; send the earlier replies first.
-                    self.send().await?;
-                    decision = self.inbound.policy.verify(&to, wall_time()).await;
-                }
-                if decision == Decision::Accept
-                    && let Some(reply) = policy.limit_guesses(
-                        &mut to,
-                        (self.session.ip(), self.ticket.is_known),
-                        &mut self.guesses,
-                    )
-                {
-                    decision = Decision::Reject { reply, check: GUESSES };
-                }
-                let address = to.given_address();
-                let rejection = match decision {
-                    Decision::OnlyBounces => {
-                        let step = self.session.accept_without_message(&mut self.out);
-                        return self.check_end(&step);
-                    }
-                    Decision::Reject { reply, check } => Some((reply, check)),
-                    Decision::Operators => {
-                        self.inbound.check_role_quota(&self.session, address).await
-                    }
-                    Decision::Accept | Decision::Callout => {
-                        self.inbound
-                            .filter_recipient(&self.session, &mut self.screening, address)
-                            .await
-                    }
-                };
-                let rejection = rejection
-                    .or_else(|| self.inbound.check_size(&self.session, &to))
-                    .or_else(|| self.inbound.check_share(address));
-                let (notify, orcpt) = (parameters.notify, parameters.orcpt);
-                self.ask_milters(Recipient { notify, orcpt, ..to }, rejection).await
-            }
-            Err(reply) => {
-                self.out.rejections.note_rejected_recipient();
-                self.inbound.log_rejected_recipient(&self.session, None, POSTMASTER_CHECK, &reply);
-                Err(reply)
-            }
-        };
-        let step = self.session.answer_rcpt(decision, &mut self.out);
-        self.check_end(&step)
-    }
-
-    /// Asks the milters about a recipient that has no `rejection` yet, and logs any rejection.
-    /// Milters come last, because they assume that each recipient they accept gets the message.
-    async fn ask_milters(
-        &mut self,
-        to: Recipient,
-        mut rejection: Option<(Reply, &'static str)>,
-    ) -> Result<Recipient, Reply> {
-        let Self { inbound, session, screening, link, .. } = self;
-        if rejection.is_none() {
-            rejection = inbound.ask_milters(session, screening, link, &to).await;
-        }
-        let Some((reply, check)) = rejection else { return Ok(to) };
-        self.out.rejections.note_rejected_recipient();
-        self.inbound.log_rejected_recipient(&self.session, Some(&to), check, &reply);
-        Err(reply)
     }
 
     /// Sends the pending replies, then reads more of a command line.

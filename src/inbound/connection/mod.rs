@@ -14,6 +14,7 @@ mod message;
 mod original;
 mod pem;
 mod proxy;
+mod rcpt;
 mod receive;
 mod recipient_limits;
 mod role_quota;

@@ -138,7 +138,8 @@ impl Draft {
         let (limits, length) = (&self.shared.limits, self.buffer.len());
         if self.chunks == 0 && length < limits.inline_message_bytes_max {
             return true;
-        } else if length >= limits.fresh_message_bytes_max {
+        }
+        if length >= limits.fresh_message_bytes_max {
             return false;
         }
         let capacity = (length + self.chunk_bytes()).next_power_of_two();

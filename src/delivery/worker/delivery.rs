@@ -74,10 +74,14 @@ impl Engine {
     /// Returns whether a job is for an address of this host, or of the host that accepted the
     /// message.
     async fn is_local(&self, destination: &Destination, job: &mut Job) -> bool {
-        let has_row = |_| destination.row(&self.parts.cluster.view()).is_some();
         if self.parts.local.accepts(destination) {
             return true;
-        } else if destination.relayed_domain().is_none_or(has_row) {
+        }
+        // Only mail for a domain without a row can be for the hostname of another host, from which
+        // this one has taken it over.
+        if destination.relayed_domain().is_none()
+            || destination.row(&self.parts.cluster.view()).is_some()
+        {
             return false;
         }
         // A load error can be ignored here, because the caller loads the message again.
@@ -117,11 +121,11 @@ impl Engine {
     /// text of the current message.
     async fn prefetch_next_job(self: &Arc<Self>, permit: &Permit, servers: &mut RouteServers) {
         let messages_max = self.parts.limits.messages_per_connection_max;
-        let Some(open) =
-            servers.pipelining_connection().filter(|open| open.sent + 1 < messages_max)
-        else {
+        let Some(open) = servers.pipelining_connection() else { return };
+        // The current message is the last one that this connection may carry.
+        if open.sent + 1 >= messages_max {
             return;
-        };
+        }
         let taken = self.update(|state, now| {
             let ticket = state.schedule.take_ahead(permit, open.sent, now)?;
             Some(state.job(ticket, now))
@@ -350,10 +354,9 @@ impl Engine {
         let attempt = self.describe_attempt(&job, message, relay, clock::now());
         let verdict = Verdict::Retry { scope: DeferralScope::Message, failure };
         let recipients = job.ticket.recipients.as_slice();
-        AttemptResults::with_verdict(recipients, &verdict)
-            .results
-            .iter()
-            .for_each(|r| self.log(&attempt, r));
+        for result in &AttemptResults::with_verdict(recipients, &verdict).results {
+            self.log(&attempt, result);
+        }
         self.update(|state, now| state.schedule.give_back(job.ticket, now));
     }
 

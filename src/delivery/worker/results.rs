@@ -155,9 +155,9 @@ impl Engine {
         let AttemptResults { mut results, untried, has_progress, generated, .. } = judged;
         let retry = self.plan_retry(&attempt, &results);
         if self.is_expired(&attempt, &results) {
-            results
-                .iter_mut()
-                .for_each(|result| revise(&mut result.verdict, RevisionCause::Expired));
+            for result in &mut results {
+                revise(&mut result.verdict, RevisionCause::Expired);
+            }
         }
         let (unreported, recorded) = self.record_ready(&attempt, results, &retry);
         PendingResults {
@@ -281,18 +281,17 @@ impl Engine {
         retry: &RetryPlan,
     ) {
         let results: Vec<&RecipientResult> = results.collect();
-        let updates: Vec<StatusUpdate> = results
-            .iter()
-            .map(|result| {
-                self.log(attempt, result);
-                self.parts.reporter.on_record(attempt, result);
-                status_update(&attempt.message, result, retry)
-            })
-            .collect();
-        if !updates.is_empty() {
-            self.store_results(attempt.id, &attempt.message.envelope, updates);
-            self.update_server_health(attempt, &results);
+        if results.is_empty() {
+            return;
         }
+        let mut updates = Vec::new();
+        for result in &results {
+            self.log(attempt, result);
+            self.parts.reporter.on_record(attempt, result);
+            updates.push(status_update(&attempt.message, result, retry));
+        }
+        self.store_results(attempt.id, &attempt.message.envelope, updates);
+        self.update_server_health(attempt, &results);
     }
 
     fn is_expired(&self, attempt: &Attempt, results: &[RecipientResult]) -> bool {

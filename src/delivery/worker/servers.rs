@@ -26,13 +26,11 @@ pub(super) fn connection_limit(view: &State, destination: &Destination) -> Conne
     }
     let own =
         destination.row(view).and_then(|row| view.domains().target(row).options.connections_max);
-    own.map_or_else(
-        || {
-            let default = view.settings().get(settings::delivery::CONNECTIONS_MAX);
-            ConnectionLimit::Default(u32::try_from(default).unwrap_or(u32::MAX))
-        },
-        ConnectionLimit::Own,
-    )
+    if let Some(own) = own {
+        return ConnectionLimit::Own(own);
+    }
+    let default = view.settings().get(settings::delivery::CONNECTIONS_MAX);
+    ConnectionLimit::Default(u32::try_from(default).unwrap_or(u32::MAX))
 }
 
 /// The servers in the route of a destination, with at most one open connection at a time.

@@ -61,9 +61,9 @@ impl Engine {
     ) -> Vec<Queued> {
         let reporter = &self.parts.reporter;
         if results.iter().any(is_spf_rejection) && reporter.is_forged(&attempt.message).await {
-            results
-                .iter_mut()
-                .for_each(|result| revise(&mut result.verdict, RevisionCause::Forged));
+            for result in results.iter_mut() {
+                revise(&mut result.verdict, RevisionCause::Forged);
+            }
         }
         let reported = reporter.report(attempt, results).await;
         for result in results {

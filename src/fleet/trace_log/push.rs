@@ -54,7 +54,9 @@ impl Push<'_> {
         while start.elapsed() < SEND_TIME_MAX && self.send(&mut known).await? {}
         while start.elapsed() < SEND_TIME_MAX && self.recover(&known).await? {}
         let is_due = is_thorough || known.compared.elapsed() >= COMPARE_AFTER;
-        if if is_new { has_sent } else { is_due } {
+        // A first comparison has just been made, so only what was sent since can outdate it.
+        let must_compare = if is_new { has_sent } else { is_due };
+        if must_compare {
             known = self.compare().await?;
         }
         let lacking = self.missing_lines(&known);

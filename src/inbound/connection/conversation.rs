@@ -172,7 +172,9 @@ where
         match read {
             Err(Interrupt::Late) => {
                 let now = Instant::now().into_std();
-                untested.iter().for_each(|client| self.inbound.patient.add(*client, now));
+                if let Some(client) = untested {
+                    self.inbound.patient.add(client, now);
+                }
             }
             Err(Interrupt::Stop) => return self.close(canned::STOPPING),
             Ok(Ok(bytes)) if bytes > 0 => {

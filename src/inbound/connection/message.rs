@@ -108,7 +108,10 @@ impl<D: Draft> Message<D> {
     /// The call is made with the first piece of text, which nearly always holds the whole header,
     /// so that the name is looked up together with the DNS records that the header needs.
     async fn write_received_field<I: Intake>(&mut self, inbound: &Inbound<I>) {
-        let Some(id) = self.draft.as_ref().filter(|_| !self.has_begun).map(D::id) else { return };
+        if self.has_begun {
+            return;
+        }
+        let Some(id) = self.draft.as_ref().map(D::id) else { return };
         let incoming = &self.incoming;
         if let (Some(authenticator), Some(original)) = (&inbound.authenticator, &mut self.evidence)
         {

@@ -19,58 +19,58 @@ where
 {
     pub(super) async fn handle_rcpt(&mut self, rcpt: Rcpt) -> Result<(), End> {
         let Rcpt { to, parameters } = rcpt;
-        let policy = &self.inbound.policy;
-        let decision = match policy.target(to) {
-            Ok(mut to) => {
-                let mut decision = policy.rcpt(self.session.sender(), &to, wall_time());
-                if to.has_own_mx && matches!(decision, Decision::Accept | Decision::Callout) {
-                    // The future is boxed because it is large and few sessions need it.
-                    Box::pin(policy.share_queue(&mut to)).await;
-                }
-                if decision == Decision::Callout {
-                    // The callout takes time; send the earlier replies first.
-                    self.send().await?;
-                    decision = self.inbound.policy.verify(&to, wall_time()).await;
-                }
-                if decision == Decision::Accept
-                    && let Some(reply) = policy.limit_guesses(
-                        &mut to,
-                        (self.session.ip(), self.ticket.is_known),
-                        &mut self.guesses,
-                    )
-                {
-                    decision = Decision::Reject { reply, check: GUESSES };
-                }
-                let address = to.given_address();
-                let rejection = match decision {
-                    Decision::OnlyBounces => {
-                        let step = self.session.accept_without_message(&mut self.out);
-                        return self.check_end(&step);
-                    }
-                    Decision::Reject { reply, check } => Some((reply, check)),
-                    Decision::Operators => {
-                        self.inbound.check_role_quota(&self.session, address).await
-                    }
-                    Decision::Accept | Decision::Callout => {
-                        self.inbound
-                            .filter_recipient(&self.session, &mut self.screening, address)
-                            .await
-                    }
-                };
-                let rejection = rejection
-                    .or_else(|| self.inbound.check_size(&self.session, &to))
-                    .or_else(|| self.inbound.check_share(address));
-                let (notify, orcpt) = (parameters.notify, parameters.orcpt);
-                self.ask_milters(Recipient { notify, orcpt, ..to }, rejection).await
-            }
+        let mut to = match self.inbound.policy.target(to) {
+            Ok(to) => to,
             Err(reply) => {
                 self.out.rejections.note_rejected_recipient();
                 self.inbound.log_rejected_recipient(&self.session, None, POSTMASTER_CHECK, &reply);
-                Err(reply)
+                let step = self.session.answer_rcpt(Err(reply), &mut self.out);
+                return self.check_end(&step);
             }
         };
-        let step = self.session.answer_rcpt(decision, &mut self.out);
+        let decision = self.decide(&mut to).await?;
+        let address = to.given_address();
+        let rejection = match decision {
+            Decision::OnlyBounces => {
+                let step = self.session.accept_without_message(&mut self.out);
+                return self.check_end(&step);
+            }
+            Decision::Reject { reply, check } => Some((reply, check)),
+            Decision::Operators => self.inbound.check_role_quota(&self.session, address).await,
+            Decision::Accept | Decision::Callout => {
+                self.inbound.filter_recipient(&self.session, &mut self.screening, address).await
+            }
+        };
+        let rejection = rejection
+            .or_else(|| self.inbound.check_size(&self.session, &to))
+            .or_else(|| self.inbound.check_share(address));
+        let (notify, orcpt) = (parameters.notify, parameters.orcpt);
+        let answer = self.ask_milters(Recipient { notify, orcpt, ..to }, rejection).await;
+        let step = self.session.answer_rcpt(answer, &mut self.out);
         self.check_end(&step)
+    }
+
+    /// Decides whether the recipient exists, as far as the fleet or the customer's server knows.
+    async fn decide(&mut self, to: &mut Recipient) -> Result<Decision, End> {
+        let policy = &self.inbound.policy;
+        let mut decision = policy.rcpt(self.session.sender(), to, wall_time());
+        if to.has_own_mx && matches!(decision, Decision::Accept | Decision::Callout) {
+            // The future is boxed because it is large and few sessions need it.
+            Box::pin(policy.share_queue(to)).await;
+        }
+        if decision == Decision::Callout {
+            // The callout takes time; send the earlier replies first.
+            self.send().await?;
+            decision = policy.verify(to, wall_time()).await;
+        }
+        if decision != Decision::Accept {
+            return Ok(decision);
+        }
+        let client = (self.session.ip(), self.ticket.is_known);
+        Ok(match policy.limit_guesses(to, client, &mut self.guesses) {
+            Some(reply) => Decision::Reject { reply, check: GUESSES },
+            None => Decision::Accept,
+        })
     }
 
     /// Asks the milters about a recipient that has no `rejection` yet, and logs any rejection.

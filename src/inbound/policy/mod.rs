@@ -182,10 +182,9 @@ impl Policy {
                         // Recheck the address with and without its extension: either may be
                         // blacklisted, and either may work by now.
                         let delimiters = state.settings().get(settings::recipient::DELIMITER);
-                        recipient
-                            .without_extension(delimiters)
-                            .iter()
-                            .for_each(|to| callout.recheck(to));
+                        if let Some(to) = recipient.without_extension(delimiters) {
+                            callout.recheck(&to);
+                        }
                         callout.recheck(recipient);
                     }
                 }
@@ -293,22 +292,26 @@ impl Policy {
     ) -> CheckOutcome {
         let recipient = to.given_address();
         let input = self.input(state, to, now);
-        let mut checks = CHECKS.iter().enumerate();
-        match checks.find_map(|(index, check)| Some((index, (check.run)(&input)?))) {
-            Some((index, reply)) => {
-                let is_final = !CHECKS[index].depends_on_state || self.view.is_current();
-                let reply = if is_final || reply.is_transient() {
-                    reply
-                } else {
-                    checks::try_later(recipient)
-                };
-                CheckOutcome::Rejected(index, reply)
+        for (index, check) in CHECKS.iter().enumerate() {
+            let Some(reply) = (check.run)(&input) else { continue };
+            // An outdated state may lack a new domain or mailbox, and a 5xx would make the sender
+            // return the mail for good (RFC 5321 section 4.2.1).
+            if check.depends_on_state && !reply.is_transient() && !self.view.is_current() {
+                return CheckOutcome::Rejected(index, checks::try_later(recipient));
             }
-            None if checks::role(&input).is_some() => CheckOutcome::Role,
-            None if sender.is_some() && checks::is_return_path(&input) => CheckOutcome::OnlyBounces,
-            None if Undecided::of(&input).is_some() => CheckOutcome::NeedsCallout,
-            None => CheckOutcome::Passed,
+            return CheckOutcome::Rejected(index, reply);
         }
+        if checks::role(&input).is_some() {
+            return CheckOutcome::Role;
+        }
+        // A bounce has no sender (RFC 5321 section 4.5.5), and only bounces go to a return path.
+        if sender.is_some() && checks::is_return_path(&input) {
+            return CheckOutcome::OnlyBounces;
+        }
+        if Undecided::of(&input).is_some() {
+            return CheckOutcome::NeedsCallout;
+        }
+        CheckOutcome::Passed
     }
 
     /// Finds the queue for a recipient that has [`Recipient::has_own_mx`] set. Takes at most

@@ -84,8 +84,9 @@ impl Responder {
             if ended.contains(id) {
                 *reply = RowReply::Newer(MessageRecord::Ended);
             }
-            with_outcome
-                .extend(matches!(reply, RowReply::Newer(it) if it.has_outcome()).then_some(*id));
+            if matches!(reply, RowReply::Newer(it) if it.has_outcome()) {
+                with_outcome.push(*id);
+            }
         }
         let (results, is_caller_lost) =
             (cx.trace.final_results(&with_outcome), state.loss_epoch(caller).is_some());

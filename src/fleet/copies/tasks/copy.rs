@@ -56,8 +56,9 @@ impl Context {
                 self.spool.flush().await.ok()?; // then the index has the message
                 Some(holder)
             };
-            let holder = self.while_queued(message.id, copy).await;
-            holder.inspect(|holder| self.set_holder(message.id, Some(*holder))).is_some()
+            let Some(holder) = self.while_queued(message.id, copy).await else { return false };
+            self.set_holder(message.id, Some(holder));
+            true
         }
     }
 
@@ -74,9 +75,11 @@ impl Context {
         let copy = async {
             let message = self.load(id).await.filter(|_| is_permitted())?;
             let rule = copy_rule_for(&self.cluster.view(), &message.envelope);
+            // The message got another holder while this task waited for its lock.
             if message.ownership.holder() != before {
                 return Some(());
-            } else if rule == CopyRule::Off
+            }
+            if rule == CopyRule::Off
                 && before.is_none_or(|host| !self.usable_holders().contains(&host))
             {
                 self.track(|tracker| (tracker.exempt.insert(id), tracker.uncopied.remove(&id)));
@@ -140,9 +143,11 @@ impl Context {
             let holder = self.choose_holder(with_text, &tried)?;
             if with_text.contains(&holder) {
                 return Some(holder);
-            } else if tried.len() >= TRIES && self.track(|it| it.peer(holder).is_last_resort()) {
+            }
+            if tried.len() >= TRIES && self.track(|it| it.peer(holder).is_last_resort()) {
                 return None;
-            } else if self.copy_to(holder, message.clone(), source()?).await.is_ok() {
+            }
+            if self.copy_to(holder, message.clone(), source()?).await.is_ok() {
                 return Some(holder);
             }
             tried.push(holder);

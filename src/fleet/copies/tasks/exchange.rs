@@ -197,17 +197,17 @@ impl Context {
             let _ = self.merge_record(id, &MessageRecord::Ended, &[]); // the next poll repeats it
         }
         let state = self.cluster.view();
-        let with_rest = |(host, replies): (HostId, Option<_>)| {
-            state.hosts().get(host).filter(|row| replies.is_some() || !has_left(row))?;
-            Some((
-                host,
-                (
-                    replies.unwrap_or_default(),
-                    state.loss_epoch(host).map_or(Reply::Unknown, Reply::Lost),
-                ),
-            ))
-        };
-        PollReplies(answers.into_iter().filter_map(with_rest).collect())
+        let mut all = BTreeMap::new();
+        for (host, replies) in answers {
+            let Some(row) = state.hosts().get(host) else { continue };
+            // Nobody waits for a host that has left the fleet, but its answer counts.
+            if replies.is_none() && has_left(row) {
+                continue;
+            }
+            let rest = state.loss_epoch(host).map_or(Reply::Unknown, Reply::Lost);
+            all.insert(host, (replies.unwrap_or_default(), rest));
+        }
+        PollReplies(all)
     }
 
     /// Exchanges records with `host`, and retries after network errors for up to `POLL_FOR`.
@@ -222,11 +222,11 @@ impl Context {
         loop {
             match self.exchange(host, rows.to_vec(), assurance, since).await {
                 Err(CopyError::Network(_)) if start.elapsed() < POLL_FOR => sleep(POLL_PAUSE).await,
-                result => {
-                    return result
-                        .inspect_err(|error| tracing::debug!(host, %error, "cannot merge records"))
-                        .ok();
+                Err(error) => {
+                    tracing::debug!(host, %error, "cannot merge records");
+                    return None;
                 }
+                Ok(replies) => return Some(replies),
             }
         }
     }

@@ -144,33 +144,33 @@ async fn check(cx: &Arc<Context>, queue: &QueueManager) {
 /// copy must be verified.
 fn note_loss(cx: &Context, index: u64) {
     let losses = cx.track(|tracker| tracker.losses);
-    if losses.is_none_or(|(_, last)| last != index) {
-        let copied = messages_with_copy(cx, &[]);
-        cx.track(|tracker| {
-            tracker.losses = Some((losses.map_or(index, |(first, _)| first), index));
-            tracker.overdue.clear();
-            tracker.peers.values_mut().for_each(|peer| peer.reset_comparison());
-            let (now, unverified) =
-                (tracker.uptime, Vec::from_iter(tracker.unverified.keys().copied()));
-            for id in unverified.into_iter().chain(copied) {
-                let jobs = if tracker.unverified.contains_key(&id) {
-                    JobStatus::Scheduled
-                } else {
-                    JobStatus::Suspended
-                };
-                tracker.mark_unverified(id, VerifyCause::Loss, jobs).since = now;
-            }
-        });
+    if losses.is_some_and(|(_, last)| last == index) {
+        return;
     }
+    let copied = messages_with_copy(cx, &[]);
+    cx.track(|tracker| {
+        tracker.losses = Some((losses.map_or(index, |(first, _)| first), index));
+        tracker.overdue.clear();
+        tracker.peers.values_mut().for_each(|peer| peer.reset_comparison());
+        let (now, unverified) =
+            (tracker.uptime, Vec::from_iter(tracker.unverified.keys().copied()));
+        for id in unverified.into_iter().chain(copied) {
+            let jobs = if tracker.unverified.contains_key(&id) {
+                JobStatus::Scheduled
+            } else {
+                JobStatus::Suspended
+            };
+            tracker.mark_unverified(id, VerifyCause::Loss, jobs).since = now;
+        }
+    });
 }
 
 /// Suspends the messages whose holders do not confirm them, once this host has been without a
 /// quorum for long enough.
 fn note_isolation(cx: &Context) {
     let (now, since) = cx.track(|tracker| (tracker.uptime, tracker.current_at));
-    if now
-        < since + cx.cluster.view().settings().get(settings::host::LOST_AFTER) / LOST_AFTER_DIVISOR
-    {
+    let lost_after = cx.cluster.view().settings().get(settings::host::LOST_AFTER);
+    if now < since + lost_after / LOST_AFTER_DIVISOR {
         return;
     }
     let mut up = cx.live_peers();

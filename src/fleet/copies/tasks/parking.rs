@@ -42,9 +42,13 @@ impl Holders for Copies {
     ) -> BoxFuture<'a, bool> {
         Box::pin(async move {
             let begin = |least| self.cx.track(|tracker| try_begin_delivery(tracker, id, to, least));
-            begin(UnparkStage::Confirmed)
-                || Box::pin(prepare_delivery(&self.cx, queue, id, to)).await
-                    && begin(UnparkStage::Unparked)
+            // A new message is active on both hosts already, so most deliveries need no call.
+            if begin(UnparkStage::Confirmed) {
+                return true;
+            }
+            // The message may have become unverified during the wait, so `begin` checks again.
+            Box::pin(prepare_delivery(&self.cx, queue, id, to)).await
+                && begin(UnparkStage::Unparked)
         })
     }
 
@@ -69,9 +73,10 @@ fn try_begin_delivery(
     to: &Destination,
     least: UnparkStage,
 ) -> bool {
-    let is_verified = !tracker.unverified.contains_key(&id);
-    let Some(active) = tracker.active.get_mut(&id).filter(|it| is_verified && it.stage >= least)
-    else {
+    if tracker.unverified.contains_key(&id) {
+        return false;
+    }
+    let Some(active) = tracker.active.get_mut(&id).filter(|it| it.stage >= least) else {
         return false;
     };
     (active.stage, active.used) = (UnparkStage::Sent, Instant::now());
@@ -114,13 +119,17 @@ async fn prepare_delivery(
     let (is_overdue, is_marked) =
         cx.track(|it| (it.overdue.contains(&id), it.marked.contains(&id)));
     let is_exposed = is_overdue || !is_confirmed && cx.cluster.can_be_outvoted();
-    // The quorum is confirmed anew, because a host that has just been cut off still considers its
-    // state current.
-    let has_quorum = async || cx.is_sole_owner() && cx.cluster.confirm_quorum(CALL_TIMEOUT).await;
-    if is_exposed && !is_overdue && !has_quorum().await
-        || !is_confirmed && !is_overdue && !cx.is_sole_owner()
-    {
-        return false;
+    // The holder may still rely on the promise, so the message waits while this host may be lost,
+    // but not beyond `spool.isolation_wait`.
+    if !is_confirmed && !is_overdue {
+        if !cx.is_sole_owner() {
+            return false;
+        }
+        // The quorum is confirmed anew, because a host that has just been cut off still considers
+        // its state current.
+        if is_exposed && !(cx.cluster.confirm_quorum(CALL_TIMEOUT).await && cx.is_sole_owner()) {
+            return false;
+        }
     }
     if (is_exposed || !is_synced)
         && !is_marked

@@ -115,7 +115,11 @@ impl Responder {
             }
             is_late = timeout_at(deadline.into(), arrived).await.is_err();
         };
-        (text.bytes == bytes).then_some(text.draft).ok_or(CopyRefusal::Text)
+        // A stream that ended early looks complete, so only the size in the record proves it.
+        if text.bytes != bytes {
+            return Err(CopyRefusal::Text);
+        }
+        Ok(text.draft)
     }
 
     /// Deletes streamed texts whose message was never stored, and updates the metrics, until the
@@ -150,15 +154,17 @@ async fn commit(
 ) -> Result<(), CopyRefusal> {
     let (id, owner) = (message.id, message.ownership.owner());
     if cx.spool.record_of(id).is_none() {
-        return message.store(draft?).await.inspect(|()| cx.wake.work.notify_waiters());
+        message.store(draft?).await?;
+        cx.wake.work.notify_waiters();
+        return Ok(());
     }
     drop(draft);
     count("repeated", 1);
     cx.merge_record(id, &message.record(), &message.states)?;
     cx.spool.flush().await?;
-    cx.spool
-        .ownership_of(id)
-        .filter(|it| it.owner() == owner)
-        .map(drop)
-        .ok_or(CopyRefusal::Conflict)
+    // The merge may have shown a later owner, and then this copy protects nothing of the caller's.
+    match cx.spool.ownership_of(id) {
+        Some(ownership) if ownership.owner() == owner => Ok(()),
+        Some(_) | None => Err(CopyRefusal::Conflict),
+    }
 }

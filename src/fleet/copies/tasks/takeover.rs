@@ -136,8 +136,12 @@ async fn decide(
         };
         let replies = poll.replies(id);
         let decision = rules::take_over(record, vacancy, &replies);
-        taken.extend((decision != Decision::Wait).then_some((id, record)));
-        marked.extend((decision == Decision::MarkAndDeliver).then_some(id));
+        if decision != Decision::Wait {
+            taken.insert(id, record);
+        }
+        if decision == Decision::MarkAndDeliver {
+            marked.insert(id);
+        }
         if replies.get(&owner) == Some(&Reply::Same) {
             cx.track(|tracker| tracker.disowned.remove(&id));
         }
@@ -149,18 +153,20 @@ async fn decide(
 /// since the other hosts were asked. Returns whether this host is the owner now.
 fn acquire_ownership(cx: &Context, id: EntryId, record: Ownership, loss: Option<u64>) -> bool {
     cx.track(|tracker| {
-        let is_unchanged = cx.spool.ownership_of(id) == Some(record)
-            && cx.cluster.view().loss_epoch(record.owner()) == loss;
-        if is_unchanged {
-            tracker.revise(&cx.spool, id, |it| it.with_owner(cx.node));
-            tracker.mark_unverified(id, VerifyCause::Record, JobStatus::Withdrawn);
-            // An owner syncs a message before parking it, so an owner that lacks a parked message
-            // has lost data.
-            let is_forgotten = tracker.disowned.remove(&id) && record.is_parked() && loss.is_none();
-            tracker.peer(record.owner()).has_lost_data |=
-                is_forgotten && record.holder() == Some(cx.node);
+        if cx.spool.ownership_of(id) != Some(record)
+            || cx.cluster.view().loss_epoch(record.owner()) != loss
+        {
+            return false;
         }
-        is_unchanged
+        tracker.revise(&cx.spool, id, |it| it.with_owner(cx.node));
+        // A third host may be taking the message over too, which the verification shows.
+        tracker.mark_unverified(id, VerifyCause::Record, JobStatus::Withdrawn);
+        // An owner syncs a message before parking it, so an owner that lacks a parked message
+        // has lost data.
+        let is_forgotten = tracker.disowned.remove(&id) && record.is_parked() && loss.is_none();
+        tracker.peer(record.owner()).has_lost_data |=
+            is_forgotten && record.holder() == Some(cx.node);
+        true
     })
 }
 

@@ -52,13 +52,16 @@ pub(super) async fn verify_all(cx: &Arc<Context>, queue: &QueueManager) {
 async fn withdraw_jobs(cx: &Context, queue: &QueueManager, ids: &[EntryId]) {
     let advance = |id: &EntryId, from, to| {
         cx.track(|tracker| {
-            let is_free = !tracker.transferring.contains(id);
-            tracker
-                .unverified
-                .get_mut(id)
-                .filter(|it| is_free && it.jobs == from)
-                .map(|it| it.jobs = to)
-                .is_some()
+            // A transfer has taken the jobs itself.
+            if tracker.transferring.contains(id) {
+                return false;
+            }
+            let Some(unverified) = tracker.unverified.get_mut(id) else { return false };
+            let is_due = unverified.jobs == from;
+            if is_due {
+                unverified.jobs = to;
+            }
+            is_due
         })
     };
     let begin = |id: &EntryId| {

@@ -16,7 +16,6 @@ pub enum Event {
     LeaderChanged,
 }
 
-/// The result of a proposal.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum ProposalResult {
     /// The command was applied.

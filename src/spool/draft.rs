@@ -136,6 +136,7 @@ impl Draft {
     /// allow that.
     fn grow(&mut self) -> bool {
         let (limits, length) = (&self.shared.limits, self.buffer.len());
+        // A small message needs no reservation: it is written as one record with its envelope.
         if self.chunks == 0 && length < limits.inline_message_bytes_max {
             return true;
         }
@@ -143,6 +144,7 @@ impl Draft {
             return false;
         }
         let capacity = (length + self.chunk_bytes()).next_power_of_two();
+        // The old reservation is released first, so that it does not count against the new one.
         self.reservation = None;
         self.reservation = self.shared.fresh.reserve(capacity);
         if self.reservation.is_some() {
@@ -216,6 +218,8 @@ impl Draft {
         let replica = self.replica.take();
         let holder = replica.as_ref().and_then(|it| it.holder_for(&envelope, self.stream.as_ref()));
         let ownership = Ownership::new(self.shared.node_id, holder);
+        // Until the end of this function, another host that asks about the message gets "busy", not
+        // "missing".
         let storing = replica.as_ref().map(|_| self.shared.begin_storing(self.id, ownership));
         let whole = MessageCopy { envelope, states, ownership };
         let (queued, stored) = self.store(whole).await?;
@@ -224,6 +228,7 @@ impl Draft {
             Some(replica) if queued.text.is_some() => {
                 tokio::try_join!(stored, replica.copy(&queued, ownership, None))?.0
             }
+            // The copy may have to be read from this disk, so it waits for the sync.
             Some(replica) => {
                 let receipt = stored.await?;
                 replica.copy(&queued, ownership, self.stream.take()).await?;
@@ -231,6 +236,7 @@ impl Draft {
             }
             None => stored.await?,
         };
+        // Every earlier return drops the receipt, and the writer then removes the message.
         receipt.claim();
         if let Some(mut storing) = storing {
             storing.is_stored = true;
@@ -302,9 +308,11 @@ impl Draft {
         if !is_whole || rest.len() > self.shared.limits.inline_message_bytes_max {
             last_chunks = self.next_chunks(std::mem::take(&mut text)).await?;
         }
+        // This is the backpressure: sessions wait while the writer has too many bytes to write.
         let room = self.shared.queue.reserve(rest.len() + json.len()).await?;
         let (answer, answered) = oneshot::channel();
         let recipients = envelope.recipients.len();
+        // The writer now owns the chunks, so dropping this draft must not discard them.
         self.ended = true;
         self.shared.queue.push(Request::Commit(Box::new(Commit {
             id: self.id,
@@ -364,6 +372,8 @@ impl Draft {
     /// Cuts the next part of the text into chunks, and streams it to the host that has received the
     /// earlier parts.
     async fn next_chunks(&mut self, text: Bytes) -> Result<Vec<Bytes>, SpoolError> {
+        // Only one part is in flight, which bounds the memory of a client that is faster than the
+        // disk.
         self.chunks_written().await?;
         self.shared.space.check(self.bytes)?;
         if let Some(stream) = self.stream.as_mut().filter(|_| self.streams && !text.is_empty()) {

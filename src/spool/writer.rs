@@ -112,6 +112,7 @@ impl Writer {
     pub(super) fn run(mut self) {
         let mut requests = Vec::new();
         loop {
+            // Group commit: all requests that arrived during the last sync share the next one.
             self.shared.queue.take(&mut requests, self.deadline());
             let close = self.begin_round(&mut requests);
             self.finish_round(close.is_some());
@@ -130,6 +131,7 @@ impl Writer {
     /// Puts the records of the requests into the write buffer. Returns the channel for the answer
     /// to [`Request::Close`], if that is among the requests.
     pub(super) fn begin_round(&mut self, requests: &mut Vec<Request>) -> Option<CloseSender> {
+        // Other threads conclude from this time that the disk has stalled.
         *self.shared.busy_since.lock() = Some(Instant::now());
         let mut close = None;
         for request in requests.drain(..) {
@@ -162,6 +164,8 @@ impl Writer {
             self.reopen();
         }
         let due = self.sync_due.is_some_and(|at| now >= at);
+        // A client waits for a message, so it is synced at once. Nobody waits for a result, so
+        // results share a later sync.
         if self.sync_needed || due || closing {
             self.sync();
         } else {
@@ -257,6 +261,7 @@ impl Writer {
             return;
         }
         let parts = self.drafts.remove(&id).unwrap_or_default();
+        // A segment has failed and taken earlier chunks with it, so the text has a hole.
         if parts.len() != chunks {
             discard_draft(&mut self.shared.index.lock(), &parts);
             let _ = answer.send(Err(SpoolError::Incomplete));
@@ -293,6 +298,7 @@ impl Writer {
     /// **Invariant:** the index has each result even if the disk cannot store it. So the holder
     /// learns of it, and the message is not delivered again when this process has ended.
     fn write_change(&mut self, id: EntryId, change: EntryChange) {
+        // The message has left the queue since the change was requested.
         if self.shared.index.lock().get(id).is_none() {
             return;
         }
@@ -349,6 +355,8 @@ impl Writer {
                 self.shared.index.lock().synced = active.next_location();
                 self.confirm_synced();
             }
+            // A failed sync is never repeated: the kernel may have dropped the pages, and would
+            // report success.
             Err(error) => self.abandon_segment(&error, true),
         }
     }
@@ -367,6 +375,7 @@ impl Writer {
         if let Some(segment) = self.shared.index.lock().segments.get_mut(number) {
             segment.end = end;
         }
+        // Chunks are confirmed without a sync, because the sync of their commit covers them.
         for record in &mut self.unsynced {
             if let Unsynced::Chunk { answer } = record
                 && let Some(answer) = answer.take()

@@ -49,6 +49,7 @@ pub async fn send(
         let most = connection.hop().smtp.recipients_max.map_or(usize::MAX, |most| most as usize);
         let mailbox = |recipient: &u32| message.mailbox(*recipient, delimiters);
         let count = match (has_own_path, form.is_separate) {
+            // A transaction has one return path, and each recipient needs its own.
             (true, _) => 1,
             (false, true) => group_first_mailbox(&mut untried, mailbox).min(most),
             (false, false) => untried.len().min(most),
@@ -71,6 +72,7 @@ pub async fn send(
             envelope: &envelope,
             recipients: if has_own_path { &[0] } else { &asked },
             bytes,
+            // The text fails before its final dot if another host has become the owner meanwhile.
             text: text.fenced(move || spool.owns(id)),
             broke_over_tls: message.broke_over_tls(&asked),
         };
@@ -81,6 +83,8 @@ pub async fn send(
         let refused = asked.iter().zip(&answered).filter(|(_, one)| is_refused_text(one));
         let mailboxes = refused.map(|(to, _)| mailbox(to)).collect::<HashSet<_>>().len();
         let is_adapted = adapt_form(form, id, message, &mut answered, mailboxes).await;
+        // The recipients that the server had no room for go first in the next transaction (RFC 5321
+        // section 4.5.3.1.10).
         let (left, tried): (Vec<_>, Vec<_>) =
             asked.into_iter().zip(answered).partition(|(_, one)| *one == Response::NotTried);
         untried.splice(..0, left.iter().map(|(recipient, _)| *recipient));
@@ -88,6 +92,7 @@ pub async fn send(
         if is_delivered && has_own_path {
             return_paths.delivered(id, first, &envelope);
         }
+        // Without a result or a new form, another round would do the same again.
         let is_stuck = tried.is_empty() && !is_adapted;
         let is_separate = form.is_separate && !tried.is_empty();
         responses.extend(tried);

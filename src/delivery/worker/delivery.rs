@@ -55,6 +55,7 @@ impl Engine {
         } else if self.is_local(permit.destination(), &mut job).await {
             crashes.run_tracked(id, pin!(self.deliver_locally(&permit, job))).await;
         } else {
+            // The state is noted before the lookup, so that a change during it is noticed.
             let route = RouteInUse::new(self.parts.cluster.view());
             match self.parts.router.hops(permit.destination()).await {
                 Ok(hops) => self.deliver_to_hops(&permit, route, hops, job).await,
@@ -150,6 +151,7 @@ impl Engine {
         servers: &mut RouteServers,
         mut job: Job,
     ) -> Option<Job> {
+        // Each message tries the servers in the order of their preference (RFC 5321 section 5.1).
         let mut tried = TriedServers::default();
         let messages_max = self.parts.limits.messages_per_connection_max;
         let message = match self.load(&mut job).await {
@@ -164,6 +166,8 @@ impl Engine {
         let mut last: Option<(Attempt, AttemptResults)> = None;
         let origin = &message.envelope.origin;
         while let Some(server) = servers.next_connection(self, permit, origin, &mut tried).await {
+            // The intent is declared only once a server answers, so that mail for a server that is
+            // down stays parked, and a takeover repeats none of it.
             if last.is_none() && !self.declare_intent(permit, &job).await {
                 let sent = servers.sent_if_reusable(&tried, messages_max);
                 return self.skip_job(permit, job, &LoadError::NoPermit, sent);
@@ -171,6 +175,8 @@ impl Engine {
             panics::failpoint("deliver", || format!("{:?}", message.envelope.recipients));
             let before = *progress.form();
             let domain = permit.destination().relayed_domain();
+            // This is read before the attempt, because a later delivery may follow a repair that
+            // came too late for this message.
             let delivered_at = domain.and_then(|domain| self.health().last_delivery_at(domain));
             let (responses, later) =
                 self.send_transaction(server, &job, &message, &mut progress).await;
@@ -196,6 +202,8 @@ impl Engine {
                 }
                 NextStep::NextServer => servers.move_to_next_server(&mut tried).await,
             };
+            // Recipients that the previous server deferred keep that result, unless this one has
+            // answered for them.
             if let Some((_, earlier)) = last.take() {
                 judged.merge(earlier);
             }
@@ -221,6 +229,7 @@ impl Engine {
             let sent = servers.sent_if_reusable(&tried, messages_max);
             return self.finish(permit, job, attempt, judged, sent).await;
         }
+        // No server was reached, so the recipients have no attempt to count.
         job.message = Some(message);
         self.end_without_attempt(permit, job, tried).await;
         None
@@ -304,6 +313,7 @@ impl Engine {
                 tracing::error!(%id, %error, "cannot read a message");
                 Err(match error {
                     ReadError::Io { .. } => LoadError::Unreadable,
+                    // Reading a damaged message again would not help.
                     ReadError::Corrupt(_) => LoadError::Gone,
                 })
             }

@@ -190,6 +190,7 @@ impl QueueManager {
                         self.save_clock().await;
                     }
                     () = tokio::time::sleep_until(scan_at.into()), if !may_scan => {}
+                    // A scan visits every destination, so a burst of changes shares one.
                     Ok(()) = tables.changed(), if may_scan => {
                         let old = std::mem::replace(&mut known, engine.parts.cluster.view());
                         if affects_deliveries(&old, &known) {
@@ -302,6 +303,8 @@ impl Engine {
         let suspended = self.update(|state, now| {
             let (mut jobs, mut suspended) = (0, Vec::new());
             for ((destination, recipients), flow) in destinations.iter().zip(flows) {
+                // Mail for a suspended destination gets no attempt, so the log shows at once why it
+                // waits.
                 let error = state.schedule.last_error(destination);
                 if let Some(error) = error.filter(|_| !queued.hold.is_held()) {
                     suspended.push((recipients, error));
@@ -312,6 +315,8 @@ impl Engine {
                     NewJob { id, destination, recipients, bytes, flow, is_reputable, due, limit };
                 jobs += u32::from(state.schedule.add(arrival, now));
             }
+            // The text is still in memory, so a first attempt that begins soon need not read the
+            // disk.
             state.cache_message(queued, jobs, &destinations, now);
             suspended
         });

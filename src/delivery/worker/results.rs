@@ -76,9 +76,12 @@ impl Engine {
             }
         };
         let select = |state: &mut QueueState, now: Instant| state.next(permit, sent, now);
+        // This is the usual case: delivered or deferred, with nobody to notify.
         if unrecorded.unreported.is_empty() {
             return self.conclude_job(unrecorded, record, select).1;
         }
+        // A failure is recorded only after its bounce is stored, so that a crash cannot lose the
+        // notification (RFC 5321 section 6.1).
         let turn = Arc::clone(&self.reporting).acquire_owned().await;
         let engine = Arc::clone(self);
         let report = async move {
@@ -258,6 +261,8 @@ impl Engine {
     ) -> (Vec<RecipientResult>, Vec<RecipientResult>) {
         let must_report = |result: &RecipientResult| self.must_report(attempt, result);
         let (unreported, ready): (Vec<_>, Vec<_>) = results.into_iter().partition(must_report);
+        // A delivery is recorded before its success notice, because a crash in between would repeat
+        // the message.
         let delivered = unreported.iter().filter(|result| result.is_delivered());
         self.record(attempt, ready.iter().chain(delivered), retry);
         (unreported, ready)
@@ -304,6 +309,8 @@ impl Engine {
         };
         let view = self.parts.cluster.view();
         let lifetime = view.incidents().queue_lifetime(destination.row(&view));
+        // An outdated state may lack a longer lifetime or a maintenance window, so it expires
+        // nothing.
         self.parts.cluster.is_current() && self.parts.clock.age(attempt.id.time()) >= lifetime
     }
 
@@ -313,6 +320,8 @@ impl Engine {
         let view = self.parts.cluster.view();
         let min = view.settings().get(settings::queue::RETRY_MIN);
         let max = view.settings().get(settings::queue::RETRY_MAX);
+        // The jitter comes from the queue ID, so that messages that failed together do not return
+        // together.
         let pause = retry::backoff(attempts, min, max, attempt.id.micros() ^ u64::from(attempts));
         let (deferred_by, pause) = if results.iter().any(RecipientResult::is_unconfirmed) {
             (DeferredBy::Unconfirmed, unconfirmed_pause(&attempt.message, results, pause))

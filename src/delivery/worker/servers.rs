@@ -135,12 +135,15 @@ impl RouteServers {
                 chosen
             });
             tried.has_skipped |= chosen != Some(0);
+            // Without a free connection to any server, the message returns to the schedule.
             let server = untried[chosen?];
             let hop = &self.hops[server];
             let relay: Arc<str> = hop.relay().into();
             engine.health().addresses().connecting(hop.address, clock::now());
             let connected = engine.parts.client.connect(hop).await;
             let uses_ehlo = !hop.smtp.without.contains(Extension::Ehlo);
+            // A server that answers and refuses this destination is still up for the others that
+            // share it.
             let is_up =
                 !connected.as_ref().is_err_and(|failure| is_server_down(failure, uses_ehlo));
             record_connect_result(engine, permit, hop, is_up);

@@ -63,6 +63,8 @@ pub(super) async fn converse<S, I>(
 {
     let limits = inbound.limits();
     let client = pass.ip();
+    // Only a client that has not waited for the banner lately is made to wait, so that regular
+    // senders lose no time.
     let untested = (!inbound.patient.contains(client, Instant::now().into_std())).then_some(client);
     let crowded_timeout = limits.crowded_timeout;
     let pause = if untested.is_some() { limits.greet_pause } else { crowded_timeout };
@@ -91,6 +93,7 @@ pub(super) async fn converse<S, I>(
             Ok(never) => match never {},
             Err(end) => end,
         },
+        // A full host closes a session in favor of another client, wherever that session waits.
         () = pass.evicted() => End::Replaced,
     };
     // Log before the last reply, because a client may keep the connection open for a long time.
@@ -146,6 +149,7 @@ where
                     self.input.advance(discard);
                     self.read_command().await?;
                 }
+                // An overlong line gets 500, and the session goes on (RFC 5321 section 4.5.3.1.10).
                 Framed::TooLong(bytes) => {
                     self.input.advance(bytes);
                     self.start_command_timeout();
@@ -153,6 +157,7 @@ where
                     self.check_end(&step)?;
                 }
                 Framed::Endless => return self.close(canned::TOO_MUCH),
+                // A client that begins with TLS could not read a reply in plain text.
                 Framed::TlsHello => return Err(End::Gone),
             }
         }
@@ -206,6 +211,7 @@ where
         let now = self.start_command_timeout();
         let context = LineContext {
             now: now.into_std(),
+            // Some commands must be the last of a pipelined group (RFC 2920 section 3.1).
             buffered: self.input.len() > bytes,
             writable: self.inbound.intake.is_writable(),
             stopping: self.deadline.is_stopping() || !self.inbound.serving.is_serving(),
@@ -219,6 +225,7 @@ where
         }
         let step = self.session.handle_line(line, &context, &mut self.out);
         self.input.advance(bytes);
+        // RSET, EHLO or an error has ended the transaction, and dropping the draft frees its space.
         if !self.session.is_chunking() {
             self.message = None;
         }
@@ -246,6 +253,8 @@ where
             self.screening = Screening::default();
             self.guesses = Vec::new();
         }
+        // Replies wait until the input is used up, so that pipelined commands share one write (RFC
+        // 2920 section 3.2).
         if self.out.bytes().len() > OUTBOX_BYTES_MAX { self.send().await } else { Ok(()) }
     }
 
@@ -261,6 +270,8 @@ where
     /// Sends the pending replies, then reads more of a command line.
     async fn read_command(&mut self) -> Result<(), End> {
         self.send().await?;
+        // A server that stops sends 421 first (RFC 5321 section 3.8). A message in chunks may still
+        // be completed.
         if self.deadline.is_stopping() && !self.session.is_chunking() {
             return self.close(canned::STOPPING);
         }
@@ -284,6 +295,7 @@ where
         self.make_room();
         match self.deadline.timeout_or_stop(self.wire.read_buf(&mut self.input)).await {
             Ok(Ok(bytes)) if bytes > 0 => {
+                // During a shutdown, progress earns no more time.
                 if !self.deadline.is_stopping() {
                     *due = extend_deadline(*due, bytes, limits.data_rate_min, limits.data_timeout);
                 }
@@ -295,6 +307,7 @@ where
             }
             Ok(_) => Err(End::Gone),
             Err(Interrupt::Late) => self.close(canned::TIMED_OUT),
+            // A message that is arriving may finish, so that its sender need not send it again.
             Err(Interrupt::Stop) => {
                 *due = now + limits.shutdown_timeout;
                 Ok(())

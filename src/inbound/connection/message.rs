@@ -82,6 +82,8 @@ impl<D: Draft> Message<D> {
         let authenticator = inbound.authenticator.as_ref();
         let evidence = authenticator
             .and_then(|a| a.begin_on_arrival(incoming.sender(), incoming.recipients()));
+        // The first recipient stands for all, because RCPT defers one whose domain has another
+        // limit.
         let of_domain = incoming.recipients().first().and_then(|to| inbound.policy.bytes_max(to));
         let bytes_max = inbound.policy.message_bytes_max().min(of_domain.unwrap_or(u64::MAX));
         Ok(Self {
@@ -127,6 +129,7 @@ impl<D: Draft> Message<D> {
         }
         let (hostname, name) = (inbound.server.hostname(), self.client_name.as_deref());
         let trace = incoming.received_field(hostname, name, &id, clock::wall_us());
+        // A relay must add this field at the top of the message (RFC 5321 section 4.4).
         self.push(trace.as_bytes()).await;
         self.has_begun = true;
     }
@@ -151,6 +154,8 @@ impl<D: Draft> Message<D> {
             (self.draft, self.share, self.evidence) = (None, None, None);
             return;
         }
+        // DKIM is checked against the text as it arrived, because normalizing may break a
+        // signature.
         if let Some(evidence) = &mut self.evidence {
             evidence.push(piece, nuls);
         }
@@ -195,6 +200,7 @@ impl<D: Draft> Message<D> {
         envelope.origin.name = self.client_name;
         if let Some(filters) = &inbound.filters {
             let (text, bytes) = (&mut DraftText(&mut draft), self.size.map(|size| size.bytes));
+            // An overloaded host spends no disk time on mail that it rejects.
             let may_quarantine = !inbound.admission.is_overloaded();
             let arrived =
                 ArrivedMessage { id: &id, envelope: &mut envelope, text, bytes, may_quarantine };
@@ -208,6 +214,8 @@ impl<D: Draft> Message<D> {
                 }
             }
         }
+        // With the 250 that follows, the fleet is responsible for the message (RFC 5321 section
+        // 6.1).
         let queued = draft.commit(envelope).await.map_err(|_| canned::NOT_STORED)?;
         Ok(Stored { queued, id, bytes, started })
     }

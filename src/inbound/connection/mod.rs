@@ -239,6 +239,7 @@ impl<I: Intake> Inbound<I> {
             ServingState::Standby => return Err(canned::STANDBY),
             ServingState::Retired => return Err(canned::RETIRED),
         }
+        // Load shedding comes first, so that a client that it refuses takes nobody's place.
         let ticket = self.admission.admit(ip).ok_or_else(|| self.shed())?;
         match self.gate.enter_as(ip, ticket.is_known) {
             Ok(pass) => return Ok((pass, ticket)),
@@ -340,12 +341,15 @@ async fn accept_until<I: Intake>(
             () = &mut stopped => return,
             accepted = listener.accept() => accepted,
         };
+        // A session that has ended keeps its memory until it is joined.
         while sessions.try_join_next().is_some() {}
         match accepted {
             Ok((stream, peer)) => {
                 failing = false;
                 let ip = peer.ip().to_canonical();
                 let is_own = |own: SocketAddr| own.ip().to_canonical() == ip;
+                // Only a client on another machine proves to the health check that the port is
+                // reachable.
                 if !ip.is_loopback() && !stream.local_addr().is_ok_and(is_own) {
                     COUNTERS.arrivals.fetch_add(1, Ordering::Relaxed);
                 }
@@ -383,6 +387,7 @@ fn admit<I: Intake>(
     sessions: &mut JoinSet<()>,
 ) {
     let ip = peer.ip().to_canonical();
+    // The limits apply to the client behind a load balancer, which only the header names.
     if inbound.proxies.contains(ip) {
         let Some(place) = inbound.proxies.try_reserve() else {
             COUNTERS.busy.inc();

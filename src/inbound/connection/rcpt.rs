@@ -19,6 +19,7 @@ where
 {
     pub(super) async fn handle_rcpt(&mut self, rcpt: Rcpt) -> Result<(), End> {
         let Rcpt { to, parameters } = rcpt;
+        // Only `<Postmaster>` without a domain can fail here (RFC 5321 section 4.1.1.3).
         let mut to = match self.inbound.policy.target(to) {
             Ok(to) => to,
             Err(reply) => {
@@ -36,6 +37,8 @@ where
                 return self.check_end(&step);
             }
             Decision::Reject { reply, check } => Some((reply, check)),
+            // Mail to role addresses is not filtered, so that a rejected sender can ask for help. A
+            // quota limits it instead.
             Decision::Operators => self.inbound.check_role_quota(&self.session, address).await,
             Decision::Accept | Decision::Callout => {
                 self.inbound.filter_recipient(&self.session, &mut self.screening, address).await
@@ -44,6 +47,7 @@ where
         let rejection = rejection
             .or_else(|| self.inbound.check_size(&self.session, &to))
             .or_else(|| self.inbound.check_share(address));
+        // These parameters travel on to the next server (RFC 3461 section 5.2.1).
         let (notify, orcpt) = (parameters.notify, parameters.orcpt);
         let answer = self.ask_milters(Recipient { notify, orcpt, ..to }, rejection).await;
         let step = self.session.answer_rcpt(answer, &mut self.out);

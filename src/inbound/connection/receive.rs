@@ -40,6 +40,8 @@ where
             message.store_piece(self.inbound, &text, &nuls).await;
             drop(text);
             self.input.advance(consumed);
+            // A faulty text is read to its end too, because the reply must follow the final dot
+            // (RFC 5321 section 4.1.1.4).
             if end {
                 return self.finish(message).await;
             }
@@ -64,7 +66,8 @@ where
             Ok(None) => return self.close(canned::AFTER_BDAT),
             Err(step) => {
                 self.check_end(&step)?;
-                // The rejection must not be sent until the whole chunk has been read.
+                // The rejection must not be sent until the whole chunk has been read (RFC 3030
+                // section 2).
                 let aside = self.out.set_aside();
                 self.discard(chunk.bytes).await?;
                 self.out.resume(aside);
@@ -88,6 +91,7 @@ where
             left -= take as u64;
             self.check_size(message.text.bytes())?;
         }
+        // Chunks need not end with CRLF (RFC 3030 section 2), but the text in the spool must.
         if chunk.last {
             let missing = message.text.finish_chunks();
             message.store_piece(self.inbound, missing, &[]).await;

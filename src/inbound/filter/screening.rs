@@ -81,6 +81,7 @@ impl Filters {
                 return Some(objection.refusal_for(recipient));
             }
         }
+        // The text gets one reply for all recipients, so they must share the rules that judge it.
         let has_earlier = accepted.iter().any(|to| is_customer_recipient(&state, to));
         let earlier = screening.rules.filter(|_| has_earlier);
         let authors = AuthorRules::new(&state, domain, ruling);
@@ -101,6 +102,8 @@ impl Filters {
             }
         };
         if differs || (has_earlier && !authors.is_same(&screening.authors)) {
+            // After 452, a client sends the rest in another transaction (RFC 5321 section
+            // 4.5.3.1.10).
             let text = format!("<{recipient}>... has other filter rules, send a separate message");
             return Some(Refusal {
                 reply: Reply::new(452, Enhanced(4, 5, 3), text),

@@ -165,6 +165,7 @@ impl Notifier {
             Decision::Notify(terms) => Some(*terms),
             Decision::AlreadyNotified | Decision::Suppress(_) => None,
         });
+        // One DSN covers all recipients (RFC 3461 section 6), so the strictest terms apply.
         let terms = terms.reduce(|a, b| DsnRestrictions {
             headers_only: a.headers_only || b.headers_only,
             budgeted: a.budgeted || b.budgeted,
@@ -219,6 +220,8 @@ impl Notifier {
             .iter()
             .map(|report| self.rule(message, report.recipient, report.cause))
             .collect();
+        // A bounce to a forged sender is backscatter, but SPF and DKIM are checked only if a rule
+        // depends on them.
         let must_verify = rules.iter().any(|rule| matches!(rule, Rule::SendIfAuthentic(_)));
         let found = if must_verify { self.authentication(message).await } else { None };
         let domain = message.envelope.mail_from.as_ref().map_or("", |sender| sender.domain());
@@ -226,6 +229,8 @@ impl Notifier {
             let kind = GeneratedKind::Dsn(report.cause.kind());
             match *rule {
                 Rule::Suppress(why) => Decision::Suppress(why),
+                // A crash after the DSN was stored, and before the failure was recorded, repeats
+                // the attempt.
                 _ if self.generated.contains(original.key, kind, report.recipient) => {
                     Decision::AlreadyNotified
                 }

@@ -104,10 +104,12 @@ impl Responder {
         let is_concerned = rows
             .iter()
             .any(|(id, record, _)| *record == MessageRecord::Ended || spool.hold_of(*id).is_some());
+        // A row that fails does not keep the others from being merged.
         let mut stored = Ok(());
         for (id, record, states) in rows {
             let was_held = self.queue.is_held(*id);
             stored = stored.and(self.cx.merge_record(*id, record, states));
+            // An operator has released the message, so its crashes are forgiven here too.
             if was_held && !self.queue.is_held(*id) {
                 self.queue.crashes().release(*id);
             }
@@ -125,6 +127,7 @@ impl Responder {
         let synced = if is_concerned { spool.flush().await } else { Ok(()) };
         let updated = rows.iter().filter(|(.., states)| !states.is_empty()).count();
         count("updated", updated as u64);
+        // A caller that only reads still needs the replies of a host whose disk is full.
         if assurance > Assurance::Read {
             stored?;
             synced?;

@@ -52,6 +52,8 @@ impl Context {
                 if self.copy_to(first, message.clone(), source()?).await.is_ok() {
                     return Some(first);
                 }
+                // The first choice has failed, and the client still waits, so other hosts are
+                // tried.
                 let holder = self.place_copy(&message, &[], tried, source).await?;
                 self.spool.flush().await.ok()?; // then the index has the message
                 Some(holder)
@@ -85,6 +87,7 @@ impl Context {
                 self.track(|tracker| (tracker.exempt.insert(id), tracker.uncopied.remove(&id)));
                 return Some(());
             }
+            // A host that has the text already needs only the new record.
             let (with_text, failing) = self.track(|tracker| {
                 let is_failing = |host: &HostId| tracker.peer(*host).is_failing(Lane::Changes);
                 let (failing, mut with_text): (Vec<_>, Vec<_>) =
@@ -144,6 +147,8 @@ impl Context {
             if with_text.contains(&holder) {
                 return Some(holder);
             }
+            // Hosts that are likely to fail are tried only `TRIES` times, because each costs a
+            // timeout.
             if tried.len() >= TRIES && self.track(|it| it.peer(holder).is_last_resort()) {
                 return None;
             }
@@ -166,10 +171,13 @@ impl Context {
         // Even a call that fails may store the copy, so the host must be notified when the message
         // ends.
         self.track(|tracker| tracker.note_copy(holder, id, Some(message.ownership)));
+        // The ends of earlier messages travel with a small copy, which saves them a call.
         let mut ends =
             OutboxBatch::take(self, holder, Lane::Ends, if is_small { ENDS_MAX } else { 0 });
         let stored = self.batcher.store_at(holder, message, ends.ends(), source).await;
         ends.is_confirmed = stored.is_ok();
+        // The record that was sent names another holder, so a comparison must bring this host the
+        // later one.
         if !is_named {
             self.track(|tracker| tracker.peer(holder).outbox(Lane::Comparisons).add(id));
         }
@@ -181,6 +189,7 @@ impl Context {
                 count("stored", 1);
                 count("same_zone", self.same_zone_hosts().contains(&holder).into());
             }
+            // Only the first failure in a row is a warning.
             Err(NotStored::Host(why)) if set_failure(Some(Instant::now())).is_none() => {
                 let host = self.name_of(holder);
                 tracing::warn!("host {host} did not store a copy, and is tried last: {why}");

@@ -85,6 +85,7 @@ impl Context {
         if is_up() || self.status_of(host.id).await.is_some() {
             return false;
         }
+        // The calls take seconds, so the heartbeats and the lease are checked again after them.
         let is_lost = Instant::now() >= deadline
             && !self.is_reached_by_any(host).await
             && !is_up()

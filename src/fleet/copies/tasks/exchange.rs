@@ -50,11 +50,15 @@ impl Context {
         self.track(|tracker| {
             let Some(ours) = self.spool.record_of(id).filter(|ours| *ours != MessageRecord::Ended)
             else {
+                // The text may still be on its way, or a third host may ask, so the end is
+                // remembered.
                 self.tombstones.add((*theirs == MessageRecord::Ended).then_some(id));
                 return Ok(());
             };
             let (merged, was_ours) = (ours.merge(theirs), ours.is_owned_by(self.node));
             let jobs = tracker.unverified.get(&id).map(|unverified| unverified.jobs);
+            // Any change that another host makes to a message of this one stops its delivery until
+            // it is verified.
             if merged.is_owned_by(self.node) && !was_ours {
                 tracker.mark_unverified(id, VerifyCause::Transfer, JobStatus::Outdated);
             } else if !ours.includes(theirs) && (was_ours || jobs.is_some()) {
@@ -64,6 +68,8 @@ impl Context {
                 tracker.forget(id);
             }
             if merged != MessageRecord::Ended {
+                // An owner knows the states of its recipients best, and an older record has older
+                // states.
                 let is_current = !was_ours && merged.ownership() == theirs.ownership();
                 return self.spool.merge(id, theirs, if is_current { states } else { &[] });
             }
@@ -125,6 +131,8 @@ impl Context {
             let call = Call::Merge { rows, ends, assurance };
             let answer: Merged = call.send(&self.cluster, host, None, patience).await?;
             answer.results.into_iter().for_each(|results| self.trace.witness(host, results));
+            // A host that is behind, or that regards this one as lost, may still take the message
+            // over after its reply.
             let is_binding = !answer.is_caller_lost && answer.applied >= since;
             for ((id, sent), reply) in sent.into_iter().zip(answer.replies) {
                 let reply = self.handle_reply(host, id, &sent, &reply);
@@ -158,6 +166,7 @@ impl Context {
             let now = self.spool.ownership_of(id);
             tracker.note_copy(host, id, now.filter(|_| result != Reply::Missing));
             let Some((sent, now)) = sent.ownership().zip(now) else { return };
+            // The owner lacks the message, so this copy may be the only text.
             if now.owner() == host && result == Reply::Missing {
                 tracker.disowned.insert(id);
             }

@@ -82,6 +82,8 @@ pub(crate) async fn run(cx: &Arc<Context>, queue: &QueueManager) {
             cx.pause(CHECK_EVERY).await;
             let is_current = cx.cluster.is_current();
             cx.track(|tracker| {
+                // Counting ticks instead of reading a clock keeps a paused process from finding all
+                // its waits over.
                 tracker.uptime += CHECK_EVERY;
                 tracker.current_at = if is_current { tracker.uptime } else { tracker.current_at };
             });
@@ -173,6 +175,8 @@ fn note_isolation(cx: &Context) {
     if now < since + lost_after / LOST_AFTER_DIVISOR {
         return;
     }
+    // Messages whose holder still confirms records go on, because that holder knows of each
+    // delivery.
     let mut up = cx.live_peers();
     up.retain(|host| !cx.track(|tracker| tracker.peer(*host).is_failing(Lane::Changes)));
     for id in messages_with_copy(cx, &up) {

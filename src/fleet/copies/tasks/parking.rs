@@ -92,6 +92,8 @@ async fn prepare_delivery(
     id: EntryId,
     to: &Destination,
 ) -> bool {
+    // A verification that is under way usually ends within a round trip, which is shorter than the
+    // pause after a refusal.
     let is_decided =
         |it: &mut Tracker| it.unverified.get(&id).is_none_or(|it| it.jobs != JobStatus::Scheduled);
     let _ = timeout(timers::freshness_period(), cx.wait_until(is_decided)).await; // checked in the next step
@@ -118,6 +120,7 @@ async fn prepare_delivery(
     }
     let (is_overdue, is_marked) =
         cx.track(|it| (it.overdue.contains(&id), it.marked.contains(&id)));
+    // The others can take the message over only if they have a quorum without this host.
     let is_exposed = is_overdue || !is_confirmed && cx.cluster.can_be_outvoted();
     // The holder may still rely on the promise, so the message waits while this host may be lost,
     // but not beyond `spool.isolation_wait`.
@@ -156,6 +159,9 @@ async fn unpark(
         (tracker.active.get(&id).copied(), tracker.pace.get(to).copied())
     });
     let mut ids = match active.map(|active| active.stage) {
+        // A backlog would otherwise cost a sync and a call for each message. The number follows the
+        // pace of the destination, because a crash marks each unparked message as a possible
+        // duplicate.
         None => queue.upcoming(to, AHEAD_MAX.min(2 * pace.unwrap_or(0))),
         Some(UnparkStage::Unparked) => Vec::new(),
         Some(UnparkStage::Synced | UnparkStage::Confirmed | UnparkStage::Sent) => return Ok(()),
@@ -180,6 +186,7 @@ async fn unpark(
     cx.spool.flush().await?;
     cx.track(|tracker| {
         for id in &ids {
+            // A message that was parked and unparked again meanwhile is not covered by that sync.
             if let Some(active) = tracker.active.get_mut(id).filter(|it| it.since <= unparked) {
                 (active.stage, active.used) =
                     (active.stage.max(UnparkStage::Synced), Instant::now());
@@ -257,6 +264,7 @@ async fn park(cx: &Context, is_idle: impl Fn(EntryId, ActiveMessage) -> bool) {
     }
     for (id, before) in idle {
         cx.track(|tracker| {
+            // A delivery may have begun during the syncs above.
             if tracker.active.get(&id) == Some(&before) {
                 tracker.active.remove(&id);
                 tracker.revise(&cx.spool, id, |it| it.with_parked(true));

@@ -63,6 +63,7 @@ impl Replica for Replicator {
         match copy_rule_for(&self.cx.cluster.view(), envelope) {
             CopyRule::Off => None,
             CopyRule::Prefer | CopyRule::Require => {
+                // A host that has received the stream has most of the text already.
                 text.map(|text| text.to).or_else(|| self.cx.choose_holder(&[], &[]))
             }
         }
@@ -76,6 +77,8 @@ impl Replica for Replicator {
     ) -> BoxFuture<'a, Result<(), SpoolError>> {
         Box::pin(async move {
             let (cx, id, now) = (&self.cx, queued.id, Instant::now());
+            // A new message is stored unparked on both hosts, so its first delivery needs no
+            // further call.
             cx.track(|tracker| {
                 tracker.active.insert(
                     id,
@@ -104,6 +107,8 @@ impl Replica for Replicator {
                 count("failed", 1);
                 return Err(SpoolError::NotCopied);
             }
+            // The record names a holder without a copy. Clearing that lets the repair find the
+            // message.
             if ownership.holder().is_some() {
                 cx.spool.flush().await?; // then the index has the message
                 cx.set_holder(id, None);
@@ -116,6 +121,7 @@ impl Replica for Replicator {
                 METRICS.messages_without_copy.inc();
                 METRICS.messages_accepted_without_copy_total.inc();
             }
+            // The client gets its 250 now, and the slow copy goes on.
             if is_late {
                 tokio::spawn(copy);
             }

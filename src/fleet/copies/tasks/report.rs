@@ -47,6 +47,7 @@ pub(crate) async fn run(cx: &Arc<Context>) {
         let mut was_written = true;
         loop {
             was_written = write_tombstones(cx, was_written).await;
+            // After a failure, the same tombstones are tried again without waiting for new ones.
             if was_written {
                 cx.tombstones.added.notified().await;
             }
@@ -127,6 +128,8 @@ impl<'a> OutboxBatch<'a> {
             _ if self.ids.is_empty() => {}
             Lane::Changes => {
                 for ids in bulk::batches(cx, &self.ids) {
+                    // A delivery may wait for this call, so the answer must mean that the record is
+                    // on disk.
                     cx.exchange(host, rows_with_states(cx, ids).await, Assurance::Synced, 0)
                         .await?;
                 }
@@ -155,6 +158,8 @@ impl Drop for OutboxBatch<'_> {
             let outbox = tracker.peer(self.host).outbox(self.lane);
             let is_first_failure = !self.is_confirmed && !outbox.is_failing;
             outbox.finish(&self.ids, self.is_confirmed);
+            // The holder does not learn that these messages have ended. A third host is informed
+            // instead, since a takeover asks all hosts.
             if is_first_failure && self.lane == Lane::Ends {
                 let ids = Vec::from_iter(outbox.waiting().iter().copied());
                 tracker.send_to_witness(&ids, self.cx.candidates());

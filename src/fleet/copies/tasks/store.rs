@@ -37,6 +37,7 @@ impl Responder {
         } else if !self.cx.is_in_service(self.cx.node) {
             Err(CopyRefusal::OutOfService)
         } else if state.loss_epoch(owner).is_some() {
+            // Its mail may be taken over right now, and that would miss this copy.
             Err(CopyRefusal::Lost)
         } else if !self.cx.spool.is_writable() {
             Err(Full.into())
@@ -54,6 +55,8 @@ impl Responder {
         mut texts: IncomingTexts,
     ) -> Result<Refusals, CopyRefusal> {
         self.check_ready(owner)?;
+        // The texts follow one another on the stream, so they are read in order, and committed
+        // later.
         let mut commits = Vec::new();
         for Copied { message, has_text, ends } in messages {
             self.learn_ends(owner, ends);
@@ -106,7 +109,9 @@ impl Responder {
     ) -> Result<Draft, CopyRefusal> {
         let (deadline, mut is_late) = (Instant::now() + TEXT_TIMEOUT, false);
         let text = loop {
+            // The wait is registered before the check, so that no arrival is missed.
             let arrived = self.text_arrived.notified();
+            // `keep_text` holds this lock while the text arrives.
             drop(self.arriving.lock(id).await);
             match self.texts.lock().remove(&(owner, id)) {
                 Some(text) => break text,
@@ -158,6 +163,7 @@ async fn commit(
         cx.wake.work.notify_waiters();
         return Ok(());
     }
+    // The owner repeats a call whose answer was lost. The first text stays.
     drop(draft);
     count("repeated", 1);
     cx.merge_record(id, &message.record(), &message.states)?;

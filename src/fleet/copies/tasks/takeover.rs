@@ -33,6 +33,7 @@ pub(crate) async fn run(cx: &Arc<Context>, queue: &QueueManager) {
     loop {
         let vacant = orphaned_copies(cx);
         vacant_since.retain(|owner, _| vacant.contains_key(owner));
+        // A host with an outdated state may have missed the return of the owner, or its own loss.
         if vacant.is_empty() || !cx.cluster.catch_up(CALL_TIMEOUT).await || !cx.is_sole_owner() {
             vacant_since.clear();
         } else {
@@ -108,8 +109,10 @@ async fn decide(
 ) -> (BTreeMap<EntryId, Ownership>, HashSet<EntryId>) {
     let (mut taken, mut marked) = (BTreeMap::new(), HashSet::new());
     let (rows, mut hosts) = (cx.record_rows(ids), cx.other_members());
+    // A lost owner is not asked, because it would only cost a timeout.
     hosts.retain(|host| loss.is_none() || *host != owner);
     let poll = cx.poll_hosts(&hosts, &rows, Assurance::Read, loss.unwrap_or(0)).await;
+    // The decision rests on what the poll has merged, so that must be on disk first.
     if cx.spool.flush().await.is_err() {
         return (taken, marked);
     }
@@ -123,6 +126,8 @@ async fn decide(
         state.losses().iter().all(|(host, lost_at)| host == owner || lost_at <= at)
     });
     for (id, sent, _) in rows {
+        // The replies are about the record that was sent. If the poll has changed it, the next
+        // round decides.
         let is_unchanged =
             |it: &Ownership| it.owner() == owner && cx.spool.ownership_of(id) == Some(*it);
         let Some(record) = sent.ownership().filter(is_unchanged) else { continue };
@@ -142,6 +147,7 @@ async fn decide(
         if decision == Decision::MarkAndDeliver {
             marked.insert(id);
         }
+        // The owner has the message after all.
         if replies.get(&owner) == Some(&Reply::Same) {
             cx.track(|tracker| tracker.disowned.remove(&id));
         }

@@ -174,6 +174,8 @@ impl<'a> Transfer<'a> {
             let chosen = ready
                 .into_iter()
                 .min_by_key(|host| (record.holder() != Some(*host), tracker.peer(*host).queued))?;
+            // The count grows before the next heartbeat, so that one batch is spread over the
+            // hosts.
             tracker.peer(chosen).queued += 1;
             tracker.transferring.insert(id);
             Some(chosen)

@@ -39,6 +39,7 @@ struct Verified {
 pub(super) async fn verify_all(cx: &Arc<Context>, queue: &QueueManager) {
     let mut ids = cx.track(|tracker| Vec::from_iter(tracker.unverified.keys().copied()));
     ids.retain(|id| !cx.spool.is_storing(*id));
+    // All deliveries are stopped first, because a poll may take long.
     for ids in bulk::batches(cx, &ids) {
         withdraw_jobs(cx, queue, ids).await;
     }
@@ -147,6 +148,8 @@ fn decide(
     // A message that is active in this process counts as parked, because the process knows the
     // results of its own deliveries.
     let known = if tracker.active.contains_key(&id) { record.with_parked(true) } else { record };
+    // A disk that went back in time may have forgotten deliveries, so its parked records promise
+    // nothing.
     let went_back =
         tracker.has_lost_data && matches!(state.cause, VerifyCause::Start | VerifyCause::Transfer);
     let mark = match rules::verify(known, claim, &replies) {
@@ -177,6 +180,7 @@ fn accept(cx: &Context, tracker: &mut Tracker, verified: &Verified) -> bool {
     if verified.claim.may_be_lost && holder != Some(Reply::Same) {
         tracker.overdue.insert(id);
     }
+    // The holder has lost its copy. Without a holder, the repair makes a new one.
     if holder == Some(Reply::Missing) {
         tracker.revise(&cx.spool, id, |it| it.with_holder(None));
     }

@@ -14,9 +14,9 @@ from .fleet import READY_S
 from .node import SKIPPED, Node
 from .servers import DOMAINS
 
-# What `tests/upgrade/next.patch` adds: a setting, a value, a command and a call.
+# What `tests/upgrade/next.patch` adds: a setting, a value, a command, a call and a table.
 FEATURES = [("settings", "set", "site.motto", "onward"), ("settings", "set", "filter.timeout", "10m"),
-            ("notice", "pin", "1"), ("notice", "greet")]
+            ("notice", "pin", "1"), ("notice", "greet"), ("notice", "label", next(iter(DOMAINS)), "new")]
 EXIT_CONFIG = 78
 
 
@@ -173,7 +173,7 @@ class Upgrader(Worker):
             self.restart(node, self.new)
             motto = node.call({"call": "settings_get", "name": "site.motto"})[1]["value"]
             notices = json.loads(node.run("notice", "list", "--output", "json").stdout)
-            found = motto, notices[0]["hosts"], notices[-1]["hosts"], notices[-1]["pinned"]
+            found = motto, notices[0]["hosts"], notices[-1].get("hosts"), notices[-1]["pinned"]
             require(found == ("onward", len(self.nodes), None, True), "a new value is lost", found)
         self.compare_states()
 

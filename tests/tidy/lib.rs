@@ -264,23 +264,31 @@ fn has_section(text: &str, anchor: &str) -> bool {
     anchors.into_iter().any(|known| known == anchor)
 }
 
+/// Details belong into the module that they describe.
 #[test]
-fn the_path_of_a_message_names_functions_and_types_that_exist() {
+fn the_architecture_stays_a_map() {
     let text = std::fs::read_to_string(root().join("ARCHITECTURE.md")).unwrap();
-    let section = text.split("\n## ").find(|part| part.starts_with("The path of a message"));
-    let rows: Vec<&str> = section.unwrap().lines().filter(|line| line.ends_with("` |")).collect();
-    assert!(rows.len() > 40, "the tables are found");
-    let mut faults = Vec::new();
-    for row in rows {
-        let cells: Vec<&str> = row.split('|').map(|cell| cell.trim_matches([' ', '`'])).collect();
-        let code = std::fs::read_to_string(root().join(cells[2])).unwrap_or_default();
-        for item in cells[3].split("`, `") {
-            let name = item.rsplit("::").next().unwrap();
-            let forms = [format!("fn {name}("), format!("fn {name}<"), format!(" for {item}")];
-            if !forms.iter().any(|form| code.contains(form)) {
-                faults.push(format!("ARCHITECTURE.md: {} has no {item}", cells[2]));
-            }
+    let words = text.split_whitespace().count();
+    assert!(words <= 1500, "ARCHITECTURE.md has {words} words");
+}
+
+#[test]
+fn the_lower_layers_do_not_depend_on_the_running_cluster() {
+    let rules = [
+        ("mxfleet-state", ["tokio", "openraft", "quinn"].as_slice()),
+        ("mxfleet-base", &["openraft", "quinn"]),
+        ("mxfleet-spool", &["openraft", "quinn"]),
+    ];
+    for (layer, forbidden) in rules {
+        let tree = std::process::Command::new(env!("CARGO"))
+            .args(["tree", "--frozen", "--edges=normal", "--prefix=none", "--package", layer])
+            .current_dir(root())
+            .output()
+            .unwrap();
+        assert!(tree.status.success(), "{}", String::from_utf8_lossy(&tree.stderr));
+        for line in String::from_utf8(tree.stdout).unwrap().lines() {
+            let package = line.split(' ').next().unwrap();
+            assert!(!forbidden.contains(&package), "{layer} depends on {package}");
         }
     }
-    assert_none(&faults);
 }

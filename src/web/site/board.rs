@@ -357,9 +357,12 @@ fn server(snapshot: &Snapshot, member: &Member) -> Option<Server> {
     let status = HostStatus::of(ServiceState::of(&snapshot.state, host), member.state, fault);
     let (level, condition) = match status {
         HostStatus::Retired => return None,
-        HostStatus::Lost => (Level::Reduced, "Not responding; others deliver its mail"),
         HostStatus::Unhealthy(_) => (Level::Reduced, condition(problem?)),
-        HostStatus::Down => (Level::Reduced, "Not responding"),
+        // A host that drains can be lost, too.
+        HostStatus::Lost | HostStatus::Down => match snapshot.state.losses().epoch(host.id) {
+            Some(_) => (Level::Reduced, "Not responding; others deliver its mail"),
+            None => (Level::Reduced, "Not responding"),
+        },
         HostStatus::Unknown => (Level::Reduced, "Unknown"),
         HostStatus::Draining => (Level::Planned, "Being taken out of service"),
         HostStatus::InService => (Level::Good, "Accepts mail"),

@@ -91,7 +91,22 @@ impl From<Problem> for AttentionRow {
             Check::Notification => "/customers",
             _ => "/hosts",
         };
-        let detail = render_backticks(&problem.remedy);
-        Self { detail, ..Self::new(level(problem.severity), problem.cause, href, "") }
+        // A cause has the form "what: details", and only the first part fits into a title.
+        let (title, detail) = match problem.cause.split_once(": ") {
+            Some((what, details)) => (what, format!("{}. {}", sentence(details), problem.remedy)),
+            None => (problem.cause.as_str(), problem.remedy.clone()),
+        };
+        // The title of these begins with an MX name.
+        let title = if problem.check == Check::Name { title.to_owned() } else { sentence(title) };
+        Self {
+            detail: render_backticks(&detail),
+            ..Self::new(level(problem.severity), title, href, "")
+        }
     }
+}
+
+/// Capitalizes the first letter of `text`.
+fn sentence(text: &str) -> String {
+    let (first, rest) = text.split_at_checked(1).unwrap_or(("", text));
+    first.to_uppercase() + rest
 }

@@ -64,6 +64,8 @@ pub(crate) trait TableCommand {
 macro_rules! save_fields {
     ($($field:tt),+) => {
         fn save(&self, out: &mut $crate::parts::Writer<'_>) -> std::io::Result<()> {
+            // This fails to compile if a field is not listed.
+            let Self { $($field: _),+ } = self;
             $(self.$field.save(out)?;)+
             Ok(())
         }

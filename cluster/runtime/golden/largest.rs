@@ -3,7 +3,7 @@
 //! The test knows no limit of any table. It takes each command of a history that reaches all
 //! tables, enlarges its texts and lists as far as the state machine allows, and repeats it.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::io::Seek as _;
 
 use mxfleet_state::customers::CustomerCommand;
@@ -217,6 +217,33 @@ fn the_history_reaches_every_table() {
         unchanged.retain(|name, list| now[name] == *list);
     }
     assert!(unchanged.is_empty(), "add commands for {:?} to `history`", unchanged.keys());
+}
+
+/// A table that lacks `forget_domain` would show its rows to the next owner of the domain.
+#[test]
+fn only_the_listed_tables_remember_a_removed_domain() {
+    let (mut state, mut remembering) = (State::default(), BTreeSet::new());
+    for command in history() {
+        apply(&mut state, &serde_json::to_value(command).unwrap());
+        for row in state.domains().iter() {
+            let remove = Command::from(DomainCommand::Remove { name: row.name.clone() });
+            let mut after = state.clone();
+            if apply(&mut after, &serde_json::to_value(remove).unwrap()).is_none() {
+                continue;
+            }
+            // A text is stored behind its length.
+            let name = [&[u8::try_from(row.name.len()).unwrap()], row.name.as_bytes()].concat();
+            for (table, pieces) in after.pieces(Purpose::Snapshot) {
+                if pieces.concat().windows(name.len()).any(|bytes| bytes == name) {
+                    remembering.insert(table);
+                }
+            }
+        }
+    }
+    // These have the former owner, what that customer was sent, a public policy, and the fleet's
+    // rule for senders of that name.
+    let expected = ["domains", "incidents", "migrations", "mta_sts", "senders"];
+    assert_eq!(Vec::from_iter(remembering), expected);
 }
 
 #[test]

@@ -120,6 +120,8 @@ pub struct ExpiringToken<'a> {
     /// The name of the operator that owns the token.
     pub name: &'a str,
     pub ends_at: UnixTime,
+    /// Whether the token was used recently.
+    pub is_used: bool,
 }
 
 impl Operators {
@@ -162,7 +164,7 @@ impl Operators {
             let is_used =
                 self.token_used_at(name).is_some_and(|at| now - at < TOKEN_EXPIRY_WARNING);
             let is_due = ends_at - now < TOKEN_EXPIRY_WARNING && (is_used || ends_at > now);
-            is_due.then_some(ExpiringToken { name, ends_at })
+            is_due.then_some(ExpiringToken { name, ends_at, is_used })
         })
     }
 

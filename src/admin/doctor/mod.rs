@@ -11,6 +11,7 @@ use mxfleet_service::doctor::examine;
 use mxfleet_service::health::Severity::{Degraded, Failing};
 use mxfleet_service::health::{Check, NetworkPath, Problem};
 use mxfleet_state::incidents::Cause;
+use mxfleet_state::operators::ExpiringToken;
 use mxfleet_state::{State, settings};
 use mxfleet_util::UnixTime;
 use schemars::JsonSchema;
@@ -81,11 +82,12 @@ pub(super) async fn answer(admin: &Admin) -> Diagnosis {
         diagnosis.omissions.push(format!("the MX names: {error}"));
         Vec::new()
     });
-    let state = admin.view();
-    let of_fleet = fleet_problems(&state, &names, admin.now().time()).into_iter();
+    let (state, now) = (admin.view(), admin.now().time());
+    let of_fleet = fleet_problems(&state, &names, now).into_iter();
     let of_fleet = of_fleet
         .chain(names.iter().filter_map(name_of_host_that_is_down))
-        .chain(incident_problems(admin, &state));
+        .chain(incident_problems(admin, &state))
+        .chain(state.operators().expiring_tokens(now).map(|token| token_problem(&token, now)));
     found.extend(of_fleet.map(|problem| (problem, Vec::new())));
     let findings = found.into_iter().map(|(problem, hosts)| DoctorFinding { hosts, problem });
     Diagnosis { findings: findings.collect(), ..diagnosis }
@@ -99,7 +101,6 @@ pub fn fleet_problems(state: &State, names: &[NameRow], now: UnixTime) -> Vec<Pr
         .chain(records::problems(state))
         .chain(redundancy::single_points_of_failure(state))
         .chain(orphaned_name_problems(state, now))
-        .chain(token_problems(state, now))
         .collect()
 }
 
@@ -180,10 +181,9 @@ fn incident_problems(admin: &Admin, state: &State) -> Vec<Problem> {
     causes.chain(more).map(|cause| Degraded.problem(Check::Delivery, cause, remedy)).collect()
 }
 
-fn token_problems(state: &State, now: UnixTime) -> impl Iterator<Item = Problem> {
-    state.operators().expiring_tokens(now).map(move |token| {
-        let (name, verb) = (token.name, if token.ends_at > now { "expires" } else { "expired" });
-        let cause = format!("the API token of {name} {verb} on {}", format_time(token.ends_at));
-        Degraded.problem(Check::Token, cause, format!("Run `mxfleet operator token {name}`."))
-    })
+/// Describes an API token that expires soon or has expired.
+pub fn token_problem(token: &ExpiringToken<'_>, now: UnixTime) -> Problem {
+    let (name, verb) = (token.name, if token.ends_at > now { "expires" } else { "expired" });
+    let cause = format!("the API token of {name} {verb} on {}", format_time(token.ends_at));
+    Degraded.problem(Check::Token, cause, format!("Run `mxfleet operator token {name}`."))
 }

@@ -4,7 +4,6 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use mxfleet_admin::doctor;
 use mxfleet_admin::hosts::HostRow;
-use mxfleet_service::health::Check;
 use mxfleet_state::abbreviated_list;
 use mxfleet_state::notices::{Notice, NoticeStatus};
 
@@ -26,9 +25,11 @@ impl FleetSignals<'_> {
         all.extend(self.dead_domains());
         all.extend(self.mail_problems());
         all.extend(self.open_notices());
-        let mut found = doctor::fleet_problems(self.state, self.names, self.now.time());
-        found.retain(|problem| self.shows_tokens || problem.check != Check::Token);
+        let found = doctor::fleet_problems(self.state, self.names, self.now.time());
         all.extend(found.into_iter().map(AttentionRow::from));
+        if self.shows_tokens {
+            all.extend(self.expiring_tokens());
+        }
         all.sort_by_key(|problem| problem.level != Level::Issue);
         all
     }
@@ -90,6 +91,16 @@ impl FleetSignals<'_> {
         self.state.notices().iter().filter(is_open).filter(|row| !row.is_planned()).map(|row| {
             let (title, href) = (format!("Notice: {}", row.title), format!("/notices/{}", row.id));
             AttentionRow::new(Level::Reduced, title, &href, "It is open on the status page.")
+        })
+    }
+
+    /// Returns only the tokens that are in use, because most people never use theirs.
+    fn expiring_tokens(&self) -> impl Iterator<Item = AttentionRow> {
+        let now = self.now.time();
+        let used = self.state.operators().expiring_tokens(now).filter(|token| token.is_used);
+        used.map(move |token| AttentionRow {
+            href: format!("/audit?find={}", percent_encode(token.name)),
+            ..doctor::token_problem(&token, now).into()
         })
     }
 

@@ -87,7 +87,6 @@ impl AttentionRow {
 impl From<Problem> for AttentionRow {
     fn from(problem: Problem) -> Self {
         let href = match problem.check {
-            Check::Token => "/audit",
             Check::Notification => "/customers",
             _ => "/hosts",
         };

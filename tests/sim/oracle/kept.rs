@@ -43,14 +43,16 @@ pub(crate) fn check_requeued() {
 /// Kept mail has no copy, and a tombstone does not show that its message has failed.
 fn cause_of_loss(mail: &Mail) -> Option<Injected> {
     let period = mail.submitted..=now();
+    let outcomes = || mail.recipients.iter().flat_map(Recipient::outcomes);
+    // The disks are only sampled, which misses a host that gets a message and fails it at once.
+    let had_it = |host| mail.hosts.contains(&host) || outcomes().any(|it| it.host == host);
     let takes_disk = |fault: &Injected| {
         let leaves = matches!(fault.effect, Effect::Erased(_) | Effect::Removed | Effect::Draining);
-        mail.hosts.contains(&fault.host)
+        had_it(fault.host)
             && (leaves || fault.rejects_writes() || fault.effect == Effect::BadSector)
     };
-    let mut outcomes = mail.recipients.iter().flat_map(Recipient::outcomes);
     injected::during(period.clone())
         .find(takes_disk)
-        .or_else(|| outcomes.find_map(loss_of))
+        .or_else(|| outcomes().find_map(loss_of))
         .or_else(|| mail.hosts.iter().find_map(|host| absence(host, period.clone())))
 }

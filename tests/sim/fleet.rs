@@ -107,8 +107,9 @@ async fn join(host: &'static Host) {
         let admit =
             sponsor.run(|node| async move { node.cluster.admit(&config, &host.name).await });
         if matches!(admit.await, Some(Ok(()))) {
-            host.start();
-            return set_zone(host).await;
+            // Until a host has its zone, others take it for one in another zone.
+            set_zone(host).await;
+            return host.start();
         }
         wait(100..500).await;
         remove(host, true).await; // only the answer may have been lost

@@ -55,7 +55,6 @@ mod view;
 use std::sync::Arc;
 
 pub use audit_event::{AuditEvent, AuditKind};
-#[cfg(any(test, feature = "testing"))]
 pub use collections::mix;
 pub use command::{Edit, Request};
 pub use error::{CommandError, Outcome};

@@ -5,7 +5,6 @@ mod sharded;
 mod staging;
 
 pub(crate) use ring::Ring;
-#[cfg(any(test, feature = "testing"))]
 pub use sharded::mix;
 pub(crate) use sharded::{Row, Sharded, hash};
 pub(crate) use staging::Staging;

@@ -124,29 +124,33 @@ class Checks:
 
     def blacklist(self):
         """Each rejected message counts once, and the tenth rejection lists the recipient. What a
-        node learns while its disk is full, or before that loses data, it may forget, or
-        after a rollback report twice."""
-        certain, doubtful = collections.defaultdict(set), collections.defaultdict(set)
+        node learns while its disk is full, or before that loses data, it may forget, or after a
+        rollback report twice. What it learns just before a crash counts at most once."""
+        certain, buffered, doubtful = (collections.defaultdict(set) for _ in range(3))
         for event in self.servers.read():
             if event["e"] == "unknown":
                 may_be_lost = any(node == event["by"] and begun <= event["t"] <= end
                                for node, begun, end in self.record.full_disks)
                 may_be_lost |= any(node == event["by"] and 0 <= at - event["t"] <= FORGOTTEN_S
                                 for node, at in self.record.damaged_disks)
-                (doubtful if may_be_lost else certain)[event["to"][0]].add(event["m"])
-        recipients = set(certain) | set(doubtful)
+                is_buffered = any(node == event["by"] and begun <= event["t"] <= end
+                                  for node, begun, end in self.record.lost_buffers)
+                kind = doubtful if may_be_lost else buffered if is_buffered else certain
+                kind[event["to"][0]].add(event["m"])
+        recipients = {*certain, *buffered, *doubtful}
         for node in self.fleet.nodes:
             for recipient in recipients:
                 row = node.call({"call": "blacklist_show", "address": recipient})[1]
                 found, is_listed = len(row["rejections"]), row["listed"]
                 least = len(certain[recipient])
-                most = len(certain[recipient]) + 2 * len(doubtful[recipient])
+                most = len(certain[recipient] | buffered[recipient]) + 2 * len(doubtful[recipient])
                 if not (most >= 10 if is_listed else least < 10 and least <= found <= most):
                     self.record.violation(
                         "rejections are counted wrongly", f"{node.name}: {recipient} {found}, not "
                         f"{least} to {most}; listed: {is_listed}")
         self.record.counts["unknown recipients"] = len(recipients)
         self.record.counts["of them listed"] = sum(len(certain[r]) >= 10 for r in recipients)
+        self.record.counts["rejections that must count"] = sum(map(len, certain.values()))
 
     def logs(self):
         """No node has panicked, or has blamed a message for a fault."""

@@ -144,11 +144,14 @@ class Fleet(BaseFleet):
             attempts += 1
             # An upload that is given up begins again, and a busy machine may need long for it.
             timeout = 8 + (time.time() - begun)
+            node, asked = random_.choice(self.nodes), time.time()
             try:
-                status, answer = random_.choice(self.nodes).call(call, request, version, timeout)
+                status, answer = node.call(call, request, version, timeout)
             except NoAnswer:
                 time.sleep(0.05)
                 continue
+            if status == 200:
+                node.had_quorum = asked
             if status != 503:
                 self.record.count("changes retried" if attempts > 1 else "changes decided at once")
                 if time.time() - begun > READY_S:

@@ -19,6 +19,8 @@ SMTP_PORT, HTTP_PORT, METRICS_PORT, CLUSTER_PORT = 2525, 8025, 9025, 4190
 DISK_MIB = 400
 EXT4_IOC_SHUTDOWN, WITHOUT_JOURNAL = 0x8004587D, 2
 FILLER_BLOCKS = (1 << 20, 4096, 1)
+# A node that has a quorum reports a rejection within this time, even after a call that timed out.
+REPORTED_S = 15
 # Returned by a fault that was not made, because another one was in its way.
 SKIPPED = object()
 
@@ -37,6 +39,7 @@ class Node(BaseNode):
         self.more_config = more_config
         self.is_spared = False  # no fault ends its process
         self.starts, self.started = 0, 0.0
+        self.had_quorum = 0.0  # when it last made a change
         self.start_at = None  # when the supervisor starts it; None: it stays down
         self.expected_exit = None  # why the end of its process is no fault
         self.is_full, self.freed, self.is_damaged = False, 0.0, False
@@ -95,6 +98,7 @@ class Node(BaseNode):
         if self.process and self.process.poll() is not None and not self.expected_exit:
             code, output = self.process.returncode, self.last_output()
             self.expected_exit = "examined"
+            self.lose_buffer()
             self.start_at = time.time() + 2  # as systemd does
             self.record.count("nodes that exited by themselves")
             text = f"{self.name} exited by itself ({code}): {output}"
@@ -121,7 +125,12 @@ class Node(BaseNode):
         self.expected_exit = cause
         self.process.kill()
         self.process.wait()
+        self.lose_buffer()
         self.start_at = time.time() + restart_in if restart_in is not None else None
+
+    def lose_buffer(self):
+        begun = max(self.started, self.had_quorum - REPORTED_S)
+        self.record.lost_buffers.append((self.name, begun, time.time()))
 
     def lose_power(self, restart_in):
         """Lose everything that was not synced. The process is stopped first, so that no sync is in
@@ -164,6 +173,8 @@ class Node(BaseNode):
         self.process.terminate()
         try:
             code = self.process.wait(90)
+            if "events are lost" in self.last_output():
+                self.lose_buffer()
             # A process that has just begun handles no signal yet, and has opened nothing.
             is_early = code == -signal.SIGTERM and self.last_output().endswith(
                 f"--- start {self.starts} | ")

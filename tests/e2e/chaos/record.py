@@ -20,6 +20,7 @@ class Record:
         self.removed = set()  # messages that an operator deleted or returned, or tried to
         self.full_disks = []  # (node, from, to)
         self.damaged_disks = []  # (node, time): it went back in time, or lost data
+        self.lost_buffers = []  # (node, from, to): the rejections that an exit may have lost
         self.counts, self.violations = collections.Counter(), []
         threading.excepthook = self.thread_failed
 

@@ -17,6 +17,7 @@ from .servers import DOMAINS
 # What `tests/upgrade/next.patch` adds: a setting, a value, a command, a call and a table.
 FEATURES = [("settings", "set", "site.motto", "onward"), ("settings", "set", "filter.timeout", "10m"),
             ("notice", "pin", "1"), ("notice", "greet"), ("notice", "label", next(iter(DOMAINS)), "new")]
+SEGMENT_HEADER_BYTES = 4096
 EXIT_CONFIG = 78
 
 
@@ -33,6 +34,12 @@ def fingerprint(folder, without=None):
     files = (path for path in pathlib.Path(folder).rglob("*") if path.is_file())
     return {path: hashlib.sha256(path.read_bytes()).hexdigest()
             for path in files if without not in path.parts}
+
+
+def is_from_opening(path):
+    """The spool is opened before Raft catches up: it indexes its last segment, and begins one."""
+    is_empty = len(path.read_bytes().rstrip(b"\0")) <= SEGMENT_HEADER_BYTES
+    return path.suffix == ".idx" or (path.suffix == ".seg" and is_empty)
 
 
 class Upgrader(Worker):
@@ -199,7 +206,10 @@ class Upgrader(Worker):
             # The disk from before the upgrade was finalized. Only Raft's files may follow the fleet.
             subprocess.run(["mount", "--bind", f"{node.home}/before", data], check=True)
             before, done = fingerprint(data, "cluster"), node.run_offline("run")
-            check(done, "the fleet", fingerprint(data, "cluster") == before)
+            check(done, "the fleet")
+            changed = {path for path, _ in before.items() ^ fingerprint(data, "cluster").items()}
+            changed = [path for path in changed if path in before or not is_from_opening(path)]
+            require(not changed, "an old program has changed files", changed)
             subprocess.run(["umount", data], check=True)
         self.restart(node, self.new, while_stopped)
         stranger = Node(9, self.chaos.folder, self.record, calm=True, has_own_clock=False)

@@ -5,6 +5,7 @@
 //! [`Index::merge`], for which order does not matter.
 
 use std::collections::{BTreeMap, BTreeSet, HashMap};
+use std::ops::Bound;
 
 use mxfleet_state::HostId;
 
@@ -69,6 +70,12 @@ impl Index {
 
     pub(super) fn ids(&self) -> Vec<EntryId> {
         self.entries.iter().filter(|(_, entry)| entry.is_open()).map(|(id, _)| *id).collect()
+    }
+
+    /// Returns the first ID after `after`.
+    pub(super) fn next_id(&self, after: Option<EntryId>) -> Option<EntryId> {
+        let start = after.map_or(Bound::Unbounded, Bound::Excluded);
+        self.entries.range((start, Bound::Unbounded)).next().map(|(id, _)| *id)
     }
 
     /// Returns the ownership of each message and copy that has not ended, oldest first.

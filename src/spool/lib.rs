@@ -292,6 +292,11 @@ impl Spool {
         self.handle.shared.index.lock().ids()
     }
 
+    /// Returns the first ID after `after`. It may be that of a copy, or of kept mail.
+    pub fn next_id(&self, after: Option<EntryId>) -> Option<EntryId> {
+        self.handle.shared.index.lock().next_id(after)
+    }
+
     /// Waits until everything recorded so far is on stable storage.
     ///
     /// # Errors

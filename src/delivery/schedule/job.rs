@@ -124,11 +124,6 @@ impl<K> Slab<K> {
         self.rows.len() - self.free.len()
     }
 
-    /// Returns the number of slots, including the free ones. Every slot is lower than this number.
-    pub(super) fn slot_count(&self) -> u32 {
-        u32::try_from(self.rows.len()).unwrap_or(u32::MAX)
-    }
-
     /// Adds a job and returns its slot. The job starts in the lane `Running`, which has no heap.
     pub(super) fn insert(
         &mut self,

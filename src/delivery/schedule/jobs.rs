@@ -28,8 +28,6 @@ pub struct Jobs<I> {
     repeated: HashSet<u32>,
     /// The slots of jobs with [`Ticket::is_separate`].
     pub(super) separate: HashSet<u32>,
-    /// The slot at which [`Jobs::sweep`] continues.
-    pub(super) sweep_cursor: u32,
 }
 
 impl<I: Id> Jobs<I> {
@@ -43,8 +41,6 @@ impl<I: Id> Jobs<I> {
             running: HashSet::new(),
             repeated: HashSet::new(),
             separate: HashSet::new(),
-
-            sweep_cursor: 0,
         }
     }
 
@@ -122,6 +118,13 @@ impl<I: Id> Jobs<I> {
         self.running.insert(slot);
 
         ticket
+    }
+
+    /// Starts a job for a purpose other than its delivery, unless it is held or running.
+    pub(crate) fn take_waiting(&mut self, id: I, destination: &Destination) -> Option<Ticket<I>> {
+        let slot = self.find(id, destination)?;
+        let lane = self.slab[slot].place.lane();
+        matches!(lane, Lane::Fresh | Lane::Backlog | Lane::Waiting).then(|| self.start(slot))
     }
 
     /// Marks a running job to be retried as soon as its attempt ends.

@@ -35,7 +35,6 @@ mod servers;
 mod summary;
 mod suspended;
 mod suspension;
-mod sweep;
 mod table;
 mod terms;
 #[cfg(test)]
@@ -69,7 +68,6 @@ pub(crate) use summary::{
 pub use suspended::SuspendedJob;
 pub(crate) use suspension::set_addressing;
 pub use suspension::suspend;
-pub use sweep::SweepResult;
 pub use terms::{
     Addressing, ConnectionLimit, DeferredBy, DeferredJob, Due, Id, NewJob, Permit, ScheduleLimits,
     Ticket,

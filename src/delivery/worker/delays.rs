@@ -1,16 +1,16 @@
 //! Finds messages that have been queued for longer than `queue.warn_after`.
 //!
-//! The queue is searched continuously, a part of it each second. One pass covers the messages that
-//! became old enough since the previous pass. The spool records which senders were notified, so
-//! that a restart does not notify them again.
+//! Queue IDs are timestamps, so a cursor follows them through the spool, and visits each message
+//! once. The spool records which senders were notified, so that a restart does not notify them
+//! again.
 
-use std::collections::HashSet;
+use std::collections::VecDeque;
 use std::pin::pin;
 use std::sync::Arc;
 use std::time::Duration;
 
 use mxfleet_base::system::clock::{self, wall_us};
-use mxfleet_spool::EntryId;
+use mxfleet_spool::{EntryId, ReadError, RecoveredDestination};
 use mxfleet_state::settings;
 use mxfleet_util::Ticks;
 use tokio_util::sync::CancellationToken;
@@ -20,86 +20,60 @@ use super::delivery::LoadError;
 use super::interface::{DelayReport, DelayedRecipients};
 use super::state::Job;
 use crate::attempt::Attempt;
+use crate::schedule::JobState;
 
-/// How often a part of the queue is searched for delayed messages.
+/// How often the cursor advances.
 const INTERVAL: Duration = Duration::from_secs(1);
-/// The maximum number of jobs that are checked each time the queue is locked.
-const JOBS_PER_LOCK: usize = 4096;
-/// The maximum number of times that the search locks the queue in each interval.
-const LOCKS_PER_INTERVAL: usize = 64;
 /// The maximum number of delayed messages that are processed in each interval. Each must be read
 /// from the spool.
 const MESSAGES_MAX: usize = 200;
 
-/// The messages that one pass through the queue considers for a delay warning.
-#[derive(Debug, Default)]
-struct SearchPass {
-    /// The exclusive lower bound for the arrival time of the messages in this pass.
-    after_us: u64,
-    /// The inclusive upper bound for the arrival time of the messages in this pass.
-    up_to_us: u64,
-    /// The messages left over from earlier passes, because they were being delivered or their delay
-    /// could not be reported.
-    missed: HashSet<EntryId>,
-}
-
-impl SearchPass {
-    fn covers(&self, id: EntryId) -> bool {
-        (id.micros() > self.after_us && id.micros() <= self.up_to_us) || self.missed.contains(&id)
-    }
-
-    fn next(&mut self, newest_us: u64) {
-        self.after_us = self.up_to_us;
-        self.up_to_us = self.up_to_us.max(newest_us);
-    }
-}
-
-/// The background task that searches the queue for messages that need a delay warning.
+/// The background task that finds the messages that need a delay warning.
 pub(super) struct DelaySearch(pub(super) Arc<Engine>);
 
 impl DelaySearch {
-    /// Searches for delayed messages every second, until `stop` is canceled.
+    /// Reports delayed messages every second, until `stop` is canceled.
     pub(super) async fn run(self, stop: CancellationToken) {
-        let mut ticks = Ticks::new(INTERVAL);
-        let mut pass = SearchPass::default();
+        let (spool, mut ticks) = (&self.0.parts.spool, Ticks::new(INTERVAL));
+        // `due` also has the messages that were being delivered, or could not be reported.
+        let (mut cursor, mut due) = (None, VecDeque::new());
         while stop.run_until_cancelled(ticks.tick()).await.is_some() {
-            self.search(&mut pass, &stop).await;
+            let after = self.0.parts.cluster.view().settings().get(settings::queue::WARN_AFTER);
+            let newest = self.0.parts.clock.timeline().cutoff_for_age(after);
+            while let Some(id) = spool.next_id(cursor).filter(|id| id.time() <= newest) {
+                cursor = Some(id);
+                due.extend(spool.owns(id).then_some(id));
+            }
+            for _ in 0..due.len().min(MESSAGES_MAX) {
+                let Some(id) = due.pop_front().filter(|_| !stop.is_cancelled()) else { break };
+                if !self.0.parts.crashes.run_tracked(id, pin!(self.report_message(id))).await {
+                    due.push_back(id);
+                }
+            }
         }
     }
 
-    async fn search(&self, pass: &mut SearchPass, stop: &CancellationToken) {
-        let engine = &self.0;
-        let warn_after = engine.parts.cluster.view().settings().get(settings::queue::WARN_AFTER);
-        let newest_us = engine.parts.clock.timeline().cutoff_for_age(warn_after).us;
-        let mut left = MESSAGES_MAX;
-        for _ in 0..LOCKS_PER_INTERVAL {
-            if left == 0 || stop.is_cancelled() {
-                return;
-            }
-            let (jobs, running, is_end) = engine.update(|state, now| {
-                let swept = state.schedule.jobs.sweep(|id| pass.covers(id), JOBS_PER_LOCK, left);
-                let job = |(destination, ticket)| {
-                    let error = state.schedule.last_error(&destination);
-                    (state.job(ticket, now), error)
-                };
-                let jobs: Vec<_> = swept.taken.into_iter().map(job).collect();
-                (jobs, swept.running, swept.is_end)
+    /// Reports the delay of a message at each of its destinations, unless it is on hold. Returns
+    /// `false` if that must be repeated.
+    async fn report_message(&self, id: EntryId) -> bool {
+        let message = match self.0.read(id).await {
+            Ok(Some(message)) => message,
+            Ok(None) | Err(ReadError::Corrupt(_)) => return true,
+            Err(ReadError::Io { .. }) => return false,
+        };
+        let mut is_done = true;
+        for RecoveredDestination { destination, .. } in message.pending().destinations {
+            let taken = self.0.update(|state, now| {
+                let jobs = &mut state.schedule.jobs;
+                is_done &= jobs.state(id, &destination) != Some(JobState::Running);
+                let ticket = jobs.take_waiting(id, &destination)?;
+                Some((state.job(ticket, now), state.schedule.last_error(&destination)))
             });
-            left = left.saturating_sub(jobs.len());
-            for (job, error) in jobs {
-                let id = job.ticket.id;
-                pass.missed.remove(&id);
-                if !engine.parts.crashes.run_tracked(id, pin!(self.report(job, error))).await {
-                    pass.missed.insert(id);
-                }
-            }
-            pass.missed.extend(running);
-            if is_end {
-                // No pass finds a message again that was delivered in the meantime.
-                pass.missed.retain(|id| engine.parts.spool.owns(*id));
-                return pass.next(newest_us);
+            if let Some((job, error)) = taken {
+                is_done &= self.report(job, error).await;
             }
         }
+        is_done
     }
 
     /// Reports the delay of a job, and returns the job to the schedule. Returns `false` if the

@@ -41,7 +41,7 @@ impl History {
             }
             6 => self.operate(&domain),
             7 => _ = self.world.schedule.retry_destination(&domain.as_str().into(), self.world.now),
-            8 => self.sweep(),
+            8 => self.visit(&domain),
             _ if !self.busy.is_empty() => self.end_one(),
             _ => {}
         }
@@ -71,15 +71,11 @@ impl History {
         }
     }
 
-    /// Visit some jobs without changing them.
-    fn sweep(&mut self) {
-        let (rows, most, odd) = (self.pick(20), self.pick(5), self.pick(2));
-        let World { schedule, now, .. } = &mut self.world;
-        let swept = schedule.jobs.sweep(|id| id as usize % 2 == odd, rows, most);
-        assert!(swept.taken.len() <= most);
-        for (_, ticket) in swept.taken {
-            assert_eq!(ticket.id as usize % 2, odd);
-            schedule.restore(ticket, *now);
+    /// Takes a job, and restores it unchanged.
+    fn visit(&mut self, domain: &str) {
+        let id = u32::try_from(self.pick(self.world.next_id as usize)).unwrap();
+        if let Some(ticket) = self.world.schedule.jobs.take_waiting(id, &domain.into()) {
+            self.world.schedule.restore(ticket, self.world.now);
         }
     }
 

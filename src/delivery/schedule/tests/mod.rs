@@ -20,7 +20,6 @@ mod servers;
 mod stalled;
 mod suspended;
 mod suspension;
-mod sweep;
 mod turns;
 
 pub(super) static REFUSED: LazyLock<Failure> = LazyLock::new(|| failure("refused"));

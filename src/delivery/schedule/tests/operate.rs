@@ -103,3 +103,18 @@ fn a_short_summary_has_the_largest_wanted_queues_and_counts_the_others() {
     assert_eq!(chosen(2), (["c.test".into(), "b.test".into()].into(), 2));
     assert_eq!((chosen(4).0.len(), chosen(4).1), (4, 0));
 }
+
+#[test]
+fn a_job_that_is_taken_and_restored_keeps_its_due_time() {
+    let (mut world, to) = (World::new(100), Destination::from("a.test"));
+    let waits = world.add("a.test", Due::At(world.now + Duration::from_mins(1)));
+    let (held, due) = (world.add("a.test", Due::Held), world.add("a.test", Due::Fresh));
+    assert!(world.schedule.jobs.take_waiting(held, &to).is_none());
+    for id in [waits, due] {
+        let ticket = world.schedule.jobs.take_waiting(id, &to).unwrap();
+        assert!(world.schedule.jobs.take_waiting(id, &to).is_none(), "it is running");
+        world.schedule.restore(ticket, world.now);
+    }
+    assert_eq!(world.open_one().1.id, due);
+    assert_eq!(world.schedule.next_wake(), Some(world.now + Duration::from_mins(1)));
+}

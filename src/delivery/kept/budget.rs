@@ -27,29 +27,46 @@ enum KeepPriority {
     Unknown,
 }
 
+/// The bytes that are charged for each kind of kept mail.
+#[derive(Debug, Clone, Copy, Default)]
+pub(crate) struct Usage {
+    failed: u64,
+    quarantined: u64,
+}
+
+impl Usage {
+    /// Adds the bytes of `row`, or subtracts them, as `change` determines.
+    pub(crate) fn count(&mut self, row: &KeptRecipient, change: fn(u64, u64) -> u64) {
+        let sum =
+            if row.quarantined().is_some() { &mut self.quarantined } else { &mut self.failed };
+        *sum = change(*sum, row.bytes);
+    }
+}
+
 /// Returns the recipients that must be evicted so that the others fit into `budget` bytes, on a disk
-/// with `free` bytes. The quarantine gets only what failed mail leaves.
+/// with `free` bytes. The quarantine gets only what failed mail leaves. `used` is the sum of `kept`,
+/// which is not read while it fits.
 pub(crate) fn select_evictions<'a>(
     kept: impl Iterator<Item = &'a KeptRecipient>,
+    used: Usage,
     budget: u64,
     free: u64,
 ) -> Vec<&'a KeptRecipient> {
-    let (quarantined, failed): (Vec<_>, Vec<_>) = kept.partition(|row| row.quarantined().is_some());
     // The space of the quarantine counts as free for failed mail, so that it displaces none.
-    let usable = free.saturating_add(total_bytes(&quarantined)) / FREE_SPACE_DIVISOR;
+    let usable = free.saturating_add(used.quarantined) / FREE_SPACE_DIVISOR;
     let for_failed = (budget - budget / QUARANTINE_DIVISOR).min(usable);
-    let rest = budget - total_bytes(&failed).min(for_failed);
-    [evict(failed, for_failed), evict(quarantined, rest.min(free / FREE_SPACE_DIVISOR))].concat()
-}
-
-fn total_bytes(kept: &[&KeptRecipient]) -> u64 {
-    kept.iter().map(|row| row.bytes).sum()
+    let for_quarantine = (budget - used.failed.min(for_failed)).min(free / FREE_SPACE_DIVISOR);
+    if used.failed <= for_failed && used.quarantined <= for_quarantine {
+        return Vec::new();
+    }
+    let (quarantined, failed): (Vec<_>, Vec<_>) = kept.partition(|row| row.quarantined().is_some());
+    [evict(failed, for_failed), evict(quarantined, for_quarantine)].concat()
 }
 
 /// Selects the evictions among mail of one kind. At equal priority, the customer who uses most loses
 /// its oldest mail.
 pub(super) fn evict(mut kept: Vec<&KeptRecipient>, budget: u64) -> Vec<&KeptRecipient> {
-    if total_bytes(&kept) <= budget {
+    if kept.iter().map(|row| row.bytes).sum::<u64>() <= budget {
         return Vec::new();
     }
     kept.sort_by_key(|row| (row.to.owner, row.to.is_unknown, Reverse((row.failed_at, row.id))));

@@ -13,7 +13,7 @@ use std::cmp::Reverse;
 use std::net::IpAddr;
 use std::sync::Arc;
 
-pub(crate) use budget::select_evictions;
+pub(crate) use budget::{Usage, select_evictions};
 use mxfleet_base::smtp::{Address, Quarantined, Recipient, ReversePath};
 use mxfleet_spool::{EntryId, Message, Outcome};
 use mxfleet_state::{OwnerId, Person};

@@ -45,7 +45,11 @@ fn the_quarantine_gets_what_failed_mail_leaves() {
     ] {
         let all = (0..2).flat_map(|kind| std::iter::repeat_n(&kinds[kind], counts[kind]));
         let mut left = counts;
-        select_evictions(all, 1600, free).iter().for_each(|row| left[row.index as usize] -= 1);
+        let mut used = Usage::default();
+        all.clone().for_each(|row| used.count(row, u64::saturating_add));
+        select_evictions(all, used, 1600, free)
+            .iter()
+            .for_each(|row| left[row.index as usize] -= 1);
         assert_eq!(left, expected, "{counts:?}");
     }
 }

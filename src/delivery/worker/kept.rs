@@ -12,7 +12,7 @@ use mxfleet_util::spawn_blocking;
 use parking_lot::Mutex;
 
 use super::{Engine, OperateError, QueueManager};
-use crate::kept::{KeptFilter, KeptRecipient, KeptSummary, select_evictions};
+use crate::kept::{KeptFilter, KeptRecipient, KeptSummary, Usage, select_evictions};
 
 /// Kept mail may overstay by `queue.keep_failed` divided by this number, seven minutes by default,
 /// so that it is released in batches that share a sync.
@@ -32,6 +32,7 @@ pub(super) struct KeptMailState {
 #[derive(Default)]
 struct KeptIndex {
     messages: BTreeMap<EntryId, Vec<KeptRecipient>>,
+    used: Usage,
     /// The messages that could not be read, and are tried again at the next refresh.
     unread: BTreeSet<EntryId>,
 }
@@ -41,18 +42,29 @@ impl KeptIndex {
         self.messages.is_empty() && self.unread.is_empty()
     }
 
-    fn rows(&self) -> impl Iterator<Item = &KeptRecipient> {
+    /// Returns all rows, in order of queue ID.
+    fn rows(&self) -> impl Iterator<Item = &KeptRecipient> + Clone {
         self.messages.values().flatten()
+    }
+
+    fn insert(&mut self, id: EntryId, rows: Vec<KeptRecipient>) {
+        rows.iter().for_each(|row| self.used.count(row, u64::saturating_add));
+        self.messages.extend((!rows.is_empty()).then_some((id, rows)));
+    }
+
+    fn remove(&mut self, id: EntryId) -> Vec<KeptRecipient> {
+        let rows = self.messages.remove(&id).unwrap_or_default();
+        rows.iter().for_each(|row| self.used.count(row, u64::saturating_sub));
+        rows
     }
 
     fn refresh(&mut self, spool: &Spool) {
         let unread = std::mem::take(&mut self.unread);
         for &id in spool.take_kept_changes().union(&unread) {
-            self.messages.remove(&id);
+            self.remove(id);
             match spool.load_any(id) {
                 Ok(Some(message)) => {
-                    let rows = KeptRecipient::from_message(&message, wall_time());
-                    self.messages.extend((!rows.is_empty()).then_some((id, rows)));
+                    self.insert(id, KeptRecipient::from_message(&message, wall_time()))
                 }
                 Ok(None) | Err(ReadError::Corrupt(_)) => {}
                 Err(error @ ReadError::Io { .. }) => {
@@ -70,7 +82,9 @@ impl KeptIndex {
         let chosen: Vec<_> = choose(self).into_iter().map(|row| (row.id, row.index)).collect();
         for &(id, index) in &chosen {
             spool.release_kept(id, index);
-            self.messages.entry(id).or_default().retain(|row| row.index != index);
+            let mut rows = self.remove(id);
+            rows.retain(|row| row.index != index);
+            self.insert(id, rows);
         }
         chosen.len() as u64
     }
@@ -167,13 +181,17 @@ impl Engine {
         // The age is also checked on the queue clock, which does not jump, so a wrong wall clock
         // releases no recent mail.
         let (now, newest) = (wall_time(), self.parts.clock.timeline().cutoff_for_age(lifetime));
-        let is_older =
-            |row: &KeptRecipient, age| row.id.time() <= newest && row.failed_at + age <= now;
-        if kept.rows().any(|row| is_older(row, lifetime + lifetime / GRACE_DIVISOR)) {
-            kept.release(spool, |all| all.rows().filter(|row| is_older(row, lifetime)).collect());
-        }
+        let grace = lifetime / GRACE_DIVISOR;
+        kept.release(spool, |all| {
+            let old = all.rows().take_while(|row| row.id.time() <= newest);
+            let old = old.filter(|row| row.failed_at + lifetime <= now);
+            let is_due = |row: &KeptRecipient| row.failed_at + lifetime + grace <= now;
+            if old.clone().any(is_due) { old.collect() } else { Vec::new() }
+        });
         let budget = self.parts.limits.kept_bytes_max;
-        kept.release(spool, |all| select_evictions(all.rows(), budget, spool.room_bytes()));
+        kept.release(spool, |all| {
+            select_evictions(all.rows(), all.used, budget, spool.room_bytes())
+        });
     }
 
     fn keep_failed(&self) -> Duration {

@@ -208,6 +208,8 @@ impl<I: Id> Schedule<I> {
             let failure = ConnectionFailure { bounds, error, now, entropy };
             concurrency.record_failure(permit.serial, newest, &failure);
         });
+        let affected = self.servers.rows.get(number).map(|server| server.destinations.clone());
+        affected.into_iter().flatten().for_each(|destination| self.note_change(destination));
         // Destination and server are updated separately, because the destination may be assigned to
         // another server by now.
         self.update(permit.number, now);

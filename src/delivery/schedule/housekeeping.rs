@@ -13,6 +13,7 @@ impl<I: Id> Schedule<I> {
     /// Updates a destination after a change: queues it for a connection if it needs one, sets its
     /// alarm, or removes it if it is empty.
     pub(super) fn update(&mut self, number: u32, now: ScheduleTime) {
+        self.note_change(number);
         let slab = &self.jobs.slab;
         let Some(destination) = self.jobs.destinations.get_mut(number) else { return };
         if destination.is_empty() {
@@ -63,8 +64,8 @@ impl<I: Id> Schedule<I> {
         let old = std::mem::replace(&mut destination.server, server);
         if old != server {
             let was_waiting = std::mem::take(&mut destination.is_waiting);
-            self.servers.attach(server);
-            self.servers.detach(old, was_waiting.then_some(number), now);
+            self.servers.attach(server, number);
+            self.servers.detach(old, number, was_waiting, now);
         }
     }
 
@@ -74,9 +75,9 @@ impl<I: Id> Schedule<I> {
             return *number;
         }
         let server = self.servers.add(None, limit);
-        self.servers.attach(server);
         let queue = DestinationQueue::new(destination.clone(), server, limit);
         let number = self.jobs.destinations.insert(queue);
+        self.servers.attach(server, number);
         self.jobs.numbers.insert(destination.clone(), number);
         number
     }
@@ -85,6 +86,6 @@ impl<I: Id> Schedule<I> {
         let Some(queue) = self.jobs.destinations.remove(number) else { return };
         self.jobs.numbers.remove(&queue.destination);
         self.dead.remove(&number);
-        self.servers.detach(queue.server, queue.is_waiting.then_some(number), now);
+        self.servers.detach(queue.server, number, queue.is_waiting, now);
     }
 }

@@ -23,7 +23,7 @@ pub struct Jobs<I> {
     pub(super) destinations: Table<DestinationQueue>,
     pub(super) numbers: HashMap<Destination, u32>,
     /// The slots of jobs that have started.
-    running: HashSet<u32>,
+    pub(super) running: HashSet<u32>,
     /// The slots of running jobs that an operator wants retried as soon as their attempt ends.
     repeated: HashSet<u32>,
     /// The slots of jobs with [`Ticket::is_separate`].

@@ -17,6 +17,7 @@
 //! mailboxes of one destination (`turns.rs`), unless junk occupies the server (`priority.rs`).
 
 mod backup;
+mod changes;
 mod concurrency;
 mod connections;
 mod destination;
@@ -33,7 +34,6 @@ mod scan;
 mod server;
 mod servers;
 mod summary;
-mod suspended;
 mod suspension;
 mod table;
 mod terms;
@@ -43,7 +43,7 @@ mod time;
 mod turns;
 
 use std::cmp::Reverse;
-use std::collections::{BTreeSet, BinaryHeap, HashMap};
+use std::collections::{BTreeSet, BinaryHeap, HashMap, HashSet};
 use std::time::Instant;
 
 use mxfleet_base::smtp::Destination;
@@ -54,6 +54,7 @@ use servers::Servers;
 use time::{Epoch, ScheduleTime};
 
 pub(crate) use backup::avoid_failing;
+pub use changes::SuspendedJob;
 pub use job::Recipients;
 pub use jobs::Jobs;
 pub use operate::Removal;
@@ -65,7 +66,6 @@ pub use summary::{
 pub(crate) use summary::{
     count_destinations, largest_destinations, running_destinations, summary_where,
 };
-pub use suspended::SuspendedJob;
 pub(crate) use suspension::set_addressing;
 pub use suspension::suspend;
 pub use terms::{
@@ -85,6 +85,10 @@ pub struct Schedule<I> {
     servers: Servers,
     /// The numbers of the destinations that are suspended and have failed several probes.
     dead: BTreeSet<u32>,
+    /// The numbers of the failing destinations that may have jobs without a first attempt.
+    newly_suspended: BTreeSet<u32>,
+    /// The destinations for [`Schedule::take_changed`].
+    changed: HashSet<Destination>,
     /// The server toward whose limit each open connection counts, by the connection's serial number.
     open: HashMap<u64, u32>,
     /// The serial number of the newest connection.
@@ -111,6 +115,8 @@ impl<I: Id> Schedule<I> {
                 probe_pause_max: bounds.probe_pause_max,
             }),
             dead: BTreeSet::new(),
+            newly_suspended: BTreeSet::new(),
+            changed: HashSet::new(),
             open: HashMap::new(),
             serial: 0,
             alarms: BinaryHeap::new(),

@@ -26,8 +26,8 @@ pub(super) struct Server {
     /// The identity of the server, or `None` until a connection has found the destination's server.
     pub(super) key: Option<ServerKey>,
     pub(super) concurrency: ConcurrencyWindow,
-    /// The number of destinations that are routed to this server.
-    pub(super) destinations: usize,
+    /// The destinations that are routed to this server.
+    pub(super) destinations: BTreeSet<u32>,
     /// The destinations that have due jobs for this server, in round-robin order.
     pub(super) waiting: VecDeque<u32>,
     /// The connections whose current job is not reputable.
@@ -47,7 +47,7 @@ impl Server {
         Self {
             key,
             concurrency: ConcurrencyWindow::new(bounds, limit),
-            destinations: 0,
+            destinations: BTreeSet::new(),
             waiting: VecDeque::new(),
             doubtful: BTreeSet::new(),
             is_ready: false,
@@ -91,6 +91,6 @@ impl Server {
     }
 
     fn is_unused(&self) -> bool {
-        self.destinations == 0 && self.concurrency.connections == 0
+        self.destinations.is_empty() && self.concurrency.connections == 0
     }
 }

@@ -79,21 +79,26 @@ impl Servers {
         number
     }
 
-    /// Records that one more destination is routed to the server with this `number`.
-    pub(super) fn attach(&mut self, number: u32) {
+    /// Records that `destination` is routed to the server with this `number`.
+    pub(super) fn attach(&mut self, number: u32, destination: u32) {
         if let Some(server) = self.rows.get_mut(number) {
-            server.destinations += 1;
+            server.destinations.insert(destination);
             self.dead += usize::from(server.concurrency.is_dead());
         }
     }
 
-    /// Records that a destination is no longer routed to the server with this `number`. `waiting`
-    /// is the destination's number if the destination waits for a connection.
-    pub(super) fn detach(&mut self, number: u32, waiting: Option<u32>, now: ScheduleTime) {
+    /// Records that `destination` is no longer routed to the server with this `number`.
+    pub(super) fn detach(
+        &mut self,
+        number: u32,
+        destination: u32,
+        was_waiting: bool,
+        now: ScheduleTime,
+    ) {
         if let Some(server) = self.rows.get_mut(number) {
-            server.destinations -= 1;
+            server.destinations.remove(&destination);
             self.dead -= usize::from(server.concurrency.is_dead());
-            if let Some(destination) = waiting {
+            if was_waiting {
                 server.waiting.retain(|other| *other != destination);
             }
         }
@@ -196,9 +201,9 @@ impl Servers {
         change: impl FnOnce(&mut ConcurrencyWindow, &WindowBounds) -> R,
     ) -> Option<R> {
         let server = self.rows.get_mut(number)?;
-        self.dead -= if server.concurrency.is_dead() { server.destinations } else { 0 };
+        self.dead -= if server.concurrency.is_dead() { server.destinations.len() } else { 0 };
         let result = change(&mut server.concurrency, &self.bounds);
-        self.dead += if server.concurrency.is_dead() { server.destinations } else { 0 };
+        self.dead += if server.concurrency.is_dead() { server.destinations.len() } else { 0 };
         Some(result)
     }
 

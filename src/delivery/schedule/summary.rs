@@ -182,11 +182,14 @@ pub(crate) fn largest_destinations<I: Id>(
     (sizes.into_iter().take(count).map(|(_, to)| to.clone()).collect(), omitted)
 }
 
-/// Returns the destinations with a delivery in progress, in no particular order.
+/// Returns the destination of each delivery in progress, in no particular order.
 pub(crate) fn running_destinations<I: Id>(
     schedule: &Schedule<I>,
 ) -> impl Iterator<Item = &Destination> {
-    schedule.jobs.destinations.iter().filter(|it| it.running > 0).map(|it| &it.destination)
+    let jobs = &schedule.jobs;
+    let queues =
+        jobs.running.iter().map(|slot| jobs.destinations.get(jobs.slab[*slot].destination));
+    queues.flatten().map(|queue| &queue.destination)
 }
 
 /// Returns a summary of each destination that matches `is_wanted`, in no particular order.

@@ -12,7 +12,7 @@ use tokio_util::sync::CancellationToken;
 use super::Engine;
 use crate::schedule::SuspendedJob;
 
-/// How often the queue is searched for messages that wait for a failing server.
+/// How often the messages that have begun to wait for a failing server are logged.
 const INTERVAL: Duration = Duration::from_secs(1);
 /// The maximum number of messages that are logged in each interval. Each must be read from the
 /// spool.

@@ -1,5 +1,6 @@
 //! Jobs that wait without an attempt.
 
+use super::servers::server;
 use super::*;
 
 #[test]
@@ -24,4 +25,23 @@ fn a_job_that_waits_for_a_failed_destination_is_found_once() {
     assert_eq!(all, ids);
     assert_eq!(world.destination("dead.test").due, 20);
     assert!(world.schedule.newly_suspended_jobs(100).is_empty());
+}
+
+#[test]
+fn a_failure_of_a_server_changes_all_of_its_destinations_and_no_others() {
+    let mut world = World::new(100);
+    world.fresh("other.test", 1);
+    let _busy = world.open_one();
+    let mut started = Vec::new();
+    for domain in ["a.test", "b.test"] {
+        world.fresh(domain, 1);
+        let (permit, ticket) = world.schedule.next(world.now).unwrap();
+        assert_eq!(world.schedule.choose_server(&permit, &[server(200)], world.now), Some(0));
+        started.push((permit, ticket));
+    }
+    assert_eq!(world.schedule.take_changed().len(), 3);
+    assert!(world.schedule.take_changed().is_empty());
+    let (permit, ticket) = started.remove(0);
+    world.unreachable(permit, ticket);
+    assert_eq!(world.schedule.take_changed(), ["a.test".into(), "b.test".into()].into());
 }

@@ -67,11 +67,5 @@ fn unknown_recipients_take_turns_by_the_network_of_their_client() {
         Flow::of(&envelope, &[0], "")
     };
     assert_eq!(flow([192, 0, 2, 1]), flow([192, 0, 2, 2]));
-    assert_eq!(
-        (0..=255)
-            .map(|site| flow([192, 0, site, 1]))
-            .collect::<std::collections::HashSet<_>>()
-            .len(),
-        16
-    );
+    assert_eq!((0..=255).map(|site| flow([192, 0, site, 1])).collect::<HashSet<_>>().len(), 16);
 }

@@ -1,4 +1,8 @@
-//! Finds jobs that wait without an attempt, because their destination fails.
+//! Collects the destinations that have changed, so that no other task has to visit them all.
+
+use std::collections::HashSet;
+
+use mxfleet_base::smtp::Destination;
 
 use super::job::{Lane, Recipients};
 use super::{Id, Jobs, Schedule};
@@ -15,16 +19,33 @@ pub struct SuspendedJob<I> {
 }
 
 impl<I: Id> Schedule<I> {
+    /// Notes that the jobs of a destination have changed, or that it or its server has failed.
+    pub(super) fn note_change(&mut self, number: u32) {
+        let Some(queue) = self.jobs.destinations.get(number) else { return };
+        if queue.first_fresh().is_some() && self.obstacle(number).is_some() {
+            self.newly_suspended.insert(number);
+        }
+        if queue.destination.relayed_domain().is_some() {
+            self.changed.insert(queue.destination.clone());
+        }
+    }
+
+    /// Returns the destinations of relayed mail that have changed since the last call.
+    pub fn take_changed(&mut self) -> HashSet<Destination> {
+        std::mem::take(&mut self.changed)
+    }
+
     /// Returns up to `most` jobs that were accepted while their destination worked, and get no
     /// attempt because it is failing now. The jobs move to the backlog, so each is returned once.
     pub fn newly_suspended_jobs(&mut self, most: usize) -> Vec<SuspendedJob<I>> {
         let mut found = Vec::new();
-        for number in 0..self.jobs.destinations.end() {
+        while let Some(number) = self.newly_suspended.pop_first() {
             let first = |jobs: &Jobs<I>| jobs.destinations.get(number)?.first_fresh();
             let obstacle = first(&self.jobs).and_then(|_| self.obstacle(number));
             let Some(error) = obstacle.map(|found| found.error()) else { continue };
             while let Some(slot) = first(&self.jobs) {
                 if found.len() >= most {
+                    self.newly_suspended.insert(number);
                     return found;
                 }
                 self.jobs.set_lane(slot, Lane::Backlog);

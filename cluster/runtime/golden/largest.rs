@@ -208,8 +208,9 @@ fn the_history_reaches_every_table() {
     let mut unchanged = lists(&state);
     // The tests of their own tables restore these lists, and tombstones have no uploads.
     let elsewhere = [("authserv_ids", 0), ("blacklist", 8), ("sources", 3)];
-    // No command can enlarge the rows of these: suspects, counts of freezes, and handovers.
-    let small = [("blacklist", 3), ("blacklist", 4), ("trace_log", 1)];
+    // No command can enlarge the rows of these: suspects, counts of freezes, handovers, and the
+    // IDs of faulty hosts.
+    let small = [("blacklist", 3), ("blacklist", 4), ("trace_log", 1), ("incidents", 2)];
     unchanged.retain(|name, _| !elsewhere.contains(name) && !small.contains(name));
     for command in history() {
         apply(&mut state, &serde_json::to_value(command).unwrap());

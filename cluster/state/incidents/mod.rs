@@ -16,7 +16,7 @@ mod queries;
 #[cfg(test)]
 mod tests;
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -32,7 +32,7 @@ use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 use strum::IntoStaticStr;
 
-use crate::table::{Table, save_fields};
+use crate::table::{Table, save_fields, save_whole};
 use crate::{HostId, State};
 
 /// The most domains for which problem reports are stored. If more domains fail, the customers'
@@ -177,12 +177,18 @@ pub(super) struct Incidents {
     domains: Arc<BTreeMap<String, DomainReports>>,
     /// The number of customers' servers that each host delivers to.
     servers: Arc<BTreeMap<HostId, u64>>,
+    /// The hosts that had problems with many servers at the last report or tick.
+    faulty: BTreeSet<HostId>,
     notifications: Notifications,
     maintenance: Arc<BTreeMap<String, MaintenanceWindow>>,
 }
 
+impl Table for BTreeSet<HostId> {
+    save_whole!();
+}
+
 impl Table for Incidents {
-    save_fields!(domains, servers, notifications, maintenance);
+    save_fields!(domains, servers, faulty, notifications, maintenance);
 
     fn expire(state: &mut State) {
         state.incidents.sweep(state.clock);

@@ -156,6 +156,8 @@ impl Outages {
 /// Begins, updates and ends outages to match the open incidents, and deletes expired outages.
 pub(crate) fn follow(state: &mut State) {
     let (now, mut outages) = (state.clock, state.outages.clone());
+    // This is concluded from all reports, and stored so that one incident can be read by itself.
+    state.incidents.faulty = state.incidents().faulty_hosts(AgreedTime::new(now));
     let is_old =
         |outage: &Outage| outage.ended_at.is_some_and(|at| at + days(OUTAGE_RETENTION_DAYS) < now);
     let incidents = state.incidents().open(AgreedTime::new(now));

@@ -100,18 +100,18 @@ pub struct IncidentsView<'a> {
 impl<'a> IncidentsView<'a> {
     /// Returns all open incidents, sorted by domain. Domains under maintenance have none.
     pub fn open(self, now: AgreedTime) -> Vec<Incident<'a>> {
-        let faulty = self.faulty_hosts(now);
         let rows = self.state.incidents.domains.iter();
-        rows.filter_map(|(domain, row)| self.incident(domain, row, &faulty, now)).collect()
+        rows.filter_map(|(domain, row)| self.incident(domain, row, now)).collect()
     }
 
+    /// Returns the open incident of `domain`, if it has one.
     pub fn of_domain(self, domain: &str, now: AgreedTime) -> Option<Incident<'a>> {
         let (domain, row) = self.state.incidents.domains.get_key_value(domain)?;
-        self.incident(domain, row, &self.faulty_hosts(now), now)
+        self.incident(domain, row, now)
     }
 
     /// Returns whether a host reports that the server of a domain is down, and no host has reached
-    /// it since. This is much cheaper than [`Self::of_domain`].
+    /// it since.
     pub fn is_down(self, domain: &str, now: AgreedTime) -> bool {
         self.state.incidents.domains.get(domain).is_some_and(|row| {
             let mut problems = self.current_reports(row, now).filter_map(|(_, one)| one.problem());
@@ -176,7 +176,6 @@ impl<'a> IncidentsView<'a> {
         self,
         domain: &'a str,
         row: &'a DomainReports,
-        faulty: &BTreeSet<HostId>,
         now: AgreedTime,
     ) -> Option<Incident<'a>> {
         let customer = &self.state.domains.get(domain)?.customer;
@@ -185,7 +184,7 @@ impl<'a> IncidentsView<'a> {
         }
         let reports = || self.current_reports(row, now);
         let problems = || reports().filter_map(|(host, one)| Some((host, one.problem()?)));
-        let is_sound = |host: &HostId| !faulty.contains(host);
+        let is_sound = |host: &HostId| !self.state.incidents.faulty.contains(host);
         let first = |only_sound: bool| {
             let of_hosts = problems().filter(|(host, _)| !only_sound || is_sound(host));
             of_hosts.map(|(_, problem)| problem).min_by_key(|it| (it.is_partial, it.since))
@@ -231,7 +230,7 @@ impl<'a> IncidentsView<'a> {
 
     /// Returns the hosts that have problems with many servers. A server that is slow, or rejects
     /// valid recipients or only some mail, never counts against a host.
-    fn faulty_hosts(self, now: AgreedTime) -> BTreeSet<HostId> {
+    pub(super) fn faulty_hosts(self, now: AgreedTime) -> BTreeSet<HostId> {
         /// The servers that one host fails with: `all` of them, and in `own` those that another
         /// host reaches. The sets are only counted, so their order does not matter.
         #[derive(Default)]

@@ -8,6 +8,7 @@
 //!   that it delivers to, that host is the cause.
 
 use std::collections::{BTreeMap, BTreeSet, HashMap, HashSet};
+use std::sync::Arc;
 use std::time::Duration;
 
 use mxfleet_util::{AgreedTime, UnixTime};
@@ -75,13 +76,6 @@ pub struct Incident<'a> {
     pub working: Vec<&'a str>,
 }
 
-impl Incident<'_> {
-    /// Finds the incident of `domain` in `open`, the sorted result of [`IncidentsView::open`].
-    pub fn find<'a>(open: &'a [Self], domain: &str) -> Option<&'a Self> {
-        open.get(open.binary_search_by(|one| one.domain.cmp(domain)).ok()?)
-    }
-}
-
 /// What a host has reported about a domain with a problem.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct OwnReport<'a> {
@@ -128,15 +122,35 @@ impl<'a> IncidentsView<'a> {
         reports.filter_map(Reported::problem).map(|problem| problem.kind).collect()
     }
 
-    /// Returns the domains about which any host reports a problem, each with the last report of
-    /// `host`.
-    pub fn reported_domains(self, host: HostId) -> BTreeMap<&'a str, OwnReport<'a>> {
-        let rows = self.state.incidents.domains.iter();
-        let own = |row: &'a DomainReports| {
-            let own = row.hosts.get(&host).map(|own| (own.at, &own.finding));
-            OwnReport { since: row.since, own }
-        };
-        rows.map(|(domain, row)| (domain.as_str(), own(row))).collect()
+    /// Returns the last report of `host` about `domain`, or `None` if no host has a problem with it.
+    pub fn own_report(self, host: HostId, domain: &str) -> Option<OwnReport<'a>> {
+        let row = self.state.incidents.domains.get(domain)?;
+        let own = row.hosts.get(&host).map(|own| (own.at, &own.finding));
+        Some(OwnReport { since: row.since, own })
+    }
+
+    /// Returns the domains whose reports differ from those in `earlier`.
+    pub fn changed_since(self, earlier: &'a State) -> Vec<&'a str> {
+        let (new, old) = (&self.state.incidents.domains, &earlier.incidents.domains);
+        if Arc::ptr_eq(new, old) {
+            return Vec::new();
+        }
+        let changed = new.iter().filter(|(domain, row)| old.get(*domain) != Some(row));
+        let removed = old.keys().filter(|domain| !new.contains_key(*domain));
+        changed.map(|(domain, _)| domain).chain(removed).map(String::as_str).collect()
+    }
+
+    /// Returns the domains about which a host reports a problem, or whose customer waits to be
+    /// notified of the end of one. A domain may occur twice.
+    pub fn domains(self) -> impl Iterator<Item = &'a str> {
+        let notified = self.notified_customers().flat_map(|(_, domains)| domains.keys());
+        self.state.incidents.domains.keys().chain(notified).map(String::as_str)
+    }
+
+    /// Returns what the customer of `domain` was last notified of, until it is notified of the end.
+    pub fn last_notice(self, domain: &str) -> Option<IncidentNotice> {
+        let customer = &self.state.domains.get(domain)?.customer;
+        self.state.incidents.notifications.get(customer)?.domains.get(domain).copied()
     }
 
     /// Returns the number of distinct servers that `domains` use.

@@ -105,7 +105,7 @@ fn the_hosts_that_have_the_problem_show_its_cause() {
     assert_eq!((incident.failing, incident.working), (vec!["mx1", "mx2"], vec!["mx3"]));
     fleet.report(1, 1..2, &WORKS);
     fleet.report(2, 1..2, &WORKS);
-    assert!(fleet.open().is_empty() && fleet.state.incidents().reported_domains(1).is_empty());
+    assert!(fleet.open().is_empty() && fleet.state.incidents().domains().count() == 0);
 }
 
 #[test]

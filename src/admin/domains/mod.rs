@@ -391,7 +391,7 @@ async fn route_warning(admin: &Admin, name: &str) -> Option<String> {
 async fn show(admin: &Admin, name: &str) -> Answer<DomainRow> {
     let state = admin.view();
     let domain = state.domains().get(name).ok_or_else(|| no_such_domain(name))?;
-    let row = domain_row(&state, domain, state.incidents().of_domain(name, admin.now()).as_ref());
+    let row = domain_row(&state, domain, admin.now());
     let ownership = OwnershipRow::look_up(&admin.router, domain);
     let mta_sts = admin.mta_sts.check(admin.probes.local(), &state, domain);
     let uncounted = uncounted::most_frequent(admin, name);

@@ -3,7 +3,7 @@
 use mxfleet_service::mx::mta_sts::MtaStsRow;
 use mxfleet_state::State;
 use mxfleet_state::domains::Domain;
-use mxfleet_state::incidents::{Incident, MaintenanceWindow};
+use mxfleet_state::incidents::MaintenanceWindow;
 use mxfleet_state::sources::SourceRow;
 use mxfleet_util::AgreedTime;
 use schemars::JsonSchema;
@@ -75,16 +75,11 @@ pub(super) fn list(
     };
     let find = |after: &str, count| state.domains().page(after, count, is_wanted).collect();
     let domains: Vec<&Domain> = filter.page.rows(find)?;
-    let open = state.incidents().open(now);
-    let row = |domain: &Domain| domain_row(state, domain, Incident::find(&open, &domain.name));
+    let row = |domain: &Domain| domain_row(state, domain, now);
     Ok(domains.into_iter().map(row).collect())
 }
 
-pub(super) fn domain_row(
-    state: &State,
-    domain: &Domain,
-    incident: Option<&Incident<'_>>,
-) -> DomainRow {
+pub(super) fn domain_row(state: &State, domain: &Domain, now: AgreedTime) -> DomainRow {
     let name = &domain.name;
     let observed = Observed {
         source: state.sources().source_of(&SourceRow::Domain(name.clone())).map(str::to_owned),
@@ -93,7 +88,7 @@ pub(super) fn domain_row(
         uncounted_rejection: None,
         ownership: None,
         mta_sts_check: None,
-        incident: incident.map(IncidentRow::new),
+        incident: state.incidents().of_domain(name, now).as_ref().map(IncidentRow::new),
         maintenance: state.incidents().maintenance(name),
         version: state.domains().version(name),
     };

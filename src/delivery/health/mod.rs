@@ -21,7 +21,7 @@ mod uncounted;
 mod unknown;
 mod workarounds;
 
-use std::collections::{BTreeMap, BTreeSet, HashMap};
+use std::collections::{BTreeSet, HashMap};
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
@@ -137,31 +137,41 @@ impl ServerHealth {
         self.domains.lock().get(domain).map_or(UnixTime::EPOCH, |row| row.last_at)
     }
 
-    /// Returns a finding for each domain whose server has worked recently, or has refused
-    /// recipients or been slow for at least `after`. `frozen` has the domains whose servers the
-    /// fleet knows to reject valid recipients.
-    pub fn findings(
+    /// Returns whether the server of a domain has worked recently, or has refused recipients or
+    /// been slow for at least `after`. `is_frozen` means that the fleet knows it to reject valid
+    /// recipients.
+    pub fn finding(
         &self,
-        frozen: &BTreeSet<&str>,
+        domain: &str,
+        is_frozen: bool,
         after: Duration,
         now: UnixTime,
-    ) -> BTreeMap<String, Finding> {
-        let finding = |(domain, row): (&String, &DomainHistory)| {
-            let found = row.recipients.finding(after, frozen.contains(domain.as_str()), now)?;
-            Some((domain.clone(), found))
-        };
-        self.domains.lock().iter().filter_map(finding).collect()
+    ) -> Option<Finding> {
+        self.domains.lock().get(domain)?.recipients.finding(after, is_frozen, now)
+    }
+
+    /// Returns whether the server of a domain refuses recipients or is slow. Its finding may then
+    /// change with time alone.
+    pub fn has_streak(&self, domain: &str) -> bool {
+        self.domains.lock().get(domain).is_some_and(|row| row.recipients.has_streak())
+    }
+
+    /// Returns the domains whose servers have replied within `FORGET_AFTER`.
+    pub(crate) fn domains(&self) -> Vec<String> {
+        self.domains.lock().keys().cloned().collect()
     }
 
     /// Forgets the refusals that no mail waits for any longer, because it has moved, expired or
     /// been deleted at least `after` ago.
     pub(crate) fn forget_departed(
         &self,
+        domain: &str,
         is_queued: impl Fn(EntryId) -> bool,
         after: Duration,
         now: UnixTime,
     ) {
-        for slot in self.domains.lock().values_mut().flat_map(|row| row.recipients.slots()) {
+        let mut domains = self.domains.lock();
+        for slot in domains.get_mut(domain).into_iter().flat_map(|row| row.recipients.slots()) {
             slot.take_if(|streak| {
                 streak.forget_departed(&is_queued, after, now);
                 streak.is_over(now)

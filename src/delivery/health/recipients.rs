@@ -105,6 +105,10 @@ impl RecipientHistory {
         self.refused.iter().chain(&self.unauthenticated)
     }
 
+    pub(super) fn has_streak(&self) -> bool {
+        self.slow.is_some() || self.streaks().next().is_some()
+    }
+
     /// Returns the places of both streaks, so that they can be ended.
     pub(super) fn slots(&mut self) -> [&mut Option<Streak>; 2] {
         [&mut self.refused, &mut self.unauthenticated]

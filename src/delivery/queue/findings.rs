@@ -1,9 +1,10 @@
 //! Collects this host's problems with customers' servers, from the schedule and from the server
 //! health.
 
-use std::collections::{BTreeMap, BTreeSet, HashMap, HashSet};
+use std::collections::{BTreeSet, HashMap, HashSet};
 use std::time::{Duration, Instant};
 
+use mxfleet_base::smtp::Destination;
 use mxfleet_base::system::clock::{self, wall_time};
 use mxfleet_state::State;
 use mxfleet_state::incidents::{Finding, ServerProblem};
@@ -14,43 +15,45 @@ use crate::schedule;
 use crate::worker::QueueManager;
 
 impl QueueManager {
-    /// Returns, by domain, whether the customers' servers work for this host or have a problem. A
-    /// problem counts once it has lasted for `after`.
-    pub fn findings(&self, state: &State, after: Duration) -> BTreeMap<String, Finding> {
+    /// Returns whether the server of `domain` works for this host or has a problem, if either is
+    /// known. A problem counts once it has lasted for `after`.
+    pub fn finding(&self, state: &State, domain: &str, after: Duration) -> Option<Finding> {
         let now = wall_time();
-        let frozen = state.blacklist().frozen(now).filter(|row| row.signs > 0);
-        let frozen: BTreeSet<&str> = frozen.map(|row| row.domain).collect();
-        self.health().forget_departed(|id| self.spool().owns(id), after, now);
-        let mut found = self.health().findings(&frozen, after, now);
+        self.health().forget_departed(domain, |id| self.spool().owns(id), after, now);
         // A server that is down keeps all mail waiting, so that overrides other findings.
-        let down = self.problems(state, after, now).into_iter();
-        found.extend(down.map(|(domain, problem)| (domain, Finding::Fails(problem))));
-        found
+        if let Some(problem) = self.problem(state, domain, after) {
+            return Some(Finding::Fails(problem));
+        }
+        let is_frozen = self.health().has_streak(domain)
+            && state.blacklist().frozen(now).any(|row| row.domain == domain && row.signs > 0);
+        self.health().finding(domain, is_frozen, after, now)
     }
 
-    /// Returns the domains with queued mail whose servers have failed several
-    /// probes that span the time `after`. The time since the last probe does not count, because a
-    /// server may be back long before its next probe.
-    fn problems(
-        &self,
-        state: &State,
-        after: Duration,
-        wall_time: UnixTime,
-    ) -> Vec<(String, ServerProblem)> {
-        let now = clock::now();
+    /// Returns all domains for which there may be a finding.
+    pub fn domains(&self) -> BTreeSet<String> {
+        let mut domains = self.health().domains();
         self.with_schedule(|schedule| {
-            let queued = schedule::summary(schedule).filter(|row| row.messages > 0);
-            let problems = queued.filter_map(|row| {
-                let domain = row.destination.row(state).and(row.destination.relayed_domain())?;
-                let failing = row.failing.filter(|it| it.dead && it.last_at - it.since >= after)?;
-                let since = wall_time - now.saturating_duration_since(failing.since);
-                let kind = problem_kind(&failing.failure);
-                let problem =
-                    ServerProblem { kind, since, is_partial: false, reply: failing.error };
-                Some((domain.to_owned(), problem))
-            });
-            problems.collect()
-        })
+            let queued = schedule::recipients(schedule).filter_map(|(to, _)| to.relayed_domain());
+            domains.extend(queued.map(str::to_owned));
+        });
+        domains.into_iter().collect()
+    }
+
+    /// Returns the problem of a domain with queued mail whose server has failed several probes that
+    /// span the time `after`. The time since the last probe does not count, because a server may be
+    /// back long before its next probe.
+    fn problem(&self, state: &State, domain: &str, after: Duration) -> Option<ServerProblem> {
+        let row = state.domains().get(domain)?;
+        let to = Destination::Relayed(domain.into(), (!row.inherits_mail).then_some(row.owner));
+        let failing = self.with_schedule(|schedule| {
+            let queued = schedule::summary_of(schedule, &to).filter(|row| row.messages > 0);
+            queued
+                .filter_map(|row| row.failing)
+                .find(|it| it.dead && it.last_at - it.since >= after)
+        })?;
+        let since = wall_time() - clock::now().saturating_duration_since(failing.since);
+        let kind = problem_kind(&failing.failure);
+        Some(ServerProblem { kind, since, is_partial: false, reply: failing.error })
     }
 }
 

@@ -64,7 +64,7 @@ pub use summary::{
     ServerSummary, recipients, summary,
 };
 pub(crate) use summary::{
-    count_destinations, largest_destinations, running_destinations, summary_where,
+    count_destinations, largest_destinations, running_destinations, summary_of, summary_where,
 };
 pub(crate) use suspension::set_addressing;
 pub use suspension::suspend;

@@ -7,6 +7,7 @@ use std::time::{Duration, Instant};
 
 use mxfleet_base::smtp::{Destination, Failure};
 
+use super::destination::DestinationQueue;
 use super::obstacle::Obstacle;
 use super::server::Server;
 use super::{Id, Schedule};
@@ -197,34 +198,46 @@ pub(crate) fn summary_where<I: Id>(
     schedule: &Schedule<I>,
     is_wanted: impl Fn(&Destination) -> bool,
 ) -> impl Iterator<Item = DestinationSummary<I>> {
+    let queues = schedule.jobs.destinations.iter();
+    queues.filter(move |queue| is_wanted(&queue.destination)).map(|queue| describe(schedule, queue))
+}
+
+/// Returns a summary of each destination that `wanted` includes.
+pub(crate) fn summary_of<I: Id>(
+    schedule: &Schedule<I>,
+    wanted: &Destination,
+) -> impl Iterator<Item = DestinationSummary<I>> {
+    let numbers = schedule.jobs.matching_destinations(wanted).into_iter();
+    numbers.filter_map(|number| Some(describe(schedule, schedule.jobs.destinations.get(number)?)))
+}
+
+fn describe<I: Id>(schedule: &Schedule<I>, queue: &DestinationQueue) -> DestinationSummary<I> {
     let Schedule { epoch, jobs, servers, .. } = schedule;
-    jobs.destinations.iter().filter(move |queue| is_wanted(&queue.destination)).map(|queue| {
-        let server = servers.rows.get(queue.server);
-        let obstacle = Obstacle::of(queue, &servers.rows);
-        let stuck_since = queue.stuck_since(&jobs.slab).filter(|_| obstacle.is_none());
-        DestinationSummary {
-            destination: queue.destination.clone(),
-            messages: queue.messages(),
-            recipients: queue.recipients,
-            bytes: queue.bytes,
-            due: queue.due(),
-            held: queue.held,
-            running: queue.running,
-            oldest: queue.oldest().map(|slot| jobs.slab[slot].id),
-            next_due: queue.next_due(&jobs.slab).map(|ms| epoch.instant(ms)),
-            connections: queue.connections,
-            server: server.and_then(server_summary),
-            stuck_since: stuck_since.map(|ms| epoch.instant(ms)),
-            failing: obstacle.map(|obstacle| FailingSummary {
-                since: epoch.instant(obstacle.failing.since),
-                last_at: epoch.instant(obstacle.failing.last_at),
-                dead: obstacle.failing.is_dead(),
-                next_probe: epoch.instant(obstacle.failing.probe_at),
-                failure: obstacle.failing.error.clone(),
-                error: obstacle.error(),
-            }),
-        }
-    })
+    let server = servers.rows.get(queue.server);
+    let obstacle = Obstacle::of(queue, &servers.rows);
+    let stuck_since = queue.stuck_since(&jobs.slab).filter(|_| obstacle.is_none());
+    DestinationSummary {
+        destination: queue.destination.clone(),
+        messages: queue.messages(),
+        recipients: queue.recipients,
+        bytes: queue.bytes,
+        due: queue.due(),
+        held: queue.held,
+        running: queue.running,
+        oldest: queue.oldest().map(|slot| jobs.slab[slot].id),
+        next_due: queue.next_due(&jobs.slab).map(|ms| epoch.instant(ms)),
+        connections: queue.connections,
+        server: server.and_then(server_summary),
+        stuck_since: stuck_since.map(|ms| epoch.instant(ms)),
+        failing: obstacle.map(|obstacle| FailingSummary {
+            since: epoch.instant(obstacle.failing.since),
+            last_at: epoch.instant(obstacle.failing.last_at),
+            dead: obstacle.failing.is_dead(),
+            next_probe: epoch.instant(obstacle.failing.probe_at),
+            failure: obstacle.failing.error.clone(),
+            error: obstacle.error(),
+        }),
+    }
 }
 
 /// Counts the destinations by state. A destination is stalled if its due mail has had no attempt

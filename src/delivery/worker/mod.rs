@@ -31,7 +31,7 @@ pub mod testing;
 mod transfer;
 mod verdicts;
 
-use std::collections::HashSet;
+use std::collections::{BTreeSet, HashSet};
 use std::net::SocketAddr;
 use std::sync::Arc;
 use std::time::{Duration, Instant};
@@ -238,6 +238,13 @@ impl QueueManager {
     #[cfg(feature = "testing")]
     pub fn start_due(&self) {
         self.engine.update(|_, _| ());
+    }
+
+    /// Returns the domains whose queued mail has changed, or whose server has failed, since the last
+    /// call.
+    pub fn take_changed_domains(&self) -> BTreeSet<String> {
+        let changed = self.engine.lock().schedule.take_changed();
+        changed.iter().map(|to| to.domain().to_owned()).collect()
     }
 
     /// Returns the IDs of the messages with an attempt in progress.

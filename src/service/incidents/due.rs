@@ -34,7 +34,8 @@ pub(super) fn incidents_to_notify<'a>(
 ) -> BTreeMap<&'a str, Vec<Incident<'a>>> {
     let mut new: BTreeMap<&str, Vec<Incident<'_>>> = BTreeMap::new();
     for incident in state.incidents().open(agreed) {
-        let is_known = || last_notice(state, &incident) >= Some(first_notice(&incident));
+        let is_known =
+            || state.incidents().last_notice(incident.domain) >= Some(first_notice(&incident));
         // Customers are not notified of problems that our hosts cause. The operators must repair
         // those.
         if incident.cause != Cause::Host && !is_known() {
@@ -77,17 +78,16 @@ pub(super) fn incidents_to_remind(
         // One reminder covers all incidents that have used up half of the lifetime.
         if has_waiting_mail
             && expires_within(&incident, 2)
-            && last_notice(state, &incident).is_some_and(|last| last < IncidentNotice::Reminder)
+            && state
+                .incidents()
+                .last_notice(incident.domain)
+                .is_some_and(|last| last < IncidentNotice::Reminder)
         {
             old.entry(incident.customer).or_default().push(incident);
         }
     }
     old.retain(|_, incidents| incidents.iter().any(|one| expires_within(one, REMINDER_DIVISOR)));
     old
-}
-
-fn last_notice(state: &State, incident: &Incident<'_>) -> Option<IncidentNotice> {
-    state.incidents().notifications(incident.customer).domains.get(incident.domain).copied()
 }
 
 /// The time at which each notified incident was first seen to have ended, by domain.
@@ -104,11 +104,10 @@ impl EndedIncidents {
         agreed: AgreedTime,
     ) -> BTreeMap<String, Vec<String>> {
         let incidents = state.incidents();
-        let open = incidents.open(agreed);
         let is_open = |domain: &str| {
             // During maintenance the state of the server is unknown, so the incident counts as
             // open.
-            Incident::find(&open, domain).is_some()
+            incidents.of_domain(domain, agreed).is_some()
                 || incidents.maintenance_until(domain, agreed).is_some()
         };
         let mut due = BTreeMap::new();

@@ -12,10 +12,12 @@ mod moves;
 mod notification;
 mod notify;
 mod outage_mail;
+mod probes;
 mod report;
 #[cfg(test)]
 mod tests;
 
+use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -24,7 +26,10 @@ use mxfleet_cluster::Cluster;
 use mxfleet_delivery::check::ServerCheck;
 use mxfleet_delivery::client::Client;
 use mxfleet_delivery::route::Router;
+use mxfleet_delivery::worker::QueueManager;
 use mxfleet_state::{State, settings};
+use mxfleet_util::tick;
+use tokio::time::Instant;
 use tokio_util::sync::CancellationToken;
 
 pub use self::contacts::unreachable_warning;
@@ -39,13 +44,15 @@ use crate::customers::mail::Mailer;
 const CHECKS_PER_THRESHOLD: u32 = 6;
 const INTERVAL_MIN: Duration = Duration::from_millis(200);
 const INTERVAL_MAX: Duration = Duration::from_secs(10);
+/// How often changed queues are sampled. A queue empties quickly when its server recovers, so
+/// samples are more frequent than reports.
+const SAMPLE_PAUSE: Duration = Duration::from_secs(1);
 
 /// Detects incidents and notifies customers.
 #[derive(Clone)]
 pub struct Incidents {
-    reporter: IncidentReporter,
     notifier: IncidentNotifier,
-    counter: OutageMailCounter,
+    check: ServerCheck,
 }
 
 /// The components of a node that are needed to detect and report incidents.
@@ -65,24 +72,44 @@ impl Incidents {
     /// Creates the incident tasks, which do nothing until [`Incidents::run`].
     pub fn new(parts: Parts) -> Self {
         let Parts { cluster, mailer, router, client } = parts;
-        let queue = mailer.deliveries.clone();
         let check = ServerCheck { router, client: Arc::new(client) };
-        Self {
-            counter: OutageMailCounter { cluster: cluster.clone(), queue: queue.clone() },
-            reporter: IncidentReporter { cluster: cluster.clone(), queue, check },
-            notifier: IncidentNotifier { cluster, mailer },
-        }
+        Self { notifier: IncidentNotifier { cluster, mailer }, check }
     }
 
     /// Reports failing servers, notifies customers and counts waiting mail until `stop` is
     /// canceled.
     pub fn run(self, stop: CancellationToken) -> BoxFuture<'static, ()> {
         Box::pin(async move {
+            let (cluster, queue) =
+                (self.notifier.cluster.clone(), self.notifier.mailer.deliveries.clone());
             let work = async {
-                tokio::join!(self.reporter.run(), self.notifier.run(), self.counter.run())
+                tokio::join!(follow_changes(cluster, queue, self.check), self.notifier.run())
             };
             stop.run_until_cancelled(work).await;
         })
+    }
+}
+
+/// Passes the domains whose queue or reports have changed to the counter and the reporter.
+async fn follow_changes(cluster: Cluster, queue: QueueManager, check: ServerCheck) {
+    let mut reporter = IncidentReporter::new(cluster.clone(), queue.clone(), check);
+    let peaks = BTreeMap::new();
+    let mut counter = OutageMailCounter { cluster: cluster.clone(), queue: queue.clone(), peaks };
+    let (mut known, mut check_at) = (Arc::new(State::default()), Instant::now());
+    loop {
+        let (state, mut changed) = (cluster.view(), queue.take_changed_domains());
+        changed.extend(state.incidents().changed_since(&known).into_iter().map(str::to_owned));
+        let (host, (_, interval)) = (cluster.node_id(), timing(&state));
+        for domain in changed {
+            host.inspect(|host| counter.sample(&state, *host, &domain));
+            reporter.due.insert(domain);
+        }
+        if let Some(host) = host.filter(|_| check_at <= Instant::now()) {
+            tokio::join!(reporter.check(host, &state), counter.report(&state));
+            check_at = tick(interval).deadline();
+        }
+        known = state;
+        tick(interval.min(SAMPLE_PAUSE)).await;
     }
 }
 

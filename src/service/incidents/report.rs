@@ -2,8 +2,12 @@
 //!
 //! Only changes are reported. If another host reports a server, this host adds what its own
 //! deliveries show, or probes the server to find out.
+//!
+//! A check examines only the domains to which something has happened on this host or in the fleet's
+//! reports, and those that are undecided. A server that just stays down is examined after each of
+//! its probes, and when its report must be repeated.
 
-use std::collections::{BTreeMap, HashMap, HashSet};
+use std::collections::{BTreeMap, BTreeSet, HashMap, HashSet};
 use std::time::{Duration, Instant};
 
 use mxfleet_base::smtp::Destination;
@@ -14,38 +18,28 @@ use mxfleet_delivery::queue::StallDetector;
 use mxfleet_delivery::worker::QueueManager;
 use mxfleet_state::incidents::{Finding, Incident, IncidentCommand, OwnReport, ServerReport};
 use mxfleet_state::{HostId, State};
-use mxfleet_util::{AgreedTime, UnixTime, tick};
-use tokio::task::JoinSet;
+use mxfleet_util::{AgreedTime, UnixTime};
 
+use super::probes::ServerProbes;
 use super::timing;
 
 /// Reports are repeated after this time; the fleet forgets them after 30 minutes.
 const REPEAT_AFTER: Duration = Duration::from_mins(10);
 /// The most reports in one command. The rest follow at the next check.
 const REPORTS_MAX: usize = 200;
-/// The most probes of servers that run at the same time.
-const CONCURRENT_PROBES_MAX: usize = 8;
-/// How long the result of a probe is reused.
-const PROBE_RESULT_LIFETIME: Duration = Duration::from_mins(2);
 /// The actor name of this task's commands, for the audit log.
 const ACTOR: &str = "node";
 
-/// The task that reports this host's findings about customers' servers to the fleet.
-#[derive(Clone)]
+/// Reports this host's findings about customers' servers to the fleet.
 pub(super) struct IncidentReporter {
-    pub(super) cluster: Cluster,
-    pub(super) queue: QueueManager,
-
-    pub(super) check: ServerCheck,
-}
-
-/// The running probes of customers' servers, and the recent results by destination.
-#[derive(Default)]
-struct ServerProbes {
-    results: HashMap<Destination, (Instant, Finding)>,
-    running: JoinSet<(Destination, Finding)>,
-    waiting: Vec<Destination>,
+    cluster: Cluster,
+    queue: QueueManager,
+    probes: ServerProbes,
     silence: StallDetector,
+    /// The domains that the next check examines.
+    pub(super) due: BTreeSet<String>,
+    /// When all reports are next checked for their age.
+    renew_at: Instant,
     /// The names of the hosts that have had the problem of an open incident, by domain.
     failed: HashMap<String, HashSet<String>>,
     /// The domains whose problem this host has forgotten because another host can deliver again. A
@@ -56,70 +50,61 @@ struct ServerProbes {
 }
 
 impl IncidentReporter {
-    pub(super) async fn run(self) {
-        let mut checks = ServerProbes::default();
-        loop {
-            let state = self.cluster.view();
-            let (after, interval) = timing(&state);
-            if let Some(host) = self.cluster.node_id() {
-                self.report(host, &state, after, &mut checks).await;
+    pub(super) fn new(cluster: Cluster, queue: QueueManager, check: ServerCheck) -> Self {
+        let (silence, due, failed, doubted, ending) = Default::default();
+        let (probes, renew_at) = (ServerProbes::new(check), Instant::now());
+        Self { cluster, queue, probes, silence, due, renew_at, failed, doubted, ending }
+    }
+
+    /// Examines the domains that are due, and reports what the fleet does not know.
+    pub(super) async fn check(&mut self, host: HostId, state: &State) {
+        let (now, (after, _)) = (self.cluster.clock(wall_time()).agreed(), timing(state));
+        let silent = self.silence.stalled_domains(&self.queue, after);
+        let mut domains = std::mem::take(&mut self.due);
+        domains.extend(self.probes.take_changed().into_iter().chain(silent.iter().cloned()));
+        if self.renew_at <= Instant::now() {
+            self.renew_at = Instant::now() + REPEAT_AFTER / 2;
+            domains.extend(state.incidents().domains().map(str::to_owned));
+        }
+        let mut findings = BTreeMap::new();
+        for domain in domains {
+            let incident = state.incidents().of_domain(&domain, now);
+            self.follow_incident(state, &domain, incident.as_ref());
+            let mut finding = self.queue.finding(state, &domain, after);
+            let to = Destination::for_domain(state, &domain);
+            if let Some(open) =
+                incident.filter(|it| self.needs_probe(state, host, it, finding.as_ref()))
+            {
+                // Another host can deliver, so the server may have recovered. This host's old probe
+                // result must not prolong the incident.
+                if !open.working.is_empty() {
+                    self.probes.forget_failure(&to, after);
+                    self.due.insert(domain.clone());
+                }
+                finding = self.probes.result_or_probe(&to, Duration::ZERO).or(finding);
+            } else if silent.contains(&domain) {
+                // A server that tarpits junk also seems silent, and one failed connection to it
+                // proves nothing. Silent servers therefore get more time.
+                finding = self.probes.result_or_probe(&to, after).or(finding);
             }
-            tick(interval).await;
+            if self.queue.health().has_streak(&domain) || self.ending.contains(&domain) {
+                self.due.insert(domain.clone());
+            }
+            findings.extend(finding.map(|found| (domain, found)));
+        }
+        let mut reports = due_reports(state, host, findings, now);
+        // A domain stays due until the replicated state has its report.
+        self.due.extend(reports.iter().map(|report| report.domain.clone()));
+        reports.truncate(REPORTS_MAX);
+        if !reports.is_empty() {
+            self.send(host, state, reports, now).await;
         }
     }
 
-    async fn report(
-        &self,
-        host: HostId,
-        state: &State,
-        after: Duration,
-        checks: &mut ServerProbes,
-    ) {
-        let now = self.cluster.clock(wall_time()).agreed();
-        let (incidents, open) = (state.incidents(), state.incidents().open(now));
-        for incident in checks.repaired(&open) {
-            self.forget_if_idle(state, incident.domain, checks);
-        }
-        self.retry_before_all_clear(state, &open, checks);
-        let mut findings = self.queue.findings(state, after);
-        let servers = incidents.count_servers(findings.keys().map(String::as_str)) as u64;
-        checks.collect_results();
-        checks.doubted.retain(|domain| Incident::find(&open, domain).is_some());
-        // A probe only connects, so it shows nothing about problems at later steps of the SMTP
-        // dialog.
-        let reported = incidents.reported_domains(host);
-        let is_checked = |one: &&Incident<'_>| {
-            let own = reported.get(one.domain).and_then(|report| report.own);
-            one.kind.is_unreachable()
-                || checks.doubted.contains(one.domain)
-                || matches!(own, Some((_, Finding::Fails(own))) if own.kind.is_unreachable())
-        };
-        let is_unknown = |incident: &&Incident<'_>| match findings.get(incident.domain) {
-            None => true,
-            Some(Finding::Works { at } | Finding::Greets { at }) => *at <= incident.since,
-            Some(Finding::Fails(_)) => false,
-        };
-        let unknown: Vec<_> = open.iter().filter(is_checked).filter(is_unknown).collect();
-        // Another host can deliver, so the server may have recovered. This host's old probe result
-        // must not prolong the incident.
-        for incident in unknown.iter().filter(|incident| !incident.working.is_empty()) {
-            checks.forget_failure(&Destination::for_domain(state, incident.domain), after);
-        }
-        let unknown = unknown.into_iter().map(|one| (one.domain.to_owned(), Duration::ZERO));
-        // A server that tarpits junk also seems silent, and one failed connection to it proves
-        // nothing. Silent servers therefore get more time.
-        let silent =
-            checks.silence.stalled_domains(&self.queue, after).into_iter().map(|it| (it, after));
-        for (domain, patience) in unknown.chain(silent) {
-            let destination = Destination::for_domain(state, &domain);
-            if let Some(found) = checks.result_or_probe(&destination, &self.check, patience) {
-                findings.insert(domain, found);
-            }
-        }
-        let reports = due_reports(state, host, findings, now);
-        if reports.is_empty() {
-            return;
-        }
+    async fn send(&self, host: HostId, state: &State, reports: Vec<ServerReport>, now: AgreedTime) {
+        let (mut domains, (after, _)) = (self.queue.domains(), timing(state));
+        domains.retain(|domain| self.queue.finding(state, domain, after).is_some());
+        let servers = state.incidents().count_servers(domains.iter().map(String::as_str)) as u64;
         let command = IncidentCommand::Report { host, servers, reports };
         match self.cluster.change(ACTOR, now.time(), command).await {
             Ok(Ok(_)) => {}
@@ -128,90 +113,52 @@ impl IncidentReporter {
         }
     }
 
-    /// Retries the mail of each domain whose incident has just ended. A host that has restarted does
-    /// not know why its mail waits. If that mail is still refused, the incident opens again before
-    /// the customer is notified that the server works.
-    fn retry_before_all_clear(
+    /// Acts on a repair that another host has seen, and on the end of the domain's incident.
+    fn follow_incident(&mut self, state: &State, domain: &str, open: Option<&Incident<'_>>) {
+        let Some(incident) = open else {
+            self.failed.remove(domain);
+            self.doubted.remove(domain);
+            // A host that has restarted does not know why its mail waits. If that mail is still
+            // refused, the incident opens again before the customer is notified of its end.
+            if state.incidents().last_notice(domain).is_none() {
+                self.ending.remove(domain);
+            } else if self.ending.insert(domain.to_owned()) {
+                self.queue.retry_for_client(domain, "the end of its incident");
+            }
+            return;
+        };
+        self.ending.remove(domain);
+        let failed = self.failed.entry(domain.to_owned()).or_default();
+        failed.extend(incident.failing.iter().map(|&host| host.to_owned()));
+        let is_repaired = incident.working.iter().any(|host| failed.contains(*host));
+        // Without mail, no delivery could show that this host's problem is over, so a probe decides.
+        // The problem is forgotten only once. If it lasts, the next message reveals it again.
+        let is_idle = || self.queue.ids(Some(&Destination::for_domain(state, domain))).is_empty();
+        if is_repaired && !self.doubted.contains(domain) && is_idle() {
+            self.queue.health().forget_problem(domain);
+            self.doubted.insert(domain.to_owned());
+        }
+    }
+
+    /// Returns whether a probe would add to this host's `finding` about the server of `incident`.
+    fn needs_probe(
         &self,
         state: &State,
-        open: &[Incident<'_>],
-        checks: &mut ServerProbes,
-    ) {
-        let notified = state.incidents().notified_customers().flat_map(|(_, all)| all.keys());
-        let ending: HashSet<String> =
-            notified.filter(|domain| Incident::find(open, domain).is_none()).cloned().collect();
-        for domain in ending.difference(&checks.ending) {
-            self.queue.retry_for_client(domain, "the end of its incident");
-        }
-        checks.ending = ending;
-    }
-
-    /// Forgets this host's problem with `domain`, which works again for another host, if no mail is
-    /// queued for it. Without mail, no delivery could show that the problem is over, so a probe
-    /// decides.
-    fn forget_if_idle(&self, state: &State, domain: &str, checks: &mut ServerProbes) {
-        let is_idle = || self.queue.ids(Some(&Destination::for_domain(state, domain))).is_empty();
-        // The problem is forgotten only once. If it lasts, the next message reveals it again.
-        if !checks.doubted.contains(domain) && is_idle() {
-            self.queue.health().forget_problem(domain);
-            checks.doubted.insert(domain.to_owned());
-        }
-    }
-}
-
-impl ServerProbes {
-    /// Returns the open incidents in which a host that had the problem can deliver again.
-    fn repaired<'a>(&mut self, open: &'a [Incident<'a>]) -> Vec<&'a Incident<'a>> {
-        let mut before = std::mem::take(&mut self.failed);
-        let is_repaired = |incident: &&Incident<'_>| {
-            let mut failed = before.remove(incident.domain).unwrap_or_default();
-            failed.extend(incident.failing.iter().map(|&host| host.to_owned()));
-            let is_repaired = incident.working.iter().any(|host| failed.contains(*host));
-            self.failed.insert(incident.domain.to_owned(), failed);
-            is_repaired
+        host: HostId,
+        incident: &Incident<'_>,
+        finding: Option<&Finding>,
+    ) -> bool {
+        let is_unknown = match finding {
+            None => true,
+            Some(Finding::Works { at } | Finding::Greets { at }) => *at <= incident.since,
+            Some(Finding::Fails(_)) => false,
         };
-        open.iter().filter(is_repaired).collect()
-    }
-
-    fn collect_results(&mut self) {
-        self.results.retain(|_, (at, _)| at.elapsed() < PROBE_RESULT_LIFETIME);
-        while let Some(ended) = self.running.try_join_next() {
-            let Ok((domain, finding)) = ended else { continue };
-            self.waiting.retain(|waiting| *waiting != domain);
-            self.results.insert(domain, (Instant::now(), finding));
-        }
-    }
-
-    /// Discards a failed probe of `domain` that is older than `age`, so that the domain is probed
-    /// again.
-    fn forget_failure(&mut self, domain: &Destination, age: Duration) {
-        if matches!(self.results.get(domain), Some((at, Finding::Fails(_))) if at.elapsed() >= age)
-        {
-            self.results.remove(domain);
-        }
-    }
-
-    /// Returns the recent probe result for `domain`. If there is none, starts a probe when a slot
-    /// is free, and returns `None`.
-    fn result_or_probe(
-        &mut self,
-        domain: &Destination,
-        check: &ServerCheck,
-        patience: Duration,
-    ) -> Option<Finding> {
-        if let Some((_, finding)) = self.results.get(domain) {
-            return Some(finding.clone());
-        }
-        let is_running = self.waiting.iter().any(|waiting| waiting == domain);
-        if !is_running && self.waiting.len() < CONCURRENT_PROBES_MAX {
-            self.waiting.push(domain.clone());
-            let (check, domain) = (check.clone(), domain.clone());
-            self.running.spawn(async move {
-                let finding = check.check_with_retries(&domain, patience).await;
-                (domain, finding)
-            });
-        }
-        None
+        // A probe only connects, so it shows nothing about problems at later steps of the dialog.
+        let own = state.incidents().own_report(host, incident.domain).and_then(|report| report.own);
+        is_unknown
+            && (incident.kind.is_unreachable()
+                || self.doubted.contains(incident.domain)
+                || matches!(own, Some((_, Finding::Fails(own))) if own.kind.is_unreachable()))
     }
 }
 
@@ -222,15 +169,14 @@ pub(super) fn due_reports(
     findings: BTreeMap<String, Finding>,
     now: AgreedTime,
 ) -> Vec<ServerReport> {
-    let reported = state.incidents().reported_domains(host);
     let is_change = |(domain, finding): &(String, Finding)| {
-        let known = reported.get(domain.as_str());
+        let known = state.incidents().own_report(host, domain);
         (known.is_some() || !state.incidents().is_full())
-            && is_new(finding, known, now.time())
+            && is_new(finding, known.as_ref(), now.time())
             && state.domains().get(domain).is_some()
             && state.incidents().maintenance_until(domain, now).is_none()
     };
-    let changed = findings.into_iter().filter(is_change).take(REPORTS_MAX);
+    let changed = findings.into_iter().filter(is_change);
     changed.map(|(domain, finding)| ServerReport { domain, finding }).collect()
 }
 

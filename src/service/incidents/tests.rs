@@ -1,7 +1,7 @@
 //! An hour of 500 customers' servers and three hosts, with the usual noise: unknown recipients,
 //! greylisting, rejected content, full mailboxes and short outages.
 
-use std::collections::{BTreeSet, HashMap};
+use std::collections::{BTreeMap, HashMap};
 use std::time::{Duration, Instant};
 
 use mxfleet_base::smtp::{Address, Enhanced, Failure, Reply, Stage};
@@ -159,7 +159,11 @@ impl World {
     fn report(&mut self, host: usize) {
         let problems = self.problems[host].iter();
         let problems = problems.map(|(n, problem)| (format!("c{n}.test"), problem.clone()));
-        let mut found = self.hosts[host].findings(&BTreeSet::new(), AFTER, self.now);
+        let finding = |domain: String| {
+            self.hosts[host].finding(&domain, false, AFTER, self.now).map(|found| (domain, found))
+        };
+        let mut found: BTreeMap<_, _> =
+            (0..CUSTOMERS).filter_map(|n| finding(format!("c{n}.test"))).collect();
         let lasting = problems.filter(|(_, problem)| problem.since + AFTER <= self.now);
         found.extend(lasting.map(|(domain, problem)| (domain, Finding::Fails(problem))));
         let servers = self.state.incidents().count_servers(found.keys().map(String::as_str)) as u64;

@@ -70,8 +70,9 @@ impl Output {
             .collect();
         let view = world.cluster.view();
         let after = view.settings().get(settings::incident::AFTER);
-        for (domain, finding) in world.deliveries.findings(&view, after) {
-            if let mxfleet_state::incidents::Finding::Fails(problem) = finding {
+        for domain in world.deliveries.domains() {
+            let finding = world.deliveries.finding(&view, &domain, after);
+            if let Some(mxfleet_state::incidents::Finding::Fails(problem)) = finding {
                 states.insert(format!("incident {domain}"), problem.kind.as_str().to_owned());
             }
         }

@@ -123,7 +123,9 @@ pub(super) fn filter_routable(
     let reaches = |port, ip: &IpAddr| has_route(SocketAddr::new(*ip, port));
     let mut all =
         located.iter().filter_map(|at| Some((at.exchanger.port, at.addresses.as_ref().ok()?)));
-    if all.any(|(port, addresses)| addresses.iter().any(|ip| reaches(port, ip))) {
+    // Each question takes a socket, and a single address is kept whatever the answer is.
+    let count: usize = all.clone().map(|(_, addresses)| addresses.len()).sum();
+    if count > 1 && all.any(|(port, addresses)| addresses.iter().any(|ip| reaches(port, ip))) {
         for Located { exchanger, addresses } in &mut located {
             if let Ok(addresses) = addresses {
                 addresses.retain(|ip| reaches(exchanger.port, ip));

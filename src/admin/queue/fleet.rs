@@ -223,7 +223,7 @@ impl<'a> FleetQueues<'a> {
                     continue;
                 }
             };
-            match serde_json::from_value(value) {
+            match serde_json::from_str(value.get()) {
                 Ok(value) => values.push((host, value, is_cut)),
                 Err(error) => problems.push(format!("{host} sent an invalid answer: {error}")),
             }
@@ -247,7 +247,7 @@ impl<'a> FleetQueues<'a> {
         for NodeAnswer { node: host, answer } in self.ask(call, QUERY_TIMEOUT).await? {
             match answer {
                 Ok(QueueAnswer::Value { value, .. }) => {
-                    let row = serde_json::from_value(value);
+                    let row = serde_json::from_str(value.get());
                     let row = row.map_err(|error| ApiError::unavailable(error.to_string()))?;
                     return Ok(OnHost { host, row });
                 }

@@ -10,10 +10,10 @@ use mxfleet_fleet::peers::{QUERY_TIMEOUT, QueryAll, QueryHandler};
 use mxfleet_inbound::connection::Retry;
 use serde::{Deserialize, Serialize};
 use serde_json::Value;
+use serde_json::value::{RawValue, to_raw_value};
 
 use super::{QueueCall, Scope, isolated, local};
 use crate::Answer;
-use crate::answer::to_json;
 use crate::protocol::ApiError;
 
 /// The maximum number of destinations in one host's summary. The destinations with the most
@@ -51,7 +51,7 @@ impl QueueHandler {
             )),
         };
         let caveat = join_caveats(caveat, omitted);
-        Ok(QueueAnswer::Value { value: to_json(&summary)?, is_cut: false, caveat })
+        Ok(QueueAnswer::Value { value: encode(&summary)?, is_cut: false, caveat })
     }
 
     /// Returns a warning about what the result of `call` does not show: delivery is paused, or some
@@ -106,7 +106,7 @@ pub fn etrn_forwarder(queues: QueryAll<QueueHandler>) -> Retry {
 pub enum QueueAnswer {
     /// The call succeeded and returned `value`.
     Value {
-        value: Value,
+        value: Box<RawValue>,
         /// Whether `value` is a list that was truncated to fit into the answer.
         is_cut: bool,
         /// A human-readable warning about what `value` omits, apart from truncated rows.
@@ -127,7 +127,11 @@ impl QueryHandler for QueueHandler {
             QueueQuery::Call { call, actor, at } => (call, actor, at == self.host),
             QueueQuery::Etrn { domain, client } => {
                 queue.retry_for_client(&domain, &format!("ETRN from {client}"));
-                return Ok(QueueAnswer::Value { value: Value::Null, is_cut: false, caveat: None });
+                return Ok(QueueAnswer::Value {
+                    value: RawValue::NULL.to_owned(),
+                    is_cut: false,
+                    caveat: None,
+                });
             }
         };
         // Ending the isolation of messages may cause duplicate deliveries, so a retry ends it only
@@ -149,11 +153,16 @@ impl QueryHandler for QueueHandler {
                 let is_cut = value.as_array_mut().is_some_and(truncate_to_fit);
                 let may_have_skipped = unreadable > 0 || self.queue.spool().damage().0 > damaged;
                 let skipped = may_have_skipped.then(|| DAMAGE_WARNING.to_owned());
+                let value = encode(&value).map_err(|error| error.to_string())?;
                 QueueAnswer::Value { value, is_cut, caveat: join_caveats(caveat, skipped) }
             }
             Err(error) => QueueAnswer::Error(error),
         })
     }
+}
+
+fn encode(value: &impl Serialize) -> Answer<Box<RawValue>> {
+    to_raw_value(value).map_err(|error| ApiError::unavailable(error.to_string()))
 }
 
 fn join_caveats(first: Option<String>, second: Option<String>) -> Option<String> {

@@ -174,7 +174,7 @@ fn confirm_many(
         let list = format!("`mxfleet queue list{}`", conditions.to_cli_options());
         return confirm(false, &format!("this {verb} all mail that {list} selects on {on} {how}"));
     }
-    let scope = Scope { domain: conditions.domain.clone(), customer: None };
+    let scope = Scope { domain: conditions.domain.clone(), ..Scope::default() };
     let call = QueuesCall { host: host.map(str::to_owned), call: QueueCall::Summary(scope) };
     let FromHosts { result: summary, problems } = read::<QueuesSummary>(client, call)?;
     let (count, to) = match &conditions.domain {

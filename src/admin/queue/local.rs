@@ -86,6 +86,10 @@ pub(super) async fn summary(
         };
         domain.as_ref().is_none_or(is_named)
             && scope.customer.as_ref().is_none_or(|id| row().is_some_and(|row| row.customer == *id))
+            && scope
+                .customers
+                .as_ref()
+                .is_none_or(|ids| row().is_some_and(|row| ids.contains(&row.customer)))
     };
     Ok(queue.summary_with_replies(is_wanted, destinations_max, REPLIES_MAX).await?)
 }

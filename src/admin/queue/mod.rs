@@ -10,6 +10,7 @@ mod isolated;
 mod kept;
 pub(super) mod local;
 
+use std::collections::BTreeSet;
 use std::net::IpAddr;
 
 use clap::{Arg, ArgGroup, Args, Subcommand};
@@ -143,6 +144,11 @@ pub struct Scope {
     /// List only the domains of this customer
     #[arg(long, value_name = "ID")]
     pub customer: Option<String>,
+    /// The customers of the rows that a page of the console shows.
+    #[arg(skip)]
+    #[schemars(skip)]
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub customers: Option<BTreeSet<String>>,
 }
 
 impl QueueCall {

@@ -1,7 +1,7 @@
 //! Computes the status of a domain, so that all pages show the same status. This module does no
 //! I/O.
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::{BTreeSet, HashSet};
 
 use maud::Markup;
 use mxfleet_state::State;
@@ -83,11 +83,10 @@ impl Health {
     }
 }
 
-/// An index of incidents and deferred mail, which gives the health of any domain in a few lookups.
+/// Gives the health of any domain in a few lookups.
 pub(crate) struct DomainHealthIndex<'a> {
     state: &'a State,
     now: AgreedTime,
-    incidents: BTreeMap<&'a str, Incident<'a>>,
     deferred: BTreeSet<&'a str>,
 }
 
@@ -100,13 +99,7 @@ impl<'a> DomainHealthIndex<'a> {
         now: AgreedTime,
         deferred: impl IntoIterator<Item = &'a str>,
     ) -> Self {
-        let incidents = state.incidents().open(now).into_iter().map(|one| (one.domain, one));
-        Self {
-            state,
-            now,
-            incidents: incidents.collect(),
-            deferred: deferred.into_iter().collect(),
-        }
+        Self { state, now, deferred: deferred.into_iter().collect() }
     }
 
     /// Returns the health of `domain`, considering both delivery and the MX records that the last
@@ -120,14 +113,14 @@ impl<'a> DomainHealthIndex<'a> {
     /// health of its target.
     pub(crate) fn delivery_health_of(&self, domain: &Domain) -> Health {
         let name = domain.alias_of().unwrap_or(&domain.name);
-        let customer = self.state.customers().get(&domain.customer);
-        if let Some(incident) = self.incidents.get(name) {
+        let customer = || self.state.customers().get(&domain.customer);
+        if let Some(incident) = self.incident(domain) {
             Health::Failing(incident.kind)
         } else if self.state.incidents().maintenance_until(name, self.now).is_some() {
             Health::Maintenance
         } else if self.deferred.contains(name) {
             Health::Deferred
-        } else if customer.is_some_and(|row| row.status == CustomerStatus::Suspended) {
+        } else if customer().is_some_and(|row| row.status == CustomerStatus::Suspended) {
             Health::Suspended
         } else {
             Health::Ok
@@ -137,15 +130,22 @@ impl<'a> DomainHealthIndex<'a> {
     /// Returns the domains whose mail is delayed unexpectedly. Their alias domains are not
     /// included.
     pub(crate) fn delayed_domains(&self) -> impl Iterator<Item = &'a Domain> {
-        let deferred = self.deferred.iter().filter(|name| !self.incidents.contains_key(*name));
-        let names = self.incidents.keys().chain(deferred);
-        let rows = names.filter_map(|name| self.state.domains().get(name));
+        let names: BTreeSet<_> =
+            self.state.incidents().domains().chain(self.deferred.clone()).collect();
+        let rows = names.into_iter().filter_map(|name| self.state.domains().get(name));
         rows.filter(|domain| self.delivery_health_of(domain) <= Health::Deferred)
+    }
+
+    /// Returns the IDs of the customers with a domain whose health is [`Health::Deferred`] or worse.
+    pub(crate) fn customers_with_problems(&self) -> HashSet<&'a str> {
+        let dead = self.state.names().dead_domains().into_iter();
+        let dead = dead.filter_map(|name| self.state.domains().get(name));
+        self.delayed_domains().chain(dead).map(|domain| domain.customer.as_str()).collect()
     }
 
     /// Returns the open incident that gives `domain` the status [`Health::Failing`], if there is
     /// one.
-    pub(crate) fn incident(&self, domain: &Domain) -> Option<&Incident<'a>> {
-        self.incidents.get(domain.alias_of().unwrap_or(&domain.name))
+    pub(crate) fn incident(&self, domain: &Domain) -> Option<Incident<'a>> {
+        self.state.incidents().of_domain(domain.alias_of().unwrap_or(&domain.name), self.now)
     }
 }

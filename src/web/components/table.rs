@@ -37,6 +37,12 @@ impl TableQuery {
         if self.sort.is_empty() { Self { sort: sort.to_owned(), ..self } } else { self }
     }
 
+    /// Returns the positions of the rows on the requested page, in a table with `total` rows.
+    pub(crate) fn shown(&self, total: usize) -> Range<usize> {
+        let page = self.page.parse().unwrap_or(1).clamp(1, total.div_ceil(PAGE_ROWS).max(1));
+        (page - 1) * PAGE_ROWS..total.min(page * PAGE_ROWS)
+    }
+
     /// Renders the search form above a table, with additional `filters`. Submitting the form keeps
     /// the sort order.
     pub(crate) fn search_form(&self, action: &str, label: &str, filters: &Markup) -> Markup {
@@ -150,9 +156,8 @@ impl<'a, T> Table<'a, T> {
         let is_descending = listing.sort.starts_with('-');
         let chosen = self.columns.iter().find(|column| column.key() == key);
         let total = rows.len();
-        let pages = total.div_ceil(PAGE_ROWS).max(1);
-        let page = listing.page.parse().unwrap_or(1).clamp(1, pages);
-        let wanted = (page - 1) * PAGE_ROWS..total.min(page * PAGE_ROWS);
+        let wanted = listing.shown(total);
+        let (page, pages) = (wanted.start / PAGE_ROWS + 1, total.div_ceil(PAGE_ROWS));
         let shown =
             &sorted_range(rows, wanted, |a, b| match chosen.and_then(|one| one.order.as_ref()) {
                 Some(order) if is_descending => order(b, a),

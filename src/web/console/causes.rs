@@ -41,7 +41,7 @@ pub(super) fn problems(signals: &FleetSignals<'_>) -> Vec<AttentionRow> {
     for domain in healths.delayed_domains() {
         let health = healths.delivery_health_of(domain);
         let shared = match (healths.incident(domain), &domain.route) {
-            (Some(one), _) if one.cause == Cause::Host => CommonCause::Hosts(one.failing.clone()),
+            (Some(one), _) if one.cause == Cause::Host => CommonCause::Hosts(one.failing),
             // Whether a server is incompatible depends on the options of each domain, so such
             // domains are not grouped by route.
             (Some(one), _) if one.kind == ProblemKind::Incompatible => {
@@ -97,6 +97,7 @@ fn row(
 ) -> AttentionRow {
     let worst = domains[0];
     let (health, incident) = (healths.delivery_health_of(worst), healths.incident(worst));
+    let incident = incident.as_ref();
     let (title, href) = match (shared, domains) {
         (CommonCause::Hosts(hosts), _) => (
             format!("{} cannot deliver to many servers", hosts.join(", ")),

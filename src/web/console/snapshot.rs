@@ -1,5 +1,6 @@
 //! The status data, filters and links that the console's customer and domain pages share.
 
+use std::collections::HashSet;
 use std::sync::Arc;
 
 use maud::{Markup, html};
@@ -21,8 +22,8 @@ use super::{ErrorPage, PageResult, page};
 use crate::components::health::{DomainHealthIndex, Health};
 use crate::components::queued::DomainQueue;
 use crate::components::{
-    Field, Level, alert, card, incomplete_alert, percent_encode, period_tabs, pluralize, time,
-    traffic,
+    Field, Level, TableQuery, alert, card, incomplete_alert, percent_encode, period_tabs,
+    pluralize, time, traffic,
 };
 
 pub(super) fn customer_path(id: &str) -> String {
@@ -46,6 +47,22 @@ impl FleetSnapshot {
         let queues = Queues::load(session, scope).await?;
         let (state, now) = (session.admin.cluster.view(), session.admin.now());
         Ok(Self { session: session.clone(), state, now, queues })
+    }
+
+    /// Loads the snapshot for a list with the default order and no filter by status, which needs
+    /// only the queues of the rows on its page. `customers` returns the customer of each row.
+    pub(super) async fn load_for_page(
+        session: &Session,
+        listing: TableQuery,
+        customers: for<'a> fn(&'a State, &str) -> Vec<&'a String>,
+    ) -> Result<Self, ErrorPage> {
+        let state = session.admin.cluster.view();
+        let shown = run_blocking(move || {
+            let all = customers(&state, &listing.needle());
+            all[listing.shown(all.len())].iter().copied().cloned().collect()
+        });
+        let customers = Some(shown.await.map_err(|error| ErrorPage::new(session, &error))?);
+        Self::load(session, Scope { customers, ..Scope::default() }).await
     }
 
     /// Builds a console page by running `render` in a blocking thread, because rendering may take
@@ -90,14 +107,14 @@ impl FleetSnapshot {
             return html! {};
         }
         let queued = self.queued(domain);
-        let reply = incident.map(|one| one.reply).or(queued.and_then(|row| row.reply()));
+        let reply = incident.as_ref().map(|one| one.reply).or(queued.and_then(|row| row.reply()));
         let content = html! {
             p {
                 strong {
                     @if is_own { (domain.name) } @else { (domain_link(&domain.name)) }
                     ": " (health.label())
                 }
-                @if let Some(incident) = incident { " since " (time(incident.since)) }
+                @if let Some(incident) = &incident { " since " (time(incident.since)) }
                 @if let Some(row) = queued { ". " (pluralize(row.messages, "message")) " queued" }
                 "."
                 @if let Some(one) = incident {
@@ -159,6 +176,14 @@ impl PageFilters {
             "ok" => health == Health::Ok,
             _ => true,
         }
+    }
+
+    /// Returns the only customers whose rows can pass the filter, if it asks for problems.
+    pub(super) fn candidates<'a>(
+        &self,
+        healths: &DomainHealthIndex<'a>,
+    ) -> Option<HashSet<&'a str>> {
+        (self.status == "problem").then(|| healths.customers_with_problems())
     }
 
     pub(super) fn is_filtered(&self) -> bool {

@@ -79,13 +79,19 @@ pub(super) async fn show(
     if let Some(domain) = typed.and_then(|name| state.row_of(&name)) {
         return Ok(Redirect::to(&customer_path(&domain.customer)).into_response());
     }
-    let content = move |standing: &FleetSnapshot, healths: &DomainHealthIndex<'_>| {
-        render(standing, healths, &listing.with_default_sort("customer"), &chosen, &done)
-    };
-    FleetSnapshot::load(&session, Scope::default())
+    let listing = listing.with_default_sort("customer");
+    let standing = if listing.sort == "customer" && !chosen.is_filtered() {
+        FleetSnapshot::load_for_page(&session, listing.clone(), |state, needle| {
+            search(state, needle).map(|customer| &customer.id).collect()
+        })
         .await?
-        .page("Customers", "/customers", content)
-        .await
+    } else {
+        FleetSnapshot::load(&session, Scope::default()).await?
+    };
+    let content = move |standing: &FleetSnapshot, healths: &DomainHealthIndex<'_>| {
+        render(standing, healths, &listing, &chosen, &done)
+    };
+    standing.page("Customers", "/customers", content).await
 }
 
 fn render(
@@ -95,16 +101,17 @@ fn render(
     chosen: &PageFilters,
     done: &FlashMessage,
 ) -> Markup {
-    let (needle, state) = (listing.needle(), &standing.state);
-    let rows = state.customers().iter().filter(|customer| matches(state, customer, &needle));
-    let rows = rows.map(|customer| Row {
+    let (needle, candidates) = (listing.needle(), chosen.candidates(healths));
+    let rows = search(&standing.state, &needle).map(|customer| Row {
         customer,
         sums: LazyCell::new(Box::new(|| DomainsSummary::new(standing, healths, customer))),
     });
-    let rows = rows.filter(|row| {
-        !chosen.is_filtered()
-            || chosen
-                .matches_status(row.sums.health, || row.customer.status != CustomerStatus::Active)
+    let rows = rows.filter(|row| match &candidates {
+        Some(ids) => ids.contains(&*row.customer.id),
+        None if !chosen.is_filtered() => true,
+        None => {
+            chosen.matches_status(row.sums.health, || row.customer.status != CustomerStatus::Active)
+        }
     });
     let is_all = needle.is_empty() && !chosen.is_filtered();
     let if_empty = if is_all { "There are no customers yet." } else { "No customer matches." };
@@ -143,9 +150,12 @@ fn lowercase_bytes(name: &str) -> impl Iterator<Item = u8> {
     name.bytes().map(|byte| byte.to_ascii_lowercase())
 }
 
-fn matches(state: &State, customer: &Customer, needle: &str) -> bool {
-    let mut texts = std::iter::once(&customer.name).chain(&customer.contacts);
-    customer.id.contains(needle)
-        || texts.any(|text| text.to_lowercase().contains(needle))
-        || state.domains().of_customer(&customer.id).any(|domain| domain.name.contains(needle))
+/// Returns the customers that a search finds, in order of ID.
+fn search<'a>(state: &'a State, needle: &str) -> impl Iterator<Item = &'a Customer> {
+    state.customers().iter().filter(move |customer| {
+        let mut texts = std::iter::once(&customer.name).chain(&customer.contacts);
+        customer.id.contains(needle)
+            || texts.any(|text| text.to_lowercase().contains(needle))
+            || state.domains().of_customer(&customer.id).any(|domain| domain.name.contains(needle))
+    })
 }

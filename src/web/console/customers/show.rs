@@ -40,7 +40,7 @@ pub(super) async fn show(
     Query(chosen): Query<PageFilters>,
 ) -> PageResult {
     let (customer, path) = (find_customer(&session, &id).await?, customer_path(&id));
-    let scope = Scope { customer: Some(id.clone()), domain: None };
+    let scope = Scope { customer: Some(id.clone()), ..Scope::default() };
     let of = StatsCall { customer: Some(id), ..StatsCall::default() };
     let (standing, traffic) =
         tokio::join!(FleetSnapshot::load(&session, scope), chosen.traffic(&session, &path, of));

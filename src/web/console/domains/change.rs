@@ -177,7 +177,7 @@ pub(super) async fn save(
 async fn remove_page(session: &Session, name: &str, form: &Form) -> PageResult {
     require_permission(session, &remove_call(name))?;
     let name = &find_domain(session, &session.admin.cluster.view(), name)?.name.clone();
-    let scope = Scope { domain: Some(name.clone()), customer: None };
+    let scope = Scope { domain: Some(name.clone()), ..Scope::default() };
     let standing = FleetSnapshot::load(session, scope).await?;
     let (path, aliases) = (domain_path(name), standing.state.domains().aliases_of(name));
     let queued = standing.queues.domains.messages(name);

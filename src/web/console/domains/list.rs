@@ -7,8 +7,8 @@ use maud::{Markup, html};
 use mxfleet_admin::domain_name;
 use mxfleet_admin::domains::DomainArgs;
 use mxfleet_admin::queue::Scope;
-use mxfleet_state::Route;
 use mxfleet_state::domains::Domain;
+use mxfleet_state::{Route, State};
 
 use super::super::PageResult;
 use super::super::flash::FlashMessage;
@@ -55,9 +55,17 @@ pub(super) async fn show(
     Query(listing): Query<TableQuery>,
     Query(chosen): Query<PageFilters>,
 ) -> PageResult {
-    let standing = FleetSnapshot::load(&session, Scope::default()).await?;
+    let listing = listing.with_default_sort("domain");
+    let standing = if listing.sort == "domain" && !chosen.is_filtered() {
+        FleetSnapshot::load_for_page(&session, listing.clone(), |state, needle| {
+            search(state, needle).map(|domain| &domain.customer).collect()
+        })
+        .await?
+    } else {
+        FleetSnapshot::load(&session, Scope::default()).await?
+    };
     let content = move |standing: &FleetSnapshot, healths: &DomainHealthIndex<'_>| {
-        render(standing, healths, &listing.with_default_sort("domain"), &chosen, &done)
+        render(standing, healths, &listing, &chosen, &done)
     };
     standing.page("Domains", "/domains", content).await
 }
@@ -69,16 +77,10 @@ fn render(
     chosen: &PageFilters,
     done: &FlashMessage,
 ) -> Markup {
-    let needle = listing.needle();
-    // A search for an address finds its domain, and a search for a subdomain finds the wildcard
-    // that covers it.
-    let typed = domain_name(needle.rsplit('@').next().unwrap_or_default()).ok();
-    let exact = typed.and_then(|name| standing.state.row_of(&name));
-    let rows = standing.state.domains().iter().filter(|domain| {
-        needle.is_empty()
-            || exact.is_some_and(|exact| exact.name == domain.name)
-            || matches(domain, &needle)
-    });
+    let (needle, candidates) = (listing.needle(), chosen.candidates(healths));
+    let rows = search(&standing.state, &needle);
+    let rows =
+        rows.filter(|row| candidates.as_ref().is_none_or(|ids| ids.contains(&*row.customer)));
     let rows = rows.map(|domain| Row::new(standing, healths, domain));
     let rows = rows.filter(|row| {
         !chosen.is_filtered()
@@ -97,6 +99,18 @@ fn render(
         (listing.search_form("/domains", "Domain, customer or server", &chosen.filter()))
         (table.render_page(rows.collect(), &chosen.href("/domains"), listing))
     }
+}
+
+/// Returns the domains that a search finds, in order of name. A search for an address finds its
+/// domain, and a search for a subdomain finds the wildcard that covers it.
+fn search<'a>(state: &'a State, needle: &str) -> impl Iterator<Item = &'a Domain> {
+    let typed = domain_name(needle.rsplit('@').next().unwrap_or_default()).ok();
+    let exact = typed.and_then(|name| state.row_of(&name));
+    state.domains().iter().filter(move |domain| {
+        needle.is_empty()
+            || exact.is_some_and(|exact| exact.name == domain.name)
+            || matches(domain, needle)
+    })
 }
 
 fn matches(domain: &Domain, needle: &str) -> bool {

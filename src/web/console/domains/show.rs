@@ -43,7 +43,7 @@ pub(super) async fn show(
     let domain = find_domain(&session, &state, &name)?.clone();
     let (name, path) = (domain.name.clone(), domain_path(&domain.name));
     let of = StatsCall { domain: Some(name.clone()), ..StatsCall::default() };
-    let scope = Scope { domain: Some(name.clone()), customer: None };
+    let scope = Scope { domain: Some(name.clone()), ..Scope::default() };
     let resolvers = session.admin.probes.local().resolvers();
     let (check, standing, traffic) = tokio::join!(
         MxCheck::look_up(resolvers, &state, &domain, &name, MxCheck::SHORT_TIMEOUT),

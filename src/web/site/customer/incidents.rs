@@ -17,7 +17,7 @@ const SHOWN_MAX: usize = 3;
 
 /// Renders the banner about the `open` incidents, or nothing if there are none. `page` is the
 /// domain whose page shows the banner, or empty for the overview.
-pub(super) fn banner(login: &Login, open: &[&Incident<'_>], queues: &Queues, page: &str) -> Markup {
+pub(super) fn banner(login: &Login, open: &[Incident<'_>], queues: &Queues, page: &str) -> Markup {
     let lifetimes =
         open.iter().map(|one| login.tables.incidents().queue_lifetime(login.domain(one.domain)));
     let Some(lifetime) = lifetimes.min() else { return html! {} };

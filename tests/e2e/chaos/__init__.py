@@ -66,6 +66,7 @@ class Run:
             self.workers += [QueueOperator(self, new()), DomainAdder(self, new())]
         if options.soak:
             self.workers += [soak.JunkSender(self, new()), soak.Reader(self, new())]
+            self.workers += [soak.Filler(self, new()) for _ in range(soak.FILLERS)]
         self.monitor = Monitor(self, new(), 10 if options.calm or options.soak else 2)
         self.faults = None
         if not options.calm:
@@ -119,6 +120,8 @@ class Run:
                 check()
             except NoAnswer as error:
                 self.record.violation("a node does not answer", f"{check.__name__}: {error}")
+        if self.options.soak:
+            soak.check_memory(self.record, self.monitor.usage, self.options.minutes)
         self.fleet.is_over.set()
         for node in self.fleet.nodes:
             node.terminate(0)
@@ -147,7 +150,7 @@ class Run:
             json.dump(report, file, indent=1)
         print("\n".join(f"{count:8} {name}" for name, count in sorted(record.counts.items())))
         print("peaks:", dict(peaks))
-        if self.options.soak:
+        if self.options.soak and not self.fleet.is_lost.is_set():
             soak.report(self.folder, self.monitor.usage, self.options.minutes)
         for kind, count in collections.Counter(kind for kind, _ in record.violations).items():
             print(f"{count:8} VIOLATED: {kind}")

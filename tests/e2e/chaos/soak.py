@@ -2,10 +2,13 @@
 
 No fault ends the process of mx1, because a restart would hide what grows. It is still paused, cut
 off and drained, and takes over the mail of the others.
+
+All logs and caches are full within the first third of the run, so memory must be level after it.
 """
 import contextlib
-import math
 import os
+import pathlib
+import re
 import socket
 import ssl
 import statistics
@@ -21,6 +24,12 @@ DNS_PORT, RSPAMD_PORT, MILTER_PORT, SMARTHOST_PORT = 53, 11333, 8891, 2599
 SETTINGS = [("filter.rspamd", f"http://127.0.0.1:{RSPAMD_PORT}"),
             ("filter.milters", f"127.0.0.1:{MILTER_PORT}"), ("filter.dns_lists", "list.test"),
             ("delivery.smarthost", f"127.0.0.1:{SMARTHOST_PORT}")]
+LIMITS = 'kept_bytes_max = "2MiB"\ndns_cache_bytes_max = "256KiB"\n'
+# The limits of the audit log and of the request IDs are constants. This many changes reach both.
+FILLING_CHANGES, FILLERS = 130_000, 4
+# The most by which the memory in the last third may exceed that in the second.
+GROWTH_MAX = 1.05
+UNIT = pathlib.Path(__file__).parents[3] / "ops/systemd/mxfleet.service"
 # Key in a row of `Monitor`, and the title of its graph.
 GRAPHS = [("rss_mib", "Resident memory, MiB"), ("files", "File descriptors"),
           ("data_mib", "Data folder, MiB"), ("spool_mib", "Spool, MiB")]
@@ -49,6 +58,8 @@ def serve(folder, port, *command):
 def start_services(folder):
     """Start Unbound, OpenDKIM, Rspamd, and a server for bounces and notifications. Returns the TLS
     context of clients, and what the nodes need in their configuration."""
+    allocator = re.search(r"Environment=(_RJEM_MALLOC_CONF)=(.*)", UNIT.read_text())
+    os.environ.setdefault(*allocator.groups())
     pem = os.path.join(folder, "tls.pem")
     subprocess.run(["openssl", "req", "-x509", "-newkey", "rsa:2048", "-nodes", "-keyout", pem,
                     "-out", pem, "-subj", "/CN=relay.test"], check=True, capture_output=True)
@@ -71,7 +82,7 @@ def start_services(folder):
     serve(folder, SMARTHOST_PORT, "smtp-sink", "-u", "nobody", f"127.0.0.1:{SMARTHOST_PORT}", "100")
     tls = ssl.create_default_context()
     tls.check_hostname, tls.verify_mode = False, ssl.CERT_NONE
-    return tls, (f'[dns]\nservers = ["127.0.0.1:{DNS_PORT}"]\n'
+    return tls, (f'{LIMITS}[dns]\nservers = ["127.0.0.1:{DNS_PORT}"]\n'
                  f'[[smtp.certificates]]\ncert = "{pem}"\nkey = "{pem}"\n')
 
 
@@ -113,6 +124,23 @@ class JunkSender(Worker):
         self.stopping.wait(0.05)
 
 
+class Filler(Worker):
+    """Renames a customer without a pause, until the audit log is full."""
+
+    def __init__(self, run, random_):
+        super().__init__(run, random_)
+        self.left = FILLING_CHANGES // FILLERS
+
+    def step(self):
+        self.left -= 1
+        call = {"call": "customer_set", "id": "bravo", "contacts": None,
+                "name": f"name {self.random.getrandbits(30)}"}
+        self.fleet.change(self.random, call)
+        if self.left == 0:
+            self.record.log("a share of the audit log is filled")
+            self.stopping.wait()
+
+
 class Reader(Worker):
     """Prometheus, a visitor of the status page, and a support desk that searches for mail."""
 
@@ -129,8 +157,21 @@ class Reader(Worker):
         self.stopping.wait(5)
 
 
+def thirds(usage, key, minutes):
+    """The medians on mx1 in each third of the run."""
+    rows = [row for row in usage if row["node"] == "mx1"]
+    return [statistics.median(row[key] for row in rows if row["t"] // (minutes * 20) == third)
+            for third in range(3)]
+
+
+def check_memory(record, usage, minutes):
+    _, second, last = thirds(usage, "rss_mib", minutes)
+    if last > second * GROWTH_MAX:
+        record.violation("memory grows", f"from {second} to {last} MiB on mx1")
+
+
 def report(folder, usage, minutes):
-    """Draw `soak.svg`, and print what mx1 has used in each half hour."""
+    """Draw `soak.svg`, and print what mx1 has used in each third."""
     nodes = sorted({row["node"] for row in usage})
     script = [f"set terminal svg size 900,900 font 'sans,12' background 'white'; "
               f"set output '{folder}/soak.svg'; set multiplot layout {len(GRAPHS)},1; "
@@ -145,8 +186,6 @@ def report(folder, usage, minutes):
         script += [f"set title '{title}, by minute'", "plot " + ", ".join(plots)]
     subprocess.run(["gnuplot"], check=True, text=True, input="\n".join([*script, "unset multiplot\n"]))
     spared = [row for row in usage if row["node"] == nodes[0]]
-    print(f"{nodes[0]} was started {spared[-1]['start']} times; its medians by half hour:")
+    print(f"{nodes[0]} was started {spared[-1]['start']} times; its medians by third:")
     for key, title in GRAPHS:
-        periods = [[row[key] for row in spared if row["t"] // 1800 == n]
-                   for n in range(math.ceil(minutes / 30))]
-        print(f"  {title}: {[statistics.median(values) for values in periods if values]}")
+        print(f"  {title}: {thirds(usage, key, minutes)}")

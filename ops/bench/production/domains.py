@@ -18,7 +18,7 @@ CONSOLE_PAGES = ("/", "/domains", "/domains?status=problem", "/domains/d0.exampl
                  "/customers?status=problem", "/customers/c0", "/queue", "/hosts", "/blacklist")
 # The pauses between the probes of a server grow to this length.
 PROBE_SECONDS = 300
-VISITS = 5
+WINDOW_SECONDS, VISITS = 20, 5
 
 
 def add_domains(fleet):
@@ -83,6 +83,12 @@ def pages(fleet):
 
 def measure(network):
     fleet = start(network)
-    figures = {"idle": cost.idle([fleet])[fleet.name], "pages": pages(fleet)}
+    # All servers have failed at once, so their probes come in waves.
+    seconds = []
+    for _ in range(PROBE_SECONDS // WINDOW_SECONDS):
+        usage = cost.Usage(fleet)
+        time.sleep(WINDOW_SECONDS)
+        seconds.append(usage.per(WINDOW_SECONDS)["cpu_ms"])
+    figures = {"seconds": seconds, "pages": pages(fleet)}
     fleet.stop()
     return figures

@@ -1,5 +1,6 @@
 """Good mail beside more junk than a relay can take."""
 import time
+from concurrent.futures import ThreadPoolExecutor, wait
 
 from .network import CUSTOMERS, UP_PORT
 from .relays import UNLISTED, Fleet, TunedPostfix
@@ -14,6 +15,8 @@ SECONDS = 20
 # Mail is in time if it is delivered within these seconds, without a retry. postscreen lets a new
 # client wait for 6.
 IN_TIME = 10
+# How often the queue is measured during a dictionary attack.
+SAMPLE_SECONDS = 2
 ATTACKER = "spam@attacker.example"
 
 
@@ -28,7 +31,11 @@ def measure(network, capacity):
             return network.trial(relay, KNOWN, junk, 1, seconds=SECONDS, patience=IN_TIME, **options)
 
         def attack(rate):
-            result = trial(guesses=rate, first_time=FIRST_TIME)
+            with ThreadPoolExecutor() as threads:
+                running, queued = threads.submit(trial, guesses=rate, first_time=FIRST_TIME), [0]
+                while wait([running], SAMPLE_SECONDS).not_done:
+                    queued.append(relay.queued_recipients())
+            result = running.result() | {"queued_max": max(queued)}
             relay.delete_from(ATTACKER)
             network.verify(relay)
             return result

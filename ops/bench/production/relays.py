@@ -155,6 +155,9 @@ route = "{address}:{port}"
         rows = json.loads(self.admin("queue", "summary", "--output", "json"))["destinations"]
         return sum(row["messages"] for row in rows if row["domain"] in self.customers)
 
+    def queued_recipients(self):
+        return json.loads(self.admin("queue", "summary", "--output", "json"))["recipients"]
+
     def retry(self):
         self.admin("queue", "retry", "--all")
 
@@ -233,9 +236,14 @@ class TunedPostfix(Postfix):
     def retry(self):
         sh("postqueue", "-c", self.etc, "-f")
 
+    def messages(self):
+        return map(json.loads, output("postqueue", "-c", self.etc, "-j").splitlines())
+
+    def queued_recipients(self):
+        return sum(len(one["recipients"]) for one in self.messages())
+
     def delete_from(self, sender):
-        queued = map(json.loads, output("postqueue", "-c", self.etc, "-j").splitlines())
-        ids = "".join(f"{one['queue_id']}\n" for one in queued if one["sender"] == sender)
+        ids = "".join(f"{one['queue_id']}\n" for one in self.messages() if one["sender"] == sender)
         output("postsuper", "-c", self.etc, "-d", "-", input=ids)
 
 

@@ -166,6 +166,7 @@ def floods(figures):
         add(flood, "First-time senders in time", lambda it: f"{in_time(it, 'first_time'):.0f}%")
         add(flood, "Load of the senders' core", lambda it: f"{min(it['generator_busy'], 1):.0%}")
     add("guesses", "Guesses that were accepted", lambda it: number(it["guesses"]))
+    add("guesses", "The most recipients in the queue", lambda it: number(it["queued_max"]))
     return table(*rows)
 
 
@@ -179,10 +180,11 @@ def sudden(figures):
 
 
 def domains(figures):
-    idle, pages = figures["domains"]["idle"], figures["domains"]["pages"]
+    seconds, pages = figures["domains"]["seconds"], figures["domains"]["pages"]
     return table(("Three hosts together", "CPU, ms"),
-                 (f"One second without mail ({number(idle['wakeups'])} wakeups)",
-                  number(idle["cpu_ms"])),
+                 ("One second without mail, by 20 s", spread(seconds)),
+                 ("The mean of five minutes, in which each host probes each server",
+                  number(statistics.mean(seconds))),
                  *((page, spread(times)) for page, times in pages.items()))
 
 

@@ -19,7 +19,13 @@ pub struct SuspendedJob<I> {
 }
 
 impl<I: Id> Schedule<I> {
-    /// Notes that the jobs of a destination have changed, or that it or its server has failed.
+    /// Notes that a server has failed or recovered, which changes all of its destinations.
+    pub(super) fn note_server_change(&mut self, number: u32) {
+        let affected = self.servers.rows.get(number).map(|server| server.destinations.clone());
+        affected.into_iter().flatten().for_each(|destination| self.note_change(destination));
+    }
+
+    /// Notes that the jobs of a destination have changed, or whether it works.
     pub(super) fn note_change(&mut self, number: u32) {
         let Some(queue) = self.jobs.destinations.get(number) else { return };
         if queue.first_fresh().is_some() && self.obstacle(number).is_some() {

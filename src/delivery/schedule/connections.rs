@@ -208,8 +208,7 @@ impl<I: Id> Schedule<I> {
             let failure = ConnectionFailure { bounds, error, now, entropy };
             concurrency.record_failure(permit.serial, newest, &failure);
         });
-        let affected = self.servers.rows.get(number).map(|server| server.destinations.clone());
-        affected.into_iter().flatten().for_each(|destination| self.note_change(destination));
+        self.note_server_change(number);
         // Destination and server are updated separately, because the destination may be assigned to
         // another server by now.
         self.update(permit.number, now);
@@ -267,6 +266,7 @@ fn record<I: Id>(
         // The destination returns to the recovered server. During the probe it waited for the next
         // server, which may fail as well.
         schedule.assign_server(permit.number, number, now);
+        schedule.note_server_change(number);
     }
     // Destination and server are updated separately, because the destination may be assigned to
     // another server by now.

@@ -28,7 +28,7 @@ fn a_job_that_waits_for_a_failed_destination_is_found_once() {
 }
 
 #[test]
-fn a_failure_of_a_server_changes_all_of_its_destinations_and_no_others() {
+fn a_server_that_fails_or_recovers_changes_all_of_its_destinations_and_no_others() {
     let mut world = World::new(100);
     world.fresh("other.test", 1);
     let _busy = world.open_one();
@@ -43,5 +43,8 @@ fn a_failure_of_a_server_changes_all_of_its_destinations_and_no_others() {
     assert!(world.schedule.take_changed().is_empty());
     let (permit, ticket) = started.remove(0);
     world.unreachable(permit, ticket);
+    assert_eq!(world.schedule.take_changed(), ["a.test".into(), "b.test".into()].into());
+    let (permit, ticket) = started.remove(0);
+    world.delivered(&permit, ticket);
     assert_eq!(world.schedule.take_changed(), ["a.test".into(), "b.test".into()].into());
 }

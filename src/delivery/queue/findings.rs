@@ -46,8 +46,9 @@ impl QueueManager {
         let row = state.domains().get(domain)?;
         let to = Destination::Relayed(domain.into(), (!row.inherits_mail).then_some(row.owner));
         let failing = self.with_schedule(|schedule| {
-            let queued = schedule::summary_of(schedule, &to).filter(|row| row.messages > 0);
-            queued
+            schedule::summary_of(schedule, &to)
+                // Mail on hold causes no probes, so its server would never be seen to recover.
+                .filter(|row| row.messages > row.held as usize)
                 .filter_map(|row| row.failing)
                 .find(|it| it.dead && it.last_at - it.since >= after)
         })?;

@@ -12,6 +12,7 @@
 //! | `send [from=NAME] [spf=RESULT] [dmarc=fail] [utf8] RECIPIENT...` | Accept a message from `NAME@x.test`, which passes SPF by default |
 //! | `SERVER STAGE [WORD]: ACTION` | What a server does from now on: see `server.rs` |
 //! | `SERVER offers EXTENSION`, `SERVER down`, `SERVER works` | The last one ends all faults |
+//! | `hold` | Put all queued mail on hold |
 //! | `wait DURATION` | Let time pass |
 //! | `restart` | Stop the node and start it again |
 
@@ -60,6 +61,11 @@ impl Scenario {
             ["known", address] => self.learn(address).await,
             ["set", name, value] => self.world.set(name, value).await,
             ["send", ref words @ ..] => self.send(words).await,
+            ["hold"] => {
+                for id in self.world.deliveries.ids(None) {
+                    self.world.deliveries.hold(id, OPERATOR).await.unwrap();
+                }
+            }
             ["wait", time] => self.wait(parse_duration(time).unwrap()).await,
             [name, ..] => self.servers.get_mut(name).unwrap().change(&line[name.len() + 1..]),
             [] => {}

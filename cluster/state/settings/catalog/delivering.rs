@@ -82,7 +82,7 @@ super::settings! {
         WARN_AFTER: Duration {
             name: "queue.warn_after", default: "4h", kind: UP_TO_60_DAYS,
             about: "how long a message is queued before its sender is notified of the delay, if \
-                    `bounce.non_customer` allows it a bounce",
+                    `bounce.non_customer` allows it a bounce, and the message is not on hold then",
             caution: "too low: needless notifications; too high: senders learn of a delay only \
                       when the message has failed",
         }

@@ -23,8 +23,8 @@ USER 10025:10025
 VOLUME /var/lib/mxfleet
 EXPOSE 25/tcp 8080/tcp 8081/tcp 9090/tcp 4190/udp
 STOPSIGNAL SIGTERM
-# Huge pages, as in the systemd unit.
-ENV MXFLEET_ADMIN=/var/lib/mxfleet/admin.sock _RJEM_MALLOC_CONF=thp:always
+# The allocators' settings are those of the systemd unit.
+ENV MXFLEET_ADMIN=/var/lib/mxfleet/admin.sock _RJEM_MALLOC_CONF=narenas:1 MALLOC_ARENA_MAX=1
 HEALTHCHECK --interval=10s --timeout=6s --start-period=60s --retries=3 \
   CMD ["mxfleet", "health", "--config", "/etc/mxfleet/mxfleet.toml"]
 ENTRYPOINT ["mxfleet"]

@@ -58,8 +58,8 @@ def serve(folder, port, *command):
 def start_services(folder):
     """Start Unbound, OpenDKIM, Rspamd, and a server for bounces and notifications. Returns the TLS
     context of clients, and what the nodes need in their configuration."""
-    allocator = re.search(r"Environment=(_RJEM_MALLOC_CONF)=(.*)", UNIT.read_text())
-    os.environ.setdefault(*allocator.groups())
+    for name, value in re.findall(r"^Environment=(\w*MALLOC\w*)=(.*)", UNIT.read_text(), re.M):
+        os.environ.setdefault(name, value)
     pem = os.path.join(folder, "tls.pem")
     subprocess.run(["openssl", "req", "-x509", "-newkey", "rsa:2048", "-nodes", "-keyout", pem,
                     "-out", pem, "-subj", "/CN=relay.test"], check=True, capture_output=True)

@@ -66,7 +66,8 @@ class Run:
             self.workers += [QueueOperator(self, new()), DomainAdder(self, new())]
         if options.soak:
             self.workers += [soak.JunkSender(self, new()), soak.Reader(self, new())]
-            self.workers += [soak.Filler(self, new()) for _ in range(soak.FILLERS)]
+            self.workers += [soak.Renamer(self, new()) for _ in range(soak.RENAMERS)]
+            self.workers += [soak.NewsletterSender(self, new())]
         self.monitor = Monitor(self, new(), 10 if options.calm or options.soak else 2)
         self.faults = None
         if not options.calm:

@@ -13,6 +13,7 @@ import socket
 import ssl
 import statistics
 import subprocess
+import time
 import urllib.request
 
 from ..programs import NoAnswer, wait_for
@@ -25,8 +26,10 @@ SETTINGS = [("filter.rspamd", f"http://127.0.0.1:{RSPAMD_PORT}"),
             ("filter.milters", f"127.0.0.1:{MILTER_PORT}"), ("filter.dns_lists", "list.test"),
             ("delivery.smarthost", f"127.0.0.1:{SMARTHOST_PORT}")]
 LIMITS = 'kept_bytes_max = "2MiB"\ndns_cache_bytes_max = "256KiB"\n'
-# The limits of the audit log and of the request IDs are constants. This many changes reach both.
-FILLING_CHANGES, FILLERS = 130_000, 4
+# The limits of the audit log and of the request IDs are constants, and 130,000 changes reach both.
+RENAMERS, RENAMES_PER_SECOND = 4, 80
+# So is the size of the trace's caches. This many addresses fill what other mail leaves of them.
+NEWSLETTERS, SUBSCRIBERS = 250, 100
 # The most by which the memory in the last third may exceed that in the second.
 GROWTH_MAX = 1.05
 UNIT = pathlib.Path(__file__).parents[3] / "ops/systemd/mxfleet.service"
@@ -124,21 +127,33 @@ class JunkSender(Worker):
         self.stopping.wait(0.05)
 
 
-class Filler(Worker):
-    """Renames a customer without a pause, until the audit log is full."""
-
-    def __init__(self, run, random_):
-        super().__init__(run, random_)
-        self.left = FILLING_CHANGES // FILLERS
+class Renamer(Worker):
+    """Renames a customer all the time, so that new records soon replace those of the audit log."""
 
     def step(self):
-        self.left -= 1
+        due = time.time() + RENAMERS / RENAMES_PER_SECOND
         call = {"call": "customer_set", "id": "bravo", "contacts": None,
                 "name": f"name {self.random.getrandbits(30)}"}
         self.fleet.change(self.random, call)
-        if self.left == 0:
-            self.record.log("a share of the audit log is filled")
-            self.stopping.wait()
+        self.record.count("renames")
+        self.stopping.wait(due - time.time())
+
+
+class NewsletterSender(Worker):
+    """Begins the run with mail to many new addresses, through mx1."""
+
+    def __init__(self, run, random_):
+        super().__init__(run, random_)
+        self.left = NEWSLETTERS
+        self.fleet.change(random_, {"call": "domain_add", "name": "readers.test", "customer": "acme",
+                                    "route": f"127.0.0.1:{SMARTHOST_PORT}"})
+
+    def step(self):
+        recipients = [f"{self.random.getrandbits(240):x}@readers.test" for _ in range(SUBSCRIBERS)]
+        with contextlib.suppress(OSError), contextlib.closing(Client(self.fleet.nodes[0], 20)) as client:
+            if client.envelope("list", recipients) and client.command("DATA") == 354:
+                self.left -= client.command("Subject: list\r\n\r\ntext\r\n.") == 250
+        self.stopping.wait(0.2 if self.left else None)
 
 
 class Reader(Worker):

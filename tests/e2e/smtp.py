@@ -51,14 +51,14 @@ class MailServer:
     @blocking
     async def disconnect(self):
         for session in self.sessions:
-            session.writer.transport.abort()
+            session.transport.abort()
 
     async def serve(self, reader, writer):
         self.sessions.add(session := Session(self, reader, writer))
         with contextlib.suppress(OSError, EOFError, asyncio.LimitOverrunError):
             await session.run()
         self.sessions.discard(session)
-        writer.transport.abort()
+        session.transport.abort()
 
 
 class Session:
@@ -66,6 +66,8 @@ class Session:
 
     def __init__(self, server, reader, writer):
         self.server, self.reader, self.writer = server, reader, writer
+        # The TCP connection. The writer replaces its own transport for TLS, and may be left without one.
+        self.transport = writer.transport
         self.helo, self.sender, self.recipients = "", None, []
 
     @property

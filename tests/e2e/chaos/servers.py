@@ -76,7 +76,7 @@ class Server(MailServer):
     def keep(self, session, text):
         is_answered = self.mode != "forgetful" or self.random.random() >= 0.5
         # The server may have gone down since the text arrived.
-        is_answered = is_answered and not session.writer.transport.is_closing()
+        is_answered = is_answered and not session.transport.is_closing()
         self.log(session, "accepted", to=session.recipients, intact=is_intact(text),
                  tls=session.is_secure, answered=is_answered,
                  filtered=b"\r\nX-Spam" in text and b"\r\nDKIM-Filter:" in text,

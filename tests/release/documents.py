@@ -6,9 +6,9 @@ import sys
 ROOT = pathlib.Path(__file__).resolve().parents[2]
 sys.path.append(str(ROOT / "tests"))
 
-from common.browser import Browser
-from common.namespaces import enter_namespaces
-from common.programs import Workspace, eventually
+from e2e.browser import Browser
+from e2e.namespaces import enter_namespaces
+from e2e.programs import Workspace, eventually
 
 # The site of a project is usually below a path.
 SITE = "http://127.0.0.1:8000/site/"

@@ -232,7 +232,7 @@ fn every_command_of_the_guide_works() {
         site.hosts.kill(host);
         site.hosts.run(host, "rm -rf /var/lib/mxfleet/*");
     }
-    site.follow(BACKUP, 1..5);
+    site.follow(BACKUP, 1..6);
     site.await_voters("mx2", 3);
     site.mail_passes("192.0.2.3");
 
@@ -267,7 +267,7 @@ fn every_command_of_the_guide_works() {
     site.follow(LOST_QUORUM, 0..1);
     site.hosts.run("mx1", "mxfleet customer add third --contact a@b.test");
     site.mail_passes("192.0.2.1");
-    assert_eq!(site.blocks.len(), 46, "every block of the guide was run");
+    assert_eq!(site.blocks.len(), 47, "every block of the guide was run");
 }
 
 /// The link that the installation prints leads to the overview.

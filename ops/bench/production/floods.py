@@ -28,7 +28,8 @@ def measure(network, capacity):
     figures = {"capacity": capacity, "connections": {}, "guesses": {}, "sudden": {}, "verified": {}}
     for name, relay in relays.items():
         def trial(junk=0, **options):
-            return network.trial(relay, KNOWN, junk, 1, seconds=SECONDS, patience=IN_TIME, **options)
+            return network.trial(relay, KNOWN, junk, 1, seconds=SECONDS, patience=IN_TIME,
+                                 is_flood=True, **options)
 
         def attack(rate):
             with ThreadPoolExecutor() as threads:

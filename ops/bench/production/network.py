@@ -63,7 +63,7 @@ class Network:
         return stat(self.process.pid)[1] / TICK
 
     def trial(self, relay, mail, junk, first, *, seconds=TRIAL_SECONDS, is_dns_slow=False,
-              may_fail=True, first_time=0, guesses=None, patience=PATIENCE_SECONDS):
+              may_fail=True, is_flood=False, first_time=0, guesses=None, patience=PATIENCE_SECONDS):
         """Send mail, junk, mail of first-time senders and guesses at these rates per second,
         beginning with the message `first`. Unless it `may_fail`, each attempt must get its reply,
         and each message its results."""
@@ -93,8 +93,8 @@ class Network:
               f"{figures['error'] or ''}".strip(), file=sys.stderr)
         if not may_fail and (figures["error"] or figures["undecided"] or figures["mail"]["failed"]):
             sys.exit(f"bench: {relay.name} has failed under a moderate load: {figures}")
-        # A refusal costs both sides about the same, so the table of floods shows the generator's load.
-        if figures["generator_busy"] > 0.9 > figures["busy"] and not first_time:
+        # A refusal costs both sides about the same, so the tables of floods show the generator's load.
+        if figures["generator_busy"] > 0.9 > figures["busy"] and not is_flood:
             sys.exit(f"bench: the load generator is slower than {relay.name}")
         return figures
 

@@ -151,6 +151,10 @@ def in_time(trial, senders):
     return 100 * trial[senders]["in_time"] / trial[senders]["count"]
 
 
+def senders_load(trial):
+    return f"{min(trial['generator_busy'], 1):.0%}"
+
+
 def floods(figures):
     measured = figures["floods"]
     rows = [(f"Junk, in multiples of {measured['capacity']:.0f}/s", "Relay", *map(str, MULTIPLES))]
@@ -164,7 +168,7 @@ def floods(figures):
         add(flood, "Until their mail is accepted, 99th percentile, s",
             lambda it: number(it["acceptance"]["p99"]))
         add(flood, "First-time senders in time", lambda it: f"{in_time(it, 'first_time'):.0f}%")
-        add(flood, "Load of the senders' core", lambda it: f"{min(it['generator_busy'], 1):.0%}")
+        add(flood, "Load of the senders' core", senders_load)
     add("guesses", "Guesses that were accepted", lambda it: number(it["guesses"]))
     add("guesses", "The most recipients in the queue", lambda it: number(it["queued_max"]))
     return table(*rows)
@@ -176,7 +180,8 @@ def sudden(figures):
         (f"{number(trials[0]['rate'])} connections per second hit an idle host", *RELAYS),
         ("Known senders in time", *(f"{in_time(trial, 'mail'):.0f}%" for trial in trials)),
         *((f"Until their mail is accepted, {what}, s", *map(number, each(trials, "acceptance", key)))
-          for key, what in (("p50", "median"), ("p99", "99th percentile"))))
+          for key, what in (("p50", "median"), ("p99", "99th percentile"))),
+        ("Load of the senders' core", *map(senders_load, trials)))
 
 
 def domains(figures):

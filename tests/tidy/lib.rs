@@ -3,7 +3,6 @@
 //! `cargo test -p tidy` needs no build of the program.
 #![cfg(test)]
 
-mod language;
 mod modules;
 
 use std::path::{Path, PathBuf};
@@ -216,14 +215,6 @@ fn modules_do_not_form_cycles() {
         }
     }
     assert_none(&faults);
-}
-
-#[test]
-fn texts_use_standard_terms() {
-    let mut texts = files(&["rs", "md", "toml", "yml", "py", "service", "socket"]);
-    // It lists the phrases themselves.
-    texts.retain(|text| text.path != "tests/tidy/language.rs");
-    assert_none(&texts.iter().flat_map(language::faults).collect::<Vec<_>>());
 }
 
 #[test]

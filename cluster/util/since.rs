@@ -16,8 +16,8 @@ use serde::{Deserialize, Deserializer, Serialize, Serializer};
 
 /// The newest cluster version that this program understands. It grows with every release that
 /// changes what is stored or sent, or what a command does.
-pub const CLUSTER_VERSION: u16 = 18;
-/// The cluster version of mxfleet 1.0.0. Data of a lower version is refused.
+pub const CLUSTER_VERSION: u16 = 19;
+/// The cluster version of mxfleet 1.0.0-rc.3, whose data and hosts every later program accepts.
 pub const OLDEST_VERSION: u16 = 18;
 
 /// A value that needs the cluster version `VERSION`.

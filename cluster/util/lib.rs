@@ -23,7 +23,7 @@ mod ticks;
 pub use clocks::{AgreedTime, Clock, FleetClock, StateTime, UnixTime, to_the_second};
 pub use file::replace_file;
 pub use random::{random_id, random_secret};
-pub use since::{Added, CLUSTER_VERSION, OLDEST_VERSION, Since};
+pub use since::{Added, CLUSTER_VERSION, OLDEST_VERSION, Since, in_oldest_layout, is_unused};
 #[cfg(feature = "tokio")]
 pub use tasks::{block_in_place, results_of, spawn_blocking};
 #[cfg(feature = "tokio")]

@@ -1,9 +1,10 @@
 //! How formats grow: values that exist only once the fleet has reached a cluster version.
 //!
-//! A stored or sent type may gain a field of the type [`Added`], and an enum a variant that
-//! contains a [`Since`]. `tests/formats` rejects every other change of a released type. Only the
-//! replicated state creates a `Since` (`Hosts::since`), so nothing new reaches a disk or a peer
-//! while a host may still return to the previous program.
+//! A stored type may gain a field of the type [`Added`], and an enum a variant that contains a
+//! [`Since`]. Only the replicated state creates a `Since` (`Hosts::since`), so nothing new reaches
+//! a disk or a peer while a host may still return to the previous program. A call may gain a plain
+//! field that is marked with [`is_unused`], and an enum a plain value with a version
+//! (`Hosts::allow`). `tests/formats` rejects every other change of a released type.
 //!
 //! bincode is positional, so its envelope names the newest version that the content needs, and
 //! fields of later versions are left out. A value without new content therefore has the same bytes
@@ -104,12 +105,23 @@ impl<'de, const VERSION: u16, T: Deserialize<'de>> Deserialize<'de> for Added<VE
     }
 }
 
+/// Returns whether a plain field that a call has gained in the cluster version `VERSION` has its
+/// default. Declare the field with `#[serde(default, skip_serializing_if = "is_unused::<19, _>")]`.
+/// With any other value, the call needs that version, because an older host would ignore the field.
+pub fn is_unused<const VERSION: u16, T: Default + PartialEq>(value: &T) -> bool {
+    let is_unused = *value == T::default();
+    if !is_unused {
+        NEEDED.set(NEEDED.get().max(VERSION));
+    }
+    is_unused
+}
+
 // The versions are thread-local, because serde passes no context from a format to the types that it
 // encodes.
 thread_local! {
     /// The binary data that is being read or written has the fields up to this version.
     static LAYOUT: Cell<u16> = const { Cell::new(0) };
-    /// The highest cluster version of any `Since` value in the data that is being written.
+    /// The highest cluster version of any new value in the data that is being written.
     static NEEDED: Cell<u16> = const { Cell::new(0) };
 }
 
@@ -123,8 +135,8 @@ pub(crate) fn with_layout<R>(version: u16, work: impl FnOnce() -> R) -> R {
 }
 
 /// Runs `write` with the oldest layout that can hold its data. Returns the result and the version
-/// of that layout, which is 0 if the data contains no [`Since`].
-pub(crate) fn in_oldest_layout<R>(write: impl Fn() -> R) -> (R, u16) {
+/// of that layout, which is 0 if the data contains nothing new.
+pub fn in_oldest_layout<R>(write: impl Fn() -> R) -> (R, u16) {
     let outer = NEEDED.replace(0);
     let written = with_layout(0, &write);
     let needed = NEEDED.get();

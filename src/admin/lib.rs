@@ -159,7 +159,10 @@ impl Admin {
     /// Dispatches `call` to its handler. The future is boxed, because the compiler would otherwise
     /// examine every handler again for each caller.
     fn answer<'a>(&'a self, call: Call, options: &'a CallOptions) -> BoxFuture<'a, Answer<Value>> {
-        Box::pin(dispatch::answer(call, self, options))
+        Box::pin(async move {
+            self.view().hosts().check_call(&call)?;
+            dispatch::answer(call, self, options).await
+        })
     }
 
     /// Returns the last replicated state that this node has applied, which may be outdated.

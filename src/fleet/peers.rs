@@ -171,10 +171,14 @@ impl<H: QueryHandler> QueryAll<H> {
     ) -> NodeAnswers<H::Answer> {
         let (sender, receiver) = mpsc::channel(nodes.len());
         let mut tasks = JoinSet::new();
+        // Either all nodes get the query or none, also if only this one is asked.
+        let refusal = self.inner.cluster.view().hosts().check_call(query).err();
         for (id, node) in nodes.iter().cloned() {
             let (inner, query, sender) = (Arc::clone(&self.inner), query.clone(), sender.clone());
+            let refusal = refusal.clone();
             let ask = async move {
                 let answer = match id {
+                    _ if let Some(why) = refusal => Err(QueryError::Refused(why.to_string())),
                     Some(id) => tokio::select! {
                         answer = inner.ask_peer(id, &query, within) => answer,
                         () = inner.cluster.wait_for_silence(id) => Err(QueryError::Silent),

@@ -13,7 +13,7 @@ use syn::{
     parse_quote,
 };
 
-use crate::outline::Outline;
+use crate::outline::{Outline, SINCE, Usage};
 
 /// The types here describe the input and output of the program, unless a format contains them.
 const OTHER_PLACES: [&str; 9] = [
@@ -27,10 +27,35 @@ const OTHER_PLACES: [&str; 9] = [
     "src/service/customers/onboarding/",
     "src/service/mx/mta_sts/",
 ];
+/// The types here are only sent, in JSON, unless a type of another place contains them.
+const SENT_PLACES: [&str; 13] = [
+    "src/admin/",
+    "src/delivery/client/",
+    "src/delivery/health/uncounted.rs",
+    "src/delivery/kept/",
+    "src/delivery/queue/",
+    "src/fleet/",
+    "src/reports/trace/failures.rs",
+    "src/reports/trace/record.rs",
+    "src/service/customers/portal/",
+    "src/service/doctor/",
+    "src/service/health/",
+    "src/service/probe/",
+    "src/service/retention.rs",
+];
 /// No file uses a type of a later one of these folders.
 const LAYERS: [&str; 5] = ["cluster/", "src/", "src/admin/", "src/web/", "src/cli/"];
-/// The spool encodes these without serde.
-const WITHOUT_SERDE: [&str; 2] = ["RemovalReason", "StatusUpdate"];
+/// The folders and names of the types whose encoding is not derived.
+const WITHOUT_DERIVE: [(&str, &str); 3] = [
+    ("src/spool/", "RemovalReason"),
+    ("src/spool/", "StatusUpdate"),
+    ("src/reports/stats/", "Values"),
+];
+
+/// All declarations, by the name of their type.
+type Types = BTreeMap<String, Vec<Declarations>>;
+/// The path of a file, and the name of a type that it uses.
+type Mention = (String, String);
 
 struct Declarations {
     path: String,
@@ -40,35 +65,50 @@ struct Declarations {
 }
 
 /// In order of name.
-pub(super) fn formats() -> Vec<Outline> {
-    let (mut types, mut wanted) = (BTreeMap::<String, Vec<Declarations>>::new(), Vec::new());
+pub(super) fn formats() -> Vec<(Outline, Usage)> {
+    let (mut types, mut roots) = (Types::new(), Vec::<(Mention, Usage)>::new());
     for path in ["cluster", "src"].iter().flat_map(|folder| files(folder)) {
         let text = std::fs::read_to_string(root().join(&path)).unwrap();
+        let is_in = |places: &[&str]| places.iter().any(|place| path.starts_with(place));
         for item in items(&text) {
-            wanted.extend(queries(&item).map(|name| (path.clone(), name)));
+            roots.extend(queries(&item).map(|(name, usage)| ((path.clone(), name), usage)));
             let Some((outline, derives)) = outline(&item) else { continue };
-            let is_manual =
-                path.starts_with("src/spool/") && WITHOUT_SERDE.contains(&outline.name());
-            if is_manual || derives && !OTHER_PLACES.iter().any(|place| path.starts_with(place)) {
-                wanted.push((path.clone(), outline.name().to_owned()));
+            let name = outline.name().to_owned();
+            let is_manual = WITHOUT_DERIVE.iter().any(|(at, one)| is_in(&[at]) && *one == name);
+            if is_manual || derives && !is_in(&OTHER_PLACES) {
+                let sent = if name == "Call" { Usage::Call } else { Usage::Answer };
+                let usage = if is_in(&SENT_PLACES) { sent } else { Usage::Stored };
+                roots.push(((path.clone(), name.clone()), usage));
             }
             let is_encodable = derives || is_manual || outline.line.starts_with("type ");
-            let namesakes = types.entry(outline.name().to_owned()).or_default();
-            namesakes.push(Declarations { path: path.clone(), outline, is_encodable });
+            let declaration = Declarations { path: path.clone(), outline, is_encodable };
+            types.entry(name).or_default().push(declaration);
         }
     }
-    let mut formats = BTreeSet::new();
+    // A type with several usages gets the first, which has the strictest rules.
+    roots.sort_by_key(|(_, usage)| *usage);
+    let mut formats = BTreeMap::new();
+    for (mention, usage) in roots {
+        for outline in with_contents(&types, mention) {
+            formats.entry((outline.name(), outline)).or_insert(usage);
+        }
+    }
+    formats.into_iter().map(|((_, outline), usage)| (outline.clone(), usage)).collect()
+}
+
+/// The type that `mention` names, and all types that it contains.
+fn with_contents(types: &Types, mention: Mention) -> BTreeSet<&Outline> {
+    let (mut all, mut wanted) = (BTreeSet::new(), vec![mention]);
     while let Some((path, name)) = wanted.pop() {
         let Some(namesakes) = types.get(&name) else { continue };
         for found in meanings(namesakes, &path) {
-            if formats.insert((found.outline.name(), &found.outline)) {
-                wanted.extend(
-                    field_types(&found.outline).into_iter().map(|name| (found.path.clone(), name)),
-                );
+            if all.insert(&found.outline) {
+                let names = field_types(&found.outline).into_iter();
+                wanted.extend(names.map(|name| (found.path.clone(), name)));
             }
         }
     }
-    formats.into_iter().map(|(_, outline)| outline.clone()).collect()
+    all
 }
 
 /// What a name in the file `path` may refer to: the type in that file, or else each with that name.
@@ -87,7 +127,7 @@ fn field_types(outline: &Outline) -> Vec<String> {
 }
 
 /// The types of the queries and answers of a `QueryHandler`.
-fn queries(item: &Item) -> impl Iterator<Item = String> {
+fn queries(item: &Item) -> impl Iterator<Item = (String, Usage)> {
     let members = match item {
         Item::Impl(of) if of.trait_.iter().any(|(_, name, _)| text(name) == "QueryHandler") => {
             &*of.items
@@ -95,7 +135,8 @@ fn queries(item: &Item) -> impl Iterator<Item = String> {
         _ => &[],
     };
     members.iter().filter_map(|member| match member {
-        ImplItem::Type(alias) => Some(text(&alias.ty)),
+        ImplItem::Type(alias) if alias.ident == "Query" => Some((text(&alias.ty), Usage::Call)),
+        ImplItem::Type(alias) => Some((text(&alias.ty), Usage::Answer)),
         _ => None,
     })
 }
@@ -148,10 +189,8 @@ fn outline(item: &Item) -> Option<(Outline, bool)> {
             (with_fields(format!("struct {}", one.ident), &one.attrs, &one.fields), &one.attrs)
         }
         Item::Enum(one) => {
-            let variants = one.variants.iter();
-            let parts = variants.map(|it| with_fields(it.ident.to_string(), &it.attrs, &it.fields));
             let line = format!("enum {}{}", one.ident, options(&one.attrs));
-            (Outline { line, parts: parts.collect() }, &one.attrs)
+            (Outline { line, parts: one.variants.iter().map(variant).collect() }, &one.attrs)
         }
         Item::Type(one) => {
             let line = format!("type {} : {}", one.ident, text(&one.ty));
@@ -161,6 +200,14 @@ fn outline(item: &Item) -> Option<(Outline, bool)> {
     };
     let mut derives = attributes.iter().filter(|attribute| attribute.path().is_ident("derive"));
     Some((outline, derives.any(|derive| text(derive).contains("Deserialize"))))
+}
+
+fn variant(Variant { attrs, ident, fields, .. }: &Variant) -> Outline {
+    let version = attrs.iter().find_map(|attribute| {
+        let text = text(attribute);
+        Some(format!("{SINCE}{}", text.strip_prefix("#[strum(props(since=")?.strip_suffix("))]")?))
+    });
+    with_fields(format!("{ident}{}", version.unwrap_or_default()), attrs, fields)
 }
 
 fn with_fields(name: String, attributes: &[Attribute], fields: &Fields) -> Outline {
@@ -176,10 +223,12 @@ fn with_fields(name: String, attributes: &[Attribute], fields: &Fields) -> Outli
     }
 }
 
-/// The attributes for serde.
+/// The attributes for serde. One that is only an alias is left out, since it changes no output.
 fn options(attributes: &[Attribute]) -> String {
     let of_serde = attributes.iter().filter(|attribute| attribute.path().is_ident("serde"));
-    of_serde.map(|one| format!(" {}", one.to_token_stream().to_string().replace(' ', ""))).collect()
+    let texts = of_serde.map(|one| one.to_token_stream().to_string().replace(' ', ""));
+    let is_alias = |text: &String| text.starts_with("#[serde(alias=") && !text.contains(',');
+    texts.filter(|text| !is_alias(text)).map(|text| format!(" {text}")).collect()
 }
 
 /// Without spaces and modules, which may change.

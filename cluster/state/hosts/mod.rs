@@ -30,6 +30,7 @@ use mxfleet_util::UnixTime;
 pub use node_address::{NodeAddress, NodeAddressError};
 pub use outbound::{Announcement, Outbound};
 use serde::{Deserialize, Serialize};
+pub use version::version_of;
 pub use state::{Drain, HostState, MovedName};
 
 use crate::table::{Table, save_whole};

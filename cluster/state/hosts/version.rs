@@ -8,10 +8,18 @@
 
 use std::cmp::Reverse;
 
-use mxfleet_util::{CLUSTER_VERSION, Since};
+use mxfleet_util::{CLUSTER_VERSION, Since, in_oldest_layout};
+use serde::Serialize;
+use strum::EnumProperty;
 
 use super::Hosts;
 use crate::{CommandError, Outcome};
+
+/// Returns the cluster version that a value of an enum declares with `#[strum(props(since = 19))]`,
+/// or 0 if it declares none.
+pub fn version_of(value: &impl EnumProperty) -> u16 {
+    value.get_int("since").map_or(0, |version| version.try_into().unwrap_or(u16::MAX))
+}
 
 impl Hosts {
     /// Returns the cluster version, or `None` before the fleet has a host, when any command is
@@ -33,6 +41,30 @@ impl Hosts {
     ) -> Result<Since<VERSION, T>, CommandError> {
         const { assert!(VERSION <= CLUSTER_VERSION, "raise CLUSTER_VERSION") };
         self.check_version(VERSION).map(|()| Since::decoded(value))
+    }
+
+    /// Returns `value` if the fleet has reached the cluster version that [it declares](version_of).
+    ///
+    /// # Errors
+    ///
+    /// Fails with the next step of the upgrade if it has not.
+    pub fn allow<T: EnumProperty>(&self, value: T) -> Result<T, CommandError> {
+        self.check_version(version_of(&value)).map(|()| value)
+    }
+
+    /// Checks that the fleet has reached the cluster version of each new field that `call` uses.
+    ///
+    /// # Errors
+    ///
+    /// Fails with the next step of the upgrade if it has not.
+    pub fn check_call(&self, call: &impl Serialize) -> Result<(), CommandError> {
+        // Outside of an upgrade, no call pays for being encoded twice.
+        if self.version.is_none_or(|version| version >= CLUSTER_VERSION) {
+            return Ok(());
+        }
+        // A call that cannot be encoded fails when it is sent.
+        let (_, needed) = in_oldest_layout(|| serde_json::to_vec(call));
+        self.check_version(needed)
     }
 
     /// Checks that the fleet has reached cluster version `needed`.
@@ -206,6 +238,52 @@ mod tests {
             "never lowered"
         );
         assert_eq!(fleet.0.hosts().cluster_version(), Some(2));
+    }
+
+    /// Returns a fleet that runs this program before and after its upgrade is finalized.
+    fn before_and_after() -> [Hosts; 2] {
+        let mut fleet = Fleet::of(CLUSTER_VERSION - 1);
+        fleet.announce(1, CLUSTER_VERSION).unwrap();
+        let before = fleet.0.hosts().clone();
+        fleet.apply(ClusterCommand::RaiseVersion { to: CLUSTER_VERSION }.into()).unwrap();
+        [before, fleet.0.hosts().clone()]
+    }
+
+    #[test]
+    fn a_call_needs_the_version_of_a_new_field_only_if_it_uses_it() {
+        use mxfleet_util::is_unused;
+
+        #[derive(Serialize)]
+        struct Options {
+            #[serde(skip_serializing_if = "is_unused::<CLUSTER_VERSION, _>")]
+            held: bool,
+        }
+        #[derive(Serialize)]
+        struct List {
+            #[serde(flatten)]
+            options: Options,
+        }
+        let [before, after] = before_and_after();
+        let call = |held| List { options: Options { held } };
+        assert_eq!(serde_json::to_string(&call(false)).unwrap(), "{}");
+        assert_eq!(before.check_call(&call(false)), Ok(()));
+        let refusal = before.check_call(&call(true)).unwrap_err().to_string();
+        assert!(refusal.ends_with("`mxfleet cluster finalize`"), "{refusal}");
+        assert_eq!(after.check_call(&call(true)), Ok(()));
+    }
+
+    #[test]
+    fn a_new_value_of_an_enum_needs_the_version_that_it_declares() {
+        #[derive(Debug, PartialEq, EnumProperty)]
+        enum Color {
+            Red,
+            #[strum(props(since = 19))]
+            Green,
+        }
+        let (old, new) = (Fleet::of(18), Fleet::of(19));
+        assert_eq!(old.0.hosts().allow(Color::Red), Ok(Color::Red));
+        assert!(old.0.hosts().allow(Color::Green).is_err());
+        assert_eq!(new.0.hosts().allow(Color::Green), Ok(Color::Green));
     }
 
     #[test]

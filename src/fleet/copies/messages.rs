@@ -167,6 +167,8 @@ impl Call {
         texts: Option<mpsc::Receiver<Bytes>>,
         patience: Duration,
     ) -> Result<T, CopyError> {
+        let allowed = cluster.view().hosts().check_call(self);
+        allowed.map_err(|why| CopyRefusal::Invalid(why.to_string()))?;
         let call = serde_json::to_vec(self)?;
         let answer = cluster.ask_peer(host, Topic::COPIES, call, texts, patience).await?;
         Ok(serde_json::from_slice::<Result<T, CopyRefusal>>(&answer)??)

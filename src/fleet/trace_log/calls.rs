@@ -109,6 +109,7 @@ impl Inner {
                 .await
                 .map_err(|_| silent())?;
         }
+        self.cluster.view().hosts().check_call(&call).map_err(|why| why.to_string())?;
         let body = serde_json::to_vec(&call).map_err(|error| error.to_string())?;
         let tail = (!data.is_empty()).then(|| {
             let (pieces, tail) = mpsc::channel(1);

@@ -38,7 +38,11 @@ impl State {
             }
             Command::Setting(SettingCommand::Set { name, value }) => settings::find(name)
                 .is_some_and(|setting| match value {
-                    Some(value) => self.settings.text(setting) == value,
+                    Some(value) if self.settings.is_changed(setting) => {
+                        self.settings.text(setting) == value
+                    }
+                    // Setting a default that the upgrade will change keeps that value.
+                    Some(value) => self.settings.is_default(setting, value),
                     None => !self.settings.is_changed(setting),
                 }),
             Command::Host(

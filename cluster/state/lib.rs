@@ -238,13 +238,33 @@ impl State {
                 Ok(changed)
             }
             Command::Cluster(_) | Command::Host(_) => {
+                let version = self.hosts.cluster_version();
                 let changed = self.all_or_nothing(|state| state.change_hosts(apply))?;
+                if self.hosts.cluster_version() != version {
+                    self.convert_from(version.unwrap_or(0));
+                }
                 // An outage ends if only a host that has now left still reported it.
                 incidents::outages::follow(self);
                 Ok(changed)
             }
             _ => apply(self),
         }
+    }
+
+    /// Brings the state from the cluster version `former` to the present one: fills the tables that
+    /// succeed others, oldest first, and puts new defaults into effect.
+    fn convert_from(&mut self, former: u16) {
+        self.derive_from_settings();
+        for table in TABLES {
+            if table.since > former && self.has_version(table.since) {
+                (table.convert)(self);
+            }
+        }
+    }
+
+    /// Returns whether the fleet has reached the cluster version `version`.
+    fn has_version(&self, version: u16) -> bool {
+        version <= self.hosts.cluster_version().unwrap_or(0)
     }
 
     fn for_each_table(&mut self, mut visit: impl FnMut(&mut dyn table::Table)) {
@@ -263,8 +283,10 @@ impl State {
         outcome
     }
 
-    /// Recomputes the fields that are derived from the settings.
+    /// Recomputes the fields that are derived from the settings, whose defaults depend on the
+    /// cluster version.
     fn derive_from_settings(&mut self) {
+        self.settings.cluster_version = self.hosts.cluster_version();
         self.default_policy = blacklist::DefaultPolicy::of(&self.settings);
         self.filters = settings::ConfiguredFilters::of(&self.settings);
         self.domains.budgets.read_settings(&self.settings);

@@ -119,10 +119,6 @@ impl State {
     pub fn check_parts(parts: Parts<'_>) -> io::Result<()> {
         read_tables(parts, false).map(drop)
     }
-
-    fn has_version(&self, version: u16) -> bool {
-        version <= self.hosts.cluster_version().unwrap_or(0)
-    }
 }
 
 fn read_tables(parts: Parts<'_>, keeps_rows: bool) -> io::Result<State> {

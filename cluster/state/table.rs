@@ -29,6 +29,15 @@ pub(crate) trait Table {
     {
     }
 
+    /// Moves the rows of the table that this one succeeds into it. This runs once, in the log entry
+    /// that raises the cluster version to the table's `since`. From then on, the commands of the
+    /// former table must change this one, since they may have been proposed before.
+    fn convert(_state: &mut State)
+    where
+        Self: Sized,
+    {
+    }
+
     /// Deletes what the table knows about a domain that is removed or goes to another customer, so
     /// that the next owner sees none of it.
     fn forget_domain(&mut self, _domain: &str) {}
@@ -132,6 +141,7 @@ pub(crate) struct Declaration {
     pub(crate) get: fn(&State) -> &dyn Table,
     pub(crate) get_mut: fn(&mut State) -> &mut dyn Table,
     pub(crate) expire: fn(&mut State),
+    pub(crate) convert: fn(&mut State),
 }
 
 /// Declares `State` with a field for each table, `Command` with a variant for each type of
@@ -185,6 +195,7 @@ macro_rules! tables {
             get: |state| &state.$field,
             get_mut: |state| &mut state.$field,
             expire: <$table as table::Table>::expire,
+            convert: <$table as table::Table>::convert,
         }),*];
     };
 }

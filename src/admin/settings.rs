@@ -72,7 +72,7 @@ fn row(state: &State, setting: &Setting) -> SettingRow {
     SettingRow {
         name: setting.name.to_owned(),
         value: without_secrets(setting.name, state.settings().text(setting)).into_owned(),
-        default: setting.default.to_owned(),
+        default: state.settings().default_of(setting).to_owned(),
         about: setting.about.to_owned(),
         caution: setting.caution.to_owned(),
         version: state.settings().version(setting.name),

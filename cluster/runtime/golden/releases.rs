@@ -134,7 +134,7 @@ fn settings(version: u16) -> Vec<String> {
         let then = Setting { kind, ..**setting };
         let mark = |sample| if then.check(sample).is_ok() { '+' } else { '-' };
         let accepted: String = SAMPLES.split('|').map(mark).collect();
-        format!("{} = {:?}: {kind:?} {accepted}", setting.name, setting.default)
+        format!("{} = {:?}: {kind:?} {accepted}", setting.name, setting.default_in(version))
     };
     let settings = SETTINGS.iter().filter(|setting| setting.since <= version).map(line);
     let options = DomainOptions::NAMES.iter().filter(|(_, since)| *since <= version);

@@ -10,6 +10,7 @@ macro_rules! settings {
             caution: $caution:literal,
             $(since: $since:literal,)?
             $(before: [$($before:expr),+],)?
+            $(default_before: [$($default_before:expr),+],)?
         })*
     })*) => {
         $($(#[$doc])* pub mod $module {
@@ -24,6 +25,7 @@ macro_rules! settings {
                 caution: $caution,
                 since: [$($since,)? 0][0],
                 before: &[$($($before),+)?],
+                default_before: &[$($($default_before),+)?],
             });)*
         })*
 

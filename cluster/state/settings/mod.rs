@@ -13,6 +13,7 @@ mod value;
 
 use std::borrow::Cow;
 use std::collections::BTreeMap;
+use std::io;
 use std::marker::PhantomData;
 use std::sync::Arc;
 use std::time::Duration;
@@ -35,7 +36,8 @@ use serde::{Deserialize, Serialize};
 pub use unknown_domain::UnknownDomain;
 pub use value::{Rate, SettingKind, Value};
 
-use crate::table::{Table, save_fields};
+use crate::parts::{Reader, Writer};
+use crate::table::Table;
 use crate::{CommandError, Outcome, State};
 
 const VALUE_BYTES_MAX: usize = 1024;
@@ -51,7 +53,7 @@ const ORDERED_PAIRS: [(Key<Duration>, Key<Duration>); 3] = [
 pub struct Setting {
     /// The dotted name of the setting, for example `queue.lifetime`.
     pub name: &'static str,
-    /// The default value, as text.
+    /// The default value in the newest cluster version, as text.
     pub default: &'static str,
     /// The format and range of the setting's valid values.
     pub kind: SettingKind,
@@ -65,9 +67,17 @@ pub struct Setting {
     /// The cluster versions that added values to the setting, oldest first, each with the values
     /// that were valid before it.
     pub before: &'static [(u16, SettingKind)],
+    /// The cluster versions that changed the default, oldest first, each with the default before it.
+    pub default_before: &'static [(u16, &'static str)],
 }
 
 impl Setting {
+    /// Returns the default value in a fleet with this cluster version.
+    pub fn default_in(&self, version: u16) -> &'static str {
+        let former = self.default_before.iter().find(|(changed, _)| *changed > version);
+        former.map_or(self.default, |(_, default)| default)
+    }
+
     /// Returns the cluster version that is needed to set `value`. `None` stands for the default
     /// value.
     pub(crate) fn needs(&self, value: Option<&str>) -> u16 {
@@ -120,10 +130,19 @@ pub struct Settings {
     /// The settings that were set explicitly, each with its value and the log index of its last
     /// change.
     changed: Arc<BTreeMap<String, (String, u64)>>,
+    /// A copy of the cluster version, which selects the defaults.
+    #[serde(skip)]
+    pub(super) cluster_version: Option<u16>,
 }
 
 impl Table for Settings {
-    save_fields!(changed);
+    fn save(&self, out: &mut Writer<'_>) -> io::Result<()> {
+        self.changed.save(out)
+    }
+
+    fn load(&mut self, input: &mut Reader<'_>) -> io::Result<()> {
+        self.changed.load(input)
+    }
 }
 
 impl Settings {
@@ -136,7 +155,18 @@ impl Settings {
 
     /// Returns the value of a setting as text.
     pub fn text(&self, setting: &Setting) -> &str {
-        self.changed.get(setting.name).map_or(setting.default, |(value, _)| value)
+        self.changed.get(setting.name).map_or(self.default_of(setting), |(value, _)| value)
+    }
+
+    /// Returns the default of a setting in the fleet's cluster version.
+    pub fn default_of(&self, setting: &Setting) -> &'static str {
+        self.cluster_version.map_or(setting.default, |version| setting.default_in(version))
+    }
+
+    /// Returns whether a setting has `value` by default, both now and after an upgrade that is in
+    /// progress.
+    pub fn is_default(&self, setting: &Setting, value: &str) -> bool {
+        value == self.default_of(setting) && value == setting.default
     }
 
     /// Returns whether a setting was set explicitly, even if to its default value.

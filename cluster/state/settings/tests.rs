@@ -7,6 +7,7 @@ use super::*;
 fn every_default_is_valid_and_the_list_is_sorted() {
     for setting in SETTINGS.iter() {
         setting.check(setting.default).unwrap();
+        setting.default_before.iter().for_each(|(_, default)| setting.check(default).unwrap());
         assert_eq!(find(setting.name).unwrap().name, setting.name);
     }
     assert!(SETTINGS.is_sorted_by(|one, next| one.name < next.name), "a name is used twice");
@@ -140,4 +141,19 @@ fn a_value_that_was_added_needs_its_cluster_version() {
     let setting = Setting { kind: count(30), since: 3, before: BEFORE, ..*queue::LIFETIME.setting };
     let needed = [None, Some("10"), Some("11"), Some("21"), Some("31")].map(|v| setting.needs(v));
     assert_eq!(needed, [3, 3, 7, 8, 3]);
+}
+
+#[test]
+fn a_default_changes_with_the_cluster_version() {
+    let default_before = &[(20, "1d"), (22, "2d")];
+    let setting = Setting { default: "3d", default_before, ..*queue::LIFETIME.setting };
+    let at = |version| Settings { cluster_version: Some(version), ..Settings::default() };
+    let texts = [19, 20, 21, 22].map(|version| at(version).text(&setting).to_owned());
+    assert_eq!(texts, ["1d", "2d", "2d", "3d"]);
+    assert!(!at(21).is_default(&setting, "2d") && !at(21).is_default(&setting, "3d"));
+    assert!(at(22).is_default(&setting, "3d"));
+
+    let mut chosen = at(21);
+    chosen.set(1, setting.name, Some("2d")).unwrap();
+    assert_eq!(Settings { cluster_version: Some(22), ..chosen }.text(&setting), "2d");
 }

@@ -67,8 +67,10 @@ pub(super) fn secret_settings(state: &State) -> Vec<String> {
 }
 
 fn non_default_settings(state: &State) -> impl Iterator<Item = (&'static Setting, &str)> {
-    let all = SETTINGS.iter().map(|setting| (*setting, state.settings().text(setting)));
-    all.filter(|(setting, value)| *value != setting.default)
+    let settings = state.settings();
+    let changed = SETTINGS.iter().filter(|setting| settings.is_changed(setting));
+    let all = changed.map(|setting| (*setting, settings.text(setting)));
+    all.filter(|(setting, value)| !settings.is_default(setting, value))
 }
 
 fn has_secret(setting: &Setting, value: &str) -> bool {

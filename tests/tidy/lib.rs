@@ -171,8 +171,12 @@ fn mail_parser_stays_behind_one_file() {
 /// Everywhere else, a new value must come from the replicated state, which checks the version.
 #[test]
 fn only_decoders_bypass_the_cluster_version() {
-    let allowed =
-        ["cluster/state/hosts/version.rs", "src/spool/record.rs", "src/spool/ownership.rs"];
+    let allowed = [
+        "cluster/state/hosts/version.rs",
+        "src/reports/trace/column.rs",
+        "src/spool/record.rs",
+        "src/spool/ownership.rs",
+    ];
     let mut users = sources();
     users.retain(|source| !is_test(source) && !allowed.contains(&source.path.as_str()));
     users.retain(|source| source.text.contains("Since") && source.text.contains("::decoded("));

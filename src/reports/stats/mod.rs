@@ -122,7 +122,8 @@ impl Stats {
         if unwritten.0.is_empty() {
             return Ok(());
         }
-        let rows = unwritten.0.iter().map(|(key, values)| (*key, *values));
+        let version = self.inner.cluster.view().hosts().cluster_version().unwrap_or(0);
+        let rows = unwritten.0.iter().map(|(key, values)| (*key, values.in_version(version)));
         let written = self.check_space().and_then(|()| self.with_store(|store| store.add(rows)));
         if written.is_ok() {
             *unwritten = UnwrittenRows::default();

@@ -9,7 +9,7 @@ use mxfleet_util::UnixTime;
 use mxfleet_util::duration::{HOUR, MINUTE};
 use ring::digest::{SHA256, digest};
 use schemars::JsonSchema;
-use serde::{Deserialize, Serialize};
+use serde::{Deserialize, Deserializer, Serialize, Serializer};
 
 /// The time that a graph covers. Its last interval is the present one.
 #[derive(
@@ -189,12 +189,44 @@ impl Measure {
     }
 }
 
-/// One number for each [`Measure`]. The order is part of the disk and network formats.
-#[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Serialize, Deserialize)]
+/// The column of each [`Measure`] in the database, with the cluster version that it needs. The order
+/// is part of the disk and network formats, so a new column goes to the end.
+pub(super) const COLUMNS: &[(&str, u16)] = &[
+    ("queued", 0),
+    ("began", 0),
+    ("dropped", 0),
+    ("accepted", 0),
+    ("delivered", 0),
+    ("failed", 0),
+    ("removed", 0),
+    ("unknown_recipient", 0),
+    ("blacklisted", 0),
+    ("filtered", 0),
+    ("relay_denied", 0),
+    ("temporary", 0),
+    ("other", 0),
+];
+
+/// One number for each of the [`Measure`]s.
+#[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
 pub struct Values(pub(super) [u64; Values::COUNT]);
 
+/// Leaves out the new columns while they are 0, because an older host refuses a longer list.
+impl Serialize for Values {
+    fn serialize<S: Serializer>(&self, serializer: S) -> Result<S::Ok, S::Error> {
+        self.0[..self.width()].serialize(serializer)
+    }
+}
+
+impl<'de> Deserialize<'de> for Values {
+    fn deserialize<D: Deserializer<'de>>(deserializer: D) -> Result<Self, D::Error> {
+        let mut numbers = Vec::<u64>::deserialize(deserializer)?.into_iter();
+        Ok(Self(std::array::from_fn(|_| numbers.next().unwrap_or(0))))
+    }
+}
+
 impl Values {
-    pub(super) const COUNT: usize = 13;
+    pub(super) const COUNT: usize = COLUMNS.len();
     /// The number of leading values that are combined by maximum instead of by sum.
     pub(super) const MAXIMUMS: usize = 2;
 
@@ -203,6 +235,18 @@ impl Values {
         let mut values = Self::default();
         values.0[measure.index()] = value;
         values
+    }
+
+    /// Returns the values without those of the columns that need more than the cluster `version`.
+    pub(super) fn in_version(self, version: u16) -> Self {
+        Self(std::array::from_fn(|at| if COLUMNS[at].1 <= version { self.0[at] } else { 0 }))
+    }
+
+    /// Returns the number of columns that the values need: those of every version, and all up to
+    /// the last that is not 0.
+    pub(super) fn width(&self) -> usize {
+        let is_needed = |(value, (_, since)): (&u64, &(_, u16))| *value != 0 || *since == 0;
+        self.0.iter().zip(COLUMNS).rposition(is_needed).map_or(0, |last| last + 1)
     }
 
     /// Returns the value of `measure`.

@@ -12,27 +12,11 @@ use rusqlite::types::Value;
 use rusqlite::{Connection, OpenFlags, params, params_from_iter};
 use serde::{Deserialize, Serialize};
 
-use super::row::{Key, Period, Row, Scope, Values};
+use super::row::{COLUMNS, Key, Period, Row, Scope, Values};
 use crate::trace;
 
 /// The maximum number of rows sent or deleted at once. A response must not exceed 2 MiB.
 const ROWS_MAX: usize = 4000;
-/// The names of the table's columns for [`Values`], in order.
-const COLUMNS: [&str; Values::COUNT] = [
-    "queued",
-    "began",
-    "dropped",
-    "accepted",
-    "delivered",
-    "failed",
-    "removed",
-    "unknown_recipient",
-    "blacklisted",
-    "filtered",
-    "relay_denied",
-    "temporary",
-    "other",
-];
 /// The index of the first value column in the table `counts`, after the position and the key.
 const FIRST_VALUE_COLUMN: usize = 5;
 
@@ -67,7 +51,9 @@ impl Store {
         // loss, other hosts have the rows.
         db.pragma_update(None, "synchronous", "normal")?;
         db.pragma_update(None, "cache_size", -8_000)?;
-        let columns = COLUMNS.map(|name| format!("\"{name}\" INTEGER")).join(", ");
+        let first = COLUMNS[..Values::default().width()].iter();
+        let columns: Vec<_> = first.map(|(name, _)| format!("\"{name}\" INTEGER")).collect();
+        let columns = columns.join(", ");
         db.execute_batch(&format!(
             "CREATE TABLE IF NOT EXISTS counts (position INTEGER PRIMARY KEY, period INTEGER, \
              interval INTEGER, scope INTEGER, process INTEGER, {columns}, \
@@ -106,24 +92,27 @@ impl Store {
         maximums: usize,
         peer: Option<(HostId, u64)>,
     ) -> rusqlite::Result<()> {
-        let old = COLUMNS.map(|name| format!("\"{name}\""));
+        let rows: Vec<Row> = rows.collect();
+        let transaction = self.db.transaction()?;
+        let width = widen(&transaction, &rows)?;
+        let old: Vec<_> = COLUMNS[..width].iter().map(|(name, _)| format!("\"{name}\"")).collect();
         let new = old.iter().enumerate().map(|(index, name)| match index < maximums {
             true => format!("max({name}, excluded.{name})"),
             false => format!("{name} + excluded.{name}"),
         });
         let (new, old) = (new.collect::<Vec<_>>().join(", "), old.join(", "));
-        let transaction = self.db.transaction()?;
         let mut put = transaction.prepare_cached(&format!(
             "INSERT INTO counts VALUES (?{}) ON CONFLICT (period, interval, scope, process) \
              DO UPDATE SET position = excluded.position, ({old}) = ({new}) \
              WHERE ({old}) <> ({new})",
-            ", ?".repeat(FIRST_VALUE_COLUMN + Values::COUNT - 1)
+            ", ?".repeat(FIRST_VALUE_COLUMN + width - 1)
         ))?;
         let number = |value: u64| i64::try_from(value).unwrap_or(i64::MAX);
         for Row(Key(period, interval, scope), process, values) in rows {
             self.position += 1;
             let key = [number(self.position), period as i64, number(interval), scope.0];
-            let all = key.into_iter().chain([process.into()]).chain(values.0.map(number));
+            let values = values.0.map(number).into_iter().take(width);
+            let all = key.into_iter().chain([process.into()]).chain(values);
             put.execute(params_from_iter(all.map(Value::Integer)))?;
         }
         drop(put);
@@ -185,13 +174,25 @@ impl Store {
     }
 }
 
+/// Adds the columns that `rows` need, and returns the number of value columns. A column is not added
+/// earlier, because the previous program could then not write to the table.
+fn widen(db: &Connection, rows: &[Row]) -> rusqlite::Result<usize> {
+    let present = db.prepare("SELECT * FROM counts")?.column_count() - FIRST_VALUE_COLUMN;
+    let width = rows.iter().map(|Row(_, _, values)| values.width()).fold(present, usize::max);
+    for (name, _) in COLUMNS.iter().take(width).skip(present) {
+        db.execute_batch(&format!("ALTER TABLE counts ADD \"{name}\" INTEGER DEFAULT 0"))?;
+    }
+    Ok(width.min(Values::COUNT))
+}
+
 fn decode_row(found: &rusqlite::Row<'_>) -> rusqlite::Result<Row> {
     let number: u8 = found.get(1)?;
     let unknown = rusqlite::Error::IntegralValueOutOfRange(1, number.into());
     let period = Period::ALL.into_iter().find(|one| *one as u8 == number).ok_or(unknown)?;
     let mut values = Values::default();
-    for (index, value) in values.0.iter_mut().enumerate() {
-        *value = found.get(FIRST_VALUE_COLUMN + index)?;
+    let present = FIRST_VALUE_COLUMN..found.as_ref().column_count();
+    for (value, index) in values.0.iter_mut().zip(present) {
+        *value = found.get(index)?;
     }
     Ok(Row(Key(period, found.get(2)?, Scope(found.get(3)?)), found.get(4)?, values))
 }
@@ -248,6 +249,25 @@ mod tests {
         for store in [&one, &two] {
             assert_eq!([Measure::Accepted, Measure::Queued].map(|of| total(store, of)), [115, 9]);
         }
+    }
+
+    #[test]
+    fn a_table_that_lacks_a_column_is_read_and_gets_it_when_a_row_needs_it() {
+        let dir = tempfile::tempdir().unwrap();
+        let mut store = Store::open(&dir.path().join("one")).unwrap();
+        let other = Measure::Rejected(super::super::Reason::Other);
+        count(&mut store, Measure::Accepted, 3);
+        store.db.execute_batch("ALTER TABLE counts DROP other").unwrap();
+        assert_eq!([Measure::Accepted, other].map(|of| total(&store, of)), [3, 0]);
+        count(&mut store, other, 2);
+        assert_eq!([Measure::Accepted, other].map(|of| total(&store, of)), [3, 2]);
+    }
+
+    #[test]
+    fn values_are_sent_as_the_previous_release_reads_them() {
+        let values = Values::of(Measure::Accepted, 3);
+        assert_eq!(serde_json::to_string(&values).unwrap(), "[0,0,0,3,0,0,0,0,0,0,0,0,0]");
+        assert_eq!(serde_json::from_str::<Values>("[0,0,0,3]").unwrap(), values);
     }
 
     #[test]

@@ -14,8 +14,9 @@ use super::address_list;
 use super::batch::DayRecords;
 use super::writing::{IdCache, RecordWriter};
 
-/// The schema version. A database of another version counts as damaged, so this number and the
-/// existing tables must never change; new kinds of records get new tables.
+/// The schema version. A database of another version counts as damaged, so this number and
+/// [`SCHEMA`] never change. A table grows by an [`AddedColumn`](super::AddedColumn), so each
+/// statement names its columns.
 const SCHEMA_VERSION: i64 = 6;
 
 /// The tables of a day. The columns `domain`, `helo`, `tls`, `server`, `wildcard`, `reason` and

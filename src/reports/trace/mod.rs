@@ -12,6 +12,7 @@
 
 mod address_list;
 mod batch;
+mod column;
 mod day;
 mod days;
 mod dropped;
@@ -41,6 +42,7 @@ use std::sync::mpsc::{self, TrySendError};
 use std::time::Duration;
 
 use batch::{Accepted, AttemptResult, Attempted, Change, Notified};
+pub use column::AddedColumn;
 pub(super) use day::{connect, is_corruption};
 pub use days::first_kept_us;
 pub(super) use days::{check_space, create, remove};

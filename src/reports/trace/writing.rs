@@ -20,6 +20,7 @@ const COUNT_REPEATED_RESULT: &str = "UPDATE recipient \
     WHERE message = ?1 AND number = ?2 AND status = ?4 AND server IS ?5 AND reply = ?6";
 /// Copies a recipient's last result to the table `attempt` before it is replaced.
 const ARCHIVE_LAST_RESULT: &str = "INSERT OR IGNORE INTO attempt \
+    (message, number, first, last, count, status, dsn, server, reply) \
     SELECT message, number, first, last, count, status, dsn, server, reply FROM recipient \
     WHERE message = ?1 AND number = ?2 AND count > 0";
 const SET_LAST_RESULT: &str = "UPDATE recipient \
@@ -30,14 +31,19 @@ const SET_LAST_RESULT: &str = "UPDATE recipient \
 /// not transfer, and knows more about its own attempts.
 const ADVANCES_STATUS: &str = "SELECT 1 FROM recipient \
     WHERE message = ?1 AND number = ?2 AND status < 2 AND status < ?3";
-const ADD_MESSAGE: &str =
-    "INSERT OR IGNORE INTO message VALUES (?, ?, ?, ?, ?, ?, ?, ?, ?, ?, ?, ?)";
-const ADD_RECIPIENT: &str =
-    "INSERT OR IGNORE INTO recipient VALUES (?, ?, ?, ?, ?, ?, ?, ?, ?, ?, ?, ?, ?)";
+const ADD_MESSAGE: &str = "INSERT OR IGNORE INTO message (id, sender, author, author_name, client, \
+    helo, tls, bytes, message_id, message_id_hash, authentication, queue_id) \
+    VALUES (?, ?, ?, ?, ?, ?, ?, ?, ?, ?, ?, ?)";
+const ADD_RECIPIENT: &str = "INSERT OR IGNORE INTO recipient (message, number, address, status, \
+    first, last, count, dsn, server, reply, original, wildcard, owner) \
+    VALUES (?, ?, ?, ?, ?, ?, ?, ?, ?, ?, ?, ?, ?)";
 const FIND_DELIVERED: &str =
     "SELECT number FROM recipient WHERE message = ? AND address = ? AND status = ?";
-const ADD_NOTIFICATION: &str = "INSERT INTO notification VALUES (NULL, ?, ?, ?, ?, ?, ?, ?, ?)";
-const ADD_REJECTION: &str = "INSERT INTO rejection VALUES (?1, ?2, ?3, ?4, ?5, ?6, ?7, ?8, ?9) \
+const ADD_NOTIFICATION: &str = "INSERT INTO notification \
+    (message, address, domain, at, kind, suppressed, dsn, reply) VALUES (?, ?, ?, ?, ?, ?, ?, ?)";
+const ADD_REJECTION: &str = "INSERT INTO rejection \
+    (recipient, client, sender, reason, first, last, count, reply, owner) \
+    VALUES (?1, ?2, ?3, ?4, ?5, ?6, ?7, ?8, ?9) \
     ON CONFLICT DO UPDATE SET last = ?6, count = count + ?7, reply = ?8";
 const FIND_WILDCARD: &str =
     "SELECT wildcard FROM recipient WHERE message = ? AND address = ? AND wildcard IS NOT NULL";

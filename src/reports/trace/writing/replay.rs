@@ -10,7 +10,9 @@ use super::RecordWriter;
 
 const FIND_LAST_RESULT: &str = "SELECT status, first, last FROM recipient \
     WHERE message = ? AND number = ? AND count > 0";
-const ADD_OLDER: &str = "INSERT OR IGNORE INTO attempt SELECT ?1, ?2, ?3, ?4, ?5, ?6, ?7, ?8, ?9 \
+const ADD_OLDER: &str = "INSERT OR IGNORE INTO attempt \
+    (message, number, first, last, count, status, dsn, server, reply) \
+    SELECT ?1, ?2, ?3, ?4, ?5, ?6, ?7, ?8, ?9 \
     WHERE NOT EXISTS (SELECT 1 FROM attempt \
     WHERE message = ?1 AND number = ?2 AND first <= ?4 AND last >= ?3)";
 const EXTEND_OLDER: &str = "UPDATE OR IGNORE attempt SET first = min(first, ?3), \
@@ -23,7 +25,9 @@ const IS_NOTIFIED: &str =
     "SELECT 1 FROM notification WHERE message = ? AND address = ? AND at = ? AND kind = ?";
 /// Upserts a rejection row. Counts are added only for disjoint periods, because overlapping periods
 /// describe the same rejections.
-const MERGE_REJECTION: &str = "INSERT INTO rejection VALUES (?1, ?2, ?3, ?4, ?5, ?6, ?7, ?8, ?9) \
+const MERGE_REJECTION: &str = "INSERT INTO rejection \
+    (recipient, client, sender, reason, first, last, count, reply, owner) \
+    VALUES (?1, ?2, ?3, ?4, ?5, ?6, ?7, ?8, ?9) \
     ON CONFLICT DO UPDATE SET first = min(first, ?5), last = max(last, ?6), reply = ?8, \
     count = iif(?5 > last OR ?6 < first, count + ?7, max(count, ?7))";
 

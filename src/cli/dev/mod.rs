@@ -53,6 +53,8 @@ const VOTERS_MAX: usize = 5;
 pub async fn run(dir: &Path, nodes: u16, has_traffic: bool) -> anyhow::Result<()> {
     std::fs::create_dir_all(dir).with_context(|| format!("cannot create {}", dir.display()))?;
     let dir = dir.canonicalize()?;
+    // The first start takes some seconds, mostly to create keys and to elect a leader.
+    print(&format!("Starting a trial fleet in {}; this takes a few seconds.\n", dir.display()));
     let mut signals = ShutdownSignals::new()?;
     let mut children = Vec::new();
     let outcome = tokio::select! {

@@ -32,7 +32,7 @@ jobs:
     steps:
       - uses: actions/checkout@v4
         with:
-          fetch-depth: 0 # the upgrade test builds the tag of the last release
+          fetch-depth: 0 # the upgrade test builds the commit of the last release
       - run: git config --global --add safe.directory "$GITHUB_WORKSPACE"
       - run: echo "CARGO_TARGET_DIR=$PWD/target" >>"$GITHUB_ENV"
       - uses: actions/cache@v4
@@ -42,6 +42,7 @@ jobs:
             target/debug
           key: test-${{ hashFiles('Cargo.lock', '.github/workflows/test.yml') }}
       - run: tests/run
+      - run: tests/lint/run
       # Nightly and for a release, each tier runs even if an earlier one has failed.
       - run: tests/run system
         if: ${{ !cancelled() && env.IS_THOROUGH == 'true' }}

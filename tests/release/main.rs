@@ -10,6 +10,7 @@ mod ansible;
 mod chaos;
 mod from_postfix;
 mod guide;
+mod install;
 mod octodns;
 mod packages;
 mod systemd;

@@ -36,6 +36,7 @@ from .checks import Checks
 from .clients import Sender, UnknownRecipientSender
 from .faults import FaultInjector
 from .fleet import READY_S, Fleet
+from .next_version import NextUpgrader
 from .operators import Counter, DomainAdder, Monitor, Operator, QueueOperator
 from .record import Record
 from .servers import DOMAINS, STRICT, CustomerServers
@@ -73,7 +74,7 @@ class Run:
         if not options.calm:
             self.faults = FaultInjector(self, new(), options.only, options.without)
         if options.upgrade_to:
-            self.faults = Upgrader(self, new(), self.faults)
+            self.faults = (NextUpgrader if options.next else Upgrader)(self, new(), self.faults)
 
     def set_up(self, random_):
         contacts = ["ops@acme.example"]
@@ -172,6 +173,8 @@ def main():
     parser.add_argument("--fault-every", type=float, help="mean seconds; 3, with --soak 20")
     parser.add_argument("--soak", action="store_true", help="the test of a release candidate")
     parser.add_argument("--upgrade-to", type=os.path.abspath, metavar="PROGRAM")
+    parser.add_argument("--next", action="store_true", help="PROGRAM has tests/upgrade/next.patch")
+    parser.add_argument("--lose-spools", action="store_true", help="while the programs differ")
     parser.add_argument("--calm", action="store_true", help="no faults")
     parser.add_argument("--closed", action="store_true", help="servers accept mail at the end only")
     parser.add_argument("--only", type=names, help="these faults only: kill,pause,...")

@@ -111,8 +111,8 @@ class Operator(Worker):
     def upload(self):
         """Replace a list of recipients, which is sent in parts."""
         if name := self.pick(self.domains):
-            # Enough log for snapshots. The second program of an upgrade needs less, and is slow.
-            large = [400, 1000] if self.chaos.options.upgrade_to else [4000, 20000]
+            # Enough log for snapshots. The program of next.patch needs less, and is slow.
+            large = [400, 1000] if self.chaos.options.next else [4000, 20000]
             count = self.random.choice([1, 40, *large])
             entries = [f"p{n}-{self.random.getrandbits(64):x}" for n in range(count)]
             call = {"call": "domain_recipients", "name": name, "entries": entries, "force": True}

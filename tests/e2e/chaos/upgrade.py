@@ -1,22 +1,22 @@
-"""An upgrade under load to the program of `tests/upgrade/build`, back, and up again."""
+"""An upgrade under load to another program, back, and up again."""
 import collections
 import glob
 import hashlib
-import json
 import os
 import pathlib
 import shutil
 import subprocess
 
 from ..programs import BINARY, wait_for
-from .clients import Worker
+from .clients import Sender, Worker
 from .fleet import READY_S
 from .node import SKIPPED, Node
+from .operators import QueueOperator
 from .servers import DOMAINS
 
-# What `tests/upgrade/next.patch` adds: a setting, a value, a command, a call and a table.
-FEATURES = [("settings", "set", "site.motto", "onward"), ("settings", "set", "filter.timeout", "10m"),
-            ("notice", "pin", "1"), ("notice", "greet"), ("notice", "label", next(iter(DOMAINS)), "new")]
+# Mail for this domain fails during the upgrade, and is kept.
+KEPT = "kept.test"
+CLOSED_ROUTE = "127.0.0.1:1"
 SEGMENT_HEADER_BYTES = 4096
 EXIT_CONFIG = 78
 
@@ -46,28 +46,42 @@ class Upgrader(Worker):
     """Follows the guide. Two customers' servers are down meanwhile, so each program finds queued
     mail and copies that the other has written."""
 
+    # The commands that work only after the upgrade is finalized.
+    features = []
+
     def __init__(self, run, random_, faults):
         super().__init__(run, random_)
         self.old, self.new, self.faults = BINARY, run.options.upgrade_to, faults
         self.nodes = self.fleet.nodes
         self.new_version = subprocess.check_output([self.new, "--version"], text=True).split()[1]
+        self.kept = []
+        # No delivery is interrupted, so that only the upgrade can be the cause of a duplicate.
+        for domain in DOMAINS[:2]:
+            self.chaos.servers.set_mode(domain, "down")
 
     def step(self):
         self.stopping.set()
         try:
             # Notifications about the outage would wait forever, since there is no DNS.
             self.must(self.nodes[0], "settings", "set", "service.notifications", "off")
-            for domain in DOMAINS[:2]:
-                self.chaos.servers.set_mode(domain, "down")
+            self.must(self.nodes[0], "domain", "add", KEPT, "--customer", "acme", "--route", CLOSED_ROUTE)
             self.open_notice(self.nodes[0])
-            self.roll(self.new)
-            self.await_snapshots()
-            self.roll(self.old)
-            self.roll(self.new, loses_spools=True)
+            # Kept mail has no copy, so it would be lost with a spool.
+            loses_spools = self.chaos.options.lose_spools
+            for program in (self.new, self.old):
+                if not loses_spools:
+                    self.keep_mail()
+                self.roll(program)
+                if program == self.new:
+                    self.await_snapshots()
+            self.roll(self.new, loses_spools)
             node = self.random.choice(self.nodes)
             self.restart(node, self.new, lambda: self.copy(node, "data", "before"))
+            # The following steps need certain messages, which this operator might delete.
+            next(one for one in self.chaos.workers if isinstance(one, QueueOperator)).finish()
             self.finalize()
             self.use_features()
+            self.deliver_kept_mail()
             self.refuse_old_program(node)
             self.check_logs()
         except Failed as failure:
@@ -114,7 +128,7 @@ class Upgrader(Worker):
 
     def check_unfinished(self):
         """Nothing new is possible through any host, and all hosts stay equal."""
-        accepted = [(node.name, words) for node in self.nodes for words in FEATURES
+        accepted = [(node.name, words) for node in self.nodes for words in self.features
                     if node.run(*words).returncode == 0]
         self.open_notice(self.random.choice(self.nodes))
         self.compare_states()
@@ -128,7 +142,7 @@ class Upgrader(Worker):
             require(done.returncode and old[0].name in done.stderr, "finalized too early", done)
 
     def open_notice(self, node):
-        """The new program gives a notice one more field, once the fleet allows that."""
+        """The program of next.patch gives a notice one more field, once the fleet allows that."""
         self.must(node, "notice", "open", "--title", "Upgrade", "--text", "Mail is not affected.")
 
     def must(self, node, *words):
@@ -171,17 +185,39 @@ class Upgrader(Worker):
         is_over = lambda: [status["upgrade"] for _, status in self.fleet.statuses()] == [None] * 3
         require(wait_for(is_over, READY_S), "the upgrade stays unfinished", "")
 
+    def send(self, message, recipients):
+        sender = Sender(self.chaos, self.random, message, 1)
+        require(sender.send(message, recipients, 1000), "a message is not accepted", message)
+        sender.disconnect()
+
+    def keep_mail(self):
+        """Let some messages fail. They must survive each change of the program."""
+        for _ in range(2 * len(self.nodes)):
+            self.kept.append(f"kept{len(self.kept)}")
+            self.send(self.kept[-1], [f"user@{KEPT}"])
+
+        def has_failed():
+            self.must(self.nodes[0], "queue", "bounce", "--yes", "--domain", KEPT)
+            return not any(node.queue(KEPT) for node in self.nodes)
+        require(wait_for(has_failed, READY_S), "mail does not fail", self.kept)
+
+    def deliver_kept_mail(self):
+        """The final comparison of the mail finds out whether each message has arrived once."""
+        kept = [name for name in self.kept if name not in self.record.removed]
+        route = self.chaos.servers.route(DOMAINS[-1])
+        self.must(self.nodes[0], "domain", "set", KEPT, "--route", route)
+        self.must(self.nodes[0], "queue", "retry", "--failed", "--domain", KEPT)
+
+        def missing():
+            return set(kept) - {event["m"] for event in self.chaos.servers.read()}
+        require(wait_for(lambda: not missing(), READY_S), "kept mail is not delivered", missing())
+        self.record.counts["kept messages delivered"] = len(kept)
+
     def use_features(self):
-        for words in FEATURES:
-            self.must(self.random.choice(self.nodes), *words)
-        self.open_notice(self.nodes[0])
+        """Each host writes a snapshot in the new cluster version, and starts from it."""
         self.await_snapshots()
         for node in self.nodes:
             self.restart(node, self.new)
-            motto = node.call({"call": "settings_get", "name": "site.motto"})[1]["value"]
-            notices = json.loads(node.run("notice", "list", "--output", "json").stdout)
-            found = motto, notices[0]["hosts"], notices[-1].get("hosts"), notices[-1]["pinned"]
-            require(found == ("onward", len(self.nodes), None, True), "a new value is lost", found)
         self.compare_states()
 
     @staticmethod

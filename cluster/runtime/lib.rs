@@ -73,7 +73,7 @@ pub use raft::apply::OnFailure;
 #[cfg(any(test, feature = "testing"))]
 pub use raft::log::testing::check_log_on_a_full_disk;
 pub use raft::replica::Difference;
-pub use recovery::{Recovered, RecoveryError};
+pub use recovery::{Backup, Recovered, RecoveryError};
 pub use start::StartError;
 pub use transport::wire::Topic;
 pub use transport::{PathQuality, Resolver, no_resolver};

@@ -35,6 +35,7 @@ mod owner;
 mod parts;
 mod person;
 pub mod plan;
+pub mod rc2;
 pub mod recipients;
 mod requests;
 pub mod return_paths;

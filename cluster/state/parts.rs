@@ -52,10 +52,10 @@ impl Writer<'_> {
 
 /// Supplies the rows of a table that is loaded.
 pub(crate) struct Reader<'a> {
-    parts: Parts<'a>,
-    table: &'static str,
+    pub(crate) parts: Parts<'a>,
+    pub(crate) table: &'static str,
     /// False if the rows are only decoded, and then dropped.
-    keeps_rows: bool,
+    pub(crate) keeps_rows: bool,
 }
 
 impl Reader<'_> {
@@ -104,11 +104,16 @@ impl State {
     /// Fails if a part cannot be read or decoded, or if a table is unknown, repeated or missing.
     pub fn load(parts: Parts<'_>) -> io::Result<Self> {
         let mut state = read_tables(parts, true)?;
-        state.derive_from_settings();
-        for (domain, bytes) in state.recipient_lists.sizes() {
-            state.domains.restore_list(domain, bytes);
-        }
+        state.derive_from_tables();
         Ok(state)
+    }
+
+    /// Computes what is not saved, once all tables are loaded.
+    pub(crate) fn derive_from_tables(&mut self) {
+        self.derive_from_settings();
+        for (domain, bytes) in self.recipient_lists.sizes() {
+            self.domains.restore_list(domain, bytes);
+        }
     }
 
     /// Decodes all parts without keeping them, because a second state would double the memory.

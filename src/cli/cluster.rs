@@ -1,10 +1,11 @@
 //! The `mxfleet cluster` commands: membership, status, audit log, backup and recovery of the fleet.
 
-use std::io::Read as _;
+use std::io::{Read as _, Write as _};
 use std::path::{Path, PathBuf};
 use std::process::ExitCode;
 use std::time::Duration;
 
+use anyhow::Context as _;
 use clap::Subcommand;
 use mxfleet_admin::audit::{AuditCall, AuditRow, RECORDS_MAX};
 use mxfleet_admin::call::Call;
@@ -15,11 +16,12 @@ use mxfleet_base::config::Config;
 use mxfleet_base::resolver::Dns;
 use mxfleet_base::system::clock::{format_exact_time, wall_time};
 use mxfleet_cluster::{
-    Cluster, ClusterConfig, Difference, DifferingHost, Member, Status, Token, Upgrade,
+    Backup, Cluster, ClusterConfig, Difference, DifferingHost, Member, Status, Token, Upgrade,
 };
 use mxfleet_state::abbreviated_list;
 use mxfleet_state::hosts::NodeAddress;
 use mxfleet_util::duration::render_duration;
+use mxfleet_util::replace_file;
 
 use super::cell::cells;
 use super::confirm::confirm;
@@ -119,8 +121,15 @@ async fn offline(verb: &OfflineVerb, yes: bool, config: &Config) -> anyhow::Resu
             );
         }
         OfflineVerb::Restore { file, .. } => {
-            let (place, name, file) = (place, name.clone(), file.clone());
-            let restore = move || Cluster::restore(&place, &file, &name);
+            let (name, file) = (name.clone(), file.clone());
+            let templates = config.node.data_dir.join("templates");
+            let restore = move || {
+                let backup = Backup::read(&place, &file)?;
+                // The templates come first, because a finished restore cannot be repeated.
+                save_templates(&backup, &templates)?;
+                backup.restore(&place, &name)?;
+                anyhow::Ok(backup.state)
+            };
             let former = tokio::task::spawn_blocking(restore).await??;
             eprintln!(
                 "created a fleet from the backup; {START_NODE_HINT}. The fleet is on standby, and does nothing to \
@@ -146,6 +155,22 @@ async fn offline(verb: &OfflineVerb, yes: bool, config: &Config) -> anyhow::Resu
             eprintln!("this host is now the only member; {START_NODE_HINT}");
             warn_of_orphans(&recovered.orphaned);
         }
+    }
+    Ok(())
+}
+
+/// Writes the templates in a backup of 1.0.0-rc.2 to `dir`. They are not put into use, because any
+/// admin could set them, and a template now runs without a sandbox.
+fn save_templates(backup: &Backup, dir: &Path) -> anyhow::Result<()> {
+    for (name, text) in &backup.templates {
+        let path = dir.join(format!("{}.txt", name.replace('/', "-")));
+        std::fs::create_dir_all(dir)
+            .and_then(|()| replace_file(&path, 0o644, |file| file.write_all(text.as_bytes())))
+            .with_context(|| format!("cannot write {}", path.display()))?;
+        eprintln!(
+            "wrote your template {}; review it, and copy it to notifications.template_dir on each host",
+            path.display()
+        );
     }
     Ok(())
 }

@@ -81,7 +81,8 @@ impl Outline {
     fn remedy_for_variant(&self, next: u16) -> Option<String> {
         let is_gate = |field: &Self| field.version_after(": Since<") >= Some(next);
         let is_gated = self.version_after(SINCE) >= Some(next) || self.parts.iter().any(is_gate);
-        let remedy = format!("#[strum(props(since = {next}))], or a field of the type Since<{next}>");
+        let remedy =
+            format!("#[strum(props(since = {next}))], or a field of the type Since<{next}>");
         (!is_gated).then_some(remedy)
     }
 

@@ -16,8 +16,10 @@ use syn::{
 use crate::outline::{Outline, SINCE, Usage};
 
 /// The types here describe the input and output of the program, unless a format contains them.
-const OTHER_PLACES: [&str; 9] = [
+/// `rc2.rs` reads a format that no later release writes, and has frozen data of its own.
+const OTHER_PLACES: [&str; 10] = [
     "cluster/runtime/handle/",
+    "cluster/state/rc2.rs",
     "cluster/util/since.rs",
     "src/cli/",
     "src/inbound/filter/",

@@ -107,6 +107,7 @@ mod operations {
     mod panel;
     mod queues;
     mod quick_start;
+    mod rc2;
     mod releases;
     mod shipped_files;
     mod supervision;

@@ -241,7 +241,7 @@ pub(crate) fn read_from(
 }
 
 /// Reads all records of a snapshot and checks its digest. `load` must take all parts of the state.
-fn scan<T>(
+pub(crate) fn scan<T>(
     mut input: impl Read,
     fleet: Option<u128>,
     load: impl FnOnce(Parts<'_>) -> io::Result<T>,

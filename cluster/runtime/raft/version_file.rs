@@ -4,7 +4,7 @@
 use std::io::{self, Write as _};
 use std::path::{Path, PathBuf};
 
-use mxfleet_state::State;
+use mxfleet_state::{State, rc2};
 use mxfleet_util::{OLDEST_VERSION, replace_file};
 use serde::{Deserialize, Serialize};
 
@@ -38,27 +38,26 @@ impl VersionFile {
     /// Returns a message with the reason and the remedy if the program `own` cannot use the data at
     /// `place`.
     pub(crate) fn incompatibility(&self, place: &Path, own: &Self) -> Option<String> {
-        if (1..OLDEST_VERSION).contains(&self.cluster_version) {
-            return Some(format!(
-                "{} was written by an earlier prerelease, whose data mxfleet {} cannot read. \
-                 Nothing was changed. To move: run that build until its queue is empty, and save \
-                 the output of `mxfleet export`. Then create a new fleet with empty data folders, \
-                 and run `mxfleet apply` with that file",
-                place.display(),
+        let (place, Self { program, cluster_version }) = (place.display(), self);
+        let why = match *cluster_version {
+            rc2::VERSION => format!(
+                "which only a restore converts. To move: run `mxfleet cluster backup` with mxfleet \
+                 {program}, stop all nodes, move only {place} away, and run `mxfleet cluster \
+                 restore`. The release notes have all steps"
+            ),
+            1..OLDEST_VERSION => format!(
+                "which mxfleet {} cannot read. To move: run the build of {program} that wrote it \
+                 until its queue is empty, and save the output of `mxfleet export`. Then create a \
+                 new fleet with empty data folders, and run `mxfleet apply` with that file",
                 own.program
-            ));
-        }
-        (self.cluster_version > own.cluster_version).then(|| {
-            format!(
-                "{} has cluster version {}, but mxfleet {} supports only {}: install mxfleet {} or \
-                 later. Nothing was changed",
-                place.display(),
-                self.cluster_version,
-                own.program,
-                own.cluster_version,
-                self.program
-            )
-        })
+            ),
+            newer if newer > own.cluster_version => format!(
+                "but mxfleet {} supports only {}: install mxfleet {program} or later",
+                own.program, own.cluster_version
+            ),
+            _ => return None,
+        };
+        Some(format!("{place} has cluster version {cluster_version}, {why}. Nothing was changed"))
     }
 }
 

@@ -15,7 +15,7 @@ use std::time::Duration;
 
 use data_encoding::HEXLOWER;
 use mxfleet_state::hosts::NewHost;
-use mxfleet_state::{HostId, State};
+use mxfleet_state::{HostId, State, rc2};
 use mxfleet_util::duration::render_duration;
 use mxfleet_util::{random_id, replace_file, spawn_blocking};
 use openraft::storage::{RaftLogStorage as _, RaftStateMachine as _};
@@ -49,6 +49,16 @@ struct Head {
     needs: VersionFile,
 }
 
+/// A backup that has been read, and that this program can restore.
+#[derive(Debug)]
+pub struct Backup {
+    head: Head,
+    /// The state in the backup, whose hosts a restored fleet lacks.
+    pub state: State,
+    /// The templates in a backup of 1.0.0-rc.2. The caller must save them before the restore.
+    pub templates: rc2::Templates,
+}
+
 /// Why a restore or recovery failed.
 #[derive(Debug, thiserror::Error)]
 pub enum RecoveryError {
@@ -60,7 +70,10 @@ pub enum RecoveryError {
         source: io::Error,
     },
     /// The data folder already belongs to a fleet.
-    #[error("{0} belongs to a fleet already")]
+    #[error(
+        "{0} belongs to a fleet already; to leave that fleet, stop the node and move this \
+         folder away"
+    )]
     AlreadyInFleet(PathBuf),
     /// The key of the CA is missing, as on a host that was down during a replacement.
     #[error("the key of the fleet's certificate authority is missing; use another host or backup")]
@@ -148,79 +161,6 @@ impl Cluster {
         Ok(age)
     }
 
-    /// Creates a fleet from a backup, with this host, named `name`, as its only member. Returns the
-    /// state in the backup, whose hosts the new fleet lacks. This function blocks. Call
-    /// [`Cluster::start`] next.
-    ///
-    /// # Errors
-    ///
-    /// Fails if the data folder already belongs to a fleet, if the backup is unreadable, lacks the
-    /// CA's key or needs another program version, if the state refuses the new host, or if the new
-    /// files cannot be written.
-    pub fn restore(
-        config: &ClusterConfig,
-        backup: &Path,
-        name: &str,
-    ) -> Result<State, RecoveryError> {
-        let data_dir = DataDir::new(config.dir.clone());
-        if data_dir.is_member() {
-            return Err(RecoveryError::AlreadyInFleet(config.dir.clone()));
-        }
-        let io = |source| RecoveryError::Io { path: backup.to_owned(), source };
-        let other = |error: &dyn std::fmt::Display| RecoveryError::Other(error.to_string());
-        let mut file = BufReader::new(File::open(backup).map_err(io)?);
-        let mut line = Vec::new();
-        file.by_ref().take(HEAD_BYTES_MAX).read_until(b'\n', &mut line).map_err(io)?;
-        let head: Head = serde_json::from_slice(&line).map_err(|e| io(e.into()))?;
-        check_version_file(&head.needs, backup, config)?;
-        let (_, former) = snapshot::read_from(file, None).map_err(io)?;
-        let mut state = former.clone();
-        check_program_version(config, &state)?;
-        let certificate = CertificateDer::from(
-            HEXLOWER.decode(head.authority_hex.as_bytes()).unwrap_or_default(),
-        );
-        let keys = head.authority_keys;
-        let key_pem = keys.iter().find(|pem| authority::matches_key(&certificate, pem));
-        let key_pem = key_pem.ok_or(RecoveryError::NoKey)?;
-        let authority = Authority::load(&certificate, key_pem).map_err(|e| other(&e))?;
-
-        let now = (config.clock)();
-        let key = authority::new_key().map_err(|e| other(&e))?;
-        let csr = authority::signing_request(&key).map_err(|e| other(&e))?;
-        let host = NewHost {
-            name: name.to_owned(),
-            address: config.advertised().to_string(),
-            version: config.version.clone(),
-            key: authority::key_hash(&csr).map_err(|e| other(&e))?,
-            protocol_version: config.protocol_version,
-        };
-        let node = state.restore_with(&host).map_err(|e| other(&e))?;
-        let signed = authority.sign(&csr, node, now).map_err(|e| other(&e))?;
-        let identity = Identity {
-            fleet: format!("{:032x}", random_id()),
-            node,
-            name: name.to_owned(),
-            founder: true,
-            begun: true,
-            certified_at: now,
-        };
-        let io = |source| RecoveryError::Io { path: config.dir.clone(), source };
-        let index = state.applied_index().max(1);
-        let last = LogId { leader_id: CommittedLeaderId::new(1, node), index };
-        let peer = Peer { name: host.name, address: host.address, key: host.key };
-        let install = || {
-            takeover::discard(&data_dir)?;
-            let new = takeover::begin(&data_dir)?;
-            write_fleet(&new, &identity, peer, last, &state)?;
-            new.save_authority_keys(&keys)?;
-            new.save_identity(&identity, &certificate, &signed, &key.serialize_pem())?;
-            takeover::commit(&data_dir, &[])?;
-            takeover::finish(&data_dir).map(|_| ())
-        };
-        install().map_err(io)?;
-        Ok(former)
-    }
-
     /// Creates a new fleet from this stopped node, after the permanent loss of a quorum. Commands
     /// that only the lost hosts had are lost, and this node's uncommitted log entries are applied.
     /// The old files are kept. This function blocks.
@@ -276,6 +216,89 @@ impl Cluster {
         };
         install().map_err(io)?;
         Ok(recovered)
+    }
+}
+
+impl Backup {
+    /// Reads the backup at `path` for a restore on the host of `config`. This function blocks.
+    ///
+    /// # Errors
+    ///
+    /// Fails if the data folder already belongs to a fleet, or if the backup is unreadable or needs
+    /// another program version.
+    pub fn read(config: &ClusterConfig, path: &Path) -> Result<Self, RecoveryError> {
+        let data_dir = DataDir::new(config.dir.clone());
+        if data_dir.is_member() && !takeover::lacks_only_cleanup(&data_dir) {
+            return Err(RecoveryError::AlreadyInFleet(config.dir.clone()));
+        }
+        let io = |source| RecoveryError::Io { path: path.to_owned(), source };
+        let mut file = BufReader::new(File::open(path).map_err(io)?);
+        let mut line = Vec::new();
+        file.by_ref().take(HEAD_BYTES_MAX).read_until(b'\n', &mut line).map_err(io)?;
+        let head: Head = serde_json::from_slice(&line).map_err(|e| io(e.into()))?;
+        let read = if head.needs.cluster_version == rc2::VERSION {
+            snapshot::scan(file, None, rc2::load)
+        } else {
+            check_version_file(&head.needs, path, config)?;
+            snapshot::read_from(file, None).map(|(meta, state)| (meta, (state, Default::default())))
+        };
+        let (_, (state, templates)) = read.map_err(io)?;
+        check_program_version(config, &state)?;
+        Ok(Self { head, state, templates })
+    }
+
+    /// Creates a fleet from this backup, with the host of `config`, named `name`, as its only member.
+    /// This function blocks. Call [`Cluster::start`] next.
+    ///
+    /// # Errors
+    ///
+    /// Fails if the backup lacks the CA's key, if the state refuses the new host, or if the new
+    /// files cannot be written.
+    pub fn restore(&self, config: &ClusterConfig, name: &str) -> Result<(), RecoveryError> {
+        let (data_dir, mut state) = (DataDir::new(config.dir.clone()), self.state.clone());
+        let other = |error: &dyn std::fmt::Display| RecoveryError::Other(error.to_string());
+        let certificate = CertificateDer::from(
+            HEXLOWER.decode(self.head.authority_hex.as_bytes()).unwrap_or_default(),
+        );
+        let keys = &self.head.authority_keys;
+        let key_pem = keys.iter().find(|pem| authority::matches_key(&certificate, pem));
+        let key_pem = key_pem.ok_or(RecoveryError::NoKey)?;
+        let authority = Authority::load(&certificate, key_pem).map_err(|e| other(&e))?;
+
+        let now = (config.clock)();
+        let key = authority::new_key().map_err(|e| other(&e))?;
+        let csr = authority::signing_request(&key).map_err(|e| other(&e))?;
+        let host = NewHost {
+            name: name.to_owned(),
+            address: config.advertised().to_string(),
+            version: config.version.clone(),
+            key: authority::key_hash(&csr).map_err(|e| other(&e))?,
+            protocol_version: config.protocol_version,
+        };
+        let node = state.restore_with(&host).map_err(|e| other(&e))?;
+        let signed = authority.sign(&csr, node, now).map_err(|e| other(&e))?;
+        let identity = Identity {
+            fleet: format!("{:032x}", random_id()),
+            node,
+            name: name.to_owned(),
+            founder: true,
+            begun: true,
+            certified_at: now,
+        };
+        let io = |source| RecoveryError::Io { path: config.dir.clone(), source };
+        let index = state.applied_index().max(1);
+        let last = LogId { leader_id: CommittedLeaderId::new(1, node), index };
+        let peer = Peer { name: host.name, address: host.address, key: host.key };
+        let install = || {
+            takeover::discard(&data_dir)?;
+            let new = takeover::begin(&data_dir)?;
+            write_fleet(&new, &identity, peer, last, &state)?;
+            new.save_authority_keys(keys)?;
+            new.save_identity(&identity, &certificate, &signed, &key.serialize_pem())?;
+            takeover::commit(&data_dir, &[])?;
+            takeover::finish(&data_dir).map(|_| ())
+        };
+        install().map_err(io)
     }
 }
 

@@ -49,6 +49,11 @@ pub(crate) fn discard(data_dir: &DataDir) -> io::Result<()> {
     if ready.exists() { fs::remove_dir_all(ready) } else { Ok(()) }
 }
 
+/// Returns whether [`finish`] was interrupted after it had moved all files.
+pub(crate) fn lacks_only_cleanup(data_dir: &DataDir) -> bool {
+    data_dir.has_unfinished_recovery() && !DataDir::new(data_dir.dir().join(NEW_FLEET)).is_member()
+}
+
 /// Moves a complete staged fleet into place. Returns its report, or `None` if there is no such
 /// fleet.
 pub(crate) fn finish(data_dir: &DataDir) -> io::Result<Option<Vec<u8>>> {

@@ -31,7 +31,7 @@ pub struct RejectionNote {
 
 /// A stored rejection reply, with the address and the message that it concerns.
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
-struct Noted {
+pub(crate) struct Noted {
     address: Box<str>,
     at: UnixTime,
     node: HostId,

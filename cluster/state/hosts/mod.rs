@@ -30,8 +30,8 @@ use mxfleet_util::UnixTime;
 pub use node_address::{NodeAddress, NodeAddressError};
 pub use outbound::{Announcement, Outbound};
 use serde::{Deserialize, Serialize};
-pub use version::version_of;
 pub use state::{Drain, HostState, MovedName};
+pub use version::version_of;
 
 use crate::table::{Table, save_whole};
 use crate::{CommandError, HostId, Outcome, State};
@@ -144,7 +144,7 @@ pub struct Hosts {
     /// The certificate of the fleet's CA (DER); `None` until the original CA is replaced.
     authority: Option<Arc<Vec<u8>>>,
     /// The cluster version; `None` until the fleet has its first host.
-    version: Option<u16>,
+    pub(crate) version: Option<u16>,
     /// When each present or former delivery address was published to customers. The time is the
     /// epoch if customers needed no advance notice.
     published: Arc<BTreeMap<IpAddr, UnixTime>>,

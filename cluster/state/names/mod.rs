@@ -29,10 +29,10 @@ use mxfleet_util::UnixTime;
 pub use queries::NamesView;
 pub use row::{CachedHost, MxName, NameStage, NameStatus, PendingMove, Ttl};
 use serde::{Deserialize, Serialize};
-pub(super) use traffic::Traffic;
+pub(super) use traffic::{CustomerTraffic, Traffic};
 pub use traffic::{TRAFFIC_COUNTS_MAX, TrafficCount};
-pub(super) use usage::Usages;
 pub use usage::{USED_NAMES_MAX, UsedNames};
+pub(super) use usage::{Usage, Usages};
 
 use crate::table::{Table, save_whole};
 use crate::{CommandError, Fault};

@@ -14,6 +14,7 @@ use std::fmt;
 use std::sync::Arc;
 
 pub use commands::OperatorCommand;
+pub(super) use logins::Login;
 use mxfleet_util::UnixTime;
 use serde::{Deserialize, Serialize};
 

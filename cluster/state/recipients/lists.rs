@@ -38,7 +38,7 @@ pub struct RecipientList {
 
 /// A piece of a recipient list in a snapshot.
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
-struct ListPiece {
+pub(crate) struct ListPiece {
     domain: String,
     version: u64,
     exact: Vec<String>,

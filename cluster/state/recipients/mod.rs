@@ -13,7 +13,7 @@ pub use answers::RecipientAnswer;
 pub use commands::RecipientsCommand;
 pub(super) use known::KnownRecipients;
 pub use lists::RecipientList;
-pub(super) use lists::RecipientLists;
+pub(super) use lists::{ListPiece, RecipientLists};
 use mxfleet_util::UnixTime;
 pub use observations::RecipientObservation;
 pub(super) use outage::{record_known, sweep_known};

@@ -28,8 +28,8 @@ use mxfleet_util::duration::days;
 use rpds::RedBlackTreeSetSync;
 use serde::{Deserialize, Serialize};
 pub use values::SourceRow;
+pub(super) use values::{Values, overhead_bytes};
 
-use self::values::{Values, overhead_bytes};
 use crate::State;
 use crate::collections::{Row, Sharded};
 use crate::customers::Customer;

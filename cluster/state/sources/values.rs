@@ -57,7 +57,7 @@ impl SourceRow {
 
     /// Returns the bytes that the row counts in the budget of its source, or 0 if it does not
     /// exist.
-    pub(super) fn bytes(&self, state: &State) -> u64 {
+    pub(crate) fn bytes(&self, state: &State) -> u64 {
         let bytes = match self {
             Self::Customer(id) => state.customers.get(id).map(customer_bytes),
             Self::Domain(name) => state.domains.get(name).map(|it| state.domains.budgets.size(it)),
@@ -68,13 +68,13 @@ impl SourceRow {
 
 /// The values of a customer or domain that a tombstone keeps.
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
-pub(super) enum Values {
+pub(crate) enum Values {
     Customer { row: Customer, owner: OwnerId, names: Vec<String> },
     Domain(Arc<Domain>),
 }
 
 /// Returns the bytes that a row with this key counts without any values.
-pub(super) fn overhead_bytes(key: &str) -> u64 {
+pub(crate) fn overhead_bytes(key: &str) -> u64 {
     (ROW_OVERHEAD_BYTES + KEY_COPIES * key.len()) as u64
 }
 

@@ -32,7 +32,11 @@ impl DsnKind {
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Hash, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
 pub enum GeneratedKind {
-    /// The message forwards mail for a role address to the operators.
+    /// The message forwards mail for a role address to the operators. The aliases are in spools of
+    /// 1.0.0-rc.2, which had three such messages.
+    #[serde(alias = "role_copy")]
+    #[serde(alias = "role_alert")]
+    #[serde(alias = "role_acknowledgement")]
     OperatorCopy,
     /// The message is a DSN to the sender of the original.
     #[serde(untagged)]

@@ -45,7 +45,11 @@ impl<const VERSION: u16> AddedColumn<VERSION> {
     /// # Errors
     ///
     /// Fails if the value has another type.
-    pub fn get<T: FromSql>(self, row: &Row<'_>, index: usize) -> rusqlite::Result<Added<VERSION, T>> {
+    pub fn get<T: FromSql>(
+        self,
+        row: &Row<'_>,
+        index: usize,
+    ) -> rusqlite::Result<Added<VERSION, T>> {
         let value: Option<T> = row.get(index)?;
         Ok(value.map(|value| Since::decoded(value).into()).unwrap_or_default())
     }

@@ -70,7 +70,7 @@ fn the_backup_of_each_release_is_restored() {
     }
 }
 
-/// What the last development build has stored and exported.
+/// What a development build has stored and exported.
 fn development(name: &str) -> String {
     file(&Path::new(env!("CARGO_MANIFEST_DIR")).join("tests/data/development"), name)
 }
@@ -89,6 +89,8 @@ fn the_data_of_a_development_build_is_refused_unchanged_with_the_way_to_move() {
     let started = node.offline(&["run"], "");
     // EX_CONFIG, so that systemd does not start it again.
     assert_eq!(started.status.code(), Some(78), "{}", stderr(&started));
-    assert!(stderr(&started).contains("`mxfleet export`"), "{}", stderr(&started));
+    for words in ["cluster version 16", "`mxfleet export`"] {
+        assert!(stderr(&started).contains(words), "{}", stderr(&started));
+    }
     assert_eq!(files(), before);
 }

@@ -2,6 +2,7 @@
 
 use std::time::Duration;
 
+use mxfleet_cluster::Backup;
 use mxfleet_cluster::Cluster;
 use mxfleet_state::{Command, HostId};
 use mxfleet_util::duration::HOUR;
@@ -58,7 +59,7 @@ async fn a_node_with_a_damaged_log_or_snapshot_does_not_start_and_explains_what_
     let file = fleet.config(1).dir.join("backup");
     fleet.node(1).backup(&file, false).await.unwrap();
     let config = fleet.config(9);
-    let restore = move || Cluster::restore(&config, &file, "mx9");
+    let restore = move || Backup::read(&config, &file)?.restore(&config, "mx9");
     tokio::task::spawn_blocking(restore).await.unwrap().unwrap();
     fleet.stop(1).await;
     damage(&fleet.config(1).dir.join("raft/0000000000000001.log"));
@@ -80,7 +81,7 @@ async fn a_snapshot_whose_installation_was_interrupted_is_used_at_the_next_start
     let file = fleet.config(1).dir.join("backup");
     fleet.node(1).backup(&file, false).await.unwrap();
     let config = fleet.config(9);
-    let restore = move || Cluster::restore(&config, &file, "mx9");
+    let restore = move || Backup::read(&config, &file)?.restore(&config, "mx9");
     tokio::task::spawn_blocking(restore).await.unwrap().unwrap();
     // The log starts after the snapshot, whose file does not have its final name yet.
     let snapshots = fleet.config(9).dir.join("snapshots");
@@ -102,7 +103,7 @@ async fn a_restored_backup_is_a_new_fleet_that_refuses_the_old_hosts() {
         "an existing file is not overwritten"
     );
     let config = fleet.config(9);
-    let restore = move || Cluster::restore(&config, &file, "mx9");
+    let restore = move || Backup::read(&config, &file)?.restore(&config, "mx9");
     tokio::task::spawn_blocking(restore).await.unwrap().unwrap();
     fleet.stop(1).await;
     fleet.stop(2).await;
@@ -167,7 +168,7 @@ async fn after_a_replacement_of_the_ca_the_old_key_opens_no_secret() {
     // A stolen backup has the same keys as a host.
     let (backup, thief) = (fleet.config(1).dir.join("backup"), fleet.config(9));
     fleet.node(1).backup(&backup, false).await.unwrap();
-    let restore = move || Cluster::restore(&thief, &backup, "mx9");
+    let restore = move || Backup::read(&thief, &backup)?.restore(&thief, "mx9");
     tokio::task::spawn_blocking(restore).await.unwrap().unwrap();
     let thief = Cluster::start(fleet.config(9)).await.unwrap();
     assert_eq!(thief.open_sealed(about, &before).unwrap(), secret, "before the CA is replaced");
@@ -190,7 +191,7 @@ async fn after_a_replacement_of_the_ca_the_old_key_opens_no_secret() {
     // A new backup and a surviving host have the new key.
     let (backup, config) = (fleet.config(1).dir.join("backup-2"), fleet.config(10));
     fleet.node(1).backup(&backup, false).await.unwrap();
-    let restore = move || Cluster::restore(&config, &backup, "mx10");
+    let restore = move || Backup::read(&config, &backup)?.restore(&config, "mx10");
     tokio::task::spawn_blocking(restore).await.unwrap().unwrap();
     for id in 1..=3 {
         fleet.stop(id).await;

@@ -249,6 +249,19 @@ fn documents_refer_to_files_and_sections_that_exist() {
     assert_none(&faults);
 }
 
+/// The upgrade test builds that patch, so the examples compile.
+#[test]
+fn each_example_for_contributors_is_a_part_of_the_next_version() {
+    let read = |path| std::fs::read_to_string(root().join(path)).unwrap();
+    let (guide, patch) = (read("CONTRIBUTING.md"), read("tests/upgrade/next.patch"));
+    let kept = patch.lines().filter_map(|line| line.strip_prefix(['+', ' ']));
+    let patched: String = kept.map(str::trim).collect();
+    let examples = guide.split("```rust\n").skip(1).filter_map(|rest| rest.split("```").next());
+    let is_stale =
+        |example: &&str| !patched.contains(&String::from_iter(example.lines().map(str::trim)));
+    assert_none(&examples.filter(is_stale).map(str::to_owned).collect::<Vec<_>>());
+}
+
 /// Whether a document has a heading with this anchor.
 fn has_section(text: &str, anchor: &str) -> bool {
     let headings = text.lines().filter_map(|line| line.split_once("# ").map(|(_, title)| title));

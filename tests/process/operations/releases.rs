@@ -8,7 +8,7 @@ fn file(release: &Path, name: &str) -> String {
     release.join(name).display().to_string()
 }
 
-/// What the last development build has stored and exported.
+/// What a development build has stored and exported.
 fn development(name: &str) -> String {
     file(&Path::new(env!("CARGO_MANIFEST_DIR")).join("tests/data/development"), name)
 }

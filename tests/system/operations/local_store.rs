@@ -147,6 +147,28 @@ fn facts_survive_a_crash_and_contain_no_address() {
     }
 }
 
+/// Otherwise a crash in between would let a second copy of the bounce count again.
+#[test]
+fn a_bounce_counts_as_a_rejection_only_after_the_store_has_it() {
+    let (world, own) = (World::new(), Disk::ext4(16));
+    world.mount(&own);
+    world.assert_works();
+    let (node, path) = (&world.node, world.relay());
+    let rejections = || node.metric("mxfleet_blacklist_events_total{kind=\"rejected\"}");
+    let frozen = own.freeze();
+    let unknown = BOUNCE.replace("5.2.2", "5.1.1");
+    assert_eq!(node.client().deliver("", &[&path], unknown.as_bytes()).code, 250);
+    // The notification of the sender is the last step before the store is written.
+    eventually("the second notification", SOON, || {
+        node.notifications(&["--to", "full@bravo.test"]).len() == 2
+    });
+    assert_eq!(rejections(), 0.0);
+    drop(frozen);
+    node.await_empty_queue(SOON);
+    assert_eq!(rejections(), 1.0);
+    output("umount", &["--lazy", text(&world.store)]);
+}
+
 #[test]
 fn a_damaged_store_is_replaced() {
     let mut world = World::new();

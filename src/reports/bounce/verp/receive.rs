@@ -155,6 +155,11 @@ impl VerpReceiver {
             Ok(dsn) => generated.extend(dsn),
             Err(processed) => return processed,
         }
+        // A crash may lose a rejection, but must not let a second copy of the bounce count again.
+        // The fleet cannot recognize that copy, which has another queue ID.
+        if let Err(error) = claim.complete().await {
+            tracing::error!(%token, %error, "cannot record a bounce; it could count twice");
+        }
         if is_genuine {
             let view = self.notifier.cluster.view();
             let row = view.row_of(address.domain());
@@ -167,9 +172,6 @@ impl VerpReceiver {
                 let reply = reply_of(report);
                 self.blacklist.record(blacklist::rejection(*id, key, wall_time(), &reply));
             }
-        }
-        if let Err(error) = claim.complete().await {
-            tracing::error!(%token, %error, "cannot record a bounce; it could count twice");
         }
         let (result, note) = match (is_genuine, report.class) {
             (false, _) => ("unverified", " (not counted: not sent by a server of the domain)"),

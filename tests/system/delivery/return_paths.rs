@@ -2,7 +2,7 @@
 //! never.
 
 use std::collections::BTreeSet;
-use std::time::{Duration, Instant};
+use std::time::Duration;
 
 use crate::support::dns::{NameServer, Software};
 use crate::support::node::{Node, Setup};
@@ -24,9 +24,13 @@ struct World {
 
 impl World {
     fn new() -> Self {
+        Self::with(Vec::new())
+    }
+
+    fn with(limits: Vec<(&'static str, String)>) -> Self {
         let (writers, taker) = (Sink::start(), Sink::start());
         let names = NameServer::start(Software::Bind, &[("acme.test", ALLOWED)]);
-        let node = Node::with(&Setup { dns: Some(names.address()), ..Setup::default() });
+        let node = Node::with(&Setup { dns: Some(names.address()), limits, ..Setup::default() });
         node.serve("acme.test", &writers.route());
         node.serve("bravo.test", &taker.route());
         node.admin(&["domain", "set", "bravo.test", "--return-path", "verp"]);
@@ -250,62 +254,80 @@ fn ten_bounces_list_a_recipient_whose_server_accepts_all_mail() {
 /// Number of kills while bounces arrive.
 const KILLS: usize = 5;
 
-/// How often Postfix has sent the whole text of a bounce about a recipient, according to its log.
-fn bounces_sent(log: &str, address: &str) -> usize {
-    let entries = || log.lines().filter_map(|line| line.split_once("]: ")?.1.split_once(": "));
-    let of = |id| entries().filter(move |(found, _)| *found == id).map(|(_, text)| text);
-    let failed = entries().filter(|(_, text)| text.starts_with(&format!("to=<{address}>")));
-    let texts = failed.flat_map(|(id, _)| of(id));
-    let bounces = texts.filter_map(|text| text.strip_prefix("sender non-delivery notification: "));
-    let is_whole = |text: &&str| text.contains("status=sent") || text.contains("more than once");
-    bounces.flat_map(of).filter(is_whole).count()
+/// Send mail to mailboxes that the server lacks, each time also to one that it has. Returns the
+/// former.
+fn send_to_unknown(node: &Node, round: usize) -> Vec<String> {
+    let mut client = node.client();
+    let addresses: Vec<_> = (0..5).map(|number| format!("r{round}n{number}@bravo.test")).collect();
+    for to in &addresses {
+        let text = format!("Subject: also for {to}\r\n\r\nthe body\r\n");
+        let reply = client.deliver("boss@acme.test", &[to, "user@bravo.test"], text.as_bytes());
+        assert_eq!(reply.code, 250, "{reply:?}");
+    }
+    addresses
 }
 
+/// The addresses whose rejection the running process has reported to the fleet, as far as known.
+fn reported(node: &Node, addresses: &[String]) -> Vec<String> {
+    // A bounce is logged after its rejection has entered the buffer, so the log is read first.
+    let log = std::fs::read_to_string(node.delivery_log()).unwrap_or_default();
+    if node.metric("mxfleet_blacklist_events_pending") > 0.0 {
+        return Vec::new();
+    }
+    addresses.iter().filter(|to| log.contains(&format!("2.0.0 {to} of "))).cloned().collect()
+}
+
+/// Wait until the sender has a bounce about each address, and the good recipient each message.
+fn await_mail(writers: &Sink, postfix: &Postfix, addresses: &[String]) {
+    let has = |texts: &[Vec<u8>], part: &str| {
+        texts.iter().any(|text| String::from_utf8_lossy(text).contains(part))
+    };
+    for address in addresses {
+        // Postfix may postpone a bounce by a minute, if it has found the node down.
+        eventually(&format!("a bounce about {address}"), 4 * SOON, || {
+            let bounces: Vec<_> = writers.received().into_iter().map(|one| one.text).collect();
+            has(&bounces, &format!("Final-Recipient: rfc822; {address}\r\nAction: failed"))
+        });
+        eventually(&format!("the good mail beside {address}"), SOON, || {
+            has(&postfix.mailbox().mail(), &format!("Subject: also for {address}"))
+        });
+    }
+}
+
+/// A kill loses no mail, so each bounce reaches the sender. It may lose the rejections in the
+/// buffer of the node, but no others (`ops/docs/design/blacklist.md`).
 #[test]
 fn kills_neither_lose_a_bounce_of_a_real_postfix_nor_count_it_twice() {
-    let mut node = Node::with(&Setup {
-        limits: vec![("segment_bytes", "1048576".into()), ("disk_reserve_bytes", "1".into())],
-        ..Setup::default()
-    });
-    let postfix = Postfix::that_takes_all("bravo.test", &["user"], node.smtp());
-    node.serve("bravo.test", &postfix.address().to_string());
-    node.admin(&["domain", "set", "bravo.test", "--return-path", "verp"]);
+    let mut world =
+        World::with(vec![("segment_bytes", "1048576".into()), ("disk_reserve_bytes", "1".into())]);
+    let postfix = Postfix::that_takes_all("bravo.test", &["user"], world.node.smtp());
+    world.node.admin(&["domain", "set", "bravo.test", "--route", &postfix.address().to_string()]);
     eventually("a key that signs return paths", SOON, || {
-        std::fs::read_to_string(node.log()).unwrap().contains("signs return paths")
+        std::fs::read_to_string(world.node.log()).unwrap().contains("signs return paths")
     });
-    let mut rng = Rng::new(11);
+    let (mut addresses, mut certain, mut rng) = (Vec::new(), Vec::new(), Rng::new(11));
     for round in 0..KILLS {
-        let mut client = node.client();
-        for number in 0..5 {
-            let to = format!("r{round}n{number}@bravo.test");
-            let reply =
-                client.deliver("someone@client.test", &[&to, "user@bravo.test"], TEXT.as_bytes());
-            assert_eq!(reply.code, 250, "{reply:?}");
-        }
+        addresses.extend(send_to_unknown(&world.node, round));
         // The delay before the kill is random.
         std::thread::sleep(Duration::from_millis(50 + rng.roll() % 500));
-        node.kill();
-        node.restart();
+        certain.extend(reported(&world.node, &addresses));
+        world.node.kill();
+        // The log must have only the lines of one process, since each has its own buffer.
+        std::fs::remove_file(world.node.delivery_log()).unwrap();
+        world.node.restart();
     }
-    let address = |number: usize| format!("r{}n{}@bravo.test", number / 5, number % 5);
-    let counted = |number: usize| {
-        let shown = node.json(&["blacklist", "show", &address(number)]);
-        shown["rejections"].as_array().map_or(0, Vec::len)
-    };
-    let missing = || (0..KILLS * 5).filter(|number| counted(*number) == 0).collect::<Vec<_>>();
-    let start = Instant::now();
-    while start.elapsed() < Duration::from_secs(120) && !missing().is_empty() {
-        std::thread::sleep(Duration::from_millis(500));
+    // No kill follows these, so each must count.
+    let last = send_to_unknown(&world.node, KILLS);
+    addresses.extend_from_slice(&last);
+    await_mail(&world.writers, &postfix, &addresses);
+    world.node.await_empty_queue(SOON);
+    eventually("the last reports", SOON, || {
+        let reported = reported(&world.node, &addresses);
+        certain.extend_from_slice(&reported);
+        last.iter().all(|address| reported.contains(address))
+    });
+    for address in &addresses {
+        let (count, least) = (world.rejections(address), usize::from(certain.contains(address)));
+        assert!((least..=1).contains(&count), "{address} counts {count} times\n{}", postfix.log());
     }
-    let (missing, queue) = (missing(), node.admin(&["queue", "list"]));
-    assert!(missing.is_empty(), "no reports about {missing:?}\n{queue}\n{}", postfix.log());
-    node.await_empty_queue(SOON);
-    for number in 0..KILLS * 5 {
-        // A kill can make Postfix send a bounce again, and that one may count, too. Postfix may not
-        // have logged the first one yet.
-        let (log, address) = (postfix.log(), address(number));
-        assert!(counted(number) <= bounces_sent(&log, &address).max(1), "{address}\n{log}");
-    }
-    assert!(postfix.mailbox().count() >= KILLS * 5, "good mail arrives");
-    assert!(bounces_sent(&postfix.log(), &address(0)) > 0, "it did report:\n{}", postfix.log());
 }

@@ -69,6 +69,7 @@ class Session:
         # The TCP connection. The writer replaces its own transport for TLS, and may be left without one.
         self.transport = writer.transport
         self.helo, self.sender, self.recipients = "", None, []
+        self.mail_parameters = ""
 
     @property
     def is_secure(self):
@@ -103,6 +104,7 @@ class Session:
                 await self.writer.start_tls(tls)
         elif verb == "MAIL":
             self.sender, self.recipients = address, []
+            self.mail_parameters = rest.rpartition(">")[2]
             usual = "250 2.1.0 ok" if self.server.listener else "421 4.3.2 going down"
             if not await self.answer("mail", usual):
                 self.sender = None

@@ -1,5 +1,7 @@
 //! The data folder and the backup that each release has frozen (`tests/upgrade/freeze`).
 
+mod fleet;
+
 use std::path::{Path, PathBuf};
 use std::time::{Duration, UNIX_EPOCH};
 

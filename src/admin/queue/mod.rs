@@ -404,3 +404,15 @@ fn parse_destination(text: &str) -> Result<Destination, ApiError> {
         other @ Destination::Subdomain(..) => other,
     })
 }
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_flag_that_is_null_selects_nothing() {
+        let messages = |json| serde_json::from_str::<Selection>(json).unwrap().messages();
+        assert!(messages(r#"{"all": null}"#).is_err());
+        assert!(messages(r#"{"all": true}"#).is_ok());
+    }
+}

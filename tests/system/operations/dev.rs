@@ -202,6 +202,7 @@ fn a_second_start_in_the_same_folder_continues_the_fleet() {
 fn every_command_of_the_cheat_sheet_works() {
     let dev = Dev::start(scratch(), "3");
     let sheet = dev.cheat_sheet();
+    assert!(sheet.starts_with("Starting a trial fleet in "), "{sheet}");
     let lines: Vec<&str> = sheet.lines().filter_map(|line| line.strip_prefix("  ")).collect();
     assert!(lines.len() > 10, "{sheet}");
     // In a shell without the program in its path.

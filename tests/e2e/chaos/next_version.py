@@ -33,7 +33,7 @@ class NextUpgrader(Upgrader):
         self.refuse_new_option(node)
         self.expect(node, {
             "outcomes": {"before": "removed"}, "trace": {"before": None},
-            "dated rules": {"before.test": False}, "title": "Mail relay", "has bytes": False,
+            "dated rules": {"before.test": False}, "default": "1h", "has bytes": False,
         })
         super().finalize()
 
@@ -55,7 +55,7 @@ class NextUpgrader(Upgrader):
                 "outcomes": {"before": "removed", "after": "withdrawn"},
                 "trace": {"before": None, "after": len(self.nodes)},
                 "dated rules": {"before.test": True, "after.test": True},
-                "title": "Mail service", "has bytes": True,
+                "default": "2h", "has bytes": True,
             })
             motto = self.ask(node, "settings", "get", "site.motto")["value"]
             newest, *_, oldest = self.ask(node, "notice", "list")
@@ -92,6 +92,6 @@ class NextUpgrader(Upgrader):
                       for name, id_ in queued.items()},
             "dated rules": {row["pattern"]: bool(row["date"])
                             for row in self.ask(node, "sender", "list")},
-            "title": self.ask(node, "settings", "get", "site.title")["value"],
+            "default": self.ask(node, "settings", "get", "blacklist.unfreeze_after")["value"],
             "has bytes": any(row["bytes"] for row in self.ask(node, "stats")["rows"]),
         }

@@ -170,8 +170,9 @@ impl Mail {
         if self.acknowledged.is_none() || self.is_destroyed || self.was_ordered(Order::Delete) {
             return Vec::new();
         }
-        // A false outcome has ended the run when it was logged.
-        let waits = |to: &Recipient| to.deliveries.is_empty() && to.outcomes().next().is_none();
+        // A false outcome has ended the run when it was logged. A delivery alone is not enough,
+        // because the host may never get the reply.
+        let waits = |to: &Recipient| to.outcomes().next().is_none();
         (0..self.recipients.len()).filter(|at| waits(&self.recipients[*at])).collect()
     }
 

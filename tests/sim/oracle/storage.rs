@@ -178,7 +178,9 @@ fn check_progress(mail: &Mail, entries: &Entries, working: &[&Host]) {
     let Some(free) = orders::free_since(mail) else { return };
     let limits = SETTINGS.limits();
     let retry = SETTINGS.retry_max.max(limits.probe_pause_max) + limits.final_reply_timeout;
-    for server in mail.waiting().into_iter().map(|at| mail.recipients[at].server) {
+    // After a lost reply, the next attempt may come later than `retry`.
+    let waiting = mail.waiting().into_iter().map(|at| &mail.recipients[at]);
+    for server in waiting.filter(|to| to.deliveries.is_empty()).map(|to| to.server) {
         // The time for which a host is down does not count for the age of its mail.
         let age_max = SETTINGS.lifetime + retry;
         if free + age_max < now() && injected::recent(age_max).next().is_none() {

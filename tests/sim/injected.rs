@@ -107,6 +107,11 @@ impl Injected {
         self.is_crash() || self.effect == Effect::Stopped
     }
 
+    /// Whether the host leaves the fleet. The effect ends when its replacement starts.
+    pub(crate) fn is_departure(&self) -> bool {
+        matches!(self.effect, Effect::Removed | Effect::Draining)
+    }
+
     pub(crate) fn hinders_disk(&self) -> bool {
         self.rejects_writes() || matches!(self.effect, Effect::DiskStalled | Effect::DiskSlow)
     }

@@ -4,6 +4,7 @@ use std::io;
 use std::net::Ipv4Addr;
 use std::path::Path;
 use std::sync::Arc;
+use std::time::Duration;
 
 use mxfleet_base::resolver::Dns;
 use mxfleet_base::system::clock::wall_time;
@@ -29,15 +30,17 @@ use turmoil::net::TcpListener;
 
 use crate::host::{Host, SPOOL};
 use crate::injected::{self, Effect};
-use crate::oracle;
 use crate::settings::SETTINGS;
 use crate::stand_ins::{self, NoReports};
 use crate::trace::Trace;
+use crate::{history, oracle};
 
 const CLUSTER_PORT: u16 = 4190;
 
 pub(crate) struct Node {
     pub(crate) id: HostId,
+    /// When this process had found its host in the state of the fleet.
+    pub(crate) joined: Duration,
     pub(crate) runtime: Handle,
     pub(crate) cluster: Cluster,
     pub(crate) spool: Spool,
@@ -181,7 +184,20 @@ impl Node {
             Incidents::new(incidents::Parts { cluster: cluster.clone(), mailer, router, client });
         let (runtime, stop, tasks) =
             (Handle::current(), host.state.lock().stop.clone(), TaskTracker::new());
-        Ok(Self { id, runtime, cluster, spool, queue, copies, stop, tasks, incidents, trace })
+        let joined = history::now();
+        Ok(Self {
+            id,
+            joined,
+            runtime,
+            cluster,
+            spool,
+            queue,
+            copies,
+            stop,
+            tasks,
+            incidents,
+            trace,
+        })
     }
 
     fn start(self: &Arc<Self>) {

@@ -83,7 +83,7 @@ pub(super) fn isolated_since(host: &Host) -> Option<Duration> {
 
 /// Whether only two hosts may have voted `at` that time, because a third one was being replaced.
 fn may_have_two_voters(at: Duration) -> bool {
-    let leaves = |fault: Injected| matches!(fault.effect, Effect::Removed | Effect::Draining);
+    let leaves = |fault: Injected| fault.is_departure();
     HOSTS.len() == 2
         || HOSTS.len() < 5 && injected::during(at.saturating_sub(RETRY)..=at).any(leaves)
 }

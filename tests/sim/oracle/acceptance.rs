@@ -1,12 +1,13 @@
 //! The reply to a sender: `250` means two disks in two zones, and anything less needs a fault.
 
 use std::sync::atomic::{AtomicU64, Ordering};
+use std::time::Duration;
 
 use mxfleet_base::telemetry::metrics::METRICS;
 
 use super::absence::absence;
 use super::mail::{MAIL, Mail};
-use super::{Excuse, REPAIR, RETRY};
+use super::{Excuse, RECONNECT, REPAIR, RETRY};
 use crate::history::{Situation, now, reach};
 use crate::host::{HOSTS, Host, names};
 use crate::injected::{self, Effect, Injected};
@@ -128,6 +129,22 @@ fn lack_of_holders(mail: &Mail) -> Option<Injected> {
 /// One of the faults that have kept a new message from `hosts`, or from as many as must be tried.
 fn obstacle_to(mail: &Mail, hosts: Vec<&Host>) -> Option<Injected> {
     let (host, tried) = (mail.accepted_by, HOLDERS_TRIED.min(hosts.len()));
-    let obstacle = |other: &Host| faults_around(mail).find(|fault| fault.separates(host, other));
+    let obstacle = |other: &Host| {
+        let direct = faults_around(mail).find(|fault| fault.separates(host, other));
+        direct.or_else(|| obstacle_to_joining(mail, other))
+    };
     hosts.into_iter().filter_map(obstacle).nth(tried - 1)
+}
+
+/// The fault that has kept the replacement of a host from joining in time for a new message. It
+/// needs the leader for that, which may be any other host.
+fn obstacle_to_joining(mail: &Mail, host: &Host) -> Option<Injected> {
+    if host.node().is_some_and(|node| node.joined + REPAIR < mail.submitted) {
+        return None;
+    }
+    let replaces = |it: &Injected| it.host == host && it.is_departure();
+    let start = injected::during(Duration::ZERO..=now()).filter(replaces).last()?.until;
+    let hinders = |it: &Injected| host.others().iter().any(|other| it.separates(host, other));
+    let due = injected::done_at(start, RECONNECT, hinders);
+    faults_around(mail).find(|it| hinders(it) && it.from <= due && it.until >= start)
 }

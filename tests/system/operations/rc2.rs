@@ -7,6 +7,7 @@
 use std::path::{Path, PathBuf};
 use std::time::{Duration, UNIX_EPOCH};
 
+use jiff::Timestamp;
 use serde_json::Value;
 
 use crate::support::fleet::{assert_fails, assert_succeeds, join, on_loopback, token};
@@ -15,9 +16,10 @@ use crate::support::process::{output, stderr, with_clock_shifted_by, with_fault}
 use crate::support::sink::Sink;
 use crate::support::{SOON, eventually};
 
-/// The fields of answers that name a host or an age. Every restore replaces the hosts.
-const VARYING: [&str; 7] =
-    ["host", "node", "home", "points_at", "moves_to", "waits_for", "age_seconds"];
+/// The fields of answers that have an age, a host, or what hosts report. Every restore replaces the
+/// hosts.
+const VARYING: [&str; 8] =
+    ["age_seconds", "host", "node", "home", "points_at", "moves_to", "waits_for", "incident"];
 
 fn frozen(name: &str) -> String {
     let folder = Path::new(env!("CARGO_MANIFEST_DIR")).join("tests/data/rc2");
@@ -61,12 +63,17 @@ fn moved_fleet() -> Vec<Node> {
         assert_succeeds("join", &join(node, first.cluster(), &token(first, node.name())));
         node.begin();
     }
-    for line in String::from_utf8(restored.stdout).unwrap().lines() {
+    // Hosts probe each other's addresses, and a test must stay on this machine.
+    for line in String::from_utf8(restored.stdout).unwrap().replace("192.0.2.", "127.0.0.").lines()
+    {
         let words: Vec<&str> = line.split(' ').skip(1).collect();
         eventually(line, SOON, || first.try_admin(&words).status.success());
     }
     first.activate();
     nodes.iter_mut().for_each(Node::await_ready);
+    eventually("the hosts have taken over their former queues", SOON, || {
+        nodes[0].json(&["queue", "summary"])["messages"] == 9
+    });
     nodes
 }
 
@@ -79,6 +86,10 @@ fn includes(now: &Value, then: &Value) -> bool {
         (Value::Array(now), Value::Array(then)) => {
             let mut rest = now.iter();
             then.iter().all(|then| rest.any(|now| includes(now, then)))
+        }
+        // That version wrote the zeros at the end of a fraction of a second.
+        (Value::String(now), Value::String(then)) if let Ok(then) = then.parse::<Timestamp>() => {
+            now.parse().ok() == Some(then)
         }
         _ => now == then,
     }
@@ -96,7 +107,9 @@ fn assert_arrives(sink: &Sink, messages: &[(&str, u32)]) {
 #[test]
 fn a_fleet_keeps_its_tables_its_audit_log_its_trace_and_its_statistics() {
     let nodes = moved_fleet();
-    let answers: Value = serde_json::from_str(&read("fleet/answers.json")).unwrap();
+    // 1.0.0-rc.3 has renamed this field of a gap in the trace.
+    let answers = read("fleet/answers.json").replace("is_removed", "is_permanent");
+    let answers: Value = serde_json::from_str(&answers).unwrap();
     for (command, then) in answers.as_object().unwrap() {
         let words: Vec<&str> = command.split(' ').collect();
         let may_grow = ["settings", "cluster"].contains(&words[0]);
@@ -117,7 +130,7 @@ fn a_fleet_keeps_its_tables_its_audit_log_its_trace_and_its_statistics() {
         .unwrap();
     nodes[0].admin(&["apply", "--yes", "--prune", "--source", "panel", file.to_str().unwrap()]);
     assert_eq!(nodes[0].json(&["customer", "show", "pruned"])["name"], "Pruned");
-    assert_eq!(nodes[0].admin(&["domain", "recipients", "pruned.test"]), "ann\nbob\n");
+    assert_eq!(nodes[0].admin(&["domain", "recipients", "pruned.test"]), "RECIPIENT\nann\nbob\n");
     assert_fails(&nodes[0].try_admin(&["domain", "show", "kept.test"]), "kept.test");
 }
 
@@ -159,6 +172,7 @@ fn a_host_is_refused_unchanged_until_its_backup_is_restored_and_then_delivers_it
     move_cluster_away(&node);
     assert_succeeds("restore", &node.offline(&restore, ""));
     node.activate();
+    eventually("the node has taken over its former queue", SOON, || node.queued() == 3);
     node.admin(&["apply", "--dry-run", "--prune", &frozen("host/export.toml")]);
     let found = node.admin(&["trace", "--to", "up.test", "--status", "delivered"]);
     assert!(found.contains("delivered@up.test"), "{found}");

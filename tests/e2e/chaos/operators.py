@@ -236,7 +236,7 @@ class Monitor(Worker):
             index, digest = status["applied_index"], status["state_digest"]
             known = self.digests.setdefault(index, (digest, node.name))
             if known[0] != digest:
-                self.record.violation("two states at one index",
+                self.record.violation("states differ",
                                       f"{index}: {known} {node.name} {digest}")
             self.measure(node)
         self.record.count("comparisons of the states")

@@ -19,6 +19,8 @@ KEPT = "kept.test"
 CLOSED_ROUTE = "127.0.0.1:1"
 SEGMENT_HEADER_BYTES = 4096
 EXIT_CONFIG = 78
+# What `check_logs` relies on.
+DIFFERS = "the state of a host differs from the others"
 
 
 class Failed(Exception):
@@ -62,6 +64,8 @@ class Upgrader(Worker):
     def step(self):
         self.stopping.set()
         try:
+            for program in (self.old, self.new):
+                require(DIFFERS.encode() in pathlib.Path(program).read_bytes(), "a check is outdated", DIFFERS)
             # Notifications about the outage would wait forever, since there is no DNS.
             self.must(self.nodes[0], "settings", "set", "service.notifications", "off")
             self.must(self.nodes[0], "domain", "add", KEPT, "--customer", "acme", "--route", CLOSED_ROUTE)
@@ -155,7 +159,7 @@ class Upgrader(Worker):
         return done.stdout
 
     def compare_states(self):
-        """Compare at one log index, sooner than the leader would find and replace a difference."""
+        """Compare at one log index. The logs show a difference that the leader has replaced."""
         workers = [*self.chaos.workers, *self.chaos.senders]
         for worker in workers:
             worker.is_paused = True
@@ -170,6 +174,7 @@ class Upgrader(Worker):
             worker.is_paused = False
         require(digests, "states cannot be compared", dict(seen))
         require(len(set(digests.values())) == 1, "states differ", digests)
+        self.check_logs()
         self.record.count("steps of the upgrade with equal digests")
 
     def await_snapshots(self):
@@ -256,10 +261,7 @@ class Upgrader(Worker):
         check(stranger.run_offline("cluster", "join", "--peer", node.cluster, stdin=token), "a join")
 
     def check_logs(self):
-        """The leader replaces a state that differs, which would hide it from the last comparison."""
-        text = "the state of a host differs from the others"
-        for program in (self.old, self.new):
-            require(text.encode() in pathlib.Path(program).read_bytes(), "a check is outdated", text)
+        """The leader replaces a state that differs, which would hide it from a comparison."""
         for node in self.nodes:
             for line in pathlib.Path(node.home, "node.log").read_text(errors="replace").splitlines():
                 require("differs from" not in line, "states differ", f"{node.name}: {line}")

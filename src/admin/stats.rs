@@ -227,10 +227,11 @@ fn missing_counts_reason(state: &State, reply: &NodeAnswer<StatsAnswer>) -> Opti
 }
 
 /// Describes each host that was removed without a drain since `start`, and so may have had counts
-/// that no other host has.
+/// that no other host has. A host whose disk has joined again has brought them back.
 fn removed_host_gaps(state: &State, start: UnixTime) -> Vec<String> {
     let removed = state.trace_log().tenures().filter(|host| state.hosts().get(host.id).is_none());
     let removed = removed.filter(|host| !host.is_drained && host.left_at >= Some(start));
+    let removed = removed.filter(|host| state.losses().successor(host.id) == host.id);
     let gap = |name| format!("{name} was removed without a drain, so its last mail may be missing");
     removed.map(|host| gap(host.name)).collect()
 }

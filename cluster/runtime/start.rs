@@ -40,8 +40,8 @@ use crate::transport::{
 pub enum StartError {
     /// The data folder does not belong to a fleet.
     #[error(
-        "{0} does not belong to a fleet: create one with `mxfleet cluster init`, or join one with \
-         `mxfleet cluster join`"
+        "{0} does not belong to a fleet: create one with `mxfleet cluster init` or from a backup \
+         with `mxfleet cluster restore`, or join one with `mxfleet cluster join`"
     )]
     NoFleet(PathBuf),
     /// `recover` or `restore` was interrupted.

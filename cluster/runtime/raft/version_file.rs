@@ -42,8 +42,8 @@ impl VersionFile {
         let why = match *cluster_version {
             rc2::VERSION => format!(
                 "which only a restore converts. To move: run `mxfleet cluster backup` with mxfleet \
-                 {program}, stop all nodes, move only {place} away, and run `mxfleet cluster \
-                 restore`. The release notes have all steps"
+                 {program}, stop all nodes, and move only {place} away. Then run `mxfleet cluster \
+                 restore` on only one host, and let the others join. The release notes have all steps"
             ),
             1..OLDEST_VERSION => format!(
                 "which mxfleet {} cannot read. To move: run the build of {program} that wrote it \

@@ -235,7 +235,9 @@ impl Backup {
         let mut file = BufReader::new(File::open(path).map_err(io)?);
         let mut line = Vec::new();
         file.by_ref().take(HEAD_BYTES_MAX).read_until(b'\n', &mut line).map_err(io)?;
-        let head: Head = serde_json::from_slice(&line).map_err(|e| io(e.into()))?;
+        let head: Head = serde_json::from_slice(&line).map_err(|why| {
+            io(io::Error::other(format!("it is no backup, or is cut short: {why}")))
+        })?;
         let read = if head.needs.cluster_version == rc2::VERSION {
             snapshot::scan(file, None, rc2::load)
         } else {

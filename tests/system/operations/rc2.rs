@@ -8,7 +8,7 @@ use std::path::{Path, PathBuf};
 use std::time::{Duration, UNIX_EPOCH};
 
 use jiff::Timestamp;
-use serde_json::Value;
+use serde_json::{Value, json};
 
 use crate::support::fleet::{assert_fails, assert_succeeds, join, on_loopback, token};
 use crate::support::node::{Node, Setup};
@@ -123,6 +123,11 @@ fn a_fleet_keeps_its_tables_its_audit_log_its_trace_and_its_statistics() {
     let hosts = names.as_array().unwrap().iter().map(|row| row["moves_to"].as_str().unwrap());
     assert_eq!(hosts.collect::<Vec<_>>(), ["mx1", "mx2", "mx3"]);
     assert!(nodes[0].json(&["cluster", "status"])["upgrade"].is_null());
+    // Only this host has not returned with its disk.
+    let gaps = ["mx4 was removed without a drain, so its last mail may be missing"];
+    eventually("the statistics have no other gap", SOON, || {
+        nodes[0].json(&["stats", "--period", "month"])["gaps"] == json!(gaps)
+    });
 
     // The source still has its rows, and gets back those that it has pruned.
     let file = nodes[0].folder().join("panel.toml");
@@ -163,13 +168,15 @@ fn a_host_is_refused_unchanged_until_its_backup_is_restored_and_then_delivers_it
     let files = || output("find", &[data_dir(&node).to_str().unwrap(), "-printf", "%p %s %T@\\n"]);
     let (before, started) = (files(), node.offline(&["run"], ""));
     assert_eq!(started.status.code(), Some(78), "{}", stderr(&started));
-    for words in ["cluster version 11", "`mxfleet cluster restore`"] {
+    for words in ["cluster version 11", "`mxfleet cluster restore` on only one host"] {
         assert!(stderr(&started).contains(words), "{}", stderr(&started));
     }
     assert_fails(&node.offline(&restore, ""), "move this folder away");
     assert_eq!(files(), before);
 
     move_cluster_away(&node);
+    assert_fails(&node.offline(&["run"], ""), "`mxfleet cluster restore`");
+    assert_fails(&node.offline(&["cluster", "restore", "/dev/null"], ""), "it is no backup");
     assert_succeeds("restore", &node.offline(&restore, ""));
     node.activate();
     eventually("the node has taken over its former queue", SOON, || node.queued() == 3);

@@ -246,7 +246,12 @@ class Upgrader(Worker):
             check(done, "a recovery", fingerprint(data) == before)
             # The disk from before the upgrade was finalized. Only Raft's files may follow the fleet.
             subprocess.run(["mount", "--bind", f"{node.home}/before", data], check=True)
+            # Compaction would move records of this disk while the program waits for the fleet's state.
+            config = pathlib.Path(node.config)
+            usual = config.read_text()
+            config.write_text(usual.replace("[limits]\n", "[limits]\ncompact_live_percent = 0\n"))
             before, done = fingerprint(data, "cluster"), node.run_offline("run")
+            config.write_text(usual)
             check(done, "the fleet")
             changed = {path for path, _ in before.items() ^ fingerprint(data, "cluster").items()}
             changed = [path for path in changed if path in before or not is_from_opening(path)]

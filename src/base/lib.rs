@@ -25,6 +25,7 @@ pub mod authentication;
 pub mod config;
 pub mod mime;
 pub mod resolver;
+pub mod share;
 pub mod smtp;
 pub mod store;
 pub mod system;

@@ -129,6 +129,10 @@ impl<K: ShardKey + Clone, V: Clone> Sharded<K, V> {
         Self { seed, ..Self::default() }
     }
 
+    pub(crate) fn len(&self) -> usize {
+        self.len
+    }
+
     pub(crate) fn seed(&self) -> u64 {
         self.seed
     }

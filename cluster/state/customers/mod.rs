@@ -75,6 +75,15 @@ impl Customers {
         self.owners.get(id).map(|row| row.value).unwrap_or_default()
     }
 
+    /// Returns the ID of the customer that has this owner ID. This searches all customers.
+    pub fn id_of(&self, owner: OwnerId) -> Option<&str> {
+        self.owners.first(1, |row| row.value == owner).pop().map(|row| &*row.key)
+    }
+
+    pub(crate) fn has_several(&self) -> bool {
+        self.rows.len() > 1
+    }
+
     /// Returns all customers, in order of ID.
     pub fn iter(&self) -> impl Iterator<Item = &Customer> {
         self.rows.sorted().into_iter().map(|row| row.value.as_ref())

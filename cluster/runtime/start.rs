@@ -333,6 +333,10 @@ async fn stop_when_halted(raft: Raft, halt: Arc<Halt>) {
     let ended = metrics.borrow().running_state.clone();
     match ended {
         Err(Fatal::Stopped) => {} // the node stops
+        // openraft keeps only the text of the original error.
+        Err(Fatal::StorageError(error)) if error.to_string().contains("(os error ") => {
+            halt.set(HaltReason::Disk(error.to_string()));
+        }
         Err(fatal) => halt.set(HaltReason::Raft(fatal.to_string())),
         Ok(()) => drop(raft.shutdown().await), // the reason is known already
     }

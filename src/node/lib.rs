@@ -367,6 +367,7 @@ async fn wait_for_signal(
     renewal: &CertificateWatcher,
 ) -> anyhow::Result<()> {
     let mut disk_failure = std::pin::pin!(node.spool.wait_for_failure());
+    let mut repaired_disk = std::pin::pin!(node.cluster.wait_for_repaired_disk());
     loop {
         tokio::select! {
             _ = signals.terminate.recv() => return Ok(()),
@@ -379,6 +380,10 @@ async fn wait_for_signal(
             error = node.cluster.wait_for_fatal_error() => anyhow::bail!(PermanentError(error)),
             error = &mut disk_failure => anyhow::bail!(
                 "the spool has failed ({error}); exiting, so that other hosts deliver its mail"
+            ),
+            error = &mut repaired_disk => anyhow::bail!(
+                "the disk works again after an error that has stopped Raft ({error}); exiting, so \
+                 that the node is started again"
             ),
             Some(ended) = tasks.join_next() => {
                 ended.context("a task panicked")??;

@@ -1,9 +1,10 @@
 //! [`Cluster`], the handle through which the rest of the program uses the replicated state.
 //!
 //! The methods of `Cluster` are grouped in the files of this folder: `join`, `import`, `status`,
-//! `gauges`, `freshness`, `contact`, `secrets`, `peers` and `upgrade`.
+//! `gauges`, `freshness`, `contact`, `disk`, `secrets`, `peers` and `upgrade`.
 
 pub(crate) mod contact;
+mod disk;
 pub(crate) mod freshness;
 pub(crate) mod gauges;
 mod import;
@@ -266,7 +267,7 @@ impl Cluster {
 pub(crate) fn too_old_message(view: &View, config: &ClusterConfig) -> Option<String> {
     match view.halt.reason() {
         Some(reason @ HaltReason::TooOld { .. }) => Some(reason.to_string()),
-        Some(HaltReason::Entry { .. } | HaltReason::Raft(_)) | None => {
+        Some(HaltReason::Entry { .. } | HaltReason::Disk(_) | HaltReason::Raft(_)) | None => {
             view.state().hosts().too_old_reason(&config.version, config.protocol_version)
         }
     }

@@ -1,5 +1,6 @@
 //! Whether Raft has stopped on this node. The node then relays mail from its last good state, as
-//! it does without a quorum, until it is restarted.
+//! it does without a quorum, until it is restarted. After an error of the disk, it exits for that
+//! as soon as the disk works again (`handle/disk.rs`).
 
 use tokio::sync::SetOnce;
 
@@ -14,7 +15,10 @@ pub(crate) enum HaltReason {
     /// hosts' mail either.
     #[error("{what} was written by a newer version: {remedy}")]
     TooOld { what: String, remedy: String },
-    /// The disk or openraft has reported an error.
+    /// The operating system could not read or write a file of Raft.
+    #[error("{0}")]
+    Disk(String),
+    /// A file is damaged, or openraft has failed.
     #[error("{0}")]
     Raft(String),
 }

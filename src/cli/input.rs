@@ -8,9 +8,13 @@ use mxfleet_base::system::text_file::{Encoding, decode};
 
 use super::output::sanitize;
 
+/// The size from which a file is refused. That is the configuration of half a million domains, or
+/// an export in LDIF for the longest list of recipients.
+const FILE_BYTES_MAX: u64 = 128 << 20;
+
 /// Reads a text file in any common encoding. The path `-` means standard input.
 pub(super) fn read(path: &Path) -> anyhow::Result<String> {
-    read_at_most(path, u64::MAX)
+    read_at_most(path, FILE_BYTES_MAX)
 }
 
 /// Reads a text file like [`read`], but fails if the file has `limit` bytes or more.
@@ -24,7 +28,13 @@ pub(super) fn read_at_most(path: &Path, limit: u64) -> anyhow::Result<String> {
         }
     }
     .with_context(cannot_read)?;
-    anyhow::ensure!((bytes.len() as u64) < limit, "{}: the limit is {limit} bytes", cannot_read());
+    let is_complete = (bytes.len() as u64) < limit;
+    anyhow::ensure!(
+        is_complete,
+        "{}: a file must be smaller than {} MiB",
+        cannot_read(),
+        limit >> 20
+    );
     let (text, encoding) = decode(&bytes).with_context(cannot_read)?;
     if encoding == Encoding::Utf16 {
         let note = format!("note: {} is encoded in UTF-16, not UTF-8", path.display());

@@ -60,6 +60,16 @@ fn a_dry_run_prints_the_difference_and_changes_nothing() {
 }
 
 #[test]
+fn an_endless_file_is_refused() {
+    let node = Node::start();
+    changed(&node, ACME);
+    let list = ["domain", "set", "acme.test", "--recipients", "/dev/zero"];
+    for command in [&["apply", "/dev/zero"][..], &list] {
+        assert_fails(&node.try_admin(command), "a file must be smaller than 128 MiB");
+    }
+}
+
+#[test]
 fn nothing_is_deleted_without_prune() {
     let node = Node::start();
     let rules = "blocked_senders = [\"ours.test\"]\n";

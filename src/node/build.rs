@@ -247,7 +247,7 @@ impl Node {
             proxies: config.smtp.proxies.clone(),
             retry: etrn_forwarder(queues.clone()),
             serving: serving.clone(),
-            shares: Some(spool_shares(&cluster, &spool, &limits, queue.clone())),
+            shares: Some(SpoolShares::new(cluster.clone(), spool.clone(), Arc::clone(&limits))),
             log: Some(log.clone()),
         });
         let traces = TraceHandler {
@@ -422,16 +422,6 @@ fn build_policy(
     let monitor = RejectionMonitor::new(limits.rejections_window, Instant::now());
     let policy = Policy::new(cluster.clone(), vec![hostname.to_owned()]);
     policy.with_monitor(monitor).with_callout(callout).with_guesses(guesses)
-}
-
-fn spool_shares(
-    cluster: &Cluster,
-    spool: &Spool,
-    limits: &Arc<Limits>,
-    queue: QueueManager,
-) -> SpoolShares {
-    let sizes = Box::new(move || queue.with_schedule(|schedule| schedule.jobs.sizes()));
-    SpoolShares::new(cluster.clone(), spool.clone(), Arc::clone(limits), sizes)
 }
 
 fn root_certificates(config: &Config) -> Roots {

@@ -74,9 +74,9 @@ impl ActiveSegment {
         SegmentHeader { segment, node, salt: random_u64(), id_floor, cuts: Vec::new() }
     }
 
-    /// Returns the location that the next record will have.
-    pub(super) fn next_location(&self) -> Location {
-        Location { segment: self.segment, offset: self.end() }
+    /// Returns the location that the next record will have, if its length is `bytes`.
+    pub(super) fn next_location(&self, bytes: u32) -> Location {
+        Location { segment: self.segment, offset: self.end(), bytes }
     }
 
     /// Returns the offset after the last record, including buffered records.
@@ -100,7 +100,7 @@ impl ActiveSegment {
 
     /// Appends a record to the buffer, and returns its location.
     pub(super) fn put(&mut self, header: &RecordHeader, meta: &[u8], text: &[u8]) -> Location {
-        let at = self.next_location();
+        let at = self.next_location(header.stored_bytes());
         header.encode(self.salt, at.offset, &mut self.buffer);
         self.buffer.extend_from_slice(meta);
         self.buffer.extend_from_slice(text);

@@ -10,16 +10,16 @@ use tokio::sync::oneshot;
 use super::format::{Kind, Location, RecordHeader};
 use super::item::UpdateItem;
 use super::read::{Fault, ReadMode, Reader, Snapshot};
-use super::record;
+use super::record::{self, ChunkLocation};
 use super::requests::{CompactionRequest, LiveRecord, Request};
+use super::rewrite::bytes_of;
 use super::scan::{Scan, ScanDepth, ScannedPart};
+use super::segments::Segment;
 use super::shared::Shared;
 use super::{EntryId, corrupt};
 
 /// The number of bytes that compaction sends to the writer before it waits for the replies.
 const WINDOW_BYTES: u64 = 1024 * 1024;
-/// The minimum size that a record counts as when compaction is throttled.
-const RECORD_BYTES: u64 = 256;
 
 /// Copies all live records out of segment `number`. Returns whether the segment can be removed.
 pub(super) async fn compact(shared: &Arc<Shared>, number: u32) -> io::Result<bool> {
@@ -38,7 +38,7 @@ pub(super) async fn compact(shared: &Arc<Shared>, number: u32) -> io::Result<boo
             // its ID. Without a header the record is unknown, and the segment must stay.
             ScannedPart::Bad(bad) => match bad.header {
                 Some(header) => {
-                    run.handle_damaged(Location { segment: number, offset: bad.at }, &header)?
+                    run.handle_damaged(Location::of(number, bad.at, &header), &header)?
                 }
                 None => run.failed = true,
             },
@@ -87,7 +87,7 @@ impl<'a> Compaction<'a> {
         header: &RecordHeader,
         meta: Vec<u8>,
     ) -> io::Result<()> {
-        let here = Location { segment: self.number, offset: at };
+        let here = Location::of(self.number, at, header);
         let id = header.id;
         match header.kind {
             Kind::Message | Kind::Commit => {
@@ -96,14 +96,11 @@ impl<'a> Compaction<'a> {
                 }
             }
             Kind::Chunk => {
-                let of_entry = self
-                    .shared
-                    .index
-                    .lock()
-                    .parts(id)
-                    .iter()
-                    .any(|part| part.segment == self.number && part.offset == at);
-                if of_entry {
+                let part =
+                    ChunkLocation { segment: self.number, offset: at, size: header.text_bytes };
+                // A draft that is committed meanwhile is then found as an entry.
+                self.move_draft_chunk(id, part).await?;
+                if self.shared.index.lock().parts(id).contains(&part) {
                     self.copy_entry(id).await?;
                 }
             }
@@ -111,8 +108,7 @@ impl<'a> Compaction<'a> {
                 if let Some((_, update)) = record::decode_update_meta(&meta) {
                     let item = UpdateItem::from(&update);
                     if self.shared.index.lock().is_latest_update(id, item, here) {
-                        self.send(LiveRecord::Update { id, update, from: here }, RECORD_BYTES)
-                            .await;
+                        self.send(LiveRecord::Update { id, update, from: here }).await;
                     }
                 }
             }
@@ -122,11 +118,7 @@ impl<'a> Compaction<'a> {
                 if exists && home != self.number {
                     // The writer refuses this end record while a newer entry with the same ID is in
                     // the spool.
-                    self.send(
-                        LiveRecord::Ending { kind: header.kind, id, meta, home },
-                        RECORD_BYTES,
-                    )
-                    .await;
+                    self.send(LiveRecord::Ending { kind: header.kind, id, meta, home }).await;
                 }
             }
         }
@@ -170,7 +162,7 @@ impl<'a> Compaction<'a> {
             let text = reader.segment(from)?.chunk(id, *part)?;
             self.copy_chunk(id, text.into()).await;
         }
-        let (bytes, is_large) = (stored.text.len() as u64, !stored.parts.is_empty());
+        let is_large = !stored.parts.is_empty();
         let copy = LiveRecord::IndexEntry {
             id,
             ownership: snapshot.ownership,
@@ -181,7 +173,7 @@ impl<'a> Compaction<'a> {
             from,
             snapshot: snapshot.entry,
         };
-        self.send(copy, bytes + RECORD_BYTES).await;
+        self.send(copy).await;
         // Wait until the copy is indexed, so that the scan skips the message's other chunks in this
         // segment.
         if is_large {
@@ -204,7 +196,28 @@ impl<'a> Compaction<'a> {
         let _ = answered.await;
     }
 
-    async fn send(&mut self, what: LiveRecord, bytes: u64) {
+    /// Moves a chunk, if it belongs to a message that is still being received.
+    async fn move_draft_chunk(&mut self, id: EntryId, from: ChunkLocation) -> io::Result<()> {
+        let is_draft = |segment: &Segment| segment.drafts.contains(&from.offset);
+        if !self.shared.index.lock().segments.get(from.segment).is_some_and(is_draft) {
+            return Ok(());
+        }
+        let segment = Reader::new(self.shared).segment(from.segment);
+        let text = match segment.and_then(|segment| segment.chunk(id, from)) {
+            Ok(text) => text,
+            Err(Fault::Io(error)) => return Err(error),
+            // The chunk stays live, and so keeps its segment until the draft ends.
+            Err(Fault::Gone | Fault::Damaged) => return Ok(()),
+        };
+        self.throttle(from.record().bytes.into());
+        let (answer, answered) = oneshot::channel();
+        self.shared.queue.push(Request::MoveChunk { id, from, text, answer });
+        self.failed |= answered.await != Ok(true);
+        Ok(())
+    }
+
+    async fn send(&mut self, what: LiveRecord) {
+        let bytes = bytes_of(&what);
         self.throttle(bytes);
         let (answer, answered) = oneshot::channel();
         self.shared.queue.push(Request::Copy(Box::new(CompactionRequest { what, answer })));

@@ -6,7 +6,7 @@ use std::path::Path;
 use std::sync::atomic::Ordering;
 
 use super::EntryId;
-use super::format::{Location, RECORD_HEADER_BYTES, RecordHeader};
+use super::format::Location;
 use super::fs::SpoolFs;
 use super::record::{EntryChange, RemovalReason};
 use super::requests::Request;
@@ -17,19 +17,17 @@ pub(super) const UNSIZED_BYTES_MAX: u32 = 1024 * 1024;
 
 /// Moves the remains of a damaged entry from the queue to the folder `corrupt`.
 pub(super) fn set_aside(shared: &Shared, id: EntryId) -> io::Result<()> {
-    let (home, size, parts) = {
+    let (home, parts) = {
         let index = shared.index.lock();
         let Some(entry) = index.get(id) else { return Ok(()) };
-        (entry.home, entry.bytes(), index.parts(id).to_vec())
+        (entry.home, index.parts(id).to_vec())
     };
     let mut kept = Vec::new();
     let mut segments = BTreeSet::from([home.segment]);
-    let guess = u32::try_from(size).unwrap_or(UNSIZED_BYTES_MAX).min(UNSIZED_BYTES_MAX);
-    kept.extend(read_raw(shared, home, guess)?);
+    kept.extend(read_raw(shared, home)?);
     for part in &parts {
         // Damage is rare, so a whole message may be held in memory.
-        let at = Location { segment: part.segment, offset: part.offset };
-        kept.extend(read_raw(shared, at, part.size)?);
+        kept.extend(read_raw(shared, part.record())?);
         segments.insert(part.segment);
     }
     save_record(shared.fs.as_ref(), &shared.corrupt_dir(), &id.to_string(), &kept)?;
@@ -43,22 +41,14 @@ pub(super) fn set_aside(shared: &Shared, id: EntryId) -> io::Result<()> {
     Ok(())
 }
 
-/// Reads a record without verifying its body. If the header is damaged, the body is assumed to have
-/// `guess` bytes.
-fn read_raw(shared: &Shared, at: Location, guess: u32) -> io::Result<Vec<u8>> {
-    let salt = shared.index.lock().segments.get(at.segment).map_or(0, |segment| segment.salt);
+/// Reads a record without verifying it.
+fn read_raw(shared: &Shared, at: Location) -> io::Result<Vec<u8>> {
     let file = match shared.open_segment(at.segment) {
         // If the segment file itself is missing, there is nothing to save.
         Err(error) if error.kind() == io::ErrorKind::NotFound => return Ok(Vec::new()),
         opened => opened?,
     };
-    let mut head = vec![0; RECORD_HEADER_BYTES as usize];
-    file.read_at(u64::from(at.offset), &mut head)?;
-    let size = match RecordHeader::decode(&head, salt, at.offset) {
-        Some(header) => header.record_bytes(),
-        None => u64::from(guess) + u64::from(RECORD_HEADER_BYTES),
-    };
-    let mut bytes = vec![0; usize::try_from(size).map_err(io::Error::other)?];
+    let mut bytes = vec![0; at.bytes as usize];
     let filled = file.read_at(u64::from(at.offset), &mut bytes)?;
     bytes.truncate(filled);
     Ok(bytes)

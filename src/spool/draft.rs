@@ -18,7 +18,9 @@ use tokio::sync::oneshot;
 use super::error::SpoolError;
 use super::format::CHUNK_BYTES;
 use super::fresh::Reservation;
+use super::item::Parties;
 use super::message::TextReader;
+use super::record::ChunkLocation;
 use super::replica::{Replica, TextStream};
 use super::requests::{Commit, IncomingGuard, Receipt, Request};
 use super::shared::Shared;
@@ -179,16 +181,29 @@ impl Draft {
             self.broken = false;
         }
         self.chunks_written().await?;
+        let mut parts = self.parts().await?;
+        loop {
+            let (shared, id, tried) = (Arc::clone(&self.shared), self.id, parts.clone());
+            let opened = spawn_blocking(move || TextReader::of_draft(&shared, id, parts));
+            let error = match opened.await.map_err(|_| SpoolError::Closed)? {
+                Ok(reader) => return Ok(reader),
+                Err(error) => error,
+            };
+            // Compaction may have moved a chunk meanwhile.
+            parts = self.parts().await?;
+            if parts == tried {
+                return Err(SpoolError::Disk(error.to_string()));
+            }
+        }
+    }
+
+    /// Returns where the chunks are that the writer has received.
+    async fn parts(&mut self) -> Result<Vec<ChunkLocation>, SpoolError> {
         let (answer, answered) = oneshot::channel();
         self.shared.queue.push(Request::Parts { id: self.id, answer });
         let parts = answered.await.map_err(|_| SpoolError::Closed)?;
-        if parts.len() != self.chunks {
-            return Err(SpoolError::Incomplete); // the disk has failed
-        }
-        let (shared, id) = (Arc::clone(&self.shared), self.id);
-        let opened = spawn_blocking(move || TextReader::in_parts(&shared, id, parts));
-        let opened = opened.await.map_err(|_| SpoolError::Closed)?;
-        opened.map_err(|error| SpoolError::Disk(error.to_string()))
+        // Chunks are missing if the disk has failed.
+        (parts.len() == self.chunks).then_some(parts).ok_or(SpoolError::Incomplete)
     }
 
     /// Discards the text, and begins again with the same queue ID.
@@ -311,13 +326,12 @@ impl Draft {
         // This is the backpressure: sessions wait while the writer has too many bytes to write.
         let room = self.shared.queue.reserve(rest.len() + json.len()).await?;
         let (answer, answered) = oneshot::channel();
-        let recipients = envelope.recipients.len();
         // The writer now owns the chunks, so dropping this draft must not discard them.
         self.ended = true;
         self.shared.queue.push(Request::Commit(Box::new(Commit {
             id: self.id,
             envelope: json,
-            recipients,
+            parties: Parties::of(&envelope),
             text_crc: crc32fast::hash(&text),
             text,
             chunks: self.chunks + last_chunks.len(),

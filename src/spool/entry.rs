@@ -1,10 +1,11 @@
 //! One entry of the in-memory index: the location of a message, its ownership, and the state of its
 //! recipients.
 
-use mxfleet_state::HostId;
+use mxfleet_base::share::Author;
+use mxfleet_state::{HostId, OwnerId};
 
 use super::format::Location;
-use super::item::UpdateItem;
+use super::item::{Parties, UpdateItem};
 use super::state::Outcome;
 use super::{Hold, MessageRecord, Ownership};
 
@@ -21,6 +22,8 @@ pub(super) struct RecipientSlot {
     attempts: u16,
     pub(super) outcome: Option<Outcome>,
     pub(super) warned: bool,
+    /// The customer whose share of the spool the recipient counts against.
+    pub(super) owner: Option<OwnerId>,
 }
 
 impl RecipientSlot {
@@ -75,18 +78,20 @@ pub(super) struct IndexEntry {
     bytes: u32,
     ownership: Ownership,
     pub(super) large: bool,
+    pub(super) author: Author,
     slots: Slots,
 }
 
 impl IndexEntry {
     /// Creates an entry whose record is at `home`, with all recipients undelivered.
-    pub(super) fn new(home: Location, bytes: u64, recipients: usize) -> Self {
-        let slots = match recipients {
-            1 => Slots::One(RecipientSlot::default()),
-            count => Slots::Many(vec![RecipientSlot::default(); count].into()),
+    pub(super) fn new(home: Location, bytes: u64, Parties { author, owners }: Parties) -> Self {
+        let slot = |owner| RecipientSlot { owner, ..RecipientSlot::default() };
+        let slots = match owners[..] {
+            [owner] => Slots::One(slot(owner)),
+            _ => Slots::Many(owners.into_iter().map(slot).collect()),
         };
         let bytes = u32::try_from(bytes).unwrap_or(u32::MAX);
-        Self { home, bytes, ownership: Ownership::default(), large: false, slots }
+        Self { home, bytes, ownership: Ownership::default(), large: false, author, slots }
     }
 
     pub(super) fn bytes(&self) -> u64 {
@@ -129,6 +134,11 @@ impl IndexEntry {
     /// message.
     pub(super) fn inline_bytes(&self) -> u64 {
         if self.large { 0 } else { self.bytes() }
+    }
+
+    /// Returns the length of the entry's own record and of its text in other records.
+    pub(super) fn stored_bytes(&self) -> u64 {
+        u64::from(self.home.bytes) + self.bytes() - self.inline_bytes()
     }
 
     pub(super) fn slot_mut(&mut self, recipient: u32) -> Option<&mut RecipientSlot> {

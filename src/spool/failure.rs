@@ -147,7 +147,7 @@ impl Writer {
                 EntryChange::Update(update) if !pending.applied.ends => {
                     index.move_update(pending.id, UpdateItem::from(update), pending.at, at);
                 }
-                _ => index.segments.note_ending(at.segment, pending.applied.home),
+                _ => index.segments.note_ending(at, pending.applied.home),
             }
             drop(index);
             self.put_change(PendingChange { at, ..pending });

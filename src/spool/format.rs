@@ -31,15 +31,22 @@ const VERSION: u16 = 2;
 pub(super) const RECORD_MAGIC: &[u8; 4] = b"\x8dMR\n";
 const FLAG_ENDS: u8 = 1;
 
-/// The position of a record. No segment has the number 0, so the default means no record.
+/// The position and length of a record. No segment has the number 0, so the default means no record.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, Default)]
 pub(super) struct Location {
     pub(super) segment: u32,
     pub(super) offset: u32,
+    /// The length of the whole record, including its header.
+    pub(super) bytes: u32,
 }
 
 impl Location {
-    pub(super) const NONE: Self = Self { segment: 0, offset: 0 };
+    pub(super) const NONE: Self = Self { segment: 0, offset: 0, bytes: 0 };
+
+    /// Returns the location of the record with this `header` at `offset` of `segment`.
+    pub(super) fn of(segment: u32, offset: u32, header: &RecordHeader) -> Self {
+        Self { segment, offset, bytes: header.stored_bytes() }
+    }
 }
 
 /// Marks an older segment as valid only up to `end`: a write or sync failed there, and later
@@ -158,6 +165,11 @@ impl RecordHeader {
     /// Returns the size of the whole record, including this header.
     pub(super) fn record_bytes(&self) -> u64 {
         u64::from(RECORD_HEADER_BYTES) + u64::from(self.meta_bytes) + u64::from(self.text_bytes)
+    }
+
+    /// Returns [`Self::record_bytes`] of a record in a segment, whose offsets have 32 bits.
+    pub(super) fn stored_bytes(&self) -> u32 {
+        u32::try_from(self.record_bytes()).unwrap_or(u32::MAX)
     }
 
     /// Appends to `out` the header for a record at `offset` of the segment with `salt`.

@@ -7,6 +7,7 @@ use std::sync::atomic::Ordering;
 use std::time::Duration;
 
 use futures_executor::block_on;
+use mxfleet_base::share::{Resource, limited};
 use mxfleet_base::system::clock::{micros, wall_us};
 use mxfleet_base::telemetry::metrics::METRICS;
 use tokio::sync::oneshot;
@@ -16,6 +17,7 @@ use super::item;
 use super::requests::Request;
 use super::scan::{Scan, ScanDepth, ScannedPart};
 use super::shared::Shared;
+use super::shares;
 use super::sidecar::Sidecar;
 
 /// How often housekeeping runs if nothing wakes it earlier.
@@ -152,6 +154,9 @@ pub(super) fn update_metrics(shared: &Shared) {
     }
     METRICS.spool_kept_messages.set(gauge(stats.kept));
     METRICS.spool_bytes.set(gauge(stats.segment_bytes));
+    let full = shares::full(shared);
+    METRICS.spool_shares_full.set(gauge(full.len() as u64));
+    full.into_iter().for_each(|party| _ = limited::note(Resource::Spool, party));
     shared.space.update_metrics();
 }
 

@@ -1,6 +1,6 @@
 //! The index in memory: the position of each entry and the state of its recipients.
 //!
-//! Envelopes stay on disk. An entry with one recipient needs at most 140 bytes, including the map.
+//! Envelopes stay on disk. An entry with one recipient needs at most 180 bytes, including the map.
 //! Only [`super::writer`] changes the index, so it follows the order of the log. The exception is
 //! [`Index::merge`], for which order does not matter.
 
@@ -14,7 +14,7 @@ use super::entry::{IndexEntry, recipient};
 use super::format::Location;
 use super::item::UpdateItem;
 use super::record::{ChunkLocation, EntryChange, RemovalReason};
-use super::segments::{ENTRY_BYTES, Segments, UPDATE_BYTES};
+use super::segments::Segments;
 use super::state::{Stats, StatusUpdate};
 use super::totals::Totals;
 use super::{EntryId, Ownership};
@@ -111,12 +111,12 @@ impl Index {
         if let Some(old) = self.remove(id) {
             self.segments.note_replaced(old.home.segment, new);
         }
+        entry.large = !parts.is_empty();
         self.totals.count(self.node, id, &entry, 1);
         self.kept_changes.extend(entry.has_kept().then_some(id));
         if entry.is_queued(self.node) {
             self.oldest = Some(self.oldest.map_or(id, |oldest| oldest.min(id)));
         }
-        entry.large = !parts.is_empty();
         self.keep_record(&entry, parts);
         if entry.large {
             self.parts.insert(id, parts.into());
@@ -150,8 +150,8 @@ impl Index {
             }
             None => self.ownership_updates.insert(id, at).unwrap_or_default(),
         };
-        self.segments.release(before.segment, UPDATE_BYTES);
-        self.segments.add_live(at.segment, UPDATE_BYTES);
+        self.segments.release(before);
+        self.segments.add_live(at);
         let (is_open, has_kept) = (entry.is_open(), entry.has_kept());
         self.kept_changes.extend((had_kept || has_kept).then_some(id));
         if was_open && matches!(update, UpdateItem::Final { .. }) {
@@ -162,7 +162,7 @@ impl Index {
         }
         let ends = !is_open && !has_kept;
         if ends {
-            self.finish(id, at.segment);
+            self.finish(id, at);
         }
         Some(Applied { home, ends })
     }
@@ -195,24 +195,25 @@ impl Index {
             }
             EntryChange::Removal(_) => {}
         }
-        self.finish(id, at.segment).map(|home| Applied { home, ends: true })
+        self.finish(id, at).map(|home| Applied { home, ends: true })
     }
 
-    /// Removes an entry that a record in segment `at` has ended. Returns the segment that held the
+    /// Removes an entry that the record `at` has ended. Returns the segment that held the
     /// entry.
-    pub(super) fn finish(&mut self, id: EntryId, at: u32) -> Option<u32> {
+    pub(super) fn finish(&mut self, id: EntryId, at: Location) -> Option<u32> {
         let home = self.remove(id)?.home.segment;
         self.segments.note_ending(at, home);
         Some(home)
     }
 
-    /// Points an entry to `home`, where compaction has copied it in the state of `snapshot`. Later
-    /// updates still apply. Returns `false` if the entry has ended or moved meanwhile.
+    /// Points an entry to `home`, where the compaction of segment `from` has copied it in the state
+    /// of `snapshot`. Later updates still apply. Returns `false` if the entry has ended or moved
+    /// meanwhile.
     pub(super) fn relocate(
         &mut self,
         id: EntryId,
         snapshot: &IndexEntry,
-        home: Location,
+        (from, home): (u32, Location),
         parts: &[ChunkLocation],
     ) -> bool {
         let Some(entry) = self.entries.get(&id).filter(|entry| entry.home == snapshot.home) else {
@@ -222,10 +223,17 @@ impl Index {
         moved.home = home;
         let old_parts = self.parts.remove(&id).unwrap_or_default();
         self.release_record(&old, &old_parts);
-        self.segments.note_replaced(old.home.segment, home.segment);
+        // The old record cannot come back once `from` is gone: either it is there, or it refers to
+        // chunks there. So the other segments of a large message need not be rewritten.
+        self.segments.note_replaced(from, home.segment);
+        if parts.iter().all(|part| part.segment != old.home.segment) {
+            self.segments.mark_dead_text(old.home.segment);
+        }
+        self.totals.count(self.node, id, &old, -1);
+        self.totals.count(self.node, id, &moved, 1);
         for (slot, then) in moved.slots_mut().iter_mut().zip(snapshot.slots()) {
             if slot.update == then.update {
-                self.segments.release(slot.update.segment, UPDATE_BYTES);
+                self.segments.release(slot.update);
                 slot.update = Location::NONE;
             }
         }
@@ -242,7 +250,7 @@ impl Index {
     pub(super) fn ownership_folded(&mut self, id: EntryId, then: Option<Location>) {
         if then.is_some() && self.ownership_updates.get(&id).copied() == then {
             self.ownership_updates.remove(&id);
-            self.segments.release(then.unwrap_or_default().segment, UPDATE_BYTES);
+            self.segments.release(then.unwrap_or_default());
         }
     }
 
@@ -265,8 +273,8 @@ impl Index {
         };
         let Some(place) = place.filter(|place| **place == from) else { return false };
         *place = to;
-        self.segments.release(from.segment, UPDATE_BYTES);
-        self.segments.add_live(to.segment, UPDATE_BYTES);
+        self.segments.release(from);
+        self.segments.add_live(to);
         true
     }
 
@@ -317,37 +325,30 @@ impl Index {
         self.totals.count(self.node, id, &entry, -1);
         self.kept_changes.extend(entry.has_kept().then_some(id));
         self.advance_oldest(id);
-        let parts = if entry.large { self.parts.remove(&id) } else { None };
-        self.release_record(&entry, &parts.unwrap_or_default());
+        let parts = if entry.large { self.parts.remove(&id) } else { None }.unwrap_or_default();
+        self.release_record(&entry, &parts);
+        records(&entry, &parts).for_each(|record| self.segments.mark_dead_text(record.segment));
         for slot in entry.slots() {
-            self.segments.release(slot.update.segment, UPDATE_BYTES);
+            self.segments.release(slot.update);
         }
         if let Some(update) = self.ownership_updates.remove(&id) {
-            self.segments.release(update.segment, UPDATE_BYTES);
+            self.segments.release(update);
         }
         Some(entry)
     }
 
     fn keep_record(&mut self, entry: &IndexEntry, parts: &[ChunkLocation]) {
-        self.segments.add_live(entry.home.segment, record_bytes(entry));
-        for part in parts {
-            self.segments.add_live(part.segment, u64::from(part.size));
-        }
+        records(entry, parts).for_each(|record| self.segments.add_live(record));
     }
 
     fn release_record(&mut self, entry: &IndexEntry, parts: &[ChunkLocation]) {
-        self.segments.release(entry.home.segment, record_bytes(entry));
-        self.segments.mark_dead_text(entry.home.segment);
-        for part in parts {
-            self.segments.release(part.segment, u64::from(part.size));
-            self.segments.mark_dead_text(part.segment);
-        }
+        records(entry, parts).for_each(|record| self.segments.release(record));
     }
 }
 
-/// Returns the live bytes of the entry's own record. Chunks are counted in their segments.
-fn record_bytes(entry: &IndexEntry) -> u64 {
-    ENTRY_BYTES + entry.inline_bytes()
+/// Returns the records with the envelope and the text of an entry.
+fn records(entry: &IndexEntry, parts: &[ChunkLocation]) -> impl Iterator<Item = Location> {
+    parts.iter().map(|part| part.record()).chain([entry.home])
 }
 
 #[cfg(test)]

@@ -2,10 +2,12 @@
 
 use std::collections::HashSet;
 
+use mxfleet_base::share::Author;
 use mxfleet_base::smtp::{Destination, Envelope, Generated};
+use mxfleet_state::OwnerId;
 
 use super::codec::{Input, put_length_prefixed, stored_len};
-use super::format::{Kind, RecordHeader};
+use super::format::{Kind, Location, RecordHeader};
 use super::record::{self, ChunkLocation, EntryMeta};
 use super::state::{Outcome, StatusUpdate};
 use super::{EntryId, Ownership};
@@ -16,6 +18,8 @@ pub(super) struct Item {
     pub(super) id: EntryId,
     /// The offset of the record in its segment.
     pub(super) at: u32,
+    /// The length of the record.
+    pub(super) bytes: u32,
     pub(super) what: ItemKind,
 }
 
@@ -54,6 +58,20 @@ impl From<&StatusUpdate> for UpdateItem {
     }
 }
 
+/// Who has written a message, and the customer of each of its recipients.
+#[derive(Debug, Clone)]
+pub(super) struct Parties {
+    pub(super) author: Author,
+    pub(super) owners: Vec<Option<OwnerId>>,
+}
+
+impl Parties {
+    pub(super) fn of(envelope: &Envelope) -> Self {
+        let owners = envelope.recipients.iter().map(|recipient| recipient.owner).collect();
+        Self { author: Author::of(envelope), owners }
+    }
+}
+
 /// A message as recovery needs it, without its text and full envelope.
 #[derive(Debug, Clone, PartialEq, Eq, Default)]
 pub(super) struct EntryItem {
@@ -73,13 +91,25 @@ pub(super) struct EntryItem {
 }
 
 impl EntryItem {
-    /// Returns the number of recipients at all destinations together.
-    pub(super) fn recipient_count(&self) -> usize {
-        self.destinations.iter().map(|(_, recipients)| recipients.len()).sum()
+    pub(super) fn parties(&self) -> Parties {
+        let count = self.destinations.iter().map(|(_, recipients)| recipients.len()).sum();
+        let mut owners = vec![None; count];
+        for (destination, recipients) in &self.destinations {
+            for at in recipients.iter().map(|at| *at as usize).filter(|at| *at < count) {
+                owners[at] = destination.owner();
+            }
+        }
+        let is_generated = self.destinations.iter().any(|(to, _)| to.relayed_domain().is_none());
+        Parties { author: Author::new(is_generated, self.generated.as_ref()), owners }
     }
 }
 
 impl Item {
+    /// Returns the location of the record, which is in `segment`.
+    pub(super) fn location(&self, segment: u32) -> Location {
+        Location { segment, offset: self.at, bytes: self.bytes }
+    }
+
     /// Returns whether `chunks` has the offsets of all the entry's chunks in `segment`. Chunks can
     /// be missing after an unfinished sync.
     pub(super) fn is_complete(&self, segment: u32, chunks: &HashSet<u32>) -> bool {
@@ -108,7 +138,7 @@ pub(super) fn read(
             ItemKind::Removal { home: record::decode_removal_meta(meta).ok_or(InvalidRecord)? }
         }
     };
-    Ok(Some(Item { id: header.id, at, what }))
+    Ok(Some(Item { id: header.id, at, bytes: header.stored_bytes(), what }))
 }
 
 /// The error for a record whose checksum is correct, but whose content cannot be decoded.
@@ -153,6 +183,7 @@ impl Item {
         out.extend_from_slice(&self.id.micros().to_le_bytes());
         out.extend_from_slice(&self.id.node().to_le_bytes());
         out.extend_from_slice(&self.at.to_le_bytes());
+        out.extend_from_slice(&self.bytes.to_le_bytes());
         match &self.what {
             ItemKind::IndexEntry(entry) => entry.encode(out),
             ItemKind::Update { home, ends, update } => {
@@ -168,7 +199,7 @@ impl Item {
         let tag = input.u8()?;
         let micros = input.u64()?;
         let id = EntryId::new(micros, input.u16()?)?;
-        let at = input.u32()?;
+        let (at, bytes) = (input.u32()?, input.u32()?);
         let what = match tag {
             TAG_ENTRY => ItemKind::IndexEntry(EntryItem::decode(input)?),
             TAG_GENERATED => {
@@ -188,7 +219,7 @@ impl Item {
             TAG_REMOVAL => ItemKind::Removal { home: input.u32()? },
             _ => return None,
         };
-        Some(Self { id, at, what })
+        Some(Self { id, at, bytes, what })
     }
 }
 
@@ -305,7 +336,7 @@ mod tests {
         for what in
             [ItemKind::IndexEntry(entry), ItemKind::IndexEntry(report), update(false), update(true)]
         {
-            let item = Item { id: EntryId::new(5, 6).unwrap(), at: 7, what };
+            let item = Item { id: EntryId::new(5, 6).unwrap(), at: 7, bytes: 8, what };
             let mut bytes = Vec::new();
             item.encode(&mut bytes);
             assert_eq!(Item::decode(&mut Input(&bytes)).as_ref(), Some(&item));

@@ -34,6 +34,7 @@
 
 mod active;
 mod changes;
+mod chunks;
 mod codec;
 mod compact;
 mod corrupt;
@@ -66,6 +67,7 @@ mod rewrite;
 mod scan;
 mod segments;
 mod shared;
+mod shares;
 mod sidecar;
 #[cfg(any(test, feature = "testing"))]
 pub mod sim_fs;
@@ -112,6 +114,7 @@ pub use state::{
     StatusUpdate,
 };
 use tokio::sync::oneshot;
+pub use totals::RESULT_BYTES;
 
 use self::id::IdSource;
 use self::record::EntryChange;

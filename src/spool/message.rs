@@ -41,7 +41,11 @@ pub struct Message {
 #[derive(Clone)]
 enum Body {
     Whole(Bytes),
-    Parts(Arc<[(OpenSegment, ChunkLocation)]>),
+    /// The chunks of an entry. A segment is opened only while a chunk is read, because an open file
+    /// keeps its disk space for as long as a server takes to receive the message.
+    Stored(Arc<[ChunkLocation]>),
+    /// The chunks of a draft, which stay readable after the draft is discarded.
+    Draft(Arc<[(OpenSegment, ChunkLocation)]>),
 }
 
 impl Message {
@@ -89,17 +93,21 @@ impl TextReader {
         Self { id, body: Body::Whole(text), next_part: 0, shared: Arc::clone(shared) }
     }
 
-    /// Creates a reader for the chunks `parts`, and opens their segments.
-    pub(super) fn in_parts(
+    /// Creates a reader for the chunks of a draft, and opens their segments.
+    pub(super) fn of_draft(
         shared: &Arc<Shared>,
         id: EntryId,
         parts: Vec<ChunkLocation>,
     ) -> Result<Self, ReadError> {
         let mut reader = Reader::new(shared);
         let open = |part: ChunkLocation| Ok((reader.segment(part.segment)?, part));
-        let parts = parts.into_iter().map(open).collect::<Result<_, Fault>>();
-        let body = Body::Parts(parts.map_err(|fault| handle_fault(shared, id, fault))?);
-        Ok(Self { id, body, next_part: 0, shared: Arc::clone(shared) })
+        match parts.into_iter().map(open).collect() {
+            Ok(parts) => {
+                Ok(Self { id, body: Body::Draft(parts), next_part: 0, shared: Arc::clone(shared) })
+            }
+            Err(Fault::Gone) => Err(gone(id)),
+            Err(fault) => Err(handle_fault(shared, id, fault)),
+        }
     }
 
     /// Skips the next `pieces` pieces of the text without reading them.
@@ -108,7 +116,9 @@ impl TextReader {
             Body::Whole(text) => {
                 drop(text.split_to(pieces.saturating_mul(CHUNK_BYTES).min(text.len())))
             }
-            Body::Parts(_) => self.next_part = self.next_part.saturating_add(pieces),
+            Body::Stored(_) | Body::Draft(_) => {
+                self.next_part = self.next_part.saturating_add(pieces);
+            }
         }
     }
 
@@ -119,34 +129,59 @@ impl TextReader {
     /// Returns [`ReadError::Corrupt`] if a chunk is damaged, and [`ReadError::Io`] if it cannot
     /// be read. The text is then incomplete, and the delivery must be aborted.
     pub async fn next_chunk(&mut self) -> Result<Option<Bytes>, ReadError> {
-        let (segment, part) = match &mut self.body {
+        let (id, shared, at) = (self.id, Arc::clone(&self.shared), self.next_part);
+        let read = match &mut self.body {
             Body::Whole(text) if text.is_empty() => return Ok(None),
             Body::Whole(text) => return Ok(Some(text.split_to(CHUNK_BYTES.min(text.len())))),
-            Body::Parts(parts) => match parts.get(self.next_part) {
-                Some(next) => next.clone(),
-                None => return Ok(None),
-            },
+            Body::Stored(parts) => {
+                let Some(part) = parts.get(at).copied() else { return Ok(None) };
+                spawn_blocking(move || read_chunk(&shared, id, at, part)).await
+            }
+            Body::Draft(parts) => {
+                let Some((segment, part)) = parts.get(at).cloned() else { return Ok(None) };
+                let failed = move |fault| handle_fault(&shared, id, fault);
+                spawn_blocking(move || segment.chunk(id, part).map_err(failed)).await
+            }
         };
-        let (id, shared) = (self.id, Arc::clone(&self.shared));
-        let read = spawn_blocking(move || match segment.chunk(id, part) {
-            Ok(text) => Ok(text),
-            Err(fault) => Err(handle_fault(&shared, id, fault)),
-        });
-        let text = read.await.map_err(|error| ReadError::Io { id, source: error.into() })??;
+        let text = read.map_err(|error| ReadError::Io { id, source: error.into() })??;
         self.next_part += 1;
         Ok(Some(text))
     }
+}
+
+/// Reads chunk number `at` of the entry `id`, which was at `part` unless compaction has moved it.
+fn read_chunk(
+    shared: &Shared,
+    id: EntryId,
+    at: usize,
+    mut part: ChunkLocation,
+) -> Result<Bytes, ReadError> {
+    loop {
+        let segment = Reader::new(shared).segment(part.segment);
+        let fault = match segment.and_then(|segment| segment.chunk(id, part)) {
+            Ok(text) => return Ok(text),
+            Err(fault) => fault,
+        };
+        let now = shared.index.lock().parts(id).get(at).copied();
+        match now {
+            Some(now) if now == part => return Err(handle_fault(shared, id, fault)),
+            Some(now) if now.size == part.size => part = now,
+            // The entry has left the spool, which is no fault of the disk.
+            Some(_) | None => return Err(gone(id)),
+        }
+    }
+}
+
+fn gone(id: EntryId) -> ReadError {
+    ReadError::Io { id, source: io::ErrorKind::NotFound.into() }
 }
 
 /// Reads the entry `id`, or returns `None` if the index has no such entry.
 pub(super) fn load(shared: &Arc<Shared>, id: EntryId) -> Result<Option<Message>, ReadError> {
     for _ in 0..READ_ATTEMPTS {
         let Some(snapshot) = Snapshot::of(shared, id) else { return Ok(None) };
-        let mut reader = Reader::new(shared);
-        let made = reader
-            .read_entry(&snapshot, ReadMode::Now)
-            .and_then(|s| assemble(shared, &mut reader, &snapshot, s));
-        match made {
+        let stored = Reader::new(shared).read_entry(&snapshot, ReadMode::Now);
+        match stored.and_then(|stored| assemble(shared, &snapshot, stored)) {
             Ok(message) => return Ok(Some(message)),
             Err(_) if is_stale(shared, &snapshot) => {}
             Err(fault) => return Err(handle_fault(shared, id, fault)),
@@ -163,7 +198,6 @@ fn is_stale(shared: &Shared, snapshot: &Snapshot) -> bool {
 
 fn assemble(
     shared: &Arc<Shared>,
-    reader: &mut Reader<'_>,
     snapshot: &Snapshot,
     stored: StoredEntry,
 ) -> Result<Message, Fault> {
@@ -172,8 +206,7 @@ fn assemble(
     let body = if stored.parts.is_empty() {
         Body::Whole(stored.text)
     } else {
-        let open = |part: ChunkLocation| Ok((reader.segment(part.segment)?, part));
-        Body::Parts(stored.parts.into_iter().map(open).collect::<Result<_, Fault>>()?)
+        Body::Stored(stored.parts.into())
     };
     Ok(Message {
         id: snapshot.id,

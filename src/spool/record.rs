@@ -6,7 +6,7 @@
 use mxfleet_base::smtp::{Cause, Enhanced, FailureKind, Stage};
 
 use super::codec::{Input, put_length_prefixed};
-use super::format::{Kind, RECORD_HEADER_BYTES, RecordHeader};
+use super::format::{Kind, Location, RECORD_HEADER_BYTES, RecordHeader};
 use super::state::{Outcome, RecipientState, StatusUpdate};
 use super::{EntryId, Ownership, codec};
 
@@ -29,6 +29,14 @@ pub(super) struct ChunkLocation {
     pub(super) segment: u32,
     pub(super) offset: u32,
     pub(super) size: u32,
+}
+
+impl ChunkLocation {
+    /// Returns the location of the chunk's whole record.
+    pub(super) fn record(self) -> Location {
+        let bytes = self.size.saturating_add(RECORD_HEADER_BYTES);
+        Location { segment: self.segment, offset: self.offset, bytes }
+    }
 }
 
 /// The metadata of a `Message` or `Commit` record.
@@ -153,22 +161,19 @@ pub(super) fn header_with_crc(
     }
 }
 
-/// Returns an upper bound for the size of a change's record.
+/// Returns the length of a change's record.
 pub(super) fn change_bytes(change: &EntryChange) -> u64 {
     match change {
         EntryChange::Update(update) => update_size(update),
-        EntryChange::Removal(_) => u64::from(RECORD_HEADER_BYTES) + 8,
+        EntryChange::Removal(reason) => {
+            u64::from(RECORD_HEADER_BYTES) + encode_removal_meta(0, *reason).len() as u64
+        }
     }
 }
 
-/// Returns an upper bound for the size of an update's record.
+/// Returns the length of an update's record.
 pub(super) fn update_size(update: &StatusUpdate) -> u64 {
-    let reply = match update {
-        StatusUpdate::Final { reply, .. } | StatusUpdate::Deferred { reply, .. } => reply.len(),
-        StatusUpdate::Ownership(_) => 0,
-    };
-    // All fields except the reply need at most 40 bytes.
-    u64::from(RECORD_HEADER_BYTES) + 40 + reply.min(REPLY_BYTES_MAX) as u64
+    u64::from(RECORD_HEADER_BYTES) + encode_update_meta(0, update).len() as u64
 }
 
 fn encode_update(update: &StatusUpdate, out: &mut Vec<u8>) {

@@ -27,7 +27,7 @@ use super::error::OpenError;
 use super::format::{Cut, HeaderError, Location, SEGMENT_HEADER_BYTES, SegmentHeader};
 use super::fs::SpoolFs;
 use super::index::Index;
-use super::item::{self, EntryItem, Item, ItemKind};
+use super::item::{self, EntryItem, ItemKind};
 use super::kept::Requeued;
 use super::scan::{Damage, Scan, ScanDepth, ScannedPart};
 use super::segments::Segment;
@@ -313,9 +313,9 @@ impl Recovery<'_> {
 
     fn replay(&mut self, sidecar: &Sidecar) {
         let (number, mut position) = (sidecar.segment, 0);
-        while let Some(Item { id, at, what }) = sidecar.item_at(&mut position) {
-            let here = Location { segment: number, offset: at };
-            match what {
+        while let Some(item) = sidecar.item_at(&mut position) {
+            let (id, here) = (item.id, item.location(number));
+            match item.what {
                 ItemKind::IndexEntry(entry) if self.is_obsolete(&entry) => {
                     tracing::info!(%id, "obsolete record of a message ignored");
                 }
@@ -327,17 +327,17 @@ impl Recovery<'_> {
                 ItemKind::Update { home, ends, update } => {
                     let applied = self.index.apply(id, update, here);
                     if ends && !applied.is_some_and(|applied| applied.ends) {
-                        self.end_entry(id, number, home);
+                        self.end_entry(id, here, home);
                         self.index.changes.add(id, Ownership::default(), true);
                     }
                 }
-                ItemKind::Removal { home } => self.end_entry(id, number, home),
+                ItemKind::Removal { home } => self.end_entry(id, here, home),
             }
         }
     }
 
-    /// Replays a record in segment `at` that ended the entry `id` of segment `home`.
-    fn end_entry(&mut self, id: EntryId, at: u32, home: u32) {
+    /// Replays the record `at`, which ended the entry `id` of segment `home`.
+    fn end_entry(&mut self, id: EntryId, at: Location, home: u32) {
         self.damaged.remove(&id);
         // Segment `home` may still exist with a damaged or older record of the entry.
         if self.index.finish(id, at).is_none() {
@@ -358,7 +358,7 @@ pub(super) fn stored_sidecar(
 }
 
 fn indexed(item: &EntryItem, home: Location) -> IndexEntry {
-    let mut entry = IndexEntry::new(home, item.size, item.recipient_count());
+    let mut entry = IndexEntry::new(home, item.size, item.parties());
     entry.restore_state(item.ownership, &item.updates);
     entry
 }

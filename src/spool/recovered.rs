@@ -9,7 +9,6 @@ use mxfleet_state::HostId;
 
 use super::entry::RecipientSlot;
 use super::error::ReadError;
-use super::format::Location;
 use super::item::{Item, ItemKind};
 use super::recover::{RecoveryReport, stored_sidecar};
 use super::shared::Shared;
@@ -76,9 +75,9 @@ impl Recovered {
     /// Converts a sidecar item to a recovered entry, unless the entry has ended or a newer copy
     /// exists.
     fn entry(&self, segment: u32, item: Item) -> Option<RecoveredEntry> {
+        let home = item.location(segment);
         let ItemKind::IndexEntry(found) = item.what else { return None };
         let index = self.shared.index.lock();
-        let home = Location { segment, offset: item.at };
         let entry = index.get(item.id).filter(|entry| entry.home == home && entry.is_open())?;
         Some(RecoveredEntry {
             id: item.id,

@@ -15,6 +15,7 @@ use tokio::sync::{OwnedSemaphorePermit, Semaphore, oneshot};
 use super::entry::IndexEntry;
 use super::error::SpoolError;
 use super::format::{Kind, Location};
+use super::item::Parties;
 use super::record::{ChunkLocation, EntryChange, RemovalReason};
 use super::state::StatusUpdate;
 use super::{EntryId, Ownership};
@@ -28,6 +29,8 @@ pub(super) enum Request {
         answer: oneshot::Sender<Result<(), SpoolError>>,
         room: MemoryPermit,
     },
+    /// Copies a chunk of an uncommitted message for compaction, and answers whether that has worked.
+    MoveChunk { id: EntryId, from: ChunkLocation, text: Bytes, answer: oneshot::Sender<bool> },
     /// Appends a small message, or the end of a large one.
     Commit(Box<Commit>),
     /// Asks for the locations of the chunks of an uncommitted message.
@@ -53,7 +56,7 @@ pub(super) type MemoryPermit = Option<OwnedSemaphorePermit>;
 pub(super) struct Commit {
     pub(super) id: EntryId,
     pub(super) envelope: Vec<u8>,
-    pub(super) recipients: usize,
+    pub(super) parties: Parties,
     /// The text of a small message, which is empty if the message is stored in chunks.
     pub(super) text: Bytes,
     pub(super) text_crc: u32,

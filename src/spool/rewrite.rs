@@ -130,8 +130,8 @@ impl Writer {
     ) {
         let mut index = self.shared.index.lock();
         match copy {
-            LiveRecord::IndexEntry { id, snapshot, ownership, .. } => {
-                if index.relocate(id, &snapshot, at, parts) {
+            LiveRecord::IndexEntry { id, snapshot, ownership, from, .. } => {
+                if index.relocate(id, &snapshot, (from, at), parts) {
                     index.ownership_folded(id, ownership);
                 }
                 release_draft(&mut index, moved);
@@ -139,7 +139,7 @@ impl Writer {
             LiveRecord::Update { id, update, from } => {
                 index.move_update(id, UpdateItem::from(&update), from, at);
             }
-            LiveRecord::Ending { home, .. } => index.segments.note_ending(at.segment, home),
+            LiveRecord::Ending { home, .. } => index.segments.note_ending(at, home),
         }
     }
 }
@@ -160,7 +160,7 @@ impl LiveRecord {
 }
 
 /// Returns an upper bound for the size of the copied record.
-fn bytes_of(what: &LiveRecord) -> u64 {
+pub(super) fn bytes_of(what: &LiveRecord) -> u64 {
     match what {
         LiveRecord::IndexEntry { updates, envelope, text, parts, .. } => {
             let updates: u64 = updates.iter().map(|update| record::update_size(update) + 4).sum();

@@ -2,11 +2,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-/// Live bytes that are counted for an entry, in addition to its text. They only control compaction,
-/// so an estimate is sufficient.
-pub(super) const ENTRY_BYTES: u64 = 512;
-/// Live bytes that are counted for an update.
-pub(super) const UPDATE_BYTES: u64 = 128;
+use super::format::{Location, SEGMENT_HEADER_BYTES};
 
 /// The bookkeeping for one segment file of the spool.
 #[derive(Debug, Clone, Default)]
@@ -14,10 +10,10 @@ pub(super) struct Segment {
     pub(super) salt: u64,
     /// The offset at which the segment's valid records end.
     pub(super) end: u32,
-    /// The estimated bytes of the segment's records that are still needed.
+    /// The length of the segment's records that are still needed.
     pub(super) live: u64,
-    /// The number of chunks in the segment whose messages are not committed yet.
-    pub(super) drafts: u32,
+    /// The offsets of the chunks whose messages are not committed yet. They count as live.
+    pub(super) drafts: BTreeSet<u32>,
     /// Whether the segment is closed to new records.
     pub(super) sealed: bool,
     /// Whether a sync of the segment failed. Its data may not be on the disk, and is soon copied to
@@ -36,11 +32,9 @@ pub(super) struct Segment {
     pub(super) dead_since_us: Option<u64>,
     /// Whether the segment's sidecar (index file) has been written, or writing it has failed.
     pub(super) has_sidecar: bool,
-    /// The number of records in the segment that ended an entry.
-    pub(super) endings: u32,
-    /// The other segments with entries that records in this segment have ended. The end records are
-    /// needed as long as those segments exist.
-    pub(super) ends: BTreeSet<u32>,
+    /// The other segments with entries that records in this segment have ended, each with the length
+    /// of those end records. They are needed as long as that segment exists.
+    pub(super) ends: BTreeMap<u32, u64>,
     /// The segments that must be removed before this one, because this one has copies of their
     /// entries, or its header records their valid end.
     pub(super) replaces: BTreeSet<u32>,
@@ -49,17 +43,17 @@ pub(super) struct Segment {
 impl Segment {
     /// Returns the bytes that compaction would have to copy.
     pub(super) fn needed_bytes(&self) -> u64 {
-        let endings = if self.ends.is_empty() { 0 } else { u64::from(self.endings) };
-        self.live + endings * UPDATE_BYTES
+        self.live + self.ends.values().sum::<u64>()
+    }
+
+    fn release(&mut self, record: Location) {
+        debug_assert!(self.live >= u64::from(record.bytes), "{record:?} was not needed");
+        self.live = self.live.saturating_sub(record.bytes.into());
     }
 
     /// Returns whether the segment can be compacted.
     fn can_compact(&self) -> bool {
-        self.sealed
-            && !self.kept
-            && self.drafts == 0
-            && self.replaces.is_empty()
-            && !self.is_removable()
+        self.sealed && !self.kept && self.replaces.is_empty() && !self.is_removable()
     }
 
     /// Returns whether nothing in the segment is needed, so that it can be removed.
@@ -67,7 +61,6 @@ impl Segment {
         self.sealed
             && !self.kept
             && self.live == 0
-            && self.drafts == 0
             && self.ends.is_empty()
             && self.replaces.is_empty()
     }
@@ -102,30 +95,36 @@ impl Segments {
         self.all.len()
     }
 
-    /// Counts `bytes` of segment `number` as still needed.
-    pub(super) fn add_live(&mut self, number: u32, bytes: u64) {
-        if let Some(segment) = self.all.get_mut(&number) {
-            segment.live += bytes;
+    /// Counts a record as still needed.
+    pub(super) fn add_live(&mut self, record: Location) {
+        if let Some(segment) = self.all.get_mut(&record.segment) {
+            segment.live += u64::from(record.bytes);
         }
     }
 
-    /// Counts `bytes` of segment `number` as no longer needed, because of a record that the next
-    /// sync makes durable.
-    pub(super) fn release(&mut self, number: u32, bytes: u64) {
+    /// Counts a record as no longer needed, because of another that the next sync makes durable.
+    pub(super) fn release(&mut self, record: Location) {
         let released = self.syncs + 1;
-        if let Some(segment) = self.all.get_mut(&number) {
-            debug_assert!(segment.live >= bytes, "released from {number} what it did not hold");
-            segment.live = segment.live.saturating_sub(bytes);
+        if let Some(segment) = self.all.get_mut(&record.segment) {
+            segment.release(record);
             segment.released = released;
         }
     }
 
-    /// Stops counting a chunk as part of a draft, because its message was discarded or committed.
-    pub(super) fn release_draft(&mut self, number: u32, bytes: u64) {
-        if let Some(segment) = self.all.get_mut(&number) {
-            debug_assert!(segment.live >= bytes, "released from {number} what it did not hold");
-            segment.live = segment.live.saturating_sub(bytes);
-            segment.drafts = segment.drafts.saturating_sub(1);
+    /// Counts a chunk of a message that is not committed yet as needed.
+    pub(super) fn add_draft(&mut self, chunk: Location) {
+        self.add_live(chunk);
+        if let Some(segment) = self.all.get_mut(&chunk.segment) {
+            segment.drafts.insert(chunk.offset);
+        }
+    }
+
+    /// Stops counting a chunk as part of a draft, because it has moved, or its message was
+    /// discarded or committed.
+    pub(super) fn release_draft(&mut self, chunk: Location) {
+        if let Some(segment) = self.all.get_mut(&chunk.segment) {
+            segment.release(chunk);
+            segment.drafts.remove(&chunk.offset);
         }
     }
 
@@ -164,14 +163,13 @@ impl Segments {
         self.syncs += 1;
     }
 
-    /// Notes that a record in segment `at` ended an entry in segment `home`.
-    pub(super) fn note_ending(&mut self, at: u32, home: u32) {
-        let exists = home != at && self.all.contains_key(&home);
-        if let Some(segment) = self.all.get_mut(&at) {
-            segment.endings += 1;
-            if exists {
-                segment.ends.insert(home);
-            }
+    /// Notes that the record `at` ended an entry in segment `home`.
+    pub(super) fn note_ending(&mut self, at: Location, home: u32) {
+        if home != at.segment
+            && self.all.contains_key(&home)
+            && let Some(segment) = self.all.get_mut(&at.segment)
+        {
+            *segment.ends.entry(home).or_default() += u64::from(at.bytes);
         }
     }
 
@@ -218,7 +216,8 @@ impl Segments {
     pub(super) fn next_to_compact(&self, percent: u64) -> Option<u32> {
         let candidates = self.iter().filter(|(_, segment)| segment.can_compact());
         let shares = candidates.map(|(number, segment)| {
-            let share = segment.needed_bytes() * 100 / u64::from(segment.end.max(1));
+            let records = segment.end.saturating_sub(SEGMENT_HEADER_BYTES);
+            let share = segment.needed_bytes() * 100 / u64::from(records.max(1));
             (segment.failures, if segment.suspect { 0 } else { share }, number, segment.suspect)
         });
         let wasteful = shares.filter(|(_, share, _, suspect)| *suspect || *share < percent);
@@ -231,7 +230,11 @@ mod tests {
     use super::*;
 
     fn sealed(live: u64) -> Segment {
-        Segment { end: 10_000, sealed: true, live, ..Segment::default() }
+        Segment { end: SEGMENT_HEADER_BYTES + 10_000, sealed: true, live, ..Segment::default() }
+    }
+
+    fn record(segment: u32) -> Location {
+        Location { segment, offset: SEGMENT_HEADER_BYTES, bytes: 100 }
     }
 
     fn three(first: Segment, second: Segment, third: Segment) -> Segments {
@@ -245,9 +248,9 @@ mod tests {
     #[test]
     fn a_segment_goes_only_after_those_whose_entries_it_ended() {
         let mut segments = three(sealed(100), sealed(0), Segment::default());
-        segments.note_ending(2, 1);
+        segments.note_ending(record(2), 1);
         assert_eq!(segments.next_to_remove(), None);
-        segments.release(1, 100);
+        segments.release(record(1));
         assert_eq!(segments.next_to_remove(), None, "what released it may be forgotten");
         segments.mark_synced();
         assert_eq!(segments.next_to_remove(), Some(1));
@@ -301,9 +304,10 @@ mod tests {
     fn updates_that_end_entries_elsewhere_count_as_needed() {
         let mut segments = three(sealed(1), sealed(0), Segment::default());
         for _ in 0..50 {
-            segments.note_ending(2, 1);
+            segments.note_ending(record(2), 1);
+            segments.note_ending(record(2), 2);
         }
-        assert_eq!(segments.get(2).unwrap().needed_bytes(), 50 * UPDATE_BYTES);
+        assert_eq!(segments.get(2).unwrap().needed_bytes(), 50 * 100);
         assert_eq!(segments.next_to_compact(50), Some(1));
         segments.remove(1);
         assert_eq!(segments.get(2).unwrap().needed_bytes(), 0);

@@ -1,11 +1,12 @@
 //! The sidecar, or index file, of a sealed segment: its records without texts and envelopes, for
-//! fast recovery. A missing or damaged sidecar is rebuilt from the segment.
+//! fast recovery. A sidecar that is missing, damaged or of another version is rebuilt from the
+//! segment.
 
 use super::codec::Input;
 use super::item::Item;
 
 const MAGIC: &[u8; 8] = b"mxfindex";
-const VERSION: u16 = 3;
+const VERSION: u16 = 4;
 const CRC_BYTES: usize = 4;
 
 /// The content of a segment's index file, with its items still encoded.

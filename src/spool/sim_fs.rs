@@ -48,6 +48,7 @@ struct Disk {
     renames: Vec<(PathBuf, Option<u64>)>,
     next_file: u64,
     calls: u64,
+    written_bytes: u64,
     syncs: u64,
     vain_syncs: u64,
     faults: BTreeMap<u64, Fault>,
@@ -197,6 +198,11 @@ impl SimFs {
     /// Sets the size of the disk in bytes; `None` removes the limit.
     pub fn set_capacity(&self, size: Option<u64>) {
         self.0.lock().capacity = size;
+    }
+
+    /// Returns the number of bytes that were passed to writes so far.
+    pub fn written_bytes(&self) -> u64 {
+        self.0.lock().written_bytes
     }
 
     /// Returns the number of file system calls so far.

@@ -2,11 +2,16 @@
 
 use std::collections::BTreeMap;
 
+use mxfleet_base::share::{Ledger, Party};
 use mxfleet_state::HostId;
 
 use super::digest::{self, Digest};
 use super::entry::IndexEntry;
 use super::{EntryId, Outcome};
+
+/// The space that each recipient reserves for the record of its result, which cannot be refused
+/// later. That is the length of one with the longest reply that delivery records.
+pub const RESULT_BYTES: u64 = 600;
 
 /// Running sums over the spool's entries. `recipients`, `bytes` and `held` exclude copies and ended
 /// messages.
@@ -22,6 +27,10 @@ pub(super) struct Totals {
     pub(super) recipients: u64,
     pub(super) bytes: u64,
     pub(super) held: u64,
+    /// The disk space of the messages that this host delivers, by party.
+    pub(super) queued: Ledger<Party>,
+    /// The disk space of the copies that this host holds for others, by party.
+    pub(super) copied: Ledger<Party>,
     /// For each other host, the digest of the messages and copies that it shares with this host.
     pub(super) digests: BTreeMap<HostId, Digest>,
 }
@@ -46,10 +55,24 @@ impl Totals {
             digest.add(digest::bucket(id), checksum.wrapping_mul(sign.cast_unsigned()));
         }
         if entry.hold(node).is_copy() {
+            charge(&mut self.copied, entry, sign);
             return add(self.copies.entry(entry.ownership().owner()).or_default(), 1);
         }
+        charge(&mut self.queued, entry, sign);
         add(&mut self.recipients, entry.pending_count());
         add(&mut self.bytes, entry.bytes());
         add(&mut self.held, u64::from(entry.ownership().is_held()));
+    }
+}
+
+/// Divides the space of an entry among the recipients that it still waits for, and adds it to the
+/// accounts of their parties, or subtracts it.
+fn charge(ledger: &mut Ledger<Party>, entry: &IndexEntry, sign: i32) {
+    let bytes = entry.stored_bytes() + RESULT_BYTES * entry.slots().len() as u64;
+    let each = bytes / entry.pending_count().max(1);
+    for slots in entry.slots().chunk_by(|one, next| one.owner == next.owner) {
+        let party = Party::of_mail(slots[0].owner, entry.author);
+        let amount = each * slots.iter().filter(|slot| slot.outcome.is_none()).count() as u64;
+        if sign > 0 { ledger.add(party, amount) } else { ledger.release(party, amount) }
     }
 }

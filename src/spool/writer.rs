@@ -12,7 +12,6 @@ use std::collections::HashMap;
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
-use bytes::Bytes;
 use tokio::sync::oneshot;
 
 use super::active::ActiveSegment;
@@ -192,6 +191,9 @@ impl Writer {
                     Err(error) => drop(answer.send(Err(error))),
                 }
             }
+            Request::MoveChunk { id, from, text, answer } => {
+                let _ = answer.send(self.move_chunk(id, from, &text).is_ok());
+            }
             Request::Commit(commit) => self.commit(*commit),
             Request::Parts { id, answer } => {
                 let _ = answer.send(self.drafts.get(&id).cloned().unwrap_or_default());
@@ -222,32 +224,8 @@ impl Writer {
         }
     }
 
-    /// Appends chunks of an uncommitted message. An error discards all chunks of the message.
-    fn append_chunks(&mut self, id: EntryId, texts: &[Bytes]) -> Result<(), SpoolError> {
-        texts
-            .iter()
-            .try_for_each(|text| self.append_chunk(id, text))
-            .inspect_err(|_| self.abandon_draft(id))
-    }
-
-    fn append_chunk(&mut self, id: EntryId, text: &[u8]) -> Result<(), SpoolError> {
-        let header = record::header(Kind::Chunk, id, &[], text);
-        self.reserve(header.record_bytes())?;
-        let at = self.put(&header, &[], text);
-        let part =
-            ChunkLocation { segment: at.segment, offset: at.offset, size: header.text_bytes };
-        let mut index = self.shared.index.lock();
-        index.segments.add_live(part.segment, u64::from(part.size));
-        if let Some(segment) = index.segments.get_mut(part.segment) {
-            segment.drafts += 1;
-        }
-        drop(index);
-        self.drafts.entry(id).or_default().push(part);
-        Ok(())
-    }
-
     fn commit(&mut self, commit: Commit) {
-        let Commit { id, envelope, recipients, text, text_crc, chunks, updates, .. } = commit;
+        let Commit { id, envelope, parties, text, text_crc, chunks, updates, .. } = commit;
         let (ownership, answer, _room) = (commit.ownership, commit.answer, commit.room);
         // Space is reserved before the chunks are counted, because reserving can make a segment
         // fail that has chunks of this message.
@@ -276,7 +254,7 @@ impl Writer {
             0 => text.len() as u64,
             _ => meta.parts.iter().map(|part| u64::from(part.size)).sum(),
         };
-        let mut entry = IndexEntry::new(at, size, recipients);
+        let mut entry = IndexEntry::new(at, size, parties);
         entry.restore_state(
             ownership,
             &meta.updates.iter().map(UpdateItem::from).collect::<Vec<_>>(),
@@ -284,13 +262,6 @@ impl Writer {
         // No client waits for quarantined mail, so it shares the sync of other records.
         self.sync_needed |= entry.is_open();
         self.unsynced.push(Unsynced::Commit { id, entry, parts: meta.parts, answer });
-    }
-
-    /// Discards the chunks of an uncommitted message.
-    pub(super) fn abandon_draft(&mut self, id: EntryId) {
-        if let Some(parts) = self.drafts.remove(&id) {
-            discard_draft(&mut self.shared.index.lock(), &parts);
-        }
     }
 
     /// Applies a change of an entry, and writes it now or after the disk has recovered.
@@ -324,7 +295,7 @@ impl Writer {
     /// the recipient from the index.
     fn placeholder(&mut self) -> Location {
         self.unwritten = self.unwritten.checked_add(1).unwrap_or(1);
-        Location { segment: 0, offset: self.unwritten }
+        Location { offset: self.unwritten, ..Location::NONE }
     }
 
     /// Appends the record of a change at its reserved position.
@@ -352,7 +323,7 @@ impl Writer {
         let Some(active) = self.active.as_mut() else { return };
         match active.sync() {
             Ok(()) => {
-                self.shared.index.lock().synced = active.next_location();
+                self.shared.index.lock().synced = active.next_location(0);
                 self.confirm_synced();
             }
             // A failed sync is never repeated: the kernel may have dropped the pages, and would
@@ -436,7 +407,8 @@ impl Writer {
         if self.active.is_none() {
             self.open_if_due()?;
         }
-        self.active.as_ref().map(ActiveSegment::next_location).ok_or_else(|| self.failure.clone())
+        let active = self.active.as_ref().ok_or_else(|| self.failure.clone())?;
+        Ok(active.next_location(u32::try_from(size).unwrap_or(u32::MAX)))
     }
 
     /// Appends a record at the reserved position, and returns that position.
@@ -478,7 +450,5 @@ pub(super) fn discard_draft(index: &mut Index, parts: &[ChunkLocation]) {
 
 /// Stops counting the chunks of an uncommitted message as live bytes of their segments.
 pub(super) fn release_draft(index: &mut Index, parts: &[ChunkLocation]) {
-    for part in parts {
-        index.segments.release_draft(part.segment, u64::from(part.size));
-    }
+    parts.iter().for_each(|part| index.segments.release_draft(part.record()));
 }

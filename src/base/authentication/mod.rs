@@ -33,11 +33,11 @@ use evidence::ParsedHeader;
 use futures_util::future::join_all;
 use mxfleet_state::{State, StateView, settings};
 use spf::SpfQuery;
-use tokio::sync::Semaphore;
 use tokio::time::{Instant, timeout, timeout_at};
 
 use crate::config::Limits;
 use crate::resolver::Dns;
+use crate::share::{Party, Pool, Resource};
 use crate::smtp::authentication::{Checked, Dmarc, DmarcPolicy, Finding};
 use crate::smtp::{Address, Authentication, Recipient, ReversePath};
 use crate::telemetry::metrics::METRICS;
@@ -60,14 +60,15 @@ pub struct Authenticator {
     limits: Arc<Limits>,
     /// The permits for parallel DNS lookups. A message needs one for each lookup beyond two at a
     /// time.
-    spare_lookups: Arc<Semaphore>,
+    spare_lookups: Pool,
 }
 
 impl Authenticator {
     /// Creates an authenticator, which identifies itself as `hostname` if the fleet has no
     /// authserv-id.
     pub fn new(view: impl StateView, dns: Dns, hostname: &str, limits: Arc<Limits>) -> Self {
-        let spare_lookups = Arc::new(Semaphore::new(limits.authentication_parallel_lookups_max));
+        let spare_lookups =
+            Pool::new(Resource::DnsLookups, limits.authentication_parallel_lookups_max);
         let silence = DnsOutageDetector::new(dns);
         Self { silence, view: Arc::new(view), hostname: hostname.into(), limits, spare_lookups }
     }
@@ -134,8 +135,8 @@ impl Authenticator {
         sender: Option<&Address>,
     ) -> Option<String> {
         let name = self.client_name(client.ip);
-        let (Some(header), Ok(_socket)) = (evidence.header(), self.spare_lookups.try_acquire())
-        else {
+        let mut spare = self.spare_lookups.portion(Party::of_client(client.ip));
+        let Some(header) = evidence.header().filter(|_| spare.grow_to(1)) else {
             return name.await;
         };
         let (name, found) = tokio::join!(name, self.look_up(header, client, sender));
@@ -155,11 +156,13 @@ impl Authenticator {
         let subject = SpfQuery { ip: client.ip, helo: client.helo, local_part, domain };
         let (dns, until, mut records) =
             (self.silence.dns(), self.deadline(), dmarc::RecordCache::default());
-        let keys = header.signed.look_up_keys(&dns, until, &self.spare_lookups);
+        let spare = || self.spare_lookups.portion(Party::of_client(client.ip));
+        let keys = header.signed.look_up_keys(&dns, until, spare());
         let policy = async {
+            let mut spare = spare();
             if let Some(author) = &header.author
                 && self.view.state().filters().authentication
-                && let Ok(_socket) = self.spare_lookups.try_acquire()
+                && spare.grow_to(1)
             {
                 records.look_up(&dns, author, until).await;
             }

@@ -52,7 +52,7 @@ limits! {
     /// and an IPv6 /48 four times as many.
     sessions_per_network_max: usize = 64, 1..;
     /// The maximum number of concurrent connections to all customers' servers together. Each needs
-    /// a file descriptor.
+    /// a file descriptor. A customer gets at most half of those that others leave free.
     outbound_connections_max: usize = 2000, 1..;
     /// The free disk space below which new mail is answered 452, so that delivery results can still
     /// be recorded.
@@ -61,8 +61,8 @@ limits! {
     /// mail. Storage snapshots and failovers usually take less time.
     disk_hang_timeout: Duration = 2 * MINUTE, SECOND..;
     /// The percentage of the disk space not used by others that one customer's queued mail may
-    /// take. Beyond this share, the customer's recipients are answered 452, so that one failing
-    /// server cannot block all mail.
+    /// take, with its envelopes. Bounces to strangers get half as much. Beyond this share, the
+    /// customer's recipients are answered 452, so that one failing server cannot block all mail.
     spool_share_percent: u64 = 20, 0..=100;
     /// The maximum disk space for failed and quarantined mail, which is kept for
     /// `queue.keep_failed`. Failed mail may use three quarters, and the quarantine what it leaves.
@@ -134,7 +134,8 @@ recipients_max: usize = 1000, 100..=2000;
     // Filters and DNS.
     /// The maximum number of connections to one milter that are checking a recipient or a message.
     /// Further checks wait for at most `filter.timeout`. With the idle connections, the default
-    /// total is 100, as in Postfix.
+    /// total is 100, as in Postfix. A client network gets at most half of those that others leave
+    /// free.
     milter_sessions_max: usize = 80, 1..=100_000;
     /// The maximum number of connections to one milter that wait for an SMTP client. Beyond the
     /// limit, the oldest is closed, and its commands are replayed to the milter when the
@@ -221,8 +222,8 @@ recipients_max: usize = 1000, 100..=2000;
     /// answered 452. The default holds a hundred recipients of the greatest length; a thousand
     /// would take a MiB in each session.
     envelope_bytes_max: usize = 64 * KIB, 4 * KIB..;
-    /// The memory for all envelopes being received, not counting the first 4 KiB of each. When it
-    /// is used up, long lists of recipients are answered 452 and other mail passes.
+    /// The memory for all envelopes being received, not counting the first 4 KiB of each. Beyond its
+    /// share, a client network's long lists of recipients are answered 452.
     all_envelopes_bytes_max: usize = 64 * KIB * KIB, 0..;
     /// The percentage of `sessions_max` that is reserved for exempt networks and for networks
     /// without a session, so that clients with many sessions cannot take the last one.
@@ -234,8 +235,8 @@ recipients_max: usize = 1000, 100..=2000;
     /// How long a client may be silent while the host is short of sessions, as in Postfix under
     /// stress.
     crowded_timeout: Duration = 10 * SECOND, MILLISECOND..;
-    /// The memory for all headers being received, not counting the first 64 KiB of each. When it is
-    /// used up, messages with larger headers are answered 452 and other mail passes.
+    /// The memory for all headers being received, not counting the first 64 KiB of each. Beyond its
+    /// share, a client network's messages with larger headers are answered 452.
     all_headers_bytes_max: usize = 64 * KIB * KIB, 0..;
     /// A message that is too long is read to its end, so that the client gets the reply 552. If it
     /// is too long by more than this, the session ends with 421.
@@ -344,6 +345,10 @@ recipients_max: usize = 1000, 100..=2000;
     /// waiting. Each needs sockets.
     dns_background_lookups_max: usize = 256, 0..=1_000_000;
 
+    /// The maximum number of messages that Rspamd checks at the same time. Further ones wait here,
+    /// where client networks take turns, and not in the single queue of Rspamd.
+    rspamd_checks_max: usize = 200, 1..;
+
     // Authentication of senders.
     /// The maximum number of DNS lookups for the SPF check of one message. RFC 7208 section 4.6.4
     /// allows ten terms, some of which need several lookups.
@@ -368,6 +373,9 @@ recipients_max: usize = 1000, 100..=2000;
     rejections_window: Duration = 5 * MINUTE, MILLISECOND..;
 
     // Callouts.
+    /// The maximum number of callout connections for all domains together. Each needs a file
+    /// descriptor.
+    all_callout_connections_max: usize = 1000, 1..;
     /// The maximum number of callouts per domain whose clients have stopped waiting. At the limit,
     /// no new callouts are made.
     callouts_waiting_max: usize = 100, 0..;

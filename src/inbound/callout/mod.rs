@@ -26,6 +26,7 @@ use std::time::{Duration, Instant};
 
 use doubts::Doubts;
 use mxfleet_base::config::Limits;
+use mxfleet_base::share::{Pool, Resource};
 use mxfleet_base::smtp::{Destination, Recipient};
 use mxfleet_base::system::clock;
 use mxfleet_base::system::random::random_u64;
@@ -67,6 +68,8 @@ pub struct Callout {
 
 struct Inner {
     parts: Parts,
+    /// The connections of all verifiers, which are charged to the customers.
+    connections: Pool,
     queue: Mutex<Queue>,
     rechecks: Mutex<RecheckQueue>,
     doubts: Mutex<Doubts>,
@@ -141,8 +144,10 @@ impl Callout {
         let queue = Queue::new(limits.callout_connections_max, limits.callouts_waiting_max);
         let rechecks = RecheckQueue::new(limits);
         let outages = Mutex::new(Outages::new(limits.callout_pause, Instant::now()));
+        let connections = Pool::new(Resource::Callouts, limits.all_callout_connections_max);
         let inner = Inner {
             parts,
+            connections,
             outages,
             doubts: Mutex::default(),
             queue: Mutex::new(queue),

@@ -3,6 +3,7 @@
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
+use mxfleet_base::share::{Author, Party};
 use mxfleet_base::smtp::{Address, Cause, Destination, Recipient, Response, Stage};
 use mxfleet_base::system::clock;
 use mxfleet_base::telemetry::metrics::METRICS;
@@ -23,6 +24,8 @@ const STEP_TIMEOUT: Duration = Duration::from_secs(75);
 /// Makes the callouts for `destination` until its queue is empty, or the server
 /// is unreachable.
 pub(super) async fn run(inner: Arc<Inner>, destination: Destination) {
+    let party = Party::of_mail(destination.owner(), Author::Client);
+    let _turn = inner.connections.take(party).await;
     let domain = destination.to_string();
     let route = RouteInUse::new(inner.parts.view.state());
     let mut verifier = Verifier { inner, destination, domain, connection: None, route };

@@ -86,8 +86,9 @@ impl<D: Draft> Message<D> {
         // limit.
         let of_domain = incoming.recipients().first().and_then(|to| inbound.policy.bytes_max(to));
         let bytes_max = inbound.policy.message_bytes_max().min(of_domain.unwrap_or(u64::MAX));
+        let own = own_fields(inbound, incoming.recipients());
         Ok(Self {
-            text: Text::new(server, framing, own_fields(inbound, incoming.recipients()), bytes_max),
+            text: Text::new(server, incoming.ip(), framing, own, bytes_max),
             client_name: None,
             has_begun: false,
             due,
@@ -95,7 +96,7 @@ impl<D: Draft> Message<D> {
             share: inbound
                 .shares
                 .as_ref()
-                .map(|shares| shares.begin_message(incoming.recipients())),
+                .map(|shares| shares.begin_message(incoming.ip(), incoming.recipients())),
             evidence: evidence.map(|found| Box::new(OriginalText::new(found, inbound.limits()))),
             size: inbound
                 .filters

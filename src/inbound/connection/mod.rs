@@ -41,6 +41,7 @@ use ipnet::IpNet;
 pub use listener::{inherit, listen};
 use mxfleet_base::authentication::{Authenticator, Client};
 use mxfleet_base::config::Limits;
+use mxfleet_base::share::{Party, Resource, limited};
 use mxfleet_base::smtp::canned::{self, Canned};
 use mxfleet_base::smtp::{Address, Recipient, RejectionKind, RejectionLog, Reply, rejections};
 use mxfleet_base::system::gate::{ConnectionPermit, Gate, GateLimits, LimitReached};
@@ -243,7 +244,10 @@ impl<I: Intake> Inbound<I> {
         let ticket = self.admission.admit(ip).ok_or_else(|| self.shed())?;
         match self.gate.enter_as(ip, ticket.is_known) {
             Ok(pass) => return Ok((pass, ticket)),
-            Err(LimitReached::Network) => COUNTERS.network_busy.inc(),
+            Err(LimitReached::Network) => {
+                COUNTERS.network_busy.inc();
+                limited::note(Resource::Sessions, Party::of_client(ip));
+            }
             Err(LimitReached::Everywhere) => {
                 COUNTERS.busy.inc();
                 self.admission.record_refusal();

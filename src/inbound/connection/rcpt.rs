@@ -46,7 +46,7 @@ where
         };
         let rejection = rejection
             .or_else(|| self.inbound.check_size(&self.session, &to))
-            .or_else(|| self.inbound.check_share(address));
+            .or_else(|| self.inbound.check_share(&to));
         // These parameters travel on to the next server (RFC 3461 section 5.2.1).
         let (notify, orcpt) = (parameters.notify, parameters.orcpt);
         let answer = self.ask_milters(Recipient { notify, orcpt, ..to }, rejection).await;

@@ -38,10 +38,10 @@ impl<I: Intake> Inbound<I> {
     }
 
     /// Defers the recipient if its customer has used up its share of the spool.
-    pub(super) fn check_share(&self, recipient: &Address) -> Option<Rejection> {
-        let has_room = self.shares.as_ref()?.has_room(recipient);
+    pub(super) fn check_share(&self, to: &Recipient) -> Option<Rejection> {
+        let has_room = self.shares.as_ref()?.has_room(to);
         (!has_room).then(|| {
-            let text = format!("<{recipient}>: too much mail is waiting for this domain");
+            let text = format!("<{}>: too much mail is waiting for this domain", to.address);
             rejection(Reply::new(452, Enhanced(4, 3, 1), text), SHARE_CHECK)
         })
     }

@@ -1,10 +1,8 @@
 //! The replacement body that a milter sends for a message, held in memory until the message is
 //! stored.
 
-use std::sync::Arc;
-
 use bytes::Bytes;
-use tokio::sync::{OwnedSemaphorePermit, Semaphore};
+use mxfleet_base::share::Portion;
 
 use super::error::FilterError;
 
@@ -22,15 +20,14 @@ pub(super) struct Body {
 pub(super) struct BodyBuilder {
     stuffed: Vec<u8>,
     dots: usize,
-    /// The memory budget for the replacement bodies of all messages, with one permit per byte.
-    memory: Arc<Semaphore>,
-    /// The memory permits that this body holds, or `None` until its first part arrives.
-    held: Option<OwnedSemaphorePermit>,
+    /// The body's part of `filter_body_bytes_max`.
+    memory: Portion,
+    has_parts: bool,
 }
 
 impl BodyBuilder {
-    pub(super) fn new(memory: Arc<Semaphore>) -> Self {
-        Self { stuffed: Vec::new(), dots: 0, memory, held: None }
+    pub(super) fn new(memory: Portion) -> Self {
+        Self { stuffed: Vec::new(), dots: 0, memory, has_parts: false }
     }
 
     /// Returns the size of the body so far, without dot-stuffing.
@@ -40,7 +37,7 @@ impl BodyBuilder {
 
     /// Appends a part of the body. Bare CRs and NULs are dropped, because SMTP does not allow them.
     pub(super) fn push(&mut self, part: &[u8]) -> Result<(), FilterError> {
-        let before = self.stuffed.len();
+        self.has_parts = true;
         for byte in part {
             match byte {
                 b'\r' | 0 => {}
@@ -52,21 +49,16 @@ impl BodyBuilder {
                 _ => self.stuffed.push(*byte),
             }
         }
-        // Waiting for permits could deadlock, because the bodies that hold them may need more too.
-        let more = u32::try_from(self.stuffed.len() - before).ok();
-        let more = more.and_then(|more| Arc::clone(&self.memory).try_acquire_many_owned(more).ok());
-        let more = more.ok_or(FilterError::Busy)?;
-        match &mut self.held {
-            Some(held) => held.merge(more),
-            None => self.held = Some(more),
-        }
-        Ok(())
+        // Waiting for memory could deadlock, because the bodies that hold it may need more too.
+        self.memory.grow_to(self.stuffed.len() as u64).then_some(()).ok_or(FilterError::Busy)
     }
 
     /// Returns the complete body, or `None` if no part has arrived. The body holds its memory
-    /// permits until it is dropped.
+    /// until it is dropped.
     pub(super) fn finish(mut self) -> Option<Body> {
-        self.held.as_ref()?;
+        if !self.has_parts {
+            return None;
+        }
         if !self.is_at_line_start() {
             self.stuffed.extend_from_slice(b"\r\n");
         }
@@ -86,12 +78,15 @@ impl AsRef<[u8]> for BodyBuilder {
 
 #[cfg(test)]
 mod tests {
+    use mxfleet_base::share::{Party, Pool, Resource};
+
     use super::*;
 
     #[test]
     fn a_new_body_cannot_end_the_text_however_it_is_split() {
         for size in [1, 2, 7, 500] {
-            let mut body = BodyBuilder::new(Arc::new(Semaphore::new(100)));
+            let mut body =
+                BodyBuilder::new(Pool::new(Resource::FilterMemory, 100).portion(Party::RoleMail));
             for part in b".new\nline\r\n.\r\n\r.\n\0.\r\nMAIL\rFROM".chunks(size) {
                 body.push(part).unwrap();
             }
@@ -103,8 +98,8 @@ mod tests {
 
     #[test]
     fn all_new_bodies_share_a_limit() {
-        let memory = Arc::new(Semaphore::new(10));
-        let new = || BodyBuilder::new(Arc::clone(&memory));
+        let memory = Pool::new(Resource::FilterMemory, 10);
+        let new = || BodyBuilder::new(memory.portion(Party::RoleMail));
         let mut first = new();
         first.push(b"123456").unwrap();
         let first = first.finish();

@@ -1,9 +1,9 @@
 //! Passes a complete message through the milters and Rspamd. Each filter sees the changes of the
 //! earlier ones.
 
-use std::sync::Arc;
 use std::time::{Duration, Instant};
 
+use mxfleet_base::share::Party;
 use mxfleet_base::smtp::{Enhanced, Envelope, Recipient, Reply};
 use mxfleet_state::settings::{FilterKind, FilterMode};
 use mxfleet_state::{State, settings};
@@ -200,7 +200,8 @@ impl Chain<'_> {
         let (mut edits, body_bytes_max) = (Vec::new(), self.text.body_bytes + GROWTH_BYTES_MAX);
         for mut session in sessions {
             self.text.header.set_own(self.envelope.own_fields());
-            let body = BodyBuilder::new(Arc::clone(&self.filters.body_memory));
+            let memory = self.filters.body_memory.portion(Party::of_origin(self.envelope));
+            let body = BodyBuilder::new(memory);
             let mut ending = Modifications { changes: Changes::default(), body, body_bytes_max };
             let wait = self.next_timeout();
             let request = Request {

@@ -1,10 +1,8 @@
 //! The entry point for fuzzing the answers of filters and the header edits that they cause.
 
-use std::sync::Arc;
-
 use bytes::Bytes;
+use mxfleet_base::share::{Party, Pool, Resource};
 use mxfleet_base::smtp::Inserter;
-use tokio::sync::Semaphore;
 
 use super::body::BodyBuilder;
 use super::edit::Changes;
@@ -31,7 +29,8 @@ pub struct Filtered {
 /// Applies `answer`, which is JSON from Rspamd or packets from a milter, to the `stored` header.
 /// `own` holds the fields that this relay prepends. Returns `None` if the message is not accepted.
 pub fn filter(own: &str, stored: Bytes, answer: &[u8]) -> Option<Filtered> {
-    let body = BodyBuilder::new(Arc::new(Semaphore::new(2 * BODY_BYTES_MAX)));
+    let memory = Pool::new(Resource::FilterMemory, 2 * BODY_BYTES_MAX);
+    let body = BodyBuilder::new(memory.portion(Party::RoleMail));
     let body_bytes_max = BODY_BYTES_MAX as u64;
     let mut ending = Modifications { changes: Changes::default(), body, body_bytes_max };
     let reader = if answer.starts_with(b"{") { Reader::Rspamd } else { Reader::Milter };

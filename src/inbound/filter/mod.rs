@@ -44,6 +44,7 @@ use milter::{Milter, Session};
 use mxfleet_base::authentication::Authenticator;
 use mxfleet_base::config::Limits;
 use mxfleet_base::resolver::Dns;
+use mxfleet_base::share::{Pool, Resource};
 use mxfleet_base::smtp::{Enhanced, Recipient, Reply};
 use mxfleet_state::settings::FilterKind;
 use mxfleet_state::{State, StateView, settings};
@@ -54,7 +55,6 @@ pub use sample::{Filter, FilterFault};
 pub use screening::Screening;
 pub use senders::blocked_by_rules;
 pub use text::{PieceReader, RereadableText, memory_reader};
-use tokio::sync::Semaphore;
 
 /// The maximum length of the text in one line of a filter's reply to the client. With its codes,
 /// the line must fit into 512 bytes (RFC 5321 section 4.5.3.1.5).
@@ -78,9 +78,8 @@ pub struct Filters {
     rspamd_breaker: Arc<OnceLock<Breaker>>,
     /// The milters that have been used so far, by address.
     milters: Arc<Mutex<HashMap<String, Arc<Milter>>>>,
-    /// Limits the memory for replacement bodies from milters, with one permit for each byte of
-    /// `filter_body_bytes_max`.
-    body_memory: Arc<Semaphore>,
+    /// The memory for replacement bodies from milters, in bytes.
+    body_memory: Pool,
     limits: Arc<Limits>,
 }
 
@@ -108,11 +107,11 @@ impl Filters {
             authenticator,
             dns_lists: DnsLists::new(dns.clone()),
             dns,
-            rspamd: Arc::new(Rspamd::new()),
+            rspamd: Arc::new(Rspamd::new(&limits)),
             hostname: hostname.into(),
             rspamd_breaker: Arc::default(),
             milters: Arc::default(),
-            body_memory: Arc::new(Semaphore::new(limits.filter_body_bytes_max)),
+            body_memory: Pool::new(Resource::FilterMemory, limits.filter_body_bytes_max),
             limits,
         }
     }

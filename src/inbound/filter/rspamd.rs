@@ -15,6 +15,8 @@ use hyper_util::client::legacy::connect::HttpConnector;
 use hyper_util::rt::TokioExecutor;
 
 pub(super) use self::report::{Action, Report, read};
+use mxfleet_base::config::Limits;
+use mxfleet_base::share::{Party, Pool, Resource};
 use mxfleet_base::smtp::Envelope;
 use mxfleet_base::smtp::dots::Unstuffer;
 
@@ -34,6 +36,7 @@ const ANSWER_BYTES_MAX: usize = 1024 * 1024;
 /// An HTTP client for Rspamd that reuses its connections.
 pub(super) struct Rspamd {
     client: Client<HttpConnector, Channel<Bytes>>,
+    checks: Pool,
 }
 
 /// The metadata that is sent to Rspamd with the text of a message.
@@ -49,12 +52,13 @@ pub(super) struct Metadata<'a> {
 }
 
 impl Rspamd {
-    pub(super) fn new() -> Self {
+    pub(super) fn new(limits: &Limits) -> Self {
         let mut connector = HttpConnector::new();
         // The request and its body are separate packets. With Nagle's algorithm, a small message
         // could wait for 40 ms.
         connector.set_nodelay(true);
-        Self { client: Client::builder(TokioExecutor::new()).build(connector) }
+        let checks = Pool::new(Resource::FilterCalls, limits.rspamd_checks_max);
+        Self { client: Client::builder(TokioExecutor::new()).build(connector), checks }
     }
 
     /// Checks that the Rspamd worker at `url` answers a ping.
@@ -71,6 +75,7 @@ impl Rspamd {
         about: Metadata<'_>,
         text: &mut Text<'_>,
     ) -> Result<Report, FilterError> {
+        let _turn = self.checks.take(Party::of_origin(about.envelope)).await;
         let fields = text.header.seen_by(Reader::Rspamd).map(Field::unstuffed);
         let header = fields.chain([text.separator()]).collect::<Vec<_>>().concat();
         let bytes = header.len() as u64 + text.body_bytes;

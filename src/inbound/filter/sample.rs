@@ -10,6 +10,7 @@ use std::{fmt, io};
 
 use bytes::Bytes;
 use futures_util::future::BoxFuture;
+use mxfleet_base::share::Party;
 use mxfleet_base::smtp::command::Mail;
 use mxfleet_base::smtp::{Address, Envelope, date};
 use mxfleet_base::system::clock::wall_us;
@@ -159,7 +160,8 @@ impl Filters {
             helo: self.hostname.to_string(),
             mail: Mail { from: envelope.mail_from.clone(), parameters: Default::default() },
         };
-        let (changes, body) = (Changes::default(), BodyBuilder::new(Arc::clone(&self.body_memory)));
+        let memory = self.body_memory.portion(Party::Notifications);
+        let (changes, body) = (Changes::default(), BodyBuilder::new(memory));
         let ending = &mut Modifications { changes, body, body_bytes_max: BODY_BYTES_MAX };
         let (state, recipients) = (&*self.view.state(), &envelope.recipients);
         let request = Request { state, opening, id: SAMPLE_QUEUE_ID, recipients, text, ending };

@@ -192,7 +192,8 @@ impl Session {
             return respond(canned::SPOOL_FULL, out);
         }
         self.messages += 1;
-        self.transaction = Some(Box::new(Transaction::new(mail, context.now, &self.server)));
+        let memory = self.server.envelope_memory(self.ip);
+        self.transaction = Some(Box::new(Transaction::new(mail, context.now, memory)));
         respond(canned::MAIL_OK, out)
     }
 
@@ -201,12 +202,13 @@ impl Session {
             return self.reject(canned::AFTER_BDAT, out);
         }
         let limits = self.server.limits();
+        let has_room = self.transaction.as_mut().is_some_and(|it| {
+            !it.only_bounces && it.accepted < limits.recipients_max && it.make_room(&rcpt, limits)
+        });
         match &self.transaction {
             None if self.deferred => respond(canned::SPOOL_FULL, out),
             None => self.reject(canned::NEED_MAIL, out),
-            Some(t)
-                if t.only_bounces || t.accepted >= limits.recipients_max || !t.has_room(&rcpt) =>
-            {
+            Some(_) if !has_room => {
                 // This counts as no error: the client sends to the rest in another transaction.
                 respond(canned::TOO_MANY_RECIPIENTS, out)
             }

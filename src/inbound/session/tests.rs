@@ -203,8 +203,10 @@ fn the_memory_of_all_envelopes_is_limited_and_ordinary_mail_passes() {
         envelope(session);
         taken.push(long_recipients(session));
     }
-    // Without the memory of all envelopes, it would be about eight.
-    assert!(taken[0] > 50 && (12..30).contains(&taken[399]), "{taken:?}");
+    assert!(taken[0] > 50 && (1..12).contains(&taken[399]), "{taken:?}");
+    let mut other = Session::new(Arc::clone(&server), [198, 51, 100, 1].into());
+    envelope(&mut other);
+    assert_eq!(long_recipients(&mut other), taken[0], "another network has room");
     // The end of a transaction releases its memory.
     for session in &mut sessions[..300] {
         send(session, "RSET", &context());

@@ -1,6 +1,6 @@
 //! Scans the text of a message while it arrives: finds its end, and checks its size and hop count.
 
-use std::sync::Arc;
+use std::net::IpAddr;
 
 use mxfleet_base::smtp::HeaderFields;
 use mxfleet_base::smtp::canned::{self, Canned};
@@ -8,7 +8,7 @@ use mxfleet_base::smtp::dots::{Framing, Scan, TextScanner};
 
 use super::forged::OwnFields;
 use super::header::Normalizer;
-use super::identity::{HeaderMemory, ServerIdentity};
+use super::identity::{Memory, ServerIdentity};
 use super::received::HeaderReader;
 
 /// Scans, normalizes and checks the text of one message, sent with DATA or BDAT.
@@ -17,7 +17,8 @@ pub struct Text {
     scanner: TextScanner,
     normalizer: Normalizer,
     header: HeaderReader,
-    memory: HeaderMemory,
+    header_bytes: usize,
+    memory: Memory,
     bytes_max: u64,
     hops_max: usize,
     own_hops_max: usize,
@@ -27,7 +28,8 @@ pub struct Text {
 impl Text {
     /// Creates the checker for a new message of at most `bytes_max` bytes.
     pub fn new(
-        server: &Arc<ServerIdentity>,
+        server: &ServerIdentity,
+        client: IpAddr,
         framing: Framing,
         own: OwnFields,
         bytes_max: u64,
@@ -37,7 +39,8 @@ impl Text {
             scanner: TextScanner::new(framing),
             normalizer: Normalizer::new(Some(own), limits),
             header: HeaderReader::new(server.hostname()),
-            memory: HeaderMemory::new(server),
+            header_bytes: 0,
+            memory: server.header_memory(client),
             bytes_max,
             hops_max: limits.hops_max,
             own_hops_max: limits.own_hops_max,
@@ -61,7 +64,8 @@ impl Text {
         let mut header = Vec::new();
         let body = self.normalizer.feed(piece, &mut header);
         self.header.feed(&header);
-        if self.failure.is_none() && !self.memory.grow(header.len()) {
+        self.header_bytes += header.len();
+        if self.failure.is_none() && !self.memory.reserve(self.header_bytes) {
             self.fail(canned::HEADERS_BUSY);
         }
         (header, body)

@@ -3,15 +3,15 @@
 use std::fmt;
 use std::mem::take;
 use std::net::IpAddr;
-use std::sync::Arc;
 use std::time::Instant;
 
+use mxfleet_base::config::Limits;
 use mxfleet_base::smtp::command::{Mail, Rcpt};
 use mxfleet_base::smtp::{
     Address, Authentication, Envelope, HeaderFields, Origin, Recipient, ReversePath,
 };
 
-use super::identity::{EnvelopeMemory, ServerIdentity};
+use super::identity::Memory;
 use super::received::{self, ReceivedField};
 
 /// An envelope that is being received.
@@ -29,28 +29,33 @@ pub struct Transaction {
     /// Whether a recipient was deferred, so that DATA without recipients gets 451.
     pub(super) deferred_any: bool,
     started: Instant,
-    memory: EnvelopeMemory,
+    /// The total length of the recipients' addresses and parameters.
+    text_bytes: usize,
+    memory: Memory,
 }
 
 impl Transaction {
-    pub(super) fn new(mail: Mail, now: Instant, server: &Arc<ServerIdentity>) -> Self {
-        let (recipients, memory) = (Vec::new(), EnvelopeMemory::new(server));
+    pub(super) fn new(mail: Mail, now: Instant, memory: Memory) -> Self {
         Self {
             mail,
-            recipients,
+            recipients: Vec::new(),
             accepted: 0,
             only_bounces: false,
             rejected_any: false,
             deferred_any: false,
             started: now,
+            text_bytes: 0,
             memory,
         }
     }
 
-    /// Returns whether the memory limits allow another recipient.
-    pub(super) fn has_room(&self, rcpt: &Rcpt) -> bool {
+    /// Returns whether the limits allow another recipient, and reserves its memory if so.
+    pub(super) fn make_room(&mut self, rcpt: &Rcpt, limits: &Limits) -> bool {
         let address = rcpt.to.as_ref().map_or(0, |address| address.as_str().len());
-        self.memory.has_room(address + rcpt.parameters.orcpt.as_ref().map_or(0, String::len))
+        let orcpt = rcpt.parameters.orcpt.as_ref().map_or(0, String::len);
+        let text_bytes = self.text_bytes + address + orcpt;
+        let bytes = text_bytes + (self.recipients.len() + 1) * size_of::<Recipient>();
+        text_bytes <= limits.envelope_bytes_max && self.memory.reserve(bytes)
     }
 
     /// Adds an accepted recipient. A repeated recipient and its parameters are ignored, so that the
@@ -64,7 +69,7 @@ impl Transaction {
         {
             let orcpt = recipient.orcpt.as_ref().map_or(0, String::len);
             let original = recipient.original.as_ref().map_or(0, |given| given.as_str().len());
-            self.memory.grow(recipient.address.as_str().len() + orcpt + original);
+            self.text_bytes += recipient.address.as_str().len() + orcpt + original;
             self.recipients.push(recipient);
         }
     }

@@ -1,12 +1,8 @@
 //! Limits the share of the trace that junk may take in a day, so that junk never displaces mail.
 //!
-//! Junk is a rejection, or an unknown recipient that its server has rejected. Each customer may
-//! have as many junk records as are still unused in the daily share. One customer therefore gets at
-//! most half of the share, and there is room for the next (Choudhury and Hahne, "Dynamic queue
-//! length thresholds", 1998).
+//! Junk is a rejection, or an unknown recipient that its server has rejected.
 
-use std::collections::HashMap;
-
+use mxfleet_base::share::{Author, Ledger, Party, Resource, limited};
 use mxfleet_state::OwnerId;
 
 use super::days;
@@ -33,31 +29,33 @@ pub(super) enum Share {
 pub(super) struct JunkShares {
     records_max: u64,
     day_us: u64,
-    total: u64,
-    owners: HashMap<Share, u64>,
+    records: Ledger<Share>,
 }
 
 impl JunkShares {
     /// Creates the shares for a trace whose size limit is `bytes_max`.
     pub(super) fn new(bytes_max: u64) -> Self {
         let records_max = bytes_max / DAILY_SIZE_DIVISOR / RECORD_BYTES;
-        Self { records_max, day_us: 0, total: 0, owners: HashMap::new() }
+        Self { records_max, day_us: 0, records: Ledger::new(records_max) }
     }
 
     pub(super) fn has_room(&mut self, owner: Share, at_us: u64) -> bool {
         if self.day_us != days::day_start(at_us) {
-            (self.day_us, self.total, self.owners) = (days::day_start(at_us), 0, HashMap::new());
+            (self.day_us, self.records) = (days::day_start(at_us), Ledger::new(self.records_max));
         }
-        let own = self.owners.get(&owner).copied().unwrap_or(0);
-        own < RECORDS_MIN.max(self.records_max.saturating_sub(self.total))
+        let has_room = self.records.held(owner) < RECORDS_MIN || self.records.has_room(owner, 1);
+        if !has_room {
+            let (Share::Recipients(customer) | Share::Messages(customer)) = owner;
+            limited::note(Resource::Trace, Party::of_mail(customer, Author::Client));
+        }
+        has_room
     }
 
     /// Charges `records` junk records to `owner`. Returns `false` instead if its share is used up.
     pub(super) fn take(&mut self, owner: Share, records: u64, at_us: u64) -> bool {
         let has_room = self.has_room(owner, at_us);
         if has_room {
-            *self.owners.entry(owner).or_default() += records;
-            self.total += records;
+            self.records.add(owner, records);
         }
         has_room
     }

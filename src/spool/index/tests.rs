@@ -1,7 +1,11 @@
 //! The index, and its accounts of live bytes.
 
+use mxfleet_base::share::{Author, Party};
+use mxfleet_state::OwnerId;
+
 use super::*;
 use crate::Outcome;
+use crate::item::Parties;
 use crate::segments::Segment;
 
 fn id(micros: u64) -> EntryId {
@@ -9,7 +13,14 @@ fn id(micros: u64) -> EntryId {
 }
 
 fn at(segment: u32, offset: u32) -> Location {
-    Location { segment, offset }
+    Location { segment, offset, bytes: 70 }
+}
+
+/// An entry in segment 1, whose record has 600 bytes.
+fn entry(text_bytes: u64, recipients: u64) -> IndexEntry {
+    let owners = (1..=recipients).map(OwnerId::new).collect();
+    let home = Location { bytes: 600, ..at(1, 4096) };
+    IndexEntry::new(home, text_bytes, Parties { author: Author::Client, owners })
 }
 
 fn index() -> Index {
@@ -30,19 +41,19 @@ const LATER: UpdateItem =
 
 #[test]
 fn an_entry_with_one_recipient_is_small() {
-    assert!(size_of::<EntryId>() + size_of::<IndexEntry>() <= 72);
+    assert!(size_of::<EntryId>() + size_of::<IndexEntry>() <= 96);
 }
 
 #[test]
 fn only_the_latest_update_is_needed() {
     let mut index = index();
-    index.insert(id(1), IndexEntry::new(at(1, 4096), 100, 1), &[]);
-    let entry = ENTRY_BYTES + 100;
+    index.insert(id(1), entry(100, 1), &[]);
+    let entry = 600;
     assert_eq!(live(&index), [entry, 0, 0]);
     index.apply(id(1), LATER, at(2, 1)).unwrap();
-    assert_eq!(live(&index), [entry, UPDATE_BYTES, 0]);
+    assert_eq!(live(&index), [entry, 70, 0]);
     index.apply(id(1), LATER, at(3, 1)).unwrap();
-    assert_eq!(live(&index), [entry, 0, UPDATE_BYTES]);
+    assert_eq!(live(&index), [entry, 0, 70]);
     let slot = index.get(id(1)).unwrap().slots()[0];
     assert_eq!((slot.due_us(), slot.attempts()), (7_000_000, 2));
     let applied = index.apply(id(1), FAILED, at(3, 2));
@@ -55,7 +66,7 @@ fn only_the_latest_update_is_needed() {
 #[test]
 fn the_first_outcome_of_a_recipient_stands() {
     let mut index = index();
-    index.insert(id(1), IndexEntry::new(at(1, 4096), 100, 2), &[]);
+    index.insert(id(1), entry(100, 2), &[]);
     assert_eq!(index.apply(id(1), FAILED, at(1, 2)).map(|applied| applied.ends), Some(false));
     assert_eq!(index.apply(id(1), LATER, at(1, 3)), None);
     assert_eq!(index.stats().recipients, 1);
@@ -67,23 +78,38 @@ fn the_first_outcome_of_a_recipient_stands() {
 fn a_moved_entry_keeps_later_updates() {
     let mut index = index();
     let part = |segment| ChunkLocation { segment, offset: 1, size: 1000 };
-    index.insert(id(1), IndexEntry::new(at(1, 4096), 2000, 2), &[part(1), part(2)]);
+    index.insert(id(1), entry(2000, 2), &[part(1), part(2)]);
     index.apply(id(1), LATER, at(1, 9)).unwrap();
     let snapshot = index.get(id(1)).unwrap().clone();
     let second = UpdateItem::Deferred { recipient: 1, attempts: 1, due_us: 0, warned: true };
     index.apply(id(1), second, at(3, 9)).unwrap();
-    assert!(index.relocate(id(1), &snapshot, at(3, 1), &[part(3), part(2)]));
-    assert_eq!(live(&index), [0, 1000, ENTRY_BYTES + 1000 + UPDATE_BYTES]);
+    assert!(index.relocate(id(1), &snapshot, (1, at(3, 1)), &[part(3), part(2)]));
+    assert_eq!(live(&index), [0, 1040, 70 + 1040 + 70]);
     let updates: Vec<Location> =
         index.get(id(1)).unwrap().slots().iter().map(|slot| slot.update).collect();
     assert_eq!(updates, [Location::NONE, at(3, 9)]);
-    assert!(!index.relocate(id(1), &snapshot, at(3, 2), &[]));
+    assert!(!index.relocate(id(1), &snapshot, (1, at(3, 2)), &[]));
+}
+
+#[test]
+fn a_message_counts_against_the_customers_that_it_still_waits_for() {
+    let mut index = index();
+    let held = |index: &Index| {
+        [1, 2].map(|owner| index.totals.queued.held(Party::Customer(OwnerId::new(owner).unwrap())))
+    };
+    index.insert(id(1), entry(100, 2), &[]);
+    let all = 600 + 2 * crate::RESULT_BYTES;
+    assert_eq!(held(&index), [all / 2, all / 2]);
+    index.apply(id(1), FAILED, at(1, 9)).unwrap();
+    assert_eq!(held(&index), [0, all]);
+    index.merge(id(1), Ownership::new(0, None).with_owner(2));
+    assert_eq!((held(&index), index.totals.copied.holders().count()), ([0, 0], 1));
 }
 
 #[test]
 fn holds_are_counted_once() {
     let mut index = index();
-    index.insert(id(1), IndexEntry::new(at(1, 4096), 5, 1), &[]);
+    index.insert(id(1), entry(5, 1), &[]);
     let on = Ownership::new(0, None).with_held(true);
     let (off, again) = (on.with_held(false), on.with_held(false).with_held(true));
     for (ownership, count) in
@@ -91,9 +117,9 @@ fn holds_are_counted_once() {
     {
         index.apply(id(1), UpdateItem::Ownership(ownership), at(2, 1)).unwrap();
         assert_eq!(index.stats().held, count);
-        assert_eq!(live(&index)[1], UPDATE_BYTES);
+        assert_eq!(live(&index)[1], 70);
     }
-    index.finish(id(1), 3);
+    index.finish(id(1), at(3, 1));
     assert_eq!((index.stats().held, live(&index)), (0, vec![0, 0, 0]));
 }
 
@@ -108,7 +134,7 @@ fn kept_mail_has_ended_and_stays_only_with_its_owner() {
         at_us: 1,
     });
     for (owner, count) in [(0, 1), (2, 0)] {
-        let (mut index, mut entry) = (index(), IndexEntry::new(at(1, 4096), 5, 1));
+        let (mut index, mut entry) = (index(), entry(5, 1));
         entry.restore_state(Ownership::new(owner, Some(0)).with_held(true), &[]);
         index.insert(id(1), entry, &[]);
         index.change(id(1), &kept, at(2, 1)).unwrap();

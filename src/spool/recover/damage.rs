@@ -63,7 +63,12 @@ impl Recovery<'_> {
             // For a record that ends an entry, the valid header has all that is needed.
             Some(header) if header.ends => {
                 let what = ItemKind::Removal { home: 0 };
-                sidecar.push(&Item { id: header.id, at: bad.at, what });
+                sidecar.push(&Item {
+                    id: header.id,
+                    at: bad.at,
+                    bytes: header.stored_bytes(),
+                    what,
+                });
             }
             // Setting it aside can wait, because later records may have ended the entry.
             Some(header) if matches!(header.kind, Kind::Message | Kind::Commit) => {

@@ -17,6 +17,7 @@ impl SpoolFile for SimFile {
         let offset = usize::try_from(offset).map_err(io::Error::other)?;
         match self.fs.call() {
             Ok(mut disk) => {
+                disk.written_bytes += bytes.len() as u64;
                 let written = disk.change(self.number, Change::Write(offset, bytes.to_vec()));
                 if written.is_err() {
                     // A write to a full disk still stores the bytes that fit.

@@ -13,7 +13,9 @@ use crate::{EntryId, Ownership, StatusUpdate, read_segment};
 
 const SALT: u64 = 0x0123_4567_89ab_cdef;
 const SEGMENT: &[u8] = include_bytes!("golden/segment-v2.bin");
-const SIDECAR: &[u8] = include_bytes!("golden/sidecar-v3.bin");
+const SIDECAR: &[u8] = include_bytes!("golden/sidecar-v4.bin");
+/// The sidecar of the same segment, as 1.0.0-rc.3 writes it: without the lengths of the records.
+const SIDECAR_V3: &[u8] = include_bytes!("golden/sidecar-v3.bin");
 
 fn id(number: u64) -> EntryId {
     EntryId::new(1_780_000_000_000_000 + number, 3).unwrap()
@@ -72,6 +74,11 @@ fn stored_files_can_be_read() {
     let items: Vec<Item> = std::iter::from_fn(|| sidecar.item_at(&mut position)).collect();
     let ids: Vec<EntryId> = items.iter().map(|item| item.id).collect();
     assert_eq!(ids, [1, 2, 2, 2, 3, 4].map(id));
+}
+
+#[test]
+fn a_sidecar_of_an_earlier_version_counts_as_missing() {
+    assert_eq!(Sidecar::decode(SIDECAR_V3.to_vec()), None);
 }
 
 #[test]

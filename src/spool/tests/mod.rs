@@ -9,3 +9,4 @@ mod merge;
 mod model;
 mod support;
 mod transfer;
+mod writes;

@@ -10,11 +10,11 @@ use std::cmp::Reverse;
 use std::collections::HashMap;
 
 use futures_util::future::join_all;
-use tokio::sync::Semaphore;
 use tokio::time::{Instant, timeout_at};
 
 use super::header::fields;
 use crate::resolver::Dns;
+use crate::share::Portion;
 use crate::smtp::authentication::{Finding, Signature, signer_covers_domain};
 use crate::system::clock::wall_time;
 use body::BodyHash;
@@ -88,16 +88,15 @@ impl DkimVerifier {
     /// Looks up the public keys in DNS. A key that is not found by `until` affects only its own
     /// signature.
     ///
-    /// The keys are looked up in parallel if `spare` has a permit for each key after the first, and
+    /// The keys are looked up in parallel if `spare` can grow by one for each key after the first, and
     /// sequentially otherwise. This bounds the number of sockets without making one message wait
     /// for another.
-    pub(super) async fn look_up_keys(&mut self, dns: &Dns, until: Instant, spare: &Semaphore) {
+    pub(super) async fn look_up_keys(&mut self, dns: &Dns, until: Instant, mut spare: Portion) {
         let mut lookups = Vec::new();
         for UnverifiedSignature { key_name: name, .. } in self.claims.iter().flatten() {
             lookups.push(async move { (name.clone(), fetch_key(dns, name, until).await) });
         }
-        let further = u32::try_from(lookups.len().saturating_sub(1)).unwrap_or(u32::MAX);
-        if let Ok(_permits) = spare.try_acquire_many(further) {
+        if spare.grow_to(lookups.len().saturating_sub(1) as u64) {
             self.keys.extend(join_all(lookups).await);
         } else {
             for lookup in lookups {

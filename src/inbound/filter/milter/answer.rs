@@ -173,9 +173,7 @@ fn parse_reply(text: &str) -> Result<Reply, FilterError> {
 
 #[cfg(test)]
 mod tests {
-    use std::sync::Arc;
-
-    use tokio::sync::Semaphore;
+    use mxfleet_base::share::{Party, Pool, Resource};
 
     use super::*;
 
@@ -185,7 +183,8 @@ mod tests {
         for packet in packets.repeat(times).into_iter().chain([&b"c"[..]]) {
             packet::write(&mut wire, packet[0], &packet[1..]);
         }
-        let body = BodyBuilder::new(Arc::new(Semaphore::new(1 << 20)));
+        let body =
+            BodyBuilder::new(Pool::new(Resource::FilterMemory, 1 << 20).portion(Party::RoleMail));
         let mut ending = Modifications { changes: Changes::default(), body, body_bytes_max: 5000 };
         match read(&mut &wire[..], Some(&mut ending), false).await {
             Ok(_) | Err(Stop::Accept) => "accepted".to_owned(),

@@ -148,7 +148,7 @@ impl Session {
         to: &Recipient,
     ) -> Result<Verdict, FilterError> {
         let milter = Arc::clone(&self.milter);
-        let _turn = milter.acquire().await?;
+        let _turn = milter.acquire(opening.link.client.ip()).await;
         let (mut dialog, is_new) = self.connect(ticket).await?;
         if is_new && let Err(stop) = dialog.begin(opening).await {
             return Ok(self.verdict.insert(verdict(Err(stop))?).clone());
@@ -169,7 +169,7 @@ impl Session {
     async fn ask_message(&mut self, request: Request<'_, '_>) -> Result<Verdict, FilterError> {
         let Request { state, opening, id, recipients, text, ending } = request;
         let milter = Arc::clone(&self.milter);
-        let _turn = milter.acquire().await?;
+        let _turn = milter.acquire(opening.link.client.ip()).await;
         let ticket = self.ticket.take();
         let (mut dialog, is_new) = self.connect(ticket).await?;
         if is_new && let Err(stop) = replay(&mut dialog, opening, recipients).await {

@@ -6,13 +6,14 @@
 //! milter if the client ever continues.
 
 use std::collections::BTreeMap;
+use std::net::IpAddr;
 use std::pin::pin;
 use std::sync::Arc;
 use std::time::Duration;
 
 use mxfleet_base::config::Limits;
+use mxfleet_base::share::{Party, Pool, Portion, Resource};
 use parking_lot::Mutex;
-use tokio::sync::{Semaphore, SemaphorePermit};
 use tokio::time::{sleep, timeout};
 
 use super::dialog::Dialog;
@@ -29,7 +30,7 @@ const CLOSE_WAIT: Duration = Duration::from_millis(200);
 pub(in crate::filter) struct Milter {
     address: String,
     pub(in crate::filter) breaker: Breaker,
-    turns: Semaphore,
+    turns: Pool,
     /// The milter connections that are waiting for their SMTP clients, by ticket number.
     idle: Mutex<IdleDialogs>,
     idle_max: usize,
@@ -52,16 +53,16 @@ impl Milter {
         Self {
             address: address.to_owned(),
             breaker: Breaker::new(address.to_owned()),
-            turns: Semaphore::new(limits.milter_sessions_max),
+            turns: Pool::new(Resource::FilterCalls, limits.milter_sessions_max),
             idle: Mutex::default(),
             idle_max: limits.milter_idle_sessions_max,
         }
     }
 
-    /// Waits until fewer than `milter_sessions_max` connections are active, and returns a permit
-    /// for one.
-    pub(super) async fn acquire(&self) -> Result<SemaphorePermit<'_>, FilterError> {
-        self.turns.acquire().await.map_err(|closed| FilterError::Connection(closed.to_string()))
+    /// Waits until the network of `client` may have another of the `milter_sessions_max` active
+    /// connections.
+    pub(super) async fn acquire(&self, client: IpAddr) -> Portion {
+        self.turns.take(Party::of_client(client)).await
     }
 
     /// Opens a connection to the milter. If that fails or is slow, idle connections are closed,

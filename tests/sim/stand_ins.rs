@@ -47,10 +47,14 @@ impl Reporter for NoReports {
         matches!(result.verdict, Verdict::Fail { .. })
     }
 
+    fn may_bounce(&self, attempt: &Attempt, result: &RecipientResult) -> bool {
+        // Half of the messages gather their failures, and the others report them at once.
+        self.must_report(attempt, result) && attempt.id.micros().is_multiple_of(2)
+    }
+
     fn report<'a>(
         &'a self,
-        _: &'a Attempt,
-        _: &'a [RecipientResult],
+        _: &'a [(Attempt, Vec<RecipientResult>)],
     ) -> BoxFuture<'a, ReportOutcome> {
         Box::pin(async {
             chance::wait(0..50).await;

@@ -96,13 +96,14 @@ impl<I: Id> Schedule<I> {
         let now = self.epoch.floor(now);
         let number = permit.number;
         set_non_reputable(self, permit.serial, false);
-        let scarce = self.open.len() >= self.connections_max;
         let destination = self.jobs.destinations.get(number)?;
         let server = self.servers.rows.get(self.open.get(&permit.serial).copied()?)?;
         let concurrency = &server.concurrency;
         let is_full = concurrency.connections >= concurrency.window();
         let rivals_wait = is_full && server.waiting.len() > usize::from(destination.is_waiting);
-        let others_wait = scarce && self.servers.ready.len() > usize::from(server.is_ready);
+        let is_scarce = self.parties.connections.free() == 0;
+        let others_wait = self.parties.has_parked(permit.party)
+            || (is_scarce && self.servers.ready.len() > usize::from(server.is_ready));
         let has_its_turn = carried >= SHARED_MESSAGES_MAX;
         // A destination without a connection gets one at once, because the transactions of the
         // current destination may be slow.
@@ -121,11 +122,9 @@ impl<I: Id> Schedule<I> {
             .any(|concurrency| concurrency.connections > concurrency.window())
             || must_share
             || must_yield
-            || (others_wait
-                && (has_its_turn
-                    || concurrency.connections as usize
-                        > self.servers.fair_share(self.connections_max)))
-            || (rivals_wait && has_its_turn)
+            || !self.parties.allows(permit.party, 0)
+            || !self.parties.allows_within_party(destination, 0)
+            || ((others_wait || rivals_wait) && has_its_turn)
         {
             return None;
         }
@@ -220,6 +219,7 @@ impl<I: Id> Schedule<I> {
     pub fn record_close(&mut self, permit: Permit, now: Instant) {
         let now = self.epoch.floor(now);
         let Some(server) = self.open.remove(&permit.serial) else { return };
+        self.parties.connections.release(permit.party, 1);
         if let Some(destination) = self.jobs.destinations.get_mut(permit.number) {
             destination.connections -= 1;
             if let Some(concurrency) = destination.concurrency_mut() {
@@ -244,7 +244,14 @@ impl<I: Id> Schedule<I> {
         let destination = self.servers.pick_destination(number, &mut self.jobs, now)?;
         let server = self.servers.rows.get_mut(number).filter(|server| server.may_open(now))?;
         server.waiting.pop_front();
-        self.jobs.destinations.get_mut(destination)?.is_waiting = false;
+        let queue = self.jobs.destinations.get_mut(destination)?;
+        queue.is_waiting = false;
+        if !self.parties.allows(queue.party, 1) || !self.parties.allows_within_party(queue, 1) {
+            queue.is_parked = true;
+            self.parties.park(queue.party, destination);
+            self.servers.update(number, now);
+            return None;
+        }
         let ticket = self.start(destination, now)?;
         let permit = open_at(self, destination, number, now)?;
         set_non_reputable(self, permit.serial, !ticket.is_reputable);
@@ -287,8 +294,10 @@ fn open_at<I: Id>(
     if let Some(concurrency) = destination.concurrency_mut() {
         concurrency.open(schedule.serial, now);
     }
-    let (serial, destination) = (schedule.serial, destination.destination.clone());
+    let (party, destination) = (destination.party, destination.destination.clone());
+    let serial = schedule.serial;
+    schedule.parties.connections.add(party, 1);
     schedule.open.insert(serial, server);
     schedule.servers.add_connection(server, serial, now);
-    Some(Permit { number, serial, destination })
+    Some(Permit { number, serial, destination, party })
 }

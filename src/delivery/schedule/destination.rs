@@ -4,6 +4,7 @@ use std::collections::VecDeque;
 use std::hash::Hash;
 use std::sync::Arc;
 
+use mxfleet_base::share::Party;
 use mxfleet_base::smtp::Destination;
 use mxfleet_state::HostId;
 
@@ -33,6 +34,8 @@ pub(super) struct Throttle {
 #[derive(Debug)]
 pub(super) struct DestinationQueue {
     pub(super) destination: Destination,
+    /// Who is charged for the destination's connections.
+    pub(super) party: Party,
     /// The number of the server to which the destination's connections lead.
     pub(super) server: u32,
     pub(super) limit: ConnectionLimit,
@@ -70,12 +73,20 @@ pub(super) struct DestinationQueue {
     pub(super) alarm_at: ScheduleTime,
     /// Whether the destination is in its server's queue for a new connection.
     pub(super) is_waiting: bool,
+    /// Whether the destination waits for room in its share instead (`parties.rs`).
+    pub(super) is_parked: bool,
 }
 
 impl DestinationQueue {
-    pub(super) fn new(destination: Destination, server: u32, limit: ConnectionLimit) -> Self {
+    pub(super) fn new(
+        destination: Destination,
+        server: u32,
+        limit: ConnectionLimit,
+        party: Party,
+    ) -> Self {
         Self {
             destination,
+            party,
             server,
             limit,
             addressing: Addressing::default(),
@@ -99,6 +110,7 @@ impl DestinationQueue {
             attempted_at: ScheduleTime::EPOCH,
             alarm_at: ScheduleTime::MAX,
             is_waiting: false,
+            is_parked: false,
         }
     }
 

@@ -2,6 +2,7 @@
 
 use std::cmp::Reverse;
 
+use mxfleet_base::share::Party;
 use mxfleet_base::smtp::Destination;
 
 use super::destination::DestinationQueue;
@@ -21,10 +22,17 @@ impl<I: Id> Schedule<I> {
         }
         if let Some(server) = self.servers.rows.get_mut(destination.server)
             && !destination.is_waiting
+            && !destination.is_parked
             && destination.needs_connection(slab, now)
         {
-            destination.is_waiting = true;
-            server.waiting.push_back(number);
+            // The destinations of one party take turns, so none passes those that are parked.
+            if self.parties.has_parked(destination.party) {
+                destination.is_parked = true;
+                self.parties.park(destination.party, number);
+            } else {
+                destination.is_waiting = true;
+                server.waiting.push_back(number);
+            }
         }
         if let Some(at) = destination.next_alarm(slab, now)
             && at < destination.alarm_at
@@ -70,12 +78,23 @@ impl<I: Id> Schedule<I> {
     }
 
     /// Returns the number of a destination, and adds the destination if it is new.
-    pub(super) fn intern(&mut self, destination: &Destination, limit: ConnectionLimit) -> u32 {
+    pub(super) fn intern(
+        &mut self,
+        destination: &Destination,
+        limit: ConnectionLimit,
+        party: Party,
+    ) -> u32 {
         if let Some(number) = self.jobs.numbers.get(destination) {
+            // A notification must not wait among bounces because one of them goes to its domain.
+            if let Some(queue) =
+                self.jobs.destinations.get_mut(*number).filter(|it| party < it.party)
+            {
+                (queue.party, queue.is_parked) = (party, false);
+            }
             return *number;
         }
         let server = self.servers.add(None, limit);
-        let queue = DestinationQueue::new(destination.clone(), server, limit);
+        let queue = DestinationQueue::new(destination.clone(), server, limit, party);
         let number = self.jobs.destinations.insert(queue);
         self.servers.attach(server, number);
         self.jobs.numbers.insert(destination.clone(), number);

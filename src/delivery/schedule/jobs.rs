@@ -231,12 +231,6 @@ impl<I: Id> Jobs<I> {
         }
     }
 
-    /// Returns the bytes of mail that are queued for each destination, in no particular order.
-    pub fn sizes(&self) -> Vec<(Destination, u64)> {
-        let all = self.destinations.iter().filter(|found| found.bytes > 0);
-        all.map(|found| (found.destination.clone(), found.bytes)).collect()
-    }
-
     /// Lists the first `limit` jobs whose message ID is greater than `after`, in order of ID. If
     /// `destination` is `None`, all destinations are included.
     pub fn list(

@@ -12,8 +12,8 @@
 //! **Invariant:** a job is in exactly one lane (fresh, backlog, waiting, held or running).
 //! A [`Ticket`] exists for each running job and for no other.
 //!
-//! **Invariant:** a server never waits for another, unless all connections of the node are in use.
-//! Then each gets a fair share. The destinations of one server take turns, and so do the
+//! **Invariant:** a server never waits for another, unless the party of its mail has its share of
+//! the node's connections (`parties.rs`). The destinations of one server take turns, and so do the
 //! mailboxes of one destination (`turns.rs`), unless junk occupies the server (`priority.rs`).
 
 mod backup;
@@ -28,6 +28,7 @@ mod job;
 mod jobs;
 mod obstacle;
 mod operate;
+mod parties;
 mod priority;
 pub mod retry;
 mod scan;
@@ -50,6 +51,7 @@ use mxfleet_base::smtp::Destination;
 
 use concurrency::WindowBounds;
 use job::Lane;
+use parties::Parties;
 use servers::Servers;
 use time::{Epoch, ScheduleTime};
 
@@ -79,7 +81,7 @@ pub use turns::Flow;
 pub struct Schedule<I> {
     epoch: Epoch,
     seed: u64,
-    connections_max: usize,
+    parties: Parties,
     /// The queued jobs, grouped by destination.
     pub jobs: Jobs<I>,
     servers: Servers,
@@ -107,7 +109,7 @@ impl<I: Id> Schedule<I> {
         Self {
             epoch,
             seed,
-            connections_max: bounds.connections_max.max(1),
+            parties: Parties::new(bounds.connections_max.max(1)),
             jobs: Jobs::new(epoch),
             servers: Servers::new(WindowBounds {
                 window_start: bounds.window_start,
@@ -127,7 +129,7 @@ impl<I: Id> Schedule<I> {
     /// Adds a job. Returns `false` if the message is already queued for this destination.
     pub fn add(&mut self, arrival: NewJob<'_, I>, now: Instant) -> bool {
         let now = self.epoch.floor(now);
-        let number = self.intern(arrival.destination, arrival.limit);
+        let number = self.intern(arrival.destination, arrival.limit, arrival.party);
         let due_at = match arrival.due {
             Due::At(at) => self.epoch.ceil(at),
             Due::Fresh | Due::Held => now,
@@ -155,11 +157,14 @@ impl<I: Id> Schedule<I> {
     pub fn next(&mut self, now: Instant) -> Option<(Permit, Ticket<I>)> {
         let now = self.epoch.floor(now);
         self.fire_alarms(now);
-        while self.open.len() < self.connections_max {
-            let server = self.servers.ready.pop_front()?;
-            let started = self.start_at(server, now);
-            if started.is_some() {
-                return started;
+        while self.parties.connections.free() > 0 {
+            if let Some(server) = self.servers.ready.pop_front() {
+                let started = self.start_at(server, now);
+                if started.is_some() {
+                    return started;
+                }
+            } else if !self.unpark(now) {
+                break;
             }
         }
         None

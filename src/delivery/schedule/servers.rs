@@ -20,8 +20,6 @@ pub(super) struct Servers {
     /// The servers that may get a connection for a due job, in the order in which they are served.
     pub(super) ready: VecDeque<u32>,
     alarms: BinaryHeap<Reverse<(ScheduleTime, u32)>>,
-    /// The number of servers that have at least one connection.
-    pub(super) connected: usize,
     /// The number of destinations whose server is dead, meaning that several probes have failed.
     pub(super) dead: usize,
 }
@@ -34,7 +32,6 @@ impl Servers {
             bounds,
             ready: VecDeque::new(),
             alarms: BinaryHeap::new(),
-            connected: 0,
             dead: 0,
         }
     }
@@ -108,7 +105,6 @@ impl Servers {
     /// Records a new connection to the server with this `number`.
     pub(super) fn add_connection(&mut self, number: u32, serial: u64, now: ScheduleTime) {
         if let Some(server) = self.rows.get_mut(number) {
-            self.connected += usize::from(server.concurrency.connections == 0);
             server.concurrency.open(serial, now);
         }
     }
@@ -123,7 +119,6 @@ impl Servers {
     ) {
         if let Some(server) = self.rows.get_mut(number) {
             leave(server);
-            self.connected -= usize::from(server.concurrency.connections == 0);
         }
         self.update(number, now);
     }
@@ -166,12 +161,6 @@ impl Servers {
             }
             destination.is_waiting = false;
         }
-    }
-
-    /// Returns how many connections each server may have when all `connections_max` are in use.
-    pub(super) fn fair_share(&self, connections_max: usize) -> usize {
-        let servers = (self.connected + self.ready.len()).max(1);
-        (connections_max / servers).max(1)
     }
 
     /// Schedules an immediate probe of a destination and of its server, if they are failing.

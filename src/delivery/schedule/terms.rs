@@ -4,6 +4,7 @@ use std::hash::Hash;
 use std::net::SocketAddr;
 use std::time::{Duration, Instant};
 
+use mxfleet_base::share::Party;
 use mxfleet_base::smtp::Destination;
 use mxfleet_spool::EntryId;
 use mxfleet_state::HostId;
@@ -86,6 +87,8 @@ pub struct NewJob<'a, I> {
     pub due: Due,
     /// The maximum number of connections to the destination's server.
     pub limit: ConnectionLimit,
+    /// Who is charged for the connections that deliver the job.
+    pub party: Party,
 }
 
 /// The handle of a running job. Return it with [`super::Schedule::finish`] or `give_back`.
@@ -133,6 +136,8 @@ pub struct Permit {
     pub(super) number: u32,
     pub(super) serial: u64,
     pub(super) destination: Destination,
+    /// Who is charged for the connection.
+    pub(super) party: Party,
 }
 
 impl Permit {

@@ -8,6 +8,7 @@ use std::pin::pin;
 use std::sync::Arc;
 use std::time::Duration;
 
+use mxfleet_base::share::{Resource, limited};
 use mxfleet_base::smtp::Destination;
 use mxfleet_base::system::clock::{self, wall_time, wall_us};
 use mxfleet_spool::EntryId;
@@ -43,12 +44,17 @@ const EVIDENCE_AGE_MAX: Duration = Duration::from_secs(10);
 pub(super) struct ExpirySearch(pub(super) Arc<Engine>);
 
 impl ExpirySearch {
-    /// Expires queued mail and releases old kept mail every second, until `stop` is canceled.
+    /// Expires queued mail, reports gathered failures, and releases old kept mail every second,
+    /// until `stop` is canceled.
     pub(super) async fn run(self, stop: CancellationToken) {
         let mut ticks = Ticks::new(INTERVAL);
         while stop.run_until_cancelled(ticks.tick()).await.is_some() {
             self.search(&stop).await;
             self.0.sweep_kept().await;
+            self.0.report_all_gathered();
+            for party in self.0.lock().schedule.limited_parties() {
+                limited::note(Resource::Connections, party);
+            }
         }
     }
 

@@ -23,12 +23,14 @@ pub trait Reporter: Send + Sync + 'static {
     /// Returns whether [`Reporter::report`] must run before the result is recorded in the spool.
     fn must_report(&self, attempt: &Attempt, result: &RecipientResult) -> bool;
 
-    /// Notifies the sender and the fleet of `results`. When the future completes, everything that
-    /// it wrote is on stable storage.
+    /// Returns whether the result is a failure of which the sender may get a bounce.
+    fn may_bounce(&self, attempt: &Attempt, result: &RecipientResult) -> bool;
+
+    /// Notifies the sender and the fleet of the results of attempts at one message. When the future
+    /// completes, everything that it wrote is on stable storage.
     fn report<'a>(
         &'a self,
-        attempt: &'a Attempt,
-        results: &'a [RecipientResult],
+        attempts: &'a [(Attempt, Vec<RecipientResult>)],
     ) -> BoxFuture<'a, ReportOutcome>;
 
     /// Counts the result of an attempt, or of a delivery that could not be attempted.

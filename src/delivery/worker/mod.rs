@@ -11,10 +11,12 @@
 //!
 //! **Invariant:** the lock on the queue's state is not held during I/O or an `await`.
 
+mod bounce;
 mod crashes;
 mod delays;
 mod delivery;
 mod expiry;
+mod gathered;
 mod interface;
 mod kept;
 mod maintenance;
@@ -44,6 +46,7 @@ pub use interface::{
     DelayReport, DelayedRecipients, Holders, LocalDelivery, Recovery, ReportOutcome, Reporter,
 };
 use mxfleet_base::config::Limits;
+use mxfleet_base::share::{Author, Party, Pool, Resource};
 use mxfleet_base::smtp::{Destination, Enhanced};
 use mxfleet_base::system::clock::{self, micros, wall_time};
 use mxfleet_base::system::queue_clock::{QueueClock, Timeline};
@@ -64,7 +67,7 @@ use servers::connection_limit;
 use state::{Job, QueueState};
 use suspended::{SuspendedSearch, log_suspended};
 use tokio::runtime::Handle;
-use tokio::sync::{Notify, Semaphore};
+use tokio::sync::Notify;
 use tokio_util::sync::CancellationToken;
 use tokio_util::task::TaskTracker;
 pub use transfer::TakeError;
@@ -120,8 +123,10 @@ struct Engine {
     /// The token that is canceled after `shutdown_timeout`, to cut off running attempts.
     aborting: CancellationToken,
     tasks: TaskTracker,
-    /// The semaphore that limits how many messages have their results reported at once.
-    reporting: Arc<Semaphore>,
+    /// The messages whose results are being reported.
+    reporting: Pool,
+    /// The failed recipients that wait for the others of their message (`gathered.rs`).
+    gathering: Pool,
     runtime: Handle,
 }
 
@@ -141,7 +146,7 @@ impl QueueManager {
             probe_pause_min: limits.probe_pause_min,
             probe_pause_max: limits.probe_pause_max,
         };
-        let reports_max = limits.results_waiting_max.clamp(1, Semaphore::MAX_PERMITS);
+        let reporting = Pool::new(Resource::Results, limits.results_waiting_max);
         let schedule = Schedule::new(&bounds, clock::now(), random_u64());
         let engine = Engine {
             parts,
@@ -150,7 +155,8 @@ impl QueueManager {
             alarm: Notify::new(),
             aborting: CancellationToken::new(),
             tasks: TaskTracker::new(),
-            reporting: Arc::new(Semaphore::new(reports_max)),
+            reporting,
+            gathering: Pool::new(Resource::Results, gathered::RECIPIENTS_MAX),
             runtime: Handle::current(),
         };
         Self { engine: Arc::new(engine) }
@@ -247,9 +253,16 @@ impl QueueManager {
         changed.iter().map(|to| to.domain().to_owned()).collect()
     }
 
-    /// Returns the IDs of the messages with an attempt in progress.
+    /// Returns the IDs of the messages with an attempt in progress, or with unrecorded results.
     pub fn running(&self) -> HashSet<EntryId> {
-        self.engine.lock().schedule.jobs.running_ids()
+        let state = self.engine.lock();
+        state
+            .schedule
+            .jobs
+            .running_ids()
+            .into_iter()
+            .chain(state.gathered.keys().copied())
+            .collect()
     }
 
     /// Returns the messages that a destination will probably get next: up to `count` per lane.
@@ -306,7 +319,7 @@ impl Engine {
         let delimiters = view.settings().get(settings::recipient::DELIMITER);
         let flows = destinations.iter().map(|(_, to)| Flow::of(&envelope, to, delimiters));
         let flows: Vec<Flow> = flows.collect();
-        let is_reputable = envelope.is_reputable();
+        let (is_reputable, author) = (envelope.is_reputable(), Author::of(&envelope));
         let suspended = self.update(|state, now| {
             let (mut jobs, mut suspended) = (0, Vec::new());
             for ((destination, recipients), flow) in destinations.iter().zip(flows) {
@@ -318,8 +331,18 @@ impl Engine {
                 }
                 let Some(recipients) = Recipients::new(recipients) else { continue };
                 let limit = connection_limit(&view, destination);
-                let arrival =
-                    NewJob { id, destination, recipients, bytes, flow, is_reputable, due, limit };
+                let party = Party::of_mail(destination.owner(), author);
+                let arrival = NewJob {
+                    id,
+                    destination,
+                    recipients,
+                    bytes,
+                    flow,
+                    is_reputable,
+                    due,
+                    limit,
+                    party,
+                };
                 jobs += u32::from(state.schedule.add(arrival, now));
             }
             // The text is still in memory, so a first attempt that begins soon need not read the
@@ -408,6 +431,7 @@ impl Engine {
     /// Stops delivering, and waits up to `shutdown_timeout` for running transactions to end.
     async fn stop(self: &Arc<Self>) {
         self.lock().is_running = false;
+        self.report_all_gathered();
         self.tasks.close();
         let timeout = self.parts.limits.shutdown_timeout;
         if tokio::time::timeout(timeout, self.tasks.wait()).await.is_err() {

@@ -202,11 +202,11 @@ impl QueueManager {
         let failure = Failure::local(Enhanced(5, 0, 0), CANCELED_BY_OPERATOR);
         let verdict = Verdict::Fail { reason: Reason::Operator, failure };
         let result = |recipient: &u32| RecipientResult::new(*recipient, verdict.clone());
-        let mut results: Vec<_> = recipients.iter().map(result).collect();
+        let results = recipients.iter().map(result).collect();
         let loaded = Arc::new(LoadedMessage::from_spool(message.clone()));
         let age = self.engine.parts.clock.age(id.time());
         let attempt = Attempt::without_server(id, loaded, age);
-        let generated = self.engine.report(&attempt, &mut results).await;
+        let (results, generated) = self.engine.report_one(&attempt, results).await;
         let failed = results.iter().find(|result| result.outcome().is_none());
         if let Some(failed) = failed {
             self.engine
@@ -276,8 +276,9 @@ impl Engine {
         let message = self.find(id).await?;
         let destinations = message.envelope.by_destination(|_| true);
         let removed = self.update(|state, now| {
+            let has_gathered = state.hasten_report(id, now);
             let states = destinations.iter().map(|(to, _)| state.schedule.jobs.state(id, to));
-            if states.flatten().any(|state| state == JobState::Running) {
+            if has_gathered || states.flatten().any(|state| state == JobState::Running) {
                 return Err(OperateError::Running(id));
             }
             state.evict_cached(id);
@@ -320,8 +321,7 @@ impl Engine {
         if !others.is_empty() {
             return self.schedule(&retain_recipients(message.pending(), others));
         }
-        self.parts.recovery.on_removed(message.id, &message.envelope);
-        self.parts.log.removed(&message.id.to_string());
+        self.note_removed(message.id, &message.envelope);
     }
 }
 

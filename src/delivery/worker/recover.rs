@@ -4,6 +4,7 @@ use std::pin::pin;
 use std::sync::Arc;
 use std::time::Duration;
 
+use mxfleet_base::share::{Author, Party};
 use mxfleet_base::system::clock::wall_us;
 use mxfleet_base::telemetry::delivery_log::Status;
 use mxfleet_spool::{
@@ -141,16 +142,18 @@ impl Engine {
                 };
                 let (id, bytes, limit) =
                     (entry.id, entry.bytes, connection_limit(&view, destination));
-                let flow = Flow::Recovered;
+                let is_generated = destination.relayed_domain().is_none();
+                let author = Author::new(is_generated, entry.generated.as_ref());
                 let arrival = NewJob {
                     id,
                     destination,
                     recipients,
                     bytes,
-                    flow,
+                    flow: Flow::Recovered,
                     is_reputable: false,
                     due,
                     limit,
+                    party: Party::of_mail(destination.owner(), author),
                 };
                 state.schedule.add(arrival, now);
             }

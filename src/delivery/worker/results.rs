@@ -8,7 +8,8 @@ use std::pin::pin;
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
-use mxfleet_base::smtp::{Destination, Enhanced, Failure};
+use mxfleet_base::share::Party;
+use mxfleet_base::smtp::{Destination, Enhanced, Envelope, Failure};
 use mxfleet_base::system::clock::{self, wall_us};
 use mxfleet_base::telemetry::attempts;
 use mxfleet_base::telemetry::delivery_log::{self, DuplicateCause, Status};
@@ -17,6 +18,7 @@ use mxfleet_state::{settings, shorten_reply};
 
 use super::Engine;
 use super::state::{Job, QueueState};
+use super::verdicts::is_spf_rejection;
 use crate::attempt::{Attempt, AttemptResults, LoadedMessage, RecipientResult};
 use crate::schedule::{DeferredBy, DeferredJob, Permit, Recipients, Ticket, retry};
 use crate::verdict::{
@@ -29,7 +31,7 @@ const REPLY_BYTES_MAX: usize = 512;
 const REPLY_LOGGED_MAX: usize = 300;
 
 /// When the deferred recipients of a job are tried next, and why they were deferred.
-struct RetryPlan {
+pub(super) struct RetryPlan {
     deferred_by: DeferredBy,
     attempts: u32,
     due: Instant,
@@ -41,7 +43,7 @@ struct PendingResults {
     ticket: Ticket<EntryId>,
     attempt: Attempt,
     retry: RetryPlan,
-    /// The results that are already recorded in the spool.
+    /// The results that are already recorded in the spool, or gathered for a later bounce.
     recorded: Vec<RecipientResult>,
     /// The results that must be reported, for example in a bounce, before they are recorded.
     unreported: Vec<RecipientResult>,
@@ -82,23 +84,25 @@ impl Engine {
         }
         // A failure is recorded only after its bounce is stored, so that a crash cannot lose the
         // notification (RFC 5321 section 6.1).
-        let turn = Arc::clone(&self.reporting).acquire_owned().await;
+        let turn =
+            self.reporting.take(Party::of_origin(&unrecorded.attempt.message.envelope)).await;
         let engine = Arc::clone(self);
-        let report = async move {
+        self.spawn_report(async move {
             let (id, work) = (unrecorded.attempt.id, pin!(engine.report_and_conclude(unrecorded)));
-            tokio::select! {
-                biased;
-                // At shutdown the message stays queued as if it had not been tried.
-                () = engine.aborting.cancelled() => {}
-                _ = engine.parts.crashes.run_tracked(id, work) => {}
-            }
+            engine.parts.crashes.run_tracked(id, work).await;
             drop(turn);
-        };
-        self.tasks.spawn_on(report, &self.runtime);
+        });
         self.update(|state, now| {
             record(state, now);
             select(state, now)
         })
+    }
+
+    /// Runs a report in the background. If a shutdown aborts it, the message stays queued as if it
+    /// had not been tried.
+    pub(super) fn spawn_report(&self, report: impl Future<Output = ()> + Send + 'static) {
+        let report = self.aborting.clone().run_until_cancelled_owned(report);
+        self.tasks.spawn_on(report, &self.runtime);
     }
 
     /// Records the final results from one server before the message goes to the next server, and
@@ -113,12 +117,12 @@ impl Engine {
             results.into_iter().partition(|result| result.verdict.may_try_next_server());
         judged.results = left;
         let retry = self.plan_retry(attempt, &done);
-        let (mut unreported, recorded) = self.record_ready(attempt, done, &retry);
+        let (unreported, recorded) = self.record_ready(attempt, done, &retry);
         judged.has_progress |= !recorded.is_empty();
         if unreported.is_empty() {
             return true;
         }
-        let generated = self.report(attempt, &mut unreported).await;
+        let (unreported, generated) = self.report_one(attempt, unreported).await;
         let (done, failed): (Vec<_>, Vec<_>) =
             unreported.into_iter().partition(|result| result.outcome().is_some());
         self.record_reported(attempt, &done, &retry);
@@ -178,9 +182,9 @@ impl Engine {
     /// Reports and records the remaining results, and finishes the job. Returns whether every
     /// recipient of the job has a final outcome.
     async fn report_and_conclude(self: &Arc<Self>, mut unrecorded: PendingResults) -> bool {
-        let mut results = std::mem::take(&mut unrecorded.unreported);
+        let results = std::mem::take(&mut unrecorded.unreported);
         let attempt = &unrecorded.attempt;
-        let generated = self.report(attempt, &mut results).await;
+        let (results, generated) = self.report_one(attempt, results).await;
         self.record_reported(attempt, &results, &unrecorded.retry);
         unrecorded.recorded.extend(results);
         unrecorded.generated.extend(generated);
@@ -237,40 +241,56 @@ impl Engine {
             false => Vec::new(),
         };
         let id = attempt.id;
-        let (is_removed, result) = self.update(|state, now| {
+        let (has_gathered, has_ended, result) = self.update(|state, now| {
             record(state, now);
             state.schedule.finish(ticket, remaining, now);
             let is_queued =
                 |(to, _): &(Destination, Vec<u32>)| state.schedule.jobs.state(id, to).is_some();
-            (is_done && !destinations.iter().any(is_queued), select(state, now))
+            let has_ended = is_done && !destinations.iter().any(is_queued);
+            (state.gathered.contains_key(&id), has_ended, select(state, now))
         });
-        if is_removed {
-            self.parts.recovery.on_removed(id, &attempt.message.envelope);
-            self.parts.log.removed(&id.to_string());
+        if has_gathered {
+            self.report_gathered(id);
+        } else if has_ended {
+            self.note_removed(id, &attempt.message.envelope);
         }
         (is_done, result)
     }
 
-    /// Records successful deliveries, and results that need no report. Returns the results that
-    /// still need a report, and then the rest.
+    /// Notes that a message has left the queue.
+    pub(super) fn note_removed(&self, id: EntryId, envelope: &Envelope) {
+        self.parts.recovery.on_removed(id, envelope);
+        self.parts.log.removed(&id.to_string());
+    }
+
+    /// Records successful deliveries, and results that need no report, and gathers the failures that
+    /// wait for others. Returns the results that need a report now, and then the rest.
     fn record_ready(
         self: &Arc<Self>,
         attempt: &Attempt,
         results: Vec<RecipientResult>,
         retry: &RetryPlan,
     ) -> (Vec<RecipientResult>, Vec<RecipientResult>) {
+        // What a server has said counts at once, however long its report waits.
+        self.update_server_health(attempt, results.iter().filter(|it| !is_spf_rejection(it)));
         let must_report = |result: &RecipientResult| self.must_report(attempt, result);
-        let (unreported, ready): (Vec<_>, Vec<_>) = results.into_iter().partition(must_report);
+        let (unreported, mut ready): (Vec<_>, Vec<_>) = results.into_iter().partition(must_report);
+        let (gathered, unreported): (Vec<_>, Vec<_>) =
+            unreported.into_iter().partition(|result| self.must_gather(attempt, result));
         // A delivery is recorded before its success notice, because a crash in between would repeat
         // the message.
         let delivered = unreported.iter().filter(|result| result.is_delivered());
         self.record(attempt, ready.iter().chain(delivered), retry);
+        if !gathered.is_empty() {
+            ready.extend_from_slice(&gathered);
+            self.gather(attempt, gathered);
+        }
         (unreported, ready)
     }
 
     /// Records results after they have been reported, except successful deliveries, which are
     /// already recorded.
-    fn record_reported(
+    pub(super) fn record_reported(
         self: &Arc<Self>,
         attempt: &Attempt,
         results: &[RecipientResult],
@@ -296,7 +316,6 @@ impl Engine {
             updates.push(status_update(&attempt.message, result, retry));
         }
         self.store_results(attempt.id, &attempt.message.envelope, updates);
-        self.update_server_health(attempt, &results);
     }
 
     fn is_expired(&self, attempt: &Attempt, results: &[RecipientResult]) -> bool {
@@ -314,7 +333,7 @@ impl Engine {
         self.parts.cluster.is_current() && self.parts.clock.age(attempt.id.time()) >= lifetime
     }
 
-    fn plan_retry(&self, attempt: &Attempt, results: &[RecipientResult]) -> RetryPlan {
+    pub(super) fn plan_retry(&self, attempt: &Attempt, results: &[RecipientResult]) -> RetryPlan {
         let made = results.iter().map(|result| attempt.message.attempts(result.recipient)).max();
         let attempts = made.unwrap_or(0).saturating_add(1);
         let view = self.parts.cluster.view();

@@ -1,12 +1,13 @@
 //! The state under the queue manager's lock: the schedule, and the texts of new messages.
 
-use std::collections::{HashMap, VecDeque};
+use std::collections::{BTreeMap, HashMap, VecDeque};
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 use mxfleet_base::smtp::Destination;
 use mxfleet_spool::{EntryId, Hold, Queued};
 
+use super::gathered::Gathered;
 use crate::attempt::LoadedMessage;
 use crate::schedule::{Permit, Schedule, Ticket};
 
@@ -32,7 +33,8 @@ const CACHE_LIFETIME: Duration = Duration::from_secs(5);
 
 pub(super) struct QueueState {
     pub(super) schedule: Schedule<EntryId>,
-
+    /// The failures that wait for their message's bounce. Their recipients are in no job.
+    pub(super) gathered: BTreeMap<EntryId, Gathered>,
     /// Whether connections may be opened and used.
     pub(super) is_running: bool,
     /// Whether crash recovery has finished, so that messages may be transferred.
@@ -53,7 +55,7 @@ impl QueueState {
     pub(super) fn new(schedule: Schedule<EntryId>) -> Self {
         Self {
             schedule,
-
+            gathered: BTreeMap::new(),
             is_running: false,
             is_recovered: false,
             unread: VecDeque::new(),

@@ -186,6 +186,9 @@ fn earlier_result((recipient, state): (u32, &RecipientState)) -> Option<EarlierR
 fn unschedule(engine: &Arc<Engine>, message: &Message) -> Result<(), OperateError> {
     let (id, destinations) = (message.id, message.envelope.by_destination(|_| true));
     engine.update(|state, now| {
+        if state.hasten_report(id, now) {
+            return Err(OperateError::Running(id));
+        }
         let states = destinations.iter().filter_map(|(to, _)| state.schedule.jobs.state(id, to));
         let states: Vec<JobState> = states.collect();
         if states.is_empty() {

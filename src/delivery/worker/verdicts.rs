@@ -51,22 +51,33 @@ impl Engine {
         is_spf_rejection(result) || self.parts.reporter.must_report(attempt, result)
     }
 
-    /// Notifies the sender and the fleet, and revises the verdicts if the message turns out to be
-    /// forged or its bounce cannot be stored. Returns the messages to queue once the results are
+    /// Reports the results of one attempt like [`Engine::report`], and returns them revised.
+    pub(super) async fn report_one(
+        self: &Arc<Self>,
+        attempt: &Attempt,
+        mut results: Vec<RecipientResult>,
+    ) -> (Vec<RecipientResult>, Vec<Queued>) {
+        let doubtful: Vec<usize> =
+            (0..results.len()).filter(|at| is_spf_rejection(&results[*at])).collect();
+        if !doubtful.is_empty() && self.parts.reporter.is_forged(&attempt.message).await {
+            results.iter_mut().for_each(|it| revise(&mut it.verdict, RevisionCause::Forged));
+        }
+        self.update_server_health(attempt, doubtful.iter().map(|at| &results[*at]));
+        let mut attempts = [(attempt.clone(), results)];
+        let generated = self.report(&mut attempts).await;
+        let [(_, results)] = attempts;
+        (results, generated)
+    }
+
+    /// Notifies the sender and the fleet of the results of attempts at one message, and revises the
+    /// verdicts if the bounce cannot be stored. Returns the messages to queue once the results are
     /// recorded.
     pub(super) async fn report(
         &self,
-        attempt: &Attempt,
-        results: &mut [RecipientResult],
+        attempts: &mut [(Attempt, Vec<RecipientResult>)],
     ) -> Vec<Queued> {
-        let reporter = &self.parts.reporter;
-        if results.iter().any(is_spf_rejection) && reporter.is_forged(&attempt.message).await {
-            for result in results.iter_mut() {
-                revise(&mut result.verdict, RevisionCause::Forged);
-            }
-        }
-        let reported = reporter.report(attempt, results).await;
-        for result in results {
+        let reported = self.parts.reporter.report(attempts).await;
+        for result in attempts.iter_mut().flat_map(|(_, results)| results) {
             match &reported.no_bounces {
                 Ok(reasons) => {
                     let own = reasons.iter().find(|(recipient, _)| *recipient == result.recipient);
@@ -80,12 +91,16 @@ impl Engine {
 
     /// Records results in the server health, from which incidents are detected. Retries the waiting
     /// mail of the domain if its server accepts mail again.
-    pub(super) fn update_server_health(
+    pub(super) fn update_server_health<'a>(
         self: &Arc<Self>,
         attempt: &Attempt,
-        results: &[&RecipientResult],
+        results: impl Iterator<Item = &'a RecipientResult>,
     ) {
         let Attempt { message, delays, domain: Some(domain), .. } = attempt else { return };
+        let results: Vec<&RecipientResult> = results.collect();
+        if results.is_empty() {
+            return;
+        }
         let (view, now) = (self.parts.cluster.view(), wall_time());
         let reported = view.incidents().reported_problems(domain);
         let (age, is_reputable) =
@@ -133,7 +148,8 @@ fn previous_rejection_at(attempt: &Attempt, recipient: u32, failure: &Failure) -
     state.at_us.filter(|_| is_same).map(UnixTime::from_us)
 }
 
-fn is_spf_rejection(result: &RecipientResult) -> bool {
+/// Returns whether a result has a meaning only when it is known whether the message is forged.
+pub(super) fn is_spf_rejection(result: &RecipientResult) -> bool {
     result.verdict.scope() == Some(DeferralScope::Authentication)
 }
 

@@ -16,6 +16,7 @@ use std::collections::HashMap;
 use std::sync::Arc;
 
 use mxfleet_base::authentication::{Authenticator, Client};
+use mxfleet_base::share::{Author, Party};
 use mxfleet_base::smtp::{
     Address, Authentication, DsnKind, Enhanced, Envelope, Generated, GeneratedKind,
 };
@@ -172,10 +173,10 @@ impl Notifier {
         });
         let mut dsn = None;
         if let Some(terms) = terms {
-            if terms.budgeted && !self.spend_budget(&message.envelope, reports) {
+            if let Err(why) = self.charge(&message.envelope, reports, terms) {
                 for decision in &mut decisions {
                     if let Decision::Notify(_) = decision {
-                        *decision = Decision::Suppress(NoBounce::BudgetExceeded);
+                        *decision = Decision::Suppress(why);
                     }
                 }
             } else {
@@ -249,6 +250,18 @@ impl Notifier {
         rules.iter().zip(reports).map(decide).collect()
     }
 
+    /// Returns whether a recipient can get into a DSN, as far as that is known without DNS.
+    pub(super) fn may_notify(&self, message: &LoadedMessage, recipient: u32, cause: Cause) -> bool {
+        let envelope = &message.envelope;
+        let domain = envelope.mail_from.as_ref().map_or("", |sender| sender.domain());
+        match self.rule(message, recipient, cause) {
+            Rule::Suppress(_) => false,
+            Rule::Send(_) => true,
+            Rule::SendIfAuthentic(_) => (envelope.authentication.as_ref())
+                .is_none_or(|found| found.confirms_sender(domain) || found.is_incomplete()),
+        }
+    }
+
     /// Applies the bounce policy to one recipient, without verifying the sender yet.
     pub(super) fn rule(&self, message: &LoadedMessage, recipient: u32, cause: Cause) -> Rule {
         let view = self.cluster.view();
@@ -303,13 +316,30 @@ impl Notifier {
         Some(self.authenticator.check(evidence, client, Some(sender)).await)
     }
 
-    /// Charges one DSN to the budget of the sender's domain, and returns whether the budget allows
-    /// it. Delay warnings have a separate budget, so that an outage leaves room for bounces.
-    fn spend_budget(&self, envelope: &Envelope, reports: &[RecipientReport]) -> bool {
-        let rate = self.cluster.view().settings().get(settings::bounce::BUDGET);
+    /// Charges one DSN to the share of the spool and to the budget of the sender's domain, or
+    /// returns which of them is used up.
+    fn charge(
+        &self,
+        envelope: &Envelope,
+        reports: &[RecipientReport],
+        terms: DsnRestrictions,
+    ) -> Result<(), NoBounce> {
+        let view = self.cluster.view();
         let domain = envelope.mail_from.as_ref().map_or("", |sender| sender.domain());
+        // The failure does not wait for room, or junk would fill the share of its customer next.
+        // If the whole disk is full, it does wait, because storing the DSN fails.
+        let party = Party::of_mail(view.row_of(domain).map(|row| row.owner), Author::Reporter);
+        if !self.spool.is_within_share(party, 0) && self.spool.room_bytes() > 0 {
+            return Err(NoBounce::ShareFull);
+        }
+        // Delay warnings have a separate budget, so that an outage leaves room for bounces.
         let is_warning = reports.iter().all(|report| report.cause == Cause::Delayed);
-        self.budgets[usize::from(is_warning)].lock().spend(domain, rate, wall_time())
+        let (rate, client) =
+            (view.settings().get(settings::bounce::BUDGET), Party::of_origin(envelope));
+        let spend = || {
+            self.budgets[usize::from(is_warning)].lock().spend(domain, client, rate, wall_time())
+        };
+        if !terms.budgeted || spend() { Ok(()) } else { Err(NoBounce::BudgetExceeded) }
     }
 
     async fn store_dsn(

@@ -89,6 +89,8 @@ pub enum NoBounce {
     /// `bounce.budget` is exceeded for the sender's domain.
     #[strum(serialize = "budget_spent")]
     BudgetExceeded,
+    /// The mail that waits for the sender's party has used up its share of the spool.
+    ShareFull,
     /// The success DSN could not be stored, and the message was already delivered.
     NotStored,
     /// The message has failed before, and was queued again.
@@ -115,6 +117,7 @@ impl NoBounce {
             Self::NotCustomer => "the sender's domain is not a customer's",
             Self::NotAuthentic => "the sender passes neither SPF nor DKIM",
             Self::BudgetExceeded => "the sender's domain has used up its budget of bounces",
+            Self::ShareFull => "waiting bounces have used up their share of the spool",
             Self::NotStored => "it could not be stored",
             Self::Requeued => "the message had failed without one before",
         }

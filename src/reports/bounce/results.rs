@@ -35,9 +35,13 @@ pub struct ResultReporter {
 }
 
 impl ResultReporter {
-    async fn report_all(&self, attempt: &Attempt, results: &[RecipientResult]) -> ReportOutcome {
-        let original = OriginalMessage::queued(attempt.id, &attempt.message);
-        let reports = results.iter().filter_map(|result| report_of(attempt, result));
+    async fn report_all(&self, attempts: &[(Attempt, Vec<RecipientResult>)]) -> ReportOutcome {
+        let Some((first, _)) = attempts.first() else {
+            return ReportOutcome { no_bounces: Ok(Vec::new()), generated: Vec::new() };
+        };
+        let original = OriginalMessage::queued(first.id, &first.message);
+        let results = || attempts.iter().flat_map(|(of, all)| all.iter().map(move |one| (of, one)));
+        let reports = results().filter_map(|(attempt, result)| report_of(attempt, result));
         let (relayed, failed): (Vec<_>, Vec<_>) =
             reports.partition(|report| report.cause == Cause::Relayed);
         let mut generated = Vec::new();
@@ -53,7 +57,7 @@ impl ResultReporter {
         }
         // If the bounce could not be stored, delivery is retried, so no rejection is counted yet.
         if no_bounces.is_ok() {
-            for event in results.iter().filter_map(|it| self.rejection_event(attempt, it)) {
+            for event in results().filter_map(|(of, result)| self.rejection_event(of, result)) {
                 self.blacklist.record(event);
             }
         }
@@ -112,12 +116,18 @@ impl Reporter for ResultReporter {
         }
     }
 
+    fn may_bounce(&self, attempt: &Attempt, result: &RecipientResult) -> bool {
+        let cause = failure_cause(&result.verdict);
+        cause.is_some_and(|cause| {
+            self.notifier.may_notify(&attempt.message, result.recipient, cause)
+        })
+    }
+
     fn report<'a>(
         &'a self,
-        attempt: &'a Attempt,
-        results: &'a [RecipientResult],
+        attempts: &'a [(Attempt, Vec<RecipientResult>)],
     ) -> BoxFuture<'a, ReportOutcome> {
-        Box::pin(self.report_all(attempt, results))
+        Box::pin(self.report_all(attempts))
     }
 
     fn on_attempt(&self, attempt: &Attempt, result: &RecipientResult) {
@@ -200,15 +210,22 @@ fn is_forged(found: &Authentication, domain: &str) -> bool {
         || !(has_passed || found.is_incomplete())
 }
 
-fn report_of(attempt: &Attempt, result: &RecipientResult) -> Option<RecipientReport> {
-    let (cause, is_reply) = match &result.verdict {
-        Verdict::Delivered { .. } => (Cause::Relayed, true),
+/// Returns what a bounce would report about a recipient, if it has failed.
+fn failure_cause(verdict: &Verdict) -> Option<Cause> {
+    match verdict {
         Verdict::Fail {
             reason: Reason::Expired | Reason::Unconfirmed | Reason::Operator, ..
-        } => (Cause::Expired, false),
-        Verdict::Fail { failure, .. } => (Cause::Rejected, failure.reply.is_some()),
-        Verdict::Retry { .. } => return None,
-    };
+        } => Some(Cause::Expired),
+        Verdict::Fail { .. } => Some(Cause::Rejected),
+        Verdict::Delivered { .. } | Verdict::Retry { .. } => None,
+    }
+}
+
+fn report_of(attempt: &Attempt, result: &RecipientResult) -> Option<RecipientReport> {
+    let cause =
+        if result.is_delivered() { Cause::Relayed } else { failure_cause(&result.verdict)? };
+    let is_reply =
+        cause != Cause::Expired && result.verdict.failure().is_none_or(|it| it.reply.is_some());
     Some(RecipientReport {
         recipient: result.recipient,
         cause,

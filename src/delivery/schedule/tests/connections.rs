@@ -69,7 +69,7 @@ fn one_slow_destination_among_a_thousand_delays_no_other() {
 
 #[test]
 fn destinations_share_the_connections_when_all_are_in_use() {
-    let mut world = World::new(40);
+    let mut world = World::new(80); // their party gets 40
     world.schedule.set_limits(|_| ConnectionLimit::Default(1000), world.now);
     for domain in ["a.test", "b.test"] {
         world.fresh(domain, 100_000);

@@ -186,7 +186,7 @@ fn a_probe_without_a_result_is_repeated_after_a_pause() {
 
 #[test]
 fn refused_connections_are_no_reason_for_expiry_while_another_one_is_busy() {
-    let mut world = World::new(2);
+    let mut world = World::new(8); // a destination gets two
     world.fresh("a.test", 10);
     let mut opened = world.open();
     let (busy, its_ticket) = opened.remove(0);

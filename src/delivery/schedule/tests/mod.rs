@@ -7,6 +7,8 @@ use std::time::{Duration, Instant};
 
 use mxfleet_base::smtp::{Enhanced, Failure};
 
+use mxfleet_base::share::{Author, Party};
+
 use super::*;
 
 mod active;
@@ -15,6 +17,7 @@ mod failing;
 mod hanging;
 mod history;
 mod operate;
+mod parties;
 mod priority;
 mod servers;
 mod stalled;
@@ -44,6 +47,13 @@ struct World {
     is_reputable: bool,
 }
 
+/// `NAME#1` belongs to the first customer, and `generated:NAME` gets bounces.
+fn party_of(domain: &str) -> Party {
+    let destination = Destination::from(domain);
+    let is_bounce = destination.relayed_domain().is_none();
+    Party::of_mail(destination.owner(), if is_bounce { Author::Reporter } else { Author::Client })
+}
+
 impl World {
     fn new(connections_max: usize) -> Self {
         let now = Instant::now();
@@ -65,7 +75,9 @@ impl World {
         let recipients = Recipients::new(recipients).unwrap();
         let (destination, bytes, limit) = (&domain.into(), 10, ConnectionLimit::Default(20));
         let is_reputable = self.is_reputable;
-        let arrival = NewJob { id, destination, recipients, bytes, flow, is_reputable, due, limit };
+        let party = party_of(domain);
+        let arrival =
+            NewJob { id, destination, recipients, bytes, flow, is_reputable, due, limit, party };
         assert!(self.schedule.add(arrival, self.now));
         id
     }
@@ -176,6 +188,7 @@ fn a_message_is_queued_once_for_each_of_its_destinations() {
         let recipients = Recipients::One(1);
         let (bytes, due, limit) = (10, Due::Fresh, ConnectionLimit::Default(1));
         let arrival = NewJob {
+            party: Party::RoleMail,
             id,
             destination,
             recipients,
@@ -199,6 +212,7 @@ fn a_job_keeps_only_its_remaining_recipients() {
     let recipients = Recipients::new(&[0, 1, 2]).unwrap();
     let (destination, limit) = (&"a.test".into(), ConnectionLimit::Default(1));
     let arrival = NewJob {
+        party: Party::RoleMail,
         id: 9,
         destination,
         recipients,
@@ -239,6 +253,7 @@ fn a_job_uses_at_most_seventy_bytes() {
     let mut schedule = Schedule::new(&BOUNDS, now, 1);
     for n in 0..JOBS {
         let arrival = NewJob {
+            party: Party::RoleMail,
             flow: Flow::Recovered,
             is_reputable: false,
             id: mxfleet_spool::EntryId::new(n.into(), 1).unwrap(),
@@ -259,8 +274,7 @@ fn the_size_of_a_destination_is_the_sum_of_its_messages() {
     let mut world = World::new(100);
     let held = world.add("a.test", Due::Held);
     world.fresh("a.test", 1);
-    let size =
-        |world: &World| world.schedule.jobs.sizes().iter().map(|(_, bytes)| bytes).sum::<u64>();
+    let size = |world: &World| summary(&world.schedule).map(|queue| queue.bytes).sum::<u64>();
     assert_eq!(size(&world), 20);
     assert!(matches!(
         world.schedule.remove(held, &"a.test".into(), world.now),

@@ -369,3 +369,30 @@ async fn reports_wait_in_a_queue_of_their_own_and_their_failure_is_not_reported(
     assert_eq!(two.writer.taken(), 0);
     assert_eq!(two.world.blacklist.pending(), 1, "only the first counts");
 }
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_long_list_causes_one_bounce_although_other_mail_interrupts_it() {
+    let two = Two::new().await;
+    let list: Vec<String> = (0..200).map(|at| format!("unknown{at}@bravo.test")).collect();
+    let mut list: Vec<&str> = list.iter().map(String::as_str).collect();
+    list.push("jane@acme.test");
+    two.world.send_as(authentic(&list), TEXT).await;
+    for _ in 0..100 {
+        two.world.send(&["jane@bravo.test"], TEXT).await;
+    }
+    two.world.empty().await;
+    let named = two.reports().into_iter().map(|text| text.matches("Final-Recipient").count());
+    assert_eq!(named.filter(|count| *count > 0).collect::<Vec<_>>(), [200]);
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_failure_waits_for_untried_recipients_until_its_message_is_wanted() {
+    let Two { world, writer } = Two::new().await;
+    writer.behave(|manners| manners.is_silent = true);
+    let id = world.send_as(authentic(&["unknown@bravo.test", "jane@acme.test"]), TEXT).await;
+    let jobs = || world.deliveries.with_schedule(|schedule| schedule.counts().jobs);
+    wait_until("one server has answered", || jobs() == 1).await;
+    assert_eq!(world.spool.stats().recipients, 2);
+    assert!(world.deliveries.take_for_transfer(id).await.is_err());
+    wait_until("the failure is reported", || world.log().contains("status=bounced")).await;
+}

@@ -1,0 +1,124 @@
+//! Reports the gathered failures of a message (`gathered.rs`) in one bounce, and records them.
+
+use std::collections::BTreeSet;
+use std::pin::pin;
+use std::sync::Arc;
+use std::time::{Duration, Instant};
+
+use mxfleet_base::system::clock;
+use mxfleet_spool::{EntryId, Message, ReadError};
+
+use super::Engine;
+use super::gathered::{Failures, Gathered};
+use super::state::QueueState;
+use crate::attempt::{Attempt, LoadedMessage, RecipientResult};
+
+/// The pause after a bounce could not be stored.
+const RETRY_PAUSE: Duration = Duration::from_secs(5);
+
+impl QueueState {
+    /// Returns whether a message has failures that are not reported yet, and if so, stops them from
+    /// waiting. It can be transferred or deleted only after their report.
+    pub(super) fn hasten_report(&mut self, id: EntryId, now: Instant) -> bool {
+        self.gathered.get_mut(&id).map(|gathered| gathered.hasten(now)).is_some()
+    }
+
+    /// Forgets the `reported` failures of a message. Returns whether nothing of the message is left
+    /// in the queue.
+    fn end_report(&mut self, id: EntryId, reported: &[Failures]) -> bool {
+        self.gathered.get_mut(&id).is_some_and(|gathered| gathered.end_report(reported))
+            && self.gathered.remove(&id).is_some_and(|ended| !ended.is_queued(id, &self.schedule))
+    }
+}
+
+impl Engine {
+    /// Returns whether a result waits for the other recipients of its message.
+    pub(super) fn must_gather(&self, attempt: &Attempt, result: &RecipientResult) -> bool {
+        attempt.message.envelope.recipients.len() > 1
+            && self.parts.reporter.may_bounce(attempt, result)
+    }
+
+    /// Keeps failures for their message's bounce.
+    pub(super) fn gather(&self, attempt: &Attempt, results: Vec<RecipientResult>) {
+        let (mut state, now) = (self.lock(), clock::now());
+        let new = || Gathered::new(&attempt.message.envelope, &self.gathering, now);
+        state.gathered.entry(attempt.id).or_insert_with(new).add(attempt, results, now);
+    }
+
+    /// Starts the reports that are due. Jobs also stop being untried without a result, as when
+    /// their server goes down.
+    pub(super) fn report_all_gathered(self: &Arc<Self>) {
+        let ids: Vec<EntryId> = self.lock().gathered.keys().copied().collect();
+        ids.into_iter().for_each(|id| self.report_gathered(id));
+    }
+
+    /// Starts to report the failures of a message, unless they still wait.
+    pub(super) fn report_gathered(self: &Arc<Self>, id: EntryId) {
+        let mut state = self.lock();
+        let QueueState { gathered, schedule, is_running, .. } = &mut *state;
+        let Some(gathered) = gathered.get_mut(&id) else { return };
+        let now = clock::now();
+        if !*is_running {
+            gathered.hasten(now);
+        }
+        let Some(failures) = gathered.begin_report(id, schedule, now) else { return };
+        let (engine, party) = (Arc::clone(self), gathered.party);
+        drop(state);
+        self.spawn_report(async move {
+            // While no bounce can be stored, the servers need not be asked again.
+            loop {
+                let turn = engine.reporting.take(party).await;
+                let report = pin!(engine.try_report(id, &failures));
+                if engine.parts.crashes.run_tracked(id, report).await || !engine.lock().is_running {
+                    return;
+                }
+                drop(turn);
+                tokio::time::sleep(RETRY_PAUSE).await;
+            }
+        });
+    }
+
+    /// Reports and records the oldest `failures` of a message. Returns `false` if that must be
+    /// repeated, because the message cannot be read or its bounce cannot be stored.
+    async fn try_report(self: &Arc<Self>, id: EntryId, failures: &[Failures]) -> bool {
+        let message = match self.read(id).await {
+            Ok(Some(message)) if !message.hold.is_copy() => message,
+            // Another host has taken the message over, and will try these recipients itself.
+            Ok(_) | Err(ReadError::Corrupt(_)) => {
+                self.lock().gathered.remove(&id);
+                return true;
+            }
+            Err(ReadError::Io { .. }) => return false,
+        };
+        let envelope = Arc::clone(&message.envelope);
+        let mut attempts = open_failures(message, failures);
+        let generated = self.report(&mut attempts).await;
+        let mut results = attempts.iter().flat_map(|(_, results)| results);
+        if let Some(result) = results.find(|result| result.outcome().is_none()) {
+            tracing::warn!(%id, "cannot report failed recipients yet: {}", result.verdict.text());
+            return false;
+        }
+        for (attempt, results) in &attempts {
+            self.record_reported(attempt, results, &self.plan_retry(attempt, results));
+        }
+        generated.into_iter().for_each(|message| self.accept(message));
+        if self.lock().end_report(id, failures) {
+            self.note_removed(id, &envelope);
+        }
+        self.report_gathered(id);
+        true
+    }
+}
+
+/// Returns the failures of the recipients that still have no outcome, each with its attempt.
+fn open_failures(message: Message, failures: &[Failures]) -> Vec<(Attempt, Vec<RecipientResult>)> {
+    let pending = message.pending().destinations.into_iter();
+    let mut open: BTreeSet<u32> = pending.flat_map(|to| to.recipients).collect();
+    let (id, message) = (message.id, Arc::new(LoadedMessage::from_spool(message)));
+    let with_attempt = |Failures { relay, domain, delays, mut results }| {
+        results.retain(|result| open.remove(&result.recipient));
+        let message = Arc::clone(&message);
+        (Attempt { id, message, relay, domain, offers_dsn: false, delays }, results)
+    };
+    failures.iter().cloned().map(with_attempt).collect()
+}

@@ -9,6 +9,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use bytes::Bytes;
+use mxfleet_base::share::{Party, Pool, Resource};
 use mxfleet_cluster::{Cluster, PeerError, timers};
 use mxfleet_spool::{EntryId, Message, TextStream};
 use mxfleet_state::HostId;
@@ -30,8 +31,8 @@ const MEDIUM_BYTES_MAX: u64 = 2 << 20;
 /// The most concurrent calls to one holder with small messages. This limit and those for medium and
 /// large messages leave most streams of the connection, and most of its window, to Raft.
 const SMALL_CALLS_MAX: usize = 96;
-const MEDIUM_CALLS_MAX: usize = 8;
-const LARGE_CALLS_MAX: usize = 2;
+const MEDIUM_CALLS_MAX: usize = 12;
+const LARGE_CALLS_MAX: usize = 3;
 /// How long new messages wait for the end of the previous call. If a call takes longer, the holder
 /// is far away, and several calls run at the same time.
 const BATCH_WAIT: Duration = Duration::from_millis(2);
@@ -78,14 +79,15 @@ struct HolderQueue {
     /// Whether a task is sending the pending copies.
     is_sending: bool,
     small: Arc<Semaphore>,
-    medium: Arc<Semaphore>,
-    large: Arc<Semaphore>,
+    medium: Pool,
+    large: Pool,
 }
 
 impl Default for HolderQueue {
     fn default() -> Self {
-        let calls = [SMALL_CALLS_MAX, MEDIUM_CALLS_MAX, LARGE_CALLS_MAX];
-        let [small, medium, large] = calls.map(Semaphore::new).map(Arc::new);
+        let small = Arc::new(Semaphore::new(SMALL_CALLS_MAX));
+        let [medium, large] = [MEDIUM_CALLS_MAX, LARGE_CALLS_MAX]
+            .map(|calls| Pool::new(Resource::CopiesInFlight, calls));
         Self { pending: Vec::new(), is_sending: false, small, medium, large }
     }
 }
@@ -162,11 +164,12 @@ impl Batcher {
         // Only a few larger messages are sent at a time, so that the first ones of a burst are
         // complete while their clients wait.
         let calls = self.with_holder_queue(holder, |to| {
-            Arc::clone(if is_large { &to.large } else { &to.medium })
+            if is_large { to.large.clone() } else { to.medium.clone() }
         });
         let is_sent =
             matches!(&source, CopyText::Stream(text, whole) if text.sent_bytes == whole.bytes);
-        let _turn = if is_sent { None } else { Some(calls.acquire().await) };
+        let party = Party::of_origin(&copied.message.envelope);
+        let _turn = if is_sent { None } else { Some(calls.take(party).await) };
         let refused = match source {
             CopyText::Stream(stream, message) => self.finish_stream(stream, &message, copied).await,
             CopyText::Memory(_) | CopyText::Spool(_) => {

@@ -14,8 +14,8 @@ use super::messages::Heartbeat;
 /// A host is down when it has been silent for this long: for two heartbeats, or a usual restart.
 const DOWN_AFTER: Duration = timers::round_trips(10);
 
-/// How long a host is tried last after it has failed to store a copy. If its fault lasts, only the
-/// messages of one timeout in each such period wait for it.
+/// How long a host is tried last after it has failed to store a copy, or was slow to. If its
+/// fault lasts, only the messages of one timeout in each such period wait for it.
 const FAILED_FOR: Duration = Duration::from_secs(15);
 
 /// The kinds of message records that are sent to a peer. Each kind has its own outbox and one call
@@ -113,7 +113,7 @@ pub(crate) struct Peer {
     pub(crate) room_bytes: Option<u64>,
     /// Whether the peer has reported damaged or unreadable records at the last heartbeat.
     pub(crate) is_damaged: bool,
-    /// When the peer last failed to store a copy, unless it has stored one or restarted since.
+    /// When the peer last failed to store a copy in time, unless it has done so or restarted since.
     pub(crate) failed_at: Option<Instant>,
     /// The last heartbeat that the peer has sent to this host.
     received: Heartbeat,

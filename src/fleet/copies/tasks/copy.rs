@@ -4,6 +4,7 @@ use std::pin::pin;
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
+use mxfleet_cluster::timers;
 use mxfleet_spool::{EntryId, Message, Ownership, Queued, TextStream};
 use mxfleet_state::HostId;
 use mxfleet_state::settings::CopyRule;
@@ -26,6 +27,11 @@ const CHECK_EVERY: Duration = Duration::from_secs(5);
 /// The most ended messages that are reported together with one copy. Further ones get a call of
 /// their own.
 const ENDS_MAX: usize = 4;
+/// A holder is slow if a copy takes this much longer than sending its text on the slowest
+/// supported path.
+const SLOW_AFTER: Duration = timers::round_trips(8);
+/// The speed of the slowest supported path, 5 Mbit/s.
+const BYTES_PER_MS_MIN: u64 = 625;
 
 impl Context {
     /// Copies a new message to another host, trying first the holder that its record names. Returns
@@ -159,7 +165,7 @@ impl Context {
         }
     }
 
-    /// Stores a copy on `holder`. If that host fails, it is tried last for a while.
+    /// Stores a copy on `holder`. If that host fails or is slow, it is tried last for a while.
     pub(super) async fn copy_to(
         &self,
         holder: HostId,
@@ -167,6 +173,8 @@ impl Context {
         source: CopyText,
     ) -> Result<(), NotStored> {
         let (id, is_small) = (message.id, message.bytes <= BATCH_BYTES_MAX);
+        let slow_at =
+            Instant::now() + SLOW_AFTER + Duration::from_millis(message.bytes / BYTES_PER_MS_MIN);
         let is_named = message.ownership.holder() == Some(holder);
         // Even a call that fails may store the copy, so the host must be notified when the message
         // ends.
@@ -185,7 +193,12 @@ impl Context {
             |at| self.track(|it| std::mem::replace(&mut it.peer(holder).failed_at, at));
         match &stored {
             Ok(()) => {
-                set_failure(None);
+                let now = Instant::now();
+                let is_slow = now > slow_at;
+                if set_failure(is_slow.then_some(now)).is_none() && is_slow {
+                    let host = self.name_of(holder);
+                    tracing::warn!("host {host} was slow to store a copy, and is tried last");
+                }
                 count("stored", 1);
                 count("same_zone", self.same_zone_hosts().contains(&holder).into());
             }

@@ -159,6 +159,11 @@ async fn commit(
 ) -> Result<(), CopyRefusal> {
     let (id, owner) = (message.id, message.ownership.owner());
     if cx.spool.record_of(id).is_none() {
+        if !cx.spool.has_room_for_copy(&message.envelope) {
+            return Err(CopyRefusal::Spool(
+                "the customer's copies have used up their share".into(),
+            ));
+        }
         message.store(draft?).await?;
         cx.wake.work.notify_waiters();
         return Ok(());

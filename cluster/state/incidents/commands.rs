@@ -6,8 +6,8 @@ use mxfleet_util::UnixTime;
 use serde::{Deserialize, Serialize};
 
 use super::{
-    DOMAINS_MAX, Finding, IncidentNotice, Incidents, MaintenanceWindow, Reported, ServerReport,
-    WaitedMail, maintenance, outages,
+    Finding, IncidentNotice, Incidents, MaintenanceWindow, Reported, ServerReport, WaitedMail,
+    maintenance, outages,
 };
 use crate::table::TableCommand;
 use crate::text::shorten_reply;
@@ -60,7 +60,8 @@ impl TableCommand for IncidentCommand {
                 let served =
                     reports.iter().filter(|report| state.domains.get(&report.domain).is_some());
                 for report in served {
-                    state.incidents.report(*host, report, now);
+                    let is_full = state.incidents().is_full();
+                    state.incidents.report(*host, report, is_full, now);
                 }
                 outages::follow(state);
                 Ok(reports.len() as u64)
@@ -102,11 +103,11 @@ impl TableCommand for IncidentCommand {
 }
 
 impl Incidents {
-    fn report(&mut self, host: HostId, report: &ServerReport, now: UnixTime) {
+    fn report(&mut self, host: HostId, report: &ServerReport, is_full: bool, now: UnixTime) {
         let ServerReport { domain, finding } = report;
         let is_known = self.domains.contains_key(domain);
         let is_problem = matches!(finding, Finding::Fails(_));
-        if !is_known && (!is_problem || self.domains.len() >= DOMAINS_MAX) {
+        if !is_known && (!is_problem || is_full) {
             return; // only reports about a problem are kept
         }
         let domains = Arc::make_mut(&mut self.domains);

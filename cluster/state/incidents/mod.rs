@@ -35,9 +35,11 @@ use strum::IntoStaticStr;
 use crate::table::{Table, save_fields, save_whole};
 use crate::{HostId, State};
 
-/// The most domains for which problem reports are stored. If more domains fail, the customers'
-/// servers are unlikely to be the cause.
-const DOMAINS_MAX: usize = 5000;
+/// The number of domains with problem reports that the customers share. The reporting hosts apply
+/// the shares, and admit each customer's first domain beyond this number.
+pub const DOMAINS_MAX: usize = 5000;
+/// The cluster version from which one customer's reports cannot hide those of another.
+const SHARED_SINCE: u16 = 19;
 /// How long a host's report about a server stays valid unless the host repeats it.
 const REPORT_LIFETIME: Duration = Duration::from_mins(30);
 

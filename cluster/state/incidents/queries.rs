@@ -23,7 +23,7 @@ use super::{
 use crate::domains::Domain;
 use crate::hosts::HostState;
 use crate::settings::queue;
-use crate::{HostId, Route, State};
+use crate::{HostId, OwnerId, Route, State};
 
 /// A host counts as faulty if it fails with at least this many servers that other hosts reach, and
 /// they are most of its failing servers.
@@ -31,6 +31,26 @@ const OWN_PROBLEMS_MIN: usize = 3;
 /// A host counts as faulty if it fails with at least this many servers, and they are most of the
 /// servers that it delivers to.
 const FAILING_SERVERS_MIN: usize = 5;
+
+/// Numbers of servers, each with its first customer. They are only counted, so their order does not
+/// matter.
+type Servers = HashSet<(usize, OwnerId)>;
+
+/// The servers that one host fails with: `all` of them, and in `own` those that another host
+/// reaches.
+#[derive(Default)]
+struct FailingServers {
+    all: Servers,
+    own: Servers,
+}
+
+/// Returns how many of `servers` count against a host. Those of one customer are at most half.
+fn evidence(servers: &Servers) -> usize {
+    let mut by_customer: BTreeMap<OwnerId, usize> = BTreeMap::new();
+    servers.iter().for_each(|(_, customer)| *by_customer.entry(*customer).or_default() += 1);
+    let others = servers.len() - by_customer.into_values().max().unwrap_or(0);
+    servers.len().min(2 * others)
+}
 
 /// Where the cause of an incident is.
 #[derive(
@@ -160,9 +180,13 @@ impl<'a> IncidentsView<'a> {
     }
 
     /// Returns whether the table of reports is full, so that problems of further domains are
-    /// ignored.
+    /// ignored. That happens only until an upgrade from cluster version 18 is finalized.
     pub fn is_full(self) -> bool {
-        self.state.incidents.domains.len() >= super::DOMAINS_MAX
+        self.state.incidents.domains.len() >= super::DOMAINS_MAX && !self.is_shared()
+    }
+
+    fn is_shared(self) -> bool {
+        self.state.has_version(super::SHARED_SINCE)
     }
 
     /// Returns the incident notifications that a customer has received.
@@ -245,18 +269,14 @@ impl<'a> IncidentsView<'a> {
     /// Returns the hosts that have problems with many servers. A server that is slow, or rejects
     /// valid recipients or only some mail, never counts against a host.
     pub(super) fn faulty_hosts(self, now: AgreedTime) -> BTreeSet<HostId> {
-        /// The servers that one host fails with: `all` of them, and in `own` those that another
-        /// host reaches. The sets are only counted, so their order does not matter.
-        #[derive(Default)]
-        struct FailingServers {
-            all: HashSet<usize>,
-            own: HashSet<usize>,
-        }
         let mut hosts: BTreeMap<HostId, FailingServers> = BTreeMap::new();
         let mut numbers = HashMap::new();
         for (at, (domain, row)) in self.state.incidents.domains.iter().enumerate() {
             let Some(server) = self.server_of(domain) else { continue };
-            let server = *numbers.entry(server).or_insert(at);
+            let Some(customer) = self.state.domains.get(domain).map(|it| it.owner) else {
+                continue;
+            };
+            let server = *numbers.entry(server).or_insert((at, customer));
             let is_relevant = |problem: &ServerProblem| {
                 !problem.is_partial
                     && (problem.kind.is_unreachable() || problem.kind == ProblemKind::RejectsRelay)
@@ -273,9 +293,14 @@ impl<'a> IncidentsView<'a> {
                 }
             }
         }
+        // A customer chooses how many servers it has, and which hosts they turn away.
+        let is_discounted = self.is_shared() && self.state.customers.has_several();
+        let count =
+            |servers: &Servers| if is_discounted { evidence(servers) } else { servers.len() };
         let is_faulty = |(host, problems): &(HostId, FailingServers)| {
             let servers = self.state.incidents.servers.get(host).copied().unwrap_or_default();
-            let (all, own) = (problems.all.len(), problems.own.len());
+            let (all, own) = (count(&problems.all), count(&problems.own));
+            let servers = servers.saturating_sub((problems.all.len() - all) as u64);
             (own >= OWN_PROBLEMS_MIN && own * 2 > all)
                 || (all >= FAILING_SERVERS_MIN && all as u64 * 2 > servers)
         };

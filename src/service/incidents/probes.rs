@@ -1,15 +1,16 @@
 //! Probes the servers about which this host's own deliveries show nothing.
 
-use std::collections::{BTreeSet, HashMap, HashSet};
+use std::collections::{HashMap, HashSet};
 use std::time::{Duration, Instant};
 
+use mxfleet_base::share::{Author, Party, Pool, Resource};
 use mxfleet_base::smtp::Destination;
 use mxfleet_delivery::check::ServerCheck;
 use mxfleet_state::incidents::Finding;
 use tokio::task::JoinSet;
 
-/// The most probes of servers that run at the same time.
-const CONCURRENT_PROBES_MAX: usize = 8;
+/// The most probes of servers that run at the same time. The customers share them.
+const CONCURRENT_PROBES_MAX: usize = 16;
 /// How long the result of a probe is reused.
 const RESULT_LIFETIME: Duration = Duration::from_mins(2);
 
@@ -18,19 +19,19 @@ pub(super) struct ServerProbes {
     check: ServerCheck,
     results: HashMap<Destination, (Instant, Finding)>,
     tasks: JoinSet<(Destination, Finding)>,
+    /// The destinations whose probe runs, or waits for its turn.
     running: HashSet<Destination>,
-    /// The destinations whose probe has found no free slot.
-    waiting: BTreeSet<Destination>,
+    turns: Pool,
 }
 
 impl ServerProbes {
     pub(super) fn new(check: ServerCheck) -> Self {
-        let (results, tasks, running, waiting) = Default::default();
-        Self { check, results, tasks, running, waiting }
+        let (results, tasks, running) = Default::default();
+        let turns = Pool::new(Resource::Probes, CONCURRENT_PROBES_MAX);
+        Self { check, results, tasks, running, turns }
     }
 
-    /// Returns the domains whose probe has ended, whose result has expired, or for which a slot has
-    /// become free.
+    /// Returns the domains whose probe has ended, or whose result has expired.
     pub(super) fn take_changed(&mut self) -> Vec<String> {
         let expired = self.results.extract_if(|_, (at, _)| at.elapsed() >= RESULT_LIFETIME);
         let mut changed: Vec<Destination> = expired.map(|(to, _)| to).collect();
@@ -40,8 +41,6 @@ impl ServerProbes {
             self.results.insert(to.clone(), (Instant::now(), finding));
             changed.push(to);
         }
-        let free = self.running.len()..CONCURRENT_PROBES_MAX;
-        changed.extend(free.map_while(|_| self.waiting.pop_first()));
         changed.iter().map(|to| to.domain().to_owned()).collect()
     }
 
@@ -52,8 +51,8 @@ impl ServerProbes {
         }
     }
 
-    /// Returns the recent probe result for `to`. If there is none, starts a probe when a slot is
-    /// free, and returns `None`.
+    /// Returns the recent probe result for `to`. If there is none, starts a probe, and returns
+    /// `None`.
     pub(super) fn result_or_probe(
         &mut self,
         to: &Destination,
@@ -62,11 +61,10 @@ impl ServerProbes {
         if let Some((_, finding)) = self.results.get(to) {
             return Some(finding.clone());
         }
-        if self.running.len() >= CONCURRENT_PROBES_MAX {
-            self.waiting.insert(to.clone());
-        } else if self.running.insert(to.clone()) {
-            let (check, to) = (self.check.clone(), to.clone());
+        if self.running.insert(to.clone()) {
+            let (check, turns, to) = (self.check.clone(), self.turns.clone(), to.clone());
             self.tasks.spawn(async move {
+                let _turn = turns.take(Party::of_mail(to.owner(), Author::Client)).await;
                 let finding = check.check_with_retries(&to, patience).await;
                 (to, finding)
             });

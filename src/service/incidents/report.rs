@@ -10,13 +10,16 @@
 use std::collections::{BTreeMap, BTreeSet, HashMap, HashSet};
 use std::time::{Duration, Instant};
 
+use mxfleet_base::share::{Author, Ledger, Party, Resource, limited};
 use mxfleet_base::smtp::Destination;
 use mxfleet_base::system::clock::wall_time;
 use mxfleet_cluster::Cluster;
 use mxfleet_delivery::check::ServerCheck;
 use mxfleet_delivery::queue::StallDetector;
 use mxfleet_delivery::worker::QueueManager;
-use mxfleet_state::incidents::{Finding, Incident, IncidentCommand, OwnReport, ServerReport};
+use mxfleet_state::incidents::{
+    DOMAINS_MAX, Finding, Incident, IncidentCommand, OwnReport, ServerReport,
+};
 use mxfleet_state::{HostId, State};
 use mxfleet_util::{AgreedTime, UnixTime};
 
@@ -177,7 +180,38 @@ pub(super) fn due_reports(
             && state.incidents().maintenance_until(domain, now).is_none()
     };
     let changed = findings.into_iter().filter(is_change);
-    changed.map(|(domain, finding)| ServerReport { domain, finding }).collect()
+    let mut reports: Vec<_> =
+        changed.map(|(domain, finding)| ServerReport { domain, finding }).collect();
+    if !reports.is_empty() {
+        share_reports(state, host, &mut reports);
+    }
+    reports
+}
+
+/// Orders `reports` so that the customers take turns, because a command has only the first ones.
+/// Drops those about further domains of a customer that has its share of the table.
+fn share_reports(state: &State, host: HostId, reports: &mut Vec<ServerReport>) {
+    let owner = |domain: &str| state.domains().get(domain).map(|row| row.owner);
+    let party = |domain: &str| Party::of_mail(owner(domain), Author::Client);
+    let mut turns = Ledger::default();
+    reports.sort_by_cached_key(|report| {
+        turns.add(party(&report.domain), 1);
+        turns.held(party(&report.domain))
+    });
+    let mut domains = Ledger::new(DOMAINS_MAX as u64);
+    let is_new = |domain: &str| state.incidents().own_report(host, domain).is_none();
+    let stored: HashSet<&str> = state.incidents().domains().filter(|name| !is_new(name)).collect();
+    stored.into_iter().for_each(|domain| domains.add(party(domain), 1));
+    reports.retain(|ServerReport { domain, .. }| {
+        let (party, is_new) = (party(domain), is_new(domain));
+        // A customer's first domain is what gets it notified, so that is always reported.
+        let has_room = !is_new || domains.held(party) == 0 || domains.has_room(party, 1);
+        match has_room {
+            true => domains.add(party, is_new.into()),
+            false => _ = limited::note(Resource::Incidents, party),
+        }
+        has_room
+    });
 }
 
 /// Returns whether `finding` must be reported. `reported` is what the fleet knows about the server,

@@ -20,7 +20,7 @@ pub(super) fn run(client: &AdminClient, output: Output) -> anyhow::Result<ExitCo
     Ok(if diagnosis.findings.is_empty() { ExitCode::SUCCESS } else { EXIT_DIFFERS.into() })
 }
 
-fn text(Diagnosis { hosts, findings, paths, omissions }: &Diagnosis) -> String {
+fn text(Diagnosis { hosts, findings, paths, omissions, shares }: &Diagnosis) -> String {
     let finding = |DoctorFinding { hosts, problem }: &DoctorFinding| {
         let level = match problem.severity {
             Severity::Failing => "FAILING",
@@ -32,6 +32,7 @@ fn text(Diagnosis { hosts, findings, paths, omissions }: &Diagnosis) -> String {
             + "\n"
     };
     let omitted = omissions.iter().map(|what| format!("Not checked: {}\n", sanitize(what)));
+    let shares = shares.iter().map(|who| format!("At its share {}\n", sanitize(who)));
     let result = match findings.len() {
         0 => "no problem".to_owned(),
         count => pluralize(count as u64, "problem"),
@@ -41,7 +42,12 @@ fn text(Diagnosis { hosts, findings, paths, omissions }: &Diagnosis) -> String {
     let header = ["FROM", "TO", "ROUND TRIP", "PACKET LOSS"];
     let paths =
         (!paths.is_empty()).then(|| table(&header, paths.iter().map(row).collect(), None) + "\n");
-    let parts: Vec<String> =
-        paths.into_iter().chain(findings.iter().map(finding)).chain(omitted).chain([end]).collect();
+    let parts: Vec<String> = paths
+        .into_iter()
+        .chain(findings.iter().map(finding))
+        .chain(shares)
+        .chain(omitted)
+        .chain([end])
+        .collect();
     parts.join("\n")
 }

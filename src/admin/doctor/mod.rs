@@ -34,6 +34,10 @@ pub struct Diagnosis {
     pub paths: Vec<NetworkPath>,
     /// What was not checked, and why.
     pub omissions: Vec<String>,
+    /// The parties that have reached their share of a resource in the last two minutes. Senders can
+    /// cause that, so it is no problem of a host.
+    #[serde(default)]
+    pub shares: Vec<String>,
 }
 
 /// A problem that `mxfleet doctor` has found, and the hosts that it affects.
@@ -56,6 +60,7 @@ pub(super) async fn answer(admin: &Admin) -> Diagnosis {
             Ok(host) => {
                 let omissions = host.omissions.iter().map(|what| format!("on {node}: {what}"));
                 diagnosis.omissions.extend(omissions);
+                diagnosis.shares.extend(host.shares.iter().map(|who| format!("on {node}: {who}")));
                 host.problems
             }
             Err(_) if broken.contains(&pair(&admin.node, &node)) => {

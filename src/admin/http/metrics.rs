@@ -11,6 +11,7 @@ use axum::routing::get;
 use futures_util::future::BoxFuture;
 use ipnet::IpNet;
 use mxfleet_base::config::Limits;
+use mxfleet_base::share::limited;
 use mxfleet_base::system::clock::wall_time;
 use mxfleet_base::telemetry::metrics::METRICS;
 use mxfleet_cluster::{Cluster, Difference, Gauges};
@@ -110,6 +111,11 @@ impl Sources {
         }
         let state = self.cluster.view();
         update_mx_gauges(&state, wall_time());
+        METRICS.share_reached.reset();
+        for (resource, party) in limited::recent() {
+            let labels = [resource.as_str(), &party.name(&state)];
+            METRICS.share_reached.with_label_values(&labels).set(1);
+        }
         update_runtime_gauges("main", &Handle::current());
         update_runtime_gauges("inbound", &self.inbound);
     }

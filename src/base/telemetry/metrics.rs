@@ -104,6 +104,9 @@ declare! {
     domains_rejected_abnormally: gauge(),
         "Domains that had mail accepted until recently and have nearly all of it rejected now; the \
          log names them";
+    share_reached: gauges(&["resource", "party"]),
+        "1 for each party that was refused a resource, or has waited for it, in the last two \
+         minutes, because it has its share. At most 10 are listed for each resource";
     domain_under_attack: gauges(&["domain"]),
         "1 for each domain whose unknown recipients this node has deferred in the last two minutes, \
          because its server rejects most of them. At most 50 are listed";
@@ -126,7 +129,7 @@ declare! {
     spool_free_bytes: gauge(), "Free space on the spool's file system";
     spool_reserve_bytes: gauge(), "Free space below which no mail is accepted";
     spool_shares_full: gauge(),
-        "Customers whose queued mail has used up their share of the spool; the log names them";
+        "Parties whose queued mail has used up their share of the spool; `share_reached` names them";
     spool_free_inodes: gauge(), "Free inodes on the spool's file system";
     spool_inodes: gauge(), "Inodes on the spool's file system; 0 if it has no limit";
     spool_writable: gauge(), "1 if the spool can store mail, 0 if its disk is full or failing";

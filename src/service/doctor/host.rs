@@ -3,6 +3,7 @@
 use std::time::Duration;
 
 use futures_util::future::BoxFuture;
+use mxfleet_base::share::{Party, Resource, limited};
 use mxfleet_base::system::clock::{format_time, wall_time};
 use mxfleet_util::UnixTime;
 use mxfleet_util::duration::days;
@@ -59,6 +60,11 @@ pub(super) fn examine(parts: &Parts) -> BoxFuture<'_, Examination> {
         problems.extend(quick_checks(parts));
         found.problems.extend(problems);
         found.problems.sort();
+        let state = local.parts.cluster.view();
+        let describe = |(resource, party): (Resource, Party)| {
+            format!("{} ({})", party.name(&state), resource.as_str())
+        };
+        found.shares = limited::recent().into_iter().map(describe).collect();
         found.paths = NetworkPath::all(&local.parts.cluster);
         found
     })

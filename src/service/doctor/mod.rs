@@ -89,6 +89,9 @@ pub struct Examination {
     pub paths: Vec<NetworkPath>,
     ports: Option<Ports>,
     machine: Option<Machine>,
+    /// The parties that have recently reached their share of a resource, each with that resource.
+    #[serde(default)]
+    pub shares: Vec<String>,
 }
 
 impl Examiner {

@@ -7,6 +7,7 @@
 pub mod support;
 
 mod harness;
+mod hostile_day;
 mod ordinary_day;
 
 mod adoption {
@@ -54,6 +55,7 @@ mod fleet {
     mod commands;
     mod copies;
     mod distance;
+    mod failing_disk;
     mod failover;
     mod failpoints;
     mod health;

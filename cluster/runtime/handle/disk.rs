@@ -18,7 +18,7 @@ use crate::raft::halt::HaltReason;
 const TEST_EVERY: Duration = Duration::from_secs(2);
 /// A node runs at least this long. If an error returns after each start although the test passes,
 /// the host still relays mail most of the time.
-const UPTIME_MIN: Duration = Duration::from_secs(30);
+const UPTIME_MIN: Duration = Duration::from_secs(10);
 
 impl Cluster {
     /// Waits until an error of the disk has stopped Raft, and the disk works again. The process

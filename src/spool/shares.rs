@@ -6,8 +6,8 @@
 use mxfleet_base::share::{Author, Party, Resource, Share, limited};
 use mxfleet_base::smtp::Envelope;
 
-use super::Spool;
 use super::shared::Shared;
+use super::{EntryId, Spool};
 
 impl Spool {
     /// Returns whether the queued mail of `party`, and `incoming` bytes that are not stored yet,
@@ -16,6 +16,14 @@ impl Spool {
         let shared = &self.handle.shared;
         let queued = shared.index.lock().totals.queued.held(party);
         queued + incoming <= limit(shared, party, queued)
+    }
+
+    /// Returns the party of the first recipient that a message still waits for.
+    pub fn party_of(&self, id: EntryId) -> Option<Party> {
+        let index = self.handle.shared.index.lock();
+        let entry = index.get(id)?;
+        let open = entry.slots().iter().find(|slot| slot.outcome.is_none())?;
+        Some(Party::of_mail(open.owner, entry.author))
     }
 
     /// Returns whether this host takes another copy for the parties of a message. The owner has

@@ -100,6 +100,13 @@ fn held_copies_from_a_host_with_a_larger_disk() {
     fill(&day, &["a@h0.test".to_owned()], &text(day.choose(200_000..=900_000)));
     day.assert_good_customer_is_served();
     day.assert_named("held_copies", "customer hostile");
+    // The copies that no host takes must not keep the repair from those of other customers.
+    let copies = || day.mx1().metric("mxfleet_message_copies_total{event=\"stored\"}");
+    day.set("spool.copies", "off");
+    assert_eq!(day.friend(0).deliver(FRIEND, &["jane@down.test"], &text(0)).code, 250);
+    let before = copies();
+    day.set("spool.copies", "prefer");
+    eventually("the good customer's copy", PATIENCE, || copies() > before);
 }
 
 #[test]

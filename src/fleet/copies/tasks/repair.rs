@@ -1,9 +1,10 @@
 //! The owner replaces the copies that are missing, and moves those that belong on another host.
 
-use std::collections::HashSet;
+use std::collections::{BTreeMap, HashSet};
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
+use mxfleet_base::share::Party;
 use mxfleet_spool::{EntryId, Ownership};
 use mxfleet_state::HostId;
 use tokio::task::JoinSet;
@@ -74,18 +75,27 @@ fn count_and_select(
     })
 }
 
-async fn replace(cx: &Arc<Context>, ids: Vec<EntryId>, copying: &mut JoinSet<bool>) {
-    let mut failures = 0;
+/// Replaces the copies of `ids`. Holders may refuse those of one party, so only its own failures
+/// make a party wait for the next round.
+async fn replace(cx: &Arc<Context>, ids: Vec<EntryId>, copying: &mut JoinSet<(Party, bool)>) {
+    let mut failures: BTreeMap<Party, usize> = BTreeMap::new();
     for id in ids {
-        if copying.len() >= REPLACED_AT_ONCE {
-            failures =
-                if matches!(copying.join_next().await, Some(Ok(false))) { failures + 1 } else { 0 };
+        let Some(party) = cx.spool.party_of(id) else { continue };
+        if failures.get(&party).is_some_and(|in_a_row| *in_a_row > REPLACED_AT_ONCE) {
+            continue;
         }
-        if failures > REPLACED_AT_ONCE {
+        if copying.len() >= REPLACED_AT_ONCE {
+            match copying.join_next().await {
+                Some(Ok((party, true))) => _ = failures.remove(&party),
+                Some(Ok((party, false))) => *failures.entry(party).or_default() += 1,
+                Some(Err(_)) | None => {}
+            }
+        }
+        if failures.len() > REPLACED_AT_ONCE {
             break; // the hosts fail, not the messages
         }
         let cx = Arc::clone(cx);
-        copying.spawn(async move { cx.replace_copy(id).await || !cx.spool.owns(id) });
+        copying.spawn(async move { (party, cx.replace_copy(id).await || !cx.spool.owns(id)) });
     }
     while copying.join_next().await.is_some() {}
 }

@@ -1,6 +1,9 @@
 //! The faults of a disk that answers with errors.
 
+use std::time::Duration;
+
 use crate::chance::{one_of, percent};
+use crate::history::now;
 use crate::host::{Host, SPOOL};
 use crate::injected::{self, Effect};
 use crate::oracle;
@@ -18,20 +21,30 @@ pub(crate) async fn fill(host: &'static Host, end: impl Future<Output = ()>) {
 
 /// Let the writes or the syncs of the spool fail until `end` completes.
 pub(crate) async fn fail_writes(host: &'static Host, end: impl Future<Output = ()>) {
-    let (_failing, in_sync) = (injected::begin(host, Effect::WritesFail), percent(50));
+    let (failing, in_sync) = (injected::begin(host, Effect::WritesFail), percent(50));
     host.set_errors(|errors| (errors.fails_writes, errors.fails_syncs) = (!in_sync, in_sync));
     // A host that writes nothing cannot notice the fault, so the operator runs `mxfleet doctor`.
     let doctor = host.run(|node| async move { node.spool.test_disk().await });
     tokio::join!(doctor, end);
-    host.set_errors(|errors| (errors.fails_writes, errors.fails_syncs) = (false, false));
+    drop(failing);
+    if !lasts(host, Effect::WritesFail) {
+        host.set_errors(|errors| (errors.fails_writes, errors.fails_syncs) = (false, false));
+    }
 }
 
 /// Let all reads of the spool fail until `end` completes.
 pub(crate) async fn fail_reads(host: &'static Host, end: impl Future<Output = ()>) {
-    let _failing = injected::begin(host, Effect::ReadsFail);
+    let failing = injected::begin(host, Effect::ReadsFail);
     host.set_errors(|errors| errors.fails_reads = true);
     end.await;
-    host.set_errors(|errors| errors.fails_reads = false);
+    drop(failing);
+    host.set_errors(|errors| errors.fails_reads = lasts(host, Effect::ReadsFail));
+}
+
+/// Whether another fault still has this effect. The checks rely on the recorded end of each.
+fn lasts(host: &Host, effect: Effect) -> bool {
+    injected::recent(Duration::ZERO)
+        .any(|it| it.host == host && it.effect == effect && it.until > now())
 }
 
 /// Make a sector with the text of a waiting message unreadable. Returns `false` if the host has no

@@ -9,7 +9,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use mxfleet_base::smtp::{Cause, Failure, Reply, Response, Stage};
-use mxfleet_base::system::clock::micros;
+use mxfleet_base::system::clock::{micros, wall_us};
 use mxfleet_base::telemetry::delivery_log::Delays;
 use mxfleet_spool::{EntryId, Outcome, Queued};
 
@@ -35,13 +35,15 @@ pub struct Attempt {
     pub offers_dsn: bool,
     /// How long each step of the attempt took.
     pub delays: Delays,
+    /// When the attempt ended, in Unix microseconds.
+    pub at_us: u64,
 }
 
 impl Attempt {
     /// Creates an attempt in which no server was contacted, for a message of this age.
     pub(crate) fn without_server(id: EntryId, message: Arc<LoadedMessage>, age: Duration) -> Self {
         let delays = Delays { due_us: micros(age), ..Delays::default() };
-        Self { id, message, relay: None, domain: None, offers_dsn: false, delays }
+        Self { id, message, relay: None, domain: None, offers_dsn: false, delays, at_us: wall_us() }
     }
 }
 

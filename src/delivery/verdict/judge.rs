@@ -205,6 +205,8 @@ pub enum RevisionCause<'a> {
     Expired,
     /// The bounce could not be stored, for this reason.
     NotReported(&'a str),
+    /// The bounce waits for the results of the message's other recipients.
+    BounceWaits,
 }
 
 /// Revises a verdict for a fact that became known after the attempt (rules 5 and 6 of this
@@ -223,6 +225,12 @@ pub(crate) fn revise(verdict: &mut Verdict, later: RevisionCause<'_>) {
                 format!("{} (trying again: the bounce was not stored: {why})", verdict.text());
             // 4.3.1 means "mail system full" (RFC 3463 section 3.4).
             let failure = Failure::local(Enhanced(4, 3, 1), text);
+            Verdict::Retry { scope: DeferralScope::Message, failure }
+        }
+        (Verdict::Fail { .. }, RevisionCause::BounceWaits) => {
+            let text =
+                format!("{} (failed; the bounce waits for other recipients)", verdict.text());
+            let failure = Failure::local(Enhanced(4, 0, 0), text);
             Verdict::Retry { scope: DeferralScope::Message, failure }
         }
         _ => return,

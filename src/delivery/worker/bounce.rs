@@ -3,26 +3,17 @@
 use std::collections::BTreeSet;
 use std::pin::pin;
 use std::sync::Arc;
-use std::time::{Duration, Instant};
 
 use mxfleet_base::system::clock;
 use mxfleet_spool::{EntryId, Message, ReadError};
 
 use super::Engine;
-use super::gathered::{Failures, Gathered};
+use super::gathered::{Failures, Gathered, Step};
 use super::state::QueueState;
 use crate::attempt::{Attempt, LoadedMessage, RecipientResult};
-
-/// The pause after a bounce could not be stored.
-const RETRY_PAUSE: Duration = Duration::from_secs(5);
+use crate::verdict::{RevisionCause, revise};
 
 impl QueueState {
-    /// Returns whether a message has failures that are not reported yet, and if so, stops them from
-    /// waiting. It can be transferred or deleted only after their report.
-    pub(super) fn hasten_report(&mut self, id: EntryId, now: Instant) -> bool {
-        self.gathered.get_mut(&id).map(|gathered| gathered.hasten(now)).is_some()
-    }
-
     /// Forgets the `reported` failures of a message. Returns whether nothing of the message is left
     /// in the queue.
     fn end_report(&mut self, id: EntryId, reported: &[Failures]) -> bool {
@@ -61,21 +52,38 @@ impl Engine {
         if !*is_running {
             gathered.hasten(now);
         }
-        let Some(failures) = gathered.begin_report(id, schedule, now) else { return };
+        let Some(step) = gathered.begin_step(id, schedule, now) else { return };
         let (engine, party) = (Arc::clone(self), gathered.party);
         drop(state);
         self.spawn_report(async move {
-            // While no bounce can be stored, the servers need not be asked again.
-            loop {
-                let turn = engine.reporting.take(party).await;
-                let report = pin!(engine.try_report(id, &failures));
-                if engine.parts.crashes.run_tracked(id, report).await || !engine.lock().is_running {
-                    return;
-                }
-                drop(turn);
-                tokio::time::sleep(RETRY_PAUSE).await;
-            }
+            let _turn = engine.reporting.take(party).await;
+            engine.parts.crashes.run_tracked(id, pin!(engine.take_step(id, step))).await;
         });
+    }
+
+    async fn take_step(self: &Arc<Self>, id: EntryId, step: Step) {
+        let has_failed = match step {
+            Step::Report(failures) if self.try_report(id, &failures).await => return,
+            Step::Report(_) => true,
+            Step::Show(failures) => {
+                self.show_as_deferred(id, &failures).await;
+                false
+            }
+        };
+        if let Some(gathered) = self.lock().gathered.get_mut(&id) {
+            gathered.end_step(has_failed, clock::now());
+        }
+        self.report_gathered(id);
+    }
+
+    /// Records the replies for recipients that wait for their bounce.
+    async fn show_as_deferred(self: &Arc<Self>, id: EntryId, failures: &[Failures]) {
+        // A message that cannot be read is dealt with by its report.
+        let Ok(Some(message)) = self.read(id).await else { return };
+        for (attempt, mut results) in open_failures(message, failures) {
+            results.iter_mut().for_each(|it| revise(&mut it.verdict, RevisionCause::BounceWaits));
+            self.record_reported(&attempt, &results, &self.plan_retry(&attempt, &results));
+        }
     }
 
     /// Reports and records the oldest `failures` of a message. Returns `false` if that must be
@@ -115,10 +123,10 @@ fn open_failures(message: Message, failures: &[Failures]) -> Vec<(Attempt, Vec<R
     let pending = message.pending().destinations.into_iter();
     let mut open: BTreeSet<u32> = pending.flat_map(|to| to.recipients).collect();
     let (id, message) = (message.id, Arc::new(LoadedMessage::from_spool(message)));
-    let with_attempt = |Failures { relay, domain, delays, mut results }| {
+    let with_attempt = |Failures { relay, domain, delays, at_us, mut results }| {
         results.retain(|result| open.remove(&result.recipient));
         let message = Arc::clone(&message);
-        (Attempt { id, message, relay, domain, offers_dsn: false, delays }, results)
+        (Attempt { id, message, relay, domain, offers_dsn: false, delays, at_us }, results)
     };
     failures.iter().cloned().map(with_attempt).collect()
 }

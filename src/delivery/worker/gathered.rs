@@ -2,7 +2,7 @@
 //!
 //! A long list of recipients takes many transactions, to several domains. A failure that will cause
 //! a bounce leaves its job, and waits here until no recipient of the message is left untried. The
-//! spool has no result for it meanwhile, so after a crash the recipient is simply tried again.
+//! spool has no outcome for it meanwhile, so after a crash the recipient is simply tried again.
 //! This module does no I/O; `bounce.rs` makes the reports.
 
 use std::sync::Arc;
@@ -25,12 +25,19 @@ const WAIT_MAX: Duration = Duration::from_mins(15);
 /// How long an expired recipient waits for the other domains of its message to expire, too. Each
 /// gets a last attempt first.
 const EXPIRY_WAIT: Duration = Duration::from_mins(1);
+/// Failures that wait longer than this are recorded as deferred, so that people see their replies.
+const SHOWN_AFTER: Duration = Duration::from_secs(3);
+/// The pause after a bounce could not be stored. The servers need not be asked again.
+const RETRY_PAUSE: Duration = Duration::from_mins(1);
 /// A job that has given way to other mail is due at once, but the schedule rounds that time up.
 const DUE_MARGIN: Duration = Duration::from_millis(10);
 
 /// The failures of one message that have not been reported yet.
 pub(super) struct Gathered {
     failures: Vec<Failures>,
+    /// How many of `failures` were recorded as deferred, and from when further ones are.
+    shown: usize,
+    shown_from: Instant,
     /// All destinations of the message.
     destinations: Vec<Destination>,
     /// The network that the message came from, which is charged for `failures` and their report.
@@ -40,7 +47,18 @@ pub(super) struct Gathered {
     earliest: Instant,
     /// From then on, the report waits for nothing.
     latest: Instant,
-    is_being_reported: bool,
+    /// Until then, no report begins, because the last one has failed.
+    paused_until: Instant,
+    /// Whether a task is recording the failures.
+    is_busy: bool,
+}
+
+/// How failures are recorded.
+pub(super) enum Step {
+    /// They are reported in one bounce, and their recipients end.
+    Report(Vec<Failures>),
+    /// They still wait, and their recipients are shown as deferred.
+    Show(Vec<Failures>),
 }
 
 /// The failures of one attempt. They do not keep the message in memory.
@@ -49,6 +67,7 @@ pub(super) struct Failures {
     pub(super) relay: Option<Arc<str>>,
     pub(super) domain: Option<Arc<str>>,
     pub(super) delays: Delays,
+    pub(super) at_us: u64,
     pub(super) results: Vec<RecipientResult>,
 }
 
@@ -58,12 +77,15 @@ impl Gathered {
         let party = Party::of_origin(envelope);
         Self {
             failures: Vec::new(),
+            shown: 0,
+            shown_from: now + SHOWN_AFTER,
             destinations: envelope.by_destination(|_| true).into_iter().map(|(to, _)| to).collect(),
             party,
             memory: pool.portion(party),
             earliest: now,
             latest: now + WAIT_MAX,
-            is_being_reported: false,
+            paused_until: now,
+            is_busy: false,
         }
     }
 
@@ -78,7 +100,13 @@ impl Gathered {
             self.earliest = now + EXPIRY_WAIT;
         }
         let (relay, domain) = (attempt.relay.clone(), attempt.domain.clone());
-        self.failures.push(Failures { relay, domain, delays: attempt.delays, results });
+        self.failures.push(Failures {
+            relay,
+            domain,
+            delays: attempt.delays,
+            at_us: attempt.at_us,
+            results,
+        });
     }
 
     /// Stops waiting for other recipients.
@@ -86,13 +114,13 @@ impl Gathered {
         self.latest = now;
     }
 
-    /// Returns the failures of the message `id` if their report must begin now.
-    pub(super) fn begin_report(
+    /// Returns what must be done now about the failures of the message `id`, if anything.
+    pub(super) fn begin_step(
         &mut self,
         id: EntryId,
         schedule: &Schedule<EntryId>,
         now: Instant,
-    ) -> Option<Vec<Failures>> {
+    ) -> Option<Step> {
         let is_awaited = |to: &Destination| {
             let is_due = match schedule.jobs.state(id, to) {
                 None => return false,
@@ -104,20 +132,44 @@ impl Gathered {
             // Mail for a server that is down gets no attempt, which counts as a deferral.
             (is_due && schedule.last_error(to).is_none()) || now < self.earliest
         };
-        if self.is_being_reported || (now < self.latest && self.destinations.iter().any(is_awaited))
-        {
+        let waits = || now < self.latest && self.destinations.iter().any(is_awaited);
+        let step = if self.is_busy {
             return None;
-        }
-        self.is_being_reported = true;
-        Some(self.failures.clone())
+        } else if now >= self.paused_until && !waits() {
+            Step::Report(self.failures.clone())
+        } else if now >= self.shown_from && self.shown < self.failures.len() {
+            let shown = std::mem::replace(&mut self.shown, self.failures.len());
+            Step::Show(self.failures[shown..].to_vec())
+        } else {
+            return None;
+        };
+        self.is_busy = true;
+        Some(step)
     }
 
-    /// Forgets the failures that [`Self::begin_report`] has returned. Returns whether there are no
-    /// newer ones.
+    /// Forgets the failures that [`Step::Report`] had. Returns whether there are no newer ones.
     pub(super) fn end_report(&mut self, reported: &[Failures]) -> bool {
         self.failures.drain(..reported.len());
-        self.is_being_reported = false;
+        (self.is_busy, self.shown) = (false, self.shown.saturating_sub(reported.len()));
         self.failures.is_empty()
+    }
+
+    /// Ends a step after which the failures still wait: [`Step::Show`], or a report that
+    /// `has_failed`.
+    pub(super) fn end_step(&mut self, has_failed: bool, now: Instant) {
+        self.is_busy = false;
+        if has_failed {
+            self.paused_until = now + RETRY_PAUSE;
+        }
+    }
+
+    pub(super) fn is_busy(&self) -> bool {
+        self.is_busy
+    }
+
+    /// Returns the indexes of the failed recipients in the envelope.
+    pub(super) fn recipients(&self) -> impl Iterator<Item = u32> {
+        self.failures.iter().flat_map(|failures| &failures.results).map(|result| result.recipient)
     }
 
     /// Returns whether the message `id` still has a job.

@@ -14,7 +14,6 @@ use super::state::QueueState;
 use super::{Engine, QueueManager};
 use crate::attempt::{Attempt, LoadedMessage, RecipientResult};
 use crate::matcher::Matcher;
-use crate::schedule::{JobState, Removal};
 use crate::verdict::{Reason, Verdict};
 
 pub(super) const REMOVED_BY_OPERATOR: &str = "removed by an operator";
@@ -274,22 +273,8 @@ impl Engine {
         meant: &Matcher,
     ) -> Result<(Message, Vec<u32>, Vec<u32>), OperateError> {
         let message = self.find(id).await?;
-        let destinations = message.envelope.by_destination(|_| true);
-        let removed = self.update(|state, now| {
-            let has_gathered = state.hasten_report(id, now);
-            let states = destinations.iter().map(|(to, _)| state.schedule.jobs.state(id, to));
-            if has_gathered || states.flatten().any(|state| state == JobState::Running) {
-                return Err(OperateError::Running(id));
-            }
-            state.evict_cached(id);
-            let mut removed = Vec::new();
-            for (destination, _) in &destinations {
-                if let Removal::Removed(recipients) = state.schedule.remove(id, destination, now) {
-                    removed.extend_from_slice(recipients.as_slice());
-                }
-            }
-            Ok(removed)
-        })?;
+        let removed = self.update(|state, now| state.remove_message(&message, now));
+        let removed = removed.ok_or(OperateError::Running(id))?;
         if removed.is_empty() {
             let is_queued = self.parts.spool.hold_of(id).is_some_and(|hold| !hold.is_copy());
             return Err(if is_queued {

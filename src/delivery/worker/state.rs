@@ -5,11 +5,11 @@ use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 use mxfleet_base::smtp::Destination;
-use mxfleet_spool::{EntryId, Hold, Queued};
+use mxfleet_spool::{EntryId, Hold, Message, Queued};
 
 use super::gathered::Gathered;
 use crate::attempt::LoadedMessage;
-use crate::schedule::{Permit, Schedule, Ticket};
+use crate::schedule::{JobState, Permit, Removal, Schedule, Ticket};
 
 /// A message to be delivered to the recipients at one destination.
 pub(super) struct Job {
@@ -102,6 +102,28 @@ impl QueueState {
     /// Evicts a message from the in-memory cache.
     pub(super) fn evict_cached(&mut self, id: EntryId) {
         self.fresh.remove(&id);
+    }
+
+    /// Removes all jobs of a message, and returns their recipients. Gathered failures are forgotten,
+    /// and their recipients count as untried. Returns `None` if an attempt or a report is running.
+    pub(super) fn remove_message(&mut self, message: &Message, now: Instant) -> Option<Vec<u32>> {
+        let (id, destinations) = (message.id, message.envelope.by_destination(|_| true));
+        let is_running =
+            |(to, _): &(_, _)| self.schedule.jobs.state(id, to) == Some(JobState::Running);
+        if destinations.iter().any(is_running)
+            || self.gathered.get(&id).is_some_and(Gathered::is_busy)
+        {
+            return None;
+        }
+        self.evict_cached(id);
+        let mut removed =
+            Vec::from_iter(self.gathered.remove(&id).iter().flat_map(Gathered::recipients));
+        for (destination, _) in &destinations {
+            if let Removal::Removed(recipients) = self.schedule.remove(id, destination, now) {
+                removed.extend_from_slice(recipients.as_slice());
+            }
+        }
+        Some(removed)
     }
 
     /// Creates the job for a ticket, with its message if that is cached in memory.

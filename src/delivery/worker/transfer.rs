@@ -12,7 +12,6 @@ use mxfleet_spool::{EntryId, Message, Outcome, RecipientState, SpoolError};
 
 use super::operate::OperateError;
 use super::{Engine, QueueManager};
-use crate::schedule::{JobState, Removal};
 
 /// The status code for "other or undefined mail system status" (RFC 3463 section 3.4).
 const MAIL_SYSTEM_STATUS: Enhanced = Enhanced(4, 3, 0);
@@ -184,24 +183,9 @@ fn earlier_result((recipient, state): (u32, &RecipientState)) -> Option<EarlierR
 /// **Invariant:** a message without jobs belongs to another task: it was just stored and will be
 /// scheduled, or an operator is ending it. Transferring it could make two hosts deliver it.
 fn unschedule(engine: &Arc<Engine>, message: &Message) -> Result<(), OperateError> {
-    let (id, destinations) = (message.id, message.envelope.by_destination(|_| true));
-    engine.update(|state, now| {
-        if state.hasten_report(id, now) {
-            return Err(OperateError::Running(id));
-        }
-        let states = destinations.iter().filter_map(|(to, _)| state.schedule.jobs.state(id, to));
-        let states: Vec<JobState> = states.collect();
-        if states.is_empty() {
-            return Err(OperateError::InTransfer(id));
-        }
-        if states.contains(&JobState::Running) {
-            return Err(OperateError::Running(id));
-        }
-        state.evict_cached(id);
-        for (destination, _) in &destinations {
-            let removal = state.schedule.remove(id, destination, now);
-            debug_assert_ne!(removal, Removal::Running, "checked under the same lock");
-        }
-        Ok(())
-    })
+    match engine.update(|state, now| state.remove_message(message, now)) {
+        None => Err(OperateError::Running(message.id)),
+        Some(recipients) if recipients.is_empty() => Err(OperateError::InTransfer(message.id)),
+        Some(_) => Ok(()),
+    }
 }

@@ -62,6 +62,13 @@ impl Budget {
         spent.reports += u64::from(is_left);
         is_left
     }
+
+    /// Takes back a bounce that was counted, but could not be stored.
+    pub(crate) fn refund(&mut self, domain: &str) {
+        if let Some(spent) = self.spent.get_mut(domain) {
+            spent.reports = spent.reports.saturating_sub(1);
+        }
+    }
 }
 
 #[cfg(test)]
@@ -93,6 +100,8 @@ mod tests {
                 && spend("a.test", UnixTime::from_ms(1006))
                 && !spend("a.test", UnixTime::from_ms(2004))
         );
+        budget.refund("a.test");
+        assert!(budget.spend("a.test", CLIENT, rate(2, SECOND), UnixTime::from_ms(2004)));
         assert!(!budget.spend("c.test", CLIENT, rate(0, SECOND), UnixTime::EPOCH));
     }
 

@@ -17,6 +17,7 @@ use std::sync::Arc;
 
 use mxfleet_base::authentication::{Authenticator, Client};
 use mxfleet_base::share::{Author, Party};
+use mxfleet_base::smtp::authentication::Checked;
 use mxfleet_base::smtp::{
     Address, Authentication, DsnKind, Enhanced, Envelope, Generated, GeneratedKind,
 };
@@ -173,7 +174,7 @@ impl Notifier {
         });
         let mut dsn = None;
         if let Some(terms) = terms {
-            if let Err(why) = self.charge(&message.envelope, reports, terms) {
+            if let Err(why) = self.charge(&message.envelope, kind, terms) {
                 for decision in &mut decisions {
                     if let Decision::Notify(_) = decision {
                         *decision = Decision::Suppress(why);
@@ -183,7 +184,11 @@ impl Notifier {
                 let included = reports.iter().zip(&decisions);
                 let included = included.filter(|(_, found)| matches!(found, Decision::Notify(_)));
                 let included: Vec<&RecipientReport> = included.map(|(report, _)| report).collect();
-                dsn = Some(self.store_dsn(original, &included, terms).await?);
+                let stored = self.store_dsn(original, &included, terms).await;
+                if stored.is_err() && terms.budgeted {
+                    self.budget(kind).lock().refund(sender_domain(&message.envelope));
+                }
+                dsn = Some(stored?);
             }
         }
         let dsn_id = dsn.as_ref().map(|queued| queued.id.to_string());
@@ -224,8 +229,16 @@ impl Notifier {
         // A bounce to a forged sender is backscatter, but SPF and DKIM are checked only if a rule
         // depends on them.
         let must_verify = rules.iter().any(|rule| matches!(rule, Rule::SendIfAuthentic(_)));
-        let found = if must_verify { self.authentication(message).await } else { None };
-        let domain = message.envelope.mail_from.as_ref().map_or("", |sender| sender.domain());
+        // Warnings are made one after the other, so a sender whose name servers were silent on
+        // arrival must not make those of others wait again.
+        let on_arrival = message.envelope.authentication.as_ref().filter(|found| {
+            found.checked != Checked::Nothing && reports.iter().all(|it| it.cause == Cause::Delayed)
+        });
+        let found = match on_arrival {
+            None if must_verify => self.authentication(message).await,
+            found => found.cloned(),
+        };
+        let domain = sender_domain(&message.envelope);
         let decide = |(rule, report): (&Rule, &RecipientReport)| {
             let kind = GeneratedKind::Dsn(report.cause.kind());
             match *rule {
@@ -253,7 +266,7 @@ impl Notifier {
     /// Returns whether a recipient can get into a DSN, as far as that is known without DNS.
     pub(super) fn may_notify(&self, message: &LoadedMessage, recipient: u32, cause: Cause) -> bool {
         let envelope = &message.envelope;
-        let domain = envelope.mail_from.as_ref().map_or("", |sender| sender.domain());
+        let domain = sender_domain(envelope);
         match self.rule(message, recipient, cause) {
             Rule::Suppress(_) => false,
             Rule::Send(_) => true,
@@ -321,25 +334,25 @@ impl Notifier {
     fn charge(
         &self,
         envelope: &Envelope,
-        reports: &[RecipientReport],
+        kind: DsnKind,
         terms: DsnRestrictions,
     ) -> Result<(), NoBounce> {
-        let view = self.cluster.view();
-        let domain = envelope.mail_from.as_ref().map_or("", |sender| sender.domain());
+        let (view, domain) = (self.cluster.view(), sender_domain(envelope));
         // The failure does not wait for room, or junk would fill the share of its customer next.
         // If the whole disk is full, it does wait, because storing the DSN fails.
         let party = Party::of_mail(view.row_of(domain).map(|row| row.owner), Author::Reporter);
         if !self.spool.is_within_share(party, 0) && self.spool.room_bytes() > 0 {
             return Err(NoBounce::ShareFull);
         }
-        // Delay warnings have a separate budget, so that an outage leaves room for bounces.
-        let is_warning = reports.iter().all(|report| report.cause == Cause::Delayed);
         let (rate, client) =
             (view.settings().get(settings::bounce::BUDGET), Party::of_origin(envelope));
-        let spend = || {
-            self.budgets[usize::from(is_warning)].lock().spend(domain, client, rate, wall_time())
-        };
+        let spend = || self.budget(kind).lock().spend(domain, client, rate, wall_time());
         if !terms.budgeted || spend() { Ok(()) } else { Err(NoBounce::BudgetExceeded) }
+    }
+
+    /// Delay warnings have a separate budget, so that an outage leaves room for bounces.
+    fn budget(&self, kind: DsnKind) -> &Mutex<Budget> {
+        &self.budgets[usize::from(kind == DsnKind::Delayed)]
     }
 
     async fn store_dsn(
@@ -420,6 +433,11 @@ impl Notifier {
         };
         self.trace.record_notification(id, Some(envelope), &to.address, report.dsn, notification);
     }
+}
+
+/// Returns the domain of a message's sender, which is empty for the null sender.
+fn sender_domain(envelope: &Envelope) -> &str {
+    envelope.mail_from.as_ref().map_or("", |sender| sender.domain())
 }
 
 impl<'a> OriginalMessage<'a> {

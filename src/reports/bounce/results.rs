@@ -233,7 +233,7 @@ fn report_of(attempt: &Attempt, result: &RecipientResult) -> Option<RecipientRep
         text: result.verdict.text(),
         is_reply,
         relay: attempt.relay.as_deref().map(str::to_owned),
-        attempted_at_us: attempt.relay.as_ref().map(|_| wall_us()),
+        attempted_at_us: attempt.relay.as_ref().map(|_| attempt.at_us),
     })
 }
 

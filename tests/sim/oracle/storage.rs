@@ -8,7 +8,7 @@ use mxfleet_base::telemetry::metrics::METRICS;
 use mxfleet_spool::{DurableEntry, EntryId};
 
 use super::absence::{absence, check_failed_disks, isolated_since};
-use super::mail::{MAIL, Mail, last_line, number_with};
+use super::mail::{MAIL, Mail, Recipient, last_line, number_with};
 use super::{Excuse, REPAIR, REPORT, orders};
 use crate::history::{self, Situation, now};
 use crate::host::{HOSTS, Host, names};
@@ -180,7 +180,14 @@ fn check_progress(mail: &Mail, entries: &Entries, working: &[&Host]) {
     let retry = SETTINGS.retry_max.max(limits.probe_pause_max) + limits.final_reply_timeout;
     // After a lost reply, the next attempt may come later than `retry`.
     let waiting = mail.waiting().into_iter().map(|at| &mail.recipients[at]);
-    for server in waiting.filter(|to| to.deliveries.is_empty()).map(|to| to.server) {
+    // A rejection is recorded with the bounce, which waits for the servers of the other recipients.
+    let is_awaited = |to: &Recipient| {
+        let has_ended = to.outcomes().any(|outcome| outcome.at + REPORT < now());
+        !to.is_rejected && !has_ended && to.server.reliable_since() != Some(Duration::ZERO)
+    };
+    let bounce_waits = mail.recipients.iter().any(is_awaited);
+    let is_due = |to: &&Recipient| to.deliveries.is_empty() && !(to.is_rejected && bounce_waits);
+    for server in waiting.filter(is_due).map(|to| to.server) {
         // The time for which a host is down does not count for the age of its mail.
         let age_max = SETTINGS.lifetime + retry;
         if free + age_max < now() && injected::recent(age_max).next().is_none() {

@@ -386,13 +386,35 @@ async fn a_long_list_causes_one_bounce_although_other_mail_interrupts_it() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_failure_waits_for_untried_recipients_until_its_message_is_wanted() {
+async fn a_failure_waits_for_untried_recipients_but_not_beyond_a_shutdown() {
     let Two { world, writer } = Two::new().await;
+    let limits = Limits { shutdown_timeout: Duration::from_secs(1), ..limits() };
+    let mut world = world.restart(limits).await;
     writer.behave(|manners| manners.is_silent = true);
-    let id = world.send_as(authentic(&["unknown@bravo.test", "jane@acme.test"]), TEXT).await;
+    world.send_as(authentic(&["unknown@bravo.test", "jane@acme.test"]), TEXT).await;
     let jobs = || world.deliveries.with_schedule(|schedule| schedule.counts().jobs);
     wait_until("one server has answered", || jobs() == 1).await;
-    assert_eq!(world.spool.stats().recipients, 2);
-    assert!(world.deliveries.take_for_transfer(id).await.is_err());
+    wait_until("the reply is shown", || world.log().contains("the bounce waits for other")).await;
+    assert!(!world.log().contains("status=bounced"));
+    world.stop().await;
     wait_until("the failure is reported", || world.log().contains("status=bounced")).await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn failures_whose_bounce_cannot_be_stored_move_to_another_host_as_untried() {
+    let Two { mut world, writer: _writer } = Two::new().await;
+    world.stop().await;
+    let id = world.store(authentic(&["unknown1@bravo.test", "unknown2@bravo.test"]), TEXT).await.id;
+    world.running = Some(tokio::spawn(async {}));
+    let world = world.restart(Limits { disk_reserve_bytes: 1 << 60, ..limits() }).await;
+    let jobs = || world.deliveries.with_schedule(|schedule| schedule.counts().jobs);
+    wait_until("the server has answered", || jobs() == 0).await;
+    let moved = loop {
+        match world.deliveries.take_for_transfer(id).await {
+            Ok(message) => break message.unwrap(),
+            Err(error) => assert!(error.to_string().contains("being delivered"), "{error}"),
+        }
+    };
+    assert_eq!(moved.pending().destinations[0].recipients, [0, 1]);
+    assert!(world.deliveries.running().is_empty());
 }

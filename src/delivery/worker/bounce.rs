@@ -6,6 +6,7 @@ use std::sync::Arc;
 
 use mxfleet_base::system::clock;
 use mxfleet_spool::{EntryId, Message, ReadError};
+use mxfleet_state::settings;
 
 use super::Engine;
 use super::gathered::{Failures, Gathered, Step};
@@ -62,16 +63,19 @@ impl Engine {
     }
 
     async fn take_step(self: &Arc<Self>, id: EntryId, step: Step) {
-        let has_failed = match step {
+        let retry_at = match step {
             Step::Report(failures) if self.try_report(id, &failures).await => return,
-            Step::Report(_) => true,
+            Step::Report(_) => {
+                let pause = self.parts.cluster.view().settings().get(settings::queue::RETRY_MIN);
+                Some(clock::now() + pause)
+            }
             Step::Show(failures) => {
                 self.show_as_deferred(id, &failures).await;
-                false
+                None
             }
         };
         if let Some(gathered) = self.lock().gathered.get_mut(&id) {
-            gathered.end_step(has_failed, clock::now());
+            gathered.end_step(retry_at);
         }
         self.report_gathered(id);
     }

@@ -27,8 +27,6 @@ const WAIT_MAX: Duration = Duration::from_mins(15);
 const EXPIRY_WAIT: Duration = Duration::from_mins(1);
 /// Failures that wait longer than this are recorded as deferred, so that people see their replies.
 const SHOWN_AFTER: Duration = Duration::from_secs(3);
-/// The pause after a bounce could not be stored. The servers need not be asked again.
-const RETRY_PAUSE: Duration = Duration::from_mins(1);
 /// A job that has given way to other mail is due at once, but the schedule rounds that time up.
 const DUE_MARGIN: Duration = Duration::from_millis(10);
 
@@ -154,13 +152,11 @@ impl Gathered {
         self.failures.is_empty()
     }
 
-    /// Ends a step after which the failures still wait: [`Step::Show`], or a report that
-    /// `has_failed`.
-    pub(super) fn end_step(&mut self, has_failed: bool, now: Instant) {
+    /// Ends a step after which the failures still wait: [`Step::Show`], or a report that has failed
+    /// and is repeated at `retry_at`. The servers need not be asked again for that.
+    pub(super) fn end_step(&mut self, retry_at: Option<Instant>) {
         self.is_busy = false;
-        if has_failed {
-            self.paused_until = now + RETRY_PAUSE;
-        }
+        self.paused_until = retry_at.unwrap_or(self.paused_until);
     }
 
     pub(super) fn is_busy(&self) -> bool {

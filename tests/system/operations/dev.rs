@@ -215,6 +215,9 @@ fn every_command_of_the_cheat_sheet_works() {
     // A script is faster than the delivery.
     let delivery = format!("until grep -rq me@sender.test {mailbox}; do sleep 0.2; done");
     let script = script.replace("\ngrep ", &format!("\ntimeout 60 sh -c '{delivery}'\ngrep "));
+    let reply = "until mxfleet queue summary | grep -q busy; do sleep 0.2; done";
+    let script = script
+        .replace("\nmxfleet trace ", &format!("\ntimeout 60 sh -c '{reply}'\nmxfleet trace "));
     let done = attempt("env", &["-i", path, "bash", "-c", &script]);
     let printed = String::from_utf8_lossy(&[done.stdout, done.stderr].concat()).into_owned();
     assert!(done.status.success(), "{printed}");

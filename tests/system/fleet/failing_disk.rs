@@ -26,7 +26,7 @@ fn a_node_whose_raft_has_stopped_exits_when_its_disk_works_again() {
     tracer.signal("TERM");
     tracer.wait();
     eventually("the node exits", 2 * SOON, || !node.is_running());
-    node.await_log("the disk works again");
+    assert!(node.process().output().contains("the disk works again"));
     node.begin();
     node.await_ready();
     node.serve("bolt.test", &free_address().to_string());

@@ -26,14 +26,12 @@ use crate::schedule::{DeferredBy, DeferredJob};
 
 /// How often the queue is searched for expired messages.
 const INTERVAL: Duration = Duration::from_secs(1);
-/// The maximum number of destinations and jobs that are checked each time the queue is locked.
+/// The maximum number of destinations and jobs that are checked each time the queue is locked. Those
+/// that have expired are ended in parallel, because their bounces may wait for silent name servers.
 const CHECKS_PER_LOCK: usize = 256;
 /// How often one search may lock the queue without expiring anything. A node with very many
 /// destinations needs several searches.
 const LOCKS_PER_SEARCH: usize = 64;
-/// The maximum number of messages that are expired in parallel. Their bounces may wait for DNS
-/// lookups.
-const PARALLEL_MAX: usize = 16;
 /// How long an expired message that cannot be read is left alone.
 const UNREADABLE_PAUSE: Duration = Duration::from_mins(1);
 /// How long a failure counts as evidence that a server is still failing. This is longer than a
@@ -44,13 +42,24 @@ const EVIDENCE_AGE_MAX: Duration = Duration::from_secs(10);
 pub(super) struct ExpirySearch(pub(super) Arc<Engine>);
 
 impl ExpirySearch {
-    /// Expires queued mail, reports gathered failures, and releases old kept mail every second,
+    /// Expires queued mail, releases old kept mail, and reports gathered failures every second,
     /// until `stop` is canceled.
     pub(super) async fn run(self, stop: CancellationToken) {
+        // A search lasts as long as mail expires, and other mail must not wait for that.
+        tokio::join!(self.run_searches(&stop), self.run_reports(&stop));
+    }
+
+    async fn run_searches(&self, stop: &CancellationToken) {
         let mut ticks = Ticks::new(INTERVAL);
         while stop.run_until_cancelled(ticks.tick()).await.is_some() {
-            self.search(&stop).await;
+            self.search(stop).await;
             self.0.sweep_kept().await;
+        }
+    }
+
+    async fn run_reports(&self, stop: &CancellationToken) {
+        let mut ticks = Ticks::new(INTERVAL);
+        while stop.run_until_cancelled(ticks.tick()).await.is_some() {
             self.0.report_all_gathered();
             for party in self.0.lock().schedule.limited_parties() {
                 limited::note(Resource::Connections, party);
@@ -104,15 +113,9 @@ impl ExpirySearch {
 
     /// Expires `jobs` in parallel, and returns how many of them have ended.
     async fn expire_all(&self, jobs: Vec<(Job, Destination)>) -> usize {
-        let mut running = JoinSet::new();
-        let mut ended = 0;
-        for (job, destination) in jobs {
-            if running.len() >= PARALLEL_MAX {
-                ended += usize::from(matches!(running.join_next().await, Some(Ok(true))));
-            }
-            running.spawn(expire(Arc::clone(&self.0), job, destination));
-        }
-        ended + mxfleet_util::results_of(running).await.into_iter().filter(|ended| *ended).count()
+        let start = |(job, destination)| expire(Arc::clone(&self.0), job, destination);
+        let running: JoinSet<bool> = jobs.into_iter().map(start).collect();
+        mxfleet_util::results_of(running).await.into_iter().filter(|ended| *ended).count()
     }
 }
 

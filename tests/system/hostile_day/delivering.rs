@@ -55,6 +55,21 @@ fn results_whose_report_waits_for_dns() {
 }
 
 #[test]
+fn results_of_expired_mail_whose_report_waits_for_dns() {
+    let day = Day::start(&[("authentication_timeout", "\"9s\"")]);
+    day.add_hostile([crate::support::free_address().to_string()], "");
+    scope(|threads| {
+        for at in 0..day.choose(150..=200) {
+            let (mut client, to) = (day.stranger(), ["a@h0.test".to_owned()]);
+            threads.spawn(move || offer(&mut client, &format!("a@d{at}.slow.test"), &to, &text(0)));
+        }
+    });
+    day.assert_good_customer_is_served();
+    day.set("queue.lifetime", "1s");
+    day.await_outside_mail(FRIEND, "jane@down.test");
+}
+
+#[test]
 fn bounce_budgets_and_a_long_list_of_former_employees() {
     let day = Day::start(&[]);
     day.set("bounce.budget", "3/1h");

@@ -23,6 +23,9 @@ fn spool_with_envelopes_for_a_server_that_is_down() {
     day.add_hostile([server.to_string()], "");
     let to = long_envelope("h0.test", day.choose(300..=460));
     let accepted = fill(&day, &to, &text(day.choose(0..=2000)));
+    println!("{accepted} messages were accepted");
+    // A small message would still fit into the last segment of a full disk.
+    day.assert_delivers(0, &[JANE], &text(2 * MIB));
     day.assert_good_customer_is_served();
     day.assert_named("spool", "customer hostile");
     let server = Sink::with(SinkOptions { listen: Some(server), ..SinkOptions::default() });

@@ -172,6 +172,7 @@ const TAG_GENERATED: u8 = 4;
 const TAG_REQUEUED: u8 = 5;
 
 impl Item {
+    /// Appends the item to `out`, except for the length of its record.
     pub(super) fn encode(&self, out: &mut Vec<u8>) {
         out.push(match self.what {
             ItemKind::IndexEntry(EntryItem { generated: Some(_), .. }) => TAG_GENERATED,
@@ -183,7 +184,6 @@ impl Item {
         out.extend_from_slice(&self.id.micros().to_le_bytes());
         out.extend_from_slice(&self.id.node().to_le_bytes());
         out.extend_from_slice(&self.at.to_le_bytes());
-        out.extend_from_slice(&self.bytes.to_le_bytes());
         match &self.what {
             ItemKind::IndexEntry(entry) => entry.encode(out),
             ItemKind::Update { home, ends, update } => {
@@ -195,11 +195,12 @@ impl Item {
         }
     }
 
-    pub(super) fn decode(input: &mut Input<'_>) -> Option<Self> {
+    /// Decodes an item whose record has the length `bytes`.
+    pub(super) fn decode(input: &mut Input<'_>, bytes: u32) -> Option<Self> {
         let tag = input.u8()?;
         let micros = input.u64()?;
         let id = EntryId::new(micros, input.u16()?)?;
-        let (at, bytes) = (input.u32()?, input.u32()?);
+        let at = input.u32()?;
         let what = match tag {
             TAG_ENTRY => ItemKind::IndexEntry(EntryItem::decode(input)?),
             TAG_GENERATED => {
@@ -339,9 +340,9 @@ mod tests {
             let item = Item { id: EntryId::new(5, 6).unwrap(), at: 7, bytes: 8, what };
             let mut bytes = Vec::new();
             item.encode(&mut bytes);
-            assert_eq!(Item::decode(&mut Input(&bytes)).as_ref(), Some(&item));
+            assert_eq!(Item::decode(&mut Input(&bytes), 8).as_ref(), Some(&item));
             for size in 0..bytes.len() {
-                assert_eq!(Item::decode(&mut Input(&bytes[..size])), None, "{item:?}");
+                assert_eq!(Item::decode(&mut Input(&bytes[..size]), 8), None, "{item:?}");
             }
         }
     }

@@ -32,7 +32,7 @@ use super::kept::Requeued;
 use super::scan::{Damage, Scan, ScanDepth, ScannedPart};
 use super::segments::Segment;
 use super::shared::{read_file, segment_path, sidecar_path, write_file};
-use super::sidecar::Sidecar;
+use super::sidecar::{Position, Sidecar};
 use super::{EntryId, Ownership};
 
 /// How many of the newest segments may hold ends of messages that other hosts have not learned.
@@ -312,7 +312,7 @@ impl Recovery<'_> {
     }
 
     fn replay(&mut self, sidecar: &Sidecar) {
-        let (number, mut position) = (sidecar.segment, 0);
+        let (number, mut position) = (sidecar.segment, Position::default());
         while let Some(item) = sidecar.item_at(&mut position) {
             let (id, here) = (item.id, item.location(number));
             match item.what {

@@ -12,7 +12,7 @@ use super::error::ReadError;
 use super::item::{Item, ItemKind};
 use super::recover::{RecoveryReport, stored_sidecar};
 use super::shared::Shared;
-use super::sidecar::Sidecar;
+use super::sidecar::{Position, Sidecar};
 use super::state::{RecoveredDestination, RecoveredEntry};
 use super::{EntryId, message};
 
@@ -26,7 +26,7 @@ pub struct Recovered {
     report: RecoveryReport,
     writers: BTreeSet<HostId>,
     segments: VecDeque<u32>,
-    current: Option<(Sidecar, usize)>,
+    current: Option<(Sidecar, Position)>,
     /// The entries of a segment without a sidecar, which must be loaded individually.
     one_by_one: VecDeque<EntryId>,
 }
@@ -66,7 +66,7 @@ impl Recovered {
         // A segment that the index lacks was removed because all its entries have ended.
         let Some(salt) = salt else { return true };
         match stored_sidecar(self.shared.fs.as_ref(), &self.shared.dir, number, salt) {
-            Some(sidecar) => self.current = Some((sidecar, 0)),
+            Some(sidecar) => self.current = Some((sidecar, Position::default())),
             None => self.one_by_one = self.shared.index.lock().ids_in(number).into(),
         }
         true

@@ -3,19 +3,20 @@
 use mxfleet_base::smtp::Envelope;
 
 use super::support::*;
+use crate::codec::Input;
 use crate::format::{Cut, Kind, RecordHeader, SegmentHeader};
 use crate::item::{self, Item};
 use crate::record::{
     ChunkLocation, EntryMeta, RemovalReason, encode_removal_meta, encode_update_meta, header,
 };
-use crate::sidecar::Sidecar;
+use crate::sidecar::{Position, Sidecar};
 use crate::{EntryId, Ownership, StatusUpdate, read_segment};
 
 const SALT: u64 = 0x0123_4567_89ab_cdef;
 const SEGMENT: &[u8] = include_bytes!("golden/segment-v2.bin");
-const SIDECAR: &[u8] = include_bytes!("golden/sidecar-v4.bin");
+const SIDECAR: &[u8] = include_bytes!("golden/sidecar-v3-lengths.bin");
 /// The sidecar of the same segment, as 1.0.0-rc.3 writes it: without the lengths of the records.
-const SIDECAR_V3: &[u8] = include_bytes!("golden/sidecar-v3.bin");
+const SIDECAR_WITHOUT_LENGTHS: &[u8] = include_bytes!("golden/sidecar-v3.bin");
 
 fn id(number: u64) -> EntryId {
     EntryId::new(1_780_000_000_000_000 + number, 3).unwrap()
@@ -70,15 +71,24 @@ fn stored_files_can_be_read() {
     let expected: Envelope = envelope(&["a@one.test", "b@two.test"]);
     assert_eq!(content.messages, [(id(2), expected, b"Subject: hi\r\n\r\n..text\r\n".to_vec())]);
     let sidecar = Sidecar::decode(SIDECAR.to_vec()).unwrap();
-    let mut position = 0;
+    let mut position = Position::default();
     let items: Vec<Item> = std::iter::from_fn(|| sidecar.item_at(&mut position)).collect();
     let ids: Vec<EntryId> = items.iter().map(|item| item.id).collect();
     assert_eq!(ids, [1, 2, 2, 2, 3, 4].map(id));
+    let ends = items.iter().skip(1).map(|next| next.at).chain([sidecar.end]);
+    assert!(items.iter().map(|item| item.at + item.bytes).eq(ends));
 }
 
 #[test]
-fn a_sidecar_of_an_earlier_version_counts_as_missing() {
-    assert_eq!(Sidecar::decode(SIDECAR_V3.to_vec()), None);
+fn a_sidecar_without_lengths_counts_as_missing() {
+    assert_eq!(Sidecar::decode(SIDECAR_WITHOUT_LENGTHS.to_vec()), None);
+}
+
+#[test]
+fn the_lengths_follow_what_an_earlier_release_reads() {
+    let (earlier, _checksum) = SIDECAR_WITHOUT_LENGTHS.split_last_chunk::<4>().unwrap();
+    let added = SIDECAR.strip_prefix(earlier).unwrap();
+    assert_eq!(Item::decode(&mut Input(added), 0), None);
 }
 
 #[test]

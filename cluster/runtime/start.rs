@@ -24,6 +24,7 @@ use crate::node::peers::PeerHandlers;
 use crate::node::propose::{Forwarder, ProposeError, Proposer};
 use crate::node::service::Service;
 use crate::node::{ClusterConfig, Node};
+use crate::raft::StorageError;
 use crate::raft::halt::{Halt, HaltReason};
 use crate::raft::log::{self, Claim, FileDisk, Guard, LogDisk, LogStore};
 use crate::raft::machine::StateMachine;
@@ -300,7 +301,7 @@ async fn start_raft(
     let raft_error = |error: &dyn std::fmt::Display| StartError::Raft(error.to_string());
     let view = machine.view();
     let timings = raft::config(&identity.fleet).map_err(|error| raft_error(&error))?;
-    let log = log.without_leadership_of(identity.node);
+    let log = log.without_leadership_of(identity.node).with_halt(&view.halt);
     let starting = Raft::new(identity.node, timings, network, log, machine);
     let raft = HALT.scope(Arc::clone(&view.halt), starting).await;
     let raft = raft.map_err(|error| raft_error(&error))?;
@@ -333,9 +334,9 @@ async fn stop_when_halted(raft: Raft, halt: Arc<Halt>) {
     let ended = metrics.borrow().running_state.clone();
     match ended {
         Err(Fatal::Stopped) => {} // the node stops
-        // openraft keeps only the text of the original error.
-        Err(Fatal::StorageError(error)) if error.to_string().contains("(os error ") => {
-            halt.set(HaltReason::Disk(error.to_string()));
+        // Damaged data has set its own reason before (`Halt::set_if_damaged`).
+        Err(Fatal::StorageError(StorageError::IO { source })) => {
+            halt.set(HaltReason::Disk(source.to_string()));
         }
         Err(fatal) => halt.set(HaltReason::Raft(fatal.to_string())),
         Ok(()) => drop(raft.shutdown().await), // the reason is known already

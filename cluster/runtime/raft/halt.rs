@@ -2,6 +2,8 @@
 //! it does without a quorum, until it is restarted. After an error of the disk, it exits for that
 //! as soon as the disk works again (`handle/disk.rs`).
 
+use std::io;
+
 use tokio::sync::SetOnce;
 
 /// Why Raft has stopped.
@@ -32,6 +34,14 @@ impl Halt {
         let text = reason.to_string();
         if self.0.set(reason).is_ok() {
             tracing::error!("Raft has stopped on this host: {text}");
+        }
+    }
+
+    /// Stops Raft if `error` is about damaged data, which a restart would not repair. Call this
+    /// before openraft gets the error, because it keeps only the text.
+    pub(crate) fn set_if_damaged(&self, error: &io::Error) {
+        if error.kind() == io::ErrorKind::InvalidData {
+            self.set(HaltReason::Raft(format!("damaged data: {error}")));
         }
     }
 

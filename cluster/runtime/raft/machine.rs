@@ -149,6 +149,7 @@ impl RaftStateMachine<Types> for StateMachine {
                 let remedy = self.applied.state.hosts().upgrade_advice();
                 self.view.halt.set(HaltReason::TooOld { what, remedy });
             }
+            self.view.halt.set_if_damaged(&error);
             StorageIOError::read_snapshot(Some(meta.signature()), &error)
         })?;
         let (last, membership) = (meta.last_log_id, meta.last_membership.clone());

@@ -37,8 +37,8 @@ use serde::de::DeserializeOwned;
 
 use self::cache::EntryCache;
 #[cfg(any(test, feature = "testing"))]
-pub(crate) use self::disk::{Entries, SyncCallback};
-pub(crate) use self::disk::{LogDisk, MetaKey};
+pub(crate) use self::disk::SyncCallback;
+pub(crate) use self::disk::{Entries, LogDisk, MetaKey};
 pub(crate) use self::file::FileDisk;
 pub(crate) use self::guard::Guard;
 #[cfg(any(test, feature = "testing"))]
@@ -46,6 +46,7 @@ pub(crate) use self::memory::MemoryDisk;
 pub(crate) use self::segments::OpenError;
 pub(crate) use self::space::DiskSpace;
 use crate::events::{Event, Observer};
+use crate::raft::halt::Halt;
 use crate::raft::{Entry, LogId, StorageError, StorageIOError, Types, Vote};
 
 /// The maximum size of the log entries that are read for one append. An append must arrive within
@@ -75,6 +76,7 @@ pub(crate) struct LogStore {
     guard: Option<Arc<Guard>>,
     space: Arc<DiskSpace>,
     observer: Observer,
+    halt: Arc<Halt>,
     /// The node that must not resume its leadership after a restart; see
     /// [`Self::without_leadership_of`].
     owner: Option<HostId>,
@@ -84,8 +86,8 @@ impl LogStore {
     /// Opens the log on `disk`, and fails if an entry is missing or damaged.
     pub(crate) fn open(disk: Arc<dyn LogDisk>, guard: Option<Guard>) -> io::Result<Self> {
         let (guard, observer) = (guard.map(Arc::new), Arc::new(|_| ()));
-        let (purged, newest, space) = Default::default();
-        let store = Self { disk, purged, newest, guard, space, observer, owner: None };
+        let (purged, newest, space, halt) = Default::default();
+        let store = Self { disk, purged, newest, guard, space, observer, halt, owner: None };
         if let Some(purged) = store.last_purged()? {
             store.purged.raise(purged.index + 1);
             store.disk.forget(purged.index);
@@ -102,6 +104,11 @@ impl LogStore {
     /// Makes the log report to `observer` how long each append takes to become durable.
     pub(crate) fn with_observer(self, observer: &Observer) -> Self {
         Self { observer: Arc::clone(observer), ..self }
+    }
+
+    /// Makes the log set `halt` when it reads a damaged entry.
+    pub(crate) fn with_halt(self, halt: &Arc<Halt>) -> Self {
+        Self { halt: Arc::clone(halt), ..self }
     }
 
     /// Makes `node` start as a candidate if it was the leader, although openraft would let it
@@ -191,8 +198,11 @@ impl LogStore {
         if let Some(found) = self.newest.read(from, to, bytes_max) {
             return Ok(found);
         }
-        let found = block_in_place(|| self.disk.read(from, to, bytes_max))?;
-        found.iter().map(|(index, bytes)| decode_entry(*index, bytes)).collect()
+        let decode = |found: Entries| -> io::Result<Vec<Entry>> {
+            found.iter().map(|(index, bytes)| decode_entry(*index, bytes)).collect()
+        };
+        let entries = block_in_place(|| self.disk.read(from, to, bytes_max)).and_then(decode);
+        entries.inspect_err(|error| self.halt.set_if_damaged(error))
     }
 
     /// Returns the ID of the last entry that was purged from the log.

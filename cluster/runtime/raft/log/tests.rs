@@ -97,6 +97,15 @@ async fn a_log_with_missing_entries_does_not_open() {
 }
 
 #[tokio::test]
+async fn a_damaged_entry_does_not_count_as_a_passing_error_of_the_disk() {
+    let (disk, halt) = (Arc::new(MemoryDisk::default()), Arc::default());
+    let log = LogStore::open(Arc::clone(&disk) as Arc<dyn LogDisk>, None).unwrap();
+    disk.append(&[(0, b"damaged".to_vec())]).unwrap();
+    assert!(log.with_halt(&halt).try_get_log_entries(0..).await.is_err());
+    assert!(matches!(halt.reason(), Some(crate::raft::halt::HaltReason::Raft(_))));
+}
+
+#[tokio::test]
 async fn purged_entries_are_deleted_in_the_background() {
     let dir = tempfile::tempdir().unwrap();
     let disk = Arc::new(FileDisk::open(dir.path()).unwrap());

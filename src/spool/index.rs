@@ -7,6 +7,7 @@
 use std::collections::{BTreeMap, BTreeSet, HashMap};
 use std::ops::Bound;
 
+use mxfleet_base::share::Party;
 use mxfleet_state::HostId;
 
 use super::changes::Changes;
@@ -94,6 +95,14 @@ impl Index {
             true => self.oldest = Some(self.oldest.map_or(id, |oldest| oldest.min(id))),
             false => self.advance_oldest(id),
         }
+    }
+
+    /// Charges the entry `id` to `cause` as well as to its own party, if the entry exists.
+    pub(super) fn set_cause(&mut self, id: EntryId, cause: Party) {
+        let Some(entry) = self.entries.get(&id) else { return };
+        self.totals.count(self.node, id, entry, -1);
+        self.totals.causes.insert(id, cause);
+        self.totals.count(self.node, id, entry, 1);
     }
 
     /// Returns the IDs of the entries in `segment` that have not ended.
@@ -323,6 +332,7 @@ impl Index {
     fn remove(&mut self, id: EntryId) -> Option<IndexEntry> {
         let entry = self.entries.remove(&id)?;
         self.totals.count(self.node, id, &entry, -1);
+        self.totals.causes.remove(&id);
         self.kept_changes.extend(entry.has_kept().then_some(id));
         self.advance_oldest(id);
         let parts = if entry.large { self.parts.remove(&id) } else { None }.unwrap_or_default();

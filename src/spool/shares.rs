@@ -18,6 +18,24 @@ impl Spool {
         queued + incoming <= limit(shared, party, queued)
     }
 
+    /// Returns whether mail from `client` may cause another bounce to an outsider. The clients
+    /// divide the share of these bounces by the usual rule, so that none can suppress those of
+    /// the others.
+    pub fn has_room_for_bounce(&self, client: Party) -> bool {
+        let caused = self.handle.shared.index.lock().totals.caused.held(client);
+        // A client has half of what the others leave free when as much is free as it has caused.
+        let has_room = self.is_within_share(Party::Bounces, caused);
+        if !has_room {
+            limited::note(Resource::Spool, client);
+        }
+        has_room
+    }
+
+    /// Counts the bounce `id` against `client`, for as long as this host has to deliver it.
+    pub fn charge_bounce(&self, id: EntryId, client: Party) {
+        self.handle.shared.index.lock().set_cause(id, client);
+    }
+
     /// Returns the party of the first recipient that a message still waits for.
     pub fn party_of(&self, id: EntryId) -> Option<Party> {
         let index = self.handle.shared.index.lock();

@@ -1,6 +1,6 @@
 //! Sums over the entries of a spool.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, HashMap};
 
 use mxfleet_base::share::{Ledger, Party};
 use mxfleet_state::HostId;
@@ -29,6 +29,11 @@ pub(super) struct Totals {
     pub(super) held: u64,
     /// The disk space of the messages that this host delivers, by party.
     pub(super) queued: Ledger<Party>,
+    /// The client that has caused each bounce to an outsider. That is not stored, so older bounces
+    /// count only against the share of all bounces after a restart.
+    pub(super) causes: HashMap<EntryId, Party>,
+    /// The part of `queued` that those bounces take, by their cause.
+    pub(super) caused: Ledger<Party>,
     /// The disk space of the copies that this host holds for others, by party.
     pub(super) copied: Ledger<Party>,
     /// For each other host, the digest of the messages and copies that it shares with this host.
@@ -55,10 +60,13 @@ impl Totals {
             digest.add(digest::bucket(id), checksum.wrapping_mul(sign.cast_unsigned()));
         }
         if entry.hold(node).is_copy() {
-            charge(&mut self.copied, entry, sign);
+            charge(&mut self.copied, entry, None, sign);
             return add(self.copies.entry(entry.ownership().owner()).or_default(), 1);
         }
-        charge(&mut self.queued, entry, sign);
+        charge(&mut self.queued, entry, None, sign);
+        if let Some(cause) = self.causes.get(&id) {
+            charge(&mut self.caused, entry, Some(*cause), sign);
+        }
         add(&mut self.recipients, entry.pending_count());
         add(&mut self.bytes, entry.bytes());
         add(&mut self.held, u64::from(entry.ownership().is_held()));
@@ -66,12 +74,12 @@ impl Totals {
 }
 
 /// Divides the space of an entry among the recipients that it still waits for, and adds it to the
-/// accounts of their parties, or subtracts it.
-fn charge(ledger: &mut Ledger<Party>, entry: &IndexEntry, sign: i32) {
+/// accounts of their parties, or subtracts it. If there is a `payer`, all goes to its account.
+fn charge(ledger: &mut Ledger<Party>, entry: &IndexEntry, payer: Option<Party>, sign: i32) {
     let bytes = entry.stored_bytes() + RESULT_BYTES * entry.slots().len() as u64;
     let each = bytes / entry.pending_count().max(1);
     for slots in entry.slots().chunk_by(|one, next| one.owner == next.owner) {
-        let party = Party::of_mail(slots[0].owner, entry.author);
+        let party = payer.unwrap_or_else(|| Party::of_mail(slots[0].owner, entry.author));
         let amount = each * slots.iter().filter(|slot| slot.outcome.is_none()).count() as u64;
         if sign > 0 { ledger.add(party, amount) } else { ledger.release(party, amount) }
     }

@@ -338,14 +338,18 @@ impl Notifier {
         terms: DsnRestrictions,
     ) -> Result<(), NoBounce> {
         let (view, domain) = (self.cluster.view(), sender_domain(envelope));
+        let client = Party::of_origin(envelope);
+        let party = Party::of_mail(view.row_of(domain).map(|row| row.owner), Author::Reporter);
+        let has_room = match party {
+            Party::Bounces => self.spool.has_room_for_bounce(client),
+            customer => self.spool.is_within_share(customer, 0),
+        };
         // The failure does not wait for room, or junk would fill the share of its customer next.
         // If the whole disk is full, it does wait, because storing the DSN fails.
-        let party = Party::of_mail(view.row_of(domain).map(|row| row.owner), Author::Reporter);
-        if !self.spool.is_within_share(party, 0) && self.spool.room_bytes() > 0 {
+        if !has_room && self.spool.room_bytes() > 0 {
             return Err(NoBounce::ShareFull);
         }
-        let (rate, client) =
-            (view.settings().get(settings::bounce::BUDGET), Party::of_origin(envelope));
+        let rate = view.settings().get(settings::bounce::BUDGET);
         let spend = || self.budget(kind).lock().spend(domain, client, rate, wall_time());
         if !terms.budgeted || spend() { Ok(()) } else { Err(NoBounce::BudgetExceeded) }
     }
@@ -400,7 +404,11 @@ impl Notifier {
         let envelope = Envelope::for_generated(to, &self.hostname, wall_us(), is_ascii, smtputf8)
             .with_owners(&self.cluster.view(), None);
         draft.push(&text).await?;
-        draft.commit(Envelope { generated: Some(generated), ..envelope }).await
+        let dsn = draft.commit(Envelope { generated: Some(generated), ..envelope }).await?;
+        if self.spool.party_of(dsn.id) == Some(Party::Bounces) {
+            self.spool.charge_bounce(dsn.id, Party::of_origin(&message.envelope));
+        }
+        Ok(dsn)
     }
 
     /// Records a sent or suppressed DSN in the metrics and the trace. Suppressed delay warnings are

@@ -4,7 +4,7 @@ use std::time::Duration;
 
 use mxfleet_base::config::Limits;
 use mxfleet_base::share::Party;
-use mxfleet_base::smtp::Envelope;
+use mxfleet_base::smtp::{DsnKind, Envelope, Generated, GeneratedKind};
 
 use super::support::*;
 use crate::sim_fs::{Random, SimFs};
@@ -143,4 +143,36 @@ async fn an_envelope_counts_against_the_share() {
     // Each takes more than 20 KB, and reserves as much for results. A fifth of the disk is 200 KB.
     assert!((3..=5).contains(&count), "{count}");
     assert!(spool.is_within_share(Party::Bounces, 0));
+}
+
+#[tokio::test]
+async fn one_client_cannot_fill_the_share_of_bounces() {
+    let fs = SimFs::new();
+    fs.set_capacity(Some(2 << 20));
+    let (spool, _) = open(&fs);
+    let [stranger, other] =
+        [[192, 0, 2, 1], [198, 51, 100, 1]].map(|ip| Party::of_client(ip.into()));
+    let to = envelope(&["a@junk.test"]).recipients[0].address.clone();
+    let about = Generated {
+        kind: GeneratedKind::Dsn(DsnKind::Failed),
+        id: "a".into(),
+        recipients: vec![0],
+    };
+    let bounce = Envelope {
+        generated: Some(about),
+        ..Envelope::for_generated([&to], "mx.test", 1, true, false)
+    };
+    let mut ids = Vec::new();
+    while spool.has_room_for_bounce(stranger) {
+        let id = spool.begin(0).unwrap().commit(bounce.clone()).await.unwrap().id;
+        spool.charge_bounce(id, stranger);
+        ids.push(id);
+    }
+    assert!(spool.has_room_for_bounce(other));
+    for id in ids {
+        spool.record(id, vec![delivered(0)]);
+    }
+    spool.flush().await.unwrap();
+    let index = spool.handle.shared.index.lock();
+    assert_eq!((index.totals.causes.len(), index.totals.caused.held(stranger)), (0, 0));
 }

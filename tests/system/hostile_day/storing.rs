@@ -57,7 +57,9 @@ fn spool_with_bounces_that_cannot_be_delivered() {
         assert!(offer(&mut client, &from, &[format!("nobody{at}@good.test")], &text), "{at}");
     }
     day.assert_good_customer_is_served();
-    day.assert_named("spool", "bounces");
+    day.assert_named("spool", STRANGER);
+    assert_eq!(day.friend(0).deliver(FRIEND, &["nobody@good.test"], &text).code, 250);
+    day.await_outside_mail(FRIEND, "nobody@good.test");
 }
 
 /// Sends the good customer more mail than the disk holds, and calls `pin` before each segment.

@@ -257,7 +257,7 @@ fn queue(host: &HostRow) -> Option<String> {
     let messages = pluralize(queue.messages, "message");
     let kept = match queue.kept {
         0 => String::new(),
-        count => format!("; it alone keeps {}", pluralize(count, "failed or quarantined message")),
+        count => format!("; it keeps {}", pluralize(count, "failed or quarantined message")),
     };
     Some(format!("{} has {messages} in its queue{lost}{kept}", host.name))
 }

@@ -25,6 +25,9 @@ const REPLY_CHARS_MAX: usize = 100;
 /// The most characters of a subject in a list.
 const SUBJECT_CHARS_MAX: usize = 40;
 
+/// The most new queue IDs that fit into the line with a result. JSON has more.
+const NEW_IDS_MAX: u64 = 5;
+
 pub(super) fn run(
     call: QueuesCall,
     yes: bool,
@@ -79,26 +82,37 @@ pub(super) fn run(
         }
         _ => String::new(),
     };
-    let FromHosts { result: counts, mut problems } = client.call(&Call::Queues(call))?;
-    let QueueChanged { changed, unchanged: kept, busy, unconfirmed } = counts;
-    if unconfirmed > 0 {
+    let FromHosts::<QueueChanged> { result: counts, mut problems } =
+        client.call(&Call::Queues(call))?;
+    if counts.unconfirmed > 0 {
         problems.push(format!(
             "the change of {} has not reached every host with a copy; it does when that host \
              answers, and is lost if the owner is lost before",
-            pluralize(unconfirmed, "message")
+            pluralize(counts.unconfirmed, "message")
         ));
     }
-    let mut message = format!("{} {done}{whom}", pluralize(changed, "message"));
-    if kept > 0 {
-        message += &format!("; {kept} unchanged ({unchanged})");
-    }
-    if busy > 0 {
-        message += &format!("; {busy} being delivered now, try again for those");
-    }
+    let message = describe(&counts, &format!("{done}{whom}"), unchanged);
     let found = WithProblems { result: &counts, problems: &problems };
     output.message(&found, &message)?;
     anyhow::ensure!(problems.is_empty(), "{}", problems.join("\nmxfleet: "));
     Ok(())
+}
+
+/// Describes the result of a change. `done` is what has happened to the changed messages, and
+/// `why_not` explains the unchanged ones.
+fn describe(counts: &QueueChanged, done: &str, why_not: &str) -> String {
+    let QueueChanged { changed, unchanged, busy, ref new_ids, unconfirmed: _ } = *counts;
+    let mut message = format!("{} {done}", pluralize(changed, "message"));
+    if (1..=NEW_IDS_MAX).contains(&changed) && new_ids.len() as u64 == changed {
+        message += &format!(" as {}", Vec::from_iter(new_ids.values().cloned()).join(", "));
+    }
+    if unchanged > 0 {
+        message += &format!("; {unchanged} unchanged ({why_not})");
+    }
+    if busy > 0 {
+        message += &format!("; {busy} being delivered or transferred now, try again for those");
+    }
+    message
 }
 
 /// Prints a queued message as its server would receive it. Control characters are removed if the

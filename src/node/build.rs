@@ -154,6 +154,7 @@ impl Node {
             cluster: cluster.clone(),
             trace: trace.clone(),
             queue: queue.clone(),
+            copies: copies.clone(),
             returns: verp_records,
             clock,
         };
@@ -174,8 +175,8 @@ impl Node {
         let portal = Portal::new(cluster.clone(), name, mailer.clone(), trace.clone());
         let incidents = Incidents::new(incidents::Parts {
             cluster: cluster.clone(),
+            name: name.to_owned(),
             mailer: mailer.clone(),
-
             router: router.clone(),
             client: client.clone(),
         });

@@ -7,6 +7,7 @@ use std::time::Duration;
 use mxfleet_base::system::clock::timestamp;
 use mxfleet_cluster::{Cluster, Topic};
 use mxfleet_delivery::worker::QueueManager;
+use mxfleet_fleet::copies::Copies;
 use mxfleet_fleet::peers::QueryHandler;
 use mxfleet_reports::bounce::verp::VerpRecords;
 use mxfleet_reports::trace::{ErasedRecords, Trace};
@@ -28,6 +29,8 @@ pub struct Retention {
     pub trace: Trace,
     /// The queue, which holds the mail that is kept after a failure.
     pub queue: QueueManager,
+    /// Passes the erasure of kept mail on to the hosts that hold its copies.
+    pub copies: Copies,
     /// The original senders of the mail that was relayed with a VERP return path.
     pub returns: VerpRecords,
     /// The fleet's time, which decides which records are old.
@@ -94,9 +97,13 @@ impl QueryHandler for Retention {
 
     async fn answer(&self, question: Forget) -> Result<Erased, String> {
         let kept = self.queue.erase_kept(question.person.clone()).await;
-        let (this, kept) = (self.clone(), kept.map_err(|error| error.to_string())?);
-        let erase = move || this.erase(&question, kept);
-        let erased = tokio::task::spawn_blocking(erase).await.map_err(|error| error.to_string())?;
-        erased.map_err(|error| error.to_string())
+        let (this, mut ids) = (self.clone(), kept.map_err(|error| error.to_string())?);
+        let kept = ids.len() as u64;
+        ids.dedup();
+        // A holder erases its copies itself, but may not know yet that a message has failed. If it
+        // does not confirm, it is also missing from the answers to this query.
+        let erase = tokio::task::spawn_blocking(move || this.erase(&question, kept));
+        let (erased, _) = tokio::join!(erase, self.copies.sync_records(&ids));
+        erased.map_err(|error| error.to_string())?.map_err(|error| error.to_string())
     }
 }

@@ -5,6 +5,7 @@ use std::collections::BTreeMap;
 
 use serde::{Deserialize, Serialize};
 
+use super::merge::Progress;
 use super::{EntryId, Ownership};
 
 /// The number of buckets in a digest: messages are grouped by the minute of the hour in which they
@@ -54,16 +55,19 @@ pub(super) fn bucket(id: EntryId) -> u64 {
     id.micros() / MINUTE_US % BUCKETS
 }
 
-/// Returns the checksum of a message record. `is_open` yields, for each recipient, whether it still
-/// lacks an outcome.
+/// Returns the checksum of a message record, with the `progress` of each recipient.
 pub(super) fn checksum(
     id: EntryId,
     ownership: Ownership,
-    is_open: impl Iterator<Item = bool>,
+    progress: impl Iterator<Item = Progress>,
 ) -> u32 {
     let mut bytes = Vec::with_capacity(32);
     bytes.extend(id.micros().to_le_bytes());
     ownership.encode(&mut bytes);
-    bytes.extend(is_open.map(u8::from));
+    bytes.extend(progress.map(|progress| match progress {
+        Progress::Done => 0_u8,
+        Progress::Waiting => 1,
+        Progress::Kept => 2,
+    }));
     crc32fast::hash(&bytes)
 }

@@ -12,20 +12,21 @@ use bytes::Bytes;
 use mxfleet_base::smtp::Envelope;
 use mxfleet_base::system::clock::micros;
 use mxfleet_base::system::queue_clock::DRIFT_MAX;
-use mxfleet_util::spawn_blocking;
+use mxfleet_state::HostId;
+use mxfleet_util::{Since, spawn_blocking};
 use tokio::sync::oneshot;
 
 use super::error::SpoolError;
 use super::format::CHUNK_BYTES;
 use super::fresh::Reservation;
 use super::item::Parties;
-use super::message::TextReader;
+use super::message::{Message, TextReader};
 use super::record::ChunkLocation;
 use super::replica::{Replica, TextStream};
 use super::requests::{Commit, IncomingGuard, Receipt, Request};
 use super::shared::Shared;
 use super::state::{MessageCopy, Outcome, Queued, RecipientState, updates_for};
-use super::{EntryId, Ownership};
+use super::{EntryId, MessageRecord, Ownership};
 
 /// How often a waiting draft checks whether the disk has stalled. Nearly all messages are stored
 /// before the first check.
@@ -60,6 +61,8 @@ pub struct Draft {
     broken: bool,
     /// Whether the commit has been sent to the writer.
     ended: bool,
+    /// Whether the message is on its way to the quarantine, so that no client waits for it.
+    is_rejected: bool,
 }
 
 impl Draft {
@@ -82,6 +85,7 @@ impl Draft {
             in_flight: None,
             broken: false,
             ended: false,
+            is_rejected: false,
         }
     }
 
@@ -226,21 +230,26 @@ impl Draft {
     /// Fails if the disk is full or failing, the spool is closed, the envelope is too large, or
     /// text or recipients are missing. Returns [`SpoolError::NotCopied`] if no host can store a
     /// required copy. After an error, or if this future is canceled, this host never delivers the
-    /// message.
+    /// message, unless it is a requeued one.
     pub async fn commit(mut self, mut envelope: Envelope) -> Result<Queued, SpoolError> {
         self.correct_date(&mut envelope.origin.received_at_us);
         let states = vec![RecipientState::default(); envelope.recipients.len()];
-        let replica = self.replica.take();
+        let replica = self.replica.clone();
         let holder = replica.as_ref().and_then(|it| it.holder_for(&envelope, self.stream.as_ref()));
-        let ownership = Ownership::new(self.shared.node_id, holder);
+        let ownership = self.first_ownership(holder);
         // Until the end of this function, another host that asks about the message gets "busy", not
         // "missing".
-        let storing = replica.as_ref().map(|_| self.shared.begin_storing(self.id, ownership));
+        let mut storing = replica.as_ref().map(|_| self.shared.begin_storing(self.id, ownership));
+        // A requeued message releases its original wherever it turns up, even after an error here.
+        // A tombstone would then end both.
+        let is_requeued = envelope.requeued_from.is_some();
+        storing.iter_mut().for_each(|storing| storing.may_stay = is_requeued);
         let whole = MessageCopy { envelope, states, ownership };
         let (queued, stored) = self.store(whole).await?;
         let receipt = match replica {
-            // The text is in memory, so both hosts can store it at the same time.
-            Some(replica) if queued.text.is_some() => {
+            // The text is in memory, so both hosts can store it at the same time. A requeued message
+            // must be on the disk with its original first, or a crash could leave both to be sent.
+            Some(replica) if queued.text.is_some() && !is_requeued => {
                 tokio::try_join!(stored, replica.copy(&queued, ownership, None))?.0
             }
             // The copy may have to be read from this disk, so it waits for the sync.
@@ -253,9 +262,7 @@ impl Draft {
         };
         // Every earlier return drops the receipt, and the writer then removes the message.
         receipt.claim();
-        if let Some(mut storing) = storing {
-            storing.is_stored = true;
-        }
+        storing.iter_mut().for_each(|storing| storing.may_stay = true);
         Ok(queued)
     }
 
@@ -264,30 +271,60 @@ impl Draft {
     /// # Errors
     ///
     /// Returns [`SpoolError::Incomplete`] if text is missing, the states do not match the
-    /// recipients, or every recipient has an outcome. Also fails if the disk is full or failing,
+    /// recipients, or the message has ended. Also fails if the disk is full or failing,
     /// the spool is closed, or the envelope is too large.
     pub async fn commit_copy(mut self, copied: MessageCopy) -> Result<Queued, SpoolError> {
+        let outcomes = copied.states.iter().map(|state| state.outcome).collect();
+        if MessageRecord::new(copied.ownership, outcomes) == MessageRecord::Ended {
+            return Err(SpoolError::Incomplete);
+        }
         let (queued, stored) = self.store(copied).await?;
         stored.await?.claim();
         Ok(queued)
     }
 
-    /// Stores a rejected message in the quarantine, without a copy. Each of the `states` must have
-    /// an outcome. Returns after the next sync, which may take a second.
+    /// Stores a rejected message in the quarantine, and leaves its copy for later. Each of the
+    /// `states` must have an outcome. The future completes after the next sync, which may take a
+    /// second, but [`Spool::flush_kept`](super::Spool::flush_kept) knows of the message at once.
     ///
     /// # Errors
     ///
     /// Fails like [`Draft::commit_copy`].
-    pub async fn quarantine(
+    pub fn quarantine(
         mut self,
         envelope: Envelope,
         states: Vec<RecipientState>,
-    ) -> Result<(), SpoolError> {
-        (self.stream, self.streams) = (None, false);
-        let ownership = Ownership::new(self.shared.node_id, None);
-        let (_, stored) = self.store(MessageCopy { envelope, states, ownership }).await?;
-        stored.await?.claim();
-        Ok(())
+    ) -> impl Future<Output = Result<(), SpoolError>> {
+        (self.stream, self.streams, self.is_rejected) = (None, false, true);
+        self.shared.quarantining.lock().insert(self.id);
+        async move {
+            let ownership = self.first_ownership(None);
+            let (_, stored) = self.store(MessageCopy { envelope, states, ownership }).await?;
+            stored.await?.claim();
+            self.replica.iter().for_each(|replica| replica.copy_later(self.id));
+            Ok(())
+        }
+    }
+
+    /// Stores the renewal of a kept message, with the states of its recipients.
+    ///
+    /// # Errors
+    ///
+    /// Fails like [`Draft::commit_copy`].
+    pub async fn commit_renewal(
+        self,
+        old: &Message,
+        version: Since<19>,
+    ) -> Result<Queued, SpoolError> {
+        let ownership = Ownership::new(self.shared.node_id, None).with_copies_kept(version);
+        let (envelope, states) = (Envelope::clone(&old.envelope), old.states.clone());
+        self.commit_copy(MessageCopy { envelope, states, ownership }).await
+    }
+
+    fn first_ownership(&self, holder: Option<HostId>) -> Ownership {
+        let first = Ownership::new(self.shared.node_id, holder);
+        let version = self.replica.as_ref().and_then(|replica| replica.copies_kept());
+        version.map_or(first, |version| first.with_copies_kept(version))
     }
 
     /// Replaces the time of arrival if the wall clock is or has been wrong. If a message's ID is
@@ -309,8 +346,7 @@ impl Draft {
     ) -> Result<(Queued, impl Future<Output = Result<Receipt, SpoolError>> + use<>), SpoolError>
     {
         let MessageCopy { envelope, states, ownership } = copied;
-        let is_needed =
-            states.iter().any(|state| matches!(state.outcome, None | Some(Outcome::Quarantined)));
+        let is_needed = states.iter().any(|state| state.outcome.is_none_or(Outcome::is_kept));
         if self.broken || !is_needed || states.len() != envelope.recipients.len() {
             return Err(SpoolError::Incomplete);
         }
@@ -338,6 +374,7 @@ impl Draft {
             last_chunks,
             updates: updates_for(&states),
             ownership,
+            is_urgent: !self.is_rejected,
             answer,
             room,
         })));
@@ -409,6 +446,9 @@ impl Drop for Draft {
     fn drop(&mut self) {
         if self.chunks > 0 && !self.ended {
             self.shared.queue.push(Request::GiveUp(self.id));
+        }
+        if self.is_rejected {
+            self.shared.quarantining.lock().remove(&self.id);
         }
     }
 }

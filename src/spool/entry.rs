@@ -6,7 +6,8 @@ use mxfleet_state::{HostId, OwnerId};
 
 use super::format::Location;
 use super::item::{Parties, UpdateItem};
-use super::state::Outcome;
+use super::merge::Progress;
+use super::state::{Outcome, Standing};
 use super::{Hold, MessageRecord, Ownership};
 
 const SECOND_US: u64 = 1_000_000;
@@ -35,11 +36,12 @@ impl RecipientSlot {
         u32::from(self.attempts)
     }
 
-    /// Returns whether `update` may change this recipient. The first outcome is final, except that
-    /// kept mail can be released.
-    pub(super) fn accepts(self, update: UpdateItem) -> bool {
-        let is_release = matches!(update, UpdateItem::Final { outcome: Outcome::Suppressed, .. });
-        self.outcome.is_none() || (self.is_kept() && is_release)
+    /// Returns whether `update` may change this recipient. The first outcome is final, unless the
+    /// recipient is kept.
+    pub(super) fn accepts(self, update: UpdateItem, ownership: Ownership) -> bool {
+        let UpdateItem::Final { outcome, .. } = update else { return self.outcome.is_none() };
+        let is_release = self.is_kept() && outcome == Outcome::Suppressed;
+        is_release || Progress::of(self.outcome, ownership) != Progress::Done
     }
 
     pub(super) fn is_kept(self) -> bool {
@@ -98,8 +100,8 @@ impl IndexEntry {
         u64::from(self.bytes)
     }
 
-    /// Returns what keeps the host `node` from delivering the entry, if anything. Kept mail always
-    /// belongs to the host that stores it.
+    /// Returns what keeps the host `node` from delivering the entry, if anything. An entry whose
+    /// record has ended belongs to the host that stores it.
     pub(super) fn hold(&self, node: HostId) -> Hold {
         self.ownership.hold_for(if self.is_open() { node } else { self.ownership.owner() })
     }
@@ -155,14 +157,36 @@ impl IndexEntry {
         }
     }
 
-    /// Returns whether any recipient still lacks an outcome. An entry without such a recipient is
-    /// kept mail.
+    pub(super) fn progress(&self) -> impl Iterator<Item = Progress> {
+        self.slots().iter().map(|slot| Progress::of(slot.outcome, self.ownership))
+    }
+
+    /// Returns whether the entry's record has not ended.
     pub(super) fn is_open(&self) -> bool {
+        self.progress().any(|progress| progress != Progress::Done)
+    }
+
+    pub(super) fn is_waiting(&self) -> bool {
         self.slots().iter().any(|slot| slot.outcome.is_none())
     }
 
     pub(super) fn is_queued(&self, node: HostId) -> bool {
-        self.is_open() && self.ownership.owner() == node
+        self.is_waiting() && self.ownership.owner() == node
+    }
+
+    pub(super) fn standing(&self) -> Standing {
+        if self.is_waiting() {
+            Standing::Waiting
+        } else if self.slots().iter().any(|slot| slot.outcome == Some(Outcome::Quarantined)) {
+            Standing::Quarantined
+        } else {
+            Standing::Failed
+        }
+    }
+
+    /// Returns whether the host `node` is the one that keeps the entry for some recipient.
+    pub(super) fn is_kept_by(&self, node: HostId) -> bool {
+        self.has_kept() && self.hold(node).is_ours()
     }
 
     pub(super) fn has_kept(&self) -> bool {

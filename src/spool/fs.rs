@@ -120,6 +120,13 @@ pub trait SpoolFs: Send + Sync {
     /// Fails if `dir` is missing or inaccessible.
     fn free_bytes(&self, dir: &Path) -> io::Result<u64>;
 
+    /// Returns the size of the disk that holds `dir`.
+    ///
+    /// # Errors
+    ///
+    /// Fails if `dir` is missing or inaccessible.
+    fn total_bytes(&self, dir: &Path) -> io::Result<u64>;
+
     /// Returns the free and total inodes of the disk that holds `dir`. Both are 0 if there is no
     /// limit.
     ///
@@ -179,6 +186,11 @@ impl SpoolFs for OsFs {
     fn free_bytes(&self, dir: &Path) -> io::Result<u64> {
         let stat = rustix::fs::statvfs(dir)?;
         Ok(stat.f_bavail.saturating_mul(stat.f_frsize))
+    }
+
+    fn total_bytes(&self, dir: &Path) -> io::Result<u64> {
+        let stat = rustix::fs::statvfs(dir)?;
+        Ok(stat.f_blocks.saturating_mul(stat.f_frsize))
     }
 
     fn inodes(&self, dir: &Path) -> io::Result<(u64, u64)> {

@@ -153,6 +153,7 @@ pub(super) fn update_metrics(shared: &Shared) {
         METRICS.spool_messages.with_label_values(&[state]).set(gauge(count));
     }
     METRICS.spool_kept_messages.set(gauge(stats.kept));
+    METRICS.spool_kept_copies.set(gauge(stats.kept_copies));
     METRICS.spool_bytes.set(gauge(stats.segment_bytes));
     let full = shares::full(shared);
     METRICS.spool_shares_full.set(gauge(full.len() as u64));

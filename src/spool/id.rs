@@ -20,6 +20,9 @@ const ID_BYTES: usize = MICROS_DIGITS + NODE_DIGITS;
 /// The latest time that ten digits can express, some 4580 years after 1970.
 const MICROS_MAX: u64 = BASE.pow(10) - 1;
 
+/// The bit of the host's number that distinguishes a renewed ID. No fleet has that many hosts.
+const RENEWED: HostId = 1 << 15;
+
 /// A queue ID, unique in the fleet forever.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub struct EntryId {
@@ -54,10 +57,21 @@ impl EntryId {
     pub fn node(self) -> HostId {
         self.node
     }
-}
 
-impl fmt::Display for EntryId {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+    /// Returns the ID under which mail that was kept before cluster version 19 gets its copy
+    /// (`kept.rs`). Hosts take it for another message, but it is displayed like this ID.
+    #[must_use]
+    pub fn renewed(self) -> Self {
+        Self { node: self.node | RENEWED, ..self }
+    }
+
+    /// Returns the ID by which people know the message, whether it was renewed or not.
+    #[must_use]
+    pub fn public(self) -> Self {
+        Self { node: self.node & !RENEWED, ..self }
+    }
+
+    fn digits(self) -> [u8; ID_BYTES] {
         let mut text = [b'0'; ID_BYTES];
         let (mut micros, mut node) = (self.micros, u64::from(self.node));
         for place in (0..ID_BYTES).rev() {
@@ -66,7 +80,13 @@ impl fmt::Display for EntryId {
             text[place] = ALPHABET[digit];
             *rest /= BASE;
         }
-        f.pad(str::from_utf8(&text).unwrap_or_default())
+        text
+    }
+}
+
+impl fmt::Display for EntryId {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.pad(str::from_utf8(&self.public().digits()).unwrap_or_default())
     }
 }
 
@@ -93,7 +113,7 @@ fn parse_base52(digits: &[u8]) -> Result<u64, IdError> {
 
 impl Serialize for EntryId {
     fn serialize<S: Serializer>(&self, serializer: S) -> Result<S::Ok, S::Error> {
-        serializer.collect_str(self)
+        serializer.serialize_str(str::from_utf8(&self.digits()).unwrap_or_default())
     }
 }
 
@@ -145,13 +165,16 @@ mod tests {
 
     #[test]
     fn an_id_is_thirteen_digits_and_reads_back() {
-        for (micros, node) in [(0, 0), (1_780_000_000_000_000, 3), (MICROS_MAX, u16::MAX)] {
+        for (micros, node) in [(0, 0), (1_780_000_000_000_000, 3), (MICROS_MAX, RENEWED - 1)] {
             let id = EntryId::new(micros, node).unwrap();
             let text = id.to_string();
             assert_eq!(text.len(), ID_BYTES);
             assert_eq!(text.parse(), Ok(id));
             let json = serde_json::to_string(&id).unwrap();
             assert_eq!(serde_json::from_str::<EntryId>(&json).unwrap(), id);
+            let json = serde_json::to_string(&id.renewed()).unwrap();
+            assert_eq!(serde_json::from_str::<EntryId>(&json).unwrap(), id.renewed());
+            assert_eq!(id.renewed().to_string(), text);
         }
         assert_eq!(EntryId::new(MICROS_MAX + 1, 0), None);
     }

@@ -47,7 +47,7 @@ pub(super) struct Index {
     /// The oldest entry that this host has to deliver.
     oldest: Option<EntryId>,
     pub(super) changes: Changes,
-    /// The entries whose kept recipients may have changed since the last
+    /// This host's entries whose kept recipients may have changed since the last
     /// [`super::Spool::take_kept_changes`].
     pub(super) kept_changes: BTreeSet<EntryId>,
 }
@@ -70,7 +70,7 @@ impl Index {
     }
 
     pub(super) fn ids(&self) -> Vec<EntryId> {
-        self.entries.iter().filter(|(_, entry)| entry.is_open()).map(|(id, _)| *id).collect()
+        self.entries.iter().filter(|(_, entry)| entry.is_waiting()).map(|(id, _)| *id).collect()
     }
 
     /// Returns the first ID after `after`.
@@ -89,7 +89,9 @@ impl Index {
     pub(super) fn merge(&mut self, id: EntryId, ownership: Ownership) {
         let Some(entry) = self.entries.get_mut(&id) else { return };
         self.totals.count(self.node, id, entry, -1);
+        let was_kept = entry.is_kept_by(self.node);
         entry.merge(ownership);
+        self.kept_changes.extend((was_kept != entry.is_kept_by(self.node)).then_some(id));
         self.totals.count(self.node, id, entry, 1);
         match entry.is_queued(self.node) {
             true => self.oldest = Some(self.oldest.map_or(id, |oldest| oldest.min(id))),
@@ -105,12 +107,12 @@ impl Index {
         self.totals.count(self.node, id, entry, 1);
     }
 
-    /// Returns the IDs of the entries in `segment` that have not ended.
+    /// Returns the IDs of the entries in `segment` that wait for a delivery.
     pub(super) fn ids_in(&self, segment: u32) -> Vec<EntryId> {
         let inside = self
             .entries
             .iter()
-            .filter(|(_, entry)| entry.home.segment == segment && entry.is_open());
+            .filter(|(_, entry)| entry.home.segment == segment && entry.is_waiting());
         inside.map(|(id, _)| *id).collect()
     }
 
@@ -122,7 +124,7 @@ impl Index {
         }
         entry.large = !parts.is_empty();
         self.totals.count(self.node, id, &entry, 1);
-        self.kept_changes.extend(entry.has_kept().then_some(id));
+        self.kept_changes.extend(entry.is_kept_by(self.node).then_some(id));
         if entry.is_queued(self.node) {
             self.oldest = Some(self.oldest.map_or(id, |oldest| oldest.min(id)));
         }
@@ -145,11 +147,11 @@ impl Index {
             self.merge(id, ownership);
         }
         let entry = self.entries.get_mut(&id)?;
-        let home = entry.home.segment;
+        let (home, ownership) = (entry.home.segment, entry.ownership());
         let (was_open, had_kept) = (entry.is_open(), entry.has_kept());
         let before = match recipient(update) {
             Some(recipient) => {
-                entry.slot_mut(recipient).filter(|slot| slot.accepts(update))?;
+                entry.slot_mut(recipient).filter(|slot| slot.accepts(update, ownership))?;
                 self.totals.count(self.node, id, entry, -1);
                 let slot = entry.slot_mut(recipient)?;
                 slot.apply(update);
@@ -162,11 +164,14 @@ impl Index {
         self.segments.release(before);
         self.segments.add_live(at);
         let (is_open, has_kept) = (entry.is_open(), entry.has_kept());
-        self.kept_changes.extend((had_kept || has_kept).then_some(id));
-        if was_open && matches!(update, UpdateItem::Final { .. }) {
-            self.changes.add(id, entry.ownership(), !is_open);
+        if matches!(update, UpdateItem::Final { .. }) {
+            let is_ours = entry.hold(self.node).is_ours();
+            self.kept_changes.extend((is_ours && (had_kept || has_kept)).then_some(id));
+            if was_open {
+                self.changes.add(id, ownership, !is_open);
+            }
         }
-        if !is_open {
+        if !entry.is_waiting() {
             self.advance_oldest(id);
         }
         let ends = !is_open && !has_kept;
@@ -178,8 +183,8 @@ impl Index {
 
     /// Applies a new change whose record is at `at`. Returns `None` if the change has no effect.
     ///
-    /// Kept mail is local to its host: it has no copy, and no transfer changes it. Recovery cannot
-    /// apply these rules, because compaction changes the order of updates and outcomes.
+    /// An entry whose record has ended (`kept.rs`) has no copy, and no transfer changes it. Recovery
+    /// cannot apply these rules, because compaction changes the order of updates and outcomes.
     pub(super) fn change(
         &mut self,
         id: EntryId,
@@ -190,6 +195,14 @@ impl Index {
             EntryChange::Update(StatusUpdate::Ownership(_))
             | EntryChange::Removal(RemovalReason::Transferred)
                 if !self.get(id)?.is_open() =>
+            {
+                return None;
+            }
+            // Another host may name a kept outcome first, and send its reply and time later. The
+            // reverse order must not erase them.
+            EntryChange::Update(StatusUpdate::Final { recipient, outcome, at_us: 0, .. })
+                if outcome.is_kept()
+                    && self.get(id)?.slots().get(*recipient as usize)?.is_kept() =>
             {
                 return None;
             }
@@ -302,15 +315,12 @@ impl Index {
 
     /// Returns the spool's statistics, with the count of corrupt records left at 0.
     pub(super) fn stats(&self) -> Stats {
-        let copies = self.totals.copies.values().sum();
         Stats {
-            messages: self.entries.len() as u64
-                - copies
-                - self.totals.kept
-                - self.totals.quarantined,
-            quarantined: self.totals.quarantined,
+            messages: self.totals.messages,
+            copies: self.totals.copies,
             kept: self.totals.kept,
-            copies,
+            quarantined: self.totals.quarantined,
+            kept_copies: self.totals.kept_copies,
             recipients: self.totals.recipients,
             held: self.totals.held,
             bytes: self.totals.bytes,
@@ -333,7 +343,7 @@ impl Index {
         let entry = self.entries.remove(&id)?;
         self.totals.count(self.node, id, &entry, -1);
         self.totals.causes.remove(&id);
-        self.kept_changes.extend(entry.has_kept().then_some(id));
+        self.kept_changes.extend(entry.is_kept_by(self.node).then_some(id));
         self.advance_oldest(id);
         let parts = if entry.large { self.parts.remove(&id) } else { None }.unwrap_or_default();
         self.release_record(&entry, &parts);

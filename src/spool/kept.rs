@@ -1,15 +1,20 @@
-//! Kept mail: entries that stay in the spool after a recipient has failed, or in the quarantine.
+//! Kept mail: messages that stay in the spool after a recipient has failed, or in the quarantine.
 //!
-//! [`Outcome::Kept`] is a final outcome, so keeping a message needs no extra record. Once every
-//! recipient has an outcome, the message has ended, and only the functions in this file still find
-//! it.
+//! A kept message is an ordinary one that is not scheduled. Its record stays open, so it has a copy,
+//! and is transferred and taken over.
+//!
+//! Mail from before cluster version 19 is the exception: its record ends with the last outcome, and
+//! only its owner keeps it. Its tombstone would end each new copy, so after the upgrade it is stored
+//! once more, under [`EntryId::renewed`].
 
 use std::collections::{BTreeMap, BTreeSet};
 
 use mxfleet_base::smtp::Enhanced;
 use mxfleet_base::system::clock::wall_us;
 
-use super::{EntryId, Message, Outcome, ReadError, Spool, StatusUpdate, message};
+use super::{
+    Draft, EntryId, Full, Message, Outcome, ReadError, Spool, SpoolError, StatusUpdate, message,
+};
 
 const RELEASED_REPLY: &str = "no longer kept under this ID; the trace has its history";
 
@@ -17,7 +22,7 @@ const RELEASED_REPLY: &str = "no longer kept under this ID; the trace has its hi
 pub(super) type Requeued = BTreeMap<EntryId, (String, Vec<u32>)>;
 
 impl Spool {
-    /// Reads an entry like [`Spool::load`], but also finds a message that has ended and is kept.
+    /// Reads an entry like [`Spool::load`], but also finds a message that is only kept.
     ///
     /// # Errors
     ///
@@ -27,8 +32,22 @@ impl Spool {
         message::load(&self.handle.shared, id)
     }
 
-    /// Returns the entries whose kept recipients may have changed since the last call. The first
-    /// call returns all entries with kept recipients.
+    /// Returns the ID under which the spool has the message that people know as `id`.
+    pub fn resolve(&self, id: EntryId) -> EntryId {
+        if self.standing(id.renewed()).is_some() { id.renewed() } else { id }
+    }
+
+    /// Begins the message that replaces a kept one whose record has ended.
+    ///
+    /// # Errors
+    ///
+    /// Fails like [`Spool::begin`].
+    pub fn begin_renewal(&self, message: &Message) -> Result<Draft, Full> {
+        self.begin_copy(message.id.renewed(), message.bytes)
+    }
+
+    /// Returns this host's entries whose kept recipients may have changed since the last call. The
+    /// first call returns all that have kept recipients.
     pub fn take_kept_changes(&self) -> BTreeSet<EntryId> {
         std::mem::take(&mut self.handle.shared.index.lock().kept_changes)
     }
@@ -38,14 +57,28 @@ impl Spool {
         !self.handle.shared.index.lock().kept_changes.is_empty()
     }
 
-    /// Releases the kept originals of requeued messages, in case a crash interrupted the requeue.
-    /// An original could otherwise be queued a second time. The original stays if the new message
-    /// was abandoned.
-    pub(super) fn release_originals(&self, requeued: Requeued) {
-        for (id, (original, recipients)) in requeued {
-            if let (Some(_), Ok(original)) = (self.hold_of(id), original.parse()) {
-                recipients.into_iter().for_each(|index| self.release_kept(original, index));
+    /// Waits until the spool shows each message that has failed or was rejected before this call.
+    ///
+    /// # Errors
+    ///
+    /// Fails like [`Spool::flush`].
+    pub async fn flush_kept(&self) -> Result<(), SpoolError> {
+        let arriving = &self.handle.shared.quarantining;
+        let mut awaited = arriving.lock().clone();
+        loop {
+            self.flush().await?;
+            awaited.retain(|id| arriving.lock().contains(id));
+            if awaited.is_empty() {
+                return Ok(());
             }
+        }
+    }
+
+    /// Completes a requeue that a crash or the loss of a host may have interrupted. The kept
+    /// `original` could otherwise be queued a second time.
+    pub fn release_original(&self, original: &str, recipients: &[u32]) {
+        if let Ok(original) = original.parse() {
+            recipients.iter().for_each(|index| self.release_kept(self.resolve(original), *index));
         }
     }
 

@@ -110,8 +110,8 @@ pub use shared::{read_file, write_file};
 #[cfg(feature = "testing")]
 pub use simulated::DurableEntry;
 pub use state::{
-    MessageCopy, Outcome, Queued, RecipientState, RecoveredDestination, RecoveredEntry, Stats,
-    StatusUpdate,
+    MessageCopy, Outcome, Queued, RecipientState, RecoveredDestination, RecoveredEntry, Standing,
+    Stats, StatusUpdate,
 };
 use tokio::sync::oneshot;
 pub use totals::RESULT_BYTES;
@@ -206,7 +206,12 @@ impl Spool {
         }
         let handle = Handle { shared, threads: Mutex::default() };
         let spool = Self { handle: Arc::new(handle) };
-        spool.release_originals(found.requeued);
+        for (id, (original, recipients)) in &found.requeued {
+            // The original stays if the new message was abandoned.
+            if spool.standing(*id).is_some() {
+                spool.release_original(original, recipients);
+            }
+        }
         housekeeping::update_metrics(&spool.handle.shared);
         Ok((spool, entries, writer))
     }
@@ -253,17 +258,15 @@ impl Spool {
         QueueTime { us: self.handle.shared.ids.floor() }
     }
 
-    /// Reads the entry `id`, or returns `None` if it does not exist or has ended. Blocks for one or
-    /// two disk reads.
+    /// Reads the entry `id`, or returns `None` if it does not exist or is only kept. Blocks for one
+    /// or two disk reads.
     ///
     /// # Errors
     ///
     /// Returns [`ReadError::Corrupt`] if the entry is damaged, which removes it from the queue.
     /// After [`ReadError::Io`] the entry remains, and [`Spool::unreadable`] lists it.
     pub fn load(&self, id: EntryId) -> Result<Option<Message>, ReadError> {
-        let is_open =
-            |message: &Message| message.states.iter().any(|state| state.outcome.is_none());
-        Ok(self.load_any(id)?.filter(is_open))
+        Ok(self.load_any(id)?.filter(Message::is_waiting))
     }
 
     /// Records results for an entry's recipients. The entry is removed when all recipients are
@@ -290,7 +293,7 @@ impl Spool {
         Stats { corrupt, ..shared.index.lock().stats() }
     }
 
-    /// Returns the IDs of all messages and copies that have not ended, oldest first.
+    /// Returns the IDs of all messages and copies that wait for a delivery, oldest first.
     pub fn ids(&self) -> Vec<EntryId> {
         self.handle.shared.index.lock().ids()
     }
@@ -342,6 +345,13 @@ impl Spool {
     /// Returns the disk space that is available for messages, excluding the reserve.
     pub fn room_bytes(&self) -> u64 {
         self.handle.shared.space.room_bytes()
+    }
+
+    /// Returns the size of the spool's disk, or `None` if it cannot be measured.
+    pub fn disk_bytes(&self) -> Option<u64> {
+        let shared = &self.handle.shared;
+        // Some network and FUSE file systems report a size of 0.
+        shared.fs.total_bytes(&shared.dir).ok().filter(|bytes| *bytes > 0)
     }
 
     /// Syncs the spool, stops its threads and unlocks its directory. Messages that are still

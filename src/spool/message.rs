@@ -13,7 +13,7 @@ use super::read::{Fault, OpenSegment, ReadMode, Reader, Snapshot, StoredEntry};
 use super::record::{self, ChunkLocation};
 use super::shared::Shared;
 use super::state::{RecipientState, RecoveredDestination, RecoveredEntry};
-use super::{EntryId, Hold, Ownership, corrupt};
+use super::{EntryId, Hold, MessageRecord, Ownership, corrupt};
 
 /// How often reading an entry is attempted, since compaction can move the entry during a read.
 const READ_ATTEMPTS: usize = 4;
@@ -49,6 +49,16 @@ enum Body {
 }
 
 impl Message {
+    /// Returns whether any recipient waits for its delivery. Otherwise the message is kept.
+    pub fn is_waiting(&self) -> bool {
+        self.states.iter().any(|state| state.outcome.is_none())
+    }
+
+    /// Returns what the hosts share about the message.
+    pub fn record(&self) -> MessageRecord {
+        MessageRecord::new(self.ownership, self.states.iter().map(|state| state.outcome).collect())
+    }
+
     /// Returns the recipients without a final outcome, in the form that
     /// [`Recovered`](super::Recovered) yields.
     pub fn pending(&self) -> RecoveredEntry {

@@ -1,6 +1,7 @@
 //! The versioned ownership of a message: which host delivers it, and which host has its copy.
 
 use mxfleet_state::HostId;
+use mxfleet_util::{Added, Since};
 use serde::{Deserialize, Serialize};
 
 use super::codec::Input;
@@ -25,7 +26,15 @@ pub struct Ownership {
     /// The count is merged separately, so that a takeover by a host that has missed a hold or
     /// release does not undo it.
     orders: u16,
+    /// Whether the message keeps its copy while it is kept. That never changes, and is empty only
+    /// for mail from before cluster version 19 (`kept.rs`).
+    #[serde(skip_serializing_if = "Added::is_omitted")]
+    copies_kept: Added<19, bool>,
 }
+
+/// The bits of the stored flags of an ownership.
+const PARKED: u8 = 1;
+const COPIES_KEPT: u8 = 2;
 
 impl Ownership {
     /// Creates the first version of a message's ownership, which is neither parked nor held.
@@ -37,7 +46,11 @@ impl Ownership {
     /// only if a disk has lost a version.
     pub(super) fn merge(self, other: Self) -> Self {
         let version = |it: &Self| (it.epoch, it.owner, it.sequence, !it.parked, it.holder);
-        Self { orders: self.orders.max(other.orders), ..std::cmp::max_by_key(self, other, version) }
+        Self {
+            orders: self.orders.max(other.orders),
+            copies_kept: self.copies_kept.max(other.copies_kept),
+            ..std::cmp::max_by_key(self, other, version)
+        }
     }
 
     /// Returns the host that delivers the message.
@@ -77,6 +90,17 @@ impl Ownership {
         self.epoch > 0
     }
 
+    /// Returns whether the message keeps its copy while it is kept.
+    pub fn copies_kept(self) -> bool {
+        self.copies_kept.get().is_some()
+    }
+
+    /// Returns the first version of a message that keeps its copy while it is kept.
+    #[must_use]
+    pub fn with_copies_kept(self, version: Since<19>) -> Self {
+        Self { copies_kept: version.with(true).into(), ..self }
+    }
+
     /// Returns the next version, in which the owner makes or withdraws the promise of
     /// [`Ownership::is_parked`].
     #[must_use]
@@ -95,7 +119,7 @@ impl Ownership {
     #[must_use]
     pub fn with_owner(self, owner: HostId) -> Self {
         let (epoch, holder) = (self.epoch.saturating_add(1), self.owner);
-        Self { epoch, owner, sequence: 0, holder, parked: true, orders: self.orders }
+        Self { epoch, owner, sequence: 0, holder, parked: true, ..self }
     }
 
     /// Returns the version after an operator holds or releases the message. After 32,767 holds, a
@@ -118,13 +142,20 @@ impl Ownership {
     pub(super) fn encode(self, out: &mut Vec<u8>) {
         out.extend([self.epoch, self.sequence].map(u32::to_le_bytes).as_flattened());
         out.extend([self.owner, self.holder, self.orders].map(u16::to_le_bytes).as_flattened());
-        out.push(u8::from(self.parked));
+        out.push(PARKED * u8::from(self.parked) + COPIES_KEPT * u8::from(self.copies_kept()));
     }
 
     pub(super) fn decode(input: &mut Input<'_>) -> Option<Self> {
         let (epoch, sequence) = (input.u32()?, input.u32()?);
         let (owner, holder, orders) = (input.u16()?, input.u16()?, input.u16()?);
-        Some(Self { epoch, owner, sequence, holder, parked: input.u8()? != 0, orders })
+        let flags = input.u8()?;
+        let (parked, copies_kept) = (flags & PARKED != 0, Added::default());
+        let read = Self { epoch, owner, sequence, holder, parked, orders, copies_kept };
+        Some(if flags & COPIES_KEPT == 0 {
+            read
+        } else {
+            read.with_copies_kept(Since::decoded(()))
+        })
     }
 }
 

@@ -78,7 +78,7 @@ impl Recovered {
         let home = item.location(segment);
         let ItemKind::IndexEntry(found) = item.what else { return None };
         let index = self.shared.index.lock();
-        let entry = index.get(item.id).filter(|entry| entry.home == home && entry.is_open())?;
+        let entry = index.get(item.id).filter(|entry| entry.home == home && entry.is_waiting())?;
         Some(RecoveredEntry {
             id: item.id,
             hold: entry.hold(index.node),

@@ -8,6 +8,7 @@ use bytes::Bytes;
 use futures_util::future::BoxFuture;
 use mxfleet_base::smtp::Envelope;
 use mxfleet_state::HostId;
+use mxfleet_util::Since;
 use tokio::sync::mpsc;
 use tokio::time::timeout;
 use tokio_util::task::AbortOnDropHandle;
@@ -28,6 +29,12 @@ pub trait Replica: Send + Sync {
 
     /// Chooses the host that is to hold the copy of a new message, or `None` for no copy.
     fn holder_for(&self, envelope: &Envelope, text: Option<&TextStream>) -> Option<HostId>;
+
+    /// Returns the proof that all hosts can hold copies of kept mail, if they can.
+    fn copies_kept(&self) -> Option<Since<19>>;
+
+    /// Notes that a stored message needs a copy, for which nobody waits.
+    fn copy_later(&self, id: EntryId);
 
     /// Copies a message to another host. A message whose text is in memory may not be on this
     /// host's stable storage yet.

@@ -67,6 +67,8 @@ pub(super) struct Commit {
     /// The recipients' earlier results, if the message comes from another host.
     pub(super) updates: Vec<StatusUpdate>,
     pub(super) ownership: Ownership,
+    /// Whether somebody waits for the commit. Otherwise it shares the sync of other records.
+    pub(super) is_urgent: bool,
     pub(super) answer: oneshot::Sender<Result<Receipt, SpoolError>>,
     pub(super) room: MemoryPermit,
 }

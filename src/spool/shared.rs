@@ -51,6 +51,8 @@ pub(super) struct Shared {
     pub(super) replica: OnceLock<Weak<dyn Replica>>,
     /// The messages that are being stored on this host and copied to another at the same time.
     storing: Mutex<HashSet<EntryId>>,
+    /// The rejected messages that are on their way to the quarantine.
+    pub(super) quarantining: Mutex<HashSet<EntryId>>,
     pub(super) housekeeping: WorkSignal,
     /// Whether an iterator over the recovered entries exists, so that compaction must not move
     /// them.
@@ -85,6 +87,7 @@ impl Shared {
             errors: AtomicU64::new(0),
             replica: OnceLock::new(),
             storing: Mutex::default(),
+            quarantining: Mutex::default(),
             housekeeping: WorkSignal::default(),
             handing_out: AtomicBool::new(true),
             index: Mutex::new(index),
@@ -108,7 +111,7 @@ impl Shared {
         ownership: Ownership,
     ) -> StoringGuard {
         self.storing.lock().insert(id);
-        StoringGuard { shared: Arc::clone(self), id, ownership, is_stored: false }
+        StoringGuard { shared: Arc::clone(self), id, ownership, may_stay: false }
     }
 
     pub(super) fn is_storing(&self, id: EntryId) -> bool {
@@ -166,18 +169,18 @@ impl Shared {
     }
 }
 
-/// A guard for a message that is being stored and copied. If dropped without `is_stored`, it
+/// A guard for a message that is being stored and copied. If dropped without `may_stay`, it
 /// reports the message as ended.
 pub(super) struct StoringGuard {
     shared: Arc<Shared>,
     id: EntryId,
     ownership: Ownership,
-    pub(super) is_stored: bool,
+    pub(super) may_stay: bool,
 }
 
 impl Drop for StoringGuard {
     fn drop(&mut self) {
-        if !self.is_stored {
+        if !self.may_stay {
             self.shared.index.lock().changes.add(self.id, self.ownership, true);
         }
         self.shared.storing.lock().remove(&self.id);

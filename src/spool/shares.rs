@@ -36,11 +36,13 @@ impl Spool {
         self.handle.shared.index.lock().set_cause(id, client);
     }
 
-    /// Returns the party of the first recipient that a message still waits for.
+    /// Returns the party of the first recipient for which a message waits or is kept.
     pub fn party_of(&self, id: EntryId) -> Option<Party> {
         let index = self.handle.shared.index.lock();
         let entry = index.get(id)?;
-        let open = entry.slots().iter().find(|slot| slot.outcome.is_none())?;
+        let mut slots = entry.slots().iter();
+        let open = slots.clone().find(|slot| slot.outcome.is_none());
+        let open = open.or_else(|| slots.find(|slot| slot.is_kept()))?;
         Some(Party::of_mail(open.owner, entry.author))
     }
 

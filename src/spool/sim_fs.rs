@@ -32,6 +32,9 @@ pub enum Fault {
     Stop,
 }
 
+/// The size of every simulated disk. A smaller capacity stands for the files of other programs.
+const DISK_BYTES: u64 = 1 << 40;
+
 pub const EIO: i32 = 5;
 pub const ENOSPC: i32 = 28;
 
@@ -398,7 +401,11 @@ impl SpoolFs for SimFs {
 
     fn free_bytes(&self, _: &Path) -> io::Result<u64> {
         let disk = self.plain_call()?;
-        Ok(disk.capacity.unwrap_or(1 << 40).saturating_sub(disk.used()))
+        Ok(disk.capacity.unwrap_or(DISK_BYTES).saturating_sub(disk.used()))
+    }
+
+    fn total_bytes(&self, _: &Path) -> io::Result<u64> {
+        self.plain_call().map(|_| DISK_BYTES)
     }
 
     fn inodes(&self, _: &Path) -> io::Result<(u64, u64)> {

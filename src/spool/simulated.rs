@@ -23,7 +23,11 @@ pub struct DurableEntry {
     /// Whether an operator has put the message on hold.
     pub is_held: bool,
     /// For each recipient, whether it has no outcome yet.
-    pub is_open: Vec<bool>,
+    pub is_waiting: Vec<bool>,
+    /// For each recipient, whether the message is kept for it.
+    pub is_kept: Vec<bool>,
+    /// The queue ID and the recipient indexes of the kept original, if the message was requeued.
+    pub requeued_from: Option<(String, Vec<u32>)>,
 }
 
 impl Spool {
@@ -39,9 +43,15 @@ impl Spool {
         let (index, node) = (found.index, found.writers.last().copied().unwrap_or_default());
         let durable = |(id, ownership): (EntryId, Ownership)| {
             let hold = ownership.hold_for(node);
-            let is_open =
-                index.get(id)?.slots().iter().map(|slot| slot.outcome.is_none()).collect();
-            Some(DurableEntry { id, is_owned: hold.is_ours(), is_held: hold.is_held(), is_open })
+            let slots = index.get(id)?.slots();
+            Some(DurableEntry {
+                id,
+                is_owned: hold.is_ours(),
+                is_held: hold.is_held(),
+                is_waiting: slots.iter().map(|slot| slot.outcome.is_none()).collect(),
+                is_kept: slots.iter().map(|slot| slot.is_kept()).collect(),
+                requeued_from: found.requeued.get(&id).cloned(),
+            })
         };
         Ok(index.ownerships().filter_map(durable).collect())
     }

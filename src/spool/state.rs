@@ -9,7 +9,7 @@ use serde::{Deserialize, Serialize};
 
 use super::{EntryId, Hold, Ownership};
 
-/// The final outcome of a recipient. Each accepted recipient gets exactly one.
+/// The outcome of a recipient. Each accepted recipient gets one, and only a kept one can change.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
 pub enum Outcome {
@@ -37,10 +37,20 @@ impl Outcome {
     }
 }
 
+/// Why a message is in the spool, the most urgent reason first.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
+pub enum Standing {
+    /// At least one recipient waits for its delivery.
+    Waiting,
+    /// The message is kept, because its delivery has failed.
+    Failed,
+    Quarantined,
+}
+
 /// A change in the state of a recipient or an entry.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum StatusUpdate {
-    /// The recipient has its outcome. Later updates are ignored.
+    /// The recipient has its outcome. Later updates are ignored, unless it is kept.
     Final {
         /// The index of the recipient in the envelope.
         recipient: u32,
@@ -205,19 +215,19 @@ pub(super) fn updates_for(states: &[RecipientState]) -> Vec<StatusUpdate> {
     (0..).zip(states).filter_map(update).collect()
 }
 
-/// The counts and sizes of a spool's contents. Among the figures about messages, only `copies`
-/// includes the copies of other hosts' messages.
+/// The counts and sizes of a spool's contents. Each entry is in one of the first five counts.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Default)]
 pub struct Stats {
     /// The number of messages that this host has to deliver.
     pub messages: u64,
-    /// The number of copies that this host holds for other hosts.
+    /// The number of copies of messages that other hosts have to deliver.
     pub copies: u64,
-    /// The number of messages that have ended, and stay only for recipients with [`Outcome::Kept`].
-    /// The other figures about messages do not include them.
+    /// The number of this host's messages that have failed, and are kept.
     pub kept: u64,
-    /// The number of messages in the quarantine, which the other figures do not include either.
+    /// The number of this host's messages in the quarantine.
     pub quarantined: u64,
+    /// The number of copies of other hosts' failed and quarantined messages.
+    pub kept_copies: u64,
     /// The number of recipients that this host still has to deliver to.
     pub recipients: u64,
     /// The number of messages that an operator has put on hold.
@@ -232,4 +242,11 @@ pub struct Stats {
     pub segment_bytes: u64,
     /// Number of files in the folder `corrupt`.
     pub corrupt: u64,
+}
+
+impl Stats {
+    /// Returns the number of all messages and copies, whether queued or kept.
+    pub fn entries(&self) -> u64 {
+        self.messages + self.copies + self.kept + self.quarantined + self.kept_copies
+    }
 }

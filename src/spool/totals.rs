@@ -7,23 +7,22 @@ use mxfleet_state::HostId;
 
 use super::digest::{self, Digest};
 use super::entry::IndexEntry;
-use super::{EntryId, Outcome};
+use super::{EntryId, Standing};
 
 /// The space that each recipient reserves for the record of its result, which cannot be refused
 /// later. That is the length of one with the longest reply that delivery records.
 pub const RESULT_BYTES: u64 = 600;
 
-/// Running sums over the spool's entries. `recipients`, `bytes` and `held` exclude copies and ended
-/// messages.
+/// Running sums over the spool's entries. [`Stats`](super::Stats) describes the counts.
 #[derive(Debug, Default)]
 pub(super) struct Totals {
-    /// The number of copies that this host holds for each other host.
-    pub(super) copies: BTreeMap<HostId, u64>,
-    /// The number of entries that have ended, and are kept.
+    pub(super) messages: u64,
+    pub(super) copies: u64,
     pub(super) kept: u64,
-    /// The number of entries in the quarantine, which `kept` does not include.
     pub(super) quarantined: u64,
-    /// The number of recipients that have no outcome yet.
+    pub(super) kept_copies: u64,
+    /// The number of all copies that this host holds for each other host.
+    pub(super) copies_of: BTreeMap<HostId, u64>,
     pub(super) recipients: u64,
     pub(super) bytes: u64,
     pub(super) held: u64,
@@ -34,7 +33,7 @@ pub(super) struct Totals {
     pub(super) causes: HashMap<EntryId, Party>,
     /// The part of `queued` that those bounces take, by their cause.
     pub(super) caused: Ledger<Party>,
-    /// The disk space of the copies that this host holds for others, by party.
+    /// The disk space of the copies of other hosts' queued messages, by party.
     pub(super) copied: Ledger<Party>,
     /// For each other host, the digest of the messages and copies that it shares with this host.
     pub(super) digests: BTreeMap<HostId, Digest>,
@@ -47,21 +46,26 @@ impl Totals {
         let add = |sum: &mut u64, value: u64| {
             *sum = sum.wrapping_add_signed(value.cast_signed() * i64::from(sign));
         };
-        if entry.slots().iter().any(|slot| slot.outcome == Some(Outcome::Quarantined)) {
-            return add(&mut self.quarantined, 1);
-        }
-        if !entry.is_open() {
-            return add(&mut self.kept, 1);
-        }
-        if let Some(partner) = entry.ownership().partner_of(node) {
-            let is_open = entry.slots().iter().map(|slot| slot.outcome.is_none());
-            let checksum = digest::checksum(id, entry.ownership(), is_open);
+        if let Some(partner) = entry.ownership().partner_of(node).filter(|_| entry.is_open()) {
+            let checksum = digest::checksum(id, entry.ownership(), entry.progress());
             let digest = self.digests.entry(partner).or_default();
             digest.add(digest::bucket(id), checksum.wrapping_mul(sign.cast_unsigned()));
         }
-        if entry.hold(node).is_copy() {
-            charge(&mut self.copied, entry, None, sign);
-            return add(self.copies.entry(entry.ownership().owner()).or_default(), 1);
+        let is_copy = entry.hold(node).is_copy();
+        if is_copy {
+            add(self.copies_of.entry(entry.ownership().owner()).or_default(), 1);
+        }
+        match (entry.standing(), is_copy) {
+            (Standing::Failed, false) => return add(&mut self.kept, 1),
+            (Standing::Quarantined, false) => return add(&mut self.quarantined, 1),
+            (Standing::Failed | Standing::Quarantined, true) => {
+                return add(&mut self.kept_copies, 1);
+            }
+            (Standing::Waiting, true) => {
+                charge(&mut self.copied, entry, None, sign);
+                return add(&mut self.copies, 1);
+            }
+            (Standing::Waiting, false) => add(&mut self.messages, 1),
         }
         charge(&mut self.queued, entry, None, sign);
         if let Some(cause) = self.causes.get(&id) {

@@ -9,9 +9,10 @@ use mxfleet_state::HostId;
 
 use super::entry::IndexEntry;
 use super::index::Index;
+use super::merge::Progress;
 use super::record::{EntryChange, RemovalReason};
 use super::requests::Request;
-use super::state::{Outcome, RecipientState, StatusUpdate, updates_for};
+use super::state::{Outcome, RecipientState, Standing, StatusUpdate, updates_for};
 use super::{Digest, Draft, EntryId, Full, Hold, MessageRecord, Ownership, Spool};
 
 impl Spool {
@@ -59,7 +60,23 @@ impl Spool {
         self.handle.shared.is_storing(id)
     }
 
-    /// Returns whether this host has to deliver the message, or is still storing it.
+    /// Returns why an entry is in the spool; `None` if no entry has this ID.
+    pub fn standing(&self, id: EntryId) -> Option<Standing> {
+        self.handle.shared.index.lock().get(id).map(IndexEntry::standing)
+    }
+
+    /// Returns whether a message or a copy has a recipient that waits for its delivery.
+    pub fn is_waiting(&self, id: EntryId) -> bool {
+        self.standing(id) == Some(Standing::Waiting)
+    }
+
+    /// Returns whether this host has to deliver the message.
+    pub fn is_queued(&self, id: EntryId) -> bool {
+        let index = self.handle.shared.index.lock();
+        index.get(id).is_some_and(|entry| entry.is_queued(index.node))
+    }
+
+    /// Returns whether this host has to deliver or keep the message, or is still storing it.
     pub fn owns(&self, id: EntryId) -> bool {
         // `is_storing` is checked first, because an entry enters the index before its storing ends.
         self.is_storing(id) || self.hold_of(id).is_some_and(Hold::is_ours)
@@ -103,20 +120,20 @@ impl Spool {
             return Err(Full);
         }
         let merged = old.merge(other);
-        let end = |recipient: u32| {
+        let after = merged.progress().chain(std::iter::repeat(Progress::Done));
+        let steps = (0_u32..).zip(old.progress().zip(after));
+        let advanced = steps.filter(|(_, (before, after))| before < after);
+        let outcomes = advanced.filter_map(|(recipient, _)| {
             // A tombstone has no outcomes: they are in the trace of the host on which the message
             // ended.
             let outcome =
                 (*merged.outcomes().get(recipient as usize).unwrap_or(&Some(Outcome::Removed)))?;
             let (dsn, reply) = (Enhanced(2, 0, 0), String::new());
             Some(StatusUpdate::Final { recipient, outcome, dsn, reply, at_us: 0 })
-        };
+        });
         // The outcomes are written before the ownership, because a parked record claims to have all
         // outcomes.
-        self.record(
-            id,
-            updates_for(states).into_iter().chain(old.open_recipients().filter_map(end)).collect(),
-        );
+        self.record(id, updates_for(states).into_iter().chain(outcomes).collect());
         self.merge_ownership(&mut index, id, |old| merged.ownership().unwrap_or(old));
         Ok(())
     }
@@ -167,7 +184,8 @@ impl Spool {
     /// Returns the hosts for which this host holds copies, without scanning the index.
     pub fn copy_owners(&self) -> Vec<HostId> {
         let index = self.handle.shared.index.lock();
-        index.totals.copies.iter().filter(|(_, count)| **count > 0).map(|(host, _)| *host).collect()
+        let owners = index.totals.copies_of.iter().filter(|(_, count)| **count > 0);
+        owners.map(|(host, _)| *host).collect()
     }
 
     /// Returns the digest of the message records that name both this host and `host`, without

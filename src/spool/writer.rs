@@ -259,8 +259,7 @@ impl Writer {
             ownership,
             &meta.updates.iter().map(UpdateItem::from).collect::<Vec<_>>(),
         );
-        // No client waits for quarantined mail, so it shares the sync of other records.
-        self.sync_needed |= entry.is_open();
+        self.sync_needed |= commit.is_urgent;
         self.unsynced.push(Unsynced::Commit { id, entry, parts: meta.parts, answer });
     }
 

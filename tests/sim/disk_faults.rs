@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use crate::chance::{one_of, percent};
+use crate::chance::{one_of, percent, wait};
 use crate::history::now;
 use crate::host::{Host, SPOOL};
 use crate::injected::{self, Effect};
@@ -47,10 +47,18 @@ fn lasts(host: &Host, effect: Effect) -> bool {
         .any(|it| it.host == host && it.effect == effect && it.until > now())
 }
 
-/// Make a sector with the text of a waiting message unreadable. Returns `false` if the host has no
+/// Make a sector with the text of a waiting or kept message unreadable. Returns `false` if the host has no
 /// such sector, or has mail that no other disk has.
-pub(crate) fn spoil_sector(host: &'static Host) -> bool {
-    let (files, texts) = (host.disk().files.synced(), oracle::copied_texts(host));
+pub(crate) async fn spoil_sector(host: &'static Host) -> bool {
+    // Mail in the quarantine gets its copy a little later.
+    let mut texts = oracle::copied_texts(host);
+    for _ in 0..10 {
+        if texts.is_empty() {
+            wait(500..501).await;
+            texts = oracle::copied_texts(host);
+        }
+    }
+    let files = host.disk().files.synced();
     let mut sectors = Vec::new();
     for path in files.names().into_iter().filter(|path| path.parent() == Some(SPOOL.as_ref())) {
         let content = String::from_iter(files.content(&path).unwrap().into_iter().map(ascii));

@@ -17,7 +17,7 @@ use crate::injected::{self, Effect};
 use crate::network::{Link, OUTSIDE, disturb};
 use crate::oracle::REPAIR;
 use crate::settings::{SETTINGS, Timers};
-use crate::{disk_faults, fleet, history, oracle, servers, traffic};
+use crate::{disk_faults, fleet, history, kept_mail, oracle, servers, traffic};
 
 /// The longest `spool.isolation_wait` that a fault outlasts.
 const ISOLATION_MAX: Duration = Duration::from_mins(10);
@@ -183,6 +183,7 @@ pub(crate) async fn episodes() {
             () = faults => {}
             () = traffic::send() => {}
             () = traffic::operate() => {}
+            () = kept_mail::operate() => {}
             () = servers::misbehave() => {}
         }
         servers::repair();
@@ -224,7 +225,7 @@ async fn inject(fault: Fault, mut host: &'static Host) {
         Fault::WriteErrors => disk_faults::fail_writes(host, a_while()).await,
         Fault::FailedDisk => disk_faults::fail_writes(host, a_long_repair(host)).await,
         Fault::ReadErrors => disk_faults::fail_reads(host, a_while()).await,
-        Fault::BadSector if disk_faults::spoil_sector(host) => {}
+        Fault::BadSector if disk_faults::spoil_sector(host).await => {}
         Fault::BadSector => return note("finds no sector"),
         Fault::StalledDisk => stall(host).await,
         Fault::SlowDisk => {
@@ -360,7 +361,10 @@ async fn restart(host: &'static Host, ends: &[Fault]) {
             _ => host.stop().await,
         }
         if *end == Fault::Outage {
-            a_long_while().await
+            a_long_while().await;
+            if percent(40) {
+                restart_others(host).await;
+            }
         } else if end.is_gentle() || percent(if *PROFILE == Profile::Crashes { 80 } else { 30 }) {
             wait(20..3000).await
         } else {
@@ -369,6 +373,18 @@ async fn restart(host: &'static Host, ends: &[Fault]) {
         host.start();
         wait(20..3000).await;
     }
+}
+
+/// When `absent` returns, the other hosts know only from their disks what they have delivered.
+async fn restart_others(absent: &'static Host) {
+    for host in absent.others() {
+        let Ok(_turn) = host.power.try_lock() else { continue };
+        host.stop().await;
+        wait(20..1000).await;
+        host.start();
+        wait(2000..4000).await;
+    }
+    sleep(REPAIR + oracle::RECONNECT).await;
 }
 
 /// Give a host that is off a disk with nothing that was written `since` a time.

@@ -21,8 +21,10 @@ use crate::injected::{self, Effect, Lasting};
 use crate::node::Node;
 use crate::{history, network, run};
 
-/// The date at the start of every run.
-const EPOCH_US: u64 = 1_800_000_000_000_000;
+/// The date at the start of the run. Digests and tombstones group mail by its minute, so a new one
+/// should often begin while mail arrives.
+static EPOCH_US: LazyLock<u64> =
+    LazyLock::new(|| 1_800_000_000_000_000 + number(20_000_000..50_000_000));
 /// The folder of the spool on each disk.
 pub(crate) const SPOOL: &str = "/spool";
 
@@ -286,7 +288,8 @@ impl Machine for &'static Host {
     }
 
     fn wall_us(&self) -> u64 {
-        (EPOCH_US + micros(history::now())).saturating_add_signed(self.state.lock().clock_offset_us)
+        (*EPOCH_US + micros(history::now()))
+            .saturating_add_signed(self.state.lock().clock_offset_us)
     }
 
     fn access_disk(&self) -> BoxFuture<'_, ()> {

@@ -13,6 +13,7 @@ mod fleet;
 mod history;
 mod host;
 mod injected;
+mod kept_mail;
 mod network;
 mod node;
 mod oracle;

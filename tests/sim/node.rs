@@ -121,6 +121,28 @@ async fn listen() -> io::Result<mpsc::UnboundedReceiver<Box<dyn Stream>>> {
     Ok(incoming)
 }
 
+fn hostname(host: &Host) -> String {
+    format!("{}.relay.test", host.name)
+}
+
+fn incidents(
+    host: &Host,
+    cluster: &Cluster,
+    queue: &QueueManager,
+    router: Router,
+    client: Client,
+) -> Incidents {
+    let mailer = Mailer {
+        templates: Default::default(),
+        cluster: cluster.clone(),
+        spool: queue.spool().clone(),
+        deliveries: queue.clone(),
+        hostname: hostname(host),
+    };
+    let (cluster, name) = (cluster.clone(), host.name.clone());
+    Incidents::new(incidents::Parts { cluster, name, mailer, router, client })
+}
+
 impl Node {
     fn build(
         host: &'static Host,
@@ -152,8 +174,7 @@ impl Node {
         let dns = Dns::new(&[(Ipv4Addr::LOCALHOST, 1).into()], &limits);
         let router = Router::new(cluster.clone(), dns, HostIdentity::default(), 25, &limits)
             .with_default_route();
-        let hostname = format!("{}.relay.test", host.name);
-        let client = Client::new(hostname.clone(), Arc::clone(&limits), &Roots::unrelated())?;
+        let client = Client::new(hostname(host), Arc::clone(&limits), &Roots::unrelated())?;
         let nowhere = Target::Stream(Box::new(io::sink()));
         let log = DeliveryLog::start(Format::Json, &host.name, nowhere, limits.log_lines_max)?;
         let queue = QueueManager::new(worker::QueueManagerParts {
@@ -172,16 +193,7 @@ impl Node {
             limits,
         });
         copies.recover(&queue, recovered);
-        let deliveries = queue.clone();
-        let mailer = Mailer {
-            templates: Default::default(),
-            cluster: cluster.clone(),
-            spool: spool.clone(),
-            deliveries,
-            hostname,
-        };
-        let incidents =
-            Incidents::new(incidents::Parts { cluster: cluster.clone(), mailer, router, client });
+        let incidents = incidents(host, &cluster, &queue, router, client);
         let (runtime, stop, tasks) =
             (Handle::current(), host.state.lock().stop.clone(), TaskTracker::new());
         let joined = history::now();
@@ -219,8 +231,14 @@ impl Node {
 
     /// Its messages and copies. It has at least one until the holders know all results.
     pub(crate) fn remaining(&self) -> u64 {
-        let stats = self.spool.stats();
-        let messages = stats.messages + stats.copies + self.spool.incoming() as u64;
+        let messages = self.spool.stats().entries() + self.spool.incoming() as u64;
         messages.max(u64::from(!self.copies.is_settled()))
+    }
+
+    /// The same without kept mail.
+    pub(crate) fn queued(&self) -> u64 {
+        let stats = self.spool.stats();
+        let kept = stats.entries() - stats.messages - stats.copies;
+        (self.remaining() - kept).max(u64::from(!self.copies.is_settled()))
     }
 }

@@ -10,8 +10,9 @@ use rand::rngs::StdRng;
 use tokio::time::{sleep, timeout};
 
 use crate::host::{HOSTS, Host, Switch};
+use crate::node::Node;
 use crate::settings::{SETTINGS, Timers};
-use crate::{chance, faults, fleet, history, network, node, oracle, servers, traffic};
+use crate::{chance, faults, fleet, history, kept_mail, network, node, oracle, servers, traffic};
 
 /// The hosts take turns, each for this long. Shorter turns cost more time than the hosts' work.
 const TICK: Duration = Duration::from_millis(10);
@@ -96,21 +97,23 @@ async fn script() -> turmoil::Result {
         oracle::fail_stuck("the hosts do not recover");
     }
     history::note(None, "all faults have ended, and the operator has left");
-    await_empty_queues().await;
+    await_none(Node::queued, async || ()).await;
+    servers::revive();
+    oracle::begin_requeuing();
+    await_none(Node::remaining, kept_mail::requeue_all).await;
     oracle::check_all();
-    traffic::requeue_kept().await;
-    await_empty_queues().await;
-    oracle::check_requeued();
     Ok(())
 }
 
-async fn await_empty_queues() {
-    let is_empty = |host: &Host| host.node().is_some_and(|node| node.remaining() == 0);
+/// Repeat `work` until `count` finds no message on any host.
+async fn await_none(count: impl Fn(&Node) -> u64, work: impl AsyncFn()) {
+    let is_empty = |host: &Host| host.node().is_some_and(|node| count(&node) == 0);
     let deadline = history::now() + healing_max();
     while !HOSTS.iter().all(is_empty) {
         if history::now() > deadline {
             oracle::fail_stuck("the queues and the copies do not become empty");
         }
+        work().await;
         sleep(Duration::from_secs(1)).await;
     }
     sleep(Duration::from_secs(1)).await; // the traces write their last records

@@ -18,7 +18,7 @@ use crate::oracle::Transaction;
 use crate::settings::{SETTINGS, Timers};
 use crate::{history, oracle};
 
-/// The local part that no server knows until the kept mail is queued again.
+/// The local part that no server knows, except in most mail that is queued again.
 pub(crate) const UNKNOWN: &str = "nobody";
 
 /// The first server always works, and the next two misbehave. The last one is down until
@@ -225,7 +225,7 @@ impl Session {
                     self.reply(Stage::Mail, "250 2.1.0 Ok", accept).await?
                 }
                 ("RCPT", Some(number))
-                    if address.starts_with(UNKNOWN) && !oracle::is_requeuing() =>
+                    if address.starts_with(UNKNOWN) && !oracle::is_known(number) =>
                 {
                     let reject = || oracle::rejected(number, &address);
                     self.reply(Stage::Rcpt, "550 5.1.1 User unknown", reject).await?

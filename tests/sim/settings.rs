@@ -26,6 +26,9 @@ pub(crate) struct Settings {
     pub(crate) retry_min: Duration,
     pub(crate) retry_max: Duration,
     pub(crate) lifetime: Duration,
+    pub(crate) keep_failed: Duration,
+    /// Whether `kept_bytes_max` is so small that kept mail is evicted.
+    pub(crate) evicts: bool,
     pub(crate) incident_after: Duration,
     pub(crate) lost_after: Duration,
     pub(crate) isolation_wait: Duration,
@@ -49,6 +52,8 @@ impl Settings {
             retry_min: state.settings().get(queue::RETRY_MIN),
             retry_max: state.settings().get(queue::RETRY_MAX),
             lifetime: state.settings().get(queue::LIFETIME),
+            keep_failed: state.settings().get(queue::KEEP_FAILED),
+            evicts: false,
             incident_after: state.settings().get(incident::AFTER),
             lost_after: state.settings().get(host::LOST_AFTER),
             isolation_wait: state.settings().get(spool::ISOLATION_WAIT),
@@ -65,6 +70,8 @@ impl Settings {
             retry_min,
             retry_max,
             lifetime,
+            keep_failed: Duration::from_secs(if percent(15) { 60 } else { 86_400 }),
+            evicts: percent(25),
             incident_after: Duration::from_secs(6),
             lost_after: Duration::from_secs(10),
             isolation_wait: Duration::from_secs(if is_impatient { 25 } else { 3600 }),
@@ -79,6 +86,7 @@ impl Settings {
             ("queue.retry_min", self.retry_min),
             ("queue.retry_max", self.retry_max),
             ("queue.lifetime", self.lifetime),
+            ("queue.keep_failed", self.keep_failed),
             ("incident.after", self.incident_after),
             ("host.lost_after", self.lost_after),
             ("spool.isolation_wait", self.isolation_wait),
@@ -100,6 +108,7 @@ impl Settings {
             compact_bytes_per_second: u64::MAX,
             inline_message_bytes_max: 4 << 10,
             fresh_message_bytes_max: 8 << 10,
+            kept_bytes_max: if self.evicts { 16 << 10 } else { Limits::default().kept_bytes_max },
             ..Limits::default()
         };
         let timeout = Duration::from_secs(15);

@@ -6,7 +6,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use futures_util::future::BoxFuture;
-use mxfleet_base::smtp::Envelope;
+use mxfleet_base::smtp::{Address, Envelope};
 use mxfleet_base::system::clock::wall_time;
 use mxfleet_delivery::attempt::{Attempt, LoadedMessage, RecipientResult, ReturnPaths};
 use mxfleet_delivery::verdict::Verdict;
@@ -14,9 +14,9 @@ use mxfleet_delivery::worker::{DelayReport, DelayedRecipients, Recovery, ReportO
 use mxfleet_spool::{EntryId, Message, RecoveredEntry, StatusUpdate};
 use mxfleet_state::hosts::HostCommand;
 
-use crate::chance;
 use crate::host::HOSTS;
 use crate::node::Node;
+use crate::{chance, oracle};
 
 /// The hosts that count as healthy.
 pub(crate) fn running_hosts() -> Vec<String> {
@@ -54,11 +54,17 @@ impl Reporter for NoReports {
 
     fn report<'a>(
         &'a self,
-        _: &'a [(Attempt, Vec<RecipientResult>)],
+        attempts: &'a [(Attempt, Vec<RecipientResult>)],
     ) -> BoxFuture<'a, ReportOutcome> {
-        Box::pin(async {
+        Box::pin(async move {
             chance::wait(0..50).await;
-            ReportOutcome { no_bounces: Ok(Vec::new()), generated: Vec::new() }
+            // Mail without a bounce is queued again after an outage. Once is enough for a run.
+            let silent = attempts.iter().filter(|(attempt, _)| {
+                attempt.id.micros() % 4 == 1 && attempt.message.envelope.requeued_from.is_none()
+            });
+            let results = silent.flat_map(|(_, results)| results);
+            let no_bounces = results.map(|result| (result.recipient, "its sender is forged"));
+            ReportOutcome { no_bounces: Ok(no_bounces.collect()), generated: Vec::new() }
         })
     }
 
@@ -93,13 +99,25 @@ impl Recovery for NoReports {
     fn on_removed(&self, _: EntryId, _: &Envelope) {}
 }
 
+/// Requeued mail has the same text as its original, so its sender tells the servers which it is.
 impl ReturnPaths for NoReports {
-    fn applies(&self, _: &LoadedMessage) -> bool {
-        false
+    fn applies(&self, message: &LoadedMessage) -> bool {
+        message.envelope.requeued_from.is_some()
     }
 
-    fn envelope<'a>(&'a self, _: EntryId, _: &'a LoadedMessage, _: u32) -> BoxFuture<'a, Envelope> {
-        unreachable!("it applies to no message")
+    fn envelope<'a>(
+        &'a self,
+        id: EntryId,
+        message: &'a LoadedMessage,
+        recipient: u32,
+    ) -> BoxFuture<'a, Envelope> {
+        let sender = format!("{}@sender.test", oracle::number_for(id, &message.envelope));
+        let envelope = Envelope {
+            mail_from: Some(Address::parse(&sender, false).unwrap()),
+            recipients: vec![message.envelope.recipients[recipient as usize].clone()],
+            ..Envelope::clone(&message.envelope)
+        };
+        Box::pin(async { envelope })
     }
 
     fn delivered(&self, _: EntryId, _: u32, _: &Envelope) {}

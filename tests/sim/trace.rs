@@ -74,11 +74,19 @@ impl TraceSink for Trace {
     }
 }
 
+fn number(acceptance: &Acceptance<'_>) -> usize {
+    oracle::number_for(acceptance.id.parse().unwrap(), acceptance.envelope)
+}
+
 impl Observer for Trace {
-    fn accepted(&self, _: &Acceptance<'_>) {}
+    fn accepted(&self, acceptance: &Acceptance<'_>) {
+        if acceptance.envelope.requeued_from.is_some() {
+            oracle::requeued(self.host, number(acceptance));
+        }
+    }
 
     fn transferred(&self, acceptance: &Acceptance<'_>, _: &[EarlierResult<'_>]) {
-        history::note(Some(oracle::number_of(acceptance.from())), "adds it to its queue");
+        history::note(Some(number(acceptance)), "adds it to its queue");
         self.host.activity.notify_waiters();
     }
 

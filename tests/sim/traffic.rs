@@ -1,4 +1,4 @@
-//! The senders of mail, and the operators who hold, delete and requeue it.
+//! The senders of mail, and the operators who hold and delete it.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -6,18 +6,18 @@ use std::time::Duration;
 use mxfleet_base::smtp::Address;
 use mxfleet_base::system::clock::wall_us;
 use mxfleet_base::testing::envelope;
-use mxfleet_delivery::kept::KeptFilter;
 use mxfleet_delivery::matcher::Matcher;
 use mxfleet_spool::{EntryId, SpoolError};
 
 use crate::chance::{one_of, percent, wait};
 use crate::history::now;
 use crate::host::{HOSTS, Host};
+use crate::kept_mail;
 use crate::node::Node;
 use crate::oracle::{self, Answer, Order};
-use crate::servers::{self, SERVERS, UNKNOWN};
+use crate::servers::{SERVERS, UNKNOWN};
 
-const OPERATOR: &str = "jane";
+pub(crate) const OPERATOR: &str = "jane";
 /// After this time, a fault is a long one, and less mail is enough.
 const BUSY_FOR: Duration = Duration::from_mins(1);
 
@@ -39,7 +39,7 @@ pub(crate) async fn send() {
 }
 
 fn recipient(at: usize) -> String {
-    let local = if percent(5) { UNKNOWN } else { "user" };
+    let local = if percent(7) { UNKNOWN } else { "user" };
     let server = &SERVERS[if percent(10) { 3 } else { one_of(&[0, 1, 2]) }];
     format!("{local}{at}@{}", server.domain())
 }
@@ -56,6 +56,9 @@ async fn session(host: &'static Host, node: Arc<Node>, recipients: Vec<String>) 
         .with_owners(&node.cluster.view(), None);
     envelope.mail_from = Some(Address::parse(&format!("{number}@sender.test"), false).unwrap());
     envelope.origin.received_at_us = wall_us();
+    if percent(10) {
+        return kept_mail::quarantine(number, draft, envelope).await;
+    }
     let stall = draft.stall();
     let store = async {
         draft.push(oracle::text(number).as_bytes()).await?;
@@ -83,7 +86,8 @@ pub(crate) async fn operate() {
         let Some(node) = host.node().filter(|node| !node.stop.is_cancelled()) else {
             continue;
         };
-        let own = node.spool.select(|_, it| it.owner() == node.id);
+        let mut own = node.spool.select(|id, it| it.owner() == node.id && oracle::knows(id));
+        own.retain(|(id, _)| node.spool.is_waiting(*id));
         if !own.is_empty() && TERMINAL.try_lock().is_ok() {
             let (id, hold) = one_of(&own);
             let change = if hold.is_held() { Order::Release } else { Order::Hold };
@@ -114,7 +118,8 @@ pub(crate) async fn release_all() {
     drop(TERMINAL.lock().await);
     let held = |host: &'static Host| {
         let node = host.node()?;
-        let held = node.spool.select(|id, it| it.is_held() && oracle::may_be_held(id));
+        let mut held = node.spool.select(|_, it| it.is_held());
+        held.retain(|(id, _)| node.spool.is_waiting(*id) && oracle::may_be_held(*id));
         Some(Vec::from_iter(held.into_iter().map(|(id, it)| (host, id, it.owner() == node.id))))
     };
     // A message that its owner gives up is only a copy for some seconds, and is released afterward.
@@ -125,23 +130,5 @@ pub(crate) async fn release_all() {
             host.run(|node| carry_out(host, node, id, Order::Release)).await;
         }
         wait(10..100).await;
-    }
-}
-
-/// All servers know all recipients now, and the operator queues the kept mail again.
-pub(crate) async fn requeue_kept() {
-    servers::revive();
-    oracle::begin_requeuing();
-    for host in HOSTS.iter() {
-        let requeue = |node: Arc<Node>| async move {
-            let all = KeptFilter::default();
-            for id in node.queue.kept_ids(&all).await.unwrap() {
-                // The oracle notices a message that is missing without a cause.
-                if let Err(error) = node.queue.requeue(id, &all, OPERATOR).await {
-                    host.note(&format!("cannot requeue {id}: {error}"));
-                }
-            }
-        };
-        host.run(requeue).await.unwrap();
     }
 }

@@ -60,6 +60,8 @@ impl Topic {
     pub const DOCTOR: Self = Self(15);
     /// The topic for sharing the networks of known senders.
     pub const KNOWN_NETWORKS: Self = Self(16);
+    /// The topic for what has become of a customer's mail after an outage.
+    pub const OUTAGE_MAIL: Self = Self(17);
 }
 
 /// The greeting that both nodes send in the first stream of a connection.

@@ -224,8 +224,7 @@ answers! {
     };
     Drain { name, deadline, .. } => Changed = {
         let moves = plan_name_moves(admin, &name).await?;
-        let left = queue_of_host(admin, &name).await.and_then(|queue| queue.kept_mail_warning(&name));
-        take_out_of_service(admin, HostCommand::Drain { name, deadline, moves }, options).await?.warn(left)
+        take_out_of_service(admin, HostCommand::Drain { name, deadline, moves }, options).await?
     };
     Resume { name } => Changed = {
         require_up(admin, &name).await?;

@@ -43,25 +43,11 @@ pub type QueuesSummary = QueueSummary<OnHost<DestinationView>>;
 pub struct HostQueue {
     /// The number of queued messages.
     pub messages: u64,
-    /// The number of messages that have failed or are quarantined, and are kept only on this host.
+    /// The number of messages that have failed or are quarantined, and are kept.
     pub kept: u64,
     /// The number of messages that have no copy and would be lost with the host, if `spool.copies`
     /// is not off.
     pub without_copy: u64,
-}
-
-impl HostQueue {
-    /// Returns a warning if `host` has kept mail, which a drain does not transfer to other hosts.
-    pub(crate) fn kept_mail_warning(&self, host: &str) -> Option<String> {
-        (self.kept > 0).then(|| {
-            format!(
-                "the drain leaves behind the failed and quarantined mail of {host} (messages: {}); \
-                 if any of it is needed, run `mxfleet host resume {host}`, and `mxfleet queue retry` \
-                 with --failed or --quarantined",
-                self.kept
-            )
-        })
-    }
 }
 
 answers! {
@@ -344,6 +330,7 @@ async fn list(
 ) -> Result<FromHosts<Vec<OnHost<EntryView>>>, ApiError> {
     let (answers, mut problems) =
         hosts.collect_answers::<Vec<EntryView>>(call, QUERY_TIMEOUT).await?;
+    let is_kept = matches!(call, QueueCall::List { conditions, .. } if conditions.is_kept());
     // If a host truncated its list, the merged list is incomplete after that host's last ID, so
     // later messages are left for the next page.
     let ends = answers.iter().filter(|(_, _, is_cut)| *is_cut);
@@ -353,6 +340,8 @@ async fn list(
         all.extend(entries.into_iter().map(|row| OnHost { host: host.clone(), row }));
     }
     all.sort_by_key(|entry| entry.row.id);
+    // A host that has returned lists its old kept mail until it has asked the others.
+    all.dedup_by(|next, one| next.row.id == one.row.id && is_kept);
     all.retain(|entry| end.is_none_or(|end| entry.row.id <= end));
     all.truncate(limit.min(LIST_MAX));
     let is_cut = all.len() < limit && (end.is_some() || all.len() == LIST_MAX);

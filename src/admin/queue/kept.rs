@@ -1,10 +1,12 @@
 //! Answers calls about the mail that this node keeps after a failure, or in the quarantine.
 
+use std::collections::HashSet;
+
 use futures_util::future::join_all;
 use mxfleet_base::system::clock::{format_exact_time, wall_time};
 use mxfleet_delivery::kept::KeptFilter;
 use mxfleet_delivery::queue::EntryView;
-use mxfleet_delivery::worker::{OperateError, QueueManager};
+use mxfleet_delivery::worker::{OperateError, PARALLEL_MAX, QueueManager};
 use mxfleet_fleet::copies::Copies;
 use mxfleet_reports::trace::Outcome;
 use mxfleet_spool::EntryId;
@@ -16,9 +18,8 @@ use crate::Answer;
 use crate::protocol::ApiError;
 use crate::trace::FleetTrace;
 
-/// The number of messages that are changed concurrently, so that they share disk syncs and network
-/// round trips.
-const PARALLEL_MAX: usize = 32;
+/// The most new queue IDs in one host's answer, which has a limited size.
+const NEW_IDS_MAX: usize = 100;
 
 pub(super) async fn list(
     queue: &QueueManager,
@@ -29,7 +30,7 @@ pub(super) async fn list(
     let (after, mut entries) = (after.map(parse_queue_id).transpose()?, Vec::new());
     let mut ids = queue.kept_ids(&conditions.kept_filter()?).await?.into_iter();
     while entries.len() < limit
-        && let Some(id) = ids.find(|id| Some(*id) > after)
+        && let Some(id) = ids.find(|id| Some(id.public()) > after)
     {
         match queue.show(id).await {
             Err(error) if error.is_skippable() => {}
@@ -51,7 +52,7 @@ pub(super) async fn requeue(
         if selection.allow {
             queue.allow_sender(id, filter, actor).await?;
         }
-        queue.requeue(id, filter, actor).await
+        Ok(queue.requeue(id, filter, actor).await?.map_or(Change::None, Change::QueuedAs))
     };
     change(queue, copies, filter, requeue).await
 }
@@ -65,7 +66,8 @@ pub(super) async fn delete(
     require_choice(selection, &Conditions::kept())?;
     require_choice(selection, &Conditions::quarantine())?;
     let filter = &selection.kept_filter()?;
-    let delete = |id| async move { queue.discard(id, filter, actor).await.map(|()| true) };
+    let delete =
+        |id| async move { queue.discard(id, filter, actor).await.map(|()| Change::Deleted) };
     change(queue, copies, filter, delete).await
 }
 
@@ -78,24 +80,43 @@ fn require_choice(selection: &Selection, everything: &Conditions) -> Answer<()> 
     Ok(())
 }
 
-async fn change<F: Future<Output = Result<bool, OperateError>>>(
+/// What a request has done to a kept message.
+enum Change {
+    None,
+    QueuedAs(EntryId),
+    Deleted,
+}
+
+async fn change<F: Future<Output = Result<Change, OperateError>>>(
     queue: &QueueManager,
     copies: &Copies,
     filter: &KeptFilter,
     change_one: impl Fn(EntryId) -> F,
 ) -> Answer<QueueChanged> {
-    let mut ids = Vec::from_iter(queue.kept_ids(filter).await?);
+    let ids = Vec::from_iter(queue.kept_ids(filter).await?);
     if let ([named, ..], []) = (&filter.ids[..], &ids[..]) {
         return Err(OperateError::NotFound(*named).into());
     }
-    let (mut counts, mut failure) = (QueueChanged::default(), None);
+    // Mail from before cluster version 19 has no open record, and no copy that must learn of this.
+    let is_uncopied = |id: &&EntryId| queue.spool().ownership_of(**id).is_none();
+    let uncopied = HashSet::<&EntryId>::from_iter(ids.iter().filter(is_uncopied));
+    let (mut counts, mut changed, mut failure) = (QueueChanged::default(), Vec::new(), None);
     for batch in ids.chunks(PARALLEL_MAX) {
-        for result in join_all(batch.iter().copied().map(&change_one)).await {
+        let results = join_all(batch.iter().copied().map(&change_one)).await;
+        for (id, result) in batch.iter().zip(results) {
             match result {
-                Ok(has_changed) => counts.count(has_changed),
+                Ok(Change::None) => counts.count(false),
+                Ok(Change::QueuedAs(new)) if counts.new_ids.len() < NEW_IDS_MAX => {
+                    counts.new_ids.insert(id.to_string(), new.to_string());
+                    changed.push(*id);
+                }
+                Ok(Change::QueuedAs(_) | Change::Deleted) => changed.push(*id),
                 Err(OperateError::Running(_)) => counts.busy += 1,
+                Err(OperateError::InTransfer(_)) if filter.ids.is_empty() => counts.busy += 1,
                 Err(OperateError::Refused(..)) if filter.ids.is_empty() => counts.count(false),
-                Err(error @ OperateError::Refused(..)) => return Err(error.into()),
+                Err(error @ (OperateError::Refused(..) | OperateError::InTransfer(_))) => {
+                    return Err(error.into());
+                }
                 // A concurrent request has already removed the message.
                 Err(OperateError::NotFound(_)) => {}
                 Err(error) if error.is_skippable() && filter.ids.is_empty() => {}
@@ -103,35 +124,31 @@ async fn change<F: Future<Output = Result<bool, OperateError>>>(
             }
         }
     }
-    // A message that is still queued for other recipients has a copy on another host, which must
-    // receive the change too.
-    ids.retain(|id| queue.spool().owns(*id));
-    counts.unconfirmed = copies.sync_records(&ids).await;
+    let count = changed.len();
+    counts.changed = count as u64;
+    changed.retain(|id| !uncopied.contains(id));
+    counts.unconfirmed = copies.sync_records(&changed).await;
     failure.map_or(Ok(counts), |error| {
-        Err(ApiError::unavailable(format!(
-            "only {} of its messages were changed: {error}",
-            counts.changed
-        )))
+        Err(ApiError::unavailable(format!("only {count} of its messages were changed: {error}")))
     })
 }
 
 /// Explains from the trace of a message why no host keeps it any more. Returns `None` if the
 /// message neither failed nor was rejected.
 ///
-/// The trace does not record when kept mail expires or is displaced, because nearly all such
-/// records would be about junk.
+/// The trace does not record when kept mail gets too old, because nearly all such records would be
+/// about junk.
 pub(super) fn why_no_longer_kept(trace: &FleetTrace, state: &State) -> Option<String> {
-    let recipients = trace.histories.iter().flat_map(|host| {
-        host.row.history.recipients.iter().map(move |recipient| (&host.host, &recipient.attempts))
-    });
+    // After a transfer, the failure and the end are in the traces of different hosts.
+    let recipients = trace.histories.iter().flat_map(|host| &host.row.history.recipients);
+    let attempts = recipients.flat_map(|recipient| &recipient.attempts);
     let can_be_kept = |status: Outcome| status.is_failure() || status == Outcome::Rejected;
-    let failed = recipients.filter(|(_, all)| all.iter().any(|one| can_be_kept(one.status)));
-    let ends = failed.filter_map(|(host, attempts)| Some((host, attempts.last()?)));
-    let (host, last) = ends.max_by_key(|(_, last)| last.last_us)?;
+    attempts.clone().find(|one| can_be_kept(one.status))?;
+    let last =
+        attempts.filter(|one| one.status != Outcome::Delivered).max_by_key(|it| it.last_us)?;
     let (at, lifetime) =
         (UnixTime::from_us(last.last_us), state.settings().get(settings::queue::KEEP_FAILED));
     let (when, end) = (format_exact_time(at), format_exact_time(at + lifetime));
-    let is_in_fleet = state.hosts().named(host).is_some_and(|row| !row.is_retired());
     let is_rejected = last.status == Outcome::Rejected;
     let what = if is_rejected { "was rejected" } else { "failed" };
     Some(if !can_be_kept(last.status) {
@@ -140,11 +157,9 @@ pub(super) fn why_no_longer_kept(trace: &FleetTrace, state: &State) -> Option<St
         format!("it {what} on {when}, and this fleet keeps no such mail")
     } else if at + lifetime <= wall_time() {
         format!("it {what} on {when}, and its time ended on {end}")
-    } else if !is_in_fleet {
-        format!("it {what} on {when} on {host}, which has left the fleet")
     } else if is_rejected {
-        format!("it {what} on {when}, and was not quarantined, or was displaced or erased")
+        format!("it {what} on {when}, and was not quarantined, or was erased")
     } else {
-        format!("it {what} on {when}, and was displaced by other mail or erased")
+        format!("it {what} on {when}, and was erased")
     })
 }

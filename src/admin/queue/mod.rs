@@ -10,7 +10,7 @@ mod isolated;
 mod kept;
 pub(super) mod local;
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 use std::net::IpAddr;
 
 use clap::{Arg, ArgGroup, Args, Subcommand};
@@ -23,7 +23,7 @@ use mxfleet_delivery::kept::KeptFilter;
 use mxfleet_delivery::matcher::{AddressPattern, Matcher};
 use mxfleet_spool::EntryId;
 use mxfleet_state::OwnerId;
-use mxfleet_util::UnixTime;
+use mxfleet_util::{UnixTime, is_unused};
 use schemars::JsonSchema;
 use serde::{Deserialize, Deserializer, Serialize};
 
@@ -34,7 +34,7 @@ use super::{domain_name, time};
 const DEFAULT_LIST_LIMIT: usize = 100;
 
 /// The command-line options that select messages by a condition instead of by queue ID.
-const CONDITION_ARGS: [&str; 5] = ["domain", "from", "to", "client", "since"];
+const CONDITION_ARGS: [&str; 6] = ["domain", "from", "to", "client", "since", "not_bounced"];
 
 fn limit() -> usize {
     DEFAULT_LIST_LIMIT
@@ -131,7 +131,8 @@ fn selection_arg_group() -> ArgGroup {
 
 /// Hides the options for kept mail in the help of a command that refuses them.
 fn only_queued(arg: Arg) -> Arg {
-    let is_for_kept = ["failed", "quarantined", "since", "allow"].contains(&arg.get_id().as_str());
+    let for_kept = ["failed", "quarantined", "since", "not_bounced", "allow"];
+    let is_for_kept = for_kept.contains(&arg.get_id().as_str());
     arg.hide(is_for_kept)
 }
 
@@ -206,6 +207,10 @@ pub struct Conditions {
     /// With `failed` or `quarantined`: only mail that was accepted for this owner
     #[arg(skip)]
     pub owner: Option<OwnerId>,
+    /// With --failed: only mail whose sender got no bounce
+    #[arg(long, requires = "failed")]
+    #[serde(default, skip_serializing_if = "is_unused::<19, _>")]
+    pub not_bounced: bool,
 }
 
 impl Conditions {
@@ -230,21 +235,26 @@ impl Conditions {
 
     /// Formats the conditions as command-line options, each preceded by a space.
     pub fn to_cli_options(&self) -> String {
-        let Self { domain, from, to, client, failed, quarantined, since, owner: _ } = self;
+        let Self { domain, from, to, client, failed, quarantined, since, not_bounced, owner: _ } =
+            self;
         let since = &since.map(time::to_rfc3339);
         let all =
             [("domain", domain), ("from", from), ("to", to), ("client", client), ("since", since)];
         let option =
             |(name, value): (&str, &Option<String>)| Some(format!(" --{name} {}", value.as_ref()?));
-        let failed = failed.then(|| " --failed".to_owned());
-        let quarantined = quarantined.then(|| " --quarantined".to_owned());
-        failed.into_iter().chain(quarantined).chain(all.into_iter().filter_map(option)).collect()
+        let flags =
+            [("failed", failed), ("quarantined", quarantined), ("not-bounced", not_bounced)];
+        let flags = flags.into_iter().filter(|(_, is_set)| **is_set);
+        flags
+            .map(|(name, _)| format!(" --{name}"))
+            .chain(all.into_iter().filter_map(option))
+            .collect()
     }
 
     /// Converts the conditions into a matcher for queued mail. Conditions that apply only to kept
     /// mail are rejected.
     fn queued_matcher(&self) -> Result<Matcher, ApiError> {
-        if self.is_kept() || self.since.is_some() || self.owner.is_some() {
+        if self.is_kept() || self.since.is_some() || self.not_bounced || self.owner.is_some() {
             return Err(ApiError::invalid(
                 "only `list`, `retry` and `delete` select kept mail, with --failed or --quarantined",
             ));
@@ -259,6 +269,7 @@ impl Conditions {
             matcher: self.matcher()?,
             owner: self.owner,
             since: self.since,
+            is_not_bounced: self.not_bounced,
         })
     }
 
@@ -327,7 +338,7 @@ fn is_set<'de, D: Deserializer<'de>>(deserializer: D) -> Result<bool, D::Error> 
 }
 
 /// The result of a change to queued messages.
-#[derive(Debug, Clone, Copy, PartialEq, Eq, Default, Serialize, Deserialize, JsonSchema)]
+#[derive(Debug, Clone, PartialEq, Eq, Default, Serialize, Deserialize, JsonSchema)]
 pub struct QueueChanged {
     /// The number of messages that changed.
     pub changed: u64,
@@ -341,6 +352,10 @@ pub struct QueueChanged {
     /// The number of messages whose change is not yet on the disk of every host with a copy. If the
     /// host of such a message is lost before then, the change is lost.
     pub unconfirmed: u64,
+    /// The new queue IDs of the kept messages that were queued again, by their old ones. Of a
+    /// selection by conditions, each host names the first 100.
+    #[serde(default, skip_serializing_if = "is_unused::<19, _>")]
+    pub new_ids: BTreeMap<String, String>,
 }
 
 impl QueueChanged {
@@ -356,6 +371,7 @@ impl QueueChanged {
         self.unchanged += other.unchanged;
         self.busy += other.busy;
         self.unconfirmed += other.unconfirmed;
+        self.new_ids.extend(other.new_ids);
     }
 }
 

@@ -64,9 +64,9 @@ limits! {
     /// take, with its envelopes. Bounces to strangers get half as much. Beyond this share, the
     /// customer's recipients are answered 452, so that one failing server cannot block all mail.
     spool_share_percent: u64 = 20, 0..=100;
-    /// The maximum disk space for failed and quarantined mail, which is kept for
-    /// `queue.keep_failed`. Failed mail may use three quarters, and the quarantine what it leaves.
-    /// Neither gets more than a quarter of the free disk space. A busy host rewrites all kept mail about once an hour.
+    /// The maximum disk space for a host's own failed and quarantined mail, which is also limited to
+    /// an eighth of the disk. The copies for other hosts take about as much again. A busy host
+    /// rewrites all kept mail about once an hour.
     kept_bytes_max: u64 = 512 * MIB, 0..;
     /// The maximum size of the trace, which is also limited to a tenth of the disk. If the trace
     /// grows larger, its oldest days are deleted before `trace.retention` has passed.

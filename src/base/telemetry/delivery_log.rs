@@ -66,7 +66,7 @@ pub enum Status {
     Removed,
     /// The message was kept after `Failed`, and is queued again under a new queue ID.
     Requeued,
-    /// The message was kept after `Failed`, and an operator deleted it.
+    /// The message was kept after `Failed`, and was deleted by an operator, or evicted.
     Discarded,
 }
 

@@ -119,6 +119,9 @@ declare! {
     // The spool.
     spool_messages: gauges(&["state"]), "Messages in the spool by state: queued, held, quarantined, corrupt";
     spool_kept_messages: gauge(), "Messages that have failed, and are kept";
+    spool_kept_copies: gauge(), "Copies of other hosts' failed and quarantined messages";
+    kept_evicted_total: counter(),
+        "Failed and quarantined messages that were deleted early, because of `kept_bytes_max`";
     quarantine_skipped_total: counter(),
         "Rejected messages that were not kept, because of overload, a flood or the disk";
     spool_poison_message: gauges(&["id"]),

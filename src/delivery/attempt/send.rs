@@ -73,7 +73,7 @@ pub async fn send(
             recipients: if has_own_path { &[0] } else { &asked },
             bytes,
             // The text fails before its final dot if another host has become the owner meanwhile.
-            text: text.fenced(move || spool.owns(id)),
+            text: text.fenced(move || spool.is_queued(id)),
             broke_over_tls: message.broke_over_tls(&asked),
         };
         if !untried.is_empty() {

@@ -1,11 +1,13 @@
 //! Kept mail: messages that have failed or are in the quarantine, and can be queued. This module
 //! does no I/O.
 //!
-//! The spool has the messages, and `worker/kept.rs` has one `KeptRecipient` in memory for each of
-//! their kept recipients. This module selects among these recipients, and decides which are
-//! evicted when the budget is full.
+//! The spool has the messages, and `index.rs` has one `KeptRecipient` in memory for each of
+//! their kept recipients. This module selects among these recipients, and decides how long they
+//! stay.
 
 mod budget;
+mod index;
+mod lifetime;
 #[cfg(test)]
 mod tests;
 
@@ -13,8 +15,10 @@ use std::cmp::Reverse;
 use std::net::IpAddr;
 use std::sync::Arc;
 
-pub(crate) use budget::{Usage, select_evictions};
-use mxfleet_base::smtp::{Address, Quarantined, Recipient, ReversePath};
+pub(crate) use budget::{budget, select_evictions};
+pub(crate) use index::KeptIndex;
+pub(crate) use lifetime::{EXPIRED, EXPIRED_IN_OUTAGE, has_outage};
+use mxfleet_base::smtp::{Address, Enhanced, Quarantined, Recipient, ReversePath};
 use mxfleet_spool::{EntryId, Message, Outcome};
 use mxfleet_state::{OwnerId, Person};
 use mxfleet_util::UnixTime;
@@ -37,7 +41,9 @@ pub(crate) struct KeptRecipient {
     pub(crate) to: Recipient,
     pub(crate) failed_at: UnixTime,
     /// The recipient's share of the space that the message takes, which counts toward the budget.
-    bytes: u64,
+    /// It is 0 while the message is queued for another recipient.
+    pub(crate) bytes: u64,
+    dsn: Option<Enhanced>,
     reply: String,
     message: Arc<KeptMessage>,
 }
@@ -49,23 +55,24 @@ struct KeptMessage {
     /// The From field in the header of the message.
     author: Option<String>,
     client: Option<IpAddr>,
+    requeues: u8,
     /// The description of the message, while it is in the quarantine.
     quarantined: Option<Box<Quarantined>>,
 }
 
 impl KeptRecipient {
-    /// Returns the failed recipients for which this host keeps `message`.
+    /// Returns the recipients for which `message` is kept.
     pub(crate) fn from_message(message: &Message, now: UnixTime) -> Vec<Self> {
         let envelope = &message.envelope;
         let all = (0..).zip(envelope.recipients.iter().zip(&message.states));
-        let kept = all.filter(|(_, (_, state))| {
-            state.outcome.is_some_and(Outcome::is_kept) && message.hold.is_ours()
-        });
+        let kept = all.filter(|(_, (_, state))| state.outcome.is_some_and(Outcome::is_kept));
+        let is_waiting = message.is_waiting();
         let (count, bytes) = (kept.clone().count() as u64, stored_bytes(message));
         let common = Arc::new(KeptMessage {
             from: envelope.mail_from.clone(),
             author: envelope.origin.from.clone(),
             client: envelope.origin.ip,
+            requeues: envelope.requeues,
             quarantined: envelope.quarantined.clone().filter(|_| envelope.requeued_from.is_none()),
         });
         let rows = kept.map(|(index, (to, state))| Self {
@@ -75,10 +82,11 @@ impl KeptRecipient {
                 has_bounced: state.outcome == Some(Outcome::KeptAfterBounce),
                 ..to.clone()
             },
-            // `now` is the default and the upper bound: an update that is not written yet has no
-            // time, and a clock may have been ahead.
+            // `now` is the default and the upper bound: another host may have sent the outcome
+            // without its time, and a clock may have been ahead.
             failed_at: state.at_us.filter(|at| *at > 0).map_or(now, UnixTime::from_us).min(now),
-            bytes: bytes / count + ROW_BYTES,
+            bytes: if is_waiting { 0 } else { bytes / count + ROW_BYTES },
+            dsn: state.dsn,
             reply: state.last_reply.clone().unwrap_or_default(),
             message: Arc::clone(&common),
         });
@@ -123,6 +131,8 @@ pub struct KeptFilter {
     pub owner: Option<OwnerId>,
     /// Selects only mail that failed at or after this time.
     pub since: Option<UnixTime>,
+    /// Selects only mail whose sender has received no bounce.
+    pub is_not_bounced: bool,
 }
 
 impl KeptFilter {
@@ -135,7 +145,8 @@ impl KeptFilter {
         let is_from = |sender| self.matcher.includes_origin(sender, kept.message.client);
         let author = kept.quarantined().and_then(|it| it.author.as_ref());
         self.is_quarantined == kept.quarantined().is_some()
-            && (self.ids.is_empty() || self.ids.contains(&kept.id))
+            && (self.ids.is_empty() || self.ids.contains(&kept.id.public()))
+            && !(self.is_not_bounced && kept.to.has_bounced)
             && (self.owner.is_none() || self.owner == kept.to.owner)
             && self.since.is_none_or(|since| kept.failed_at >= since)
             && (is_from(kept.message.from.as_ref()) || (author.is_some() && is_from(author)))

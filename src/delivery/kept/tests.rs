@@ -1,82 +1,98 @@
 //! How customers share the budget of kept mail.
 
+use self::Kind::{Bounced, Junk, Silent, Spam};
 use super::*;
 
-const KNOWN: bool = false;
-const JUNK: bool = true;
+/// The budget of these tests. It is freed down to 240,000, and an ordinary message has up to 1,000.
+const BUDGET: u64 = 256_000;
 
-fn row(index: u32, owner: u64, is_unknown: bool, bytes: u64) -> KeptRecipient {
+#[derive(Clone, Copy, PartialEq)]
+enum Kind {
+    Spam,
+    Junk,
+    Bounced,
+    Silent,
+}
+
+fn row(number: u64, owner: u64, kind: Kind, bytes: u64) -> KeptRecipient {
     let to = Recipient::new(Address::parse("jane@acme.test", false).unwrap());
+    let allow = mxfleet_base::smtp::AllowRule::Impossible(String::new());
+    let (author, subject, score, may_be_malware) = Default::default();
+    let about = Quarantined { author, subject, score, may_be_malware, allow };
+    let quarantined = (kind == Spam).then(|| Box::new(about));
+    let (is_unknown, has_bounced) = (kind == Junk, kind == Bounced);
     KeptRecipient {
-        id: EntryId::new(1, 1).unwrap(),
-        index,
-        to: Recipient { owner: OwnerId::new(owner), is_unknown, ..to },
-        failed_at: UnixTime::from_ms(index.into()),
+        id: EntryId::new(number, 1).unwrap(),
+        index: 0,
+        to: Recipient { owner: OwnerId::new(owner), is_unknown, has_bounced, ..to },
+        failed_at: UnixTime::from_ms(number),
         bytes,
+        dsn: None,
         reply: String::new(),
-        message: Arc::default(),
+        message: Arc::new(KeptMessage { quarantined, ..KeptMessage::default() }),
     }
 }
 
 /// Groups of messages, the oldest first: their customer, their kind, their number and their size.
-/// Returns how many of each group a budget of 1,600 bytes keeps. It is freed down to 1,500.
-fn survivors<const N: usize>(groups: [(u64, bool, usize, u64); N]) -> [usize; N] {
+/// Returns how many of each group are kept.
+fn survivors<const N: usize>(groups: [(u64, Kind, u64, u64); N]) -> [u64; N] {
     let mut all = Vec::new();
-    for (index, (owner, is_unknown, count, bytes)) in (0..).zip(groups) {
-        all.extend(vec![row(index, owner, is_unknown, bytes); count]);
+    for (group, (owner, kind, count, bytes)) in (0..).zip(groups) {
+        all.extend((0..count).map(|at| row(group << 16 | at, owner, kind, bytes)));
     }
     let mut left = groups.map(|group| group.2);
-    budget::evict(all.iter().collect(), 1600).iter().for_each(|row| left[row.index as usize] -= 1);
+    select_evictions(all.iter(), BUDGET)
+        .iter()
+        .for_each(|id| left[(id.micros() >> 16) as usize] -= 1);
     left
 }
 
 #[test]
-fn the_quarantine_gets_what_failed_mail_leaves() {
-    let allow = mxfleet_base::smtp::AllowRule::Impossible(String::new());
-    let (author, subject, score, may_be_malware) = Default::default();
-    let quarantined = Some(Box::new(Quarantined { author, subject, score, may_be_malware, allow }));
-    let message = Arc::new(KeptMessage { quarantined, ..KeptMessage::default() });
-    let kinds = [row(0, 1, JUNK, 1), KeptRecipient { message, ..row(1, 1, KNOWN, 1) }];
-    for (counts, free, expected) in [
-        ([0, 2000], u64::MAX, [0, 1500]),
-        ([1200, 2000], u64::MAX, [1200, 375]),
-        ([2000, 400], u64::MAX, [1125, 400]),
-        ([500, 2000], 0, [500, 0]),
-    ] {
-        let all = (0..2).flat_map(|kind| std::iter::repeat_n(&kinds[kind], counts[kind]));
-        let mut left = counts;
-        let mut used = Usage::default();
-        all.clone().for_each(|row| used.count(row, u64::saturating_add));
-        select_evictions(all, used, 1600, free)
-            .iter()
-            .for_each(|row| left[row.index as usize] -= 1);
-        assert_eq!(left, expected, "{counts:?}");
-    }
+fn the_budget_follows_the_size_of_the_disk() {
+    assert_eq!([budget(500, 8000), budget(5000, 8000)], [500, 1000]);
 }
 
 #[test]
-fn nothing_goes_within_the_budget() {
-    assert_eq!(survivors([(1, JUNK, 160, 10)]), [160]);
-}
-
-#[test]
-fn junk_goes_before_older_mail_for_addresses_that_worked() {
-    let groups = [(1, KNOWN, 100, 10), (1, JUNK, 900, 10), (2, JUNK, 900, 10)];
-    assert_eq!(survivors(groups), [100, 0, 50]);
+fn a_customer_loses_spam_then_junk_and_last_what_nobody_knows_of() {
+    let with = |count| {
+        survivors([
+            (1, Silent, count, 1000),
+            (1, Bounced, 50, 1000),
+            (1, Junk, 50, 1000),
+            (1, Spam, 50, 1000),
+        ])
+    };
+    assert_eq!(with(120), [120, 50, 50, 20]);
+    assert_eq!(with(170), [170, 50, 20, 0]);
+    assert_eq!(with(220), [220, 20, 0, 0]);
 }
 
 #[test]
 fn the_customer_who_uses_most_loses_its_oldest_mail() {
-    let groups = [(1, KNOWN, 70, 10), (2, KNOWN, 500, 10), (2, KNOWN, 60, 10)];
-    assert_eq!(survivors(groups), [70, 20, 60]);
+    let groups = [(1, Spam, 70, 1000), (2, Silent, 500, 1000), (2, Silent, 60, 1000)];
+    assert_eq!(survivors(groups), [70, 110, 60]);
 }
 
 #[test]
-fn nobody_displaces_the_reserved_part_of_a_new_customer() {
-    assert_eq!(survivors([(1, JUNK, 60, 10), (2, KNOWN, 900, 10)]), [40, 110]);
+fn the_only_message_of_a_customer_outlasts_older_and_smaller_spam_to_others() {
+    let mut all = Vec::from_iter((1..2000).map(|number| row(number, number, Spam, 200)));
+    all.push(row(1500, 5000, Spam, 1000));
+    let evicted = select_evictions(all.iter(), BUDGET);
+    assert!(evicted.len() > 700 && evicted.iter().all(|id| id.micros() < 1000));
 }
 
 #[test]
-fn a_message_beyond_the_budget_displaces_only_itself() {
-    assert_eq!(survivors([(1, KNOWN, 100, 10), (1, KNOWN, 1, 5000)]), [100, 0]);
+fn large_messages_to_a_few_customers_displace_nobody_else() {
+    let large = |owner| (owner, Silent, 1, 100_000);
+    let left = survivors([(1, Spam, 90, 1000), large(2), large(3), (4, Silent, 1, 900_000)]);
+    assert_eq!(left, [90, 0, 1, 0]);
+}
+
+#[test]
+fn only_an_eviction_that_frees_space_happens() {
+    let mut all = Vec::from_iter((10..400).map(|number| row(number, 1, Silent, 1000)));
+    // One message is also kept for a modest customer, and the other is still queued.
+    all.extend([row(1, 1, Junk, 1000), row(1, 2, Junk, 1000), row(2, 1, Junk, 0)]);
+    let evicted = select_evictions(all.iter(), BUDGET);
+    assert!(!evicted.is_empty() && evicted.iter().all(|id| id.micros() >= 10));
 }

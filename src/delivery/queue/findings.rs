@@ -19,7 +19,7 @@ impl QueueManager {
     /// known. A problem counts once it has lasted for `after`.
     pub fn finding(&self, state: &State, domain: &str, after: Duration) -> Option<Finding> {
         let now = wall_time();
-        self.health().forget_departed(domain, |id| self.spool().owns(id), after, now);
+        self.health().forget_departed(domain, |id| self.spool().is_queued(id), after, now);
         // A server that is down keeps all mail waiting, so that overrides other findings.
         if let Some(problem) = self.problem(state, domain, after) {
             return Some(Finding::Fails(problem));

@@ -371,7 +371,7 @@ fn entry(queue: &QueueManager, message: &Message) -> EntryView {
     let envelope = &message.envelope;
     let recipients = (0..message.states.len()).map(|index| recipient(queue, message, index));
     EntryView {
-        id: message.id,
+        id: message.id.public(),
         received_at: timestamp(UnixTime::from_us(message.received_at_us)).to_string(),
         age_seconds: queue.timeline().age(message.id.time()).as_secs(),
         bytes: message.bytes,

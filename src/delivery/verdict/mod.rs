@@ -43,8 +43,7 @@ impl Verdict {
         match self {
             Self::Delivered { reply } => status_of(Stage::FinalDot, reply),
             Self::Retry { failure, .. } => with_class(4, failure.status),
-            // X.4.7 means "delivery time expired" (RFC 3463 section 3.5).
-            Self::Fail { reason: Reason::Expired, .. } => Enhanced(5, 4, 7),
+            Self::Fail { reason: Reason::Expired, .. } => crate::kept::EXPIRED,
             Self::Fail { failure, .. } => with_class(5, failure.status),
         }
     }

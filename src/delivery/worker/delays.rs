@@ -42,7 +42,7 @@ impl DelaySearch {
             let newest = self.0.parts.clock.timeline().cutoff_for_age(after);
             while let Some(id) = spool.next_id(cursor).filter(|id| id.time() <= newest) {
                 cursor = Some(id);
-                due.extend(spool.owns(id).then_some(id));
+                due.extend(spool.is_queued(id).then_some(id));
             }
             for _ in 0..due.len().min(MESSAGES_MAX) {
                 let Some(id) = due.pop_front().filter(|_| !stop.is_cancelled()) else { break };

@@ -42,8 +42,7 @@ const EVIDENCE_AGE_MAX: Duration = Duration::from_secs(10);
 pub(super) struct ExpirySearch(pub(super) Arc<Engine>);
 
 impl ExpirySearch {
-    /// Expires queued mail, releases old kept mail, and reports gathered failures every second,
-    /// until `stop` is canceled.
+    /// Expires queued mail and reports gathered failures every second, until `stop` is canceled.
     pub(super) async fn run(self, stop: CancellationToken) {
         // A search lasts as long as mail expires, and other mail must not wait for that.
         tokio::join!(self.run_searches(&stop), self.run_reports(&stop));
@@ -53,7 +52,6 @@ impl ExpirySearch {
         let mut ticks = Ticks::new(INTERVAL);
         while stop.run_until_cancelled(ticks.tick()).await.is_some() {
             self.search(stop).await;
-            self.0.sweep_kept().await;
         }
     }
 

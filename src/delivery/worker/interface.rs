@@ -112,15 +112,18 @@ pub trait LocalDelivery: Send + Sync + 'static {
 /// The parties that must know which messages may have been delivered if this process dies: the next
 /// process on this host, and the hosts that hold copies.
 pub trait Holders: Send + Sync + 'static {
-    /// Announces that a message is about to be sent over an open connection. Completes when the
-    /// holders have been informed, or do not answer. Returns `false` if the message must wait,
-    /// because another host may deliver it.
+    /// Announces that a message is about to be sent over an open connection, or to be requeued.
+    /// Completes when the holders have been informed, or do not answer. Returns `false` if the
+    /// message must wait, because another host may deliver it.
     fn declare_intent<'a>(
         &'a self,
         queue: &'a QueueManager,
         id: EntryId,
         to: &'a Destination,
     ) -> BoxFuture<'a, bool>;
+
+    /// Returns whether a transfer of the message to another host has begun.
+    fn is_transferring(&self, id: EntryId) -> bool;
 
     /// Reports the crash counts of suspected poison messages to the other hosts. Completes when
     /// they have been informed, or do not answer.

@@ -1,92 +1,36 @@
-//! Keeps and indexes failed and quarantined mail, and releases it after `queue.keep_failed`.
+//! Keeps mail that fails, and finds and erases kept mail.
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeSet;
 use std::sync::Arc;
-use std::time::Duration;
 
 use mxfleet_base::smtp::Envelope;
 use mxfleet_base::system::clock::wall_time;
-use mxfleet_spool::{EntryId, Outcome, ReadError, Spool, StatusUpdate};
+use mxfleet_spool::{EntryId, Message, Outcome, ReadError, Spool, StatusUpdate};
 use mxfleet_state::{Person, settings};
 use mxfleet_util::spawn_blocking;
 use parking_lot::Mutex;
 
 use super::{Engine, OperateError, QueueManager};
-use crate::kept::{KeptFilter, KeptRecipient, KeptSummary, Usage, select_evictions};
-
-/// Kept mail may overstay by `queue.keep_failed` divided by this number, seven minutes by default,
-/// so that it is released in batches that share a sync.
-const GRACE_DIVISOR: u32 = 1000;
+use crate::kept::{
+    EXPIRED, EXPIRED_IN_OUTAGE, KeptFilter, KeptIndex, KeptRecipient, KeptSummary, has_outage,
+};
 
 /// The queue manager's state for kept mail, which can be requeued.
 #[derive(Default)]
 pub(super) struct KeptMailState {
-    /// The index of kept mail. The disk is read under this lock, so only blocking threads may wait
-    /// for it.
-    index: Mutex<KeptIndex>,
-    /// The kept messages that are being requeued or deleted right now.
+    /// The index of kept mail, and the messages that could not be read for it yet. The disk is read
+    /// under this lock, so only blocking threads may wait for it.
+    index: Mutex<(KeptIndex, BTreeSet<EntryId>)>,
+    /// The public IDs of the kept messages that are being changed right now.
     pub(super) busy: Mutex<BTreeSet<EntryId>>,
 }
 
-/// An in-memory index of the recipients of kept mail, derived entirely from the spool.
-#[derive(Default)]
-struct KeptIndex {
-    messages: BTreeMap<EntryId, Vec<KeptRecipient>>,
-    used: Usage,
-    /// The messages that could not be read, and are tried again at the next refresh.
-    unread: BTreeSet<EntryId>,
-}
+/// The exclusive right to change a kept message, so that two requests cannot both queue it.
+pub(super) struct KeptMessageGuard<'a>(&'a KeptMailState, EntryId);
 
-impl KeptIndex {
-    fn is_empty(&self) -> bool {
-        self.messages.is_empty() && self.unread.is_empty()
-    }
-
-    /// Returns all rows, in order of queue ID.
-    fn rows(&self) -> impl Iterator<Item = &KeptRecipient> + Clone {
-        self.messages.values().flatten()
-    }
-
-    fn insert(&mut self, id: EntryId, rows: Vec<KeptRecipient>) {
-        rows.iter().for_each(|row| self.used.count(row, u64::saturating_add));
-        self.messages.extend((!rows.is_empty()).then_some((id, rows)));
-    }
-
-    fn remove(&mut self, id: EntryId) -> Vec<KeptRecipient> {
-        let rows = self.messages.remove(&id).unwrap_or_default();
-        rows.iter().for_each(|row| self.used.count(row, u64::saturating_sub));
-        rows
-    }
-
-    fn refresh(&mut self, spool: &Spool) {
-        let unread = std::mem::take(&mut self.unread);
-        for &id in spool.take_kept_changes().union(&unread) {
-            self.remove(id);
-            match spool.load_any(id) {
-                Ok(Some(message)) => {
-                    self.insert(id, KeptRecipient::from_message(&message, wall_time()))
-                }
-                Ok(None) | Err(ReadError::Corrupt(_)) => {}
-                Err(error @ ReadError::Io { .. }) => {
-                    if !unread.contains(&id) {
-                        tracing::warn!(%error, "cannot read kept mail; trying again later");
-                    }
-                    self.unread.insert(id);
-                }
-            }
-        }
-    }
-
-    /// Stops keeping mail for the recipients that `choose` selects, and returns their number.
-    fn release(&mut self, spool: &Spool, choose: impl FnOnce(&Self) -> Vec<&KeptRecipient>) -> u64 {
-        let chosen: Vec<_> = choose(self).into_iter().map(|row| (row.id, row.index)).collect();
-        for &(id, index) in &chosen {
-            spool.release_kept(id, index);
-            let mut rows = self.remove(id);
-            rows.retain(|row| row.index != index);
-            self.insert(id, rows);
-        }
-        chosen.len() as u64
+impl Drop for KeptMessageGuard<'_> {
+    fn drop(&mut self) {
+        self.0.busy.lock().remove(&self.1);
     }
 }
 
@@ -97,7 +41,8 @@ impl QueueManager {
     ///
     /// Returns [`OperateError::Stopping`] if the node is shutting down.
     pub async fn kept_summary(&self, filter: &KeptFilter) -> Result<KeptSummary, OperateError> {
-        self.select_kept(filter, KeptSummary::of).await
+        let filter = filter.clone();
+        self.engine.with_kept_index(move |_, kept| KeptSummary::of(kept.select(&filter))).await
     }
 
     /// Returns the IDs of the kept messages that match `filter`, oldest first.
@@ -106,40 +51,63 @@ impl QueueManager {
     ///
     /// Returns [`OperateError::Stopping`] if the node is shutting down.
     pub async fn kept_ids(&self, filter: &KeptFilter) -> Result<BTreeSet<EntryId>, OperateError> {
-        self.select_kept(filter, |rows| rows.iter().map(|row| row.id).collect()).await
+        let filter = filter.clone();
+        let ids = move |_: &Engine, kept: &KeptIndex| {
+            kept.select(&filter).iter().map(|row| row.id).collect()
+        };
+        self.engine.with_kept_index(ids).await
     }
 
-    /// Deletes the kept mail from and to a person. Returns the number of deleted recipients.
+    /// Deletes the kept mail from and to a person, also among the copies, whose owner may be away.
+    /// Returns the ID of this host's own message for each deleted recipient.
     ///
     /// # Errors
     ///
-    /// Returns [`OperateError::NotStored`] if the deletion cannot be synced to disk, and
-    /// [`OperateError::Stopping`] if the node is shutting down.
-    pub async fn erase_kept(&self, person: Person) -> Result<u64, OperateError> {
+    /// Fails if a copy cannot be read, if the deletion cannot be synced to disk, and if the node is
+    /// shutting down.
+    pub async fn erase_kept(&self, person: Person) -> Result<Vec<EntryId>, OperateError> {
+        self.spool().flush_kept().await?;
         let erase = self.engine.with_kept_index(move |engine, kept| {
-            kept.release(&engine.parts.spool, |all| {
-                all.rows().filter(|row| row.concerns(&person)).collect()
-            })
+            let spool = &engine.parts.spool;
+            let own = Vec::from_iter(kept.rows().filter(|row| row.concerns(&person)));
+            own.iter().for_each(|row| spool.release_kept(row.id, row.index));
+            erase_copies(spool, &person).map(|()| own.iter().map(|row| row.id).collect())
         });
-        let count = erase.await?;
-        if count > 0 {
-            self.spool().flush().await?;
-        }
-        Ok(count)
+        let erased = erase.await?;
+        self.spool().flush().await?;
+        Ok(erased?)
     }
 
-    async fn select_kept<T: Send + 'static>(
-        &self,
-        filter: &KeptFilter,
-        read: fn(Vec<&KeptRecipient>) -> T,
-    ) -> Result<T, OperateError> {
-        let filter = filter.clone();
-        self.engine
-            .with_kept_index(move |_, kept| {
-                read(kept.rows().filter(|row| filter.matches(row)).collect())
-            })
-            .await
+    /// Reads a message of this host, whether it is queued or kept.
+    ///
+    /// # Errors
+    /// Fails if this host does not own such a message, cannot read it, or is stopping.
+    pub async fn read_queued_or_kept(&self, id: EntryId) -> Result<Message, OperateError> {
+        let spool = self.spool().clone();
+        let read = spawn_blocking(move || spool.load_any(spool.resolve(id))).await;
+        let message = read.map_err(|_| OperateError::Stopping)??;
+        message.filter(|message| message.hold.is_ours()).ok_or(OperateError::NotFound(id))
     }
+}
+
+/// Copies are in no index, because only an erasure needs their envelopes.
+fn erase_copies(spool: &Spool, person: &Person) -> Result<(), ReadError> {
+    let (mut result, is_kept) = (Ok(()), |it: &Option<Outcome>| it.is_some_and(Outcome::is_kept));
+    for (id, _) in spool.select(|_, _| true).into_iter().filter(|(id, _)| !spool.owns(*id)) {
+        if !spool.record_of(id).is_some_and(|record| record.outcomes().iter().any(is_kept)) {
+            continue;
+        }
+        match spool.load_any(id) {
+            Ok(Some(copy)) => {
+                let rows = KeptRecipient::from_message(&copy, wall_time()).into_iter();
+                let concerned = rows.filter(|row| row.concerns(person));
+                concerned.for_each(|row| spool.release_kept(id, row.index));
+            }
+            Ok(None) | Err(ReadError::Corrupt(_)) => {}
+            Err(error @ ReadError::Io { .. }) => result = Err(error),
+        }
+    }
+    result
 }
 
 impl Engine {
@@ -150,65 +118,75 @@ impl Engine {
         envelope: &Envelope,
         mut updates: Vec<StatusUpdate>,
     ) {
+        let cluster = &self.parts.cluster;
         for update in &mut updates {
-            if let StatusUpdate::Final { recipient, outcome, .. } = update
+            if let StatusUpdate::Final { recipient, outcome, dsn, .. } = update
                 && matches!(outcome, Outcome::Failed | Outcome::Suppressed)
                 && let Some(to) = envelope.recipients.get(*recipient as usize)
                 && to.owner.is_some()
                 && !envelope.is_generated()
-                && !self.keep_failed().is_zero()
+                && let state = cluster.view()
+                && !state.settings().get(settings::queue::KEEP_FAILED).is_zero()
             {
                 let has_bounced = *outcome == Outcome::Failed || to.has_bounced;
                 *outcome = if has_bounced { Outcome::KeptAfterBounce } else { Outcome::Kept };
+                if *dsn == EXPIRED
+                    && has_outage(&to.destination(), &state, cluster.clock(wall_time()).agreed())
+                {
+                    *dsn = EXPIRED_IN_OUTAGE;
+                }
             }
         }
         self.parts.spool.record(id, updates);
     }
 
-    /// Releases the kept mail that is older than `queue.keep_failed`, or that exceeds the disk
-    /// budget.
-    pub(super) async fn sweep_kept(self: &Arc<Self>) {
-        let is_empty = self.kept.index.try_lock().is_some_and(|index| index.is_empty());
-        if (!is_empty || self.parts.spool.has_kept_changes())
-            && let Err(error) = self.with_kept_index(Self::sweep).await
-        {
-            tracing::warn!(%error, "cannot release kept mail");
+    /// Locks a kept message. Keep the guard until the spool is flushed, because a release is
+    /// visible only then.
+    pub(super) fn lock_kept(&self, id: EntryId) -> Result<KeptMessageGuard<'_>, OperateError> {
+        match self.kept.busy.lock().insert(id.public()) {
+            true => Ok(KeptMessageGuard(&self.kept, id.public())),
+            false => Err(OperateError::Running(id)),
         }
     }
 
-    fn sweep(&self, kept: &mut KeptIndex) {
-        let (spool, lifetime) = (&self.parts.spool, self.keep_failed());
-        // The age is also checked on the queue clock, which does not jump, so a wrong wall clock
-        // releases no recent mail.
-        let (now, newest) = (wall_time(), self.parts.clock.timeline().cutoff_for_age(lifetime));
-        let grace = lifetime / GRACE_DIVISOR;
-        kept.release(spool, |all| {
-            let old = all.rows().take_while(|row| row.id.time() <= newest);
-            let old = old.filter(|row| row.failed_at + lifetime <= now);
-            let is_due = |row: &KeptRecipient| row.failed_at + lifetime + grace <= now;
-            if old.clone().any(is_due) { old.collect() } else { Vec::new() }
-        });
-        let budget = self.parts.limits.kept_bytes_max;
-        kept.release(spool, |all| {
-            select_evictions(all.rows(), all.used, budget, spool.room_bytes())
-        });
-    }
-
-    fn keep_failed(&self) -> Duration {
-        self.parts.cluster.view().settings().get(settings::queue::KEEP_FAILED)
+    /// Returns whether this host certainly keeps no mail. That needs no blocking thread.
+    pub(super) fn keeps_nothing(&self) -> bool {
+        let index = self.kept.index.try_lock();
+        index.is_some_and(|it| it.0.is_empty() && it.1.is_empty())
+            && !self.parts.spool.has_kept_changes()
     }
 
     /// Refreshes the index of kept mail and runs `work` on it, on a blocking thread.
-    async fn with_kept_index<T: Send + 'static>(
+    pub(super) async fn with_kept_index<T: Send + 'static>(
         self: &Arc<Self>,
-        work: impl FnOnce(&Self, &mut KeptIndex) -> T + Send + 'static,
+        work: impl FnOnce(&Self, &KeptIndex) -> T + Send + 'static,
     ) -> Result<T, OperateError> {
         let engine = Arc::clone(self);
         let done = spawn_blocking(move || {
-            let mut index = engine.kept.index.lock();
-            index.refresh(&engine.parts.spool);
-            work(&engine, &mut index)
+            let (index, unread) = &mut *engine.kept.index.lock();
+            *unread = refresh(index, &engine.parts.spool, unread);
+            work(&engine, index)
         });
         done.await.map_err(|_| OperateError::Stopping)
     }
+}
+
+/// Reads the messages that have changed, and those that were `unread`. Returns those that cannot be
+/// read now.
+fn refresh(index: &mut KeptIndex, spool: &Spool, unread: &BTreeSet<EntryId>) -> BTreeSet<EntryId> {
+    let mut failed = BTreeSet::new();
+    for &id in spool.take_kept_changes().union(unread) {
+        index.remove(id);
+        match spool.load_any(id) {
+            Ok(Some(message)) if message.hold.is_ours() => index.insert(&message, wall_time()),
+            Ok(_) | Err(ReadError::Corrupt(_)) => {}
+            Err(error @ ReadError::Io { .. }) => {
+                if !unread.contains(&id) {
+                    tracing::warn!(%error, "cannot read kept mail; trying again later");
+                }
+                failed.insert(id);
+            }
+        }
+    }
+    failed
 }

@@ -21,6 +21,7 @@ mod interface;
 mod kept;
 mod maintenance;
 mod operate;
+mod outages;
 mod poison;
 mod recover;
 mod requeue;
@@ -28,12 +29,13 @@ mod results;
 mod servers;
 mod state;
 mod suspended;
+mod sweep;
 #[cfg(feature = "testing")]
 pub mod testing;
 mod transfer;
 mod verdicts;
 
-use std::collections::{BTreeSet, HashSet};
+use std::collections::{BTreeSet, HashMap, HashSet};
 use std::net::SocketAddr;
 use std::sync::Arc;
 use std::time::{Duration, Instant};
@@ -61,7 +63,9 @@ use mxfleet_spool::{EntryId, Message, Queued, ReadError, Spool};
 use mxfleet_state::{State, settings};
 use mxfleet_util::{Ticks, spawn_blocking};
 pub use operate::OperateError;
+pub use outages::OutageMail;
 use parking_lot::{Mutex, MutexGuard};
+pub use requeue::PARALLEL_MAX;
 pub use results::truncate_reply;
 use servers::connection_limit;
 use state::{Job, QueueState};
@@ -118,6 +122,8 @@ struct Engine {
     parts: QueueManagerParts,
     state: Mutex<QueueState>,
     kept: kept::KeptMailState,
+    /// The delayed messages that were delivered, by domain (`outages.rs`).
+    delivered_late: Mutex<HashMap<String, u64>>,
     /// The signal that wakes the main loop when something is due earlier than planned.
     alarm: Notify,
     /// The token that is canceled after `shutdown_timeout`, to cut off running attempts.
@@ -152,6 +158,7 @@ impl QueueManager {
             parts,
             state: Mutex::new(QueueState::new(schedule)),
             kept: kept::KeptMailState::default(),
+            delivered_late: Mutex::default(),
             alarm: Notify::new(),
             aborting: CancellationToken::new(),
             tasks: TaskTracker::new(),
@@ -177,6 +184,7 @@ impl QueueManager {
             let expiry = tokio::spawn(ExpirySearch(Arc::clone(engine)).run(stop.clone()));
             let delays = tokio::spawn(DelaySearch(Arc::clone(engine)).run(stop.clone()));
             let suspended = tokio::spawn(SuspendedSearch(Arc::clone(engine)).run(stop.clone()));
+            let kept = tokio::spawn(self.clone().sweep_kept(stop.clone()));
             let mut tables = engine.parts.cluster.watch();
             let mut known = engine.parts.cluster.view();
             let mut reread = Ticks::new(REREAD_PAUSE);
@@ -209,9 +217,7 @@ impl QueueManager {
             }
             engine.stop().await;
             self.save_clock().await;
-            let _ = expiry.await;
-            let _ = delays.await;
-            let _ = suspended.await;
+            let _ = tokio::join!(expiry, delays, suspended, kept);
         })
     }
 
@@ -219,12 +225,13 @@ impl QueueManager {
     /// still list, hold and delete messages.
     pub async fn run_paused(&self, stop: CancellationToken) {
         self.report_suspects().await;
+        let kept = tokio::spawn(self.clone().sweep_kept(stop.clone()));
         let mut ticks = Ticks::new(REREAD_PAUSE);
         while stop.run_until_cancelled(ticks.tick()).await.is_some() {
             self.engine.update(|state, now| state.drop_stale(now));
-            self.engine.sweep_kept().await;
             self.save_clock().await;
         }
+        let _ = kept.await;
         self.engine.stop().await;
     }
 
@@ -253,16 +260,14 @@ impl QueueManager {
         changed.iter().map(|to| to.domain().to_owned()).collect()
     }
 
-    /// Returns the IDs of the messages with an attempt in progress, or with unrecorded results.
+    /// Returns the IDs of the messages with an attempt or a requeue in progress, or with unrecorded
+    /// results.
     pub fn running(&self) -> HashSet<EntryId> {
+        let requeued = self.engine.kept.busy.lock().clone();
         let state = self.engine.lock();
-        state
-            .schedule
-            .jobs
-            .running_ids()
-            .into_iter()
-            .chain(state.gathered.keys().copied())
-            .collect()
+        let attempted = state.schedule.jobs.running_ids().into_iter();
+        let requeued = requeued.into_iter().flat_map(|id| [id, id.renewed()]);
+        attempted.chain(state.gathered.keys().copied()).chain(requeued).collect()
     }
 
     /// Returns the messages that a destination will probably get next: up to `count` per lane.

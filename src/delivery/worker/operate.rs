@@ -276,8 +276,7 @@ impl Engine {
         let removed = self.update(|state, now| state.remove_message(&message, now));
         let removed = removed.ok_or(OperateError::Running(id))?;
         if removed.is_empty() {
-            let is_queued = self.parts.spool.hold_of(id).is_some_and(|hold| !hold.is_copy());
-            return Err(if is_queued {
+            return Err(if self.parts.spool.is_queued(id) {
                 OperateError::InTransfer(id)
             } else {
                 OperateError::NotFound(id)

@@ -46,7 +46,7 @@ impl QueueManager {
     /// Deletes the crash counts of messages that this host no longer has, not even as a copy.
     pub(super) fn forget_suspects(&self) {
         for (id, _) in self.crashes().suspects() {
-            if self.spool().hold_of(id).is_none() {
+            if !self.spool().is_waiting(id) {
                 self.crashes().forget(id);
             }
         }

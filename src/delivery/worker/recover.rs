@@ -128,7 +128,7 @@ impl Engine {
         let retry_max = view.settings().get(settings::queue::RETRY_MAX);
         let original = entry.generated.as_ref().and_then(|generated| generated.id.parse().ok());
         let is_original_queued =
-            original.is_some_and(|id: EntryId| self.parts.spool.hold_of(id).is_some());
+            original.is_some_and(|id: EntryId| self.parts.spool.is_waiting(id));
         let pause = if is_original_queued { GENERATED_PAUSE } else { Duration::ZERO };
         let is_held = entry.hold.is_held() || self.hold_if_poison(entry.id);
         self.update(|state, now| {

@@ -1,7 +1,7 @@
 //! Queues failed mail again, releases quarantined mail, or deletes either.
 //!
-//! A kept message has ended, and other hosts have a tombstone for its ID. So it returns as a new
-//! message, like one that Postfix requeues, with a new copy and a new lifetime.
+//! The outcome of a recipient never goes back. So it returns in a new message, like one that
+//! Postfix requeues, with a new copy and a new lifetime.
 //!
 //! **Invariant:** the new message is on stable storage before the kept one is released.
 
@@ -12,12 +12,12 @@ use std::time::Duration;
 use mxfleet_base::smtp::{AllowRule, Enhanced, Envelope, Notify, Recipient};
 use mxfleet_base::system::clock::{format_time, wall_time, wall_us};
 use mxfleet_base::telemetry::delivery_log::Status;
-use mxfleet_spool::{EntryId, Message, Queued, SpoolError};
+use mxfleet_spool::{Draft, EntryId, Message, MessageRecord, Queued, SpoolError};
 use mxfleet_state::domains::{DomainChange, DomainCommand};
 use mxfleet_state::senders::SenderRule;
-use mxfleet_util::{UnixTime, spawn_blocking};
+use mxfleet_util::UnixTime;
 
-use super::kept::KeptMailState;
+use super::kept::KeptMessageGuard;
 use super::operate::REMOVED_BY_OPERATOR;
 use super::{OperateError, QueueManager};
 use crate::kept::{KeptFilter, KeptRecipient};
@@ -28,58 +28,75 @@ const PROMPT_REQUEUES_MAX: u8 = 3;
 /// make the hosts write and copy the same mail without end.
 const FIRST_PAUSE: Duration = Duration::from_mins(10);
 
-/// The exclusive right to change a kept message, so that two requests cannot both queue it.
-struct KeptMessageGuard<'a>(&'a KeptMailState, EntryId);
+/// The number of kept messages that are changed concurrently, so that they share disk syncs and
+/// network round trips.
+pub const PARALLEL_MAX: usize = 32;
 
-impl Drop for KeptMessageGuard<'_> {
-    fn drop(&mut self) {
-        self.0.busy.lock().remove(&self.1);
-    }
+/// A kept message that no other request can change, with some of its kept recipients.
+pub(super) struct LockedMessage<'a> {
+    _guard: KeptMessageGuard<'a>,
+    pub(super) message: Message,
+    /// The recipients to change. The list is never empty at first.
+    rows: Vec<KeptRecipient>,
 }
 
 impl QueueManager {
-    /// Reads a message of this host, whether it is queued or kept.
+    /// Requeues a kept message for the recipients that match `filter`, and returns its new queue
+    /// ID. Returns `None` if their domains no longer belong to the customer that the message was
+    /// accepted for.
     ///
     /// # Errors
-    /// Fails if this host does not own such a message, cannot read it, or is stopping.
-    pub async fn read_queued_or_kept(&self, id: EntryId) -> Result<Message, OperateError> {
-        let spool = self.spool().clone();
-        let read = spawn_blocking(move || spool.load_any(id)).await;
-        let message = read.map_err(|_| OperateError::Stopping)??;
-        message.filter(|message| message.hold.is_ours()).ok_or(OperateError::NotFound(id))
-    }
-
-    /// Requeues a kept message for the recipients that match `filter`. Returns `false` if their
-    /// domains no longer belong to the customer that the message was accepted for.
-    ///
-    /// # Errors
-    /// Fails if the message is not kept for a matching recipient, is being changed by another
-    /// request, or cannot be read or stored. Returns [`OperateError::Refused`] if it was requeued
+    /// Fails if the message is not kept for a matching recipient, is being changed or
+    /// transferred, or cannot be read or stored. Returns [`OperateError::Refused`] if it was requeued
     /// too often or may contain malware, unless an operator names it.
     pub async fn requeue(
         &self,
         id: EntryId,
         filter: &KeptFilter,
         by: &str,
-    ) -> Result<bool, OperateError> {
-        let (_claim, message, mut rows) = self.lock_kept_message(id, filter).await?;
-        rows.retain(|row| row.to.destination().row(&self.state()).is_some());
-        if rows.is_empty() {
-            return Ok(false);
+    ) -> Result<Option<EntryId>, OperateError> {
+        let mut kept = self.lock_kept_message(id, |row| filter.matches(row)).await?;
+        kept.rows.retain(|row| row.to.destination().row(&self.state()).is_some());
+        if kept.rows.is_empty() {
+            return Ok(None);
         }
         let mut requeues = 0;
         if !filter.is_explicit() {
-            check_unattended(&message, filter, wall_time())?;
-            requeues = message.envelope.requeues.saturating_add(1);
+            check_unattended(&kept.message, filter, wall_time())?;
+            requeues = kept.message.envelope.requeues.saturating_add(1);
         }
-        let queued = self.store_again(&message, &rows, requeues).await?;
+        self.queue_again(&kept, requeues, by).await.map(Some)
+    }
+
+    pub(super) async fn queue_again(
+        &self,
+        kept: &LockedMessage<'_>,
+        requeues: u8,
+        by: &str,
+    ) -> Result<EntryId, OperateError> {
+        let (LockedMessage { message, rows, .. }, id) = (kept, kept.message.id);
+        let first = rows.first().ok_or(OperateError::NotFound(id))?;
+        // A second owner could queue the message, too. So it must be ours as for a delivery.
+        let holders = &self.engine.parts.holders;
+        if message.record() != MessageRecord::Ended
+            && (!holders.declare_intent(self, id, &first.to.destination()).await
+                || holders.is_transferring(id))
+        {
+            return Err(OperateError::InTransfer(id));
+        }
+        // The other hosts may have shown meanwhile that a recipient is no longer kept.
+        let now = self.spool().record_of(id).ok_or(OperateError::NotFound(id))?;
+        if message.ownership.copies_kept() && !rows.iter().all(|row| now.is_kept(row.index)) {
+            return Err(OperateError::Running(id));
+        }
+        let queued = self.store_again(message, rows, requeues).await?;
+        let new_id = queued.id;
         self.engine.parts.log.operator_action(Some(&id.to_string()), "requeued", by);
-        let what = if filter.is_quarantined { "released" } else { "queued again" };
-        let text = format!("{what} as message {}", queued.id);
-        self.release_rows(&message, &rows, Status::Requeued, &text);
+        let what = if first.quarantined().is_some() { "released" } else { "queued again" };
+        self.release_rows(kept, Status::Requeued, &format!("{what} as message {new_id}"));
         self.accept(queued);
         self.spool().flush().await?;
-        Ok(true)
+        Ok(new_id)
     }
 
     /// Adds the rule that would have allowed a quarantined message to the domains of its recipients
@@ -94,7 +111,8 @@ impl QueueManager {
         filter: &KeptFilter,
         by: &str,
     ) -> Result<(), OperateError> {
-        let (_claim, _, rows) = self.lock_kept_message(id, filter).await?;
+        let LockedMessage { rows, .. } =
+            &self.lock_kept_message(id, |row| filter.matches(row)).await?;
         let refused = |why: &dyn Display| {
             let why = format!("stays in the quarantine, and its sender is not allowed: {why}");
             OperateError::Refused(id, why)
@@ -134,31 +152,25 @@ impl QueueManager {
         filter: &KeptFilter,
         by: &str,
     ) -> Result<(), OperateError> {
-        let (_claim, message, rows) = self.lock_kept_message(id, filter).await?;
-        self.release_rows(
-            &message,
-            &rows,
-            Status::Discarded,
-            &format!("{REMOVED_BY_OPERATOR}: {by}"),
-        );
+        let kept = self.lock_kept_message(id, |row| filter.matches(row)).await?;
+        self.release_rows(&kept, Status::Discarded, &format!("{REMOVED_BY_OPERATOR}: {by}"));
         Ok(self.spool().flush().await?)
     }
 
-    /// Locks a kept message, and returns it with its recipients that match `filter`. Keep the guard
-    /// until the spool is flushed, because a release is visible only then.
-    async fn lock_kept_message(
+    /// Locks and reads a kept message, for the recipients that `is_wanted` accepts.
+    pub(super) async fn lock_kept_message(
         &self,
         id: EntryId,
-        filter: &KeptFilter,
-    ) -> Result<(KeptMessageGuard<'_>, Message, Vec<KeptRecipient>), OperateError> {
-        if !self.engine.kept.busy.lock().insert(id) {
-            return Err(OperateError::Running(id));
-        }
-        let claim = KeptMessageGuard(&self.engine.kept, id);
+        is_wanted: impl Fn(&KeptRecipient) -> bool,
+    ) -> Result<LockedMessage<'_>, OperateError> {
+        let _guard = self.engine.lock_kept(id)?;
         let message = self.read_queued_or_kept(id).await?;
         let mut rows = KeptRecipient::from_message(&message, wall_time());
-        rows.retain(|row| filter.matches(row));
-        if rows.is_empty() { Err(OperateError::NotFound(id)) } else { Ok((claim, message, rows)) }
+        rows.retain(is_wanted);
+        match rows.is_empty() {
+            true => Err(OperateError::NotFound(id)),
+            false => Ok(LockedMessage { _guard, message, rows }),
+        }
     }
 
     async fn store_again(
@@ -168,10 +180,7 @@ impl QueueManager {
         requeues: u8,
     ) -> Result<Queued, OperateError> {
         let mut draft = self.spool().begin(message.bytes).map_err(SpoolError::from)?;
-        let mut text = message.text();
-        while let Some(piece) = text.next_chunk().await? {
-            draft.push(&piece).await?;
-        }
+        copy_text(message, &mut draft).await?;
         // The sender may be forged, or has had its bounce, so the customer's server must send none.
         let silent =
             |row: &KeptRecipient| Recipient { notify: Some(Notify::NEVER), ..row.to.clone() };
@@ -186,12 +195,26 @@ impl QueueManager {
         Ok(draft.commit(envelope).await?)
     }
 
-    fn release_rows(&self, message: &Message, rows: &[KeptRecipient], status: Status, text: &str) {
-        for row in rows {
-            self.engine.log_status(message, row.index, (status, Enhanced(5, 0, 0)), text, None);
+    pub(super) fn release_rows(&self, kept: &LockedMessage<'_>, status: Status, text: &str) {
+        for row in &kept.rows {
+            self.engine.log_status(
+                &kept.message,
+                row.index,
+                (status, Enhanced(5, 0, 0)),
+                text,
+                None,
+            );
             self.spool().release_kept(row.id, row.index);
         }
     }
+}
+
+pub(super) async fn copy_text(message: &Message, draft: &mut Draft) -> Result<(), OperateError> {
+    let mut text = message.text();
+    while let Some(piece) = text.next_chunk().await? {
+        draft.push(&piece).await?;
+    }
+    Ok(())
 }
 
 /// Checks that a message may be requeued without an operator who names it.

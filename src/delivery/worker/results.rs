@@ -315,6 +315,9 @@ impl Engine {
             self.parts.reporter.on_record(attempt, result);
             updates.push(status_update(&attempt.message, result, retry));
         }
+        if results.iter().any(|result| result.is_delivered()) {
+            self.count_late_delivery(attempt);
+        }
         self.store_results(attempt.id, &attempt.message.envelope, updates);
     }
 

@@ -21,6 +21,10 @@ impl Holders for LoneHostStub {
         Box::pin(async { true })
     }
 
+    fn is_transferring(&self, _: EntryId) -> bool {
+        false
+    }
+
     fn report_crashes(&self, _: Vec<(EntryId, u8)>) -> BoxFuture<'_, ()> {
         Box::pin(async {})
     }

@@ -8,7 +8,7 @@ use mxfleet_base::telemetry::delivery_log::{
     Acceptance, Attempt, Delays, DuplicateCause, EarlierResult, Status,
 };
 use mxfleet_base::telemetry::metrics::METRICS;
-use mxfleet_spool::{EntryId, Message, Outcome, RecipientState, SpoolError};
+use mxfleet_spool::{EntryId, Message, MessageRecord, Outcome, RecipientState, SpoolError};
 
 use super::operate::OperateError;
 use super::{Engine, QueueManager};
@@ -35,7 +35,7 @@ pub enum TakeError {
 
 impl QueueManager {
     /// Takes a message out of the schedule for a transfer to another host. Returns `None` if
-    /// nothing is left to deliver. The message stays in the spool, and [`QueueManager::adopt`] or a
+    /// it has ended. The message stays in the spool, and [`QueueManager::adopt`] or a
     /// restart schedules it again.
     ///
     /// # Errors
@@ -45,16 +45,23 @@ impl QueueManager {
     /// again later.
     pub async fn take_for_transfer(&self, id: EntryId) -> Result<Option<Message>, TakeError> {
         let engine = &self.engine;
-        let Some(message) = engine.read(id).await.map_err(OperateError::from)? else {
-            return Ok(None);
+        let read = async || match self.read_queued_or_kept(id).await {
+            Err(OperateError::NotFound(_)) => Ok(None),
+            read => Ok(Some(read?).filter(|message| message.record() != MessageRecord::Ended)),
         };
+        // A requeue that begins later finds the transfer, and gives way.
+        drop(engine.lock_kept(id)?);
+        let Some(message) = read().await? else { return Ok(None) };
         if !engine.lock().is_recovered || engine.parts.recovery.must_stay(&message) {
             return Err(TakeError::Incomplete(id));
+        }
+        if !message.is_waiting() {
+            return Ok(Some(message));
         }
         unschedule(engine, &message)?;
         // The message is read again after the flush, so that it includes all results.
         let read = match engine.parts.spool.flush().await {
-            Ok(()) => engine.read(id).await.map_err(|e| TakeError::from(OperateError::from(e))),
+            Ok(()) => read().await,
             Err(error) => Err(error.into()),
         };
         if read.is_err() {
@@ -83,12 +90,18 @@ impl QueueManager {
     /// Returns whether a message is still queued on this host. A copy for another host does not
     /// count.
     pub fn has_message(&self, id: EntryId) -> bool {
-        self.spool().hold_of(id).is_some_and(|hold| !hold.is_copy())
+        self.spool().is_queued(id)
     }
 
     /// Schedules a message that is in the spool but not in the schedule, and logs it as
-    /// transferred.
+    /// transferred. Kept mail needs neither.
     pub fn adopt(&self, message: &Message) {
+        if let Some((original, recipients)) = message.envelope.requeued_from.as_deref() {
+            self.spool().release_original(original, recipients);
+        }
+        if !message.is_waiting() {
+            return;
+        }
         let id = message.id.to_string();
         let (envelope, bytes) = (&message.envelope, message.bytes);
         let results: Vec<_> = (0..).zip(&message.states).filter_map(earlier_result).collect();

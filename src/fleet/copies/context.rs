@@ -122,7 +122,7 @@ impl Context {
         let agrees = |host: &HostId| {
             self.track(|it| !it.peer(*host).is_last_resort() && it.peer(*host).is_in_sync())
         };
-        let has_mail = stats.messages + stats.copies > 0 || !self.track(|it| it.active.is_empty());
+        let has_mail = stats.entries() > 0 || !self.track(|it| it.active.is_empty());
         if !has_mail && self.is_sole_owner() && others.iter().all(agrees) {
             tokio::select! {
                 () = work => {}
@@ -136,6 +136,11 @@ impl Context {
     pub(crate) fn own_messages(&self, is_wanted: impl Fn(Ownership) -> bool) -> Vec<EntryId> {
         let own = self.spool.select(|_, it| it.owner() == self.node && is_wanted(it));
         own.into_iter().map(|(id, _)| id).collect()
+    }
+
+    /// Puts waiting mail before failed mail, and that before the quarantine.
+    pub(crate) fn sort_by_urgency(&self, ids: &mut [EntryId]) {
+        ids.sort_by_cached_key(|id| self.spool.standing(*id));
     }
 
     /// Passes the changes that deliveries and operators have made in the spool to the tracker, and

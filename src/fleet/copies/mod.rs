@@ -1,4 +1,4 @@
-//! Copies of queued messages on other hosts, so that no mail is lost with a host.
+//! Copies of queued and kept messages on other hosts, so that no mail is lost with a host.
 //!
 //! The host that accepts a message is its *owner*. Before the client receives 250, the owner stores
 //! a copy on another host, the *holder*. Each host with the message has its versioned record
@@ -118,8 +118,8 @@ impl Copies {
         cx.track(|tracker| ids.iter().for_each(|id| _ = tracker.mark_unverified(*id, cause, jobs)));
         if jobs == JobStatus::Scheduled {
             queue.recover(recovered);
-        } else if !ids.is_empty() {
-            tracing::warn!("{} messages wait until this host has reached the fleet", ids.len());
+        } else if let count @ 1.. = cx.spool.stats().messages {
+            tracing::warn!("{count} messages wait until this host has reached the fleet");
         }
     }
 
@@ -135,7 +135,7 @@ impl Copies {
         self.cx.candidates().iter().all(|host| self.cx.track(|it| is_unfit(it.peer(host.id))))
     }
 
-    /// Returns the number of queued messages whose copy is in this host's failure zone, although
+    /// Returns the number of messages whose copy is in this host's failure zone, although
     /// the fleet has another one. The count is cached.
     pub fn in_one_zone(&self) -> u64 {
         self.cx.in_one_zone()

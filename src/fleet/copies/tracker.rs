@@ -44,6 +44,8 @@ pub(crate) struct Tracker {
     pub(crate) disowned: BTreeSet<EntryId>,
     /// The messages that need a copy, and have none on a host that answers.
     pub(crate) uncopied: HashSet<EntryId>,
+    /// The messages that have just been quarantined, and whose first copy is still to come.
+    pub(crate) quarantined: HashSet<EntryId>,
     /// The number of messages whose copy is in this host's failure zone, although there is another.
     pub(crate) in_one_zone: u64,
     /// The messages whose domains have turned out to want no copy.

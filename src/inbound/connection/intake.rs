@@ -128,8 +128,8 @@ impl Draft for mxfleet_spool::Draft {
     }
 
     fn quarantine(self, envelope: Envelope, states: Vec<RecipientState>) {
+        let stored = unless_stalled(self.stall(), Self::quarantine(self, envelope, states));
         tokio::spawn(async {
-            let stored = unless_stalled(self.stall(), Self::quarantine(self, envelope, states));
             if stored.await.is_err() {
                 METRICS.quarantine_skipped_total.inc();
             }

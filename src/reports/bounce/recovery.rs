@@ -123,7 +123,7 @@ impl Recovery for CrashRecovery {
         self.generated.remove(id);
         let original = envelope.generated.as_ref().and_then(|found| found.id.parse().ok());
         if let Some(original) = original
-            && self.spool.hold_of(original).is_none()
+            && !self.spool.is_waiting(original)
         {
             self.generated.remove(original);
         }

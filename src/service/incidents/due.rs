@@ -90,11 +90,23 @@ pub(super) fn incidents_to_remind(
     old
 }
 
+/// How long the notification of a recovery may wait for the mail that is being delivered, so that
+/// it can state the result. `after` is the setting `incident.after`.
+pub(super) fn backlog_wait(after: Duration) -> Duration {
+    after * RECOVERY_WAIT_FACTOR
+}
+
 /// The time at which each notified incident was first seen to have ended, by domain.
 #[derive(Debug, Default)]
 pub(super) struct EndedIncidents(BTreeMap<String, Instant>);
 
 impl EndedIncidents {
+    /// Returns how long ago the first of the incidents of `domains` has ended.
+    pub(super) fn age(&self, domains: &[String], now: Instant) -> Duration {
+        let first = domains.iter().filter_map(|domain| self.0.get(domain)).min();
+        first.map_or(Duration::ZERO, |since| now.saturating_duration_since(*since))
+    }
+
     /// Returns the recovered domains whose notification is due, by customer ID.
     pub(super) fn due(
         &mut self,

@@ -6,6 +6,7 @@
 //! the mail that waits (`outage_mail.rs`). Mail that only some hosts cannot deliver moves to the
 //! others (`moves.rs`).
 
+mod aftermath;
 mod contacts;
 mod due;
 mod moves;
@@ -27,11 +28,13 @@ use mxfleet_delivery::check::ServerCheck;
 use mxfleet_delivery::client::Client;
 use mxfleet_delivery::route::Router;
 use mxfleet_delivery::worker::QueueManager;
+use mxfleet_fleet::peers::QueryAll;
 use mxfleet_state::{State, settings};
 use mxfleet_util::tick;
 use tokio::time::Instant;
 use tokio_util::sync::CancellationToken;
 
+use self::aftermath::AftermathHandler;
 pub use self::contacts::unreachable_warning;
 pub use self::moves::Mover;
 pub use self::notification::{describe_problem, incident_started as incident_notification};
@@ -59,6 +62,8 @@ pub struct Incidents {
 pub struct Parts {
     /// The replicated state, which derives incidents from the hosts' reports.
     pub cluster: Cluster,
+    /// The name of this host.
+    pub name: String,
     /// The mailer that notifies customers, and gives access to this host's queue.
     pub mailer: Mailer,
 
@@ -71,9 +76,11 @@ pub struct Parts {
 impl Incidents {
     /// Creates the incident tasks, which do nothing until [`Incidents::run`].
     pub fn new(parts: Parts) -> Self {
-        let Parts { cluster, mailer, router, client } = parts;
+        let Parts { cluster, name, mailer, router, client } = parts;
+        let handler = AftermathHandler::new(mailer.deliveries.clone());
+        let hosts = QueryAll::new(cluster.clone(), &name, handler);
         let check = ServerCheck { router, client: Arc::new(client) };
-        Self { notifier: IncidentNotifier { cluster, mailer }, check }
+        Self { notifier: IncidentNotifier { cluster, mailer, hosts }, check }
     }
 
     /// Reports failing servers, notifies customers and counts waiting mail until `stop` is

@@ -8,6 +8,7 @@ use mxfleet_state::customers::Customer;
 use mxfleet_state::incidents::{Cause, Incident, IncidentNotice, ProblemKind};
 use mxfleet_util::duration::spell_duration;
 
+use super::aftermath::Aftermath;
 use crate::customers::mail::variables::{self, HostAddress, Incidents, KindVariables, Time};
 use crate::customers::mail::{Draft, NotificationKind};
 
@@ -57,11 +58,25 @@ pub fn incident_started(
 }
 
 /// Builds the notification that the incidents of `domains` have ended.
-pub(super) fn incident_ended(state: &State, customer: &Customer, domains: &[String]) -> Draft {
+pub(super) fn incident_ended(
+    state: &State,
+    customer: &Customer,
+    domains: &[String],
+    Aftermath { mail, is_partial }: Aftermath,
+) -> Draft {
     let notifications = state.incidents().notifications(&customer.id);
-    let had_stopped = |domain| notifications.domains.get(domain) == Some(&IncidentNotice::AllMail);
+    // A reminder replaces the first notice, but the outage shows whether a probe has ended it.
+    let had_stopped = |domain: &String| {
+        let last = state.outages().of_domain(domain).next();
+        notifications.domains.get(domain) == Some(&IncidentNotice::AllMail)
+            || last.is_some_and(|outage| outage.kind.is_unreachable())
+    };
     let facts = KindVariables::IncidentEnded {
-        is_repaired: domains.iter().all(had_stopped),
+        is_repaired: mail.delivered > 0 || domains.iter().all(had_stopped),
+        delivered: mail.delivered,
+        pending: mail.pending,
+        kept: mail.kept,
+        is_partial,
         domains: domains.iter().take(DOMAINS_MAX).cloned().collect(),
         more_domains: domains.len().saturating_sub(DOMAINS_MAX),
     };

@@ -9,13 +9,17 @@ use std::time::Instant;
 use mxfleet_base::smtp::Address;
 use mxfleet_base::system::clock::wall_time;
 use mxfleet_cluster::Cluster;
+use mxfleet_fleet::peers::QueryAll;
 use mxfleet_state::incidents::{Incident, IncidentCommand, IncidentNotice};
 use mxfleet_state::{Request, State};
 use mxfleet_util::{random_id, tick};
 use tokio::time::sleep;
 
+use super::aftermath::{self, AftermathHandler};
 use super::contacts::contacts_outside;
-use super::due::{EndedIncidents, first_notice, incidents_to_notify, incidents_to_remind};
+use super::due::{
+    EndedIncidents, backlog_wait, first_notice, incidents_to_notify, incidents_to_remind,
+};
 use super::{notification, timing};
 use crate::customers::mail::{Draft, Mailer, are_notifications_on};
 
@@ -27,6 +31,7 @@ const ACTOR: &str = "incidents";
 pub(super) struct IncidentNotifier {
     pub(super) cluster: Cluster,
     pub(super) mailer: Mailer,
+    pub(super) hosts: QueryAll<AftermathHandler>,
 }
 
 impl IncidentNotifier {
@@ -61,7 +66,8 @@ impl IncidentNotifier {
                     }
                 }
                 for (customer, domains) in ended.due(&state, after, Instant::now(), agreed) {
-                    self.notify_ended(&state, &customer, domains).await;
+                    let may_wait = ended.age(&domains, Instant::now()) < backlog_wait(after);
+                    self.notify_ended(&state, &customer, domains, may_wait).await;
                 }
             }
             tick(interval).await;
@@ -107,21 +113,28 @@ impl IncidentNotifier {
         }
     }
 
-    async fn notify_ended(&self, state: &State, customer: &str, domains: Vec<String>) {
+    async fn notify_ended(
+        &self,
+        state: &State,
+        customer: &str,
+        domains: Vec<String>,
+        may_wait: bool,
+    ) {
         let Some(row) = state.customers().get(customer) else { return };
         let to = contacts_outside(state, row, &domains.iter().map(String::as_str));
         // A removed domain needs no notification. While `service.notifications` is off, the
         // notification is dropped, because it would be stale later.
         let is_served = domains.iter().any(|domain| state.domains().get(domain).is_some());
         let is_needed = is_served && !to.is_empty() && are_notifications_on(state);
-        if !is_needed
-            || self
-                .send(state, customer, &to, notification::incident_ended(state, row, &domains))
-                .await
-        {
-            tracing::info!(customer, domain = domains[0], "a customer's server works again");
-            self.record(customer, Vec::new(), domains).await;
+        if is_needed {
+            let found = aftermath::collect(&self.hosts, customer).await;
+            let draft = notification::incident_ended(state, row, &domains, found);
+            if may_wait && found.mail.pending > 0 || !self.send(state, customer, &to, draft).await {
+                return;
+            }
         }
+        tracing::info!(customer, domain = domains[0], "a customer's server works again");
+        self.record(customer, Vec::new(), domains).await;
     }
 
     /// Queues `notification` for the addresses `to`. Returns `false` if there is nobody to notify,

@@ -11,7 +11,7 @@ use tokio::task::JoinSet;
 
 /// The most probes of servers that run at the same time. The customers share them.
 const CONCURRENT_PROBES_MAX: usize = 16;
-/// How long the result of a probe is reused.
+/// How long the result of a probe is reused at most.
 const RESULT_LIFETIME: Duration = Duration::from_mins(2);
 
 /// The running probes of customers' servers, and the recent results by destination.
@@ -31,9 +31,11 @@ impl ServerProbes {
         Self { check, results, tasks, running, turns }
     }
 
-    /// Returns the domains whose probe has ended, or whose result has expired.
-    pub(super) fn take_changed(&mut self) -> Vec<String> {
-        let expired = self.results.extract_if(|_, (at, _)| at.elapsed() >= RESULT_LIFETIME);
+    /// Returns the domains whose probe has ended, or whose result has expired. If all mail has expired,
+    /// only a probe ends an incident, so one that opens sooner, `after` a fault, also ends sooner.
+    pub(super) fn take_changed(&mut self, after: Duration) -> Vec<String> {
+        let lifetime = RESULT_LIFETIME.min(2 * after);
+        let expired = self.results.extract_if(|_, (at, _)| at.elapsed() >= lifetime);
         let mut changed: Vec<Destination> = expired.map(|(to, _)| to).collect();
         while let Some(ended) = self.tasks.try_join_next() {
             let Ok((to, finding)) = ended else { continue };

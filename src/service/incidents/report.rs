@@ -64,7 +64,7 @@ impl IncidentReporter {
         let (now, (after, _)) = (self.cluster.clock(wall_time()).agreed(), timing(state));
         let silent = self.silence.stalled_domains(&self.queue, after);
         let mut domains = std::mem::take(&mut self.due);
-        domains.extend(self.probes.take_changed().into_iter().chain(silent.iter().cloned()));
+        domains.extend(self.probes.take_changed(after).into_iter().chain(silent.iter().cloned()));
         if self.renew_at <= Instant::now() {
             self.renew_at = Instant::now() + REPEAT_AFTER / 2;
             domains.extend(state.incidents().domains().map(str::to_owned));

@@ -293,7 +293,7 @@ fn recover(world: &mut World) {
         for (customer, ended) in ended.due(&world.state, AFTER, now, AgreedTime::new(world.now)) {
             let row = world.state.customers().get(&customer).unwrap();
             let notification = Templates::default()
-                .fill(&notification::incident_ended(&world.state, row, &ended))
+                .fill(&notification::incident_ended(&world.state, row, &ended, Default::default()))
                 .unwrap();
             assert!(notification.body.contains(&ended[0]));
             notified.push(customer.clone());

@@ -115,13 +115,12 @@ impl DrainController {
         state
     }
 
-    /// Counts the queued messages, the messages being received, and the copies held for other
+    /// Counts the queued and kept messages, those being received, and the copies held for other
     /// hosts. The result is at least 1 until the fleet has counted all rejections and the holders
     /// of copies know all results, because an operator may delete the disk of an empty host.
     fn remaining_messages(&self) -> u64 {
         let arriving = u64::try_from(self.spool.incoming()).unwrap_or(u64::MAX);
-        let stats = self.spool.stats();
-        let messages = stats.messages.saturating_add(stats.copies).saturating_add(arriving);
+        let messages = self.spool.stats().entries().saturating_add(arriving);
         messages.max(u64::from(self.blacklist.pending() > 0 || !self.copies.is_settled()))
     }
 }

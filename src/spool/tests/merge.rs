@@ -17,13 +17,14 @@ fn change(old: Ownership, (kind, host): (u8, u16)) -> Ownership {
 
 /// Short histories of few hosts, so that two of them often have the same epoch and sequence.
 fn ownership() -> impl Strategy<Value = Ownership> {
+    let first = Ownership::new(1, Some(2)).with_copies_kept(mxfleet_util::Since::decoded(()));
     prop::collection::vec((0..4_u8, 1..4_u16), 0..4)
-        .prop_map(|all| all.into_iter().fold(Ownership::new(1, Some(2)), change))
+        .prop_map(move |all| all.into_iter().fold(first, change))
 }
 
 fn record() -> impl Strategy<Value = MessageRecord> {
-    let outcome =
-        prop::option::weighted(0.3, prop::sample::select(&[Outcome::Delivered, Outcome::Failed]));
+    let outcomes = &[Outcome::Delivered, Outcome::Suppressed, Outcome::Kept, Outcome::Quarantined];
+    let outcome = prop::option::weighted(0.5, prop::sample::select(outcomes));
     (ownership(), prop::collection::vec(outcome, 3))
         .prop_map(|(it, outcomes)| MessageRecord::new(it, outcomes))
 }
@@ -49,6 +50,12 @@ proptest! {
     fn merging_is_idempotent(a in record(), b in record()) {
         prop_assert_eq!(&a.merge(&a), &a);
         prop_assert!(a.merge(&b).includes(&b));
+    }
+
+    #[test]
+    fn a_recipient_never_goes_back(a in record(), b in record()) {
+        let merged = a.merge(&b);
+        prop_assert!(a.progress().zip(merged.progress()).all(|(before, after)| before <= after));
     }
 
     #[test]

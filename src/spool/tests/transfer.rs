@@ -39,6 +39,12 @@ impl Replica for OtherHost {
         Some(9)
     }
 
+    fn copies_kept(&self) -> Option<mxfleet_util::Since<19>> {
+        None
+    }
+
+    fn copy_later(&self, _: EntryId) {}
+
     fn copy<'a>(
         &'a self,
         queued: &'a Queued,

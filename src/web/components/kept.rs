@@ -3,7 +3,7 @@
 use maud::{Markup, html};
 use mxfleet_admin::protocol::ApiError;
 use mxfleet_admin::queue::{Conditions, FromHosts, QueueChanged, Selection};
-use mxfleet_admin::trace::FleetTrace;
+use mxfleet_admin::trace::{FleetTrace, is_queue_id};
 use mxfleet_admin::{Answer, time};
 use mxfleet_delivery::kept::{KeptRow, KeptSummary};
 use mxfleet_state::{OwnerId, State, settings};
@@ -16,14 +16,21 @@ use super::mail::sender_label;
 use super::parts::{alert, card, incomplete_alert, number, pluralize};
 use super::table::Table;
 
+/// The values of `not_bounced`, with their labels.
+const SENDERS: [(&str, &str); 2] = [("false", "Any"), ("true", "Not notified")];
+
 /// The fields that select kept mail, in a search or in a form that delivers it.
 #[derive(Debug, Clone, Default, Deserialize)]
 #[serde(default)]
 pub(crate) struct KeptForm {
     to: String,
     since: String,
-    /// The queue ID, if the button of one message was pressed.
+    not_bounced: bool,
+    /// The queue ID, if the button of one message was pressed, and the `recipient` of its row.
     id: String,
+    recipient: String,
+    /// The new queue ID, if one message was queued again.
+    new_id: String,
     /// The number of messages that were queued again. The redirect after a submitted form sets this
     /// field.
     queued: Option<u64>,
@@ -46,17 +53,21 @@ impl KeptForm {
     pub(crate) fn selection(&self, owner: Option<OwnerId>) -> Answer<Selection> {
         let filled = |text: &str| Some(text.trim().to_owned()).filter(|text| !text.is_empty());
         let since = filled(&self.since).map(|text| time::parse_past(&text)).transpose();
-        let (to, since) = (filled(&self.to), since.map_err(ApiError::invalid)?);
-        let conditions = Conditions { to, since, owner, ..Conditions::kept() };
+        let to = filled(&self.recipient).or_else(|| filled(&self.to));
+        let (since, not_bounced) = (since.map_err(ApiError::invalid)?, self.not_bounced);
+        let conditions = Conditions { to, since, not_bounced, owner, ..Conditions::kept() };
         Ok(Selection { ids: Vec::from_iter(filled(&self.id)), conditions, ..Selection::default() })
     }
 
     /// Returns the URL to redirect to after the form was submitted, which shows the result `done`.
     pub(crate) fn result_url(&self, mail: &str, done: &FromHosts<QueueChanged>) -> String {
-        let QueueChanged { changed, unchanged, busy, .. } = done.result;
+        let QueueChanged { changed, unchanged, busy, ref new_ids, .. } = done.result;
         let partly = unchanged + busy > 0 || !done.problems.is_empty();
         let (to, since) = (percent_encode(&self.to), percent_encode(&self.since));
-        format!("{mail}/failures?to={to}&since={since}&queued={changed}&partly={partly}")
+        let search = format!("to={to}&since={since}&not_bounced={}", self.not_bounced);
+        let new_id = new_ids.values().next().filter(|_| changed == 1);
+        let new_id = new_id.map(|id| format!("&new_id={}", percent_encode(id))).unwrap_or_default();
+        format!("{mail}/failures?{search}{new_id}&queued={changed}&partly={partly}")
     }
 
     /// Renders the search form, followed by the kept mail in `found` or by its error.
@@ -68,7 +79,7 @@ impl KeptForm {
         let path = format!("{}/failures", place.mail);
         let lifetime = place.state.settings().get(settings::queue::KEEP_FAILED);
         html! {
-            @if let Some(count) = self.queued { (self.result_alert(count)) }
+            @if let Some(count) = self.queued { (self.result_alert(place.mail, count)) }
             p .aside {
                 "Senders that pass SPF or DKIM get a bounce, and may have sent their mail again. \
                  Others are not notified, because a bounce would usually go to a stranger."
@@ -80,6 +91,7 @@ impl KeptForm {
             form .search .toolbar role="search" action=(path) method="get" {
                 (Field::new("to", "Recipient or domain", &self.to).input())
                 (Field::new("since", "Failed since (UTC)", &self.since).input_of_type("datetime-local"))
+                (Field::new("not_bounced", "Sender", &self.not_bounced.to_string()).select(&SENDERS))
                 button .quiet { "Search" }
             }
             @match found {
@@ -92,9 +104,13 @@ impl KeptForm {
         }
     }
 
-    fn result_alert(&self, count: u64) -> Markup {
+    fn result_alert(&self, mail: &str, count: u64) -> Markup {
         let words = html! {
-            "Queued again: " (pluralize(count, "message")) ". Mail that fails again returns to this list."
+            "Queued again: " (pluralize(count, "message"))
+            @if is_queue_id(&self.new_id) {
+                ", as " a href={ (mail) "/" (self.new_id) } { (self.new_id) }
+            }
+            ". Mail that fails again returns to this list."
             @if self.partly {
                 " Some mail may not be queued: a host was busy or did not answer, a domain was \
                  removed, or the mail has failed several times and must wait. Try again later."
@@ -109,6 +125,7 @@ impl KeptForm {
                 form action=(path) method="post" {
                     input type="hidden" name="to" value=(self.to);
                     input type="hidden" name="since" value=(self.since);
+                    input type="hidden" name="not_bounced" value=(self.not_bounced);
                     (button)
                 }
             }
@@ -131,8 +148,9 @@ impl KeptForm {
         if place.may_deliver {
             table = table.actions(|row| {
                 form(html! {
+                    input type="hidden" name="recipient" value=(row.to);
                     button .quiet .small name="id" value=(row.id) {
-                        "Deliver again" span .unseen { " message " (row.id) }
+                        "Deliver again" span .unseen { " message " (row.id) " to " (row.to) }
                     }
                 })
             });

@@ -6,11 +6,12 @@ import os
 import pathlib
 import shutil
 import subprocess
+import urllib.request
 
 from ..programs import BINARY, wait_for
 from .clients import Sender, Worker
 from .fleet import READY_S
-from .node import SKIPPED, Node
+from .node import METRICS_PORT, SKIPPED, Node
 from .operators import QueueOperator
 from .servers import DOMAINS
 
@@ -21,6 +22,11 @@ SEGMENT_HEADER_BYTES = 4096
 EXIT_CONFIG = 78
 # What `check_logs` relies on.
 DIFFERS = "the state of a host differs from the others"
+
+
+def kept_copies(node):
+    with urllib.request.urlopen(f"http://127.0.0.1:{METRICS_PORT + node.number}/metrics", timeout=5) as page:
+        return float(page.read().split(b"\nmxfleet_spool_kept_copies ")[1].split()[0])
 
 
 class Failed(Exception):
@@ -70,7 +76,7 @@ class Upgrader(Worker):
             self.must(self.nodes[0], "settings", "set", "service.notifications", "off")
             self.must(self.nodes[0], "domain", "add", KEPT, "--customer", "acme", "--route", CLOSED_ROUTE)
             self.open_notice(self.nodes[0])
-            # Kept mail has no copy, so it would be lost with a spool.
+            # Kept mail has no copy until the upgrade is finalized, so it would be lost with a spool.
             loses_spools = self.chaos.options.lose_spools
             for program in (self.new, self.old):
                 if not loses_spools:
@@ -196,8 +202,8 @@ class Upgrader(Worker):
         sender.disconnect()
 
     def keep_mail(self):
-        """Let some messages fail. They must survive each change of the program."""
-        for _ in range(2 * len(self.nodes)):
+        """Let some messages fail on each host. They must survive each change of the program."""
+        while not all(node.queue(KEPT) for node in self.nodes):
             self.kept.append(f"kept{len(self.kept)}")
             self.send(self.kept[-1], [f"user@{KEPT}"])
 
@@ -209,6 +215,8 @@ class Upgrader(Worker):
     def deliver_kept_mail(self):
         """The final comparison of the mail finds out whether each message has arrived once."""
         kept = [name for name in self.kept if name not in self.record.removed]
+        has_copies = lambda: sum(map(kept_copies, self.nodes)) >= len(kept)
+        require(wait_for(has_copies, READY_S), "kept mail gets no copy", kept)
         route = self.chaos.servers.route(DOMAINS[-1])
         self.must(self.nodes[0], "domain", "set", KEPT, "--route", route)
         self.must(self.nodes[0], "queue", "retry", "--failed", "--domain", KEPT)

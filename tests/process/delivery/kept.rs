@@ -114,6 +114,33 @@ fn a_customer_reaches_only_its_own_recipients_of_a_message() {
 }
 
 #[test]
+fn a_row_or_a_condition_selects_what_is_delivered_and_the_answer_names_the_new_id() {
+    let (node, (sink, broken)) = (Node::start(), server());
+    node.serve("acme.test", &sink.route());
+    broken.store(true, Ordering::SeqCst);
+    let id = fail(&node, &["jane@acme.test", "bob@acme.test"], TEXT);
+    node.admin(&["settings", "set", "bounce.non_customer", "send"]);
+    let bounced = fail(&node, &["eve@acme.test"], TEXT);
+    broken.store(false, Ordering::SeqCst);
+
+    let link = node.json(&["customer", "link", "acme"]);
+    let page = format!("{}/mail/failures", link["link"].as_str().unwrap());
+    assert!(see(&node, &page).contains(r#"name="recipient" value="bob@acme.test""#));
+    assert_eq!(post(&node, &page, &format!("id={id}&recipient=bob%40acme.test")).0, 303);
+    assert_eq!(sink.await_count(1, SOON)[0].to(), ["bob@acme.test"]);
+
+    let done = node.json(&["queue", "retry", "--failed", "--not-bounced"]);
+    let new_id = done["new_ids"][&id].as_str().unwrap();
+    assert_eq!(sink.await_count(2, SOON)[1].to(), ["jane@acme.test"]);
+    eventually("its trace", SOON, || node.admin(&["trace", new_id]).contains("delivered"));
+    assert_eq!(kept(&node, &[]), [bounced.as_str()]);
+
+    let partly = node.try_admin(&["queue", "retry", "--failed", &id, &bounced]);
+    assert_fails(&partly, &format!("queued again as message {new_id}"));
+    assert_eq!(sink.await_count(3, SOON)[2].to(), ["eve@acme.test"]);
+}
+
+#[test]
 fn mail_that_keeps_failing_must_wait_unless_an_operator_names_it() {
     let (node, (sink, _)) = (Node::start(), server());
     node.serve("acme.test", &sink.route());
@@ -131,13 +158,14 @@ fn mail_that_keeps_failing_must_wait_unless_an_operator_names_it() {
 }
 
 #[test]
-fn kept_mail_is_displaced_erased_or_expires() {
-    let limits = vec![("kept_bytes_max", "6000".to_owned())];
+fn kept_mail_is_evicted_erased_or_expires() {
+    let limits = vec![("kept_bytes_max", "4500".to_owned())];
     let (node, (sink, _)) = (Node::with(&Setup { limits, ..Setup::default() }), server());
     node.serve("acme.test", &sink.route());
     let [oldest, _, newest] =
         [1, 2, 3].map(|n| fail(&node, &[&format!("guess{n}@acme.test")], TEXT));
-    await_gone(&node, &oldest, "displaced");
+    await_gone(&node, &oldest, "evicted");
+    assert_eq!(node.metric("mxfleet_kept_evicted_total"), 1.0);
     node.admin(&["forget", "Guess2+x@acme.test", "--yes"]);
     assert_eq!(kept(&node, &[]), [newest.as_str()]);
     node.admin(&["settings", "set", "queue.keep_failed", "1ms"]);

@@ -93,6 +93,11 @@ fn the_quarantine_can_be_turned_off_and_erased() {
     assert_eq!([JANE, BOB].map(|to| quarantined(&node, &["--to", to]).len()), [0, 2]);
     node.admin(&["forget", "ann@partner.test", "--yes"]);
     assert_eq!(quarantined(&node, &[]).len(), 1);
+    // The erasure does not wait for the message to be listed.
+    send(&node, "d@shop.test", &[BOB], "Four", "spam");
+    assert!(
+        node.admin(&["--output", "json", "forget", "d@shop.test", "--yes"]).contains("\"kept\": 1")
+    );
     node.admin(&["queue", "delete", "--quarantined", &last]);
     assert_eq!(node.json(&["queue", "summary"])["quarantined"], 0);
 }

@@ -3,22 +3,28 @@
 use std::fmt::Display;
 use std::time::Duration;
 
+use mxfleet_base::smtp::Envelope;
 use mxfleet_base::telemetry::delivery_log::Status;
 use mxfleet_spool::EntryId;
 use parking_lot::Mutex;
 
-use super::REPAIR;
+use super::kept::{self, Kept};
 use super::orders::{Command, Order};
+use super::{REPAIR, RETRY};
 use crate::history::{self, now};
 use crate::host::{HOSTS, Host};
 use crate::servers::Server;
 
-/// All messages, by their number.
+/// All messages, by their number. One that is requeued gets a number of its own.
 pub(super) static MAIL: Mutex<Vec<Mail>> = Mutex::new(Vec::new());
 
 pub(super) struct Mail {
     pub(super) number: usize,
     pub(super) id: EntryId,
+    /// The number of the first message with its text.
+    pub(super) root: usize,
+    /// Whether it was rejected after its text. It counts as acknowledged once it is stored.
+    pub(super) is_quarantined: bool,
     pub(super) accepted_by: &'static Host,
     pub(super) submitted: Duration,
     pub(super) acknowledged: Option<Duration>,
@@ -46,6 +52,7 @@ pub(super) struct Recipient {
     /// Its server has replied that it does not exist.
     pub(super) is_rejected: bool,
     pub(super) records: Vec<Record>,
+    pub(super) kept: Kept,
 }
 
 /// An SMTP transaction, as the server sees it.
@@ -91,6 +98,16 @@ pub(super) fn number_with(id: EntryId) -> usize {
     MAIL.lock().iter().rposition(|mail| mail.id == id).unwrap()
 }
 
+pub(crate) fn knows(id: EntryId) -> bool {
+    MAIL.lock().iter().any(|mail| mail.id == id)
+}
+
+/// The number of a message that may be a requeued one, and may not have been seen before.
+pub(crate) fn number_for(id: EntryId, envelope: &Envelope) -> usize {
+    envelope.requeued_from.iter().for_each(|original| kept::found_successor(id, original));
+    number_with(id)
+}
+
 /// The text of a message. Every tenth one is stored and copied in several pieces.
 pub(crate) fn text(number: usize) -> String {
     let body = format!("{number:0900}\r\n").repeat(if number % 10 == 9 { 10 } else { 0 });
@@ -112,10 +129,13 @@ pub(crate) fn submitted(host: &'static Host, id: EntryId, recipients: &[String])
         deliveries: Vec::new(),
         is_rejected: false,
         records: Vec::new(),
+        kept: Kept::default(),
     };
     all.push(Mail {
         number,
         id,
+        root: number,
+        is_quarantined: false,
         accepted_by: host,
         submitted: now(),
         acknowledged: None,
@@ -132,9 +152,11 @@ pub(crate) fn submitted(host: &'static Host, id: EntryId, recipients: &[String])
 }
 
 impl Mail {
-    /// A bad sector takes effect when it is read, so the time for the repair begins then.
-    pub(super) fn was_just_given_up(&self) -> bool {
+    /// A bad sector takes effect when it is read, so the time for the repair begins then. Mail in the
+    /// quarantine gets its first copy from the repair.
+    pub(super) fn awaits_repair(&self) -> bool {
         self.given_up.is_some_and(|at| now() < at + REPAIR)
+            || self.is_quarantined && self.acknowledged.is_some_and(|at| now() < at + RETRY)
     }
 
     pub(super) fn note(&self, text: impl Display) {
@@ -153,7 +175,7 @@ impl Mail {
 
     /// The hosts that have its text on stable storage, even if they have deleted the message.
     pub(super) fn find_text(&mut self) -> Vec<&'static Host> {
-        let line = last_line(self.number);
+        let line = last_line(self.root);
         let has_text = |host: &&Host| host.disk().files.is_durable(line.as_bytes());
         let found = Vec::from_iter(HOSTS.iter().filter(has_text));
         self.add_hosts(&found);
@@ -166,14 +188,23 @@ impl Mail {
     }
 
     /// The positions of the recipients for which the fleet certainly has to keep it.
-    pub(super) fn waiting(&self) -> Vec<usize> {
+    pub(super) fn needed(&self) -> Vec<usize> {
         if self.acknowledged.is_none() || self.is_destroyed || self.was_ordered(Order::Delete) {
             return Vec::new();
         }
-        // A false outcome has ended the run when it was logged. A delivery alone is not enough,
-        // because the host may never get the reply.
-        let waits = |to: &Recipient| to.outcomes().next().is_none();
-        (0..self.recipients.len()).filter(|at| waits(&self.recipients[*at])).collect()
+        let is_needed = |to| self.waits_for(to) || kept::is_owed(self, to);
+        (0..self.recipients.len()).filter(|at| is_needed(&self.recipients[*at])).collect()
+    }
+
+    /// Those of them that wait for their delivery.
+    pub(super) fn waiting(&self) -> Vec<usize> {
+        self.needed().into_iter().filter(|at| self.waits_for(&self.recipients[*at])).collect()
+    }
+
+    /// A false outcome has ended the run when it was logged. A delivery alone is not enough,
+    /// because the host may never get the reply.
+    fn waits_for(&self, recipient: &Recipient) -> bool {
+        !self.is_quarantined && recipient.outcomes().next().is_none()
     }
 
     pub(super) fn was_ordered(&self, order: Order) -> bool {

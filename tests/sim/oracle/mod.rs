@@ -19,8 +19,10 @@ use std::time::Duration;
 
 pub(crate) use absence::{declared_lost, gave_up};
 pub(crate) use acceptance::{acknowledged, refused};
-pub(crate) use kept::{begin_requeuing, check_requeued, is_requeuing};
-pub(crate) use mail::{Transaction, number_of, submitted, text};
+pub(crate) use kept::{
+    begin_requeuing, discarded, discarding, filtered, is_known, quarantined, requeued,
+};
+pub(crate) use mail::{Transaction, knows, number_for, number_of, submitted, text};
 pub(crate) use orders::{Answer, Order, answered, may_be_held, ordered};
 pub(crate) use outcomes::{RecordId, delivered, logged, rejected, replied, written};
 pub(crate) use storage::{check_disks, copied_texts, fail_stuck, must_survive, watch_disks};
@@ -44,11 +46,13 @@ pub(crate) const GIVE_UP: Duration = Duration::from_secs(20);
 /// The checks that need the whole history of a message.
 pub(crate) fn check_all() {
     storage::check_alarms();
-    for mail in mail::MAIL.lock().iter() {
+    let all = mail::MAIL.lock();
+    for mail in all.iter() {
         acceptance::check_refusal(mail);
         for recipient in &mail.recipients {
             outcomes::check_recorded(mail, recipient);
             duplicates::check(mail, recipient);
+            kept::check(&all, mail, recipient);
         }
     }
 }

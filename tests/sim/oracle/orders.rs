@@ -75,14 +75,13 @@ fn check_stored(mail: &Mail, order: Order) {
         Order::Delete => reach(Situation::Deleted),
         Order::Release => {}
     }
-    if working_hosts().len() < HOSTS.len()
-        || mail.acknowledged.is_none()
-        || mail.was_just_given_up()
-    {
+    if working_hosts().len() < HOSTS.len() || mail.acknowledged.is_none() || mail.awaits_repair() {
         return;
     }
-    let lacks_order =
-        |entry: &DurableEntry| order == Order::Delete || entry.is_held != (order == Order::Hold);
+    let lacks_order = |entry: &DurableEntry| match order {
+        Order::Delete => entry.is_waiting.contains(&true),
+        Order::Hold | Order::Release => entry.is_held != (order == Order::Hold),
+    };
     let entries = read_disks().remove(&mail.id).unwrap_or_default();
     let lacking = entries.iter().filter(|(_, entry)| lacks_order(entry)).count();
     let is_stored = match order {
@@ -103,18 +102,18 @@ fn in_force(mail: &Mail) -> Option<(&Command, Duration)> {
 }
 
 /// Whether a fault has kept a confirmed command from the hosts that have its message now.
-fn is_excused(mail: &Mail, command: &Command, since: Duration) -> bool {
+pub(super) fn is_excused(mail: &Mail, by: &Host, since: Duration) -> bool {
     let undoes = |fault: &Injected| {
         matches!(fault.effect, Effect::Erased(snapshot) if !snapshot.is_zero() && snapshot <= since)
             && mail.hosts.contains(&fault.host)
     };
     let erasure = injected::during(since..=now()).find(undoes);
     let unreported = || {
-        let mut others = mail.hosts.iter().filter(|host| **host != command.host);
+        let mut others = mail.hosts.iter().filter(|host| **host != by);
         others.find_map(|host| {
             absence(host, since..=since)?;
             let mut later = injected::during(since..=now());
-            later.find(|fault| fault.separates(host, command.host))
+            later.find(|fault| fault.separates(host, by))
         })
     };
     let excuse = erasure.map(|fault| (Excuse::OrderErased, fault));
@@ -136,7 +135,7 @@ pub(super) fn check_delivery(mail: &Mail, recipient: &Recipient, transaction: &T
                 && may_be_under_way(mail, recipient, transaction, since)
         }
     };
-    if !is_allowed && !is_excused(mail, command, since) {
+    if !is_allowed && !is_excused(mail, command.host, since) {
         mail.fail(format!("it is delivered against an order: {:?}", command.order));
     }
 }
@@ -172,7 +171,7 @@ pub(super) fn check_hold(mail: &mut Mail, entries: &Entries) {
     let Some((command, since)) = in_force(mail) else { return };
     let is_held = command.order == Order::Hold;
     if entries.iter().any(|(_, entry)| entry.is_owned && entry.is_held != is_held) {
-        if !is_excused(mail, command, since) {
+        if !is_excused(mail, command.host, since) {
             mail.fail(format!("its owner has lost an order: {:?}", command.order));
         }
         mail.commands.last_mut().unwrap().confirmed = None;
@@ -184,7 +183,7 @@ pub(crate) fn may_be_held(id: EntryId) -> bool {
     let number = number_with(id);
     let mail = &MAIL.lock()[number];
     let is_undone = |(command, since): (&Command, _)| {
-        command.order == Order::Hold || is_excused(mail, command, since)
+        command.order == Order::Hold || is_excused(mail, command.host, since)
     };
     mail.was_ordered(Order::Hold) && in_force(mail).is_none_or(is_undone)
 }

@@ -5,7 +5,7 @@ use std::time::Duration;
 use mxfleet_base::system::queue_clock::DRIFT_MAX as SKEW_MAX;
 use mxfleet_base::telemetry::delivery_log::{Attempt, DuplicateCause, Status};
 
-use super::mail::{Delivery, MAIL, Mail, Recipient, Record, Transaction, number_of, text};
+use super::mail::{Delivery, MAIL, Mail, Recipient, Record, Transaction, number_for, text};
 use super::orders::{self, Order};
 use super::{Excuse, SYNC, absence, kept};
 use crate::history::{Situation, now, reach};
@@ -30,12 +30,10 @@ pub(crate) fn delivered(transaction: &Transaction, received: &str, server: &Serv
     for to in &transaction.recipients {
         mail.note(format!("{to} gets it from {}", host.name));
         let at = mail.position(to);
-        if mail.recipients[at].server.address != server.address || received != text(number) {
+        if mail.recipients[at].server.address != server.address || received != text(mail.root) {
             mail.fail("its server or its text is wrong");
         }
-        if !kept::is_requeuing() {
-            orders::check_delivery(mail, &mail.recipients[at], transaction);
-        }
+        orders::check_delivery(mail, &mail.recipients[at], transaction);
         let deliveries = &mut mail.recipients[at].deliveries;
         reach(if deliveries.is_empty() { Situation::Delivered } else { Situation::DeliveredTwice });
         deliveries.push(Delivery {
@@ -71,7 +69,7 @@ pub(crate) fn rejected(number: usize, address: &str) {
 
 /// A host has added a line to its delivery log.
 pub(crate) fn logged(host: &'static Host, attempt: &Attempt<'_>) -> RecordId {
-    let message = number_of(attempt.envelope.mail_from.as_ref().unwrap().as_str());
+    let message = number_for(attempt.id.parse().unwrap(), attempt.envelope);
     let (to, Attempt { status, reply, duplicate, .. }) = (attempt.to(), *attempt);
     let mail = &mut MAIL.lock()[message];
     mail.note(format!("logs {status:?} for {to}: {reply}"));
@@ -84,7 +82,7 @@ pub(crate) fn logged(host: &'static Host, attempt: &Attempt<'_>) -> RecordId {
         None => {}
     }
     let recipient = mail.position(to);
-    if !is_true(mail, &mail.recipients[recipient], status) {
+    if !is_true(mail, &mail.recipients[recipient], status, reply) {
         mail.fail(format!("an outcome is wrong: {status:?} for {to}"));
     }
     let (records, is_mark) = (&mut mail.recipients[recipient].records, duplicate.is_some());
@@ -99,15 +97,13 @@ pub(crate) fn written(id: RecordId) {
         .get_or_insert(now());
 }
 
-fn is_true(mail: &Mail, recipient: &Recipient, status: Status) -> bool {
+fn is_true(mail: &Mail, recipient: &Recipient, status: Status, text: &str) -> bool {
     match status {
         Status::Deferred => true,
-        Status::Requeued => {
-            reach(Situation::Requeued);
-            kept::is_requeuing() && kept::has_failed(recipient)
+        Status::Requeued => kept::kept_since(mail, recipient).is_some(),
+        Status::Discarded => {
+            kept::kept_since(mail, recipient).is_some() && kept::may_discard(recipient, text)
         }
-        // No simulated operator deletes kept mail.
-        Status::Discarded => false,
         Status::Sent => recipient.deliveries.iter().any(|one| one.replied.is_some()),
         Status::Removed => mail.was_ordered(Order::Delete),
         Status::Bounced | Status::Failed if recipient.is_rejected => {
@@ -133,7 +129,7 @@ fn is_old(mail: &Mail) -> bool {
 /// At the end of the run, an acknowledged recipient has an outcome on a disk.
 pub(super) fn check_recorded(mail: &Mail, recipient: &Recipient) {
     let is_written = recipient.outcomes().any(|record| record.written.is_some());
-    if is_written || mail.acknowledged.is_none() || mail.is_destroyed {
+    if is_written || mail.acknowledged.is_none() || mail.is_quarantined || mail.is_destroyed {
         return;
     }
     match recipient.outcomes().find_map(loss_of) {

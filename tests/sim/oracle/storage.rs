@@ -9,14 +9,14 @@ use mxfleet_spool::{DurableEntry, EntryId};
 
 use super::absence::{absence, check_failed_disks, isolated_since};
 use super::mail::{MAIL, Mail, Recipient, last_line, number_with};
-use super::{Excuse, REPAIR, REPORT, orders};
+use super::{Excuse, REPAIR, REPORT, kept, orders};
 use crate::history::{self, Situation, now};
 use crate::host::{HOSTS, Host, names};
 use crate::injected::{self, Effect, Injected};
 use crate::settings::SETTINGS;
 
 /// Each check recovers all spools that have changed, which is too costly for every tick.
-const CHECK_EVERY: Duration = Duration::from_secs(2);
+pub(super) const CHECK_EVERY: Duration = Duration::from_secs(2);
 
 /// The entries of one message, with the hosts that have them.
 pub(super) type Entries = Vec<(&'static Host, DurableEntry)>;
@@ -29,18 +29,30 @@ pub(crate) async fn watch_disks() {
     }
 }
 
-/// Check all waiting messages. Call this also just before and after a disk is replaced.
+/// Check all waiting and kept messages. Call this also just before and after a disk is replaced.
 pub(crate) fn check_disks() {
     let (mut all, working) = (read_disks(), working_hosts());
+    for (_, entry) in all.values().flatten() {
+        entry.requeued_from.iter().for_each(|original| kept::found_successor(entry.id, original));
+    }
+    let is_on_a_disk = |mail: &Mail, recipient: Option<usize>| {
+        let mut entries = all.get(&mail.id).into_iter().flatten();
+        entries
+            .any(|(_, entry)| recipient.is_none_or(|at| entry.is_waiting[at] || entry.is_kept[at]))
+    };
+    kept::follow_successors(&mut MAIL.lock(), is_on_a_disk);
     for mail in MAIL.lock().iter_mut() {
-        let (mut entries, waiting) = (all.remove(&mail.id).unwrap_or_default(), mail.waiting());
+        let (mut entries, needed) = (all.remove(&mail.id).unwrap_or_default(), mail.needed());
         mail.add_hosts(&hosts_of(&entries));
-        if waiting.is_empty() {
+        if needed.is_empty() {
             continue;
         }
-        entries.retain(|(_, entry)| waiting.iter().all(|at| entry.is_open[*at]));
+        let waiting = mail.waiting();
+        let has =
+            |it: &DurableEntry, at| it.is_waiting[at] || it.is_kept[at] && !waiting.contains(&at);
+        entries.retain(|(_, entry)| needed.iter().all(|at| has(entry, *at)));
         check_kept(mail, hosts_of(&entries));
-        if mail.was_just_given_up() {
+        if mail.awaits_repair() {
             continue;
         }
         check_progress(mail, &entries, &working);
@@ -52,12 +64,12 @@ pub(crate) fn check_disks() {
     }
 }
 
-/// The last lines of the waiting messages on a host; none if one of them is on no other disk.
+/// The last lines of the waiting and kept messages on a host; none if one of them is on no other disk.
 pub(crate) fn copied_texts(host: &Host) -> Vec<String> {
     check_disks();
     let all = MAIL.lock();
-    let here = all.iter().filter(|mail| !mail.waiting().is_empty() && mail.disks.contains(&host));
-    let line = |mail: &Mail| (mail.disks.len() > 1).then(|| last_line(mail.number));
+    let here = all.iter().filter(|mail| !mail.needed().is_empty() && mail.disks.contains(&host));
+    let line = |mail: &Mail| (mail.disks.len() > 1).then(|| last_line(mail.root));
     here.map(line).collect::<Option<_>>().unwrap_or_default()
 }
 
@@ -66,7 +78,7 @@ pub(crate) fn copied_texts(host: &Host) -> Vec<String> {
 pub(crate) fn must_survive(zone: &[&Host]) -> bool {
     check_disks();
     let is_safe = |mail: &Mail| {
-        mail.waiting().is_empty() || mail.disks.iter().any(|host| !zone.contains(host))
+        mail.needed().is_empty() || mail.disks.iter().any(|host| !zone.contains(host))
     };
     injected::recent(REPAIR).next().is_none() || MAIL.lock().iter().all(is_safe)
 }
@@ -227,6 +239,7 @@ fn check_progress(mail: &Mail, entries: &Entries, working: &[&Host]) {
 
 /// Fail with the history of the oldest message that is still on a disk.
 pub(crate) fn fail_stuck(why: impl Display) -> ! {
+    check_disks();
     let oldest = read_disks().pop_first().map(|(id, entries)| {
         for (host, entry) in entries {
             history::note(Some(number_with(id)), format!("{} still has {entry:?}", host.name));

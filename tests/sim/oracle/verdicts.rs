@@ -27,7 +27,7 @@ pub(crate) enum Excuse {
     OrderNotReported,
     OrderErased,
     ClockSkew,
-    KeptMailLost,
+    RequeueNotReported,
 }
 
 impl Excuse {

@@ -5,7 +5,7 @@ use std::sync::Arc;
 
 use mxfleet_base::telemetry::delivery_log::DuplicateCause;
 use mxfleet_delivery::worker::QueueManager;
-use mxfleet_spool::{EntryId, Message, ReadError, Spool};
+use mxfleet_spool::{EntryId, Message, MessageRecord, ReadError, Spool};
 use mxfleet_util::spawn_blocking;
 
 use crate::copies::context::{CALL_TIMEOUT, Context};
@@ -60,12 +60,13 @@ pub(crate) async fn read<T: Send + 'static>(
 }
 
 fn load(spool: &Spool, id: EntryId, unread: &mut Vec<EntryId>) -> Option<Message> {
-    spool.load(id).unwrap_or_else(|error| {
+    let message = spool.load_any(id).unwrap_or_else(|error| {
         // The spool has logged the first error, and this read is repeated every few seconds.
         tracing::debug!(%id, %error, "cannot read a message");
         unread.extend(matches!(error, ReadError::Io { .. }).then_some(id));
         None
-    })
+    });
+    message.filter(|message| message.record() != MessageRecord::Ended)
 }
 
 fn flush(trace: &dyn TraceSink) {

@@ -69,9 +69,13 @@ impl Context {
             }
             if merged != MessageRecord::Ended {
                 // An owner knows the states of its recipients best, and an older record has older
-                // states.
+                // states. An outcome is true in any case.
                 let is_current = !was_ours && merged.ownership() == theirs.ownership();
-                return self.spool.merge(id, theirs, if is_current { states } else { &[] });
+                let usable = |state: &RecipientState| match is_current || state.outcome.is_some() {
+                    true => state.clone(),
+                    false => RecipientState::default(),
+                };
+                return self.spool.merge(id, theirs, &Vec::from_iter(states.iter().map(usable)));
             }
             // The scheduled jobs of a message can be found only through its envelope, so its spool
             // entry stays until the jobs are withdrawn.

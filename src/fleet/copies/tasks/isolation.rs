@@ -47,7 +47,7 @@ impl Copies {
         self.cx.track(|tracker| {
             let withdrawn =
                 tracker.unverified.iter().filter(|(_, it)| it.jobs == JobStatus::Withdrawn);
-            withdrawn.map(|(id, _)| *id).collect()
+            withdrawn.map(|(id, _)| *id).filter(|id| self.cx.spool.is_waiting(*id)).collect()
         })
     }
 
@@ -117,8 +117,9 @@ async fn check(cx: &Arc<Context>, queue: &QueueManager) {
     verify::verify_all(cx, queue).await;
     drop(turn);
     let (losses, is_settled) = cx.track(|tracker| {
-        let waiting = tracker.unverified.values().filter(|it| it.jobs == JobStatus::Withdrawn);
-        let count = waiting.filter(|it| began >= it.since + USUAL_WAIT).count();
+        let withdrawn = tracker.unverified.iter().filter(|(_, it)| it.jobs == JobStatus::Withdrawn);
+        let late = withdrawn.filter(|(_, it)| began >= it.since + USUAL_WAIT);
+        let count = late.filter(|(id, _)| cx.spool.is_waiting(**id)).count();
         if std::mem::replace(&mut tracker.isolated, count) == 0 && count > 0 {
             tracing::warn!("{count} messages wait until this host has asked others whether they have taken them over");
         }
@@ -195,12 +196,12 @@ fn note_isolation(cx: &Context) {
 /// Returns the messages of this host that may have a copy, unless their holder is one of `except`.
 fn messages_with_copy(cx: &Context, except: &[HostId]) -> Vec<EntryId> {
     let mut own = cx.spool.select(|_, it| it.owner() == cx.node);
-    // A call without an answer may have stored a copy. That counts only for parked messages, so
-    // that new mail still gets its first attempt.
+    // A call without an answer may have stored a copy. That counts only for parked and kept
+    // messages, so that new mail still gets its first attempt.
     let was_sent = |id| cx.track(|it| it.peers.values().any(|peer| peer.surplus.contains(&id)));
     own.retain(|(id, it)| match it.holder() {
         Some(holder) => !except.contains(&holder),
-        None => it.has_moved() || it.is_parked() && was_sent(*id),
+        None => it.has_moved() || (it.is_parked() || !cx.spool.is_waiting(*id)) && was_sent(*id),
     });
     own.into_iter().map(|(id, _)| id).collect()
 }

@@ -5,6 +5,7 @@
 //! parked. If that cannot be ensured, the message is marked as a possible duplicate, or the holder
 //! will not rely on its record.
 
+use std::collections::HashMap;
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
@@ -13,7 +14,7 @@ use mxfleet_base::smtp::Destination;
 use mxfleet_base::telemetry::delivery_log::DuplicateCause;
 use mxfleet_cluster::timers;
 use mxfleet_delivery::worker::{Holders, QueueManager};
-use mxfleet_spool::{EntryId, SpoolError};
+use mxfleet_spool::{EntryId, SpoolError, Standing};
 use mxfleet_state::HostId;
 use tokio::time::timeout;
 
@@ -50,6 +51,10 @@ impl Holders for Copies {
             Box::pin(prepare_delivery(&self.cx, queue, id, to)).await
                 && begin(UnparkStage::Unparked)
         })
+    }
+
+    fn is_transferring(&self, id: EntryId) -> bool {
+        self.cx.track(|tracker| tracker.transferring.contains(&id))
     }
 
     fn report_crashes(&self, counts: Vec<(EntryId, u8)>) -> BoxFuture<'_, ()> {
@@ -249,9 +254,17 @@ pub(crate) async fn finish(cx: &Context, queue: &QueueManager) {
     }
 }
 
+fn is_kept(cx: &Context, id: EntryId) -> bool {
+    cx.spool.standing(id).is_some_and(|standing| standing != Standing::Waiting)
+}
+
 async fn park(cx: &Context, is_idle: impl Fn(EntryId, ActiveMessage) -> bool) {
-    let mut idle = cx.track(|tracker| tracker.active.clone());
-    idle.retain(|id, active| is_idle(*id, *active));
+    let idle = cx.track(|tracker| {
+        // Kept mail has no delivery that could be repeated, so it is spared the writes.
+        tracker.active.retain(|id, active| !is_idle(*id, *active) || !is_kept(cx, *id));
+        let active = tracker.active.iter().map(|(id, active)| (*id, *active));
+        HashMap::<_, _>::from_iter(active.filter(|(id, active)| is_idle(*id, *active)))
+    });
     if idle.is_empty() {
         return;
     }

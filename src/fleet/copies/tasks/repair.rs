@@ -1,4 +1,4 @@
-//! The owner replaces the copies that are missing, and moves those that belong on another host.
+//! The owner stores the copies that are missing, and moves those that belong on another host.
 
 use std::collections::{BTreeMap, HashSet};
 use std::sync::Arc;
@@ -49,12 +49,17 @@ pub(crate) async fn run(cx: &Arc<Context>) {
                 () = cx.wake.repair.notified() => break,
                 () = cx.pause(CHECK_EVERY) => {}
             }
+            // New mail in the quarantine need not wait for a round, which also repeats what fails.
+            let new = Vec::from_iter(cx.track(|tracker| std::mem::take(&mut tracker.quarantined)));
+            if !hosts.is_empty() {
+                let _ = timeout(CHECK_EVERY, replace(cx, new, &mut copying)).await;
+            }
         }
     }
 }
 
 /// Counts the messages among `own` that lack a copy, or one in another zone. Returns those whose
-/// holder is not one of `rightful`, and that can get another one now.
+/// holder is not one of `rightful`, and that can get another one now, the most urgent first.
 fn count_and_select(
     cx: &Context,
     mut own: Vec<(EntryId, Ownership)>,
@@ -65,14 +70,18 @@ fn count_and_select(
         |it: &Ownership, hosts: &[HostId]| it.holder().is_some_and(|at| hosts.contains(&at));
     let in_one_zone = own.iter().filter(|(_, it)| is_on(it, &same_zone)).count() as u64;
     own.retain(|(id, it)| !is_on(it, rightful) && !cx.spool.is_storing(*id));
-    cx.track(|tracker| {
+    let mut lacking: Vec<_> = cx.track(|tracker| {
         own.retain(|(id, _)| !tracker.exempt.contains(id) && cx.spool.owns(*id));
-        let uncopied = own.iter().filter(|(_, it)| !is_on(it, &usable));
+        // A steady stream of spam must not look like a lasting lack of copies.
+        let new = std::mem::take(&mut tracker.quarantined);
+        let uncopied = own.iter().filter(|(id, it)| !is_on(it, &usable) && !new.contains(id));
         (tracker.uncopied, tracker.in_one_zone) = (uncopied.map(|it| it.0).collect(), in_one_zone);
         let ids = own.into_iter().map(|(id, _)| id);
         ids.filter(|id| !tracker.unverified.contains_key(id) && !cx.copying.is_locked(*id))
             .collect()
-    })
+    });
+    cx.sort_by_urgency(&mut lacking);
+    lacking
 }
 
 /// Replaces the copies of `ids`. Holders may refuse those of one party, so only its own failures
@@ -110,7 +119,7 @@ impl Context {
 
     /// Returns `Tracker::in_one_zone`, which an idle host does not update.
     pub(crate) fn in_one_zone(&self) -> u64 {
-        self.spool.stats().messages.min(self.track(|tracker| tracker.in_one_zone))
+        self.spool.stats().entries().min(self.track(|tracker| tracker.in_one_zone))
     }
 
     /// Returns the other hosts that are in service and neither lost nor down. A copy on any other

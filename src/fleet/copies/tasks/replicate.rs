@@ -10,6 +10,7 @@ use mxfleet_cluster::timers;
 use mxfleet_spool::{EntryId, Ownership, Queued, Replica, SpoolError, TextStream};
 use mxfleet_state::settings::CopyRule;
 use mxfleet_state::{HostId, State, settings};
+use mxfleet_util::Since;
 use tokio::sync::{Semaphore, mpsc};
 use tokio::time::timeout;
 use tokio_util::task::AbortOnDropHandle;
@@ -38,6 +39,15 @@ impl Replicator {
     pub(crate) fn new(cx: Arc<Context>) -> Self {
         Self { cx, streams: Arc::new(Semaphore::new(STREAMS_MAX)) }
     }
+
+    /// Returns the holder of the kept original of a requeued message, if there is one and it works.
+    /// If this host is lost during the requeue, only a host with both can complete it.
+    fn holder_of_original(&self, envelope: &Envelope) -> Vec<HostId> {
+        let (cx, spool) = (&self.cx, &self.cx.spool);
+        let original = envelope.requeued_from.as_ref().and_then(|it| it.0.parse().ok());
+        let holder = original.and_then(|id| spool.ownership_of(spool.resolve(id))?.holder());
+        Vec::from_iter(holder.filter(|host| !cx.track(|it| it.peer(*host).is_last_resort())))
+    }
 }
 
 impl Replica for Replicator {
@@ -64,9 +74,19 @@ impl Replica for Replicator {
             CopyRule::Off => None,
             CopyRule::Prefer | CopyRule::Require => {
                 // A host that has received the stream has most of the text already.
-                text.map(|text| text.to).or_else(|| self.cx.choose_holder(&[], &[]))
+                let streamed = text.map(|text| text.to);
+                streamed.or_else(|| self.cx.choose_holder(&self.holder_of_original(envelope), &[]))
             }
         }
+    }
+
+    fn copies_kept(&self) -> Option<Since<19>> {
+        self.cx.cluster.view().hosts().since(()).ok()
+    }
+
+    fn copy_later(&self, id: EntryId) {
+        self.cx.track(|tracker| tracker.quarantined.insert(id));
+        self.cx.wake.work.notify_waiters();
     }
 
     fn copy<'a>(
@@ -103,7 +123,10 @@ impl Replica for Replicator {
                 );
             }
             // Alerts and notifications of this relay must leave when no other host answers.
-            if rule == CopyRule::Require && !queued.envelope.is_generated() {
+            // Requeued mail has no client that could send it to another host.
+            let has_client =
+                !queued.envelope.is_generated() && queued.envelope.requeued_from.is_none();
+            if rule == CopyRule::Require && has_client {
                 count("failed", 1);
                 return Err(SpoolError::NotCopied);
             }

@@ -25,7 +25,7 @@ const TIMEOUT: Duration = timers::round_trips(3);
 /// The missing copies and the recent takeovers of all hosts that have answered.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub struct CopyStatus {
-    /// The number of queued messages that lack a copy, by the ID of their host.
+    /// The number of messages that lack a copy, by the ID of their host.
     pub without_copy: BTreeMap<HostId, u64>,
     /// The takeovers of the last day, the newest first.
     pub takeovers: Vec<Takeover>,

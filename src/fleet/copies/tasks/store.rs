@@ -159,7 +159,9 @@ async fn commit(
 ) -> Result<(), CopyRefusal> {
     let (id, owner) = (message.id, message.ownership.owner());
     if cx.spool.record_of(id).is_none() {
-        if !cx.spool.has_room_for_copy(&message.envelope) {
+        // Kept mail is limited by the budget of its owner.
+        let is_waiting = message.states.iter().any(|state| state.outcome.is_none());
+        if is_waiting && !cx.spool.has_room_for_copy(&message.envelope) {
             return Err(CopyRefusal::Spool(
                 "the customer's copies have used up their share".into(),
             ));

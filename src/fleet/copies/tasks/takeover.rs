@@ -37,7 +37,8 @@ pub(crate) async fn run(cx: &Arc<Context>, queue: &QueueManager) {
         if vacant.is_empty() || !cx.cluster.catch_up(CALL_TIMEOUT).await || !cx.is_sole_owner() {
             vacant_since.clear();
         } else {
-            for (owner, ids) in vacant {
+            for (owner, mut ids) in vacant {
+                cx.sort_by_urgency(&mut ids);
                 let waited = vacant_since.entry(owner).or_insert_with(Instant::now).elapsed();
                 take_over(cx, queue, owner, &ids, waited).await;
             }
@@ -72,7 +73,7 @@ pub(crate) async fn take_over(
     ids: &[EntryId],
     waited: Duration,
 ) {
-    let (from, mut messages, mut possible_duplicates) = (cx.name_of(owner), 0, 0);
+    let (from, mut messages, mut possible_duplicates, mut kept) = (cx.name_of(owner), 0, 0, 0);
     for ids in bulk::batches(cx, ids) {
         let loss = cx.cluster.view().loss_epoch(owner);
         let (taken, marked) = decide(cx, (owner, loss), ids, waited).await;
@@ -90,8 +91,12 @@ pub(crate) async fn take_over(
         ids.retain(|id| {
             taken.get(id).is_some_and(|record| acquire_ownership(cx, *id, *record, loss))
         });
-        messages += ids.len() as u64;
+        let waiting = ids.iter().filter(|id| cx.spool.is_waiting(**id)).count();
+        (messages, kept) = (messages + waiting as u64, kept + ids.len() - waiting);
         possible_duplicates += ids.iter().filter(|id| marked.contains(id)).count() as u64;
+    }
+    if kept > 0 {
+        tracing::info!("taking over {kept} failed and quarantined messages of {from}");
     }
     if messages > 0 {
         let (by, at) = (cx.name_of(cx.node), wall_time());
@@ -144,7 +149,7 @@ async fn decide(
         if decision != Decision::Wait {
             taken.insert(id, record);
         }
-        if decision == Decision::MarkAndDeliver {
+        if decision == Decision::MarkAndDeliver && cx.spool.is_waiting(id) {
             marked.insert(id);
         }
         // The owner has the message after all.

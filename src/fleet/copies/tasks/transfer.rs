@@ -1,4 +1,4 @@
-//! Transfers the queue of a host that leaves service, or mail that it cannot deliver.
+//! Transfers all mail of a host that leaves service, or mail that it cannot deliver.
 //!
 //! The sender stops delivering a message, stores a copy at the receiver if there is none, and
 //! writes the next epoch with the receiver as the owner. That record then travels like any other.
@@ -72,7 +72,8 @@ impl<'a> Transfer<'a> {
                 }
                 let _ = moved.send(gone); // the receiver may be gone
             }
-            let own = if is_leaving() { self.cx.own_messages(|_| true) } else { Vec::new() };
+            let mut own = if is_leaving() { self.cx.own_messages(|_| true) } else { Vec::new() };
+            self.cx.sort_by_urgency(&mut own);
             for batch in own.chunks(BATCH_SIZE).take_while(|_| is_leaving()) {
                 self.transfer(batch, &self.successors(), false).await;
             }

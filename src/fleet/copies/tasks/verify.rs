@@ -39,6 +39,7 @@ struct Verified {
 pub(super) async fn verify_all(cx: &Arc<Context>, queue: &QueueManager) {
     let mut ids = cx.track(|tracker| Vec::from_iter(tracker.unverified.keys().copied()));
     ids.retain(|id| !cx.spool.is_storing(*id));
+    cx.sort_by_urgency(&mut ids);
     // All deliveries are stopped first, because a poll may take long.
     for ids in bulk::batches(cx, &ids) {
         withdraw_jobs(cx, queue, ids).await;
@@ -159,6 +160,7 @@ fn decide(
             }
             return None;
         }
+        _ if !cx.spool.is_waiting(id) => None,
         Decision::Deliver if !went_back || holder_reply(record, &replies) == Some(Reply::Same) => {
             None
         }
@@ -184,7 +186,8 @@ fn accept(cx: &Context, tracker: &mut Tracker, verified: &Verified) -> bool {
     if holder == Some(Reply::Missing) {
         tracker.revise(&cx.spool, id, |it| it.with_holder(None));
     }
-    if !verified.record.is_parked() && !tracker.active.contains_key(&id) {
+    if !verified.record.is_parked() && !tracker.active.contains_key(&id) && cx.spool.is_waiting(id)
+    {
         tracker.revise(&cx.spool, id, |it| it.with_parked(true));
     }
     // A host that has not replied may have delivered the message, or own it too.

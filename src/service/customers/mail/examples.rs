@@ -40,6 +40,10 @@ pub fn example(kind: NotificationKind, domain: &str) -> KindVariables {
             domains: vec![domain.to_owned()],
             more_domains: 0,
             is_repaired: true,
+            delivered: 14,
+            pending: 0,
+            kept: 6,
+            is_partial: false,
         },
         NotificationKind::LoginLink => {
             KindVariables::LoginLink { link: LINK.to_owned(), ends: EXAMPLE_TIME }

@@ -52,6 +52,14 @@ pub enum KindVariables {
         /// Whether a repair was seen. Otherwise the waiting mail may just have expired or been
         /// deleted.
         is_repaired: bool,
+        /// The number of delayed messages that were delivered.
+        delivered: u64,
+        /// The number of messages that are still being delivered.
+        pending: u64,
+        /// The number of messages that have failed since the outage began, and are kept.
+        kept: u64,
+        /// Whether the numbers may be too low, because a host is down or has restarted.
+        is_partial: bool,
     },
     LoginLink {
         /// The URL of the login link, which is a secret.

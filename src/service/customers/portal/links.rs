@@ -71,7 +71,9 @@ impl Links {
 
     /// Mails login links to the matching contacts, unless they already have too many. Do not let a
     /// visitor wait for this call: its duration reveals whether any contact matches.
-    pub async fn mail(&self, recipient: &Recipient) {
+    ///
+    /// The links lead to `path` below the customer's page.
+    pub async fn mail(&self, recipient: &Recipient, path: &str) {
         let requested = match recipient {
             Recipient::Domain(_) => LinkRequest::Domain,
             Recipient::Contact(address) => LinkRequest::Contact(address.as_str().to_lowercase()),
@@ -89,7 +91,7 @@ impl Links {
                     customer = id,
                     "did not mail another link: earlier ones are still valid"
                 );
-            } else if let Err(error) = self.mail_to(&customer, &to, requested.clone()).await {
+            } else if let Err(error) = self.mail_to(&customer, &to, requested.clone(), path).await {
                 tracing::warn!(customer = id, %error, "cannot mail a link");
             } else {
                 tracing::info!(customer = id, "mailed a link to the contacts");
@@ -102,6 +104,7 @@ impl Links {
         customer: &Customer,
         to: &[Address],
         requested: LinkRequest,
+        path: &str,
     ) -> Result<(), PortalError> {
         let (secret, request) = new_link_request(&customer.id, &actor(customer), requested)?;
         let state = self.cluster.view();
@@ -112,7 +115,7 @@ impl Links {
         let recorded = state.links().customer(&secret.hash(), wall_time());
         let lifetime = state.settings().get(settings::customer::LINK_LIFETIME);
         let ends_at = recorded.map_or_else(|| wall_time() + lifetime, |(_, ends)| ends);
-        let facts = KindVariables::LoginLink { link: url, ends: Time(ends_at) };
+        let facts = KindVariables::LoginLink { link: url + path, ends: Time(ends_at) };
         let id = format!("link-{:032x}", random_id());
         let notification = Draft::new(NotificationKind::LoginLink, id, &state, customer, facts);
         Ok(self.mailer.queue(&state, to, &notification).await?)

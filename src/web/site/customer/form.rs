@@ -4,7 +4,7 @@
 use std::sync::Arc;
 use std::time::Instant;
 
-use axum::extract::{Extension, Request, State};
+use axum::extract::{Extension, RawQuery, Request, State};
 use axum::http::StatusCode;
 use axum::response::Response;
 use maud::{Markup, html};
@@ -24,12 +24,16 @@ use crate::components::{Field, FormRejection, Level, read_form, status_icon};
 #[derive(Deserialize)]
 pub(super) struct LinkForm {
     of: String,
+    /// Whether the link should lead to the kept mail, to which an all-clear refers.
+    #[serde(default)]
+    kept: bool,
 }
 
 /// Handles `GET /customer`: shows the form that requests a login link.
-pub(super) async fn show(State(shared): State<SiteState>) -> Response {
+pub(super) async fn show(State(shared): State<SiteState>, RawQuery(query): RawQuery) -> Response {
+    let kept = query.as_deref() == Some("kept=true");
     let content = match why_links_unavailable(&shared) {
-        None => introduction(&form("", None)),
+        None => introduction(&form("", kept, None)),
         Some((_, why)) => introduction(&html! { p { (status_icon(Level::Reduced)) " " (why) } }),
     };
     page(StatusCode::OK, render_public_page(&shared, "Customer page", &content))
@@ -50,14 +54,14 @@ pub(super) async fn request_link(
     if let Err(busy) = shared.probes.local().limiter.charge_visitor(visitor, Instant::now()) {
         return too_many_requests(&shared, busy);
     }
-    let LinkForm { of } = match read_form(request).await {
+    let LinkForm { of, kept } = match read_form(request).await {
         Ok(fields) => fields,
         Err((status, why)) => return error_page(&shared, status, why),
     };
     let of = of.trim();
     let Some(recipient) = recipient(of) else {
         let why = "This is not a valid domain or email address.";
-        let content = introduction(&form(of, Some(why)));
+        let content = introduction(&form(of, kept, Some(why)));
         return page(
             StatusCode::UNPROCESSABLE_ENTITY,
             render_public_page(&shared, "Customer page", &content),
@@ -71,7 +75,7 @@ pub(super) async fn request_link(
     // Send the mail in the background, so that the response time does not reveal whether the
     // customer exists.
     tokio::spawn(async move {
-        links.mail(&recipient).await;
+        links.mail(&recipient, if kept { "/mail/failures" } else { "" }).await;
         drop(turn);
     });
     let content = html! {
@@ -129,10 +133,11 @@ fn introduction(below: &Markup) -> Markup {
     }
 }
 
-fn form(typed: &str, error: Option<&str>) -> Markup {
+fn form(typed: &str, kept: bool, error: Option<&str>) -> Markup {
     html! {
         form action="/customer" method="post" {
             (Field::new("of", "Your domain or email address", typed).error(error).input())
+            @if kept { input type="hidden" name="kept" value="true"; }
             button { "Send me a link" }
         }
     }

@@ -264,6 +264,31 @@ fn the_queued_kept_and_quarantined_mail_of_each_release_is_delivered_once_and_in
     });
 }
 
+#[test]
+fn the_kept_mail_of_each_release_gets_a_copy_and_survives_its_host_under_its_old_id() {
+    for_each_fleet(&Setup::default(), |frozen| {
+        frozen.start();
+        let mut delivered = frozen.deliver_queues();
+        let kept = frozen.messages(|one| one["place"] == "kept" || one["place"] == "quarantined");
+        frozen.fleet.nodes[0].try_admin(&["cluster", "finalize"]);
+        eventually("the copies", SOON, || {
+            let copies = frozen.fleet.nodes.iter().map(|it| it.metric("mxfleet_spool_kept_copies"));
+            copies.sum::<f64>() == kept.len() as f64
+        });
+        let lost = &kept[0]["host"];
+        frozen.fleet.nodes.retain(|node| lost != node.name());
+        let (node, retire) = (&frozen.fleet.nodes[0], ["host", "retire", text(lost), "--force"]);
+        eventually("the retirement", SOON, || node.try_admin(&retire).status.success());
+        for message in kept {
+            let option = if message["place"] == "kept" { "--failed" } else { "--quarantined" };
+            let retry = ["queue", "retry", option, text(&message["id"])];
+            eventually("the takeover", SOON, || node.try_admin(&retry).status.success());
+            delivered.push(message);
+        }
+        frozen.deliver_exactly(&delivered, 0);
+    });
+}
+
 /// The lost host never starts, so only what the release has stored on the others can replace it. It
 /// is the one that had itself taken over mail.
 #[test]

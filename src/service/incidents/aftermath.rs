@@ -1,0 +1,65 @@
+//! Asks all hosts what has become of a customer's mail after an outage, for the all-clear.
+
+use mxfleet_base::system::clock::wall_time;
+use mxfleet_cluster::Topic;
+use mxfleet_delivery::worker::{OutageMail, QueueManager};
+use mxfleet_fleet::peers::{QUERY_TIMEOUT, QueryAll, QueryHandler};
+use mxfleet_state::State;
+use mxfleet_util::UnixTime;
+use serde::{Deserialize, Serialize};
+
+/// The counts of all hosts.
+#[derive(Debug, Clone, Copy, Default, Serialize, Deserialize)]
+pub(super) struct Aftermath {
+    pub(super) mail: OutageMail,
+    /// Whether there may be more, because a host did not answer, or has restarted meanwhile.
+    pub(super) is_partial: bool,
+}
+
+/// Answers for this host. The query is the customer's ID, because its domains can be too many.
+pub(super) struct AftermathHandler {
+    queue: QueueManager,
+    /// When this process began to count deliveries.
+    started_at: UnixTime,
+}
+
+/// Returns when the last outage of `domain` began, if it is over.
+fn last_outage_began(state: &State, domain: &str) -> Option<UnixTime> {
+    let last = state.outages().of_domain(domain).next()?;
+    last.ended_at.map(|_| last.began_at)
+}
+
+impl AftermathHandler {
+    pub(super) fn new(queue: QueueManager) -> Self {
+        Self { queue, started_at: wall_time() }
+    }
+}
+
+impl QueryHandler for AftermathHandler {
+    const TOPIC: Topic = Topic::OUTAGE_MAIL;
+    type Query = String;
+    type Answer = Aftermath;
+
+    async fn answer(&self, customer: String) -> Result<Aftermath, String> {
+        let state = self.queue.state();
+        let notified = state.incidents().notifications(&customer).domains.into_keys();
+        let ended = notified.filter_map(|name| Some((last_outage_began(&state, &name)?, name)));
+        let domains = Vec::from_iter(ended.map(|(began_at, name)| (name, began_at)));
+        let is_partial = domains.iter().any(|(_, began_at)| *began_at < self.started_at);
+        let mail = self.queue.outage_mail(domains).await.map_err(|error| error.to_string())?;
+        Ok(Aftermath { mail, is_partial })
+    }
+}
+
+/// Adds up the counts of all hosts for the recovered domains of `customer`.
+pub(super) async fn collect(hosts: &QueryAll<AftermathHandler>, customer: &str) -> Aftermath {
+    let mut sum = Aftermath::default();
+    for host in hosts.ask(&customer.to_owned(), QUERY_TIMEOUT).all().await {
+        let one = host.answer.unwrap_or(Aftermath { is_partial: true, ..Aftermath::default() });
+        sum.mail.delivered += one.mail.delivered;
+        sum.mail.pending += one.mail.pending;
+        sum.mail.kept += one.mail.kept;
+        sum.is_partial |= one.is_partial;
+    }
+    sum
+}

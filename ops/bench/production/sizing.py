@@ -22,6 +22,8 @@ ADDRESS_BYTES, QUEUED_BYTES = 76, 350
 # By default, the queue of one customer may use a fifth of the free disk, and the trace a tenth.
 QUEUE_ROOM, TRACE_ROOM = 5, 10
 GIB = 1 << 30
+# The default of `kept_bytes_max`, for a host's own mail and for the copies of another one's.
+KEPT_BYTES = 2 * (512 << 20)
 
 
 def median_cpu(figures, server):
@@ -43,9 +45,10 @@ def needs(figures, attempts):
             "Cores with a P-256 certificate": peak * p256 / (HOSTS - 1) / BUSY,
             "Memory, GiB": (BASE_BYTES + addresses * ADDRESS_BYTES + queued * QUEUED_BYTES) / GIB,
             "Queued mail and copies, GiB": queue / GIB,
+            "Kept mail and copies, GiB": KEPT_BYTES / GIB,
             "Trace, GiB": trace / GIB,
             "Delivery log, uncompressed, GiB": log / GIB,
-            "Disk for data and logs, GiB": max(trace + log + delivered + QUEUE_ROOM * queue,
+            "Disk for data and logs, GiB": max(trace + log + delivered + KEPT_BYTES + QUEUE_ROOM * queue,
                                                TRACE_ROOM * trace) / GIB}
 
 

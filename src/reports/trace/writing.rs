@@ -281,13 +281,14 @@ impl<'a> RecordWriter<'a> {
     fn notified(&mut self, notified: &Notified) -> rusqlite::Result<()> {
         let Notified { id, to, dsn, notification } = notified;
         let (row, address) = (days::row_id(*id), self.intern_address(to)?);
-        let domain = to.rsplit_once('@').map(|(_, domain)| value::stored_domain(domain));
+        // An address that was erased from a trace log has no domain.
+        let domain = value::stored_domain(to.rsplit_once('@').map_or(to, |(_, domain)| domain));
         let mut find = self.db.prepare_cached(FIND_WILDCARD)?;
         let wildcard: Option<i64> = find.query_row([row, address], |row| row.get(0)).optional()?;
         self.db.prepare_cached(ADD_NOTIFICATION)?.execute(params![
             row,
             address,
-            wildcard.or(self.intern_word(domain.as_deref())?),
+            wildcard.or(self.intern_word(Some(&domain))?),
             self.ms_of_day(notification.at_us),
             value::dsn_code(notification.kind),
             self.intern_word(notification.suppressed.as_deref())?,

@@ -195,6 +195,20 @@ fn trace_logs_stop_growing_at_their_limit_also_after_a_restart() {
 }
 
 #[test]
+fn a_trace_log_stays_readable_when_a_failed_recipient_is_erased() {
+    let (origin, replica) = (World::new(), World::new());
+    origin.share();
+    let message = origin.accept(1, "carol@partner.test", &["gone@acme.test", "info@acme.test"]);
+    origin.attempt(&message, 0, Status::Bounced, "550 no");
+    notify(&origin, message.0, "gone@acme.test", None);
+    origin.send(&replica).unwrap();
+    let person = mxfleet_state::State::default().person("gone@acme.test");
+    replica.trace.erase(&person, None).unwrap();
+    let recipients = BTreeSet::from_iter(replica.kept().into_iter().filter_map(|row| row.to));
+    assert_eq!(recipients, ["(erased)", "info@acme.test"].map(String::from).into());
+}
+
+#[test]
 fn a_damaged_trace_log_is_written_again() {
     let (origin, replica) = (World::new(), World::new());
     origin.share();

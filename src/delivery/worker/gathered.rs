@@ -46,7 +46,7 @@ pub(super) struct Gathered {
     /// From then on, the report waits for nothing.
     latest: Instant,
     /// Until then, no report begins, because the last one has failed.
-    paused_until: Instant,
+    paused_until: Option<Instant>,
     /// Whether a task is recording the failures.
     is_busy: bool,
 }
@@ -82,7 +82,7 @@ impl Gathered {
             memory: pool.portion(party),
             earliest: now,
             latest: now + WAIT_MAX,
-            paused_until: now,
+            paused_until: None,
             is_busy: false,
         }
     }
@@ -133,7 +133,7 @@ impl Gathered {
         let waits = || now < self.latest && self.destinations.iter().any(is_awaited);
         let step = if self.is_busy {
             return None;
-        } else if now >= self.paused_until && !waits() {
+        } else if self.paused_until.is_none_or(|until| now >= until) && !waits() {
             Step::Report(self.failures.clone())
         } else if now >= self.shown_from && self.shown < self.failures.len() {
             let shown = std::mem::replace(&mut self.shown, self.failures.len());
@@ -148,6 +148,7 @@ impl Gathered {
     /// Forgets the failures that [`Step::Report`] had. Returns whether there are no newer ones.
     pub(super) fn end_report(&mut self, reported: &[Failures]) -> bool {
         self.failures.drain(..reported.len());
+        self.paused_until = None;
         (self.is_busy, self.shown) = (false, self.shown.saturating_sub(reported.len()));
         self.failures.is_empty()
     }
@@ -156,11 +157,17 @@ impl Gathered {
     /// and is repeated at `retry_at`. The servers need not be asked again for that.
     pub(super) fn end_step(&mut self, retry_at: Option<Instant>) {
         self.is_busy = false;
-        self.paused_until = retry_at.unwrap_or(self.paused_until);
+        self.paused_until = retry_at.or(self.paused_until);
     }
 
     pub(super) fn is_busy(&self) -> bool {
         self.is_busy
+    }
+
+    /// Returns whether the last report has failed, and the next one has not begun. If the message is
+    /// unreadable, none will succeed, so the failures must not keep it from moving to its holder.
+    pub(super) fn is_stalled(&self) -> bool {
+        self.paused_until.is_some() && !self.is_busy
     }
 
     /// Returns the indexes of the failed recipients in the envelope.

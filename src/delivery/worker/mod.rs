@@ -260,14 +260,15 @@ impl QueueManager {
         changed.iter().map(|to| to.domain().to_owned()).collect()
     }
 
-    /// Returns the IDs of the messages with an attempt or a requeue in progress, or with unrecorded
-    /// results.
+    /// Returns the IDs of the messages with an attempt or a requeue in progress, or with results
+    /// that are about to be recorded.
     pub fn running(&self) -> HashSet<EntryId> {
         let requeued = self.engine.kept.busy.lock().clone();
         let state = self.engine.lock();
         let attempted = state.schedule.jobs.running_ids().into_iter();
         let requeued = requeued.into_iter().flat_map(|id| [id, id.renewed()]);
-        attempted.chain(state.gathered.keys().copied()).chain(requeued).collect()
+        let gathered = state.gathered.iter().filter(|(_, failures)| !failures.is_stalled());
+        attempted.chain(gathered.map(|(id, _)| *id)).chain(requeued).collect()
     }
 
     /// Returns the messages that a destination will probably get next: up to `count` per lane.

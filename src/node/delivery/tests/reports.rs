@@ -409,6 +409,8 @@ async fn failures_whose_bounce_cannot_be_stored_move_to_another_host_as_untried(
     let world = world.restart(Limits { disk_reserve_bytes: 1 << 60, ..limits() }).await;
     let jobs = || world.deliveries.with_schedule(|schedule| schedule.counts().jobs);
     wait_until("the server has answered", || jobs() == 0).await;
+    // Otherwise a message that cannot be read would never be left to its holder.
+    wait_until("the failed report counts as idle", || world.deliveries.running().is_empty()).await;
     let moved = loop {
         match world.deliveries.take_for_transfer(id).await {
             Ok(message) => break message.unwrap(),

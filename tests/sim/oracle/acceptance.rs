@@ -107,7 +107,13 @@ pub(super) fn check_refusal(mail: &Mail) {
     .min(delivered);
     let end =
         injected::during(refused..=known).find(|fault| fault.host == host && fault.is_downtime());
-    match end.or_else(|| absence(host, mail.submitted..=known)) {
+    // Without a copy, a snapshot from before the refusal leaves no disk that knows of it.
+    let erasure = injected::during(mail.submitted..=delivered).find(|fault| {
+        matches!(fault.effect, Effect::Erased(at) if (mail.submitted..=refused).contains(&at))
+            && fault.host == host
+            && mail.hosts.iter().all(|one| *one == host)
+    });
+    match end.or(erasure).or_else(|| absence(host, mail.submitted..=known)) {
         Some(fault) => Excuse::RefusalNotRecorded.grant(mail.number, fault),
         None => mail.fail("it is delivered, although it was refused"),
     }

@@ -264,7 +264,7 @@ fn queue(host: &HostRow) -> Option<String> {
 
 fn takeover(row: &Takeover) -> String {
     let Takeover { from, by, at, possible_duplicates, .. } = row;
-    let (messages, at) = (pluralize(row.messages, "message"), format_exact_time(*at));
+    let (messages, at) = (pluralize(row.messages, "queued message"), format_exact_time(*at));
     format!("{by} took over {messages} from {from} at {at}; {possible_duplicates} may arrive twice")
 }
 

@@ -29,7 +29,8 @@ impl AddressPattern {
         }
     }
 
-    fn matches(&self, address: Option<&Address>) -> bool {
+    /// Returns whether the pattern matches an address, or the null reverse-path if that is `None`.
+    pub fn matches(&self, address: Option<&Address>) -> bool {
         match (self, address) {
             (Self::Null, None) => true,
             (Self::Address(wanted), Some(address)) => wanted.is_same_mailbox(address),

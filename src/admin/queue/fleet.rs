@@ -242,20 +242,15 @@ impl<'a> FleetQueues<'a> {
                 Err(error) => problems.push(format!("{host} {error}")),
             }
         }
-        if !problems.is_empty() {
-            let problems = problems.join("; ");
-            let missing = format!("message {id} was not found, but {problems}; try again later");
-            return Err(failed.unwrap_or_else(|| ApiError::unavailable(missing)));
-        }
         match failed {
             Some(error) => Err(error),
-            None => Err(self.not_found(call, id).await),
+            None => Err(self.not_found(call, id, &problems).await),
         }
     }
 
     /// Builds the error for a message that no host has found, with an explanation from the trace if
-    /// the message was once kept.
-    async fn not_found(&self, call: &QueueCall, id: &str) -> ApiError {
+    /// the message was once kept. `problems` describes the hosts that did not answer.
+    async fn not_found(&self, call: &QueueCall, id: &str, problems: &[String]) -> ApiError {
         let conditions = call.clone().selection().map(|selection| selection.conditions.clone());
         let owner = conditions.as_ref().and_then(|conditions| conditions.owner);
         let history = TraceCall { id: Some(id.to_owned()), ..TraceCall::default() };
@@ -266,9 +261,16 @@ impl<'a> FleetQueues<'a> {
             && let Ok(trace) = trace::search(self.traces, &history, owner).await
             && let is_rejected = trace.histories.iter().any(|host| host.row.history.is_rejected())
             && conditions.as_ref().is_none_or(|conditions| conditions.quarantined == is_rejected)
-            && let Some(why) = kept::why_no_longer_kept(&trace, &self.queues.local().queue.state())
+            && let state = self.queues.local().queue.state()
+            && let Some(why) =
+                kept::why_no_longer_kept(&trace, &state, conditions.as_ref(), problems.is_empty())
         {
             return ApiError::not_found(format!("message {id} is no longer kept: {why}"));
+        }
+        if !problems.is_empty() {
+            let problems = problems.join("; ");
+            let missing = format!("message {id} was not found, but {problems}; try again later");
+            return ApiError::unavailable(missing);
         }
         let place = match conditions {
             Some(Conditions { quarantined: true, .. }) => "in the quarantine",

@@ -1,10 +1,12 @@
 //! Answers calls about the mail that this node keeps after a failure, or in the quarantine.
 
-use std::collections::HashSet;
+use std::collections::{BTreeMap, HashSet};
 
 use futures_util::future::join_all;
+use mxfleet_base::smtp::Address;
 use mxfleet_base::system::clock::{format_exact_time, wall_time};
 use mxfleet_delivery::kept::KeptFilter;
+use mxfleet_delivery::matcher::Matcher;
 use mxfleet_delivery::queue::EntryView;
 use mxfleet_delivery::worker::{OperateError, PARALLEL_MAX, QueueManager};
 use mxfleet_fleet::copies::Copies;
@@ -133,26 +135,49 @@ async fn change<F: Future<Output = Result<Change, OperateError>>>(
     })
 }
 
-/// Explains from the trace of a message why no host keeps it any more. Returns `None` if the
-/// message neither failed nor was rejected.
+/// Explains from the trace of a message why no host keeps it any more for the recipients that
+/// `conditions` select. Returns `None` if it neither failed nor was rejected for any of them, or if
+/// it may still be kept.
 ///
 /// The trace does not record when kept mail gets too old, because nearly all such records would be
 /// about junk.
-pub(super) fn why_no_longer_kept(trace: &FleetTrace, state: &State) -> Option<String> {
+pub(super) fn why_no_longer_kept(
+    trace: &FleetTrace,
+    state: &State,
+    conditions: Option<&Conditions>,
+    have_all_answered: bool,
+) -> Option<String> {
+    let filter = conditions.map(Conditions::kept_filter).transpose().ok()?.unwrap_or_default();
+    let Matcher { destination: None, from: None, to, client: None } = filter.matcher else {
+        return None;
+    };
+    if filter.since.is_some() || filter.is_not_bounced {
+        return None;
+    }
+    let is_meant = |address: &str| {
+        to.as_ref().is_none_or(|to| to.matches(Address::parse(address, true).ok().as_ref()))
+    };
     // After a transfer, the failure and the end are in the traces of different hosts.
-    let recipients = trace.histories.iter().flat_map(|host| &host.row.history.recipients);
-    let attempts = recipients.flat_map(|recipient| &recipient.attempts);
+    let mut attempts = BTreeMap::<&str, Vec<_>>::new();
+    for to in trace.histories.iter().flat_map(|host| &host.row.history.recipients) {
+        attempts.entry(&to.address).or_default().extend(&to.attempts);
+    }
     let can_be_kept = |status: Outcome| status.is_failure() || status == Outcome::Rejected;
-    attempts.clone().find(|one| can_be_kept(one.status))?;
-    let last =
-        attempts.filter(|one| one.status != Outcome::Delivered).max_by_key(|it| it.last_us)?;
+    attempts.retain(|to, all| is_meant(to) && all.iter().any(|one| can_be_kept(one.status)));
+    let ends = attempts.values().filter_map(|all| all.iter().max_by_key(|one| one.last_us));
+    if !have_all_answered && ends.clone().any(|end| can_be_kept(end.status)) {
+        return None;
+    }
+    let last = ends.max_by_key(|end| end.last_us)?;
     let (at, lifetime) =
         (UnixTime::from_us(last.last_us), state.settings().get(settings::queue::KEEP_FAILED));
     let (when, end) = (format_exact_time(at), format_exact_time(at + lifetime));
     let is_rejected = last.status == Outcome::Rejected;
     let what = if is_rejected { "was rejected" } else { "failed" };
-    Some(if !can_be_kept(last.status) {
+    Some(if matches!(last.status, Outcome::Requeued | Outcome::Removed) {
         format!("on {when}, it was {}", last.reply)
+    } else if !can_be_kept(last.status) {
+        return None;
     } else if lifetime.is_zero() {
         format!("it {what} on {when}, and this fleet keeps no such mail")
     } else if at + lifetime <= wall_time() {

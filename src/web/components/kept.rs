@@ -52,10 +52,14 @@ impl KeptForm {
     /// `owner` is `None`.
     pub(crate) fn selection(&self, owner: Option<OwnerId>) -> Answer<Selection> {
         let filled = |text: &str| Some(text.trim().to_owned()).filter(|text| !text.is_empty());
-        let since = filled(&self.since).map(|text| time::parse_past(&text)).transpose();
         let to = filled(&self.recipient).or_else(|| filled(&self.to));
-        let (since, not_bounced) = (since.map_err(ApiError::invalid)?, self.not_bounced);
-        let conditions = Conditions { to, since, not_bounced, owner, ..Conditions::kept() };
+        let mut conditions = Conditions { to, owner, ..Conditions::kept() };
+        // The button of a row needs none of the search that has found it.
+        if self.id.is_empty() {
+            let since = filled(&self.since).map(|text| time::parse_past(&text)).transpose();
+            conditions.since = since.map_err(ApiError::invalid)?;
+            conditions.not_bounced = self.not_bounced;
+        }
         Ok(Selection { ids: Vec::from_iter(filled(&self.id)), conditions, ..Selection::default() })
     }
 

@@ -165,6 +165,9 @@ fn kept_mail_survives_the_loss_of_its_host_and_disk() {
     assert!(node.admin(&["queue", "list", "--failed"]).contains("User unknown"));
     assert_eq!(release_all(&fleet.nodes, &sink), users(0..20));
     await_kept_copies(&fleet, 0);
+    // The lost host cannot have what the trace shows to be gone.
+    let again = || stderr(&node.try_admin(&["queue", "retry", "--failed", &before[0]]));
+    eventually("the reason", SOON, || again().contains("it was queued again as message"));
 }
 
 #[test]

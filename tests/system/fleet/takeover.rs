@@ -55,7 +55,8 @@ fn a_waiting_message_is_named_if_its_host_is_lost_as_soon_as_it_has_sent_it() {
 
     eventually("the takeover in `host show`", SOON, || {
         let shown = three.admin(&["host", "show", "mx1"]);
-        shown.contains("took over 1 message from mx1") && shown.contains("1 may arrive twice")
+        shown.contains("took over 1 queued message from mx1")
+            && shown.contains("1 may arrive twice")
     });
     eventually("the status page", SOON, || {
         let page = http_get(three.http(), "/").unwrap().1;

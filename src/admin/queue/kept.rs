@@ -6,7 +6,6 @@ use futures_util::future::join_all;
 use mxfleet_base::smtp::Address;
 use mxfleet_base::system::clock::{format_exact_time, wall_time};
 use mxfleet_delivery::kept::KeptFilter;
-use mxfleet_delivery::matcher::Matcher;
 use mxfleet_delivery::queue::EntryView;
 use mxfleet_delivery::worker::{OperateError, PARALLEL_MAX, QueueManager};
 use mxfleet_fleet::copies::Copies;
@@ -147,11 +146,11 @@ pub(super) fn why_no_longer_kept(
     conditions: Option<&Conditions>,
     have_all_answered: bool,
 ) -> Option<String> {
-    let filter = conditions.map(Conditions::kept_filter).transpose().ok()?.unwrap_or_default();
-    let Matcher { destination: None, from: None, to, client: None } = filter.matcher else {
-        return None;
-    };
-    if filter.since.is_some() || filter.is_not_bounced {
+    let conditions = conditions.cloned().unwrap_or_else(Conditions::kept);
+    let to = conditions.matcher().ok()?.to;
+    // The trace cannot tell whether kept mail has merely failed one of the other conditions.
+    let others = Conditions { to: None, owner: None, ..conditions };
+    if others != Conditions::kept() && others != Conditions::quarantine() {
         return None;
     }
     let is_meant = |address: &str| {

@@ -17,6 +17,8 @@ from .servers import DOMAINS
 
 # Mail for this domain fails during the upgrade, and is kept.
 KEPT = "kept.test"
+# The recipients of this domain are replaced until the Raft log needs a snapshot.
+FILLER = "filler.test"
 CLOSED_ROUTE = "127.0.0.1:1"
 SEGMENT_HEADER_BYTES = 4096
 EXIT_CONFIG = 78
@@ -74,7 +76,8 @@ class Upgrader(Worker):
                 require(DIFFERS.encode() in pathlib.Path(program).read_bytes(), "a check is outdated", DIFFERS)
             # Notifications about the outage would wait forever, since there is no DNS.
             self.must(self.nodes[0], "settings", "set", "service.notifications", "off")
-            self.must(self.nodes[0], "domain", "add", KEPT, "--customer", "acme", "--route", CLOSED_ROUTE)
+            for name in (KEPT, FILLER):
+                self.must(self.nodes[0], "domain", "add", name, "--customer", "acme", "--route", CLOSED_ROUTE)
             self.open_notice(self.nodes[0])
             # Kept mail has no copy until the upgrade is finalized, so it would be lost with a spool.
             loses_spools = self.chaos.options.lose_spools
@@ -187,8 +190,15 @@ class Upgrader(Worker):
         """Wait for a new snapshot on each host, which its next program has to read."""
         def snapshots():
             return [glob.glob(f"{node.disk}/data/cluster/snapshots/*.snap") for node in self.nodes]
+
+        def are_written():
+            # The other workers fill the log only by chance, and slowly on a busy machine.
+            if not self.chaos.options.next:
+                entries = [f"{self.random.getrandbits(240):x}" for _ in range(5000)]
+                call = {"call": "domain_recipients", "name": FILLER, "entries": entries, "force": True}
+                self.nodes[0].call(call)
+            return all(old != new for old, new in zip(before, snapshots()))
         before = snapshots()
-        are_written = lambda: all(old != new for old, new in zip(before, snapshots()))
         require(wait_for(are_written, 5 * READY_S), "no snapshot is written", snapshots())
 
     def finalize(self):

@@ -120,7 +120,13 @@ fn drain_row(
         (None, None) => (DrainStep::Mail, format!("{} to report the size of its queue", host.name)),
         (None, Some(left)) => {
             let plural = if left == 1 { "" } else { "s" };
-            (DrainStep::Mail, format!("{left} message{plural} to be transferred"))
+            let kept = match state.hosts().since::<19, _>(()) {
+                Ok(_) => "",
+                Err(_) => {
+                    "; failed and quarantined mail moves only after `mxfleet cluster finalize`"
+                }
+            };
+            (DrainStep::Mail, format!("{left} message{plural} to be transferred{kept}"))
         }
     };
     DrainRow {

@@ -4,7 +4,7 @@ use std::time::Duration;
 
 use mxfleet_delivery::kept::KeptSummary;
 use mxfleet_delivery::queue::{DestinationView, EntryView, QueueSummary, TextPart};
-use mxfleet_fleet::peers::{NodeAnswer, QUERY_TIMEOUT, QueryAll};
+use mxfleet_fleet::peers::{NodeAnswer, QUERY_TIMEOUT, QueryAll, QueryError};
 use schemars::JsonSchema;
 use serde::de::DeserializeOwned;
 use serde::{Deserialize, Serialize};
@@ -202,6 +202,11 @@ impl<'a> FleetQueues<'a> {
                 }
                 Ok(QueueAnswer::Error(error)) => {
                     problems.push(format!("{host}: {error}"));
+                    continue;
+                }
+                Err(error @ QueryError::Late(_)) if call.clone().selection().is_some() => {
+                    let rest = "if it runs, it completes the change, which this count lacks";
+                    problems.push(format!("{host} {error}; {rest}"));
                     continue;
                 }
                 Err(error) => {

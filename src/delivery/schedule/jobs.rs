@@ -220,6 +220,17 @@ impl<I: Id> Jobs<I> {
         sums
     }
 
+    /// Counts the messages that wait and those that are held, at the destinations with some row
+    /// numbers.
+    pub(super) fn count_messages(&self, is_meant: impl Fn(u32) -> bool) -> (usize, usize) {
+        let count = |lanes: &[Lane]| {
+            let jobs = self.slab.iter().filter(|(_, job)| is_meant(job.destination));
+            let jobs = jobs.filter(|(_, job)| lanes.contains(&job.place.lane()));
+            HashSet::<I>::from_iter(jobs.map(|(_, job)| job.id)).len()
+        };
+        (count(&[Lane::Fresh, Lane::Backlog, Lane::Waiting]), count(&[Lane::Held]))
+    }
+
     /// Returns the row numbers of the destinations that match `wanted`. A wildcard matches all of
     /// its subdomains, and a name without an owner matches all owners.
     pub(super) fn matching_destinations(&self, wanted: &Destination) -> BTreeSet<u32> {

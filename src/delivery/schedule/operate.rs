@@ -51,24 +51,27 @@ impl<I: Id> Schedule<I> {
         }
     }
 
-    /// Makes all jobs due now, except held jobs. Returns the numbers of due and of held jobs.
+    /// Makes all jobs due now, except held jobs. Returns the numbers of due and of held messages.
     pub fn retry_all(&mut self, now: Instant) -> (usize, usize) {
         self.retry_where(|_| true, now)
     }
 
     /// Retries the destinations for which `is_meant` returns true. Returns the numbers of due and
-    /// of held jobs.
+    /// of held messages.
     pub(crate) fn retry_where(
         &mut self,
         is_meant: impl Fn(&Destination) -> bool,
         now: Instant,
     ) -> (usize, usize) {
-        let names = self.jobs.numbers.keys().filter(|name| is_meant(name));
-        let names: Vec<_> = names.cloned().collect();
-        names
-            .iter()
-            .map(|name| self.retry_destination(name, now))
-            .fold((0, 0), |all, counts| (all.0 + counts.0, all.1 + counts.1))
+        let meant = self.jobs.numbers.iter().filter(|(name, _)| is_meant(name));
+        let meant = HashMap::<_, _>::from_iter(meant.map(|(name, at)| (*at, name.clone())));
+        let counts = Vec::from_iter(meant.values().map(|name| self.retry_destination(name, now)));
+        match counts[..] {
+            [] => (0, 0),
+            [only] => only,
+            // A message can have a job at each of them.
+            _ => self.jobs.count_messages(|number| meant.contains_key(&number)),
+        }
     }
 
     /// Makes one job due now. Returns `false` if the job does not exist or is held.

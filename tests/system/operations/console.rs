@@ -92,5 +92,5 @@ fn frees_the_recipient_and_its_mail(browser: &Browser) {
     assert!(browser.text("main").contains("Mail to this recipient is accepted"));
     browser.click("a[href^='/mail/failures?to=newhire']");
     browser.click("button[name=id]");
-    assert!(browser.text("main").contains("Queued again: 1 message."));
+    assert!(browser.text("main").contains("Queued again: 1 message, as "));
 }

@@ -76,6 +76,10 @@ impl QueueManager {
     ) -> Result<EntryId, OperateError> {
         let (LockedMessage { message, rows, .. }, id) = (kept, kept.message.id);
         let first = rows.first().ok_or(OperateError::NotFound(id))?;
+        // Each attempt would delay the moment at which this host leaves the message to its holder.
+        if self.spool().is_unreadable(id) {
+            self.spool().verify(id).await?;
+        }
         // A second owner could queue the message, too. So it must be ours as for a delivery.
         let holders = &self.engine.parts.holders;
         if message.record() != MessageRecord::Ended

@@ -13,7 +13,8 @@ use mxfleet_base::smtp::Enhanced;
 use mxfleet_base::system::clock::wall_us;
 
 use super::{
-    Draft, EntryId, Full, Message, Outcome, ReadError, Spool, SpoolError, StatusUpdate, message,
+    Draft, EntryId, Full, Message, MessageRecord, Outcome, Ownership, ReadError, Spool, SpoolError,
+    StatusUpdate, message,
 };
 
 const RELEASED_REPLY: &str = "no longer kept under this ID; the trace has its history";
@@ -80,6 +81,20 @@ impl Spool {
         if let Ok(original) = original.parse() {
             recipients.iter().for_each(|index| self.release_kept(self.resolve(original), *index));
         }
+    }
+
+    /// Returns the records with which other hosts complete the requeue that has created `id` before
+    /// the spool was opened. This host cannot, if it has lost the original meanwhile.
+    pub fn releases_for(&self, id: EntryId) -> Vec<(EntryId, MessageRecord)> {
+        let Some((original, recipients)) = self.handle.requeued.get(&id) else { return Vec::new() };
+        let lost = original.parse().ok().filter(|id| self.standing(self.resolve(*id)).is_none());
+        let (Some(original), Some(&last)) = (lost, recipients.iter().max()) else {
+            return Vec::new();
+        };
+        // In a merge, each other record has a higher version, and supplies the other recipients.
+        let outcomes = (0..=last).map(|at| recipients.contains(&at).then_some(Outcome::Suppressed));
+        let record = MessageRecord::Open(Ownership::default(), outcomes.collect());
+        vec![(original, record.clone()), (original.renewed(), record)]
     }
 
     /// Stops keeping a message for a recipient, and ignores a recipient in any other state. The

@@ -146,6 +146,8 @@ pub struct Spool {
 struct Handle {
     shared: Arc<Shared>,
     threads: Mutex<Vec<JoinHandle<()>>>,
+    /// The requeued messages that were in the spool when it was opened.
+    requeued: kept::Requeued,
 }
 
 impl Spool {
@@ -204,9 +206,9 @@ impl Spool {
         if let SpoolError::Disk(why) = &writer.failure {
             return Err(recover::io_error("write to", &dir)(io::Error::other(why.as_str())));
         }
-        let handle = Handle { shared, threads: Mutex::default() };
+        let handle = Handle { shared, threads: Mutex::default(), requeued: found.requeued };
         let spool = Self { handle: Arc::new(handle) };
-        for (id, (original, recipients)) in &found.requeued {
+        for (id, (original, recipients)) in &spool.handle.requeued {
             // The original stays if the new message was abandoned.
             if spool.standing(*id).is_some() {
                 spool.release_original(original, recipients);

@@ -278,3 +278,20 @@ async fn after_a_crash_a_requeued_message_is_no_longer_kept() {
     let states = spool.load_any(id).unwrap().unwrap().states;
     assert_eq!([0, 1].map(|at| states[at].outcome == Some(outcome)), [true, false]);
 }
+
+#[tokio::test]
+async fn a_requeued_message_releases_the_copy_of_an_original_that_its_host_has_lost() {
+    let (fs, lost) = (SimFs::new(), crate::EntryId::new(1, 1).unwrap());
+    let (spool, _) = open(&fs);
+    let mut again = envelope(&["b@one.test"]);
+    again.requeued_from = Some(Box::new((lost.to_string(), vec![1])));
+    let id = spool.begin(0).unwrap().commit(again).await.unwrap().id;
+    let (spool, _) = open(&fs.crash(1));
+    let (original, release) = &spool.releases_for(id)[0];
+
+    let version = mxfleet_util::Since::decoded(());
+    let ownership = crate::Ownership::new(1, Some(2)).with_copies_kept(version);
+    let merged = crate::MessageRecord::new(ownership, vec![Some(Outcome::Kept); 3]).merge(release);
+    assert_eq!((*original, merged.ownership()), (lost, Some(ownership)));
+    assert_eq!([0, 1, 2].map(|at| merged.is_kept(at)), [true, false, true]);
+}

@@ -98,7 +98,11 @@ async fn verify(cx: &Arc<Context>, queue: &QueueManager, ids: &[EntryId]) {
     let mut rows = cx.record_rows(ids);
     rows.retain(|(_, record, _)| record.is_owned_by(cx.node));
     let since = cx.track(|tracker| tracker.losses.map_or(0, |(_, last)| last));
-    let poll = cx.poll_hosts(&cx.other_members(), &rows, Assurance::Read, since).await;
+    // Once a requeued message is delivered, nothing shows that its original must be released.
+    let releases = rows.iter().flat_map(|row| cx.spool.releases_for(row.0));
+    let releases = releases.map(|(id, record)| (id, record, Vec::new()));
+    let sent = Vec::from_iter(releases.chain(rows.iter().cloned()));
+    let poll = cx.poll_hosts(&cx.other_members(), &sent, Assurance::Read, since).await;
     let (may_be_lost, mut verified) = (!cx.is_sole_owner(), Vec::new());
     for (id, record) in rows.iter().filter_map(|(id, record, _)| Some((*id, record.ownership()?))) {
         verified.extend(

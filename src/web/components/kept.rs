@@ -88,8 +88,9 @@ impl KeptForm {
                 "Senders that pass SPF or DKIM get a bounce, and may have sent their mail again. \
                  Others are not notified, because a bounce would usually go to a stranger."
                 @if let Some(time) = round_duration(lifetime) {
-                    " We keep failed mail for up to " (time) ". If it was rejected by mistake, repair \
-                     the server first, and then deliver the mail again."
+                    " We keep failed mail for up to " (time) ", and longer if it expires during an \
+                     outage. If it was rejected by mistake, repair the server first, and then \
+                     deliver the mail again."
                 }
             }
             form .search .toolbar role="search" action=(path) method="get" {

@@ -167,6 +167,9 @@ fn draw_episode() -> Vec<(Fault, &'static Host, Range<u64>)> {
 
 pub(crate) async fn episodes() {
     history::note(None, format!("the profile is {:?}", *PROFILE));
+    if *PROFILE == Profile::Outages {
+        traffic::make_history().await;
+    }
     // All faults end long before the first message can expire.
     let is_short = SETTINGS.timers == Timers::ShortLifetime
         || [Profile::Outages, Profile::Damage].contains(&PROFILE);
@@ -362,7 +365,7 @@ async fn restart(host: &'static Host, ends: &[Fault]) {
         }
         if *end == Fault::Outage {
             a_long_while().await;
-            if percent(40) {
+            if percent(70) {
                 restart_others(host).await;
             }
         } else if end.is_gentle() || percent(if *PROFILE == Profile::Crashes { 80 } else { 30 }) {

@@ -23,7 +23,7 @@ use crate::{history, network, run};
 
 /// The date at the start of the run. Digests and tombstones group mail by its minute, so a new one
 /// should often begin while mail arrives.
-static EPOCH_US: LazyLock<u64> =
+pub(crate) static EPOCH_US: LazyLock<u64> =
     LazyLock::new(|| 1_800_000_000_000_000 + number(20_000_000..50_000_000));
 /// The folder of the spool on each disk.
 pub(crate) const SPOOL: &str = "/spool";

@@ -4,14 +4,14 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use mxfleet_base::smtp::Address;
-use mxfleet_base::system::clock::wall_us;
+use mxfleet_base::system::clock::{micros, wall_us};
 use mxfleet_base::testing::envelope;
 use mxfleet_delivery::matcher::Matcher;
 use mxfleet_spool::{EntryId, SpoolError};
 
 use crate::chance::{one_of, percent, wait};
 use crate::history::now;
-use crate::host::{HOSTS, Host};
+use crate::host::{EPOCH_US, HOSTS, Host};
 use crate::kept_mail;
 use crate::node::Node;
 use crate::oracle::{self, Answer, Order};
@@ -36,6 +36,20 @@ pub(crate) async fn send() {
             node.tasks.spawn_on(session(host, Arc::clone(&node), recipients), &node.runtime);
         }
     }
+}
+
+/// Each host relays a message, and then the next minute begins. So its files of tombstones have a
+/// past, as in a real fleet, which the mail of a later fault does not share.
+pub(crate) async fn make_history() {
+    const MINUTE_US: u64 = 60_000_000;
+    for host in HOSTS.iter() {
+        let Some(node) = host.node() else { continue };
+        let recipients = vec![format!("user0@{}", SERVERS[0].domain())];
+        node.tasks.spawn_on(session(host, Arc::clone(&node), recipients), &node.runtime);
+    }
+    wait(3000..4000).await;
+    let passed_us = (*EPOCH_US + micros(now())) % MINUTE_US;
+    tokio::time::sleep(Duration::from_micros(MINUTE_US - passed_us)).await;
 }
 
 fn recipient(at: usize) -> String {

@@ -7,8 +7,10 @@ use std::sync::atomic::{AtomicUsize, Ordering};
 use parking_lot::RwLock;
 
 use crate::support::disk::Disk;
+use crate::support::fixtures::broken_directory;
 use crate::support::fleet::{Fleet, on_loopback};
 use crate::support::node::Setup;
+use crate::support::process::stderr;
 use crate::support::sink::{Action, Sink, SinkOptions, Step};
 use crate::support::{SOON, eventually, free_address};
 
@@ -69,6 +71,28 @@ fn a_host_with_one_core_reports_a_disk_that_hangs_during_deliveries_and_a_change
 
     drop(frozen);
     victim.await_empty_queue(SOON);
+    assert_eq!(customer.count(), 1);
+}
+
+#[test]
+fn a_change_that_outlasts_its_command_says_so_and_is_completed() {
+    let (disk, (customer, is_broken)) = (Disk::ext4(256), broken_directory::server());
+    let fleet = fleet_with(&disk, &[]);
+    let (healthy, victim) = (&fleet.nodes[0], &fleet.nodes[2]);
+    victim.serve("acme.test", &customer.route());
+    is_broken.store(true, Ordering::SeqCst);
+    assert_eq!(victim.client().deliver("", &["jane@acme.test"], b"x\r\n").code, 250);
+    eventually("the failure", SOON, || !healthy.json(&["queue", "list", "--failed"])[0].is_null());
+    is_broken.store(false, Ordering::SeqCst);
+
+    let frozen = disk.freeze();
+    let answer = stderr(&healthy.try_admin(&["queue", "retry", "--failed", "--all"]));
+    assert!(answer.contains("mx3 did not answer within 55 seconds; if it runs, it"), "{answer}");
+
+    drop(frozen);
+    customer.await_count(1, SOON);
+    victim.await_empty_queue(SOON);
+    assert!(healthy.json(&["queue", "list", "--failed"])[0].is_null());
     assert_eq!(customer.count(), 1);
 }
 

@@ -289,6 +289,33 @@ fn the_kept_mail_of_each_release_gets_a_copy_and_survives_its_host_under_its_old
     });
 }
 
+#[test]
+fn a_drain_moves_the_kept_mail_of_each_release_or_says_that_it_waits_for_the_upgrade() {
+    for_each_fleet(&Setup::default(), |frozen| {
+        frozen.start();
+        let mut delivered = frozen.deliver_queues();
+        let kept = frozen.messages(|one| one["place"] == "kept" || one["place"] == "quarantined");
+        let drained = text(&kept[0]["host"]);
+        let other = frozen.fleet.nodes.iter().position(|node| node.name() != drained).unwrap();
+        let node = &frozen.fleet.nodes[other];
+        let row = || node.json(&["host", "show", drained]);
+        node.admin(&["host", "drain", drained]);
+        eventually("the reason or the end", SOON, || {
+            let row = row();
+            row["drain"]["waits_for"].to_string().contains("`mxfleet cluster finalize`")
+                || row["retired_empty"] == true
+        });
+        node.try_admin(&["cluster", "finalize"]);
+        eventually("the end", 3 * SOON, || row()["retired_empty"] == true);
+        frozen.fleet.nodes.retain(|node| node.name() != drained);
+        for option in ["--failed", "--quarantined"] {
+            frozen.fleet.nodes[0].admin(&["queue", "retry", option, "--all"]);
+        }
+        delivered.extend(kept);
+        frozen.deliver_exactly(&delivered, 0);
+    });
+}
+
 /// The lost host never starts, so only what the release has stored on the others can replace it. It
 /// is the one that had itself taken over mail.
 #[test]

@@ -288,8 +288,9 @@ fn the_lower_layers_do_not_depend_on_the_running_cluster() {
         ("mxfleet-spool", &["openraft", "quinn"]),
     ];
     for (layer, forbidden) in rules {
+        // Cargo may have to download the allocator, which the build of the tests leaves out.
         let tree = std::process::Command::new(env!("CARGO"))
-            .args(["tree", "--frozen", "--edges=normal", "--prefix=none", "--package", layer])
+            .args(["tree", "--locked", "--edges=normal", "--prefix=none", "--package", layer])
             .current_dir(root())
             .output()
             .unwrap();

@@ -124,6 +124,8 @@ groups:
         expr: |
           increase(mxfleet_spool_corrupt_records_total[1h]) > 0 or increase(mxfleet_spool_fsync_errors_total[1h]) > 0
           or increase(mxfleet_ended_records_damaged_total[1h]) > 0
+          or ((mxfleet_spool_corrupt_records_total > 0 or mxfleet_spool_fsync_errors_total > 0
+            or mxfleet_ended_records_damaged_total > 0) and time() - process_start_time_seconds < 3600)
         labels: {severity: critical}
         annotations:
           summary: "The disk of {{ $labels.instance }} loses or corrupts data"
@@ -427,7 +429,7 @@ groups:
           runbook_url: https://docs.example/mxfleet/runbooks/CertificateStuck.md
       - alert: CertificateExpiring
         expr: |
-          2 * 86400 <= mxfleet_certificate_expiry_timestamp_seconds - time() < 21 * 86400
+          2 * 86400 <= mxfleet_certificate_expiry_timestamp_seconds - time() < 10 * 86400
         for: 1h
         labels: {severity: warning}
         annotations:

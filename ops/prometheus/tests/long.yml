@@ -29,7 +29,7 @@ tests:
   - name: CertificateExpiring fires
     interval: 1m
     input_series:
-      - {series: 'mxfleet_certificate_expiry_timestamp_seconds{cluster="main", instance="mx1:9090", job="mxfleet", kind="smtp"}', values: '1728000x200'}
+      - {series: 'mxfleet_certificate_expiry_timestamp_seconds{cluster="main", instance="mx1:9090", job="mxfleet", kind="smtp"}', values: '777600x200'}
     alert_rule_test:
       - eval_time: 2h
         alertname: CertificateExpiring
@@ -40,11 +40,11 @@ tests:
                 Kind: smtp. With an expired `smtp` certificate, strict senders do not deliver. With
                 an expired `cluster` certificate, the node is cut off from the fleet.
               runbook_url: "https://docs.example/mxfleet/runbooks/CertificateExpiring.md"
-              summary: "A certificate of mx1:9090 expires in 19d 22h 0m 0s"
-  - name: CertificateExpiring is silent
+              summary: "A certificate of mx1:9090 expires in 8d 22h 0m 0s"
+  - name: CertificateExpiring is silent when a certificate for 45 days is renewed
     interval: 1m
     input_series:
-      - {series: 'mxfleet_certificate_expiry_timestamp_seconds{cluster="main", instance="mx1:9090", job="mxfleet", kind="smtp"}', values: '1900800x200'}
+      - {series: 'mxfleet_certificate_expiry_timestamp_seconds{cluster="main", instance="mx1:9090", job="mxfleet", kind="smtp"}', values: '1296000x200'}
     alert_rule_test:
       - {eval_time: 2h, alertname: CertificateExpiring, exp_alerts: []}
   - name: CertificateExpiring fires (critical in the last two days)

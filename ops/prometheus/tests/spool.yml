@@ -16,6 +16,15 @@ tests:
                 Spool records had a wrong checksum, or a read or a sync failed. Replace the disk.
               runbook_url: "https://docs.example/mxfleet/runbooks/SpoolDamaged.md"
               summary: "The disk of mx1:9090 loses or corrupts data"
+  - name: SpoolDamaged fires for damage that is found at the start
+    interval: 1m
+    input_series:
+      - {series: 'mxfleet_spool_corrupt_records_total{cluster="main", instance="mx1:9090", job="mxfleet"}', values: '1x20'}
+      - {series: 'process_start_time_seconds{cluster="main", instance="mx1:9090", job="mxfleet"}', values: '0x20'}
+    promql_expr_test:
+      - expr: count(ALERTS{alertname="SpoolDamaged", alertstate="firing"})
+        eval_time: 20m
+        exp_samples: [{labels: "{}", value: 1}]
   - name: SpoolDamaged is silent
     interval: 1m
     input_series:

@@ -17,7 +17,8 @@ use crate::health::{Check, NetworkPath, Problem};
 
 /// The clock skew above which a problem is reported. The thresholds in this file match the alerts.
 const SKEW_MAX: Duration = Duration::from_secs(5);
-const CERTIFICATE_EXPIRY_WARNING: Duration = days(21);
+/// A certificate for 45 days is renewed when 15 are left.
+const CERTIFICATE_EXPIRY_WARNING: Duration = days(10);
 /// The free space for mail below which a problem is reported, as a multiple of
 /// `disk_reserve_bytes`.
 const FREE_SPACE_FACTOR_MIN: u64 = 3;

@@ -16,6 +16,7 @@ use mxfleet_service::health::{HostHealth, Problem};
 use mxfleet_util::UnixTime;
 
 use super::cell::cells;
+use super::name::percent;
 use super::output::{display_time, pluralize, print_one, sanitize, write_out};
 use super::survey::warn_of_tied_domains;
 use super::{Output, drain};
@@ -196,15 +197,15 @@ fn forced_retirement_warning(row: &HostRow) -> String {
 }
 
 fn list(hosts: &Vec<HostRow>, output: Output) -> anyhow::Result<()> {
-    let header =
-        ["HOST", "STATE", "HEALTH", "ZONE", "MAIL/DAY", "VERSION", "ADDRESSES", "MX NAMES"];
+    let header = ["HOST", "STATE", "HEALTH", "ZONE", "LOAD", "VERSION", "ADDRESSES", "MX NAMES"];
+    let total = hosts.iter().map(|host| host.load).sum();
     let rows = hosts.iter().map(|host| {
         cells![
             host.name,
             HostStatus::of(host.state, host.answers, None).as_str(),
             host.health.as_ref().map(HostHealth::status_label),
             host.zone,
-            host.load,
+            percent(host.load, total),
             host.version,
             Some(&host.addresses),
             Some(names(host))

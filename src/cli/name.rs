@@ -159,6 +159,15 @@ fn rebalance(row: &RebalanceRow, output: Output) -> anyhow::Result<()> {
 }
 
 pub(super) fn print_loads(loads: &Vec<LoadRow>, output: Output) -> anyhow::Result<()> {
-    let rows = loads.iter().map(|row| cells![row.host, row.before, row.after]);
-    output.table(loads, &["HOST", "MAIL/DAY", "AFTERWARDS"], rows)
+    let before = loads.iter().map(|row| row.before).sum();
+    let after = loads.iter().map(|row| row.after).sum();
+    let rows = loads.iter();
+    let rows =
+        rows.map(|row| cells![row.host, percent(row.before, before), percent(row.after, after)]);
+    output.table(loads, &["HOST", "LOAD", "AFTERWARDS"], rows)
+}
+
+/// Formats a host's part of the fleet's load. The load itself is only a weight for balancing.
+pub(super) fn percent(load: u64, total: u64) -> String {
+    format!("{:.0}%", 100.0 * load as f64 / total.max(1) as f64)
 }

@@ -42,8 +42,8 @@ use super::{Admin, Answer};
 pub enum HostCall {
     /// List all hosts with their state, MX names and load
     ///
-    /// MAIL/DAY estimates how many messages the host receives per day. That assumes that a
-    /// customer's first MX name receives three times as much mail as each of the others.
+    /// LOAD estimates the host's part of the fleet's mail. That assumes that a customer's
+    /// first MX name receives three times as much mail as each of the others.
     List,
     /// Show one host
     Show {
@@ -147,7 +147,7 @@ pub struct HostRow {
     pub names: Vec<String>,
     /// The MX names that used to point to the host, and may still do so in DNS caches.
     pub former_names: Vec<String>,
-    /// The host's estimated load in messages per day, as in `mxfleet host list`.
+    /// The weight by which hosts are balanced. It is not a count of messages.
     pub load: u64,
     /// The version of mxfleet that the host runs.
     pub version: String,

@@ -27,14 +27,14 @@ pub struct RebalanceRow {
     pub left_out: Vec<String>,
 }
 
-/// The load of a host before and after a change, in messages a day.
+/// The load of a host before and after a change, as a weight for balancing.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 pub struct LoadRow {
     /// The name of the host.
     pub host: String,
-    /// The host's current load, in messages per day.
+    /// The host's current load.
     pub before: u64,
-    /// The host's load after the change, in messages per day.
+    /// The host's load after the change.
     pub after: u64,
 }
 

@@ -75,7 +75,7 @@ pub(super) fn merge(
     let is_match = |found: &OnHost<TraceRow>| {
         call.status.contains(&Outcome::Rejected) || !found.row.may_be_other_sender(from.as_deref())
     };
-    fleet.is_found = fleet.rows.iter().any(is_match);
+    fleet.is_found = !fleet.histories.is_empty() || fleet.rows.iter().any(is_match);
     if fleet.is_found {
         fleet.similar.clear();
     }

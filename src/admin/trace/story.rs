@@ -148,12 +148,14 @@ fn describe_acceptance(host: &str, message: &MessageHistory) -> Vec<String> {
     let verb = if message.is_rejected() { "received" } else { "accepted" };
     let mut text = vec![format!("On {at}, {host} {verb} message {id} {from}{size}.")];
     if let Some(client) = message.client {
-        let name = message.helo.as_deref().unwrap_or("a client");
+        // Nobody has verified this name, unlike the one that Postfix logs.
+        let name = message.helo.iter().map(|name| format!(", which called itself {name}"));
+        let name: String = name.collect();
         let how = match &message.tls {
             Some(version) => format!("encrypted with {version}"),
             None => "without encryption".to_owned(),
         };
-        text.push(format!("It was sent by {name} [{client}], {how}."));
+        text.push(format!("It was sent by {client}{name}, {how}."));
     }
     if let Some(author) = &message.author {
         text.push(format!("Its From field is {author}."));
@@ -352,7 +354,7 @@ mod tests {
             [
                 "On 2026-11-24 10:00:00 UTC, mx1 accepted message 0dcS3dZg2R001 from \
                  carol@partner.test, 4096 bytes.",
-                "It was sent by mail.partner.test [192.0.2.9], encrypted with TLSv1.3.",
+                "It was sent by 192.0.2.9, which called itself mail.partner.test, encrypted with TLSv1.3.",
                 "Its From field is Carol <carol@partner.test>.",
                 "Its Message-ID is <1@partner.test>.",
                 "Its spam score is 7.5.",

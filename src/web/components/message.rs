@@ -77,8 +77,7 @@ fn link_queue_id(sentence: &str) -> Markup {
 
 fn details(message: &MessageHistory) -> Markup {
     let text = |text: &Option<String>| html! { (text.as_deref().unwrap_or_default()) };
-    let client =
-        message.client.map(|ip| format!("{} [{ip}]", message.helo.as_deref().unwrap_or("")));
+    let client = message.client.map(|ip| ip.to_string());
     let tls = message.client.map(|_| message.tls.as_deref().unwrap_or("none").to_owned());
     let results = message.authentication.iter().flat_map(|field| field.split(';').skip(1));
     properties(&[
@@ -87,6 +86,7 @@ fn details(message: &MessageHistory) -> Markup {
         ("Message-ID", text(&message.message_id)),
         ("Size", text(&message.bytes.map(|bytes| format!("{} bytes", number(bytes))))),
         ("Client", text(&client)),
+        ("It called itself", text(&message.helo)),
         ("Encryption", text(&tls)),
         ("Authentication", html! { @for result in results { div { (result.trim()) } } }),
         ("Spam score", text(&message.score.map(|score| format!("{score:.1}")))),

@@ -180,11 +180,12 @@ fn server_status(domain: &DomainRow) -> String {
         let problem = match incident.problem {
             ProblemKind::Down => "down",
             ProblemKind::RejectsRelay => "rejects us",
-            ProblemKind::RejectsRecipients => "rejects valid recipients",
+            ProblemKind::RejectsRecipients => "rejects good mail",
             ProblemKind::Forbidden => "address not allowed",
             ProblemKind::Loop => "mail loop",
             ProblemKind::Slow => "slow",
             ProblemKind::Incompatible => "lacks TLS or XCLIENT",
+            ProblemKind::Certificate => "has no valid certificate",
         };
         let cause = match incident.cause {
             Cause::Path => format!(" for {}", incident.failing_hosts.join(", ")),

@@ -277,7 +277,7 @@ impl Node {
         let admin = Admin {
             node: name.clone(),
             console: config.console.as_ref().map(|console| console.url(&config.node.hostname)),
-            uncounted: QueryAll::new(cluster.clone(), name, UncountedHandler(client.clone())),
+            uncounted: QueryAll::new(cluster.clone(), name, UncountedHandler(queue.clone())),
             queues,
             trace: traces.clone(),
             stats: stats.clone(),

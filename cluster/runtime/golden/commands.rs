@@ -118,8 +118,9 @@ fn blacklist_and_lists() -> Vec<Command> {
         at: at_ms(1_700_000_000_000),
         reply: "550 5.1.1 User unknown".to_owned(),
         message: MessageKey { node: 1, accepted_us: 0 },
+        owner: Default::default(),
     };
-    let accepted = RecipientEvent::Accepted { address: address() };
+    let accepted = RecipientEvent::Accepted { address: address(), owner: Default::default() };
     vec![
         Command::Blacklist(BlacklistCommand::Report {
             node: 1,
@@ -342,8 +343,16 @@ fn incidents() -> Vec<Command> {
         reply,
     };
     let reports = vec![
-        ServerReport { domain: domain.clone(), finding: Finding::Fails(problem) },
-        ServerReport { domain: "else.test".to_owned(), finding: Finding::Works { at: at_ms(7) } },
+        ServerReport {
+            domain: domain.clone(),
+            finding: Finding::Fails(problem),
+            owner: Default::default(),
+        },
+        ServerReport {
+            domain: "else.test".to_owned(),
+            finding: Finding::Works { at: at_ms(7) },
+            owner: Default::default(),
+        },
     ];
     let window = MaintenanceWindow {
         starts_at: at_ms(1_700_000_000_000),
@@ -404,13 +413,18 @@ fn links() -> [Command; 7] {
 fn observations() -> Vec<RecipientObservation> {
     let address = || "someone@acme.test".to_owned();
     vec![
-        RecipientObservation::Accepted { address: address(), at: at_ms(7) },
+        RecipientObservation::Accepted {
+            address: address(),
+            at: at_ms(7),
+            owner: Default::default(),
+        },
         RecipientObservation::Answered {
             address: address(),
             is_known: Some(true),
             version: 5,
             at: at_ms(7),
             reply: "250 2.1.5 Ok".to_owned(),
+            owner: Default::default(),
         },
         RecipientObservation::CatchAll {
             domain: "acme.test".to_owned(),

@@ -84,7 +84,14 @@ fn reports(version: u64) -> [Command; 3] {
     let reply = || "a reply".to_owned();
     let answer = |address: &str, is_known| {
         let (address, is_known) = (address.to_owned(), Some(is_known));
-        RecipientObservation::Answered { address, is_known, version, at, reply: reply() }
+        RecipientObservation::Answered {
+            address,
+            is_known,
+            version,
+            at,
+            reply: reply(),
+            owner: Default::default(),
+        }
     };
     let all = RecipientObservation::CatchAll { domain: domain(), is_catch_all: true, version, at };
     let problem = ServerProblem {
@@ -93,7 +100,11 @@ fn reports(version: u64) -> [Command; 3] {
         since: at - HOUR,
         reply: reply(),
     };
-    let reports = vec![ServerReport { domain: domain(), finding: Finding::Fails(problem) }];
+    let reports = vec![ServerReport {
+        domain: domain(),
+        finding: Finding::Fails(problem),
+        owner: Default::default(),
+    }];
     [
         Command::Observations(vec![answer("jane@rules.test", true), answer("x@rules.test", false)]),
         Command::Observations(vec![all]),

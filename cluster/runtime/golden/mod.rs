@@ -51,6 +51,7 @@ fn compressed_data_of_earlier_versions_is_readable() {
         at: at_ms(n),
         reply: reply.to_owned(),
         message: MessageKey { node: 1, accepted_us: 0 },
+        owner: Default::default(),
     };
     let events = (0..200).map(event).collect();
     let report = BlacklistCommand::Report { node: 1, id: 3, events };

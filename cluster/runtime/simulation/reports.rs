@@ -48,6 +48,7 @@ impl Reporter {
             reply: "550".to_owned(),
             // A message from the future is never searched for, so only the ID prevents a repeat.
             message: MessageKey { node, accepted_us: 2 * AT.us() },
+            owner: Default::default(),
         };
         let events = addresses.iter().map(rejected).collect();
         self.addresses.extend(addresses);

@@ -58,11 +58,15 @@ impl TableCommand for BlacklistCommand {
         let now = state.request_time;
         match self {
             Self::Report { node, id, events } => {
+                let mut events = events.clone();
+                events.retain(|event| event.is_current(&state.domains));
                 let (policies, blacklist) = state.blacklist_mut();
-                let counted = blacklist.report(policies, now, (*node, *id), events)?;
-                for event in events {
+                let counted = blacklist.report(policies, now, (*node, *id), &events)?;
+                for event in &events {
                     match event {
-                        RecipientEvent::Accepted { address } => record_known(state, address, now),
+                        RecipientEvent::Accepted { address, .. } => {
+                            record_known(state, address, now)
+                        }
                         RecipientEvent::Rejected { .. } => {}
                     }
                 }

@@ -34,8 +34,8 @@ impl Blacklist {
         if !self.rules.record_if_new(node, id) {
             return Ok(0);
         }
-        // Reports and bounces may arrive after the domain has changed its owner, and then do not
-        // count. An end of ownership in the future comes from a wrong clock.
+        // A late bounce names no owner, so the age of its message decides. An end of ownership in
+        // the future comes from a wrong clock.
         let is_of_earlier_period = |address: &str, message: &MessageKey| {
             let ended_at = policies.domains.former.ended_at(domain_of(address));
             UnixTime::from_us(message.accepted_us) < ended_at && ended_at <= now
@@ -49,7 +49,7 @@ impl Blacklist {
                 {
                     false
                 }
-                RecipientEvent::Rejected { address, at, reply, message } => {
+                RecipientEvent::Rejected { address, at, reply, message, .. } => {
                     let at = (*at).min(now);
                     let count = self.count_rejection(policies, address, (at, now));
                     if let Some(count) = count {
@@ -57,7 +57,7 @@ impl Blacklist {
                     }
                     count.is_some()
                 }
-                RecipientEvent::Accepted { address } => self.accept(policies, address, now),
+                RecipientEvent::Accepted { address, .. } => self.accept(policies, address, now),
             });
         }
         Ok(counted)

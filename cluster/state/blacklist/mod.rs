@@ -30,7 +30,7 @@ pub use commands::BlacklistCommand;
 pub(super) use commands::remove;
 pub use guard::FrozenDomain;
 pub(super) use guard::{Freeze, Guarded};
-use mxfleet_util::{UnixTime, to_the_second};
+use mxfleet_util::{Added, UnixTime, to_the_second};
 pub(super) use notes::Noted;
 pub use notes::RejectionNote;
 pub(super) use policy::{DefaultPolicy, Policies};
@@ -39,8 +39,9 @@ use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 pub(super) use table::Blacklist;
 
+use crate::domains::Domains;
 use crate::text::ADDRESS_BYTES_MAX;
-use crate::{CommandError, HostId, domain_of};
+use crate::{CommandError, HostId, OwnerId, domain_of};
 
 /// The reply of a customer's server about a recipient.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
@@ -54,12 +55,24 @@ pub enum RecipientEvent {
         reply: String,
         /// The message that was rejected.
         message: MessageKey,
+        #[serde(skip_serializing_if = "Added::is_omitted")]
+        owner: Added<19, OwnerId>,
     },
     /// The server accepted mail for the recipient.
     Accepted {
         /// The [`recipient_key`](crate::domains::recipient_key) of the canonical address.
         address: String,
+        #[serde(skip_serializing_if = "Added::is_omitted")]
+        owner: Added<19, OwnerId>,
     },
+}
+
+impl RecipientEvent {
+    /// Returns whether the event belongs to the current period of its domain.
+    fn is_current(&self, domains: &Domains) -> bool {
+        let (Self::Rejected { address, owner, .. } | Self::Accepted { address, owner }) = self;
+        domains.is_current(domain_of(address), owner)
+    }
 }
 
 /// Identifies a message in the whole fleet, like its queue ID.

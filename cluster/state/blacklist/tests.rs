@@ -32,6 +32,7 @@ impl Bench {
             at,
             reply: String::new(),
             message: MessageKey { node: 1, accepted_us: at.us() + self.sequence % 1000 },
+            owner: Default::default(),
         };
         self.event(event, at)
     }
@@ -73,7 +74,10 @@ impl Bench {
         let policies =
             Policies { default: DefaultPolicy::of(&self.settings), domains: &self.domains };
         if self.has_rejections(address) {
-            self.event(RecipientEvent::Accepted { address: address.to_owned() }, now);
+            self.event(
+                RecipientEvent::Accepted { address: address.to_owned(), owner: Default::default() },
+                now,
+            );
         } else if self.table.should_record_accepted(policies, address, now) {
             self.table.record_accepted(policies, address, now, now);
         }
@@ -165,7 +169,8 @@ fn a_rejection_that_another_node_repeats_counts_once() {
     let mut report_at = |at, node, message| {
         bench.sequence += 1;
         let (address, reply) = (NAME.to_owned(), String::new());
-        let event = [RecipientEvent::Rejected { address, at, reply, message }];
+        let event =
+            [RecipientEvent::Rejected { address, at, reply, message, owner: Default::default() }];
         let domains = Domains::default();
         let policies = Policies { default: DefaultPolicy::default(), domains: &domains };
         bench.table.report(policies, at_ms(10), (node, bench.sequence.into()), &event).unwrap()
@@ -194,7 +199,13 @@ fn a_repeated_report_and_a_repeated_rejection_of_a_message_count_once() {
     let mut report = |id: (u16, u128), accepted_us: u64, ms: u64| {
         let (address, reply) = (NAME.to_owned(), String::new());
         let message = MessageKey { node: 1, accepted_us };
-        let event = [RecipientEvent::Rejected { address, at: at_ms(ms), reply, message }];
+        let event = [RecipientEvent::Rejected {
+            address,
+            at: at_ms(ms),
+            reply,
+            message,
+            owner: Default::default(),
+        }];
         bench.table.report(policies, at_ms(10), id, &event).unwrap()
     };
     let arrived_us = at_ms(5).us() + 500;
@@ -210,7 +221,10 @@ fn a_repeated_report_and_a_repeated_rejection_of_a_message_count_once() {
 fn accepted_mail_or_an_operator_clears_the_rejections() {
     let mut bench = Bench::default();
     let at = bench.list(EPOCH);
-    bench.event(RecipientEvent::Accepted { address: NAME.to_owned() }, at);
+    bench.event(
+        RecipientEvent::Accepted { address: NAME.to_owned(), owner: Default::default() },
+        at,
+    );
     assert!(!bench.listed(at) && bench.table.counts().tracked == 0);
     let at = bench.list(at);
     assert_eq!(bench.table.remove(NAME), Ok(1));
@@ -254,6 +268,7 @@ fn late_reports_from_the_time_of_an_exemption_do_not_count() {
             at,
             reply,
             message: MessageKey { node: 1, accepted_us: at.ms() },
+            owner: Default::default(),
         }
     };
     assert_eq!(bench.event(late(EPOCH + HOUR - MILLISECOND), EPOCH + HOUR + MILLISECOND), 0);
@@ -320,6 +335,7 @@ fn rejections_are_ordered_by_time_and_never_in_the_future() {
             at,
             reply: String::new(),
             message: MessageKey { node: 1, accepted_us: at.ms() },
+            owner: Default::default(),
         }]
     };
     let domains = Domains::default();
@@ -340,6 +356,7 @@ fn late_reports_count_for_the_time_of_the_rejection() {
             at,
             reply,
             message: MessageKey { node: 1, accepted_us: at.ms() },
+            owner: Default::default(),
         }
     };
     bench.reject(NAME, EPOCH + 7 * DAY);

@@ -2,12 +2,13 @@
 
 use std::fmt;
 
+use mxfleet_util::Added;
 use serde::{Deserialize, Serialize};
 
 use super::options::{OptionTexts, version_needed};
 use super::{Claim, Domain, SenderRules};
 use crate::senders::SenderRule;
-use crate::{CommandError, Route};
+use crate::{CommandError, OwnerId, Route};
 
 /// A partial update of a [`Domain`]. Values that it does not mention stay as they are.
 #[derive(Debug, Clone, PartialEq, Eq, Default, Serialize, Deserialize)]
@@ -21,6 +22,9 @@ pub struct DomainChange {
     pub options: OptionTexts,
     /// Sender patterns with their new rules. `None` removes the rule of a pattern.
     pub senders: Vec<(String, Option<SenderRule>)>,
+    /// If it is set, the change is refused once the domain has another owner.
+    #[serde(skip_serializing_if = "Added::is_omitted")]
+    pub owner: Added<19, OwnerId>,
 }
 
 impl DomainChange {
@@ -43,6 +47,7 @@ impl DomainChange {
             route: (old.route != new.route).then(|| new.route.clone()),
             options: new.options.unlike(&old.options),
             senders: set.chain(removed.map(|pattern| (pattern.clone(), None))).collect(),
+            owner: Added::default(),
         }
     }
 
@@ -55,6 +60,9 @@ impl DomainChange {
 
     /// Returns a copy of the row `old` with this change applied.
     pub(crate) fn applied_to(&self, old: &Domain) -> Result<Domain, CommandError> {
+        if self.owner.get().is_some_and(|owner| *owner != old.owner) {
+            return Err(CommandError::conflict(format!("{} has another customer now", old.name)));
+        }
         let mut row = old.clone();
         if let Some(customer) = &self.customer {
             row.transfer(customer, self.claim);

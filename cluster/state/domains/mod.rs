@@ -27,6 +27,7 @@ pub use options::{
     DomainOptions, MtaStsMode, OptionValue, OutageRecipients, ReturnPath, Score, Verify,
 };
 pub use overlap::Proof;
+pub use ownership::{OwnerStamp, Period};
 pub use row::{Claim, Domain, wildcard_parent};
 use rpds::RedBlackTreeSetSync;
 pub use senders::SenderRules;

@@ -1,19 +1,21 @@
 //! Periods of ownership: the time in which a name belongs to one customer.
 //!
-//! **Invariant:** nothing of one period is shown or delivered to the customer of another. What the
-//! replicated state has about a domain is deleted when its period ends, in [`end_period`]. What
-//! hosts keep for longer (mail, the trace and the statistics) carries the [`OwnerId`].
+//! **Invariant:** nothing of one period is shown or delivered to the customer of another. A host
+//! keys what it learns about a domain by its [`Period`], and puts an [`OwnerStamp`] on what it
+//! reports, so that a late fact matches nothing. Mail, the trace and the statistics carry the
+//! [`OwnerId`]. The tables only have facts of current periods: see [`end_period`].
 
 use std::io;
+use std::sync::Arc;
 use std::time::Duration;
 
 use compact_str::CompactString;
-use mxfleet_util::UnixTime;
 use mxfleet_util::duration::days;
+use mxfleet_util::{Added, UnixTime};
 
-use super::Domains;
 use super::lookup::parents;
 use super::subdomains::Subdomains;
+use super::{Domain, Domains};
 use crate::collections::{Row, Sharded};
 use crate::parts::{Reader, Writer};
 use crate::table::Table;
@@ -25,6 +27,41 @@ const RETENTION: Duration = days(400);
 /// The most former owners that are remembered for one domain. More only occur in tests of a
 /// provisioning system.
 const OWNERS_MAX: usize = 16;
+
+/// A domain in the hands of one customer. Only a row of the table yields one.
+#[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord, Hash)]
+pub struct Period {
+    domain: Arc<str>,
+    owner: OwnerId,
+}
+
+/// The owner for whom a host has observed a fact. It is empty until an upgrade from cluster version
+/// 18 is finalized.
+pub type OwnerStamp = Added<19, OwnerId>;
+
+impl Period {
+    /// Returns the name of the domain or wildcard.
+    pub fn domain(&self) -> &str {
+        &self.domain
+    }
+
+    /// Returns the domain's row, unless this period has ended.
+    pub fn row<'a>(&self, state: &'a State) -> Option<&'a Domain> {
+        state.domains.get(&self.domain).filter(|row| row.owner == self.owner)
+    }
+
+    /// Returns the stamp for a command that reports a fact of this period.
+    pub fn stamp(&self, state: &State) -> OwnerStamp {
+        state.hosts.since(self.owner).map(Into::into).unwrap_or_default()
+    }
+}
+
+impl Domain {
+    /// Returns the domain's current period of ownership.
+    pub fn period(&self) -> Period {
+        Period { domain: self.name.as_str().into(), owner: self.owner }
+    }
+}
 
 /// The former owners of each domain name, oldest first, with the time at which their ownership
 /// ended.
@@ -88,6 +125,21 @@ impl FormerOwners {
 }
 
 impl Domains {
+    /// Returns the current period of the domain `name`, if there is such a row.
+    pub fn period(&self, name: &str) -> Option<Period> {
+        self.get(name).map(Domain::period)
+    }
+
+    /// Returns the current period of the domain `name`, unless it has begun after `time`.
+    pub fn period_at(&self, name: &str, time: UnixTime) -> Option<Period> {
+        self.period(name).filter(|_| self.former.ended_at(name) <= time)
+    }
+
+    /// Returns whether a fact with this stamp belongs to the current period of the domain `name`.
+    pub(crate) fn is_current(&self, name: &str, stamp: &OwnerStamp) -> bool {
+        stamp.get().is_none_or(|owner| self.get(name).is_some_and(|row| row.owner == *owner))
+    }
+
     /// Returns whether exactly this domain name has a former owner. Matching wildcards do not
     /// count.
     pub fn was_owned(&self, name: &str) -> bool {

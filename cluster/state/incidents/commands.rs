@@ -9,6 +9,7 @@ use super::{
     Finding, IncidentNotice, Incidents, MaintenanceWindow, Reported, ServerReport, WaitedMail,
     maintenance, outages,
 };
+use crate::hosts::version_of;
 use crate::table::TableCommand;
 use crate::text::shorten_reply;
 use crate::{CommandError, HostId, Outcome, State};
@@ -57,9 +58,13 @@ impl TableCommand for IncidentCommand {
                     return Err(CommandError::invalid("a command has at most 500 reports"));
                 }
                 Arc::make_mut(&mut state.incidents.servers).insert(*host, *servers);
-                let served =
-                    reports.iter().filter(|report| state.domains.get(&report.domain).is_some());
-                for report in served {
+                for report in reports {
+                    let ServerReport { domain, owner, .. } = report;
+                    if state.domains.get(domain).is_none()
+                        || !state.domains.is_current(domain, owner)
+                    {
+                        continue;
+                    }
                     let is_full = state.incidents().is_full();
                     state.incidents.report(*host, report, is_full, now);
                 }
@@ -86,11 +91,17 @@ impl TableCommand for IncidentCommand {
         }
     }
 
+    fn since(&self) -> u16 {
+        let Self::Report { reports, .. } = self else { return 0 };
+        let problems = reports.iter().filter_map(|report| report.finding.problem());
+        problems.map(|problem| version_of(&problem.kind)).max().unwrap_or(0)
+    }
+
     fn summary(&self) -> Option<String> {
         match self {
             Self::Report { .. } | Self::Waited { .. } => None,
             Self::Notified { customer, started, .. } if started.is_empty() => {
-                Some(format!("mail to {customer}: its server is working again"))
+                Some(format!("mail to {customer}: its incident has ended"))
             }
             Self::Notified { customer, .. } => {
                 Some(format!("mail to {customer}: its server is failing"))
@@ -104,7 +115,7 @@ impl TableCommand for IncidentCommand {
 
 impl Incidents {
     fn report(&mut self, host: HostId, report: &ServerReport, is_full: bool, now: UnixTime) {
-        let ServerReport { domain, finding } = report;
+        let ServerReport { domain, finding, .. } = report;
         let is_known = self.domains.contains_key(domain);
         let is_problem = matches!(finding, Finding::Fails(_));
         if !is_known && (!is_problem || is_full) {

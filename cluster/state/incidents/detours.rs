@@ -45,7 +45,8 @@ impl<'a> IncidentsView<'a> {
             ProblemKind::Down | ProblemKind::Forbidden => true,
             ProblemKind::RejectsRelay
             | ProblemKind::RejectsRecipients
-            | ProblemKind::Incompatible => false,
+            | ProblemKind::Incompatible
+            | ProblemKind::Certificate => false,
         };
         if self.maintenance_until(domain, now).is_some() {
             return None;

@@ -23,22 +23,24 @@ use std::time::Duration;
 pub use commands::IncidentCommand;
 pub use detours::Detour;
 pub use maintenance::MaintenanceWindow;
-use mxfleet_util::UnixTime;
+use mxfleet_util::{Added, UnixTime};
 use notifications::Notifications;
 pub use notifications::{IncidentNotice, IncidentNotifications};
 pub use outages::{OUTAGE_RETENTION_DAYS, Outage, OutagesView, WaitedMail};
 pub use queries::{Cause, Incident, IncidentsView, OwnReport};
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
-use strum::IntoStaticStr;
+use strum::{EnumProperty, IntoStaticStr};
 
+use crate::OwnerId;
 use crate::table::{Table, save_fields, save_whole};
 use crate::{HostId, State};
 
 /// The number of domains with problem reports that the customers share. The reporting hosts apply
 /// the shares, and admit each customer's first domain beyond this number.
 pub const DOMAINS_MAX: usize = 5000;
-/// The cluster version from which one customer's reports cannot hide those of another.
+/// The cluster version from which one customer's reports cannot hide those of another, and
+/// maintenance discards the reports about its domain.
 const SHARED_SINCE: u16 = 19;
 /// How long a host's report about a server stays valid unless the host repeats it.
 const REPORT_LIFETIME: Duration = Duration::from_mins(30);
@@ -57,6 +59,7 @@ const REPORT_LIFETIME: Duration = Duration::from_mins(30);
     Deserialize,
     JsonSchema,
     IntoStaticStr,
+    EnumProperty,
 )]
 #[serde(rename_all = "snake_case")]
 #[strum(serialize_all = "snake_case")]
@@ -64,18 +67,20 @@ pub enum ProblemKind {
     /// The server does not answer, or closes every connection.
     Down,
     RejectsRelay,
-    /// The server accepts no recipient, although some are valid.
+    /// The server refuses good mail, without naming this relay as the reason.
     RejectsRecipients,
     /// The server takes very long to accept a message.
     Slow,
     /// The route or the MX records lead back to the fleet instead of to the server.
     Loop,
-    /// The server answers, but lacks what its domain requires: TLS with a valid certificate, or
-    /// XCLIENT.
+    /// The server answers, but lacks what its domain requires: TLS or XCLIENT.
     Incompatible,
     /// The host is not allowed to connect to the server's addresses, for example in a private
     /// network.
     Forbidden,
+    /// The domain requires TLS with a valid certificate, and that of the server cannot be verified.
+    #[strum(props(since = 19))]
+    Certificate,
 }
 
 impl ProblemKind {
@@ -120,6 +125,14 @@ pub enum Finding {
 }
 
 impl Finding {
+    /// Returns the problem, or `None` if the server works.
+    pub fn problem(&self) -> Option<&ServerProblem> {
+        match self {
+            Self::Fails(problem) => Some(problem),
+            Self::Works { .. } | Self::Greets { .. } => None,
+        }
+    }
+
     /// Returns when the server last accepted mail or greeted the host, or `None` if it fails.
     pub fn worked_at(&self) -> Option<UnixTime> {
         match self {
@@ -136,6 +149,8 @@ pub struct ServerReport {
     pub domain: String,
     /// Whether the domain's server works for the reporting host.
     pub finding: Finding,
+    #[serde(skip_serializing_if = "Added::is_omitted")]
+    pub owner: Added<19, OwnerId>,
 }
 
 /// The last report of a host about a domain.
@@ -156,10 +171,7 @@ impl Reported {
     }
 
     fn problem(&self) -> Option<&ServerProblem> {
-        match &self.finding {
-            Finding::Fails(problem) => Some(problem),
-            Finding::Works { .. } | Finding::Greets { .. } => None,
-        }
+        self.finding.problem()
     }
 }
 
@@ -215,6 +227,15 @@ impl Incidents {
     /// hosts no longer count, which must not look like the end of those incidents.
     pub(crate) fn forget_notifications(&mut self) {
         self.notifications = Notifications::default();
+    }
+
+    /// Deletes the reports about servers in maintenance, which would be stale at its end.
+    fn discard_in_maintenance(&mut self, now: UnixTime) {
+        for (domain, _) in self.maintenance.iter().filter(|(_, window)| window.starts_at <= now) {
+            if self.domains.contains_key(domain) {
+                Arc::make_mut(&mut self.domains).remove(domain);
+            }
+        }
     }
 
     /// Deletes expired reports, notification records and maintenance windows.

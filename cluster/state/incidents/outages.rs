@@ -156,6 +156,9 @@ impl Outages {
 /// Begins, updates and ends outages to match the open incidents, and deletes expired outages.
 pub(crate) fn follow(state: &mut State) {
     let (now, mut outages) = (state.clock, state.outages.clone());
+    if state.has_version(super::SHARED_SINCE) {
+        state.incidents.discard_in_maintenance(now);
+    }
     // This is concluded from all reports, and stored so that one incident can be read by itself.
     state.incidents.faulty = state.incidents().faulty_hosts(AgreedTime::new(now));
     let is_old =

@@ -134,12 +134,11 @@ impl<'a> IncidentsView<'a> {
         })
     }
 
-    /// Returns the problems that hosts have reported for a domain. This is cheap enough for each
-    /// delivery.
-    pub fn reported_problems(self, domain: &str) -> Vec<ProblemKind> {
-        let row = self.state.incidents.domains.get(domain);
-        let reports = row.into_iter().flat_map(|row| row.hosts.values());
-        reports.filter_map(Reported::problem).map(|problem| problem.kind).collect()
+    /// Returns the most serious problem that a host has reported for a domain. This is cheap enough
+    /// for each delivery.
+    pub fn reported_problem(self, domain: &str) -> Option<&'a ServerProblem> {
+        let reports = self.state.incidents.domains.get(domain)?.hosts.values();
+        reports.filter_map(Reported::problem).min_by_key(|it| (it.is_partial, it.since))
     }
 
     /// Returns the last report of `host` about `domain`, or `None` if no host has a problem with it.

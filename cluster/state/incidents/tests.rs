@@ -63,7 +63,11 @@ impl Fleet {
     }
 
     fn report(&mut self, host: HostId, customers: impl Iterator<Item = u64>, finding: &Finding) {
-        let report = |n| ServerReport { domain: format!("c{n}.test"), finding: finding.clone() };
+        let report = |n| ServerReport {
+            domain: format!("c{n}.test"),
+            finding: finding.clone(),
+            owner: Default::default(),
+        };
         let reports = customers.map(report).collect();
         self.apply(IncidentCommand::Report { host, servers: 400, reports });
     }
@@ -123,8 +127,11 @@ fn a_host_with_many_problems_of_its_own_is_the_cause() {
 fn a_host_that_reaches_nobody_blames_no_customer() {
     let mut fleet = Fleet::new(1, 9);
     let reports = |servers, customers: std::ops::Range<u64>| {
-        let report =
-            |n| ServerReport { domain: format!("c{n}.test"), finding: fails(ProblemKind::Down) };
+        let report = |n| ServerReport {
+            domain: format!("c{n}.test"),
+            finding: fails(ProblemKind::Down),
+            owner: Default::default(),
+        };
         IncidentCommand::Report { host: 1, servers, reports: customers.map(report).collect() }
     };
     fleet.apply(reports(9, 0..2));
@@ -300,6 +307,8 @@ fn maintenance_interrupts_an_outage() {
     fleet.apply(IncidentCommand::SetMaintenance { domains: vec!["c0.test".to_owned()], window });
     fleet.now = EPOCH + 9 * MINUTE;
     fleet.apply(Command::Tick);
+    assert_eq!(fleet.outages(), [(1, Some(2), 0)], "an old report shows nothing about now");
+    fleet.report(1, 0..1, &fails(ProblemKind::Down));
     assert_eq!(fleet.outages(), [(9, None, 0), (1, Some(2), 0)]);
 }
 

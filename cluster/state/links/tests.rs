@@ -43,6 +43,7 @@ impl Bench {
             at: EPOCH,
             reply: "550 5.1.1 no".to_owned(),
             message: MessageKey { node: 1, accepted_us: 0 },
+            owner: Default::default(),
         };
         let events = vec![rejected("acme"), rejected("bolt")];
         let report = Command::Blacklist(BlacklistCommand::Report { node: 1, id: 1, events });

@@ -4,13 +4,13 @@
 //! Observations are not counted, so duplicates do no harm. Rejections, which are counted, arrive in
 //! [`crate::blacklist::BlacklistCommand::Report`].
 
-use mxfleet_util::UnixTime;
+use mxfleet_util::{Added, UnixTime};
 use serde::{Deserialize, Serialize};
 
 use super::{RecipientAnswer, record_known};
 use crate::table::TableCommand;
 use crate::text::ADDRESS_BYTES_MAX;
-use crate::{CommandError, Outcome, State, domain_of};
+use crate::{CommandError, Outcome, OwnerId, State, domain_of};
 
 const OBSERVATIONS_MAX: usize = 5_000;
 
@@ -19,7 +19,12 @@ const OBSERVATIONS_MAX: usize = 5_000;
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub enum RecipientObservation {
     /// The server accepted mail for an address that has no recorded rejections.
-    Accepted { address: String, at: UnixTime },
+    Accepted {
+        address: String,
+        at: UnixTime,
+        #[serde(skip_serializing_if = "Added::is_omitted")]
+        owner: Added<19, OwnerId>,
+    },
     /// The server answered a callout.
     Answered {
         address: String,
@@ -30,6 +35,8 @@ pub enum RecipientObservation {
         at: UnixTime,
         /// The start of the server's reply, for display.
         reply: String,
+        #[serde(skip_serializing_if = "Added::is_omitted")]
+        owner: Added<19, OwnerId>,
     },
     /// The server answered a callout for a random address.
     CatchAll {
@@ -74,17 +81,22 @@ fn confirm(state: &mut State, address: &str, at: UnixTime, is_current: bool) {
 impl TableCommand for Vec<RecipientObservation> {
     fn apply(&self, state: &mut State) -> Outcome {
         if self.len() > OBSERVATIONS_MAX {
-            return Err(CommandError::invalid("a command has at most 5000 self"));
+            return Err(CommandError::invalid("a command has at most 5000 observations"));
         }
         let now = state.request_time;
         for observation in self.iter().filter(|one| one.subject().len() <= ADDRESS_BYTES_MAX) {
             match observation {
-                RecipientObservation::Accepted { address, at } => {
+                RecipientObservation::Accepted { address, owner, .. }
+                | RecipientObservation::Answered { address, owner, .. }
+                    if !state.domains.is_current(domain_of(address), owner) => {}
+                RecipientObservation::Accepted { address, at, .. } => {
                     let (policies, blacklist) = state.blacklist_mut();
                     blacklist.record_accepted(policies, address, *at, now);
                     record_known(state, address, *at);
                 }
-                RecipientObservation::Answered { address, is_known, version, at, reply } => {
+                RecipientObservation::Answered {
+                    address, is_known, version, at, reply, ..
+                } => {
                     let at = (*at).min(now);
                     let is_current =
                         state.recipients().is_current_version(domain_of(address), *version);

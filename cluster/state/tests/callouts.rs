@@ -36,6 +36,7 @@ fn an_answer_is_valid_until_it_expires_or_its_domain_changes() {
         version,
         at,
         reply: String::new(),
+        owner: Default::default(),
     };
     assert_eq!(ask(&state, EPOCH + HOUR), Verification::Ask);
     observe(&mut state, 10, EPOCH + HOUR, answered(false, 3, EPOCH + HOUR));
@@ -71,6 +72,7 @@ fn a_listing_ends_when_its_server_accepts_the_recipient_again() {
         at: AT,
         reply: String::new(),
         message: MessageKey { node: 1, accepted_us },
+        owner: Default::default(),
     };
     let (node, id, events) = (1, 1, (0..10).map(rejected).collect());
     let report = Command::Blacklist(BlacklistCommand::Report { node, id, events });
@@ -81,6 +83,7 @@ fn a_listing_ends_when_its_server_accepts_the_recipient_again() {
         version: 3,
         at,
         reply: "250 2.1.5 Ok".to_owned(),
+        owner: Default::default(),
     };
     for (is_known, at, is_listed) in [
         (None, AT + HOUR, true),
@@ -130,14 +133,27 @@ fn times_of_a_clock_that_was_years_ahead_do_not_count() {
         let event = |n| {
             let (message, reply) =
                 (MessageKey { node: 1, accepted_us: at.us() + n }, String::new());
-            RecipientEvent::Rejected { address: address(), at, reply, message }
+            RecipientEvent::Rejected {
+                address: address(),
+                at,
+                reply,
+                message,
+                owner: Default::default(),
+            }
         };
         let (node, events) = (1, (0..10).map(event).collect());
         Command::Blacklist(BlacklistCommand::Report { node, id, events })
     };
     let answered = |is_known, at| {
         let (address, is_known, reply) = (address(), Some(is_known), String::new());
-        let answer = RecipientObservation::Answered { address, is_known, version: 3, at, reply };
+        let answer = RecipientObservation::Answered {
+            address,
+            is_known,
+            version: 3,
+            at,
+            reply,
+            owner: Default::default(),
+        };
         Command::Observations(vec![answer])
     };
     let is_listed = |state: &State, at| state.blacklist().is_listed(&address(), at);
@@ -164,7 +180,11 @@ fn no_callout_is_needed_for_catch_all_domains_or_after_accepted_mail() {
         &mut state,
         10,
         at_ms(5000),
-        RecipientObservation::Accepted { address: address.clone(), at: at_ms(5000) },
+        RecipientObservation::Accepted {
+            address: address.clone(),
+            at: at_ms(5000),
+            owner: Default::default(),
+        },
     );
     assert_eq!(ask(&state, at_ms(5000)), Verification::Passes);
     let rejected = RecipientEvent::Rejected {
@@ -172,6 +192,7 @@ fn no_callout_is_needed_for_catch_all_domains_or_after_accepted_mail() {
         at: at_ms(6000),
         reply: String::new(),
         message: MessageKey { node: 1, accepted_us: 0 },
+        owner: Default::default(),
     };
     let (node, id, events) = (1, 1, vec![rejected]);
     let report = Command::Blacklist(BlacklistCommand::Report { node, id, events });

@@ -17,7 +17,11 @@ fn after_mail() -> State {
     let mut state = State::default();
     apply(&mut state, EPOCH, customer("acme"));
     apply(&mut state, EPOCH, domain("acme.test", "mx"));
-    let accepted = RecipientObservation::Accepted { address: "jane+x@acme.test".into(), at: EPOCH };
+    let accepted = RecipientObservation::Accepted {
+        address: "jane+x@acme.test".into(),
+        at: EPOCH,
+        owner: Default::default(),
+    };
     apply(&mut state, EPOCH, Command::Observations(vec![accepted]));
     state
 }

@@ -67,12 +67,16 @@ fn populated() -> State {
         at: at_ms(n),
         reply: String::new(),
         message: MessageKey { node: 1, accepted_us: 0 },
+        owner: Default::default(),
     };
     let events = (0..500).map(rejected).collect();
     let report = Command::Blacklist(BlacklistCommand::Report { node: 1, id: 1, events });
     assert_eq!(state.apply(900, &request(900, report)), Ok(500));
-    let accepted =
-        |n| RecipientObservation::Accepted { address: format!("t{n}@d7.test"), at: at_ms(n) };
+    let accepted = |n| RecipientObservation::Accepted {
+        address: format!("t{n}@d7.test"),
+        at: at_ms(n),
+        owner: Default::default(),
+    };
     let observed = Command::Observations((0..500).map(accepted).collect());
     assert_eq!(state.apply(901, &request(901, observed)), Ok(500));
     let (version, at) = (state.domains().version("d8.test"), at_ms(900));
@@ -82,6 +86,7 @@ fn populated() -> State {
         version,
         at,
         reply: "250 ok".to_owned(),
+        owner: Default::default(),
     };
     let domain = "d8.test".to_owned();
     let all = RecipientObservation::CatchAll { domain, is_catch_all: true, version, at };
@@ -273,6 +278,7 @@ fn an_attacker_cannot_choose_addresses_that_share_a_leaf() {
         version,
         at: at_ms(5),
         reply: String::new(),
+        owner: Default::default(),
     };
     let observations: Vec<RecipientObservation> = chosen.take(200).map(answered).collect();
     let host = NewHost {
@@ -351,6 +357,7 @@ fn a_callout_that_is_applied_late_makes_its_recipient_known_only_to_the_same_own
             version: state.domains().version(&name),
             at: at_ms(2000),
             reply: String::new(),
+            owner: Default::default(),
         }];
         let set = Command::Domain(DomainCommand::Set { name, change });
         for (index, command) in (1000 + 10 * n..).zip([set, Command::Observations(observations)]) {

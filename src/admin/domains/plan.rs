@@ -118,7 +118,15 @@ impl DomainBuilder {
         let was_alias = old.is_some_and(|old| old.alias_of().is_some());
         let (field, present) =
             if was_alias { ("alias_of", &values.alias_of) } else { ("route", &values.route) };
+        let is_transfer = old.is_some_and(|old| old.customer != self.domain.customer);
         match (explicit_value(&values.route), explicit_value(&values.alias_of)) {
+            (None, None) if is_transfer => {
+                let error = ApiError::invalid(
+                    "a change of the customer must name the route or alias_of, so that the new \
+                     customer's mail does not go to the former customer's server",
+                );
+                self.faults.push(FieldError::new(field, error));
+            }
             (None, None) if present.is_none() => {}
             (None, None) | (Some(_), Some(_)) => {
                 let error = ApiError::invalid("a domain needs either a route or alias_of");

@@ -4,8 +4,8 @@ use std::collections::BTreeMap;
 use std::time::Duration;
 
 use mxfleet_cluster::Topic;
-use mxfleet_delivery::client::Client;
 use mxfleet_delivery::health::Wording;
+use mxfleet_delivery::worker::QueueManager;
 use mxfleet_fleet::peers::{NodeAnswer, QueryHandler};
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
@@ -31,7 +31,7 @@ pub struct UncountedRow {
 
 /// The query handler that returns the uncounted rejections that this host has received for a
 /// domain.
-pub struct UncountedHandler(pub Client);
+pub struct UncountedHandler(pub QueueManager);
 
 impl QueryHandler for UncountedHandler {
     const TOPIC: Topic = Topic::UNCOUNTED;
@@ -39,7 +39,8 @@ impl QueryHandler for UncountedHandler {
     type Answer = Vec<Wording>;
 
     async fn answer(&self, domain: String) -> Result<Vec<Wording>, String> {
-        Ok(self.0.health().uncounted_rejections(&domain))
+        let domain = self.0.state().domains().period(&domain);
+        Ok(domain.map(|it| self.0.health().uncounted_rejections(&it)).unwrap_or_default())
     }
 }
 

@@ -4,7 +4,7 @@
 use std::fmt;
 use std::sync::Arc;
 
-use mxfleet_state::domains::{Domain, wildcard_parent};
+use mxfleet_state::domains::{Domain, Period, wildcard_parent};
 use mxfleet_state::{OwnerId, State};
 
 use super::{Envelope, Recipient};
@@ -37,6 +37,11 @@ impl Destination {
     /// there is one.
     pub fn row<'a>(&self, state: &'a State) -> Option<&'a Domain> {
         state.row_of_queue(self.relayed_domain()?, self.owner())
+    }
+
+    /// Returns the period of ownership whose route this destination's relayed mail takes.
+    pub fn period(&self, state: &State) -> Option<Period> {
+        self.row(state).map(Domain::period)
     }
 
     /// Returns whether this destination's relayed mail waits because its domain now has another

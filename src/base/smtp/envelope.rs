@@ -155,13 +155,19 @@ impl Envelope {
     /// Returns whether the message is not marked as spam, and is either authenticated or was not
     /// checked. Bots reach working mailboxes too, but rarely pass SPF or DKIM.
     pub fn is_reputable(&self) -> bool {
+        self.reputable_sender().is_some()
+    }
+
+    /// Returns the domain that vouches for a reputable message. It is empty for a bounce.
+    pub fn reputable_sender(&self) -> Option<&str> {
         let domain = self.mail_from.as_ref().map_or("", Address::domain);
-        let is_confirmed = self.authentication.as_ref().is_none_or(|found| {
-            found.checked == Checked::Nothing
-                || found.confirms_sender(domain)
-                || found.dmarc.as_ref().is_some_and(|dmarc| dmarc.result == Finding::Pass)
-        });
-        is_confirmed && !self.added_fields().contains(SPAM_FLAG)
+        let confirmed = match &self.authentication {
+            Some(found) if found.checked != Checked::Nothing && !found.confirms_sender(domain) => {
+                &*found.dmarc.as_ref().filter(|dmarc| dmarc.result == Finding::Pass)?.from
+            }
+            Some(_) | None => domain,
+        };
+        (!self.added_fields().contains(SPAM_FLAG)).then_some(confirmed)
     }
 
     /// Returns the client's IP address, if the message is reputable.

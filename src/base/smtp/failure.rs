@@ -110,19 +110,29 @@ pub struct Failure {
     pub reply: Option<Reply>,
     /// The server's reply as one line, or a description of the failure if there was no reply.
     pub text: String,
+    /// Whether the cause is [`Cause::Tls`] because the server's certificate cannot be verified.
+    pub has_bad_certificate: bool,
 }
 
 impl Failure {
     /// Creates a failure for which the server sent no reply.
     pub fn new(stage: Stage, cause: Cause, status: Enhanced, text: impl Into<String>) -> Self {
-        Self { stage, cause, status, reply: None, text: without_errno(text.into()) }
+        let text = without_errno(text.into());
+        Self { stage, cause, status, reply: None, text, has_bad_certificate: false }
     }
 
     /// Creates a failure from a server's negative reply, which is cut if it is long.
     pub fn from_reply(stage: Stage, reply: Reply) -> Self {
         let reply = reply.shortened();
         let (status, text) = (status_of(stage, &reply), reply.to_string());
-        Self { stage, cause: Cause::Reply, status, reply: Some(reply), text }
+        Self {
+            stage,
+            cause: Cause::Reply,
+            status,
+            reply: Some(reply),
+            text,
+            has_bad_certificate: false,
+        }
     }
 
     /// Creates a failure for an SMTP dialog that broke off. The status codes are from RFC 3463

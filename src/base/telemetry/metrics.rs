@@ -159,7 +159,7 @@ declare! {
     log_lines_dropped_total: counter(), "Lines missing from the delivery log or the node's log";
     customer_server_problem_seconds: gauges(&["customer", "domain", "problem", "cause"]),
         "How long a customer's server has had an incident, by problem (down, rejects_relay, \
-         rejects_recipients, slow, loop, incompatible, forbidden) and cause (server, path, host). \
+         rejects_recipients, slow, loop, incompatible, certificate, forbidden) and cause (server, path, host). \
          Only the longest are listed. The same on every node";
     incidents: gauge(), "Domains whose server has an incident. The same on every node";
     dsns_total: counters(&["kind", "outcome", "reason"]),

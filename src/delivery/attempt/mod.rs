@@ -12,6 +12,7 @@ use mxfleet_base::smtp::{Cause, Failure, Reply, Response, Stage};
 use mxfleet_base::system::clock::{micros, wall_us};
 use mxfleet_base::telemetry::delivery_log::Delays;
 use mxfleet_spool::{EntryId, Outcome, Queued};
+use mxfleet_state::domains::Period;
 
 use crate::verdict::{DeferralScope, FailureContext, Verdict, judge};
 
@@ -29,8 +30,8 @@ pub struct Attempt {
     pub message: Arc<LoadedMessage>,
     /// The server, as `name[ip]:port`; `None` if none was reached.
     pub relay: Option<Arc<str>>,
-    /// The customer's domain, if one of its servers was asked about mail from a client.
-    pub domain: Option<Arc<str>>,
+    /// The customer's domain whose route was used, if the mail came from a client.
+    pub domain: Option<Period>,
     /// Whether the server sends DSNs itself (RFC 3461).
     pub offers_dsn: bool,
     /// How long each step of the attempt took.

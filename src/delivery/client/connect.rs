@@ -17,7 +17,7 @@ use tokio::time::timeout;
 use super::capabilities::Capabilities;
 use super::introduce::proxy_header;
 use super::socket::Socket;
-use super::tls::TlsFault;
+use super::tls::{TlsFault, TlsFaultKind};
 use super::wire::Wire;
 use super::{Client, Hop};
 use crate::health::Workarounds;
@@ -141,7 +141,7 @@ impl Client {
                             Some(first) if first != fault.why => format!("{first}; {}", fault.why),
                             _ => fault.why,
                         };
-                        if fault.is_old && !workarounds.old_tls {
+                        if fault.kind == TlsFaultKind::Old && !workarounds.old_tls {
                             workarounds.old_tls = true;
                         } else if is_opportunistic {
                             tracing::debug!(server = %hop.name, why, "TLS failed; retrying without it");
@@ -151,7 +151,7 @@ impl Client {
                         } else {
                             // The next attempt begins with the best TLS version again.
                             self.health.forget_workarounds(&hop.key());
-                            return Err(tls_required(hop, Enhanced(4, 7, 5), &why));
+                            return Err(handshake_failed(hop, &TlsFault { why, ..fault }));
                         }
                         no_tls = Some(why);
                     }
@@ -243,9 +243,7 @@ impl Client {
             return Ok(wire);
         }
         // With implicit TLS, there is no plaintext to fall back to.
-        self.tls_handshake(wire, hop, false)
-            .await
-            .map_err(|fault| tls_required(hop, Enhanced(4, 7, 5), &fault.why))
+        self.tls_handshake(wire, hop, false).await.map_err(|fault| handshake_failed(hop, &fault))
     }
 
     async fn dial(&self, address: SocketAddr) -> Result<Socket, Failure> {
@@ -388,4 +386,10 @@ fn tls_required(hop: &Hop, enhanced: Enhanced, why: &str) -> Failure {
     let what = if hop.is_smarthost { "the smarthost" } else { "this domain" };
     let text = format!("TLS is required for {what}: {why}");
     Failure::new(Stage::StartTls, Cause::Tls, enhanced, text)
+}
+
+/// Returns the failure for a handshake that has failed although TLS is required.
+fn handshake_failed(hop: &Hop, fault: &TlsFault) -> Failure {
+    let has_bad_certificate = fault.kind == TlsFaultKind::Certificate;
+    Failure { has_bad_certificate, ..tls_required(hop, Enhanced(4, 7, 5), &fault.why) }
 }

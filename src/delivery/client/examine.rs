@@ -138,7 +138,9 @@ impl Examination<'_> {
                     self.report(DialogStep::Helo, Grade::Fair, &why);
                     workarounds = workarounds.without(Ehlo);
                 }
-                Err(OpenError::Tls(fault)) if fault.is_old && !workarounds.old_tls => {
+                Err(OpenError::Tls(fault))
+                    if fault.kind == super::tls::TlsFaultKind::Old && !workarounds.old_tls =>
+                {
                     self.report(DialogStep::StartTls, Grade::Fair, &fault.why);
                     workarounds.old_tls = true;
                 }

@@ -23,7 +23,7 @@ use rustls::{
 use tokio::net::TcpStream;
 use tokio_rustls::TlsConnector;
 
-pub(crate) use self::fault::TlsFault;
+pub(crate) use self::fault::{TlsFault, TlsFaultKind};
 use self::old::OldTls;
 pub(crate) use self::old::chain as old_chain;
 use super::socket::Socket;

@@ -3,17 +3,19 @@
 //!
 //! | File | For each | What | What follows |
 //! | --- | --- | --- | --- |
-//! | `recipients.rs` | domain | Deliveries, refusals, slow messages | Rule 4, an incident |
+//! | `outcomes.rs` | domain | Deliveries, refusals, slow messages | Rule 4, an incident |
 //! | `uncounted.rs` | domain | Rejections that do not count | A line in `domain show` |
 //! | `unknown.rs` | domain | Results for unknown recipients | Guesses are deferred at RCPT |
 //! | `addresses.rs` | address | Failed connections | Another address is tried first |
 //! | `workarounds.rs` | name and address | What helped | The next dialog begins with it |
 //!
+//! A domain is keyed by its [`Period`], so its next owner begins without a history.
+//!
 //! The files in the table do no I/O. `mod.rs` has the locks, and `saved.rs` keeps the workarounds
 //! across a restart.
 
 mod addresses;
-mod recipients;
+mod outcomes;
 mod saved;
 mod streak;
 mod symptom;
@@ -22,25 +24,27 @@ mod unknown;
 mod workarounds;
 
 use std::collections::{BTreeSet, HashMap};
+use std::hash::{BuildHasher as _, BuildHasherDefault, DefaultHasher, Hash};
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 use mxfleet_base::smtp::Failure;
 use mxfleet_spool::EntryId;
+use mxfleet_state::domains::Period;
 use mxfleet_state::incidents::{Finding, ServerProblem};
 use mxfleet_util::UnixTime;
 use mxfleet_util::duration::days;
+pub use outcomes::{Observation, Standing};
 use parking_lot::{Mutex, MutexGuard};
-pub use recipients::Observation;
 pub use symptom::Symptom;
 pub(crate) use symptom::problem_kind;
 pub use uncounted::Wording;
 pub use workarounds::{ServerName, Workarounds};
 
 use self::addresses::FailedAddresses;
-use self::recipients::RecipientHistory;
+use self::outcomes::Outcomes;
 use self::saved::WorkaroundStore;
-use self::streak::{Evidence, Streak};
+use self::streak::Streak;
 use self::uncounted::UncountedRejections;
 use self::unknown::UnknownResults;
 use self::workarounds::WorkaroundCache;
@@ -57,7 +61,7 @@ const CLOCK_STEP_MAX: Duration = Duration::from_mins(1);
 pub struct ServerHealth {
     /// The history of each domain's server. The map is bounded, because mail is relayed only to
     /// customers' domains.
-    domains: Mutex<HashMap<String, DomainHistory>>,
+    domains: Mutex<HashMap<Period, DomainHistory>>,
     addresses: Mutex<FailedAddresses>,
     workarounds: Mutex<WorkaroundCache>,
     saved: Option<WorkaroundStore>,
@@ -66,7 +70,9 @@ pub struct ServerHealth {
 #[derive(Debug, Default)]
 struct DomainHistory {
     last_at: UnixTime,
-    recipients: RecipientHistory,
+    /// What the server did before this time shows nothing about it now.
+    reset_at: UnixTime,
+    outcomes: Outcomes,
     uncounted: UncountedRejections,
     unknown: UnknownResults,
 }
@@ -79,117 +85,101 @@ impl DomainHistory {
     }
 }
 
+/// Returns a hash that is the same on all hosts with this program.
+fn hash(value: impl Hash) -> u64 {
+    BuildHasherDefault::<DefaultHasher>::default().hash_one(value)
+}
+
 impl ServerHealth {
     /// Returns when this host last delivered to a domain, if that is known.
-    pub(crate) fn last_delivery_at(&self, domain: &str) -> Option<UnixTime> {
-        self.domains.lock().get(domain)?.recipients.accepted_at
+    pub fn last_delivery_at(&self, domain: &Period) -> Option<UnixTime> {
+        self.read(domain, |row| row.outcomes.accepted_at)
     }
 
-    /// Returns the rejection or the reported problem for which mail of a domain waits, even if it
-    /// has not lasted long.
-    pub(crate) fn obstacle(&self, domain: &str) -> Option<ServerProblem> {
-        let domains = self.domains.lock();
-        let mut waiting =
-            domains.get(domain)?.recipients.streaks().filter(|it| !it.waiting.is_empty());
-        waiting.find(|it| it.is_reported || it.evidence >= Evidence::Relay).map(Streak::problem)
+    /// Returns the problem for which mail of a domain waits. A deferral must have lasted for `after`,
+    /// but a rejection counts at once.
+    pub(crate) fn obstacle(&self, domain: &Period, after: Duration) -> Option<ServerProblem> {
+        self.read(domain, |row| {
+            let mut streaks = row.outcomes.streaks().filter(|it| it.waiting().next().is_some());
+            streaks.find_map(|it| it.problem(after, row.last_at + after))
+        })
     }
 
     /// Returns the messages that wait because the server of a domain has refused them.
-    pub fn refused_messages(&self, domain: &str) -> BTreeSet<EntryId> {
-        let domains = self.domains.lock();
-        let streaks = domains.get(domain).into_iter().flat_map(|row| row.recipients.streaks());
-        streaks.flat_map(|streak| streak.waiting.keys()).map(|(id, _)| *id).collect()
+    pub fn refused_messages(&self, domain: &Period) -> BTreeSet<EntryId> {
+        self.read(domain, |row| row.outcomes.streaks().flat_map(Streak::waiting).collect())
     }
 
     /// Records how an attempt ended for a recipient, after all servers were tried. Returns whether
     /// the waiting mail of the domain should be retried, because its server accepts mail again.
-    pub fn observe(&self, domain: &str, seen: &Observation<'_>, now: UnixTime) -> bool {
+    pub fn observe(&self, domain: &Period, seen: &Observation<'_>, now: UnixTime) -> bool {
         let is_counted = matches!(seen.verdict, Verdict::Fail { reason: Reason::UnknownUser, .. });
         let rejection = seen.verdict.failure().and_then(Failure::rejection_of_recipient);
         self.change(domain, now, |row| {
             if let Some(reply) = rejection.filter(|_| !is_counted) {
                 row.uncounted.record(reply, now);
             }
-            row.recipients.record(seen, now)
+            if !seen.is_known {
+                row.unknown.record(seen.verdict, now);
+            }
+            row.outcomes.record(seen, now)
         })
-    }
-
-    /// Records how an attempt ended for a recipient that was unknown when its mail was accepted.
-    pub(crate) fn observe_unknown(&self, domain: &str, verdict: &Verdict, now: UnixTime) {
-        self.change(domain, now, |row| row.unknown.record(verdict, now));
     }
 
     /// Returns whether the server of a domain has lately rejected most of the unknown recipients;
     /// `None` without enough recent results.
-    pub(crate) fn rejects_unknown(&self, domain: &str, now: UnixTime) -> Option<bool> {
-        self.domains.lock().get(domain)?.unknown.are_rejected(now)
+    pub(crate) fn rejects_unknown(&self, domain: &Period, now: UnixTime) -> Option<bool> {
+        self.read(domain, |row| row.unknown.are_rejected(now))
     }
 
     /// Returns the most frequent rejections of a domain's recipients that do not count for the
     /// blacklist.
-    pub fn uncounted_rejections(&self, domain: &str) -> Vec<Wording> {
-        self.domains.lock().get(domain).map(|row| row.uncounted.0.clone()).unwrap_or_default()
+    pub fn uncounted_rejections(&self, domain: &Period) -> Vec<Wording> {
+        self.read(domain, |row| row.uncounted.0.clone())
     }
 
     /// Returns when the server of a domain last replied to anything; the epoch if that is not
     /// known.
-    pub(crate) fn last_reply_at(&self, domain: &str) -> UnixTime {
-        self.domains.lock().get(domain).map_or(UnixTime::EPOCH, |row| row.last_at)
+    pub(crate) fn last_reply_at(&self, domain: &Period) -> UnixTime {
+        self.read(domain, |row| row.last_at)
     }
 
-    /// Returns whether the server of a domain has worked recently, or has refused recipients or
-    /// been slow for at least `after`. `is_frozen` means that the fleet knows it to reject valid
-    /// recipients.
+    /// Returns whether the server of a domain has worked recently, or has refused mail or been slow
+    /// for at least `after`. Waiting mail counts while `is_queued` finds it.
     pub fn finding(
         &self,
-        domain: &str,
-        is_frozen: bool,
-        after: Duration,
-        now: UnixTime,
-    ) -> Option<Finding> {
-        self.domains.lock().get(domain)?.recipients.finding(after, is_frozen, now)
-    }
-
-    /// Returns whether the server of a domain refuses recipients or is slow. Its finding may then
-    /// change with time alone.
-    pub fn has_streak(&self, domain: &str) -> bool {
-        self.domains.lock().get(domain).is_some_and(|row| row.recipients.has_streak())
-    }
-
-    /// Returns the domains whose servers have replied within `FORGET_AFTER`.
-    pub(crate) fn domains(&self) -> Vec<String> {
-        self.domains.lock().keys().cloned().collect()
-    }
-
-    /// Forgets the refusals that no mail waits for any longer, because it has moved, expired or
-    /// been deleted at least `after` ago.
-    pub(crate) fn forget_departed(
-        &self,
-        domain: &str,
+        domain: &Period,
         is_queued: impl Fn(EntryId) -> bool,
         after: Duration,
         now: UnixTime,
-    ) {
+    ) -> Option<Finding> {
         let mut domains = self.domains.lock();
-        for slot in domains.get_mut(domain).into_iter().flat_map(|row| row.recipients.slots()) {
-            slot.take_if(|streak| {
-                streak.forget_departed(&is_queued, after, now);
-                streak.is_over(now)
-            });
-        }
+        let outcomes = &mut domains.get_mut(domain)?.outcomes;
+        outcomes.prune(is_queued, after, now);
+        outcomes.finding(after, now)
     }
 
-    /// Forgets that a domain's server has rejected this relay or refused recipients.
-    pub fn forget_problem(&self, domain: &str) {
-        if let Some(row) = self.domains.lock().get_mut(domain) {
-            row.recipients.slots().into_iter().for_each(|slot| *slot = None);
-        }
+    /// Returns whether the finding about a domain may change with time alone.
+    pub fn is_undecided(&self, domain: &Period) -> bool {
+        self.read(domain, |row| row.outcomes.is_undecided())
     }
 
-    /// Forgets the history of the domains that `is_meant` selects, because they have another owner
-    /// now.
-    pub(crate) fn forget(&self, is_meant: impl Fn(&str) -> bool) {
-        self.domains.lock().retain(|domain, _| !is_meant(domain));
+    /// Returns the domains whose servers have replied within `FORGET_AFTER`.
+    pub(crate) fn domains(&self) -> Vec<Period> {
+        self.domains.lock().keys().cloned().collect()
+    }
+
+    /// Disregards how the server of a domain has failed until `now`, because it may be repaired.
+    pub fn reset(&self, domain: &Period, now: UnixTime) {
+        self.change(domain, now, |row| {
+            row.reset_at = now;
+            row.outcomes.streaks_mut().into_iter().for_each(|it| *it = Streak::default());
+        });
+    }
+
+    /// Returns the time of the last [`Self::reset`] of a domain, or the epoch.
+    pub(crate) fn reset_at(&self, domain: &Period) -> UnixTime {
+        self.read(domain, |row| row.reset_at)
     }
 
     /// Forgets the replies that are older than `FORGET_AFTER`.
@@ -201,19 +191,21 @@ impl ServerHealth {
         });
     }
 
+    fn read<R: Default>(&self, domain: &Period, read: impl FnOnce(&DomainHistory) -> R) -> R {
+        self.domains.lock().get(domain).map(read).unwrap_or_default()
+    }
+
     fn change<R>(
         &self,
-        domain: &str,
+        domain: &Period,
         now: UnixTime,
         change: impl FnOnce(&mut DomainHistory) -> R,
     ) -> R {
         let mut domains = self.domains.lock();
-        let row = match domains.get_mut(domain).filter(|row| !row.is_in_future(now)) {
-            Some(row) => row,
-            None => {
-                domains.entry(domain.to_owned()).insert_entry(DomainHistory::default()).into_mut()
-            }
-        };
+        let row = domains.entry(domain.clone()).or_default();
+        if row.is_in_future(now) {
+            *row = DomainHistory::default();
+        }
         row.last_at = now;
         change(row)
     }
@@ -249,18 +241,22 @@ impl ServerHealth {
 
 #[cfg(test)]
 mod tests {
+    use mxfleet_state::Route;
+    use mxfleet_state::domains::Domain;
+
     use super::*;
 
     #[test]
     fn a_history_begins_anew_when_the_clock_is_set_back() {
         let (health, now) = (ServerHealth::default(), UnixTime::EPOCH + days(100));
+        let domain = Domain::new("a.test", "acme", Route::Mx).period();
         let last_delivery = |time| {
-            health.change("a.test", time, |row| *row.recipients.accepted_at.get_or_insert(time))
+            health.change(&domain, time, |row| *row.outcomes.accepted_at.get_or_insert(time))
         };
         let ahead = last_delivery(now + days(40));
         assert_eq!(last_delivery(ahead - Duration::from_secs(1)), ahead);
         assert_eq!(last_delivery(now), now);
         health.expire(now - days(1));
-        assert_eq!(health.last_reply_at("a.test"), UnixTime::EPOCH);
+        assert_eq!(health.last_reply_at(&domain), UnixTime::EPOCH);
     }
 }

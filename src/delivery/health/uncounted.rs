@@ -3,8 +3,6 @@
 //! When a provider changes its replies, nothing fails visibly: its unknown recipients are just
 //! never blacklisted. These counts reveal that.
 
-use std::hash::{DefaultHasher, Hash as _, Hasher as _};
-
 use mxfleet_state::shorten_reply;
 use mxfleet_util::UnixTime;
 use serde::{Deserialize, Serialize};
@@ -35,9 +33,7 @@ pub(super) struct UncountedRejections(pub(super) Vec<Wording>);
 
 impl UncountedRejections {
     pub(super) fn record(&mut self, reply: &str, now: UnixTime) {
-        let mut hasher = DefaultHasher::new();
-        normalize(reply).hash(&mut hasher);
-        let key = hasher.finish();
+        let key = super::hash(normalize(reply));
         if let Some(known) = self.0.iter_mut().find(|known| known.key == key) {
             (known.count, known.last_at) = (known.count + 1, now);
         } else if self.0.len() < WORDINGS_MAX {

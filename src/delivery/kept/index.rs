@@ -4,6 +4,7 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use mxfleet_base::smtp::Destination;
 use mxfleet_spool::{EntryId, Message, MessageRecord};
+use mxfleet_state::State;
 use mxfleet_util::UnixTime;
 
 use super::{KeptFilter, KeptRecipient};
@@ -31,13 +32,13 @@ impl KeptIndex {
     }
 
     /// Returns the rows that match `filter`. Those of one message follow each other.
-    pub(crate) fn select(&self, filter: &KeptFilter) -> Vec<&KeptRecipient> {
+    pub(crate) fn select(&self, filter: &KeptFilter, state: &State) -> Vec<&KeptRecipient> {
         if filter.ids.is_empty() {
-            return self.rows().filter(|row| filter.matches(row)).collect();
+            return self.rows().filter(|row| filter.matches(row, state)).collect();
         }
         let named = BTreeSet::from_iter(filter.ids.iter().flat_map(|id| [*id, id.renewed()]));
         let rows = named.iter().filter_map(|id| self.messages.get(id)).flatten();
-        rows.filter(|row| filter.matches(row)).collect()
+        rows.filter(|row| filter.matches(row, state)).collect()
     }
 
     /// Adds the kept recipients of a message that is not in the index.

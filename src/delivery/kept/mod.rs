@@ -20,7 +20,7 @@ pub(crate) use index::KeptIndex;
 pub(crate) use lifetime::{EXPIRED, EXPIRED_IN_OUTAGE, has_outage};
 use mxfleet_base::smtp::{Address, Enhanced, Quarantined, Recipient, ReversePath};
 use mxfleet_spool::{EntryId, Message, Outcome};
-use mxfleet_state::{OwnerId, Person};
+use mxfleet_state::{OwnerId, Person, State};
 use mxfleet_util::UnixTime;
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
@@ -93,6 +93,12 @@ impl KeptRecipient {
         rows.collect()
     }
 
+    /// Returns the customer that would receive the message: the one that it was accepted for, unless
+    /// an admin has handed it over.
+    fn owner(&self, state: &State) -> Option<OwnerId> {
+        self.to.destination().row(state).map(|row| row.owner).or(self.to.owner)
+    }
+
     /// Returns the description of the message if it is in the quarantine, or `None` if it has failed.
     pub(crate) fn quarantined(&self) -> Option<&Quarantined> {
         self.message.quarantined.as_deref()
@@ -127,7 +133,7 @@ pub struct KeptFilter {
     pub ids: Vec<EntryId>,
     /// The conditions on sender, recipient, client and destination, as for queued mail.
     pub matcher: Matcher,
-    /// Selects only mail that was accepted for this customer.
+    /// Selects only the mail of this customer.
     pub owner: Option<OwnerId>,
     /// Selects only mail that failed at or after this time.
     pub since: Option<UnixTime>,
@@ -141,13 +147,13 @@ impl KeptFilter {
         self.owner.is_none() && !self.ids.is_empty()
     }
 
-    pub(crate) fn matches(&self, kept: &KeptRecipient) -> bool {
+    pub(crate) fn matches(&self, kept: &KeptRecipient, state: &State) -> bool {
         let is_from = |sender| self.matcher.includes_origin(sender, kept.message.client);
         let author = kept.quarantined().and_then(|it| it.author.as_ref());
         self.is_quarantined == kept.quarantined().is_some()
             && (self.ids.is_empty() || self.ids.contains(&kept.id.public()))
             && !(self.is_not_bounced && kept.to.has_bounced)
-            && (self.owner.is_none() || self.owner == kept.to.owner)
+            && (self.owner.is_none() || self.owner == kept.owner(state))
             && self.since.is_none_or(|since| kept.failed_at >= since)
             && (is_from(kept.message.from.as_ref()) || (author.is_some() && is_from(author)))
             && self.matcher.includes_recipient(&kept.to, || kept.to.destination())

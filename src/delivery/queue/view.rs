@@ -182,7 +182,8 @@ impl QueueManager {
     /// tarpit, they may be real, so a tenth counts. None counts while the server is down.
     pub fn queued_guesses(&self, to: &Destination) -> u64 {
         let (queued, is_tried) = self.with_schedule(|schedule| schedule.unknown_recipients(to));
-        match self.health().rejects_unknown(to.domain(), clock::wall_time()) {
+        let domain = to.period(&self.state());
+        match domain.and_then(|it| self.health().rejects_unknown(&it, clock::wall_time())) {
             Some(true) => queued,
             None if is_tried => queued / UNANSWERED_PER_GUESS,
             Some(false) | None => 0,
@@ -255,8 +256,11 @@ impl QueueManager {
                 view.error = Some(RouteFailure::EarlierOwner(to.domain().into()).to_string());
             } else if view.messages > 0
                 && view.error.is_none()
-                && let Some(ServerProblem { kind, since, reply, .. }) =
-                    self.health().obstacle(&view.domain)
+                && let Some(domain) = to.period(&state)
+                && let Some(ServerProblem { kind, since, reply, .. }) = self.health().obstacle(
+                    &domain,
+                    state.settings().get(mxfleet_state::settings::incident::AFTER),
+                )
             {
                 let is_rejected = kind == ProblemKind::RejectsRelay;
                 view.state = if is_rejected {

@@ -15,7 +15,7 @@
 
 use std::time::Duration;
 
-use mxfleet_base::smtp::Failure;
+use mxfleet_base::smtp::{Failure, Reply, Stage};
 
 use super::retry;
 use super::terms::ConnectionLimit;
@@ -24,6 +24,10 @@ use super::time::ScheduleTime;
 /// The number of failures after which a server is dead. Its mail may then expire without an
 /// attempt.
 const DEAD_AFTER_FAILURES: u32 = 3;
+
+/// How often a server that greets with 4xx is probed during the first pause, which all counts as one
+/// failure. The server may only be full with the connections of the fleet's other hosts.
+const FULL_SERVER_PROBES: u32 = 4;
 
 /// How long the window does not grow after the server has refused a connection.
 const GROWTH_PAUSE: Duration = Duration::from_mins(1);
@@ -294,14 +298,18 @@ impl ConcurrencyWindow {
         {
             return; // it was open when the server failed: the same failure
         }
-        let (count, since) = match &self.failing {
-            Some(failing) => (failing.count.saturating_add(1), failing.since),
-            None => (1, now),
+        let (before, since) = self.failing().map_or((0, now), |it| (it.count, it.since));
+        let is_full = error.stage < Stage::Mail
+            && error.reply.as_ref().is_some_and(Reply::is_transient)
+            && now - since < bounds.probe_pause_min;
+        let (count, least) = match is_full {
+            true => (1, bounds.probe_pause_min / FULL_SERVER_PROBES),
+            false => (before.saturating_add(1), bounds.probe_pause_min),
         };
         // The pause is capped by the duration of the failure, so that the early probes for new mail
         // do not make it grow faster.
         let most = bounds.probe_pause_max.min(now - since + bounds.probe_pause_min);
-        let pause = retry::backoff(count, bounds.probe_pause_min, most, entropy);
+        let pause = retry::backoff(count, least, most, entropy);
         self.failing = Some(FailureStreak {
             count,
             since,

@@ -23,6 +23,8 @@
 //! A 5xx that is not about an unknown mailbox rejects either the message or this relay: see
 //! `grounds.rs`. Before MAIL, it cannot be about a message.
 
+use std::time::Duration;
+
 use mxfleet_base::smtp::{Enhanced, Reply, Stage};
 use strum::IntoStaticStr;
 
@@ -73,7 +75,10 @@ impl Classification {
             RejectionGrounds::Client | RejectionGrounds::Authentication => {
                 RejectionClass::RelayRejected
             }
-            RejectionGrounds::Message | RejectionGrounds::Unclear => RejectionClass::OtherPermanent,
+            RejectionGrounds::Message
+            | RejectionGrounds::Sender
+            | RejectionGrounds::Recipient
+            | RejectionGrounds::Unclear => RejectionClass::OtherPermanent,
         };
         Self { class, grounds: Some(grounds), why: why.into() }
     }
@@ -114,6 +119,20 @@ pub fn classify_deferral(reply: &Reply) -> Classification {
 pub fn mentions_greylisting(reply: &Reply) -> bool {
     let text = reply.text().to_ascii_lowercase();
     ["greylist", "graylist", "postgrey"].iter().any(|word| text.contains(word))
+}
+
+/// Returns for how long a deferral with this reply may be greylisting. Postgrey and Rspamd take five
+/// minutes, and milter-greylist takes thirty. Rspamd only asks the client to try again later.
+pub(crate) fn greylisting_max(reply: &Reply) -> Duration {
+    let text = reply.text().to_ascii_lowercase();
+    let asks_to_wait = ["later", "again", "retry", "come back"].iter().any(|it| text.contains(it));
+    // These codes report a fault of the mail system or the network (RFC 3463 sections 3.4 and 3.5).
+    let is_fault = matches!(reply.enhanced, Some(Enhanced(_, 3 | 4, _)));
+    match mentions_greylisting(reply) {
+        true => Duration::from_hours(1),
+        false if asks_to_wait && !is_fault => Duration::from_mins(5),
+        false => Duration::ZERO,
+    }
 }
 
 /// Returns whether a rejection after DATA may concern only some of the message's recipients. The

@@ -9,14 +9,15 @@
 //! 2. Text about the content, the size or the mailbox: the message.
 //! 3. Text about SPF or DMARC: authentication, which fails because of the relay in between.
 //! 4. Text about the client: its address, name, connection, TLS, login, rate, or relaying.
-//! 5. Text about the sender, or the word "spam": the message.
+//! 5. Text about the sender, or the word "spam": the sender. Text that only names the message or a
+//!    policy is unclear.
 //! 6. At RCPT TO, a text about an unknown domain: unclear, since the server should know
 //!    its customer's domain, but may speak of another one.
-//! 7. Text about the recipient: the message. If it only denies access, it is unclear: Postfix names
-//!    the recipient for a plain `reject` of all clients in `smtpd_recipient_restrictions`.
+//! 7. Text about the recipient: the recipient. If it only denies access, it is unclear: Postfix
+//!    names the recipient for a plain `reject` of all clients in `smtpd_recipient_restrictions`.
 //! 8. A blocklist, access denied, or no service for good, without a word about whom: the client,
 //!    unless the server has accepted the envelope.
-//! 9. The subject of the enhanced code, if it is the mailbox or the content.
+//! 9. The subject of the enhanced code, if it is an address, the mailbox or the content.
 //!
 //! The phrases that these rules search for are in `patterns.txt`.
 
@@ -27,8 +28,13 @@ use super::patterns::PATTERNS;
 /// What a server objects to in a permanent rejection.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Hash)]
 pub enum RejectionGrounds {
-    /// The server objects to the message, its sender or its recipient.
+    /// The server clearly objects to this message or mailbox: to its content or size, or because
+    /// the mailbox is full or disabled.
     Message,
+    /// The server names the sender, or spam, without saying more.
+    Sender,
+    /// The server names the recipient, without saying more.
+    Recipient,
     /// The server objects to this relay as its client, and would reject any message from us.
     Client,
     /// The message fails SPF or DMARC at the server. Whether a relay breaks these checks depends on
@@ -43,8 +49,8 @@ const BLOCKLIST_LINKS: [&str; 6] = ["?ip=", "&ip=", "/ip/", "dnsbl", "/bl?", "-l
 /// Substrings of URLs that explain an SPF result.
 const SPF_LINKS: [&str; 2] = ["openspf.", "spf.pobox."];
 
-/// Returns what the server objects to in a 5xx reply, with an explanation for operators. `words` is
-/// the normalized form of `text`.
+/// Returns what the server objects to in a 5xx reply, with an explanation for operators unless that
+/// is unclear. `words` is the normalized form of `text`.
 pub(super) fn grounds(
     stage: Stage,
     code: u16,
@@ -52,7 +58,7 @@ pub(super) fn grounds(
     text: &str,
     words: &[String],
 ) -> (RejectionGrounds, String) {
-    use RejectionGrounds::{Authentication, Client, Message, Unclear};
+    use RejectionGrounds::{Authentication, Client, Message, Recipient, Sender, Unclear};
     if let Some((grounds, what)) = grounds_from_code(code, enhanced) {
         return (grounds, what);
     }
@@ -75,24 +81,30 @@ pub(super) fn grounds(
         return (Client, "the text links to a blocklist of addresses".to_owned());
     }
     if let Some(phrase) = PATTERNS.sender.find(words) {
-        return (Message, contains(phrase));
+        return (Sender, contains(phrase));
+    }
+    if PATTERNS.vague.find(words).is_some() {
+        return (Unclear, String::new());
     }
     if let Some(phrase) = PATTERNS.domain.find(words).filter(|_| stage == Stage::Rcpt) {
         return (Unclear, contains(phrase));
     }
     if let Some(phrase) = PATTERNS.recipient.find(words) {
         let is_denied = stage == Stage::Rcpt && PATTERNS.denied.find(words).is_some();
-        return (if is_denied { Unclear } else { Message }, contains(phrase));
+        return (if is_denied { Unclear } else { Recipient }, contains(phrase));
     }
     let unavailable = || PATTERNS.unavailable.find(words).filter(|_| code >= 500);
     let denied = PATTERNS.denied.find(words).or_else(unavailable);
     if let Some(phrase) = denied.filter(|_| stage < Stage::Data) {
         return (Client, contains(phrase));
     }
-    match enhanced {
-        Some(code @ Enhanced(_, 1 | 2 | 6, 1..)) => (Message, format!("{code} is not about us")),
-        _ => (Unclear, "the reply has no clear reason".to_owned()),
-    }
+    let grounds = match enhanced {
+        Some(Enhanced(_, 2, 1..=3) | Enhanced(_, 6, 1..)) => Message,
+        Some(Enhanced(_, 1, 7 | 8)) => Sender,
+        Some(Enhanced(_, 1 | 2, 1..)) => Recipient,
+        _ => Unclear,
+    };
+    (grounds, enhanced.map(|code| format!("{code} is not about us")).unwrap_or_default())
 }
 
 /// Returns the grounds of a rejection whose code is unambiguous whatever its text, with an
@@ -114,8 +126,11 @@ fn grounds_from_code(code: u16, enhanced: Option<Enhanced>) -> Option<(Rejection
             2 | 13 | 17 | 18 | 20..=22 | 120..=139 => Message,
             _ => return None,
         },
-        // These codes mean that the message is too large or is in a mail loop.
-        (_, Some(Enhanced(_, 3, 4) | Enhanced(_, 4, 6 | 14))) => Message,
+        // These codes mean that the message is too large or is in a mail loop, and, at Microsoft,
+        // that one sender or mailbox has reached its hourly limit.
+        (_, Some(Enhanced(_, 3, 4) | Enhanced(_, 4, 6 | 14) | Enhanced(_, 2, 121 | 122))) => {
+            Message
+        }
         _ => return None,
     };
     Some((found, enhanced.map(|code| format!("enhanced code {code}")).unwrap_or_default()))

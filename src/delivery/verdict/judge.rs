@@ -147,7 +147,7 @@ fn judge_rejection(
     found: &Classification,
     facts: &FailureContext,
 ) -> RetryOrFail {
-    use RejectionGrounds::{Authentication, Client, Message, Unclear};
+    use RejectionGrounds::{Authentication, Client, Message, Recipient, Sender, Unclear};
     if found.class == RejectionClass::UnknownUser {
         return RetryOrFail::Fail(Reason::UnknownUser);
     }
@@ -157,7 +157,7 @@ fn judge_rejection(
         (HopRole::Smarthost, _) if is_policy_rejection(reply, found) => {
             (!facts.has_delivered_since).then_some(DeferralScope::Relay)
         }
-        (_, None | Some(Message)) => None,
+        (_, None | Some(Message | Sender | Recipient)) => None,
         (HopRole::SeesClient, _) => is_setup_problem(reply).then_some(DeferralScope::Client),
         (_, Some(Client)) => {
             (is_credible && !facts.has_delivered_since).then_some(DeferralScope::Relay)
@@ -262,7 +262,7 @@ fn is_policy_rejection(reply: &Reply, found: &Classification) -> bool {
 
 /// Returns whether the reply shows that the server does not know the domain, or requires TLS or a
 /// login. The server's administrator can fix that, so the message waits.
-pub(crate) fn is_setup_problem(reply: &Reply) -> bool {
+fn is_setup_problem(reply: &Reply) -> bool {
     let words = normalize(&reply.text()).unwrap_or_default();
     reply.code == 530
         || [&PATTERNS.setup, &PATTERNS.domain].iter().any(|l| l.find(&words).is_some())

@@ -10,15 +10,15 @@ mod judge;
 mod normalize;
 mod patterns;
 
-pub(crate) use classify::may_concern_one_recipient;
 pub use classify::{
     Classification, RejectionClass, classify, classify_deferral, classify_text,
     mentions_greylisting,
 };
+pub(crate) use classify::{greylisting_max, may_concern_one_recipient};
 pub use dsn::{DsnEntry, DsnRecipient, classify_dsn, parse_dsn};
 pub use grounds::RejectionGrounds;
 pub use judge::{FailureContext, HopRole, RevisionCause, judge};
-pub(crate) use judge::{is_server_down, is_setup_problem, pause_after_unconfirmed, revise};
+pub(crate) use judge::{is_server_down, pause_after_unconfirmed, revise};
 use mxfleet_base::smtp::failure::status_of;
 use mxfleet_base::smtp::{Enhanced, Failure, Reply, Stage};
 pub(crate) use normalize::normalize;

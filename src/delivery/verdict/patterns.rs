@@ -47,6 +47,8 @@ pub(crate) struct Patterns {
     pub(crate) setup: PhraseList,
     /// Phrases that blame a rejection on the sender, or on spam.
     pub(crate) sender: PhraseList,
+    /// Phrases that name the message or a policy, but no reason.
+    pub(crate) vague: PhraseList,
     /// Phrases for a recipient domain that the server does not know.
     pub(crate) domain: PhraseList,
     /// Phrases that blame a rejection on the recipient.
@@ -59,7 +61,7 @@ pub(crate) struct Patterns {
 
 /// The sections of `patterns.txt` that are phrase lists. All other sections are named sets that
 /// phrases refer to.
-const LIST_SECTIONS: [&str; 14] = [
+const LIST_SECTIONS: [&str; 15] = [
     "harmless",
     "veto",
     "addressed",
@@ -70,6 +72,7 @@ const LIST_SECTIONS: [&str; 14] = [
     "client",
     "setup",
     "sender",
+    "vague",
     "domain",
     "recipient",
     "denied",
@@ -139,6 +142,7 @@ impl Patterns {
             client: take("client"),
             setup: take("setup"),
             sender: take("sender"),
+            vague: take("vague"),
             domain: take("domain"),
             recipient: take("recipient"),
             denied: take("denied"),

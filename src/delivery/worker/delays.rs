@@ -1,8 +1,8 @@
 //! Finds messages that have been queued for longer than `queue.warn_after`.
 //!
 //! Queue IDs are timestamps, so a cursor follows them through the spool, and visits each message
-//! once. The spool records which senders were notified, so that a restart does not notify them
-//! again.
+//! once. Mail that comes from another host may be behind the cursor, and is visited on arrival. The
+//! spool records which senders were notified, so that a restart does not notify them again.
 
 use std::collections::VecDeque;
 use std::pin::pin;
@@ -40,6 +40,8 @@ impl DelaySearch {
         while stop.run_until_cancelled(ticks.tick()).await.is_some() {
             let after = self.0.parts.cluster.view().settings().get(settings::queue::WARN_AFTER);
             let newest = self.0.parts.clock.timeline().cutoff_for_age(after);
+            let arrived = std::mem::take(&mut self.0.lock().late_arrivals);
+            due.extend(arrived.into_iter().filter(|id| Some(*id) <= cursor));
             while let Some(id) = spool.next_id(cursor).filter(|id| id.time() <= newest) {
                 cursor = Some(id);
                 due.extend(spool.is_queued(id).then_some(id));

@@ -13,6 +13,7 @@ use mxfleet_base::smtp::{Destination, Failure, Response};
 use mxfleet_base::system::clock::{self, micros};
 use mxfleet_base::telemetry::delivery_log::Delays;
 use mxfleet_spool::ReadError;
+use mxfleet_state::domains::Period;
 use mxfleet_state::settings;
 use mxfleet_util::panics;
 
@@ -21,7 +22,6 @@ use super::servers::{RouteServers, ServerConnection, TriedServers};
 use super::state::Job;
 use super::{Engine, QueueManager};
 use crate::attempt::{self, Attempt, AttemptResults, LoadedMessage, NextStep, Progress};
-use crate::client::Hop;
 use crate::route::RouteInUse;
 use crate::schedule::{self, DeferredBy, DeferredJob, Permit};
 use crate::verdict::{DeferralScope, Reason, Verdict};
@@ -56,13 +56,18 @@ impl Engine {
             crashes.run_tracked(id, pin!(self.deliver_locally(&permit, job))).await;
         } else {
             // The state is noted before the lookup, so that a change during it is noticed.
-            let route = RouteInUse::new(self.parts.cluster.view());
+            let state = self.parts.cluster.view();
+            let (domain, route) = (permit.destination().period(&state), RouteInUse::new(state));
             match self.parts.router.hops(permit.destination()).await {
-                Ok(hops) => self.deliver_to_hops(&permit, route, hops, job).await,
+                Ok(hops) => {
+                    let servers = RouteServers::new(self, &permit, hops, domain);
+                    self.deliver_to_hops(&permit, route, servers, job).await;
+                }
                 Err(failure) => {
                     self.choose_server(&permit, &[]);
                     let failure = Failure::from(&failure);
-                    crashes.run_tracked(id, pin!(self.fail_route(&permit, job, failure))).await;
+                    let work = pin!(self.fail_route(&permit, job, failure, domain));
+                    crashes.run_tracked(id, work).await;
                 }
             }
         }
@@ -92,16 +97,15 @@ impl Engine {
         job.ticket.recipients.as_slice().iter().all(is_local)
     }
 
-    /// Delivers `first` and further messages to the servers in `hops`, until no message is due or
+    /// Delivers `first` and further messages to `servers`, until no message is due or
     /// the route changes.
     async fn deliver_to_hops(
         self: &Arc<Self>,
         permit: &Permit,
         mut route: RouteInUse,
-        hops: Vec<Hop>,
+        mut servers: RouteServers,
         first: Job,
     ) {
-        let mut servers = RouteServers::new(self, permit, hops);
         let mut next = Some(first);
         while let Some(job) = next.take() {
             let is_current = route.is_current(permit.destination(), self.parts.cluster.view());
@@ -164,7 +168,7 @@ impl Engine {
         let mut progress = Progress::new(job.ticket.recipients.as_slice(), |one| message.rank(one));
         progress.form().is_separate = job.ticket.is_separate;
         let mut last: Option<(Attempt, AttemptResults)> = None;
-        let origin = &message.envelope.origin;
+        let (origin, domain) = (&message.envelope.origin, servers.domain.clone());
         while let Some(server) = servers.next_connection(self, permit, origin, &mut tried).await {
             // The intent is declared only once a server answers, so that mail for a server that is
             // down stays parked, and a takeover repeats none of it.
@@ -174,10 +178,9 @@ impl Engine {
             }
             panics::failpoint("deliver", || format!("{:?}", message.envelope.recipients));
             let before = *progress.form();
-            let domain = permit.destination().relayed_domain();
             // This is read before the attempt, because a later delivery may follow a repair that
             // came too late for this message.
-            let delivered_at = domain.and_then(|domain| self.health().last_delivery_at(domain));
+            let delivered_at = domain.as_ref().and_then(|it| self.health().last_delivery_at(it));
             let (responses, later) =
                 self.send_transaction(server, &job, &message, &mut progress).await;
             if responses.iter().all(|(_, response)| *response == Response::NotTried) {
@@ -189,7 +192,7 @@ impl Engine {
                 continue;
             }
             server.sent += 1;
-            let attempt = self.describe_smtp_attempt(permit, server, &job, &message);
+            let attempt = self.describe_smtp_attempt(domain.clone(), server, &job, &message);
             let facts = (server.connection.role(), delivered_at);
             let has_other = |one| servers.has_other_server(&tried) || progress.is_deferred(one);
             let mut judged = self.judge(&attempt, responses, facts, has_other);
@@ -372,7 +375,13 @@ impl Engine {
 
     /// Handles a job whose route has no server to connect to. A temporary `failure` suspends the
     /// destination, and a permanent one fails the recipients.
-    async fn fail_route(self: &Arc<Self>, permit: &Permit, mut job: Job, failure: Failure) {
+    async fn fail_route(
+        self: &Arc<Self>,
+        permit: &Permit,
+        mut job: Job,
+        failure: Failure,
+        domain: Option<Period>,
+    ) {
         // If the replicated state is outdated, the domain may have another route by now.
         if failure.status.0 == 4 || !self.parts.cluster.is_current() {
             suspend(self, permit, None, &failure);
@@ -387,24 +396,20 @@ impl Engine {
             job.ticket.recipients.as_slice(),
             &Verdict::Fail { reason, failure },
         );
-        let attempt = self.describe_attempt(&job, message, None, clock::now());
+        let attempt =
+            Attempt { domain, ..self.describe_attempt(&job, message, None, clock::now()) };
         self.finish(permit, job, attempt, judged, None).await;
     }
 
     /// Describes the attempt that has just ended on the connection to `server`.
     fn describe_smtp_attempt(
         &self,
-        permit: &Permit,
+        domain: Option<Period>,
         server: &ServerConnection,
         job: &Job,
         message: &Arc<LoadedMessage>,
     ) -> Attempt {
         let (relay, began) = (Some(Arc::clone(&server.relay)), server.since.max(job.started));
-        let domain = match permit.destination() {
-            Destination::Relayed(domain, _) => Some(Arc::clone(domain)),
-            Destination::Subdomain(names, _) => Some(Arc::from(&*names.0)),
-            Destination::Generated(..) => None,
-        };
         let offers_dsn = server.connection.offers_dsn();
         Attempt {
             domain,

@@ -63,7 +63,7 @@ pub(super) enum Step {
 #[derive(Clone)]
 pub(super) struct Failures {
     pub(super) relay: Option<Arc<str>>,
-    pub(super) domain: Option<Arc<str>>,
+    pub(super) domain: Option<mxfleet_state::domains::Period>,
     pub(super) delays: Delays,
     pub(super) at_us: u64,
     pub(super) results: Vec<RecipientResult>,

@@ -41,8 +41,10 @@ impl QueueManager {
     ///
     /// Returns [`OperateError::Stopping`] if the node is shutting down.
     pub async fn kept_summary(&self, filter: &KeptFilter) -> Result<KeptSummary, OperateError> {
-        let filter = filter.clone();
-        self.engine.with_kept_index(move |_, kept| KeptSummary::of(kept.select(&filter))).await
+        let (filter, state) = (filter.clone(), self.state());
+        self.engine
+            .with_kept_index(move |_, kept| KeptSummary::of(kept.select(&filter, &state)))
+            .await
     }
 
     /// Returns the IDs of the kept messages that match `filter`, oldest first.
@@ -51,9 +53,9 @@ impl QueueManager {
     ///
     /// Returns [`OperateError::Stopping`] if the node is shutting down.
     pub async fn kept_ids(&self, filter: &KeptFilter) -> Result<BTreeSet<EntryId>, OperateError> {
-        let filter = filter.clone();
+        let (filter, state) = (filter.clone(), self.state());
         let ids = move |_: &Engine, kept: &KeptIndex| {
-            kept.select(&filter).iter().map(|row| row.id).collect()
+            kept.select(&filter, &state).iter().map(|row| row.id).collect()
         };
         self.engine.with_kept_index(ids).await
     }

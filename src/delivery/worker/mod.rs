@@ -60,6 +60,7 @@ use mxfleet_base::telemetry::delivery_log::{
 use mxfleet_base::telemetry::metrics::METRICS;
 use mxfleet_cluster::Cluster;
 use mxfleet_spool::{EntryId, Message, Queued, ReadError, Spool};
+use mxfleet_state::domains::Period;
 use mxfleet_state::{State, settings};
 use mxfleet_util::{Ticks, spawn_blocking};
 pub use operate::OperateError;
@@ -123,7 +124,7 @@ struct Engine {
     state: Mutex<QueueState>,
     kept: kept::KeptMailState,
     /// The delayed messages that were delivered, by domain (`outages.rs`).
-    delivered_late: Mutex<HashMap<String, u64>>,
+    delivered_late: Mutex<HashMap<Period, u64>>,
     /// The signal that wakes the main loop when something is due earlier than planned.
     alarm: Notify,
     /// The token that is canceled after `shutdown_timeout`, to cut off running attempts.
@@ -380,12 +381,6 @@ impl Engine {
         let is_new = |domain: &str| {
             known.row_of(domain).is_none() && known.domains().former_owners(domain).next().is_none()
         };
-        if !view.domains().has_same_owners(known.domains()) {
-            let owner = |state: &State, name: &str| state.domains().get(name).map(|row| row.owner);
-            let is_first_owner = |name: &str| is_new(name) && !view.domains().was_owned(name);
-            self.health()
-                .forget(|name| owner(known, name) != owner(view, name) && !is_first_owner(name));
-        }
         let is_rerouted = |destination: &Destination| {
             if matches!(destination, Destination::Generated(..)) && !has_same_smarthost(known, view)
             {

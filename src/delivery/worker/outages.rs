@@ -8,6 +8,7 @@ use futures_util::future::join_all;
 use mxfleet_base::smtp::Destination;
 use mxfleet_base::system::clock::wall_time;
 use mxfleet_spool::EntryId;
+use mxfleet_state::domains::Period;
 use mxfleet_state::settings;
 use mxfleet_util::UnixTime;
 use serde::{Deserialize, Serialize};
@@ -41,12 +42,12 @@ impl QueueManager {
     /// Returns [`OperateError::Stopping`] if the node is shutting down.
     pub async fn outage_mail(
         &self,
-        domains: Vec<(String, UnixTime)>,
+        domains: Vec<(Period, UnixTime)>,
     ) -> Result<OutageMail, OperateError> {
         let state = self.state();
         let count = move |engine: &Engine, kept: &KeptIndex| {
             let domains = HashMap::<_, _>::from_iter(domains);
-            let since = |to: &Destination| to.row(&state).and_then(|row| domains.get(&row.name));
+            let since = |to: &Destination| domains.get(&to.period(&state)?);
             let is_meant = |row: &&KeptRecipient| {
                 let since = since(&row.to.destination());
                 row.quarantined().is_none() && since.is_some_and(|since| row.failed_at >= *since)
@@ -115,18 +116,19 @@ impl Engine {
     /// Counts a delivery if it was delayed, and its customer was notified of an incident.
     pub(super) fn count_late_delivery(&self, attempt: &Attempt) {
         let (Some(domain), state) = (&attempt.domain, self.parts.cluster.view()) else { return };
-        if state.incidents().last_notice(domain).is_some()
+        if state.incidents().last_notice(domain.domain()).is_some()
             && (attempt.message.envelope.requeued_from.is_some()
                 || self.parts.clock.age(attempt.id.time())
                     >= state.settings().get(settings::incident::AFTER))
         {
-            *self.delivered_late.lock().entry(domain.to_string()).or_default() += 1;
+            *self.delivered_late.lock().entry(domain.clone()).or_default() += 1;
         }
     }
 
     /// Forgets the counts of the domains whose customers have had their all-clear.
     pub(super) fn forget_recovered(&self) {
         let state = self.parts.cluster.view();
-        self.delivered_late.lock().retain(|name, _| state.incidents().last_notice(name).is_some());
+        let is_notified = |name: &str| state.incidents().last_notice(name).is_some();
+        self.delivered_late.lock().retain(|domain, _| is_notified(domain.domain()));
     }
 }

@@ -131,7 +131,10 @@ impl Engine {
             original.is_some_and(|id: EntryId| self.parts.spool.is_waiting(id));
         let pause = if is_original_queued { GENERATED_PAUSE } else { Duration::ZERO };
         let is_held = entry.hold.is_held() || self.hold_if_poison(entry.id);
+        let is_late = self.parts.clock.age(entry.id.time())
+            >= view.settings().get(settings::queue::WARN_AFTER);
         self.update(|state, now| {
+            state.late_arrivals.extend(is_late.then_some(entry.id));
             for RecoveredDestination { destination, recipients, due_us } in &entry.destinations {
                 let Some(recipients) = Recipients::new(recipients) else { continue };
                 // The wait is capped below, in case the wall clock was turned back.

@@ -55,8 +55,9 @@ impl QueueManager {
         filter: &KeptFilter,
         by: &str,
     ) -> Result<Option<EntryId>, OperateError> {
-        let mut kept = self.lock_kept_message(id, |row| filter.matches(row)).await?;
-        kept.rows.retain(|row| row.to.destination().row(&self.state()).is_some());
+        let state = self.state();
+        let mut kept = self.lock_kept_message(id, |row| filter.matches(row, &state)).await?;
+        kept.rows.retain(|row| row.to.destination().row(&state).is_some());
         if kept.rows.is_empty() {
             return Ok(None);
         }
@@ -115,8 +116,9 @@ impl QueueManager {
         filter: &KeptFilter,
         by: &str,
     ) -> Result<(), OperateError> {
+        let state = self.state();
         let LockedMessage { rows, .. } =
-            &self.lock_kept_message(id, |row| filter.matches(row)).await?;
+            &self.lock_kept_message(id, |row| filter.matches(row, &state)).await?;
         let refused = |why: &dyn Display| {
             let why = format!("stays in the quarantine, and its sender is not allowed: {why}");
             OperateError::Refused(id, why)
@@ -127,18 +129,19 @@ impl QueueManager {
             None => return Err(OperateError::NotFound(id)),
         };
         let senders = vec![(pattern.clone(), Some(SenderRule::Allow))];
-        let (change, state) = (DomainChange { senders, ..DomainChange::default() }, self.state());
-        let domains = rows.iter().filter_map(|row| row.to.destination().row(&state));
-        let names: BTreeSet<_> = domains.map(|domain| domain.name.clone()).collect();
+        let domains = rows.iter().filter_map(|row| row.to.destination().period(&state));
+        let domains = BTreeSet::from_iter(domains);
         let cluster = &self.engine.parts.cluster;
-        if names.is_empty() {
+        if domains.is_empty() {
             return Err(refused(&"its domain has left its customer"));
         }
         if !cluster.is_current() {
             return Err(refused(&"its host cannot reach a quorum"));
         }
-        for name in names {
-            let command = DomainCommand::Set { name, change: change.clone() };
+        for domain in domains {
+            let (senders, owner) = (senders.clone(), domain.stamp(&state));
+            let change = DomainChange { senders, owner, ..DomainChange::default() };
+            let command = DomainCommand::Set { name: domain.domain().to_owned(), change };
             let outcome = cluster.change(by, wall_time(), command).await;
             outcome.map_err(|error| refused(&error))?.map_err(|error| refused(&error))?;
         }
@@ -156,7 +159,7 @@ impl QueueManager {
         filter: &KeptFilter,
         by: &str,
     ) -> Result<(), OperateError> {
-        let kept = self.lock_kept_message(id, |row| filter.matches(row)).await?;
+        let kept = self.lock_kept_message(id, |row| filter.matches(row, &self.state())).await?;
         self.release_rows(&kept, Status::Discarded, &format!("{REMOVED_BY_OPERATOR}: {by}"));
         Ok(self.spool().flush().await?)
     }

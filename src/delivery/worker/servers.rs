@@ -7,7 +7,7 @@ use std::time::Instant;
 
 use mxfleet_base::smtp::{Cause, Destination, Failure, Origin, Stage};
 use mxfleet_base::system::clock;
-use mxfleet_state::domains::Extension;
+use mxfleet_state::domains::{Extension, Period};
 use mxfleet_state::{State, settings};
 
 use super::Engine;
@@ -36,6 +36,8 @@ pub(super) fn connection_limit(view: &State, destination: &Destination) -> Conne
 /// The servers in the route of a destination, with at most one open connection at a time.
 pub(super) struct RouteServers {
     hops: Vec<Hop>,
+    /// The customer's domain as it was before the route was looked up.
+    pub(super) domain: Option<Period>,
     open: Option<ServerConnection>,
 }
 
@@ -87,14 +89,19 @@ fn record_connect_result(engine: &Arc<Engine>, permit: &Permit, hop: &Hop, is_up
 }
 
 impl RouteServers {
-    pub(super) fn new(engine: &Engine, permit: &Permit, hops: Vec<Hop>) -> Self {
+    pub(super) fn new(
+        engine: &Engine,
+        permit: &Permit,
+        hops: Vec<Hop>,
+        domain: Option<Period>,
+    ) -> Self {
         let relay = |hop: &Hop| (hop.server, Hop { address: hop.server, ..hop.clone() }.relay());
         let addressing = Addressing {
             relays: hops.iter().map(relay).collect(),
             uses_proxy: hops.iter().any(|hop| hop.smtp.proxy_protocol),
         };
         schedule::set_addressing(&mut engine.lock().schedule, permit, addressing);
-        Self { hops, open: None }
+        Self { hops, domain, open: None }
     }
 
     /// Returns the open connection, or connects to the next server that answers. Returns `None` if

@@ -1,6 +1,6 @@
 //! The state under the queue manager's lock: the schedule, and the texts of new messages.
 
-use std::collections::{BTreeMap, HashMap, VecDeque};
+use std::collections::{BTreeMap, HashMap, HashSet, VecDeque};
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
@@ -41,6 +41,8 @@ pub(super) struct QueueState {
     pub(super) is_recovered: bool,
     /// Messages that could not be read at startup.
     pub(super) unread: VecDeque<EntryId>,
+    /// The messages that were due for a delay warning when they were scheduled (`delays.rs`).
+    pub(super) late_arrivals: HashSet<EntryId>,
     fresh: HashMap<EntryId, CachedMessage>,
     /// The arrival times and IDs of cached messages, oldest first. Most have since been delivered.
     fresh_since: VecDeque<(Instant, EntryId)>,
@@ -59,6 +61,7 @@ impl QueueState {
             is_running: false,
             is_recovered: false,
             unread: VecDeque::new(),
+            late_arrivals: HashSet::new(),
             fresh: HashMap::new(),
             fresh_since: VecDeque::new(),
             ahead: HashMap::new(),

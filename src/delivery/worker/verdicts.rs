@@ -7,12 +7,13 @@ use std::time::Duration;
 use mxfleet_base::smtp::{Destination, Failure, Recipient, Response};
 use mxfleet_base::system::clock::wall_time;
 use mxfleet_spool::Queued;
-use mxfleet_state::{State, domain_of};
+use mxfleet_state::domains::{Domain, Period};
+use mxfleet_state::{Route, State, domain_of};
 use mxfleet_util::UnixTime;
 
 use super::Engine;
 use crate::attempt::{Attempt, AttemptResults, RecipientResult};
-use crate::health::{Observation, Symptom};
+use crate::health::{Observation, Standing, Symptom};
 use crate::verdict::{
     DeferralScope, FailureContext, HopRole, Reason, RevisionCause, Verdict, revise,
 };
@@ -27,7 +28,7 @@ impl Engine {
         (role, delivered_at): (HopRole, Option<UnixTime>),
         has_other_server: impl Fn(u32) -> bool,
     ) -> AttemptResults {
-        let (message, domain) = (&attempt.message, attempt.domain.as_deref());
+        let (message, domain) = (&attempt.message, attempt.domain.as_ref().map(Period::domain));
         let (view, is_reputable) = (self.parts.cluster.view(), message.envelope.is_reputable());
         AttemptResults::judge(responses, |recipient, failure| {
             let to = message.envelope.recipients.get(recipient as usize);
@@ -102,23 +103,26 @@ impl Engine {
             return;
         }
         let (view, now) = (self.parts.cluster.view(), wall_time());
-        let reported = view.incidents().reported_problems(domain);
-        let (age, is_reputable) =
-            (Duration::from_micros(delays.total_us()), message.envelope.is_reputable());
-        let mut is_repaired = false;
+        let Some(row) = domain.row(&view) else { return };
+        let age = Duration::from_micros(delays.total_us());
+        let (standing, mut is_repaired) = (standing(&view, row, now), false);
         // Recipients that share a reply share its classification.
         for alike in results.chunk_by(|one, next| one.verdict == next.verdict) {
-            let symptom = Symptom::of(&alike[0].verdict, age);
+            let sender = message.envelope.reputable_sender();
+            let symptom = sender.and_then(|_| Symptom::of(&alike[0].verdict, age));
             for RecipientResult { recipient: index, verdict, .. } in alike {
                 let Some(to) = message.envelope.recipients.get(*index as usize) else { continue };
+                let is_denied =
+                    matches!(verdict, Verdict::Fail { reason: Reason::UnknownUser, .. });
                 let seen = Observation {
                     key: (attempt.id, *index),
-                    is_reputable,
+                    sender,
                     recipient: &to.address,
-                    is_valid: symptom.is_some() && is_valid_recipient(&view, to, verdict, now),
+                    is_known: !to.is_unknown,
                     verdict,
-                    symptom,
-                    reported: &reported,
+                    symptom: symptom.filter(|_| !is_denied || surely_exists(&view, to, now)),
+                    standing,
+                    reported: view.incidents().reported_problem(&row.name),
                     age,
                     bytes: message.bytes,
                     took: Duration::from_micros(
@@ -126,13 +130,10 @@ impl Engine {
                     ),
                 };
                 is_repaired |= self.health().observe(domain, &seen, now);
-                if to.is_unknown {
-                    self.health().observe_unknown(domain, verdict, now);
-                }
             }
         }
         if is_repaired {
-            let all = Destination::for_domain(&view, domain);
+            let all = Destination::for_domain(&view, &row.name);
             self.update(|state, now| state.schedule.retry_for_client(&all, now));
         }
     }
@@ -153,16 +154,18 @@ pub(super) fn is_spf_rejection(result: &RecipientResult) -> bool {
     result.verdict.scope() == Some(DeferralScope::Authentication)
 }
 
-/// Returns whether a recipient exists as far as the fleet knows. Against a server's word that it
-/// does not, that takes a recipient list or a recent delivery. Otherwise every recipient of a domain
-/// without known ones counts.
-fn is_valid_recipient(view: &State, to: &Recipient, verdict: &Verdict, now: UnixTime) -> bool {
-    if !matches!(verdict, Verdict::Fail { reason: Reason::UnknownUser, .. }) {
-        let mut known = view.recipients().known_local_parts(to.domain_or_wildcard(), now);
-        return !to.is_unknown
-            || known.next().is_none()
-            || view.recipients().is_known(&to.key(), now);
+fn standing(view: &State, row: &Domain, now: UnixTime) -> Standing {
+    match view.recipients().known_local_parts(&row.name, now).next() {
+        _ if row.route == Route::Mx => Standing::Primary,
+        // The recipients of a domain with VERP never become known.
+        None if !view.domains().uses_verp(&row.name) => Standing::Untried,
+        None | Some(_) => Standing::Proven,
     }
+}
+
+/// Returns whether a recipient exists against its server's word. That takes a recipient list or a
+/// recent delivery.
+fn surely_exists(view: &State, to: &Recipient, now: UnixTime) -> bool {
     let address = to.key();
     let entry = view.blacklist().entry(&address, now);
     let is_trusted = entry.is_some_and(|entry| entry.trusted_until > Some(now));

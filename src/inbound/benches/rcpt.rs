@@ -93,6 +93,7 @@ async fn fill_blacklist(cluster: &Cluster, keys: usize) {
             reply: "550 5.1.1 User unknown".to_owned(),
             // The fleet does not look for an earlier rejection of a message from the future.
             message: MessageKey { node: 1, accepted_us: u64::MAX },
+            owner: Default::default(),
         };
         let times = |n| if n % LISTED_ONE_IN == 0 { 10 } else { 1 };
         let events = (first..(first + EVENTS / 2).min(keys))

@@ -8,7 +8,7 @@ use std::collections::HashMap;
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
-use mxfleet_base::smtp::Recipient;
+use mxfleet_base::smtp::{Destination, Recipient};
 use mxfleet_base::system::clock::wall_time;
 use mxfleet_base::system::quota::SlidingWindow;
 use mxfleet_delivery::check::ServerCheck;
@@ -24,7 +24,7 @@ const HOUR: Duration = Duration::from_hours(1);
 /// The rate limits of the domains that had unknown recipients in the last hours. Does no I/O.
 #[derive(Debug)]
 pub(super) struct Outages {
-    domains: HashMap<String, DomainState>,
+    domains: HashMap<Destination, DomainState>,
     /// How long a server counts as down after a failed connection check.
     pause: Duration,
     swept: Instant,
@@ -61,7 +61,13 @@ impl Outages {
 
     /// Decides about an unknown recipient of `domain`, which may have `most` per hour. `is_failing`
     /// means that deliveries fail, so that a greeting from the server would prove nothing.
-    fn admit(&mut self, domain: &str, most: usize, is_failing: bool, now: Instant) -> Admission {
+    fn admit(
+        &mut self,
+        domain: &Destination,
+        most: usize,
+        is_failing: bool,
+        now: Instant,
+    ) -> Admission {
         if now.saturating_duration_since(self.swept) >= HOUR {
             self.swept = now;
             self.domains.retain(|_, one| {
@@ -71,7 +77,7 @@ impl Outages {
             });
         }
         let is_down = is_failing || self.is_down(domain, now);
-        let watched = self.domains.entry(domain.to_owned()).or_default();
+        let watched = self.domains.entry(domain.clone()).or_default();
         if watched.accepted.take(most, HOUR, now) {
             return Admission::Accept;
         }
@@ -84,7 +90,7 @@ impl Outages {
         Admission::Check { since: *since, works: works.subscribe(), is_new }
     }
 
-    fn finish_check(&mut self, domain: &str, works: bool, now: Instant) {
+    fn finish_check(&mut self, domain: &Destination, works: bool, now: Instant) {
         let Some(watched) = self.domains.get_mut(domain) else { return };
         if let Some((_, waiting)) = watched.running.take() {
             waiting.send_replace(works);
@@ -95,10 +101,15 @@ impl Outages {
         }
     }
 
-    fn is_down(&self, domain: &str, now: Instant) -> bool {
+    fn is_down(&self, domain: &Destination, now: Instant) -> bool {
         let failed = self.domains.get(domain).and_then(|watched| watched.failed);
         failed.is_some_and(|at| now.saturating_duration_since(at) < self.pause)
     }
+}
+
+/// Returns the domain or wildcard of a recipient, with its owner. Subdomains share the limit.
+fn whole_domain(recipient: &Recipient) -> Destination {
+    Destination::Relayed(recipient.domain_or_wildcard().into(), recipient.owner)
 }
 
 impl Callout {
@@ -110,7 +121,7 @@ impl Callout {
         let most = usize::try_from(most).unwrap_or(usize::MAX);
         let is_failing = (parts.is_failing)(&recipient.destination());
         let admission = self.inner.outages.lock().admit(
-            recipient.domain_or_wildcard(),
+            &whole_domain(recipient),
             most,
             is_failing,
             Instant::now(),
@@ -135,7 +146,7 @@ impl Callout {
     pub fn is_down(&self, recipient: &Recipient) -> bool {
         let (inner, now) = (&self.inner, Instant::now());
         let (view, destination) = (&inner.parts.view, recipient.destination().to_string());
-        let has_failed = inner.outages.lock().is_down(recipient.domain_or_wildcard(), now);
+        let has_failed = inner.outages.lock().is_down(&whole_domain(recipient), now);
         has_failed
             || inner.queue.lock().is_unreachable(&destination, now)
             || view
@@ -161,11 +172,7 @@ impl Callout {
                 false
             }
         };
-        self.inner.outages.lock().finish_check(
-            recipient.domain_or_wildcard(),
-            works,
-            Instant::now(),
-        );
+        self.inner.outages.lock().finish_check(&whole_domain(&recipient), works, Instant::now());
     }
 }
 
@@ -176,7 +183,7 @@ mod tests {
     const PAUSE: Duration = Duration::from_secs(30);
 
     fn admit(outages: &mut Outages, count: usize, now: Instant) -> String {
-        let letter = |_| match outages.admit("acme.test", 2, false, now) {
+        let letter = |_| match outages.admit(&"acme.test".into(), 2, false, now) {
             Admission::Accept => 'a',
             Admission::Defer => 'd',
             Admission::Check { is_new: true, .. } => 'C',
@@ -190,13 +197,13 @@ mod tests {
         let now = Instant::now();
         let mut outages = Outages::new(PAUSE, now);
         assert_eq!(admit(&mut outages, 4, now), "aaCc");
-        outages.finish_check("acme.test", true, now);
+        outages.finish_check(&"acme.test".into(), true, now);
         assert_eq!(admit(&mut outages, 3, now), "aaC");
-        outages.finish_check("acme.test", false, now);
+        outages.finish_check(&"acme.test".into(), false, now);
         assert_eq!(admit(&mut outages, 2, now), "dd");
-        assert!(matches!(outages.admit("bolt.test", 2, true, now), Admission::Accept));
+        assert!(matches!(outages.admit(&"bolt.test".into(), 2, true, now), Admission::Accept));
         assert_eq!(admit(&mut outages, 2, now + PAUSE), "Cc");
-        outages.finish_check("acme.test", false, now + HOUR);
+        outages.finish_check(&"acme.test".into(), false, now + HOUR);
         assert_eq!(admit(&mut outages, 3, now + HOUR), "aad");
         assert_eq!(outages.domains.len(), 1, "idle domains are removed");
     }

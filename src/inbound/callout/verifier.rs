@@ -59,6 +59,7 @@ impl Verifier {
         // The result is valid for the domain as it was configured before the callout.
         let state = self.inner.parts.view.state();
         let version = state.domains().version(recipient.domain_or_wildcard());
+        let owner = self.destination.period(&state).map(|domain| domain.stamp(&state));
         let (finding, reply) = self.ask(&recipient.address).await;
         let is_declared = reply.starts_with('5')
             && state.is_unknown_recipient_reply(recipient.domain_or_wildcard(), &reply);
@@ -76,12 +77,14 @@ impl Verifier {
                 at,
             })
         } else {
-            (is_known.is_some() || explains()).then(|| RecipientObservation::Answered {
+            let owner = owner.filter(|_| is_known.is_some() || explains());
+            owner.map(|owner| RecipientObservation::Answered {
                 address: key.to_owned(),
                 is_known,
                 version,
                 at,
                 reply: excerpt(&reply),
+                owner,
             })
         };
         let is_quiet = finding != Finding::Valid

@@ -141,6 +141,7 @@ async fn a_blacklisted_recipient_is_rejected_unless_it_is_postmaster() {
             at: NOW,
             reply: reply.clone(),
             message: MessageKey { node: 1, accepted_us },
+            owner: Default::default(),
         };
         let (node, id, events) = (1, u128::from(sequence), (0..10).map(event).collect());
         let command = Command::Blacklist(BlacklistCommand::Report { node, id, events });
@@ -203,6 +204,7 @@ async fn rejections_are_temporary_while_the_state_is_out_of_date() {
         at: NOW,
         reply: "550 5.1.1 no".to_owned(),
         message: MessageKey { node: 1, accepted_us },
+        owner: Default::default(),
     };
     let events = (0..10).map(|n| report("bob@acme.test", n)).collect();
     let report = Command::Blacklist(BlacklistCommand::Report { node: 1, id: 1, events });

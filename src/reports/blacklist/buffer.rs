@@ -96,6 +96,6 @@ fn encoded_bytes_max(event: &RecipientEvent) -> usize {
         RecipientEvent::Rejected { address, reply, .. } => {
             address.len() + reply.len() + OVERHEAD_BYTES
         }
-        RecipientEvent::Accepted { address } => address.len() + OVERHEAD_BYTES,
+        RecipientEvent::Accepted { address, .. } => address.len() + OVERHEAD_BYTES,
     }
 }

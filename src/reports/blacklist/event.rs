@@ -3,6 +3,7 @@
 use mxfleet_base::smtp::is_unprintable;
 use mxfleet_spool::EntryId;
 use mxfleet_state::blacklist::{MessageKey, RecipientEvent};
+use mxfleet_state::domains::OwnerStamp;
 use mxfleet_util::UnixTime;
 
 /// The length at which a server's reply is truncated when it is stored with a rejection.
@@ -10,9 +11,15 @@ const REPLY_BYTES_MAX: usize = 120;
 
 /// Creates the event for a recipient of the message `id` that was rejected as unknown. `address` is
 /// its key in the blacklist. Only the start of `reply` is kept.
-pub fn rejection(id: EntryId, address: String, at: UnixTime, reply: &str) -> RecipientEvent {
+pub fn rejection(
+    id: EntryId,
+    address: String,
+    at: UnixTime,
+    reply: &str,
+    owner: OwnerStamp,
+) -> RecipientEvent {
     let message = MessageKey { node: id.node(), accepted_us: id.micros() };
-    RecipientEvent::Rejected { address, at, reply: excerpt(reply), message }
+    RecipientEvent::Rejected { address, at, reply: excerpt(reply), message, owner }
 }
 
 /// Returns the start of a server's reply, with control characters replaced by `?`.

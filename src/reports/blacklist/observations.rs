@@ -173,7 +173,11 @@ mod tests {
     use super::*;
 
     fn taken(n: usize) -> RecipientObservation {
-        RecipientObservation::Accepted { address: format!("u{n}@x.test"), at: clock::wall_time() }
+        RecipientObservation::Accepted {
+            address: format!("u{n}@x.test"),
+            at: clock::wall_time(),
+            owner: Default::default(),
+        }
     }
 
     #[tokio::test]
@@ -206,6 +210,7 @@ mod tests {
         let newer = RecipientObservation::Accepted {
             address: "u1@x.test".into(),
             at: UnixTime::from_ms(7),
+            owner: Default::default(),
         };
         observations.report(newer.clone());
         assert_eq!(observations.get("u1@x.test"), Some(newer));

@@ -10,6 +10,7 @@ use mxfleet_base::system::clock;
 use mxfleet_base::telemetry::metrics::METRICS;
 use mxfleet_cluster::{Cluster, ProposeError};
 use mxfleet_state::blacklist::{BlacklistCommand, RecipientEvent};
+use mxfleet_state::domains::Period;
 use mxfleet_state::recipients::RecipientObservation;
 use mxfleet_state::{HostId, Request, State, settings};
 use mxfleet_util::{UnixTime, random_id};
@@ -102,13 +103,16 @@ impl EventRecorder {
         self.observations.clone()
     }
 
-    /// Reports that mail was accepted for an address without rejections, unless the fleet already
+    /// Reports that the server of `domain` has accepted mail for `address`, unless the fleet already
     /// knows.
-    pub(crate) fn observe_accepted(&self, state: &State, address: String, at: UnixTime) {
-        if state.recipients().should_report_accepted(&address, at)
+    pub(crate) fn accepted(&self, state: &State, domain: &Period, address: String, at: UnixTime) {
+        let owner = domain.stamp(state);
+        if self.has_rejections(state, &address) {
+            self.record(RecipientEvent::Accepted { address, owner });
+        } else if state.recipients().should_report_accepted(&address, at)
             && self.observations.get(&address).is_none()
         {
-            self.observations.report(RecipientObservation::Accepted { address, at });
+            self.observations.report(RecipientObservation::Accepted { address, at, owner });
         }
     }
 

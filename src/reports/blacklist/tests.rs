@@ -15,7 +15,7 @@ use super::*;
 fn rejected(message: u64, address: &str) -> RecipientEvent {
     let arrived = wall_time() - Duration::from_mins(1);
     let id = EntryId::new(arrived.us() + message, 1).unwrap();
-    rejection(id, address.to_owned(), wall_time(), "550 5.1.1 unknown")
+    rejection(id, address.to_owned(), wall_time(), "550 5.1.1 unknown", Default::default())
 }
 
 fn counted(cluster: &Cluster, address: &str) -> usize {
@@ -52,7 +52,13 @@ async fn a_rejection_repeated_after_a_crash_counts_once() {
     let id = EntryId::new(wall_time().us(), 1).unwrap();
     for _process in 0..2 {
         let recorder = EventRecorder::new(1, &Limits::default());
-        recorder.record(rejection(id, "a@x.test".to_owned(), wall_time(), "550 5.1.1 unknown"));
+        recorder.record(rejection(
+            id,
+            "a@x.test".to_owned(),
+            wall_time(),
+            "550 5.1.1 unknown",
+            Default::default(),
+        ));
         recorder.flush(&cluster).await;
     }
     assert_eq!(counted(&cluster, "a@x.test"), 1);
@@ -77,7 +83,8 @@ async fn accepted_mail_clears_rejections() {
     assert!(recorder.has_rejections(&cluster.view(), "a@x.test"), "pending");
     recorder.flush(&cluster).await;
     assert!(recorder.has_rejections(&cluster.view(), "a@x.test"), "counted");
-    recorder.record(RecipientEvent::Accepted { address: "a@x.test".into() });
+    recorder
+        .record(RecipientEvent::Accepted { address: "a@x.test".into(), owner: Default::default() });
     recorder.flush(&cluster).await;
     assert_eq!(counted(&cluster, "a@x.test"), 0);
 }

@@ -75,7 +75,8 @@ impl ResultReporter {
         let Verdict::Fail { reason: Reason::UnknownUser, failure } = &result.verdict else {
             return None;
         };
-        if attempt.domain.is_none()
+        let (domain, view) = (attempt.domain.as_ref()?, self.cluster.view());
+        if domain.row(&view).is_none()
             || envelope.requeued_from.is_some()
             || envelope.first_with_same_mailbox(recipient) != recipient
         {
@@ -85,9 +86,9 @@ impl ResultReporter {
         // The time must be correct, because the fleet recognizes a repeated rejection by the order
         // of timestamps.
         let now = self.cluster.corrected_time(wall_time());
-        let key = self.blacklist.rejected_key(&self.cluster.view(), to, now);
+        let key = self.blacklist.rejected_key(&view, to, now);
         self.blacklist.observations().verify(to, CalloutTrigger::Rejection);
-        Some(blacklist::rejection(attempt.id, key, now, &failure.text))
+        Some(blacklist::rejection(attempt.id, key, now, &failure.text, domain.stamp(&view)))
     }
 }
 
@@ -147,7 +148,7 @@ impl Reporter for ResultReporter {
     }
 
     fn on_record(&self, attempt: &Attempt, result: &RecipientResult) {
-        let Some(domain) = attempt.domain.as_deref().filter(|_| result.is_delivered()) else {
+        let Some(domain) = attempt.domain.as_ref().filter(|_| result.is_delivered()) else {
             return;
         };
         if let Some(client) = attempt.message.envelope.reputable_client() {
@@ -156,17 +157,12 @@ impl Reporter for ResultReporter {
         let view = self.cluster.view();
         // The server of a VERP domain accepts every recipient and bounces later, so a delivery does
         // not prove that the recipient exists.
-        if view.domains().uses_verp(domain) {
+        if view.domains().uses_verp(domain.domain()) || domain.row(&view).is_none() {
             return;
         }
         let recipient = attempt.message.envelope.recipients.get(result.recipient as usize);
-        let Some(address) = recipient.map(Recipient::key) else {
-            return;
-        };
-        if self.blacklist.has_rejections(&view, &address) {
-            self.blacklist.record(RecipientEvent::Accepted { address });
-        } else {
-            self.blacklist.observe_accepted(&view, address, wall_time());
+        if let Some(address) = recipient.map(Recipient::key) {
+            self.blacklist.accepted(&view, domain, address, wall_time());
         }
     }
 

@@ -1,17 +1,22 @@
 //! Asks all hosts what has become of a customer's mail after an outage, for the all-clear.
 
+use std::collections::BTreeSet;
+
 use mxfleet_base::system::clock::wall_time;
 use mxfleet_cluster::Topic;
 use mxfleet_delivery::worker::{OutageMail, QueueManager};
 use mxfleet_fleet::peers::{QUERY_TIMEOUT, QueryAll, QueryHandler};
 use mxfleet_state::State;
+use mxfleet_state::domains::Domain;
 use mxfleet_util::UnixTime;
 use serde::{Deserialize, Serialize};
 
 /// The counts of all hosts.
-#[derive(Debug, Clone, Copy, Default, Serialize, Deserialize)]
+#[derive(Debug, Clone, Default, Serialize, Deserialize)]
 pub(super) struct Aftermath {
     pub(super) mail: OutageMail,
+    /// The domains to which a host has delivered since their outage began.
+    pub(super) repaired: BTreeSet<String>,
     /// Whether there may be more, because a host did not answer, or has restarted meanwhile.
     pub(super) is_partial: bool,
 }
@@ -43,11 +48,15 @@ impl QueryHandler for AftermathHandler {
     async fn answer(&self, customer: String) -> Result<Aftermath, String> {
         let state = self.queue.state();
         let notified = state.incidents().notifications(&customer).domains.into_keys();
-        let ended = notified.filter_map(|name| Some((last_outage_began(&state, &name)?, name)));
-        let domains = Vec::from_iter(ended.map(|(began_at, name)| (name, began_at)));
+        let rows = notified.filter_map(|name| state.domains().get(&name));
+        let ended = |row: &Domain| Some((row.period(), last_outage_began(&state, &row.name)?));
+        let domains = Vec::from_iter(rows.filter(|row| row.customer == customer).filter_map(ended));
+        let health = self.queue.health();
+        let repaired = domains.iter().filter(|(it, at)| health.last_delivery_at(it) > Some(*at));
+        let repaired = repaired.map(|(it, _)| it.domain().to_owned()).collect();
         let is_partial = domains.iter().any(|(_, began_at)| *began_at < self.started_at);
         let mail = self.queue.outage_mail(domains).await.map_err(|error| error.to_string())?;
-        Ok(Aftermath { mail, is_partial })
+        Ok(Aftermath { mail, repaired, is_partial })
     }
 }
 
@@ -59,6 +68,7 @@ pub(super) async fn collect(hosts: &QueryAll<AftermathHandler>, customer: &str) 
         sum.mail.delivered += one.mail.delivered;
         sum.mail.pending += one.mail.pending;
         sum.mail.kept += one.mail.kept;
+        sum.repaired.extend(one.repaired);
         sum.is_partial |= one.is_partial;
     }
     sum

@@ -7,6 +7,8 @@ use mxfleet_state::State;
 use mxfleet_state::incidents::{Cause, Incident, IncidentNotice, ProblemKind};
 use mxfleet_util::AgreedTime;
 
+use super::aftermath::Aftermath;
+
 /// A customer is notified when an incident has lasted this multiple of `incident.after`. A server
 /// restart takes less time.
 const NOTIFY_DELAY_FACTOR: u32 = 2;
@@ -16,6 +18,9 @@ const PATH_NOTIFY_DELAY_FACTOR: u32 = 15;
 /// When one domain recovers, the notification waits up to this multiple of `incident.after` for the
 /// customer's other domains to recover too.
 const RECOVERY_WAIT_FACTOR: u32 = 15;
+/// The multiple of `incident.after` for which the all-clear waits for a delivery. Then the customer
+/// is only told that no mail waits, so that it can be notified of its next incident.
+const DELIVERY_WAIT_FACTOR: u32 = 60;
 /// A customer is reminded when the queue lifetime divided by this number is left, which is a day by
 /// default.
 const REMINDER_DIVISOR: u32 = 5;
@@ -90,10 +95,27 @@ pub(super) fn incidents_to_remind(
     old
 }
 
-/// How long the notification of a recovery may wait for the mail that is being delivered, so that
-/// it can state the result. `after` is the setting `incident.after`.
-pub(super) fn backlog_wait(after: Duration) -> Duration {
-    after * RECOVERY_WAIT_FACTOR
+/// Returns the domains whose customer is notified now that their incidents have ended, `age` ago.
+/// The notification waits for a delivery, and for the mail that is being delivered, so that it can
+/// state the result.
+pub(super) fn ends_to_notify(
+    ended: Vec<String>,
+    found: &Aftermath,
+    age: Duration,
+    after: Duration,
+) -> Vec<String> {
+    let (repaired, doubtful): (Vec<_>, _) =
+        ended.into_iter().partition(|domain| found.repaired.contains(domain));
+    match repaired.is_empty() {
+        _ if found.mail.pending > 0 && age < after * RECOVERY_WAIT_FACTOR => Vec::new(),
+        true if age >= after * DELIVERY_WAIT_FACTOR => doubtful,
+        true | false => repaired,
+    }
+}
+
+/// Returns whether `customer` still has a domain of whose incident it was notified.
+pub(super) fn owns(state: &State, customer: &str, domain: &str) -> bool {
+    state.domains().get(domain).is_some_and(|row| row.customer == customer)
 }
 
 /// The time at which each notified incident was first seen to have ended, by domain.
@@ -116,17 +138,18 @@ impl EndedIncidents {
         agreed: AgreedTime,
     ) -> BTreeMap<String, Vec<String>> {
         let incidents = state.incidents();
-        let is_open = |domain: &str| {
+        let is_open = |customer: &str, domain: &str| {
             // During maintenance the state of the server is unknown, so the incident counts as
             // open.
-            incidents.of_domain(domain, agreed).is_some()
-                || incidents.maintenance_until(domain, agreed).is_some()
+            owns(state, customer, domain)
+                && (incidents.of_domain(domain, agreed).is_some()
+                    || incidents.maintenance_until(domain, agreed).is_some())
         };
         let mut due = BTreeMap::new();
         let mut before = std::mem::take(&mut self.0);
         for (customer, domains) in incidents.notified_customers() {
             let mut ended = Vec::new();
-            for domain in domains.keys().filter(|domain| !is_open(domain)) {
+            for domain in domains.keys().filter(|domain| !is_open(customer, domain)) {
                 let since = before.remove(domain).unwrap_or(now);
                 ended.push((domain.clone(), now.saturating_duration_since(since)));
                 self.0.insert(domain.clone(), since);

@@ -164,7 +164,9 @@ impl Mover {
         let (mut ids, newest) =
             (self.queue.ids(Some(to)), self.queue.timeline().cutoff_for_age(age_min));
         if !concerns_all_mail(detour) {
-            let refused = self.queue.health().refused_messages(detour.domain);
+            let domain = to.period(&self.cluster.view());
+            let refused =
+                domain.map(|it| self.queue.health().refused_messages(&it)).unwrap_or_default();
             ids.retain(|id| refused.contains(id));
         }
         ids.retain(|id| {

@@ -5,7 +5,7 @@ use std::collections::BTreeSet;
 
 use mxfleet_state::State;
 use mxfleet_state::customers::Customer;
-use mxfleet_state::incidents::{Cause, Incident, IncidentNotice, ProblemKind};
+use mxfleet_state::incidents::{Cause, Incident, ProblemKind};
 use mxfleet_util::duration::spell_duration;
 
 use super::aftermath::Aftermath;
@@ -62,17 +62,11 @@ pub(super) fn incident_ended(
     state: &State,
     customer: &Customer,
     domains: &[String],
-    Aftermath { mail, is_partial }: Aftermath,
+    &Aftermath { mail, ref repaired, is_partial }: &Aftermath,
 ) -> Draft {
     let notifications = state.incidents().notifications(&customer.id);
-    // A reminder replaces the first notice, but the outage shows whether a probe has ended it.
-    let had_stopped = |domain: &String| {
-        let last = state.outages().of_domain(domain).next();
-        notifications.domains.get(domain) == Some(&IncidentNotice::AllMail)
-            || last.is_some_and(|outage| outage.kind.is_unreachable())
-    };
     let facts = KindVariables::IncidentEnded {
-        is_repaired: mail.delivered > 0 || domains.iter().all(had_stopped),
+        is_repaired: domains.iter().all(|domain| repaired.contains(domain)),
         delivered: mail.delivered,
         pending: mail.pending,
         kept: mail.kept,
@@ -81,7 +75,8 @@ pub(super) fn incident_ended(
         more_domains: domains.len().saturating_sub(DOMAINS_MAX),
     };
     let sent_at = notifications.sent_at.last().copied().unwrap_or_default();
-    let id = format!("incident-end-{}.{}.{}", sent_at.ms(), domains.len(), customer.id);
+    let id =
+        format!("incident-end-{}.{}.{}", sent_at.ms(), notifications.domains.len(), customer.id);
     Draft::new(NotificationKind::IncidentEnded, id, state, customer, facts)
 }
 
@@ -90,9 +85,10 @@ pub fn describe_problem(kind: ProblemKind) -> &'static str {
     match kind {
         ProblemKind::Down => "the server cannot be reached",
         ProblemKind::RejectsRelay => "the server rejects mail from us",
-        ProblemKind::RejectsRecipients => "the server rejects valid recipients",
+        ProblemKind::RejectsRecipients => "the server rejects mail for valid recipients",
         ProblemKind::Slow => "the server is very slow",
         ProblemKind::Incompatible => "the server lacks a required feature",
+        ProblemKind::Certificate => "the server's certificate cannot be verified",
         ProblemKind::Forbidden => "the server has no address that we can use",
         ProblemKind::Loop => "the mail is routed back to us",
     }

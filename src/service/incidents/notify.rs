@@ -4,7 +4,7 @@
 //! one sends it again with the same Message-ID.
 
 use std::collections::{BTreeMap, BTreeSet};
-use std::time::Instant;
+use std::time::{Duration, Instant};
 
 use mxfleet_base::smtp::Address;
 use mxfleet_base::system::clock::wall_time;
@@ -18,7 +18,7 @@ use tokio::time::sleep;
 use super::aftermath::{self, AftermathHandler};
 use super::contacts::contacts_outside;
 use super::due::{
-    EndedIncidents, backlog_wait, first_notice, incidents_to_notify, incidents_to_remind,
+    EndedIncidents, ends_to_notify, first_notice, incidents_to_notify, incidents_to_remind, owns,
 };
 use super::{notification, timing};
 use crate::customers::mail::{Draft, Mailer, are_notifications_on};
@@ -66,8 +66,8 @@ impl IncidentNotifier {
                     }
                 }
                 for (customer, domains) in ended.due(&state, after, Instant::now(), agreed) {
-                    let may_wait = ended.age(&domains, Instant::now()) < backlog_wait(after);
-                    self.notify_ended(&state, &customer, domains, may_wait).await;
+                    let age = ended.age(&domains, Instant::now());
+                    self.notify_ended(&state, &customer, domains, age).await;
                 }
             }
             tick(interval).await;
@@ -118,23 +118,27 @@ impl IncidentNotifier {
         state: &State,
         customer: &str,
         domains: Vec<String>,
-        may_wait: bool,
+        age: Duration,
     ) {
         let Some(row) = state.customers().get(customer) else { return };
-        let to = contacts_outside(state, row, &domains.iter().map(String::as_str));
-        // A removed domain needs no notification. While `service.notifications` is off, the
-        // notification is dropped, because it would be stale later.
-        let is_served = domains.iter().any(|domain| state.domains().get(domain).is_some());
-        let is_needed = is_served && !to.is_empty() && are_notifications_on(state);
-        if is_needed {
+        // A domain that has left its customer needs no notification. While `service.notifications`
+        // is off, the notification is dropped, because it would be stale later.
+        let (mut own, mut done): (Vec<_>, Vec<_>) =
+            domains.into_iter().partition(|domain| owns(state, customer, domain));
+        let to = contacts_outside(state, row, &own.iter().map(String::as_str));
+        if !own.is_empty() && !to.is_empty() && are_notifications_on(state) {
             let found = aftermath::collect(&self.hosts, customer).await;
-            let draft = notification::incident_ended(state, row, &domains, found);
-            if may_wait && found.mail.pending > 0 || !self.send(state, customer, &to, draft).await {
-                return;
+            own = ends_to_notify(own, &found, age, timing(state).0);
+            let draft = notification::incident_ended(state, row, &own, &found);
+            if own.is_empty() || !self.send(state, customer, &to, draft).await {
+                own.clear();
             }
         }
-        tracing::info!(customer, domain = domains[0], "a customer's server works again");
-        self.record(customer, Vec::new(), domains).await;
+        done.extend(own);
+        if let Some(domain) = done.first() {
+            tracing::info!(customer, domain, "a customer's incident has ended");
+            self.record(customer, Vec::new(), done).await;
+        }
     }
 
     /// Queues `notification` for the addresses `to`. Returns `false` if there is nobody to notify,

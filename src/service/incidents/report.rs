@@ -17,8 +17,10 @@ use mxfleet_cluster::Cluster;
 use mxfleet_delivery::check::ServerCheck;
 use mxfleet_delivery::queue::StallDetector;
 use mxfleet_delivery::worker::QueueManager;
+use mxfleet_state::domains::Period;
 use mxfleet_state::incidents::{
-    DOMAINS_MAX, Finding, Incident, IncidentCommand, OwnReport, ServerReport,
+    DOMAINS_MAX, Finding, Incident, IncidentCommand, OwnReport, ProblemKind, ServerProblem,
+    ServerReport,
 };
 use mxfleet_state::{HostId, State};
 use mxfleet_util::{AgreedTime, UnixTime};
@@ -43,46 +45,60 @@ pub(super) struct IncidentReporter {
     pub(super) due: BTreeSet<String>,
     /// When all reports are next checked for their age.
     renew_at: Instant,
-    /// The names of the hosts that have had the problem of an open incident, by domain.
-    failed: HashMap<String, HashSet<String>>,
-    /// The domains whose problem this host has forgotten because another host can deliver again. A
-    /// probe decides whether the problem lasts.
-    doubted: HashSet<String>,
-    /// The domains whose incident has ended, and whose customer has not been notified of that yet.
-    ending: HashSet<String>,
+    /// The open incidents, and those whose customer has not been notified of the end yet.
+    followed: HashMap<Period, Followed>,
+}
+
+/// What this host has seen of an incident.
+#[derive(Default)]
+struct Followed {
+    /// The names of the hosts that have had the problem.
+    failed: HashSet<String>,
+    /// Whether this host has forgotten its problem because another host can deliver again. A probe
+    /// decides whether the problem lasts.
+    is_doubted: bool,
+    has_ended: bool,
 }
 
 impl IncidentReporter {
     pub(super) fn new(cluster: Cluster, queue: QueueManager, check: ServerCheck) -> Self {
-        let (silence, due, failed, doubted, ending) = Default::default();
+        let (silence, due, followed) = Default::default();
         let (probes, renew_at) = (ServerProbes::new(check), Instant::now());
-        Self { cluster, queue, probes, silence, due, renew_at, failed, doubted, ending }
+        Self { cluster, queue, probes, silence, due, renew_at, followed }
     }
 
     /// Examines the domains that are due, and reports what the fleet does not know.
     pub(super) async fn check(&mut self, host: HostId, state: &State) {
         let (now, (after, _)) = (self.cluster.clock(wall_time()).agreed(), timing(state));
+        // What a server did before the end of its maintenance shows nothing about the time after it.
+        for domain in state.incidents().in_maintenance(now) {
+            self.queue.health().reset(&domain, wall_time());
+        }
         let silent = self.silence.stalled_domains(&self.queue, after);
-        let mut domains = std::mem::take(&mut self.due);
-        domains.extend(self.probes.take_changed(after).into_iter().chain(silent.iter().cloned()));
+        let mut names = std::mem::take(&mut self.due);
+        names.extend(self.probes.take_changed(after));
+        names.extend(silent.iter().map(|domain| domain.domain().to_owned()));
         if self.renew_at <= Instant::now() {
             self.renew_at = Instant::now() + REPEAT_AFTER / 2;
-            domains.extend(state.incidents().domains().map(str::to_owned));
+            names.extend(state.incidents().domains().map(str::to_owned));
+            self.followed.retain(|domain, _| domain.row(state).is_some());
         }
         let mut findings = BTreeMap::new();
-        for domain in domains {
-            let incident = state.incidents().of_domain(&domain, now);
+        for domain in names.iter().filter_map(|name| state.domains().period(name)) {
+            let name = domain.domain();
+            let incident = state.incidents().of_domain(name, now);
             self.follow_incident(state, &domain, incident.as_ref());
             let mut finding = self.queue.finding(state, &domain, after);
-            let to = Destination::for_domain(state, &domain);
+            let (to, followed) = (Destination::for_domain(state, name), self.followed.get(&domain));
+            let is_doubted = followed.is_some_and(|it| it.is_doubted);
             if let Some(open) =
-                incident.filter(|it| self.needs_probe(state, host, it, finding.as_ref()))
+                incident.filter(|it| needs_probe(state, host, it, finding.as_ref(), is_doubted))
             {
                 // Another host can deliver, so the server may have recovered. This host's old probe
                 // result must not prolong the incident.
                 if !open.working.is_empty() {
                     self.probes.forget_failure(&to, after);
-                    self.due.insert(domain.clone());
+                    self.due.insert(name.to_owned());
                 }
                 finding = self.probes.result_or_probe(&to, Duration::ZERO).or(finding);
             } else if silent.contains(&domain) {
@@ -90,8 +106,9 @@ impl IncidentReporter {
                 // proves nothing. Silent servers therefore get more time.
                 finding = self.probes.result_or_probe(&to, after).or(finding);
             }
-            if self.queue.health().has_streak(&domain) || self.ending.contains(&domain) {
-                self.due.insert(domain.clone());
+            if self.queue.health().is_undecided(&domain) || followed.is_some_and(|it| it.has_ended)
+            {
+                self.due.insert(name.to_owned());
             }
             findings.extend(finding.map(|found| (domain, found)));
         }
@@ -105,9 +122,9 @@ impl IncidentReporter {
     }
 
     async fn send(&self, host: HostId, state: &State, reports: Vec<ServerReport>, now: AgreedTime) {
-        let (mut domains, (after, _)) = (self.queue.domains(), timing(state));
+        let (mut domains, (after, _)) = (self.queue.domains(state), timing(state));
         domains.retain(|domain| self.queue.finding(state, domain, after).is_some());
-        let servers = state.incidents().count_servers(domains.iter().map(String::as_str)) as u64;
+        let servers = state.incidents().count_servers(domains.iter().map(Period::domain)) as u64;
         let command = IncidentCommand::Report { host, servers, reports };
         match self.cluster.change(ACTOR, now.time(), command).await {
             Ok(Ok(_)) => {}
@@ -117,71 +134,71 @@ impl IncidentReporter {
     }
 
     /// Acts on a repair that another host has seen, and on the end of the domain's incident.
-    fn follow_incident(&mut self, state: &State, domain: &str, open: Option<&Incident<'_>>) {
+    fn follow_incident(&mut self, state: &State, domain: &Period, open: Option<&Incident<'_>>) {
+        let name = domain.domain();
         let Some(incident) = open else {
-            self.failed.remove(domain);
-            self.doubted.remove(domain);
-            // A host that has restarted does not know why its mail waits. If that mail is still
-            // refused, the incident opens again before the customer is notified of its end.
-            if state.incidents().last_notice(domain).is_none() {
-                self.ending.remove(domain);
-            } else if self.ending.insert(domain.to_owned()) {
-                self.queue.retry_for_client(domain, "the end of its incident");
+            let had_ended = self.followed.remove(domain).is_some_and(|it| it.has_ended);
+            if state.incidents().last_notice(name).is_some() {
+                self.followed.entry(domain.clone()).or_default().has_ended = true;
+                // A host that has restarted does not know why its mail waits. If that mail is still
+                // refused, the incident opens again before the customer is notified of its end.
+                if !had_ended {
+                    self.queue.retry_for_client(name, "the end of its incident");
+                }
             }
             return;
         };
-        self.ending.remove(domain);
-        let failed = self.failed.entry(domain.to_owned()).or_default();
-        failed.extend(incident.failing.iter().map(|&host| host.to_owned()));
-        let is_repaired = incident.working.iter().any(|host| failed.contains(*host));
+        let followed = self.followed.entry(domain.clone()).or_default();
+        followed.has_ended = false;
+        followed.failed.extend(incident.failing.iter().map(|&host| host.to_owned()));
+        let is_repaired = incident.working.iter().any(|host| followed.failed.contains(*host));
         // Without mail, no delivery could show that this host's problem is over, so a probe decides.
         // The problem is forgotten only once. If it lasts, the next message reveals it again.
-        let is_idle = || self.queue.ids(Some(&Destination::for_domain(state, domain))).is_empty();
-        if is_repaired && !self.doubted.contains(domain) && is_idle() {
-            self.queue.health().forget_problem(domain);
-            self.doubted.insert(domain.to_owned());
+        let is_idle = || self.queue.ids(Some(&Destination::for_domain(state, name))).is_empty();
+        if is_repaired && !followed.is_doubted && is_idle() {
+            self.queue.health().reset(domain, wall_time());
+            followed.is_doubted = true;
         }
     }
+}
 
-    /// Returns whether a probe would add to this host's `finding` about the server of `incident`.
-    fn needs_probe(
-        &self,
-        state: &State,
-        host: HostId,
-        incident: &Incident<'_>,
-        finding: Option<&Finding>,
-    ) -> bool {
-        let is_unknown = match finding {
-            None => true,
-            Some(Finding::Works { at } | Finding::Greets { at }) => *at <= incident.since,
-            Some(Finding::Fails(_)) => false,
-        };
-        // A probe only connects, so it shows nothing about problems at later steps of the dialog.
-        let own = state.incidents().own_report(host, incident.domain).and_then(|report| report.own);
-        is_unknown
-            && (incident.kind.is_unreachable()
-                || self.doubted.contains(incident.domain)
-                || matches!(own, Some((_, Finding::Fails(own))) if own.kind.is_unreachable()))
-    }
+/// Returns whether a probe would add to this host's `finding` about the server of `incident`.
+fn needs_probe(
+    state: &State,
+    host: HostId,
+    incident: &Incident<'_>,
+    finding: Option<&Finding>,
+    is_doubted: bool,
+) -> bool {
+    let is_unknown = finding.is_none_or(|it| it.worked_at().is_some_and(|at| at <= incident.since));
+    // A probe only connects, so it shows nothing about problems at later steps of the dialog.
+    let own = state.incidents().own_report(host, incident.domain).and_then(|report| report.own);
+    is_unknown
+        && (incident.kind.is_unreachable()
+            || is_doubted
+            || matches!(own, Some((_, Finding::Fails(own))) if own.kind.is_unreachable()))
 }
 
 /// Returns reports of the findings that the fleet does not know yet, or will soon forget.
 pub(super) fn due_reports(
     state: &State,
     host: HostId,
-    findings: BTreeMap<String, Finding>,
+    findings: BTreeMap<Period, Finding>,
     now: AgreedTime,
 ) -> Vec<ServerReport> {
-    let is_change = |(domain, finding): &(String, Finding)| {
+    let report = |(domain, mut finding): (Period, Finding)| {
+        if let Finding::Fails(ServerProblem { kind, .. }) = &mut finding {
+            *kind = state.hosts().allow(*kind).unwrap_or(ProblemKind::Incompatible);
+        }
+        ServerReport { domain: domain.domain().to_owned(), finding, owner: domain.stamp(state) }
+    };
+    let is_change = |ServerReport { domain, finding, .. }: &ServerReport| {
         let known = state.incidents().own_report(host, domain);
         (known.is_some() || !state.incidents().is_full())
             && is_new(finding, known.as_ref(), now.time())
-            && state.domains().get(domain).is_some()
             && state.incidents().maintenance_until(domain, now).is_none()
     };
-    let changed = findings.into_iter().filter(is_change);
-    let mut reports: Vec<_> =
-        changed.map(|(domain, finding)| ServerReport { domain, finding }).collect();
+    let mut reports = Vec::from_iter(findings.into_iter().map(report).filter(is_change));
     if !reports.is_empty() {
         share_reports(state, host, &mut reports);
     }

@@ -6,11 +6,11 @@ use std::time::{Duration, Instant};
 
 use mxfleet_base::smtp::{Address, Enhanced, Failure, Reply, Stage};
 use mxfleet_base::testing::new_host;
-use mxfleet_delivery::health::{Observation, ServerHealth, Symptom};
+use mxfleet_delivery::health::{Observation, ServerHealth, Standing, Symptom};
 use mxfleet_delivery::verdict::{FailureContext, Verdict, judge};
 use mxfleet_spool::EntryId;
 use mxfleet_state::customers::{Customer, CustomerCommand, CustomerStatus};
-use mxfleet_state::domains::{Domain, DomainCommand};
+use mxfleet_state::domains::{Domain, DomainChange, DomainCommand, Period};
 use mxfleet_state::hosts::{ClusterCommand, HostCommand, NewHost};
 use mxfleet_state::incidents::{
     Finding, IncidentCommand, IncidentNotice, ProblemKind, ServerProblem, ServerReport,
@@ -19,7 +19,10 @@ use mxfleet_state::{Command, HostId, Request, State};
 use mxfleet_util::duration::{MINUTE, SECOND};
 use mxfleet_util::{AgreedTime, CLUSTER_VERSION, UnixTime};
 
-use super::due::{EndedIncidents, first_notice, incidents_to_notify, incidents_to_remind};
+use super::aftermath::Aftermath;
+use super::due::{
+    EndedIncidents, ends_to_notify, first_notice, incidents_to_notify, incidents_to_remind,
+};
 use super::report::due_reports;
 use super::{contacts, notification};
 use crate::customers::mail::Templates;
@@ -99,6 +102,7 @@ impl World {
             _ => "250 2.0.0 Ok",
         };
         let recipient = Address::parse(&format!("u{}@x.test", self.roll(20)), false).unwrap();
+        let is_unknown = reply.contains("unknown");
         let (code, text) = (reply[..3].parse().unwrap(), &reply[4..]);
         let (enhanced, text) = Enhanced::parse_prefix(text).unwrap();
         let reply = Reply { code, enhanced: Some(enhanced), lines: vec![text.to_owned()] };
@@ -108,19 +112,24 @@ impl World {
         };
         let took = Duration::from_millis(50 + self.roll(3000));
         let seen = Observation {
-            is_reputable: true,
+            sender: Some("partner.test"),
             key: (EntryId::new(self.rng >> 16, 1).unwrap(), 0),
-            symptom: Symptom::of(&verdict, Duration::ZERO),
-            reported: &[],
+            // As in the worker, an unknown user counts only if it is known to exist.
+            symptom: Symptom::of(&verdict, Duration::ZERO).filter(|_| !is_unknown),
+            standing: Standing::Proven,
+            reported: None,
             recipient: &recipient,
-            is_valid: false,
+            is_known: !is_unknown,
             verdict: &verdict,
             age: Duration::ZERO,
             bytes: 4000,
             took,
         };
-        let domain = format!("c{customer}.test");
-        self.hosts[host].observe(&domain, &seen, self.now);
+        self.hosts[host].observe(&self.domain(customer), &seen, self.now);
+    }
+
+    fn domain(&self, customer: u64) -> Period {
+        self.state.domains().period(&format!("c{customer}.test")).unwrap()
     }
 
     /// Ten seconds with a message each for a twentieth of the customers at each host.
@@ -158,15 +167,17 @@ impl World {
 
     fn report(&mut self, host: usize) {
         let problems = self.problems[host].iter();
-        let problems = problems.map(|(n, problem)| (format!("c{n}.test"), problem.clone()));
-        let finding = |domain: String| {
-            self.hosts[host].finding(&domain, false, AFTER, self.now).map(|found| (domain, found))
+        let problems = problems.map(|(n, problem)| (self.domain(*n), problem.clone()));
+        let finding = |domain: Period| {
+            self.hosts[host]
+                .finding(&domain, |_| false, AFTER, self.now)
+                .map(|found| (domain, found))
         };
         let mut found: BTreeMap<_, _> =
-            (0..CUSTOMERS).filter_map(|n| finding(format!("c{n}.test"))).collect();
+            (0..CUSTOMERS).filter_map(|n| finding(self.domain(n))).collect();
         let lasting = problems.filter(|(_, problem)| problem.since + AFTER <= self.now);
         found.extend(lasting.map(|(domain, problem)| (domain, Finding::Fails(problem))));
-        let servers = self.state.incidents().count_servers(found.keys().map(String::as_str)) as u64;
+        let servers = self.state.incidents().count_servers(found.keys().map(Period::domain)) as u64;
         let id = HostId::try_from(host + 1).unwrap();
         let reports = due_reports(&self.state, id, found, AgreedTime::new(self.now));
         if !reports.is_empty() {
@@ -255,7 +266,8 @@ fn a_customer_learns_of_some_mail_then_of_all_mail_and_once_of_its_expiry() {
         let (kind, reply) = (ProblemKind::RejectsRelay, "550 5.7.23 SPF".to_owned());
         let finding =
             Finding::Fails(ServerProblem { kind, since: START, is_partial: hour < 9, reply });
-        let reports = vec![ServerReport { domain: "c1.test".to_owned(), finding }];
+        let reports =
+            vec![ServerReport { domain: "c1.test".to_owned(), finding, owner: Default::default() }];
         world.apply(IncidentCommand::Report { host: 1, servers: 500, reports });
         let (state, now) = (world.state.clone(), AgreedTime::new(world.now));
         let due = [incidents_to_notify(&state, AFTER, now), incidents_to_remind(&state, now)];
@@ -293,7 +305,12 @@ fn recover(world: &mut World) {
         for (customer, ended) in ended.due(&world.state, AFTER, now, AgreedTime::new(world.now)) {
             let row = world.state.customers().get(&customer).unwrap();
             let notification = Templates::default()
-                .fill(&notification::incident_ended(&world.state, row, &ended, Default::default()))
+                .fill(&notification::incident_ended(
+                    &world.state,
+                    row,
+                    &ended,
+                    &Aftermath::default(),
+                ))
                 .unwrap();
             assert!(notification.body.contains(&ended[0]));
             notified.push(customer.clone());
@@ -321,15 +338,51 @@ fn problems_that_the_fleet_has_no_room_for_do_not_delay_the_report_of_a_recovery
         )));
     }
     for first in (300..5300).step_by(500) {
-        let reports =
-            (first..first + 500).map(|n| ServerReport { domain: name(n), finding: down.clone() });
+        let reports = (first..first + 500).map(|n| ServerReport {
+            domain: name(n),
+            finding: down.clone(),
+            owner: Default::default(),
+        });
         world.apply(IncidentCommand::Report { host: 1, servers: 9000, reports: reports.collect() });
     }
-    let works = ServerReport { domain: name(5299), finding: Finding::Works { at: START + SECOND } };
-    let found =
-        (0..5299).map(|n| (name(n), down.clone())).chain([(name(5299), works.finding.clone())]);
+    let period = |n| world.state.domains().period(&name(n)).unwrap();
+    let works = Finding::Works { at: START + SECOND };
+    let found = (0..5299).map(|n| (period(n), down.clone())).chain([(period(5299), works.clone())]);
+    let due = due_reports(&world.state, 1, found.collect(), AgreedTime::new(START + SECOND));
     assert_eq!(
-        due_reports(&world.state, 1, found.collect(), AgreedTime::new(START + SECOND)),
-        [works]
+        Vec::from_iter(due.into_iter().map(|it| (it.domain, it.finding))),
+        [(name(5299), works)]
     );
+}
+
+#[test]
+fn an_all_clear_needs_a_delivery() {
+    let (world, ended) = (World::new(), || vec!["c1.test".to_owned(), "c2.test".to_owned()]);
+    let mut found = Aftermath::default();
+    let subject = |found: &Aftermath, minutes| {
+        let domains = ends_to_notify(ended(), found, AFTER * minutes, AFTER);
+        let row = world.state.customers().get("c1").unwrap();
+        let draft = notification::incident_ended(&world.state, row, &domains, found);
+        let is_all_clear = Templates::default().fill(&draft).unwrap().subject.contains("again");
+        (!domains.is_empty()).then_some((domains.len(), is_all_clear))
+    };
+    assert_eq!(subject(&found, 59), None);
+    assert_eq!(subject(&found, 60), Some((2, false)), "it only says that no mail waits");
+    found.repaired.insert("c2.test".to_owned());
+    assert_eq!(subject(&found, 0), Some((1, true)));
+    found.mail.pending = 1;
+    assert_eq!(subject(&found, 0), None, "it waits for the result");
+}
+
+#[test]
+fn a_late_report_about_the_former_owners_server_opens_no_incident() {
+    let mut world = World::new();
+    let (kind, reply) = (ProblemKind::Down, "secret".to_owned());
+    let finding = Finding::Fails(ServerProblem { kind, since: START, is_partial: false, reply });
+    let found = BTreeMap::from([1, 2].map(|n| (world.domain(n), finding.clone())));
+    let reports = due_reports(&world.state, 1, found, AgreedTime::new(START));
+    let change = DomainChange { customer: Some("c3".to_owned()), ..DomainChange::default() };
+    world.apply(DomainCommand::Set { name: "c1.test".to_owned(), change });
+    world.apply(IncidentCommand::Report { host: 1, servers: 500, reports });
+    assert_eq!(world.open(), ["c2.test down server"]);
 }

@@ -168,7 +168,7 @@ mod tests {
         assert_eq!(service.remaining_messages(), 0);
         let id = EntryId::new(wall_time().us(), 9).unwrap();
         let address = "nobody@acme.test".to_owned();
-        let event = rejection(id, address, wall_time(), "550 5.1.1 unknown");
+        let event = rejection(id, address, wall_time(), "550 5.1.1 unknown", Default::default());
         world.blacklist.record(event);
         assert_eq!(service.remaining_messages(), 1);
     }

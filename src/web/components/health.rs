@@ -62,11 +62,12 @@ impl Health {
         match self {
             Self::Failing(ProblemKind::Down) => "server down",
             Self::Failing(ProblemKind::RejectsRelay) => "server rejects us",
-            Self::Failing(ProblemKind::RejectsRecipients) => "server rejects valid recipients",
+            Self::Failing(ProblemKind::RejectsRecipients) => "server rejects good mail",
             Self::Failing(ProblemKind::Slow) => "server slow",
             Self::Failing(ProblemKind::Forbidden) => "address not allowed",
             Self::Failing(ProblemKind::Loop) => "mail loop",
             Self::Failing(ProblemKind::Incompatible) => "server incompatible",
+            Self::Failing(ProblemKind::Certificate) => "certificate not valid",
             Self::Deferred => "mail deferred",
             Self::Suspended => "suspended",
             Self::Maintenance => "maintenance",

@@ -44,7 +44,9 @@ pub(super) fn problems(signals: &FleetSignals<'_>) -> Vec<AttentionRow> {
             (Some(one), _) if one.cause == Cause::Host => CommonCause::Hosts(one.failing),
             // Whether a server is incompatible depends on the options of each domain, so such
             // domains are not grouped by route.
-            (Some(one), _) if one.kind == ProblemKind::Incompatible => {
+            (Some(one), _)
+                if matches!(one.kind, ProblemKind::Incompatible | ProblemKind::Certificate) =>
+            {
                 CommonCause::Server(domain.name.clone(), health)
             }
             (_, Route::Mx) => CommonCause::Server(domain.name.clone(), health),
@@ -69,8 +71,7 @@ pub(super) fn problems(signals: &FleetSignals<'_>) -> Vec<AttentionRow> {
     });
     let more = groups.split_off(groups.len().min(CAUSES_MAX));
     let rest = more.first().map(|(_, worst)| {
-        let count = more.iter().map(|(_, domains)| domains.len() as u64).sum();
-        let title = format!("{} with problems", pluralize(count, "more domain"));
+        let title = "More domains have problems".to_owned();
         AttentionRow {
             side: ResponsibleParty::Unknown,
             ..AttentionRow::new(

@@ -3,13 +3,14 @@
 
 use serde_json::Value;
 
+use crate::support::ca::Ca;
 use crate::support::fixtures::incidents::{hurry, incident, see, send, setup, subjects};
 use crate::support::fleet::Fleet;
 use crate::support::fleet::assert_fails;
 use crate::support::node::{Node, http_post};
 use crate::support::process::stderr;
 use crate::support::sink::{Sink, SinkOptions};
-use crate::support::{SOON, eventually, free_address};
+use crate::support::{SOON, eventually, free_address, scratch};
 
 #[test]
 fn during_a_pilot_no_notification_is_sent_and_afterwards_only_those_that_still_matter() {
@@ -61,6 +62,47 @@ fn mail_waits_during_announced_maintenance_and_is_delivered_when_it_is_over() {
     let (status, page) = http_post(node.http(), &path, "domain=acme.test&days=14").unwrap();
     assert_eq!(status, 200, "{page}");
     assert_eq!(node.json(&["domain", "show", "acme.test"])["queue_lifetime"], "14d");
+}
+
+#[test]
+fn the_end_of_a_maintenance_invents_no_outage() {
+    let (fleet, address) = (Fleet::with(&[setup("mx1")]), free_address());
+    let node = &fleet.nodes[0];
+    hurry(node);
+    node.serve("acme.test", &address.to_string());
+    send(node, "jane@acme.test");
+    eventually("an incident", SOON, || incident(node, "acme.test").is_some());
+    node.admin(&["domain", "maintenance", "acme.test", "--ends", "4h"]);
+    // Another incident shows that the host has examined its servers during the maintenance.
+    node.serve("bolt.test", &free_address().to_string());
+    send(node, "jane@bolt.test");
+    eventually("another incident", SOON, || incident(node, "bolt.test").is_some());
+    let server = Sink::with(SinkOptions { listen: Some(address), ..SinkOptions::default() });
+    node.admin(&["domain", "maintenance", "acme.test", "--over"]);
+    eventually("the delivery", SOON, || {
+        assert_eq!(incident(node, "acme.test"), None);
+        server.count() == 1
+    });
+}
+
+#[test]
+fn a_certificate_that_cannot_be_verified_has_its_own_notification() {
+    let (fleet, folder, notifications) = (Fleet::with(&[setup("mx1")]), scratch(), Sink::start());
+    let tls = Some(Ca::new(folder.path()).server(&["unknown.test"]));
+    let (node, server) = (&fleet.nodes[0], Sink::with(SinkOptions { tls, ..Default::default() }));
+    hurry(node);
+    node.serve("office.test", &notifications.route());
+    node.serve("acme.test", &server.route());
+    node.admin(&["customer", "set", "acme", "--contact", "it@office.test"]);
+    node.admin(&["domain", "set", "acme.test", "--tls", "require"]);
+    send(node, "jane@acme.test");
+    let text = String::from_utf8(notifications.await_count(1, SOON).remove(0).text).unwrap();
+    assert!(text.contains("Subject: Action required: we cannot verify your mail server's cert"));
+    assert!(
+        text.contains("certificate is self-signed or") && !text.contains("UnknownIssuer"),
+        "{text}"
+    );
+    assert_eq!(incident(node, "acme.test").as_deref(), Some("certificate server"));
 }
 
 #[test]

@@ -97,7 +97,7 @@ fn a_customer_reaches_only_its_own_recipients_of_a_message() {
     let is_kept = |domain| !kept(&node, &["--domain", domain]).is_empty();
     eventually("both failures", SOON, || is_kept("acme.test") && is_kept("bolt.test"));
     broken.store(false, Ordering::SeqCst);
-    node.admin(&["domain", "set", "bolt.test", "--customer", "acme"]);
+    node.admin(&["domain", "set", "bolt.test", "--customer", "acme", "--route", &sink.route()]);
     let link = node.json(&["customer", "link", "acme"]);
     let page = format!("{}/mail/failures", link["link"].as_str().unwrap());
     let shown = see(&node, &page);
@@ -182,4 +182,24 @@ fn expired_mail_is_kept() {
     node.serve("acme.test", &free_address().to_string());
     node.admin(&["settings", "set", "queue.lifetime", "1s"]);
     fail(&node, &["jane@acme.test"], TEXT);
+}
+
+#[test]
+fn kept_mail_reaches_the_next_customer_only_after_a_hand_over() {
+    let (node, (former, broken), (next, _)) = (Node::start(), server(), server());
+    node.serve("acme.test", &former.route());
+    broken.store(true, Ordering::SeqCst);
+    fail(&node, &["jane@acme.test"], TEXT);
+    node.admin(&["customer", "add", "bolt", "--contact", "it@office.test"]);
+    let transfer = ["domain", "set", "acme.test", "--customer", "bolt"];
+    assert_fails(&node.try_admin(&transfer), "must name the route");
+    node.admin(&[&transfer[..], &["--route", &next.route()]].concat());
+    let link = node.admin(&["customer", "link", "bolt"]);
+    let is_shown =
+        || see(&node, &format!("{}/mail/failures", link.trim())).contains("jane@acme.test");
+    assert!(!is_shown());
+    node.admin(&["domain", "hand-over", "acme.test"]);
+    assert!(is_shown());
+    node.admin(&["queue", "retry", "--failed", "--domain", "acme.test"]);
+    next.await_count(1, SOON);
 }

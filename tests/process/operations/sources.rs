@@ -218,7 +218,7 @@ fn a_panel_does_not_get_back_a_name_that_an_admin_has_taken() {
     for name in ["pay.acme.test", "shop.d0.test"] {
         node.admin(&["domain", "remove", name]);
     }
-    node.admin(&["domain", "set", "d1.test", "--customer", "d2"]);
+    node.admin(&["domain", "set", "d1.test", "--customer", "d2", "--route", "127.0.0.1:9"]);
     let before = node.admin(&["export"]);
     let printed = panel(&node, &format!("{all}{}", row("*.d0.test")), 3);
     assert_eq!(printed.matches("skipped").count(), 4, "{printed}");

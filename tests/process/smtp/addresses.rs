@@ -67,14 +67,16 @@ fn an_alias_moves_to_another_customer_only_together_with_its_target() {
     node.admin(&["customer", "add", "bolt", "--contact", "it@example.test"]);
     node.admin(&["domain", "add", "a.test", "--alias-of", "z.test"]);
     assert_fails(&node.try_admin(&["domain", "remove", "z.test"]), "remove a.test first");
-    let moved = node.try_admin(&["domain", "set", "z.test", "--customer", "bolt"]);
-    assert_fails(&moved, "without its aliases");
+    let moved = ["domain", "set", "z.test", "--customer", "bolt", "--route", "127.0.0.1:9"];
+    assert_fails(&node.try_admin(&moved), "without its aliases");
     let file = node.folder().join("fleet.toml");
     let apply = |text: &str, options: &[&str]| {
         std::fs::write(&file, text).unwrap();
         node.try_admin(&[&["apply", file.to_str().unwrap()], options].concat())
     };
-    assert_fails(&apply("[domains.'z.test']\ncustomer = 'bolt'\n", &[]), "add a.test to the file");
+    let moved = "[domains.'z.test']\ncustomer = 'bolt'\n";
+    assert_fails(&apply(moved, &[]), "must name the route");
+    assert_fails(&apply(&format!("{moved}route = 'mx'"), &[]), "add a.test to the file");
     let wanted = node.admin(&["export"]).replace("customer = \"z\"", "customer = \"bolt\"");
     let shown = String::from_utf8(apply(&wanted, &["--dry-run"]).stdout).unwrap();
     assert!(shown.contains("a.test") && shown.contains("z.test"), "{shown}");
@@ -83,8 +85,9 @@ fn an_alias_moves_to_another_customer_only_together_with_its_target() {
 
     node.admin(&["domain", "add", "*.z.test", "--customer", "bolt", "--route", "127.0.0.1:9"]);
     node.admin(&["domain", "add", "hr.z.test", "--alias-of", "z.test"]);
-    let back = "[domains.'z.test']\ncustomer = 'z'\nallow_overlap = true\n\
-                [domains.'a.test']\ncustomer = 'z'\n[domains.'hr.z.test']\ncustomer = 'z'\n";
+    let back = "[domains.'z.test']\ncustomer = 'z'\nroute = 'mx'\nallow_overlap = true\n\
+                [domains.'a.test']\ncustomer = 'z'\nalias_of = 'z.test'\n\
+                [domains.'hr.z.test']\ncustomer = 'z'\nalias_of = 'z.test'\n";
     assert_fails(&apply(back, &[]), "hr.z.test is below *.z.test");
     assert!(apply(&format!("{back}allow_overlap = true\n"), &[]).status.success());
     assert!(apply("", &["--prune", "--yes", "--force", "z.test,*.z.test"]).status.success());

@@ -9,10 +9,11 @@ use rustix::process::{Pid, Signal, kill_process};
 use crate::support::fixtures::copies::{
     MESSAGES, count, deferring, deliver, deliveries, queued, sum,
 };
+use crate::support::fixtures::incidents::TEXT;
 use crate::support::fleet::Fleet;
 use crate::support::node::{Node, http_get};
 use crate::support::sink::{Action, Sink, Step};
-use crate::support::{SOON, eventually};
+use crate::support::{SOON, eventually, free_address};
 
 /// Let the other hosts deliver the mail of this one.
 fn retire(through: &Node, name: &str) {
@@ -184,4 +185,24 @@ fn the_last_host_delivers_new_mail_at_once_and_copied_mail_after_the_isolation_w
     one.deliver_all(SOON);
     assert_eq!(numbers(), [2, 1]);
     assert_eq!(count(one, "possible_duplicate"), 1.0, "only the first one is marked");
+}
+
+#[test]
+fn mail_that_is_taken_over_late_still_gets_its_delay_warning() {
+    let (mut fleet, senders) = (Fleet::start(3), Sink::start());
+    let one = &fleet.nodes[0];
+    one.serve("dead.test", &free_address().to_string());
+    one.serve("sender.test", &senders.route());
+    one.admin(&["settings", "set", "spool.copies", "require"]);
+    one.admin(&["settings", "set", "bounce.non_customer", "send"]);
+    let send = |node: &Node| node.client().deliver("a@sender.test", &["b@dead.test"], TEXT).code;
+    assert_eq!(send(one), 250);
+    fleet.nodes[0].kill();
+    // The other hosts warn about younger messages first.
+    assert_eq!([1, 2].map(|index| send(&fleet.nodes[index])), [250; 2]);
+    let soon = ["settings", "set", "queue.warn_after", "1s"];
+    eventually("a leader", SOON, || fleet.nodes[1].try_admin(&soon).status.success());
+    senders.await_count(2, SOON);
+    retire(&fleet.nodes[1], "mx1");
+    senders.await_count(3, SOON);
 }

@@ -33,7 +33,7 @@ pub(crate) async fn decisions() {
                 mxfleet_state::blacklist::BlacklistCommand::Report { mut events, .. },
             ) => match events.remove(0) {
                 RecipientEvent::Rejected { address, .. } => address,
-                RecipientEvent::Accepted { address } => address,
+                RecipientEvent::Accepted { address, .. } => address,
             },
             other => panic!("{other:?}"),
         })

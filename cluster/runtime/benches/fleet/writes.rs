@@ -64,6 +64,7 @@ pub(crate) fn report(node: HostId, sequence: u64, first: usize, events: usize) -
         at,
         reply: REPLY.to_owned(),
         message: MessageKey { node: 1, accepted_us: 0 },
+        owner: Default::default(),
     };
     let events = (first..first + events).map(rejected).collect();
     Command::Blacklist(BlacklistCommand::Report { node, id: sequence.into(), events })

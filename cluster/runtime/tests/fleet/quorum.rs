@@ -122,7 +122,13 @@ async fn a_leader_that_starts_with_a_slow_clock_forgets_no_rejection() {
     let reject = async |fleet: &Fleet, id: HostId, sequence: u64, at: UnixTime| {
         let message = MessageKey { node: 1, accepted_us: sequence };
         let (address, reply) = (ADDRESS.to_owned(), "550 5.1.1 unknown".to_owned());
-        let events = vec![RecipientEvent::Rejected { address, at, reply, message }];
+        let events = vec![RecipientEvent::Rejected {
+            address,
+            at,
+            reply,
+            message,
+            owner: Default::default(),
+        }];
         let report = BlacklistCommand::Report { node: 1, id: sequence.into(), events };
         let request = Request::new(sequence.into(), "mx", at, Command::Blacklist(report));
         let counts = async |fleet: &Fleet| fleet.node(id).propose(request.clone()).await.is_ok();

@@ -10,44 +10,51 @@ use rustls::{AlertDescription, CertificateError, Error};
 pub(crate) struct TlsFault {
     /// What went wrong, in words that name the remedy where there is one.
     pub(crate) why: String,
-    /// Whether the server may support only old versions or ciphers of TLS.
-    pub(crate) is_old: bool,
+    pub(crate) kind: TlsFaultKind,
+}
+
+/// What a failed handshake shows about the server.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(crate) enum TlsFaultKind {
+    /// It may support only old versions or ciphers of TLS.
+    Old,
+    /// Its certificate cannot be verified.
+    Certificate,
+    Other,
 }
 
 impl From<String> for TlsFault {
     fn from(why: String) -> Self {
-        Self { why, is_old: false }
+        Self { why, kind: TlsFaultKind::Other }
     }
 }
 
 impl From<&io::Error> for TlsFault {
     fn from(error: &io::Error) -> Self {
-        let Some(tls) = error.get_ref().and_then(|inner| inner.downcast_ref::<Error>()) else {
+        use TlsFaultKind::{Certificate, Old, Other};
+        let (kind, why) = match error.get_ref().and_then(|inner| inner.downcast_ref::<Error>()) {
             // Some old servers hang up instead of sending an alert.
-            return Self {
-                why: format!("lost connection in the TLS handshake: {error}"),
-                is_old: true,
-            };
-        };
-        match tls {
-            Error::AlertReceived(
+            None => (Old, format!("lost connection in the TLS handshake: {error}")),
+            Some(Error::AlertReceived(
                 AlertDescription::HandshakeFailure | AlertDescription::InsufficientSecurity,
-            ) => Self {
-                why: "no TLS cipher in common: the server supports only outdated ones".to_owned(),
-                is_old: true,
-            },
-            Error::AlertReceived(AlertDescription::ProtocolVersion)
-            | Error::PeerIncompatible(_) => Self {
-                why: "no TLS version or cipher in common: the server supports only outdated ones"
-                    .to_owned(),
-                is_old: true,
-            },
-            Error::AlertReceived(alert) => {
-                Self { why: format!("the server ended the TLS handshake: {alert:?}"), is_old: true }
+            )) => (Old, "no TLS cipher in common: the server supports only outdated ones".into()),
+            Some(
+                Error::AlertReceived(AlertDescription::ProtocolVersion)
+                | Error::PeerIncompatible(_),
+            ) => {
+                let why =
+                    "no TLS version or cipher in common: the server supports only outdated ones";
+                (Old, why.to_owned())
             }
-            Error::InvalidCertificate(fault) => explain_certificate_error(fault).into(),
-            other => format!("TLS handshake failed: {other}").into(),
-        }
+            Some(Error::AlertReceived(alert)) => {
+                (Old, format!("the server ended the TLS handshake: {alert:?}"))
+            }
+            Some(Error::InvalidCertificate(fault)) => {
+                (Certificate, explain_certificate_error(fault))
+            }
+            Some(other) => (Other, format!("TLS handshake failed: {other}")),
+        };
+        Self { why, kind }
     }
 }
 
@@ -77,7 +84,17 @@ pub(crate) fn explain_certificate_error(fault: &CertificateError) -> String {
              unknown issuer, or the server does not send the intermediate certificate"
                 .to_owned()
         }
-        other => format!("the server's certificate is not valid: {other}"),
+        CertificateError::InvalidPurpose | CertificateError::InvalidPurposeContext { .. } => {
+            "the server's certificate is not meant for servers".to_owned()
+        }
+        // The library has no words for the rest. `openssl req -x509` makes the first kind.
+        CertificateError::Other(other)
+            if other.0.downcast_ref() == Some(&webpki::Error::CaUsedAsEndEntity) =>
+        {
+            "the server's certificate is self-signed, or that of a certificate authority".to_owned()
+        }
+        _ => "the server's certificate is malformed, or has an outdated format or signature"
+            .to_owned(),
     }
 }
 

@@ -128,3 +128,26 @@ fn a_server_recovers_when_it_greets_a_probe() {
     assert_eq!(concurrency.window(), BOUNDS.window_start);
     assert!(concurrency.may_open(ScheduleTime::from_ms(9000)));
 }
+
+#[test]
+fn a_full_server_is_soon_tried_again_and_is_not_dead_for_that() {
+    let error = Failure::from_reply(
+        Stage::Banner,
+        Reply::new(421, mxfleet_base::smtp::Enhanced(4, 7, 0), "Too many connections"),
+    );
+    let (mut concurrency, mut now) = (busy(0, 20), ScheduleTime::EPOCH);
+    let mut seconds = Vec::new();
+    for serial in 1.. {
+        concurrency.record_failure(
+            serial,
+            serial,
+            &ConnectionFailure { error: &error, ..failure(now) },
+        );
+        if concurrency.is_dead() {
+            break;
+        }
+        now = concurrency.failing().unwrap().probe_at;
+        seconds.push((now - ScheduleTime::EPOCH).as_secs());
+    }
+    assert!(seconds[0] == 1 && seconds[2] < 5 && seconds.last() >= Some(&15), "{seconds:?}");
+}

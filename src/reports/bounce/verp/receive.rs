@@ -19,7 +19,8 @@ use mxfleet_delivery::verdict::{
 };
 use mxfleet_delivery::worker::truncate_reply;
 use mxfleet_spool::{EntryId, Queued, ReadError};
-use mxfleet_state::blacklist::RecipientEvent;
+use mxfleet_state::domain_of;
+use mxfleet_state::domains::OwnerStamp;
 use mxfleet_state::domains::recipient_key;
 use mxfleet_util::Ticks;
 use tokio_util::sync::CancellationToken;
@@ -170,7 +171,9 @@ impl VerpReceiver {
                 // The event uses the queue ID of the bounce, because the original message has left
                 // the queue.
                 let reply = reply_of(report);
-                self.blacklist.record(blacklist::rejection(*id, key, wall_time(), &reply));
+                // The fleet tells by the queue ID whether an earlier owner has received the message.
+                let owner = OwnerStamp::default();
+                self.blacklist.record(blacklist::rejection(*id, key, wall_time(), &reply, owner));
             }
         }
         let (result, note) = match (is_genuine, report.class) {
@@ -272,10 +275,8 @@ impl VerpReceiver {
             if newest.is_some_and(|rejected_at| sent.at <= rejected_at) {
                 continue; // another host received a bounce
             }
-            if self.blacklist.has_rejections(&view, &address) {
-                self.blacklist.record(RecipientEvent::Accepted { address });
-            } else {
-                self.blacklist.observe_accepted(&view, address, sent.at);
+            if let Some(domain) = view.domains().period_at(domain_of(&address), sent.at) {
+                self.blacklist.accepted(&view, &domain, address, sent.at);
             }
         }
     }

@@ -9,13 +9,14 @@ use super::examples::draft;
 use super::variables::{DomainRecords, Record};
 use super::*;
 
-const PROBLEMS: [ProblemKind; 7] = [
+const PROBLEMS: [ProblemKind; 8] = [
     ProblemKind::Down,
     ProblemKind::RejectsRelay,
     ProblemKind::RejectsRecipients,
     ProblemKind::Slow,
     ProblemKind::Loop,
     ProblemKind::Incompatible,
+    ProblemKind::Certificate,
     ProblemKind::Forbidden,
 ];
 

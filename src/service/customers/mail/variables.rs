@@ -49,8 +49,7 @@ pub enum KindVariables {
         domains: Vec<String>,
         /// The number of recovered domains that `domains` omits.
         more_domains: usize,
-        /// Whether a repair was seen. Otherwise the waiting mail may just have expired or been
-        /// deleted.
+        /// Whether mail has been delivered. Otherwise the waiting mail has failed or been deleted.
         is_repaired: bool,
         /// The number of delayed messages that were delivered.
         delivered: u64,

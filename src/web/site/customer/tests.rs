@@ -97,7 +97,8 @@ fn fails(domain: &str) -> Command {
     let (kind, reply) = (ProblemKind::RejectsRelay, format!("550 blocked {HOSTILE}"));
     let finding =
         Finding::Fails(ServerProblem { is_partial: false, kind, since: NOW - HOUR, reply });
-    let reports = vec![ServerReport { domain: domain.to_owned(), finding }];
+    let reports =
+        vec![ServerReport { domain: domain.to_owned(), finding, owner: Default::default() }];
     Command::Incident(IncidentCommand::Report { host: 1, servers: 9, reports })
 }
 

@@ -9,7 +9,7 @@
 //! | `domain NAME SERVER,... [tls] [xclient]` | Add a domain, which may require TLS or XCLIENT |
 //! | `known ADDRESS` | The fleet learns that this mailbox has received mail |
 //! | `set NAME VALUE` | Change a setting |
-//! | `send [from=NAME] [spf=RESULT] [dmarc=fail] [utf8] RECIPIENT...` | Accept a message from `NAME@x.test`, which passes SPF by default |
+//! | `send [from=NAME] [spf=RESULT] [dmarc=fail] [utf8] RECIPIENT...` | Accept a message from `NAME@x.test`, which passes SPF by default. A name that begins with `bulk` is at `bulk.test` |
 //! | `SERVER STAGE [WORD]: ACTION` | What a server does from now on: see `server.rs` |
 //! | `SERVER offers EXTENSION`, `SERVER down`, `SERVER works` | The last one ends all faults |
 //! | `hold` | Put all queued mail on hold |
@@ -83,7 +83,8 @@ impl Scenario {
 
     async fn learn(&self, address: &str) {
         let (address, at) = (address.to_owned(), wall_time());
-        let observations = vec![RecipientObservation::Accepted { address, at }];
+        let observations =
+            vec![RecipientObservation::Accepted { address, at, owner: Default::default() }];
         let change = self.world.cluster.change("test", at, Command::Observations(observations));
         change.await.unwrap().unwrap();
     }
@@ -112,7 +113,8 @@ impl Scenario {
         let (to, options): (Vec<&str>, Vec<&str>) = words.iter().partition(|w| w.contains('@'));
         let from = options.iter().find_map(|word| word.strip_prefix("from=")).unwrap_or("sam");
         let smtputf8 = options.contains(&"utf8");
-        let sender = format!("{from}{}@x.test", if smtputf8 { "\u{fc}" } else { "" });
+        let domain = if from.starts_with("bulk") { "bulk.test" } else { "x.test" };
+        let sender = format!("{from}{}@{domain}", if smtputf8 { "\u{fc}" } else { "" });
         let mut envelope = Envelope { smtputf8, ..envelope(&to) };
         envelope.mail_from = Some(Address::parse(&sender, true).unwrap());
         for to in &mut envelope.recipients {

@@ -70,10 +70,13 @@ impl Output {
             .collect();
         let view = world.cluster.view();
         let after = view.settings().get(settings::incident::AFTER);
-        for domain in world.deliveries.domains() {
+        for domain in world.deliveries.domains(&view) {
             let finding = world.deliveries.finding(&view, &domain, after);
             if let Some(mxfleet_state::incidents::Finding::Fails(problem)) = finding {
-                states.insert(format!("incident {domain}"), problem.kind.as_str().to_owned());
+                states.insert(
+                    format!("incident {}", domain.domain()),
+                    problem.kind.as_str().to_owned(),
+                );
             }
         }
         let before = std::mem::replace(&mut self.states, states.clone());

@@ -4,8 +4,7 @@ use clap::Args;
 use mxfleet_base::smtp::Address;
 use mxfleet_base::system::clock::format_time;
 use mxfleet_delivery::client::Grade;
-use mxfleet_fleet::peers::QUERY_TIMEOUT;
-use mxfleet_service::mx::advice::MxCheck;
+use mxfleet_service::mx::advice::{MxCheck, MxRecord};
 use mxfleet_service::probe::{Details, Finding, Requester, TestRequest, Tool, tested_domain};
 use mxfleet_state::names::MxStatus;
 use schemars::JsonSchema;
@@ -68,7 +67,7 @@ pub(super) async fn probe(admin: &Admin, call: &ProbeCall) -> Answer<Vec<ProbeRo
     }
     let requester = Requester::Operator;
     let request = TestRequest { tool: call.tool, domain, local_part, requester };
-    let mut answers = admin.probes.ask(&request, QUERY_TIMEOUT).receiver;
+    let mut answers = admin.probes.ask(&request, admin.probes.local().patience()).receiver;
     let mut rows = Vec::new();
     if call.tool == Tool::Mx {
         let resolvers = admin.probes.local().resolvers();
@@ -107,11 +106,16 @@ fn mx_records_row(node: &str, check: &MxCheck) -> ProbeRow {
         MxStatus::Unknown => None,
         MxStatus::Correct => Some(Grade::Good),
     });
-    let records: Vec<String> =
-        check.advice.now.iter().map(|(preference, name)| format!("{preference} {name}.")).collect();
-    let found =
-        if records.is_empty() { String::new() } else { format!(" It has: {}", records.join(" ")) };
-    let text = format!("{} at {}: {}{found}", check.domain, format_time(check.at), check.summary());
+    let list = |words: &str, records: &[MxRecord]| {
+        let records = records.iter().map(|(preference, name)| format!(" {preference} {name}."));
+        Some(records.collect::<String>())
+            .filter(|it| !it.is_empty())
+            .map(|it| format!(" {words}{it}"))
+    };
+    let wanted = check.advice.wanted.as_ref().ok().filter(|wanted| **wanted != check.advice.now);
+    let lists = [list("It has:", &check.advice.now), wanted.and_then(|it| list("It needs:", it))];
+    let lists: String = lists.into_iter().flatten().collect();
+    let text = format!("{} at {}: {}{lists}", check.domain, format_time(check.at), check.summary());
     let finding = Some(Finding::new(Details::Records { status: check.status }, grade, &text));
     ProbeRow { node: node.to_owned(), error: None, server: None, address: None, finding }
 }

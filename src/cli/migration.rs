@@ -175,11 +175,13 @@ fn summary(row: &MigrationRow) -> String {
         notified(NotificationState::NoContact),
     ));
     lines.push(format!(
-        "MX records: {} without old names, {} with old names, {} without our names, {} unknown",
+        "MX records: {} without old names, {} with old names, {} without our names, {} unknown, \
+         {} wrong in another way",
         records(MxRecords::Moved),
         records(MxRecords::Old),
         records(MxRecords::Elsewhere),
         records(MxRecords::Unknown),
+        records(MxRecords::Wrong),
     ));
     let disallowed = count(&|customer| !customer.disallowed_by.is_empty());
     if disallowed > 0 {
@@ -226,6 +228,7 @@ fn records(customer: &MigrationCustomerRow) -> String {
     let records = match customer.records {
         MxRecords::Moved => "no old names",
         MxRecords::Old => "old names",
+        MxRecords::Wrong => "wrong records",
         MxRecords::Elsewhere => "not our names",
         MxRecords::Unknown => "unknown",
     };

@@ -89,6 +89,7 @@ mod mx {
     mod keys;
     mod migration;
     mod mta_sts;
+    mod records;
     mod reorganization;
     mod replace_hosts;
     mod survey;

@@ -88,7 +88,7 @@ impl<'a> NamesView<'a> {
     }
 
     /// Returns how many MX names each customer should have.
-    pub(crate) fn count_per_customer(self) -> usize {
+    pub fn count_per_customer(self) -> usize {
         let count = self.state.settings.get(mx::NAMES_PER_CUSTOMER);
         usize::try_from(count).unwrap_or(NAMES_OF_CUSTOMER_MAX)
     }
@@ -102,7 +102,7 @@ impl<'a> NamesView<'a> {
         })
     }
 
-    fn chooser(self) -> Chooser {
+    pub(super) fn chooser(self) -> Chooser {
         let assignments = &self.state.assignments;
         let load = |name: &str| {
             let (all, first) = (assignments.count(name), assignments.count_primary(name));

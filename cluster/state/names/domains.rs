@@ -1,5 +1,6 @@
 //! What the last survey found in the MX records of each domain, those of the service included.
 
+use std::collections::BTreeSet;
 use std::sync::Arc;
 
 use mxfleet_util::UnixTime;
@@ -34,8 +35,8 @@ pub enum MxStatus {
 pub struct DomainMx {
     pub status: MxStatus,
     /// The MX names in the domain's records, at most [`USED_NAMES_MAX`]. To save memory, a
-    /// customer's domain has this list only if its status is `Dead`; otherwise the names are
-    /// recorded per customer.
+    /// customer's domain has this list only if its status is `Dead` or `Wrong`; otherwise the names
+    /// are recorded per customer.
     pub names: Vec<String>,
 }
 
@@ -94,13 +95,32 @@ impl<'a> NamesView<'a> {
         self.has_any().then(status)
     }
 
-    /// Returns the domains whose status is [`MxStatus::Dead`], including the service's own, sorted
-    /// by name.
-    pub fn dead_domains(self) -> Vec<&'a str> {
-        let rows =
-            self.state.surveyed.0.first(usize::MAX, |row| row.value.0.status == MxStatus::Dead);
+    /// Returns the customers' domains that have this status, sorted by name.
+    pub fn domains_with(self, status: MxStatus) -> Vec<&'a str> {
+        let rows = self.state.surveyed.0.first(usize::MAX, |row| row.value.0.status == status);
         let names = rows.into_iter().map(|row| &*row.key);
-        names.filter(|name| self.has_any() && exists(self.state, name)).collect()
+        names.filter(|name| self.has_any() && self.state.domains.get(name).is_some()).collect()
+    }
+
+    /// Returns whether the MX records of one of a customer's domains are dead, or need a change.
+    pub fn has_wrong_records(self, customer: &str) -> bool {
+        let mut domains = self.state.domains.of_customer(customer);
+        domains
+            .any(|row| matches!(self.mx_status(&row.name), Some(MxStatus::Dead | MxStatus::Wrong)))
+    }
+
+    /// Returns whether a domain may have no MX record but those with the names in `silent`.
+    pub fn is_cut_off(self, silent: &BTreeSet<&str>) -> bool {
+        let count = |names: &[String]| names.iter().filter(|it| silent.contains(&***it)).count();
+        // A domain with correct records has enough of its customer's names.
+        let has_too_few = |(customer, assigned): (&str, &[String])| {
+            let names =
+                Some(self.used_by(customer)).filter(|it| !it.is_empty()).unwrap_or(assigned);
+            count(names) >= names.len().min(self.count_per_customer()).max(1)
+        };
+        let wrong = self.domains_with(MxStatus::Wrong).into_iter();
+        let mut wrong = wrong.filter_map(|domain| Some(&self.survey_result(domain)?.0.names));
+        wrong.any(|names| count(names) >= names.len().max(1)) || self.assignments().any(has_too_few)
     }
 
     /// Returns whether `found` is already recorded as the survey result of `domain`.

@@ -1,7 +1,7 @@
 //! The MX names that customers really have in their MX records.
 //!
 //! A customer is assigned the MX names that it already uses, so nobody has to change records that
-//! work. Only an operator or a migration assigns other names.
+//! work. If those are too few, it is advised to add others.
 
 use std::sync::Arc;
 
@@ -15,6 +15,8 @@ use crate::{CommandError, Outcome, State};
 /// The most MX names that are recorded as used by one customer. All of a customer's domains
 /// together rarely have ten.
 pub const USED_NAMES_MAX: usize = 64;
+/// The cluster version from which a customer that uses too few names is assigned further ones.
+const COMPLETED_SINCE: u16 = 19;
 
 /// The names that a survey found in the MX records of a customer's domains.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
@@ -98,9 +100,28 @@ fn updated_usage(state: &State, row: &UsedNames) -> Option<(Usage, Vec<String>)>
     let stays = names.iter().all(|name| is_retiring(name) || is_unpublished(name))
         || is_overruled
         || state.migrations().asks_to_move(customer, &names);
-    let after = if stays { assigned.to_vec() } else { names.clone() };
+    let after = if stays { assigned.to_vec() } else { completed(state, &names, assigned) };
     let usage = Usage { names, is_incomplete: row.is_incomplete, is_overruled };
     (usage != *before || after != assigned).then_some((usage, after))
+}
+
+/// Returns the names that a customer uses, and then as many as it lacks: those that it was
+/// `assigned` before, or else the least used ones.
+fn completed(state: &State, used: &[String], assigned: &[String]) -> Vec<String> {
+    let (names, mut all) = (state.names(), used.to_vec());
+    let count = names.count_per_customer();
+    if all.len() >= count || !state.has_version(COMPLETED_SINCE) {
+        return all;
+    }
+    let host = |name: &str| state.names.get(name).and_then(MxName::desired_host);
+    let offered = |name: &&String| names.offered().any(|(row, _)| row.name == **name);
+    let chosen = names.chooser().choose(used, count, 1);
+    for name in assigned.iter().chain(&chosen).filter(offered) {
+        if all.len() < count && all.iter().all(|other| host(other) != host(name)) {
+            all.push(name.clone());
+        }
+    }
+    all
 }
 
 impl<'a> NamesView<'a> {

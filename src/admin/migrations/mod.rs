@@ -53,7 +53,7 @@ pub enum MigrationCall {
     Announce,
     /// Show which customers were notified, have changed their MX records, or would lose mail
     ///
-    /// MAIL/DAY is the load of each host now (see `mxfleet host list`). AFTERWARDS is its load when
+    /// LOAD is the load of each host now (see `mxfleet host list`). AFTERWARDS is its load when
     /// all customers have changed their MX records.
     Status {
         /// Show every customer, not only those that need attention
@@ -181,6 +181,9 @@ pub enum MxRecords {
     Old,
     /// The records contain our MX names, but none that is being retired.
     Moved,
+    /// The records contain no name that is being retired, but those of a domain are dead or need a
+    /// change.
+    Wrong,
     /// The records contain none of our MX names.
     Elsewhere,
     Unknown,

@@ -30,7 +30,7 @@ pub(super) fn row(state: &State, migration: &Migration) -> MigrationRow {
         by_customer(state.migrations().suspended_dependents(), migration.is_open() || is_finished);
     let step = |(customer, step): (&str, &MigrationStep)| {
         let gets_none = !step.is_notified() && !state.migrations().should_notify(customer);
-        let row = customer_row(customer, step);
+        let row = customer_row(state, customer, step);
         let why = breaks.get(customer).cloned();
         let once_resumed = left_out.get(customer).map(|why| format!("when it is resumed: {why}"));
         let is_active = |row: &Customer| row.status == CustomerStatus::Active;
@@ -120,7 +120,7 @@ fn policies_wait_for(state: &State, migration: &Migration, now: UnixTime) -> Opt
     Some(format!("{what}; this concerns only {}", abbreviated_list(&customers)))
 }
 
-fn customer_row(customer: &str, step: &MigrationStep) -> MigrationCustomerRow {
+fn customer_row(state: &State, customer: &str, step: &MigrationStep) -> MigrationCustomerRow {
     let (notified, reply) = match (step.notified, step.result().cloned()) {
         (Notified::No, _) => (NotificationState::NotYet, None),
         (Notified::NoContact, _) => (NotificationState::NoContact, None),
@@ -134,6 +134,7 @@ fn customer_row(customer: &str, step: &MigrationStep) -> MigrationCustomerRow {
     let records = match step.survey {
         Survey::Unknown => MxRecords::Unknown,
         Survey::Old { .. } => MxRecords::Old,
+        Survey::Moved { .. } if state.names().has_wrong_records(customer) => MxRecords::Wrong,
         Survey::Moved { .. } => MxRecords::Moved,
         Survey::Elsewhere { .. } => MxRecords::Elsewhere,
     };

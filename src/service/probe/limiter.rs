@@ -1,12 +1,13 @@
 //! Limits visitors' use of the server tests: a few tests per minute for each client network, and
 //! one at a time for each domain.
 
-use std::collections::HashSet;
+use std::collections::HashMap;
 use std::net::IpAddr;
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 use mxfleet_base::system::quota::Quota;
+use mxfleet_state::{OwnerId, State};
 use parking_lot::Mutex;
 
 /// The most tests of one client within [`PERIOD`]. Larger networks may use a multiple of this
@@ -18,6 +19,8 @@ const PERIOD: Duration = Duration::from_mins(1);
 const NETWORKS_MAX: usize = 30_000;
 /// Maximum number of domains that are tested at the same time.
 const DOMAINS_MAX: usize = 20;
+/// The same for one customer, whose servers can make each test last for minutes.
+const DOMAINS_OF_CUSTOMER_MAX: usize = 3;
 
 /// Why a visitor's test cannot start now.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, thiserror::Error)]
@@ -37,7 +40,7 @@ pub enum LimitExceeded {
 #[derive(Debug, Clone)]
 pub struct TestLimiter {
     uses: Arc<Mutex<Quota>>,
-    domains: Arc<Mutex<HashSet<String>>>,
+    domains: Arc<Mutex<HashMap<String, Option<OwnerId>>>>,
 }
 
 impl Default for TestLimiter {
@@ -72,14 +75,16 @@ impl TestLimiter {
     ///
     /// Returns [`LimitExceeded::Everybody`] if too many tests are running, and
     /// [`LimitExceeded::Domain`] if `domain` is being tested already.
-    pub fn reserve(&self, domain: &str) -> Result<TestPermit, LimitExceeded> {
-        let mut domains = self.domains.lock();
-        if domains.len() >= DOMAINS_MAX {
-            return Err(LimitExceeded::Everybody);
-        }
-        if !domains.insert(domain.to_owned()) {
+    pub fn reserve(&self, state: &State, domain: &str) -> Result<TestPermit, LimitExceeded> {
+        let (mut domains, owner) = (self.domains.lock(), state.row_of(domain).map(|row| row.owner));
+        let own = domains.values().filter(|other| owner.is_some() && **other == owner).count();
+        if domains.contains_key(domain) {
             return Err(LimitExceeded::Domain);
         }
+        if domains.len() >= DOMAINS_MAX || own >= DOMAINS_OF_CUSTOMER_MAX {
+            return Err(LimitExceeded::Everybody);
+        }
+        domains.insert(domain.to_owned(), owner);
         Ok(TestPermit { limiter: self.clone(), domain: domain.to_owned() })
     }
 }
@@ -112,12 +117,19 @@ mod tests {
     #[test]
     fn a_domain_is_tested_by_one_visitor_at_a_time() {
         let limiter = TestLimiter::default();
-        let permit = limiter.reserve("acme.test").unwrap();
-        assert_eq!(limiter.reserve("acme.test").unwrap_err(), LimitExceeded::Domain);
-        let others: Vec<_> = (1..DOMAINS_MAX).map(|n| limiter.reserve(&n.to_string())).collect();
+        let permit = limiter.reserve(&State::default(), "acme.test").unwrap();
+        assert_eq!(
+            limiter.reserve(&State::default(), "acme.test").unwrap_err(),
+            LimitExceeded::Domain
+        );
+        let others: Vec<_> =
+            (1..DOMAINS_MAX).map(|n| limiter.reserve(&State::default(), &n.to_string())).collect();
         assert!(others.iter().all(Result::is_ok));
-        assert_eq!(limiter.reserve("other.test").unwrap_err(), LimitExceeded::Everybody);
+        assert_eq!(
+            limiter.reserve(&State::default(), "other.test").unwrap_err(),
+            LimitExceeded::Everybody
+        );
         drop(permit);
-        assert!(limiter.reserve("acme.test").is_ok());
+        assert!(limiter.reserve(&State::default(), "acme.test").is_ok());
     }
 }

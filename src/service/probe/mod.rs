@@ -41,14 +41,8 @@ use tokio::sync::{Semaphore, mpsc};
 use tokio::task::JoinSet;
 use tokio::time::timeout;
 
-/// The time limit for testing one address of a server. Other nodes wait longer than this for the
-/// result.
-const TEST_TIMEOUT: Duration = Duration::from_secs(10);
-/// The time limit for connecting to a server in a test.
-const CONNECT_TIMEOUT: Duration = Duration::from_secs(4);
-const REPLY_TIMEOUT: Duration = Duration::from_secs(6);
-/// The maximum size of an SMTP reply in a test.
-const REPLY_BYTES_MAX: usize = 8 * 1024;
+/// The time that a test has beyond the wait for a connection and for one reply.
+const TEST_MARGIN: Duration = Duration::from_secs(10);
 /// The capacity of the channel for the findings about one address. A test never produces more.
 const FINDINGS_MAX: usize = 32;
 /// The most server addresses that one test covers. Deliveries use fewer.
@@ -68,10 +62,10 @@ pub struct Prober {
     cluster: Cluster,
     router: Router,
     dns: Dns,
-    /// The SMTP client for tests, which has short timeouts.
+    /// The SMTP client for tests. It is as patient as a delivery, so both judge a server alike.
     client: Arc<Client>,
-    /// The SMTP client with the normal delivery timeouts.
-    delivery_client: Arc<Client>,
+    /// The time limit for testing one address of a server.
+    test_timeout: Duration,
     allow_loopback: bool,
     looks: Arc<Semaphore>,
     /// The rate limiter for tests that visitors of the site request.
@@ -95,7 +89,7 @@ pub struct ProberParts<'a> {
     pub dns: Dns,
     /// The name of this host.
     pub hostname: &'a str,
-    /// The host's configured limits. Tests lower some of them.
+    /// The host's configured limits.
     pub limits: &'a Limits,
     /// The trusted root certificates.
     pub roots: &'a Roots,
@@ -104,25 +98,15 @@ pub struct ProberParts<'a> {
 }
 
 impl Prober {
-    /// Creates a prober with its own SMTP clients.
+    /// Creates a prober with its own SMTP client.
     ///
     /// # Errors
     ///
     /// Fails if TLS cannot be set up with the root certificates in `parts`.
     pub fn new(parts: ProberParts<'_>) -> Result<Self, ClientError> {
-        let delivery_limits = Arc::new(parts.limits.clone());
-        let hostname = || parts.hostname.to_owned();
-        let delivery_client = Client::new(hostname(), delivery_limits, parts.roots)?
-            .with_source_addresses(parts.cluster.clone())
-            .with_loop_detector(parts.router.clone());
-        let limits = Limits {
-            connect_timeout: parts.limits.connect_timeout.min(CONNECT_TIMEOUT),
-            reply_timeout: parts.limits.reply_timeout.min(REPLY_TIMEOUT),
-            tls_handshake_timeout: parts.limits.tls_handshake_timeout.min(REPLY_TIMEOUT),
-            reply_bytes_max: parts.limits.reply_bytes_max.min(REPLY_BYTES_MAX),
-            ..parts.limits.clone()
-        };
-        let client = Client::new(hostname(), Arc::new(limits), parts.roots)?
+        let limits = Arc::new(parts.limits.clone());
+        let test_timeout = limits.connect_timeout + limits.reply_timeout + TEST_MARGIN;
+        let client = Client::new(parts.hostname.to_owned(), limits, parts.roots)?
             .with_source_addresses(parts.cluster.clone())
             .with_loop_detector(parts.router.clone());
         Ok(Self {
@@ -130,11 +114,16 @@ impl Prober {
             router: parts.router,
             dns: parts.dns,
             client: Arc::new(client),
-            delivery_client: Arc::new(delivery_client),
+            test_timeout,
             allow_loopback: parts.allow_loopback,
             looks: Arc::new(Semaphore::new(VISITOR_TESTS_MAX)),
             limiter: TestLimiter::default(),
         })
+    }
+
+    /// Returns how long to wait for the result of a test, with the lookup of the servers.
+    pub fn patience(&self) -> Duration {
+        self.test_timeout + QUERY_TIMEOUT
     }
 
     /// Tests all servers of a customer's domain concurrently. Dropping the future cancels the
@@ -202,7 +191,7 @@ impl Prober {
         let findings = match look.request.tool {
             Tool::Mx => self.examine(&hop, &question).await,
             Tool::Smtp => {
-                let lines = self.client.transcript(&hop, &question, TEST_TIMEOUT).await;
+                let lines = self.client.transcript(&hop, &question, self.test_timeout).await;
                 lines.into_iter().map(Finding::from).collect()
             }
             Tool::Ping => ping::ping(source_for(&self.cluster, address), address).await,
@@ -225,7 +214,7 @@ impl Prober {
 
     async fn examine(&self, hop: &Hop, question: &RecipientProbe<'_>) -> Vec<Finding> {
         let (sender, mut receiver) = mpsc::channel(FINDINGS_MAX);
-        self.client.examine(hop, question, TEST_TIMEOUT, &sender).await;
+        self.client.examine(hop, question, self.test_timeout, &sender).await;
         drop(sender);
         let mut findings = Vec::new();
         while let Some(finding) = receiver.recv().await {
@@ -255,12 +244,13 @@ impl Prober {
             alias_of: None,
             is_smarthost: false,
         };
-        match self.client.connect(&hop).await {
-            Ok(connection) => {
+        match timeout(QUERY_TIMEOUT, self.client.connect(&hop)).await {
+            Ok(Ok(connection)) => {
                 connection.quit().await;
                 None
             }
-            Err(failure) => Some(failure.to_string()),
+            Ok(Err(failure)) => Some(failure.to_string()),
+            Err(_) => Some(format!("no answer within {} seconds", QUERY_TIMEOUT.as_secs())),
         }
     }
 
@@ -315,10 +305,10 @@ impl QueryHandler for Prober {
                 }
             },
         };
-        // After `QUERY_TIMEOUT` nobody waits for the result, so the test is canceled.
-        match timeout(QUERY_TIMEOUT, self.test_domain(request)).await {
+        // After this time nobody waits for the result, so the test is canceled.
+        match timeout(self.patience(), self.test_domain(request)).await {
             Ok(looked) => looked.map_err(|error| error.to_string()),
-            Err(_) => Err(format!("timed out after {} seconds", QUERY_TIMEOUT.as_secs())),
+            Err(_) => Err(format!("timed out after {} seconds", self.patience().as_secs())),
         }
     }
 }

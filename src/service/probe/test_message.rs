@@ -160,7 +160,7 @@ impl Prober {
         text: &str,
     ) -> (String, Option<Obstacle>) {
         let delivery = async {
-            let mut connection = match self.delivery_client.connect(hop).await {
+            let mut connection = match self.client.connect(hop).await {
                 Ok(connection) => connection,
                 Err(failure) => return Response::Failed(failure),
             };

@@ -139,7 +139,7 @@ impl<'a> DomainHealthIndex<'a> {
 
     /// Returns the IDs of the customers with a domain whose health is [`Health::Deferred`] or worse.
     pub(crate) fn customers_with_problems(&self) -> HashSet<&'a str> {
-        let dead = self.state.names().dead_domains().into_iter();
+        let dead = self.state.names().domains_with(MxStatus::Dead).into_iter();
         let dead = dead.filter_map(|name| self.state.domains().get(name));
         self.delayed_domains().chain(dead).map(|domain| domain.customer.as_str()).collect()
     }

@@ -88,6 +88,9 @@ fn current_record_item(state: &State, check: &MxCheck, record: &MxRecord) -> Mar
         (Some(NameStage::Retiring { at }), _) => (Level::Reduced, works_until(at, check.at)),
         (_, None) => (Level::Planned, html! {}),
         (_, Some(wanted)) if wanted.contains(record) => (Level::Good, html! { "stays" }),
+        (_, Some(_)) if check.advice.others.contains(name) => {
+            (Level::Reduced, html! { "takes mail that should come to us" })
+        }
         (_, Some(wanted)) if wanted.iter().any(|(_, stays)| stays == name) => {
             (Level::Issue, html! { "needs a higher number than your own server" })
         }
@@ -96,7 +99,7 @@ fn current_record_item(state: &State, check: &MxCheck, record: &MxRecord) -> Mar
     html! { li { (status_icon(level)) code { (preference) " " (name) "." } span { (remark) } } }
 }
 
-/// Renders a note for each MX record of another server. Such records may stay, but the customer
+/// Renders a note for each MX record of another server. Such records may stay behind ours, but the customer
 /// should know that their mail bypasses the fleet.
 fn bypass_notes(check: &MxCheck) -> Markup {
     html! {

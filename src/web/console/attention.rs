@@ -5,6 +5,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use mxfleet_admin::doctor;
 use mxfleet_admin::hosts::HostRow;
 use mxfleet_state::abbreviated_list;
+use mxfleet_state::names::MxStatus;
 use mxfleet_state::notices::{Notice, NoticeStatus};
 
 use super::problem::{AttentionRow, FleetSignals, ResponsibleParty};
@@ -22,7 +23,8 @@ impl FleetSignals<'_> {
         all.extend(self.overload());
         all.extend(self.attacks());
         all.extend(causes::problems(self));
-        all.extend(self.dead_domains());
+        all.extend(self.wrong_records());
+        all.extend(self.maintenance());
         all.extend(self.mail_problems());
         all.extend(self.open_notices());
         let found = doctor::fleet_problems(self.state, self.names, self.now.time());
@@ -75,13 +77,28 @@ impl FleetSignals<'_> {
         all.map(|problem| AttentionRow { side: ResponsibleParty::Senders, ..problem }).collect()
     }
 
-    fn dead_domains(&self) -> Option<AttentionRow> {
-        let dead = self.state.names().dead_domains();
-        let title =
-            format!("{} without a working MX record", pluralize(dead.len() as u64, "domain"));
-        let detail = format!("Senders return all mail to {}", abbreviated_list(&dead));
-        let problem = AttentionRow::new(Level::Issue, title, "/domains?status=mx", &detail);
-        (!dead.is_empty()).then_some(AttentionRow { side: ResponsibleParty::Unknown, ..problem })
+    fn wrong_records(&self) -> impl Iterator<Item = AttentionRow> {
+        let dead = ("without a working MX record", "Senders return all mail to", "dead-mx");
+        let wrong = ("with wrong MX records", "Their pages show what to publish:", "wrong-mx");
+        let kinds =
+            [(MxStatus::Dead, Level::Issue, dead), (MxStatus::Wrong, Level::Reduced, wrong)];
+        kinds.into_iter().filter_map(|(status, level, (what, why, filter))| {
+            let domains = self.state.names().domains_with(status);
+            let title = format!("{} {what}", pluralize(domains.len() as u64, "domain"));
+            let detail = format!("{why} {}", abbreviated_list(&domains));
+            let row =
+                AttentionRow::new(level, title, &format!("/domains?status={filter}"), &detail);
+            (!domains.is_empty()).then_some(AttentionRow { side: ResponsibleParty::Unknown, ..row })
+        })
+    }
+
+    fn maintenance(&self) -> Option<AttentionRow> {
+        let domains = self.state.incidents().in_maintenance(self.now);
+        let waiting = domains.iter().map(|it| self.queues.domains.messages(it.domain())).sum();
+        let title = "Mail waits for the end of maintenance".to_owned();
+        let detail = format!("{} queued.", pluralize(waiting, "message"));
+        let row = AttentionRow::new(Level::Planned, title, "/domains?status=maintenance", &detail);
+        (waiting > 0).then_some(AttentionRow { side: ResponsibleParty::Customer, ..row })
     }
 
     /// Returns a problem for each open, unplanned notice, because the status page keeps warning

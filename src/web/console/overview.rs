@@ -12,7 +12,7 @@ use mxfleet_admin::queue::Scope;
 use mxfleet_admin::run_blocking;
 use mxfleet_admin::stats::{FleetStats, StatsCall};
 use mxfleet_state::State;
-use mxfleet_state::migrations::{MigrationStage, NotificationResult};
+use mxfleet_state::migrations::{MigrationStage, NotificationResult, Survey};
 
 use super::problem::{AttentionRow, FleetSignals};
 use super::queues::Queues;
@@ -121,7 +121,8 @@ fn migration(state: &State) -> Option<Markup> {
         if must_act || step.is_notified() {
             concerned += 1;
             notified += u64::from(step.result() == Some(&NotificationResult::Sent));
-            moved += u64::from(!must_act);
+            let has_ours = matches!(step.survey, Survey::Moved { .. });
+            moved += u64::from(!must_act && has_ours && !state.names().has_wrong_records(customer));
         }
     }
     let stage = match (row.stage, &row.pending_notice) {

@@ -13,6 +13,7 @@ use mxfleet_state::State;
 use mxfleet_state::customers::{Customer, CustomerStatus};
 use mxfleet_state::domains::Domain;
 use mxfleet_state::incidents::Cause;
+use mxfleet_state::names::MxStatus;
 use mxfleet_util::AgreedTime;
 use serde::Deserialize;
 
@@ -152,25 +153,27 @@ impl PageFilters {
             ("", "any"),
             ("problem", "with a problem"),
             ("mx", "MX records not right"),
+            ("dead-mx", "no working MX"),
+            ("wrong-mx", "wrong MX records"),
             ("suspended", "suspended"),
             ("maintenance", "maintenance"),
             ("ok", "ok"),
         ])
     }
 
-    /// Returns whether a row passes the status filter. Suspension is passed separately, because a
-    /// worse problem hides it in `health`.
+    /// Returns whether a row passes the status filter. Suspension and MX records are passed
+    /// separately, because a worse problem hides them in `health`.
     pub(super) fn matches_status(
         &self,
         health: Health,
         is_suspended: impl FnOnce() -> bool,
+        mut records: impl Iterator<Item = MxStatus>,
     ) -> bool {
         match self.status.as_str() {
             "problem" => health <= Health::Deferred,
-            "mx" => matches!(
-                health,
-                Health::DeadMx | Health::WrongMx | Health::OtherMx | Health::UnknownMx
-            ),
+            "mx" => records.any(|status| status != MxStatus::Correct),
+            "dead-mx" => records.any(|status| status == MxStatus::Dead),
+            "wrong-mx" => records.any(|status| status == MxStatus::Wrong),
             "suspended" => is_suspended(),
             "maintenance" => health == Health::Maintenance,
             "ok" => health == Health::Ok,

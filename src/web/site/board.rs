@@ -159,9 +159,6 @@ impl StatusBoard {
             .iter()
             .filter(|row| row.desired_host().is_some_and(|id| row.is_missing || !is_up(id)));
         let silent: BTreeSet<&str> = names.map(|row| row.name.as_str()).collect();
-        let is_cut_off = |names: &[String]| {
-            !names.is_empty() && names.iter().all(|name| silent.contains(name.as_str()))
-        };
         // Planned work on the whole service counts as a delay, because such work is announced only
         // if it has an effect.
         self.open_disruptions().any(|notice| !notice.is_planned() || notice.component.is_none())
@@ -170,7 +167,7 @@ impl StatusBoard {
             || state.names().orphaned(*now).next().is_some()
             || members.iter().any(|one| one.state == MemberState::Unknown)
             || !state.hosts().iter().any(|host| host.is_in_service() && is_up(host.id))
-            || (!silent.is_empty() && state.names().assignments().any(|(_, all)| is_cut_off(all)))
+            || (!silent.is_empty() && state.names().is_cut_off(&silent))
     }
 
     /// Returns all notices and outages, newest first.

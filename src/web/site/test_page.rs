@@ -14,7 +14,7 @@ use http_body_util::channel::{Channel, Sender};
 use maud::{Markup, html};
 use mxfleet_admin::http::Visitor;
 use mxfleet_base::system::random::random_u64;
-use mxfleet_fleet::peers::{self, QUERY_TIMEOUT};
+use mxfleet_fleet::peers;
 use mxfleet_service::mx::advice::MxCheck;
 use mxfleet_service::probe::{Report, Requester, TestPermit, TestRequest, Tool, proof_text};
 use mxfleet_state::domains::Proof;
@@ -77,7 +77,7 @@ async fn answer(
     };
     let prober = shared.probes.local();
     let turn = match prober.limiter.charge_visitor(visitor, Instant::now()) {
-        Ok(()) => prober.limiter.reserve(&domain),
+        Ok(()) => prober.limiter.reserve(&shared.cluster.view(), &domain),
         Err(busy) => Err(busy),
     };
     let turn = match turn {
@@ -117,15 +117,16 @@ pub(super) async fn run_test(
     };
     let note = html! {
         p .aside {
-            "No mail is sent to your servers. The results of each of our servers appear here \
-             within " (QUERY_TIMEOUT.as_secs()) " seconds. Reload the page to repeat the test."
+            "No mail is sent to your servers. The results of each of our servers appear here, \
+             usually within seconds. We wait for a slow server as long as a delivery does. Reload \
+             the page to repeat the test."
         }
         @if let Some(check) = &records { (card("MX records", &mx_records::render(&state, check))) }
     };
     let halves = split_for_streaming(around, &note);
     let request = TestRequest { tool, domain, local_part: None, requester: Requester::Visitor };
-    let replies = shared.probes.ask(&request, QUERY_TIMEOUT);
-    stream(tool, records, halves, replies, turn)
+    let patience = shared.probes.local().patience();
+    stream(tool, records, halves, (shared.probes.ask(&request, patience), patience), turn)
 }
 
 fn is_ownership_code(code: &str) -> bool {
@@ -247,14 +248,15 @@ fn stream(
     tool: Tool,
     records: Option<MxCheck>,
     halves: (String, String),
-    replies: NodeAnswers,
+    (replies, patience): (NodeAnswers, Duration),
     turn: TestPermit,
 ) -> Response {
     let (sender, body) = Channel::<Bytes>::new(BUFFERED_CHUNKS_MAX);
     tokio::spawn(async move {
         // The test also ends, and frees its permit, if the client disconnects or does not read the
         // page in time.
-        let _ = timeout(STREAM_TIMEOUT, write(tool, records, sender, halves, replies)).await;
+        let _ =
+            timeout(patience + STREAM_TIMEOUT, write(tool, records, sender, halves, replies)).await;
         drop(turn);
     });
     let headers = [(header::CONTENT_TYPE, HTML), (header::CACHE_CONTROL, "no-store")];

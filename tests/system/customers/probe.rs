@@ -297,3 +297,18 @@ fn a_customer_finds_its_dns_records_and_the_server_test_in_a_browser() {
     assert!(page.contains("Your servers accept mail, with warnings."), "{page}");
     assert_eq!(sink.count(), 0);
 }
+
+#[test]
+fn a_test_waits_for_a_slow_greeting_as_a_delivery_does() {
+    let server = Sink::scripted(|step| {
+        if matches!(step, Step::Connect) {
+            std::thread::sleep(Duration::from_secs(35));
+        }
+        Action::Default
+    });
+    let (node, _names) = node(Setup::default());
+    node.serve("acme.test", &route(server.address()));
+    let rows = node.json(&["probe", "mx", "acme.test"]);
+    let steps = steps(&rows);
+    assert!(steps.len() > 2 && steps.iter().all(|(_, grade)| *grade != "bad"), "{rows}");
+}

@@ -35,14 +35,13 @@ fn assert_assigned(bench: &Bench, names: &[usize]) {
 fn a_customer_keeps_the_names_in_its_records_even_if_a_lookup_fails() {
     let mut bench = bench();
     assert_eq!(bench.must(found("c1", &[4, 9], false)), 1);
-    assert_assigned(&bench, &[4]);
-    assert_eq!(bench.must(Command::Name(NameCommand::AssignMissing)), 0, "one name works");
+    assert_assigned(&bench, &[4, 1]); // one name is too few
     bench.must(found("c1", &[3], true));
     assert_assigned(&bench, &[4, 3]);
     bench.must(found("c1", &[3], false));
-    assert_assigned(&bench, &[3]);
+    assert_assigned(&bench, &[3, 4]);
     bench.must(found("c1", &[], false));
-    assert_assigned(&bench, &[3]);
+    assert_assigned(&bench, &[3, 4]);
 }
 
 #[test]
@@ -57,7 +56,7 @@ fn the_choice_of_an_operator_stands_until_the_customer_has_followed_it() {
     );
     bench.must(found("c1", &[2, 3], false));
     bench.must(found("c1", &[1], false));
-    assert_assigned(&bench, &[1]);
+    assert_assigned(&bench, &[1, 2]);
 }
 
 #[test]
@@ -90,7 +89,7 @@ fn a_migration_concerns_those_with_an_old_name_and_those_without_an_answer() {
 /// Name 1 has reached its date, by a migration or alone, and no customer has it.
 fn due_removals() -> [(Bench, Command); 2] {
     let mut alone = Bench::new(4, 1);
-    alone.must(found("c1", &[2], false));
+    alone.must(found("c1", &[2, 3], false));
     let mut migrating = alone.clone();
     alone.must(retire(1, alone.now + DAY));
     migrating.must(plan(&[1], &[], migrating.now + DAY));

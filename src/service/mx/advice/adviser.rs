@@ -199,6 +199,7 @@ impl<'a> Adviser<'a> {
                 MxTarget::Leaving
             }
             _ if self.is_ours(exchanger) => MxTarget::Fleet,
+            _ if self.is_dead(exchanger) => MxTarget::Dead,
             _ => MxTarget::Customer,
         }
     }
@@ -226,10 +227,11 @@ impl<'a> Adviser<'a> {
             (Ok(found), None) => {
                 let names = self.replacement_names(&domain.customer, found);
                 let needs_names =
-                    has_leaving || now.iter().all(|(_, owner)| *owner == MxTarget::Customer);
+                    has_leaving || now.iter().all(|(_, owner)| *owner != MxTarget::Fleet);
+                let count = self.state.names().count_per_customer();
                 match needs_names && names.is_empty() {
                     true => Err(NoAdvice::NoNames),
-                    false => wanted_records(&now, &names, domain.route == Route::Mx)
+                    false => wanted_records(&now, &names, count, domain.route == Route::Mx)
                         .map_err(NoAdvice::from),
                 }
             }
@@ -237,10 +239,10 @@ impl<'a> Adviser<'a> {
         let others = now.iter().filter(|(_, owner)| *owner == MxTarget::Customer);
         let others = others.map(|((_, name), _)| name.clone()).collect();
         let dead = found.iter().filter(|found| self.is_dead(found));
-        let dead = dead.map(|found| found.record.1.clone()).collect();
+        let dead: Vec<_> = dead.map(|found| found.record.1.clone()).collect();
         let now: Vec<_> = now.into_iter().map(|(record, _)| record).collect();
         let status = match self.routing_status(lookup) {
-            MxStatus::Correct if wanted.as_ref() != Ok(&now) => MxStatus::Wrong,
+            MxStatus::Correct if wanted.as_ref() != Ok(&now) || !dead.is_empty() => MxStatus::Wrong,
             status => status,
         };
         Advice { now, others, dead, has_leaving, wanted, status }
@@ -253,7 +255,11 @@ impl<'a> Adviser<'a> {
         match self.state.mta_sts().wait_of_domain(domain, now) {
             Some((wait, _)) if advice.status != MxStatus::Correct => Advice {
                 wanted: Err(NoAdvice::Wait(customer_wait_text(wait))),
-                status: self.routing_status(lookup),
+                // A name that will leave later is no fault of the customer's yet.
+                status: match advice.has_leaving && advice.dead.is_empty() {
+                    true => self.routing_status(lookup),
+                    false => advice.status,
+                },
                 ..advice
             },
             Some(_) | None => advice,

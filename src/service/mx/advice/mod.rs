@@ -1,8 +1,11 @@
 //! The MX records that a customer's domain should have. Pages and notifications show this advice.
 //!
-//! **Invariant:** a record that works stays as it is, whichever of our names it has. No name is
-//! advised before DNS was observed to have it.
+//! **Invariant:** records are correct only if they are the advised set. A record that leads to us
+//! stays as it is, whichever of our names it has. No name is advised before DNS was observed to
+//! have it.
 //!
+//! If the fleet is the only MX, it needs as many records as a customer has names, and no other
+//! server before or beside them.
 //! A domain without a record that leads to the fleet gets the customer's MX names. If the fleet is
 //! its backup MX, it delivers only to hosts that are preferred to itself (RFC 5321 section 5.1). So
 //! the customer's own records must stay, and ours follow them.
@@ -73,6 +76,8 @@ enum MxTarget {
     Leaving,
     /// The record leads to a server outside the fleet.
     Customer,
+    /// The record leads to no server.
+    Dead,
 }
 
 /// The error that the fleet, as a backup MX, has no better MX record to deliver to, whatever
@@ -91,25 +96,28 @@ pub fn default_records(names: &[String], is_backup: bool) -> Vec<MxRecord> {
 }
 
 /// Returns all MX records that a domain should have, in order of preference. `names` replace the
-/// records that are `MxTarget::Leaving`.
+/// records that are leaving or dead. Unless the fleet is the backup MX, it needs `count` records.
 fn wanted_records(
     now: &[(MxRecord, MxTarget)],
     names: &[String],
+    count: usize,
     is_backup: bool,
 ) -> Result<Vec<MxRecord>, NoOwnServer> {
+    let is_new = now.iter().all(|(_, owner)| matches!(owner, MxTarget::Customer | MxTarget::Dead));
     let mut spare = names.iter().filter(|name| now.iter().all(|((_, there), _)| there != *name));
     let (mut records, mut ours) = (Vec::new(), Vec::new());
-    // The null MX (RFC 7505) is no server, and must be the only record.
-    for (record, owner) in now.iter().filter(|((_, name), _)| !name.is_empty()) {
+    for (record, owner) in now {
         match owner {
             MxTarget::Customer => records.push(record.clone()),
             MxTarget::Fleet => ours.push(record.clone()),
-            MxTarget::Leaving => ours.extend(spare.next().map(|name| (record.0, name.clone()))),
+            MxTarget::Dead if is_new => {}
+            MxTarget::Leaving | MxTarget::Dead => {
+                ours.extend(spare.next().map(|name| (record.0, name.clone())));
+            }
         }
     }
-    let is_new = now.iter().all(|(_, owner)| *owner == MxTarget::Customer);
+    let numbers = |records: &[MxRecord]| Vec::from_iter(records.iter().map(|record| record.0));
     if is_backup {
-        let numbers = |records: &[MxRecord]| Vec::from_iter(records.iter().map(|record| record.0));
         let best = numbers(&records).into_iter().min().ok_or(NoOwnServer)?;
         let (ahead, right): (Vec<_>, Vec<_>) = ours.into_iter().partition(|ours| ours.0 <= best);
         records.extend(right);
@@ -120,6 +128,12 @@ fn wanted_records(
             records_after(last, rest).or_else(|| records_after(best, rest)).ok_or(NoOwnServer)?;
     } else if is_new {
         return Ok(default_records(names, false));
+    } else {
+        let last = |ours: &[MxRecord]| numbers(ours).into_iter().max().unwrap_or(0);
+        let missing = Vec::from_iter(spare.take(count.saturating_sub(ours.len())).cloned());
+        ours.extend(records_after(last(&ours), &missing).unwrap_or_default());
+        // Senders would pass us by. Behind us, a server gets mail only if we are down.
+        records.retain(|other| other.0 > last(&ours));
     }
     records.extend(ours);
     records.sort();
@@ -142,6 +156,7 @@ mod tests {
         let record = |text: &str| {
             let (preference, name) = text.split_once(' ').unwrap();
             let owner = match name {
+                "" | "typo" => MxTarget::Dead,
                 _ if name.starts_with("old") => MxTarget::Leaving,
                 _ if name.starts_with("mx-") => MxTarget::Fleet,
                 _ => MxTarget::Customer,
@@ -149,7 +164,8 @@ mod tests {
             ((preference.parse().unwrap(), name.to_owned()), owner)
         };
         let now: Vec<_> = now.split_terminator(", ").map(record).collect();
-        let records = wanted_records(&now, &["mx-a", "mx-b"].map(str::to_owned), is_backup).ok()?;
+        let records =
+            wanted_records(&now, &["mx-a", "mx-b"].map(str::to_owned), 2, is_backup).ok()?;
         let lines = records.iter().map(|(preference, name)| format!("{preference} {name}"));
         Some(lines.collect::<Vec<_>>().join(", "))
     }
@@ -162,12 +178,17 @@ mod tests {
     }
 
     #[test]
-    fn records_that_work_stay_and_only_leaving_names_are_replaced() {
+    fn an_only_mx_has_enough_working_records_and_no_server_before_them() {
         let cases = [
             ("", "10 mx-a, 20 mx-b"),
             ("0 ", "10 mx-a, 20 mx-b"),
             ("5 mail", "10 mx-a, 20 mx-b"),
-            ("7 mx-other", "7 mx-other"),
+            ("7 mx-other", "7 mx-other, 17 mx-a"),
+            ("10 typo, 20 mx-b", "10 mx-a, 20 mx-b"),
+            ("5 typo, 10 mx-a, 20 mx-b", "10 mx-a, 20 mx-b"),
+            ("5 mail, 10 mx-a, 20 mx-b", "10 mx-a, 20 mx-b"),
+            ("10 mail, 10 mx-a, 20 mx-b", "10 mx-a, 20 mx-b"),
+            ("10 mx-b, 20 mail", "10 mx-b, 20 mx-a"),
             ("1 mx-b, 1 mx-other, 90 mail", "1 mx-b, 1 mx-other, 90 mail"),
             ("5 old, 8 mx-a", "5 mx-b, 8 mx-a"),
             ("1 old1, 2 old2, 3 old3", "1 mx-a, 2 mx-b"),
@@ -181,6 +202,8 @@ mod tests {
             ("10 mail", "10 mail, 20 mx-a, 30 mx-b"),
             ("10 mail, 50 spare", "10 mail, 50 spare, 60 mx-a, 70 mx-b"),
             ("5 mail, 7 mx-other, 9 spare", "5 mail, 7 mx-other, 9 spare"),
+            ("5 mail, 10 typo, 20 mx-b", "5 mail, 10 mx-a, 20 mx-b"),
+            ("5 mail, 10 typo", "5 mail, 15 mx-a, 25 mx-b"),
             ("5 mail, 10 old, 20 mx-b", "5 mail, 10 mx-a, 20 mx-b"),
             ("10 mx-a, 20 mx-b, 20 mail", "20 mail, 30 mx-a, 40 mx-b"),
             ("10 mail, 65535 spare", "10 mail, 20 mx-a, 30 mx-b, 65535 spare"),

@@ -61,7 +61,7 @@ pub(super) fn domain_result(
         || adviser.routing_status(lookup),
         |row| adviser.advise_at(row, lookup, now).status,
     );
-    let found = lookup.iter().flatten().filter(|_| row.is_none() || status == MxStatus::Dead);
+    let found = lookup.iter().flatten().filter(|_| row.is_none() || status <= MxStatus::Wrong);
     let names = found.filter_map(|found| adviser.mx_name_of(found)).take(USED_NAMES_MAX);
     DomainMx { status, names: names.cloned().collect() }
 }

@@ -110,7 +110,10 @@ fn render(
         Some(ids) => ids.contains(&*row.customer.id),
         None if !chosen.is_filtered() => true,
         None => {
-            chosen.matches_status(row.sums.health, || row.customer.status != CustomerStatus::Active)
+            let domains = standing.state.domains().of_customer(&row.customer.id);
+            let records = domains.filter_map(|it| standing.state.names().mx_status(&it.name));
+            let is_suspended = || row.customer.status != CustomerStatus::Active;
+            chosen.matches_status(row.sums.health, is_suspended, records)
         }
     });
     let is_all = needle.is_empty() && !chosen.is_filtered();

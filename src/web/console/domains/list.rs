@@ -83,8 +83,9 @@ fn render(
         rows.filter(|row| candidates.as_ref().is_none_or(|ids| ids.contains(&*row.customer)));
     let rows = rows.map(|domain| Row::new(standing, healths, domain));
     let rows = rows.filter(|row| {
-        !chosen.is_filtered()
-            || chosen.matches_status(row.health(), || standing.is_suspended(&row.domain.customer))
+        let is_suspended = || standing.is_suspended(&row.domain.customer);
+        let records = || standing.state.names().mx_status(&row.domain.name).into_iter();
+        !chosen.is_filtered() || chosen.matches_status(row.health(), is_suspended, records())
     });
     let is_all = needle.is_empty() && !chosen.is_filtered();
     let table = table(if is_all { "There are no domains yet." } else { "No domain matches." })

@@ -5,7 +5,6 @@ use axum::extract::Path;
 use maud::html;
 use mxfleet_admin::call::Call;
 use mxfleet_admin::probe::ProbeCall;
-use mxfleet_fleet::peers::QUERY_TIMEOUT;
 use mxfleet_service::mx::advice::MxCheck;
 use mxfleet_service::probe::{Requester, TestRequest, Tool};
 
@@ -31,7 +30,7 @@ pub(super) async fn show(session: Session, Path(name): Path<String>) -> PageResu
     let (name, requester) = (&domain.name, Requester::Operator);
     require_permission(&session, &call(name))?;
     let request = TestRequest { tool: Tool::Mx, domain: name.clone(), local_part: None, requester };
-    let (mut asked, mut replies) = (probes.ask(&request, QUERY_TIMEOUT), Vec::new());
+    let (mut asked, mut replies) = (probes.ask(&request, probes.local().patience()), Vec::new());
     let check =
         MxCheck::look_up(probes.local().resolvers(), &state, domain, name, MxCheck::LONG_TIMEOUT)
             .await;

@@ -40,6 +40,8 @@ pub(super) fn required_changes(login: &Login, now: UnixTime) -> Markup {
         return html! {};
     };
     let need = tables.migrations().mx_change_need(&login.customer.id);
+    let needs_change = (need == MxChangeNeed::Change && migration.retire.is_empty())
+        || tables.names().has_wrong_records(&login.customer.id);
     let ending: Vec<&String> =
         step.before.iter().filter(|name| migration.retire.contains(name)).collect();
     let last = |name: &str| tables.names().last_use(&login.customer.id, name);
@@ -67,7 +69,7 @@ pub(super) fn required_changes(login: &Login, now: UnixTime) -> Markup {
             }
             (mta_sts_warning(step))
             @match step.survey {
-                Survey::Moved { .. } if need == MxChangeNeed::Change && migration.retire.is_empty() => p {
+                Survey::Moved { .. } if needs_change => p {
                     "Open each domain for the changes."
                 },
                 Survey::Moved { at } => {

@@ -199,8 +199,9 @@ impl CustomerRequest {
         domain: &str,
     ) -> Result<TestPermit, ErrorPage> {
         let limiter = &self.shared.probes.local().limiter;
-        let turn =
-            limiter.charge_visitor(visitor, Instant::now()).and_then(|()| limiter.reserve(domain));
+        let turn = limiter
+            .charge_visitor(visitor, Instant::now())
+            .and_then(|()| limiter.reserve(&self.shared.cluster.view(), domain));
         turn.map_err(|busy| self.error_page(StatusCode::TOO_MANY_REQUESTS, &busy.to_string()))
     }
 

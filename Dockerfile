@@ -1,5 +1,5 @@
 # A node in a container: docker build -t mxfleet --build-arg REVISION=$(git rev-parse --short HEAD) .
-FROM rust:1.95-bookworm AS build
+FROM rust:1.100-bookworm AS build
 WORKDIR /src
 COPY . .
 ARG REVISION=unknown

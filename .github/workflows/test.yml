@@ -25,7 +25,7 @@ jobs:
       CARGO_INCREMENTAL: 0 # nothing is built twice, and the cache stays small
       IS_THOROUGH: ${{ github.event_name == 'schedule' || github.ref_type == 'tag' }}
     container:
-      image: rust:1.95-bookworm
+      image: rust:1.100-bookworm
       # Tests mount file systems, create networks and run containers. Loop devices appear in /dev
       # after the start, and the containers' overlays need a /tmp that is none.
       options: --privileged --init --volume /dev:/dev --volume /tmp
@@ -62,7 +62,7 @@ jobs:
     if: github.ref_type == 'tag'
     runs-on: ubuntu-24.04-arm
     timeout-minutes: 90
-    container: rust:1.95-bookworm
+    container: rust:1.100-bookworm
     steps:
       - uses: actions/checkout@v4
       - run: git config --global --add safe.directory "$GITHUB_WORKSPACE"

@@ -58,7 +58,9 @@ pub fn parse_past(text: &str) -> Result<UnixTime, String> {
     let civil = || {
         // Reject a time zone in brackets, which parsing as `DateTime` would silently ignore.
         let civil = text.parse::<DateTime>().ok().filter(|_| !text.contains('['));
-        civil.and_then(|civil| civil.to_zoned(TimeZone::UTC).ok()).map(|zoned| zoned.timestamp())
+        civil
+            .and_then(|civil| civil.to_zoned_datetime(TimeZone::UTC).ok())
+            .map(|zoned| zoned.timestamp())
     };
     let timestamp = text.parse::<Timestamp>().ok().or_else(civil).ok_or(
         "use `today`, `yesterday`, `2h` (2 hours ago), `2010-05-31` or `2010-05-31 12:00` (UTC)",
@@ -84,7 +86,7 @@ fn to_unix_time(timestamp: Timestamp) -> Result<UnixTime, String> {
 /// also accept a time of day and ignore it.
 fn parse_day(text: &str) -> Result<Timestamp, String> {
     let is_day = text.len() == "2010-05-31".len();
-    let zoned = text.parse::<Date>().ok().and_then(|day| day.to_zoned(TimeZone::UTC).ok());
+    let zoned = text.parse::<Date>().ok().and_then(|day| day.to_zoned_datetime(TimeZone::UTC).ok());
     match zoned {
         Some(zoned) if is_day => Ok(zoned.timestamp()),
         Some(_) => Err("it has no offset from UTC; write 2010-05-31T18:00:00Z or \

@@ -143,7 +143,7 @@ impl IdSource {
         let later = |last: u64| wall_us.max(last.saturating_add(1)).min(MICROS_MAX);
         let last = self
             .last_micros
-            .fetch_update(Ordering::Relaxed, Ordering::Relaxed, |last| Some(later(last)))
+            .try_update(Ordering::Relaxed, Ordering::Relaxed, |last| Some(later(last)))
             .unwrap_or_else(|last| last);
         EntryId { micros: later(last), node: self.node }
     }

@@ -131,7 +131,7 @@ fn field_types(outline: &Outline) -> Vec<String> {
 /// The types of the queries and answers of a `QueryHandler`.
 fn queries(item: &Item) -> impl Iterator<Item = (String, Usage)> {
     let members = match item {
-        Item::Impl(of) if of.trait_.iter().any(|(_, name, _)| text(name) == "QueryHandler") => {
+        Item::Impl(of) if of.trait_.iter().any(|(name, _)| text(name) == "QueryHandler") => {
             &*of.items
         }
         _ => &[],

@@ -199,9 +199,9 @@ fn give_up_vote(
         } else {
             MembershipChange::RemoveVoter(down)
         };
-        let leave = Some(leave).filter(|_| {
-            voters > 1 && (is_lost || is_quorum(up.saturating_sub(1), voters - 1, wanted))
-        });
+        let may_leave =
+            voters > 1 && (is_lost || is_quorum(up.saturating_sub(1), voters - 1, wanted));
+        let leave = may_leave.then_some(leave);
         // A voter is replaced before it leaves, so that the quorum does not shrink meanwhile.
         if voters <= wanted { swap.or(leave) } else { leave.or(swap) }
     })

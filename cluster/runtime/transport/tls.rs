@@ -41,7 +41,7 @@ fn err(error: impl std::fmt::Display) -> TlsError {
 }
 
 fn provider() -> Arc<CryptoProvider> {
-    Arc::new(rustls::crypto::ring::default_provider())
+    Arc::new(rustls::crypto::aws_lc_rs::default_provider())
 }
 
 /// This node's certificate and key. They can be replaced at any time.

@@ -101,7 +101,7 @@ fn parse_answers(pattern: &str) -> Option<Vec<Vec<RangeInclusive<u8>>>> {
     };
     let byte = |text: &str| match text.strip_prefix('[').and_then(|text| text.strip_suffix(']')) {
         Some(ranges) => ranges.split(';').map(range).collect(),
-        None => text.parse().ok().map(|byte| vec![byte..=byte]),
+        None => text.parse().ok().map(|byte| vec![RangeInclusive::new(byte, byte)]),
     };
     let bytes: Vec<Vec<_>> =
         pattern.replace("..", "~").split('.').map(byte).collect::<Option<_>>()?;

@@ -416,10 +416,7 @@ fn every_part_of_a_full_state_is_far_below_the_size_limit() {
             ask(&mut state, Command::Domain(DomainCommand::Remove { name: name.clone() })).is_err()
         );
         let value = Some("0".repeat(400_000));
-        assert!(
-            ask(&mut state, Command::Setting(SettingCommand::Set { name: name.clone(), value }))
-                .is_err()
-        );
+        assert!(ask(&mut state, Command::Setting(SettingCommand::Set { name, value })).is_err());
         let (name, value) = ("blacklist.threshold".to_owned(), Some("0".repeat(400_000) + "7"));
         assert!(ask(&mut state, Command::Setting(SettingCommand::Set { name, value })).is_err());
     }

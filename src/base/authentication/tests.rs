@@ -21,9 +21,7 @@ const MESSAGE: &str = "From: <a@acme.test>\r\nTo: <b@bravo.test>\r\nSubject: hel
     Date: Mon, 24 Nov 2025 16:00:01 +0000\r\n\r\n.dots\r\n\r\nbody  of \t two lines \r\n\r\n\r\n";
 
 fn txt(text: &str) -> Zone {
-    let pieces = text.as_bytes().chunks(200);
-    let pieces = pieces.map(|piece| String::from_utf8(piece.to_vec()).unwrap()).collect();
-    Zone::Has(vec![RData::TXT(TXT::new(pieces))])
+    Zone::Has(vec![RData::TXT(TXT::try_new(text.as_bytes().chunks(200)).unwrap())])
 }
 
 struct World {

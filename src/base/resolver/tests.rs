@@ -16,7 +16,7 @@ fn a(last: u8) -> RData {
 }
 
 fn zones() -> HashMap<String, Zone> {
-    let long = (0..40).map(|n| RData::TXT(TXT::new(vec![format!("{n:0100}")]))).collect();
+    let long = (0..40).map(|n| RData::TXT(TXT::try_from(format!("{n:0100}")).unwrap())).collect();
     HashMap::from(
         [
             ("mail_1.acme.test", Zone::Has(vec![a(1)])),
@@ -236,7 +236,7 @@ async fn a_name_that_timed_out_before_is_looked_up_in_the_background() {
 }
 
 fn large_text(bytes: usize) -> Zone {
-    Zone::Has(vec![RData::TXT(TXT::new(vec!["x".to_owned(); bytes / 2]))])
+    Zone::Has(vec![RData::TXT(TXT::try_new(std::iter::repeat_n(&b"x"[..], bytes / 2)).unwrap())])
 }
 
 #[tokio::test]

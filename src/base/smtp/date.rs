@@ -7,9 +7,9 @@ use jiff::tz::TimeZone;
 /// Formats a time in microseconds since the Unix epoch as a UTC date of RFC 5322 section 3.3.
 pub fn date(at_us: u64) -> String {
     let at = i64::try_from(at_us).ok().and_then(|us| Timestamp::from_microsecond(us).ok());
-    let at = at.unwrap_or_default().to_zoned(TimeZone::UTC);
+    let at = at.unwrap_or_default().to_zoned_datetime(TimeZone::UTC);
     // Formatting fails only for a year that does not fit in four digits.
-    DateTimePrinter::new().zoned_to_string(&at).unwrap_or_default()
+    DateTimePrinter::new().zoned_datetime_to_string(&at).unwrap_or_default()
 }
 
 #[cfg(test)]

@@ -29,16 +29,10 @@ pub fn read(path: &Path) -> io::Result<String> {
 /// Returns `InvalidData` if the bytes are not valid in the detected encoding. For UTF-8, the
 /// message names the first invalid line.
 pub fn decode(bytes: &[u8]) -> io::Result<(String, Encoding)> {
-    let units = |parse: fn([u8; 2]) -> u16| {
-        let pairs = bytes.chunks_exact(2).map(|pair| parse([pair[0], pair[1]]));
-        String::from_utf16(&pairs.collect::<Vec<_>>())
-            .ok()
-            .filter(|_| bytes.len().is_multiple_of(2))
-    };
     // Without a byte order mark, the zero byte of the first character shows the UTF-16 byte order.
     let (text, encoding) = match bytes {
-        [0xff, 0xfe, ..] | [_, 0, ..] => (units(u16::from_le_bytes), Encoding::Utf16),
-        [0xfe, 0xff, ..] | [0, ..] => (units(u16::from_be_bytes), Encoding::Utf16),
+        [0xff, 0xfe, ..] | [_, 0, ..] => (String::from_utf16le(bytes).ok(), Encoding::Utf16),
+        [0xfe, 0xff, ..] | [0, ..] => (String::from_utf16be(bytes).ok(), Encoding::Utf16),
         _ => (std::str::from_utf8(bytes).ok().map(str::to_owned), Encoding::Utf8),
     };
     let Some(text) = text else {

@@ -78,7 +78,7 @@ impl OperatorCopy<'_> {
 
 #[cfg(test)]
 mod tests {
-    use mail_parser::{MessageParser, MimeHeaders as _, PartType};
+    use mail_parser::MessageParser;
 
     use super::*;
 
@@ -113,17 +113,13 @@ mod tests {
         let text = composed(original, "hübsch\r\nBcc: x@y.test", "Customer acme\n.ü\n");
         let message = MessageParser::default().parse(text.as_bytes()).unwrap();
         assert!(message.subject().unwrap().starts_with("[trouble, noc] hübsch  Bcc: x@y.test"));
-        assert_eq!(message.header_raw("Bcc"), None);
+        assert!(!message.headers().contains("Bcc"));
         assert_eq!(message.reply_to().unwrap().first().unwrap().address(), Some("jane@acme.test"));
-        let kinds: Vec<_> =
-            message.parts.iter().filter_map(|p| p.content_type()?.subtype()).collect();
+        let kinds: Vec<_> = message.parts().filter_map(|p| p.content_type()?.subtype()).collect();
         assert_eq!(kinds, ["mixed", "plain", "rfc822"]);
         assert_eq!(message.body_text(0).unwrap().trim_end(), "Customer acme\r\n..ü");
-        let inner = message.parts.iter().find_map(|part| match &part.body {
-            PartType::Message(inner) => Some(inner.raw_message().to_vec()),
-            _ => None,
-        });
-        let inner = String::from_utf8(inner.unwrap()).unwrap();
+        let inner = message.parts().find_map(|part| part.nested()).unwrap();
+        let inner = str::from_utf8(inner.raw()).unwrap();
         assert!(inner.contains(original), "{inner}");
         assert!(text.lines().all(|line| line.len() < 998));
     }

@@ -53,7 +53,7 @@ fn author(message: &Entity<'_>) -> Option<Address> {
         return None;
     }
     let mut addresses = message.addresses("From");
-    let author = Address::parse(&addresses.next()?, true).ok()?;
+    let author = Address::parse(addresses.next()?, true).ok()?;
     addresses.next().is_none().then_some(author)
 }
 

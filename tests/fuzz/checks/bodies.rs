@@ -251,10 +251,10 @@ pub fn segment(data: &[u8]) {
 fn damage(file: &mut Vec<u8>, cut: u8, damages: &[u8]) {
     // Only zeros follow the records.
     let used = file.iter().rposition(|&byte| byte != 0).map_or(0, |last| last + 1);
-    for damage in damages.chunks_exact(5).take(8) {
-        let at = u32::from_le_bytes([damage[0], damage[1], damage[2], damage[3]]);
+    for &[place @ .., value] in damages.as_chunks::<5>().0.iter().take(8) {
+        let at = u32::from_le_bytes(place);
         if let Some(byte) = file.get_mut(at as usize % used.max(1)) {
-            *byte = damage[4];
+            *byte = value;
         }
     }
     if cut > 128 {

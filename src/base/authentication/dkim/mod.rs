@@ -1,7 +1,7 @@
 //! Verifies the DKIM signatures of a message (RFC 6376), in time that is linear in its length.
 //!
-//! The `mail-auth` crate parses signatures and keys, canonicalizes the message and does the
-//! cryptography. Third-party signatures (RFC 6541) and reports (RFC 6651) are not supported.
+//! The `mail-auth` crate only parses the signatures, because its verifier needs a resolver of its
+//! own. Third-party signatures (RFC 6541) and reports (RFC 6651) are not supported.
 
 mod body;
 mod signature;

@@ -2,9 +2,12 @@
 
 use std::collections::HashMap;
 
-use mail_auth::common::crypto::Algorithm;
-use mail_auth::common::parse::TxtRecordParser as _;
-use mail_auth::common::verify::DomainKey;
+use aws_lc_rs::digest::{SHA256, digest};
+use aws_lc_rs::signature::{
+    ED25519, ParsedPublicKey, RSA_PKCS1_1024_8192_SHA256_FOR_LEGACY_USE_ONLY,
+};
+use data_encoding::BASE64_NOPAD;
+use mail_auth::crypto::Algorithm;
 use mail_auth::dkim::Canonicalization;
 
 use crate::authentication::author::to_ascii;
@@ -33,15 +36,11 @@ pub(super) struct UnverifiedSignature {
 }
 
 /// A DKIM public key whose record allows its use for email.
+#[derive(Debug)]
 pub(super) struct Key {
-    public: DomainKey,
+    algorithm: Algorithm,
+    public: ParsedPublicKey,
     allows_subdomains: bool,
-}
-
-impl std::fmt::Debug for Key {
-    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
-        f.debug_struct("Key").finish_non_exhaustive()
-    }
 }
 
 /// The fields of a header, by lowercase name. Without this index, a long `h=` and many fields would
@@ -55,6 +54,14 @@ impl UnverifiedSignature {
     pub(super) fn parse(value: &[u8], place: usize, now: u64) -> Result<Self, Signature> {
         let malformed = || Signature { result: Finding::Neutral, domain: String::new() };
         let tags = Tags::parse_unique(value).ok_or_else(malformed)?;
+        // Signatures that use SHA-1 are not accepted (RFC 8301 section 3.1).
+        if tags.has("a", "rsa-sha1") {
+            let domain = tags.value("d").and_then(|name| to_ascii(str::from_utf8(name).ok()?));
+            return Err(Signature {
+                result: Finding::PermError,
+                domain: domain.ok_or_else(malformed)?,
+            });
+        }
         let found = mail_auth::dkim::Signature::parse(value).map_err(|_| malformed())?;
         let domain = to_ascii(&found.d).ok_or_else(malformed)?;
         let agent = match found.i.rsplit_once('@') {
@@ -63,8 +70,7 @@ impl UnverifiedSignature {
         };
         let labels = agent.as_ref().and_then(|agent| agent.strip_suffix(&domain));
         let labels = labels.filter(|labels| labels.is_empty() || labels.ends_with('.'));
-        // Signatures that use SHA-1 are not accepted (RFC 8301 section 3.1).
-        let is_usable = found.v == 1 && found.a != Algorithm::RsaSha1 && tags.has("h", "from");
+        let is_usable = found.v == 1 && tags.has("h", "from");
         let Some(labels) = labels.filter(|_| is_usable) else {
             return Err(Signature { result: Finding::PermError, domain });
         };
@@ -99,13 +105,28 @@ impl UnverifiedSignature {
             left.find(|field| !std::ptr::eq(*field, own)).map(|field| (field.name, field.value))
         });
         let unsigned = without_signature(own.value);
-        let mut signed = signed.chain([(own.name, &unsigned[..])]);
+        let mut input = Vec::new();
+        for (name, value) in signed.chain([(own.name, &unsigned[..])]) {
+            canonicalize_field(self.header_form, name, value, &mut input);
+        }
+        // The signature's own field is signed without its line end (RFC 6376 section 3.7).
+        let input = input.strip_suffix(b"\r\n").unwrap_or(&input);
         (key.allows_subdomains || !self.is_for_subdomain)
-            && key
-                .public
-                .p
-                .verify(&mut signed, &self.bytes, self.header_form, self.algorithm)
-                .is_ok()
+            && key.algorithm == self.algorithm
+            && key.verifies(input, &self.bytes)
+    }
+}
+
+/// Appends a header field in its canonical form (RFC 6376 sections 3.4.1 and 3.4.2).
+fn canonicalize_field(form: Canonicalization, name: &[u8], value: &[u8], input: &mut Vec<u8>) {
+    match form {
+        Canonicalization::Simple => input.extend([name, b":", value].concat()),
+        Canonicalization::Relaxed => {
+            let words = value.split(|byte| matches!(byte, b' ' | b'\t' | b'\r' | b'\n'));
+            let value = words.filter(|word| !word.is_empty()).collect::<Vec<_>>().join(&b' ');
+            let name = name.trim_ascii_end().to_ascii_lowercase();
+            input.extend([&name[..], b":", &value, b"\r\n"].concat());
+        }
     }
 }
 
@@ -126,15 +147,38 @@ fn without_signature(value: &[u8]) -> Vec<u8> {
 impl Key {
     /// Returns the first usable key in these TXT records (RFC 6376 section 3.6.1).
     pub(super) fn from_records(records: &[String]) -> Option<Self> {
-        records.iter().find_map(|record| {
-            let tags = Tags::parse_unique(record.as_bytes())?;
-            let allows = |name, word| tags.value(name).is_none() || tags.has(name, word);
-            if !(allows("h", "sha256") && (allows("s", "email") || allows("s", "*"))) {
-                return None;
-            }
-            let public = DomainKey::parse(record.as_bytes()).ok()?;
-            Some(Self { public, allows_subdomains: !tags.has("t", "s") })
-        })
+        records.iter().find_map(|record| Self::parse(record))
+    }
+
+    fn parse(record: &str) -> Option<Self> {
+        let tags = Tags::parse_unique(record.as_bytes())?;
+        let allows = |name, word| tags.value(name).is_none() || tags.has(name, word);
+        let is_for_email = allows("s", "email") || allows("s", "*");
+        if !(allows("v", "DKIM1") && allows("h", "sha256") && is_for_email) {
+            return None;
+        }
+        // The padding is optional, and white space may stand anywhere (RFC 6376 section 2.10).
+        let mut encoded = tags.value("p")?.to_vec();
+        encoded.retain(|byte| !byte.is_ascii_whitespace() && *byte != b'=');
+        let bytes = BASE64_NOPAD.decode(&encoded).ok()?;
+        let (algorithm, public) = if allows("k", "rsa") {
+            // Verifiers must accept keys from 1024 bits on (RFC 8301 section 3.2).
+            let sizes = &RSA_PKCS1_1024_8192_SHA256_FOR_LEGACY_USE_ONLY;
+            (Algorithm::RsaSha256, ParsedPublicKey::new(sizes, bytes))
+        } else if tags.has("k", "ed25519") {
+            (Algorithm::Ed25519Sha256, ParsedPublicKey::new(&ED25519, bytes))
+        } else {
+            return None;
+        };
+        Some(Self { algorithm, public: public.ok()?, allows_subdomains: !tags.has("t", "s") })
+    }
+
+    fn verifies(&self, input: &[u8], signature: &[u8]) -> bool {
+        // Ed25519 signs the hash of the input (RFC 8463 section 3).
+        if self.algorithm == Algorithm::Ed25519Sha256 {
+            return self.public.verify_sig(digest(&SHA256, input).as_ref(), signature).is_ok();
+        }
+        self.public.verify_sig(input, signature).is_ok()
     }
 }
 

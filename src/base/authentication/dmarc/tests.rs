@@ -11,7 +11,7 @@ use crate::config::Limits;
 async fn outcome(records: &[(&str, &str)], author: &str, signer: &str, result: Finding) -> String {
     let zone = |tags: &str| match tags {
         "" => Zone::ServFail,
-        _ => Zone::Has(vec![RData::TXT(TXT::new(vec![format!("v=DMARC1; {tags}")]))]),
+        _ => Zone::Has(vec![RData::TXT(TXT::try_from(format!("v=DMARC1; {tags}")).unwrap())]),
     };
     let zones = records.iter().map(|(name, tags)| (format!("_dmarc.{name}"), zone(tags)));
     let zones = zones.chain([("www.x.test".to_owned(), Zone::Has(Vec::new()))]).collect();

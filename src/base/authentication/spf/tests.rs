@@ -11,8 +11,7 @@ use super::*;
 use crate::config::Limits;
 
 fn txt(text: &str) -> RData {
-    let pieces = text.as_bytes().chunks(7).map(|piece| String::from_utf8_lossy(piece).into());
-    RData::TXT(TXT::new(pieces.collect()))
+    RData::TXT(TXT::try_new(text.as_bytes().chunks(7)).unwrap())
 }
 
 /// The results for 192.0.2.1 with these records at the sender's domain, `sender.test`.

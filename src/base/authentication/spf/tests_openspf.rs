@@ -42,7 +42,7 @@ fn data(kind: &str, value: &Value) -> RData {
             let strings = value.as_array().map_or(std::slice::from_ref(value), Vec::as_slice);
             let text = strings.iter().flat_map(|string| string.as_str().unwrap().chars());
             let bytes: Vec<u8> = text.map(|c| u8::try_from(c).unwrap()).collect();
-            RData::TXT(TXT::from_bytes(bytes.chunks(255).chain([&b""[..]]).collect()))
+            RData::TXT(TXT::try_new(bytes.chunks(255).chain([&b""[..]])).unwrap())
         }
     }
 }

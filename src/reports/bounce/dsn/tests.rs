@@ -1,6 +1,6 @@
 //! The text of DSNs, and how parsers read it.
 
-use mail_parser::{MessageParser, MimeHeaders as _, PartType};
+use mail_parser::MessageParser;
 use mxfleet_base::smtp::Address;
 use mxfleet_base::testing::envelope;
 use mxfleet_delivery::verdict::{RejectionClass, classify_dsn};
@@ -59,12 +59,12 @@ fn parts(bytes: &[u8]) -> (Vec<String>, String) {
         let kind = part.content_type().unwrap();
         format!("{}/{}", kind.ctype(), kind.subtype().unwrap())
     };
-    let status = message.parts.iter().find(|part| kind(part).ends_with("delivery-status"));
-    let status = match &status.unwrap().body {
-        PartType::Binary(bytes) => String::from_utf8_lossy(bytes).into_owned(),
-        other => panic!("{other:?}"),
-    };
-    (message.parts.iter().map(kind).collect(), status)
+    let own = || message.root().parts();
+    let status = own().find(|part| kind(part).ends_with("delivery-status")).unwrap();
+    (
+        own().map(|part| kind(&part)).collect(),
+        String::from_utf8_lossy(&status.decoded()).into_owned(),
+    )
 }
 
 #[test]

@@ -104,7 +104,7 @@ impl Data {
             ))),
             Self::Text(text) => {
                 let strings = text.as_bytes().chunks(STRING_BYTES_MAX);
-                Some(RData::TXT(TXT::from_bytes(strings.collect())))
+                TXT::try_new(strings).ok().map(RData::TXT)
             }
             Self::Alias(name) => Name::from_ascii(name).ok().map(|name| RData::CNAME(CNAME(name))),
             Self::Other(_) => None,

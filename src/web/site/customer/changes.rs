@@ -180,7 +180,7 @@ fn parse_start_time(text: &str) -> Option<UnixTime> {
     if text.is_empty() {
         return Some(wall_time());
     }
-    let at = text.parse::<DateTime>().ok()?.to_zoned(TimeZone::UTC).ok()?;
+    let at = text.parse::<DateTime>().ok()?.to_zoned_datetime(TimeZone::UTC).ok()?;
     clock::unix_time(at.timestamp())
 }
 

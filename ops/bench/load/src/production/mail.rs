@@ -4,9 +4,9 @@ use std::net::Ipv4Addr;
 
 use anyhow::{Result, anyhow};
 use data_encoding::{BASE64, BASE64_MIME};
-use mail_auth::common::crypto::{RsaKey, Sha256};
-use mail_auth::common::headers::HeaderWriter as _;
+use mail_auth::crypto::{RsaKey, Sha256};
 use mail_auth::dkim::DkimSigner;
+use mail_auth::headers::HeaderWriter as _;
 use rustls::pki_types::PrivateKeyDer;
 use rustls::pki_types::pem::PemObject as _;
 

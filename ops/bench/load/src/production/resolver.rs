@@ -97,14 +97,14 @@ impl Resolver {
 
     /// The only record of a name.
     fn data(&self, name: &str) -> Option<RData> {
-        let text = |text: &str| RData::TXT(TXT::from_bytes(text.as_bytes().chunks(255).collect()));
+        let text = |text: &str| TXT::try_new(text.as_bytes().chunks(255)).ok().map(RData::TXT);
         Some(match name.split('.').collect::<Vec<_>>()[..] {
-            ["mail", "_domainkey", _, "example", ""] => text(&self.key_record),
-            ["_dmarc", _, "example", ""] => text("v=DMARC1; p=none"),
-            ["spf", _, "example", ""] => text("v=spf1 ip4:198.18.0.0/18 -all"),
+            ["mail", "_domainkey", _, "example", ""] => text(&self.key_record)?,
+            ["_dmarc", _, "example", ""] => text("v=DMARC1; p=none")?,
+            ["spf", _, "example", ""] => text("v=spf1 ip4:198.18.0.0/18 -all")?,
             [sender, "example", ""] => {
                 let provider = sender.strip_prefix("sender")?.parse::<u32>().ok()? % PROVIDERS;
-                text(&format!("v=spf1 include:spf.provider{provider}.example -all"))
+                text(&format!("v=spf1 include:spf.provider{provider}.example -all"))?
             }
             [low, high, "18", "198", "in-addr", "arpa", ""] => {
                 RData::PTR(PTR(Name::from_ascii(format!("{high}.{low}.hosts.example.")).ok()?))

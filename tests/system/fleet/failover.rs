@@ -80,8 +80,8 @@ fn the_last_node_of_three_relays_mail_and_rejects_changes() {
     let sink = Sink::start();
     let mut fleet = Fleet::start(3);
     fleet.nodes[0].serve("acme.test", &sink.route());
-    for number in 0..3 {
-        let known = || fleet.nodes[number].json(&["domain", "list"]).as_array().unwrap().len() == 1;
+    for node in &fleet.nodes {
+        let known = || node.json(&["domain", "list"]).as_array().unwrap().len() == 1;
         eventually("the domain everywhere", SOON, known);
     }
     // The leader is killed, and one follower hangs.

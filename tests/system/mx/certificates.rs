@@ -47,8 +47,8 @@ fn every_node_serves_a_new_certificate_also_after_a_restart() {
     let follower = (0..4)
         .find(|index| fleet.status(0)["members"][*index]["role"] == "learner")
         .expect("three of four vote");
-    for index in 0..4 {
-        fleet.nodes[index].kill();
+    for node in &mut fleet.nodes {
+        node.kill();
     }
     fleet.nodes[follower].restart();
     eventually("certificates without a quorum", SOON, || serves_it(&fleet.nodes[follower]));

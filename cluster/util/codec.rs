@@ -394,11 +394,13 @@ mod tests {
         assert!(has_kind(Kind::PackedBatch, &packed) && !has_kind(Kind::Batch, &packed));
         assert!(packed.len() * 10 < envelope.len());
         assert_eq!(unpack(Kind::PackedBatch, &packed), Ok(envelope));
-        for claimed in [u32::MAX, 1 << 30] {
-            let body = [&claimed.to_le_bytes()[..], &[0x10, 7]].concat();
-            let forged = encode(Kind::PackedBatch, &Bytes::from(body)).unwrap();
-            assert_eq!(unpack(Kind::PackedBatch, &forged), Err(CodecError::TooLarge), "{claimed}");
-        }
+        let unpack_forged = |claimed: u32, data: &[u8]| {
+            let body = Bytes::from([&claimed.to_le_bytes()[..], data].concat());
+            unpack(Kind::PackedBatch, &encode(Kind::PackedBatch, &body).unwrap())
+        };
+        // The library itself refuses a size of more than 255 times the compressed data.
+        assert!(unpack_forged(u32::MAX, &[0x10, 7]).is_err());
+        assert_eq!(unpack_forged(1 << 24, &vec![0; 1 << 17]), Err(CodecError::TooLarge));
         let empty = encode(Kind::PackedBatch, &Bytes::default()).unwrap();
         assert!(unpack(Kind::PackedBatch, &empty).is_err());
     }

@@ -35,11 +35,12 @@ impl<'a> Entity<'a> {
     /// are needed.
     pub fn parse(bytes: &'a [u8]) -> Self {
         let bytes = &bytes[..bytes.len().min(BYTES_MAX)];
-        // The parser counts the message itself as a level and as a part. With a limit on their
-        // number, header fields could hide a `From` that follows them.
+        // The parser counts the message itself as a level and as a part, and keeps all that is
+        // beyond the limit in one more part. With a limit on their number, header fields could hide
+        // a `From` that follows them.
         let parser = MessageParser::new()
             .max_depth(DEPTH_MAX + 1)
-            .max_parts(PARTS_MAX + 1)
+            .max_parts(PARTS_MAX + 2)
             .max_encoded_nesting(0)
             .max_headers(usize::MAX);
         Self(contain(|| parser.parse(bytes)).ok().flatten().unwrap_or_default())
@@ -78,10 +79,9 @@ impl<'a> Entity<'a> {
             let kind = part.content_type();
             let name = kind.map(|kind| (kind.ctype(), kind.subtype().unwrap_or("plain")));
             let target = match name.unwrap_or(("text", "plain")) {
-                ("multipart", _) if part.flags().contains(PartFlags::MISSING_DELIMITER) => {
-                    &mut text.plain
-                }
-                (_, "plain") => &mut text.plain,
+                _ if part.flags().contains(PartFlags::LIMIT_REACHED) => continue,
+                // A multipart without parts has lost its boundary.
+                ("multipart", _) | (_, "plain") => &mut text.plain,
                 (_, "delivery-status" | "global-delivery-status") => &mut text.status,
                 ("text", "html") if html.is_none() => html.insert(String::new()),
                 _ => continue,

@@ -32,6 +32,15 @@ impl<'a> Tags<'a> {
         found.map(|(_, value)| *value)
     }
 
+    /// Returns the text of the list, in which the tag `name` has another value.
+    pub(super) fn text_with(&self, name: &str, value: &str) -> Vec<u8> {
+        let text = |&(other, old): &(&[u8], &[u8])| {
+            let is_named = other.eq_ignore_ascii_case(name.as_bytes());
+            [other, &b"="[..], if is_named { value.as_bytes() } else { old }].concat()
+        };
+        self.0.iter().map(text).collect::<Vec<_>>().join(&b';')
+    }
+
     /// Returns the colon-separated items in the value of the tag `name`.
     pub(super) fn items(&self, name: &str) -> impl Iterator<Item = &'a [u8]> + use<'a> {
         let items = self.value(name).into_iter().flat_map(|value| value.split(|b| *b == b':'));

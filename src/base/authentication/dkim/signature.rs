@@ -62,7 +62,9 @@ impl UnverifiedSignature {
                 domain: domain.ok_or_else(malformed)?,
             });
         }
-        let found = mail_auth::dkim::Signature::parse(value).map_err(|_| malformed())?;
+        // The library refuses more than 256 signed fields, which are valid, so we read `h=` ourselves.
+        let others = tags.text_with("h", "from");
+        let found = mail_auth::dkim::Signature::parse(&others).map_err(|_| malformed())?;
         let domain = to_ascii(&found.d).ok_or_else(malformed)?;
         let agent = match found.i.rsplit_once('@') {
             None if found.i.is_empty() => Some(domain.clone()),

@@ -116,7 +116,7 @@ fn an_outage_is_remembered_with_the_mail_of_all_hosts_counted_once() {
     assert_eq!(table.matches("server down").count(), 1, "{table}");
     assert!(table.contains(&down.port().to_string()), "the reply is kept: {table}");
     assert_eq!(outages(first, &bolt), "", "it is not bolt's domain");
-    first.admin(&["domain", "set", "acme.test", "--customer", "bolt"]);
+    first.admin(&["domain", "set", "acme.test", "--customer", "bolt", "--route", &back.route()]);
     assert!(outages(first, &bolt).contains("No outage was recorded"));
 }
 

@@ -179,7 +179,9 @@ fn server(
 
 #[test]
 fn a_hostile_server_uses_few_resources_and_its_replies_are_shown_as_text() {
-    let (node, _names) = node(Setup::default());
+    // A test waits as long as a delivery.
+    let limits = vec![("reply_timeout", "\"6s\"".to_owned())];
+    let (node, _names) = node(Setup { limits, ..Setup::default() });
     // One that drips for ever, one that never stops, and one that writes pages.
     let (drips, _) = server(|mut stream| {
         while stream.write_all(b"2").is_ok() {
@@ -198,7 +200,7 @@ fn a_hostile_server_uses_few_resources_and_its_replies_are_shown_as_text() {
     node.serve("acme.test", &routes);
     let begun = Instant::now();
     let page = test(&node, "acme.test", CODE).1;
-    // Ten seconds each, all at once.
+    // All are tested at once.
     assert!(begun.elapsed() < Duration::from_secs(25), "{:?}", begun.elapsed());
     assert!(page.contains("&lt;script&gt;alert(1)&lt;/script&gt; ?[2J"), "{page}");
     let page = page.replacen("<script defer src=\"/copy.js", "", 1); // for the MX records

@@ -141,7 +141,7 @@ fn each_customer_has_the_figures_of_its_own_mail() {
     for foreign in [json!({ "customer": "bolt" }), json!({ "domain": "bolt.test" })] {
         assert_eq!(ask(foreign).0, 404);
     }
-    node.admin(&["domain", "set", "bolt.test", "--customer", "acme"]);
+    node.admin(&["domain", "set", "bolt.test", "--customer", "acme", "--route", &route]);
     send(node, &["a@bolt.test"]);
     assert_eq!(sum(&ask(json!({ "domain": "bolt.test" })).1, "/accepted"), 1);
     await_counts(node, &["--customer", "bolt"], [6, 6, 0]);

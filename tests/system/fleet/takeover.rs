@@ -6,12 +6,13 @@ use std::time::Duration;
 
 use rustix::process::{Pid, Signal, kill_process};
 
+use crate::support::dns::{NameServer, Software};
 use crate::support::fixtures::copies::{
     MESSAGES, count, deferring, deliver, deliveries, queued, sum,
 };
 use crate::support::fixtures::incidents::TEXT;
-use crate::support::fleet::Fleet;
-use crate::support::node::{Node, http_get};
+use crate::support::fleet::{Fleet, on_loopback};
+use crate::support::node::{Node, Setup, http_get};
 use crate::support::sink::{Action, Sink, Step};
 use crate::support::{SOON, eventually, free_address};
 
@@ -189,14 +190,18 @@ fn the_last_host_delivers_new_mail_at_once_and_copied_mail_after_the_isolation_w
 
 #[test]
 fn mail_that_is_taken_over_late_still_gets_its_delay_warning() {
-    let (mut fleet, senders) = (Fleet::start(3), Sink::start());
+    // Only an authenticated sender is warned.
+    let spf = "@ TXT \"v=spf1 ip4:127.0.0.1 -all\"";
+    let dns = NameServer::start(Software::Bind, &[("sender.test", spf)]);
+    let setup = |name| Setup { dns: Some(dns.address()), ..on_loopback(name) };
+    let (mut fleet, senders) = (Fleet::with(&["mx1", "mx2", "mx3"].map(setup)), Sink::start());
     let one = &fleet.nodes[0];
     one.serve("dead.test", &free_address().to_string());
     one.serve("sender.test", &senders.route());
     one.admin(&["settings", "set", "spool.copies", "require"]);
-    one.admin(&["settings", "set", "bounce.non_customer", "send"]);
+    fleet.await_same_state();
     let send = |node: &Node| node.client().deliver("a@sender.test", &["b@dead.test"], TEXT).code;
-    assert_eq!(send(one), 250);
+    assert_eq!(send(&fleet.nodes[0]), 250);
     fleet.nodes[0].kill();
     // The other hosts warn about younger messages first.
     assert_eq!([1, 2].map(|index| send(&fleet.nodes[index])), [250; 2]);

@@ -156,11 +156,17 @@ fn assert_all_is_correct(node: &Node, id: &str, kind: &Kind) {
     assert!(!page.contains("Action required") && !page.contains("your DNS"), "{page}");
 }
 
+/// Several kinds have a single record. By default they are asked for a second: see `records.rs`.
+fn allow_single_records(node: &Node) {
+    node.admin(&["settings", "set", "mx.names_per_customer", "1"]);
+}
+
 #[test]
 fn customers_that_come_before_the_names_keep_their_records() {
     let (dns, sink) = (name_server(), Sink::start());
     let fleet = fleet(&dns, &["mx1", "mx2", "mx3"]);
     let node = &fleet.nodes[1];
+    allow_single_records(node);
     add_customers(node, &sink);
     add_names(node, 3);
     let rebalanced = node.json(&["name", "rebalance"]);
@@ -184,6 +190,7 @@ fn a_migration_concerns_exactly_the_customers_that_use_the_old_name() {
     let (dns, sink) = (name_server(), Sink::start());
     let fleet = fleet(&dns, &["mx1", "mx2", "mx3"]);
     let node = &fleet.nodes[1];
+    allow_single_records(node);
     add_names(node, 3);
     add_customers(node, &sink);
     eventually("the names in DNS, without a command", LONG, || has_its_names(node));
@@ -293,5 +300,5 @@ fn a_slow_survey_shows_its_progress_and_a_silent_name_server_proves_nothing() {
     let [plan, progress] = [done.stdout, done.stderr].map(|text| String::from_utf8(text).unwrap());
     assert!(progress.contains("looking up MX records: 0 of 1 domains"), "{progress}");
     assert!(plan.contains("1 customer could not be checked"), "{plan}");
-    assert_eq!(node.json(&["customer", "show", "acme"])["names"], json!([name(2)]));
+    assert_eq!(node.json(&["customer", "show", "acme"])["names"], json!([name(2), name(1)]));
 }

@@ -5,6 +5,7 @@ use std::time::Duration;
 
 use super::Replies;
 use super::plan::{Day, Domain, Kind, Mail, Quirk};
+use super::server::REJECTIONS_UNTIL_BAN;
 use super::sites::{CONTACT, Site, Sites};
 
 /// Postfix has delivered a message at once if it took no longer than this.
@@ -23,7 +24,14 @@ const REJECTIONS_MIN: usize = 20;
 #[derive(Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub enum Alarm {
     Alert(String),
-    Incident { domain: String, reply: String },
+    Incident {
+        domain: String,
+        reply: String,
+    },
+    /// The domain was shown without an incident after it had had one.
+    Ended {
+        domain: String,
+    },
 }
 
 /// A day that is over.
@@ -71,7 +79,7 @@ impl Outcome {
             compared += 1;
             let (id, domain) = (format!("<{}>", mail.id()), to.split_once('@').unwrap().1);
             let is_its_bounce = |text: &String| text.contains(&id) && text.contains(to);
-            let is_reported = (self.has_incident(domain) || mail.at > INCIDENT_DUE_BEFORE)
+            let is_reported = (has_incident(&self.alarms, domain) || mail.at > INCIDENT_DUE_BEFORE)
                 && (is_named(domain, &notifications) || mail.at > NOTIFICATION_DUE_BEFORE);
             if self.sites.ours.arrivals(mail, to).is_empty()
                 && !self.sites.mail_to(&mail.from).iter().any(is_its_bounce)
@@ -88,16 +96,19 @@ impl Outcome {
     pub fn footprints(&self) -> Vec<String> {
         let Sites { ours, postfix, .. } = &self.sites;
         let (mut faults, mut worst) = (Vec::new(), 0.0_f64);
+        let senders: BTreeSet<&String> = self.day.mail.iter().map(|mail| &mail.from).collect();
         for (index, manners) in self.day.servers.iter().enumerate() {
             let both = [ours, postfix].map(|site| &site.servers[index]);
             // Postfix may end the day with a backlog, so only the senders that it has offered count.
-            let [own, usual] = both.map(|server| server.rejections.lock().clone());
+            // It also avoids a ban if it gives up on a server before it has offered the good mail.
+            let [mut own, usual] = both.map(|server| server.rejections.lock().clone());
+            own.retain(|sender, _| usual.contains_key(sender) || !senders.contains(sender));
+            let [is_banned, is_usual] = both.map(|server| server.banned_at.get().is_some());
+            if is_banned && !is_usual && own.values().sum::<usize>() >= REJECTIONS_UNTIL_BAN {
+                faults.push(format!("only we are banned by {manners:?}: {own:?} and {usual:?}"));
+            }
             let own: usize = usual.keys().filter_map(|sender| own.get(sender)).sum();
             let usual: usize = usual.values().sum();
-            let [is_banned, is_usual] = both.map(|server| server.banned_at.get().is_some());
-            if is_banned && !is_usual {
-                faults.push(format!("only we are banned by {manners:?}"));
-            }
             if usual >= REJECTIONS_MIN {
                 worst = worst.max(own as f64 / usual as f64);
                 if 2 * own > 3 * usual {
@@ -118,7 +129,7 @@ impl Outcome {
         let notifications = self.sites.mail_to(CONTACT);
         let mut faults = Vec::new();
         for Domain { name, server, .. } in &self.day.domains {
-            let is_alarmed = self.has_incident(name) || is_named(name, &notifications);
+            let is_alarmed = has_incident(&self.alarms, name) || is_named(name, &notifications);
             if is_alarmed && !self.harms_good_mail(*server) {
                 let queue = self.sites.fleet.nodes[0].admin(&["queue", "list", "--domain", name]);
                 faults.push(format!("{name}: {:?}\n{queue}", self.day.servers[*server]));
@@ -135,18 +146,42 @@ impl Outcome {
         faults
     }
 
+    /// Each server that refuses all good mail must have an incident (promise 13).
+    pub fn missing_alarms(&self) -> Vec<String> {
+        let missed = self.refusing().filter(|(name, _)| !has_incident(&self.alarms, name));
+        missed.map(|(name, quirk)| format!("{name} has no incident: {quirk:?}")).collect()
+    }
+
+    /// No server that still refuses all good mail may look repaired.
+    pub fn false_all_clears(&self) -> Vec<String> {
+        let mut all_clears = self.sites.mail_to(CONTACT);
+        all_clears.retain(|text| text.contains("working again"));
+        let is_cleared = |(name, _): &(&str, _)| {
+            is_named(name, &all_clears)
+                || self.alarms.contains(&Alarm::Ended { domain: (*name).to_owned() })
+        };
+        let cleared = self.refusing().filter(is_cleared);
+        cleared
+            .map(|(name, quirk)| format!("the incident of {name} has ended: {quirk:?}"))
+            .collect()
+    }
+
+    /// The domains whose server has [`Quirk::Refuses`].
+    fn refusing(&self) -> impl Iterator<Item = (&str, &Quirk)> {
+        self.day.domains.iter().filter_map(|domain| match &self.day.servers[domain.server].quirk {
+            Some(quirk @ Quirk::Refuses(..)) => Some((&*domain.name, quirk)),
+            _ => None,
+        })
+    }
+
     /// Whether a server rejects good mail, or has locked a host out for the rest of the day.
     fn harms_good_mail(&self, server: usize) -> bool {
         match &self.day.servers[server].quirk {
-            Some(Quirk::ChecksSpf) => true,
+            Some(Quirk::ChecksSpf | Quirk::Refuses(..)) => true,
             Some(Quirk::BadHalfMinute(_, reply)) => reply.starts_with('5'),
             Some(Quirk::Bans) => self.sites.ours.servers[server].banned_at.get().is_some(),
             Some(Quirk::Outage(_) | Quirk::CountsMessages | Quirk::FewConnections) | None => false,
         }
-    }
-
-    fn has_incident(&self, name: &str) -> bool {
-        self.alarms.iter().any(|it| matches!(it, Alarm::Incident { domain, .. } if domain == name))
     }
 
     /// Each recipient of good mail, with the replies of the fleet and of Postfix. Mail around a
@@ -158,6 +193,7 @@ impl Outcome {
                 let server = self.day.server_of(to);
                 let fault = match &self.day.servers[server].quirk {
                     Some(Quirk::Outage(time) | Quirk::BadHalfMinute(time, _)) => Some(time.clone()),
+                    Some(Quirk::Refuses(time, ..)) => Some(time.clone()),
                     _ => {
                         self.sites.ours.servers[server].banned_at.get().map(|at| *at..Duration::MAX)
                     }
@@ -175,6 +211,10 @@ impl Outcome {
             (&self.day.servers[self.day.server_of(to)], self.sites.history(mail, reply));
         format!("{} to {to} at {:?}: {fault}\n{manners:?}\n{history}", mail.id(), mail.at)
     }
+}
+
+pub fn has_incident(alarms: &BTreeSet<Alarm>, name: &str) -> bool {
+    alarms.iter().any(|it| matches!(it, Alarm::Incident { domain, .. } if domain == name))
 }
 
 fn is_named(domain: &str, notifications: &[String]) -> bool {

@@ -12,7 +12,7 @@ use std::collections::BTreeSet;
 use std::thread::{scope, sleep};
 use std::time::{Duration, Instant};
 
-use self::checks::{AT_ONCE, Alarm, LATER_MAX, Outcome};
+use self::checks::{AT_ONCE, Alarm, LATER_MAX, Outcome, has_incident};
 use self::plan::Day;
 use self::sites::Sites;
 use crate::support::prometheus::{Prometheus, Speed};
@@ -50,6 +50,8 @@ fn we_are_as_quick_and_as_quiet_as_postfix_and_alarm_only_with_reason() {
         ("silences", outcome.silences()),
         ("footprints", outcome.footprints()),
         ("false alarms", outcome.false_alarms()),
+        ("missing alarms", outcome.missing_alarms()),
+        ("false all-clears", outcome.false_all_clears()),
     ]
     .to_vec();
     faults.retain(|(_, found)| !found.is_empty());
@@ -67,9 +69,11 @@ fn watch(sites: &Sites, prometheus: &Prometheus, start: Instant) -> BTreeSet<Ala
         sleep(WATCH_PAUSE);
         alarms.extend(prometheus.alerts().into_iter().map(|(name, _)| Alarm::Alert(name)));
         for row in sites.fleet.nodes[0].json(&["domain", "list"]).as_array().unwrap() {
+            let domain = row["name"].as_str().unwrap().to_owned();
             if let Some(reply) = row["incident"]["reply"].as_str() {
-                let domain = row["name"].as_str().unwrap().to_owned();
                 alarms.insert(Alarm::Incident { domain, reply: reply.to_owned() });
+            } else if has_incident(&alarms, &domain) {
+                alarms.insert(Alarm::Ended { domain });
             }
         }
     }

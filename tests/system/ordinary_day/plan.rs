@@ -16,6 +16,10 @@ const SERVERS: usize = 36;
 const MESSAGES: usize = 3000;
 /// Mailboxes of each domain that get mail all day.
 const MAILBOXES: usize = 5;
+/// Further domains, each with a server of its own that begins to refuse good mail.
+const REFUSING: usize = 8;
+/// The good messages for each of these domains.
+const REFUSED_MESSAGES: usize = 70;
 
 /// Everything that happens.
 pub struct Day {
@@ -54,6 +58,9 @@ pub enum Quirk {
     /// It checks SPF against the address of the relay, which fails for a quarter of the good
     /// senders.
     ChecksSpf,
+    /// It hangs up at every connection during this time, which may be empty. For the rest of the
+    /// day, it refuses all mail at this stage with this reply.
+    Refuses(Range<Duration>, Stage, String),
 }
 
 /// A pause, and then a reply or the end of the connection.
@@ -112,7 +119,45 @@ impl Day {
         let domains = (0..DOMAINS).map(|number| Domain::generate(number, &mut rng)).collect();
         let mut day = Self { servers, domains, mail: Vec::new() };
         day.mail = (0..MESSAGES).map(|number| day.generate_mail(number, &mut rng)).collect();
+        (0..REFUSING).for_each(|number| day.add_refusing_server(number, &mut rng));
+        day.mail.sort_by_key(|mail| mail.at);
         day
+    }
+
+    /// Adds a server with [`Quirk::Refuses`], its domain, and a steady flow of good mail.
+    fn add_refusing_server(&mut self, number: usize, rng: &mut Rng) {
+        let (server, name) = (self.servers.len(), format!("d{}.test", self.domains.len()));
+        let quirk = Some(Quirk::refusal(number.is_multiple_of(4), rng));
+        self.servers.push(Manners { quirk, greylists: false, ..Manners::generate(server, rng) });
+        for index in 0..REFUSED_MESSAGES {
+            let (number, client) = (self.mail.len(), Ipv4Addr::new(127, 200, 0, 1));
+            let at = Self::LENGTH.mul_f64(index as f64 / REFUSED_MESSAGES as f64);
+            let from = format!("good{number}@partner.test");
+            let to = vec![format!("user{}@{name}", rng.below(MAILBOXES))];
+            self.mail.push(Mail { number, kind: Kind::Good, at, client, from, to, bytes: 2000 });
+        }
+        self.domains.push(Domain {
+            name,
+            server,
+            is_backup: number.is_multiple_of(2),
+            unknown: 0,
+            good: 100,
+        });
+    }
+
+    /// Returns a message of the day before for each domain that has no other MX. A server that has
+    /// never accepted mail, and then rejects spam without a reason, looks like a broken one.
+    pub fn yesterday(&self) -> Vec<Mail> {
+        let mail = |(number, domain): (usize, &Domain)| Mail {
+            number,
+            kind: Kind::Good,
+            at: Duration::ZERO,
+            client: Ipv4Addr::new(127, 200, 0, 1),
+            from: "yesterday@partner.test".to_owned(),
+            to: vec![format!("yesterday@{}", domain.name)],
+            bytes: 2000,
+        };
+        (self.mail.len()..).zip(self.domains.iter().filter(|it| !it.is_backup)).map(mail).collect()
     }
 
     /// The index in `servers` of the server for an address.
@@ -235,6 +280,20 @@ impl Quirk {
             10 | 11 => Some(Self::ChecksSpf),
             _ => None,
         }
+    }
+
+    /// Returns a refusal with random codes and a meaningless text. An outage before it is long
+    /// enough for an incident.
+    fn refusal(follows_outage: bool, rng: &mut Rng) -> Self {
+        let start = Duration::from_secs(16 + rng.below(10) as u64);
+        let end = start + Duration::from_secs(if follows_outage { 95 } else { 0 });
+        let stage = *pick(rng, &[Stage::Mail, Stage::Rcpt, Stage::Data, Stage::FinalDot]);
+        let code = *pick(rng, &[421, 450, 451, 452, 454, 550, 550, 553, 554, 554]);
+        let detail = *pick(rng, &["", "", "0.0", "3.0", "4.0", "5.0", "7.0", "7.1", "7.1"]);
+        let enhanced =
+            if detail.is_empty() { "".into() } else { format!("{}.{detail} ", code / 100) };
+        let text: String = (0..16).map(|_| char::from(*pick(rng, b"hjkqvwxz  "))).collect();
+        Self::Refuses(start..end, stage, format!("{code} {enhanced}Q{text}z"))
     }
 }
 

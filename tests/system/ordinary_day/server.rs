@@ -15,7 +15,7 @@ use super::plan::{Manners, Quirk, Reaction};
 use crate::support::sink::{Action, Sink, SinkOptions, Step, address, connection};
 
 /// The rejections after which [`Quirk::Bans`] bans a host.
-const REJECTIONS_UNTIL_BAN: usize = 5;
+pub const REJECTIONS_UNTIL_BAN: usize = 5;
 /// The messages of a connection that [`Quirk::CountsMessages`] delivers at once.
 const MESSAGES_AT_ONCE: usize = 5;
 const FAILS_SPF: &str = "550 5.7.23 The message was rejected because of an SPF violation";
@@ -86,6 +86,9 @@ impl Server {
     }
 
     fn act(&self, step: &Step<'_>) -> Action {
+        if self.common.start.get().is_none() {
+            return Action::Default; // yesterday, every server worked
+        }
         match step {
             Step::Hello(host) => self.client(|it| it.host = (*host).to_owned()),
             Step::Mail(argument) => {
@@ -140,7 +143,7 @@ impl Server {
     }
 
     fn is_unreachable(&self) -> bool {
-        matches!(&self.manners.quirk, Some(Quirk::Outage(time)) if self.is_now(time))
+        matches!(&self.manners.quirk, Some(Quirk::Outage(time) | Quirk::Refuses(time, ..)) if self.is_now(time))
             || self.is_banned()
     }
 
@@ -153,6 +156,12 @@ impl Server {
         let (forgery, spf) = (at_dot(corpus::FAILS_DMARC), at_dot(FAILS_SPF));
         let Manners { spam, authentic_spam, quirk, .. } = &self.manners;
         let mut rules = vec![("spam", spam), ("bulk", authentic_spam), ("forgery", &forgery)];
+        if let Some(Quirk::Refuses(outage, refused_at, reply)) = quirk
+            && *refused_at == stage
+            && self.is_now(&(outage.end..Duration::MAX))
+        {
+            return Some(Reaction::replying(reply));
+        }
         if matches!(quirk, Some(Quirk::ChecksSpf)) {
             rules.extend([("good0", &spf), ("good1", &spf)]);
         }

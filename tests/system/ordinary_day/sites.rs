@@ -83,6 +83,12 @@ impl Sites {
         postfix.hosts = vec![relay.address()];
         let mut sites = Self { ours, postfix, fleet, relay, office, _dns: dns };
         sites.fleet.await_same_state();
+        for mail in day.yesterday() {
+            let sink = &sites.ours.sinks[day.server_of(&mail.to[0])];
+            let before = sink.count();
+            sites.ours.submit(&mail);
+            sink.await_count(before + 1, Duration::from_secs(30));
+        }
         sites
     }
 

@@ -4,6 +4,7 @@ use mxfleet_delivery::route::FleetIdentity;
 use mxfleet_state::domains::{Claim, Domain, DomainChange, DomainCommand};
 use mxfleet_state::recipients::RecipientsCommand;
 use mxfleet_state::senders::{SenderRule, sender_pattern};
+use mxfleet_state::settings::Phrases;
 use mxfleet_state::{Route, State};
 use mxfleet_util::UnixTime;
 
@@ -37,7 +38,12 @@ pub(in super::super) fn plan(
     };
     draft.set("customer", &values.customer, |domain, id| {
         let id = id.ok_or_else(|| ApiError::invalid("a domain needs a customer"))?;
-        domain.transfer(&state.customers().require(id)?.id, claim);
+        let customer = &state.customers().require(id)?.id;
+        if domain.customer != *customer {
+            // These are the words of the former customer's server.
+            domain.options.unknown_replies = Phrases::default();
+        }
+        domain.transfer(customer, claim);
         Ok(())
     });
     draft.set_route(us, old, values);

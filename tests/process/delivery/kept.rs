@@ -191,9 +191,11 @@ fn kept_mail_reaches_the_next_customer_only_after_a_hand_over() {
     broken.store(true, Ordering::SeqCst);
     fail(&node, &["jane@acme.test"], TEXT);
     node.admin(&["customer", "add", "bolt", "--contact", "it@office.test"]);
+    node.admin(&["domain", "set", "acme.test", "--unknown-replies", "left acme"]);
     let transfer = ["domain", "set", "acme.test", "--customer", "bolt"];
     assert_fails(&node.try_admin(&transfer), "must name the route");
     node.admin(&[&transfer[..], &["--route", &next.route()]].concat());
+    assert!(!node.admin(&["export"]).contains("left acme"));
     let link = node.admin(&["customer", "link", "bolt"]);
     let is_shown =
         || see(&node, &format!("{}/mail/failures", link.trim())).contains("jane@acme.test");

@@ -4,7 +4,7 @@
 use maud::{Markup, html};
 use mxfleet_admin::permission::Permission;
 use mxfleet_service::incidents::describe_problem;
-use mxfleet_state::incidents::{Cause, Incident};
+use mxfleet_state::incidents::{Cause, Incident, ProblemKind};
 use mxfleet_util::duration::spell_duration;
 
 use super::Login;
@@ -31,9 +31,13 @@ pub(super) fn banner(login: &Login, open: &[Incident<'_>], queues: &Queues, page
                 @if more > 0 { li { "And " (pluralize(more, "more domain")) "." } }
             }
             p {
-                "We hold your mail for " (spell_duration(lifetime))
+                "We hold waiting mail for " (spell_duration(lifetime))
                 ", and deliver it as soon as your server accepts it. After that time it expires, \
                  and we notify the senders where possible. "
+                @if open.iter().any(|incident| incident.kind == ProblemKind::RejectsRecipients) {
+                    "Mail that your server rejects permanently does not wait, but "
+                    a href={ (login.path()) "/mail/failures" } { "fails at once" } ". "
+                }
                 @if is_ours {
                     "The cause seems to be on our side. You do not have to do anything."
                 } @else {

@@ -229,7 +229,7 @@ async fn an_incident_comes_first_and_is_among_the_outages() {
         "the server rejects mail from us since <time datetime=\"2010-04-28T13:00:00Z\">",
         "4 messages queued",
         "Details: 550 blocked &lt;script&gt;",
-        "We hold your mail for 5 days",
+        "We hold waiting mail for 5 days",
         "mx3 did not answer",
     ];
     assert_has(&page, &parts);

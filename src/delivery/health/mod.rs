@@ -34,6 +34,7 @@ use mxfleet_state::domains::Period;
 use mxfleet_state::incidents::{Finding, ServerProblem};
 use mxfleet_util::UnixTime;
 use mxfleet_util::duration::days;
+pub(crate) use outcomes::MAILBOXES_ENOUGH;
 pub use outcomes::{Observation, Standing};
 use parking_lot::{Mutex, MutexGuard};
 pub use symptom::Symptom;
@@ -72,6 +73,8 @@ struct DomainHistory {
     last_at: UnixTime,
     /// What the server did before this time shows nothing about it now.
     reset_at: UnixTime,
+    /// When the last incident began, or the first of the rejections that opened it.
+    failing_since: Option<UnixTime>,
     outcomes: Outcomes,
     uncounted: UncountedRejections,
     unknown: UnknownResults,
@@ -175,6 +178,20 @@ impl ServerHealth {
             row.reset_at = now;
             row.outcomes.streaks_mut().into_iter().for_each(|it| *it = Streak::default());
         });
+    }
+
+    /// Notes that an incident has begun at `since`. It takes several rejections to open one, and
+    /// those belong to it, too.
+    pub fn begin_incident(&self, domain: &Period, since: UnixTime) {
+        if let Some(row) = self.domains.lock().get_mut(domain) {
+            let failed = row.outcomes.streaks().filter_map(Streak::first_failure_at);
+            row.failing_since = failed.chain([since]).min();
+        }
+    }
+
+    /// Returns since when mail has failed on this host because of a domain's last incident.
+    pub fn failing_since(&self, domain: &Period) -> Option<UnixTime> {
+        self.read(domain, |row| row.failing_since)
     }
 
     /// Returns the time of the last [`Self::reset`] of a domain, or the epoch.

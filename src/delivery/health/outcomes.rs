@@ -31,6 +31,8 @@ const SLOW_DELIVERIES_MIN: u32 = 3;
 const SLOW_DELIVERY_AFTER: Duration = Duration::from_secs(30);
 /// The lowest transfer rate that is not counted against the server, in bytes per second.
 const BYTES_PER_SECOND_MIN: u64 = 64 << 10;
+/// The number of refused mailboxes that is no coincidence. A smaller domain needs fewer.
+pub(crate) const MAILBOXES_ENOUGH: usize = 3;
 
 /// What the fleet knows about the server of a domain, apart from its problems.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -56,6 +58,8 @@ pub struct Observation<'a> {
     pub verdict: &'a Verdict,
     pub symptom: Option<Symptom>,
     pub standing: Standing,
+    /// How many mailboxes the domain is known to have, counted up to [`MAILBOXES_ENOUGH`].
+    pub mailboxes: usize,
     /// The problem that a host of the fleet has reported for the domain.
     pub reported: Option<&'a ServerProblem>,
     /// How long the message has been in the queue.
@@ -136,13 +140,14 @@ impl Outcomes {
         // Without a delivery, this is the problem that the fleet knows, with another face.
         let continued = seen.reported.filter(|it| !it.is_partial).map(|it| it.since);
         let continued = continued.filter(|since| self.accepted_at < Some(*since));
+        let is_untried = seen.standing == Standing::Untried && self.accepted_at.is_none();
         let is_credible = self.senders.contains(&hash(sender))
             || continued.is_some()
-            || (seen.standing == Standing::Untried && self.accepted_at.is_none())
+            || is_untried
             // Nobody gets a bounce for mail that waits, so only a working server is excused.
             || (waits && (reported.is_some() || self.works_at(now).is_none()));
         let (weight, suspect) = match is_credible {
-            true => weigh(seen, failure.stage, symptom.grounds, sender),
+            true => weigh(seen, failure.stage, symptom.grounds, sender, is_untried),
             false => weigh_stranger(seen, sender),
         };
         let since = continued.or(in_all_mail).unwrap_or(now);
@@ -234,14 +239,22 @@ fn weigh(
     stage: Stage,
     grounds: RejectionGrounds,
     sender: &str,
+    is_untried: bool,
 ) -> (Weight, u64) {
-    let mailbox = (Weight::Third, hash(seen.recipient.as_str()));
+    let (recipient, waits) = (hash(seen.recipient.as_str()), seen.verdict.scope().is_some());
+    // A mailbox is an excuse only while mail may arrive for others.
+    let mailbox = match seen.mailboxes {
+        count if is_untried || (count == 1 && seen.is_known) => (Weight::Third, hash(seen.key)),
+        2 if seen.is_known => (Weight::Half, recipient),
+        _ => (Weight::Third, recipient),
+    };
     match grounds {
         RejectionGrounds::Sender => (Weight::Third, hash(sender)),
         RejectionGrounds::Recipient => mailbox,
+        _ if waits && is_untried => (Weight::Full, 0),
         // Servers turn mailboxes that do not exist away with any words.
         RejectionGrounds::Unclear if stage == Stage::Rcpt && !seen.is_known => mailbox,
-        _ if seen.verdict.scope().is_some() => (Weight::Full, 0),
+        _ if waits => (Weight::Full, 0),
         _ => (Weight::Third, hash(seen.key.0)),
     }
 }

@@ -18,6 +18,7 @@ pub(super) enum Weight {
     Tenth = 3,
     /// One message or mailbox may be the reason for a refusal, but seldom for three in a row.
     Third = 10,
+    Half = 15,
     Full = 30,
 }
 
@@ -69,6 +70,11 @@ impl Streak {
     /// Returns the messages that wait because of the refusals.
     pub(super) fn waiting(&self) -> impl Iterator<Item = EntryId> {
         self.refusals.iter().filter(|(_, refusal)| refusal.waits).map(|((id, _), _)| *id)
+    }
+
+    /// Returns when the first recipient has failed because of the refusals.
+    pub(super) fn first_failure_at(&self) -> Option<UnixTime> {
+        self.refusals.values().filter(|it| !it.waits).map(|it| it.seen_at).min()
     }
 
     /// Returns the problem, if the refusals are enough and have lasted for `after`.

@@ -13,7 +13,7 @@ use mxfleet_util::UnixTime;
 
 use super::Engine;
 use crate::attempt::{Attempt, AttemptResults, RecipientResult};
-use crate::health::{Observation, Standing, Symptom};
+use crate::health::{MAILBOXES_ENOUGH, Observation, Standing, Symptom};
 use crate::verdict::{
     DeferralScope, FailureContext, HopRole, Reason, RevisionCause, Verdict, revise,
 };
@@ -105,7 +105,7 @@ impl Engine {
         let (view, now) = (self.parts.cluster.view(), wall_time());
         let Some(row) = domain.row(&view) else { return };
         let age = Duration::from_micros(delays.total_us());
-        let (standing, mut is_repaired) = (standing(&view, row, now), false);
+        let ((standing, mailboxes), mut is_repaired) = (standing(&view, row, now), false);
         // Recipients that share a reply share its classification.
         for alike in results.chunk_by(|one, next| one.verdict == next.verdict) {
             let sender = message.envelope.reputable_sender();
@@ -122,6 +122,7 @@ impl Engine {
                     verdict,
                     symptom: symptom.filter(|_| !is_denied || surely_exists(&view, to, now)),
                     standing,
+                    mailboxes,
                     reported: view.incidents().reported_problem(&row.name),
                     age,
                     bytes: message.bytes,
@@ -154,13 +155,18 @@ pub(super) fn is_spf_rejection(result: &RecipientResult) -> bool {
     result.verdict.scope() == Some(DeferralScope::Authentication)
 }
 
-fn standing(view: &State, row: &Domain, now: UnixTime) -> Standing {
-    match view.recipients().known_local_parts(&row.name, now).next() {
+/// Returns the standing of a domain's server, and the number of its mailboxes.
+fn standing(view: &State, row: &Domain, now: UnixTime) -> (Standing, usize) {
+    let known = view.recipients().known_local_parts(&row.name, now).take(MAILBOXES_ENOUGH).count();
+    let list = view.recipients().list(&row.name);
+    let listed = list.map_or(0, |list| list.iter().take(MAILBOXES_ENOUGH).count());
+    let standing = match known {
         _ if row.route == Route::Mx => Standing::Primary,
         // The recipients of a domain with VERP never become known.
-        None if !view.domains().uses_verp(&row.name) => Standing::Untried,
-        None | Some(_) => Standing::Proven,
-    }
+        0 if !view.domains().uses_verp(&row.name) => Standing::Untried,
+        _ => Standing::Proven,
+    };
+    (standing, known.max(listed))
 }
 
 /// Returns whether a recipient exists against its server's word. That takes a recipient list or a

@@ -7,7 +7,7 @@ use mxfleet_cluster::Topic;
 use mxfleet_delivery::worker::{OutageMail, QueueManager};
 use mxfleet_fleet::peers::{QUERY_TIMEOUT, QueryAll, QueryHandler};
 use mxfleet_state::State;
-use mxfleet_state::domains::Domain;
+use mxfleet_state::domains::{Domain, Period};
 use mxfleet_util::UnixTime;
 use serde::{Deserialize, Serialize};
 
@@ -28,10 +28,17 @@ pub(super) struct AftermathHandler {
     started_at: UnixTime,
 }
 
-/// Returns when the last outage of `domain` began, if it is over.
-fn last_outage_began(state: &State, domain: &str) -> Option<UnixTime> {
-    let last = state.outages().of_domain(domain).next()?;
-    last.ended_at.map(|_| last.began_at)
+/// Returns the domains that a customer's all-clear covers, each with the beginning of its last
+/// outage. That includes the outages meanwhile of which the limit on notifications kept silent.
+fn recovered_domains(state: &State, customer: &str) -> Vec<(Period, UnixTime)> {
+    let notified = state.incidents().notifications(customer);
+    let recovered = |row: &Domain| {
+        let last = state.outages().of_domain(&row.name).next()?;
+        let is_recent = notified.sent_at.last().is_some_and(|at| last.ended_at > Some(*at));
+        let is_covered = is_recent || notified.domains.contains_key(&row.name);
+        (is_covered && last.ended_at.is_some()).then(|| (row.period(), last.began_at))
+    };
+    state.domains().of_customer(customer).filter_map(recovered).collect()
 }
 
 impl AftermathHandler {
@@ -46,15 +53,14 @@ impl QueryHandler for AftermathHandler {
     type Answer = Aftermath;
 
     async fn answer(&self, customer: String) -> Result<Aftermath, String> {
-        let state = self.queue.state();
-        let notified = state.incidents().notifications(&customer).domains.into_keys();
-        let rows = notified.filter_map(|name| state.domains().get(&name));
-        let ended = |row: &Domain| Some((row.period(), last_outage_began(&state, &row.name)?));
-        let domains = Vec::from_iter(rows.filter(|row| row.customer == customer).filter_map(ended));
+        let mut domains = recovered_domains(&self.queue.state(), &customer);
         let health = self.queue.health();
         let repaired = domains.iter().filter(|(it, at)| health.last_delivery_at(it) > Some(*at));
         let repaired = repaired.map(|(it, _)| it.domain().to_owned()).collect();
         let is_partial = domains.iter().any(|(_, began_at)| *began_at < self.started_at);
+        for (domain, since) in &mut domains {
+            *since = health.failing_since(domain).map_or(*since, |first| first.min(*since));
+        }
         let mail = self.queue.outage_mail(domains).await.map_err(|error| error.to_string())?;
         Ok(Aftermath { mail, repaired, is_partial })
     }

@@ -148,6 +148,9 @@ impl IncidentReporter {
             }
             return;
         };
+        if !self.followed.contains_key(domain) {
+            self.queue.health().begin_incident(domain, incident.since);
+        }
         let followed = self.followed.entry(domain.clone()).or_default();
         followed.has_ended = false;
         followed.failed.extend(incident.failing.iter().map(|&host| host.to_owned()));

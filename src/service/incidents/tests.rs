@@ -117,6 +117,7 @@ impl World {
             // As in the worker, an unknown user counts only if it is known to exist.
             symptom: Symptom::of(&verdict, Duration::ZERO).filter(|_| !is_unknown),
             standing: Standing::Proven,
+            mailboxes: 3,
             reported: None,
             recipient: &recipient,
             is_known: !is_unknown,
@@ -250,7 +251,7 @@ fn two_failing_servers_of_500_are_named_within_five_minutes() {
         "    Domain:   c400.test\n    Problem:  the server rejects mail from us\n    Since:",
         "    Details:  550 5.7.1 Client host blocked\n",
         "    192.0.2.1  (mx1)\n",
-        "We keep each message for 5 days",
+        "We keep each waiting message for 5 days",
     ] {
         assert!(notification.body.contains(part), "{part:?} is not in\n{}", notification.body);
     }

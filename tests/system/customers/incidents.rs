@@ -81,6 +81,60 @@ fn failing_servers_are_named_everywhere_and_their_customers_notified() {
 }
 
 #[test]
+fn the_all_clear_counts_all_failed_mail_of_small_new_domains() {
+    let dns = NameServer::for_credible_senders();
+    let setup = |name| Setup { dns: Some(dns.address()), ..setup(name) };
+    let mut fleet = Fleet::with(&["mx1", "mx2"].map(setup));
+    let (node, office) = (&fleet.nodes[0], Sink::start());
+    hurry(node);
+    let rejects = Arc::new(AtomicBool::new(true));
+    let is_rejecting = Arc::clone(&rejects);
+    let server = Sink::scripted(move |step| match step {
+        Step::Rcpt(_) if is_rejecting.load(Ordering::SeqCst) => {
+            Action::Reply("553 pling plong".into())
+        }
+        _ => Action::Default,
+    });
+    node.serve("office.test", &office.route());
+    node.admin(&["customer", "add", "acme", "--contact", "it@office.test"]);
+    for domain in ["one.test", "two.test"] {
+        node.admin(&["domain", "add", domain, "--customer", "acme", "--route", &server.route()]);
+    }
+    fleet.await_same_state();
+    let node = &fleet.nodes[0];
+    let failing_hosts = |domain: &str| {
+        let row = node.json(&["domain", "show", domain]);
+        row["incident"]["failing_hosts"].as_array().map_or(0, Vec::len)
+    };
+    let fail = |domain: &str| {
+        for through in [0, 1, 0, 0] {
+            send(&fleet.nodes[through], &format!("jane@{domain}"));
+        }
+        eventually("an incident", SOON, || failing_hosts(domain) == 1);
+        (0..2).for_each(|_| send(&fleet.nodes[1], &format!("jane@{domain}")));
+        eventually("the problem at both hosts", SOON, || failing_hosts(domain) == 2);
+    };
+    let text_with = |words: &str| {
+        let texts = office.received().into_iter().map(|it| String::from_utf8(it.text).unwrap());
+        texts.map(|text| text.replace("\r\n", " ")).find(|text| text.contains(words))
+    };
+    fail("one.test");
+    eventually("the notification", SOON, || text_with("Action required").is_some());
+    // The limit of one notification an hour keeps silent about this domain.
+    fail("two.test");
+    rejects.store(false, Ordering::SeqCst);
+    for domain in ["two.test", "one.test"] {
+        for host in [1, 0] {
+            send(&fleet.nodes[host], &format!("jane@{domain}"));
+            eventually("the repair", SOON, || failing_hosts(domain) <= host);
+        }
+    }
+    eventually("the all-clear", SOON, || text_with("working again").is_some());
+    let text = text_with("working again").unwrap();
+    assert!(text.contains("keep 12 messages"), "{text}");
+}
+
+#[test]
 fn an_outage_is_remembered_with_the_mail_of_all_hosts_counted_once() {
     let mut fleet = Fleet::with(&["mx1", "mx2", "mx3"].map(setup));
     let down = free_address();

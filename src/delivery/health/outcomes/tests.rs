@@ -20,6 +20,9 @@ struct Host {
     sender: Option<String>,
     stage: Stage,
     standing: Standing,
+    mailboxes: usize,
+    /// Tells apart the messages from one sender to one mailbox.
+    round: u32,
     age: Duration,
     took: Duration,
     reported: Option<ServerProblem>,
@@ -35,6 +38,8 @@ impl Host {
             sender: PARTNER.map(str::to_owned),
             stage: Stage::Rcpt,
             standing: Standing::Proven,
+            mailboxes: MAILBOXES_ENOUGH,
+            round: 0,
             age: Duration::ZERO,
             took: Duration::ZERO,
             reported: None,
@@ -57,13 +62,17 @@ impl Host {
             _ => judge(Failure::from_reply(self.stage, reply), &FailureContext::NONE),
         };
         let seen = Observation {
-            key: (EntryId::new(hash((mailbox, &self.sender)) % 1_000_000, 1).unwrap(), 0),
+            key: (
+                EntryId::new(hash((mailbox, &self.sender, self.round)) % 1_000_000, 1).unwrap(),
+                0,
+            ),
             sender: self.sender.as_deref(),
             recipient: &Address::parse(&format!("{mailbox}@acme.test"), false).unwrap(),
             is_known: !mailbox.starts_with("guess"),
             verdict: &verdict,
             symptom: Symptom::of(&verdict, self.age),
             standing: self.standing,
+            mailboxes: self.mailboxes,
             reported: self.reported.as_ref(),
             age: self.age,
             bytes: 1000,
@@ -160,6 +169,27 @@ fn ten_strangers_in_a_row_are_a_problem_unless_they_guess_or_skip_the_primary_mx
 fn a_server_that_has_never_accepted_mail_has_no_strangers() {
     let host = Host { outcomes: Outcomes::default(), standing: Standing::Untried, ..Host::new() };
     assert_eq!(after_a_retry(host, "guess", "550 No"), Some(RejectsRecipients));
+}
+
+#[test]
+fn a_small_domain_has_a_problem_if_all_of_its_mailboxes_are_refused() {
+    let has_problem = |mut host: Host, mailboxes: &[&str], reply: &str| {
+        for (round, mailbox) in (0..3).zip(mailboxes.iter().cycle()) {
+            host.round = round;
+            host.reply(mailbox, reply).wait(1);
+        }
+        host.problem().is_some()
+    };
+    let small = |mailboxes| Host { mailboxes, ..Host::new() };
+    let new = || Host { outcomes: Outcomes::default(), standing: Standing::Untried, ..small(0) };
+    for reply in ["553 pling plong", "451 pling plong", "550 5.1.1 User unknown"] {
+        assert!(has_problem(new(), &["guess"], reply), "{reply}");
+        assert!(has_problem(small(1), &["jane"], reply), "{reply}");
+        assert!(has_problem(small(2), &["jane", "joe"], reply), "{reply}");
+        assert!(!has_problem(small(1), &["guess1", "guess2"], reply), "{reply}");
+    }
+    assert!(!has_problem(small(2), &["jane"], "550 5.1.1 User unknown"));
+    assert!(!has_problem(small(3), &["jane", "joe"], "550 5.1.1 User unknown"));
 }
 
 #[test]

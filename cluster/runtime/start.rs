@@ -9,6 +9,7 @@ use mxfleet_state::hosts::{ClusterCommand, NewHost};
 use mxfleet_state::{Command, Request};
 use mxfleet_util::{codec, random_id, spawn_blocking};
 use openraft::error::Fatal;
+use openraft::rt::WatchReceiver as _;
 use parking_lot::Mutex;
 use tokio_util::sync::CancellationToken;
 
@@ -24,7 +25,6 @@ use crate::node::peers::PeerHandlers;
 use crate::node::propose::{Forwarder, ProposeError, Proposer};
 use crate::node::service::Service;
 use crate::node::{ClusterConfig, Node};
-use crate::raft::StorageError;
 use crate::raft::halt::{Halt, HaltReason};
 use crate::raft::log::{self, Claim, FileDisk, Guard, LogDisk, LogStore};
 use crate::raft::machine::StateMachine;
@@ -149,10 +149,9 @@ impl Cluster {
             .await
             .map_err(|error| StartError::Raft(error.to_string()))??;
         let Files { data_dir, stored, joined, keyring, log, machine } = files;
-        let log = log.with_observer(&config.observer);
         let (fleet, mut identity) = (stored.fleet, stored.identity.clone());
 
-        let (view, space) = (machine.view(), log.space());
+        let (view, space, snapshots) = (machine.view(), log.space(), machine.snapshots());
         let machine = machine
             .with_observer(&config.observer)
             .with_disk_space(Arc::clone(&space))
@@ -178,6 +177,7 @@ impl Cluster {
         let service = Arc::new(Service {
             raft: raft.clone(),
             view: Arc::clone(&view),
+            snapshots,
             proposer,
             forwarder: forwarder.clone(),
             network,
@@ -301,7 +301,7 @@ async fn start_raft(
     let raft_error = |error: &dyn std::fmt::Display| StartError::Raft(error.to_string());
     let view = machine.view();
     let timings = raft::config(&identity.fleet).map_err(|error| raft_error(&error))?;
-    let log = log.without_leadership_of(identity.node).with_halt(&view.halt);
+    let log = log.with_observer(&config.observer).with_halt(&view.halt);
     let starting = Raft::new(identity.node, timings, network, log, machine);
     let raft = HALT.scope(Arc::clone(&view.halt), starting).await;
     let raft = raft.map_err(|error| raft_error(&error))?;
@@ -318,7 +318,7 @@ async fn start_raft(
     let is_alone =
         raft.with_raft_state(move |s| s.membership_state.effective().voter_ids().eq([me]));
     if is_alone.await.map_err(|error| raft_error(&error))? {
-        raft.trigger().elect().await.map_err(|error| raft_error(&error))?;
+        raft.trigger().elect(false).await.map_err(|error| raft_error(&error))?;
     }
     Ok(raft)
 }
@@ -329,15 +329,13 @@ async fn stop_when_halted(raft: Raft, halt: Arc<Halt>) {
     let mut metrics = raft.metrics();
     tokio::select! {
         _ = halt.wait() => {}
-        _ = metrics.wait_for(|now| now.running_state.is_err()) => {}
+        _ = metrics.wait_until(|now| now.running_state.is_err()) => {}
     }
-    let ended = metrics.borrow().running_state.clone();
+    let ended = metrics.borrow_watched().running_state.clone();
     match ended {
         Err(Fatal::Stopped) => {} // the node stops
         // Damaged data has set its own reason before (`Halt::set_if_damaged`).
-        Err(Fatal::StorageError(StorageError::IO { source })) => {
-            halt.set(HaltReason::Disk(source.to_string()));
-        }
+        Err(Fatal::StorageError(error)) => halt.set(HaltReason::Disk(error.to_string())),
         Err(fatal) => halt.set(HaltReason::Raft(fatal.to_string())),
         Ok(()) => drop(raft.shutdown().await), // the reason is known already
     }

@@ -63,8 +63,8 @@ pub(crate) fn lease() -> Duration {
     heartbeat() + vote_timeout()
 }
 
-/// Returns the longest time from the failure of a leader until an election begins: its lease, a
-/// random timeout of up to the same length, and the next tick of openraft.
+/// Returns the longest time from the failure of a leader until an election begins: its lease, and a
+/// random timeout of up to the same length. A heartbeat may still be on its way.
 pub(crate) fn election_delay_max() -> Duration {
     2 * lease() + heartbeat()
 }

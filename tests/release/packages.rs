@@ -94,7 +94,10 @@ fn the_files_of_a_release_do_not_depend_on_the_builder_and_pass_their_checkers()
     run("cd mxfleet-*/ && for name in bin etc lib usr; do test ! -e $name; done");
     assert!(run("zcat mxfleet-*/doc/third-party-licenses.gz").contains("\nring-0."));
     let crates = run("SYFT_CHECK_FOR_APP_UPDATE=false syft convert one/*.cdx.json --output purls");
-    assert!(crates.contains("pkg:cargo/openraft@0.9.") && !crates.contains("proptest"), "{crates}");
+    assert!(
+        crates.contains("pkg:cargo/openraft@0.10.") && !crates.contains("proptest"),
+        "{crates}"
+    );
 }
 
 #[test]

@@ -4,16 +4,17 @@ use mxfleet_state::CommandError;
 use mxfleet_util::UnixTime;
 use mxfleet_util::codec::Kind;
 use mxfleet_util::duration::MILLISECOND;
-use openraft::raft::{AppendEntriesRequest, AppendEntriesResponse, VoteRequest};
-use openraft::testing::log_id;
+use openraft::raft::AppendEntriesRequest;
 
 use super::commands::{host, name};
 use super::{check, entry, meta, requests};
 use crate::identity::hosts::{HostList, KnownHost};
+use crate::raft::log_id;
 use crate::raft::replica::Difference;
 use crate::raft::{Outcomes, Vote};
 use crate::transport::wire::{
-    Answer, Ask, Call, Hello, JoinRequest, JoinResponse, Progress, StateReport, Topic,
+    Answer, AppendEntriesResponse, Ask, Call, Hello, JoinRequest, JoinResponse, Progress,
+    StateReport, Topic, VoteRequest,
 };
 
 #[test]

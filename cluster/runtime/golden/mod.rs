@@ -14,15 +14,15 @@ use std::path::Path;
 
 use data_encoding::HEXLOWER;
 use mxfleet_state::blacklist::{BlacklistCommand, MessageKey, RecipientEvent};
-use mxfleet_state::{Command, HostId, Purpose, Request, State};
+use mxfleet_state::{Command, Purpose, Request, State};
 use mxfleet_util::codec;
 use mxfleet_util::codec::Kind;
 use mxfleet_util::testing::at_ms;
-use openraft::testing::log_id;
 use openraft::{EntryPayload, Membership};
 use serde::Serialize;
 
 use self::commands::commands;
+use crate::raft::log_id;
 use crate::raft::{Batch, Entry, Peer, SnapshotMeta, Vote};
 
 /// The content of a golden file. If `GOLDEN` is set, a missing one is written first.
@@ -78,7 +78,7 @@ fn entry() -> Entry {
 fn meta() -> SnapshotMeta {
     let address = "192.0.2.1:7946".to_owned();
     let peer = Peer { name: "mx1".to_owned(), address, key: [5; 32] };
-    let members = Membership::new(vec![BTreeSet::from([1])], BTreeMap::from([(1, peer)]));
+    let members = Membership::new(vec![BTreeSet::from([1])], BTreeMap::from([(1, peer)])).unwrap();
     SnapshotMeta {
         last_log_id: Some(log_id(3, 2, 40)),
         last_membership: crate::raft::Membership::new(Some(log_id(1, 1, 1)), members),
@@ -91,7 +91,7 @@ fn stored_data_keeps_its_format() {
     check("requests", Kind::Batch, &requests());
     check("entry", Kind::Entry, &entry());
     check("vote", Kind::Meta, &Vote::new_committed(3, 2));
-    check("log_id", Kind::Meta, &log_id::<HostId>(3, 2, 40));
+    check("log_id", Kind::Meta, &log_id(3, 2, 40));
     check("snapshot_meta", Kind::SnapshotHead, &meta());
     let mut state = State::default();
     for (index, request) in (1..).zip(requests()) {

@@ -5,13 +5,15 @@ use std::time::Duration;
 
 use mxfleet_state::HostId;
 use mxfleet_util::UnixTime;
-use tokio::sync::watch;
+use openraft::rt::WatchReceiver as _;
+use openraft::type_config::alias::WatchReceiverOf;
 
 use crate::events::{Event, Observer};
 use crate::handle::status::{DifferingHost, differing};
 use crate::handle::{Cluster, Detached};
 use crate::identity::authority::NODE_CERT_LIFETIME;
 use crate::node::network::progress;
+use crate::raft::Types;
 use crate::raft::{Metrics, Peer};
 
 /// Measurements of a node's part in Raft, such as its log position and its peers.
@@ -66,7 +68,7 @@ impl Cluster {
     /// Returns [`Detached`] if this state is not part of a fleet.
     pub fn gauges(&self) -> Result<Gauges, Detached> {
         let (node, state) = (self.node()?, self.view());
-        let metrics = node.raft.metrics().borrow().clone();
+        let metrics = node.raft.metrics().borrow_watched().clone();
         let membership = metrics.membership_config.membership();
         let voters = membership.voter_ids().count();
         let leads = node.is_leader();
@@ -92,7 +94,7 @@ impl Cluster {
             applied_index: state.applied_index(),
             cluster_version: state.hosts().cluster_version(),
             voters,
-            learners: membership.learner_ids().count(),
+            learners: membership.non_write_voter_ids().count(),
             state_age: node.forwarder.view.state_age(),
             log_bytes: log_bytes(&node.data_dir.log()),
             certificate_ends_at: node.data_dir.certified_at().map(|ms| ms + NODE_CERT_LIFETIME),
@@ -109,7 +111,7 @@ fn log_bytes(dir: &Path) -> u64 {
 
 /// Reports every change of the leader to `observer`, until Raft stops.
 pub(crate) async fn report_leader_changes(
-    mut metrics: watch::Receiver<Metrics>,
+    mut metrics: WatchReceiverOf<Types, Metrics>,
     observer: Observer,
 ) {
     let mut last = metrics.borrow_and_update().current_leader;

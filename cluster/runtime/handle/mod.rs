@@ -23,6 +23,7 @@ use std::sync::atomic::{AtomicBool, Ordering};
 
 use mxfleet_state::{Command, CommandError, HostId, Outcome, Request, State};
 use mxfleet_util::{UnixTime, random_id};
+use openraft::rt::WatchReceiver as _;
 use parking_lot::Mutex;
 use tokio::sync::watch;
 
@@ -222,7 +223,7 @@ impl Cluster {
     /// change without such a host either.
     pub fn can_be_outvoted(&self) -> bool {
         let Ok(node) = self.node() else { return false };
-        let membership = Arc::clone(&node.raft.metrics().borrow().membership_config);
+        let membership = Arc::clone(&node.raft.metrics().borrow_watched().membership_config);
         let voters = Vec::from_iter(membership.membership().voter_ids());
         voters.len() > 2 || !voters.contains(&node.id())
     }

@@ -3,6 +3,7 @@
 use data_encoding::HEXLOWER;
 use mxfleet_state::hosts::Host;
 use mxfleet_state::{HostId, State};
+use openraft::rt::WatchReceiver as _;
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 use tokio::time::timeout;
@@ -104,7 +105,7 @@ impl Cluster {
     pub async fn status(&self) -> Result<Status, Detached> {
         let (node, state) = (self.node()?, self.view());
         let (leader, members, differing_hosts) = leader_and_members(node, &state).await;
-        let term = node.raft.metrics().borrow().current_term;
+        let term = node.raft.metrics().borrow_watched().current_term;
         Ok(Status {
             node: node.identity.name.clone(),
             leader,
@@ -140,7 +141,7 @@ async fn leader_and_members(
     node: &Node,
     state: &State,
 ) -> (Option<String>, Vec<Member>, Vec<DifferingHost>) {
-    let metrics = node.raft.metrics().borrow().clone();
+    let metrics = node.raft.metrics().borrow_watched().clone();
     let leader = node.forwarder.proposer.leader();
     let progress = members_progress(node, leader).await;
     let membership = metrics.membership_config.membership();

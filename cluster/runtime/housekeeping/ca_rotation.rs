@@ -15,6 +15,7 @@ use std::time::Duration;
 
 use mxfleet_state::hosts::{ClusterCommand, Resealed};
 use mxfleet_state::{Command, CommandError, HostId, State};
+use openraft::rt::WatchReceiver as _;
 use rustls::pki_types::CertificateDer;
 use tokio::task::JoinSet;
 use tokio::time::timeout;
@@ -72,7 +73,7 @@ async fn distribute_key(node: &Node, state: &State, pem: &str) -> Result<(), Com
     let mut stored: BTreeSet<HostId> =
         mxfleet_util::results_of(asked).await.into_iter().flatten().collect();
     stored.insert(node.id());
-    let membership = node.raft.metrics().borrow().membership_config.membership().clone();
+    let membership = node.raft.metrics().borrow_watched().membership_config.membership().clone();
     let voters: BTreeSet<HostId> = membership.voter_ids().collect();
     if 2 * voters.intersection(&stored).count() > voters.len() {
         return Ok(());

@@ -3,6 +3,7 @@
 use mxfleet_state::Command;
 use mxfleet_state::hosts::{ClusterCommand, HostCommand};
 use mxfleet_state::migrations::MigrationCommand;
+use openraft::rt::WatchReceiver as _;
 
 use super::ACTOR;
 use crate::handle::Cluster;
@@ -18,7 +19,7 @@ pub(super) async fn apply_due(cluster: &Cluster) {
         return;
     }
     let (state, now) = (cluster.view(), node.earliest_time().min(cluster.settled_time(node.now())));
-    let membership = node.raft.metrics().borrow().membership_config.membership().clone();
+    let membership = node.raft.metrics().borrow_watched().membership_config.membership().clone();
     let votes = |name: &str| {
         let host = state.hosts().named(name);
         host.is_some_and(|host| membership.voter_ids().any(|voter| voter == host.id))

@@ -5,6 +5,7 @@ use std::collections::BTreeSet;
 use std::sync::atomic::{AtomicU32, Ordering};
 
 use mxfleet_state::Command;
+use openraft::rt::WatchReceiver as _;
 
 use super::ACTOR;
 use crate::handle::Cluster;
@@ -19,7 +20,7 @@ const WARMUP_ROUNDS: u32 = 4;
 pub(super) async fn step(cluster: &Cluster, led: &AtomicU32) {
     let Ok(node) = cluster.node() else { return };
     // Only a change of leader resets the count. The lease also lapses now and then on a slow disk.
-    if node.raft.metrics().borrow().current_leader != Some(node.id()) {
+    if node.raft.metrics().borrow_watched().current_leader != Some(node.id()) {
         led.store(0, Ordering::Relaxed);
         return;
     }

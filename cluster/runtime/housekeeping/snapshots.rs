@@ -2,6 +2,8 @@
 
 use std::time::Duration;
 
+use openraft::rt::WatchReceiver as _;
+
 use crate::handle::Cluster;
 use crate::node::Node;
 use crate::raft::LogId;
@@ -44,7 +46,7 @@ pub(super) async fn save(cluster: &Cluster) {
 async fn purge(node: &Node) {
     let (newest, purged) = {
         let metrics = node.raft.metrics();
-        let metrics = metrics.borrow();
+        let metrics = metrics.borrow_watched();
         let index = |id: Option<LogId>| id.map_or(0, |id| id.index);
         (index(metrics.snapshot), index(metrics.purged))
     };

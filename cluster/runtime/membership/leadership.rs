@@ -1,10 +1,11 @@
 //! Leadership transfer (Raft dissertation, section 3.10): another voter becomes the leader while
 //! the current one is alive.
 //!
-//! openraft has no call for a leadership transfer. Instead, the leader goes silent, and another
-//! node is elected as if the leader had failed. Committed commands stay committed; new ones wait
-//! for the next leader.
+//! The leader goes silent, and another node is elected as if the leader had failed. Committed
+//! commands stay committed; new ones wait for the next leader. openraft's own transfer would be
+//! faster, but lets members vote during the lease that `raft/lease.rs` relies on.
 
+use openraft::rt::WatchReceiver as _;
 use tokio::time::timeout;
 
 use crate::node::propose::Proposer;
@@ -20,7 +21,7 @@ pub(crate) async fn transfer(proposer: &Proposer) -> Result<(), String> {
     let _silence = StepDownGuard::begin(proposer);
     let mut metrics = proposer.raft.metrics();
     let other = |leader| leader != proposer.node;
-    let other_leads = metrics.wait_for(|now| now.current_leader.is_some_and(other));
+    let other_leads = metrics.wait_until(|now| now.current_leader.is_some_and(other));
     match timeout(timers::quorum_timeout(), other_leads).await {
         Ok(Ok(_)) => Ok(()),
         Ok(Err(_)) => Err("Raft has stopped".to_owned()),

@@ -141,7 +141,7 @@ pub(crate) fn next_step(
         return Some(step);
     }
     if nodes.get(&me).is_some_and(|node| !node.keeps_vote()) {
-        // openraft cannot remove its own leader, so the next leader does it.
+        // The next leader removes this one, so that the change is seen through to its end.
         return match find(&|id, node| *id != me && node.keeps_vote() && node.is_up()) {
             Some(_) => {
                 (leader_for >= LEADERSHIP_MIN).then_some(MembershipChange::TransferLeadership)

@@ -5,6 +5,7 @@ use std::time::Duration;
 
 use mxfleet_state::{HostId, State, settings};
 use openraft::ChangeMembers;
+use openraft::rt::WatchReceiver as _;
 use tokio::task::JoinSet;
 use tokio::time::{Instant, timeout};
 
@@ -39,7 +40,7 @@ async fn step(cluster: &Cluster) -> Option<Result<(), String>> {
     let leader_for = leader_for(node)?;
     let state = cluster.view();
     state.hosts().iter().next()?; // the first host may not be in the table yet
-    let membership = node.raft.metrics().borrow().membership_config.membership().clone();
+    let membership = node.raft.metrics().borrow_watched().membership_config.membership().clone();
     let configs = membership.get_joint_config();
     let result = if let [_, last] = configs.as_slice() {
         // The membership is still in joint consensus, because the previous leader failed halfway

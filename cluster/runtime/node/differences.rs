@@ -4,14 +4,14 @@ use std::collections::BTreeMap;
 use std::time::Duration;
 
 use mxfleet_state::HostId;
-use openraft::raft::{AppendEntriesRequest, AppendEntriesResponse};
+use openraft::raft::{AppendEntriesRequest, AppendError};
 use tokio::time::{Instant, timeout};
 
 use crate::raft::replica::Difference;
 use crate::raft::view::View;
 use crate::raft::{LogId, Raft, Types, Vote};
 use crate::timers;
-use crate::transport::wire::{Answer, StateReport};
+use crate::transport::wire::{Answer, AppendEntriesResponse, StateReport};
 
 /// How long a node waits for the entry at which its state is compared.
 const APPLY_TIMEOUT: Duration = timers::ANSWER_TIMEOUT;
@@ -57,7 +57,19 @@ pub(super) async fn append(
     if view.replica.differs() {
         rpc.leader_commit = None;
     }
-    raft.append_entries(rpc).await.map_or_else(|e| Answer::Refused(e.to_string()), Answer::Append)
+    store(raft, rpc).await
+}
+
+/// Gives an append to Raft, and returns the answer for the leader.
+async fn store(raft: &Raft, rpc: AppendEntriesRequest<Types>) -> Answer {
+    let last = rpc.last_log_id();
+    Answer::Append(match raft.append_entries(rpc).await {
+        Ok(Ok(stored)) if stored < last => AppendEntriesResponse::PartialSuccess(stored),
+        Ok(Ok(_)) => AppendEntriesResponse::Success,
+        Ok(Err(AppendError::Conflict { .. })) => AppendEntriesResponse::Conflict,
+        Ok(Err(AppendError::HigherVote(vote))) => AppendEntriesResponse::HigherVote(vote),
+        Err(error) => return Answer::Refused(error.to_string()),
+    })
 }
 
 /// Returns a refusal if `entries` show that the leader's log lacks an entry that this node has
@@ -76,20 +88,19 @@ pub(super) async fn refuse_diverged_log(
     // It also keeps this node from starting an election.
     let heartbeat =
         AppendEntriesRequest { vote, prev_log_id: None, entries: vec![], leader_commit: None };
-    match raft.append_entries(heartbeat).await {
-        Ok(AppendEntriesResponse::Success) if view.replica.compare_log(entries) => {
+    match store(raft, heartbeat).await {
+        Answer::Append(AppendEntriesResponse::Success) if view.replica.compare_log(entries) => {
             Some(differs_answer(raft).await)
         }
-        Ok(AppendEntriesResponse::Success) => None, // its state has just been replaced
-        Ok(response) => Some(Answer::Append(response)),
-        Err(error) => Some(Answer::Refused(error.to_string())),
+        Answer::Append(AppendEntriesResponse::Success) => None, // its state has just been replaced
+        refusal => Some(refusal),
     }
 }
 
 /// Returns the answer of a node whose state differs and that has stopped applying entries, with its
 /// commit index.
 pub(super) async fn differs_answer(raft: &Raft) -> Answer {
-    match raft.with_raft_state(|state| state.committed).await {
+    match raft.with_raft_state(|state| state.local_committed().copied()).await {
         Ok(committed) => Answer::Differs { committed_index: committed.map_or(0, |id| id.index) },
         Err(error) => Answer::Refused(error.to_string()),
     }

@@ -9,7 +9,6 @@
 //! - [`peers`]: passes calls on to the product, such as the transfer of a queue.
 
 pub(crate) mod admission;
-mod append;
 pub(crate) mod differences;
 pub(crate) mod network;
 pub(crate) mod peers;
@@ -25,6 +24,7 @@ use std::sync::Arc;
 use mxfleet_state::HostId;
 use mxfleet_state::hosts::NodeAddress;
 use mxfleet_util::{Clock, FleetClock, UnixTime};
+use openraft::rt::WatchReceiver as _;
 use parking_lot::Mutex;
 use tokio::time::Instant;
 use tokio_util::sync::CancellationToken;
@@ -109,7 +109,7 @@ impl Node {
             now.last_applied.is_some_and(|id| id.leader_id.term == now.current_term)
         };
         self.forwarder.proposer.unavailable_reason().is_none()
-            && is_applied(&self.raft.metrics().borrow())
+            && is_applied(&self.raft.metrics().borrow_watched())
     }
 
     /// Returns the time of the local clock, or the fleet's agreed time if that clock is wrong.

@@ -5,7 +5,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use mxfleet_state::HostId;
-use openraft::raft::AppendEntriesResponse::HigherVote;
+use openraft::rt::WatchReceiver as _;
 use parking_lot::Mutex;
 use tokio::time::Instant;
 
@@ -14,6 +14,7 @@ use crate::node::differences::Comparisons;
 use crate::raft::Raft;
 use crate::raft::view::View;
 use crate::timers;
+use crate::transport::wire::AppendEntriesResponse::HigherVote;
 use crate::transport::wire::{Answer, Ask, Call, Progress};
 use crate::transport::{self, CallError, OutgoingPayload, Transport};
 
@@ -97,7 +98,7 @@ impl Network {
 /// Returns the replication progress of every member, as the leader knows it.
 pub(crate) fn progress(raft: &Raft, network: &Network) -> Vec<Progress> {
     let metrics = raft.metrics();
-    let metrics = metrics.borrow();
+    let metrics = metrics.borrow_watched();
     let matched = metrics.replication.as_ref().map_or_else(BTreeMap::new, |all| {
         all.iter().map(|(id, log)| (*id, log.map_or(0, |log| log.index))).collect()
     });

@@ -2,6 +2,7 @@
 
 use mxfleet_state::HostId;
 use mxfleet_util::UnixTime;
+use openraft::rt::WatchReceiver as _;
 
 use crate::node::propose::Proposer;
 use crate::raft::time::FleetTime;
@@ -25,7 +26,7 @@ pub(crate) fn leader_position(proposer: &Proposer, time: &FleetTime, local: Unix
         return unavailable;
     }
     let metrics = proposer.raft.metrics();
-    let metrics = metrics.borrow();
+    let metrics = metrics.borrow_watched();
     let voters: Vec<HostId> = metrics.membership_config.membership().voter_ids().collect();
     time.update_as_leader(local, voters.len());
     if !time.is_agreed(voters.len()) {

@@ -11,6 +11,8 @@ use std::time::Duration;
 use mxfleet_state::{CommandError, HostId, Outcome, Request};
 use mxfleet_util::{Clock, codec};
 use openraft::ServerState;
+use openraft::impls::ProgressResponder;
+use openraft::rt::WatchReceiver as _;
 use tokio::sync::{Semaphore, mpsc, oneshot};
 use tokio::time::{Instant, sleep, timeout_at};
 
@@ -114,7 +116,7 @@ impl Proposer {
         }
         // Requests wait until the hosts agree on the time. A wrong timestamp does lasting harm,
         // because the blacklist drops rejections that are later than it.
-        let voters = self.raft.metrics().borrow().membership_config.voter_ids().count();
+        let voters = self.raft.metrics().borrow_watched().membership_config.voter_ids().count();
         if !self.view.time.is_agreed(voters) {
             return Answer::NoQuorum;
         }
@@ -138,7 +140,7 @@ impl Proposer {
     /// Returns the reason why this node cannot apply requests now, if there is one.
     pub(crate) fn unavailable_reason(&self) -> Option<Answer> {
         let metrics = self.raft.metrics();
-        let metrics = metrics.borrow();
+        let metrics = metrics.borrow_watched();
         if metrics.state != ServerState::Leader || metrics.current_leader != Some(self.node) {
             let leader = metrics.current_leader.filter(|leader| *leader != self.node);
             return Some(Answer::NotLeader { leader });
@@ -160,7 +162,7 @@ impl Proposer {
             return None;
         }
         let metrics = self.raft.metrics();
-        let metrics = metrics.borrow();
+        let metrics = metrics.borrow_watched();
         metrics
             .current_leader
             .filter(|id| *id != self.node || self.view.lease.age(&metrics).is_some())
@@ -209,7 +211,8 @@ async fn write_batches(raft: Raft, mut waiting: mpsc::Receiver<PendingRequest>, 
             }
         }
         let Ok(entry) = Batch::new(&requests) else { continue };
-        let Ok(written) = raft.client_write_ff(entry).await else { return };
+        let (responder, written) = ProgressResponder::complete_only();
+        let Ok(()) = raft.client_write_ff(entry, Some(responder)).await else { return };
         tokio::spawn(async move {
             let written = written.await;
             drop(flight);
@@ -310,7 +313,7 @@ impl Forwarder {
     pub(crate) async fn wait_for_other_leader(&self, leader: HostId) {
         // This loop polls, because a watch channel wakes its waiters in random order, which would
         // make simulations unrepeatable.
-        while self.raft.metrics().borrow().current_leader.is_none_or(|now| now == leader) {
+        while self.raft.metrics().borrow_watched().current_leader.is_none_or(|now| now == leader) {
             sleep(RETRY_PAUSE).await;
         }
     }
@@ -327,7 +330,7 @@ impl Forwarder {
     ) -> Result<Answer, CallError> {
         let fallback = {
             let metrics = self.raft.metrics();
-            let metrics = metrics.borrow();
+            let metrics = metrics.borrow_watched();
             let known = metrics.membership_config.membership().get_node(&to);
             known.map(|peer| peer.address.clone()).unwrap_or_default()
         };

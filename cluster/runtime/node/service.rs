@@ -7,7 +7,8 @@ use std::time::Duration;
 use mxfleet_state::hosts::{ClusterCommand, Hash, PeerMembership};
 use mxfleet_state::{Command, HostId, Request};
 use mxfleet_util::{Clock, random_id, spawn_blocking};
-use openraft::storage::Snapshot;
+use openraft::raft::VoteRequest;
+use openraft::rt::WatchReceiver as _;
 use tokio::sync::Mutex;
 use tokio::task::JoinSet;
 use tokio::time::{Instant, sleep, timeout};
@@ -21,8 +22,9 @@ use crate::node::peers::PeerHandlers;
 use crate::node::position;
 use crate::node::propose::{Forwarder, Proposer};
 use crate::raft::machine::check_snapshot;
+use crate::raft::snapshot::SnapshotDir;
 use crate::raft::view::View;
-use crate::raft::{Raft, SnapshotMeta, Vote};
+use crate::raft::{Raft, SnapshotData, SnapshotMeta, Vote};
 use crate::timers;
 use crate::transport::wire::{Answer, Ask, Call, JoinRequest, JoinResponse};
 use crate::transport::{
@@ -43,6 +45,7 @@ const JOIN_PAUSE: Duration = Duration::from_millis(100);
 pub(crate) struct Service {
     pub(crate) raft: Raft,
     pub(crate) view: Arc<View>,
+    pub(crate) snapshots: SnapshotDir,
     pub(crate) proposer: Proposer,
     pub(crate) forwarder: Forwarder,
     pub(crate) network: Network,
@@ -83,7 +86,10 @@ impl Handler for Service {
             }
             match call.ask {
                 Ask::Append(rpc) => differences::append(&self.raft, &self.view, rpc).await,
-                Ask::Vote(rpc) => self.raft.vote(rpc).await.map_or_else(refused, Answer::Vote),
+                Ask::Vote(rpc) => {
+                    let voted = self.raft.vote(VoteRequest::new(rpc.vote, rpc.last_log_id)).await;
+                    voted.map_or_else(refused, Answer::Vote)
+                }
                 Ask::Snapshot { vote, meta } => self.install_snapshot(vote, meta, rest).await,
                 Ask::Propose(request) => self.proposer.submit(request, from).await,
                 Ask::Members => self.members(),
@@ -126,7 +132,7 @@ impl Handler for Service {
 
 impl Service {
     async fn join_at_leader(&self, joining: JoinRequest) -> Answer {
-        let Some(leader) = self.raft.metrics().borrow().current_leader else {
+        let Some(leader) = self.raft.metrics().borrow_watched().current_leader else {
             return Answer::NotLeader { leader: None };
         };
         if leader == self.network.node {
@@ -210,11 +216,7 @@ impl Service {
         if let Some(refusal) = refuse_diverged_log(&self.raft, &self.view, vote, last).await {
             return refusal;
         }
-        let place = match self.raft.begin_receiving_snapshot().await {
-            Ok(place) => place,
-            Err(error) => return refused(error),
-        };
-        let path = place.path.clone();
+        let path = self.snapshots.incoming_path();
         let received = match save(rest, &path).await {
             Ok(()) => check_snapshot(path.clone()).await,
             failed => failed,
@@ -227,7 +229,7 @@ impl Service {
             let _ = self.proposer.space.wait_for_snapshot(error).await;
             return refused(why);
         }
-        let snapshot = Snapshot { meta, snapshot: place };
+        let snapshot = SnapshotData { meta, path: path.clone() }.into_snapshot();
         match self.raft.install_full_snapshot(vote, snapshot).await {
             Ok(response) => {
                 // This deletes the file only if Raft ignored the snapshot, because installation
@@ -244,7 +246,7 @@ impl Service {
     /// Stops applying log entries if `from` is the leader, which has found that this node's state
     /// differs.
     async fn stop_applying(&self, from: HostId) -> Answer {
-        let leader = self.raft.metrics().borrow().current_leader;
+        let leader = self.raft.metrics().borrow_watched().current_leader;
         if leader != Some(from) {
             return Answer::NotLeader { leader };
         }

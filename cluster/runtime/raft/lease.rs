@@ -64,8 +64,11 @@ mod tests {
         Metrics {
             state: ServerState::Leader,
             vote: Vote::new_committed(7, 1),
-            membership_config: Membership::new(None, openraft::Membership::new(voters, nodes))
-                .into(),
+            membership_config: Membership::new(
+                None,
+                openraft::Membership::new(voters, nodes).unwrap(),
+            )
+            .into(),
             ..Metrics::new_initial(1)
         }
     }

@@ -3,12 +3,15 @@
 //! After each batch of entries, the new state is published for all readers. Snapshots are written
 //! from a published state, while new entries are applied.
 
+use std::io;
 use std::path::PathBuf;
 use std::sync::Arc;
 
+use futures_util::{Stream, StreamExt as _};
 use mxfleet_state::State;
 use mxfleet_util::{block_in_place, codec, panics, spawn_blocking};
-use openraft::storage::{RaftStateMachine, Snapshot};
+use openraft::storage::{EntryResponder, RaftStateMachine};
+use openraft::type_config::alias::SnapshotMetaOf;
 use openraft::{OptionalSend, RaftSnapshotBuilder};
 use tokio::runtime::{Handle, RuntimeFlavor};
 use tokio::time::Instant;
@@ -17,12 +20,15 @@ use crate::events::{Event, Observer};
 use crate::raft::apply::{AppliedState, OnFailure};
 use crate::raft::halt::HaltReason;
 use crate::raft::log::DiskSpace;
-use crate::raft::snapshot::{self, SnapshotDir, SnapshotFile};
+use crate::raft::snapshot::{self, SnapshotDir};
 use crate::raft::version_file::VersionWriter;
 use crate::raft::view::View;
 use crate::raft::{
-    Entry, LogId, Membership, Outcomes, SnapshotMeta, StorageError, StorageIOError, Types,
+    Entry, LogId, Membership, Outcomes, Snapshot, SnapshotData, SnapshotMeta, Types,
 };
+
+/// The most entries that are applied before the state is published. It bounds their memory.
+const APPLIED_AT_ONCE_MAX: usize = 1024;
 
 /// The replicated state machine.
 pub(crate) struct StateMachine {
@@ -30,7 +36,6 @@ pub(crate) struct StateMachine {
     on_failure: OnFailure,
     view: Arc<View>,
     snapshots: SnapshotDir,
-    received: u64,
     space: Arc<DiskSpace>,
     observer: Observer,
     version_writer: Option<VersionWriter>,
@@ -38,7 +43,7 @@ pub(crate) struct StateMachine {
 
 impl StateMachine {
     /// Creates the state machine from the newest snapshot, or with an empty state if there is none.
-    pub(crate) fn open(snapshots: SnapshotDir) -> std::io::Result<Self> {
+    pub(crate) fn open(snapshots: SnapshotDir) -> io::Result<Self> {
         let newest = snapshots.newest()?;
         let (meta, state) = match &newest {
             Some(file) => snapshots.read(file)?,
@@ -51,9 +56,9 @@ impl StateMachine {
         let (last, membership) = (meta.last_log_id, meta.last_membership);
         view.replica.record_applied(last, &state);
         let observer: Observer = Arc::new(|_| ());
-        let (received, space, version_writer, on_failure) = Default::default();
+        let (space, version_writer, on_failure) = Default::default();
         let applied = AppliedState { state, last, membership };
-        Ok(Self { applied, on_failure, view, snapshots, received, space, observer, version_writer })
+        Ok(Self { applied, on_failure, view, snapshots, space, observer, version_writer })
     }
 
     /// Shares the log's [`DiskSpace`], through which the installation of a snapshot waits for disk
@@ -87,6 +92,21 @@ impl StateMachine {
         Arc::clone(&self.view)
     }
 
+    /// Returns the folder of the snapshots.
+    pub(crate) fn snapshots(&self) -> SnapshotDir {
+        self.snapshots.clone()
+    }
+
+    /// Applies `entries`, publishes the new state, and returns the outcomes of each entry.
+    pub(crate) fn apply_entries(&mut self, entries: &[Entry]) -> Vec<Outcomes> {
+        // A command that changes many rows must not delay heartbeats.
+        block_in_place(|| {
+            let outcomes = self.applied.apply(entries, &self.view, self.on_failure);
+            self.publish();
+            outcomes
+        })
+    }
+
     /// Returns the index of the next log entry to apply.
     pub(crate) fn next_index(&self) -> u64 {
         self.applied.last.map_or(0, |id| id.index + 1)
@@ -94,24 +114,29 @@ impl StateMachine {
 }
 
 impl RaftStateMachine<Types> for StateMachine {
+    type SnapshotData = SnapshotData;
     type SnapshotBuilder = SnapshotWriter;
 
-    async fn applied_state(&mut self) -> Result<(Option<LogId>, Membership), StorageError> {
+    async fn applied_state(&mut self) -> io::Result<(Option<LogId>, Membership)> {
         Ok((self.applied.last, self.applied.membership.clone()))
     }
 
-    async fn apply<I>(&mut self, entries: I) -> Result<Vec<Outcomes>, StorageError>
+    async fn apply<S>(&mut self, entries: S) -> io::Result<()>
     where
-        I: IntoIterator<Item = Entry> + OptionalSend,
-        I::IntoIter: OptionalSend,
+        S: Stream<Item = io::Result<EntryResponder<Types>>> + Unpin + OptionalSend,
     {
-        let entries: Vec<Entry> = entries.into_iter().collect();
-        // A command that changes many rows must not delay heartbeats.
-        Ok(block_in_place(|| {
-            let outcomes = self.applied.apply(&entries, &self.view, self.on_failure);
-            self.publish();
-            outcomes
-        }))
+        let mut chunks = entries.ready_chunks(APPLIED_AT_ONCE_MAX);
+        while let Some(chunk) = chunks.next().await {
+            let (entries, responders): (Vec<_>, Vec<_>) =
+                chunk.into_iter().collect::<io::Result<_>>()?;
+            // The state is published first, so that a client can read its own write.
+            for (outcomes, responder) in self.apply_entries(&entries).into_iter().zip(responders) {
+                if let Some(responder) = responder {
+                    responder.send(outcomes);
+                }
+            }
+        }
+        Ok(())
     }
 
     async fn get_snapshot_builder(&mut self) -> SnapshotWriter {
@@ -127,30 +152,24 @@ impl RaftStateMachine<Types> for StateMachine {
         SnapshotWriter { meta, state: self.applied.state.clone(), snapshots, view, observer }
     }
 
-    async fn begin_receiving_snapshot(&mut self) -> Result<Box<SnapshotFile>, StorageError> {
-        self.received += 1;
-        Ok(Box::new(self.snapshots.incoming_file(&format!("received-{}", self.received))))
-    }
-
     async fn install_snapshot(
         &mut self,
-        meta: &SnapshotMeta,
-        snapshot: Box<SnapshotFile>,
-    ) -> Result<(), StorageError> {
+        _: &SnapshotMetaOf<Types>,
+        snapshot: SnapshotData,
+    ) -> io::Result<()> {
+        let meta = &snapshot.meta;
         let install = || {
-            let (snapshots, meta) = (self.snapshots.clone(), meta.clone());
-            let path = snapshot.path.clone();
+            let (snapshots, SnapshotData { meta, path }) = (self.snapshots(), snapshot.clone());
             blocking(move || snapshots.install(&path, &meta))
         };
         let installed = retry_while_full(&self.space, install).await;
-        let (file, state) = installed.map_err(|error| {
-            if codec::is_newer(&error) {
+        let (file, state) = installed.inspect_err(|error| {
+            if codec::is_newer(error) {
                 let what = "a snapshot from another host".to_owned();
                 let remedy = self.applied.state.hosts().upgrade_advice();
                 self.view.halt.set(HaltReason::TooOld { what, remedy });
             }
-            self.view.halt.set_if_damaged(&error);
-            StorageIOError::read_snapshot(Some(meta.signature()), &error)
+            self.view.halt.set_if_damaged(error);
         })?;
         let (last, membership) = (meta.last_log_id, meta.last_membership.clone());
         self.applied = AppliedState { state, last, membership };
@@ -160,8 +179,8 @@ impl RaftStateMachine<Types> for StateMachine {
         Ok(())
     }
 
-    async fn get_current_snapshot(&mut self) -> Result<Option<Snapshot<Types>>, StorageError> {
-        Ok(self.view.saved.newest())
+    async fn get_current_snapshot(&mut self) -> io::Result<Option<Snapshot>> {
+        Ok(self.view.saved.newest().map(SnapshotData::into_snapshot))
     }
 }
 
@@ -175,10 +194,12 @@ pub(crate) struct SnapshotWriter {
 }
 
 impl RaftSnapshotBuilder<Types> for SnapshotWriter {
+    type SnapshotData = SnapshotData;
+
     /// Writes a snapshot. An error would stop Raft, so after a failure this returns the previous
     /// snapshot, or an empty snapshot that Raft ignores. The next attempt then uses the newest
     /// state.
-    async fn build_snapshot(&mut self) -> Result<Snapshot<Types>, StorageError> {
+    async fn build_snapshot(&mut self) -> io::Result<Snapshot> {
         let saved = &self.view.saved;
         let (snapshots, meta, state) =
             (self.snapshots.clone(), self.meta.clone(), self.state.clone());
@@ -193,18 +214,15 @@ impl RaftSnapshotBuilder<Types> for SnapshotWriter {
                 saved.fail(error.to_string());
             }
         }
-        Ok(saved.newest().unwrap_or_else(|| Snapshot {
-            meta: SnapshotMeta::default(),
-            snapshot: Box::new(SnapshotFile { path: PathBuf::new() }),
-        }))
+        Ok(saved.newest().unwrap_or_default().into_snapshot())
     }
 }
 
 /// Repeats file work for as long as the disk is full, because Raft stops at the first error.
-async fn retry_while_full<T, F: Future<Output = std::io::Result<T>>>(
+async fn retry_while_full<T, F: Future<Output = io::Result<T>>>(
     space: &DiskSpace,
     work: impl Fn() -> F,
-) -> std::io::Result<T> {
+) -> io::Result<T> {
     loop {
         match work().await {
             Err(error) => space.wait_for_snapshot(error).await?,
@@ -215,7 +233,7 @@ async fn retry_while_full<T, F: Future<Output = std::io::Result<T>>>(
 
 /// Checks a received snapshot before it is installed. Installing a damaged snapshot would stop
 /// Raft, whereas the leader resends a refused snapshot.
-pub(crate) async fn check_snapshot(path: PathBuf) -> std::io::Result<()> {
+pub(crate) async fn check_snapshot(path: PathBuf) -> io::Result<()> {
     match blocking(move || snapshot::check(&path)).await {
         // A snapshot of a newer version passes, because its installation fails with advice on
         // upgrading.
@@ -231,13 +249,13 @@ pub(crate) async fn check_snapshot(path: PathBuf) -> std::io::Result<()> {
 /// Runs file work on a blocking thread. On a single-threaded runtime the work runs inline, which
 /// keeps simulations repeatable.
 async fn blocking<T: Send + 'static>(
-    work: impl FnOnce() -> std::io::Result<T> + Send + 'static,
-) -> std::io::Result<T> {
-    let work = || panics::contain(work).map_err(std::io::Error::other)?;
+    work: impl FnOnce() -> io::Result<T> + Send + 'static,
+) -> io::Result<T> {
+    let work = || panics::contain(work).map_err(io::Error::other)?;
     if Handle::current().runtime_flavor() == RuntimeFlavor::CurrentThread {
         return work();
     }
-    spawn_blocking(work).await.unwrap_or_else(|e| Err(std::io::Error::other(e)))
+    spawn_blocking(work).await.unwrap_or_else(|e| Err(io::Error::other(e)))
 }
 
 #[cfg(test)]

@@ -9,12 +9,14 @@ pub(crate) mod machine;
 pub(crate) mod replica;
 pub(crate) mod runtime;
 pub(crate) mod snapshot;
+mod snapshot_data;
 mod snapshot_status;
 pub(crate) mod time;
 pub(crate) mod version_file;
 pub(crate) mod view;
 
 use std::borrow::Borrow;
+use std::fmt;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -23,10 +25,12 @@ use mxfleet_state::hosts::Hash;
 use mxfleet_state::{HostId, Outcome, Request};
 use mxfleet_util::codec;
 use mxfleet_util::codec::{CodecError, Kind};
+use openraft::type_config::alias;
 use serde::{Deserialize, Serialize};
 
+use crate::raft::machine::StateMachine;
 use crate::raft::runtime::Runtime;
-use crate::raft::snapshot::SnapshotFile;
+pub(crate) use crate::raft::snapshot_data::{SnapshotData, SnapshotMeta};
 use crate::timers;
 
 openraft::declare_raft_types!(
@@ -36,25 +40,25 @@ openraft::declare_raft_types!(
         R = Outcomes,
         NodeId = HostId,
         Node = Peer,
-        Entry = openraft::Entry<Types>,
-        SnapshotData = SnapshotFile,
         AsyncRuntime = Runtime,
 );
 
-pub(crate) type Entry = openraft::Entry<Types>;
-pub(crate) type LogId = openraft::LogId<HostId>;
-pub(crate) type Vote = openraft::Vote<HostId>;
-pub(crate) type Membership = openraft::StoredMembership<HostId, Peer>;
-pub(crate) type SnapshotMeta = openraft::SnapshotMeta<HostId, Peer>;
-pub(crate) type StorageError = openraft::StorageError<HostId>;
-pub(crate) type StorageIOError = openraft::StorageIOError<HostId>;
-pub(crate) type Raft = openraft::Raft<Types>;
-pub(crate) type Metrics = openraft::RaftMetrics<HostId, Peer>;
+pub(crate) type Entry = alias::EntryOf<Types>;
+pub(crate) type LogId = alias::LogIdOf<Types>;
+pub(crate) type Vote = alias::VoteOf<Types>;
+pub(crate) type Membership = alias::StoredMembershipOf<Types>;
+pub(crate) type Snapshot = alias::SnapshotOf<Types, SnapshotData>;
+pub(crate) type Raft = openraft::Raft<Types, StateMachine>;
+pub(crate) type Metrics = openraft::RaftMetrics<Types>;
+
+/// Returns the ID of the entry at `index` that `leader` has written in `term`.
+#[cfg(any(test, feature = "testing"))]
+pub(crate) fn log_id(term: u64, leader: HostId, index: u64) -> LogId {
+    openraft::testing::log_id::<Types>(term, leader, index)
+}
 
 /// The maximum number of log entries in one append; `log::READ_BYTES_MAX` limits their size.
 const APPEND_ENTRIES_MAX: u64 = 256;
-/// The lag, in log entries, below which openraft considers a learner up to date.
-const LAG_ENTRIES: u64 = 20_000;
 /// The maximum number of entries kept after a snapshot, so that a restarted node catches up without
 /// one. `housekeeping::snapshots` deletes some earlier.
 const KEPT_ENTRIES: u64 = 5_000;
@@ -65,19 +69,21 @@ pub(crate) fn config(fleet: &str) -> Result<Arc<openraft::Config>, Box<openraft:
     let ms = |time: Duration| u64::try_from(time.as_millis()).unwrap_or(u64::MAX);
     let config = openraft::Config {
         cluster_name: fleet.to_owned(),
-        // openraft sends heartbeats at its ticks, whose period is 1.5 times this value.
-        heartbeat_interval: ms(timers::heartbeat() * 2 / 3),
+        heartbeat_interval: ms(timers::heartbeat()),
         election_timeout_min: ms(timers::vote_timeout()),
         // The maximum election timeout is also how long openraft refuses other candidates after a
         // call of the leader.
         election_timeout_max: ms(timers::lease()),
         max_payload_entries: APPEND_ENTRIES_MAX,
-        replication_lag_threshold: LAG_ENTRIES,
         // `housekeeping::snapshots` triggers snapshots by bytes and time instead, because entries
         // differ a lot in size.
         snapshot_policy: openraft::SnapshotPolicy::Never,
         max_in_snapshot_log_to_keep: KEPT_ENTRIES,
         purge_batch_size: PURGE_BATCH_ENTRIES,
+        // The log of a host that is reverted to a snapshot of its disk goes back.
+        allow_log_reversion: Some(true),
+        // A former leader that stood for election at its start would depose its successor.
+        enable_leader_restore: Some(false),
         ..openraft::Config::default()
     };
     config.validate().map(Arc::new).map_err(Box::new)
@@ -127,6 +133,12 @@ impl Batch {
 
     pub(crate) fn bytes(&self) -> usize {
         self.0.len()
+    }
+}
+
+impl fmt::Display for Batch {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        write!(f, "requests of {} bytes", self.bytes())
     }
 }
 

@@ -136,9 +136,9 @@ fn contradict(one: LogId, other: LogId) -> bool {
 
 #[cfg(test)]
 mod tests {
-    use openraft::testing::log_id;
 
     use super::*;
+    use crate::raft::log_id;
 
     #[test]
     fn entries_contradict_each_other_if_a_term_would_decrease_or_an_index_has_two() {

@@ -5,7 +5,8 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use mxfleet_util::panics;
-use openraft::{AsyncRuntime, OptionalSend, TokioInstant, TokioRuntime};
+use openraft::{AsyncRuntime, OptionalSend};
+use openraft_rt_tokio::{TokioInstant, TokioMpsc, TokioMutex, TokioOneshot, TokioRuntime};
 
 use crate::raft::halt::{Halt, HaltReason};
 
@@ -15,8 +16,8 @@ tokio::task_local! {
     pub(crate) static HALT: Arc<Halt>;
 }
 
-#[derive(Debug, Default, PartialEq, Eq)]
-pub(crate) struct Runtime;
+#[derive(Debug)]
+pub(crate) struct Runtime(TokioRuntime);
 
 impl AsyncRuntime for Runtime {
     type JoinError = tokio::task::JoinError;
@@ -29,9 +30,13 @@ impl AsyncRuntime for Runtime {
     type ThreadLocalRng = <TokioRuntime as AsyncRuntime>::ThreadLocalRng;
     #[cfg(any(test, feature = "testing"))]
     type ThreadLocalRng = crate::simulation::SeededRng;
-    type OneshotSender<T: OptionalSend> = <TokioRuntime as AsyncRuntime>::OneshotSender<T>;
-    type OneshotReceiver<T: OptionalSend> = tokio::sync::oneshot::Receiver<T>;
-    type OneshotReceiverError = tokio::sync::oneshot::error::RecvError;
+    type Mpsc = TokioMpsc;
+    #[cfg(not(any(test, feature = "testing")))]
+    type Watch = openraft_rt_tokio::TokioWatch;
+    #[cfg(any(test, feature = "testing"))]
+    type Watch = crate::simulation::OrderedWatch;
+    type Oneshot = TokioOneshot;
+    type Mutex<T: OptionalSend + 'static> = TokioMutex<T>;
 
     fn spawn<T>(future: T) -> Self::JoinHandle<T::Output>
     where
@@ -54,7 +59,7 @@ impl AsyncRuntime for Runtime {
     }
 
     fn sleep_until(deadline: Self::Instant) -> Self::Sleep {
-        tokio::time::sleep_until(deadline)
+        TokioRuntime::sleep_until(deadline)
     }
 
     fn timeout<R, F: Future<Output = R> + OptionalSend>(
@@ -68,7 +73,7 @@ impl AsyncRuntime for Runtime {
         deadline: Self::Instant,
         future: F,
     ) -> Self::Timeout<R, F> {
-        tokio::time::timeout_at(deadline, future)
+        TokioRuntime::timeout_at(deadline, future)
     }
 
     fn is_panic(join_error: &Self::JoinError) -> bool {
@@ -79,7 +84,11 @@ impl AsyncRuntime for Runtime {
         Default::default()
     }
 
-    fn oneshot<T: OptionalSend>() -> (Self::OneshotSender<T>, Self::OneshotReceiver<T>) {
-        TokioRuntime::oneshot()
+    fn new(threads: usize) -> Self {
+        Self(TokioRuntime::new(threads))
+    }
+
+    fn block_on<F: Future<Output = T>, T>(&mut self, future: F) -> T {
+        self.0.block_on(future)
     }
 }

@@ -7,6 +7,8 @@
 use std::fs::{self, File};
 use std::io::{self, BufReader, BufWriter, Read, Seek as _, SeekFrom, Write};
 use std::path::{Path, PathBuf};
+use std::sync::Arc;
+use std::sync::atomic::{AtomicU64, Ordering};
 
 use mxfleet_state::hosts::Hash;
 use mxfleet_state::{Parts, Purpose, State};
@@ -22,7 +24,7 @@ const PARTIAL: &str = "partial";
 /// The maximum size of a snapshot. Ten million blacklist entries are about 0.3 GB.
 pub(crate) const FILE_BYTES_MAX: u64 = 8 << 30;
 
-/// The file of a snapshot, which is either complete or still being received.
+/// The file of a snapshot.
 #[derive(Debug, Clone)]
 pub(crate) struct SnapshotFile {
     pub(crate) path: PathBuf,
@@ -46,6 +48,8 @@ struct Trailer {
 pub(crate) struct SnapshotDir {
     dir: PathBuf,
     fleet: u128,
+    /// The number of transfers that have begun. They may overlap.
+    received: Arc<AtomicU64>,
 }
 
 impl SnapshotDir {
@@ -56,7 +60,7 @@ impl SnapshotDir {
     /// that file has the state, so it is taken over.
     pub(crate) fn open(dir: PathBuf, fleet: u128, purged: Option<LogId>) -> io::Result<Self> {
         fs::create_dir_all(&dir)?;
-        let this = Self { dir, fleet };
+        let this = Self { dir, fleet, received: Arc::default() };
         let newest = this.newest()?.and_then(|file| index_of(&file.path));
         let missing = purged.filter(|purged| newest.is_none_or(|newest| newest < purged.index));
         for entry in fs::read_dir(&this.dir)? {
@@ -119,9 +123,9 @@ impl SnapshotDir {
         written
     }
 
-    /// Returns the temporary file into which the snapshot `id` is to be received.
-    pub(crate) fn incoming_file(&self, id: &str) -> SnapshotFile {
-        SnapshotFile { path: self.partial(id) }
+    /// Returns a new temporary file into which a snapshot is to be received.
+    pub(crate) fn incoming_path(&self) -> PathBuf {
+        self.partial(&format!("received-{}", self.received.fetch_add(1, Ordering::Relaxed) + 1))
     }
 
     /// Checks a received snapshot, gives it its final name, and returns the file with the state in
@@ -311,6 +315,7 @@ mod tests {
     use mxfleet_util::UnixTime;
 
     use super::*;
+    use crate::raft::log_id;
 
     fn sample() -> State {
         let mut state = State::default();
@@ -329,7 +334,7 @@ mod tests {
         let state = sample();
         let mut meta = SnapshotMeta { snapshot_id: "a".to_owned(), ..Default::default() };
         snapshots.write(&meta, &state).unwrap();
-        meta.last_log_id = Some(openraft::testing::log_id(1, 1, 99));
+        meta.last_log_id = Some(log_id(1, 1, 99));
         snapshots.write(&meta, &state).unwrap();
         let newest = snapshots.newest().unwrap().unwrap();
         let (found, read) = snapshots.read(&newest).unwrap();
@@ -344,11 +349,11 @@ mod tests {
     fn a_snapshot_received_before_a_crash_is_used_if_the_log_needs_it() {
         let dir = tempfile::tempdir().unwrap();
         let arrived = dir.path().join("received-1.partial");
-        let last = openraft::testing::log_id(1, 1, 99);
+        let last = log_id(1, 1, 99);
         let meta = SnapshotMeta { last_log_id: Some(last), ..Default::default() };
         let write = || write_to(&create(&arrived).unwrap(), 7, &meta, &sample()).unwrap();
         let open = |purged| SnapshotDir::open(dir.path().to_owned(), 7, purged).unwrap();
-        let cases = [None, Some(openraft::testing::log_id(1, 1, 98)), Some(last)];
+        let cases = [None, Some(log_id(1, 1, 98)), Some(last)];
         for purged in cases {
             write();
             let found = open(purged).newest().unwrap();

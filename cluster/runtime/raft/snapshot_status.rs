@@ -3,12 +3,11 @@
 
 use std::time::Duration;
 
-use openraft::storage::Snapshot;
 use parking_lot::Mutex;
 use tokio::time::Instant;
 
 use crate::raft::snapshot::SnapshotFile;
-use crate::raft::{SnapshotMeta, Types};
+use crate::raft::{SnapshotData, SnapshotMeta};
 
 /// The newest snapshot, the amount of log applied since, and the result of the last attempt to save
 /// one.
@@ -36,9 +35,9 @@ impl SnapshotStatus {
         }))
     }
 
-    pub(super) fn newest(&self) -> Option<Snapshot<Types>> {
+    pub(super) fn newest(&self) -> Option<SnapshotData> {
         let (meta, file) = self.0.lock().newest.clone()?;
-        Some(Snapshot { meta, snapshot: Box::new(file) })
+        Some(SnapshotData { meta, path: file.path })
     }
 
     /// Records a complete snapshot, which covers `bytes` of the log entries that were unsaved.

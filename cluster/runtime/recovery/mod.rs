@@ -18,8 +18,9 @@ use mxfleet_state::hosts::NewHost;
 use mxfleet_state::{HostId, State, rc2};
 use mxfleet_util::duration::render_duration;
 use mxfleet_util::{random_id, replace_file, spawn_blocking};
+use openraft::RaftLogReader as _;
 use openraft::storage::{RaftLogStorage as _, RaftStateMachine as _};
-use openraft::{CommittedLeaderId, RaftLogReader as _};
+use openraft::vote::leader_id_adv::CommittedLeaderId;
 use parking_lot::Mutex;
 use rustls::pki_types::CertificateDer;
 use serde::{Deserialize, Serialize};
@@ -289,7 +290,7 @@ impl Backup {
         };
         let io = |source| RecoveryError::Io { path: config.dir.clone(), source };
         let index = state.applied_index().max(1);
-        let last = LogId { leader_id: CommittedLeaderId::new(1, node), index };
+        let last = LogId { leader_id: CommittedLeaderId { term: 1, node_id: node }, index };
         let peer = Peer { name: host.name, address: host.address, key: host.key };
         let install = || {
             takeover::discard(&data_dir)?;
@@ -337,15 +338,15 @@ async fn replay(data_dir: &DataDir, fleet: u128, rule: OnFailure) -> io::Result<
         let why = "its newest snapshot is missing, and its log starts after it";
         return Err(io::Error::new(io::ErrorKind::InvalidData, why));
     }
-    let committed = log.read_committed().await.map_err(io::Error::other)?;
-    let entries = log.try_get_log_entries(from..).await.map_err(io::Error::other)?;
+    let committed = log.read_committed().await?;
+    let entries = log.try_get_log_entries(from..).await?;
     let confirmed = committed.map_or(0, |id| id.index + 1);
     let uncertain = entries.iter().filter(|entry| entry.log_id.index >= confirmed).count() as u64;
-    machine.apply(entries).await.map_err(io::Error::other)?;
+    machine.apply_entries(&entries);
     if let Some(reason) = machine.view().halt.reason() {
         return Err(io::Error::other(reason.clone()));
     }
-    let (last, _) = machine.applied_state().await.map_err(io::Error::other)?;
+    let (last, _) = machine.applied_state().await?;
     let last = last.ok_or_else(|| io::Error::other("this node never started in its fleet"))?;
     Ok(ReplayedState { state: State::clone(&machine.view().state()), last, uncertain })
 }
@@ -361,7 +362,7 @@ fn write_fleet(
     let fleet = identity.fleet_id().unwrap_or_default();
     let voters = vec![std::collections::BTreeSet::from([identity.node])];
     let nodes = std::collections::BTreeMap::from([(identity.node, peer)]);
-    let membership = openraft::Membership::new(voters, nodes);
+    let membership = openraft::Membership::new(voters, nodes).map_err(io::Error::other)?;
     let meta = SnapshotMeta {
         last_log_id: Some(last),
         last_membership: Membership::new(Some(last), membership),
@@ -379,9 +380,9 @@ fn begin_log(disk: Arc<dyn LogDisk>, last: LogId, node: HostId) -> io::Result<()
     let mut log = LogStore::open(disk, None)?;
     let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build()?;
     runtime.block_on(async {
-        log.purge(last).await.map_err(io::Error::other)?;
-        log.save_committed(Some(last)).await.map_err(io::Error::other)?;
+        log.purge(last).await?;
+        log.save_committed(Some(last)).await?;
         let vote = Vote::new(last.leader_id.term, node);
-        log.save_vote(&vote).await.map_err(io::Error::other)
+        log.save_vote(&vote).await
     })
 }

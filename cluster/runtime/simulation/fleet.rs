@@ -8,6 +8,7 @@ use mxfleet_state::HostId;
 use mxfleet_state::hosts::Hash;
 use mxfleet_util::duration::days;
 use mxfleet_util::{Clock, UnixTime};
+use openraft::rt::WatchReceiver as _;
 use parking_lot::Mutex;
 use tokio::time::Instant;
 
@@ -101,7 +102,7 @@ impl Fleet {
         }
         let data_dir = DataDir::new(self.dir.path().join(format!("mx{id}")));
         let snapshots = SnapshotDir::open(data_dir.snapshots(), FLEET, None).unwrap();
-        let machine = StateMachine::open(snapshots).map_err(|error| error.to_string())?;
+        let machine = StateMachine::open(snapshots.clone()).map_err(|error| error.to_string())?;
         let (view, space) = (machine.view(), log.space());
         let transport = SimTransport { world: Arc::clone(&self.world), node: id, incarnation };
         let transport = Arc::new(transport);
@@ -110,10 +111,8 @@ impl Fleet {
         let mut config = openraft::Config::clone(&raft::config("simulated").unwrap());
         // Snapshots and purges within a few seconds, or they would never be simulated.
         config.max_in_snapshot_log_to_keep = 5;
-        config.replication_lag_threshold = 20;
         config.purge_batch_size = 1;
         config.snapshot_policy = openraft::SnapshotPolicy::LogsSinceLast(40);
-        let log = log.without_leadership_of(id);
         let raft = Raft::new(id, Arc::new(config), network.clone(), log, machine)
             .await
             .map_err(|error| error.to_string())?;
@@ -131,6 +130,7 @@ impl Fleet {
         let service = Service {
             raft: raft.clone(),
             view: Arc::clone(&view),
+            snapshots,
             proposer,
             forwarder: forwarder.clone(),
             network,
@@ -178,7 +178,7 @@ impl Fleet {
     pub(super) fn check(&mut self) -> Result<(), String> {
         let newest = self.leaders.last().copied();
         for (id, node) in &mut self.nodes {
-            let metrics = node.raft.metrics().borrow().clone();
+            let metrics = node.raft.metrics().borrow_watched().clone();
             if let Err(fatal) = &metrics.running_state {
                 return Err(format!("node {id} stopped: {fatal}"));
             }

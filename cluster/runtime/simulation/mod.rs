@@ -24,10 +24,12 @@ mod reports;
 mod runtime;
 #[cfg(test)]
 mod tests;
+mod watch;
 
 pub use disk::SimDisk;
 pub(crate) use port::save;
 pub(crate) use runtime::SeededRng;
+pub(crate) use watch::OrderedWatch;
 
 /// A bug that is injected to check that the simulation detects it.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]

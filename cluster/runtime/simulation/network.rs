@@ -6,14 +6,13 @@ use std::time::Duration;
 
 use mxfleet_state::{Command, HostId, Request};
 use mxfleet_util::UnixTime;
-use openraft::raft::AppendEntriesResponse;
 use parking_lot::Mutex;
 use tokio::time::sleep;
 
 use super::Bug;
 use super::runtime::{between, chance, next};
 use crate::raft::{Batch, Vote};
-use crate::transport::wire::{Answer, Ask, Call};
+use crate::transport::wire::{Answer, AppendEntriesResponse, Ask, Call};
 use crate::transport::{
     BoxFuture, CallError, Handler, IDLE_TIMEOUT, IncomingPayload, OutgoingPayload, Progress,
     Transport,

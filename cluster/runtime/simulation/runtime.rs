@@ -1,11 +1,12 @@
 //! Seeded random numbers for openraft's timeouts and all simulated faults.
 
 use std::cell::Cell;
+use std::convert::Infallible;
 use std::hash::{BuildHasher as _, RandomState};
 use std::time::Duration;
 
 use mxfleet_state::mix;
-use rand::{Error, RngCore};
+use rand::TryRng;
 
 thread_local! {
     static STATE: Cell<u64> = Cell::new(RandomState::new().hash_one(0));
@@ -52,22 +53,20 @@ pub(super) fn between(least_us: u64, most_us: u64) -> Duration {
 #[derive(Debug, Default)]
 pub(crate) struct SeededRng;
 
-impl RngCore for SeededRng {
+impl TryRng for SeededRng {
+    type Error = Infallible;
+
     #[expect(clippy::cast_possible_truncation, reason = "only half of the bits are needed")]
-    fn next_u32(&mut self) -> u32 {
-        next() as u32
+    fn try_next_u32(&mut self) -> Result<u32, Infallible> {
+        Ok(next() as u32)
     }
 
-    fn next_u64(&mut self) -> u64 {
-        next()
+    fn try_next_u64(&mut self) -> Result<u64, Infallible> {
+        Ok(next())
     }
 
-    fn fill_bytes(&mut self, dest: &mut [u8]) {
+    fn try_fill_bytes(&mut self, dest: &mut [u8]) -> Result<(), Infallible> {
         dest.fill_with(|| next().to_le_bytes()[0]);
-    }
-
-    fn try_fill_bytes(&mut self, dest: &mut [u8]) -> Result<(), Error> {
-        self.fill_bytes(dest);
         Ok(())
     }
 }

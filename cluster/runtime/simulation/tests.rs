@@ -12,6 +12,7 @@ use mxfleet_state::{Command, HostId, Request, State};
 use mxfleet_util::UnixTime;
 use mxfleet_util::duration::SECOND;
 use mxfleet_util::testing::sample_or_full;
+use openraft::rt::WatchReceiver as _;
 use parking_lot::Mutex;
 use tokio::time::{Instant, sleep, timeout};
 
@@ -190,8 +191,11 @@ async fn verify(
             break;
         }
         if healed.elapsed() > RECOVERY_MAX {
-            let all: Vec<_> =
-                fleet.nodes.values().map(|n| n.raft.metrics().borrow().to_string()).collect();
+            let all: Vec<_> = fleet
+                .nodes
+                .values()
+                .map(|n| n.raft.metrics().borrow_watched().to_string())
+                .collect();
             return Err(format!("the nodes did not reach the same state:\n{}", all.join("\n")));
         }
     }

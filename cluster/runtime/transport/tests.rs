@@ -9,7 +9,6 @@ use std::time::Duration;
 use mxfleet_state::HostId;
 use mxfleet_util::codec::{BODY_BYTES_MAX, HEAD_BYTES, Kind};
 use mxfleet_util::{UnixTime, codec};
-use openraft::raft::VoteRequest;
 use quinn::{ClientConfig, Connection, ConnectionError, Endpoint};
 use rustls::pki_types::PrivateKeyDer;
 use tokio::net::UdpSocket;
@@ -228,7 +227,7 @@ async fn invalid_calls_are_refused_and_counted_by_reason() {
     };
     let too_large = u32::try_from(BODY_BYTES_MAX + 1).unwrap().to_be_bytes();
     let other = |fleet, from, to| Call { fleet, from, to, ask: Ask::Members }.encode().unwrap();
-    let vote = |of| Ask::Vote(VoteRequest { vote: Vote::new(4, of), last_log_id: None });
+    let vote = |of| Ask::Vote(wire::VoteRequest { vote: Vote::new(4, of), last_log_id: None });
     assert!(matches!(send(&served, &call(vote(2)).encode().unwrap()).await, Some(Answer::Done)));
     let bad = [
         (with(8, &[0, 0, 200, 0]), "length"),

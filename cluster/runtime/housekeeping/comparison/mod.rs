@@ -14,6 +14,7 @@ use std::collections::BTreeMap;
 use std::time::Duration;
 
 use mxfleet_state::HostId;
+use openraft::rt::WatchReceiver as _;
 use tokio::task::JoinSet;
 use tokio::time::{Instant, timeout};
 
@@ -39,7 +40,7 @@ const DIGEST_TIMEOUT: Duration = Duration::from_secs(60);
 pub(super) async fn compare_if_due(cluster: &Cluster) {
     let Ok(node) = cluster.node() else { return };
     let comparisons = &node.forwarder.network.comparisons;
-    if node.raft.metrics().borrow().current_leader != Some(node.id()) {
+    if node.raft.metrics().borrow_watched().current_leader != Some(node.id()) {
         *comparisons.lock() = Comparisons::default();
         return;
     }
@@ -67,7 +68,7 @@ fn is_due(findings: &Comparisons) -> bool {
 /// Asks each member for its state digest; a member that does not answer maps to `None`. Returns an
 /// empty map for a fleet of one host.
 async fn collect_reports(node: &Node) -> BTreeMap<HostId, Option<StateReport>> {
-    let metrics = node.raft.metrics().borrow().clone();
+    let metrics = node.raft.metrics().borrow_watched().clone();
     let members: Vec<HostId> = metrics.membership_config.nodes().map(|(id, _)| *id).collect();
     if members.len() < 2 {
         return BTreeMap::new();
@@ -92,7 +93,8 @@ async fn collect_reports(node: &Node) -> BTreeMap<HostId, Option<StateReport>> {
 /// Records which hosts differ, and replaces their states or transfers leadership. Returns whether
 /// there was something to correct.
 async fn repair_differences(node: &Node, reports: &BTreeMap<HostId, Option<StateReport>>) -> bool {
-    let voters: Vec<HostId> = node.raft.metrics().borrow().membership_config.voter_ids().collect();
+    let voters: Vec<HostId> =
+        node.raft.metrics().borrow_watched().membership_config.voter_ids().collect();
     let compared = |(id, report): (&HostId, &Option<StateReport>)| ComparedMember {
         id: *id,
         votes: voters.contains(id),

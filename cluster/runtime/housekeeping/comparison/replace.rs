@@ -7,6 +7,7 @@
 use std::time::Duration;
 
 use mxfleet_state::{HostId, Request};
+use openraft::rt::WatchReceiver as _;
 use tokio::time::{sleep, timeout};
 
 use crate::node::Node;
@@ -31,7 +32,7 @@ pub(super) async fn replace(node: &Node, host: HostId) -> Result<(), String> {
                 other => return Err(describe_unexpected(&other)),
             };
         let index = extend_log(node, committed_index).await?;
-        while node.raft.metrics().borrow().snapshot.is_none_or(|id| id.index < index) {
+        while node.raft.metrics().borrow_watched().snapshot.is_none_or(|id| id.index < index) {
             if let Some(why) = node.forwarder.view.saved.failure() {
                 return Err(format!("this host cannot save a snapshot: {why}"));
             }
@@ -55,7 +56,7 @@ async fn extend_log(node: &Node, beyond: u64) -> Result<u64, String> {
         }
         for _ in 0..(beyond - last).min(ENTRIES_MAX) {
             // These writes are not awaited, because the write of the next round waits for them.
-            drop(node.raft.client_write_ff(empty.clone()).await.map_err(error_text)?);
+            node.raft.client_write_ff(empty.clone(), None).await.map_err(error_text)?;
         }
     }
 }
@@ -63,11 +64,12 @@ async fn extend_log(node: &Node, beyond: u64) -> Result<u64, String> {
 async fn send_snapshot(node: &Node, host: HostId) -> Result<(), String> {
     let snapshot =
         node.raft.get_snapshot().await.map_err(error_text)?.ok_or("there is no snapshot")?;
-    let vote = node.raft.metrics().borrow().vote;
+    let vote = node.raft.metrics().borrow_watched().vote;
     if !vote.committed || vote.leader_id.node_id != node.id() {
         return Err("this host is no longer the leader".to_owned());
     }
-    let (ask, file) = (Ask::Snapshot { vote, meta: snapshot.meta }, snapshot.snapshot.path);
+    let (ask, file) =
+        (Ask::Snapshot { vote, meta: snapshot.snapshot.meta }, snapshot.snapshot.path);
     match node
         .forwarder
         .ask_with(host, ask, OutgoingPayload::File(file))

@@ -9,6 +9,7 @@ use mxfleet_state::{Command, Request};
 use mxfleet_util::UnixTime;
 use mxfleet_util::duration::MINUTE;
 use mxfleet_util::testing::Port;
+use openraft::rt::WatchReceiver as _;
 use tokio::time::sleep;
 
 use super::*;
@@ -95,7 +96,7 @@ impl Host {
     async fn stop_and_corrupt(&mut self) {
         let raft = &self.cluster().node().unwrap().raft;
         raft.trigger().snapshot().await.unwrap();
-        eventually("a snapshot", async || raft.metrics().borrow().snapshot.is_some()).await;
+        eventually("a snapshot", async || raft.metrics().borrow_watched().snapshot.is_some()).await;
         self.stop().await;
         let data_dir = DataDir::new(self.config.dir.clone());
         let files =
@@ -138,7 +139,7 @@ async fn a_state_is_replaced_although_the_leader_needs_that_host_for_a_quorum() 
     two.stop_and_corrupt().await;
     let raft = &one.cluster().node().unwrap().raft;
     // With a longer log, the first host remains the leader.
-    drop(raft.client_write_ff(crate::raft::Batch::new::<Request>(&[]).unwrap()).await.unwrap());
+    raft.client_write_ff(crate::raft::Batch::new::<Request>(&[]).unwrap(), None).await.unwrap();
     two.start().await;
     one.await_report("mx2", Difference::Replaced).await;
     two.add("later").await;

@@ -99,10 +99,11 @@ impl EntryCache {
 mod tests {
     use mxfleet_state::{Command, Request};
     use mxfleet_util::UnixTime;
-    use openraft::testing::{blank_ent, log_id};
+    use openraft::testing::blank_ent;
 
     use super::*;
-    use crate::raft::Batch;
+    use crate::raft::log_id;
+    use crate::raft::{Batch, Types};
 
     fn batch(index: u64, bytes: usize) -> Entry {
         let request = Request::new(1, "x".repeat(bytes), UnixTime::EPOCH, Command::Tick);
@@ -133,12 +134,12 @@ mod tests {
         newest.truncate(8);
         newest.forget(5);
         assert_eq!(indexes(&newest, 6, 100, usize::MAX), [6, 7]);
-        newest.append(vec![blank_ent(1, 1, 20)]);
+        newest.append(vec![blank_ent::<Types>(1, 1, 20)]);
         assert!(newest.read(6, 7, usize::MAX).is_none(), "a gap clears the cache");
         assert_eq!(indexes(&newest, 20, 21, usize::MAX), [20]);
         newest.append((21..1500).map(|index| batch(index, 7000)).collect());
         assert!(newest.kept.lock().bytes <= BYTES_MAX);
-        newest.append((1500..10_000).map(|index| blank_ent(1, 1, index)).collect());
+        newest.append((1500..10_000).map(|index| blank_ent::<Types>(1, 1, index)).collect());
         assert_eq!(newest.kept.lock().entries.len(), ENTRIES_MAX);
         newest.truncate(0);
         assert_eq!(newest.kept.lock().bytes, 0);

@@ -30,7 +30,7 @@ use std::sync::atomic::{AtomicU64, Ordering};
 use mxfleet_state::HostId;
 use mxfleet_util::codec::Kind;
 use mxfleet_util::{block_in_place, codec};
-use openraft::storage::{LogFlushed, LogState, RaftLogStorage};
+use openraft::storage::{IOFlushed, LogState, RaftLogStorage};
 use openraft::{OptionalSend, RaftLogReader};
 use serde::Serialize;
 use serde::de::DeserializeOwned;
@@ -47,7 +47,7 @@ pub(crate) use self::segments::OpenError;
 pub(crate) use self::space::DiskSpace;
 use crate::events::{Event, Observer};
 use crate::raft::halt::Halt;
-use crate::raft::{Entry, LogId, StorageError, StorageIOError, Types, Vote};
+use crate::raft::{Entry, LogId, Types, Vote};
 
 /// The maximum size of the log entries that are read for one append. An append must arrive within
 /// one heartbeat, even on a slow link.
@@ -77,9 +77,6 @@ pub(crate) struct LogStore {
     space: Arc<DiskSpace>,
     observer: Observer,
     halt: Arc<Halt>,
-    /// The node that must not resume its leadership after a restart; see
-    /// [`Self::without_leadership_of`].
-    owner: Option<HostId>,
 }
 
 impl LogStore {
@@ -87,7 +84,7 @@ impl LogStore {
     pub(crate) fn open(disk: Arc<dyn LogDisk>, guard: Option<Guard>) -> io::Result<Self> {
         let (guard, observer) = (guard.map(Arc::new), Arc::new(|_| ()));
         let (purged, newest, space, halt) = Default::default();
-        let store = Self { disk, purged, newest, guard, space, observer, halt, owner: None };
+        let store = Self { disk, purged, newest, guard, space, observer, halt };
         if let Some(purged) = store.last_purged()? {
             store.purged.raise(purged.index + 1);
             store.disk.forget(purged.index);
@@ -109,13 +106,6 @@ impl LogStore {
     /// Makes the log set `halt` when it reads a damaged entry.
     pub(crate) fn with_halt(self, halt: &Arc<Halt>) -> Self {
         Self { halt: Arc::clone(halt), ..self }
-    }
-
-    /// Makes `node` start as a candidate if it was the leader, although openraft would let it
-    /// continue in the same term. Its disk may have been reverted to a snapshot, and it would then
-    /// write different entries under the IDs of the entries that it has lost.
-    pub(crate) fn without_leadership_of(self, node: HostId) -> Self {
-        Self { owner: Some(node), ..self }
     }
 
     fn check_integrity(&self) -> io::Result<()> {
@@ -146,7 +136,7 @@ impl LogStore {
             }
             _ => {}
         }
-        let vote = self.vote()?;
+        let vote = self.stored_vote()?;
         if end < least.end {
             return Err(damaged(format!("entries {end} to {} are missing", least.end - 1)));
         }
@@ -216,12 +206,7 @@ impl LogStore {
     }
 
     /// Returns the vote as it is stored on the disk.
-    #[cfg(test)]
     pub(crate) fn stored_vote(&self) -> io::Result<Option<Vote>> {
-        self.vote()
-    }
-
-    fn vote(&self) -> io::Result<Option<Vote>> {
         self.meta(MetaKey::Vote)
     }
 }
@@ -238,7 +223,7 @@ impl RaftLogReader<Types> for LogStore {
     async fn try_get_log_entries<RB: RangeBounds<u64> + Clone + Debug + OptionalSend>(
         &mut self,
         range: RB,
-    ) -> Result<Vec<Entry>, StorageError> {
+    ) -> io::Result<Vec<Entry>> {
         let from = match range.start_bound() {
             Bound::Included(from) => *from,
             Bound::Excluded(before) => before.saturating_add(1),
@@ -249,75 +234,59 @@ impl RaftLogReader<Types> for LogStore {
             Bound::Excluded(end) => *end,
             Bound::Unbounded => u64::MAX,
         };
-        Ok(self.read(from, to, usize::MAX).map_err(|e| StorageIOError::read_logs(&e))?)
+        self.read(from, to, usize::MAX)
     }
 
-    async fn limited_get_log_entries(
-        &mut self,
-        start: u64,
-        end: u64,
-    ) -> Result<Vec<Entry>, StorageError> {
+    async fn read_vote(&mut self) -> io::Result<Option<Vote>> {
+        self.stored_vote()
+    }
+
+    async fn limited_get_log_entries(&mut self, start: u64, end: u64) -> io::Result<Vec<Entry>> {
         // The disk always gives at least one entry: openraft must never get an empty range.
-        Ok(self.read(start, end, READ_BYTES_MAX).map_err(|e| StorageIOError::read_logs(&e))?)
+        self.read(start, end, READ_BYTES_MAX)
     }
 }
 
 impl RaftLogStorage<Types> for LogStore {
     type LogReader = Self;
 
-    async fn get_log_state(&mut self) -> Result<LogState<Types>, StorageError> {
-        let read = || {
-            let purged: Option<LogId> = self.meta(MetaKey::Purged)?;
-            let last = match self.disk.last()? {
-                Some((index, bytes)) if index >= self.purged.first_kept() => {
-                    Some(decode_entry(index, &bytes)?.log_id)
-                }
-                _ => purged,
-            };
-            Ok(LogState { last_purged_log_id: purged, last_log_id: last })
+    async fn get_log_state(&mut self) -> io::Result<LogState<Types>> {
+        let purged: Option<LogId> = self.meta(MetaKey::Purged)?;
+        let last = match self.disk.last()? {
+            Some((index, bytes)) if index >= self.purged.first_kept() => {
+                Some(decode_entry(index, &bytes)?.log_id)
+            }
+            _ => purged,
         };
-        Ok(read().map_err(|e: io::Error| StorageIOError::read_logs(&e))?)
+        Ok(LogState { last_purged_log_id: purged, last_log_id: last })
     }
 
     async fn get_log_reader(&mut self) -> Self {
         self.clone()
     }
 
-    async fn save_vote(&mut self, vote: &Vote) -> Result<(), StorageError> {
-        let save = async {
-            self.set_meta(MetaKey::Vote, vote).await?;
-            self.barrier().await?;
-            self.update_guard(|guard| guard.record_vote(*vote)).await
-        };
-        Ok(save.await.map_err(|e| StorageIOError::write_vote(&e))?)
-    }
-
-    async fn read_vote(&mut self) -> Result<Option<Vote>, StorageError> {
-        let vote = self.vote().map_err(|e| StorageIOError::read_vote(&e))?;
-        let is_own = |vote: &Vote| Some(vote.leader_id.node_id) == self.owner;
-        Ok(vote.map(|vote| Vote { committed: vote.committed && !is_own(&vote), ..vote }))
+    async fn save_vote(&mut self, vote: &Vote) -> io::Result<()> {
+        self.set_meta(MetaKey::Vote, vote).await?;
+        self.barrier().await?;
+        self.update_guard(|guard| guard.record_vote(*vote)).await
     }
 
     /// Stores the commit index without waiting for a sync. If the write is lost, a restarted node
     /// merely shows an older state.
-    async fn save_committed(&mut self, committed: Option<LogId>) -> Result<(), StorageError> {
+    async fn save_committed(&mut self, committed: Option<LogId>) -> io::Result<()> {
         let Some(committed) = committed else { return Ok(()) };
         let value = codec::encode(Kind::Meta, &committed).map_err(io::Error::from);
         match block_in_place(|| self.disk.set_meta(MetaKey::Committed, &value?)) {
-            Err(error) if !space::is_full(&error) => Err(StorageIOError::write_logs(&error).into()),
+            Err(error) if !space::is_full(&error) => Err(error),
             _ => Ok(()),
         }
     }
 
-    async fn read_committed(&mut self) -> Result<Option<LogId>, StorageError> {
-        Ok(self.meta(MetaKey::Committed).map_err(|e| StorageIOError::read_logs(&e))?)
+    async fn read_committed(&mut self) -> io::Result<Option<LogId>> {
+        self.meta(MetaKey::Committed)
     }
 
-    async fn append<I>(
-        &mut self,
-        entries: I,
-        flushed: LogFlushed<Types>,
-    ) -> Result<(), StorageError>
+    async fn append<I>(&mut self, entries: I, flushed: IOFlushed<Types>) -> io::Result<()>
     where
         I: IntoIterator<Item = Entry> + OptionalSend,
         I::IntoIter: OptionalSend,
@@ -326,11 +295,9 @@ impl RaftLogStorage<Types> for LogStore {
             codec::encode(Kind::Entry, entry).map(|bytes| (entry.log_id.index, bytes))
         };
         let entries: Vec<Entry> = entries.into_iter().collect();
-        let batch: Result<Vec<_>, _> = entries.iter().map(encode).collect();
-        let batch = batch.map_err(|e| StorageIOError::write_logs(&e))?;
+        let batch = entries.iter().map(encode).collect::<Result<Vec<_>, _>>()?;
         let end = batch.last().map_or(0, |(index, _)| index + 1);
-        let written = self.write(|log| log.disk.append(&batch)).await;
-        written.map_err(|e| StorageIOError::write_logs(&e))?;
+        self.write(|log| log.disk.append(&batch)).await?;
         self.newest.append(entries);
         let (guard, observer) = (self.guard.clone(), Arc::clone(&self.observer));
         let begun = tokio::time::Instant::now();
@@ -339,24 +306,21 @@ impl RaftLogStorage<Types> for LogStore {
                 guard.record_append(end);
             }
             observer(Event::LogSynced(begun.elapsed()));
-            flushed.log_io_completed(result);
+            flushed.io_completed(result);
         }));
         Ok(())
     }
 
-    async fn truncate(&mut self, since: LogId) -> Result<(), StorageError> {
-        self.newest.truncate(since.index);
-        let truncate = async {
-            self.update_guard(|guard| guard.record_truncation(since.index)).await?;
-            self.write(|log| log.disk.truncate(since.index)).await
-        };
-        Ok(truncate.await.map_err(|e| StorageIOError::write_logs(&e))?)
+    async fn truncate_after(&mut self, last: Option<LogId>) -> io::Result<()> {
+        let from = last.map_or(0, |id| id.index + 1);
+        self.newest.truncate(from);
+        self.update_guard(|guard| guard.record_truncation(from)).await?;
+        self.write(|log| log.disk.truncate(from)).await
     }
 
     /// Records the last purged entry and returns. The disk deletes the entries in the background.
-    async fn purge(&mut self, upto: LogId) -> Result<(), StorageError> {
-        let written = self.set_meta(MetaKey::Purged, &upto).await;
-        written.map_err(|e| StorageIOError::write_logs(&e))?;
+    async fn purge(&mut self, upto: LogId) -> io::Result<()> {
+        self.set_meta(MetaKey::Purged, &upto).await?;
         self.purged.raise(upto.index + 1);
         self.newest.forget(upto.index);
         block_in_place(|| self.disk.forget(upto.index));

@@ -8,10 +8,10 @@ use std::time::Duration;
 use mxfleet_state::{Command, Request, mix};
 use mxfleet_util::UnixTime;
 use openraft::storage::{RaftLogStorage as _, RaftLogStorageExt as _};
-use openraft::testing::log_id;
 use openraft::{EntryPayload, RaftLogReader as _};
 
 use super::{FileDisk, Guard, LogStore};
+use crate::raft::log_id;
 use crate::raft::{Batch, Entry, Vote};
 
 const ROUNDS: u64 = 4;

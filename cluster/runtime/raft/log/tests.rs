@@ -7,10 +7,11 @@ use std::time::Duration;
 
 use openraft::RaftLogReader;
 use openraft::storage::RaftLogStorageExt;
-use openraft::testing::{blank_ent, log_id};
+use openraft::testing::blank_ent;
 
 use super::testing::{entry, log_at};
 use super::*;
+use crate::raft::log_id;
 use crate::raft::machine::StateMachine;
 use crate::raft::snapshot::SnapshotDir;
 
@@ -42,7 +43,7 @@ async fn assert_replaced_entries_are_not_read(mut log: LogStore) {
     let newer = |n| blank_ent::<Types>(2, 2, n);
     log.blocking_append((0..8).map(|n| entry(n, 100))).await.unwrap();
     let mut reader = log.get_log_reader().await;
-    log.truncate(log_id(1, 1, 3)).await.unwrap();
+    log.truncate_after(Some(log_id(1, 1, 2))).await.unwrap();
     let kept: Vec<Entry> = (0..3).map(|n| entry(n, 100)).collect();
     assert_eq!(reader.try_get_log_entries(..).await.unwrap(), kept);
     assert!(reader.try_get_log_entries(3..8).await.unwrap().is_empty());
@@ -62,12 +63,12 @@ async fn replaced_entries_are_not_read() {
     let open = || LogStore::open(Arc::clone(&disk) as Arc<dyn LogDisk>, None).unwrap();
     assert_replaced_entries_are_not_read(open()).await;
     let from_disk = open().try_get_log_entries(3..).await.unwrap();
-    assert_eq!(from_disk, (3..6).map(|n| blank_ent(2, 2, n)).collect::<Vec<_>>());
+    assert_eq!(from_disk, (3..6).map(|n| blank_ent::<Types>(2, 2, n)).collect::<Vec<_>>());
 
     let dir = tempfile::tempdir().unwrap();
     assert_replaced_entries_are_not_read(log_at(dir.path())).await;
     let from_disk = log_at(dir.path()).try_get_log_entries(3..).await.unwrap();
-    assert_eq!(from_disk, (3..6).map(|n| blank_ent(2, 2, n)).collect::<Vec<_>>());
+    assert_eq!(from_disk, (3..6).map(|n| blank_ent::<Types>(2, 2, n)).collect::<Vec<_>>());
 }
 
 #[tokio::test]

@@ -4,10 +4,10 @@ use mxfleet_state::hosts::{ClusterCommand, NewHost};
 use mxfleet_state::{Command, Request};
 use mxfleet_util::{Since, UnixTime};
 use openraft::EntryPayload;
-use openraft::testing::log_id;
 
 use super::*;
 use crate::raft::Batch;
+use crate::raft::log_id;
 
 /// A machine that was given an entry between two good ones.
 async fn after(entry: Batch, rule: OnFailure) -> (tempfile::TempDir, StateMachine) {
@@ -27,7 +27,7 @@ async fn after(entry: Batch, rule: OnFailure) -> (tempfile::TempDir, StateMachin
         log_id: log_id(1, 1, index),
         payload: EntryPayload::Normal(batch),
     };
-    assert_eq!(machine.apply((1..).zip(batches).map(entry)).await.unwrap().len(), 3);
+    assert_eq!(machine.apply_entries(&Vec::from_iter((1..).zip(batches).map(entry))).len(), 3);
     (dir, machine)
 }
 

@@ -4,26 +4,27 @@
 //! each argument and result by encoding and decoding it.
 
 use std::fmt::Debug;
+use std::io;
 use std::ops::RangeBounds;
 use std::sync::Arc;
 
+use futures_util::{Stream, TryStreamExt as _};
 use mxfleet_util::codec;
 use mxfleet_util::codec::Kind;
-use openraft::storage::{LogFlushed, RaftLogStorage, RaftLogStorageExt, RaftStateMachine};
-use openraft::testing::{StoreBuilder, Suite};
-use openraft::{
-    Entry, LogId, LogState, RaftLogReader, RaftSnapshotBuilder, Snapshot, SnapshotMeta,
-    StorageError, StoredMembership, Vote,
+use openraft::storage::{
+    EntryResponder, IOFlushed, RaftLogStorage, RaftLogStorageExt, RaftStateMachine,
 };
+use openraft::testing::log::{StoreBuilder, Suite};
+use openraft::type_config::alias;
+use openraft::{LogState, RaftLogReader, RaftSnapshotBuilder, StorageError};
 use serde::Serialize;
 use serde::de::DeserializeOwned;
 use tempfile::TempDir;
 
 use super::super::{LogStore, MemoryDisk};
 use super::{log_at, machine};
-use crate::raft::machine::StateMachine;
-use crate::raft::snapshot::SnapshotFile;
-use crate::raft::{Batch, Outcomes, Peer, Runtime, Types};
+use crate::raft::machine::{SnapshotWriter, StateMachine};
+use crate::raft::{self, Batch, Outcomes, Peer, Runtime, SnapshotData};
 
 openraft::declare_raft_types!(
     WideTypes:
@@ -31,12 +32,13 @@ openraft::declare_raft_types!(
         R = Outcomes,
         NodeId = u64,
         Node = Peer,
-        Entry = Entry<WideTypes>,
-        SnapshotData = SnapshotFile,
         AsyncRuntime = Runtime,
 );
 
-type Stored<T> = Result<T, StorageError<u64>>;
+type Entry = alias::EntryOf<WideTypes>;
+type LogId = alias::LogIdOf<WideTypes>;
+type Vote = alias::VoteOf<WideTypes>;
+type Snapshot = alias::SnapshotOf<WideTypes, SnapshotData>;
 
 struct Wide<T>(T);
 
@@ -44,117 +46,117 @@ fn convert<T: DeserializeOwned>(value: &impl Serialize) -> T {
     codec::decode(Kind::Meta, &codec::encode(Kind::Meta, value).unwrap()).unwrap()
 }
 
-fn narrow(entries: impl IntoIterator<Item = Entry<WideTypes>>) -> Vec<Entry<Types>> {
-    entries.into_iter().map(|entry| convert(&entry)).collect()
-}
-
-fn widen(snapshot: Snapshot<Types>) -> Snapshot<WideTypes> {
+fn widen(snapshot: raft::Snapshot) -> Snapshot {
     Snapshot { meta: convert(&snapshot.meta), snapshot: snapshot.snapshot }
 }
 
-impl<T: RaftLogReader<Types>> RaftLogReader<WideTypes> for Wide<T> {
+impl RaftLogReader<WideTypes> for Wide<LogStore> {
     async fn try_get_log_entries<R: RangeBounds<u64> + Clone + Debug + Send>(
         &mut self,
         range: R,
-    ) -> Stored<Vec<Entry<WideTypes>>> {
-        Ok(convert(&self.0.try_get_log_entries(range).await.unwrap()))
+    ) -> io::Result<Vec<Entry>> {
+        Ok(convert(&self.0.try_get_log_entries(range).await?))
     }
 
-    async fn limited_get_log_entries(
-        &mut self,
-        start: u64,
-        end: u64,
-    ) -> Stored<Vec<Entry<WideTypes>>> {
-        Ok(convert(&self.0.limited_get_log_entries(start, end).await.unwrap()))
+    async fn limited_get_log_entries(&mut self, start: u64, end: u64) -> io::Result<Vec<Entry>> {
+        Ok(convert(&self.0.limited_get_log_entries(start, end).await?))
+    }
+
+    async fn read_vote(&mut self) -> io::Result<Option<Vote>> {
+        Ok(convert(&self.0.read_vote().await?))
     }
 }
 
-impl<T: RaftLogStorage<Types>> RaftLogStorage<WideTypes> for Wide<T> {
-    type LogReader = Wide<T::LogReader>;
+impl RaftLogStorage<WideTypes> for Wide<LogStore> {
+    type LogReader = Self;
 
-    async fn get_log_state(&mut self) -> Stored<LogState<WideTypes>> {
-        let state = self.0.get_log_state().await.unwrap();
+    async fn get_log_state(&mut self) -> io::Result<LogState<WideTypes>> {
+        let state = self.0.get_log_state().await?;
         let (last_purged_log_id, last_log_id) =
             convert(&(state.last_purged_log_id, state.last_log_id));
         Ok(LogState { last_purged_log_id, last_log_id })
     }
 
-    async fn get_log_reader(&mut self) -> Self::LogReader {
+    async fn get_log_reader(&mut self) -> Self {
         Wide(self.0.get_log_reader().await)
     }
 
-    async fn save_vote(&mut self, vote: &Vote<u64>) -> Stored<()> {
-        convert(&self.0.save_vote(&convert(vote)).await)
+    async fn save_vote(&mut self, vote: &Vote) -> io::Result<()> {
+        self.0.save_vote(&convert(vote)).await
     }
 
-    async fn read_vote(&mut self) -> Stored<Option<Vote<u64>>> {
-        convert(&self.0.read_vote().await)
+    async fn save_committed(&mut self, committed: Option<LogId>) -> io::Result<()> {
+        self.0.save_committed(convert(&committed)).await
     }
 
-    async fn save_committed(&mut self, committed: Option<LogId<u64>>) -> Stored<()> {
-        convert(&self.0.save_committed(convert(&committed)).await)
+    async fn read_committed(&mut self) -> io::Result<Option<LogId>> {
+        Ok(convert(&self.0.read_committed().await?))
     }
 
-    async fn read_committed(&mut self) -> Stored<Option<LogId<u64>>> {
-        convert(&self.0.read_committed().await)
-    }
-
-    async fn append<I>(&mut self, entries: I, flushed: LogFlushed<WideTypes>) -> Stored<()>
+    async fn append<I>(&mut self, entries: I, flushed: IOFlushed<WideTypes>) -> io::Result<()>
     where
-        I: IntoIterator<Item = Entry<WideTypes>> + Send,
+        I: IntoIterator<Item = Entry> + Send,
     {
-        self.0.blocking_append(narrow(entries)).await.unwrap();
-        flushed.log_io_completed(Ok(()));
+        let entries: Vec<raft::Entry> = convert(&Vec::from_iter(entries));
+        self.0.blocking_append(entries).await.unwrap();
+        flushed.io_completed(Ok(()));
         Ok(())
     }
 
-    async fn truncate(&mut self, from: LogId<u64>) -> Stored<()> {
-        convert(&self.0.truncate(convert(&from)).await)
+    async fn truncate_after(&mut self, last: Option<LogId>) -> io::Result<()> {
+        self.0.truncate_after(convert(&last)).await
     }
 
-    async fn purge(&mut self, up_to: LogId<u64>) -> Stored<()> {
-        convert(&self.0.purge(convert(&up_to)).await)
-    }
-}
-
-impl<T: RaftSnapshotBuilder<Types>> RaftSnapshotBuilder<WideTypes> for Wide<T> {
-    async fn build_snapshot(&mut self) -> Stored<Snapshot<WideTypes>> {
-        Ok(widen(self.0.build_snapshot().await.unwrap()))
+    async fn purge(&mut self, up_to: LogId) -> io::Result<()> {
+        self.0.purge(convert(&up_to)).await
     }
 }
 
-impl<T: RaftStateMachine<Types>> RaftStateMachine<WideTypes> for Wide<T> {
-    type SnapshotBuilder = Wide<T::SnapshotBuilder>;
+impl RaftSnapshotBuilder<WideTypes> for Wide<SnapshotWriter> {
+    type SnapshotData = SnapshotData;
 
-    async fn applied_state(&mut self) -> Stored<(Option<LogId<u64>>, StoredMembership<u64, Peer>)> {
-        convert(&self.0.applied_state().await)
+    async fn build_snapshot(&mut self) -> io::Result<Snapshot> {
+        self.0.build_snapshot().await.map(widen)
+    }
+}
+
+impl RaftStateMachine<WideTypes> for Wide<StateMachine> {
+    type SnapshotData = SnapshotData;
+    type SnapshotBuilder = Wide<SnapshotWriter>;
+
+    async fn applied_state(
+        &mut self,
+    ) -> io::Result<(Option<LogId>, alias::StoredMembershipOf<WideTypes>)> {
+        Ok(convert(&self.0.applied_state().await?))
     }
 
-    async fn apply<I>(&mut self, entries: I) -> Stored<Vec<Outcomes>>
+    async fn apply<S>(&mut self, mut entries: S) -> io::Result<()>
     where
-        I: IntoIterator<Item = Entry<WideTypes>> + Send,
+        S: Stream<Item = io::Result<EntryResponder<WideTypes>>> + Unpin + Send,
     {
-        convert(&self.0.apply(narrow(entries)).await)
+        while let Some((entry, responder)) = entries.try_next().await? {
+            let outcomes = self.0.apply_entries(&[convert(&entry)]).remove(0);
+            if let Some(responder) = responder {
+                responder.send(outcomes);
+            }
+        }
+        Ok(())
     }
 
     async fn get_snapshot_builder(&mut self) -> Self::SnapshotBuilder {
         Wide(self.0.get_snapshot_builder().await)
     }
 
-    async fn begin_receiving_snapshot(&mut self) -> Stored<Box<SnapshotFile>> {
-        Ok(self.0.begin_receiving_snapshot().await.unwrap())
-    }
-
     async fn install_snapshot(
         &mut self,
-        meta: &SnapshotMeta<u64, Peer>,
-        snapshot: Box<SnapshotFile>,
-    ) -> Stored<()> {
-        convert(&self.0.install_snapshot(&convert(meta), snapshot).await)
+        meta: &alias::SnapshotMetaOf<WideTypes>,
+        snapshot: SnapshotData,
+    ) -> io::Result<()> {
+        self.0.install_snapshot(&convert(meta), snapshot).await
     }
 
-    async fn get_current_snapshot(&mut self) -> Stored<Option<Snapshot<WideTypes>>> {
-        Ok(self.0.get_current_snapshot().await.unwrap().map(widen))
+    async fn get_current_snapshot(&mut self) -> io::Result<Option<Snapshot>> {
+        Ok(self.0.get_current_snapshot().await?.map(widen))
     }
 }
 
@@ -164,7 +166,9 @@ enum Disk {
 }
 
 impl StoreBuilder<WideTypes, Wide<LogStore>, Wide<StateMachine>, TempDir> for Disk {
-    async fn build(&self) -> Stored<(TempDir, Wide<LogStore>, Wide<StateMachine>)> {
+    async fn build(
+        &self,
+    ) -> Result<(TempDir, Wide<LogStore>, Wide<StateMachine>), StorageError<WideTypes>> {
         let dir = tempfile::tempdir().unwrap();
         let log = match self {
             Self::Memory => LogStore::open(Arc::new(MemoryDisk::default()), None).unwrap(),
@@ -175,12 +179,12 @@ impl StoreBuilder<WideTypes, Wide<LogStore>, Wide<StateMachine>, TempDir> for Di
     }
 }
 
-#[test]
-fn the_memory_disk_passes_openrafts_suite() {
-    Suite::test_all(Disk::Memory).unwrap();
+#[tokio::test]
+async fn the_memory_disk_passes_openrafts_suite() {
+    Suite::test_all(Disk::Memory).await.unwrap();
 }
 
-#[test]
-fn the_file_disk_passes_openrafts_suite() {
-    Suite::test_all(Disk::Files).unwrap();
+#[tokio::test]
+async fn the_file_disk_passes_openrafts_suite() {
+    Suite::test_all(Disk::Files).await.unwrap();
 }

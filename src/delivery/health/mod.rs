@@ -34,7 +34,7 @@ use mxfleet_state::domains::Period;
 use mxfleet_state::incidents::{Finding, ServerProblem};
 use mxfleet_util::UnixTime;
 use mxfleet_util::duration::days;
-pub(crate) use outcomes::MAILBOXES_ENOUGH;
+pub(crate) use outcomes::{MAILBOXES_ENOUGH, is_blocked};
 pub use outcomes::{Observation, Standing};
 use parking_lot::{Mutex, MutexGuard};
 pub use symptom::Symptom;

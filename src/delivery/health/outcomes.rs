@@ -11,7 +11,7 @@
 use std::collections::VecDeque;
 use std::time::Duration;
 
-use mxfleet_base::smtp::{Address, Failure, Stage};
+use mxfleet_base::smtp::{Address, Failure, Reply, Stage};
 use mxfleet_spool::EntryId;
 use mxfleet_state::incidents::{Finding, ProblemKind, ServerProblem};
 use mxfleet_util::UnixTime;
@@ -91,12 +91,12 @@ impl Outcomes {
     /// after a problem, so that the waiting mail should be retried.
     pub(super) fn record(&mut self, seen: &Observation<'_>, now: UnixTime) -> bool {
         let earlier = self.streaks_mut().map(|it| it.refusals.remove(&seen.key).map(|it| it.since));
-        match (seen.verdict.failure(), seen.symptom, seen.sender) {
-            (None, _, _) => return self.record_delivery(seen, now),
-            (Some(failure), Some(symptom), Some(sender)) => {
-                self.record_refusal(seen, (failure, symptom, sender), earlier, now);
+        match (seen.verdict.failure(), seen.symptom) {
+            (None, _) => return self.record_delivery(seen, now),
+            (Some(failure), Some(symptom)) if seen.sender.is_some() || is_blocked(seen.verdict) => {
+                self.record_refusal(seen, (failure, symptom), earlier, now);
             }
-            (Some(_), _, _) => {}
+            (Some(_), _) => {}
         }
         false
     }
@@ -132,7 +132,7 @@ impl Outcomes {
     fn record_refusal(
         &mut self,
         seen: &Observation<'_>,
-        (failure, symptom, sender): (&Failure, Symptom, &str),
+        (failure, symptom): (&Failure, Symptom),
         [in_all_mail, in_some_mail]: [Option<UnixTime>; 2],
         now: UnixTime,
     ) {
@@ -141,14 +141,16 @@ impl Outcomes {
         let continued = seen.reported.filter(|it| !it.is_partial).map(|it| it.since);
         let continued = continued.filter(|since| self.accepted_at < Some(*since));
         let is_untried = seen.standing == Standing::Untried && self.accepted_at.is_none();
-        let is_credible = self.senders.contains(&hash(sender))
+        let is_credible = seen.sender.is_some_and(|sender| self.senders.contains(&hash(sender)))
             || continued.is_some()
             || is_untried
             // Nobody gets a bounce for mail that waits, so only a working server is excused.
             || (waits && (reported.is_some() || self.works_at(now).is_none()));
-        let (weight, suspect) = match is_credible {
-            true => weigh(seen, failure.stage, symptom.grounds, sender, is_untried),
-            false => weigh_stranger(seen, sender),
+        let (weight, suspect) = match (seen.sender, is_credible) {
+            (Some(sender), true) => weigh(seen, failure.stage, symptom.grounds, sender, is_untried),
+            (Some(sender), false) => weigh_stranger(seen, sender),
+            (None, true) => weigh_mailbox(seen, is_untried),
+            (None, false) => (Weight::Nothing, 0),
         };
         let since = continued.or(in_all_mail).unwrap_or(now);
         let refusal = Refusal { since, weight, suspect, waits, seen_at: now };
@@ -233,6 +235,13 @@ impl Outcomes {
     }
 }
 
+/// Returns whether a recipient waits although the server has rejected it (rule 4). That makes mail
+/// credible even if nobody vouches for it, because the recipient is known.
+pub(crate) fn is_blocked(verdict: &Verdict) -> bool {
+    let reply = verdict.failure().and_then(|failure| failure.reply.as_ref());
+    verdict.scope() == Some(DeferralScope::Relay) && reply.is_some_and(Reply::is_permanent)
+}
+
 /// Returns the weight of a refusal of credible mail, and what else than the server could explain it.
 fn weigh(
     seen: &Observation<'_>,
@@ -241,13 +250,7 @@ fn weigh(
     sender: &str,
     is_untried: bool,
 ) -> (Weight, u64) {
-    let (recipient, waits) = (hash(seen.recipient.as_str()), seen.verdict.scope().is_some());
-    // A mailbox is an excuse only while mail may arrive for others.
-    let mailbox = match seen.mailboxes {
-        count if is_untried || (count == 1 && seen.is_known) => (Weight::Third, hash(seen.key)),
-        2 if seen.is_known => (Weight::Half, recipient),
-        _ => (Weight::Third, recipient),
-    };
+    let (mailbox, waits) = (weigh_mailbox(seen, is_untried), seen.verdict.scope().is_some());
     match grounds {
         RejectionGrounds::Sender => (Weight::Third, hash(sender)),
         RejectionGrounds::Recipient => mailbox,
@@ -256,6 +259,17 @@ fn weigh(
         RejectionGrounds::Unclear if stage == Stage::Rcpt && !seen.is_known => mailbox,
         _ if waits => (Weight::Full, 0),
         _ => (Weight::Third, hash(seen.key.0)),
+    }
+}
+
+/// Returns the weight of a refusal that the mailbox could explain. That is an excuse only while mail
+/// may arrive for other mailboxes.
+fn weigh_mailbox(seen: &Observation<'_>, is_untried: bool) -> (Weight, u64) {
+    let recipient = hash(seen.recipient.as_str());
+    match seen.mailboxes {
+        count if is_untried || (count == 1 && seen.is_known) => (Weight::Third, hash(seen.key)),
+        2 if seen.is_known => (Weight::Half, recipient),
+        _ => (Weight::Third, recipient),
     }
 }
 

@@ -13,7 +13,7 @@ use mxfleet_util::UnixTime;
 
 use super::Engine;
 use crate::attempt::{Attempt, AttemptResults, RecipientResult};
-use crate::health::{MAILBOXES_ENOUGH, Observation, Standing, Symptom};
+use crate::health::{MAILBOXES_ENOUGH, Observation, Standing, Symptom, is_blocked};
 use crate::verdict::{
     DeferralScope, FailureContext, HopRole, Reason, RevisionCause, Verdict, revise,
 };
@@ -109,7 +109,8 @@ impl Engine {
         // Recipients that share a reply share its classification.
         for alike in results.chunk_by(|one, next| one.verdict == next.verdict) {
             let sender = message.envelope.reputable_sender();
-            let symptom = sender.and_then(|_| Symptom::of(&alike[0].verdict, age));
+            let credible = Some(&alike[0].verdict).filter(|it| sender.is_some() || is_blocked(it));
+            let symptom = credible.and_then(|verdict| Symptom::of(verdict, age));
             for RecipientResult { recipient: index, verdict, .. } in alike {
                 let Some(to) = message.envelope.recipients.get(*index as usize) else { continue };
                 let is_denied =

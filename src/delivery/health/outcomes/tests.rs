@@ -193,6 +193,14 @@ fn a_small_domain_has_a_problem_if_all_of_its_mailboxes_are_refused() {
 }
 
 #[test]
+fn unauthenticated_mail_that_waits_for_a_block_counts_unless_the_server_works() {
+    let mut host = Host::new();
+    assert_eq!(host.from(None).reply_three("user", BLOCKED).wait(60).problem(), None);
+    assert_eq!(host.reply("user1", BLOCKED).reply("user2", BLOCKED).wait(1).problem(), None);
+    assert_eq!(host.reply("user3", BLOCKED).wait(1).problem(), Some((RejectsRelay, false)));
+}
+
+#[test]
 fn one_blocked_sender_or_mailbox_is_no_problem() {
     let blocked = "554 5.7.1 <joe@partner.test>: Sender address rejected: Access denied";
     assert_eq!(after_a_retry(Host::new(), "user", blocked), None);

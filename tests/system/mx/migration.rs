@@ -201,7 +201,7 @@ fn a_suspended_customer_is_listed_at_the_end_and_notified_when_it_is_resumed() {
 fn notified_customers_get_the_cancellation() {
     // acme moves, and bolt leaves, so the new name lives for acme only.
     let old = format!("@ MX 10 {OLD}.");
-    let new = "@ MX 10 mx-c.relay.test.";
+    let new = "@ MX 10 mx-c.relay.test.\n@ MX 20 mx-b.relay.test.";
     let other = "@ MX 10 mail.bolt.test.";
     let mut dns = NameServer::start(Software::Bind, &[("acme.test", &old), ("bolt.test", &old)]);
     let sink = Sink::start();

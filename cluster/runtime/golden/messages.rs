@@ -9,12 +9,12 @@ use openraft::raft::AppendEntriesRequest;
 use super::commands::{host, name};
 use super::{check, entry, meta, requests};
 use crate::identity::hosts::{HostList, KnownHost};
+use crate::raft::formats::{AppendEntriesResponse, SnapshotResponse, VoteRequest, VoteResponse};
 use crate::raft::log_id;
 use crate::raft::replica::Difference;
 use crate::raft::{Outcomes, Vote};
 use crate::transport::wire::{
-    Answer, AppendEntriesResponse, Ask, Call, Hello, JoinRequest, JoinResponse, Progress,
-    StateReport, Topic, VoteRequest,
+    Answer, Ask, Call, Hello, JoinRequest, JoinResponse, Progress, StateReport, Topic,
 };
 
 #[test]
@@ -73,6 +73,11 @@ fn messages_keep_their_format() {
         Answer::Position { last_index: 6, lease_age: 7 * MILLISECOND, time: UnixTime::from_ms(8) },
         Answer::Digest(report),
         Answer::Differs { committed_index: 40 },
+        Answer::Append(AppendEntriesResponse::PartialSuccess(Some(log_id(3, 2, 40)))),
+        Answer::Append(AppendEntriesResponse::Conflict),
+        Answer::Append(AppendEntriesResponse::HigherVote(Vote::new(4, 1))),
+        Answer::Vote(VoteResponse { vote: Vote::new(4, 1), vote_granted: true, last_log_id: None }),
+        Answer::Snapshot(SnapshotResponse { vote: Vote::new_committed(3, 2) }),
     ];
     for (at, answer) in answers.iter().enumerate() {
         check(&format!("answer_{at}"), Kind::Answer, answer);

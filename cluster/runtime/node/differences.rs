@@ -7,11 +7,12 @@ use mxfleet_state::HostId;
 use openraft::raft::{AppendEntriesRequest, AppendError};
 use tokio::time::{Instant, timeout};
 
+use crate::raft::formats::AppendEntriesResponse;
 use crate::raft::replica::Difference;
 use crate::raft::view::View;
 use crate::raft::{LogId, Raft, Types, Vote};
 use crate::timers;
-use crate::transport::wire::{Answer, AppendEntriesResponse, StateReport};
+use crate::transport::wire::{Answer, StateReport};
 
 /// How long a node waits for the entry at which its state is compared.
 const APPLY_TIMEOUT: Duration = timers::ANSWER_TIMEOUT;

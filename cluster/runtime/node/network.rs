@@ -12,9 +12,9 @@ use tokio::time::Instant;
 use crate::node::admission::Admission;
 use crate::node::differences::Comparisons;
 use crate::raft::Raft;
+use crate::raft::formats::AppendEntriesResponse::HigherVote;
 use crate::raft::view::View;
 use crate::timers;
-use crate::transport::wire::AppendEntriesResponse::HigherVote;
 use crate::transport::wire::{Answer, Ask, Call, Progress};
 use crate::transport::{self, CallError, OutgoingPayload, Transport};
 

@@ -12,10 +12,11 @@ use openraft::raft::{
 use tokio::time::timeout;
 
 use crate::node::network::Network;
+use crate::raft::formats::{self, AppendEntriesResponse};
 use crate::raft::replica::Difference;
 use crate::raft::{Peer, Snapshot, SnapshotData, Types, Vote};
 use crate::timers;
-use crate::transport::wire::{self, Answer, AppendEntriesResponse, Ask};
+use crate::transport::wire::{Answer, Ask};
 use crate::transport::{CallError, OutgoingPayload};
 
 /// The pause before an unreachable member is called again.
@@ -106,9 +107,9 @@ impl RaftNetworkV2<Types> for Link {
         VoteRequest { vote, last_log_id, .. }: VoteRequest<Types>,
         _option: RPCOption,
     ) -> Result<VoteResponse<Types>, RPCError<Types>> {
-        let ask = Ask::Vote(wire::VoteRequest { vote, last_log_id });
+        let ask = Ask::Vote(formats::VoteRequest { vote, last_log_id });
         match self.ask_within(timers::vote_timeout(), ask).await {
-            Ok(Answer::Vote(response)) => Ok(response),
+            Ok(Answer::Vote(it)) => Ok(VoteResponse::new(it.vote, it.last_log_id, it.vote_granted)),
             Ok(answer) => Err(Unreachable::new(&unexpected(&answer)).into()),
             Err(error) => Err(rpc_error(&error)),
         }
@@ -128,7 +129,7 @@ impl RaftNetworkV2<Types> for Link {
             sent = self.ask(Ask::Snapshot { vote, meta }, OutgoingPayload::File(path)) => sent,
         };
         let error = match sent {
-            Ok(Answer::Snapshot(response)) => return Ok(response),
+            Ok(Answer::Snapshot(response)) => return Ok(SnapshotResponse::new(response.vote)),
             Ok(answer) => unexpected(&answer),
             Err(error) => error,
         };
@@ -155,7 +156,7 @@ mod tests {
     use crate::transport::{BoxFuture, Progress, Transport};
 
     /// Answers each call only after two leases.
-    struct SlowLine(fn() -> AppendEntriesResponse);
+    struct SlowLine(fn() -> AppendEntriesResponse<HostId>);
 
     impl Transport for SlowLine {
         fn call<'a>(

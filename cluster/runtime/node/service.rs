@@ -7,7 +7,6 @@ use std::time::Duration;
 use mxfleet_state::hosts::{ClusterCommand, Hash, PeerMembership};
 use mxfleet_state::{Command, HostId, Request};
 use mxfleet_util::{Clock, random_id, spawn_blocking};
-use openraft::raft::VoteRequest;
 use openraft::rt::WatchReceiver as _;
 use tokio::sync::Mutex;
 use tokio::task::JoinSet;
@@ -21,6 +20,7 @@ use crate::node::network::{Network, progress};
 use crate::node::peers::PeerHandlers;
 use crate::node::position;
 use crate::node::propose::{Forwarder, Proposer};
+use crate::raft::formats::{SnapshotResponse, VoteRequest, VoteResponse};
 use crate::raft::machine::check_snapshot;
 use crate::raft::snapshot::SnapshotDir;
 use crate::raft::view::View;
@@ -86,10 +86,7 @@ impl Handler for Service {
             }
             match call.ask {
                 Ask::Append(rpc) => differences::append(&self.raft, &self.view, rpc).await,
-                Ask::Vote(rpc) => {
-                    let voted = self.raft.vote(VoteRequest::new(rpc.vote, rpc.last_log_id)).await;
-                    voted.map_or_else(refused, Answer::Vote)
-                }
+                Ask::Vote(rpc) => self.vote(&rpc).await,
                 Ask::Snapshot { vote, meta } => self.install_snapshot(vote, meta, rest).await,
                 Ask::Propose(request) => self.proposer.submit(request, from).await,
                 Ask::Members => self.members(),
@@ -131,6 +128,15 @@ impl Handler for Service {
 }
 
 impl Service {
+    async fn vote(&self, rpc: &VoteRequest<HostId>) -> Answer {
+        match self.raft.vote(openraft::raft::VoteRequest::new(rpc.vote, rpc.last_log_id)).await {
+            Ok(openraft::raft::VoteResponse { vote, vote_granted, last_log_id }) => {
+                Answer::Vote(VoteResponse { vote, vote_granted, last_log_id })
+            }
+            Err(error) => refused(error),
+        }
+    }
+
     async fn join_at_leader(&self, joining: JoinRequest) -> Answer {
         let Some(leader) = self.raft.metrics().borrow_watched().current_leader else {
             return Answer::NotLeader { leader: None };
@@ -235,7 +241,7 @@ impl Service {
                 // This deletes the file only if Raft ignored the snapshot, because installation
                 // renames it.
                 let _ = spawn_blocking(|| std::fs::remove_file(path)).await;
-                Answer::Snapshot(response)
+                Answer::Snapshot(SnapshotResponse { vote: response.vote })
             }
             // Raft stopped. The file stays, because the log may depend on it already;
             // the next start takes it over.

@@ -2,6 +2,7 @@
 //! snapshots.
 
 pub(crate) mod apply;
+pub(crate) mod formats;
 pub(crate) mod halt;
 mod lease;
 pub(crate) mod log;
@@ -9,7 +10,6 @@ pub(crate) mod machine;
 pub(crate) mod replica;
 pub(crate) mod runtime;
 pub(crate) mod snapshot;
-mod snapshot_data;
 mod snapshot_status;
 pub(crate) mod time;
 pub(crate) mod version_file;
@@ -30,7 +30,7 @@ use serde::{Deserialize, Serialize};
 
 use crate::raft::machine::StateMachine;
 use crate::raft::runtime::Runtime;
-pub(crate) use crate::raft::snapshot_data::{SnapshotData, SnapshotMeta};
+pub(crate) use crate::raft::snapshot::SnapshotData;
 use crate::timers;
 
 openraft::declare_raft_types!(
@@ -45,7 +45,8 @@ openraft::declare_raft_types!(
 
 pub(crate) type Entry = alias::EntryOf<Types>;
 pub(crate) type LogId = alias::LogIdOf<Types>;
-pub(crate) type Vote = alias::VoteOf<Types>;
+pub(crate) type Vote = formats::Vote<HostId>;
+pub(crate) type SnapshotMeta = formats::SnapshotMeta<HostId, Peer>;
 pub(crate) type Membership = alias::StoredMembershipOf<Types>;
 pub(crate) type Snapshot = alias::SnapshotOf<Types, SnapshotData>;
 pub(crate) type Raft = openraft::Raft<Types, StateMachine>;

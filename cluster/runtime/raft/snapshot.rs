@@ -17,7 +17,7 @@ use mxfleet_util::{codec, panics};
 use ring::digest::{Context, SHA256};
 use serde::{Deserialize, Serialize};
 
-use crate::raft::{LogId, SnapshotMeta};
+use crate::raft::{LogId, Snapshot, SnapshotMeta};
 
 const SUFFIX: &str = "snap";
 const PARTIAL: &str = "partial";
@@ -28,6 +28,20 @@ pub(crate) const FILE_BYTES_MAX: u64 = 8 << 30;
 #[derive(Debug, Clone)]
 pub(crate) struct SnapshotFile {
     pub(crate) path: PathBuf,
+}
+
+/// A snapshot as openraft passes it between the state machine and the network.
+#[derive(Debug, Clone, Default)]
+pub(crate) struct SnapshotData {
+    pub(crate) meta: SnapshotMeta,
+    pub(crate) path: PathBuf,
+}
+
+impl SnapshotData {
+    pub(crate) fn into_snapshot(self) -> Snapshot {
+        let SnapshotMeta { last_log_id, last_membership, .. } = self.meta.clone();
+        Snapshot { meta: openraft::SnapshotMeta { last_log_id, last_membership }, snapshot: self }
+    }
 }
 
 #[derive(Debug, Serialize, Deserialize)]

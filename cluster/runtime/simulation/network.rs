@@ -11,8 +11,9 @@ use tokio::time::sleep;
 
 use super::Bug;
 use super::runtime::{between, chance, next};
+use crate::raft::formats::AppendEntriesResponse;
 use crate::raft::{Batch, Vote};
-use crate::transport::wire::{Answer, AppendEntriesResponse, Ask, Call};
+use crate::transport::wire::{Answer, Ask, Call};
 use crate::transport::{
     BoxFuture, CallError, Handler, IDLE_TIMEOUT, IncomingPayload, OutgoingPayload, Progress,
     Transport,

@@ -10,13 +10,14 @@ use mxfleet_state::hosts::{Hash, NewHost};
 use mxfleet_state::{HostId, Outcome, Request};
 use mxfleet_util::codec::{CodecError, Kind};
 use mxfleet_util::{UnixTime, codec};
-use openraft::raft::{AppendEntriesRequest, SnapshotResponse, VoteResponse};
+use openraft::raft::AppendEntriesRequest;
 use quinn::VarInt;
 use serde::{Deserialize, Serialize};
 
 use crate::identity::hosts::HostList;
+use crate::raft::formats::{AppendEntriesResponse, SnapshotResponse, VoteRequest, VoteResponse};
 use crate::raft::replica::Difference;
-use crate::raft::{LogId, SnapshotMeta, Types, Vote};
+use crate::raft::{SnapshotMeta, Types, Vote};
 
 /// The QUIC close code for a host that was removed from the fleet. A host that was down at its
 /// removal has no other way to learn of it.
@@ -87,7 +88,7 @@ pub(crate) struct Call {
 #[derive(Debug, Serialize, Deserialize)]
 pub(crate) enum Ask {
     Append(AppendEntriesRequest<Types>),
-    Vote(VoteRequest),
+    Vote(VoteRequest<HostId>),
     /// Installs a Raft snapshot, whose file follows in the same stream.
     Snapshot {
         vote: Vote,
@@ -126,24 +127,6 @@ pub(crate) enum Ask {
     Differs,
 }
 
-/// A candidate's request for a vote (Raft dissertation, section 3.4).
-#[derive(Debug, Serialize, Deserialize)]
-pub(crate) struct VoteRequest {
-    pub(crate) vote: Vote,
-    pub(crate) last_log_id: Option<LogId>,
-}
-
-/// What a node has done with the entries of an append.
-#[derive(Debug, PartialEq, Eq, Serialize, Deserialize)]
-pub(crate) enum AppendEntriesResponse {
-    Success,
-    /// It has stored the entries only up to this one.
-    PartialSuccess(Option<LogId>),
-    /// It lacks the entry before them.
-    Conflict,
-    HigherVote(Vote),
-}
-
 /// A request to join, with the hash of the token's secret.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub(crate) struct JoinRequest {
@@ -167,9 +150,9 @@ pub(crate) struct JoinResponse {
 /// The answer to an [`Ask`].
 #[derive(Debug, Serialize, Deserialize)]
 pub(crate) enum Answer {
-    Append(AppendEntriesResponse),
-    Vote(VoteResponse<Types>),
-    Snapshot(SnapshotResponse<Types>),
+    Append(AppendEntriesResponse<HostId>),
+    Vote(VoteResponse<HostId>),
+    Snapshot(SnapshotResponse<HostId>),
     /// The proposed request was applied at this log index, with this outcome.
     Proposed {
         index: u64,

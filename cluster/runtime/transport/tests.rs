@@ -21,6 +21,7 @@ use super::wire::{Ask, Hello, Topic};
 use super::*;
 use crate::identity::authority::{self, Authority, node_name};
 use crate::raft::Vote;
+use crate::raft::formats::VoteRequest;
 
 const FLEET: u128 = 7;
 const TIMEOUT: Duration = Duration::from_secs(30);
@@ -227,9 +228,7 @@ async fn invalid_calls_are_refused_and_counted_by_reason() {
     };
     let too_large = u32::try_from(BODY_BYTES_MAX + 1).unwrap().to_be_bytes();
     let other = |fleet, from, to| Call { fleet, from, to, ask: Ask::Members }.encode().unwrap();
-    let vote = |of| {
-        Ask::Vote(crate::raft::formats::VoteRequest { vote: Vote::new(4, of), last_log_id: None })
-    };
+    let vote = |of| Ask::Vote(VoteRequest { vote: Vote::new(4, of), last_log_id: None });
     assert!(matches!(send(&served, &call(vote(2)).encode().unwrap()).await, Some(Answer::Done)));
     let bad = [
         (with(8, &[0, 0, 200, 0]), "length"),

@@ -175,14 +175,16 @@ fn summary(row: &MigrationRow) -> String {
         notified(NotificationState::NoContact),
     ));
     lines.push(format!(
-        "MX records: {} without old names, {} with old names, {} without our names, {} unknown, \
-         {} wrong in another way",
+        "MX records: {} without old names, {} with old names, {} without our names, {} unknown",
         records(MxRecords::Moved),
         records(MxRecords::Old),
         records(MxRecords::Elsewhere),
         records(MxRecords::Unknown),
-        records(MxRecords::Wrong),
     ));
+    let wrong = records(MxRecords::Wrong);
+    if wrong > 0 {
+        lines.push(format!("{wrong} more have no old name, but not the advised MX records"));
+    }
     let disallowed = count(&|customer| !customer.disallowed_by.is_empty());
     if disallowed > 0 {
         lines.push(format!(

@@ -37,7 +37,7 @@ pub(super) fn run(call: &TraceCall, client: &AdminClient, output: Output) -> any
             output.table(&found, &header, found.rows.iter().map(row_of))?;
         }
     }
-    if found.is_found || !found.histories.is_empty() {
+    if found.is_found {
         if let Some(counted) = found.counted_only.filter(|_| output == Output::Table) {
             eprintln!("mxfleet: there may be more. {counted}");
         }

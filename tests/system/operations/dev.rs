@@ -275,6 +275,7 @@ fn mx_records_that_cannot_follow_a_move_are_reported() {
         shop.wild.test. MX 10 mx-a.relay.test.\n"
     );
     std::fs::write(zone, std::fs::read_to_string(zone).unwrap() + &records).unwrap();
+    run("settings set mx.names_per_customer 1");
     for domain in ["tied.test", "gone.test", "*.wild.test"] {
         run(&format!("domain add {domain} --customer demo --route 127.0.0.1:9"));
     }

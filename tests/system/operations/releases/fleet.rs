@@ -196,6 +196,15 @@ fn without_idle_rows(stats: &Value) -> Value {
     stats
 }
 
+/// 1.0.0-rc.3 answers with the history of a message, and yet that it has found nothing.
+fn with_history_as_found(trace: &Value) -> Value {
+    let mut trace = trace.clone();
+    if !list(&trace["histories"]).is_empty() {
+        trace["is_found"] = true.into();
+    }
+    trace
+}
+
 /// Wait for a frozen answer, as far as `view` shows it. A host that has just started may not reach
 /// the others yet.
 fn await_answer(node: &Node, command: &[&str], frozen: &Value, view: fn(&Value) -> Value) {
@@ -232,7 +241,11 @@ fn the_hosts_of_each_release_keep_their_state_queues_copies_trace_and_statistics
         for ((command, answer), node) in
             frozen.answers(&[]).iter().zip(frozen.fleet.nodes.iter().cycle())
         {
-            let view = if command[0] == "stats" { without_idle_rows } else { Value::clone };
+            let view = match command[0] {
+                "stats" => without_idle_rows,
+                "trace" => with_history_as_found,
+                _ => Value::clone,
+            };
             await_answer(node, command, answer, view);
         }
         for node in &frozen.fleet.nodes {

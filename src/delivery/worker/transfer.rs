@@ -106,6 +106,9 @@ impl QueueManager {
         let (envelope, bytes) = (&message.envelope, message.bytes);
         let results: Vec<_> = (0..).zip(&message.states).filter_map(earlier_result).collect();
         self.engine.parts.log.transferred(&Acceptance { id: &id, envelope, bytes }, &results);
+        // The jobs of a message that this host has given up unread stay until they are due. Another
+        // host may have delivered to their recipients since.
+        self.engine.update(|state, now| state.remove_message(message, now));
         self.engine.schedule(&message.pending());
     }
 

@@ -67,6 +67,25 @@ async fn the_trace_of_a_transferred_message_has_the_recipients_that_were_finishe
 }
 
 #[tokio::test(flavor = "multi_thread")]
+async fn a_message_that_comes_back_keeps_no_job_for_a_recipient_that_was_finished_meanwhile() {
+    let routes = ["one.test", "two.test"].map(|domain| (domain, free_address().to_string()));
+    let world = World::new(&routes).await;
+    let id = world.send(&["a@one.test", "b@two.test"], "text\r\n").await;
+    wait_until("both were tried", || world.log_lines("status=deferred") >= 2).await;
+    world.deliveries.hold(id, OPERATOR).await.unwrap();
+    wait_until("no attempt runs", || world.deliveries.running().is_empty()).await;
+    let (dsn, reply, at_us) = (Enhanced(2, 0, 0), "250 ok".to_owned(), id.micros() + 1_000_000);
+    let outcome = Outcome::Delivered;
+    world.spool.record(id, vec![StatusUpdate::Final { recipient: 0, outcome, dsn, reply, at_us }]);
+    world.spool.flush().await.unwrap();
+    let message = world.deliveries.read(id).await.unwrap().unwrap();
+    world.deliveries.adopt(&message);
+    let jobs =
+        |to: &mxfleet_base::smtp::Recipient| world.deliveries.ids(Some(&to.destination())).len();
+    assert_eq!(Vec::from_iter(message.envelope.recipients.iter().map(jobs)), [0, 1]);
+}
+
+#[tokio::test(flavor = "multi_thread")]
 async fn a_held_message_waits_for_its_release_also_after_a_restart() {
     let server = CustomerServer::start(Manners::default()).await;
     let address = server.address;

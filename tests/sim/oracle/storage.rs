@@ -68,6 +68,14 @@ pub(crate) fn check_disks() {
 pub(crate) fn copied_texts(host: &Host) -> Vec<String> {
     check_disks();
     let all = MAIL.lock();
+    // Mail on its way into the quarantine is on no other disk, and may share a sector with a text.
+    let is_arriving = |mail: &Mail| {
+        let is_unstored = mail.is_quarantined && mail.acknowledged.is_none();
+        is_unstored && mail.accepted_by == host && mail.submitted + REPAIR >= now()
+    };
+    if all.iter().any(is_arriving) {
+        return Vec::new();
+    }
     let here = all.iter().filter(|mail| !mail.needed().is_empty() && mail.disks.contains(&host));
     let line = |mail: &Mail| (mail.disks.len() > 1).then(|| last_line(mail.root));
     here.map(line).collect::<Option<_>>().unwrap_or_default()

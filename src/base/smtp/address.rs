@@ -158,6 +158,16 @@ impl Address {
         self.text.is_ascii()
     }
 
+    /// Returns the [`Self::mailbox`] if it follows RFC 5321 section 4.1.2 to the letter.
+    pub fn strict_mailbox(&self) -> Option<Cow<'_, str>> {
+        let local = self.local_part();
+        let is_label = |label: &str| label.trim_matches(['-', '_']) == label;
+        let is_strict = local.is_ascii()
+            && (local.starts_with('"') || is_dot_string(local))
+            && self.domain.split('.').all(is_label);
+        is_strict.then(|| self.mailbox())
+    }
+
     /// Returns the address for RCPT TO at a customer's server, with the domain as an A-label and
     /// without needless quotes. A rejection then concerns the mailbox, and not the client's unusual
     /// spelling. Quotes around misplaced dots stay, because a strict server needs them.

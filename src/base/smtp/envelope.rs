@@ -13,9 +13,7 @@ use super::generated::Generated;
 use super::insertion::{Inserter, Insertion};
 use super::quarantine::Quarantined;
 use super::recipient::{Notify, Recipient};
-
-/// The header field with which this relay marks spam.
-pub const SPAM_FLAG: &str = "X-Spam-Flag: YES\r\n";
+use super::spam::{SPAM_FLAG, without_spam_fields};
 
 /// The sender, recipients and SMTP parameters of a message, with what this relay has recorded about
 /// it.
@@ -99,6 +97,16 @@ impl Envelope {
     /// stored text.
     pub fn inserter(&self) -> Inserter {
         Inserter::new(self.own_fields(), &self.insertions)
+    }
+
+    /// Takes back all verdicts of spam, for a message that leaves the quarantine. Filters behind
+    /// this relay would count them against it.
+    pub fn release(&mut self) {
+        for insertion in &mut self.insertions {
+            insertion.fields = without_spam_fields(&insertion.fields);
+        }
+        self.filter_fields = without_spam_fields(&self.filter_fields)
+            + "X-Spam-Status: No, released from the quarantine\r\n";
     }
 
     /// Returns the index of the first recipient with the same mailbox as the recipient at `index`.

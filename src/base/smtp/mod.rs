@@ -21,6 +21,7 @@ pub mod recipient;
 pub mod rejections;
 pub mod reply;
 pub(crate) mod role;
+pub mod spam;
 pub(crate) mod stage;
 pub mod xtext;
 

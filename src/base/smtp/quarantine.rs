@@ -15,8 +15,8 @@ pub struct Quarantined {
     pub subject: String,
     /// The score that Rspamd has given the message.
     pub score: Option<f64>,
-    /// Whether a milter or a virus scanner has rejected or cleaned the message, or could not check
-    /// it. Only an operator can release it then.
+    /// Whether a milter or a virus scanner has objected to the message, or has not checked it.
+    /// Only an operator can release it then.
     pub may_be_malware: bool,
     /// The rule that would have allowed the message.
     pub allow: AllowRule,

@@ -129,8 +129,9 @@ impl QueueManager {
             None => return Err(OperateError::NotFound(id)),
         };
         let senders = vec![(pattern.clone(), Some(SenderRule::Allow))];
-        let domains = rows.iter().filter_map(|row| row.to.destination().period(&state));
-        let domains = BTreeSet::from_iter(domains);
+        // A domain that has become an alias follows the rules of its target.
+        let domains = rows.iter().filter_map(|row| row.to.destination().row(&state));
+        let domains = BTreeSet::from_iter(domains.map(|row| state.domains().target(row).period()));
         let cluster = &self.engine.parts.cluster;
         if domains.is_empty() {
             return Err(refused(&"its domain has left its customer"));
@@ -199,6 +200,9 @@ impl QueueManager {
             ..Envelope::clone(&message.envelope)
         };
         envelope.origin.received_at_us = wall_us();
+        if envelope.quarantined.is_some() {
+            envelope.release();
+        }
         Ok(draft.commit(envelope).await?)
     }
 

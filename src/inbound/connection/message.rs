@@ -203,16 +203,25 @@ impl<D: Draft> Message<D> {
             let (text, bytes) = (&mut DraftText(&mut draft), self.size.map(|size| size.bytes));
             // An overloaded host spends no disk time on mail that it rejects.
             let may_quarantine = !inbound.admission.is_overloaded();
-            let arrived =
-                ArrivedMessage { id: &id, envelope: &mut envelope, text, bytes, may_quarantine };
-            match filters.check_message(screening, arrived).await {
-                Ok(None) => {}
-                Ok(Some(text)) => draft = replace_text(draft, text).await?,
-                Err(refusal) => {
-                    let filtered =
-                        FilteredMessage { draft, envelope, bytes: self.text.bytes(), refusal };
-                    return Err(NotAccepted::Filtered(Box::new(filtered)));
-                }
+            let mut new_text = None;
+            let arrived = ArrivedMessage {
+                id: &id,
+                envelope: &mut envelope,
+                text,
+                bytes,
+                may_quarantine,
+                new_text: &mut new_text,
+            };
+            let verdict = filters.check_message(screening, arrived).await;
+            if let Some(text) = new_text
+                && (verdict.is_ok() || envelope.quarantined.is_some())
+            {
+                draft = replace_text(draft, text).await?;
+            }
+            if let Err(refusal) = verdict {
+                let filtered =
+                    FilteredMessage { draft, envelope, bytes: self.text.bytes(), refusal };
+                return Err(NotAccepted::Filtered(Box::new(filtered)));
             }
         }
         // With the 250 that follows, the fleet is responsible for the message (RFC 5321 section

@@ -1,12 +1,13 @@
-//! The replacement body that a milter sends for a message, held in memory until the message is
+//! The replacement body that a filter sends for a message, held in memory until the message is
 //! stored.
 
 use bytes::Bytes;
 use mxfleet_base::share::Portion;
+use mxfleet_base::smtp::{Enhanced, Reply};
 
 use super::error::FilterError;
 
-/// A complete replacement body from a milter.
+/// A complete replacement body from a filter.
 #[derive(Debug)]
 pub(super) struct Body {
     /// The body in its stored form: lines end in CRLF, and a dot at the start of a line is doubled.
@@ -15,23 +16,34 @@ pub(super) struct Body {
     pub(super) bytes: u64,
 }
 
-/// Collects a replacement body while its parts arrive from a milter.
+/// Collects a replacement body while its parts arrive from a filter.
 #[derive(Debug)]
 pub(super) struct BodyBuilder {
     stuffed: Vec<u8>,
     dots: usize,
     /// The body's part of `filter_body_bytes_max`.
     memory: Portion,
+    bytes_max: u64,
     has_parts: bool,
 }
 
 impl BodyBuilder {
-    pub(super) fn new(memory: Portion) -> Self {
-        Self { stuffed: Vec::new(), dots: 0, memory, has_parts: false }
+    pub(super) fn new(memory: Portion, bytes_max: u64) -> Self {
+        Self { stuffed: Vec::new(), dots: 0, memory, bytes_max, has_parts: false }
+    }
+
+    /// Returns the reply that rejects the message if the body has outgrown its limit. The original
+    /// body is no fallback, because it may contain what the filter wanted to remove.
+    pub(super) fn check_size(&self) -> Result<(), Reply> {
+        if self.bytes() > self.bytes_max {
+            let why = "the message is too long after it was filtered";
+            return Err(Reply::new(552, Enhanced(5, 3, 4), why));
+        }
+        Ok(())
     }
 
     /// Returns the size of the body so far, without dot-stuffing.
-    pub(super) fn bytes(&self) -> u64 {
+    fn bytes(&self) -> u64 {
         (self.stuffed.len() - self.dots) as u64
     }
 
@@ -85,8 +97,10 @@ mod tests {
     #[test]
     fn a_new_body_cannot_end_the_text_however_it_is_split() {
         for size in [1, 2, 7, 500] {
-            let mut body =
-                BodyBuilder::new(Pool::new(Resource::FilterMemory, 100).portion(Party::RoleMail));
+            let mut body = BodyBuilder::new(
+                Pool::new(Resource::FilterMemory, 100).portion(Party::RoleMail),
+                100,
+            );
             for part in b".new\nline\r\n.\r\n\r.\n\0.\r\nMAIL\rFROM".chunks(size) {
                 body.push(part).unwrap();
             }
@@ -99,7 +113,7 @@ mod tests {
     #[test]
     fn all_new_bodies_share_a_limit() {
         let memory = Pool::new(Resource::FilterMemory, 10);
-        let new = || BodyBuilder::new(memory.portion(Party::RoleMail));
+        let new = || BodyBuilder::new(memory.portion(Party::RoleMail), 100);
         let mut first = new();
         first.push(b"123456").unwrap();
         let first = first.finish();

@@ -9,18 +9,19 @@ use mxfleet_state::settings::{FilterKind, FilterMode};
 use mxfleet_state::{State, settings};
 
 use super::body::BodyBuilder;
-use super::breaker::CheckResult;
-use super::edit::Changes;
-use super::entry::Reader;
+use super::breaker::{CheckResult, Failure};
+use super::edit::{Changes, Edit};
 use super::envelope::{self, EnvelopeEdit};
 use super::milter::{Modifications, Request, Verdict};
-use super::rspamd::Metadata;
+use super::quarantine::Objection;
+use super::rspamd::{Action, Metadata, Report, Scan};
 use super::rules::{self, Rules, SpamStatus};
 use super::screening::{Milters, Screening};
 use super::text::{PieceReader, RereadableText, Text};
 use super::{Filters, Refusal, command_timeout, dmarc, is_customer_recipient, unreadable};
 
-/// The maximum number of bytes by which milters may enlarge a message body.
+/// By how many bytes a new body may exceed `smtp.message_size_max`, so that the largest message
+/// can still get a footer.
 const GROWTH_BYTES_MAX: u64 = 4 << 20;
 
 /// A message whose text has arrived completely, as input for the filters.
@@ -37,6 +38,8 @@ pub struct ArrivedMessage<'a> {
     pub bytes: Option<u64>,
     /// Whether the host has the time to prepare the message for the quarantine, if it is rejected.
     pub may_quarantine: bool,
+    /// Receives the text if a filter has changed it, whether or not the message is accepted.
+    pub new_text: &'a mut Option<Box<dyn PieceReader>>,
 }
 
 /// A message on its way through the filters.
@@ -49,7 +52,7 @@ struct Chain<'a> {
     id: &'a str,
     envelope: &'a mut Envelope,
     text: Text<'a>,
-    may_be_malware: &'a mut bool,
+    objection: &'a mut Objection,
 }
 
 /// One stage of the filter chain that reads the message text.
@@ -59,15 +62,9 @@ enum Stage<'a> {
 }
 
 impl<'a> Stage<'a> {
-    fn of(
-        kind: FilterKind,
-        state: &'a State,
-        rules: Rules,
-        screening: &mut Screening,
-    ) -> Option<Self> {
+    fn of(kind: FilterKind, state: &'a State, screening: &mut Screening) -> Option<Self> {
         match kind {
             FilterKind::Milter => screening.milters.take().map(Self::Milters),
-            FilterKind::Rspamd if rules.is_allowed => None,
             FilterKind::Rspamd => state.settings().get(settings::filter::RSPAMD).map(Self::Rspamd),
             FilterKind::DnsList
             | FilterKind::BlockedSender
@@ -81,7 +78,7 @@ impl<'a> Stage<'a> {
 }
 
 impl Filters {
-    /// Filters a message before it is accepted. Returns the new text if a filter has changed it.
+    /// Filters a message before it is accepted.
     ///
     /// # Errors
     ///
@@ -93,8 +90,8 @@ impl Filters {
         &self,
         mut screening: Screening,
         mut arrived: ArrivedMessage<'_>,
-    ) -> Result<Option<Box<dyn PieceReader>>, Refusal> {
-        let Some(mut rules) = screening.rules else { return Ok(None) };
+    ) -> Result<(), Refusal> {
+        let Some(mut rules) = screening.rules else { return Ok(()) };
         // Without the box, this future would add 11 KB to each session.
         Box::pin(async move {
             let (screening, arrived) = (&mut screening, &mut arrived);
@@ -136,15 +133,15 @@ impl Filters {
         &self,
         rules: Rules,
         screening: &mut Screening,
-        ArrivedMessage { id, envelope, text, bytes, .. }: &mut ArrivedMessage<'_>,
-    ) -> Result<Option<Box<dyn PieceReader>>, Refusal> {
+        ArrivedMessage { id, envelope, text, bytes, new_text, .. }: &mut ArrivedMessage<'_>,
+    ) -> Result<(), Refusal> {
         let state = self.view.state();
         // Mail for no customer's domain goes to the operators, who must receive even reports of
         // spam.
         if rules.mode == FilterMode::Off
             || !envelope.recipients.iter().any(|to| is_customer_recipient(&state, to))
         {
-            return Ok(None);
+            return Ok(());
         }
         if rules.marks_listed()
             && let Some(client) = envelope.origin.ip
@@ -154,32 +151,25 @@ impl Filters {
         }
         let readers: Vec<_> = FilterKind::ALL
             .iter()
-            .filter_map(|kind| Some((*kind, Stage::of(*kind, &state, rules, screening)?)))
+            .filter_map(|kind| Some((*kind, Stage::of(*kind, &state, screening)?)))
             .collect();
-        let (Some(bytes), Some(&(check, _))) = (*bytes, readers.first()) else { return Ok(None) };
+        let (Some(bytes), Some(&(check, _))) = (*bytes, readers.first()) else { return Ok(()) };
         let unreadable = |error| unreadable(id, check, &error);
         let text = Text::read(*text, bytes).await.map_err(unreadable)?;
         let deadline = Instant::now() + state.settings().get(settings::filter::TIMEOUT);
-        let may_be_malware = &mut screening.may_be_malware;
-        let mut chain = Chain {
-            filters: self,
-            state: &state,
-            rules,
-            deadline,
-            id,
-            envelope,
-            text,
-            may_be_malware,
-        };
+        let (filters, state, objection) = (self, &*state, &mut screening.objection);
+        let mut chain = Chain { filters, state, rules, deadline, id, envelope, text, objection };
+        let mut verdict = Ok(());
         for (_, stage) in readers {
-            match stage {
-                Stage::Milters(milters) => chain.ask_milters(*milters).await?,
-                Stage::Rspamd(url) => chain.ask_rspamd(url).await?,
-            }
+            verdict = match stage {
+                _ if verdict.is_err() => break,
+                Stage::Milters(milters) => chain.ask_milters(*milters).await,
+                Stage::Rspamd(url) => chain.ask_rspamd(url).await,
+            };
         }
-        let (insertions, text) = chain.text.finish().await.map_err(unreadable)?;
-        chain.envelope.insertions = insertions;
-        Ok(text)
+        // The quarantine keeps the changes too, because a filter may have removed something harmful.
+        (chain.envelope.insertions, **new_text) = chain.text.finish().await.map_err(unreadable)?;
+        verdict
     }
 }
 
@@ -190,6 +180,25 @@ impl Chain<'_> {
         self.deadline.saturating_duration_since(Instant::now()).max(command_timeout(self.state))
     }
 
+    fn new_body(&self) -> BodyBuilder {
+        let memory = self.filters.body_memory.portion(Party::of_origin(self.envelope));
+        let bytes_max = self.state.settings().get(settings::smtp::MESSAGE_SIZE_MAX);
+        BodyBuilder::new(memory, bytes_max + GROWTH_BYTES_MAX)
+    }
+
+    fn apply(&mut self, edits: Vec<Edit>, body: BodyBuilder) {
+        self.text.header.apply(edits);
+        if let Some(body) = body.finish() {
+            self.text.replace_body(body);
+        }
+    }
+
+    /// Defers a message that `filter` has not checked, unless the domain wants it anyway.
+    fn handle_failure(&mut self, filter: FilterKind, failure: Failure) -> Result<(), Refusal> {
+        *self.objection = Objection::Malware;
+        self.rules.handle_failure(filter, failure, &mut self.envelope.filter_fields)
+    }
+
     /// Passes the message through each milter. A milter may have found malware, so its rejection is
     /// never softened to a spam mark.
     async fn ask_milters(&mut self, Milters { opening, sessions }: Milters) -> Result<(), Refusal> {
@@ -197,12 +206,10 @@ impl Chain<'_> {
         let recipients =
             self.envelope.recipients.iter().filter(|to| is_customer_recipient(self.state, to));
         let recipients: Vec<Recipient> = recipients.cloned().collect();
-        let (mut edits, body_bytes_max) = (Vec::new(), self.text.body_bytes + GROWTH_BYTES_MAX);
+        let mut edits = Vec::new();
         for mut session in sessions {
-            self.text.header.set_own(self.envelope.own_fields());
-            let memory = self.filters.body_memory.portion(Party::of_origin(self.envelope));
-            let body = BodyBuilder::new(memory);
-            let mut ending = Modifications { changes: Changes::default(), body, body_bytes_max };
+            self.text.header.set_own(&self.envelope.own_fields());
+            let mut ending = Modifications { changes: Changes::default(), body: self.new_body() };
             let wait = self.next_timeout();
             let request = Request {
                 state: self.state,
@@ -214,26 +221,14 @@ impl Chain<'_> {
             };
             match session.check_message(request, wait).await {
                 Ok(Verdict::Accept) => {
-                    self.text.header.apply(Reader::Milter, ending.changes.header);
+                    self.apply(ending.changes.header, ending.body);
                     edits.extend(ending.changes.envelope);
-                    if let Some(body) = ending.body.finish() {
-                        // The quarantine would keep the old body, which may have been infected.
-                        *self.may_be_malware = true;
-                        self.text.replace_body(body);
-                    }
                 }
                 Ok(Verdict::Refuse(reply)) => {
-                    *self.may_be_malware = true;
+                    *self.objection = Objection::Malware;
                     return Err(Refusal { reply, check: FilterKind::Milter });
                 }
-                Err(failure) => {
-                    *self.may_be_malware = true;
-                    self.rules.handle_failure(
-                        FilterKind::Milter,
-                        failure,
-                        &mut self.envelope.filter_fields,
-                    )?;
-                }
+                Err(failure) => self.handle_failure(FilterKind::Milter, failure)?,
             }
         }
         self.change_envelope(FilterKind::Milter, edits)
@@ -241,53 +236,65 @@ impl Chain<'_> {
 
     async fn ask_rspamd(&mut self, url: &str) -> Result<(), Refusal> {
         let Self { filters, state, rules, id, .. } = *self;
-        let wait = self.next_timeout();
+        let (wait, mut body) = (self.next_timeout(), self.new_body());
         let client_name = match self.envelope.origin.ip {
             Some(client) => filters.client_name(client).await,
             None => None,
         };
-        self.text.header.set_own(self.envelope.own_fields());
+        self.text.header.set_own(&self.envelope.own_fields());
         let (hostname, client_name) = (&*filters.hostname, client_name.as_deref());
         let about = Metadata { hostname, client_name, id, envelope: self.envelope };
         let ask = async {
-            let report = filters.rspamd.check(url, about, &mut self.text).await?;
-            let outcome = rules.outcome(&report);
-            *self.may_be_malware |= report.has_virus;
-            let changes = match outcome {
-                Ok(_) => report.changes?,
-                Err(_) => Changes::default(),
-            };
-            envelope::check(&changes.envelope, state)?;
-            Ok((outcome, report.score, changes))
+            let mut report = filters.rspamd.check(url, about, &mut self.text, &mut body).await?;
+            // An invalid change is a failure, unless the message is refused anyway.
+            if rules.outcome(&report).is_ok() {
+                let changes = report.changes?;
+                envelope::check(&changes.envelope, state)?;
+                report.changes = Ok(changes);
+            }
+            Ok(report)
         };
-        let breaker = filters.rspamd_breaker();
-        let (outcome, score, changes) =
-            match breaker.run(wait, || filters.rspamd.test(url), ask).await {
-                Ok(answer) => answer,
-                Err(failure) => {
-                    *self.may_be_malware = true;
-                    return rules.handle_failure(
-                        FilterKind::Rspamd,
-                        failure,
-                        &mut self.envelope.filter_fields,
-                    );
-                }
-            };
+        match filters.rspamd_breaker().run(wait, || filters.rspamd.test(url), ask).await {
+            Ok(report) => self.obey_rspamd(report, body),
+            Err(failure) => self.handle_failure(FilterKind::Rspamd, failure),
+        }
+    }
+
+    fn obey_rspamd(&mut self, report: Report, body: BodyBuilder) -> Result<(), Refusal> {
+        let (check, fits) = (FilterKind::Rspamd, body.check_size());
+        let outcome = fits.clone().and_then(|()| self.rules.outcome(&report));
+        let Report { action, score, is_forced, scan, changes, .. } = report;
         self.envelope.spam_score = Some(score);
-        breaker.count(match &outcome {
+        if scan != Scan::Clean || changes.is_err() || fits.is_err() {
+            *self.objection = Objection::Malware;
+        } else if is_forced {
+            *self.objection = Objection::Forced.max(*self.objection);
+        }
+        self.filters.rspamd_breaker().count(match &outcome {
+            Ok(_) if scan == Scan::Failed => CheckResult::Failed,
             Ok(SpamStatus::Clean) => CheckResult::Accept,
             Ok(SpamStatus::Spam) => CheckResult::Tag,
             Err(reply) if reply.is_transient() => CheckResult::Defer,
             Err(_) => CheckResult::Reject,
         });
-        if outcome.map_err(|reply| Refusal { reply, check: FilterKind::Rspamd })?
-            == SpamStatus::Spam
-        {
+        let mut changes = changes.unwrap_or_default();
+        // A rule, the domain's own scores or a release may overrule Rspamd's verdict.
+        if action != Action::Accept && outcome != Ok(SpamStatus::Spam) {
+            changes.header.retain(|edit| !edit.reports_spam());
+        }
+        if fits.is_ok() {
+            self.apply(changes.header, body);
+        }
+        let status = outcome.map_err(|reply| Refusal { reply, check })?;
+        if scan == Scan::Failed {
+            tracing::warn!("a virus scanner of Rspamd has failed on the message {}", self.id);
+            self.handle_failure(check, Failure::Down)?;
+        }
+        if status == SpamStatus::Spam {
             let why = format!("score={score:.1}, Rspamd");
             rules::mark_as_spam(&mut self.envelope.filter_fields, &why);
         }
-        self.text.header.apply(Reader::Rspamd, changes.header);
-        self.change_envelope(FilterKind::Rspamd, changes.envelope)
+        self.change_envelope(check, changes.envelope)
     }
 
     fn change_envelope(

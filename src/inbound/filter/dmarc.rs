@@ -18,8 +18,8 @@ pub(super) fn is_forged(envelope: &Envelope) -> bool {
 
 /// Marks or rejects a message that has failed DMARC. No policy applies after a temporary error.
 ///
-/// A rule that allows the message lifts only the policy `quarantine`. Under `reject` it is void,
-/// because it may allow a mailing service, whose other users must not be able to forge a bank.
+/// No rule lifts a policy, because it may allow a mailing service, whose other users must not be
+/// able to forge a bank. Under `reject`, the rule does not even lift the spam score.
 pub(super) fn apply(
     rules: &mut Rules,
     view: &State,
@@ -29,7 +29,6 @@ pub(super) fn apply(
         rules.is_allowed = false;
         envelope.filter_notes.push("but no rule lifts the DMARC policy `reject`".to_owned());
     }
-    let mode = if rules.is_allowed { FilterMode::Off } else { rules.dmarc };
     let results = envelope.authentication.as_ref();
     let Some(dmarc) = results.and_then(|results| results.dmarc.as_ref()) else { return Ok(()) };
     let why = || match dmarc.from.as_str() {
@@ -38,7 +37,7 @@ pub(super) fn apply(
         }
         from => format!("the message fails the DMARC policy of {from}"),
     };
-    match (mode, dmarc.disposition()) {
+    match (rules.dmarc, dmarc.disposition()) {
         (FilterMode::Off, _) | (_, DmarcPolicy::None) => Ok(()),
         (FilterMode::Reject, DmarcPolicy::Reject)
             if may_reject_author(view, &envelope.recipients) =>

@@ -7,7 +7,9 @@
 
 use std::collections::{BTreeSet, HashMap};
 
-use super::entry::{HeaderField, Origin, Reader};
+use mxfleet_base::smtp::spam::is_spam_field;
+
+use super::entry::{HeaderField, Origin};
 use super::envelope::EnvelopeEdit;
 use super::error::FilterError;
 use super::field::Field;
@@ -17,7 +19,7 @@ use super::field::Field;
 const EDITS_MAX: usize = 1000;
 /// The maximum total size of one filter's new header fields, which is enough to rewrite a whole
 /// header of the default maximum size.
-const FIELD_BYTES_MAX: usize = 512 * 1024;
+pub(super) const FIELD_BYTES_MAX: usize = 512 * 1024;
 
 /// One change that a filter makes to a message header.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -30,6 +32,17 @@ pub(super) enum Edit {
     /// Removes several occurrences of the field `name`. `places` count from 1, or from the end if
     /// negative; 0 means all.
     Remove { name: Vec<u8>, places: BTreeSet<i64> },
+}
+
+impl Edit {
+    /// Returns whether Rspamd makes this change to tell the recipient about spam.
+    pub(super) fn reports_spam(&self) -> bool {
+        match self {
+            Self::Insert { field, .. } => is_spam_field(field.name()),
+            Self::Change { name, .. } => name == b"Subject" || is_spam_field(name),
+            Self::Remove { .. } => false,
+        }
+    }
 }
 
 /// What one filter changes in the header and the envelope.
@@ -83,9 +96,9 @@ pub(super) struct Editor {
 }
 
 impl Editor {
-    pub(super) fn new(entries: Vec<HeaderField>, reader: Reader) -> Self {
+    pub(super) fn new(entries: Vec<HeaderField>) -> Self {
         let mut named = HashMap::<_, Vec<usize>>::new();
-        for (slot, entry) in entries.iter().enumerate().filter(|(_, one)| one.is_seen_by(reader)) {
+        for (slot, entry) in entries.iter().enumerate().filter(|(_, one)| one.is_seen()) {
             named.entry(entry.field.name().to_ascii_lowercase()).or_default().push(slot);
         }
         let order = (0..entries.len()).collect();

@@ -22,16 +22,9 @@ pub(super) enum Origin {
     Filter,
 }
 
-/// The kind of filter that reads a header, which determines the fields that it sees.
-#[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(super) enum Reader {
-    /// A milter does not see our Received field, because Sendmail and Postfix hide theirs too.
-    Milter,
-    Rspamd,
-}
-
 impl HeaderField {
-    pub(super) fn is_seen_by(&self, reader: Reader) -> bool {
-        self.origin != Origin::Received || reader == Reader::Rspamd
+    /// Returns whether filters see this field. Sendmail and Postfix hide their Received field, too.
+    pub(super) fn is_seen(&self) -> bool {
+        self.origin != Origin::Received
     }
 }

@@ -6,7 +6,6 @@ use mxfleet_base::smtp::Inserter;
 
 use super::body::BodyBuilder;
 use super::edit::Changes;
-use super::entry::Reader;
 use super::field::Field;
 use super::header::Header;
 use super::milter::{self, Modifications, Verdict};
@@ -30,19 +29,17 @@ pub struct Filtered {
 /// `own` holds the fields that this relay prepends. Returns `None` if the message is not accepted.
 pub fn filter(own: &str, stored: Bytes, answer: &[u8]) -> Option<Filtered> {
     let memory = Pool::new(Resource::FilterMemory, 2 * BODY_BYTES_MAX);
-    let body = BodyBuilder::new(memory.portion(Party::RoleMail));
-    let body_bytes_max = BODY_BYTES_MAX as u64;
-    let mut ending = Modifications { changes: Changes::default(), body, body_bytes_max };
-    let reader = if answer.starts_with(b"{") { Reader::Rspamd } else { Reader::Milter };
-    match reader {
-        Reader::Rspamd => ending.changes = rspamd::read(answer).ok()?.changes.ok()?,
-        Reader::Milter if milter::read_answer(answer, &mut ending)? == Verdict::Accept => {}
-        Reader::Milter => return None,
+    let body = BodyBuilder::new(memory.portion(Party::RoleMail), BODY_BYTES_MAX as u64);
+    let mut ending = Modifications { changes: Changes::default(), body };
+    if answer.starts_with(b"{") {
+        ending.changes = rspamd::read(answer).ok()?.changes.ok()?;
+    } else if milter::read_answer(answer, &mut ending)? != Verdict::Accept {
+        return None;
     }
     let mut header = Header::new(stored.clone());
-    header.set_own(own.to_owned());
-    header.apply(reader, ending.changes.header);
-    let seen = header.seen_by(Reader::Rspamd).map(Field::stuffed).collect::<Vec<_>>().concat();
+    header.set_own(own);
+    header.apply(ending.changes.header);
+    let seen = header.fields().map(Field::stuffed).collect::<Vec<_>>().concat();
     let new = header.stored();
     let text = if new.is_changed { new.text.into() } else { stored };
     let delivered = Inserter::new(own.to_owned(), &new.insertions).insert_all(text);

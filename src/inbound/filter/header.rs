@@ -2,9 +2,10 @@
 
 use bytes::Bytes;
 use mxfleet_base::smtp::Insertion;
+use mxfleet_base::smtp::spam::without_spam_fields;
 
 use super::edit::{Edit, Editor};
-use super::entry::{HeaderField, Origin, Reader};
+use super::entry::{HeaderField, Origin};
 use super::field::Field;
 
 /// The maximum size of the filter-added fields that are kept in the envelope, which stays in
@@ -40,26 +41,30 @@ impl Header {
         Self { entries: entries.collect(), is_edited: false }
     }
 
-    /// Sets the fields that this relay prepends to the stored text.
-    pub(super) fn set_own(&mut self, fields: String) {
+    /// Sets the fields that this relay prepends to the stored text. Our own marks are left out,
+    /// because a filter would take them for evidence of spam.
+    pub(super) fn set_own(&mut self, fields: &str) {
         let old = self.entries.iter().take_while(|entry| entry.origin == Origin::Own).count();
-        let new =
-            Field::split(fields.into()).map(|field| HeaderField { field, origin: Origin::Own });
-        self.entries.splice(..old, new);
+        let new = Field::split(without_spam_fields(fields).into());
+        self.entries.splice(..old, new.map(|field| HeaderField { field, origin: Origin::Own }));
     }
 
-    /// Returns the header fields that this kind of filter sees.
-    pub(super) fn seen_by(&self, reader: Reader) -> impl Iterator<Item = &Field> {
-        let seen = self.entries.iter().filter(move |entry| entry.is_seen_by(reader));
-        seen.map(|entry| &entry.field)
+    /// Returns all fields, from top to bottom.
+    pub(super) fn fields(&self) -> impl Iterator<Item = &Field> {
+        self.entries.iter().map(|entry| &entry.field)
+    }
+
+    /// Returns the fields that a filter sees.
+    pub(super) fn seen(&self) -> impl Iterator<Item = &Field> {
+        self.entries.iter().filter(|entry| entry.is_seen()).map(|entry| &entry.field)
     }
 
     /// Applies the edits of one filter, in order.
-    pub(super) fn apply(&mut self, reader: Reader, edits: Vec<Edit>) {
+    pub(super) fn apply(&mut self, edits: Vec<Edit>) {
         if edits.is_empty() {
             return;
         }
-        let mut editor = Editor::new(std::mem::take(&mut self.entries), reader);
+        let mut editor = Editor::new(std::mem::take(&mut self.entries));
         edits.into_iter().for_each(|edit| editor.apply(edit));
         let (entries, is_edited) = editor.finish();
         *self = Self { entries, is_edited: is_edited || self.is_edited };
@@ -125,13 +130,13 @@ mod tests {
     }
 
     /// The header that is delivered, and whether the text is stored again.
-    fn delivered(reader: Reader, edits: Vec<Edit>) -> (String, bool) {
+    fn delivered(edits: Vec<Edit>) -> (String, bool) {
         let mut header = Header::new("R:us\r\nR:1\r\nA:1\r\nB:1\r\na:2\r\n".into());
-        header.set_own("A:us\r\n".to_owned());
-        header.apply(reader, edits);
+        header.set_own("A:us\r\nX-Spam-Flag: YES\r\n");
+        header.apply(edits);
         let StoredHeader { text, is_changed, insertions } = header.stored();
         let sent = Inserter::new("A:us\r\n".to_owned(), &insertions).insert_all(text.into());
-        let seen: Vec<&[u8]> = header.seen_by(Reader::Rspamd).map(Field::stuffed).collect();
+        let seen: Vec<&[u8]> = header.fields().map(Field::stuffed).collect();
         assert_eq!(sent, seen.concat());
         (String::from_utf8_lossy(&sent).trim().replace("\r\n", " "), is_changed)
     }
@@ -149,7 +154,7 @@ mod tests {
             (vec![insert(0, "A:0"), change("A", 2, "")], "A:us R:us R:1 A:1 B:1 a:2", false),
             (vec![change("A", 1, "new")], "A:us A:new R:us R:1 A:1 B:1 a:2", false),
         ] {
-            assert_eq!(delivered(Reader::Milter, edits), (expected.to_owned(), is_changed));
+            assert_eq!(delivered(edits), (expected.to_owned(), is_changed));
         }
     }
 
@@ -157,10 +162,10 @@ mod tests {
     fn rspamd_counts_our_fields_but_cannot_remove_them() {
         for (edits, expected) in [
             (vec![remove("a", &[0]), remove("R", &[0])], "A:us R:us B:1"),
-            (vec![remove("R", &[2]), remove("A", &[-1, 9, -9])], "A:us R:us A:1 B:1"),
+            (vec![remove("R", &[1]), remove("A", &[-1, 9, -9])], "A:us R:us A:1 B:1"),
             (vec![remove("A", &[2, 3])], "A:us R:us R:1 B:1"),
         ] {
-            assert_eq!(delivered(Reader::Rspamd, edits), (expected.to_owned(), true));
+            assert_eq!(delivered(edits), (expected.to_owned(), true));
         }
     }
 
@@ -168,7 +173,7 @@ mod tests {
     fn what_the_envelope_cannot_hold_is_stored_in_the_text() {
         let long = field(&format!("X:{}", "x".repeat(INSERTED_BYTES_MAX)));
         for field in [long, Field::new(b"X", b"\xfc").unwrap()] {
-            assert!(delivered(Reader::Milter, vec![Edit::Insert { index: 1, field }]).1);
+            assert!(delivered(vec![Edit::Insert { index: 1, field }]).1);
         }
     }
 }

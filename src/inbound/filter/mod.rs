@@ -2,8 +2,8 @@
 //! RCPT, and DMARC, milters and Rspamd at the end of the text. All rejections happen during the
 //! SMTP session, so this relay never has to bounce filtered mail.
 //!
-//! A filter that fails never loses mail. While it fails its health test, mail is accepted and
-//! marked, or deferred if the domain wants that. After any other failure the message is deferred.
+//! Mail that a filter cannot check is deferred, as in Postfix. While a filter fails its health
+//! test, a domain can have its mail accepted and marked instead.
 
 mod authors;
 mod body;
@@ -78,7 +78,7 @@ pub struct Filters {
     rspamd_breaker: Arc<OnceLock<Breaker>>,
     /// The milters that have been used so far, by address.
     milters: Arc<Mutex<HashMap<String, Arc<Milter>>>>,
-    /// The memory for replacement bodies from milters, in bytes.
+    /// The memory for replacement bodies from filters, in bytes.
     body_memory: Pool,
     limits: Arc<Limits>,
 }

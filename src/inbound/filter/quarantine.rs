@@ -19,6 +19,17 @@ use super::{Filters, Refusal, Screening, dmarc};
 /// The length at which a subject or a reply is cut, which hardly any genuine one reaches.
 const TEXT_BYTES_MAX: usize = 200;
 
+/// What the filters have against a message besides its score, in ascending order of weight.
+#[derive(Debug, Clone, Copy, Default, PartialEq, Eq, PartialOrd, Ord)]
+pub(super) enum Objection {
+    #[default]
+    None,
+    /// A rule of Rspamd has rejected it, so it would be rejected even from an allowed sender.
+    Forced,
+    /// A milter or a scanner has objected to it, or has not checked it.
+    Malware,
+}
+
 /// Returns whether rejected mail to `to` is kept in the quarantine.
 pub(crate) fn has_quarantine(state: &State, to: &Recipient) -> bool {
     let Some(domain) = state.domains().get(to.domain_or_wildcard()) else { return false };
@@ -56,53 +67,55 @@ impl Filters {
             return METRICS.quarantine_skipped_total.inc();
         };
         let (header, envelope) = (Entity::parse(&header), &mut *message.envelope);
-        let (authors, may_be_malware) = (authors(&header), screening.may_be_malware);
+        let (authors, objection) = (authors(&header), screening.objection);
         envelope.quarantined = Some(Box::new(Quarantined {
             author: authors.first().cloned(),
             subject: printable(&header.subject().unwrap_or_default()),
             score: envelope.spam_score,
-            may_be_malware,
-            allow: narrowest_rule(envelope, &authors, check, may_be_malware),
+            may_be_malware: objection == Objection::Malware,
+            allow: narrowest_rule(envelope, &authors, objection),
         }));
-        // `X-Spam-Flag` is left out, so that a released message does not go to the junk folder.
+        // The trace shows this verdict. A release takes it back.
         let score = envelope.spam_score.map(|score| format!("score={score:.1}, "));
         let score = score.unwrap_or_default();
         envelope.filter_fields += &format!("X-Spam-Status: Yes, {score}rejected by {check}\r\n");
     }
 
     /// Lets milters and Rspamd look for malware in a message that was rejected before their turn.
-    /// Their changes are discarded.
+    /// Their changes to the text are kept, and those to the sender and the recipients are not.
     async fn scan_rejected(
         &self,
         rules: Rules,
         screening: &mut Screening,
         message: &mut ArrivedMessage<'_>,
     ) {
-        let envelope = &mut message.envelope.clone();
-        let mut copy = ArrivedMessage { envelope, text: &mut *message.text, ..*message };
+        let original = Envelope::clone(message.envelope);
         let rules = Rules { is_allowed: false, ..rules };
-        let scanned = Box::pin(self.run_chain(rules, screening, &mut copy)).await;
-        screening.may_be_malware |= scanned.is_err_and(|refusal| refusal.reply.is_transient());
-        message.envelope.spam_score = envelope.spam_score;
+        let scanned = Box::pin(self.run_chain(rules, screening, message)).await;
+        if scanned.is_err_and(|refusal| refusal.reply.is_transient()) {
+            screening.objection = Objection::Malware;
+        }
+        let (spam_score, insertions) =
+            (message.envelope.spam_score, std::mem::take(&mut message.envelope.insertions));
+        *message.envelope = Envelope { spam_score, insertions, ..original };
     }
 }
 
-/// Returns the rule for one address that would have allowed a message that `check` has rejected.
-fn narrowest_rule(
-    envelope: &Envelope,
-    authors: &[Address],
-    check: FilterKind,
-    may_be_malware: bool,
-) -> AllowRule {
-    // A rule for MAIL FROM does not lift one that blocks the From field.
-    let passes_spf = envelope.authentication.as_ref().is_some_and(|found| found.has_spf_pass());
-    let sender = envelope.mail_from.as_ref().filter(|_| passes_spf && check == FilterKind::Rspamd);
-    let address = confirmed_author(authors, envelope).or(sender);
-    let why = match address.and_then(|address| sender_pattern(address.as_str()).ok()) {
-        _ if may_be_malware => "it may contain malware",
+/// Returns the rule that allows the author's next message of this kind.
+///
+/// A rule for MAIL FROM is never offered. People do not see that address, a forger can choose it,
+/// and a mailing service has a new one for each message.
+fn narrowest_rule(envelope: &Envelope, authors: &[Address], objection: Objection) -> AllowRule {
+    let author = confirmed_author(authors, envelope);
+    let why = match (objection, author.map(|author| sender_pattern(author.as_str()))) {
+        (Objection::Malware, _) => "it may contain malware",
+        (Objection::Forced, _) => "a rule of the spam filter rejects it, whatever its score",
         _ if dmarc::is_forged(envelope) => "it fails DMARC, so its sender may be forged",
-        Some(pattern) => return AllowRule::Sender(pattern),
-        None => "neither SPF nor DKIM confirms its sender",
+        (Objection::None, None) => "neither SPF nor DKIM confirms its From field",
+        (Objection::None, Some(Ok(pattern))) if pattern.contains('@') => {
+            return AllowRule::Sender(pattern);
+        }
+        (Objection::None, Some(_)) => "no rule can name this address",
     };
     AllowRule::Impossible(why.to_owned())
 }

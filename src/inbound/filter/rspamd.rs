@@ -2,10 +2,12 @@
 
 mod report;
 
+use std::borrow::Cow;
+
 use bytes::Bytes;
 use futures_util::future::BoxFuture;
+use http_body_util::BodyExt as _;
 use http_body_util::channel::{Channel, Sender};
-use http_body_util::{BodyExt as _, Limited};
 use hyper::body::Incoming;
 use hyper::header::CONTENT_LENGTH;
 use hyper::http::request::Builder;
@@ -14,13 +16,13 @@ use hyper_util::client::legacy::Client;
 use hyper_util::client::legacy::connect::HttpConnector;
 use hyper_util::rt::TokioExecutor;
 
-pub(super) use self::report::{Action, Report, read};
+pub(super) use self::report::{Action, Report, Scan, read};
 use mxfleet_base::config::Limits;
 use mxfleet_base::share::{Party, Pool, Resource};
-use mxfleet_base::smtp::Envelope;
 use mxfleet_base::smtp::dots::Unstuffer;
+use mxfleet_base::smtp::{Address, Envelope};
 
-use super::entry::Reader;
+use super::body::BodyBuilder;
 use super::error::FilterError;
 use super::field::Field;
 use super::text::{PieceReader, Text};
@@ -30,8 +32,11 @@ const BUFFERED_PIECES: usize = 2;
 /// The size up to which short parts of the text are joined into one write.
 const JOINED_BYTES: usize = 64 * 1024;
 /// The maximum size of Rspamd's JSON answer for one message. An answer with many matching rules has
-/// about 10 KB.
-const ANSWER_BYTES_MAX: usize = 1024 * 1024;
+/// about 10 KB, but it also lists up to 10,240 hosts and addresses that the text names.
+const ANSWER_BYTES_MAX: usize = 8 << 20;
+/// What we ask of Rspamd: a new body as its milter would get it, the groups of the symbols, and
+/// all checks. Otherwise a high score can skip the virus scan, and a rule may then lift the score.
+const FLAGS: &str = "milter,body_block,groups,pass_all";
 
 /// An HTTP client for Rspamd that reuses its connections.
 pub(super) struct Rspamd {
@@ -68,15 +73,17 @@ impl Rspamd {
         Ok(())
     }
 
-    /// Sends a message to the Rspamd worker at `url`, and returns its report.
+    /// Sends a message to the Rspamd worker at `url`, and returns its report. If Rspamd replaces
+    /// the body, `new_body` receives it.
     pub(super) async fn check(
         &self,
         url: &str,
         about: Metadata<'_>,
         text: &mut Text<'_>,
+        new_body: &mut BodyBuilder,
     ) -> Result<Report, FilterError> {
         let _turn = self.checks.take(Party::of_origin(about.envelope)).await;
-        let fields = text.header.seen_by(Reader::Rspamd).map(Field::unstuffed);
+        let fields = text.header.seen().map(Field::unstuffed);
         let header = fields.chain([text.separator()]).collect::<Vec<_>>().concat();
         let bytes = header.len() as u64 + text.body_bytes;
         let body = text.body().await.map_err(FilterError::Text)?;
@@ -84,8 +91,7 @@ impl Rspamd {
         let response = self.ask(request(url, about).header(CONTENT_LENGTH, bytes), channel);
         let (sent, response) = tokio::join!(send(header.into(), body, sender), response);
         sent.map_err(FilterError::Text)?;
-        let answer = Limited::new(response?.into_body(), ANSWER_BYTES_MAX).collect().await;
-        read(&answer.map_err(|error| FilterError::invalid(error.to_string()))?.to_bytes())
+        read(&receive(response?, new_body).await?)
     }
 
     fn ask(
@@ -120,21 +126,52 @@ fn connection_error(error: &dyn std::error::Error) -> FilterError {
 fn request(url: &str, Metadata { hostname, client_name, id, envelope }: Metadata<'_>) -> Builder {
     let origin = &envelope.origin;
     let (ip, tls) = (origin.ip.map(|ip| ip.to_string()), origin.tls.as_deref());
+    // An address that Rspamd cannot parse costs 8 points here. Its own milter leaves it out.
+    let from = envelope.mail_from.as_ref().map_or(Some("<>".into()), Address::strict_mailbox);
+    let recipients = envelope.recipients.iter().map(|to| to.given_address().strict_mailbox());
     let values = [
+        ("Flags", Some(FLAGS)),
         ("MTA-Name", Some(hostname)),
         ("Queue-Id", Some(id)),
         ("IP", ip.as_deref()),
         ("Helo", Some(origin.helo.as_str())),
         ("Hostname", client_name),
-        ("From", envelope.mail_from.as_ref().map(|from| from.as_str())),
+        ("From", from.as_deref()),
         ("TLS-Version", tls),
         ("TLS-Cipher", tls),
     ];
-    let recipients = envelope.recipients.iter().map(|to| ("Rcpt", Some(to.address.as_str())));
-    let values = values.into_iter().chain(recipients);
-    let values = values.filter_map(|(name, value)| Some((name, value?.as_bytes())));
+    let values = values.into_iter().map(|(name, value)| (name, value.map(Cow::from)));
+    let values = values.chain(recipients.map(|to| ("Rcpt", to)));
+    let values = values.filter_map(|(name, value)| Some((name, value?)));
     let request = Request::post(format!("{url}/checkv2"));
-    values.fold(request, |request, (name, value)| request.header(name, value))
+    values.fold(request, |request, (name, value)| request.header(name, value.as_bytes()))
+}
+
+/// Returns the JSON of an answer. What follows it from `Message-Offset` on is a new body.
+async fn receive(
+    response: Response<Incoming>,
+    new_body: &mut BodyBuilder,
+) -> Result<Vec<u8>, FilterError> {
+    let offset = response.headers().get("Message-Offset").map(|value| {
+        let offset = value.to_str().ok().and_then(|value| value.parse::<usize>().ok());
+        offset.ok_or_else(|| FilterError::invalid("its Message-Offset is no number"))
+    });
+    let (offset, mut frames, mut json) = (offset.transpose()?, response.into_body(), Vec::new());
+    while new_body.check_size().is_ok()
+        && let Some(frame) = frames.frame().await
+    {
+        let data = frame.map_err(|error| connection_error(&error))?.into_data().unwrap_or_default();
+        let missing = offset.map_or(usize::MAX, |offset| offset - json.len());
+        let (more_json, body) = data.split_at(missing.min(data.len()));
+        json.extend_from_slice(more_json);
+        if json.len() > ANSWER_BYTES_MAX {
+            return Err(FilterError::invalid(format!("it has over {ANSWER_BYTES_MAX} bytes")));
+        }
+        if offset == Some(json.len()) {
+            new_body.push(body)?;
+        }
+    }
+    Ok(json)
 }
 
 /// Streams the text to Rspamd without dot-stuffing. A request that has ended early is no error

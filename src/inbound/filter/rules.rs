@@ -1,6 +1,6 @@
 //! Decides what happens to a message, given the report of a filter. Does no I/O.
 
-use mxfleet_base::smtp::envelope::SPAM_FLAG;
+use mxfleet_base::smtp::spam::SPAM_FLAG;
 use mxfleet_base::smtp::{Enhanced, Reply};
 use mxfleet_state::domains::{Domain, Score};
 use mxfleet_state::settings::{FilterFailure, FilterKind, FilterMode};
@@ -8,7 +8,7 @@ use mxfleet_state::{State, settings};
 
 use super::Refusal;
 use super::breaker::Failure;
-use super::rspamd::{Action, Report};
+use super::rspamd::{Action, Report, Scan};
 
 /// Whether an accepted message is clean or is marked as spam.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -28,7 +28,7 @@ pub(super) struct Rules {
     /// action. `reject_score` does the same for rejection.
     pub(super) tag_score: Option<u32>,
     pub(super) reject_score: Option<u32>,
-    /// Whether a rule allows the sender. Then only milters check the message.
+    /// Whether a rule allows the sender. That lifts only the spam score and the DNS lists.
     pub(super) is_allowed: bool,
 }
 
@@ -83,26 +83,33 @@ impl Rules {
     /// Decides from Rspamd's report whether a message is clean or spam, or returns the reply that
     /// rejects or defers it.
     pub(super) fn outcome(self, report: &Report) -> Result<SpamStatus, Reply> {
-        let Report { action, score, ref text, .. } = *report;
+        let Report { action, score, is_forced, scan, ref text, .. } = *report;
         let reaches = |tenths: u32| score * 10.0 >= f64::from(tenths);
-        // Rspamd supplies a reply text for rejections that do not depend on the score, such as for
-        // malware.
-        let is_forced = action == Action::Reject && text.is_some();
-        let is_rejected = is_forced || self.reject_score.map_or(action == Action::Reject, reaches);
-        let is_spam =
-            self.tag_score.map_or(matches!(action, Action::Reject | Action::Mark), reaches);
+        let is_found = scan == Scan::Found;
+        // The options of a domain and its rules concern only the score, never malware or what the
+        // operator has told Rspamd to do.
+        let action = if is_forced || (is_found && action == Action::Reject) {
+            action
+        } else if self.is_allowed && !is_found {
+            if action == Action::Defer { action } else { Action::Accept }
+        } else {
+            let is_high = self.reject_score.map_or(action == Action::Reject, reaches);
+            let is_marked = matches!(action, Action::Reject | Action::Mark);
+            match action {
+                _ if is_high && self.mode == FilterMode::Reject => Action::Reject,
+                Action::Defer => Action::Defer,
+                _ if is_high || self.tag_score.map_or(is_marked, reaches) => Action::Mark,
+                Action::Accept | Action::Mark | Action::Reject => Action::Accept,
+            }
+        };
         let refuse = |code, enhanced, default: &str| {
             Err(Reply::new(code, enhanced, text.as_deref().unwrap_or(default)))
         };
-        match (self.mode == FilterMode::Reject, action) {
-            (true, _) if is_rejected => {
-                refuse(550, Enhanced(5, 7, 1), "the message was identified as spam")
-            }
-            // A deferral may mean that a scanner has failed, so it applies even if the domain only
-            // marks spam.
-            (_, Action::Defer) => refuse(451, Enhanced(4, 7, 1), "try again later"),
-            _ if is_spam || is_rejected => Ok(SpamStatus::Spam),
-            _ => Ok(SpamStatus::Clean),
+        match action {
+            Action::Accept => Ok(SpamStatus::Clean),
+            Action::Mark => Ok(SpamStatus::Spam),
+            Action::Defer => refuse(451, Enhanced(4, 7, 1), "try again later"),
+            Action::Reject => refuse(550, Enhanced(5, 7, 1), "the message was identified as spam"),
         }
     }
 }
@@ -132,14 +139,24 @@ mod tests {
     };
 
     fn report(action: Action, score: f64) -> Report {
-        Report { action, score, has_virus: false, text: None, changes: Ok(Changes::default()) }
+        let changes = Ok(Changes::default());
+        Report { action, score, is_forced: false, scan: Scan::Clean, text: None, changes }
     }
 
     #[test]
-    fn a_rejection_with_a_reason_does_not_depend_on_the_score() {
-        let rules = Rules { reject_score: Some(200), ..RULES };
-        let found = Report { text: Some("infected".to_owned()), ..report(Action::Reject, 15.0) };
-        assert_eq!(rules.outcome(&found).unwrap_err().to_string(), "550 5.7.1 infected");
+    fn no_option_or_rule_lifts_a_forced_action_or_a_scanner() {
+        for rules in [
+            Rules { tag_score: Some(10), reject_score: Some(20), ..RULES },
+            Rules { reject_score: Some(200), ..RULES },
+            Rules { mode: FilterMode::Tag, ..RULES },
+            Rules { is_allowed: true, ..RULES },
+        ] {
+            let forced = |action| Report { is_forced: true, ..report(action, 15.0) };
+            let found = Report { scan: Scan::Found, ..report(Action::Reject, 15.0) };
+            assert_eq!(rules.outcome(&forced(Action::Accept)), Ok(SpamStatus::Clean));
+            assert_eq!(rules.outcome(&forced(Action::Reject)).unwrap_err().code, 550);
+            assert_eq!(rules.outcome(&found).unwrap_err().code, 550);
+        }
     }
 
     #[test]
@@ -154,6 +171,8 @@ mod tests {
             (RULES, Action::Mark, 7.0, spam),
             (tag, Action::Reject, 20.0, spam),
             (tag, Action::Defer, 5.0, Err(451)),
+            (Rules { is_allowed: true, ..own }, Action::Reject, 20.0, clean),
+            (Rules { is_allowed: true, ..own }, Action::Defer, 20.0, Err(451)),
             (own, Action::Accept, 2.9, clean),
             (own, Action::Accept, 3.0, spam),
             (own, Action::Reject, 7.9, spam),

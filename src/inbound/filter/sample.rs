@@ -22,12 +22,12 @@ use super::breaker::{FilterCounts, with_timeout};
 use super::edit::Changes;
 use super::error::FilterError;
 use super::milter::{ConnectionInfo, Modifications, Request, Session, SessionInfo, Verdict};
-use super::rspamd::{Action, Metadata};
+use super::rspamd::{Action, Metadata, Scan};
 use super::text::{PieceReader, RereadableText, Text, memory_reader};
 
 /// The queue ID under which the test message appears in the logs of filters.
 const SAMPLE_QUEUE_ID: &str = "HEALTHCHECK";
-/// The maximum size of the body with which a milter may replace that of the test message.
+/// The maximum size of the body with which a filter may replace that of the test message.
 const BODY_BYTES_MAX: u64 = 64 << 10;
 
 /// A program that checks the text of messages.
@@ -107,24 +107,28 @@ impl Filters {
                 return Ok(());
             }
             match with_timeout(wait, Box::pin(self.send_sample(filter))).await {
-                Ok(None) => Ok(()),
-                Ok(Some(reply)) => Err(FilterFault::Defers(reply)),
+                Ok(fault) => fault.map_or(Ok(()), Err),
                 Err(error) => Err(FilterFault::Defers(error.to_string())),
             }
         })
     }
 
-    /// Sends the test message to `filter`. Returns the reply text if the filter defers the message.
-    async fn send_sample(&self, filter: &Filter) -> Result<Option<String>, FilterError> {
+    /// Sends the test message to `filter`. Returns what is wrong with its answer, if anything.
+    async fn send_sample(&self, filter: &Filter) -> Result<Option<FilterFault>, FilterError> {
         let (hostname, now_us) = (&*self.hostname, wall_us());
         let address = Address::parse(&format!("postmaster@{hostname}"), true)
             .map_err(|error| FilterError::invalid(error.to_string()))?;
+        // Scanners skip plain text, and remember what they have seen.
         let sample = format!(
             "From: <{address}>\r\nTo: <{address}>\r\nDate: {}\r\n\
-             Message-ID: <{now_us}.health@{hostname}>\r\nSubject: Health check\r\n\r\n\
-             This message tests the filter, and is not delivered.\r\n",
+             Message-ID: <{now_us}.health@{hostname}>\r\nSubject: Health check\r\n\
+             MIME-Version: 1.0\r\nContent-Type: application/octet-stream\r\n\
+             Content-Disposition: attachment; filename=\"health-check\"\r\n\r\n\
+             This message of {now_us} tests the filter, and is not delivered.\r\n",
             date(now_us)
         );
+        // Filters do not see the first field, which is normally our Received field.
+        let sample = format!("Received: by {hostname}\r\n{sample}");
         let (bytes, mut sample) = (sample.len() as u64, Sample(sample.into()));
         let text = &mut Text::read(&mut sample, bytes).await.map_err(FilterError::Text)?;
         let mut envelope = Envelope::for_generated([&address], hostname, now_us, true, false);
@@ -139,11 +143,19 @@ impl Filters {
                     id: SAMPLE_QUEUE_ID,
                     envelope: &envelope,
                 };
-                let report = self.rspamd.check(url, about, text).await?;
-                let words = || report.text.clone().unwrap_or_else(|| "soft reject".to_owned());
-                Ok((report.action == Action::Defer).then(words))
+                let report = self.rspamd.check(url, about, text, &mut self.sample_body()).await?;
+                let words = report.text.unwrap_or_else(|| "soft reject".to_owned());
+                Ok(match (report.action, report.scan) {
+                    (Action::Defer, _) => Some(FilterFault::Defers(words)),
+                    (_, Scan::Failed) => Some(FilterFault::Down("its virus scanner fails".into())),
+                    _ => None,
+                })
             }
         }
+    }
+
+    fn sample_body(&self) -> BodyBuilder {
+        BodyBuilder::new(self.body_memory.portion(Party::Notifications), BODY_BYTES_MAX)
     }
 
     async fn ask_milter(
@@ -151,7 +163,7 @@ impl Filters {
         address: &str,
         envelope: &Envelope,
         text: &mut Text<'_>,
-    ) -> Result<Option<String>, FilterError> {
+    ) -> Result<Option<FilterFault>, FilterError> {
         let local = SocketAddr::from((Ipv4Addr::LOCALHOST, 25));
         let opening = &SessionInfo {
             hostname: Arc::clone(&self.hostname),
@@ -160,13 +172,13 @@ impl Filters {
             helo: self.hostname.to_string(),
             mail: Mail { from: envelope.mail_from.clone(), parameters: Default::default() },
         };
-        let memory = self.body_memory.portion(Party::Notifications);
-        let (changes, body) = (Changes::default(), BodyBuilder::new(memory));
-        let ending = &mut Modifications { changes, body, body_bytes_max: BODY_BYTES_MAX };
+        let ending = &mut Modifications { changes: Changes::default(), body: self.sample_body() };
         let (state, recipients) = (&*self.view.state(), &envelope.recipients);
         let request = Request { state, opening, id: SAMPLE_QUEUE_ID, recipients, text, ending };
         Ok(match Session::new(self.milter(address)).check_sample(request).await? {
-            Verdict::Refuse(reply) if reply.is_transient() => Some(reply.to_string()),
+            Verdict::Refuse(reply) if reply.is_transient() => {
+                Some(FilterFault::Defers(reply.to_string()))
+            }
             Verdict::Refuse(_) | Verdict::Accept => None,
         })
     }

@@ -15,6 +15,7 @@ use mxfleet_state::{State, settings};
 
 use super::authors::AuthorRules;
 use super::milter::{ConnectionInfo, Session, SessionInfo, Verdict};
+use super::quarantine::Objection;
 use super::rules::Rules;
 use super::senders::{RefusalReason, Ruling, SenderLookups};
 use super::{Filters, Refusal, command_timeout, is_customer_recipient, reply_text};
@@ -28,9 +29,8 @@ pub struct Screening {
     pub(super) authors: AuthorRules,
     /// Whether a rule allows the sender or the client, or why it does not apply, for people.
     pub rule_note: Option<String>,
-    /// Whether a milter has refused or replaced the text, Rspamd has found a virus in it, or one of
-    /// them could not check it.
-    pub(super) may_be_malware: bool,
+    /// What stands against the message's release from the quarantine, so far.
+    pub(super) objection: Objection,
     known: SenderLookups,
     /// The cached result of the DNS lists: `None` until it is needed, then the reason if the client
     /// is listed.
@@ -89,11 +89,6 @@ impl Filters {
             None => false,
             Some(earlier) if filters.text => earlier != rules,
             Some(earlier) if earlier.dmarc != rules.dmarc => true,
-            Some(earlier)
-                if rules.dmarc != FilterMode::Off && earlier.is_allowed != rules.is_allowed =>
-            {
-                true
-            }
             // Without text filters and with equal DMARC modes, the rules can differ only in marking
             // a listed client.
             Some(earlier) => {

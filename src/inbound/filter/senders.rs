@@ -47,7 +47,7 @@ pub(super) enum RuleScope {
 pub(super) enum Ruling {
     BlockedSender(RuleScope),
     BlockedClient(RuleScope),
-    /// A rule allows the sender or client, so DNS lists and Rspamd do not check the mail.
+    /// A rule allows the sender or client, so DNS lists and the spam score do not count.
     Allowed(RuleScope),
     /// A rule allows the sender, but its address may be forged.
     Unconfirmed,

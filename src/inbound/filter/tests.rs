@@ -130,14 +130,17 @@ impl<'a> Transaction<'a> {
     async fn data(mut self, text: &str) -> Result<(Envelope, String), Refusal> {
         let mut stuffed = TextScanner::new(Framing::Chunks).scan(text.as_bytes()).text.into_owned();
         let (bytes, text) = (Some(text.len() as u64), &mut Text(stuffed.clone().into()));
+        let mut new_text = None;
         let arrived = ArrivedMessage {
             id: "0bVxK2pqzr001",
             envelope: &mut self.envelope,
             text,
             bytes,
             may_quarantine: true,
+            new_text: &mut new_text,
         };
-        if let Some(mut new) = self.filters.check_message(self.screening, arrived).await? {
+        self.filters.check_message(self.screening, arrived).await?;
+        if let Some(mut new) = new_text {
             stuffed.clear();
             while let Some(piece) = new.next().await.unwrap() {
                 stuffed.extend(piece);
@@ -166,9 +169,12 @@ async fn rspamd_receives_the_message_as_it_was_sent() {
     let (url, received) = rspamd(vec![GOOD]);
     let filters = filters(&url, &[]).await;
     let text = "Subject: x\r\n\r\n.hidden\r\n..\r\n";
-    assert_eq!(send(&filters, &["u@a.test", "v@a.test"], text).await.map(drop), Ok(()));
+    let (to, stored) =
+        (["u@a.test", "v@a.test", "o..dd@a.test"], format!("Received: us\r\n{text}"));
+    assert_eq!(send(&filters, &to, &stored).await.map(drop), Ok(()));
     let (head, body) = received.recv().unwrap();
     assert_eq!(body, text);
+    assert!(!head.contains("o..dd"), "Rspamd cannot parse it: {head}");
     for line in [
         "post /checkv2 ",
         "\r\nip: 192.0.2.9\r\n",
@@ -216,8 +222,8 @@ async fn a_customer_cannot_change_the_rules_for_accepted_recipients_of_another()
 #[tokio::test(flavor = "multi_thread")]
 async fn only_a_failed_test_lets_mail_pass_unchecked() {
     let (url, _received) = rspamd(["{}", "pong"].repeat(4));
-    let defer = DomainChange::option("filter_failure", "defer");
-    let filters = filters(&url, &[("b.test", defer)]).await;
+    let accept = DomainChange::option("filter_failure", "accept");
+    let filters = filters(&url, &[("a.test", accept)]).await;
     for _ in 0..4 {
         let reply = send(&filters, &["u@a.test"], TEXT).await.unwrap_err().reply.to_string();
         assert_eq!(reply, "451 4.7.1 a filter could not check this message: its answer is invalid");
@@ -238,6 +244,7 @@ async fn a_message_on_which_a_milter_fails_or_crashes_is_deferred() {
         _ => &[],
     });
     set(&filters, "filter.milters", &milter.address).await;
+    set(&filters, "filter.on_failure", "accept").await;
     let long = format!("Received: by us\r\n{}: x\r\n", "X".repeat(70_000));
     assert_eq!(send(&filters, &["u@a.test"], &long).await.unwrap_err().reply.code, 552);
     for body in ["close", "close", "close", "close", "crash"] {
@@ -273,10 +280,10 @@ async fn each_filter_sees_what_those_before_it_have_changed() {
     assert_eq!(second.packets('L'), ["X-A first,To u,X-A last"]);
     assert_eq!(second.packets('B'), ["one\r\n.two"]);
     let (head, seen) = received.recv().unwrap();
-    let header = "Received: by us\r\nTo: u\r\nX-A: changed\r\n";
+    let header = "To: u\r\nX-A: changed\r\n";
     assert_eq!(seen, format!("X-A: first\r\n{header}\r\none\r\n.two\r\n"));
     assert!(head.contains("rcpt: w@b.test") && !head.contains("u@a.test"), "{head}");
-    assert_eq!(text, format!("{header}\r\none\r\n..two\r\n"));
+    assert_eq!(text, format!("Received: by us\r\n{header}\r\none\r\n..two\r\n"));
     let to: Vec<&str> = envelope.recipients.iter().map(|to| to.address.as_str()).collect();
     assert_eq!((&envelope.mail_from, to), (&None, vec!["w@b.test", "x@b.test"]));
 }
@@ -361,7 +368,9 @@ async fn customers_allow_and_block_senders() {
         let senders = vec![(sender.to_owned(), Some(rule))];
         DomainChange { senders, ..DomainChange::default() }
     };
-    let (url, _received) = rspamd(vec![SPAM]);
+    let marks = r#"{"action": "rewrite subject", "score": 9, "subject": "SPAM",
+        "milter": {"add_headers": {"X-Spam": "Yes"}}}"#;
+    let (url, _received) = rspamd(vec![marks, SPAM]);
     let changes = [
         ("a.test", rule("elsewhere.test", SenderRule::Block)),
         ("b.test", rule("192.0.2.0/24", SenderRule::Allow)),
@@ -371,5 +380,17 @@ async fn customers_allow_and_block_senders() {
     assert_eq!(ask("u@a.test").await.map(|refusal| refusal.check.into()), Some("blocked_sender"));
     assert_eq!(ask("postmaster@a.test").await, None);
     assert_eq!(ask("u@b.test").await, None);
-    assert_eq!(send(&filters, &["u@b.test"], TEXT).await.as_deref(), Ok(TEXT), "not asked");
+    assert_eq!(send(&filters, &["u@b.test"], TEXT).await.as_deref(), Ok(TEXT));
+    assert_eq!(send(&filters, &["u@b.test"], TEXT).await.unwrap_err().reply.code, 550, "forced");
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn mail_is_deferred_while_the_virus_scanner_of_rspamd_fails() {
+    let failed = r#"{"action": "no action", "score": 0, "symbols": {"CLAMAV_FAIL": {}},
+        "groups": {"antivirus": {"score": 0.0}}}"#;
+    let (url, _received) = rspamd(vec![failed, "pong", failed]);
+    let filters = filters(&url, &[]).await;
+    assert_eq!(send(&filters, &["u@a.test"], TEXT).await.unwrap_err().reply.code, 451);
+    let health = filters.check_health(&Filter::Rspamd(url), true).await;
+    assert_eq!(health, Err(FilterFault::Down("its virus scanner fails".to_owned())));
 }

@@ -7,7 +7,6 @@ use futures_util::future::BoxFuture;
 use mxfleet_base::smtp::Insertion;
 
 use super::body::Body;
-use super::entry::Reader;
 use super::header::Header;
 
 /// Reads the text of a message in pieces.
@@ -70,7 +69,7 @@ impl<'a> Text<'a> {
         let header = Header::new(header);
         let gap = rest.len().min(2);
         rest.advance(gap);
-        let fields = header.seen_by(Reader::Rspamd).map(|field| field.unstuffed().len());
+        let fields = header.fields().map(|field| field.unstuffed().len());
         let body_bytes = bytes.saturating_sub((fields.sum::<usize>() + gap) as u64);
         let (body_at, unread) =
             (end.map(|end| end + 2), Some(ChainedReader::new(rest, 0, Some(pieces))));
@@ -179,7 +178,7 @@ mod tests {
             for size in 1..=stored.len() {
                 let mut source = Split(stored.clone().into(), size);
                 let mut text = Text::read(&mut source, stored.len() as u64 - 1).await.unwrap();
-                assert_eq!(text.header.seen_by(Reader::Rspamd).count(), 2);
+                assert_eq!(text.header.fields().count(), 2);
                 assert_eq!(
                     (text.separator(), text.body_bytes),
                     (gap.as_bytes(), body.len() as u64)

@@ -10,10 +10,8 @@ use std::ops::Bound;
 use std::sync::Arc;
 
 use mxfleet_base::smtp::authentication::RESULTS_FIELD;
+use mxfleet_base::smtp::spam::is_spam_field;
 
-/// The header fields in which this relay and Rspamd report spam. Each name also covers its
-/// extensions, such as `X-Spam-Flag`.
-const SPAM_FIELDS: [&[u8]; 3] = [b"X-Spam", b"X-Spamd", b"X-Rspamd"];
 /// The SPF result field, which filters attribute to the preceding server (RFC 7208 section 9.1).
 /// The field need not name its writer, and OpenDMARC trusts it even over our
 /// Authentication-Results.
@@ -50,17 +48,11 @@ impl OwnFields {
     }
 
     pub(super) fn claim(&self, name: &[u8]) -> Claim {
-        let is_like = |field: &&[u8]| {
-            name.split_at_checked(field.len()).is_some_and(|(first, rest)| {
-                first.eq_ignore_ascii_case(field) && matches!(rest, [] | [b'-', ..])
-            })
-        };
         if name.eq_ignore_ascii_case(RESULTS_FIELD.as_bytes())
             || name.eq_ignore_ascii_case(ARC_FIELD)
         {
             Claim::InValue
-        } else if name.eq_ignore_ascii_case(SPF_FIELD)
-            || (self.reports_spam && SPAM_FIELDS.iter().any(is_like))
+        } else if name.eq_ignore_ascii_case(SPF_FIELD) || (self.reports_spam && is_spam_field(name))
         {
             Claim::Ours
         } else {

@@ -2,7 +2,7 @@
 //! stores it: the header fields that the relay has added, and lines for what is not in the header.
 
 use mxfleet_base::smtp::Envelope;
-use mxfleet_base::smtp::envelope::SPAM_FLAG;
+use mxfleet_base::smtp::spam::SPAM_FLAG;
 
 // These names contain a space, so that no header field of a filter can be taken for them.
 const SCORE: &str = "Spam score: ";

@@ -113,10 +113,10 @@ super::settings! {
                       reject or delay all its mail",
         }
         ON_FAILURE: FilterFailure {
-            name: "filter.on_failure", default: "accept",
+            name: "filter.on_failure", default: "defer",
             kind: SettingKind::Choice(FilterFailure::WORDS),
-            about: "what happens to mail while a filter fails its health test: `accept` marks it, \
-                    `defer` lets the sender try again",
+            about: "what happens to mail while a filter or its virus scanner is down: `defer` lets \
+                    the sender try again, `accept` marks it",
             caution: "`accept`: spam and malware pass during a failure; `defer`: no mail is \
                       accepted during a failure",
         }

@@ -51,7 +51,6 @@ impl<E: Into<FilterError>> From<E> for Stop {
 pub(in crate::filter) struct Modifications {
     pub(in crate::filter) changes: Changes,
     pub(in crate::filter) body: BodyBuilder,
-    pub(in crate::filter) body_bytes_max: u64,
 }
 
 /// Reads a milter's answer to a step. Changes to the message are allowed only if `ending` is given.
@@ -63,14 +62,18 @@ pub(super) async fn read(
 ) -> Result<Continuation, Stop> {
     let refuse = |code, enhanced, why: &str| Stop::Refuse(Reply::new(code, enhanced, why));
     let (mut is_quarantined, mut empty) = (false, 0);
-    loop {
-        let (command, data) = packet::read(from).await?;
+    while empty <= EMPTY_PACKETS_MAX {
+        let (command, length) = packet::read_head(from).await?;
+        if let (b'b', Some(ending)) = (command, &mut ending) {
+            empty += usize::from(!read_body(from, length, &mut ending.body).await?);
+            continue;
+        }
+        let data = packet::read_data(from, length).await?;
         let is_accepted = matches!(command, b'c' | b's' | b'a');
         if command == b'd' || (is_accepted && is_quarantined) {
             return Err(refuse(550, Enhanced(5, 7, 1), "the message is not accepted"));
         }
-        // A body part of only CRs and NULs counts as empty, because those bytes are dropped.
-        empty += usize::from(command == b'q' || data.iter().all(|b| matches!(b, b'\r' | 0)));
+        empty += usize::from(command == b'q' || data.iter().all(|b| *b == 0));
         match (command, &mut ending) {
             (b'c', _) => return Ok(Continuation::Continue),
             (b's', _) => return Ok(Continuation::Skip),
@@ -88,20 +91,29 @@ pub(super) async fn read(
             (b'y', _) => return Err(Stop::Refuse(parse_reply(&take_text(&mut &data[..])?)?)),
             (b'p', _) if data.is_empty() => {}
             (b'q', _) => is_quarantined = true,
-            (b'b', Some(ending)) => {
-                ending.body.push(&data)?;
-                if ending.body.bytes() > ending.body_bytes_max {
-                    // The original body is no fallback, because it may contain what the milter
-                    // wanted to remove.
-                    let why = "the message is too long after it was filtered";
-                    return Err(refuse(552, Enhanced(5, 3, 4), why));
-                }
-            }
             (_, Some(ending)) => parse_change(&mut ending.changes, command, &data, keeps_spaces)?,
             (_, None) => return Err(unexpected(command).into()),
         }
-        if empty > EMPTY_PACKETS_MAX {
-            return Err(FilterError::invalid("it does not end").into());
+    }
+    Err(FilterError::invalid("it does not end").into())
+}
+
+/// Appends a packet of `length` bytes to a new body, in pieces, because Rspamd sends a whole body
+/// as one packet. Returns whether it had more than CRs and NULs, which are dropped.
+async fn read_body(
+    from: &mut (impl AsyncRead + Unpin),
+    mut length: usize,
+    body: &mut BodyBuilder,
+) -> Result<bool, Stop> {
+    let mut has_text = false;
+    loop {
+        let data = packet::read_data(from, length.min(packet::DATA_BYTES_MAX)).await?;
+        has_text |= data.iter().any(|b| !matches!(b, b'\r' | 0));
+        body.push(&data)?;
+        body.check_size().map_err(Stop::Refuse)?;
+        length -= data.len();
+        if length == 0 {
+            return Ok(has_text);
         }
     }
 }
@@ -183,9 +195,11 @@ mod tests {
         for packet in packets.repeat(times).into_iter().chain([&b"c"[..]]) {
             packet::write(&mut wire, packet[0], &packet[1..]);
         }
-        let body =
-            BodyBuilder::new(Pool::new(Resource::FilterMemory, 1 << 20).portion(Party::RoleMail));
-        let mut ending = Modifications { changes: Changes::default(), body, body_bytes_max: 5000 };
+        let body = BodyBuilder::new(
+            Pool::new(Resource::FilterMemory, 1 << 20).portion(Party::RoleMail),
+            400_000,
+        );
+        let mut ending = Modifications { changes: Changes::default(), body };
         match read(&mut &wire[..], Some(&mut ending), false).await {
             Ok(_) | Err(Stop::Accept) => "accepted".to_owned(),
             Err(Stop::Refuse(reply)) => reply.to_string(),
@@ -200,11 +214,12 @@ mod tests {
             (&b"p"[..], 1001, "it does not end"),
             (b"b\r", 1001, "it does not end"),
             (b"qwhy\0", 1001, "it does not end"),
-            (b"bx", 5001, "552 5.3.4"),
+            (&[b'b'; 300_000], 2, "552 5.3.4"),
             (b"hX\0y\0", 1001, "more than 1000 changes"),
             (b"+<a@b.test>\0", 1001, "more than 1000 changes"),
             (&long, 9, "fields of over"),
-            (&[b'b'; 300_000], 1, "a packet of 300000 bytes"),
+            (&[b'b'; 300_000], 1, "accepted"),
+            (&vec![b'h'; 600_000], 1, "a packet of 599999 bytes"),
         ] {
             let found = result(&[packet], times).await;
             assert!(found.contains(expected), "{expected}: {found}");

@@ -9,7 +9,6 @@ use tokio::net::{TcpStream, UnixStream};
 use super::answer::{self, Continuation, Modifications, Stop};
 use super::opening::{self, MacroContext, SessionInfo};
 use super::packet::{self, DATA_BYTES_MAX, MilterEvent, Negotiated};
-use crate::filter::entry::Reader;
 use crate::filter::error::FilterError;
 use crate::filter::header::Header;
 use crate::filter::text::Text;
@@ -46,7 +45,8 @@ impl Dialog {
         let mut dialog = Self { stream, out: Vec::new(), negotiated, skipped: None };
         packet::write(&mut dialog.out, b'O', &Negotiated::offer());
         dialog.flush().await?;
-        let (command, data) = packet::read(&mut dialog.stream).await?;
+        let (command, length) = packet::read_head(&mut dialog.stream).await?;
+        let data = packet::read_data(&mut dialog.stream, length).await?;
         dialog.negotiated = Negotiated::parse(command, &data)?;
         Ok(dialog)
     }
@@ -98,7 +98,7 @@ impl Dialog {
         context: MacroContext<'_>,
         header: &Header,
     ) -> Result<(), Stop> {
-        for field in header.seen_by(Reader::Milter) {
+        for field in header.seen() {
             if !self.wants(packet::HEADER) {
                 break;
             }

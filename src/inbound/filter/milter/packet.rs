@@ -6,13 +6,11 @@ use std::net::{IpAddr, SocketAddr};
 
 use tokio::io::{AsyncRead, AsyncReadExt as _};
 
+use crate::filter::edit::FIELD_BYTES_MAX;
 use crate::filter::error::FilterError;
 
 /// The largest packet payload that libmilter accepts.
 pub(super) const DATA_BYTES_MAX: usize = 65_535;
-/// The maximum size of a packet from a milter. libmilter does not limit the size of a new header
-/// field.
-const PACKET_BYTES_MAX: usize = 256 * 1024;
 const VERSION: u32 = 6;
 /// The `SMFIF_*` flags that are offered: a milter may make every kind of change, and choose its own
 /// macros.
@@ -110,18 +108,26 @@ pub(super) fn write(out: &mut Vec<u8>, command: u8, data: &[u8]) {
     out.extend_from_slice(data);
 }
 
-/// Reads one packet, and returns its command letter and payload.
-pub(super) async fn read(
+/// Reads the beginning of a packet, and returns its command letter and the size of its payload.
+pub(super) async fn read_head(
     from: &mut (impl AsyncRead + Unpin),
-) -> Result<(u8, Vec<u8>), FilterError> {
-    let length = from.read_u32().await? as usize;
-    if !(1..=PACKET_BYTES_MAX).contains(&length) {
+) -> Result<(u8, usize), FilterError> {
+    let length = (from.read_u32().await? as usize).checked_sub(1);
+    let length = length.ok_or_else(|| FilterError::invalid("a packet of 0 bytes"))?;
+    Ok((from.read_u8().await?, length))
+}
+
+/// Reads `length` bytes of a payload. Only a new body can be longer than a header field.
+pub(super) async fn read_data(
+    from: &mut (impl AsyncRead + Unpin),
+    length: usize,
+) -> Result<Vec<u8>, FilterError> {
+    if length > FIELD_BYTES_MAX {
         return Err(FilterError::invalid(format!("a packet of {length} bytes")));
     }
-    let command = from.read_u8().await?;
-    let mut data = vec![0; length - 1];
+    let mut data = vec![0; length];
     from.read_exact(&mut data).await?;
-    Ok((command, data))
+    Ok(data)
 }
 
 /// Takes a big-endian 32-bit number from the front of `data`.

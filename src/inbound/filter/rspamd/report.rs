@@ -1,6 +1,9 @@
 //! Parses the answer of Rspamd, and interprets it as Rspamd's own milter does.
 
+use std::collections::BTreeMap;
+
 use serde::Deserialize;
+use serde::de::IgnoredAny;
 use serde_json::Value;
 
 use crate::filter::edit::{Changes, Edit};
@@ -19,13 +22,31 @@ pub(in crate::filter) enum Action {
     Reject,
 }
 
+/// What the malware scanners within Rspamd have done with a message.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(in crate::filter) enum Scan {
+    /// All scanners have run, and have reported nothing. There may be none.
+    Clean,
+    /// A rule has ended the check early, perhaps before the scanners had their turn.
+    Skipped,
+    /// A virus scanner could not check the message.
+    Failed,
+    /// A scanner has reported something.
+    Found,
+}
+
+/// The groups of the symbols of the modules that run scanners, such as ClamAV, ICAP and oletools.
+const ANTIVIRUS: &str = "antivirus";
+const EXTERNAL_SERVICES: &str = "external_services";
+
 /// Rspamd's verdict on a message, with the changes that it requests.
 #[derive(Debug)]
 pub(in crate::filter) struct Report {
     pub(in crate::filter) action: Action,
     pub(in crate::filter) score: f64,
-    /// Whether one of Rspamd's virus scanners has found something.
-    pub(in crate::filter) has_virus: bool,
+    /// Whether a rule has chosen the action, instead of the score.
+    pub(in crate::filter) is_forced: bool,
+    pub(in crate::filter) scan: Scan,
     /// The text that Rspamd suggests for the SMTP reply, if any.
     pub(in crate::filter) text: Option<String>,
     /// The changes that Rspamd requests. An invalid change must not cancel a rejection, because the
@@ -39,15 +60,29 @@ struct ScanResult {
     score: Option<f64>,
     /// The score at or above which Rspamd rejects.
     required_score: Option<f64>,
+    #[serde(default)]
+    is_skipped: bool,
+    /// The module that has forced the action. Rspamd 3.4 does not state it.
+    passthrough_module: Option<String>,
     subject: Option<String>,
     #[serde(default)]
     messages: Value,
     /// The rules that have matched, by their names.
     #[serde(default)]
-    symbols: Value,
+    symbols: BTreeMap<String, IgnoredAny>,
+    /// The groups of these rules, by their names.
+    #[serde(default)]
+    groups: BTreeMap<String, Group>,
     /// The requested header and envelope changes, in the form that a milter would make them.
     #[serde(default)]
     milter: Value,
+    #[serde(default, rename = "dkim-signature")]
+    dkim_signature: Value,
+}
+
+#[derive(Deserialize)]
+struct Group {
+    score: f64,
 }
 
 /// Parses the JSON answer of Rspamd's `/checkv2`.
@@ -55,36 +90,91 @@ pub(in crate::filter) fn read(json: &[u8]) -> Result<Report, FilterError> {
     let answer: ScanResult =
         serde_json::from_slice(json).map_err(|error| FilterError::invalid(error.to_string()))?;
     let score = answer.score.unwrap_or_default();
-    let name = answer.action.replace('_', " ");
-    let known = match name.as_str() {
-        // `greylist` is only a range of scores; a deferral is reported as `soft reject`.
-        "no action" | "greylist" => Some(Action::Accept),
-        "add header" | "rewrite subject" => Some(Action::Mark),
-        "soft reject" => Some(Action::Defer),
-        "reject" | "discard" | "quarantine" => Some(Action::Reject),
-        _ => None,
-    };
-    // For a custom action that an operator has defined, the score decides, and `X-Rspamd-Action`
-    // records the action's name.
-    let is_high = answer.required_score.is_some_and(|limit| limit > 0.0 && score >= limit);
-    let action = known.unwrap_or(if is_high { Action::Reject } else { Action::Accept });
-    let changes = parse_changes(&answer.milter).and_then(|mut changes| {
-        if known.is_none() {
-            let field = Field::text("X-Rspamd-Action", &answer.action)?;
-            changes.edit_header(Edit::Insert { index: usize::MAX, field })?;
+    let is_high = answer.required_score.filter(|limit| *limit > 0.0).map(|limit| score >= limit);
+    let known = answer.known_action();
+    // For a custom action that an operator has defined, the score decides.
+    let by_score = is_high == Some(true) && !answer.wants_no_action();
+    let action = known.unwrap_or(if by_score { Action::Reject } else { Action::Accept });
+    let text = answer.messages["smtp_message"].as_str().filter(|text| !text.is_empty());
+    // Rspamd 3.4 shows a forced action only indirectly: by the symbol of the module
+    // `force_actions`, by a score that calls for another action, or by the text of a reply.
+    let fits_score = is_high.is_none_or(|is_high| is_high == (action == Action::Reject));
+    let has_ended_early = answer.is_skipped
+        || answer.passthrough_module.is_some()
+        || answer.symbols.keys().any(|name| name.starts_with("FORCE_ACTION_"))
+        || !fits_score
+        || (text.is_some() && action != Action::Reject);
+    Ok(Report {
+        action,
+        score,
+        is_forced: has_ended_early || text.is_some(),
+        scan: answer.finding().unwrap_or(if has_ended_early { Scan::Skipped } else { Scan::Clean }),
+        text: text.map(reply_text),
+        changes: answer.changes(),
+    })
+}
+
+impl ScanResult {
+    fn has_action(&self, name: &str) -> bool {
+        self.action.replace('_', " ") == name
+    }
+
+    /// Returns whether a rule asks to report the action in a field, and not to apply it.
+    fn wants_no_action(&self) -> bool {
+        self.milter["no_action"] == true
+    }
+
+    fn known_action(&self) -> Option<Action> {
+        match self.action.replace('_', " ").as_str() {
+            _ if self.wants_no_action() => None,
+            // `greylist` is only a range of scores; a deferral is reported as `soft reject`.
+            "no action" | "greylist" => Some(Action::Accept),
+            "add header" | "rewrite subject" => Some(Action::Mark),
+            "soft reject" => Some(Action::Defer),
+            "reject" | "discard" | "quarantine" => Some(Action::Reject),
+            _ => None,
         }
-        if let Some(subject) = answer.subject.as_ref().filter(|_| name == "rewrite subject") {
-            let field = Some(Field::text("Subject", &encode_subject(subject))?);
-            changes.edit_header(Edit::Change { name: "Subject".into(), place: 1, field })?;
+    }
+
+    /// Returns what the scanners have reported, if anything. Operators choose the names of their
+    /// symbols, and the answer does not say which symbol is in which group. A failure has no
+    /// score, and Rspamd appends `_FAIL` to its name.
+    fn finding(&self) -> Option<Scan> {
+        let has_failure = self.symbols.keys().any(|name| name.ends_with("_FAIL"));
+        match self.groups.get(ANTIVIRUS) {
+            Some(group) if group.score == 0.0 && has_failure => Some(Scan::Failed),
+            Some(_) => Some(Scan::Found),
+            None => self.groups.contains_key(EXTERNAL_SERVICES).then_some(Scan::Found),
+        }
+    }
+
+    fn changes(&self) -> Result<Changes, FilterError> {
+        let mut changes = parse_changes(&self.milter)?;
+        let mut insert = |index, name, value| {
+            changes.edit_header(Edit::Insert { index, field: Field::text(name, value)? })
+        };
+        for (index, signature) in (1..).zip(as_list(&self.dkim_signature)) {
+            insert(index, "DKIM-Signature", text(signature)?)?;
+        }
+        if self.known_action().is_none() {
+            insert(usize::MAX, "X-Rspamd-Action", &self.action)?;
+        }
+        let mut replace = |name: &str, value: &str| {
+            let field = Some(Field::text(name, value)?);
+            changes.edit_header(Edit::Change { name: name.into(), place: 1, field })
+        };
+        match (&self.milter["spam_header"], &self.subject) {
+            (Value::String(value), _) if self.has_action("add header") => replace("X-Spam", value)?,
+            (Value::Object(fields), _) if self.has_action("add header") => {
+                fields.iter().try_for_each(|(name, value)| replace(name, text(value)?))?;
+            }
+            (_, Some(subject)) if self.has_action("rewrite subject") => {
+                replace("Subject", &encode_subject(subject))?;
+            }
+            _ => {}
         }
         Ok(changes)
-    });
-    let text = answer.messages["smtp_message"].as_str().filter(|text| !text.is_empty());
-    // These are the default symbols of the module `antivirus`, and its default reply.
-    let mut symbols = answer.symbols.as_object().into_iter().flatten();
-    let has_virus = symbols.any(|(name, _)| name.ends_with("_VIRUS"))
-        || text.is_some_and(|text| text.to_lowercase().contains("virus"));
-    Ok(Report { action, score, has_virus, text: text.map(reply_text), changes })
+    }
 }
 
 fn parse_changes(milter: &Value) -> Result<Changes, FilterError> {
@@ -171,15 +261,46 @@ mod tests {
     }
 
     #[test]
-    fn a_virus_is_recognized_by_its_symbol_or_its_reply() {
-        for (fields, has_virus) in [
-            (r#""symbols": {"CLAM_VIRUS": {}}"#, true),
-            (r#""messages": {"smtp_message": "clamav: virus found: \"Eicar\""}"#, true),
-            (r#""symbols": {"RBL_VIRUSFREE_BOTNET": {}, "GTUBE": {}}"#, false),
+    fn forced_actions_and_scans_are_known_from_what_rspamd_states() {
+        let (found, failed) = (r#""symbols": {"CLAMAV": {}}"#, r#""symbols": {"CLAMAV_FAIL": {}}"#);
+        let group = |name, score| format!(r#""groups": {{"{name}": {{"score": {score}}}}}"#);
+        let (unscored, reply) = (group("antivirus", 0), r#""messages": {"smtp_message": "virus"}"#);
+        for (action, score, fields, expected) in [
+            ("reject", 20, r#""symbols": {"ASN_FAIL": {}, "A_VIRUS": {}}"#, (false, Scan::Clean)),
+            ("reject", 20, reply, (true, Scan::Clean)),
+            ("reject", 1, &format!("{found}, {unscored}, {reply}"), (true, Scan::Found)),
+            ("reject", 20, &format!("{failed}, {}", group("antivirus", 20)), (false, Scan::Found)),
+            ("reject", 20, &group("external_services", 20), (false, Scan::Found)),
+            ("no action", 1, &format!("{failed}, {unscored}"), (false, Scan::Failed)),
+            ("reject", 15, r#""is_skipped": true"#, (true, Scan::Skipped)),
+            ("reject", 15, r#""passthrough_module": "multimap""#, (true, Scan::Skipped)),
+            ("no action", 12, r#""symbols": {"FORCE_ACTION_A": {}}"#, (true, Scan::Skipped)),
+            ("no action", 0, reply, (true, Scan::Skipped)),
+            ("no action", 20, found, (true, Scan::Skipped)),
+            ("reject", 1, found, (true, Scan::Skipped)),
         ] {
-            let report = read(format!(r#"{{"action": "reject", {fields}}}"#).as_bytes()).unwrap();
-            assert_eq!(report.has_virus, has_virus, "{fields}");
+            let json = format!(
+                r#"{{"action": "{action}", "score": {score}, "required_score": 15, {fields}}}"#
+            );
+            let report = read(json.as_bytes()).unwrap();
+            assert_eq!((report.is_forced, report.scan), expected, "{json}");
         }
+    }
+
+    #[test]
+    fn signatures_and_other_marks_are_changes_too() {
+        let changes = |json: &str| read(json.as_bytes()).unwrap().changes.unwrap().header;
+        let field = |name, value| Field::text(name, value).unwrap();
+        assert_eq!(
+            changes(r#"{"action": "no action", "dkim-signature": "v=1"}"#),
+            [Edit::Insert { index: 1, field: field("DKIM-Signature", "v=1") }]
+        );
+        assert_eq!(
+            changes(r#"{"action": "add header", "milter": {"spam_header": {"X-A": "1"}}}"#),
+            [Edit::Change { name: "X-A".into(), place: 1, field: Some(field("X-A", "1")) }]
+        );
+        let unapplied = read(br#"{"action": "reject", "milter": {"no_action": true}}"#).unwrap();
+        assert_eq!(unapplied.action, Action::Accept);
     }
 
     #[test]

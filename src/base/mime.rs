@@ -30,6 +30,17 @@ pub struct Text {
     pub status: String,
 }
 
+/// What the header of a message or a part says about its body.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub struct Content {
+    /// The media type in lowercase, such as `text/plain`, if it is stated.
+    pub media_type: Option<String>,
+    /// The boundary of a multipart.
+    pub boundary: Option<String>,
+    /// The transfer encoding in lowercase, such as `8bit`, if it is stated.
+    pub encoding: Option<String>,
+}
+
 impl<'a> Entity<'a> {
     /// Parses the header fields and the structure of a message. Bodies are decoded only when they
     /// are needed.
@@ -50,6 +61,21 @@ impl<'a> Entity<'a> {
     pub fn field_values(&self, name: &str) -> impl Iterator<Item = String> {
         let fields = self.0.headers().all(name);
         fields.map(|field| String::from_utf8_lossy(field.raw_value().trim_ascii()).into_owned())
+    }
+
+    /// Returns what the header says about the body.
+    pub fn content(&self) -> Content {
+        let kind = self.0.content_type();
+        let name = kind.map(|kind| format!("{}/{}", kind.ctype(), kind.subtype().unwrap_or("")));
+        let boundary = kind.and_then(|kind| kind.attribute("boundary"));
+        // A comment may follow the name of the encoding.
+        let encoding = self.field_values("Content-Transfer-Encoding").next();
+        let encoding = encoding.as_deref().and_then(|value| value.split([' ', '(']).next());
+        Content {
+            media_type: name.map(|name| name.to_ascii_lowercase()),
+            boundary: boundary.map(str::to_owned),
+            encoding: encoding.map(str::to_ascii_lowercase),
+        }
     }
 
     /// Returns the decoded Subject field (RFC 2047), unless it is missing or empty.

@@ -60,10 +60,15 @@ impl Postfix {
 
     /// A relay for `domain` that asks these milters.
     pub fn that_filters(domain: &str, milters: &str, next: SocketAddr) -> Self {
+        Self::that_passes_on(domain, next, &format!("smtpd_milters = {milters}\n"))
+    }
+
+    /// A relay for `domain`, with more lines of `main.cf`.
+    pub fn that_passes_on(domain: &str, next: SocketAddr, more: &str) -> Self {
         let (ip, port) = (next.ip(), next.port());
         let more = format!(
             "virtual_mailbox_domains =\nrelay_domains = {domain}\nrelay_transport = smtp\n\
-             relayhost = [{ip}]:{port}\nsmtp_host_lookup = native\nsmtpd_milters = {milters}\n\
+             relayhost = [{ip}]:{port}\nsmtp_host_lookup = native\n{more}\
              in_flow_delay = 0\nsmtpd_error_sleep_time = 0\nsmtp_connection_cache_on_demand = no\n"
         );
         Self::with(domain, &[], &more)

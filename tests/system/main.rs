@@ -45,6 +45,7 @@ mod delivery {
     mod ownership;
     mod real_servers;
     mod return_paths;
+    mod seven_bits;
     mod shared_servers;
     mod signatures;
     mod wildcards;
@@ -138,6 +139,7 @@ mod smtp {
     mod quarantine;
     mod recipient_list;
     mod results;
+    mod rspamd;
     mod senders;
     mod tls;
 }

@@ -39,7 +39,7 @@ pub use parse::{ReplyParseError, ReplyParser};
 pub use quarantine::{AllowRule, Quarantined};
 pub use recipient::{Notify, Recipient};
 pub use rejections::{RejectionKind, RejectionLog};
-pub use reply::{Enhanced, Reply, is_unprintable};
+pub use reply::{Enhanced, Reply, is_unprintable, printable};
 pub use role::Role;
 pub use stage::Stage;
 

@@ -5,7 +5,7 @@
 //! bounded, whatever a server sends. Invalid UTF-8 is replaced, and control characters become `?`,
 //! so that a reply cannot forge lines in logs or in our own replies.
 
-use super::reply::is_unprintable;
+use super::reply::printable;
 use super::{Enhanced, Reply};
 
 /// The size of one reply beyond which the connection is closed. Only the beginning of a long reply
@@ -227,17 +227,7 @@ fn split_line(line: &[u8]) -> Option<(u16, bool, &[u8])> {
 /// Makes reply text safe for logs and DSNs, by replacing control characters and trimming trailing
 /// white space.
 fn clean(text: &[u8]) -> String {
-    let text = String::from_utf8_lossy(text);
-    let text = text.trim_end();
-    if text.chars().any(is_unprintable) {
-        let printable = |c: char| match c {
-            '\t' => ' ',
-            c if is_unprintable(c) => '?',
-            c => c,
-        };
-        return text.chars().map(printable).collect();
-    }
-    text.to_owned()
+    printable(String::from_utf8_lossy(text).trim_end())
 }
 
 #[cfg(test)]

@@ -114,12 +114,17 @@ impl Reply {
     }
 }
 
-/// Returns whether `c` could manipulate a terminal, because it is a control character or changes
-/// the direction of text.
+/// Returns whether `c` could manipulate a terminal or a page, because it is a control character,
+/// ends a line, or changes the direction of text.
 pub fn is_unprintable(c: char) -> bool {
-    let turns =
-        matches!(c, '\u{200e}' | '\u{200f}' | '\u{202a}'..='\u{202e}' | '\u{2066}'..='\u{2069}');
-    c.is_control() || turns
+    let turns = matches!(c, '\u{61c}' | '\u{200e}' | '\u{200f}' | '\u{2066}'..='\u{2069}');
+    c.is_control() || turns || matches!(c, '\u{2028}'..='\u{202e}')
+}
+
+/// Makes outside text safe to show as one line. Call it after the text is decoded.
+pub fn printable(text: &str) -> String {
+    let replacement = |c: char| if c == '\t' { ' ' } else { '?' };
+    text.chars().map(|c| if is_unprintable(c) { replacement(c) } else { c }).collect()
 }
 
 impl fmt::Display for Reply {

@@ -6,6 +6,7 @@ use futures_util::future::BoxFuture;
 use mxfleet_base::smtp::{Envelope, Response, Stage};
 use mxfleet_spool::{EntryId, Spool};
 
+use super::form::Offer;
 use super::{LoadedMessage, MessageForm};
 use crate::client::{Connection, OutgoingMessage, Request};
 
@@ -65,7 +66,7 @@ pub async fn send(
             // are not sent.
             envelope.to_mut().recipients.iter_mut().for_each(|to| to.rewrite_domain(target));
         }
-        form.adapt_to_history(message, first).await;
+        form.adapt_to_history(Offer::new(message, connection), first).await;
         let (text, bytes) = form.text(message);
         let spool = spool.clone();
         let outgoing = OutgoingMessage {
@@ -82,7 +83,8 @@ pub async fn send(
         let mut answered = connection.deliver(outgoing).await;
         let refused = asked.iter().zip(&answered).filter(|(_, one)| is_refused_text(one));
         let mailboxes = refused.map(|(to, _)| mailbox(to)).collect::<HashSet<_>>().len();
-        let is_adapted = adapt_form(form, id, message, &mut answered, mailboxes).await;
+        let offer = Offer::new(message, connection);
+        let is_adapted = adapt_form(form, id, offer, &mut answered, mailboxes).await;
         // The recipients that the server had no room for go first in the next transaction (RFC 5321
         // section 4.5.3.1.10).
         let (left, tried): (Vec<_>, Vec<_>) =
@@ -124,17 +126,17 @@ fn is_refused_text(response: &Response) -> bool {
 async fn adapt_form(
     form: &mut MessageForm,
     id: EntryId,
-    message: &LoadedMessage,
+    offer: Offer<'_>,
     responses: &mut [Response],
     mailboxes: usize,
 ) -> bool {
     let mut refused: Vec<&mut Response> =
         responses.iter_mut().filter(|one| is_refused_text(one)).collect();
     let Some(failure) = refused.first().and_then(|one| one.failure()) else { return false };
-    if !form.adapt(message, failure, mailboxes).await {
+    if !form.adapt(offer, failure, mailboxes).await {
         return false;
     }
-    let how = if form.is_separate { "to each mailbox alone" } else { "with folded lines" };
+    let how = form.describe();
     tracing::info!(%id, "sending the message again, {how}, after the reply: {failure}");
     refused.iter_mut().for_each(|one| **one = Response::NotTried);
     true

@@ -6,13 +6,12 @@ use std::time::Duration;
 
 use futures_util::future::BoxFuture;
 use mxfleet_base::smtp::{Cause, Enhanced, Failure, Reply, Stage};
-use mxfleet_base::system::clock;
 use mxfleet_base::system::source_address::{connect, source_for};
 use mxfleet_base::telemetry::metrics::METRICS;
 use mxfleet_state::TlsPolicy;
 use mxfleet_state::domains::Extension::{Ehlo, StartTls};
 use mxfleet_state::domains::Extensions;
-use tokio::time::timeout;
+use tokio::time::{sleep, timeout};
 
 use super::capabilities::Capabilities;
 use super::introduce::proxy_header;
@@ -27,6 +26,9 @@ use crate::health::Workarounds;
 const LATE_REPLY_TIMEOUT: Duration = Duration::from_secs(1);
 /// The most extra replies that are awaited after the banner or the reply to EHLO.
 const LATE_REPLIES_MAX: usize = 50;
+/// The pause before a refused connection for a workaround is tried once more. Some servers allow
+/// only one connection, and notice late that the last one has ended.
+const RECONNECT_PAUSE: Duration = Duration::from_secs(2);
 
 /// Why a connection could not be opened.
 pub(super) enum OpenError {
@@ -90,11 +92,9 @@ pub(super) type Observer<'w> = &'w (dyn Fn(ConnectEvent<'_>) + Sync);
 pub(super) const NO_OBSERVER: Observer<'static> = &|_| ();
 
 impl Client {
-    /// Returns the workarounds that have helped with this server before. They may come from a
-    /// domain with another TLS policy, so EHLO stays on if this hop requires TLS.
+    /// Returns the workarounds that have helped with this server before.
     pub(super) fn known_workarounds(&self, hop: &Hop) -> Workarounds {
-        let known = self.learned_workarounds(hop).map(|(known, _)| known).unwrap_or_default();
-        if hop.tls == TlsPolicy::Opportunistic { known } else { known.with(Ehlo) }
+        self.learned_workarounds(hop).map(|(known, _)| known).unwrap_or_default()
     }
 
     /// Connects with the workarounds `first`, and adds others that prove necessary. `client` is the
@@ -109,6 +109,7 @@ impl Client {
         Box::pin(async move {
             let is_opportunistic = hop.tls == TlsPolicy::Opportunistic;
             let (mut workarounds, mut no_tls, mut no_ehlo) = (first, None, None);
+            let mut has_paused = false;
             loop {
                 match self.open(hop, workarounds, client, observer).await {
                     Ok(opened) => {
@@ -119,22 +120,13 @@ impl Client {
                         no_ehlo = Some(failure);
                         workarounds = workarounds.without(Ehlo);
                     }
-                    // HELO has failed, so EHLO is tried again: it may have failed only once, and
-                    // some servers do not accept HELO.
-                    Err(OpenError::Final(Failure { stage: Stage::Helo, .. }))
-                        if workarounds.disables(Ehlo) && no_ehlo.is_none() =>
-                    {
-                        self.health.forget_workarounds(&hop.key());
-                        workarounds = workarounds.with(Ehlo);
-                    }
                     Err(OpenError::Final(failure) | OpenError::Ehlo(failure)) => {
-                        // Some servers allow only one connection, and notice late that the last one
-                        // has ended. So the untried workarounds are kept for the next attempt.
-                        let is_new = client.is_none() && workarounds != self.known_workarounds(hop);
-                        if failure.stage <= Stage::Banner && is_new {
-                            self.health.remember_untried(&hop.key(), workarounds, clock::now());
+                        let is_new = workarounds != self.known_workarounds(hop);
+                        if failure.stage > Stage::Banner || !is_new || has_paused {
+                            return Err(no_ehlo.unwrap_or(failure));
                         }
-                        return Err(no_ehlo.unwrap_or(failure));
+                        sleep(RECONNECT_PAUSE).await;
+                        has_paused = true;
                     }
                     Err(OpenError::Tls(fault)) => {
                         let why = match no_tls.take() {

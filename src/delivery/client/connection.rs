@@ -193,6 +193,8 @@ impl Connection {
     /// its limits of transactions and rejections.
     pub fn is_usable(&mut self) -> bool {
         let max = self.workarounds.transactions_max.or(self.capabilities.transactions_max);
+        // Only the message for which encryption has failed does without it.
+        let max = if self.workarounds == self.workarounds.lasting() { max } else { Some(1) };
         let worn = max.is_some_and(|max| self.transactions >= max)
             || self.refusals >= self.limits.rejections_per_connection_max;
         let is_ahead = self.ahead.sent.is_some();
@@ -211,6 +213,11 @@ impl Connection {
     /// DSN of success gets one from this relay ("relayed").
     pub fn offers_dsn(&self) -> bool {
         self.capabilities.dsn
+    }
+
+    /// Returns whether the server has declared that it takes 8-bit text (RFC 6152).
+    pub(crate) fn offers_8bitmime(&self) -> bool {
+        self.capabilities.eight_bit_mime
     }
 
     /// Returns whom the rejections on this connection concern.

@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use mxfleet_base::smtp::{Address, Failure, Reply, Response, Stage, is_unprintable};
+use mxfleet_base::smtp::{Address, Failure, Reply, Response, Stage, printable};
 use mxfleet_state::TlsPolicy;
 use mxfleet_state::domains::Extension::{Ehlo, StartTls};
 use schemars::JsonSchema;
@@ -71,9 +71,8 @@ pub struct Finding {
 impl Finding {
     /// Creates a finding. Long text is truncated, and unprintable characters are replaced.
     pub fn new(step: DialogStep, grade: Grade, text: &str) -> Self {
-        let plain =
-            text.chars().take(FINDING_CHARS_MAX).map(|c| if is_unprintable(c) { '?' } else { c });
-        Self { step, grade, text: plain.collect() }
+        let start: String = text.chars().take(FINDING_CHARS_MAX).collect();
+        Self { step, grade, text: printable(&start) }
     }
 }
 

@@ -16,15 +16,6 @@ impl Text {
     pub(crate) fn folded(self) -> Self {
         Self::Pieces(Box::new(Folded { text: self, column: 0 }))
     }
-
-    /// Returns the number of bytes that [`Text::folded`] adds; 0 if no line is too long.
-    pub(crate) async fn growth_by_folding(mut self) -> Result<u64, TextError> {
-        let (mut column, mut growth) = (0, 0);
-        while let Some(piece) = self.next().await? {
-            growth += (fold(&piece, &mut column).len() - piece.len()) as u64;
-        }
-        Ok(growth)
-    }
 }
 
 struct Folded {

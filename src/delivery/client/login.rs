@@ -112,8 +112,9 @@ fn redact_password(text: &str, lines: &[String], password: &str) -> String {
 /// Fails if the file cannot be read, or is not one line of 1 to 1024 bytes without control
 /// characters. The error does not quote the content.
 pub fn read_password(path: &Path) -> io::Result<String> {
-    let mut text = String::new();
-    std::fs::File::open(path)?.take(2 * PASSWORD_BYTES_MAX as u64).read_to_string(&mut text)?;
+    let mut bytes = Vec::new();
+    std::fs::File::open(path)?.take(4 * PASSWORD_BYTES_MAX as u64).read_to_end(&mut bytes)?;
+    let text = mxfleet_base::system::text_file::decode(&bytes)?;
     let password = text.trim_end_matches(['\r', '\n']);
     if !(1..=PASSWORD_BYTES_MAX).contains(&password.len()) || password.contains(char::is_control) {
         let why =

@@ -15,6 +15,7 @@ mod fence;
 mod fold;
 mod introduce;
 mod login;
+mod seven_bit;
 mod socket;
 mod tls;
 mod transcript;
@@ -266,6 +267,16 @@ impl Text {
             Self::Pieces(source) => source.next_piece().await,
         }
     }
+
+    /// Reads the text to its end, and returns its size.
+    pub(crate) async fn measure(mut self) -> Result<TextSize, TextError> {
+        let mut size = TextSize::default();
+        while let Some(piece) = self.next().await? {
+            size.bytes += piece.len() as u64;
+            size.eight_bit += piece.iter().filter(|byte| !byte.is_ascii()).count() as u64;
+        }
+        Ok(size)
+    }
 }
 
 impl std::fmt::Debug for Text {
@@ -275,6 +286,14 @@ impl std::fmt::Debug for Text {
             Self::Pieces(_) => f.write_str("Pieces"),
         }
     }
+}
+
+/// The size of a text as it is sent.
+#[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
+pub(crate) struct TextSize {
+    pub(crate) bytes: u64,
+    /// The number of bytes that are not ASCII.
+    pub(crate) eight_bit: u64,
 }
 
 /// Why a text cannot be sent to its end.

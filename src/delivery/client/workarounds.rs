@@ -2,7 +2,7 @@
 //!
 //! [`suggest`] decides from the replies of a server whether to try again with a workaround. A
 //! workaround that has helped is kept for a while in `health`, so that the next connection starts
-//! with it.
+//! with it, unless it gives up encryption.
 
 use mxfleet_base::smtp::{Cause, Enhanced, Failure, Reply, Stage};
 use mxfleet_state::domains::{Extension, Extensions};
@@ -22,34 +22,26 @@ pub(crate) struct FailedTransaction<'a> {
     pub(crate) is_first: bool,
     /// Whether the connection is encrypted although TLS is optional.
     pub(crate) may_drop_tls: bool,
-    /// Whether TLS has failed in this attempt.
-    pub(crate) did_tls_fail: bool,
     /// The workarounds that the failed transaction already used.
     pub(crate) workarounds: Workarounds,
 }
 
 /// Returns the workarounds to try next, if the server may accept the same message with them.
 pub(crate) fn suggest(tried: &FailedTransaction<'_>) -> Option<Workarounds> {
-    let Failure { stage, cause, status, reply, .. } = tried.failure;
+    let Failure { stage, cause, reply, .. } = tried.failure;
     let now = tried.workarounds;
-    let with_tls = now.with(Extension::StartTls).with(Extension::Ehlo);
+    // EHLO may have failed only once. Without it there is neither TLS nor any other extension.
+    let with_ehlo = now.disables(Extension::Ehlo).then(|| now.with(Extension::Ehlo));
     let without_tls = tried.may_drop_tls.then(|| now.without(Extension::StartTls));
     match reply {
         None if cause.is_broken() && !tried.is_first => None,
         None if cause.is_broken() && *stage == Stage::Mail && tried.may_drop_tls => without_tls,
         None if cause.is_broken() && tried.was_grouped => Some(now.without(Extension::Pipelining)),
         None if cause.is_broken() => without_tls,
-        None if *cause != Cause::Unsupported => None,
-        // EHLO may have failed only once, and the server may have the missing extension.
-        None if now.disables(Extension::Ehlo) => Some(now.with(Extension::Ehlo)),
-        // The server may offer the missing extension only with TLS.
-        None if matches!(status, Enhanced(5, 6, _)) && now.disables(Extension::StartTls) => {
-            (!tried.did_tls_fail).then_some(with_tls)
-        }
-        // TLS is also retried if relaying is denied, because a server may identify this relay by
-        // its client certificate.
-        Some(reply) if needs_tls(reply) || (denies_relaying(reply) && with_tls != now) => {
-            (with_tls != now && !tried.did_tls_fail).then_some(with_tls)
+        None if *cause == Cause::Unsupported => with_ehlo,
+        // A server that denies relaying may identify this relay by its client certificate.
+        Some(reply) if needs_tls(reply) || (denies_relaying(reply) && with_ehlo.is_some()) => {
+            with_ehlo
         }
         Some(reply) if tried.may_drop_tls && is_tls_failure(*stage, reply) => without_tls,
         Some(reply) if tried.was_grouped && is_pipelining_failure(*stage, reply) => {

@@ -243,11 +243,6 @@ impl ServerHealth {
         self.save(server.clone());
     }
 
-    /// Remembers untried workarounds that may help, for the next attempt.
-    pub(super) fn remember_untried(&self, server: &ServerName, untried: Workarounds, now: Instant) {
-        self.workarounds.lock().remember_untried(server, untried, now);
-    }
-
     /// Forgets the workarounds for a server, so that it gets the usual dialog again.
     pub(super) fn forget_workarounds(self: &Arc<Self>, server: &ServerName) {
         if self.workarounds.lock().forget(server) {

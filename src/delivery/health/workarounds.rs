@@ -13,12 +13,8 @@ const SERVERS_MAX: usize = 10_000;
 /// How long a workaround is used after it has helped for the first time. The fault may have been a
 /// coincidence.
 const FIRST_LIFETIME: Duration = Duration::from_hours(1);
-/// How long a workaround is used if it is needed again. One that disables TLS still expires every
-/// hour, since TLS protects mail.
+/// How long a workaround is used if it is needed again.
 const LIFETIME: Duration = Duration::from_hours(24);
-/// How long a workaround is kept that could not be tried, because the server refused the second
-/// connection. The next attempt comes within this time.
-const UNTRIED_LIFETIME: Duration = Duration::from_mins(10);
 
 /// Deviations from the usual dialog that a server needs.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Default, Serialize, Deserialize)]
@@ -39,9 +35,11 @@ pub struct Workarounds {
 }
 
 impl Workarounds {
-    fn lifetime_max(self) -> Duration {
-        let allows_tls = !self.disables(Extension::StartTls) && !self.disables(Extension::Ehlo);
-        if allows_tls { LIFETIME } else { FIRST_LIFETIME }
+    /// Returns the workarounds that may apply to later mail. As in Postfix, each message gets its
+    /// own chance of encryption.
+    #[must_use]
+    pub(crate) fn lasting(self) -> Self {
+        self.with(Extension::StartTls).with(Extension::Ehlo)
     }
 
     pub(crate) fn disables(self, extension: Extension) -> bool {
@@ -89,17 +87,8 @@ impl WorkaroundCache {
 
     pub(super) fn learn(&mut self, server: &ServerName, helped: Workarounds, now: Instant) {
         let before = self.0.get(server).map(|(before, _)| *before);
-        let lifetime = if before == Some(helped) { helped.lifetime_max() } else { FIRST_LIFETIME };
+        let lifetime = if before == Some(helped) { LIFETIME } else { FIRST_LIFETIME };
         self.keep(server, helped, now, lifetime);
-    }
-
-    pub(super) fn remember_untried(
-        &mut self,
-        server: &ServerName,
-        untried: Workarounds,
-        now: Instant,
-    ) {
-        self.keep(server, untried, now, UNTRIED_LIFETIME);
     }
 
     /// Restores saved workarounds for the time that is `left`. That time is capped, because a wall
@@ -111,7 +100,9 @@ impl WorkaroundCache {
         now: Instant,
         left: Duration,
     ) {
-        self.keep(server, saved, now, left.min(saved.lifetime_max()));
+        if saved.lasting() != Workarounds::default() {
+            self.keep(server, saved.lasting(), now, left.min(LIFETIME));
+        }
     }
 
     fn keep(
@@ -150,26 +141,22 @@ mod tests {
         let mut known = WorkaroundCache::default();
         let hop = |n: u16| ("mx.example.test".to_owned(), SocketAddr::from(([192, 0, 2, 1], n)));
         let now = Instant::now();
-        let (slow, plain) =
-            (Workarounds::default().without(Pipelining), Workarounds::default().without(StartTls));
-        known.learn(&hop(1), plain, now);
-        known.learn(&hop(2), slow, now);
-        let helo = Workarounds::default().without(Ehlo);
-        known.learn(&hop(4), helo, now);
+        let slow = Workarounds::default().without(Pipelining);
+        known.learn(&hop(1), slow, now);
         let later = now + FIRST_LIFETIME;
-        for (n, workarounds, next) in
-            [(1, plain, FIRST_LIFETIME), (2, slow, LIFETIME), (4, helo, FIRST_LIFETIME)]
-        {
-            assert_eq!(known.get(&hop(n), now), Some((workarounds, later)));
-            assert_eq!(known.get(&hop(n), later), None);
-            known.learn(&hop(n), workarounds, later);
-            assert_eq!(known.get(&hop(n), later), Some((workarounds, later + next)));
-        }
+        assert_eq!(known.get(&hop(1), now), Some((slow, later)));
+        assert_eq!(known.get(&hop(1), later), None);
+        known.learn(&hop(2), slow, now);
+        known.learn(&hop(2), slow, later);
+        assert_eq!(known.get(&hop(2), later), Some((slow, later + LIFETIME)));
+        known.restore(&hop(3), Workarounds::default().without(StartTls), now, LIFETIME);
+        known.restore(&hop(4), slow.without(Ehlo), now, LIFETIME);
+        assert_eq!(known.get(&hop(4), now), Some((slow, now + LIFETIME)));
         assert_eq!(known.get(&hop(3), now), None);
         for n in 0..u16::try_from(SERVERS_MAX).unwrap() {
             known.learn(&hop(10 + n), slow, later + Duration::from_secs(1));
         }
         assert_eq!(known.0.len(), SERVERS_MAX);
-        assert_eq!(known.get(&hop(1), later), None, "the first to expire was forgotten");
+        assert_eq!(known.get(&hop(1), now), None, "the first to expire was forgotten");
     }
 }

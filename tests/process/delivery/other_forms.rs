@@ -1,10 +1,13 @@
 //! A refusal of the text is final only if no other form of the message passes.
 
+use std::sync::atomic::AtomicUsize;
+use std::sync::atomic::Ordering::SeqCst;
+
 use parking_lot::Mutex;
 
 use crate::support::SOON;
 use crate::support::node::Node;
-use crate::support::sink::{Action, Sink, Step};
+use crate::support::sink::{Action, Sink, SinkOptions, Step};
 
 const TO: [&str; 3] = ["jane@acme.test", "ghost@acme.test", "joe@acme.test"];
 
@@ -91,4 +94,27 @@ fn a_message_that_passes_in_no_form_fails_with_the_reply_of_the_server() {
         assert!(line.contains("status=bounced") && line.contains("in transaction 2"), "{line}");
     }
     node.await_empty_queue(SOON);
+}
+
+#[test]
+fn eight_bit_text_is_converted_only_after_a_server_without_8bitmime_has_refused_it() {
+    for (keyword, refusals, expected) in
+        [("DSN", 1, "Gr=C3=BC=C3=9Fe"), ("DSN", 0, "Grüße"), ("8BITMIME", 1, "")]
+    {
+        let dots = AtomicUsize::new(0);
+        let script = move |step: &Step<'_>| match step {
+            Step::Dot if dots.fetch_add(1, SeqCst) < refusals => Action::Reply("554 no".into()),
+            _ => Action::Default,
+        };
+        let (keywords, script) = (vec![keyword], Some(Box::new(script) as _));
+        let (node, sink) =
+            (Node::start(), Sink::with(SinkOptions { keywords, script, ..Default::default() }));
+        node.serve("acme.test", &sink.route());
+        let text = "Subject: x\r\n\r\nGrüße\r\n".as_bytes();
+        assert_eq!(node.client().deliver("a@sender.test", &TO[..1], text).code, 250);
+        node.await_empty_queue(SOON);
+        let text =
+            String::from_utf8(sink.received().pop().map_or(Vec::new(), |it| it.text)).unwrap();
+        assert_eq!(text.lines().last().unwrap_or_default(), expected, "{keyword}");
+    }
 }

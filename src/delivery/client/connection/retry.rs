@@ -146,7 +146,6 @@ impl Connection {
             was_grouped: self.capabilities.pipelining,
             is_first: self.transactions <= 1,
             may_drop_tls: self.may_drop_tls() && !may_be_recipient,
-            did_tls_fail: self.no_tls.is_some(),
             workarounds: self.workarounds,
         })
     }
@@ -185,7 +184,6 @@ impl Connection {
         {
             let mut responses = self.attempt(request, false, text).await;
             if text.is_none() {
-                self.workarounds.transactions_max = Some(1); // other mail keeps its encryption
                 for response in &mut responses {
                     if response.failure().is_some_and(|failure| failure.stage < Stage::Data) {
                         *response = Response::NotTried;
@@ -212,22 +210,14 @@ impl Connection {
         self.closed = true;
         self.wire.close().await;
         let loses_tls = next.disables(StartTls) && !self.workarounds.disables(StartTls);
-        let is_new = next != self.workarounds;
+        let is_new = next.lasting() != self.workarounds.lasting();
         let (client, hop) = (self.client.clone(), self.hop.clone());
         let (was_trial, no_tls) = (self.is_trial, self.no_tls.clone());
         let introduced = self.introduced.clone();
         let ip = introduced.as_ref().map(|introduced| introduced.ip);
-        let opened =
-            client.open_with_fallbacks(&hop, next, ip, NO_OBSERVER).await.inspect_err(|_| {
-                // The server may only have been restarted, which is no reason to do without TLS.
-                if loses_tls {
-                    client.health.forget_workarounds(&hop.key());
-                }
-            })?;
+        let opened = client.open_with_fallbacks(&hop, next, ip, NO_OBSERVER).await?;
         *self = Self { introduced, ..Self::new(client, hop, opened) };
-        // Dropping TLS is not remembered as a workaround, because one lost connection is no reason
-        // to do without TLS for longer.
-        self.is_trial |= !loses_tls && (was_trial || is_new);
+        self.is_trial |= was_trial || is_new;
         if loses_tls {
             self.no_tls = Some("the session failed after the TLS handshake".to_owned());
         } else if next.disables(StartTls) && self.no_tls.is_none() {
@@ -280,12 +270,13 @@ impl Connection {
         // client shows nothing about others.
         if self.is_trial && !self.has_forwarded_client() && responses.iter().any(helped) {
             self.is_trial = false;
-            if self.workarounds == Workarounds::default() {
+            let lasting = self.workarounds.lasting();
+            if lasting == Workarounds::default() {
                 return self.client.health.forget_workarounds(&self.hop.key());
             }
-            self.client.health.learn(&self.hop.key(), self.workarounds, clock::now());
+            self.client.health.learn(&self.hop.key(), lasting, clock::now());
             let relay = self.relay();
-            tracing::info!(relay, "this server needs workarounds: {}", self.workarounds);
+            tracing::info!(relay, "this server needs workarounds: {lasting}");
         }
     }
 }

@@ -3,8 +3,8 @@
 use std::time::Duration;
 
 use mxfleet_base::config::Limits;
-use mxfleet_base::smtp::{BodyType, Response};
-use mxfleet_state::TlsPolicy::{Opportunistic, Require};
+use mxfleet_base::smtp::BodyType;
+use mxfleet_state::TlsPolicy::Opportunistic;
 use mxfleet_state::domains::SmtpOptions;
 use test_servers::mail::Playback;
 
@@ -166,62 +166,42 @@ async fn a_server_that_hangs_up_at_ehlo_gets_helo() {
     let helo = format!("> 220 mx\n< HELO client.example.test\n> 250 mx\n{TAKE}");
     for end in ["reset", "> 502 what?"] {
         let got = deliver(&[&format!("> 220 mx\n< EHLO\n{end}"), &helo], 1).await;
-        assert_eq!(got, delivered(1, "without ehlo"), "{end}");
+        assert_eq!(got, delivered(1, ""), "{end}");
     }
 }
 
 #[tokio::test]
-async fn a_workaround_is_kept_if_the_server_refuses_the_second_connection() {
+async fn a_refused_connection_for_a_workaround_is_tried_once_more() {
     let busy = "> 421 too many connections from your address";
     let helo = format!("> 220 mx\n< HELO client.example.test\n> 250 mx\n{TAKE}");
-    let server = Playback::start(&["> 220 mx\n< EHLO\nreset", busy, &helo]);
-    let (client, hop) = (client(), server.hop(Opportunistic));
-    assert_eq!(
-        short(&[Response::Failed(client.connect(&hop).await.unwrap_err())]),
-        ["helo broken"]
-    );
-    let mut connection = client.connect(&hop).await.unwrap();
-    let envelope = envelope(&["a@example.test"]);
-    let responses = connection.deliver(outgoing(&envelope, &[0], "x\r\n")).await;
-    assert_eq!(short(&responses), ["final-dot 250"]);
-    connection.quit().await;
-    server.played().await;
+    assert_eq!(deliver(&["> 220 mx\n< EHLO\nreset", busy, &helo], 1).await, delivered(1, ""));
 }
 
 #[tokio::test]
-async fn a_server_that_hung_up_at_ehlo_once_gets_it_again_if_helo_fails() {
-    for refusal in ["> 502 5.5.1 not implemented", "> 451 later", "> 421 use EHLO", "reset"] {
-        let helo = format!("> 220 mx\n< HELO\n{refusal}");
-        let scripts = ["> 220 mx\n< EHLO\nreset", "reset", &helo, &format!("{HELLO}{TAKE}")];
-        let server = Playback::start(&scripts);
+async fn the_next_message_gets_ehlo_and_starttls_again() {
+    let offer = "> 220 mx\n< EHLO\n> 250-mx\n> 250 STARTTLS\n";
+    for (failing, fallback) in [
+        ("> 220 mx\n< EHLO\nreset".to_owned(), format!("> 220 mx\n< HELO\n> 250 mx\n{TAKE}")),
+        (format!("{offer}< STARTTLS\n> 454 not now"), format!("{offer}{TAKE}")),
+    ] {
+        let server = Playback::start(&[&failing, &fallback, &failing, &fallback]);
         let (client, hop) = (client(), server.hop(Opportunistic));
-        client.connect(&hop).await.unwrap_err();
-        let mut connection = client.connect(&hop).await.unwrap();
         let envelope = envelope(&["a@example.test"]);
-        let responses = connection.deliver(outgoing(&envelope, &[0], "x\r\n")).await;
-        assert_eq!(short(&responses), ["final-dot 250"], "{refusal}");
-        assert_eq!(client.learned_workarounds(&hop), None, "{refusal}");
+        for _ in 0..2 {
+            let mut connection = client.connect(&hop).await.unwrap();
+            let responses = connection.deliver(outgoing(&envelope, &[0], "x\r\n")).await;
+            assert_eq!(short(&responses), ["final-dot 250"]);
+            assert!(!connection.is_usable());
+        }
         server.played().await;
     }
-}
-
-#[tokio::test]
-async fn a_domain_that_requires_tls_gets_ehlo_although_another_one_needed_helo() {
-    let helo = format!("> 220 mx\n< HELO\n> 250 mx\n{TAKE}");
-    let offer = "> 220 mx\n< EHLO\n> 250-mx\n> 250 STARTTLS\n< STARTTLS\n> 454 not now";
-    let server = Playback::start(&["> 220 mx\n< EHLO\nreset", &helo, offer]);
-    let (client, envelope) = (client(), envelope(&["a@example.test"]));
-    let mut connection = client.connect(&server.hop(Opportunistic)).await.unwrap();
-    connection.deliver(outgoing(&envelope, &[0], "x\r\n")).await;
-    client.connect(&server.hop(Require)).await.unwrap_err();
-    server.played().await;
 }
 
 #[tokio::test]
 async fn a_rejection_is_temporary_if_the_connection_for_another_try_is_refused() {
     let busy = "> 421 too many connections from your address";
     let parameter = format!("{HELLO}< MAIL\n> 555 SIZE not supported");
-    assert_eq!(deliver(&[&parameter, busy], 1).await.0, ["mail broken"]);
+    assert_eq!(deliver(&[&parameter, busy, busy], 1).await.0, ["mail broken"]);
     let limited = format!("{HELLO}{TAKE}< MAIL\n> 550 5.7.0 too many messages");
     let got = deliver(&[&limited, busy], 2).await;
     assert_eq!(got.0, ["final-dot 250", "mail broken"]);

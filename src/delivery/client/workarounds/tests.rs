@@ -12,7 +12,6 @@ fn suggested(failure: &Failure, change: impl Fn(&mut FailedTransaction<'_>)) -> 
         was_grouped: true,
         is_first: true,
         may_drop_tls: false,
-        did_tls_fail: false,
         workarounds: Workarounds::default(),
     };
     change(&mut tried);
@@ -69,35 +68,27 @@ fn a_connection_that_dies_after_the_handshake_is_repeated_without_tls() {
     let died = Failure::broken(Stage::Mail, Cause::Closed, "lost connection");
     let encrypted = |tried: &mut FailedTransaction<'_>| tried.may_drop_tls = true;
     assert_eq!(suggested(&died, encrypted), Some("without starttls".to_owned()));
-    // The server may have got a valid certificate since.
     let insists = reply(Stage::Mail, "530 5.7.0 Must issue a STARTTLS command first");
     let plain = |tried: &mut FailedTransaction<'_>| {
         tried.workarounds = Workarounds::default().without(StartTls).without(Size);
     };
-    assert_eq!(suggested(&insists, plain), Some("without size".to_owned()));
-    let failed = |tried: &mut FailedTransaction<'_>| {
-        plain(tried);
-        tried.did_tls_fail = true;
-    };
-    assert_eq!(suggested(&insists, failed), None);
+    assert_eq!(suggested(&insists, plain), None, "TLS has just failed");
 }
 
 #[test]
 fn a_workaround_ends_if_it_prevents_a_delivery() {
     let no_smtputf8 = Failure::new(Stage::Mail, Cause::Unsupported, Enhanced(5, 6, 7), "no");
-    for (extension, failure) in [
-        (StartTls, reply(Stage::Rcpt, "451 5.7.3 STARTTLS is required to send mail")),
-        (StartTls, reply(Stage::Rcpt, "450 4.7.1 Session encryption is required")),
-        (StartTls, reply(Stage::Rcpt, "550 TLS required")),
-        (Ehlo, reply(Stage::Rcpt, "530 5.7.0 Must issue a STARTTLS command first")),
-        (StartTls, reply(Stage::Rcpt, "454 4.7.1 <a@b.test>: Relay access denied")),
-        (Ehlo, reply(Stage::Rcpt, "550 relay not permitted")),
-        (Ehlo, no_smtputf8.clone()),
-        (StartTls, no_smtputf8),
+    for failure in [
+        reply(Stage::Rcpt, "451 5.7.3 STARTTLS is required to send mail"),
+        reply(Stage::Rcpt, "450 4.7.1 Session encryption is required"),
+        reply(Stage::Rcpt, "550 TLS required"),
+        reply(Stage::Rcpt, "530 5.7.0 Must issue a STARTTLS command first"),
+        reply(Stage::Rcpt, "454 4.7.1 <a@b.test>: Relay access denied"),
+        reply(Stage::Rcpt, "550 relay not permitted"),
+        no_smtputf8,
     ] {
-        let used = |tried: &mut FailedTransaction<'_>| {
-            tried.workarounds = tried.workarounds.without(extension)
-        };
+        let used =
+            |tried: &mut FailedTransaction<'_>| tried.workarounds = tried.workarounds.without(Ehlo);
         assert_eq!(suggested(&failure, used), Some(String::new()), "{failure:?}");
         assert_eq!(suggested(&failure, |_| ()), None, "{failure:?}");
     }

@@ -119,7 +119,7 @@ impl Node {
         let (mx_port, own) = (config.delivery.mx_port, host_identity(config));
         let router = Router::new(cluster.clone(), dns.clone(), own.clone(), mx_port, &limits)
             .with_verification(config.delivery.verify_domains);
-        let tls = Arc::new(TlsIdentity::load(&[])?);
+        let tls = Arc::new(TlsIdentity::load(hostname, &[])?);
         load_certificates(config, &tls);
         let client =
             Client::new(hostname.clone(), Arc::clone(&limits), &root_certificates(config))?

@@ -15,7 +15,7 @@ use mxfleet_state::OwnerId;
 
 use super::Inbound;
 use super::intake::{Draft, Intake};
-use crate::filter::{Refusal, has_quarantine, printable};
+use crate::filter::{Refusal, excerpt, has_quarantine};
 
 /// How many KiB of rejected mail to one customer are kept within `RATE_PERIOD`. Good mail waits
 /// for the sync of all that was written before it, so a flood must not keep the disk busy.
@@ -61,7 +61,7 @@ impl<I: Intake> Inbound<I> {
 
     /// Returns the state of each recipient of a message that was rejected with `reply`.
     fn states(&self, envelope: &Envelope, reply: &Reply) -> Vec<RecipientState> {
-        let (view, text) = (self.policy.state(), printable(&reply.to_string()));
+        let (view, text) = (self.policy.state(), excerpt(&reply.to_string()));
         let state = |to| RecipientState {
             outcome: Some(match has_quarantine(&view, to) {
                 true => Outcome::Quarantined,

@@ -4,7 +4,6 @@
 use std::path::{Path, PathBuf};
 
 use data_encoding::BASE64;
-use mxfleet_base::system::text_file;
 use rustls::pki_types::{CertificateDer, PrivateKeyDer};
 use x509_parser::certificate::X509Certificate;
 use x509_parser::parse_x509_certificate;
@@ -49,8 +48,7 @@ impl Pem {
     /// Decodes the content of a PEM file. `path` names the file in error messages.
     pub(super) fn new(path: &Path, bytes: &[u8]) -> Result<Self, PemError> {
         // Comments in a PEM file may have any encoding.
-        let text = text_file::decode(bytes).map(|(text, _)| text);
-        let text = text.unwrap_or_else(|_| String::from_utf8_lossy(bytes).into_owned());
+        let (text, ..) = encoding_rs::UTF_8.decode(bytes);
         // Concatenated PEM files may lack a line break between them.
         let text = text.replace("----------BEGIN ", "-----\n-----BEGIN ");
         let pem = Self { path: path.to_owned(), text };
@@ -256,7 +254,7 @@ mod tests {
             joined.into_bytes(),
             format!("\u{feff}  {}", format!("{leaf}{root}").replace('\n', "\r\n  ")).into_bytes(),
             [&b"subject=O = B\xe4ckerei\n"[..], leaf.as_bytes(), root.as_bytes()].concat(),
-            format!("{leaf}{root}").encode_utf16().flat_map(u16::to_le_bytes).collect(),
+            format!("\u{feff}{leaf}{root}").encode_utf16().flat_map(u16::to_le_bytes).collect(),
         ] {
             let pair = CertificatePair::parse(&chain, key.as_bytes()).unwrap();
             assert_eq!(pair.names, ["mx.test"]);

@@ -83,6 +83,6 @@ impl<I: Intake> Inbound<I> {
             let networks = view.settings().get(settings::smtp::NO_STARTTLS_NETWORKS);
             networks.iter().any(|network| network.contains(&client))
         };
-        self.tls.as_ref().is_some_and(|tls| tls.is_ready()) && !is_hidden()
+        self.tls.is_some() && !is_hidden()
     }
 }

@@ -8,6 +8,7 @@ use std::sync::Arc;
 
 use arc_swap::ArcSwap;
 use mxfleet_base::system::crypto;
+use rcgen::{CertificateParams, DnType, KeyPair};
 use rustls::client::ResolvesClientCert;
 use rustls::crypto::CryptoProvider;
 use rustls::crypto::ring::Ticketer; // that of aws_lc_rs delays the start to collect entropy
@@ -55,6 +56,9 @@ pub enum TlsError {
     /// The TLS library rejects the configuration.
     #[error("cannot configure TLS: {0}")]
     Setup(rustls::Error),
+    /// No self-signed certificate could be created.
+    #[error("cannot create a self-signed certificate: {0}")]
+    SelfSigned(#[from] rcgen::Error),
 }
 
 fn describe_key_error(error: &rustls::Error) -> String {
@@ -84,6 +88,8 @@ struct CertificateStore {
     /// The certificates of the configuration file, which take precedence over those of the fleet.
     files: ArcSwap<Certificates>,
     fleet: ArcSwap<Certificates>,
+    /// The certificate of a host that has no other. Most senders accept it (RFC 7435).
+    self_signed: Arc<CertifiedKey>,
 }
 
 /// A set of parsed certificates with their keys, indexed by DNS name.
@@ -142,14 +148,16 @@ impl CertificatePair {
 
 impl TlsIdentity {
     /// Loads certificates from `files`, which may be empty. The first certificate is the default.
+    /// While there is none, a self-signed one for `hostname` is used.
     ///
     /// # Errors
     ///
     /// Fails at the first file that is unreadable or holds no usable certificate or key, or with
     /// [`TlsError::Setup`] if the TLS library rejects the configuration.
-    pub fn load(files: &[CertificateFiles]) -> Result<Self, TlsError> {
+    pub fn load(hostname: &str, files: &[CertificateFiles]) -> Result<Self, TlsError> {
         let files = ArcSwap::from_pointee(Self::read(files)?);
-        let store = Arc::new(CertificateStore { files, fleet: ArcSwap::default() });
+        let self_signed = self_signed(hostname)?.key;
+        let store = Arc::new(CertificateStore { files, fleet: ArcSwap::default(), self_signed });
         let all = crypto::provider();
         let mut usual = CryptoProvider::clone(&all);
         usual.kx_groups.retain(|group| group.name() != SLOW_GROUP);
@@ -220,9 +228,15 @@ impl TlsIdentity {
         self.store.fleet.store(Arc::new(Certificates::from_pairs(pairs)));
     }
 
-    /// Returns whether at least one certificate is loaded, so that TLS can be offered.
-    pub fn is_ready(&self) -> bool {
+    /// Returns whether the host has a certificate besides its self-signed one.
+    pub fn has_certificate(&self) -> bool {
         self.store.has_certs()
+    }
+
+    /// Returns whether servers that verify the certificates of their clients can accept one of
+    /// this host's.
+    pub fn has_client_certificate(&self) -> bool {
+        self.store.select(None, is_for_clients).is_some()
     }
 
     /// Returns whether a certificate covers `name`, which must be in lowercase.
@@ -313,13 +327,16 @@ impl ResolvesServerCert for CertificateStore {
         let usable = self.select(hello.server_name(), |key| can_sign(key, schemes));
         // Falling back to an unusable certificate gives the client a TLS alert that names the
         // cause.
-        usable.or_else(|| self.select(None, |_| true))
+        let any = usable.or_else(|| self.select(None, |_| true));
+        Some(any.unwrap_or_else(|| Arc::clone(&self.self_signed)))
     }
 }
 
 impl ResolvesClientCert for CertificateStore {
     fn resolve(&self, _: &[&[u8]], schemes: &[SignatureScheme]) -> Option<Arc<CertifiedKey>> {
-        self.select(None, |key| can_sign(key, schemes))
+        // A server that compares only the name or the fingerprint accepts any purpose.
+        let valid = self.select(None, |key| can_sign(key, schemes) && is_for_clients(key));
+        valid.or_else(|| self.select(None, |key| can_sign(key, schemes)))
     }
 
     fn has_certs(&self) -> bool {
@@ -329,6 +346,21 @@ impl ResolvesClientCert for CertificateStore {
 
 fn can_sign(key: &CertifiedKey, schemes: &[SignatureScheme]) -> bool {
     key.key.choose_scheme(schemes).is_some()
+}
+
+/// Returns whether a certificate may authenticate clients (RFC 5280 section 4.2.1.12).
+fn is_for_clients(key: &CertifiedKey) -> bool {
+    let leaf = key.cert.first().and_then(|der| x509_parser::parse_x509_certificate(der).ok());
+    let Some((_, leaf)) = leaf else { return false };
+    let purposes = leaf.extended_key_usage();
+    purposes.is_ok_and(|found| found.is_none_or(|purposes| purposes.value.client_auth))
+}
+
+fn self_signed(hostname: &str) -> Result<CertificatePair, TlsError> {
+    let (key, mut params) = (KeyPair::generate()?, CertificateParams::new([hostname.to_owned()])?);
+    params.distinguished_name.push(DnType::CommonName, hostname);
+    let certificate = params.self_signed(&key)?;
+    CertificatePair::parse(certificate.pem().as_bytes(), key.serialize_pem().as_bytes())
 }
 
 /// Returns the earliest expiry time in a certificate chain, in Unix seconds.

@@ -137,19 +137,35 @@ fn check_certificates(parts: &Parts) -> Vec<Problem> {
         parts.tls.earliest_expiry().map(|ends| UnixTime::from_secs(ends.max(0).unsigned_abs()));
     let own = cluster.gauges().ok().and_then(|gauges| gauges.certificate_ends_at);
     let renew = "Renew its file. For that of an MX name, see `mxfleet name cert list`.";
-    let missing = (!parts.tls.is_ready()).then(|| {
+    let missing = (!parts.tls.has_certificate()).then(|| {
         let remedy = "Add `[[smtp.certificates]]` to the configuration, or get certificates for \
                       the MX names by ACME.";
         Degraded.problem(
             Check::Tls,
-            "STARTTLS is not offered, because there is no certificate",
+            "the only certificate is self-signed, which senders that verify it refuse",
             remedy,
         )
     });
     let all = [
         missing,
+        check_client_certificate(parts),
         expiring("a certificate for SMTP", smtp, renew),
         expiring("the certificate for the cluster", own, "Follow the runbook CertificateExpiring."),
     ];
     all.into_iter().flatten().collect()
+}
+
+fn check_client_certificate(parts: &Parts) -> Option<Problem> {
+    if parts.tls.has_client_certificate() {
+        return None;
+    }
+    let state = parts.mailer.cluster.view();
+    let domain = state.domains().iter().find(|domain| domain.options.client_certificate)?;
+    let cause = format!(
+        "{} has --client-certificate, but no certificate of this host is valid for clients",
+        domain.name
+    );
+    let remedy = "Add one with the key usage clientAuth to `[[smtp.certificates]]`. Those of \
+                  Let's Encrypt lack it, so servers that verify the purpose refuse them.";
+    Some(Degraded.problem(Check::Tls, cause, remedy))
 }

@@ -37,7 +37,7 @@ impl Ports {
         Some(Self {
             hostname: parts.mailer.hostname.clone(),
             addresses: local.listening.expected_addresses(host),
-            has_certificate: parts.tls.is_ready(),
+            has_certificate: true,
         })
     }
 

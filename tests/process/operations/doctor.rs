@@ -11,13 +11,15 @@ fn doctor_names_what_an_installation_lacks_and_exits_with_3() {
     std::fs::write(node.config(), config).unwrap();
     node.restart();
     node.serve("acme.test", "192.0.2.9:25");
+    node.admin(&["domain", "set", "acme.test", "--client-certificate", "on"]);
     node.admin(&["operator", "add", "billing", "--role", "provisioning", "--expires", "2d"]);
     node.admin(&["operator", "add", "jane", "--role", "admin"]);
     let done = node.try_admin(&["doctor"]);
     let found = String::from_utf8(done.stdout).unwrap();
     assert_eq!(done.status.code(), Some(3), "{found}");
     for expected in [
-        "mx1: STARTTLS is not offered",
+        "mx1: the only certificate is self-signed",
+        "mx1: acme.test has --client-certificate, but no certificate of this host is valid",
         "missing/deliveries.log cannot be opened: No such file",
         "mx1: it cannot deliver mail for acme.test",
         "mx1: nobody reads mail to postmaster@",

@@ -196,12 +196,12 @@ fn a_missing_handshake_times_out() {
 }
 
 #[test]
-fn a_node_without_certificates_does_not_offer_tls() {
-    let node = Node::start();
+fn a_node_without_certificates_offers_a_self_signed_one() {
+    let (node, folder) = (Node::start(), scratch());
     let mut client = Smtp::connect(node.smtp());
-    let hello = client.command("EHLO client.test");
-    assert!(!hello.text.contains("STARTTLS"), "{hello:?}");
-    assert!((500..503).contains(&client.command("STARTTLS").code));
+    assert!(client.command("EHLO client.test").text.contains("STARTTLS"));
+    let refusal = client.starttls(&Ca::new(folder.path()), "mx1.test").try_reply().unwrap_err();
+    assert!(refusal.to_string().contains("UnknownIssuer"), "{refusal}");
 }
 
 /// A customer's server with a certificate of this authority.

@@ -22,7 +22,7 @@ fn a_certificate_is_found_by_each_of_its_names() {
     let dir = tempfile::tempdir().unwrap();
     let first = write(dir.path(), "a", &["mx-a.relay.example"]);
     let second = write(dir.path(), "b", &["MX-B.relay.example", "*.wild.example"]);
-    let identity = TlsIdentity::load(&[first, second]).unwrap();
+    let identity = TlsIdentity::load("mx1.test", &[first, second]).unwrap();
     for name in ["mx-a.relay.example", "mx-b.relay.example", "any.wild.example"] {
         assert!(identity.has_name(name), "{name}");
     }
@@ -37,7 +37,7 @@ fn an_invalid_file_is_reported_and_the_old_certificates_stay() {
     let dir = tempfile::tempdir().unwrap();
     let files = write(dir.path(), "a", &["mx-a.relay.example"]);
     let files = [files];
-    let identity = TlsIdentity::load(&files).unwrap();
+    let identity = TlsIdentity::load("mx1.test", &files).unwrap();
 
     std::fs::write(&files[0].chain, "nothing").unwrap();
     let error = TlsIdentity::read(&files).unwrap_err();
@@ -58,10 +58,10 @@ fn an_unusable_certificate_does_not_disable_the_others() {
     let bad = write(dir.path(), "a", &["a.test"]);
     let good = write(dir.path(), "b", &["b.test"]);
     std::fs::write(&bad.chain, "").unwrap();
-    let identity = TlsIdentity::load(&[]).unwrap();
+    let identity = TlsIdentity::load("mx1.test", &[]).unwrap();
     let errors = identity.renew(&[bad, good.clone()]);
     assert!(errors.len() == 1 && errors[0].to_string().contains("a.pem"), "{errors:?}");
-    assert!(identity.has_name("b.test") && identity.is_ready());
+    assert!(identity.has_name("b.test") && identity.has_certificate());
 
     std::fs::write(&good.key, "").unwrap();
     let renewed = write(dir.path(), "a", &["a.test"]);
@@ -72,19 +72,19 @@ fn an_unusable_certificate_does_not_disable_the_others() {
 #[test]
 fn the_certificates_of_the_fleet_are_used_after_those_of_the_host() {
     let dir = tempfile::tempdir().unwrap();
-    let identity = TlsIdentity::load(&[]).unwrap();
-    assert!(!identity.is_ready());
+    let identity = TlsIdentity::load("mx1.test", &[]).unwrap();
+    assert!(!identity.has_certificate());
     let files = write(dir.path(), "a", &["mx-a.relay.example"]);
     let (chain, key) = (std::fs::read(&files.chain), std::fs::read(&files.key));
     let pair = CertificatePair::parse(&chain.unwrap(), &key.unwrap()).unwrap();
     assert_eq!(pair.names, ["mx-a.relay.example"]);
     identity.replace_fleet(vec![pair]);
-    assert!(identity.is_ready() && identity.has_name("mx-a.relay.example"));
+    assert!(identity.has_certificate() && identity.has_name("mx-a.relay.example"));
     let own = write(dir.path(), "b", &["mx1.relay.example"]);
     identity.replace(TlsIdentity::read(&[own]).unwrap());
     assert!(identity.has_name("mx-a.relay.example") && identity.has_name("mx1.relay.example"));
     identity.replace_fleet(Vec::new());
-    assert!(!identity.has_name("mx-a.relay.example") && identity.is_ready());
+    assert!(!identity.has_name("mx-a.relay.example") && identity.has_certificate());
 }
 
 #[test]
@@ -93,7 +93,7 @@ fn a_key_of_another_certificate_is_rejected() {
     let first = write(dir.path(), "a", &["a.example"]);
     let second = write(dir.path(), "b", &["b.example"]);
     let mixed = CertificateFiles { chain: first.chain, key: second.key };
-    assert!(matches!(TlsIdentity::load(&[mixed]), Err(TlsError::Key { .. })));
+    assert!(matches!(TlsIdentity::load("mx1.test", &[mixed]), Err(TlsError::Key { .. })));
 }
 
 /// The key exchange group and the kind of two handshakes by a client with these groups.
@@ -138,7 +138,7 @@ async fn clients_get_a_cheap_key_exchange_and_resume_their_sessions() {
     let dir = tempfile::tempdir().unwrap();
     let files = write(dir.path(), "a", &["mx-a.relay.example"]);
     let root = files.chain.clone();
-    let identity = TlsIdentity::load(&[files]).unwrap();
+    let identity = TlsIdentity::load("mx1.test", &[files]).unwrap();
     for (offered, expected) in [
         (&[X25519MLKEM768, X25519][..], X25519MLKEM768),
         (&[secp384r1, X25519], X25519),
@@ -149,5 +149,21 @@ async fn clients_get_a_cheap_key_exchange_and_resume_their_sessions() {
         let groups: Vec<NamedGroup> = found.iter().map(|(group, _)| *group).collect();
         assert_eq!(groups, [expected; 2], "{offered:?}");
         assert_eq!(found[1].1, rustls::HandshakeKind::Resumed, "{offered:?}");
+    }
+}
+
+#[test]
+fn a_certificate_for_servers_only_is_not_valid_for_clients() {
+    use rcgen::ExtendedKeyUsagePurpose::{ClientAuth, ServerAuth};
+    for (purposes, is_valid) in
+        [(vec![], true), (vec![ServerAuth], false), (vec![ServerAuth, ClientAuth], true)]
+    {
+        let (key, mut params) = (KeyPair::generate().unwrap(), CertificateParams::default());
+        params.extended_key_usages = purposes;
+        let (chain, key) = (params.self_signed(&key).unwrap().pem(), key.serialize_pem());
+        let identity = TlsIdentity::load("mx1.test", &[]).unwrap();
+        identity
+            .replace_fleet(vec![CertificatePair::parse(chain.as_bytes(), key.as_bytes()).unwrap()]);
+        assert_eq!(identity.has_client_certificate(), is_valid);
     }
 }

@@ -260,7 +260,6 @@ fn open_port(
     roster: Arc<Admission>,
     substitute: Option<Arc<dyn NodeEndpoint>>,
 ) -> Result<(Arc<Credentials>, Arc<dyn NodeEndpoint>), StartError> {
-    let reset_secret = authority::hash(stored.key.secret_der());
     let credentials = Credentials::new(stored.authority, stored.certificate, stored.key)
         .map_err(|error| StartError::Network(error.to_string()))?;
     if let Some(port) = substitute {
@@ -273,7 +272,7 @@ fn open_port(
         resolver: Arc::clone(&config.resolver),
         segmentation_offload: config.segmentation_offload,
     };
-    let endpoint = QuicEndpoint::bind(config, &credentials, roster, &reset_secret)?;
+    let endpoint = QuicEndpoint::bind(config, &credentials, roster)?;
     Ok((credentials, Arc::new(endpoint)))
 }
 

@@ -66,7 +66,6 @@ impl QuicEndpoint {
         config: EndpointConfig,
         credentials: &Arc<Credentials>,
         roster: Arc<dyn Roster>,
-        reset_secret: &[u8],
     ) -> Result<Self, EndpointError> {
         let EndpointConfig { node, listen, advertise, resolver, segmentation_offload } = config;
         let failed = |source| EndpointError::Listen { address: listen, source };
@@ -76,15 +75,12 @@ impl QuicEndpoint {
         let mut client =
             quinn::ClientConfig::new(Arc::new(credentials.client_config(Arc::clone(&roster))?));
         client.transport_config(transport);
-        // The key for QUIC's stateless resets survives restarts, so peers notice a restart at once
-        // instead of timing out.
-        let reset_key = ring::hmac::Key::new(ring::hmac::HMAC_SHA256, reset_secret);
         let socket = bind(listen).map_err(failed)?;
         if let Err(error) = set_socket_recv_buffer_size(&socket, RECEIVE_BUFFER_BYTES) {
             tracing::warn!(%error, "cannot enlarge the receive buffer, so packets may be lost");
         }
         let endpoint = quinn::Endpoint::new(
-            quinn::EndpointConfig::new(Arc::new(reset_key)),
+            quinn::EndpointConfig::default(),
             Some(server),
             socket,
             Arc::new(TokioRuntime),

@@ -132,7 +132,7 @@ fn endpoint(authority: &Authority, node: HostId) -> QuicEndpoint {
         resolver: no_resolver(),
         segmentation_offload: true,
     };
-    QuicEndpoint::bind(config, &credentials(authority, node), Arc::new(Stub), &[1; 64]).unwrap()
+    QuicEndpoint::bind(config, &credentials(authority, node), Arc::new(Stub)).unwrap()
 }
 
 impl QuicEndpoint {

@@ -90,14 +90,15 @@ impl Answer {
     }
 }
 
-/// Returns how long a response may be cached.
+/// Returns how long a response may be cached. Behind aliases, an answer can have records and still
+/// be negative (RFC 2308 section 2.1).
 pub(super) fn ttl(response: &Response) -> Duration {
     let seconds = |ttl: u32| Duration::from_secs(ttl.into());
-    match response.answers.iter().map(|record| record.ttl).min() {
-        Some(ttl) => seconds(ttl).min(TTL_MAX),
-        None => seconds(negative_ttl(response).unwrap_or_default())
-            .clamp(NEGATIVE_TTL_MIN, NEGATIVE_TTL_MAX),
-    }
+    let of_records = response.answers.iter().map(|record| seconds(record.ttl)).min();
+    let is_missing = of_records.is_none() || response.code == ResponseCode::NXDomain;
+    let of_absence = negative_ttl(response).or(is_missing.then_some(0));
+    let of_absence = of_absence.map(|ttl| seconds(ttl).clamp(NEGATIVE_TTL_MIN, NEGATIVE_TTL_MAX));
+    of_records.into_iter().chain(of_absence).fold(TTL_MAX, Duration::min)
 }
 
 /// Returns the TTL of a negative answer, in seconds, from its SOA record (RFC 2308 section 5).
@@ -106,4 +107,29 @@ fn negative_ttl(response: &Response) -> Option<u32> {
         RecordData::Authority(minimum) => Some(record.ttl.min(minimum)),
         _ => None,
     })
+}
+
+#[cfg(test)]
+mod tests {
+    use super::super::wire::Record;
+    use super::*;
+
+    #[test]
+    fn a_name_that_is_missing_behind_an_alias_is_cached_like_any_missing_name() {
+        let record = |ttl, data| Record { owner: String::new(), kind: RecordType::A, ttl, data };
+        for (code, alias_ttl, minimum, expected) in [
+            (ResponseCode::NXDomain, 3600, Some(7), 7),
+            (ResponseCode::NoError, 3600, Some(7), 7),
+            (ResponseCode::NXDomain, 3600, Some(9999), 300),
+            (ResponseCode::NXDomain, 3600, None, 5),
+            (ResponseCode::NXDomain, 2, Some(7), 2),
+            (ResponseCode::NoError, 3600, None, 3600),
+        ] {
+            let answers = vec![record(alias_ttl, RecordData::Alias(String::new()))];
+            let authorities = Vec::from_iter(minimum.map(|n| record(n, RecordData::Authority(n))));
+            let response =
+                Response { code, is_competent: true, question: None, answers, authorities };
+            assert_eq!(ttl(&response).as_secs(), expected, "{response:?}");
+        }
+    }
 }

@@ -83,7 +83,8 @@ fn is_on_outgoing_interface(from: IpAddr, to: SocketAddr) -> bool {
         let v4 = address.as_sockaddr_in().map(|v4| IpAddr::from(v4.ip()));
         v4.or_else(|| address.as_sockaddr_in6().map(|v6| v6.ip().into()))
     };
-    let all: Vec<_> = getifaddrs().into_iter().flatten().collect();
+    // If a sandbox hides the interfaces, nothing speaks against the operator's choice.
+    let Ok(all) = getifaddrs().map(Vec::from_iter) else { return true };
     let interface = |ip: IpAddr| {
         let found = all.iter().find(|one| one.address.as_ref().and_then(ip_of) == Some(ip))?;
         // A secondary address of an interface may have a label such as `eth0:1`.

@@ -144,7 +144,10 @@ pub(super) const PAGE_BYTES: u64 = 4096;
 
 /// Opens the database at `path`. All connections must be made here, so that they use the same VFS.
 pub(crate) fn connect(path: &Path, flags: OpenFlags) -> rusqlite::Result<Connection> {
-    Connection::open_with_flags_and_vfs(path, flags, VFS)
+    let db = Connection::open_with_flags_and_vfs(path, flags, VFS)?;
+    // A read-only container has no place for temporary files.
+    db.pragma_update(None, "temp_store", "memory")?;
+    Ok(db)
 }
 
 /// Returns whether `error` means that the database is corrupt or has another schema version.

@@ -5,7 +5,7 @@ use crate::support::ca::Ca;
 use crate::support::dane::{served_certificate, tlsa};
 use crate::support::dns::{DnsOptions, NameServer, Software, tsig_key};
 use crate::support::fleet::{Fleet, assert_fails, on_loopback};
-use crate::support::node::Setup;
+use crate::support::node::{Node, Setup};
 use crate::support::pebble::{LIFE, Pebble};
 use crate::support::{SOON, eventually, free_address, scratch};
 
@@ -132,4 +132,29 @@ fn every_node_shows_why_a_name_has_no_certificate() {
     });
     node.admin(&["settings", "set", "mx.acme_directory", ""]);
     eventually("it goes on without", SOON, || is_active(third));
+}
+
+#[test]
+fn a_failed_challenge_is_shown_with_the_reason_of_the_acme_server() {
+    let key = tsig_key("mxfleet");
+    let options = DnsOptions { key: Some(key.clone()), copies: None };
+    let authority = NameServer::with(Software::Bind, &[(ZONE, "")], &options);
+    let stale = NameServer::start(Software::Bind, &[(ZONE, "_acme-challenge.mx-a TXT old")]);
+    let folder = scratch();
+    let ca = Ca::new(folder.path());
+    let directory = Pebble::start(&ca, &stale, folder.path());
+    let acme_ca = Some(ca.file().to_owned());
+    let node = Node::with(&Setup { tsig_key: Some(key), acme_ca, ..Setup::default() });
+    let (server, url) = (authority.address().to_string(), directory.directory());
+    for (setting, value) in
+        [("mx.zone", ZONE), ("mx.dns_primary", &server), ("mx.acme_directory", &url)]
+    {
+        node.admin(&["settings", "set", setting, value]);
+    }
+    node.admin(&["host", "set", "mx1", "--address", "127.0.0.11"]);
+    node.admin(&["name", "add", NAMES[0], "--host", "mx1"]);
+    eventually("the reason", SOON * 2, || {
+        let table = node.admin(&["name", "list"]);
+        table.contains("rejected the challenge") && table.contains("Correct value not found")
+    });
 }

@@ -4,11 +4,12 @@ use std::io;
 use std::path::Path;
 
 use instant_acme::{Account, AccountCredentials, NewAccount};
-use mxfleet_base::system::{crypto, private};
+use mxfleet_base::system::private;
 use mxfleet_state::{State, settings};
 use mxfleet_util::block_in_place;
 use serde::{Deserialize, Serialize};
 
+use super::client::Client;
 use super::{AcmeOptions, IssueError};
 
 /// The content of the account file: an ACME account and the directory URL of its server.
@@ -34,19 +35,16 @@ pub(super) fn forget(acme: &AcmeOptions) -> Result<(), IssueError> {
 /// none.
 pub(super) async fn open(
     acme: &AcmeOptions,
+    client: &Client,
     state: &State,
     directory: &str,
 ) -> Result<Account, IssueError> {
-    crypto::provider(); // the library uses the installed one
-    let builder = || match &acme.ca_file {
-        Some(file) => Account::builder_with_root(file),
-        None => Account::builder(),
-    };
+    let builder = || Account::builder_with_http(Box::new(client.clone()));
     let path = &acme.account_file;
     let failed = |source| IssueError::Account { path: path.clone(), source };
     match read(path) {
         Ok(stored) if stored.directory == directory => {
-            return Ok(builder()?.from_credentials(stored.credentials).await?);
+            return Ok(builder().from_credentials(stored.credentials).await?);
         }
         Ok(_) => {} // it is an account of another server
         Err(error) if error.kind() == io::ErrorKind::NotFound => {}
@@ -63,7 +61,7 @@ pub(super) async fn open(
         terms_of_service_agreed: true,
         only_return_existing: false,
     };
-    let created = builder()?.create(&new, directory.to_owned(), None).await?;
+    let created = builder().create(&new, directory.to_owned(), None).await?;
     let (account, credentials) = created;
     let stored = StoredAccount { directory: directory.to_owned(), credentials };
     block_in_place(|| private::write_json(path, &stored)).map_err(failed)?;

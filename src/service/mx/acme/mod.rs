@@ -6,9 +6,10 @@
 
 mod account;
 mod challenge;
+mod client;
 mod order;
+mod pauses;
 
-use std::collections::HashMap;
 use std::io;
 use std::path::PathBuf;
 use std::time::Duration;
@@ -18,6 +19,7 @@ use instant_acme::{
 };
 use mxfleet_base::system::clock::wall_time;
 use mxfleet_cluster::Cluster;
+use mxfleet_delivery::client::{ClientError, Roots, verifying_tls_config};
 use mxfleet_state::certificates::{Certificate, CertificateCommand};
 use mxfleet_state::{Command, State, VaultError, settings};
 use mxfleet_util::tick;
@@ -25,15 +27,13 @@ use rcgen::{CertificateParams, DistinguishedName, KeyPair};
 use tokio::time::Instant;
 
 use self::challenge::{Challenge, Progress};
+use self::client::Client;
 use self::order::{NewCertificate, names_due};
+use self::pauses::Pauses;
 use super::certificates::{CertificateError, seal_certificate};
 use super::dns::{DnsAccess, SyncError};
 
 const CHECK_EVERY: Duration = Duration::from_secs(5);
-/// The pause after a failed order. ACME servers allow only a few failures per hour.
-const FAILURE_PAUSE: Duration = Duration::from_mins(15);
-/// The pause after the ACME server's rate limit is exceeded.
-const RATE_LIMIT_PAUSE: Duration = Duration::from_hours(1);
 /// The longest wait for a rejected challenge record to expire from DNS caches. Few resolvers cache
 /// for longer.
 const CACHE_WAIT_MAX: Duration = Duration::from_hours(24);
@@ -68,8 +68,10 @@ enum IssueError {
     #[error("the ACME server does not offer DNS-01 for the name")]
     NoChallenge,
     /// The ACME server rejected the challenge. The duration is the TTL of the challenge record.
-    #[error("the ACME server rejected the challenge: the order is {0:?}")]
-    Denied(OrderStatus, Duration),
+    #[error("the ACME server rejected the challenge: {0}")]
+    Denied(String, Duration),
+    #[error(transparent)]
+    Roots(#[from] ClientError),
     #[error("cannot publish the challenge in DNS: {0}")]
     Dns(#[from] SyncError),
     #[error("invalid key: {0}")]
@@ -90,15 +92,9 @@ enum IssueError {
 }
 
 impl IssueError {
-    /// Returns how long to wait after this error before ordering the same names again.
-    fn retry_delay(&self) -> Duration {
-        match self {
-            // Until the TTL expires, the ACME server's resolver may still answer with the rejected
-            // challenge.
-            Self::Denied(_, ttl) => (*ttl).clamp(FAILURE_PAUSE, CACHE_WAIT_MAX),
-            _ if self.is_any_of(&["rateLimited"]) => RATE_LIMIT_PAUSE,
-            _ => FAILURE_PAUSE,
-        }
+    /// Returns how long the ACME server's resolver may still answer with a rejected challenge.
+    fn cache_wait(&self) -> Duration {
+        if let Self::Denied(_, ttl) = self { CACHE_WAIT_MAX.min(*ttl) } else { Duration::ZERO }
     }
 
     /// Returns whether the ACME server reported one of the error types `kinds` (RFC 8555 section
@@ -117,8 +113,7 @@ impl CertificateIssuer {
 
     /// Orders certificates as they become due. Never returns.
     pub(super) async fn run(self) {
-        let mut paused: HashMap<String, Instant> = HashMap::new();
-        let mut used = None;
+        let (mut pauses, mut used) = (Pauses::default(), None);
         loop {
             tick(CHECK_EVERY).await;
             let state = self.cluster.view();
@@ -128,22 +123,36 @@ impl CertificateIssuer {
             };
             let uses = Some((directory.to_owned(), self.dns.target(&state)));
             if uses != used {
-                (paused, used) = (HashMap::new(), uses); // the new settings may work
+                (pauses, used) = (Pauses::default(), uses); // the new settings may work
             }
-            paused.retain(|_, until| *until > Instant::now());
-            let now = wall_time();
-            let due = names_due(&state, now).find(|name| !paused.contains_key(*name));
-            let Some(name) = due else { continue };
+            let is_ready = |name: &&str| !pauses.is_paused(name, Instant::now());
+            let Some(name) = names_due(&state, wall_time()).find(is_ready) else { continue };
             let order = NewCertificate::for_name(&state, name);
-            match self.issue(&state, directory, &order).await {
-                Ok(()) => tracing::info!(name, "issued a certificate"),
+            let (issued, retry_after) = match self.client() {
+                Ok(client) => {
+                    (self.issue(&client, &state, directory, &order).await, client.retry_after())
+                }
+                Err(error) => (Err(error), None),
+            };
+            match issued {
+                Ok(()) => {
+                    tracing::info!(name, "issued a certificate");
+                    order.names.iter().for_each(|name| pauses.succeed(name));
+                }
                 Err(error) => {
                     self.report_error(directory, &order, &error).await;
-                    let until = Instant::now() + error.retry_delay();
-                    paused.extend(order.names.into_iter().map(|name| (name, until)));
+                    let asked = error.cache_wait().max(retry_after.unwrap_or_default());
+                    for name in order.names {
+                        pauses.fail(name, asked, Instant::now());
+                    }
                 }
             }
         }
+    }
+
+    fn client(&self) -> Result<Client, IssueError> {
+        let roots = self.acme.ca_file.clone().map_or(Roots::System, Roots::File);
+        Ok(Client::new(verifying_tls_config(&roots)?))
     }
 
     /// Returns whether this node should still order `new` from the ACME server at `directory`.
@@ -180,6 +189,7 @@ impl CertificateIssuer {
 
     async fn issue(
         &self,
+        client: &Client,
         state: &State,
         directory: &str,
         new: &NewCertificate,
@@ -187,11 +197,11 @@ impl CertificateIssuer {
         if let Some(name) = &new.would_lose {
             return Err(IssueError::CoversOthers(name.clone()));
         }
-        let mut order = match self.order(state, directory, new).await {
+        let mut order = match self.order(client, state, directory, new).await {
             Err(error) if error.is_any_of(account::REJECTED_ACCOUNT_ERRORS) => {
                 tracing::info!("creating another ACME account: {error}");
                 account::forget(&self.acme)?;
-                self.order(state, directory, new).await?
+                self.order(client, state, directory, new).await?
             }
             ordered => ordered?,
         };
@@ -223,11 +233,12 @@ impl CertificateIssuer {
 
     async fn order(
         &self,
+        client: &Client,
         state: &State,
         directory: &str,
         new: &NewCertificate,
     ) -> Result<Order, IssueError> {
-        let account = account::open(&self.acme, state, directory).await?;
+        let account = account::open(&self.acme, client, state, directory).await?;
         let identifiers: Vec<_> = new.names.iter().cloned().map(Identifier::Dns).collect();
         Ok(account.new_order(&NewOrder::new(&identifiers)).await?)
     }
@@ -257,13 +268,12 @@ impl CertificateIssuer {
             published?;
             challenge.set_ready().await?;
         }
-        match order.poll_ready(&TIMEOUT).await? {
-            OrderStatus::Ready | OrderStatus::Valid => Ok(()),
-            other => {
-                let ttl = challenges.iter().map(|record| record.ttl).max();
-                Err(IssueError::Denied(other, ttl.unwrap_or_default()))
-            }
+        let polled = order.poll_ready(&TIMEOUT).await;
+        if order.state().status != OrderStatus::Invalid {
+            return Ok(polled.map(drop)?);
         }
+        let ttl = challenges.iter().map(|record| record.ttl).max();
+        Err(IssueError::Denied(why_invalid(order).await?, ttl.unwrap_or_default()))
     }
 
     /// Publishes a challenge record and waits until all name servers have it, reporting errors in
@@ -302,6 +312,20 @@ impl CertificateIssuer {
         let pem = self.cluster.open_sealed(row.seal_context(), &row.sealed_key)?;
         Ok(KeyPair::from_pem(&String::from_utf8_lossy(&pem))?)
     }
+}
+
+/// Returns why an order is invalid. Let's Encrypt states that only in the challenge that has failed
+/// (RFC 8555 section 8.2).
+async fn why_invalid(order: &mut Order) -> Result<String, IssueError> {
+    let mut authorizations = order.authorizations();
+    while let Some(authorization) = authorizations.next().await {
+        let mut authorization = authorization?;
+        let challenges = &authorization.refresh().await?.challenges;
+        if let Some(problem) = challenges.iter().find_map(|challenge| challenge.error.as_ref()) {
+            return Ok(problem.to_string());
+        }
+    }
+    Ok(order.state().error.as_ref().map_or_else(|| "no reason".to_owned(), ToString::to_string))
 }
 
 /// Finalizes the ACME order with a certificate signing request for `key`.

@@ -3,7 +3,9 @@
 use clap::Subcommand;
 use mxfleet_state::State;
 use mxfleet_state::domains::SenderRules;
-use mxfleet_state::senders::{RuleTable, SenderCommand, SenderRule, sender_pattern};
+use mxfleet_state::senders::{
+    RuleTable, SenderCommand, SenderRule, pattern_to_change, sender_pattern,
+};
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
@@ -14,7 +16,7 @@ use super::{Admin, Answer, run_blocking};
 
 const PATTERNS_HELP: &str = "Patterns:\n  \
     jane@shop.example        this sender, also with an address extension\n  \
-    shop.example             senders in this domain\n  \
+    shop.example             senders in this domain; also *@shop.example\n  \
     *.shop.example           senders in its subdomains\n  \
     192.0.2.7, 192.0.2.0/24  clients with this address, or in this network\n  \
     client:mx.shop.example   clients with this name in DNS; also client:*.shop.example\n\n\
@@ -37,8 +39,8 @@ pub enum SenderCall {
         #[arg(required = true, value_name = "PATTERN")]
         patterns: Vec<String>,
     },
-    /// Exempt senders or clients from wider rules, DNS lists and Rspamd; for the last two, a sender
-    /// must pass SPF, or in the From field SPF or DKIM
+    /// Exempt senders or clients from wider rules, DNS lists and the spam score; for the last two, a
+    /// sender must pass SPF, or in the From field SPF or DKIM
     #[command(after_help = PATTERNS_HELP)]
     Allow {
         /// Addresses, domains, networks or names of clients
@@ -111,7 +113,9 @@ async fn set_rules(
             SenderCommand::RULES_MAX
         )));
     }
-    let patterns: Result<Vec<_>, _> = texts.iter().map(|text| sender_pattern(text)).collect();
+    let view = admin.view();
+    let patterns = texts.iter().map(|text| pattern_to_change(text, rule, view.senders()));
+    let patterns: Result<Vec<_>, _> = patterns.collect();
     let patterns = patterns.map_err(|error| ApiError::invalid(error.to_string()))?;
     let rules = patterns.into_iter().map(|pattern| (pattern, rule)).collect();
     admin.change(SenderCommand::Change { rules }, options).await

@@ -4,15 +4,13 @@ use std::io::Read as _;
 use std::path::Path;
 
 use anyhow::Context as _;
-use mxfleet_base::system::text_file::{Encoding, decode};
-
-use super::output::sanitize;
+use mxfleet_base::system::text_file::decode;
 
 /// The size from which a file is refused. That is the configuration of half a million domains, or
 /// an export in LDIF for the longest list of recipients.
 const FILE_BYTES_MAX: u64 = 128 << 20;
 
-/// Reads a text file in any common encoding. The path `-` means standard input.
+/// Reads a text file. The path `-` means standard input.
 pub(super) fn read(path: &Path) -> anyhow::Result<String> {
     read_at_most(path, FILE_BYTES_MAX)
 }
@@ -35,10 +33,5 @@ pub(super) fn read_at_most(path: &Path, limit: u64) -> anyhow::Result<String> {
         cannot_read(),
         limit >> 20
     );
-    let (text, encoding) = decode(&bytes).with_context(cannot_read)?;
-    if encoding == Encoding::Utf16 {
-        let note = format!("note: {} is encoded in UTF-16, not UTF-8", path.display());
-        eprintln!("{}", sanitize(&note));
-    }
-    Ok(text)
+    decode(&bytes).with_context(cannot_read)
 }

@@ -16,7 +16,7 @@ pub use commands::SenderCommand;
 use compact_str::CompactString;
 use ipnet::IpNet;
 pub use matching::{RuleTable, SenderRule};
-pub use pattern::{PatternError, sender_pattern};
+pub use pattern::{PatternError, pattern_to_change, sender_pattern};
 
 use crate::State;
 use crate::collections::Sharded;

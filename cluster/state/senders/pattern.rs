@@ -4,7 +4,7 @@
 //! | Pattern | Matches |
 //! | --- | --- |
 //! | `jane@shop.test` | This sender, also with an address extension |
-//! | `shop.test` | Senders in this domain |
+//! | `shop.test` | Senders in this domain; also written `*@shop.test` |
 //! | `*.shop.test` | Senders in its subdomains, at any depth |
 //! | `192.0.2.7`, `192.0.2.0/24` | Clients with this address, or in this network |
 //! | `client:mx.shop.test`, `client:*.shop.test` | Clients with this confirmed name in DNS |
@@ -13,6 +13,7 @@ use std::net::IpAddr;
 
 use ipnet::{IpNet, Ipv4Net};
 
+use super::{RuleTable, SenderRule};
 use crate::text::is_host_name;
 
 /// The maximum length of a pattern: that of a path in RFC 5321 section 4.5.3.1.3, without its angle
@@ -29,7 +30,7 @@ pub(super) const SUBDOMAIN_PREFIX: &str = "*.";
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 #[error(
     "{0:?} is not an address, a domain, *.DOMAIN, an IP address, a network such as \
-     192.0.2.0/24, or client:HOSTNAME"
+     192.0.2.0/24, or client:HOSTNAME; `*` stands only for all of a domain"
 )]
 pub struct PatternError(String);
 
@@ -43,7 +44,11 @@ pub struct PatternError(String);
 /// `client:HOSTNAME`, or if the result exceeds 254 bytes.
 pub fn sender_pattern(text: &str) -> Result<String, PatternError> {
     let text = text.trim();
-    let lower = Some(text).filter(|text| text.len() <= TEXT_BYTES_MAX).map(str::to_ascii_lowercase);
+    // Other programs write `*@DOMAIN` or `@DOMAIN` for all senders of a domain.
+    let plain = text.strip_prefix("*@").or(text.strip_prefix('@'));
+    let plain = plain.filter(|domain| !domain.contains(['@', ':']) && network(domain).is_none());
+    let lower = Some(plain.unwrap_or(text)).filter(|text| text.len() <= TEXT_BYTES_MAX);
+    let lower = lower.map(str::to_ascii_lowercase);
     let pattern = lower.and_then(|lower| match network(&lower) {
         Some(network) => Some(network_pattern(network)),
         None => {
@@ -52,8 +57,33 @@ pub fn sender_pattern(text: &str) -> Result<String, PatternError> {
             Some(format!("{start}{domain}"))
         }
     });
-    let pattern = pattern.filter(|pattern| is_pattern(pattern));
+    let pattern = pattern.filter(|pattern| is_pattern(pattern) && can_match(pattern));
     pattern.ok_or_else(|| PatternError(text.chars().take(PATTERN_BYTES_MAX).collect()))
+}
+
+/// Returns the pattern that a change of a rule names with `text`. A rule that is to be removed may
+/// be one of the `stored` ones that [`sender_pattern`] refuses or spells differently.
+///
+/// # Errors
+///
+/// Fails like [`sender_pattern`].
+pub fn pattern_to_change(
+    text: &str,
+    rule: Option<SenderRule>,
+    stored: &dyn RuleTable,
+) -> Result<String, PatternError> {
+    if rule.is_none() && stored.get(text).is_some() {
+        return Ok(text.to_owned());
+    }
+    sender_pattern(text)
+}
+
+/// Returns whether the local part of `pattern`, if it has one, can be meant literally. It is not if
+/// it has a wildcard, is a link such as `mailto:jane`, or has what only separates addresses.
+fn can_match(pattern: &str) -> bool {
+    let local = pattern.rsplit_once('@').map_or("", |(local, _)| local);
+    let is_odd = |c: char| "*:,;<>()[]@\\\"".contains(c) || !(c.is_ascii() || c.is_alphanumeric());
+    !local.contains(is_odd)
 }
 
 /// Returns whether `pattern` is valid and in lowercase, so that a rule table can store it.

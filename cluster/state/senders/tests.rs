@@ -21,6 +21,22 @@ fn change(state: &mut State, rules: &[(&str, Option<SenderRule>)]) -> Outcome {
 }
 
 #[test]
+fn a_rule_that_could_match_nothing_is_refused_but_a_stored_one_can_be_removed() {
+    for (text, expected) in
+        [("*@Spam.test", "spam.test"), ("@spam.test", "spam.test"), ("*@*.a.test", "*.a.test")]
+    {
+        assert_eq!(sender_pattern(text).unwrap(), expected);
+    }
+    let idle = ["news-*@a.test", "mailto:j@a.test", "j@a.test,k@a.test", "\u{feff}j@a.test"];
+    for text in idle.into_iter().chain(["*@192.0.2.1", "*@*", "\"j\"@a.test"]) {
+        assert!(sender_pattern(text).is_err(), "{text}");
+    }
+    let mut state = State::default();
+    change(&mut state, &[("*@spam.test", Some(Block))]).unwrap();
+    assert_eq!(pattern_to_change("*@spam.test", None, state.senders()).unwrap(), "*@spam.test");
+}
+
+#[test]
 fn a_pattern_has_one_spelling() {
     for (text, pattern) in [
         (" Jane@Shop.Test. ", "jane@shop.test"),
@@ -36,7 +52,7 @@ fn a_pattern_has_one_spelling() {
         assert_eq!(sender_pattern(pattern).as_deref(), Ok(pattern));
     }
     let wildcards = ["*", "*.", "a.*.test", "a@*.test", ".shop.test", "client:", "client:1.2.3.4"];
-    for text in ["", "a b@c.test", "@b.test", "a@", "1.2.3.4/40", "1.2.3"].iter().chain(&wildcards)
+    for text in ["", "a b@c.test", "@@b.test", "a@", "1.2.3.4/40", "1.2.3"].iter().chain(&wildcards)
     {
         assert!(sender_pattern(text).is_err(), "{text}");
     }

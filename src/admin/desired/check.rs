@@ -258,6 +258,8 @@ pub fn canonical_key(row: &Row) -> Key {
     let Key { table, name } = row.key();
     match table {
         Table::Domain => Key { table, name: domain_name(&name).unwrap_or(name) },
+        // A rule that is pruned is spelled as it is stored.
+        Table::Sender if matches!(row, Row::Absent(_)) => Key { table, name },
         Table::Sender => Key { table, name: sender_pattern(&name).unwrap_or(name) },
         Table::Setting | Table::Customer => Key { table, name },
     }

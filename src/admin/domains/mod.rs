@@ -1,6 +1,7 @@
 //! Calls about customers' domains.
 
 mod aliases;
+mod effect;
 mod incidents;
 mod onboarding;
 mod ownership;

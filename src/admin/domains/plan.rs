@@ -3,7 +3,7 @@
 use mxfleet_delivery::route::FleetIdentity;
 use mxfleet_state::domains::{Claim, Domain, DomainChange, DomainCommand};
 use mxfleet_state::recipients::RecipientsCommand;
-use mxfleet_state::senders::{SenderRule, sender_pattern};
+use mxfleet_state::senders::{SenderRule, pattern_to_change};
 use mxfleet_state::settings::Phrases;
 use mxfleet_state::{Route, State};
 use mxfleet_util::UnixTime;
@@ -12,6 +12,7 @@ use super::super::own::{Own, explicit_value};
 use super::super::protocol::ApiError;
 use super::super::steps::{FieldError, Plan, Step, WHOLE_ROW};
 use super::super::{Answer, domain_name};
+use super::effect;
 use super::{DomainArgs, DomainValues, no_such_domain, parse, recipients};
 
 /// A domain that receives its new values one at a time, so that all invalid values are reported
@@ -52,6 +53,7 @@ pub(in super::super) fn plan(
     }
     draft.set_senders(args);
     let DomainBuilder { domain, mut faults } = draft;
+    faults.extend(effect::check(old, &domain));
     let is_new_period = old.is_none_or(|old| old.customer != domain.customer);
     let list =
         recipient_list_step(state, is_new_period, &domain, args, now).unwrap_or_else(|error| {
@@ -181,8 +183,8 @@ impl DomainBuilder {
 
 fn set_rules(domain: &mut Domain, senders: &[String], rule: Option<SenderRule>) -> Answer<()> {
     for sender in senders {
-        let pattern =
-            sender_pattern(sender).map_err(|error| ApiError::invalid(error.to_string()))?;
+        let pattern = pattern_to_change(sender, rule, &domain.senders)
+            .map_err(|error| ApiError::invalid(error.to_string()))?;
         match rule {
             Some(rule) => domain.senders.insert(pattern, rule),
             None => domain.senders.remove(&pattern),

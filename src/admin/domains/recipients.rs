@@ -41,8 +41,9 @@ impl RecipientFile {
         if entries.is_empty() && !self.allow_empty {
             return Err(ApiError::invalid(format!(
                 "nothing was changed: the recipient list is empty, so all mail to {domain} would \
-                 be rejected. Add --allow-empty to do that; `mxfleet domain set {domain} \
-                 --no-recipients` accepts mail to any recipient"
+                 be rejected. Add --allow-empty to do that; `mxfleet domain set {} \
+                 --no-recipients` accepts mail to any recipient",
+                mxfleet_state::shell_quote(domain)
             )));
         }
         let Some(state) = before.filter(|_| !self.force) else { return Ok(()) };
@@ -83,7 +84,8 @@ pub(super) fn listed(state: &State, domain: &str) -> Result<Vec<String>, ApiErro
         (Some(list), _) => Ok(list.iter().map(str::to_owned).collect()),
         (None, Some(_)) => Err(ApiError::not_found(format!(
             "{domain} has no recipient list: mail to any recipient is accepted; upload one with \
-             `mxfleet domain set {domain} --recipients FILE`"
+             `mxfleet domain set {} --recipients FILE`",
+            mxfleet_state::shell_quote(domain)
         ))),
         (None, None) => Err(no_such_domain(domain)),
     }

@@ -120,8 +120,12 @@ impl DomainValues {
         Self { allow_overlap, recipients: Own::given(entries), ..Self::of(domain) }
     }
 
-    /// Returns the values stored in a domain's own row, which excludes the recipient list.
+    /// Returns the values stored in a domain's own row, which excludes the recipient list. Of an
+    /// alias, only the values that have an effect are returned.
     pub fn of(domain: &Domain) -> Self {
+        let mut alias = Domain::new(&domain.name, &domain.customer, domain.route.clone());
+        alias.options.mta_sts = domain.options.mta_sts;
+        let domain = if domain.alias_of().is_some() { &alias } else { domain };
         let senders = |wanted: SenderRule| {
             let rules = domain.senders.iter().filter(|(_, rule)| **rule == wanted);
             Own::given(rules.map(|(sender, _)| sender.clone()).collect::<Vec<_>>())

@@ -66,7 +66,7 @@ fn decode_value(value: &str) -> Option<String> {
 /// Returns the logical lines with their numbers, without comments. A line that starts with a space
 /// continues the previous line.
 fn unfolded(lines: &[String]) -> impl Iterator<Item = (usize, String)> {
-    let mut lines = (1..).zip(lines.iter().map(|line| line.trim_end_matches('\r'))).peekable();
+    let mut lines = (1..).zip(lines.iter().map(String::as_str)).peekable();
     let joined = std::iter::from_fn(move || {
         let (number, first) = lines.next()?;
         let mut line = first.to_owned();

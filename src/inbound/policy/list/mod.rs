@@ -10,8 +10,9 @@
 //! A line is a local part or an address, and `*` matches any text. Postfix tables, exports of
 //! spreadsheets and Exchange (`table`) and LDIF (`ldif`) are recognized by their content.
 //! Entries of the domain are imported, and the rest is reported. A file that is visibly incomplete
-//! is an error.
+//! is an error, and so is a row that may name a recipient in a way that we do not understand.
 
+mod heading;
 mod ldif;
 mod loss;
 mod table;
@@ -23,7 +24,7 @@ use std::fmt;
 
 pub use loss::{ListLoss, check_loss};
 use mxfleet_base::smtp::address::domain_to_ascii;
-use mxfleet_base::smtp::{Address, extension};
+use mxfleet_base::smtp::{Address, extension, printable};
 use mxfleet_state::recipients::RecipientList;
 use unicode_normalization::UnicodeNormalization as _;
 
@@ -109,6 +110,10 @@ fn normalize_local_part(local: &str) -> String {
 pub fn parse(domain: &str, lines: &[String]) -> Result<ParsedList, ListError> {
     let mut reader =
         Collector { domain, line: 0, parsed: ParsedList::default(), errors: Vec::new() };
+    // Appended files bring their byte order marks along, and copied text its invisible marks.
+    let is_mark = |c| matches!(c, '\u{feff}' | '\u{200b}' | '\u{200e}' | '\u{200f}');
+    let lines = lines.iter().flat_map(|line| line.trim_end_matches('\r').split('\r'));
+    let lines: &[String] = &Vec::from_iter(lines.map(|line| line.replace(is_mark, "")));
     match ldif::is_ldif(lines) {
         true => ldif::read(&mut reader, lines),
         false => table::read(&mut reader, lines),
@@ -198,7 +203,7 @@ fn mail_address(value: &str) -> Option<&str> {
 fn quoted(text: &str) -> String {
     let start: String = text.chars().take(QUOTED_CHARS_MAX).collect();
     let cut = if start.len() < text.len() { "..." } else { "" };
-    format!("{}{cut}", start.replace(char::is_control, " "))
+    format!("{}{cut}", printable(&start))
 }
 
 /// Collects the entries, omissions and errors that the parser of a file format finds.

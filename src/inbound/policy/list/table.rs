@@ -1,14 +1,9 @@
 //! Parses recipient lists with one row per line: plain lists, Postfix tables, and exports of
 //! spreadsheets and PowerShell. All addresses in a row count, in any column.
 
-use super::{Collector, EntryError, Omission, mail_address};
+use super::heading::{Columns, DELIMITERS, cells, is_address_name};
+use super::{Collector, EntryError, Omission, mail_address, to_entry};
 
-/// The substrings that identify the heading of an address column, in lowercase and without spaces
-/// or hyphens.
-const HEADINGS: [&str; 5] =
-    ["smtpaddress", "mailaddress", "mailadresse", "proxyaddresses", "principalname"];
-/// The characters that separate the columns of CSV files.
-const DELIMITERS: [char; 3] = [',', ';', '\t'];
 /// The actions in a Postfix access(5) table with which a recipient gets no mail.
 const REJECTIONS: [&str; 5] = ["reject", "defer", "defer_if_permit", "defer_if_reject", "discard"];
 /// The type names that PowerShell's `Export-Csv` writes in place of an attribute with several
@@ -17,40 +12,80 @@ const COLLECTION_TYPE_NAMES: [&str; 3] =
     ["ADPropertyValueCollection", "System.Object[]", "System.String[]"];
 
 pub(super) fn read(reader: &mut Collector<'_>, lines: &[String]) {
-    // After a heading with several columns, a word without `@` is not taken as a local part.
-    let (mut has_columns, mut is_first) = (false, true);
-    let mut lines = (1..).zip(lines).peekable();
-    while let Some((number, line)) = lines.next() {
+    let numbered = (1..).zip(lines.iter().map(String::as_str));
+    let (numbers, rows): (Vec<usize>, Vec<&str>) =
+        numbered.filter(|(_, row)| has_content(row)).unzip();
+    let (heading_at, columns) = Columns::find(&rows).unzip();
+    let mut rows = numbers.into_iter().zip(rows).enumerate().peekable();
+    while let Some((at, (number, line))) = rows.next() {
         reader.line = number;
-        let row = line.trim_matches(|c: char| c.is_whitespace() || DELIMITERS.contains(&c));
-        if unquoted(row).is_empty() || row.starts_with('#') {
+        let row = trimmed(line);
+        if is_address_name(row) || columns.as_ref().is_some_and(|it| it.heading == line) {
             continue;
         }
-        if is_heading(row, is_first) {
-            has_columns |= row.contains(DELIMITERS) || row.contains("  ");
-            continue;
-        }
-        is_first = false;
         if let Some(why) = detect_truncation(row) {
             reader.fail(row, why);
-        } else if has_columns {
-            if !add_addresses(reader, row) {
-                reader.leave_out(Omission::NoAddress, row);
-            }
+        } else if heading_at.is_some_and(|heading_at| at < heading_at) {
+            reader.leave_out(Omission::NoAddress, row); // a title
+        } else if let Some(columns) = &columns {
+            read_export_row(reader, columns, line);
+        } else if reader.parsed.entries.is_empty() && rows.peek().is_some() && is_title(row) {
+            reader.leave_out(Omission::NoAddress, row);
         } else {
             // In a Postfix table, a line that starts with whitespace continues the previous line.
-            let continued = lines.next_if(|(_, next)| {
+            let continued = rows.next_if(|(_, (_, next))| {
                 let value = next.trim();
                 next.starts_with([' ', '\t']) && (is_ok(value) || is_rejection(value))
             });
-            let value = continued.map_or("", |(_, value)| value);
+            let value = continued.map_or("", |(_, (_, value))| value);
             read_plain_row(reader, format!("{}{value}", without_comment(row)).trim_end());
         }
     }
 }
 
+fn trimmed(line: &str) -> &str {
+    line.trim_matches(|c: char| c.is_whitespace() || DELIMITERS.contains(&c))
+}
+
+/// Returns whether a line is more than a comment, Excel's `sep=`, or the hyphens that PowerShell
+/// writes below a heading.
+fn has_content(line: &str) -> bool {
+    let row = unquoted(trimmed(line));
+    !line.trim_start().starts_with('#') && row != "sep=" && row.contains(|c| !"- \t".contains(c))
+}
+
+/// Returns whether a row has several words of prose, and so is no recipient.
+fn is_title(row: &str) -> bool {
+    let value = row.split_once(char::is_whitespace).map(|(_, value)| value.trim_start());
+    !row.contains('@')
+        && row.contains(char::is_uppercase)
+        && without_comment(row) == row
+        && value.is_some_and(|value| !is_ok(value) && !is_rejection(value))
+}
+
+/// Parses one row below a heading. A word without `@` is not taken as a local part there.
+fn read_export_row(reader: &mut Collector<'_>, columns: &Columns<'_>, row: &str) {
+    // Only the column for addresses can have a catch-all. Elsewhere, `@name` is a user's handle.
+    let catch_all = columns.address_value(row).filter(|value| value.starts_with('@'));
+    if add_addresses(reader, row) | catch_all.map(|value| add_address(reader, value)).is_some() {
+        return;
+    }
+    match columns.address_value(row) {
+        Some(value) => reader.fail(value, "this is no address, but its column is for addresses"),
+        None => reader.leave_out(Omission::NoAddress, trimmed(row)),
+    }
+}
+
 /// Parses one row of a file that has no column headings.
 fn read_plain_row(reader: &mut Collector<'_>, row: &str) {
+    // `Set-Content` of PowerShell writes objects as `@{Name=VALUE; Name=VALUE}`.
+    if let Some(properties) = row.strip_prefix("@{") {
+        let values = properties.split("; ").filter_map(|property| property.split_once('='));
+        if !add_addresses(reader, &Vec::from_iter(values.map(|(_, value)| value)).join(" ")) {
+            reader.fail(row, "none of these properties is an address");
+        }
+        return;
+    }
     let (key, value) = row.split_once(char::is_whitespace).unwrap_or((row, ""));
     let is_key = !key.contains(DELIMITERS);
     let value = value.trim_start();
@@ -62,44 +97,87 @@ fn read_plain_row(reader: &mut Collector<'_>, row: &str) {
     {
         return reader.leave_out(Omission::NoAddress, row); // declares a domain in virtual(5)
     }
-    let text = if is_ok(value) || key.starts_with('@') { key } else { unquoted(row) };
-    let why = match super::to_entry(reader.domain, text) {
+    let text = if is_ok(value) || is_key && key.starts_with('@') { key } else { unquoted(row) };
+    let why = match to_entry(reader.domain, text) {
         Ok(entry) => return reader.parsed.entries.push(entry),
         Err(EntryError::OtherDomain) => return reader.leave_out(Omission::OtherDomain, text),
         Err(EntryError::Invalid(why)) => why,
     };
-    let is_valid =
-        |address| !matches!(super::to_entry(reader.domain, address), Err(EntryError::Invalid(_)));
-    match addresses_in(row).any(is_valid) {
-        true => _ = add_addresses(reader, row),
-        false => reader.fail(row, &why),
+    let is_valid = |text| !matches!(to_entry(reader.domain, text), Err(EntryError::Invalid(_)));
+    if !addresses_in(row).any(is_valid) {
+        return reader.fail(row, &why);
     }
+    // The key of a virtual(5) or aliases(5) table may be a local part, and its value is an address.
+    let target = value.split([',', ' ', '\t']).next().unwrap_or_default();
+    let has_target = target.contains('@') && !target.starts_with(['<', '(']);
+    if is_key && has_target && !key.contains('@') {
+        // A bullet or the name of a property is no key.
+        if key.contains(char::is_alphanumeric) && !is_address_name(key) {
+            add_address(reader, key.trim_end_matches(':'));
+        }
+    } else if !(is_key && (key.contains('@') || is_address_name(key)))
+        && let Some(word) = unexplained_cell(row)
+    {
+        let why = format!("`{word}` may be a recipient; write one in each line, or add a heading");
+        return reader.fail(row, &why);
+    }
+    add_addresses(reader, row);
+}
+
+/// Returns the first cell of a row without a heading that may have a local part, because it is
+/// neither a list of addresses nor the name of a person.
+fn unexplained_cell(row: &str) -> Option<&str> {
+    let is_name = |text: &str| text.contains(' ') && text.contains(char::is_uppercase);
+    let is_known = |word: &str| addresses_in(row).any(|it| it.split('@').next() == Some(word));
+    // A display name may have a comma: `Doe, Jane <jane@acme.test>`.
+    let delimiters = if row.ends_with('>') { &DELIMITERS[1..] } else { &DELIMITERS };
+    cells(row, delimiters).find(|cell| {
+        let has_bare_word = cell.split_whitespace().any(|word| !word.contains(['@', ':']));
+        has_bare_word
+            && cell.contains(char::is_alphabetic)
+            && !cell.contains('<')
+            && !is_name(cell)
+            && !is_known(&cell.to_lowercase())
+    })
 }
 
 /// Adds all addresses in a row to the list. Returns whether the row has any.
 fn add_addresses(reader: &mut Collector<'_>, row: &str) -> bool {
-    addresses_in(row).map(|address| reader.add_address(address)).count() > 0
+    addresses_in(row).map(|address| add_address(reader, address)).count() > 0
+}
+
+/// Adds a word of a row. One that is invalid may be a recipient that the row was split wrongly
+/// for, so it is an error, unless it belongs to another domain.
+fn add_address(reader: &mut Collector<'_>, word: &str) {
+    let is_ours = !word.contains('@') || word.to_lowercase().contains(reader.domain);
+    match to_entry(reader.domain, word) {
+        Err(EntryError::Invalid(why)) if is_ours => reader.fail(word, &why),
+        Ok(_) | Err(_) => reader.add_address(word),
+    }
 }
 
 /// Returns the mail addresses in all columns of a row, including columns with several values.
 fn addresses_in(row: &str) -> impl Iterator<Item = &str> {
-    let words = row.split(|c: char| c.is_whitespace() || ";,\"<>()[]{}|".contains(c));
-    let addresses = words.filter_map(|word| mail_address(word.trim_matches(':')));
-    addresses.filter(|address| !address.starts_with('@') && !address.ends_with('@'))
+    let words = row.split(|c: char| c.is_whitespace() || ";,\"“”„<>()[]{}|".contains(c));
+    let words = words.flat_map(split_at_plus).map(|word| {
+        let word = word.trim_matches(':');
+        word.strip_prefix('\'').and_then(|word| word.strip_suffix('\'')).unwrap_or(word)
+    });
+    words
+        .filter_map(mail_address)
+        .filter(|address| !address.starts_with('@') && !address.ends_with('@'))
 }
 
-/// Returns whether the row holds column names, or the hyphens that PowerShell writes below them.
-fn is_heading(row: &str, is_first: bool) -> bool {
-    if row.contains('@') {
-        return false;
-    }
-    let letters = row.chars().filter(|c| c.is_alphanumeric()).flat_map(char::to_lowercase);
-    let letters: String = letters.collect();
-    let is_rule = row.chars().all(|c| c == '-' || c.is_whitespace());
-    let has_columns = row.contains([',', ';']) || row.split('\t').skip(1).any(|name| !is_ok(name));
-    is_rule
-        || HEADINGS.iter().any(|heading| letters.contains(heading))
-        || is_first && (row == "sep=" || has_columns && letters.contains("mail"))
+/// Splits values that Microsoft 365 has joined, as in `SMTP:jane@acme.test+smtp:sales@acme.test`.
+fn split_at_plus(mut word: &str) -> impl Iterator<Item = &str> {
+    std::iter::from_fn(move || {
+        let begins_value = |at: &usize| {
+            word[at + 1..].trim_start_matches(|c: char| c.is_ascii_alphanumeric()).starts_with(':')
+        };
+        let plus = word.match_indices('+').map(|(at, _)| at).find(begins_value);
+        let (value, rest) = plus.map_or((word, ""), |at| (&word[..at], &word[at + 1..]));
+        (!std::mem::replace(&mut word, rest).is_empty()).then_some(value)
+    })
 }
 
 /// Returns advice if the row shows that PowerShell has left out addresses of its recipient.

@@ -67,6 +67,43 @@ fn a_line_is_a_local_part_an_address_or_a_pattern() {
 }
 
 #[test]
+fn no_recipient_is_lost_in_the_forms_that_programs_and_people_write() {
+    for text in [
+        "jane@D\rsales\r",
+        "jane@D\n\u{feff}sales@D",
+        "@{PrimarySmtpAddress=jane@D}\r\n@{Name=A B; PrimarySmtpAddress=sales@D}",
+        "Display name,Proxy addresses\nJane,SMTP:jane@D+SIP:x@D+X500:/o=a+smtp:sales@D",
+        "jane@D jane@else.test\nsales joe@else.test, eve@else.test",
+        "jane\nsales: joe@else.test",
+        "Recipients of Acme\n\njane\nsales",
+        "Recipients\nAs of Monday, 4 January\nName;E-Mail\nJane;jane@D\nName;E-Mail\nS;sales@D",
+        "Anzeigename;Adresse\nGast;\nJane;jane@D\nVerkauf;'sales@D'",
+        "* jane@D\n- sales@D",
+        "Jane,jane@D\nThe Team,sales@D,7",
+        "Doe, Jane <jane@D>; Team <sales@D>",
+    ] {
+        assert_eq!(entries(&text.replace("@D", "@acme.test")), "jane sales", "{text}");
+    }
+    assert_eq!(entries("Name,Email\nAll,@acme.test\n@else,"), "*");
+}
+
+#[test]
+fn a_word_that_may_be_a_recipient_is_never_dropped() {
+    for (text, why) in [
+        ("sales,jane@D", "line 1: sales,jane@acme.test: `sales` may be a recipient"),
+        ("jane@D, sales", "`sales` may be"),
+        ("sales bob, jane@D", "`sales bob` may be"),
+        ("jane,joe\nbob@D", "line 1: jane,joe"),
+        ("Name,Email\nJane,jane@D\nSales,sales", "line 3: sales: this is no address"),
+        ("Name,Email\nJane,jane@D\nSales,sales@D/info@D", "line 3: sales@acme.test/info"),
+        ("@{Name=Jane}", "none of these properties"),
+    ] {
+        let error = error(&text.replace("@D", "@acme.test"));
+        assert!(error.contains(why), "{error}");
+    }
+}
+
+#[test]
 fn a_table_of_postfix_has_several_domains_and_rejections() {
     let table = "acme.test anything\njane@acme.test OK\n@else.test OK\n@old.test @acme.test\n\
         bob@acme.test 550 gone, write to joe@acme.test\neve@acme.test\tREJECT\nann@acme.test\n  \

@@ -160,15 +160,17 @@ pub(super) async fn set_queue_lifetime(visit: CustomerRequest, request: Request)
 /// Handles `POST /customer/SECRET/senders`: adds or removes a rule that allows or blocks a sender.
 pub(super) async fn set_sender_rule(visit: CustomerRequest, request: Request) -> PageResult {
     let form = SubmittedForm::read(visit, request).await?;
-    let Ok(sender) = sender_pattern(&form.typed.sender) else {
-        let why = "Please enter an email address, a domain or an IP address.";
-        return form.invalid("sender", why).await;
-    };
     let rule = match form.typed.rule.as_str() {
         "allow" => Some(SenderRule::Allow),
         "block" => Some(SenderRule::Block),
         "forget" => None,
         _ => return form.invalid("rule", "Please choose a rule.").await,
+    };
+    // The button that removes a rule sends its pattern as it is stored.
+    let text = &form.typed.sender;
+    let Ok(sender) = (if rule.is_none() { Ok(text.clone()) } else { sender_pattern(text) }) else {
+        let why = "Please enter an email address, a domain or an IP address.";
+        return form.invalid("sender", why).await;
     };
     let change = DomainChange { senders: vec![(sender, rule)], ..DomainChange::default() };
     let changed = form.set_domains(change).await?;

@@ -67,7 +67,7 @@ pub use person::Person;
 pub use route::{Route, RouteError, Server, TlsPolicy};
 pub use secrets::{SealedSecret, VaultError};
 pub use size::{Size, parse_size};
-pub use text::{abbreviated_list, domain_of, is_host_name, shorten_reply};
+pub use text::{abbreviated_list, domain_of, is_host_name, shell_quote, shorten_reply};
 pub use view::StateView;
 
 /// The number that identifies a host in the tables, in Raft, and in queue IDs, which have 16 bits

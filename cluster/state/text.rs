@@ -38,6 +38,16 @@ pub fn shorten_reply(reply: &str, max: usize) -> String {
     }
 }
 
+/// Quotes `word` for a POSIX shell, unless it has no special characters. Each value in a command
+/// that is printed for people to run passes through this function.
+pub fn shell_quote(word: &str) -> String {
+    let is_plain = |c: char| c.is_ascii_alphanumeric() || "-_./:=,@%+".contains(c);
+    if !word.is_empty() && word.chars().all(is_plain) {
+        return word.to_owned();
+    }
+    format!("'{}'", word.replace('\'', r"'\''"))
+}
+
 /// Truncates `text` to at most `max` bytes, at a character boundary.
 pub(super) fn clip(text: &str, max: usize) -> &str {
     let mut end = text.len().min(max);

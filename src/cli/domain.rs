@@ -139,8 +139,9 @@ fn uncounted_rejection_hint(
     format!(
         "\nThe most frequent rejection that does not count for the blacklist ({}{without}):\n\n    \
          {reply}\n\nIf it always means that the recipient does not exist, declare a part of it:\n\n    \
-         mxfleet domain set {name} --unknown-replies 'PHRASE'",
+         mxfleet domain set {} --unknown-replies 'PHRASE'",
         pluralize(*count, "time"),
+        mxfleet_state::shell_quote(name),
     )
 }
 

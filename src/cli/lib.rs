@@ -67,6 +67,7 @@ use mxfleet_admin::protocol::{ApiError, CallOptions};
 use mxfleet_admin::queue::QueuesCall;
 use mxfleet_base::store;
 use mxfleet_base::system::private;
+use mxfleet_state::shell_quote;
 
 pub use help::COMMAND_GROUPS;
 pub use output::Output;
@@ -280,15 +281,6 @@ fn retry_command(error: &anyhow::Error, words: impl Iterator<Item = OsString>) -
     });
     let words: Vec<String> = words.flatten().collect();
     Some(format!("mxfleet {} --request-id {id}", words.join(" ")))
-}
-
-/// Quotes `word` for a POSIX shell, unless it has no special characters.
-fn shell_quote(word: &str) -> String {
-    let is_plain = |c: char| c.is_ascii_alphanumeric() || "-_./:=,@%+".contains(c);
-    if !word.is_empty() && word.chars().all(is_plain) {
-        return word.to_owned();
-    }
-    format!("'{}'", word.replace('\'', r"'\''"))
 }
 
 fn request_id(text: &str) -> Result<u128, String> {

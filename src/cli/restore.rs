@@ -7,7 +7,7 @@ use mxfleet_state::hosts::Host;
 use mxfleet_state::names::MxName;
 use mxfleet_util::UnixTime;
 
-use super::shell_quote;
+use mxfleet_state::shell_quote;
 
 /// Returns the commands that give new hosts the addresses, zones and MX names that hosts of the same
 /// names have in `former`.

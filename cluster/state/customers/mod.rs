@@ -120,7 +120,8 @@ impl Customers {
     pub fn require(&self, id: &str) -> Result<&Customer, CommandError> {
         self.get(id).ok_or_else(|| {
             CommandError::not_found(format!(
-                "there is no customer {id}; `mxfleet customer add {id} --contact ADDRESS` adds it"
+                "there is no customer {id}; `mxfleet customer add {} --contact ADDRESS` adds it",
+                crate::shell_quote(id)
             ))
         })
     }

@@ -2,6 +2,8 @@
 
 use std::collections::BTreeSet;
 
+use mxfleet_state::shell_quote;
+
 use mxfleet_state::{abbreviated_list, domain_of};
 
 use super::Recorder;
@@ -46,7 +48,7 @@ fn command_line(call: &TraceCall) -> String {
     ] {
         if let Some(value) = value {
             text += option;
-            text.extend(value.trim().chars().take(VALUE_CHARS_MAX));
+            text += &shell_quote(&String::from_iter(value.trim().chars().take(VALUE_CHARS_MAX)));
         }
     }
     text

@@ -79,8 +79,8 @@ pub struct Mode {
     #[arg(long, value_name = "HOST:PORT,...")]
     pub route: Option<String>,
     /// For a file from another machine: allow only the name and contacts of the source's own
-    /// customers, and the customer, alias_of and recipients of its domains. Read no other file, and
-    /// require `# end` as the last line
+    /// customers, and the customer, alias_of and recipients of its domains. Read no other file,
+    /// refuse the route `mx`, and require `# end` as the last line
     #[arg(long, requires_all = ["source", "route"], conflicts_with = "adopt")]
     pub restricted: bool,
 }

@@ -240,8 +240,12 @@ impl Conditions {
         let since = &since.map(time::to_rfc3339);
         let all =
             [("domain", domain), ("from", from), ("to", to), ("client", client), ("since", since)];
-        let option =
-            |(name, value): (&str, &Option<String>)| Some(format!(" --{name} {}", value.as_ref()?));
+        let option = |(name, value): (&str, &Option<String>)| {
+            let value = value.as_ref()?;
+            // As a word of its own, such a value would be taken for an option.
+            let separator = if value.starts_with('-') { '=' } else { ' ' };
+            Some(format!(" --{name}{separator}{}", mxfleet_state::shell_quote(value)))
+        };
         let flags =
             [("failed", failed), ("quarantined", quarantined), ("not-bounced", not_bounced)];
         let flags = flags.into_iter().filter(|(_, is_set)| **is_set);
@@ -424,6 +428,13 @@ fn parse_destination(text: &str) -> Result<Destination, ApiError> {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn a_shell_reads_printed_conditions_as_they_are() {
+        let (from, to) = (Some("-a@b.test".to_owned()), Some("o'`x`&@b.test".to_owned()));
+        let options = Conditions { from, to, ..Conditions::kept() }.to_cli_options();
+        assert_eq!(options, r" --failed --from=-a@b.test --to 'o'\''`x`&@b.test'");
+    }
 
     #[test]
     fn a_flag_that_is_null_selects_nothing() {

@@ -14,6 +14,9 @@ use crate::smtp::address::domain_to_ascii;
 
 const NODE_NAME_BYTES_MAX: usize = 63;
 
+/// The default of `console.identity_secret_file`.
+const IDENTITY_SECRET_FILE: &str = "/etc/mxfleet/sign-on.secret";
+
 /// Parses and validates the text of a configuration file.
 ///
 /// # Errors
@@ -176,7 +179,7 @@ fn read_http(section: &Section<'_>) -> (Option<SocketAddr>, Vec<IpNet>) {
 }
 
 fn read_console(section: &Section<'_>) -> Option<Console> {
-    section.allow_only(&["listen", "https", "proxies", "identity_header"]);
+    section.allow_only(&["listen", "https", "proxies", "identity_header", "identity_secret_file"]);
     let listen = section.text("listen", socket_address);
     for option in ["https", "proxies", "identity_header"] {
         if section.has(option) && !section.has("listen") {
@@ -195,11 +198,19 @@ fn read_console(section: &Section<'_>) -> Option<Console> {
     if identity_header.is_some() && proxies.iter().any(|network| network.prefix_len() == 0) {
         section.add_problem("proxies", "would let everybody log in under any name");
     }
+    let secret_file = section.text("identity_secret_file", path);
+    if secret_file.is_some() && !section.has("identity_header") {
+        section.add_problem("identity_secret_file", "needs console.identity_header");
+    }
+    let identity_secret_file = secret_file.unwrap_or_else(|| IDENTITY_SECRET_FILE.into());
     let listen = listen?;
     // HTTPS is the default except on loopback, because tokens must not cross a network in plain
     // text.
     let https = https.unwrap_or(!listen.ip().is_loopback());
-    Some(Console { listen, access: ConsoleAccess { https, proxies, identity_header } })
+    Some(Console {
+        listen,
+        access: ConsoleAccess { https, proxies, identity_header, identity_secret_file },
+    })
 }
 
 fn header_name(text: &str) -> Result<String, String> {

@@ -112,6 +112,8 @@ pub struct ConsoleAccess {
     pub proxies: Vec<IpNet>,
     /// The HTTP header in which trusted proxies name the operator, for single sign-on.
     pub identity_header: Option<String>,
+    /// The file with the secret that a proxy must send beside `identity_header`.
+    pub identity_secret_file: PathBuf,
 }
 
 /// The credentials with which this host logs in to a smarthost.

@@ -10,6 +10,7 @@ use clap::Args;
 use mxfleet_admin::client::AdminClient;
 use mxfleet_admin::desired::{DesiredCall, Mode, Row, Table};
 use mxfleet_admin::protocol::Changed;
+use mxfleet_state::Route;
 use serde::Serialize;
 
 use super::super::confirm::confirm;
@@ -121,6 +122,11 @@ fn read(args: &ApplyArgs) -> anyhow::Result<ParsedFile> {
             args.file.parent().or(Some(Path::new(""))),
         ));
     }
+    ensure!(
+        !args.mode.route.as_ref().is_some_and(|route| route.trim().parse() == Ok(Route::Mx)),
+        "nothing was changed: --restricted does not allow the route `mx`, with which whoever can \
+         add a domain could relay mail to anybody; name the panel's server instead"
+    );
     let text = input::read_at_most(&args.file, RESTRICTED_BYTES_MAX)?;
     ensure!(
         text.lines().next_back() == Some(END_MARKER),

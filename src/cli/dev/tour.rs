@@ -7,7 +7,7 @@ use super::fleet_file::{FleetFile, NodeEntry};
 
 /// Quotes `path` as one word of a shell command.
 fn quote_path(path: &Path) -> String {
-    crate::shell_quote(&path.to_string_lossy())
+    mxfleet_state::shell_quote(&path.to_string_lossy())
 }
 
 /// Returns the `export PATH` command that makes `mxfleet` run this executable in another terminal,

@@ -17,6 +17,8 @@ const ID_BYTES_MAX: usize = 64;
 const ID_SUFFIX_BYTES: usize = 7;
 const NAME_BYTES_MAX: usize = 200;
 const CONTACTS_MAX: usize = 20;
+/// The characters with which spreadsheets separate columns.
+const DELIMITERS: [char; 3] = [',', ';', '\t'];
 
 /// The content of the `--customers` CSV file, which maps domains to customers and their contacts.
 #[derive(Debug, Default)]
@@ -26,6 +28,8 @@ pub(super) struct CustomerFile {
     /// The customer's name for each domain, as the file spells it.
     domains: BTreeMap<String, String>,
     contacts: BTreeMap<String, Vec<String>>,
+    /// The first spelling of each customer's name, by its lowercase form.
+    spellings: BTreeMap<String, String>,
 }
 
 #[derive(Debug)]
@@ -42,20 +46,22 @@ pub(super) struct Customers {
 }
 
 impl CustomerFile {
-    /// Parses the CSV file. Each line has a domain, a customer and any number of contacts. The
-    /// first line may be a header.
+    /// Parses the CSV file. Each line has a domain, a customer and any number of contacts. A title
+    /// and a header may precede them.
     pub(super) fn parse(file: &str, text: &str) -> anyhow::Result<Self> {
-        let first = text.lines().find(|line| !line.starts_with('#')).unwrap_or_default();
+        let has_name = |text: &str| text.split(DELIMITERS).any(is_dotted_name);
+        let first = text.lines().find(|line| !line.starts_with('#') && has_name(line));
+        let delimiter = first.and_then(|line| line.matches(DELIMITERS).next()?.bytes().next());
         let mut reader = csv::ReaderBuilder::new();
         reader.has_headers(false).flexible(true).trim(csv::Trim::All).comment(Some(b'#'));
-        reader.delimiter(if first.contains(',') { b',' } else { b';' });
+        reader.delimiter(delimiter.unwrap_or(b','));
         let mut billing = Self { is_given: true, ..Self::default() };
-        let mut errors = Vec::new();
-        for (at, record) in reader.from_reader(text.as_bytes()).records().enumerate() {
+        let (mut errors, mut has_begun) = (Vec::new(), first.is_none());
+        for record in reader.from_reader(text.as_bytes()).records() {
             let record = record?;
             let fields: Vec<&str> = record.iter().collect();
-            let is_heading = at == 0 && !fields.iter().any(|field| field.contains('.'));
-            if is_heading || fields.concat().is_empty() {
+            has_begun |= fields.iter().any(|field| is_dotted_name(field));
+            if !has_begun || fields.concat().is_empty() {
                 continue;
             }
             if let Err(why) = billing.add(&fields) {
@@ -79,11 +85,13 @@ impl CustomerFile {
         let wildcard = if domain.starts_with('.') { "*" } else { "" };
         let domain =
             domain_name(&format!("{wildcard}{domain}")).map_err(|error| error.to_string())?;
-        let owner = self.domains.entry(domain.clone()).or_insert_with(|| (*customer).to_owned());
+        let spellings = self.spellings.entry(customer.to_lowercase());
+        let customer = &*spellings.or_insert_with(|| (*customer).to_owned());
+        let owner = self.domains.entry(domain.clone()).or_insert_with(|| customer.clone());
         if owner != customer {
             return Err(format!("{domain} already belongs to {owner}"));
         }
-        let known = self.contacts.entry((*customer).to_owned()).or_default();
+        let known = self.contacts.entry(customer.clone()).or_default();
         let contacts = contacts.iter().flat_map(|field| field.split([' ', ';', ',']));
         for contact in contacts.filter(|contact| !contact.is_empty()) {
             Address::parse(contact, true).map_err(|why| format!("contact {contact}: {why}"))?;
@@ -136,6 +144,12 @@ impl CustomerFile {
             owners.into_iter().filter_map(|(row, n)| Some((row.clone(), ids.get(n)?.clone())));
         Customers { of_row: of_row.collect(), ..customers }
     }
+}
+
+/// Returns whether a field looks like a domain or an address, unlike the words and dates of a title.
+fn is_dotted_name(field: &str) -> bool {
+    let last = field.trim().trim_end_matches(['"', '.']).rsplit_once('.');
+    last.is_some_and(|(_, last)| last.starts_with(char::is_alphabetic) && !last.contains(' '))
 }
 
 fn customer_id_from_name(name: &str) -> String {

@@ -66,6 +66,10 @@ impl<'a> Site<'a> {
                 is_relayed |= row.is_some();
                 add(&mut rows, &name, row, notes);
             }
+            if is_relayed && self.tables.doubtful.contains(&domain) {
+                let cause = "a name may be written with ß or ς, but its table has no source file";
+                notes.add(cause, &domain);
+            }
             // Every host has these names for itself.
             let is_own = domain == self.config.get("myhostname")
                 || domain.split('.').next() == Some("localhost");

@@ -2,7 +2,9 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use crate::output::{ellipsize, sanitize};
+use mxfleet_base::smtp::printable;
+
+use crate::output::ellipsize;
 
 /// The maximum length of the examples of one cause in the summary.
 const EXAMPLES_CHARS_MAX: usize = 200;
@@ -41,9 +43,4 @@ impl Notes {
         }
         lines
     }
-}
-
-/// Returns `text` without control characters, which table keys and error messages may contain.
-pub(super) fn printable(text: &str) -> String {
-    sanitize(&text.replace(['\n', '\t'], " "))
 }

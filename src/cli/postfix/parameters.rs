@@ -1,11 +1,11 @@
 //! Sorts the lines of `postconf -n` into those that the import converts and all others. This module
 //! does no I/O.
 
+use mxfleet_base::smtp::printable;
 use mxfleet_state::settings;
 use mxfleet_state::settings::{SettingKind, Settings};
 
 use super::config::Config;
-use super::notes::printable;
 
 /// The parameters that become domains, routes, TLS options and recipient lists.
 const CONVERTED: [&str; 11] = [

@@ -1,5 +1,6 @@
 //! Postfix's lookup tables and lists of domains.
 
+use std::cell::LazyCell;
 use std::collections::{BTreeMap, HashSet};
 
 use anyhow::Context as _;
@@ -24,11 +25,13 @@ pub(super) struct Tables<'a> {
     programs: &'a Programs,
     /// The entries of each table, or why it cannot be listed.
     listed: BTreeMap<String, Result<Entries, String>>,
+    /// The keys that `postmap` may have respelled, and that no source file has.
+    pub(super) doubtful: HashSet<String>,
 }
 
 impl<'a> Tables<'a> {
     pub(super) fn new(programs: &'a Programs) -> Self {
-        Self { programs, listed: BTreeMap::new() }
+        Self { programs, listed: BTreeMap::new(), doubtful: HashSet::new() }
     }
 
     /// Returns all entries of `table`, such as `hash:/etc/postfix/transport`, or the error of
@@ -37,7 +40,20 @@ impl<'a> Tables<'a> {
         let table = table.trim_start_matches("proxy:");
         self.listed.entry(table.to_owned()).or_insert_with(|| {
             let entries = self.programs.list(table).map_err(|error| error.to_string())?;
-            Ok(entries.into_iter().map(|(key, value)| (key.to_lowercase(), value)).collect())
+            let (written, mut respelled) = (LazyCell::new(|| written_keys(table)), Entries::new());
+            for (key, value) in entries {
+                let key = key.to_lowercase();
+                // Postfix folds `ß` to `ss` and `ς` to `σ`, but in DNS these are different names.
+                if key.contains("ss") || key.contains('σ') {
+                    if let Some(spellings) = written.get(&fold(&key)) {
+                        respelled.extend(spellings.iter().map(|key| (key.clone(), value.clone())));
+                        continue;
+                    }
+                    self.doubtful.insert(key.trim_start_matches('.').to_owned());
+                }
+                respelled.insert(key, value);
+            }
+            Ok(respelled)
         })
     }
 
@@ -53,7 +69,7 @@ impl<'a> Tables<'a> {
             for table in tables.iter().map(|table| table.trim_start_matches("proxy:")) {
                 let kind = table.split(':').next().unwrap_or_default();
                 let value = match self.list(table) {
-                    Ok(entries) => entries.get(*key).cloned(),
+                    Ok(entries) => entries.get(*key).or(entries.get(&fold(key))).cloned(),
                     Err(_) if at > 0 && PATTERN_TYPES.contains(&kind) => None,
                     Err(_) => {
                         let answer = self.programs.query(table, key);
@@ -67,6 +83,25 @@ impl<'a> Tables<'a> {
         }
         Ok(None)
     }
+}
+
+/// Returns the spellings of the keys in the source of a table, by their folded form. There are
+/// none if the source cannot be read.
+fn written_keys(table: &str) -> BTreeMap<String, Vec<String>> {
+    let text = match table.split_once(':').unwrap_or_default() {
+        ("inline", entries) => entries.replace(['{', ',', ' '], "\n").replace('=', "\n#"),
+        (_, path) => String::from_utf8_lossy(&std::fs::read(path).unwrap_or_default()).into_owned(),
+    };
+    let mut keys = BTreeMap::<_, Vec<_>>::new();
+    for key in text.lines().filter_map(|line| line.split([' ', '\t']).next()) {
+        keys.entry(fold(key)).or_default().push(key.to_lowercase());
+    }
+    keys
+}
+
+/// Folds the case of a key as Postfix does.
+fn fold(key: &str) -> String {
+    key.chars().flat_map(char::to_uppercase).flat_map(char::to_lowercase).collect()
 }
 
 /// Returns the name of a table without the entries that it may contain, as in `inline:{...}`.

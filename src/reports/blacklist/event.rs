@@ -1,6 +1,6 @@
 //! Creates blacklist events from the replies of customers' servers.
 
-use mxfleet_base::smtp::is_unprintable;
+use mxfleet_base::smtp::printable;
 use mxfleet_spool::EntryId;
 use mxfleet_state::blacklist::{MessageKey, RecipientEvent};
 use mxfleet_state::domains::OwnerStamp;
@@ -22,8 +22,7 @@ pub fn rejection(
     RecipientEvent::Rejected { address, at, reply: excerpt(reply), message, owner }
 }
 
-/// Returns the start of a server's reply, with control characters replaced by `?`.
+/// Returns the start of a server's reply, without control characters.
 pub fn excerpt(reply: &str) -> String {
-    let start = mxfleet_state::shorten_reply(reply, REPLY_BYTES_MAX);
-    start.chars().map(|c| if is_unprintable(c) { '?' } else { c }).collect()
+    printable(&mxfleet_state::shorten_reply(reply, REPLY_BYTES_MAX))
 }

@@ -4,6 +4,7 @@ use std::io;
 use std::path::Path;
 
 use mxfleet_base::mime::Entity;
+use mxfleet_base::smtp::printable;
 use mxfleet_spool::EntryId;
 use rusqlite::{Connection, OptionalExtension as _, Row, params};
 
@@ -50,20 +51,21 @@ pub(super) fn locate(dir: &Path, id: EntryId) -> io::Result<Option<EntryId>> {
 
 fn read(db: &Connection, key: EntryId, id: EntryId) -> rusqlite::Result<Option<MessageHistory>> {
     let (start_us, row) = (days::day_start(key.micros()), days::row_id(key));
+    let shown = |text: Option<String>| text.as_deref().map(printable);
     let message = |found: &Row<'_>| {
         let findings = findings::decode(found.get(6)?);
         Ok(MessageHistory {
             id: id.to_string(),
             at_us: key.micros(),
             from: found.get(0)?,
-            author: author(found.get(0)?, found.get(7)?, found.get(8)?),
+            author: shown(author(found.get(0)?, found.get(7)?, found.get(8)?)),
             client: value::decode_ip(found.get(1)?),
-            helo: found.get(2)?,
+            helo: shown(found.get(2)?),
             tls: found.get(3)?,
             bytes: found.get(4)?,
-            message_id: found.get(5)?,
-            authentication: findings.authentication,
-            filters: findings.remarks,
+            message_id: shown(found.get(5)?),
+            authentication: shown(findings.authentication),
+            filters: findings.remarks.iter().map(|remark| printable(remark)).collect(),
             score: findings.score,
             recipients: Vec::new(),
         })

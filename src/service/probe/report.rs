@@ -4,7 +4,7 @@ use std::net::{IpAddr, SocketAddr};
 use std::time::Duration;
 
 use clap::ValueEnum;
-use mxfleet_base::smtp::{is_unprintable, without_errno};
+use mxfleet_base::smtp::{printable, without_errno};
 use mxfleet_delivery::client::{self, DialogStep, Grade, Speaker, TranscriptLine};
 use mxfleet_state::names::MxStatus;
 use mxfleet_util::json_time::optional_seconds;
@@ -139,9 +139,8 @@ pub enum Details {
 impl Finding {
     /// Creates a finding. `text` is truncated, and its control characters are replaced.
     pub fn new(details: Details, grade: Option<Grade>, text: &str) -> Self {
-        let plain =
-            text.chars().take(TEXT_LENGTH_MAX).map(|c| if is_unprintable(c) { '?' } else { c });
-        Self { grade, text: without_errno(plain.collect()), details }
+        let start: String = text.chars().take(TEXT_LENGTH_MAX).collect();
+        Self { grade, text: without_errno(printable(&start)), details }
     }
 }
 

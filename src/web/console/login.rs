@@ -4,7 +4,9 @@
 //! hosts and the link works once in the whole fleet. With single sign-on, a proxy names the
 //! operator in each request instead.
 
+use std::io;
 use std::net::IpAddr;
+use std::os::unix::fs::MetadataExt as _;
 use std::time::Instant;
 
 use axum::Router;
@@ -21,13 +23,20 @@ use mxfleet_admin::operators::new_secret;
 use mxfleet_admin::permission::await_quorum;
 use mxfleet_admin::protocol::{ApiError, ErrorKind};
 use mxfleet_base::system::clock::wall_time;
+use mxfleet_base::system::secret::Secret;
+use mxfleet_base::system::text_file;
 use mxfleet_state::operators::{Operator, OperatorCommand};
 use mxfleet_state::settings;
+use mxfleet_util::block_in_place;
 
 use super::Console;
 use crate::components::{PageLayout, Width, heading};
 
 const COOKIE: &str = "mxfleet_console";
+/// The header in which a proxy for single sign-on sends the shared secret.
+const SECRET_HEADER: &str = "X-Proxy-Secret";
+/// The bit of a file's mode with which all users can read it.
+const OTHERS_MAY_READ: u32 = 0o004;
 /// Substrings of the `User-Agent` header that identify programs that fetch the links in chats and
 /// mail.
 const BOT_USER_AGENTS: [&str; 8] =
@@ -44,6 +53,16 @@ pub(super) fn router() -> Router<Console> {
 async fn not_found(State(console): State<Console>) -> Response {
     let text = html! { p { a href="/" { "Go to the overview" } } };
     console.anonymous_page(StatusCode::NOT_FOUND, "There is no such page", &text)
+}
+
+/// Reads the secret that a proxy must send. It is read for each request, so it can be replaced at
+/// any time.
+fn read_proxy_secret(file: &std::path::Path) -> io::Result<Secret> {
+    if std::fs::metadata(file)?.mode() & OTHERS_MAY_READ != 0 {
+        return Err(io::Error::other("all users can read it; run `chmod o-r`"));
+    }
+    let secret = text_file::read(file)?.trim().parse();
+    secret.map_err(|_| io::Error::other("it must have the output of `openssl rand -hex 20`"))
 }
 
 impl Console {
@@ -96,7 +115,14 @@ impl Console {
         let values = headers.get_all(name).iter();
         let values: Vec<_> =
             values.map(|value| String::from_utf8_lossy(value.as_bytes())).collect();
-        Some(values.join(", ")).filter(|name| !name.is_empty()).map(Credential::Identity)
+        let name = Some(values.join(", ")).filter(|name| !name.is_empty())?;
+        // An address does not identify the proxy, because each user of that machine has it.
+        let file = &self.config.identity_secret_file;
+        let secret = block_in_place(|| read_proxy_secret(file));
+        let warn = |error: &_| tracing::warn!("no single sign-on: {}: {error}", file.display());
+        let secret = secret.inspect_err(warn).ok()?;
+        let sent = headers.get(SECRET_HEADER)?.to_str().ok()?.parse::<Secret>().ok()?;
+        (sent.hash() == secret.hash()).then_some(Credential::Identity(name))
     }
 
     /// Exchanges a login link for a session, and returns the secret of the session.

@@ -178,6 +178,8 @@ fn a_source_changes_only_its_own_rows() {
         assert!(printed.contains("--restricted") || printed.contains("conflict"), "{printed}");
     }
     assert!(sync(&node, &file, &RESTRICTED, 1).contains("incomplete"));
+    let open_relay = sync(&node, &format!("{file}# end"), &["--restricted", "--route", "MX"], 1);
+    assert!(open_relay.contains("does not allow the route `mx`"), "{open_relay}");
     panel(&node, &unrouted(0..1), 0);
     let to = ["a@d0.test", "a@d1.test", "a@d7.test", "a@hand.test"];
     assert_eq!(to.map(|to| rcpt(&node, to)), [250, 550, 250, 250]);

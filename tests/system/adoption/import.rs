@@ -158,8 +158,29 @@ fn customers_get_valid_and_unique_ids() {
     let csv = "Domain;Customer;Contact\nA-B.test;\"Acme \"\"Inc\"\"\";it@x.test\nalias.test;other\n\
                bücher.test;books;\n";
     assert_eq!(customers(Some(csv)), ["acme--inc-", "acme--inc-", "other", "a-b-test", "books"]);
+    let typed = "Customers, as of 5.1.2027\n\nDomain\tCustomer\na-b.test\tACME\nalias.test\tacme\n";
+    assert_eq!(customers(Some(typed))[..3], ["acme"; 3]);
     let refused = import(&folder, Some("a.test,one,nobody\nb.test\n"));
     let errors = stderr(&refused);
     assert!(refused.status.code() == Some(1) && refused.stdout.is_empty(), "{refused:?}");
     assert!(errors.contains("line 1: contact nobody") && errors.contains("line 2"), "{errors}");
+}
+
+#[test]
+fn a_domain_keeps_the_spelling_that_postmap_has_folded() {
+    let main = "relay_domains = hash:$config_directory/domains\nrelayhost = [192.0.2.1]\n\
+                relay_recipient_maps = inline:{jane@straße.test=OK, joe@messe.test=OK}\n";
+    let folder =
+        site(main, "printf 'Straße.test OK\\nmesse.test OK\\n' > domains; postmap -c . domains");
+    let done = import(&folder, None);
+    assert_eq!(done.status.code(), Some(0), "{}", stderr(&done));
+    let node = applied(&folder, &done);
+    let addresses = ["jane@straße.test", "joe@messe.test", "jane@strasse.test"];
+    assert_eq!(addresses.map(|address| accepts(&node, address)), [true, true, false]);
+    std::fs::remove_file(folder.path().join("domains")).unwrap();
+    let guessed = import(&folder, None);
+    assert!(
+        guessed.status.code() == Some(3) && stderr(&guessed).contains("strasse"),
+        "{guessed:?}"
+    );
 }

@@ -20,6 +20,8 @@ const TABLES: &str = "
     CREATE TABLE alias (address VARCHAR(255), domain VARCHAR(255), active BOOL);
     CREATE TABLE alias_domain (alias_domain VARCHAR(255), target_domain VARCHAR(255), active BOOL);
     CREATE TABLE spamalias (address VARCHAR(255));
+    CREATE TABLE recipient_maps (old_dest VARCHAR(255), active BOOL);
+    INSERT INTO recipient_maps VALUES ('old@d1.test', 1), ('closed@d1.test', 0), ('x@else.test', 1);
     INSERT INTO domain (domain) SELECT CONCAT('d', seq, '.test') FROM seq_1_to_2000;
     INSERT INTO mailbox SELECT CONCAT('info@', domain), domain, 1 FROM domain;
     INSERT INTO mailbox VALUES ('closed@d1.test', 'd1.test', 0);
@@ -144,7 +146,7 @@ fn a_database_that_fails_changes_no_reply_and_the_recipe_reports_it() {
     let [postfixadmin, mailcow] = blocks("sql")[..] else { panic!("the guide has two queries") };
     panel.sync(mailcow, 0, "3999 added");
     check_replies();
-    assert_eq!(rcpt("temporary@d1.test"), 250);
+    assert_eq!(["temporary@d1.test", "old@d1.test", "old@other.test"].map(rcpt), [250; 3]);
     panel.sync(postfixadmin, 0, "3 changed");
     panel.sync(postfixadmin, 0, "nothing differs");
 

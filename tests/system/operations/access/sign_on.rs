@@ -4,7 +4,7 @@ use std::net::SocketAddr;
 
 use super::{curl, operator};
 use crate::support::node::{Node, Setup};
-use crate::support::process::Process;
+use crate::support::process::{Process, output};
 use crate::support::{await_listening, free_address};
 
 const GUIDE: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/ops/docs/guides/console.md");
@@ -23,9 +23,10 @@ fn caddy(node: &Node, front: SocketAddr) -> Process {
     let site = example("forward_auth")
         .replace("support.relay.example", &format!("http://{front}"))
         .replace("127.0.0.1:4180", &provider.to_string())
-        .replace("127.0.0.1:8081", &node.console().to_string());
+        .replace("127.0.0.1:8081", &node.console().to_string())
+        .replace("/etc/caddy", &node.folder().display().to_string());
     let text = format!(
-        "{{\nadmin off\n}}\n{site}\nhttp://:{port} {{\nbind {ip}\n@known header Cookie user=*\n\
+        "{site}\nhttp://:{port} {{\nbind {ip}\n@known header Cookie user=*\n\
          header @known {HEADER} {{http.request.cookie.user}}\nrespond @known 202\n\
          respond 401\n}}\n",
         port = provider.port(),
@@ -45,6 +46,12 @@ fn caddy(node: &Node, front: SocketAddr) -> Process {
 fn a_trusted_proxy_names_the_operator() {
     let mut node = Node::stopped(&Setup::default());
     let section = example("identity_header").replace("127.0.0.1:8081", &node.console().to_string());
+    let folder = node.folder().display().to_string();
+    let section = section.replace("/etc/mxfleet", &folder);
+    let steps = example("umask").replace("/etc/mxfleet", &folder).replace("/etc/caddy", &folder);
+    output("sh", &["-ec", &steps.replace("chgrp", ":")]);
+    let secret_file = format!("{folder}/sign-on.secret");
+    let secret = format!("X-Proxy-Secret: {}", output("cat", &[&secret_file]).trim());
     let config = std::fs::read_to_string(node.config()).unwrap();
     let plain = format!("[console]\nlisten = \"{}\"", node.console());
     std::fs::write(node.config(), config.replace(&plain, &section)).unwrap();
@@ -67,7 +74,17 @@ fn a_trusted_proxy_names_the_operator() {
         assert_eq!(curl(front, "/hosts", &["-b", cookie]).status, 403, "{cookie}");
     }
 
-    let direct = |options: &[&str]| curl(node.console(), "/hosts", options).status;
+    let local_user = |header: &str| curl(node.console(), "/hosts", &["-H", &forged, "-H", header]);
+    for guess in ["X-A: 1".to_owned(), format!("X-Proxy-Secret: {}", "0".repeat(40))] {
+        assert_eq!(local_user(&guess).status, 401, "{guess}");
+    }
+    output("chmod", &["o+r", &secret_file]);
+    assert_eq!(local_user(&secret).status, 401, "everybody knows that secret");
+    output("chmod", &["o-r", &secret_file]);
+
+    let direct = |options: &[&str]| {
+        curl(node.console(), "/hosts", &[&["-H", &secret], options].concat()).status
+    };
     let elsewhere = ["--interface", "127.9.0.1", "-H", "X-Forwarded-For: 127.0.0.1", "-H", &forged];
     assert_eq!((direct(&["-H", &forged]), direct(&elsewhere)), (200, 401));
     assert_eq!(direct(&["-H", &forged, "-H", &format!("{HEADER}: jane@relay.example")]), 403);

@@ -10,6 +10,9 @@ use super::{SOON, await_listening, eventually, free_address};
 /// Every spam filter recognizes this text.
 pub const GTUBE: &str = "XJS*C4JDBQADN1.NSBN3*2IDNEN*GTUBE-STANDARD-ANTI-UBE-TEST-EMAIL*C.34X";
 
+/// Rspamd of these tests gives this text a high score. Unlike GTUBE, it ends no check early.
+pub const SPAM: &str = "a-wonderful-offer";
+
 /// Running filters, stopped on drop.
 #[derive(Debug)]
 pub struct Filters {
@@ -82,9 +85,11 @@ impl Rspamd {
 /// ClamAV with its milter, stopped on drop. It knows only the EICAR test file.
 #[derive(Debug)]
 pub struct ClamAv {
-    _processes: [Process; 2],
+    processes: [Process; 2],
     /// The value of the setting `filter.milters`.
     pub milter: SocketAddr,
+    /// The socket of the scanner itself.
+    pub socket: PathBuf,
 }
 
 impl ClamAv {
@@ -115,7 +120,12 @@ impl ClamAv {
         let words = ["/usr/sbin/clamav-milter", &config("milter")];
         let filter = start(&words, &own.join("milter.log"));
         await_listening(milter);
-        Self { _processes: [scanner, filter], milter }
+        Self { processes: [scanner, filter], milter, socket: own.join("clamd.sock") }
+    }
+
+    /// Stop the scanner, but not the milter.
+    pub fn stop_scanner(&mut self) {
+        self.processes[0].kill();
     }
 }
 
@@ -219,6 +229,7 @@ fn rspamd(folder: &Path, address: SocketAddr, is_milter: bool, files: &[(&str, &
         ("worker-normal.inc", "enabled = false;\n"),
         ("worker-controller.inc", "enabled = false;\n"),
         ("options.inc", &*options),
+        ("regexp.conf", &format!("OFFER {{ re = '/{SPAM}/P'; score = 20; }}\n")),
     ];
     for (name, text) in usual.iter().chain(files) {
         std::fs::write(own.join("local.d").join(name), text).unwrap();

@@ -13,10 +13,9 @@ use super::breaker::{CheckResult, Failure};
 use super::edit::{Changes, Edit};
 use super::envelope::{self, EnvelopeEdit};
 use super::milter::{Modifications, Request, Verdict};
-use super::quarantine::Objection;
 use super::rspamd::{Action, Metadata, Report, Scan};
 use super::rules::{self, Rules, SpamStatus};
-use super::screening::{Milters, Screening};
+use super::screening::{Milters, Objection, Screening};
 use super::text::{PieceReader, RereadableText, Text};
 use super::{Filters, Refusal, command_timeout, dmarc, is_customer_recipient, unreadable};
 

@@ -49,7 +49,7 @@ use mxfleet_base::smtp::{Enhanced, Recipient, Reply};
 use mxfleet_state::settings::FilterKind;
 use mxfleet_state::{State, StateView, settings};
 use parking_lot::Mutex;
-pub(crate) use quarantine::{has_quarantine, printable};
+pub(crate) use quarantine::{excerpt, has_quarantine};
 use rspamd::Rspamd;
 pub use sample::{Filter, FilterFault};
 pub use screening::Screening;

@@ -4,7 +4,7 @@
 //! filters have checked for malware.
 
 use mxfleet_base::mime::Entity;
-use mxfleet_base::smtp::{Address, AllowRule, Envelope, Quarantined, Recipient, is_unprintable};
+use mxfleet_base::smtp::{Address, AllowRule, Envelope, Quarantined, Recipient, printable};
 use mxfleet_base::telemetry::metrics::METRICS;
 use mxfleet_state::senders::sender_pattern;
 use mxfleet_state::settings::{FilterKind, QuarantineMode};
@@ -13,22 +13,12 @@ use mxfleet_state::{State, settings, shorten_reply};
 use super::authors::{authors, confirmed_author};
 use super::chain::ArrivedMessage;
 use super::rules::Rules;
+use super::screening::Objection;
 use super::text::read_header;
 use super::{Filters, Refusal, Screening, dmarc};
 
 /// The length at which a subject or a reply is cut, which hardly any genuine one reaches.
 const TEXT_BYTES_MAX: usize = 200;
-
-/// What the filters have against a message besides its score, in ascending order of weight.
-#[derive(Debug, Clone, Copy, Default, PartialEq, Eq, PartialOrd, Ord)]
-pub(super) enum Objection {
-    #[default]
-    None,
-    /// A rule of Rspamd has rejected it, so it would be rejected even from an allowed sender.
-    Forced,
-    /// A milter or a scanner has objected to it, or has not checked it.
-    Malware,
-}
 
 /// Returns whether rejected mail to `to` is kept in the quarantine.
 pub(crate) fn has_quarantine(state: &State, to: &Recipient) -> bool {
@@ -39,8 +29,8 @@ pub(crate) fn has_quarantine(state: &State, to: &Recipient) -> bool {
 }
 
 /// Cuts a text of the sender or a filter, and replaces what could change the display of a page.
-pub(crate) fn printable(text: &str) -> String {
-    shorten_reply(text, TEXT_BYTES_MAX).replace(is_unprintable, " ")
+pub(crate) fn excerpt(text: &str) -> String {
+    printable(&shorten_reply(text, TEXT_BYTES_MAX))
 }
 
 impl Filters {
@@ -70,7 +60,7 @@ impl Filters {
         let (authors, objection) = (authors(&header), screening.objection);
         envelope.quarantined = Some(Box::new(Quarantined {
             author: authors.first().cloned(),
-            subject: printable(&header.subject().unwrap_or_default()),
+            subject: excerpt(&header.subject().unwrap_or_default()),
             score: envelope.spam_score,
             may_be_malware: objection == Objection::Malware,
             allow: narrowest_rule(envelope, &authors, objection),

@@ -1,7 +1,7 @@
 //! Decides what happens to a message, given the report of a filter. Does no I/O.
 
 use mxfleet_base::smtp::spam::SPAM_FLAG;
-use mxfleet_base::smtp::{Enhanced, Reply};
+use mxfleet_base::smtp::{Enhanced, Reply, printable};
 use mxfleet_state::domains::{Domain, Score};
 use mxfleet_state::settings::{FilterFailure, FilterKind, FilterMode};
 use mxfleet_state::{State, settings};
@@ -120,7 +120,7 @@ pub(super) fn mark_as_spam(fields: &mut String, why: &str) {
     if !fields.contains(SPAM_FLAG) {
         fields.push_str(SPAM_FLAG);
     }
-    let why = why.replace(char::is_control, " ");
+    let why = printable(why);
     fields.push_str(&format!("X-Spam-Status: Yes, {why}\r\n"));
 }
 

@@ -15,7 +15,6 @@ use mxfleet_state::{State, settings};
 
 use super::authors::AuthorRules;
 use super::milter::{ConnectionInfo, Session, SessionInfo, Verdict};
-use super::quarantine::Objection;
 use super::rules::Rules;
 use super::senders::{RefusalReason, Ruling, SenderLookups};
 use super::{Filters, Refusal, command_timeout, is_customer_recipient, reply_text};
@@ -37,6 +36,17 @@ pub struct Screening {
     listing: Option<Option<String>>,
     /// The milter sessions, which begin at the first recipient that milters are asked about.
     pub(super) milters: Option<Box<Milters>>,
+}
+
+/// What the filters have against a message besides its score, in ascending order of weight.
+#[derive(Debug, Clone, Copy, Default, PartialEq, Eq, PartialOrd, Ord)]
+pub(super) enum Objection {
+    #[default]
+    None,
+    /// A rule of Rspamd has rejected it, so it would be rejected even from an allowed sender.
+    Forced,
+    /// A milter or a scanner has objected to it, or has not checked it.
+    Malware,
 }
 
 /// The sessions with all milters during one SMTP transaction.

@@ -51,7 +51,7 @@ fn a_rejected_message_is_traced_survives_a_restart_and_is_released_once() {
 
     node.admin(&["queue", "retry", "--quarantined", &id]);
     let text = String::from_utf8(sink.await_count(1, SOON).remove(0).text).unwrap();
-    assert!(text.contains("\nX-Spam-Status: Yes, score=17.5, rejected by rspamd\r\n"));
+    assert!(text.contains("\nX-Spam-Status: No, released from the quarantine\r\n"));
     assert!(text.ends_with(&format!("{body}\r\n")));
     assert_fails(&node.try_admin(&["queue", "retry", "--quarantined", &id]), "released as message");
     assert!(node.admin(&["trace", &id]).contains("mx1 received message"));
@@ -69,7 +69,7 @@ fn a_customer_releases_only_its_own_mail_and_no_malware() {
         ["both@shop.test", "x@evil.test"].map(|from| await_quarantined(&node, from));
     let (acme, bolt) = (page_of(&node, "acme"), page_of(&node, "bolt"));
     let shown = see(&node, &bolt);
-    assert!(shown.contains("&lt;b&gt; [2J  ") && shown.contains("xxx...<"), "{shown}");
+    assert!(shown.contains("&lt;b&gt;?[2J??") && shown.contains("xxx...<"), "{shown}");
     assert!(!shown.contains(JANE) && !shown.contains("Open me"));
     let release = |page, id, to| post(&node, page, &format!("id={id}&recipient={to}")).0;
     assert_eq!([release(&bolt, &both, JANE), release(&bolt, &virus, JANE)], [404, 404]);
@@ -100,4 +100,15 @@ fn the_quarantine_can_be_turned_off_and_erased() {
     );
     node.admin(&["queue", "delete", "--quarantined", &last]);
     assert_eq!(node.json(&["queue", "summary"])["quarantined"], 0);
+}
+
+#[test]
+fn a_decoded_name_adds_no_line_to_the_trace_and_turns_no_text() {
+    let (node, _sink) = relay();
+    let author = "=?utf-8?Q?Ann=0AForged:_yes=E2=80=AE?= <ann@partner.test>";
+    assert_eq!(send(&node, author, &[JANE], "x", "spam"), 550);
+    let id = await_quarantined(&node, "ann@partner.test");
+    let history = || String::from_utf8(node.try_admin(&["--output", "json", "trace", &id]).stdout);
+    crate::support::eventually("the trace", SOON, || history().unwrap().contains("Forged"));
+    assert!(history().unwrap().contains("Ann?Forged: yes? <"), "{:?}", history());
 }

@@ -14,6 +14,9 @@ use crate::injected::{self, Effect, Injected};
 use crate::servers::Server;
 use crate::settings::SETTINGS;
 
+/// The only change of a message that has been in the quarantine.
+const RELEASE_FIELD: &str = "X-Spam-Status: No, released from the quarantine\r\n";
+
 /// Names a line of the delivery log.
 #[derive(Clone, Copy, serde::Serialize, serde::Deserialize)]
 pub(crate) struct RecordId {
@@ -25,12 +28,15 @@ pub(crate) struct RecordId {
 /// A server has accepted a message.
 pub(crate) fn delivered(transaction: &Transaction, received: &str, server: &Server) {
     let Transaction { number, host, began, .. } = *transaction;
-    let mail = &mut MAIL.lock()[number];
+    let mut all = MAIL.lock();
+    let root = all[number].root;
+    let release = if all[root].is_quarantined { RELEASE_FIELD } else { "" };
+    let (mail, expected) = (&mut all[number], format!("{release}{}", text(root)));
     mail.find_text();
     for to in &transaction.recipients {
         mail.note(format!("{to} gets it from {}", host.name));
         let at = mail.position(to);
-        if mail.recipients[at].server.address != server.address || received != text(mail.root) {
+        if mail.recipients[at].server.address != server.address || received != expected {
             mail.fail("its server or its text is wrong");
         }
         orders::check_delivery(mail, &mail.recipients[at], transaction);

@@ -172,6 +172,9 @@ fn spam_and_malware_are_rejected_in_the_session_and_other_mail_is_unchanged() {
     node.await_empty_queue(SOON);
 
     rspamd.stop();
+    let reply = node.client().deliver("jane@elsewhere.test", &to, spam.as_bytes());
+    assert!(reply.is(451, "4.7.1"), "{reply:?}");
+    node.admin(&["settings", "set", "filter.on_failure", "accept"]);
     let start = Instant::now();
     for _ in 0..5 {
         let reply = node.client().deliver("jane@elsewhere.test", &to, spam.as_bytes());
@@ -196,6 +199,7 @@ fn filters_that_fail_under_load_lose_no_mail_and_delay_each_client_once() {
     let proxies = [rspamd.address, clamav.milter].map(Proxy::start);
     let (rspamd, clamav) = (proxies[0].address, proxies[1].address.to_string());
     node.admin(&["settings", "set", "filter.timeout", "2s"]);
+    node.admin(&["settings", "set", "filter.on_failure", "accept"]);
     node.admin(&["settings", "set", "filter.rspamd", &format!("http://{rspamd}")]);
     node.admin(&["settings", "set", "filter.milters", &clamav]);
     let plan =

@@ -7,7 +7,7 @@ use super::filters::EICAR;
 use crate::support::browser::{Browser, SCREENS, assert_accessible, inspect, picture};
 use crate::support::dkim::{Signer, is_verified};
 use crate::support::dns::{NameServer, Software};
-use crate::support::filters::{ClamAv, GTUBE, Rspamd};
+use crate::support::filters::{ClamAv, Rspamd, SPAM};
 use crate::support::fixtures::customer_page::post;
 use crate::support::fixtures::quarantine::{await_quarantined, page_of, quarantined, spam_filter};
 use crate::support::fleet::{Fleet, on_loopback};
@@ -24,7 +24,7 @@ fn send(node: &Node, to: &str, text: &str) -> u16 {
 }
 
 fn spam(author: &str, subject: &str) -> String {
-    format!("From: {author}\r\nSubject: {subject}\r\n\r\n{GTUBE}\r\n")
+    format!("From: {author}\r\nSubject: {subject}\r\n\r\n{SPAM}\r\n")
 }
 
 /// Check the pages of a customer and of the support desk, and their buttons for malware.

@@ -119,6 +119,7 @@ super::settings! {
                     the sender try again, `accept` marks it",
             caution: "`accept`: spam and malware pass during a failure; `defer`: no mail is \
                       accepted during a failure",
+            default_before: [(19, "accept")],
         }
         QUARANTINE: QuarantineMode {
             name: "filter.quarantine", default: "on",

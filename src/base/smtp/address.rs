@@ -158,14 +158,13 @@ impl Address {
         self.text.is_ascii()
     }
 
-    /// Returns the [`Self::mailbox`] if it follows RFC 5321 section 4.1.2 to the letter.
-    pub fn strict_mailbox(&self) -> Option<Cow<'_, str>> {
+    /// Returns whether the address follows RFC 5321 section 4.1.2 to the letter.
+    pub fn is_strict(&self) -> bool {
         let local = self.local_part();
         let is_label = |label: &str| label.trim_matches(['-', '_']) == label;
-        let is_strict = local.is_ascii()
+        self.is_ascii()
             && (local.starts_with('"') || is_dot_string(local))
-            && self.domain.split('.').all(is_label);
-        is_strict.then(|| self.mailbox())
+            && self.domain.split('.').all(is_label)
     }
 
     /// Returns the address for RCPT TO at a customer's server, with the domain as an A-label and

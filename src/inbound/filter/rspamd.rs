@@ -2,8 +2,6 @@
 
 mod report;
 
-use std::borrow::Cow;
-
 use bytes::Bytes;
 use futures_util::future::BoxFuture;
 use http_body_util::BodyExt as _;
@@ -20,7 +18,7 @@ pub(super) use self::report::{Action, Report, Scan, read};
 use mxfleet_base::config::Limits;
 use mxfleet_base::share::{Party, Pool, Resource};
 use mxfleet_base::smtp::dots::Unstuffer;
-use mxfleet_base::smtp::{Address, Envelope};
+use mxfleet_base::smtp::{Envelope, Recipient};
 
 use super::body::BodyBuilder;
 use super::error::FilterError;
@@ -127,8 +125,12 @@ fn request(url: &str, Metadata { hostname, client_name, id, envelope }: Metadata
     let origin = &envelope.origin;
     let (ip, tls) = (origin.ip.map(|ip| ip.to_string()), origin.tls.as_deref());
     // An address that Rspamd cannot parse costs 8 points here. Its own milter leaves it out.
-    let from = envelope.mail_from.as_ref().map_or(Some("<>".into()), Address::strict_mailbox);
-    let recipients = envelope.recipients.iter().map(|to| to.given_address().strict_mailbox());
+    let from = match &envelope.mail_from {
+        Some(from) => from.is_strict().then(|| from.as_str()),
+        None => Some("<>"),
+    };
+    let recipients = envelope.recipients.iter().map(Recipient::given_address);
+    let recipients = recipients.map(|to| ("Rcpt", to.is_strict().then(|| to.as_str())));
     let values = [
         ("Flags", Some(FLAGS)),
         ("MTA-Name", Some(hostname)),
@@ -136,15 +138,14 @@ fn request(url: &str, Metadata { hostname, client_name, id, envelope }: Metadata
         ("IP", ip.as_deref()),
         ("Helo", Some(origin.helo.as_str())),
         ("Hostname", client_name),
-        ("From", from.as_deref()),
+        ("From", from),
         ("TLS-Version", tls),
         ("TLS-Cipher", tls),
     ];
-    let values = values.into_iter().map(|(name, value)| (name, value.map(Cow::from)));
-    let values = values.chain(recipients.map(|to| ("Rcpt", to)));
-    let values = values.filter_map(|(name, value)| Some((name, value?)));
+    let values = values.into_iter().chain(recipients);
+    let values = values.filter_map(|(name, value)| Some((name, value?.as_bytes())));
     let request = Request::post(format!("{url}/checkv2"));
-    values.fold(request, |request, (name, value)| request.header(name, value.as_bytes()))
+    values.fold(request, |request, (name, value)| request.header(name, value))
 }
 
 /// Returns the JSON of an answer. What follows it from `Message-Offset` on is a new body.

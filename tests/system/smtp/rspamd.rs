@@ -14,13 +14,9 @@ use crate::support::sink::Sink;
 use crate::support::smtp::stuffed;
 use crate::support::{SOON, await_listening, eventually, free_address, scratch};
 
-/// The symbols by which scores may differ, each with the only mail for which they may.
-const DIFFERENCES: [(&str, &[&str]); 2] = [
-    // We remove a sender's `X-Spam` fields, because customers would take them for ours.
-    ("X-Spam-Flag:", &["SPAM_FLAG"]),
-    // Rspamd 3.4 cannot parse an international domain. We pass its A-label, and Postfix nothing.
-    ("bücher", &["FORGED_SENDER", "HFILTER_FROMHOST_NORES_A_OR_MX", "R_SPF_ALLOW"]),
-];
+/// The only symbol by which scores may differ. Rspamd gives it for a sender's `X-Spam-Flag`. We
+/// remove that field on arrival, because customers would take it for ours.
+const UPSTREAM_MARK: &str = "SPAM_FLAG";
 const SENDERS: [&str; 6] = [
     "ann@good.test",
     "ann@forged.test",
@@ -59,7 +55,7 @@ fn contents() -> Vec<String> {
         attachment("aGVsbG8gdGhlcmU="),
         attachment(EICAR),
         format!("Received: from a (a [192.0.2.7]) by b with ESMTP\n{}", plain("Forwarded.")),
-        format!("X-Spam-Flag: YES\n{}", plain("Marked elsewhere.")),
+        format!("X-Spam-Flag: YES\n{}", plain(SPAM)),
         format!("X-Force: accept\n{}", plain(&format!("This is {SPAM}."))),
         format!("X-Force: reject\n{}", plain("Harmless.")),
         format!("X-Force: defer\n{}", plain("Harmless.")),
@@ -188,13 +184,10 @@ fn verdicts_bodies_and_scores_are_those_that_postfix_gets() {
     {
         let mut expected = lab.send(postfix.address(), sender, &content);
         *verdicts.entry((expected.reply_class, expected.is_marked)).or_insert(0) += 1;
-        let applies = |word: &str| sender.contains(word) || content.contains(word);
-        let excused = DIFFERENCES.iter().filter(|(word, _)| applies(word));
-        let excused: Vec<&str> = excused.flat_map(|(_, names)| names.iter().copied()).collect();
-        expected.symbols.retain(|name, _| !excused.contains(&name.as_str()));
+        let mark = expected.symbols.remove(UPSTREAM_MARK);
+        assert_eq!(mark.is_some(), content.starts_with("X-Spam-Flag"), "{content:.90}");
         for node in &nodes {
-            let mut found = lab.send(node.smtp(), sender, &content);
-            found.symbols.retain(|name, _| !excused.contains(&name.as_str()));
+            let found = lab.send(node.smtp(), sender, &content);
             assert!(!found.body.contains("dangerous"), "{sender}");
             if found != expected {
                 differences.push(format!("{sender} {content:.90}\n{expected:.60?}\n{found:.60?}"));

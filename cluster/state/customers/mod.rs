@@ -14,6 +14,7 @@ use crate::table::{Table, save_fields};
 use crate::{CommandError, Outcome, OwnerId, State};
 
 const ID_BYTES_MAX: usize = 64;
+const ID_RULE: &str = "a customer ID is 1 to 64 lowercase letters, digits and hyphens";
 const NAME_BYTES_MAX: usize = 200;
 const CONTACTS_MAX: usize = 20;
 const CONTACT_BYTES_MAX: usize = 320;
@@ -119,10 +120,13 @@ impl Customers {
     /// Fails if there is no such customer, with a message that explains how to add it.
     pub fn require(&self, id: &str) -> Result<&Customer, CommandError> {
         self.get(id).ok_or_else(|| {
-            CommandError::not_found(format!(
-                "there is no customer {id}; `mxfleet customer add {} --contact ADDRESS` adds it",
-                crate::shell_quote(id)
-            ))
+            // An ID that could be added is also safe in a command.
+            CommandError::not_found(match is_valid_id(id) {
+                true => format!(
+                    "there is no customer {id}; `mxfleet customer add {id} --contact ADDRESS` adds it"
+                ),
+                false => format!("there is no customer {id}; {ID_RULE}"),
+            })
         })
     }
 
@@ -198,9 +202,7 @@ pub(super) fn is_valid_id(id: &str) -> bool {
 
 fn check(customer: &Customer) -> Result<(), CommandError> {
     if !is_valid_id(&customer.id) {
-        return Err(CommandError::invalid(
-            "a customer ID is 1 to 64 lowercase letters, digits and hyphens",
-        ));
+        return Err(CommandError::invalid(ID_RULE));
     }
     if customer.name.len() > NAME_BYTES_MAX || customer.name.chars().any(char::is_control) {
         return Err(CommandError::invalid("a customer's name is at most 200 bytes of plain text"));

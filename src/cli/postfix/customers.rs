@@ -3,7 +3,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use anyhow::bail;
+use anyhow::{Context as _, bail};
 use mxfleet_admin::domain_name;
 use mxfleet_base::smtp::Address;
 use mxfleet_state::domains::wildcard_parent;
@@ -51,12 +51,13 @@ impl CustomerFile {
     pub(super) fn parse(file: &str, text: &str) -> anyhow::Result<Self> {
         let has_name = |text: &str| text.split(DELIMITERS).any(is_dotted_name);
         let first = text.lines().find(|line| !line.starts_with('#') && has_name(line));
-        let delimiter = first.and_then(|line| line.matches(DELIMITERS).next()?.bytes().next());
+        let first = first.with_context(|| format!("{file} has no line with a domain"))?;
+        let delimiter = first.bytes().find(|byte| DELIMITERS.contains(&char::from(*byte)));
         let mut reader = csv::ReaderBuilder::new();
         reader.has_headers(false).flexible(true).trim(csv::Trim::All).comment(Some(b'#'));
         reader.delimiter(delimiter.unwrap_or(b','));
         let mut billing = Self { is_given: true, ..Self::default() };
-        let (mut errors, mut has_begun) = (Vec::new(), first.is_none());
+        let (mut errors, mut has_begun) = (Vec::new(), false);
         for record in reader.from_reader(text.as_bytes()).records() {
             let record = record?;
             let fields: Vec<&str> = record.iter().collect();
@@ -77,7 +78,7 @@ impl CustomerFile {
 
     fn add(&mut self, fields: &[&str]) -> Result<(), String> {
         let (domain, customer, contacts) = match fields {
-            [domain, customer, contacts @ ..] if !customer.is_empty() => {
+            [domain, customer, contacts @ ..] if domain.contains('.') && !customer.is_empty() => {
                 (domain, customer, contacts)
             }
             _ => return Err("expected DOMAIN,CUSTOMER and any number of contacts".to_owned()),

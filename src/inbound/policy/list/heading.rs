@@ -6,6 +6,8 @@ pub(super) const DELIMITERS: [char; 3] = [',', ';', '\t'];
 /// hyphens.
 const NAMES: [&str; 5] =
     ["smtpaddress", "mailaddress", "mailadresse", "proxyaddresses", "principalname"];
+/// The other endings of the name of a column with recipients.
+const ENDINGS: [&str; 4] = ["mailaddresses", "email", "alias", "aliases"];
 
 /// The columns of a file that has a heading.
 #[derive(Debug)]
@@ -42,16 +44,17 @@ impl<'a> Columns<'a> {
         ranked.min_by_key(|(rank, ..)| *rank).map(|(_, at, columns)| (at, columns))
     }
 
-    /// Returns the first value in `row` that should be an address, by the name of its column.
-    pub(super) fn address_value<'r>(&self, row: &'r str) -> Option<&'r str> {
-        let delimiter = [self.delimiter?];
-        let is_for_addresses = |name| is_address_name(name) || letters(name).ends_with("mail");
-        // A value with a colon is another kind of address, such as `X500:`.
-        let mut values = cells(self.heading, &delimiter).zip(cells(row, &delimiter));
-        let found = values.find(|(name, value)| {
-            is_for_addresses(name) && !value.is_empty() && !value.contains(':')
-        });
-        found.map(|(_, value)| value)
+    /// Returns the cells of `row` whose columns are for addresses or aliases, by their names.
+    pub(super) fn address_cells<'r>(&self, row: &'r str) -> Vec<&'r str> {
+        let delimiter = self.delimiter.as_slice();
+        let pairs = cells(self.heading, delimiter).zip(cells(row, delimiter));
+        let found = pairs.filter(|(name, _)| !delimiter.is_empty() && is_for_addresses(name));
+        found.map(|(_, cell)| cell).collect()
+    }
+
+    /// Returns whether `row` has the delimiter of the columns.
+    pub(super) fn divides(&self, row: &str) -> bool {
+        self.delimiter.is_some_and(|delimiter| row.contains(delimiter))
     }
 }
 
@@ -61,6 +64,15 @@ pub(super) fn is_address_name(text: &str) -> bool {
         let letters = letters(text);
         NAMES.iter().any(|name| letters.contains(name))
     }
+}
+
+/// Returns whether each value of the column `name` is a recipient. That does not hold for
+/// `EmailAddressPolicyEnabled` or `Voicemail`.
+fn is_for_addresses(name: &str) -> bool {
+    let name = letters(name);
+    let name = name.trim_end_matches(|c: char| c.is_ascii_digit());
+    let has_ending = NAMES.iter().chain(&ENDINGS).any(|ending| name.ends_with(ending));
+    name == "mail" || has_ending && !name.ends_with("voicemail")
 }
 
 /// Splits a row at the `delimiters` that are not in quotes, and trims the cells.

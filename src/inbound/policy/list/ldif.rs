@@ -35,7 +35,9 @@ pub(super) fn read(reader: &mut Collector<'_>, lines: &[String]) {
         } else {
             match decode_value(value) {
                 Some(value) => {
-                    mail_address(value.trim()).into_iter().for_each(|a| reader.add_address(a))
+                    let address = mail_address(value.trim());
+                    let local_part = Some(value.trim()).filter(|it| is_local_part(&name, it));
+                    address.or(local_part).into_iter().for_each(|it| reader.add_address(it));
                 }
                 None => reader.fail(&line, "expected a value in base64"),
             }
@@ -53,6 +55,13 @@ pub(super) fn read(reader: &mut Collector<'_>, lines: &[String]) {
 /// harm, because the customer's server still decides.
 fn has_addresses(name: &str) -> bool {
     name.contains("mail") || name.starts_with("proxyaddresses")
+}
+
+/// Returns whether `value` is a recipient without a domain, as a directory for one domain may have.
+fn is_local_part(name: &str, value: &str) -> bool {
+    let is_for_addresses = name == "mail"
+        || ["alternateaddress", "localaddress", "alias"].iter().any(|end| name.ends_with(end));
+    is_for_addresses && !value.is_empty() && !value.contains(['@', ':'])
 }
 
 /// Decodes the text after an attribute's colon. A second colon marks the value as base64.

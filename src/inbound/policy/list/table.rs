@@ -8,16 +8,21 @@ use super::{Collector, EntryError, Omission, mail_address, to_entry};
 const REJECTIONS: [&str; 5] = ["reject", "defer", "defer_if_permit", "defer_if_reject", "discard"];
 /// The type names that PowerShell's `Export-Csv` writes in place of an attribute with several
 /// values.
-const COLLECTION_TYPE_NAMES: [&str; 3] =
-    ["ADPropertyValueCollection", "System.Object[]", "System.String[]"];
+const COLLECTION_TYPE_NAMES: [&str; 5] = [
+    "ADPropertyValueCollection",
+    "ProxyAddressCollection",
+    "System.Collections.",
+    "System.Object[]",
+    "System.String[]",
+];
 
 pub(super) fn read(reader: &mut Collector<'_>, lines: &[String]) {
-    let numbered = (1..).zip(lines.iter().map(String::as_str));
+    let numbered = (1..).zip(lines.iter().map(String::as_str)).filter(|(_, row)| has_content(row));
     let (numbers, rows): (Vec<usize>, Vec<&str>) =
-        numbered.filter(|(_, row)| has_content(row)).unzip();
-    let (heading_at, columns) = Columns::find(&rows).unzip();
-    let mut rows = numbers.into_iter().zip(rows).enumerate().peekable();
-    while let Some((at, (number, line))) = rows.next() {
+        numbered.clone().filter(|(_, row)| !is_comment(row, None)).unzip();
+    let (heading_at, columns) = Columns::find(&rows).map(|(at, it)| (numbers[at], it)).unzip();
+    let mut rows = numbered.filter(|(_, row)| !is_comment(row, columns.as_ref())).peekable();
+    while let Some((number, line)) = rows.next() {
         reader.line = number;
         let row = trimmed(line);
         if is_address_name(row) || columns.as_ref().is_some_and(|it| it.heading == line) {
@@ -25,7 +30,7 @@ pub(super) fn read(reader: &mut Collector<'_>, lines: &[String]) {
         }
         if let Some(why) = detect_truncation(row) {
             reader.fail(row, why);
-        } else if heading_at.is_some_and(|heading_at| at < heading_at) {
+        } else if heading_at.is_some_and(|heading_at| number < heading_at) {
             reader.leave_out(Omission::NoAddress, row); // a title
         } else if let Some(columns) = &columns {
             read_export_row(reader, columns, line);
@@ -33,11 +38,11 @@ pub(super) fn read(reader: &mut Collector<'_>, lines: &[String]) {
             reader.leave_out(Omission::NoAddress, row);
         } else {
             // In a Postfix table, a line that starts with whitespace continues the previous line.
-            let continued = rows.next_if(|(_, (_, next))| {
+            let continued = rows.next_if(|(_, next)| {
                 let value = next.trim();
                 next.starts_with([' ', '\t']) && (is_ok(value) || is_rejection(value))
             });
-            let value = continued.map_or("", |(_, (_, value))| value);
+            let value = continued.map_or("", |(_, value)| value);
             read_plain_row(reader, format!("{}{value}", without_comment(row)).trim_end());
         }
     }
@@ -47,32 +52,61 @@ fn trimmed(line: &str) -> &str {
     line.trim_matches(|c: char| c.is_whitespace() || DELIMITERS.contains(&c))
 }
 
-/// Returns whether a line is more than a comment, Excel's `sep=`, or the hyphens that PowerShell
-/// writes below a heading.
+/// Returns whether a line is more than Excel's `sep=`, or a rule such as the hyphens that
+/// PowerShell writes below a heading.
 fn has_content(line: &str) -> bool {
     let row = unquoted(trimmed(line));
-    !line.trim_start().starts_with('#') && row != "sep=" && row.contains(|c| !"- \t".contains(c))
+    row == "*" || row != "sep=" && row.contains(|c| !"-=*_| \t".contains(c))
 }
 
-/// Returns whether a row has several words of prose, and so is no recipient.
+/// Returns whether a line is a comment. In an export, `#Sales,sales@acme.test` is the row of a
+/// group whose name is meant to sort first.
+fn is_comment(line: &str, columns: Option<&Columns<'_>>) -> bool {
+    line.trim_start().strip_prefix('#').is_some_and(|text| {
+        let is_row = columns.is_some_and(|it| it.divides(text)) && text.contains('@');
+        !is_row || text.starts_with(' ')
+    })
+}
+
+/// Returns whether a row names a single column or has words of prose, and so is no recipient.
 fn is_title(row: &str) -> bool {
+    if ["Email", "E-Mail", "E-mail"].contains(&unquoted(row)) {
+        return true;
+    }
     let value = row.split_once(char::is_whitespace).map(|(_, value)| value.trim_start());
     !row.contains('@')
-        && row.contains(char::is_uppercase)
+        && row.starts_with(char::is_uppercase)
         && without_comment(row) == row
         && value.is_some_and(|value| !is_ok(value) && !is_rejection(value))
 }
 
-/// Parses one row below a heading. A word without `@` is not taken as a local part there.
+/// Parses one row below a heading. A word without `@` is a local part only in a column for
+/// addresses, or if it is all of its line. So is a catch-all: elsewhere, `@name` is a handle.
 fn read_export_row(reader: &mut Collector<'_>, columns: &Columns<'_>, row: &str) {
-    // Only the column for addresses can have a catch-all. Elsewhere, `@name` is a user's handle.
-    let catch_all = columns.address_value(row).filter(|value| value.starts_with('@'));
-    if add_addresses(reader, row) | catch_all.map(|value| add_address(reader, value)).is_some() {
-        return;
+    let mut has_recipient = add_addresses(reader, row);
+    let mut cells = columns.address_cells(row);
+    let is_added_by_hand = columns.delimiter.is_some()
+        && !columns.divides(row)
+        && !row.trim().contains(|c: char| c.is_whitespace() || c == '"');
+    if is_added_by_hand {
+        cells = vec![row.trim()];
     }
-    match columns.address_value(row) {
-        Some(value) => reader.fail(value, "this is no address, but its column is for addresses"),
-        None => reader.leave_out(Omission::NoAddress, trimmed(row)),
+    // A cell with a colon has other kinds of addresses, such as `X500:`, which may have any text.
+    let cells = cells.into_iter().filter(|cell| !cell.contains([':', '<']));
+    for value in cells.flat_map(|cell| cell.split([',', ';', '|', '{', '}'])).map(str::trim) {
+        let is_local_part =
+            |word: &str| !word.contains('@') && word.contains(char::is_alphanumeric);
+        if !value.starts_with('@') && !value.split_whitespace().any(is_local_part) {
+            continue;
+        }
+        has_recipient = true;
+        match value.contains(char::is_whitespace) {
+            true => reader.fail(value, "this is no address, but its column is for addresses"),
+            false => add_address(reader, value),
+        }
+    }
+    if !has_recipient {
+        reader.leave_out(Omission::NoAddress, trimmed(row));
     }
 }
 
@@ -105,14 +139,17 @@ fn read_plain_row(reader: &mut Collector<'_>, row: &str) {
     };
     let is_valid = |text| !matches!(to_entry(reader.domain, text), Err(EntryError::Invalid(_)));
     if !addresses_in(row).any(is_valid) {
-        return reader.fail(row, &why);
+        let has_words = is_key && !value.is_empty() && !row.contains(['@', '"']);
+        return reader.fail(row, if has_words { "write one recipient in each line" } else { &why });
     }
     // The key of a virtual(5) or aliases(5) table may be a local part, and its value is an address.
     let target = value.split([',', ' ', '\t']).next().unwrap_or_default();
     let has_target = target.contains('@') && !target.starts_with(['<', '(']);
     if is_key && has_target && !key.contains('@') {
-        // A bullet or the name of a property is no key.
-        if key.contains(char::is_alphanumeric) && !is_address_name(key) {
+        // A bullet, the number of an item or the name of a property is no key.
+        let is_property = key.ends_with(':') && key.contains("Mail");
+        let is_item = !key.contains(char::is_alphabetic) && !key.ends_with(char::is_numeric);
+        if !is_item && !is_property && !is_address_name(key) {
             add_address(reader, key.trim_end_matches(':'));
         }
     } else if !(is_key && (key.contains('@') || is_address_name(key)))
@@ -190,8 +227,8 @@ fn detect_truncation(row: &str) -> Option<&'static str> {
     }
     let is_cut = |word: &str| ["...", "…"].iter().any(|end| word.trim_matches('}').ends_with(end));
     let is_value = |word: &str| word.contains(['@', ':', '}']);
-    let is_last_cut = row.contains('{') && is_cut(row);
-    (is_last_cut || row.split_whitespace().any(|word| is_cut(word) && is_value(word)))
+    let is_list_cut = row.contains('{') && (is_cut(row) || row.split_inclusive('}').any(is_cut));
+    (is_list_cut || row.split_whitespace().any(|word| is_cut(word) && is_value(word)))
         .then_some("PowerShell has cut the line; use Export-Csv instead of Format-Table")
 }
 

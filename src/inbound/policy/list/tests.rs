@@ -81,6 +81,14 @@ fn no_recipient_is_lost_in_the_forms_that_programs_and_people_write() {
         "* jane@D\n- sales@D",
         "Jane,jane@D\nThe Team,sales@D,7",
         "Doe, Jane <jane@D>; Team <sales@D>",
+        "Name,Email\nJane,jane@D\n#Sales,sales@D\n# Gone,joe@D",
+        "Name,Email\nJane,jane@D\nSales,sales",
+        "Name,Email\nJane,jane@D\nsales",
+        "Email,Aliases,Voicemail,EmailAddressPolicyEnabled\njane@D,sales,yes,True",
+        "Email\njane\n***\nsales\n=====",
+        "1. jane@D\n2) sales@D",
+        "zimbraMailAlias: jane@D\nzimbraMailAlias: sales@D",
+        "dn: cn=jane\nmail: jane\nmailAlternateAddress: sales\nmailQuota: 10",
     ] {
         assert_eq!(entries(&text.replace("@D", "@acme.test")), "jane sales", "{text}");
     }
@@ -94,7 +102,10 @@ fn a_word_that_may_be_a_recipient_is_never_dropped() {
         ("jane@D, sales", "`sales` may be"),
         ("sales bob, jane@D", "`sales bob` may be"),
         ("jane,joe\nbob@D", "line 1: jane,joe"),
-        ("Name,Email\nJane,jane@D\nSales,sales", "line 3: sales: this is no address"),
+        ("Name,Email\nJane,jane@D\nBob,bob smith@D", "line 3: bob smith@acme.test: this is no"),
+        ("info Jane\nbob", "line 1: info Jane: write one recipient in each line"),
+        ("Name,EmailAddresses\nJ,\"{smtp:jane@D, smtp:j...}\",x", "has cut the line"),
+        ("mail,EmailAddresses\njane@D,System.Collections.ArrayList", "-join"),
         ("Name,Email\nJane,jane@D\nSales,sales@D/info@D", "line 3: sales@acme.test/info"),
         ("@{Name=Jane}", "none of these properties"),
     ] {

@@ -10,7 +10,7 @@ use super::pattern::{self, CLIENT_PREFIX, SUBDOMAIN_PREFIX};
 /// What happens to mail from a sender.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Hash, Serialize, Deserialize)]
 pub enum SenderRule {
-    /// The sender's mail skips all filters except milters, which may find malware.
+    /// The sender's mail is exempt from the spam score and the DNS lists.
     Allow,
     /// The sender's mail is rejected.
     Block,

@@ -16,7 +16,7 @@ pub use commands::SenderCommand;
 use compact_str::CompactString;
 use ipnet::IpNet;
 pub use matching::{RuleTable, SenderRule};
-pub use pattern::{PatternError, pattern_to_change, sender_pattern};
+pub use pattern::{PatternError, sender_pattern};
 
 use crate::State;
 use crate::collections::Sharded;
@@ -28,6 +28,23 @@ use crate::table::Table;
 const BYTES_MAX: usize = 32 << 20;
 /// The memory that one rule takes in addition to its pattern.
 const RULE_OVERHEAD_BYTES: usize = 64;
+
+/// Returns the pattern that a change of a rule names with `text`. A rule that is to be removed may
+/// be one of the `stored` ones that [`sender_pattern`] refuses or spells differently.
+///
+/// # Errors
+///
+/// Fails like [`sender_pattern`].
+pub fn pattern_to_change(
+    text: &str,
+    rule: Option<SenderRule>,
+    stored: &dyn RuleTable,
+) -> Result<String, PatternError> {
+    if rule.is_none() && stored.get(text).is_some() {
+        return Ok(text.to_owned());
+    }
+    sender_pattern(text)
+}
 
 /// The fleet-wide rules that allow or block senders and clients. A lookup takes the same time for
 /// any number of rules.

@@ -13,7 +13,6 @@ use std::net::IpAddr;
 
 use ipnet::{IpNet, Ipv4Net};
 
-use super::{RuleTable, SenderRule};
 use crate::text::is_host_name;
 
 /// The maximum length of a pattern: that of a path in RFC 5321 section 4.5.3.1.3, without its angle
@@ -61,29 +60,13 @@ pub fn sender_pattern(text: &str) -> Result<String, PatternError> {
     pattern.ok_or_else(|| PatternError(text.chars().take(PATTERN_BYTES_MAX).collect()))
 }
 
-/// Returns the pattern that a change of a rule names with `text`. A rule that is to be removed may
-/// be one of the `stored` ones that [`sender_pattern`] refuses or spells differently.
-///
-/// # Errors
-///
-/// Fails like [`sender_pattern`].
-pub fn pattern_to_change(
-    text: &str,
-    rule: Option<SenderRule>,
-    stored: &dyn RuleTable,
-) -> Result<String, PatternError> {
-    if rule.is_none() && stored.get(text).is_some() {
-        return Ok(text.to_owned());
-    }
-    sender_pattern(text)
-}
-
 /// Returns whether the local part of `pattern`, if it has one, can be meant literally. It is not if
 /// it has a wildcard, is a link such as `mailto:jane`, or has what only separates addresses.
 fn can_match(pattern: &str) -> bool {
     let local = pattern.rsplit_once('@').map_or("", |(local, _)| local);
-    let is_odd = |c: char| "*:,;<>()[]@\\\"".contains(c) || !(c.is_ascii() || c.is_alphanumeric());
-    !local.contains(is_odd)
+    let is_odd = |c: char| "*?:,;<>()[]@\\\"".contains(c) || !(c.is_ascii() || c.is_alphanumeric());
+    // In SQL, and so in some panels, `%` is the wildcard.
+    !local.contains(is_odd) && !local.starts_with('%') && !local.ends_with('%')
 }
 
 /// Returns whether `pattern` is valid and in lowercase, so that a rule table can store it.

@@ -28,7 +28,9 @@ fn a_rule_that_could_match_nothing_is_refused_but_a_stored_one_can_be_removed() 
         assert_eq!(sender_pattern(text).unwrap(), expected);
     }
     let idle = ["news-*@a.test", "mailto:j@a.test", "j@a.test,k@a.test", "\u{feff}j@a.test"];
-    for text in idle.into_iter().chain(["*@192.0.2.1", "*@*", "\"j\"@a.test"]) {
+    for text in
+        idle.into_iter().chain(["%@a.test", "j?@a.test", "*@192.0.2.1", "*@*", "\"j\"@a.test"])
+    {
         assert!(sender_pattern(text).is_err(), "{text}");
     }
     let mut state = State::default();

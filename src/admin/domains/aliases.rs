@@ -6,7 +6,7 @@ use mxfleet_state::{State, abbreviated_list};
 use super::super::Answer;
 use super::super::own::explicit_value;
 use super::super::protocol::{ApiError, Changed};
-use super::{DEFAULTS, DomainValues};
+use super::DomainValues;
 
 /// Fails if a domain that has aliases would move to another customer. The aliases would move with
 /// it, although `domain set` names only one domain.
@@ -30,11 +30,9 @@ pub(super) fn check_not_moved(state: &State, old: &Domain, values: &DomainValues
 pub(super) fn with_warning(state: &State, name: &str, changed: Changed) -> Changed {
     let Some(row) = state.domains().get(name) else { return changed };
     let Some(target) = row.alias_of() else { return changed };
-    let options = DomainValues::of(row).unlike(&DEFAULTS);
     // The MTA-STS option does apply to an alias, because each domain has its own MX records and
     // policy.
-    let options = DomainValues { customer: None, alias_of: None, mta_sts: None, ..options };
-    if options == DomainValues::default() {
+    if row.senders.is_empty() && row.options.non_default().keys().all(|name| name == "mta_sts") {
         return changed;
     }
     let warning = format!(

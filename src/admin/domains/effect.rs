@@ -1,8 +1,11 @@
 //! Finds the options of a domain that can have no effect. This module does no I/O.
 
-use mxfleet_state::TlsPolicy;
 use mxfleet_state::domains::{Domain, DomainOptions, Extension};
+use mxfleet_state::settings::{self, FilterMode};
+use mxfleet_state::{State, TlsPolicy};
 
+use super::DomainValues;
+use crate::Answer;
 use crate::protocol::ApiError;
 use crate::steps::{FieldError, WHOLE_ROW};
 
@@ -28,6 +31,51 @@ pub(super) fn check(old: Option<&Domain>, new: &Domain) -> Option<FieldError> {
         }
     };
     Some(FieldError::new(WHOLE_ROW, ApiError::invalid(why)))
+}
+
+/// Fails if a command changes an option that another option or a setting overrides. A file for
+/// `apply` may have such an option, because an export keeps it for the time when it counts again.
+pub(super) fn check_given(state: &State, old: Option<&Domain>, given: &DomainValues) -> Answer<()> {
+    // So may a whole row, which is a copy of what another domain has.
+    if given.options().count() == DomainOptions::NAMES.len() {
+        return Ok(());
+    }
+    let before = old.map(|old| old.options.clone()).unwrap_or_default();
+    let mut options = before.clone();
+    for (name, text) in given.options() {
+        options.set(name, &text)?;
+    }
+    let (changed, own) = (options.unlike(&before), options.non_default());
+    for name in changed.keys().filter(|name| own.contains_key(*name)) {
+        if let Some(when) = overridden(state, &options, name) {
+            return Err(ApiError::invalid(format!("{name} has no effect {when}")));
+        }
+    }
+    Ok(())
+}
+
+/// Returns the condition that keeps the option `name` from having an effect, if one holds.
+fn overridden(state: &State, options: &DomainOptions, name: &str) -> Option<&'static str> {
+    let fleet = state.settings();
+    let (is_overridden, when) = match name {
+        "tag_score" | "reject_score" => (
+            options.filter.unwrap_or(fleet.get(settings::filter::MODE)) == FilterMode::Off,
+            "while the domain's filter is off",
+        ),
+        "blacklist_threshold" | "blacklist_window" | "blacklist_hold" => {
+            (!options.blacklist, "while the domain's blacklist is off")
+        }
+        "queue_lifetime" => (
+            options.queue_lifetime? < fleet.get(settings::queue::LIFETIME),
+            "below the setting queue.lifetime",
+        ),
+        "message_size_max" => (
+            options.message_size_max?.0 > fleet.get(settings::smtp::MESSAGE_SIZE_MAX),
+            "above the setting smtp.message_size_max",
+        ),
+        _ => return None,
+    };
+    is_overridden.then_some(when)
 }
 
 fn conflict(options: &DomainOptions) -> Option<&'static str> {
@@ -66,5 +114,24 @@ mod tests {
         let mut domain = Domain::new("other.test", "acme", alias);
         domain.senders.insert("spam.test".to_owned(), SenderRule::Block);
         assert!(check(None, &domain).is_some());
+    }
+
+    #[test]
+    fn an_option_that_is_overridden_cannot_be_given_but_may_stay() {
+        let mut old = Domain::new("acme.test", "acme", Route::Mx);
+        old.options.set("tag_score", "5").unwrap();
+        for (given, is_refused) in [
+            (r#"{"filter": "off"}"#, false),
+            (r#"{"filter": "off", "tag_score": "6"}"#, true),
+            (r#"{"blacklist": false, "blacklist_hold": "1d"}"#, true),
+            (r#"{"queue_lifetime": "1d"}"#, true),
+            (r#"{"queue_lifetime": "14d"}"#, false),
+            (r#"{"queue_lifetime": "0s"}"#, false),
+            (r#"{"message_size_max": "900MiB"}"#, true),
+        ] {
+            let values = serde_json::from_str(given).unwrap();
+            let checked = check_given(&State::default(), Some(&old), &values);
+            assert_eq!(checked.is_err(), is_refused, "{given}");
+        }
     }
 }

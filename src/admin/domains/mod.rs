@@ -302,7 +302,8 @@ async fn plan_steps(
     let args = Arc::clone(args);
     run_blocking(move || {
         let us = FleetIdentity { own: &own, fleet: &state };
-        plan(us, old.as_ref(), &args, claim, now).map_err(FieldError::joined)
+        let steps = plan(us, old.as_ref(), &args, claim, now).map_err(FieldError::joined)?;
+        effect::check_given(&state, old.as_ref(), &args.values).map(|()| steps)
     })
     .await?
 }

@@ -1,9 +1,11 @@
 //! Plans the steps that give a domain the values that an operator wants. This module does no I/O.
 
+use std::collections::BTreeSet;
+
 use mxfleet_delivery::route::FleetIdentity;
 use mxfleet_state::domains::{Claim, Domain, DomainChange, DomainCommand};
 use mxfleet_state::recipients::RecipientsCommand;
-use mxfleet_state::senders::{SenderRule, pattern_to_change};
+use mxfleet_state::senders::{SenderRule, pattern_to_change, sender_pattern};
 use mxfleet_state::settings::Phrases;
 use mxfleet_state::{Route, State};
 use mxfleet_util::UnixTime;
@@ -160,6 +162,16 @@ impl DomainBuilder {
     }
 
     fn set_senders(&mut self, DomainArgs { values, senders, .. }: &DomainArgs) {
+        let patterns = |all, some: &[String]| -> BTreeSet<String> {
+            let all: &[String] = explicit_value(all).map_or(&[], Vec::as_slice);
+            all.iter().chain(some).filter_map(|text| sender_pattern(text).ok()).collect()
+        };
+        let allowed = patterns(&values.allowed_senders, &senders.allow_senders);
+        let blocked = patterns(&values.blocked_senders, &senders.block_senders);
+        if let Some(both) = allowed.intersection(&blocked).next() {
+            let error = ApiError::invalid(format!("{both} cannot be both allowed and blocked"));
+            self.faults.push(FieldError::new("blocked_senders", error));
+        }
         for (field, all, rule) in [
             ("allowed_senders", &values.allowed_senders, SenderRule::Allow),
             ("blocked_senders", &values.blocked_senders, SenderRule::Block),

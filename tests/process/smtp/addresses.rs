@@ -56,7 +56,14 @@ fn mail_that_waits_while_its_domain_becomes_an_alias_is_rewritten() {
     node.admin(&["domain", "add", "other.test", "--customer", "acme", "--route", &nowhere]);
     send(&node, &["jane@other.test"]);
     node.await_log("status=deferred");
-    node.admin(&["domain", "set", "other.test", "--alias-of", "acme.test"]);
+    let set =
+        |options: &[&str]| node.try_admin(&[&["domain", "set", "other.test"], options].concat());
+    let both = ["--allow-sender", "shop.test", "--block-sender", "*@shop.test"];
+    assert_fails(&set(&both), "shop.test cannot be both allowed and blocked");
+    assert!(set(&both[..2]).status.success());
+    let changed = set(&["--alias-of", "acme.test"]);
+    let printed = String::from_utf8([changed.stdout, changed.stderr].concat()).unwrap();
+    assert!(printed.contains("the options of other.test have no effect"), "{printed}");
     assert_eq!(sink.await_count(1, SOON)[0].rcpt, ["<jane@acme.test>"], "no DSN, no ORCPT");
 }
 

@@ -51,7 +51,7 @@ pub(super) fn run(
         }
         QueueCall::Kept(_) => return write_json(&read::<KeptSummary>(client, call)?.result),
         QueueCall::Retry(selection) if selection.conditions.quarantined => (
-            if selection.allow { "released, and its sender allowed" } else { "released" },
+            if selection.allow { "allowed and released" } else { "released" },
             "possible malware, which needs its ID, or their domain has left their customer",
         ),
         QueueCall::Retry(selection) if selection.conditions.failed => {

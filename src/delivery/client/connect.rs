@@ -136,7 +136,7 @@ impl Client {
                         if fault.kind == TlsFaultKind::Old && !workarounds.old_tls {
                             workarounds.old_tls = true;
                         } else if is_opportunistic {
-                            tracing::debug!(server = %hop.name, why, "TLS failed; retrying without it");
+                            tracing::info!(server = %hop.name, why, "TLS failed; retrying without it");
                             observer(ConnectEvent::TlsFailed(&why));
                             workarounds =
                                 Workarounds { old_tls: false, ..workarounds.without(StartTls) };

@@ -58,6 +58,10 @@ pub enum FilterFault {
     /// does not judge is deferred.
     #[error("answers, but does not accept a harmless message: {0}")]
     Defers(String),
+    /// Rspamd judges the test message, but not its virus scanner. `filter.on_failure` decides about
+    /// mail.
+    #[error("answers, but its virus scanner does not")]
+    ScannerDown,
 }
 
 struct Sample(Bytes);
@@ -147,7 +151,7 @@ impl Filters {
                 let words = report.text.unwrap_or_else(|| "soft reject".to_owned());
                 Ok(match (report.action, report.scan) {
                     (Action::Defer, _) => Some(FilterFault::Defers(words)),
-                    (_, Scan::Failed) => Some(FilterFault::Down("its virus scanner fails".into())),
+                    (_, Scan::Failed) => Some(FilterFault::ScannerDown),
                     _ => None,
                 })
             }

@@ -392,5 +392,5 @@ async fn mail_is_deferred_while_the_virus_scanner_of_rspamd_fails() {
     let filters = filters(&url, &[]).await;
     assert_eq!(send(&filters, &["u@a.test"], TEXT).await.unwrap_err().reply.code, 451);
     let health = filters.check_health(&Filter::Rspamd(url), true).await;
-    assert_eq!(health, Err(FilterFault::Down("its virus scanner fails".to_owned())));
+    assert_eq!(health, Err(FilterFault::ScannerDown));
 }

@@ -244,7 +244,9 @@ fn filter_problem(state: &State, filter: &Filter, fault: &FilterFault) -> Proble
     let settings = state.settings();
     let is_deferred = match fault {
         _ if settings.get(settings::filter::MODE) == FilterMode::Off => false,
-        FilterFault::Down(_) => settings.get(settings::filter::ON_FAILURE) == FilterFailure::Defer,
+        FilterFault::Down(_) | FilterFault::ScannerDown => {
+            settings.get(settings::filter::ON_FAILURE) == FilterFailure::Defer
+        }
         FilterFault::Defers(_) => true,
     };
     let remedy = "Start the filter, read its log, and check that the node's user may open its \

@@ -69,7 +69,7 @@ fn a_customer_releases_only_its_own_mail_and_no_malware() {
         ["both@shop.test", "x@evil.test"].map(|from| await_quarantined(&node, from));
     let (acme, bolt) = (page_of(&node, "acme"), page_of(&node, "bolt"));
     let shown = see(&node, &bolt);
-    assert!(shown.contains("&lt;b&gt;?[2J??") && shown.contains("xxx...<"), "{shown}");
+    assert!(shown.contains("&lt;b&gt;?[2J? xxx") && shown.contains("xxx...<"), "{shown}");
     assert!(!shown.contains(JANE) && !shown.contains("Open me"));
     let release = |page, id, to| post(&node, page, &format!("id={id}&recipient={to}")).0;
     assert_eq!([release(&bolt, &both, JANE), release(&bolt, &virus, JANE)], [404, 404]);

@@ -7,6 +7,7 @@ use anyhow::{Context as _, bail};
 use mxfleet_admin::domain_name;
 use mxfleet_base::smtp::Address;
 use mxfleet_state::domains::wildcard_parent;
+use unicode_normalization::UnicodeNormalization as _;
 
 use super::domains::Rows;
 use super::notes::Notes;
@@ -49,6 +50,8 @@ impl CustomerFile {
     /// Parses the CSV file. Each line has a domain, a customer and any number of contacts. A title
     /// and a header may precede them.
     pub(super) fn parse(file: &str, text: &str) -> anyhow::Result<Self> {
+        // macOS may store `ä` as two characters, which would give a customer another ID.
+        let text = &String::from_iter(text.nfc());
         let has_name = |text: &str| text.split(DELIMITERS).any(is_dotted_name);
         let first = text.lines().find(|line| !line.starts_with('#') && has_name(line));
         let first = first.with_context(|| format!("{file} has no line with a domain"))?;
@@ -158,5 +161,17 @@ fn customer_id_from_name(name: &str) -> String {
     match id.trim_start_matches('-') {
         "" => "customer".to_owned(),
         id => id.chars().take(ID_BYTES_MAX).collect(),
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_name_has_one_spelling_and_a_file_needs_a_domain() {
+        let file = CustomerFile::parse("f", "a.test,Bäcker\nb.test,Ba\u{308}cker\n").unwrap();
+        assert_eq!(Vec::from_iter(file.contacts.keys()), ["Bäcker"]);
+        assert!(CustomerFile::parse("f", "Domain,Customer\n").is_err());
     }
 }

@@ -217,7 +217,7 @@ fn every_command_of_the_guide_works() {
     site.follow(OPERATORS, 0..1);
     site.await_voters("mx3", 3);
     let found = site.hosts.run("mx2", "mxfleet doctor || [ $? = 3 ]");
-    assert!(found.contains("mx1, mx2, mx3: STARTTLS is not offered"), "{found}");
+    assert!(found.contains("mx1, mx2, mx3: the only certificate is self-signed"), "{found}");
     assert!(!found.contains("FAILING") && !found.contains("SMTP port"), "{found}");
     for address in ["192.0.2.1", "192.0.2.2", "192.0.2.3"] {
         site.mail_passes(address);

@@ -2,9 +2,7 @@
 
 use std::collections::BTreeSet;
 
-use mxfleet_state::shell_quote;
-
-use mxfleet_state::{abbreviated_list, domain_of};
+use mxfleet_state::{abbreviated_list, domain_of, shell_quote};
 
 use super::Recorder;
 use crate::trace::{FleetTrace, TraceCall};

@@ -24,7 +24,6 @@ const STARTTLS_REMEDY: &str = "Check that no firewall or proxy in front of the h
 pub struct Ports {
     hostname: String,
     pub(super) addresses: Vec<SocketAddr>,
-    has_certificate: bool,
 }
 
 impl Ports {
@@ -37,7 +36,6 @@ impl Ports {
         Some(Self {
             hostname: parts.mailer.hostname.clone(),
             addresses: local.listening.expected_addresses(host),
-            has_certificate: true,
         })
     }
 
@@ -50,8 +48,8 @@ impl Ports {
     }
 
     async fn probe_address(&self, client: &Client, address: SocketAddr) -> Option<Problem> {
-        let tls = if self.has_certificate { TlsPolicy::Encrypt } else { TlsPolicy::Opportunistic };
-        let failure = probe(client, &self.hostname, address, Some(tls), TIMEOUT).await.err()?;
+        let tls = Some(TlsPolicy::Encrypt);
+        let failure = probe(client, &self.hostname, address, tls, TIMEOUT).await.err()?;
         if failure.stage == Stage::StartTls {
             let cause = format!("STARTTLS fails at {address}: {}", failure.text);
             return Some(Severity::Degraded.problem(Check::Tls, cause, STARTTLS_REMEDY));

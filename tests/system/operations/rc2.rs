@@ -109,7 +109,10 @@ fn a_fleet_keeps_its_tables_its_audit_log_its_trace_and_its_statistics() {
     let nodes = moved_fleet();
     // 1.0.0-rc.3 has renamed this field of a gap in the trace.
     let answers = read("fleet/answers.json").replace("is_removed", "is_permanent");
-    let answers: Value = serde_json::from_str(&answers).unwrap();
+    let mut answers: Value = serde_json::from_str(&answers).unwrap();
+    // Nobody has set this value, so it follows its default.
+    let mut settings = answers["settings list"].as_array_mut().unwrap().iter_mut();
+    settings.find(|one| one["name"] == "filter.on_failure").unwrap()["value"] = "defer".into();
     for (command, then) in answers.as_object().unwrap() {
         let words: Vec<&str> = command.split(' ').collect();
         let may_grow = ["settings", "cluster"].contains(&words[0]);

@@ -48,7 +48,7 @@ fn an_address_that_we_do_not_allow_is_on_our_side() {
     assert!(overview.contains("acme.test: address not allowed"), "{overview}");
     assert!(overview.contains("Our side") && !overview.contains("Customer's side"), "{overview}");
     let host = page(node, &cookie, "/hosts/mx1").body;
-    assert!(host.contains("STARTTLS is not offered") && host.contains("free for mail"), "{host}");
+    assert!(host.contains("is self-signed") && host.contains("free for mail"), "{host}");
     let checked = page(node, &cookie, "/hosts/mx1?doctor=all").body;
     assert!(checked.contains("delivery.allowed_networks"), "{checked}");
 }

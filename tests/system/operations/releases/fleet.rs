@@ -141,7 +141,14 @@ impl Frozen {
 
     fn assert_intact(&self, message: &Value, received: &[Received]) {
         let (id, to) = (text(&message["id"]), text(&message["to"]));
-        let frozen = std::fs::read(self.folder.path().join(format!("mail/{id}.eml"))).unwrap();
+        let mut frozen = std::fs::read(self.folder.path().join(format!("mail/{id}.eml"))).unwrap();
+        if message["place"] == "quarantined" {
+            // A release takes back the verdict, and changes nothing else.
+            let text = String::from_utf8(frozen).unwrap();
+            let verdict = text.lines().find(|line| line.starts_with("X-Spam-Status: Yes")).unwrap();
+            let released = "X-Spam-Status: No, released from the quarantine";
+            frozen = text.replacen(verdict, released, 1).into();
+        }
         assert_same(to, &received.iter().find(|one| one.to() == [to]).unwrap().text, &frozen);
     }
 

@@ -148,8 +148,14 @@ async fn measure_filters(cluster: &Cluster) {
         let refusal = filters.check_recipient(&mut screening, client, &sender, &[], &to).await;
         assert!(black_box(refusal).is_none() && !black_box(filters.checks_text()));
         let (id, text) = ("0bVxK2pqzr001", &mut UnreadText);
-        let arrived =
-            ArrivedMessage { id, envelope: &mut envelope, text, bytes: None, may_quarantine: true };
+        let arrived = ArrivedMessage {
+            id,
+            envelope: &mut envelope,
+            text,
+            bytes: None,
+            may_quarantine: true,
+            new_text: &mut None,
+        };
         assert!(black_box(filters.check_message(screening, arrived).await).is_ok());
     }
     let each = start.elapsed() / u32::try_from(ITERATIONS).unwrap();

@@ -241,7 +241,7 @@ fn every_command_of_the_guide_works() {
     publish_the_remaining_records(&site);
     site.follow(INSTALL, 6..7);
     free_a_recipient(&site);
-    follow_filters(&site);
+    follow_filters(&mut site);
     follow_moves(&site);
     follow_a_migration(&site);
 
@@ -307,7 +307,7 @@ fn follow_names(site: &Site) {
 }
 
 /// Rspamd with Debian's configuration rejects spam.
-fn follow_filters(site: &Site) {
+fn follow_filters(site: &mut Site) {
     // It needs 25 seconds of CPU time for the full list of domain suffixes.
     let start = "echo example > /etc/rspamd/suffixes\n\
                  echo 'url_tld = \"/etc/rspamd/suffixes\";' > /etc/rspamd/local.d/options.inc\n\
@@ -318,6 +318,11 @@ fn follow_filters(site: &Site) {
     site.follow(RESULTS, 0..1);
     let out = site.send("192.0.2.1", "somebody@acme.test", GTUBE);
     assert!(out.contains("<** 550 5.7.1"), "{out}");
+    site.mail_passes("192.0.2.1");
+    // Rspamd runs only on mx1, so the other hosts accept no mail until it is turned off.
+    let out = site.send("192.0.2.2", "somebody@acme.test", "hello");
+    assert!(out.contains("<** 4"), "{out}");
+    site.hosts.run("mx1", "mxfleet settings set filter.rspamd ''");
 }
 
 fn follow_certificates(site: &Site) {

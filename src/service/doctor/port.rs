@@ -24,6 +24,8 @@ const STARTTLS_REMEDY: &str = "Check that no firewall or proxy in front of the h
 pub struct Ports {
     hostname: String,
     pub(super) addresses: Vec<SocketAddr>,
+    /// Whether the host offers STARTTLS. One of cluster version 18 needs a certificate for that.
+    has_certificate: bool,
 }
 
 impl Ports {
@@ -36,6 +38,7 @@ impl Ports {
         Some(Self {
             hostname: parts.mailer.hostname.clone(),
             addresses: local.listening.expected_addresses(host),
+            has_certificate: true,
         })
     }
 
@@ -48,8 +51,8 @@ impl Ports {
     }
 
     async fn probe_address(&self, client: &Client, address: SocketAddr) -> Option<Problem> {
-        let tls = Some(TlsPolicy::Encrypt);
-        let failure = probe(client, &self.hostname, address, tls, TIMEOUT).await.err()?;
+        let tls = if self.has_certificate { TlsPolicy::Encrypt } else { TlsPolicy::Opportunistic };
+        let failure = probe(client, &self.hostname, address, Some(tls), TIMEOUT).await.err()?;
         if failure.stage == Stage::StartTls {
             let cause = format!("STARTTLS fails at {address}: {}", failure.text);
             return Some(Severity::Degraded.problem(Check::Tls, cause, STARTTLS_REMEDY));

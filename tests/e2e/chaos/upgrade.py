@@ -265,9 +265,11 @@ class Upgrader(Worker):
             # The disk from before the upgrade was finalized. Only Raft's files may follow the fleet.
             subprocess.run(["mount", "--bind", f"{node.home}/before", data], check=True)
             # Compaction would move records of this disk while the program waits for the fleet's state.
+            # Peers would store copies on it meanwhile, unless it is full.
             config = pathlib.Path(node.config)
             usual = config.read_text()
-            config.write_text(usual.replace("[limits]\n", "[limits]\ncompact_live_percent = 0\n"))
+            limits = '[limits]\ncompact_live_percent = 0\ndisk_reserve_bytes = "1000000GiB"\n'
+            config.write_text(usual.replace('disk_reserve_bytes = "4MiB"\n', "").replace("[limits]\n", limits))
             before, done = fingerprint(data, "cluster"), node.run_offline("run")
             config.write_text(usual)
             check(done, "the fleet")

@@ -58,7 +58,7 @@ pub struct Observation<'a> {
     pub verdict: &'a Verdict,
     pub symptom: Option<Symptom>,
     pub standing: Standing,
-    /// How many mailboxes the domain is known to have, counted up to [`MAILBOXES_ENOUGH`].
+    /// How many mailboxes the domain is known to have, counted up to `MAILBOXES_ENOUGH`.
     pub mailboxes: usize,
     /// The problem that a host of the fleet has reported for the domain.
     pub reported: Option<&'a ServerProblem>,

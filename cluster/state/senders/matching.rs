@@ -63,7 +63,9 @@ fn name_rule(table: &(impl RuleTable + ?Sized), kind: &str, name: &str) -> Optio
     }
     let mut parents = name.match_indices('.').filter_map(|(at, _)| name.get(at + 1..));
     let exact = table.get(&format!("{kind}{name}"));
-    exact.or_else(|| {
+    // Cluster version 18 stored `*@DOMAIN` as it was typed. It means the senders of that domain.
+    let as_typed = || kind.is_empty().then(|| table.get(&format!("*@{name}")))?;
+    exact.or_else(as_typed).or_else(|| {
         parents.find_map(|parent| table.get(&format!("{kind}{SUBDOMAIN_PREFIX}{parent}")))
     })
 }

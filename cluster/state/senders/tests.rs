@@ -35,6 +35,8 @@ fn a_rule_that_could_match_nothing_is_refused_but_a_stored_one_can_be_removed() 
     }
     let mut state = State::default();
     change(&mut state, &[("*@spam.test", Some(Block))]).unwrap();
+    assert_eq!(state.senders().sender_rule("jane", "spam.test", "+"), Some(Block));
+    assert_eq!(state.senders().sender_rule("jane", "eu.spam.test", "+"), None);
     assert_eq!(pattern_to_change("*@spam.test", None, state.senders()).unwrap(), "*@spam.test");
 }
 

@@ -4,6 +4,9 @@
 //! ends a node. So it runs in a child process (`child`), which starts at the first request and
 //! ends when it is idle. A request and its answer are one line of JSON each.
 //!
+//! Mail is relayed without the store. If it is lost, a repeated bounce may count again, the host
+//! finds the workarounds for servers again, and it gets the known senders from another host.
+//!
 //! sled is log-structured, so removed data stays in its files for some time. Keys are therefore
 //! stored as keyed hashes, and values must not contain mail addresses.
 

@@ -3,7 +3,7 @@
 //! Cubic takes each lost packet for congestion. On a long path with 0.5% loss, that limits it to
 //! 2 Mbit/s, and lost heartbeats shrink the window even of an idle connection. So Cubic learns only
 //! of loss above a threshold, as BBR does since its second version. `ops/docs/design/distance.md`
-//! compares this with quinn's own controllers.
+//! explains why none of quinn's own controllers fits.
 
 use std::any::Any;
 use std::sync::Arc;

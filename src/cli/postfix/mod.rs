@@ -5,6 +5,9 @@
 //!
 //! **Invariant:** every other line of `postconf -n` is listed as not converted (`parameters`). A
 //! recipient list is written only if it is complete, and a route is never guessed.
+//!
+//! There is no model of the restrictions or the address rewriting of Postfix: an operator needs the
+//! import for a few weeks, and enters the rest with a few commands.
 
 mod config;
 mod customers;

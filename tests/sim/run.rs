@@ -1,4 +1,19 @@
 //! The course of one seed: a fleet is created, gets mail and faults, and heals.
+//!
+//! Some runs mix all faults. Others concentrate on crashes, on transfers, on disks that cannot be
+//! read, or on one long fault: an outage, or a disk that stays full or fails with EIO, during which
+//! other hosts may restart or fail too. A node that exits is started again after two seconds. After
+//! each episode, the fleet is left alone for 30 seconds.
+//!
+//! A tenth of the mail is quarantined, and some runs have a tiny budget for kept mail. At the end,
+//! the operator releases their holds, and the queues must become empty even if a server still
+//! refuses two hosts. At last, the servers learn the unknown recipients, and all kept mail is
+//! queued again.
+//!
+//! In half of the runs, the hosts are up to 400 ms apart, and in half they are in two zones. The
+//! timers between them are always the real ones. One run in twelve also has the default settings
+//! and timeouts. Another one outlasts a `queue.lifetime` of five minutes, with a server that never
+//! works.
 
 use std::path::PathBuf;
 use std::sync::LazyLock;

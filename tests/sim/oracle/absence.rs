@@ -1,4 +1,9 @@
 //! Hosts that others cannot reach: when they may be declared lost, and what they may deliver.
+//!
+//! A host is declared lost only if a fault has silenced it. An isolated host withholds copied mail
+//! for `spool.isolation_wait`, unless it is one of two voters. A node exits within 20 seconds if
+//! its spool fails with EIO, and for no other cause. A silence counts 4 seconds longer than its
+//! fault.
 
 use std::fmt::Display;
 use std::time::Duration;

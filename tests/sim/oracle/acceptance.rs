@@ -1,4 +1,7 @@
 //! The reply to a sender: `250` means two disks in two zones, and anything less needs a fault.
+//!
+//! A message without a copy is counted if two hosts are in service, and never accepted under
+//! `require`. Mail is not refused, and refused mail is not delivered.
 
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::Duration;

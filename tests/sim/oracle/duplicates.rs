@@ -1,5 +1,9 @@
 //! A delivery is repeated only if a fault has kept its result from the host that repeats it. Even
 //! then, the duplicate needs a mark on a disk.
+//!
+//! Marks are counted for each recipient, and not matched with deliveries. A mark must precede its
+//! duplicate only if the host that crashed had accepted the message, or repeats the delivery
+//! itself.
 
 use std::time::Duration;
 

@@ -4,6 +4,10 @@
 //! stricter, but never weaker.
 //!
 //! **Invariant:** no check knows a call between hosts, or the state of `copies`.
+//!
+//! The fleet has 30 seconds after a fault. Until then, new copies and progress are not demanded,
+//! and orders are checked only by their effect. One host that stays away is the exception. A drain
+//! or a stop counts as a fault for as long as it takes.
 
 mod absence;
 mod acceptance;

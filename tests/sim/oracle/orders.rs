@@ -1,4 +1,8 @@
 //! An order of an operator binds all hosts once its command has succeeded without a warning.
+//!
+//! A confirmed hold, release or deletion is on two disks, and binds each later owner. An attempt
+//! that is under way may finish. A command that ends with a warning or a crash may or may not have
+//! its effect. After such a deletion, the message needs an outcome, but no disk.
 
 use std::time::Duration;
 

@@ -1,4 +1,7 @@
 //! Each acknowledged recipient gets an outcome that is true, and that is recorded on a disk.
+//!
+//! Only mail that no host can deliver expires, and not early. A record that was synced counts even
+//! if its disk is erased later, because trace logs are not simulated.
 
 use std::time::Duration;
 

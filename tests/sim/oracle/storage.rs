@@ -1,4 +1,13 @@
 //! Checks the disks during the run: what would each host find there after a power loss?
+//!
+//! A waiting or kept message is always on a disk, and no host deletes its only copy unless it
+//! cannot read it. 30 seconds after a fault it is on two disks in two zones, also if one host stays
+//! away. Mail for a working server is delivered: also from a full disk, by one of two hosts, and
+//! after `spool.isolation_wait` by an isolated host. Only a reverted or unreadable disk raises the
+//! alarm for lost data.
+//!
+//! A zone is not destroyed within those 30 seconds if some mail is only there, and a sector does
+//! not fail on a host that has the only text of a message.
 
 use std::collections::BTreeMap;
 use std::fmt::Display;

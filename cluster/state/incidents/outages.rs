@@ -2,6 +2,10 @@
 //!
 //! The history is updated from the open incidents whenever a host reports, and with each tick. Each
 //! domain has its own quota, so no customer can push out the outages of another.
+//!
+//! The mail of an outage is a maximum, not a sum: each host reports the most messages that were in
+//! its queue at once, by the host that had accepted them. So a report can be repeated, needs no
+//! memory after a restart, and does not grow when mail is transferred.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;

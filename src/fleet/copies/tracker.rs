@@ -3,6 +3,9 @@
 //!
 //! Each event is one method call under the tracker's lock. A method may change the index of the
 //! spool, but never waits.
+//!
+//! A check and its consequence must be under that one lock. The simulator cannot find a mistake
+//! here, because it has only one thread.
 
 use std::collections::{BTreeMap, BTreeSet, HashMap, HashSet};
 use std::sync::Arc;

@@ -1,4 +1,8 @@
 //! An in-memory message header: what each filter sees, and what the customer receives. Does no I/O.
+//!
+//! Each filter reads and changes the header in turn; the body is read from the spool's draft. Added
+//! fields are stored in the envelope with their offsets, and inserted at delivery. Only a changed
+//! or removed field, or a new body, makes the spool write the text again.
 
 use bytes::Bytes;
 use mxfleet_base::smtp::Insertion;

@@ -3,6 +3,10 @@
 //! A holder deletes its copy within milliseconds after the end of a message. So the call that
 //! releases the copy carries the results, and the holder keeps them in memory as a witness. It
 //! writes them into its own trace only if the owner does not confirm that they are safe.
+//!
+//! To wait for the replica before the release would cause more duplicates after a loss. The holder
+//! writes the results if the owner does not answer, has restarted, or confirms nothing for 20
+//! seconds.
 
 use std::collections::{HashMap, VecDeque};
 use std::io;

@@ -2,6 +2,9 @@
 //!
 //! The `mail-auth` crate only parses the signatures, because its verifier needs a resolver of its
 //! own. Third-party signatures (RFC 6541) and reports (RFC 6651) are not supported.
+//!
+//! The library's verifier also takes quadratic time. The tests use signatures of dkimpy and
+//! OpenDKIM, never those of this library.
 
 mod body;
 mod signature;

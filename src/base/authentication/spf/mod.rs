@@ -1,4 +1,7 @@
 //! Checks whether a client may send for a domain (SPF, RFC 7208).
+//!
+//! The library for DKIM is not used for this, because it accepts one of two records at random and
+//! confuses nested includes. The tests use the OpenSPF suite.
 
 mod macros;
 mod record;

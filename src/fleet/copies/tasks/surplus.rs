@@ -1,5 +1,9 @@
 //! Deletes surplus copies: those whose records name this host neither as the owner nor as the
 //! holder.
+//!
+//! No stub remains. The surplus copy itself stays for a minute, and rejects late calls meanwhile. A
+//! call that is later still can only create a copy, because a text never comes with a record that
+//! makes its receiver the owner.
 
 use std::collections::{BTreeMap, HashSet};
 use std::sync::Arc;

@@ -1,4 +1,8 @@
 //! Parses the answer of Rspamd, and interprets it as Rspamd's own milter does.
+//!
+//! A scan counts as failed if the group `antivirus` has no score and some symbol ends with `_FAIL`.
+//! While DNS lookups fail too, that also defers a finding to which the operator has given neither a
+//! score nor an action.
 
 use std::collections::BTreeMap;
 

@@ -84,7 +84,7 @@ edits! {
     Source(SourceCommand),
 }
 
-fn commands(edits: &[Edit]) -> impl Iterator<Item = Command> {
+pub(super) fn commands(edits: &[Edit]) -> impl Iterator<Item = Command> {
     edits.iter().cloned().map(Command::from)
 }
 

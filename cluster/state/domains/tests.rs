@@ -258,3 +258,29 @@ fn a_new_customer_with_an_old_id_owns_no_earlier_mail() {
     apply(&mut state, claim("shop.test", "acme", Claim::Admin)).unwrap();
     assert!(delivers_for(&state, state.customers().owner("acme")) && !delivers_for(&state, former));
 }
+
+#[test]
+fn a_request_of_a_customer_is_refused_once_a_domain_has_changed_hands() {
+    use crate::blacklist::BlacklistCommand;
+    use crate::incidents::IncidentCommand;
+
+    let mut state = with(&[("shop.test", "acme"), ("acme.test", "acme")]);
+    let owner = mxfleet_util::Since::decoded(state.customers().owner("acme")).into();
+    let names = ["acme.test", "shop.test"].map(str::to_owned);
+    let set = |name| DomainCommand::Set { name, change: DomainChange::option("filter", "off") };
+    let commands: [Command; 4] = [
+        set("shop.test".to_owned()).into(),
+        Command::Batch(names.clone().map(|name| set(name).into()).to_vec()),
+        IncidentCommand::SetMaintenance { domains: names.to_vec(), window: None }.into(),
+        BlacklistCommand::Remove { address: "gone@shop.test".to_owned() }.into(),
+    ];
+    let is_applied = |state: &State, command: &Command| {
+        let request = Request::new(u128::MAX, "test", UnixTime::from_ms(1), command.clone());
+        state.clone().apply(1000, &Request { owner, ..request }).is_ok()
+    };
+    assert_eq!(commands.each_ref().map(|command| is_applied(&state, command)), [true; 4]);
+    assert!(!is_applied(&state, &Command::Tick), "it concerns no domain of the customer");
+    let change = DomainChange { customer: Some("bravo".to_owned()), ..Default::default() };
+    apply(&mut state, DomainCommand::Set { name: "shop.test".to_owned(), change }).unwrap();
+    assert_eq!(commands.each_ref().map(|command| is_applied(&state, command)), [false; 4]);
+}

@@ -8,15 +8,15 @@ const PASSWD_PATH: &str = "/etc/passwd";
 
 /// The ID of the user that opened the connection, as reported by the kernel.
 #[derive(Debug, Clone, Copy)]
-pub(super) struct Caller(Option<u32>);
+pub(super) struct SocketUser(Option<u32>);
 
-impl Connected<IncomingStream<'_, UnixListener>> for Caller {
+impl Connected<IncomingStream<'_, UnixListener>> for SocketUser {
     fn connect_info(stream: IncomingStream<'_, UnixListener>) -> Self {
         Self(stream.io().peer_cred().ok().map(|peer| peer.uid()))
     }
 }
 
-impl Caller {
+impl SocketUser {
     /// Returns the actor for the audit log: `root at mx1`, or `alice as root at mx1` if the client
     /// claims another name.
     pub(super) fn actor_name(self, node: &str, claimed: &str) -> String {
@@ -46,9 +46,9 @@ mod tests {
         let users = "root:x:0:0:root:/root:/bin/sh\nmxfleet:x:990:990::/var/lib/mxfleet:\n";
         assert_eq!(name_of(990, users), "mxfleet");
         assert_eq!(name_of(99, users), "user 99");
-        assert_eq!(Caller(Some(0)).actor_name("mx1", ""), "root at mx1");
-        assert_eq!(Caller(Some(0)).actor_name("mx1", "root"), "root at mx1");
-        assert_eq!(Caller(Some(0)).actor_name("mx1", "alice"), "alice as root at mx1");
-        assert_eq!(Caller(None).actor_name("mx1", ""), "unknown user at mx1");
+        assert_eq!(SocketUser(Some(0)).actor_name("mx1", ""), "root at mx1");
+        assert_eq!(SocketUser(Some(0)).actor_name("mx1", "root"), "root at mx1");
+        assert_eq!(SocketUser(Some(0)).actor_name("mx1", "alice"), "alice as root at mx1");
+        assert_eq!(SocketUser(None).actor_name("mx1", ""), "unknown user at mx1");
     }
 }

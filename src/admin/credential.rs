@@ -1,5 +1,5 @@
-//! Authenticates operators. Credentials are checked again for each call, so that a removed operator
-//! is locked out at once.
+//! Authenticates operators and customers. Credentials are checked again for each call, so that a
+//! removed operator is locked out at once.
 
 use std::net::IpAddr;
 use std::time::{Duration, Instant};
@@ -9,9 +9,11 @@ use mxfleet_base::system::secret::Secret;
 use mxfleet_cluster::timers;
 use mxfleet_state::State;
 use mxfleet_state::operators::{Operator, OperatorCommand, OperatorRole};
+use mxfleet_util::UnixTime;
 
+use super::access::Identity;
 use super::audit::Event;
-use super::permission::{Permission, User, no_quorum};
+use super::permission::{User, no_quorum};
 use super::protocol::{ApiError, ErrorKind};
 use super::{Admin, Answer};
 
@@ -28,11 +30,13 @@ pub enum Credential {
     /// The request has a token of the HTTP API.
     Token([u8; 32]),
     /// The request uses a login link of the console.
-    Link([u8; 32]),
+    ConsoleLink([u8; 32]),
     /// The request has the cookie of a console session.
     Session([u8; 32]),
     /// A trusted proxy has confirmed this operator name.
-    Identity(String),
+    SignOn(String),
+    /// The request uses a login link to a customer page.
+    CustomerLink([u8; 32]),
 }
 
 /// Returns the hash of a secret. A malformed secret gets a hash that matches nothing, so it fails
@@ -42,97 +46,101 @@ pub fn hash_secret(text: &str) -> [u8; 32] {
 }
 
 impl Credential {
-    fn operator(&self, state: &State) -> Option<Operator> {
-        let (operators, now) = (state.operators(), wall_time());
-        let found = match self {
-            Self::Token(hash) => return operators.find_by_token(hash, now).cloned(),
-            Self::Link(hash) => operators.of_link(hash, now),
+    /// Returns who is behind this credential at `now`, or `None` if it is not valid.
+    pub(super) fn identity(&self, state: &State, now: UnixTime) -> Option<Identity> {
+        let operators = state.operators();
+        let operator = match self {
+            Self::Token(hash) => operators.find_by_token(hash, now),
+            Self::ConsoleLink(hash) => operators.of_link(hash, now),
             Self::Session(hash) => operators.of_session(hash, now),
-            Self::Identity(name) => operators.get(name),
+            Self::SignOn(name) => operators.get(name),
+            Self::CustomerLink(hash) => {
+                // A link that an operator made has the role of that operator, so that nobody gains
+                // rights by opening a customer's page.
+                let customer = state.links().customer(hash, now)?.0.clone();
+                let operator = state.links().operator(hash).cloned();
+                let own_role = || OperatorRole::Customer(customer.id.clone());
+                let role = operator.as_ref().map_or_else(own_role, |maker| maker.role.clone());
+                return Some(Identity { operator, role, customer: Some(customer) });
+            }
+        }?;
+        let customer = match (&operator.role, self.user()) {
+            (OperatorRole::Customer(id), User::Program) => Some(state.customers().get(id)?.clone()),
+            // The console is not for customers.
+            (OperatorRole::Customer(_), User::Person) => return None,
+            (_, _) => None,
         };
-        found.filter(|operator| Permission::Read.is_granted_to(&operator.role)).cloned()
+        Some(Identity { operator: Some(operator.clone()), role: operator.role.clone(), customer })
     }
 
-    fn user(&self) -> User {
+    pub(super) fn user(&self) -> User {
         match self {
             Self::Token(_) => User::Program,
-            Self::Link(_) | Self::Session(_) | Self::Identity(_) => User::Person,
+            Self::ConsoleLink(_) | Self::Session(_) | Self::SignOn(_) | Self::CustomerLink(_) => {
+                User::Person
+            }
         }
     }
 
-    /// Returns the reason to report when this credential matches no operator.
+    /// Returns the reason to report when this credential is not valid.
     fn failure_reason(&self) -> &'static str {
         match self {
             Self::Token(_) => "the token is unknown or has expired",
-            Self::Link(_) => "the login link is unknown, used or expired",
+            Self::ConsoleLink(_) => "the login link is unknown, used or expired",
             Self::Session(_) => "the session is unknown or has ended",
-            Self::Identity(_) => "the identity from the proxy is not an operator of the console",
+            Self::SignOn(_) => "the identity from the proxy is not an operator of the console",
+            Self::CustomerLink(_) => "the link is invalid or has expired",
         }
     }
 
-    fn refusal(&self) -> ApiError {
+    pub(super) fn refusal(&self) -> ApiError {
         ApiError::new(self.failure_reason(), ErrorKind::Unauthorized)
     }
 }
 
 impl Admin {
-    /// Returns the operator that `credential` belongs to. A failure is counted against `client` and
-    /// recorded in the audit log.
-    ///
-    /// # Errors
-    ///
-    /// Fails if the credential is unknown or has expired, if the client has failed too often, or if
-    /// no quorum can confirm that the credential is unknown.
-    pub async fn identify(&self, credential: &Credential, client: IpAddr) -> Answer<Operator> {
-        let operator = match credential.operator(&self.view()) {
-            Some(operator) => operator,
-            None => self.identify_after_catch_up(credential, client).await?,
+    /// Returns who is behind `credential`. A failed login is counted against `client` and recorded
+    /// in the audit log.
+    pub(super) async fn identify(
+        &self,
+        credential: &Credential,
+        client: IpAddr,
+    ) -> Answer<Identity> {
+        let identity = match (credential.identity(&self.view(), wall_time()), credential) {
+            (Some(identity), _) => identity,
+            // Customers open their expired links all the time, which is no failed login. A host
+            // with an outdated state may just not know a new link.
+            (None, Credential::CustomerLink(_)) => {
+                let is_current = self.cluster.is_current();
+                return Err(if is_current { credential.refusal() } else { no_quorum() });
+            }
+            (None, _) => self.identify_after_catch_up(credential, client).await?,
         };
-        if let Credential::Token(token) = credential {
-            self.record_token_use(&operator, *token);
+        if let (Credential::Token(token), Some(operator)) = (credential, &identity.operator) {
+            self.record_token_use(operator, *token);
         }
-        Ok(operator)
+        Ok(identity)
     }
 
     async fn identify_after_catch_up(
         &self,
         credential: &Credential,
         client: IpAddr,
-    ) -> Answer<Operator> {
+    ) -> Answer<Identity> {
         let refusal =
             match self.quotas.count_auth_failure(client, credential.user() == User::Program) {
                 Err(too_many) => too_many,
                 Ok(()) => {
                     let cluster = &self.cluster;
                     let is_current = cluster.catch_up(LOOKUP_TIMEOUT).await || cluster.is_current();
-                    if let Some(operator) = credential.operator(&self.view()) {
-                        return Ok(operator);
+                    if let Some(identity) = credential.identity(&self.view(), wall_time()) {
+                        return Ok(identity);
                     }
                     if is_current { credential.refusal() } else { no_quorum() }
                 }
             };
         self.record(&self.node, Event::FailedLogin { client, reason: credential.failure_reason() });
         Err(refusal)
-    }
-
-    /// Returns the operator, according to a state that is recent enough for `needed`. A customer's
-    /// rights depend on the call, so the caller must check them.
-    ///
-    /// # Errors
-    ///
-    /// Fails if the operator's role lacks the permission, if the credential is no longer valid, or
-    /// if the permission needs a quorum that cannot be reached.
-    pub async fn authorize(&self, credential: &Credential, needed: Permission) -> Answer<Operator> {
-        if needed == Permission::Socket {
-            return Err(ApiError::forbidden("only the command line on a host can do this"));
-        }
-        needed.await_state(credential.user(), &self.cluster).await?;
-        let operator = credential.operator(&self.view()).ok_or_else(|| credential.refusal())?;
-        let role = &operator.role;
-        if !needed.is_granted_to(role) && !matches!(role, OperatorRole::Customer(_)) {
-            return Err(ApiError::forbidden(format!("the role {role} does not allow this")));
-        }
-        Ok(operator)
     }
 
     /// Records the use of an API token in the background. If that fails, a later call tries again.

@@ -4,7 +4,7 @@ use std::collections::BTreeMap;
 
 use clap::{Args, Subcommand};
 use mxfleet_base::system::clock::wall_time;
-use mxfleet_service::customers::portal::{PortalError, path, url};
+use mxfleet_service::customers::links::{LinkError, path, url};
 use mxfleet_service::mx::mta_sts;
 use mxfleet_state::State;
 use mxfleet_state::customers::{Customer, CustomerCommand, CustomerStatus};
@@ -295,7 +295,7 @@ pub(super) async fn create_link(
     operator: Option<&str>,
     options: &CallOptions,
 ) -> Answer<LinkRow> {
-    let secret = admin.portal.links.issue(&customer, operator, &options.actor).await?;
+    let secret = admin.links.issue(&customer, operator, &options.actor).await?;
     let state = admin.view();
     let (_, ends_at) = state
         .links()
@@ -305,10 +305,10 @@ pub(super) async fn create_link(
     Ok(LinkRow { customer, link, ends: to_rfc3339(ends_at) })
 }
 
-impl From<PortalError> for ApiError {
-    fn from(error: PortalError) -> Self {
+impl From<LinkError> for ApiError {
+    fn from(error: LinkError) -> Self {
         match error {
-            PortalError::Refused(refusal) => refusal.into(),
+            LinkError::Refused(refusal) => refusal.into(),
             error => Self::unavailable(error.to_string()),
         }
     }

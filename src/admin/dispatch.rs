@@ -10,7 +10,7 @@ use super::probe::ProbeRow;
 use super::protocol::CallOptions;
 use super::queue::QueuesCall;
 use super::queue::fleet::FleetQueues;
-use super::stats::{self, FleetStats};
+use super::stats::{self, FleetStats, StatsCall};
 use super::survey::SurveyReport;
 use super::trace::FleetTrace;
 use super::{
@@ -22,11 +22,13 @@ answers! {
     Call(admin: &Admin, options: &CallOptions);
     Doctor => Diagnosis = doctor::answer(admin).await;
     Forget(call) => ForgetRow = forget::forget(admin, &call, options).await?;
-    Probe(call) => Vec<ProbeRow> = probe::probe(admin, &call).await?;
-    Stats(call) => FleetStats = stats::answer(admin, call).await?;
+    Probe(call) => Vec<ProbeRow> = probe::probe(admin, &call, options).await?;
+    Stats(call) => FleetStats =
+        stats::answer(admin, StatsCall { customer: options.customer_or(call.customer), ..call }).await?;
     Survey(call) => SurveyReport = survey::answer(admin, &call).await?;
     Trace(call) => FleetTrace = {
-        let found = trace::search(&admin.trace, &call, None).await?;
+        let owner = options.customer.as_ref().map(|customer| customer.owner);
+        let found = trace::search(&admin.trace, &call, owner).await?;
         admin.audit.record_trace_search(&options.actor, &call, &found);
         found
     };
@@ -43,15 +45,15 @@ answers! {
     ..Notice(call) => notices(call, admin, options);
     ..Operator(call) => operators(call, admin, options);
     ..Queue(call) => queue::local(call, &admin.deliveries, &admin.copies, &options.actor);
-    ..Queues(QueuesCall { host, call }) =>
-        queue::fleet(call, &FleetQueues::new(admin, host.as_deref(), &options.actor));
+    ..Queues(QueuesCall { host, customer, call }) =>
+        queue::fleet(call, &FleetQueues::new(admin, host, customer, options)?);
     ..Sender(call) => senders(call, admin, options);
     ..Settings(call) => settings(call, admin, options);
 }
 
 /// Asserts in a debug build that `T` is the declared answer type of `call`. JSON would hide a
 /// mistake as long as the fields happen to fit, or a list is empty.
-pub fn check_answer_type<T: 'static>(call: &Call) {
+pub(crate) fn check_answer_type<T: 'static>(call: &Call) {
     let is_right = answer_type(call) == TypeId::of::<T>();
     debug_assert!(is_right, "the answer to {call:?} is not {}", type_name::<T>());
 }

@@ -77,7 +77,7 @@ answers! {
 }
 
 /// Returns whether the recipient `address` is rejected now, regardless of the sender.
-pub fn is_rejected(admin: &Admin, address: &str) -> bool {
+pub(super) fn is_rejected(admin: &Admin, address: &str) -> bool {
     let Ok(address) = Address::parse(address, true) else { return false };
     matches!(admin.policy.explain(&None, address, wall_time()).decision, Decision::Reject { .. })
 }

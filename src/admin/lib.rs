@@ -1,4 +1,5 @@
-//! The admin API: the calls that the `mxfleet` command sends to a node over its Unix socket.
+//! The admin API: the calls that the `mxfleet` command sends to a node over its Unix socket. The
+//! HTTP API and all pages make the same calls, through a [`backend::Backend`].
 //!
 //! Each subject, such as customers or hosts, has a file with its calls, the rows that they return,
 //! and the table that maps calls to handlers. The command line prints the rows.
@@ -26,8 +27,10 @@ mod actor;
 mod answer;
 pub mod audit;
 mod availability;
+pub mod backend;
 pub mod blacklist;
 pub mod call;
+pub mod caller;
 pub mod client;
 pub mod cluster;
 pub mod credential;
@@ -47,6 +50,7 @@ pub mod notifications;
 pub mod operators;
 pub mod own;
 pub mod page;
+pub mod pages;
 pub mod permission;
 pub mod probe;
 pub mod protocol;
@@ -78,8 +82,8 @@ use mxfleet_fleet::peers::QueryAll;
 use mxfleet_inbound::filter::Filters;
 use mxfleet_inbound::policy::Policy;
 use mxfleet_reports::blacklist::EventRecorder;
+use mxfleet_service::customers::links::Links;
 use mxfleet_service::customers::mail::Mailer;
-use mxfleet_service::customers::portal::Portal;
 use mxfleet_service::doctor::Doctor;
 use mxfleet_service::health::Monitor;
 use mxfleet_service::incidents;
@@ -119,10 +123,10 @@ pub struct Admin {
     pub mta_sts: Policies,
     /// The mailer that sends test notifications.
     pub mailer: Mailer,
-    /// The service behind the customer pages, which issues login links.
-    pub portal: Portal,
+    /// The service that creates and mails login links to customer pages.
+    pub links: Links,
     /// The rate limits for calls of operators and customers.
-    pub quotas: Arc<quotas::Quotas>,
+    pub quotas: quotas::Quotas,
     /// The policy that accepts or rejects recipients at RCPT.
     pub policy: Arc<Policy>,
     /// The filters for senders and clients.
@@ -141,6 +145,8 @@ pub struct Admin {
     pub uncounted: QueryAll<domains::UncountedHandler>,
     /// The query that inspects or changes the queue of every node.
     pub queues: QueryAll<QueueHandler>,
+    /// The query that retries all mail of a customer, or counts its failures, on every node.
+    pub customer_mail: QueryAll<queue::CustomerMailHandler>,
     /// The query that searches the trace of every node.
     pub trace: QueryAll<TraceHandler>,
     /// The query for the mail statistics of every node.
@@ -181,7 +187,7 @@ impl Admin {
         }
     }
 
-    pub fn now(&self) -> AgreedTime {
+    fn now(&self) -> AgreedTime {
         self.cluster.clock(wall_time()).agreed()
     }
 
@@ -208,7 +214,8 @@ impl Admin {
 fn request(command: Command, options: &CallOptions) -> Request {
     let id = options.request_id.unwrap_or_else(random_id);
     let request = Request::new(id, &options.actor, wall_time(), command);
-    Request { expected_version: options.expected_version, ..request }
+    let owner = options.customer.as_ref().map(|customer| customer.stamp).unwrap_or_default();
+    Request { expected_version: options.expected_version, owner, ..request }
 }
 
 fn changed(changed: u64) -> Changed {

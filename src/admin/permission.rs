@@ -4,7 +4,7 @@ use std::time::Duration;
 
 use mxfleet_base::system::clock::wall_time;
 use mxfleet_cluster::{Cluster, timers};
-use mxfleet_state::operators::{Operator, OperatorRole};
+use mxfleet_state::operators::OperatorRole;
 
 use super::Answer;
 use super::protocol::ApiError;
@@ -13,7 +13,7 @@ use super::protocol::ApiError;
 /// most during an outage, but the host cannot know whether an operator was removed meanwhile.
 const STALE_ACCESS_MAX: Duration = Duration::from_hours(4);
 
-/// The permission that an admin call, a page or a form requires.
+/// The permission that an admin call requires.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Permission {
     /// The operator may view customers, domains, hosts and totals.
@@ -36,7 +36,7 @@ pub enum Permission {
 
 /// Whether a request comes from a person or from a program.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub enum User {
+pub(super) enum User {
     /// A person uses a browser.
     Person,
     /// A program uses an API token, and can retry on another host.
@@ -44,8 +44,8 @@ pub enum User {
 }
 
 impl Permission {
-    /// Returns whether `role` has this permission for the whole fleet. A customer's role never
-    /// does.
+    /// Returns whether `role` has this permission. A customer has it only for its own data, and
+    /// only in the calls that [the table](crate::access::table) opens to customers.
     pub fn is_granted_to(self, role: &OperatorRole) -> bool {
         use Permission::{Admin, Assist, Audit, Inspect, Provision, Read, Support};
         match role {
@@ -55,16 +55,10 @@ impl Permission {
             OperatorRole::Support => matches!(self, Read | Inspect | Assist | Support),
             OperatorRole::Provisioning => matches!(self, Read | Assist | Provision),
             OperatorRole::ReadOnly => matches!(self, Read | Inspect),
-            OperatorRole::Customer(_) => false,
+            OperatorRole::Customer(_) => {
+                matches!(self, Read | Inspect | Assist | Support | Provision)
+            }
         }
-    }
-
-    /// Returns whether a login link to a customer page grants this permission for its customer.
-    /// `maker` is the operator who created the link, if any, whose role limits it further.
-    pub fn is_granted_to_link(self, maker: Option<&Operator>) -> bool {
-        use Permission::{Assist, Inspect, Provision, Read, Support};
-        matches!(self, Read | Inspect | Assist | Support | Provision)
-            && maker.is_none_or(|operator| self.is_granted_to(&operator.role))
     }
 
     /// Returns whether this permission allows changes, and not only reading.
@@ -83,22 +77,14 @@ impl Permission {
 
     /// Waits until this host's state is recent enough to grant this permission. The caller must
     /// read the state afterwards.
-    ///
-    /// # Errors
-    ///
-    /// Fails if the permission needs a current state, and no quorum confirms one in time.
-    pub async fn await_state(self, user: User, cluster: &Cluster) -> Answer<()> {
+    pub(super) async fn await_state(self, user: User, cluster: &Cluster) -> Answer<()> {
         let age = wall_time() - cluster.view().last_request_at();
         if self.allows_stale_state(user, age) { Ok(()) } else { await_quorum(cluster).await }
     }
 }
 
 /// Waits until a quorum confirms that this host's state is current.
-///
-/// # Errors
-///
-/// Fails if no quorum answers within [`timers::freshness_period`]. Another host may succeed.
-pub async fn await_quorum(cluster: &Cluster) -> Answer<()> {
+pub(super) async fn await_quorum(cluster: &Cluster) -> Answer<()> {
     let is_current = cluster.is_current() || cluster.catch_up(timers::freshness_period()).await;
     is_current.then_some(()).ok_or_else(no_quorum)
 }

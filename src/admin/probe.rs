@@ -1,17 +1,23 @@
 //! The call that tests a customer's mail servers from every node.
 
+use std::net::IpAddr;
+use std::time::{Duration, Instant};
+
 use clap::Args;
 use mxfleet_base::smtp::Address;
 use mxfleet_base::system::clock::format_time;
 use mxfleet_delivery::client::Grade;
+pub use mxfleet_fleet::peers::{NodeAnswer, NodeAnswers};
 use mxfleet_service::mx::advice::{MxCheck, MxRecord};
-use mxfleet_service::probe::{Details, Finding, Requester, TestRequest, Tool, tested_domain};
+use mxfleet_service::probe::{
+    Details, Finding, Report, Requester, TestPermit, TestRequest, Tool, tested_domain,
+};
 use mxfleet_state::names::MxStatus;
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
 use super::domains::no_such_domain;
-use super::protocol::ApiError;
+use super::protocol::{ApiError, CallOptions};
 use super::{Admin, Answer, domain_name};
 
 /// A request to test the mail servers of one domain from every node.
@@ -51,36 +57,87 @@ pub struct ProbeRow {
     pub finding: Option<Finding>,
 }
 
-pub(super) async fn probe(admin: &Admin, call: &ProbeCall) -> Answer<Vec<ProbeRow>> {
-    let (local_part, domain) = match call.domain.rsplit_once('@') {
-        Some((local_part, domain)) => (Some(local_part.to_owned()), domain),
-        None => (None, call.domain.as_str()),
-    };
-    let domain = domain_name(domain)?;
-    let state = admin.view();
-    let row = state.row_of(&domain).ok_or_else(|| no_such_domain(&domain))?;
+/// A test of a domain's servers that has begun on every node.
+pub struct RunningProbe {
+    pub tool: Tool,
+    /// The domain's MX records, which only the MX test looks up.
+    pub records: Option<MxCheck>,
+    /// The reports of the nodes, as they arrive.
+    pub reports: NodeAnswers<Report>,
+    /// How long a node may take.
+    pub patience: Duration,
+    /// A visitor's right to test the domain, which must be held until the test has ended.
+    pub permit: Option<TestPermit>,
+}
+
+impl ProbeCall {
+    /// Returns the local part of the recipient to test, if the call names one, and the domain.
+    pub(super) fn target(&self) -> (Option<&str>, &str) {
+        let split = self.domain.rsplit_once('@');
+        split.map_or((None, &self.domain), |(local_part, domain)| (Some(local_part), domain))
+    }
+}
+
+/// Returns who tests `domain`. A `visitor`, which is anybody but an operator, is limited in the
+/// number of its tests, and reaches only public addresses.
+pub(super) fn admit(
+    admin: &Admin,
+    visitor: Option<IpAddr>,
+    domain: &str,
+) -> Answer<(Requester, Option<TestPermit>)> {
+    let Some(client) = visitor else { return Ok((Requester::Operator, None)) };
+    let limiter = &admin.probes.local().limiter;
+    limiter.charge_visitor(client, Instant::now())?;
+    Ok((Requester::Visitor, Some(limiter.reserve(&admin.view(), domain)?)))
+}
+
+/// Begins the test of a call.
+pub(super) async fn begin(
+    admin: &Admin,
+    call: &ProbeCall,
+    options: &CallOptions,
+) -> Answer<RunningProbe> {
+    let (local_part, domain) = call.target();
+    let (local_part, domain) = (local_part.map(str::to_owned), domain_name(domain)?);
+    let row = admin.view().row_of(&domain).ok_or_else(|| no_such_domain(&domain))?.name.clone();
     if let Some(local_part) = &local_part
         && Address::parse(&format!("{local_part}@{}", tested_domain(&domain)), true).is_err()
     {
         let address = call.domain.escape_debug();
         return Err(ApiError::invalid(format!("{address} is not a mail address")));
     }
-    let requester = Requester::Operator;
-    let request = TestRequest { tool: call.tool, domain, local_part, requester };
-    let mut answers = admin.probes.ask(&request, admin.probes.local().patience()).receiver;
-    let mut rows = Vec::new();
-    if call.tool == Tool::Mx {
-        let resolvers = admin.probes.local().resolvers();
-        let check =
-            MxCheck::look_up(resolvers, &state, row, &request.domain, MxCheck::LONG_TIMEOUT).await;
-        rows.push(mx_records_row(&admin.node, &check));
-    }
-    let mut replies = Vec::new();
-    while let Some(reply) = answers.recv().await {
-        replies.push(reply);
-    }
-    replies.sort_by(|one, other| one.node.cmp(&other.node));
-    for reply in replies {
+    let visitor = options.customer.as_ref().map(|customer| customer.client);
+    let (requester, permit) = admit(admin, visitor, &row)?;
+    Ok(run(admin, &TestRequest { tool: call.tool, domain, local_part, requester }, permit).await)
+}
+
+/// Sends `request` to every node, and looks up the MX records meanwhile.
+pub(super) async fn run(
+    admin: &Admin,
+    request: &TestRequest,
+    permit: Option<TestPermit>,
+) -> RunningProbe {
+    let (state, prober) = (admin.view(), admin.probes.local());
+    let (TestRequest { tool, domain, .. }, patience) = (request, prober.patience());
+    let reports = admin.probes.ask(request, patience);
+    let records = match state.row_of(domain).filter(|_| *tool == Tool::Mx) {
+        Some(row) => Some(
+            MxCheck::look_up(prober.resolvers(), &state, row, domain, MxCheck::LONG_TIMEOUT).await,
+        ),
+        None => None,
+    };
+    RunningProbe { tool: *tool, records, reports, patience, permit }
+}
+
+pub(super) async fn probe(
+    admin: &Admin,
+    call: &ProbeCall,
+    options: &CallOptions,
+) -> Answer<Vec<ProbeRow>> {
+    let RunningProbe { records, reports, permit: _permit, .. } =
+        begin(admin, call, options).await?;
+    let mut rows = Vec::from_iter(records.map(|check| mx_records_row(&admin.node, &check)));
+    for reply in reports.all().await {
         let row =
             ProbeRow { node: reply.node, error: None, server: None, address: None, finding: None };
         match reply.answer {

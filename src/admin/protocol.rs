@@ -2,13 +2,16 @@
 
 use std::collections::BTreeMap;
 use std::fmt::{self, Write as _};
+use std::net::IpAddr;
 use std::time::Duration;
 
 use axum::http::StatusCode;
 use axum::http::header::RETRY_AFTER;
 use axum::response::Response;
 use mxfleet_cluster::{ManageError, ProposeError};
-use mxfleet_state::CommandError;
+use mxfleet_service::probe::LimitExceeded;
+use mxfleet_state::domains::OwnerStamp;
+use mxfleet_state::{CommandError, OwnerId, State};
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
@@ -43,9 +46,36 @@ pub struct CallOptions {
     pub expected_version: Option<u64>,
     /// Whether the caller's role is below admin. The node sets this field, not the client.
     pub is_restricted: bool,
+    /// The customer whose token or link makes the call, which must get nothing of other customers
+    /// or of the fleet's internals. The node sets this field, not the client.
+    pub customer: Option<CallingCustomer>,
+}
+
+/// The customer on whose behalf a call is made.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub struct CallingCustomer {
+    pub(super) id: String,
+    pub(super) owner: OwnerId,
+    /// The same owner, for the state machine to check each change.
+    pub(super) stamp: OwnerStamp,
+    /// The address against which tests of servers are counted.
+    pub(super) client: IpAddr,
+}
+
+impl CallingCustomer {
+    pub(super) fn new(state: &State, id: String, client: IpAddr) -> Self {
+        let owner = state.customers().owner(&id);
+        let stamp = state.hosts().since(owner).map(Into::into).unwrap_or_default();
+        Self { id, owner, stamp, client }
+    }
 }
 
 impl CallOptions {
+    /// Returns the ID of the calling customer, or else the customer that the call has `named`.
+    pub(super) fn customer_or(&self, named: Option<String>) -> Option<String> {
+        self.customer.as_ref().map(|customer| customer.id.clone()).or(named)
+    }
+
     /// Returns the options for the next change of a call that makes several changes. The new
     /// request ID is derived from this one, so that a retry of the call applies no change twice.
     pub(super) fn for_next_change(&self) -> Self {
@@ -263,6 +293,12 @@ impl From<ProposeError> for ApiError {
             _ => None,
         };
         Self { request_id, ..Self::unavailable(error.to_string()) }
+    }
+}
+
+impl From<LimitExceeded> for ApiError {
+    fn from(limit: LimitExceeded) -> Self {
+        Self::new(limit.to_string(), ErrorKind::TooManyRequests)
     }
 }
 

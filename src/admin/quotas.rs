@@ -7,7 +7,6 @@ use std::time::{Duration, Instant};
 use mxfleet_base::config::Limits;
 use mxfleet_base::system::quota::Quota;
 use mxfleet_base::system::rate::RateLimiter;
-use mxfleet_state::operators::{Operator, OperatorRole};
 use parking_lot::Mutex;
 
 use super::Answer;
@@ -21,7 +20,7 @@ const NETWORKS_MAX: usize = 10_000;
 /// The operator or customer whose quota a request uses. Additional tokens, sessions or links do not
 /// increase the quota.
 #[derive(Debug, Clone, PartialEq, Eq, Hash)]
-pub enum Account {
+pub(super) enum Account {
     /// The quota is shared by this operator's token and sessions, and by the customer links that
     /// the operator created.
     Operator(String),
@@ -29,21 +28,11 @@ pub enum Account {
     Customer(String),
 }
 
-impl From<&Operator> for Account {
-    fn from(operator: &Operator) -> Self {
-        match &operator.role {
-            OperatorRole::Customer(id) => Self::Customer(id.clone()),
-            OperatorRole::Admin
-            | OperatorRole::Support
-            | OperatorRole::Provisioning
-            | OperatorRole::ReadOnly => Self::Operator(operator.name.clone()),
-        }
-    }
-}
-
 /// The maximum number of changes by customers that run concurrently. Each change may read a long
 /// recipient list.
 const CONCURRENT_CHANGES_MAX: usize = 4;
+/// The maximum number of heavy reads by customers that run concurrently, on behalf of this host.
+const CONCURRENT_READS_MAX: usize = 4;
 
 /// This host's rate limiters for requests, changes, searches and failed logins.
 #[derive(Debug)]
@@ -59,8 +48,10 @@ pub struct Quotas {
     /// Limits how often the use of an operator's token is reported while the replicated state does
     /// not show that use yet.
     pub(super) reports: RateLimiter<[u8; 32]>,
-    /// Makes customers take turns at changes and uploads, both from their pages and from the API.
-    pub change_turns: Turns,
+    /// Makes customers take turns at changes and uploads.
+    pub(super) change_turns: Turns,
+    /// Makes customers take turns at reading all queues, or the whole blacklist.
+    pub(super) read_turns: Turns,
 }
 
 impl Quotas {
@@ -75,16 +66,13 @@ impl Quotas {
             failed_tokens: Mutex::new(Quota::new(failures, MINUTE, NETWORKS_MAX)),
             failed_logins: Mutex::new(Quota::new(failures, MINUTE, NETWORKS_MAX)),
             change_turns: Turns::new(CONCURRENT_CHANGES_MAX),
+            read_turns: Turns::new(CONCURRENT_READS_MAX),
             reports: RateLimiter::new(1, MINUTE),
         }
     }
 
     /// Counts a page view, form submission or API call against the quota of `account`.
-    ///
-    /// # Errors
-    ///
-    /// Fails if the account has made too many requests. The error has the time to wait.
-    pub fn count_request(&self, account: &Account) -> Answer<()> {
+    pub(super) fn count_request(&self, account: &Account) -> Answer<()> {
         match account {
             Account::Operator(_) => take(&self.operators, account, "requests"),
             Account::Customer(_) => take(&self.customers, account, "requests"),
@@ -93,11 +81,7 @@ impl Quotas {
 
     /// Counts a request against a customer's quota of changes. Operators have no separate quota for
     /// changes.
-    ///
-    /// # Errors
-    ///
-    /// Fails if a customer has made too many changes. The error has the time to wait.
-    pub fn count_change(&self, account: &Account) -> Answer<()> {
+    pub(super) fn count_change(&self, account: &Account) -> Answer<()> {
         match account {
             Account::Operator(_) => Ok(()),
             Account::Customer(_) => take(&self.changes, account, "changes"),
@@ -105,11 +89,7 @@ impl Quotas {
     }
 
     /// Counts a search of the trace against the quota of `account`.
-    ///
-    /// # Errors
-    ///
-    /// Fails if the account has searched too often. The error has the time to wait.
-    pub fn count_search(&self, account: &Account) -> Answer<()> {
+    pub(super) fn count_search(&self, account: &Account) -> Answer<()> {
         take(&self.searches, account, "searches")
     }
 

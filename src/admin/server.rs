@@ -16,7 +16,7 @@ use serde_json::Value;
 use tokio::net::UnixListener;
 use tokio_util::sync::CancellationToken;
 
-use super::actor::Caller;
+use super::actor::SocketUser;
 use super::call::{Call, PostedCall};
 use super::protocol::{
     ACTOR_HEADER, ApiError, BODY_BYTES_MAX, CALL_PATH, CallOptions, EXPECTED_VERSION_HEADER,
@@ -66,21 +66,22 @@ pub fn serve(
             .route(CALL_PATH, post(answer))
             .layer(DefaultBodyLimit::max(BODY_BYTES_MAX))
             .with_state(admin);
-        let server = axum::serve(listener, router.into_make_service_with_connect_info::<Caller>());
+        let server =
+            axum::serve(listener, router.into_make_service_with_connect_info::<SocketUser>());
         until_stopped(server.with_graceful_shutdown(stop.clone().cancelled_owned()), stop).await
     })
 }
 
 async fn answer(
     State(admin): State<Arc<Admin>>,
-    ConnectInfo(caller): ConnectInfo<Caller>,
+    ConnectInfo(caller): ConnectInfo<SocketUser>,
     headers: HeaderMap,
     Json(PostedCall(call)): Json<PostedCall>,
 ) -> Response {
     respond(run(&admin, caller, &headers, call).await)
 }
 
-async fn run(admin: &Admin, caller: Caller, headers: &HeaderMap, call: Call) -> Answer<Value> {
+async fn run(admin: &Admin, caller: SocketUser, headers: &HeaderMap, call: Call) -> Answer<Value> {
     let id = headers.get(REQUEST_ID_HEADER).and_then(|value| value.to_str().ok());
     let id = id.map(|text| u128::from_str_radix(text, 16)).transpose();
     let id = id.map_err(|_| ApiError::invalid("a request ID is a hexadecimal number"))?;
@@ -144,6 +145,7 @@ pub fn options_from_headers(
     let expected_version = read(EXPECTED_VERSION_HEADER).map(str::parse);
     Ok(CallOptions {
         is_restricted: false,
+        customer: None,
         actor: read(ACTOR_HEADER).unwrap_or_default().to_owned(),
         request_id,
         expected_version: expected_version

@@ -144,7 +144,7 @@ pub(super) async fn answer(admin: &Admin, call: StatsCall) -> Answer<FleetStats>
 
 /// Queries all hosts for their statistics and combines the answers. `call.domain` must be spelled
 /// as in the domain table.
-pub async fn gather(hosts: &QueryAll<StatsHandler>, call: &StatsCall) -> FleetStats {
+async fn gather(hosts: &QueryAll<StatsHandler>, call: &StatsCall) -> FleetStats {
     let (state, now) = (hosts.local().cluster.view(), wall_time());
     let owner = |name| state.domains().get(name).map(|row| row.owner);
     let customer = call.customer.as_deref().map(|id| state.customers().owner(id));

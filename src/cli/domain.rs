@@ -91,8 +91,7 @@ fn confirm_removal(name: &str, yes: bool, client: &AdminClient) -> anyhow::Resul
         return Ok(());
     }
     let conditions = Conditions::domain(name.to_owned());
-    let queued =
-        QueuesCall { host: None, call: QueueCall::List { conditions, after: None, limit: 1 } };
+    let queued = QueuesCall::from(QueueCall::List { conditions, after: None, limit: 1 });
     let found = queue::read::<Vec<OnHost<EntryView>>>(client, queued)?;
     let has = match (&found.result[..], &found.problems[..]) {
         ([], []) => return Ok(()),

@@ -64,7 +64,6 @@ use clap::{CommandFactory as _, FromArgMatches as _, Parser, Subcommand};
 use mxfleet_admin::call::Call;
 use mxfleet_admin::client::{AdminClient, ClientError};
 use mxfleet_admin::protocol::{ApiError, CallOptions};
-use mxfleet_admin::queue::QueuesCall;
 use mxfleet_base::store;
 use mxfleet_base::system::private;
 use mxfleet_state::shell_quote;
@@ -174,6 +173,7 @@ pub fn main() -> ExitCode {
     let cli = Cli::from_arg_matches(&command().get_matches()).unwrap_or_else(|error| error.exit());
     let options = CallOptions {
         is_restricted: false,
+        customer: None,
         // Under `sudo`, pass on the invoking user, so that the audit log names the operator instead
         // of root.
         actor: std::env::var("SUDO_USER")
@@ -235,7 +235,7 @@ fn run_call(call: Call, yes: bool, client: &AdminClient, output: Output) -> anyh
         Call::Doctor => doctor::run(client, output).map(drop),
         Call::Trace(call) => trace::run(&call, client, output),
         Call::Queues(call) => queue::run(call, yes, client, output),
-        Call::Queue(call) => queue::run(QueuesCall { host: None, call }, yes, client, output),
+        Call::Queue(call) => queue::run(call.into(), yes, client, output),
         Call::Blacklist(call) => blacklist::run(call, client, output),
         Call::Sender(call) => sender::run(call, client, output),
         Call::Explain(call) => explain::run(call, client, output),

@@ -121,7 +121,8 @@ fn print_text(client: &AdminClient, host: Option<&str>, id: &str) -> anyhow::Res
     let (mut host, mut next, mut stuffed) = (host.map(str::to_owned), Some(0), Vec::new());
     while let Some(position) = next {
         let call = QueueCall::Text { id: id.to_owned(), position };
-        let part: OnHost<TextPart> = client.call(&Call::Queues(QueuesCall { host, call }))?;
+        let part: OnHost<TextPart> =
+            client.call(&Call::Queues(QueuesCall { host, ..call.into() }))?;
         stuffed.extend(part.row.bytes()?);
         (host, next) = (Some(part.host), part.row.next);
     }
@@ -141,7 +142,7 @@ fn print_text(client: &AdminClient, host: Option<&str>, id: &str) -> anyhow::Res
 pub(super) fn print_requeue_hint(client: &AdminClient, address: String) -> anyhow::Result<()> {
     let conditions = Conditions { to: Some(address), ..Conditions::kept() };
     let (options, call) = (sanitize(&conditions.to_cli_options()), QueueCall::Kept(conditions));
-    let KeptSummary { messages, .. } = read(client, QueuesCall { host: None, call })?.result;
+    let KeptSummary { messages, .. } = read(client, call.into())?.result;
     if messages > 0 {
         let mail = pluralize(messages, "failed message");
         eprintln!("the fleet keeps {mail} for it; to deliver again: mxfleet queue retry{options}");
@@ -189,7 +190,7 @@ fn confirm_many(
         return confirm(false, &format!("this {verb} all mail that {list} selects on {on} {how}"));
     }
     let scope = Scope { domain: conditions.domain.clone(), ..Scope::default() };
-    let call = QueuesCall { host: host.map(str::to_owned), call: QueueCall::Summary(scope) };
+    let call = QueuesCall { host: host.map(str::to_owned), ..QueueCall::Summary(scope).into() };
     let FromHosts { result: summary, problems } = read::<QueuesSummary>(client, call)?;
     let (count, to) = match &conditions.domain {
         None => (summary.messages, String::new()),

@@ -6,9 +6,10 @@ use std::time::Instant;
 
 use mxfleet_admin::Admin;
 use mxfleet_admin::audit::Recorder;
+use mxfleet_admin::backend::Backend;
 use mxfleet_admin::desired::Drafts;
 use mxfleet_admin::domains::UncountedHandler;
-use mxfleet_admin::queue::{QueueHandler, etrn_forwarder};
+use mxfleet_admin::queue::{CustomerMailHandler, QueueHandler, etrn_forwarder};
 use mxfleet_admin::quotas::Quotas;
 use mxfleet_admin::trace::{SEARCHES_MAX, TraceHandler};
 use mxfleet_admin::turns::Turns;
@@ -35,8 +36,8 @@ use mxfleet_inbound::filter::Filters;
 use mxfleet_inbound::policy::{GuessLimiter, Policy, RejectionMonitor, SpoolShares};
 use mxfleet_reports::blacklist::EventRecorder;
 use mxfleet_reports::trace::Trace;
+use mxfleet_service::customers::links::Links;
 use mxfleet_service::customers::mail::{Mailer, Templates};
-use mxfleet_service::customers::portal::Portal;
 use mxfleet_service::doctor::{self, Doctor};
 use mxfleet_service::health::{self, ListenAddresses, Monitor};
 use mxfleet_service::incidents::{self, Incidents};
@@ -46,7 +47,7 @@ use mxfleet_service::retention::Retention;
 use mxfleet_spool::{Queued, Recovered, Spool};
 use mxfleet_state::HostId;
 use mxfleet_util::Clock;
-use mxfleet_web::site::{self, Site};
+use mxfleet_web::site::Site;
 
 use super::delivery::{self, Delivery};
 use super::files::acme_account_file;
@@ -172,7 +173,6 @@ impl Node {
             hostname: hostname.clone(),
             templates: Templates { dir: config.template_dir.clone() },
         };
-        let portal = Portal::new(cluster.clone(), name, mailer.clone(), trace.clone());
         let incidents = Incidents::new(incidents::Parts {
             cluster: cluster.clone(),
             name: name.to_owned(),
@@ -273,21 +273,23 @@ impl Node {
             mailer: mailer.clone(),
             reserve_bytes: limits.disk_reserve_bytes,
         };
-        let audit = Recorder::new(cluster.clone(), name);
-        let admin = Admin {
+        let customer_mail =
+            CustomerMailHandler { host: node_id, queue: queue.clone(), trace: trace.clone() };
+        let admin = Arc::new(Admin {
             node: name.clone(),
             console: config.console.as_ref().map(|console| console.url(&config.node.hostname)),
             uncounted: QueryAll::new(cluster.clone(), name, UncountedHandler(queue.clone())),
             queues,
-            trace: traces.clone(),
-            stats: stats.clone(),
-            portal: portal.clone(),
-            quotas: Arc::new(Quotas::new(&limits)),
+            trace: traces,
+            stats,
+            customer_mail: QueryAll::new(cluster.clone(), name, customer_mail),
+            links: Links::new(cluster.clone(), mailer.clone()),
+            quotas: Quotas::new(&limits),
             own: Arc::new(own),
-            health: health.clone(),
+            health,
             doctor: Doctor::new(cluster.clone(), name, doctor::Examiner::new(doctor)),
             surveyor: controllers.surveyor(),
-            mta_sts: mta_sts.clone(),
+            mta_sts,
             mailer,
             policy,
             filters,
@@ -297,27 +299,12 @@ impl Node {
             client,
             cluster: cluster.clone(),
             blacklist: blacklist.clone(),
-            probes: probes.clone(),
+            probes,
             retention: QueryAll::new(cluster.clone(), name, retention.clone()),
-            audit: audit.clone(),
+            audit: Recorder::new(cluster.clone(), name),
             drafts: Drafts::default(),
-        };
-        let site = Site::new(
-            name,
-            site::SiteDependencies {
-                cluster: cluster.clone(),
-                copies: copies.clone(),
-                health,
-                probes,
-                portal,
-                quotas: Arc::clone(&admin.quotas),
-                queues: admin.queues.clone(),
-                traces,
-                stats,
-                audit,
-                policies: mta_sts,
-            },
-        );
+        });
+        let site = Site::new(Backend::new(Arc::clone(&admin)));
         Ok(Self {
             cluster,
             spool,
@@ -329,7 +316,7 @@ impl Node {
             delivery,
             is_paused: config.delivery.paused,
             blacklist,
-            admin: Arc::new(admin),
+            admin,
             tls,
             console: config.console.clone().map(|console| console.access).unwrap_or_default(),
             dns,

@@ -35,6 +35,7 @@ use build::Node;
 use futures_util::FutureExt as _;
 use futures_util::future::BoxFuture;
 use listen::{Listeners, listen};
+use mxfleet_admin::backend::Backend;
 use mxfleet_admin::http::metrics::{self, Sources};
 use mxfleet_admin::http::public::{self, Endpoint, Health};
 use mxfleet_base::config::{Config, Limits};
@@ -268,7 +269,7 @@ impl Node {
             let tls = self.console.https.then(|| Arc::clone(&self.tls));
             let mut networks = listeners.http_networks.clone();
             networks.proxies.extend(&self.console.proxies);
-            let console = Console::new(Arc::clone(&self.admin), self.console.clone());
+            let console = Console::new(Backend::new(Arc::clone(&self.admin)), self.console.clone());
             let endpoint = Endpoint { listener, networks, tls };
             spawn(serve_pages(endpoint, console.router()));
         }

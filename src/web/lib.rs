@@ -1,5 +1,9 @@
 //! The web interfaces: the operators' console with the HTTP API, and the public site.
 //!
+//! **Invariant:** a page reaches the replicated state, the queues and other hosts only by calls to
+//! the [`Backend`](mxfleet_admin::backend::Backend), which checks the rights of each. `tests/tidy`
+//! enforces that.
+//!
 //! # Example
 //!
 //! The entry points are [`console::Console::router`] and [`site::Site::router`]. A node serves each
@@ -7,26 +11,27 @@
 //!
 //! ```
 //! use std::sync::Arc;
-//! use mxfleet_admin::Admin;
+//! use mxfleet_admin::backend::Backend;
 //! use mxfleet_admin::http::public::{Endpoint, Health, serve_public};
 //! use mxfleet_base::config::{ConsoleAccess, Limits};
 //! use mxfleet_web::console::Console;
 //! use tokio_util::sync::CancellationToken;
 //!
 //! async fn serve_console(
-//!     admin: Arc<Admin>,
+//!     backend: Backend,
 //!     endpoint: Endpoint,
 //!     health: Health,
 //!     limits: Arc<Limits>,
 //!     stop: CancellationToken,
 //! ) {
-//!     let pages = Console::new(admin, ConsoleAccess::default()).router();
+//!     let pages = Console::new(backend, ConsoleAccess::default()).router();
 //!     serve_public(endpoint, pages, health, limits, stop).await;
 //! }
 //! ```
 
 mod components;
 pub mod console;
+mod shared;
 pub mod site;
 
 pub use components::{interval_label, stats_gaps};

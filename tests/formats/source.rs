@@ -30,7 +30,7 @@ const OTHER_PLACES: [&str; 10] = [
     "src/service/mx/mta_sts/",
 ];
 /// The types here are only sent, in JSON, unless a type of another place contains them.
-const SENT_PLACES: [&str; 13] = [
+const SENT_PLACES: [&str; 12] = [
     "src/admin/",
     "src/delivery/client/",
     "src/delivery/health/uncounted.rs",
@@ -39,7 +39,6 @@ const SENT_PLACES: [&str; 13] = [
     "src/fleet/",
     "src/reports/trace/failures.rs",
     "src/reports/trace/record.rs",
-    "src/service/customers/portal/",
     "src/service/doctor/",
     "src/service/health/",
     "src/service/probe/",

@@ -21,6 +21,7 @@ mod customers {
     mod mail_search;
     mod notifications;
     mod status_page;
+    mod wall;
 }
 
 mod delivery {

@@ -4,6 +4,7 @@
 #![cfg(test)]
 
 mod modules;
+mod web;
 
 use std::path::{Path, PathBuf};
 

@@ -73,20 +73,31 @@ impl<'a> BlacklistView<'a> {
     /// order. This reads the whole table, unless the domains have no such recipients.
     pub fn rejected_in(
         self,
-        domains: &'a BTreeSet<&str>,
+        domains: BTreeSet<&'a str>,
         now: UnixTime,
     ) -> impl Iterator<Item = RejectedRecipient<'a>> {
         let has_any = domains.iter().any(|domain| self.table.domain_counts(domain).tracked > 0);
         let records = has_any.then(|| self.table.records()).into_iter().flatten();
-        records.filter_map(move |record| {
-            let rejected = record.history.valid_at(now).rejected;
-            let last_at = rejected.newest()?;
-            domains.contains(domain_of(record.address)).then(|| RejectedRecipient {
-                address: record.address,
-                last_at,
-                times: rejected.as_slice().len(),
-                listed_until: self.listed_until(&record, now),
-            })
+        let records = records.filter(move |record| domains.contains(domain_of(record.address)));
+        records.filter_map(move |record| self.rejected_recipient(&record, now))
+    }
+
+    /// Returns the recipients with rejections in all domains, in no particular order.
+    pub fn rejected(self, now: UnixTime) -> impl Iterator<Item = RejectedRecipient<'a>> {
+        self.table.records().filter_map(move |record| self.rejected_recipient(&record, now))
+    }
+
+    fn rejected_recipient(
+        self,
+        record: &Record<'a>,
+        now: UnixTime,
+    ) -> Option<RejectedRecipient<'a>> {
+        let rejected = record.history.valid_at(now).rejected;
+        Some(RejectedRecipient {
+            address: record.address,
+            last_at: rejected.newest()?,
+            times: rejected.as_slice().len(),
+            listed_until: self.listed_until(record, now),
         })
     }
 

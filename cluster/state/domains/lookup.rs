@@ -54,6 +54,12 @@ impl Domain {
             Route::Servers(_) | Route::Mx | Route::MxOf { .. } => None,
         }
     }
+
+    /// Returns the name of the domain whose server and queue this domain's mail uses: its target if
+    /// it is an alias, or else its own.
+    pub fn target_name(&self) -> &str {
+        self.alias_of().unwrap_or(&self.name)
+    }
 }
 
 impl Domains {

@@ -11,7 +11,8 @@ use crate::incidents::{MaintenanceWindow, maintenance};
 use crate::table::TableCommand;
 use crate::{CommandError, Outcome, State, blacklist, domain_of};
 
-/// A command that creates or deletes a login link, or makes a change on behalf of a link's user.
+/// A command that creates or deletes a login link. Only hosts of cluster version 18 propose
+/// `Unlist`, `SetMaintenance` and `SetDomains`, which a log may still contain.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
 pub enum LinkCommand {

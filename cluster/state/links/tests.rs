@@ -81,7 +81,7 @@ impl Bench {
     }
 
     fn refused(&self, domain: &str) -> usize {
-        self.state.blacklist().rejected_in(&BTreeSet::from([domain]), at_ms(1)).count()
+        self.state.blacklist().rejected_in(BTreeSet::from([domain]), at_ms(1)).count()
     }
 }
 

@@ -120,11 +120,7 @@ impl From<&AuditEntry> for AuditRow {
 
 impl AuditCall {
     /// Returns all matching entries, newest first, ignoring the limit. Scans the whole audit log.
-    ///
-    /// # Errors
-    ///
-    /// Fails if `since` or `until` is not a time.
-    pub fn find<'a>(&self, state: &'a State) -> Answer<Vec<&'a AuditEntry>> {
+    pub(super) fn find<'a>(&self, state: &'a State) -> Answer<Vec<&'a AuditEntry>> {
         let past = |text: &Option<String>, otherwise: UnixTime| {
             let Some(text) = text else { return Ok(otherwise) };
             parse_past(text)
@@ -167,7 +163,7 @@ pub(super) async fn rows(admin: &Admin, call: AuditCall) -> Answer<Vec<AuditRow>
 
 impl Admin {
     /// Adds an event to the audit log, without waiting for it to be replicated.
-    pub fn record(&self, actor: &str, event: Event) {
+    pub(super) fn record(&self, actor: &str, event: Event) {
         self.audit.record(actor, event);
     }
 }

@@ -13,7 +13,7 @@ const VALUE_CHARS_MAX: usize = 100;
 
 impl Recorder {
     /// Records a search of the trace, with the domains whose mail it has shown.
-    pub fn record_trace_search(&self, actor: &str, call: &TraceCall, found: &FleetTrace) {
+    pub(crate) fn record_trace_search(&self, actor: &str, call: &TraceCall, found: &FleetTrace) {
         let of_rows = found.rows.iter().filter_map(|found| found.row.to.as_deref());
         let of_message = found.histories.iter().flat_map(|host| &host.row.history.recipients);
         let recipients = of_rows.chain(of_message.map(|to| to.address.as_str()));

@@ -14,14 +14,15 @@ use super::super::time::to_rfc3339;
 use super::super::{Admin, domain_name, run_blocking};
 use super::{
     AllowedRecipientRow, BlacklistCall, BlacklistEntryRow, BlacklistRow, BlacklistStats,
-    CalloutRow, FrozenRow, RejectionRow,
+    BlacklistView, CalloutRow, FrozenRow, RejectionRow,
 };
 
 answers! {
     BlacklistCall(admin: &Admin, options: &CallOptions);
     List { domain, limit, allowed: false } => Vec<BlacklistRow> = {
         let (state, domain) = (admin.view(), domain.as_deref().map(domain_name).transpose()?);
-        run_blocking(move || list(&state, domain.as_deref(), limit)).await?
+        let view = BlacklistView::new(state, options, domain);
+        run_blocking(move || list(&view, limit)).await?
     };
     List { domain, limit, allowed: true } => Vec<AllowedRecipientRow> = {
         let domain = domain.as_deref().map(domain_name).transpose()?;
@@ -134,9 +135,8 @@ fn allowed_recipients(
     allowed.take(limit).map(row).collect()
 }
 
-fn list(state: &State, domain: Option<&str>, limit: usize) -> Vec<BlacklistRow> {
-    let is_in_domain = |address: &str| domain.is_none_or(|domain| domain_of(address) == domain);
-    let listed = state.blacklist().listed(wall_time()).filter(|(address, _)| is_in_domain(address));
+fn list(view: &BlacklistView, limit: usize) -> Vec<BlacklistRow> {
+    let listed = view.recipients().filter_map(|row| Some((row.address, row.listed_until?)));
     let mut rows: Vec<_> = listed.collect();
     rows.sort_unstable();
     rows.truncate(limit);

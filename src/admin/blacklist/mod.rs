@@ -1,6 +1,7 @@
 //! Calls about recipients that are rejected because their server keeps rejecting them.
 
 pub(super) mod answers;
+mod view;
 
 use clap::Subcommand;
 use mxfleet_state::blacklist::Exemption;
@@ -9,6 +10,7 @@ use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
 pub(super) use self::answers::last_callout;
+pub use self::view::BlacklistView;
 use super::time::parse;
 
 /// The number of recipients listed if the call sets no limit.

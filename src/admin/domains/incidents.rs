@@ -11,6 +11,7 @@ use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
 use super::super::protocol::{ApiError, CallOptions, Changed};
+use super::super::queue::retry_customer;
 use super::super::time::to_rfc3339;
 use super::super::{Admin, Answer};
 
@@ -67,7 +68,11 @@ pub(super) async fn set_maintenance(
         let state = admin.view();
         let rows = domains.iter().filter_map(|domain| state.domains().get(domain));
         let customers: BTreeSet<&str> = rows.map(|row| row.customer.as_str()).collect();
-        join_all(customers.into_iter().map(|customer| admin.portal.deliver_now(customer))).await;
+        for done in join_all(customers.into_iter().map(|id| retry_customer(admin, id))).await {
+            for problem in done.problems {
+                tracing::warn!("cannot start a customer's delivery: {problem}");
+            }
+        }
     }
     Ok(changed)
 }

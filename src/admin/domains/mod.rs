@@ -9,6 +9,7 @@ mod parse;
 mod plan;
 mod recipients;
 mod rows;
+mod several;
 mod uncounted;
 mod values;
 
@@ -35,6 +36,7 @@ pub(super) use self::plan::plan;
 pub use self::recipients::RecipientListRow;
 use self::rows::domain_row;
 pub use self::rows::{DomainRow, Observed, WorkaroundRow};
+pub(super) use self::several::set_several;
 pub use self::uncounted::{UncountedHandler, UncountedRow};
 pub use self::values::{DEFAULTS, DomainValues};
 use super::answer::answers;
@@ -247,6 +249,7 @@ answers! {
 DomainCall(admin: &Admin, options: &CallOptions);
 List(filter) => Vec<DomainRow> = {
     let (state, now) = (admin.view(), admin.now());
+    let filter = DomainFilter { customer: options.customer_or(filter.customer), ..filter };
     run_blocking(move || rows::list(&state, &filter, now)).await??
 };
 Show { name } => DomainRow = show(admin, &domain_name(&name)?).await?;
@@ -284,7 +287,7 @@ Recipients { name, add, remove, entries: entries @ Some(_), force } => Changed =
     set(admin, DomainArgs { name, list, ..DomainArgs::default() }, options).await?
 };
 Onboarding { name, server, test } => OnboardingRow =
-    onboarding::answer(admin, &name, server.as_deref(), test.as_deref()).await?;
+    onboarding::answer(admin, &name, server.as_deref(), test.as_deref(), options).await?;
 }
 
 /// Plans the steps that change the domain `old`, or add a new one. Planning runs on a blocking
@@ -328,11 +331,7 @@ async fn add(admin: &Admin, args: DomainArgs, options: &CallOptions) -> Answer<C
 
 /// Validates the first domain of a customer that does not exist yet, so that the caller adds both
 /// or neither.
-///
-/// # Errors
-///
-/// Returns what `domain add` would refuse, with a reason for each field.
-pub fn check_first_domain(admin: &Admin, mut args: DomainArgs) -> Answer<()> {
+pub(super) fn check_first_domain(admin: &Admin, mut args: DomainArgs) -> Answer<()> {
     let (mut copy, customer) = (State::clone(&admin.view()), placeholder_customer());
     args.values.customer = Own::given(customer.id.clone());
     copy.try_out(&CustomerCommand::Add(customer).into())?;
@@ -351,6 +350,10 @@ async fn set(admin: &Admin, args: DomainArgs, options: &CallOptions) -> Answer<C
     let version = state.domains().version(&name);
     let steps = plan_steps(admin, Arc::clone(&state), Some(old.clone()), args, options).await?;
     let changed = admin.take_steps(steps, version, options).await?;
+    if options.customer.is_some() {
+        // The other warnings are for operators, and may concern earlier owners.
+        return Ok(changed.warn(crate::senders::allow_warning(&args.senders.allow_senders)));
+    }
     let changed = changed.warn(ownership::deleted_values_warning(&state, &admin.view(), old));
     Ok(with_warnings(admin, &name, args, changed).await)
 }

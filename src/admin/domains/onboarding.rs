@@ -13,8 +13,8 @@ use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 use tokio::task::JoinSet;
 
-use super::super::protocol::ApiError;
-use super::super::{Admin, Answer, domain_name};
+use super::super::protocol::{ApiError, CallOptions};
+use super::super::{Admin, Answer, domain_name, probe};
 use super::no_such_domain;
 
 /// What the administrators of a domain need to allow our mail.
@@ -38,20 +38,22 @@ pub(super) async fn answer(
     name: &str,
     server: Option<&str>,
     test: Option<&str>,
+    options: &CallOptions,
 ) -> Answer<OnboardingRow> {
     let (domain, state) = (domain_name(name)?, admin.view());
     let row = state.domains().get(&domain).ok_or_else(|| no_such_domain(&domain))?;
     let hosts = DeliveryHosts::of(&state, wall_time());
     let mut guides = guides_for(state.domains().target(row), &hosts, server)?;
     let test = match test {
-        Some(recipient) => Some(send_test(admin, recipient, &domain).await?),
+        Some(recipient) => Some(send_test(admin, recipient, row, options).await?),
         None => None,
     };
     if let Some(test) = &test {
         guides =
             test.obstacle.map(|obstacle| filter_by_obstacle(guides, obstacle)).unwrap_or_default();
     }
-    let warnings = if test.is_none() { warnings(admin, &state).await } else { Vec::new() };
+    let is_for_operators = test.is_none() && options.customer.is_none();
+    let warnings = if is_for_operators { warnings(admin, &state).await } else { Vec::new() };
     Ok(OnboardingRow { domain, hosts, guides, warnings, test })
 }
 
@@ -78,7 +80,13 @@ fn guides_for(
     Ok(all)
 }
 
-async fn send_test(admin: &Admin, recipient: &str, domain: &str) -> Result<TestResult, ApiError> {
+async fn send_test(
+    admin: &Admin,
+    recipient: &str,
+    row: &Domain,
+    options: &CallOptions,
+) -> Answer<TestResult> {
+    let domain = row.name.as_str();
     let invalid = || {
         ApiError::invalid(format!("{} is not a recipient of {domain}", recipient.escape_debug()))
     };
@@ -90,8 +98,16 @@ async fn send_test(admin: &Admin, recipient: &str, domain: &str) -> Result<TestR
     if admin.view().row_of(address.domain()).is_none_or(|row| row.name != domain) {
         return Err(invalid());
     }
-    let sent = admin.probes.local().send_test_message(&address, Requester::Operator).await;
-    sent.map_err(|NotTested(why)| ApiError::conflict(why))
+    let visitor = options.customer.as_ref().map(|customer| customer.client);
+    let (requester, _permit) = probe::admit(admin, visitor, row.target_name())?;
+    let sent = admin.probes.local().send_test_message(&address, requester).await;
+    sent.map_err(|NotTested(why)| match requester {
+        Requester::Operator => ApiError::conflict(why),
+        Requester::Visitor => {
+            tracing::warn!(%why, "cannot send a test message for a customer");
+            ApiError::unavailable("no message was sent: the test is not available at the moment")
+        }
+    })
 }
 
 /// Returns warnings about hosts whose outbound address is unknown, or has DNS records that

@@ -4,19 +4,21 @@ use std::time::Duration;
 
 use mxfleet_delivery::kept::KeptSummary;
 use mxfleet_delivery::queue::{DestinationView, EntryView, QueueSummary, TextPart};
-use mxfleet_fleet::peers::{NodeAnswer, QUERY_TIMEOUT, QueryAll, QueryError};
+use mxfleet_fleet::peers::{NodeAnswer, QUERY_TIMEOUT, QueryError};
+use mxfleet_state::OwnerId;
 use schemars::JsonSchema;
 use serde::de::DeserializeOwned;
 use serde::{Deserialize, Serialize};
 
 use super::super::answer::answers;
-use super::super::protocol::{ApiError, ErrorKind, OnHost};
+use super::super::protocol::{ApiError, CallOptions, ErrorKind, OnHost};
 use super::super::{Admin, Answer};
-use super::handler::{QueueAnswer, QueueHandler, QueueQuery};
+use super::customer::{self, retry_customer};
+use super::handler::{QueueAnswer, QueueQuery};
 use super::local::LIST_MAX;
-use super::{Conditions, QueueCall, QueueChanged, Scope, Selection, audit, kept, parse_queue_id};
-use crate::audit::{Event, Recorder};
-use crate::trace::{self, TraceCall, TraceHandler};
+use super::{Conditions, QueueCall, QueueChanged, Scope, audit, kept, parse_queue_id};
+use crate::audit::Event;
+use crate::trace::{self, TraceCall};
 
 /// How long a call waits for the hosts to change many messages. The hosts continue the change after
 /// this timeout.
@@ -24,6 +26,8 @@ const CHANGE_TIMEOUT: Duration = Duration::from_secs(55);
 /// How long a call waits for the hosts' summaries of kept mail. The timeout is short because web
 /// pages wait for the result.
 const KEPT_TIMEOUT: Duration = Duration::from_secs(4);
+/// How long a customer's call waits for the hosts' summaries of queued mail, for the same reason.
+const CUSTOMER_TIMEOUT: Duration = Duration::from_secs(2);
 
 /// The combined answer of several hosts.
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize, JsonSchema)]
@@ -54,6 +58,7 @@ answers! {
     QueueCall(hosts: &FleetQueues<'_>);
     Summary(scope) => FromHosts<QueuesSummary> = summary(hosts, scope).await?;
     List { conditions, after, limit } => FromHosts<Vec<OnHost<EntryView>>> = {
+        let conditions = hosts.limit_to_customer(conditions)?;
         let of = conditions.to_cli_options();
         let found = list(hosts, &QueueCall::List { conditions, after, limit }, limit).await?;
         if !found.result.is_empty() {
@@ -62,6 +67,7 @@ answers! {
         found
     };
     Kept(conditions) => FromHosts<KeptSummary> = {
+        let conditions = hosts.limit_to_customer(conditions)?;
         let what = format!("queue list{}", conditions.to_cli_options());
         let found = hosts.kept_summary(conditions).await?;
         if found.result.messages > 0 {
@@ -81,7 +87,16 @@ answers! {
         hosts.record(Event::Search { what: format!("queue show {id}") });
         found
     };
-    Retry(which) => FromHosts<QueueChanged> = hosts.retry(which).await?;
+    Retry(which) => FromHosts<QueueChanged> = match (&hosts.customer, &hosts.host) {
+        (Some((id, _)), None) if which.is_whole_queue() => {
+            let done = retry_customer(hosts.admin, id).await;
+            if done.result.changed > 0 {
+                hosts.record(Event::Change { what: format!("queue retry (mail of customer {id})") });
+            }
+            done
+        }
+        _ => change(hosts, QueueCall::Retry(which)).await?,
+    };
     Hold(which) => FromHosts<QueueChanged> = change(hosts, QueueCall::Hold(which)).await?;
     Release(which) => FromHosts<QueueChanged> = change(hosts, QueueCall::Release(which)).await?;
     Delete(which) => FromHosts<QueueChanged> = change(hosts, QueueCall::Delete(which)).await?;
@@ -89,6 +104,9 @@ answers! {
 }
 
 async fn change(hosts: &FleetQueues<'_>, mut call: QueueCall) -> Answer<FromHosts<QueueChanged>> {
+    if let Some(selection) = call.selection() {
+        selection.conditions = hosts.limit_to_customer(selection.conditions.clone())?;
+    }
     let selection = call.selection().map(|selection| selection.clone()).unwrap_or_default();
     match call {
         QueueCall::Retry(_) | QueueCall::Delete(_) if selection.conditions.is_kept() => {
@@ -96,7 +114,7 @@ async fn change(hosts: &FleetQueues<'_>, mut call: QueueCall) -> Answer<FromHost
         }
         _ => drop(selection.messages()?),
     }
-    let command = audit::command_line(&call, hosts.host);
+    let command = audit::command_line(&call, hosts.host.as_deref());
     let changes = match selection.ids.is_empty() {
         true => change_matching(hosts, &call).await?,
         false => change_by_ids(hosts, call, &selection.ids).await?,
@@ -109,39 +127,51 @@ async fn change(hosts: &FleetQueues<'_>, mut call: QueueCall) -> Answer<FromHost
 
 /// Returns the message counts of the queue of `host`, or `None` if the host does not answer.
 pub(crate) async fn queue_of_host(admin: &Admin, host: &str) -> Option<HostQueue> {
-    let hosts = FleetQueues::new(admin, Some(host), "");
+    let options = &CallOptions::default();
+    let hosts = FleetQueues::new(admin, Some(host.to_owned()), None, options).ok()?;
     let QueuesSummary { messages, kept, quarantined, without_copy, .. } =
         summary(&hosts, Scope::default()).await.ok()?.result;
     Some(HostQueue { messages, kept: kept + quarantined, without_copy })
 }
 
 /// Sends calls about queued mail to all hosts, or to one, on behalf of one caller.
-pub struct FleetQueues<'a> {
-    /// Sends queries to the queue of each host.
-    pub queues: &'a QueryAll<QueueHandler>,
-    /// Searches the hosts' traces, to explain what happened to a message that no host has.
-    pub traces: &'a QueryAll<TraceHandler>,
-    /// Records searches and changes in the audit log.
-    pub audit: &'a Recorder,
+pub(crate) struct FleetQueues<'a> {
+    admin: &'a Admin,
     /// The only host to query, or `None` to query all hosts.
-    pub host: Option<&'a str>,
-    /// The name of the caller, as the audit log records it.
-    pub actor: &'a str,
+    host: Option<String>,
+    /// The only customer whose mail the call concerns, by its ID and as an owner.
+    customer: Option<(String, OwnerId)>,
+    options: &'a CallOptions,
 }
 
 impl<'a> FleetQueues<'a> {
-    pub(crate) fn new(admin: &'a Admin, host: Option<&'a str>, actor: &'a str) -> Self {
-        Self { queues: &admin.queues, traces: &admin.trace, audit: &admin.audit, host, actor }
+    pub(crate) fn new(
+        admin: &'a Admin,
+        host: Option<String>,
+        customer: Option<String>,
+        options: &'a CallOptions,
+    ) -> Answer<Self> {
+        let state = admin.view();
+        let customer = match (&options.customer, customer) {
+            (Some(caller), _) => Some((caller.id.clone(), caller.owner)),
+            (None, Some(id)) if state.customers().get(&id).is_none() => {
+                return Err(ApiError::no_such("customer", &id, "customer list"));
+            }
+            (None, id) => id.map(|id| (id.clone(), state.customers().owner(&id))),
+        };
+        Ok(Self { admin, host, customer, options })
     }
 
-    /// Returns a summary of the kept mail that matches `conditions`. The caller must record the
-    /// search in the audit log.
-    ///
-    /// # Errors
-    ///
-    /// Fails if the conditions are invalid, or if a single host is selected and that host is
-    /// unknown or does not answer.
-    pub async fn kept_summary(&self, conditions: Conditions) -> Answer<FromHosts<KeptSummary>> {
+    /// Limits `conditions` to the mail that was accepted for the customer, if the call has one.
+    fn limit_to_customer(&self, conditions: Conditions) -> Answer<Conditions> {
+        let Some((_, owner)) = self.customer else { return Ok(conditions) };
+        if !conditions.is_kept() {
+            return Err(ApiError::invalid("with `customer`, also set `failed` or `quarantined`"));
+        }
+        Ok(Conditions { owner: Some(owner), ..conditions })
+    }
+
+    async fn kept_summary(&self, conditions: Conditions) -> Answer<FromHosts<KeptSummary>> {
         let (answers, problems) =
             self.collect_answers(&QueueCall::Kept(conditions), KEPT_TIMEOUT).await?;
         let mut result = KeptSummary::default();
@@ -149,17 +179,8 @@ impl<'a> FleetQueues<'a> {
         Ok(FromHosts { result, problems })
     }
 
-    /// Starts an immediate delivery attempt for the selected queued or kept mail.
-    ///
-    /// # Errors
-    ///
-    /// Fails if the selection is invalid, or names a single message that cannot be changed.
-    pub async fn retry(&self, selection: Selection) -> Answer<FromHosts<QueueChanged>> {
-        change(self, QueueCall::Retry(selection)).await
-    }
-
     fn record(&self, event: Event) {
-        self.audit.record(self.actor, event);
+        self.admin.record(&self.options.actor, event);
     }
 
     async fn ask(
@@ -167,20 +188,16 @@ impl<'a> FleetQueues<'a> {
         call: &QueueCall,
         timeout: Duration,
     ) -> Result<Vec<NodeAnswer<QueueAnswer>>, ApiError> {
-        let at = self.host.unwrap_or(&self.queues.local().host).to_owned();
-        let query = QueueQuery::Call { call: call.clone(), actor: self.actor.to_owned(), at };
-        let mut replies = match self.host {
-            None => self.queues.ask(&query, timeout),
-            Some(host) => self
-                .queues
+        let (queues, actor) = (&self.admin.queues, self.options.actor.clone());
+        let at = self.host.as_ref().unwrap_or(&self.admin.node).clone();
+        let query = QueueQuery::Call { call: call.clone(), actor, at };
+        let replies = match &self.host {
+            None => queues.ask(&query, timeout),
+            Some(host) => queues
                 .ask_host(host, &query, timeout)
                 .ok_or_else(|| ApiError::no_such("host", host, "host list"))?,
         };
-        let mut found = Vec::new();
-        while let Some(reply) = replies.receiver.recv().await {
-            found.push(reply);
-        }
-        Ok(found)
+        Ok(replies.all().await)
     }
 
     /// Sends `call` to the hosts. Returns their answers as `(host, value, is_truncated)`, sorted by
@@ -193,7 +210,11 @@ impl<'a> FleetQueues<'a> {
         let (mut values, mut problems) = (Vec::new(), Vec::new());
         for NodeAnswer { node: host, answer } in self.ask(call, timeout).await? {
             let (value, is_cut) = match answer {
-                Ok(QueueAnswer::Value { value, is_cut, caveat }) => {
+                Ok(QueueAnswer::Value { value, is_cut, mut caveat }) => {
+                    // The caveat of a summary counts the mail of all customers.
+                    if self.options.customer.is_some() && matches!(call, QueueCall::Summary(_)) {
+                        caveat = caveat.map(|_| "some of its mail may not be counted".to_owned());
+                    }
                     problems.extend(caveat.map(|caveat| format!("{host}: {caveat}")));
                     (value, is_cut)
                 }
@@ -219,7 +240,6 @@ impl<'a> FleetQueues<'a> {
                 Err(error) => problems.push(format!("{host} sent an invalid answer: {error}")),
             }
         }
-        values.sort_by(|one, other| one.0.cmp(&other.0));
         problems.sort();
         match self.host {
             Some(_) if values.is_empty() => Err(ApiError::unavailable(problems.join("; "))),
@@ -263,10 +283,10 @@ impl<'a> FleetQueues<'a> {
         // the message is no longer kept.
         if self.host.is_none()
             && conditions.as_ref().is_none_or(|conditions| conditions.is_kept())
-            && let Ok(trace) = trace::search(self.traces, &history, owner).await
+            && let Ok(trace) = trace::search(&self.admin.trace, &history, owner).await
             && let is_rejected = trace.histories.iter().any(|host| host.row.history.is_rejected())
             && conditions.as_ref().is_none_or(|conditions| conditions.quarantined == is_rejected)
-            && let state = self.queues.local().queue.state()
+            && let state = self.admin.view()
             && let Some(why) =
                 kept::why_no_longer_kept(&trace, &state, conditions.as_ref(), problems.is_empty())
         {
@@ -282,7 +302,7 @@ impl<'a> FleetQueues<'a> {
             Some(Conditions { failed: true, .. }) => "among the failed mail",
             Some(_) | None => "in the queue",
         };
-        let host = self.host.unwrap_or("any host");
+        let host = self.host.as_deref().unwrap_or("any host");
         let missing = format!("message {id} is not {place} of {host}");
         ApiError::not_found(match owner {
             // Customers cannot run commands.
@@ -293,18 +313,20 @@ impl<'a> FleetQueues<'a> {
 }
 
 async fn summary(hosts: &FleetQueues<'_>, scope: Scope) -> Answer<FromHosts<QueuesSummary>> {
-    if let Some(id) = scope
-        .customer
-        .as_ref()
-        .filter(|id| hosts.queues.local().queue.state().customers().get(id).is_none())
-    {
+    let (state, caller) = (hosts.admin.view(), hosts.options.customer.as_ref());
+    let customer = hosts.customer.as_ref().map(|(id, _)| id.clone()).or(scope.customer);
+    if let Some(id) = customer.as_ref().filter(|id| state.customers().get(id).is_none()) {
         return Err(ApiError::no_such("customer", id, "customer list"));
     }
-    let (answers, problems) =
-        hosts.collect_answers(&QueueCall::Summary(scope), QUERY_TIMEOUT).await?;
+    let timeout = if caller.is_some() { CUSTOMER_TIMEOUT } else { QUERY_TIMEOUT };
+    let call = QueueCall::Summary(Scope { customer, ..scope });
+    let (answers, problems) = hosts.collect_answers(&call, timeout).await?;
     let (mut queues, mut destinations) = (Vec::new(), Vec::new());
     for (host, queue, _) in answers {
-        let mut queue: QueueSummary = queue;
+        let mut queue = match caller {
+            Some(caller) => customer::own_part(queue, caller.owner, &state),
+            None => queue,
+        };
         let on_host = |row| OnHost { host: host.clone(), row };
         destinations.extend(queue.destinations.drain(..).map(on_host));
         queues.push(queue);

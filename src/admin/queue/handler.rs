@@ -18,7 +18,7 @@ use crate::protocol::ApiError;
 
 /// The maximum number of destinations in one host's summary. The destinations with the most
 /// messages are listed.
-const DESTINATIONS_MAX: usize = 1000;
+pub(super) const DESTINATIONS_MAX: usize = 1000;
 /// The maximum size of the list that one host returns. Further rows are left for the next page.
 const LIST_BYTES_MAX: usize = 1 << 20;
 

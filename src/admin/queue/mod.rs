@@ -4,6 +4,7 @@
 //! command line uses `queues`.
 
 mod audit;
+mod customer;
 pub(super) mod fleet;
 mod handler;
 mod isolated;
@@ -14,8 +15,10 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::net::IpAddr;
 
 use clap::{Arg, ArgGroup, Args, Subcommand};
+pub use customer::{CustomerMailHandler, Suppressed};
+pub(super) use customer::{failures_of_customer, retry_customer};
 pub(super) use fleet::queue_of_host;
-pub use fleet::{FleetQueues, FromHosts, HostQueue, QueuesSummary};
+pub use fleet::{FromHosts, HostQueue, QueuesSummary};
 pub use handler::{QueueAnswer, QueueHandler, QueueQuery, etrn_forwarder};
 use ipnet::IpNet;
 use mxfleet_base::smtp::Destination;
@@ -46,10 +49,21 @@ pub struct QueuesCall {
     /// Only the queue of this host
     #[arg(long, global = true, value_name = "NAME")]
     pub host: Option<String>,
+    /// Only the mail of this customer: in a summary, of kept mail, or to retry all its queued mail.
+    #[arg(skip)]
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub customer: Option<String>,
     /// The call to each host.
     #[command(subcommand)]
     #[serde(flatten)]
     pub call: QueueCall,
+}
+
+impl From<QueueCall> for QueuesCall {
+    /// Sends `call` to all hosts.
+    fn from(call: QueueCall) -> Self {
+        Self { host: None, customer: None, call }
+    }
 }
 
 /// A call about the queue of a host.
@@ -229,7 +243,7 @@ impl Conditions {
         Self { quarantined: true, ..Self::default() }
     }
 
-    fn is_kept(&self) -> bool {
+    pub(super) fn is_kept(&self) -> bool {
         self.failed || self.quarantined
     }
 
@@ -386,6 +400,11 @@ enum ParsedSelection {
 }
 
 impl Selection {
+    /// Returns whether this selects queued mail, and no part of it.
+    pub(super) fn is_whole_queue(&self) -> bool {
+        *self == Self { all: self.all, ..Self::default() }
+    }
+
     fn kept_filter(&self) -> Result<KeptFilter, ApiError> {
         let ids = self.ids.iter().map(|id| parse_queue_id(id)).collect::<Result<_, _>>()?;
         if self.allow && (self.ids.is_empty() || !self.conditions.quarantined) {

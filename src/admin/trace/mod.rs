@@ -168,13 +168,8 @@ impl FleetTrace {
 
 /// Searches the trace of all hosts, or of the host that `call` names. With `customer`, only that
 /// customer's mail is found.
-///
-/// # Errors
-///
-/// Returns `Invalid` if a queue ID or time is malformed or a condition is too long, and `NotFound`
-/// if the named host is unknown. Hosts that do not answer are reported in the result's `problems`
-/// instead.
-pub async fn search(
+/// Hosts that do not answer are reported in the result's `problems`.
+pub(crate) async fn search(
     traces: &QueryAll<TraceHandler>,
     call: &TraceCall,
     customer: Option<OwnerId>,

@@ -1,6 +1,6 @@
-//! Customers: their contacts, notifications to them, and the customer page.
+//! Customers: their contacts, notifications to them, and their login links.
 
 pub mod announcement;
+pub mod links;
 pub mod mail;
 pub mod onboarding;
-pub mod portal;

@@ -6,7 +6,7 @@ use mxfleet_admin::queue::{Conditions, FromHosts, QueueChanged, Selection};
 use mxfleet_admin::trace::{FleetTrace, is_queue_id};
 use mxfleet_admin::{Answer, time};
 use mxfleet_delivery::kept::{KeptRow, KeptSummary};
-use mxfleet_state::{OwnerId, State, settings};
+use mxfleet_state::settings::{self, Settings};
 use mxfleet_util::duration::round_duration;
 use serde::Deserialize;
 
@@ -44,16 +44,15 @@ pub(crate) struct KeptListContext<'a> {
     pub(crate) mail: &'a str,
     /// Whether the visitor may queue kept mail again.
     pub(crate) may_deliver: bool,
-    pub(crate) state: &'a State,
+    pub(crate) settings: &'a Settings,
 }
 
 impl KeptForm {
-    /// Converts the form into a selection of the kept mail of `owner`, or of all customers if
-    /// `owner` is `None`.
-    pub(crate) fn selection(&self, owner: Option<OwnerId>) -> Answer<Selection> {
+    /// Converts the form into a selection of the kept mail.
+    pub(crate) fn selection(&self) -> Answer<Selection> {
         let filled = |text: &str| Some(text.trim().to_owned()).filter(|text| !text.is_empty());
         let to = filled(&self.recipient).or_else(|| filled(&self.to));
-        let mut conditions = Conditions { to, owner, ..Conditions::kept() };
+        let mut conditions = Conditions { to, ..Conditions::kept() };
         // The button of a row needs none of the search that has found it.
         if self.id.is_empty() {
             let since = filled(&self.since).map(|text| time::parse_past(&text)).transpose();
@@ -81,7 +80,7 @@ impl KeptForm {
         found: &Answer<FromHosts<KeptSummary>>,
     ) -> Markup {
         let path = format!("{}/failures", place.mail);
-        let lifetime = place.state.settings().get(settings::queue::KEEP_FAILED);
+        let lifetime = place.settings.get(settings::queue::KEEP_FAILED);
         html! {
             @if let Some(count) = self.queued { (self.result_alert(place.mail, count)) }
             p .aside {

@@ -3,6 +3,7 @@
 use maud::{DOCTYPE, Markup, html};
 use mxfleet_base::system::clock::unix_time;
 use mxfleet_util::UnixTime;
+use percent_encoding::{AsciiSet, NON_ALPHANUMERIC, utf8_percent_encode};
 use serde::Serialize;
 
 use super::assets::VERSION;
@@ -98,12 +99,11 @@ impl PageLayout<'_> {
 
 /// Percent-encodes `text` for use as a value in the query string of a URL.
 pub(crate) fn percent_encode(text: &str) -> String {
-    let is_plain = |byte: u8| byte.is_ascii_alphanumeric() || b"-._~@".contains(&byte);
-    let encode = |byte: u8| match is_plain(byte) {
-        true => char::from(byte).to_string(),
-        false => format!("%{byte:02X}"),
-    };
-    text.bytes().map(encode).collect()
+    /// All but the unreserved characters (RFC 3986 section 2.3) and `@`, which keeps addresses
+    /// readable.
+    const ENCODED: &AsciiSet =
+        &NON_ALPHANUMERIC.remove(b'-').remove(b'.').remove(b'_').remove(b'~').remove(b'@');
+    utf8_percent_encode(text, ENCODED).to_string()
 }
 
 /// Renders `at` as a `<time>` element, to the minute.

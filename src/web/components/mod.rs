@@ -37,3 +37,6 @@ pub(crate) use parts::{
 pub(crate) use table::{Table, TableQuery};
 pub use traffic::{interval_label, stats_gaps};
 pub(crate) use traffic::{period_tabs, traffic};
+
+/// The content type of all pages.
+pub(crate) const HTML: &str = "text/html; charset=utf-8";

@@ -3,8 +3,7 @@
 
 use maud::{Markup, html};
 use mxfleet_service::mx::advice::{MxCheck, MxRecord, NoAdvice};
-use mxfleet_state::State;
-use mxfleet_state::names::{MxStatus, NameStage};
+use mxfleet_state::names::{MxStatus, NameStage, NamesView};
 use mxfleet_util::UnixTime;
 
 use super::health::Health;
@@ -15,7 +14,7 @@ const BACKUP_MX_HINT: &str = "We are the backup MX of this domain. Keep the reco
     servers: we deliver to those with a lower preference number than ours.";
 
 /// Renders the result of an MX check: the verdict, the current records and the recommended records.
-pub(crate) fn render(state: &State, check: &MxCheck) -> Markup {
+pub(crate) fn render(names: NamesView<'_>, check: &MxCheck) -> Markup {
     let level = check.status.map_or(Level::Planned, |it| Health::from_mx_status(Some(it)).level());
     let is_correct = check.advice.wanted.as_ref() == Ok(&check.advice.now);
     let is_dead = |(_, name): &MxRecord| check.advice.dead.contains(name);
@@ -27,10 +26,10 @@ pub(crate) fn render(state: &State, check: &MxCheck) -> Markup {
                 (lines(check, &check.advice.now))
                 (bypass_notes(check))
             } @else {
-                ul .findings { @for record in &check.advice.now { (current_record_item(state, check, record)) } }
+                ul .findings { @for record in &check.advice.now { (current_record_item(names, check, record)) } }
             }
         }
-        @if !is_correct && state.names().has_any() {
+        @if !is_correct && names.has_any() {
             h3 { "Records that it should have" }
             (recommended_records(check))
         }
@@ -77,11 +76,11 @@ pub(crate) fn works_until(at: UnixTime, now: UnixTime) -> Markup {
     html! { @if at > now { "works until " (time(at)) } @else { "will be removed soon" } }
 }
 
-fn current_record_item(state: &State, check: &MxCheck, record: &MxRecord) -> Markup {
+fn current_record_item(names: NamesView<'_>, check: &MxCheck, record: &MxRecord) -> Markup {
     let ((preference, name), wanted) = (record, check.advice.wanted.as_deref().ok());
-    let (level, remark) = match (state.names().get(name).map(|row| row.stage), wanted) {
+    let (level, remark) = match (names.get(name).map(|row| row.stage), wanted) {
         _ if name.is_empty() => (Level::Issue, html! { "is a null MX: it refuses mail" }),
-        _ if state.names().get(name).is_some_and(|row| row.is_missing) => {
+        _ if names.get(name).is_some_and(|row| row.is_missing) => {
             (Level::Issue, html! { "is missing in our own DNS; please contact support" })
         }
         _ if check.advice.dead.contains(name) => (Level::Issue, html! { "leads to no server" }),

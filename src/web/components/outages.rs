@@ -1,7 +1,6 @@
 //! Renders the outage history of a domain's server. This module does no I/O.
 
 use maud::{Markup, html};
-use mxfleet_state::State;
 use mxfleet_state::incidents::{OUTAGE_RETENTION_DAYS, Outage};
 use mxfleet_util::UnixTime;
 
@@ -11,11 +10,8 @@ use super::parts::{pluralize, status};
 use super::table::Table;
 use super::time_format::age;
 
-/// Renders the outages of `domain` as a table, newest first, with the number of delayed messages.
-/// An alias domain shows the outages of its target.
-pub(crate) fn outages(state: &State, domain: &str, now: UnixTime) -> Markup {
-    let target = state.domains().get(domain).and_then(|row| row.alias_of()).unwrap_or(domain);
-    let rows: Vec<&Outage> = state.outages().of_domain(target).collect();
+/// Renders the outages of a domain's server as a table, with the number of delayed messages.
+pub(crate) fn outages(rows: &[&Outage], now: UnixTime) -> Markup {
     let none = format!("No outage was recorded in the last {OUTAGE_RETENTION_DAYS} days.");
     Table::<&Outage>::new("Outages", &none)
         .column("Began", |row| time(row.began_at))
@@ -36,5 +32,5 @@ pub(crate) fn outages(state: &State, domain: &str, now: UnixTime) -> Markup {
         })
         .column("Mail that we held", |row| html! { (pluralize(row.messages(), "message")) })
         .text_column("Reply", |row| html! { (row.reply) })
-        .render_all(&rows)
+        .render_all(rows)
 }

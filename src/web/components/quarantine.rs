@@ -6,7 +6,7 @@ use mxfleet_admin::queue::{Conditions, FromHosts, QueueChanged, Selection};
 use mxfleet_admin::trace::FleetTrace;
 use mxfleet_base::smtp::{AllowRule, Quarantined};
 use mxfleet_delivery::kept::{KeptRow, KeptSummary};
-use mxfleet_state::{OwnerId, State, settings};
+use mxfleet_state::settings::{self, Settings};
 use mxfleet_util::duration::round_duration;
 use serde::Deserialize;
 
@@ -43,23 +43,23 @@ pub(crate) struct QuarantineContext<'a> {
     pub(crate) may_release: bool,
     /// Whether the visitor may also release possible malware.
     pub(crate) is_operator: bool,
-    pub(crate) state: &'a State,
+    pub(crate) settings: &'a Settings,
 }
 
-type Row<'a> = (&'a KeptRow, &'a Quarantined);
+type QuarantinedRow<'a> = (&'a KeptRow, &'a Quarantined);
 
 impl QuarantineForm {
-    /// Returns the conditions of the search in the mail of `owner`, or of all customers.
-    pub(crate) fn search(&self, owner: Option<OwnerId>) -> Conditions {
+    /// Returns the conditions of the search.
+    pub(crate) fn search(&self) -> Conditions {
         let filled = |text: &str| Some(text.trim().to_owned()).filter(|text| !text.is_empty());
         let (from, to) = (filled(&self.from), filled(&self.to));
-        Conditions { from, to, owner, ..Conditions::quarantine() }
+        Conditions { from, to, ..Conditions::quarantine() }
     }
 
-    /// Returns the selection of the message to release, among the mail of `owner`.
-    pub(crate) fn selection(&self, owner: Option<OwnerId>) -> Selection {
+    /// Returns the selection of the message to release.
+    pub(crate) fn selection(&self) -> Selection {
         let to = Some(self.recipient.clone());
-        let conditions = Conditions { to, owner, ..Conditions::quarantine() };
+        let conditions = Conditions { to, ..Conditions::quarantine() };
         Selection { ids: vec![self.id.clone()], conditions, all: false, allow: self.allow }
     }
 
@@ -80,7 +80,7 @@ impl QuarantineForm {
         place: &QuarantineContext<'_>,
         found: &Answer<FromHosts<KeptSummary>>,
     ) -> Markup {
-        let lifetime = place.state.settings().get(settings::queue::KEEP_FAILED);
+        let lifetime = place.settings.get(settings::queue::KEEP_FAILED);
         html! {
             @if let Some(result) = self.result { (result_alert(result)) }
             p .aside {
@@ -103,16 +103,19 @@ impl QuarantineForm {
 
     fn list(&self, place: &QuarantineContext<'_>, kept: &KeptSummary) -> Markup {
         let rows = kept.first.iter().filter_map(|row| Some((row, row.quarantined.as_ref()?)));
-        let mut table = Table::<Row<'_>>::new("Quarantine", "No mail in the quarantine was found.")
-            .text_column("Message", |(row, about)| {
-                let author = about.author.as_ref().map_or("no author", |author| author.as_str());
-                html! {
-                    a href={ (place.base) "/mail/" (row.id) } { (author) }
-                    small { @if about.subject.is_empty() { "no subject" } @else { (about.subject) } }
-                }
-            })
-            .column("Recipient", |(row, _)| html! { (row.to) small { (time(row.failed_at)) } })
-            .text_column("Reason", reason);
+        let mut table = Table::<QuarantinedRow<'_>>::new(
+            "Quarantine",
+            "No mail in the quarantine was found.",
+        )
+        .text_column("Message", |(row, about)| {
+            let author = about.author.as_ref().map_or("no author", |author| author.as_str());
+            html! {
+                a href={ (place.base) "/mail/" (row.id) } { (author) }
+                small { @if about.subject.is_empty() { "no subject" } @else { (about.subject) } }
+            }
+        })
+        .column("Recipient", |(row, _)| html! { (row.to) small { (time(row.failed_at)) } })
+        .text_column("Reason", reason);
         if place.may_release {
             table = table.actions(|row| self.buttons(place, row));
         }
@@ -127,7 +130,7 @@ impl QuarantineForm {
         }
     }
 
-    fn buttons(&self, place: &QuarantineContext<'_>, (row, about): &Row<'_>) -> Markup {
+    fn buttons(&self, place: &QuarantineContext<'_>, (row, about): &QuarantinedRow<'_>) -> Markup {
         if about.may_be_malware && !place.is_operator {
             return html! { a href="/support" { "Ask support" } };
         }
@@ -146,7 +149,7 @@ impl QuarantineForm {
     }
 }
 
-fn reason((row, about): &Row<'_>) -> Markup {
+fn reason((row, about): &QuarantinedRow<'_>) -> Markup {
     html! {
         (row.reply)
         small {

@@ -2,7 +2,55 @@
 
 use std::collections::BTreeMap;
 
-use mxfleet_service::customers::portal::Waiting;
+use mxfleet_admin::Answer;
+use mxfleet_admin::call::Call;
+use mxfleet_admin::caller::Caller;
+use mxfleet_admin::protocol::OnHost;
+use mxfleet_admin::queue::{FromHosts, QueueCall, QueuesSummary, Scope};
+use mxfleet_base::smtp::Destination;
+use mxfleet_delivery::queue::DestinationState;
+
+/// The queued mail of all hosts that a caller may see, in total and by destination.
+pub(crate) struct Queues {
+    /// The totals. The summary's list of destinations is empty, because `domains` replaces it.
+    pub(crate) total: QueuesSummary,
+    pub(crate) domains: DomainQueues,
+    /// Descriptions of missing data: hosts that did not answer, and destinations that did not fit
+    /// into an answer.
+    pub(crate) problems: Vec<String>,
+}
+
+impl Queues {
+    pub(crate) async fn load(caller: &Caller, scope: Scope) -> Answer<Self> {
+        caller.call(Call::Queues(QueueCall::Summary(scope).into()), None).await.map(Self::new)
+    }
+
+    pub(crate) fn new(FromHosts { result: mut total, problems }: FromHosts<QueuesSummary>) -> Self {
+        let mut domains = BTreeMap::<String, DomainQueue>::new();
+        for OnHost { host, row } in total.destinations.drain(..).filter(|one| one.row.messages > 0)
+        {
+            let destination = Destination::from(row.domain.as_str());
+            // Mail that was accepted for an earlier owner of the domain gets a separate row.
+            let name = destination
+                .relayed_domain()
+                .filter(|_| destination.owner().is_none())
+                .unwrap_or(&row.domain);
+            let sum = domains.entry(name.to_owned()).or_default();
+            name.clone_into(&mut sum.name);
+            sum.messages += row.messages as u64;
+            sum.oldest_seconds = sum.oldest_seconds.max(row.oldest_seconds);
+            sum.is_deferred |= row.state != DestinationState::Ok;
+            sum.error = sum.error.take().or(row.error);
+            sum.is_generated = destination.relayed_domain().is_none();
+            sum.held += u64::from(row.held);
+            if let Err(at) = sum.hosts.binary_search(&host) {
+                sum.hosts.insert(at, host);
+            }
+            sum.last_reply = sum.last_reply.take().or(row.last_reply);
+        }
+        Self { total, domains: DomainQueues(domains), problems }
+    }
+}
 
 /// The mail that is queued for one destination.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
@@ -17,7 +65,6 @@ pub(crate) struct DomainQueue {
     pub(crate) is_deferred: bool,
     /// The reason why the destination is deferred, from the first host that has one.
     pub(crate) error: Option<String>,
-    // Only the console learns the remaining fields.
     /// Whether the fleet wrote this mail itself.
     pub(crate) is_generated: bool,
     /// The number of messages that an operator has put on hold.
@@ -39,17 +86,6 @@ impl DomainQueue {
 pub(crate) struct DomainQueues(BTreeMap<String, DomainQueue>);
 
 impl DomainQueues {
-    /// Adds the mail that one host has for the destination `name`, and returns the new sum.
-    pub(crate) fn add(&mut self, name: &str, mail: &Waiting) -> &mut DomainQueue {
-        let sum = self.0.entry(name.to_owned()).or_default();
-        name.clone_into(&mut sum.name);
-        sum.messages += mail.messages as u64;
-        sum.oldest_seconds = sum.oldest_seconds.max(mail.oldest_seconds);
-        sum.is_deferred |= mail.is_deferred;
-        sum.error = sum.error.take().or_else(|| mail.error.clone());
-        sum
-    }
-
     pub(crate) fn get(&self, name: &str) -> Option<&DomainQueue> {
         self.0.get(name)
     }

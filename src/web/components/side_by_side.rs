@@ -2,8 +2,8 @@
 //! summary.
 
 use maud::{Markup, html};
+use mxfleet_admin::probe::NodeAnswer;
 use mxfleet_delivery::client::{DialogStep, Grade, Speaker};
-use mxfleet_fleet::peers::NodeAnswer;
 use mxfleet_service::mx::advice::MxCheck;
 use mxfleet_service::probe::{Details, Finding, GradeTable, Report, ServerReport, Tool};
 

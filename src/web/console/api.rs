@@ -87,23 +87,21 @@ async fn answer(
         return Err(ApiError::new(why, ErrorKind::Unauthorized));
     };
     let credential = Credential::Token(hash_secret(token.trim()));
-    let operator = console.admin.identify(&credential, client).await?;
-    console.admin.quotas.count_request(&(&operator).into())?;
+    let caller = &console.backend.caller(credential, client).await?;
+    caller.count_request()?;
     let key = parts.headers.get(IDEMPOTENCY_KEY).filter(|key| !key.is_empty());
     let options = options_from_headers(
         &parts.headers,
-        key.map(|key| request_id(&operator.name, key.as_bytes())),
+        key.map(|key| request_id(caller.operator_name(), key.as_bytes())),
     )?;
-    let sends_lists = Permission::Provision.is_granted_to(&operator.role);
+    let sends_lists =
+        caller.identity().customer.is_none() && caller.identity().has(Permission::Provision);
     let bytes_max = if sends_lists { BODY_BYTES_MAX } else { DEFAULT_BODY_BYTES_MAX };
     let body = timeout(BODY_TIMEOUT, to_bytes(body, bytes_max)).await;
     let body = body.map_err(|_| ApiError::invalid("the body took too long to arrive"))?;
     let body = body.map_err(|error| ApiError::invalid(format!("cannot read the body: {error}")))?;
     let call = parse_call(subject, verb, &body)?;
-    let actor = format!("{} at {} (API)", operator.name, console.admin.node);
-    let answer =
-        |options| async move { console.admin.answer_to(&credential, call, &options).await };
-    options.run_with_request_id(actor, answer).await
+    options.run_with_request_id(caller.actor(), |options| caller.answer(call, options)).await
 }
 
 /// Derives a request ID from an idempotency key. A key of 32 hex digits, as an error returns it, is
@@ -144,7 +142,7 @@ pub(super) fn parse_call(
 mod tests {
     use mxfleet_admin::customers::CustomerCall;
     use mxfleet_admin::names::{CertificateCall, NameCall};
-    use mxfleet_admin::queue::{QueueCall, QueuesCall};
+    use mxfleet_admin::queue::QueueCall;
 
     use super::*;
 
@@ -153,10 +151,7 @@ mod tests {
         let verb = |verb: &str| Some(verb.to_owned());
         let show = Call::Customer(CustomerCall::Show { id: "acme".to_owned() });
         assert_eq!(parse_call("customer", verb("show"), br#"{"id":"acme"}"#), Ok(show));
-        let summary = Call::Queues(QueuesCall {
-            host: None,
-            call: QueueCall::Summary(mxfleet_admin::queue::Scope::default()),
-        });
+        let summary = Call::Queues(QueueCall::Summary(Default::default()).into());
         assert_eq!(parse_call("queue", verb("summary"), b" "), Ok(summary));
         assert!(matches!(parse_call("trace", None, b"{}"), Ok(Call::Trace(_))));
         let list = Call::Name(NameCall::Cert(CertificateCall::List));

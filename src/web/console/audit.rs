@@ -7,11 +7,12 @@ use axum::response::IntoResponse as _;
 use axum::routing::get;
 use maud::{Markup, html};
 use mxfleet_admin::audit::{AuditCall, parse_kind};
+use mxfleet_admin::pages::{AuditView, PageCall};
 use mxfleet_admin::protocol::ApiError;
 use mxfleet_admin::{Answer, run_blocking};
 use mxfleet_base::system::clock::timestamp;
+use mxfleet_state::AuditKind;
 use mxfleet_state::audit::{AuditEntry, AuditRecord};
-use mxfleet_state::{AuditKind, State};
 use serde::Deserialize;
 
 use super::session::Session;
@@ -19,6 +20,7 @@ use super::{Console, ErrorPage, PageResult, page};
 use crate::components::{
     Field, Level, Table, TableQuery, exact_time, heading, percent_encode, status,
 };
+use crate::shared::Visit as _;
 
 pub(super) const PATH: &str = "/audit";
 
@@ -38,7 +40,7 @@ async fn show(
     Query(listing): Query<TableQuery>,
     Query(of): Query<KindFilter>,
 ) -> PageResult {
-    let content = read(&session, move |state| render(state, listing, &of)).await?;
+    let content = read(&session, move |log| render(log, listing, &of)).await?;
     Ok(page(&session, "Audit log", PATH, &content))
 }
 
@@ -48,8 +50,8 @@ async fn download(
     Query(listing): Query<TableQuery>,
     Query(of): Query<KindFilter>,
 ) -> PageResult {
-    let file = read(&session, move |state| {
-        let entries = audit_call(&listing, &of).find(state)?;
+    let file = read(&session, move |log| {
+        let entries = log.find(&audit_call(&listing, &of))?;
         to_csv(&entries).map_err(|error| ApiError::unavailable(error.to_string()))
     });
     let headers = [
@@ -59,18 +61,13 @@ async fn download(
     Ok((headers, file.await?).into_response())
 }
 
-/// Waits for pending audit records, and then runs `work` on the replicated state in a blocking
-/// thread. The `Session` extractor has already checked the permission to read the log.
+/// Runs `work` on the audit log in a blocking thread.
 async fn read<T: Send + 'static>(
     session: &Session,
-    work: impl FnOnce(&State) -> Answer<T> + Send + 'static,
+    work: impl FnOnce(&AuditView) -> Answer<T> + Send + 'static,
 ) -> Result<T, ErrorPage> {
-    session.admin.audit.flush().await;
-    let state = session.admin.cluster.view();
-    run_blocking(move || work(&state))
-        .await
-        .flatten()
-        .map_err(|error| ErrorPage::new(session, &error))
+    let log = session.ask(PageCall::AuditLog).await?;
+    run_blocking(move || work(&log)).await.flatten().map_err(|error| session.failed_read(&error))
 }
 
 /// Builds the audit search from the URL parameters. An unknown kind in a hand-edited URL selects
@@ -91,7 +88,7 @@ fn label(kind: AuditKind) -> &'static str {
     }
 }
 
-fn render(state: &State, listing: TableQuery, of: &KindFilter) -> Answer<Markup> {
+fn render(log: &AuditView, listing: TableQuery, of: &KindFilter) -> Answer<Markup> {
     let listing = listing.with_default_sort("-time");
     let table = Table::<&AuditEntry>::new("Audit log", "No record matches.")
         .column("Time", |entry| exact_time(entry.record.at))
@@ -115,7 +112,7 @@ fn render(state: &State, listing: TableQuery, of: &KindFilter) -> Answer<Markup>
     let kinds: Vec<_> = [("", "All")].into_iter().chain(kinds).collect();
     let kind = percent_encode(&of.kind);
     let file = format!("/audit.csv?kind={kind}&find={}", percent_encode(&listing.find));
-    let rows = audit_call(&listing, of).find(state)?;
+    let rows = log.find(&audit_call(&listing, of))?;
     let filter = Field::new("kind", "Kind", &of.kind).select(&kinds);
     Ok(html! {
         (heading(&[], "Audit log", &html! { a .button .quiet href=(file) { "Download CSV" } }))

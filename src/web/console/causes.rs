@@ -9,11 +9,12 @@ use mxfleet_state::Route;
 use mxfleet_state::domains::Domain;
 use mxfleet_state::incidents::{Cause, ProblemKind};
 
+use super::links::{customer_link, domain_link};
 use super::problem::{AttentionRow, FleetSignals, ResponsibleParty};
-use super::queues::{customer_link, domain_link};
 use super::snapshot::domain_path;
-use crate::components::health::{DomainHealthIndex, Health};
+use crate::components::health::Health;
 use crate::components::{percent_encode, pluralize, time};
+use crate::console::healths::DomainHealthIndex;
 
 /// The maximum number of causes that get a row; the most serious and those with the most mail come
 /// first. The list of domains shows every problem.

@@ -19,6 +19,7 @@ use super::session::Session;
 use super::{ErrorPage, page};
 use crate::components::time_format::rfc3339;
 use crate::components::{Field, Level, alert, heading};
+use crate::shared::Visit as _;
 
 /// The form fields that a browser has submitted, by name.
 pub(super) type SubmittedFields = BTreeMap<String, String>;
@@ -26,8 +27,8 @@ pub(super) type SubmittedFields = BTreeMap<String, String>;
 /// Returns an error page unless the operator's role allows `call`. Handlers check this before they
 /// show the form for the call.
 pub(super) fn require_permission(session: &Session, call: &Call) -> Result<(), ErrorPage> {
-    let refuse = || ErrorPage::new(session, &ApiError::forbidden("Your role does not allow this."));
-    if session.may_call(call) { Ok(()) } else { Err(refuse()) }
+    let refuse = || session.failed_read(&ApiError::forbidden("Your role does not allow this."));
+    if session.caller.may_call(call) { Ok(()) } else { Err(refuse()) }
 }
 
 /// Formats `at` as the value of a `datetime-local` input, such as `2010-05-31T12:00`.

@@ -16,21 +16,17 @@ use axum::response::{IntoResponse as _, Redirect, Response};
 use axum::routing::{get, post};
 use maud::{Markup, html};
 use mxfleet_admin::Answer;
-use mxfleet_admin::audit::Event;
+use mxfleet_admin::caller::Caller;
 use mxfleet_admin::credential::{Credential, hash_secret};
 use mxfleet_admin::http::{Peer, Visitor};
-use mxfleet_admin::operators::new_secret;
-use mxfleet_admin::permission::await_quorum;
 use mxfleet_admin::protocol::{ApiError, ErrorKind};
-use mxfleet_base::system::clock::wall_time;
 use mxfleet_base::system::secret::Secret;
 use mxfleet_base::system::text_file;
-use mxfleet_state::operators::{Operator, OperatorCommand};
 use mxfleet_state::settings;
 use mxfleet_util::block_in_place;
 
-use super::Console;
-use crate::components::{PageLayout, Width, heading};
+use super::{Console, ErrorPage};
+use crate::components::{HTML, PageLayout, Width, heading};
 
 const COOKIE: &str = "mxfleet_console";
 /// The header in which a proxy for single sign-on sends the shared secret.
@@ -73,23 +69,23 @@ impl Console {
         headers: &HeaderMap,
         Peer(peer): Peer,
         client: IpAddr,
-    ) -> Result<(Credential, Operator), Box<Response>> {
+    ) -> Result<Caller, ErrorPage> {
         let session = || cookie(headers).map(|secret| Credential::Session(hash_secret(secret)));
         let Some(credential) = self.proxy_identity(headers, peer).or_else(session) else {
             return Err(self.logged_out_page("Please log in").into());
         };
-        match (self.admin.identify(&credential, client).await, &credential) {
-            (Ok(operator), Credential::Identity(name)) => {
-                if self.signed_on.take(name.clone(), Instant::now()).is_ok() {
-                    self.admin.record(&self.actor(&operator), Event::Login);
+        match (self.backend.caller(credential.clone(), client).await, credential) {
+            (Ok(caller), Credential::SignOn(name)) => {
+                if self.signed_on.take(name, Instant::now()).is_ok() {
+                    caller.record_login();
                 }
-                Ok((credential, operator))
+                Ok(caller)
             }
-            (Ok(operator), _) => Ok((credential, operator)),
+            (Ok(caller), _) => Ok(caller),
             (Err(error), _) if error.kind == ErrorKind::Unavailable => {
                 Err(self.login_error_page("You cannot log in now", &error).into())
             }
-            (Err(_), Credential::Identity(name)) => {
+            (Err(_), Credential::SignOn(name)) => {
                 let text = html! {
                     p {
                         "You are signed in as " strong { (name) } ", but no operator of the \
@@ -122,25 +118,7 @@ impl Console {
         let warn = |error: &_| tracing::warn!("no single sign-on: {}: {error}", file.display());
         let secret = secret.inspect_err(warn).ok()?;
         let sent = headers.get(SECRET_HEADER)?.to_str().ok()?.parse::<Secret>().ok()?;
-        (sent.hash() == secret.hash()).then_some(Credential::Identity(name))
-    }
-
-    /// Exchanges a login link for a session, and returns the secret of the session.
-    async fn begin_session(&self, operator: &Operator, link: [u8; 32]) -> Answer<String> {
-        // Check for a quorum first: a login command that is applied later, when the quorum returns,
-        // would use up the link for nothing.
-        await_quorum(&self.admin.cluster).await?;
-        let secret = new_secret()?;
-        let (actor, session) = (self.actor(operator), secret.hash());
-        let login = OperatorCommand::LogIn { link, session };
-        let outcome = self.admin.cluster.change(&actor, wall_time(), login).await?;
-        outcome.map_err(|why| ApiError::new(why.to_string(), ErrorKind::Unauthorized))?;
-        Ok(secret.reveal())
-    }
-
-    /// Returns the name under which the audit log records this operator's actions in the console.
-    pub(super) fn actor(&self, operator: &Operator) -> String {
-        format!("{} at {} (console)", operator.name, self.admin.node)
+        (sent.hash() == secret.hash()).then_some(Credential::SignOn(name))
     }
 
     /// Returns the header that sets the session cookie. With `SameSite=Lax`, other sites can link
@@ -148,7 +126,7 @@ impl Console {
     fn set_cookie(&self, secret: &str, seconds: u64) -> [(HeaderName, String); 1] {
         // The cookie is also marked `Secure` if `console.url` is an HTTPS URL, because a reverse
         // proxy may terminate TLS for the console.
-        let view = self.admin.cluster.view();
+        let view = self.backend.view();
         let url = view.settings().get(settings::console::URL).unwrap_or_default();
         let is_secure = self.config.https || url.starts_with("https://");
         let secure = if is_secure { "; Secure" } else { "" };
@@ -184,7 +162,7 @@ impl Console {
 
     /// Builds a page without navigation, for a visitor who is not logged in.
     fn anonymous_page(&self, status: StatusCode, title: &str, text: &Markup) -> Response {
-        let view = self.admin.cluster.view();
+        let view = self.backend.view();
         let shell = PageLayout {
             service: view.settings().get(settings::site::TITLE),
             title,
@@ -196,8 +174,7 @@ impl Console {
             footer: html! { p { "Web console" } },
         };
         let content = html! { (heading(&[], title, &html! {})) (text) };
-        let kind = [(header::CONTENT_TYPE, "text/html; charset=utf-8")];
-        (status, kind, shell.render(&content).0).into_response()
+        (status, [(header::CONTENT_TYPE, HTML)], shell.render(&content).0).into_response()
     }
 }
 
@@ -235,22 +212,21 @@ async fn login(
         }
         _ => console.login_error_page("You cannot log in now", &error),
     };
-    let link = hash_secret(&secret);
-    let operator = match console.admin.identify(&Credential::Link(link), client).await {
-        Ok(operator) => operator,
+    let link = Credential::ConsoleLink(hash_secret(&secret));
+    let caller = match console.backend.caller(link, client).await {
+        Ok(caller) => caller,
         Err(error) => return refuse(error),
     };
     if needs_confirmation(&method, &headers) {
         let text = html! {
             p { "This link works once." }
-            form method="post" { button { "Log in as " (operator.name) } }
+            form method="post" { button { "Log in as " (caller.operator_name()) } }
         };
         return console.anonymous_page(StatusCode::OK, "Log in to the console", &text);
     }
-    let view = console.admin.cluster.view();
-    match console.begin_session(&operator, link).await {
+    let view = console.backend.view();
+    match caller.log_in().await {
         Ok(secret) => {
-            console.admin.record(&console.actor(&operator), Event::Login);
             let seconds = view.settings().get(settings::console::SESSION_LIFETIME).as_secs();
             (console.set_cookie(&secret, seconds), Redirect::to("/")).into_response()
         }
@@ -283,14 +259,9 @@ async fn logout(
 
 async fn end_session(console: &Console, secret: Option<&str>, client: IpAddr) -> Answer<()> {
     let Some(session) = secret.map(hash_secret) else { return Ok(()) };
-    let admin = &console.admin;
-    let operator = match admin.identify(&Credential::Session(session), client).await {
-        Ok(operator) => operator,
-        Err(error) if error.kind == ErrorKind::Unavailable => return Err(error),
-        Err(_) => return Ok(()), // it has ended already
-    };
-    let actor = console.actor(&operator);
-    admin.cluster.change(&actor, wall_time(), OperatorCommand::LogOut { session }).await??;
-    admin.record(&actor, Event::Logout);
-    Ok(())
+    match console.backend.caller(Credential::Session(session), client).await {
+        Ok(caller) => caller.log_out().await,
+        Err(error) if error.kind == ErrorKind::Unavailable => Err(error),
+        Err(_) => Ok(()), // it has ended already
+    }
 }

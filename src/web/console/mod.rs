@@ -7,23 +7,23 @@
 mod api;
 mod attention;
 mod audit;
-mod blacklist;
 mod causes;
 mod customers;
 mod domains;
 mod flash;
 mod forms;
+mod healths;
 mod host;
 mod hosts;
+mod links;
 mod login;
-mod mail;
+mod messages;
 mod notices;
 mod openapi;
 mod origin;
 mod overview;
 mod problem;
 mod queue;
-mod queues;
 mod recipients;
 mod session;
 mod snapshot;
@@ -36,27 +36,32 @@ use axum::http::{HeaderValue, header};
 use axum::middleware::{from_fn, from_fn_with_state, map_response};
 use axum::response::{IntoResponse as _, Response};
 use maud::{Markup, html};
-use mxfleet_admin::Admin;
+use mxfleet_admin::backend::Backend;
+use mxfleet_admin::caller::Caller;
+use mxfleet_admin::credential::Credential;
+use mxfleet_admin::permission::Permission::{self, Audit, Inspect, Read};
 use mxfleet_admin::protocol::ApiError;
 use mxfleet_base::config::ConsoleAccess;
 use mxfleet_base::system::rate::RateLimiter;
-use mxfleet_state::settings;
+use mxfleet_state::settings::{self, Settings};
 use session::Session;
 
-use crate::components::{Level, PageLayout, Width, alert, assets, heading};
+use crate::components::{HTML, Level, PageLayout, Width, alert, assets, heading};
+use crate::shared::{self, ErrorPage, PageResult, Visit};
 
-/// The entries of the console's navigation bar, as pairs of path and label.
-const NAVIGATION: &[(&str, &str)] = &[
-    ("/", "Overview"),
-    ("/mail", "Mail"),
-    ("/queue", "Queue"),
-    ("/quarantine", "Quarantine"),
-    ("/customers", "Customers"),
-    ("/domains", "Domains"),
-    ("/blacklist", "Blacklist"),
-    ("/hosts", "Hosts"),
-    ("/notices", "Notices"),
-    (audit::PATH, "Audit log"),
+/// The entries of the console's navigation bar, each with its path, its label, and the permission
+/// that is needed to see it.
+const NAVIGATION: [(&str, &str, Permission); 10] = [
+    ("/", "Overview", Read),
+    ("/mail", "Mail", Inspect),
+    ("/queue", "Queue", Read),
+    ("/quarantine", "Quarantine", Inspect),
+    ("/customers", "Customers", Read),
+    ("/domains", "Domains", Read),
+    ("/blacklist", "Blacklist", Inspect),
+    ("/hosts", "Hosts", Read),
+    ("/notices", "Notices", Read),
+    (audit::PATH, "Audit log", Audit),
 ];
 
 /// The minimum time between two audit records of an operator's single sign-on at one host: one work
@@ -66,17 +71,17 @@ const SIGN_ON_AUDIT_INTERVAL: Duration = Duration::from_hours(8);
 /// The state that all HTTP handlers of the console and the API share.
 #[derive(Clone)]
 pub struct Console {
-    admin: Arc<Admin>,
+    backend: Backend,
     config: Arc<ConsoleAccess>,
     /// The operators whose single sign-on was recently recorded in the audit log.
     signed_on: Arc<RateLimiter<String>>,
 }
 
 impl Console {
-    /// Creates the console of this node, which makes its calls through `admin`.
-    pub fn new(admin: Arc<Admin>, config: ConsoleAccess) -> Self {
+    /// Creates the console of this node, which makes its calls to `backend`.
+    pub fn new(backend: Backend, config: ConsoleAccess) -> Self {
         let signed_on = Arc::new(RateLimiter::new(1, SIGN_ON_AUDIT_INTERVAL));
-        Self { admin, config: Arc::new(config), signed_on }
+        Self { backend, config: Arc::new(config), signed_on }
     }
 
     /// Returns the router for all console pages and the HTTP API.
@@ -84,12 +89,12 @@ impl Console {
         Router::new()
             .merge(login::router())
             .merge(overview::router())
-            .merge(mail::router())
+            .merge(shared::router::<Session, _>(""))
+            .merge(messages::router())
             .merge(queue::router())
             .merge(customers::router())
             .merge(domains::router())
             .merge(notices::router())
-            .merge(blacklist::router())
             .merge(recipients::router())
             .merge(hosts::router())
             .merge(host::router())
@@ -118,47 +123,46 @@ async fn forbid_caching(mut answer: Response) -> Response {
 /// Builds the response for a console page with `content`. `place` is the path of the navigation
 /// entry to mark as current.
 fn page(session: &Session, title: &str, place: &str, content: &Markup) -> Response {
-    let view = session.admin.cluster.view();
+    let page = render_page(&session.caller, session.settings(), title, place, content);
+    ([(header::CONTENT_TYPE, HTML)], page.0).into_response()
+}
+
+fn render_page(
+    caller: &Caller,
+    settings: &Settings,
+    title: &str,
+    place: &str,
+    content: &Markup,
+) -> Markup {
+    // With single sign-on, only the proxy can log the operator out.
+    let can_log_out = matches!(caller.credential(), Credential::Session(_));
     let account = html! {
         form .account action="/logout" method="post" {
-            span { span .unseen { "Logged in as " } (session.operator.name) }
-            @if session.can_log_out() { button .quiet .small { "Log out" } }
+            span { span .unseen { "Logged in as " } (caller.operator_name()) }
+            @if can_log_out { button .quiet .small { "Log out" } }
         }
     };
-    let navigation = NAVIGATION.iter().copied().filter(|(path, _)| session.may_open(path));
+    let navigation = NAVIGATION.into_iter().filter(|(.., needed)| caller.identity().has(*needed));
     let shell = PageLayout {
-        service: view.settings().get(settings::site::TITLE),
+        service: settings.get(settings::site::TITLE),
         title,
         place,
-        navigation: &navigation.collect::<Vec<_>>(),
+        navigation: &navigation.map(|(path, label, _)| (path, label)).collect::<Vec<_>>(),
         width: Width::Full,
         account,
         head: referrer_meta_tag(),
         footer: html! { p { "All times are UTC." } },
     };
-    ([(header::CONTENT_TYPE, "text/html; charset=utf-8")], shell.render(content).0).into_response()
+    shell.render(content)
 }
 
-/// The error page for a call that failed.
-struct ErrorPage(Box<Response>);
-
-impl ErrorPage {
-    fn new(session: &Session, error: &ApiError) -> Self {
-        let content = html! {
-            (heading(&[], "That did not work", &html! {}))
-            (alert(Level::Issue, &html! { (error.error) }))
-        };
-        let mut response = page(session, "Error", "", &content);
-        *response.status_mut() = error.kind.status();
-        Self(Box::new(error.with_retry_after(response)))
-    }
+/// Builds the page for a call that failed.
+fn error_page(caller: &Caller, settings: &Settings, error: &ApiError) -> ErrorPage {
+    let content = html! {
+        (heading(&[], "That did not work", &html! {}))
+        (alert(Level::Issue, &html! { (error.error) }))
+    };
+    let page = render_page(caller, settings, "Error", "", &content);
+    let response = (error.kind.status(), [(header::CONTENT_TYPE, HTML)], page.0).into_response();
+    error.with_retry_after(response).into()
 }
-
-impl axum::response::IntoResponse for ErrorPage {
-    fn into_response(self) -> Response {
-        *self.0
-    }
-}
-
-/// The result of a page handler: the requested page, or an error page.
-type PageResult = Result<Response, ErrorPage>;

@@ -18,6 +18,7 @@ use super::{Console, ErrorPage, PageResult, page};
 use crate::components::{
     Level, Table, TableQuery, card, heading, paragraphs, properties, status, status_icon, time,
 };
+use crate::shared::Visit as _;
 
 const ADD_FORM_FIELDS: &[&str] = &["kind", "title", "text", "component", "starts", "ends"];
 const BREADCRUMBS: &[(&str, &str)] = &[("/notices", "Notices")];
@@ -54,7 +55,7 @@ fn end_time(notice: &Notice) -> Markup {
 
 /// Handles `GET /notices`: lists the notices, unresolved ones first and then newest first.
 async fn list(session: Session, Query(listing): Query<TableQuery>) -> PageResult {
-    let (view, now) = (session.admin.cluster.view(), session.admin.now().time());
+    let (view, now) = (&session.fleet.state, session.fleet.now.time());
     let (needle, listing) = (listing.needle(), listing.with_default_sort("status"));
     let rows = view.notices().iter().filter(|row| {
         let mut texts = std::iter::once(&row.title).chain(&row.component);
@@ -70,7 +71,7 @@ async fn list(session: Session, Query(listing): Query<TableQuery>) -> PageResult
         .column("Start", |row| time(row.starts_at))
         .sortable_by(|a, b| a.starts_at.cmp(&b.starts_at))
         .column("End", |row| end_time(row));
-    let may_post = session.may_call(&open_call(&mut Form::blank(ADD_FORM_FIELDS)));
+    let may_post = session.caller.may_call(&open_call(&mut Form::blank(ADD_FORM_FIELDS)));
     let post = html! { @if may_post { a .button href="/add-notice" { "Post a notice" } } };
     let content = html! {
         (heading(&[], "Notices", &post))
@@ -143,9 +144,9 @@ async fn post(session: Session, request: Request) -> PageResult {
 }
 
 fn find_notice(session: &Session, id: &str) -> Result<Notice, ErrorPage> {
-    let view = session.admin.cluster.view();
+    let view = &session.fleet.state;
     let row = view.notices().iter().find(|row| id.parse::<u64>() == Ok(row.id)).cloned();
-    row.ok_or_else(|| ErrorPage::new(session, &ApiError::not_found("There is no such notice.")))
+    row.ok_or_else(|| session.failed_read(&ApiError::not_found("There is no such notice.")))
 }
 
 fn saved_form(notice: &Notice) -> Form {
@@ -158,7 +159,7 @@ fn saved_form(notice: &Notice) -> Form {
 }
 
 fn notice_page(session: &Session, notice: &Notice, form: &Form, done: &FlashMessage) -> Response {
-    let now = session.admin.now().time();
+    let now = session.fleet.now.time();
     let updates = notice.updates.iter().map(|update| (update.at, &update.text));
     let history = html! {
         ol .timeline {
@@ -173,7 +174,7 @@ fn notice_page(session: &Session, notice: &Notice, form: &Form, done: &FlashMess
         ("End", end_time(notice)),
     ];
     let may_update =
-        session.may_call(&Call::Notice(NoticeCall::Resolve { id: notice.id, text: None }));
+        session.caller.may_call(&Call::Notice(NoticeCall::Resolve { id: notice.id, text: None }));
     // Show a refused form even if the notice was resolved in the meantime, so that the operator's
     // text is not lost.
     let is_open = notice.status(now) != NoticeStatus::Resolved || !form.is_valid();

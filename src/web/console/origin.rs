@@ -16,7 +16,7 @@ pub(super) async fn reject_cross_site_forms(
     request: Request,
     next: Next,
 ) -> Response {
-    let view = console.admin.cluster.view();
+    let view = console.backend.view();
     let url = view.settings().get(settings::console::URL);
     if request.method().is_safe() || is_same_origin(request.headers(), url) {
         return next.run(request).await;

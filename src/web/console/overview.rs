@@ -8,6 +8,7 @@ use maud::{Markup, html};
 use mxfleet_admin::call::Call;
 use mxfleet_admin::hosts::{HostCall, HostRow};
 use mxfleet_admin::operators::OperatorCall;
+use mxfleet_admin::pages::FleetView;
 use mxfleet_admin::queue::Scope;
 use mxfleet_admin::run_blocking;
 use mxfleet_admin::stats::{FleetStats, StatsCall};
@@ -15,15 +16,15 @@ use mxfleet_state::State;
 use mxfleet_state::migrations::{MigrationStage, NotificationResult, Survey};
 
 use super::problem::{AttentionRow, FleetSignals};
-use super::queues::Queues;
 use super::session::Session;
 use super::snapshot::PageFilters;
-use super::{Console, ErrorPage, PageResult, hosts, page};
+use super::{Console, PageResult, hosts, page};
 use crate::components::mail::MailForm;
 use crate::components::{
     Level, alert, card, heading, incomplete_alert, period_tabs, progress, properties, tiles, time,
     traffic,
 };
+use crate::shared::Visit as _;
 
 pub(super) fn router() -> Router<Console> {
     Router::new().route("/", get(show))
@@ -42,14 +43,13 @@ async fn show(
     }
     let stats = chosen.stats(&session, StatsCall::default());
     let (stats, hosts, names, queues) = tokio::try_join!(
-        async { stats.await.map_err(|error| ErrorPage::new(&session, &error)) },
+        async { stats.await.map_err(|error| session.failed_read(&error)) },
         session.call::<Vec<HostRow>>(Call::Host(HostCall::List)),
         hosts::load_mx_names(&session),
-        Queues::load(&session, Scope::default()),
+        session.queues(Scope::default()),
     )?;
-    let (state, now) = (session.admin.cluster.view(), session.admin.now());
-    let is_current = session.admin.cluster.is_current();
-    let shows_tokens = session.may_call(&Call::Operator(OperatorCall::List));
+    let FleetView { state, now, is_current } = session.fleet.clone();
+    let shows_tokens = session.caller.may_call(&Call::Operator(OperatorCall::List));
     let content = run_blocking(move || {
         let signals = FleetSignals {
             state: &state,
@@ -62,7 +62,7 @@ async fn show(
         };
         render(&signals, &stats)
     });
-    let content = content.await.map_err(|error| ErrorPage::new(&session, &error))?;
+    let content = content.await.map_err(|error| session.failed_read(&error))?;
     Ok(page(&session, "Overview", "/", &content))
 }
 

@@ -8,7 +8,7 @@ use mxfleet_state::State;
 use mxfleet_util::AgreedTime;
 
 use super::hosts::{level, render_backticks};
-use super::queues::Queues;
+use crate::components::queued::Queues;
 use crate::components::{Level, status_icon};
 
 /// What this host knows about the fleet, as input for the "Needs attention" list.

@@ -6,22 +6,23 @@ use axum::response::{IntoResponse as _, Redirect};
 use axum::routing::get;
 use maud::{Markup, html};
 use mxfleet_admin::call::Call;
-use mxfleet_admin::queue::{
-    Conditions, FromHosts, QueueCall, QueueChanged, QueuesCall, Scope, Selection,
-};
+use mxfleet_admin::permission::Permission;
+use mxfleet_admin::queue::{Conditions, FromHosts, QueueCall, QueueChanged, Scope, Selection};
 use mxfleet_state::domains::Domain;
 use serde::Deserialize;
 
-use super::queues::{Queues, customer_link, domain_link};
+use super::links::{customer_link, domain_link};
 use super::session::Session;
 use super::{Console, PageResult, page};
-use crate::components::health::{DomainHealthIndex, Health};
+use crate::components::health::Health;
 use crate::components::queued::DomainQueue;
 use crate::components::time_format::age;
 use crate::components::{
     Level, Table, TableQuery, alert, heading, incomplete_alert, number, percent_encode, pluralize,
     tiles,
 };
+use crate::console::healths::DomainHealthIndex;
+use crate::shared::Visit as _;
 
 pub(super) fn router() -> Router<Console> {
     Router::new().route("/queue", get(show).post(retry))
@@ -51,9 +52,8 @@ async fn show(
     Query(listing): Query<TableQuery>,
     done: Query<RetryResultQuery>,
 ) -> PageResult {
-    let (queues, state) =
-        (Queues::load(&session, Scope::default()).await?, session.admin.cluster.view());
-    let healths = DomainHealthIndex::new(&state, session.admin.now(), queues.domains.deferred());
+    let (queues, state) = (session.queues(Scope::default()).await?, &session.fleet.state);
+    let healths = DomainHealthIndex::new(state, session.fleet.now, queues.domains.deferred());
     let (needle, listing) = (listing.needle(), listing.with_default_sort("-messages"));
     let rows = queues.domains.iter().map(|queued| {
         let domain = state.domains().get(&queued.name).filter(|_| !queued.is_generated);
@@ -89,7 +89,7 @@ async fn show(
 }
 
 fn table<'a>(session: &Session, if_empty: &'a str) -> Table<'a, Row<'a>> {
-    let shows_mail = session.may_open("/mail");
+    let shows_mail = session.has(Permission::Inspect);
     let table = Table::<Row<'_>>::new("Queue", if_empty)
         .column("Domain", move |row| domain_cell(row, shows_mail))
         .sortable_by(|a, b| a.queued.name.cmp(&b.queued.name))
@@ -105,7 +105,7 @@ fn table<'a>(session: &Session, if_empty: &'a str) -> Table<'a, Row<'a>> {
         .sortable_by(|a, b| b.queued.oldest_seconds.cmp(&a.queued.oldest_seconds))
         .column("Hosts", |row| html! { (row.queued.hosts.join(", ")) })
         .text_column("Last reply", |row| html! { (row.queued.reply().unwrap_or_default()) });
-    if !session.may_call(&retry_call(String::new())) {
+    if !session.caller.may_call(&retry_call(String::new())) {
         return table;
     }
     table.actions(|row| {
@@ -140,7 +140,7 @@ fn domain_cell(row: &Row<'_>, shows_mail: bool) -> Markup {
 
 pub(super) fn retry_call(domain: String) -> Call {
     let selection = Selection { conditions: Conditions::domain(domain), ..Selection::default() };
-    Call::Queues(QueuesCall { host: None, call: QueueCall::Retry(selection) })
+    Call::Queues(QueueCall::Retry(selection).into())
 }
 
 #[derive(Deserialize)]

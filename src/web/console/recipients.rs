@@ -9,19 +9,21 @@ use mxfleet_admin::blacklist::{BlacklistCall, BlacklistEntryRow, RejectionRow};
 use mxfleet_admin::call::Call;
 use mxfleet_admin::domains::DomainCall;
 use mxfleet_admin::explain::{ExplainCall, Explanation};
+use mxfleet_admin::permission::Permission;
 use mxfleet_admin::protocol::{ApiError, Changed};
 use mxfleet_admin::queue::{Conditions, FromHosts, QueueCall};
 use mxfleet_delivery::kept::KeptSummary;
 use serde::Deserialize;
 
-use super::mail::on_all_hosts;
-use super::queues::domain_link;
+use super::forms::require_permission;
+use super::links::domain_link;
 use super::session::Session;
 use super::snapshot::{button_if_allowed, customer_path, link_if_allowed};
-use super::{Console, ErrorPage, PageResult, page};
+use super::{Console, PageResult, page};
 use crate::components::{
     Field, Level, Table, alert, card, heading, kept, percent_encode, properties, time_from_rfc3339,
 };
+use crate::shared::Visit as _;
 
 pub(super) fn router() -> Router<Console> {
     Router::new().route("/recipients", get(show).post(change))
@@ -39,6 +41,7 @@ async fn show(
     Query(AddressQuery { address }): Query<AddressQuery>,
 ) -> PageResult {
     let address = address.trim();
+    require_permission(&session, &explain_call(address))?;
     let found = if address.is_empty() { Ok(html! {}) } else { look_up(&session, address).await };
     let error = found.as_ref().err();
     let field = Field::new("address", "Address of the recipient", address);
@@ -60,10 +63,10 @@ async fn show(
 async fn look_up(session: &Session, address: &str) -> Result<Markup, ApiError> {
     let show = BlacklistCall::Show { address: address.to_owned() };
     let entry: BlacklistEntryRow = session.try_call(Call::Blacklist(show)).await?;
-    let explained = explain(session, address).await?;
+    let explained = session.try_call(explain_call(address)).await?;
     let its_mail =
         QueueCall::Kept(Conditions { to: Some(address.to_owned()), ..Conditions::kept() });
-    let failed: FromHosts<KeptSummary> = session.try_call(on_all_hosts(its_mail)).await?;
+    let failed: FromHosts<KeptSummary> = session.try_call(session.queue_call(its_mail)).await?;
     let remove = Call::Blacklist(BlacklistCall::Remove { address: address.to_owned() });
     let rejections = Table::<&RejectionRow>::new("Rejections", "")
         .column("Time", |row| time_from_rfc3339(&row.at))
@@ -75,7 +78,7 @@ async fn look_up(session: &Session, address: &str) -> Result<Markup, ApiError> {
             (verdict(&entry, &explained))
             div .actions {
                 (remedy(session, address, &explained))
-                @if session.may_call(&remove) { (buttons(&entry, &explained)) }
+                @if session.caller.may_call(&remove) { (buttons(&entry, &explained)) }
                 a href={ "/mail?to=" (percent_encode(&entry.address)) } { "Find its mail" }
                 (kept::kept_mail_link("/mail", address, &failed.result))
             }
@@ -86,9 +89,8 @@ async fn look_up(session: &Session, address: &str) -> Result<Markup, ApiError> {
     })
 }
 
-async fn explain(session: &Session, address: &str) -> Result<Explanation, ApiError> {
-    let call = ExplainCall::Rcpt { address: address.to_owned(), from: None, client: None };
-    session.try_call(Call::Explain(call)).await
+fn explain_call(address: &str) -> Call {
+    Call::Explain(ExplainCall::Rcpt { address: address.to_owned(), from: None, client: None })
 }
 
 /// Returns an explanation of why `check` rejects a recipient, or `None` if the check's SMTP reply
@@ -109,17 +111,22 @@ fn rejection_reason(check: &str) -> Option<&'static str> {
 
 /// Renders the button or link that fixes a rejection with a cause other than the blacklist.
 fn remedy(session: &Session, address: &str, explained: &Explanation) -> Markup {
-    let state = session.admin.cluster.view();
+    let state = &session.fleet.state;
     let domain = explained.domain.as_deref().and_then(|name| state.domains().get(name));
     match (explained.check.as_str(), domain) {
         ("served_domain", _) => {
             let add = Call::Domain(DomainCall::Add(Default::default()));
             button_if_allowed(session, &add, "/add-domain", "Add a domain")
         }
-        ("customer_active", Some(domain)) => {
-            link_if_allowed(session, &customer_path(&domain.customer), "Open the customer")
-        }
-        _ if add_to_list_call(session, explained).is_some_and(|call| session.may_call(&call)) => {
+        ("customer_active", Some(domain)) => link_if_allowed(
+            session,
+            Permission::Read,
+            &customer_path(&domain.customer),
+            "Open the customer",
+        ),
+        _ if add_to_list_call(session, explained)
+            .is_some_and(|call| session.caller.may_call(&call)) =>
+        {
             button(address, "list", "Add to the recipient list")
         }
         _ => html! {},
@@ -129,7 +136,7 @@ fn remedy(session: &Session, address: &str, explained: &Explanation) -> Markup {
 /// Returns the call that adds a rejected recipient to its domain's recipient list, if that list
 /// caused the rejection. An alias without a list of its own uses the list of its target.
 fn add_to_list_call(session: &Session, explained: &Explanation) -> Option<Call> {
-    let state = session.admin.cluster.view();
+    let state = &session.fleet.state;
     let domain = state.domains().get(explained.domain.as_deref()?)?;
     let (local, _) = explained.recipient.as_deref()?.rsplit_once('@')?;
     let target = domain.alias_of().filter(|_| state.recipients().list(&domain.name).is_none());
@@ -207,15 +214,9 @@ async fn change(session: Session, request: Request) -> PageResult {
     let ActionForm { address, action } = session.parse_form(request).await?;
     let path = format!("/recipients?address={}", percent_encode(&address));
     let call = match action.as_str() {
-        "list" => {
-            let explained = explain(&session, &address).await;
-            add_to_list_call(
-                &session,
-                &explained.map_err(|error| ErrorPage::new(&session, &error))?,
-            )
-        }
+        "list" => add_to_list_call(&session, &session.call(explain_call(&address)).await?),
         "allow" => {
-            let reason = format!("allowed by {}", session.operator.name);
+            let reason = format!("allowed by {}", session.caller.operator_name());
             Some(Call::Blacklist(BlacklistCall::Allow { address, reason, until: None }))
         }
         "disallow" => Some(Call::Blacklist(BlacklistCall::Disallow { address })),

@@ -5,6 +5,8 @@ use std::sync::Arc;
 
 use maud::{Markup, html};
 use mxfleet_admin::call::Call;
+use mxfleet_admin::pages::FleetView;
+use mxfleet_admin::permission::Permission;
 use mxfleet_admin::protocol::{ApiError, serialized_name};
 use mxfleet_admin::queue::Scope;
 use mxfleet_admin::run_blocking;
@@ -17,15 +19,18 @@ use mxfleet_state::names::MxStatus;
 use mxfleet_util::AgreedTime;
 use serde::Deserialize;
 
-use super::queues::{Queues, domain_link};
+use super::links::domain_link;
 use super::session::Session;
 use super::{ErrorPage, PageResult, page};
-use crate::components::health::{DomainHealthIndex, Health};
+use crate::components::health::Health;
 use crate::components::queued::DomainQueue;
+use crate::components::queued::Queues;
 use crate::components::{
     Field, Level, TableQuery, alert, card, incomplete_alert, percent_encode, period_tabs,
     pluralize, time, traffic,
 };
+use crate::console::healths::DomainHealthIndex;
+use crate::shared::Visit as _;
 
 pub(super) fn customer_path(id: &str) -> String {
     format!("/customers/{}", percent_encode(id))
@@ -45,8 +50,8 @@ pub(super) struct FleetSnapshot {
 
 impl FleetSnapshot {
     pub(super) async fn load(session: &Session, scope: Scope) -> Result<Self, ErrorPage> {
-        let queues = Queues::load(session, scope).await?;
-        let (state, now) = (session.admin.cluster.view(), session.admin.now());
+        let queues = session.queues(scope).await?;
+        let FleetView { state, now, .. } = session.fleet.clone();
         Ok(Self { session: session.clone(), state, now, queues })
     }
 
@@ -57,12 +62,12 @@ impl FleetSnapshot {
         listing: TableQuery,
         customers: for<'a> fn(&'a State, &str) -> Vec<&'a String>,
     ) -> Result<Self, ErrorPage> {
-        let state = session.admin.cluster.view();
+        let state = Arc::clone(&session.fleet.state);
         let shown = run_blocking(move || {
             let all = customers(&state, &listing.needle());
             all[listing.shown(all.len())].iter().copied().cloned().collect()
         });
-        let customers = Some(shown.await.map_err(|error| ErrorPage::new(session, &error))?);
+        let customers = Some(shown.await.map_err(|error| session.failed_read(&error))?);
         Self::load(session, Scope { customers, ..Scope::default() }).await
     }
 
@@ -80,7 +85,7 @@ impl FleetSnapshot {
                 DomainHealthIndex::new(&self.state, self.now, self.queues.domains.deferred());
             render(&self, &healths)
         });
-        let content = content.await.map_err(|error| ErrorPage::new(&session, &error))?;
+        let content = content.await.map_err(|error| session.failed_read(&error))?;
         Ok(page(&session, title, place, &content))
     }
 
@@ -91,7 +96,7 @@ impl FleetSnapshot {
 
     /// Returns the mail that is queued for `domain`, or for its target if `domain` is an alias.
     pub(super) fn queued(&self, domain: &Domain) -> Option<&DomainQueue> {
-        self.queues.domains.get(domain.alias_of().unwrap_or(&domain.name))
+        self.queues.domains.get(domain.target_name())
     }
 
     /// Renders an alert with the reason why the domain's mail is delayed and its server's reply, or
@@ -236,12 +241,16 @@ impl PageFilters {
 
 /// Renders a link styled as a button, or nothing if the operator's role does not allow `call`.
 pub(super) fn button_if_allowed(session: &Session, call: &Call, href: &str, label: &str) -> Markup {
-    html! { @if session.may_call(call) { a .button .quiet href=(href) { (label) } } }
+    html! { @if session.caller.may_call(call) { a .button .quiet href=(href) { (label) } } }
 }
 
-/// Renders a button-style link to another console page, or nothing if the operator may not open
-/// that page.
-pub(super) fn link_if_allowed(session: &Session, href: &str, label: &str) -> Markup {
-    let path = href.split('?').next().unwrap_or_default();
-    html! { @if session.may_open(path) { a .button .quiet href=(href) { (label) } } }
+/// Renders a button-style link to another console page, or nothing if the operator lacks the
+/// permission that is `needed` there.
+pub(super) fn link_if_allowed(
+    session: &Session,
+    needed: Permission,
+    href: &str,
+    label: &str,
+) -> Markup {
+    html! { @if session.has(needed) { a .button .quiet href=(href) { (label) } } }
 }

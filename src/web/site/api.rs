@@ -1,7 +1,7 @@
 //! The content of the status page as JSON, served at `/api/v1/status`.
 
+use mxfleet_admin::backend::Takeover;
 use mxfleet_admin::notices::{NoticeRow, notice_row};
-use mxfleet_fleet::copies::Takeover;
 use mxfleet_state::availability::Downtime;
 use mxfleet_state::notices::Notice;
 use serde::Serialize;

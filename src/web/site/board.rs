@@ -2,17 +2,16 @@
 
 use std::cmp::Reverse;
 use std::collections::BTreeSet;
-use std::sync::Arc;
 use std::time::Duration;
 
-use mxfleet_admin::hosts::{HostStatus, ServiceState};
-use mxfleet_cluster::{Member, MemberState};
-use mxfleet_fleet::copies::CopyStatus;
+use mxfleet_admin::backend::{CopyStatus, Member, MemberState};
+use mxfleet_admin::hosts::HostStatus;
+use mxfleet_admin::pages::PublicView;
 use mxfleet_service::health::{Check, FleetHealth, HostHealth, Problem, Severity};
 use mxfleet_state::availability::Downtime;
 use mxfleet_state::names::NameStatus;
 use mxfleet_state::notices::{Notice, NoticeKind, NoticeStatus};
-use mxfleet_state::{State, settings};
+use mxfleet_state::settings;
 use mxfleet_util::UnixTime;
 use mxfleet_util::duration::days;
 use serde::Serialize;
@@ -32,7 +31,7 @@ const RECENT_MAX: usize = 10;
 /// What a node knows about the fleet at a point in time.
 pub(super) struct Snapshot {
     /// The replicated state as this node last applied it.
-    pub(super) state: Arc<State>,
+    pub(super) state: PublicView,
     /// All members of the fleet.
     pub(super) members: Vec<Member>,
     /// The health of the hosts that answer.
@@ -351,14 +350,14 @@ fn server(snapshot: &Snapshot, member: &Member) -> Option<Server> {
     let health = snapshot.health.get(&host.name).filter(|health| !health.is_relaying());
     let problem = health.and_then(|health| health.problems.first());
     let (is_down, fault) = (member.state == MemberState::Down, problem.map(|one| one.severity));
-    let status = HostStatus::of(ServiceState::of(&snapshot.state, host), member.state, fault);
+    let status = HostStatus::of(snapshot.state.service_state(host), member.state, fault);
     let (level, condition) = match status {
         HostStatus::Retired => return None,
         HostStatus::Unhealthy(_) => (Level::Reduced, condition(problem?)),
         // A host that drains can be lost, too.
-        HostStatus::Lost | HostStatus::Down => match snapshot.state.losses().epoch(host.id) {
-            Some(_) => (Level::Reduced, "Not responding; others deliver its mail"),
-            None => (Level::Reduced, "Not responding"),
+        HostStatus::Lost | HostStatus::Down => match snapshot.state.is_lost(host) {
+            true => (Level::Reduced, "Not responding; others deliver its mail"),
+            false => (Level::Reduced, "Not responding"),
         },
         HostStatus::Unknown => (Level::Reduced, "Unknown"),
         HostStatus::Draining => (Level::Planned, "Being taken out of service"),

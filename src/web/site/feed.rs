@@ -1,7 +1,7 @@
 //! Notices and outages as an Atom feed (RFC 4287).
 
 use maud::{Markup, PreEscaped, html};
-use mxfleet_service::customers::onboarding::{DeliveryHost, DeliveryHosts};
+use mxfleet_service::customers::onboarding::DeliveryHost;
 use mxfleet_state::availability::Downtime;
 use mxfleet_state::notices::Notice;
 use mxfleet_state::settings;
@@ -50,7 +50,7 @@ pub(super) fn render(board: &StatusBoard) -> String {
 /// Renders the feed entry with the addresses that customers' servers must accept mail from, so that
 /// subscribers learn of each change.
 fn addresses_entry(board: &StatusBoard, feed: &str, site: &str) -> Markup {
-    let hosts = DeliveryHosts::of(&board.snapshot.state, board.snapshot.now);
+    let hosts = board.snapshot.state.delivery_hosts(board.snapshot.now);
     let line = |host: &DeliveryHost| {
         let addresses: Vec<String> = host.addresses.iter().map(ToString::to_string).collect();
         let from = host.planned_for.as_ref();

@@ -1,7 +1,7 @@
 //! The public status page: the current state, planned work, the servers, and recent notices.
 
 use maud::{Markup, html};
-use mxfleet_fleet::copies::Takeover;
+use mxfleet_admin::backend::Takeover;
 use mxfleet_state::availability::Downtime;
 use mxfleet_state::notices::{Notice, NoticeKind, NoticeStatus};
 use mxfleet_util::duration::round_duration;

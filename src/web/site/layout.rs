@@ -1,6 +1,6 @@
 //! The layout that all public pages share.
 
-use maud::{Markup, PreEscaped, html};
+use maud::{Markup, html};
 
 use crate::components::{Field, PageLayout, Width};
 
@@ -23,9 +23,6 @@ const NAVIGATION: &[(&str, &str)] = &[
     ("/customer", "Customer page"),
     ("/support", "Support"),
 ];
-/// The marker at which a streamed page is split. Text in a page is escaped, so it cannot contain
-/// the marker.
-const SPLIT_MARKER: &str = "<!--cut-->";
 
 impl Page<'_> {
     /// Renders the complete HTML document, with `content` as its main part.
@@ -51,19 +48,6 @@ impl Page<'_> {
             },
         };
         shell.render(content)
-    }
-}
-
-/// Renders a page and splits it after `content`, so that results can be streamed between the two
-/// parts.
-pub(super) fn split_for_streaming(
-    around: impl FnOnce(&Markup) -> Markup,
-    content: &Markup,
-) -> (String, String) {
-    let whole = around(&html! { (content) (PreEscaped(SPLIT_MARKER)) }).into_string();
-    match whole.split_once(SPLIT_MARKER) {
-        Some((before, after)) => (before.to_owned(), after.to_owned()),
-        None => (whole, String::new()),
     }
 }
 

@@ -9,7 +9,6 @@ mod board;
 mod customer;
 mod delivery;
 mod feed;
-mod guard;
 mod history;
 mod home;
 mod layout;
@@ -22,36 +21,22 @@ mod test_page;
 mod tests;
 mod uptime;
 
-use std::sync::Arc;
-
 use axum::Router;
 use axum::extract::{Path, Query, State};
 use axum::http::{HeaderMap, HeaderValue, StatusCode, header};
-use axum::middleware::{from_fn_with_state, map_response};
+use axum::middleware::map_response;
 use axum::response::{IntoResponse, Response};
 use axum::routing::get;
 use futures_util::future::BoxFuture;
 use maud::{Markup, html};
-use mxfleet_admin::audit::Recorder;
-use mxfleet_admin::queue::QueueHandler;
-use mxfleet_admin::quotas::Quotas;
-use mxfleet_admin::stats::StatsHandler;
-use mxfleet_admin::trace::TraceHandler;
-use mxfleet_cluster::Cluster;
-use mxfleet_fleet::copies::Copies;
-use mxfleet_fleet::peers::QueryAll;
-use mxfleet_service::customers::portal::Portal;
-use mxfleet_service::health::Monitor;
-use mxfleet_service::mx::mta_sts::Policies;
-use mxfleet_service::probe::Probes;
+use mxfleet_admin::backend::Backend;
+use mxfleet_admin::protocol::ApiError;
 use serde::Deserialize;
 use tokio_util::sync::CancellationToken;
 
-use crate::components::{Level, assets, status_icon};
+use crate::components::{HTML, Level, assets, status_icon};
 use layout::Page;
 use refresh::Renderer;
-
-const HTML: &str = "text/html; charset=utf-8";
 
 /// The public website that a node serves.
 #[derive(Clone)]
@@ -62,76 +47,16 @@ pub struct Site {
 /// The state that all HTTP handlers of the public site share.
 #[derive(Clone)]
 struct SiteState {
-    cluster: Cluster,
+    backend: Backend,
     pages: Renderer,
-    probes: Probes,
-    portal: Portal,
-    quotas: Arc<Quotas>,
-    queues: QueryAll<QueueHandler>,
-    traces: QueryAll<TraceHandler>,
-    stats: QueryAll<StatsHandler>,
-    audit: Recorder,
-    policies: Policies,
     work: customer::Concurrency,
 }
 
-/// The components of the node that the public site depends on.
-pub struct SiteDependencies {
-    /// The handle for reading and changing the replicated state.
-    pub cluster: Cluster,
-    /// Reports takeovers, and how many queued messages have no copy on a second host.
-    pub copies: Copies,
-    /// Reports the health of all hosts.
-    pub health: Monitor,
-    /// Tests customers' servers from every node.
-    pub probes: Probes,
-    /// Manages customers' login links, and the changes that are made through them.
-    pub portal: Portal,
-    /// The rate limits for customer pages.
-    pub quotas: Arc<Quotas>,
-    /// Finds the kept mail of every node, and queues that mail again.
-    pub queues: QueryAll<QueueHandler>,
-    /// Searches the trace of every node.
-    pub traces: QueryAll<TraceHandler>,
-    /// Fetches the mail statistics of every node.
-    pub stats: QueryAll<StatsHandler>,
-    /// Adds searches to the audit log.
-    pub audit: Recorder,
-    /// The MTA-STS policies that the fleet hosts.
-    pub policies: Policies,
-}
-
 impl Site {
-    /// Creates the public site for the node `name`.
-    pub fn new(name: &str, parts: SiteDependencies) -> Self {
-        let SiteDependencies {
-            cluster,
-            probes,
-            portal,
-            quotas,
-            traces,
-            stats,
-            audit,
-            policies,
-            ..
-        } = parts;
-        let pages = Renderer::new(cluster.clone(), parts.copies, parts.health, name);
-        let work = customer::Concurrency::default();
-        Self {
-            shared: SiteState {
-                cluster,
-                pages,
-                probes,
-                portal,
-                quotas,
-                queues: parts.queues,
-                traces,
-                stats,
-                audit,
-                policies,
-                work,
-            },
-        }
+    /// Creates the public site of this node, which makes its calls to `backend`.
+    pub fn new(backend: Backend) -> Self {
+        let (pages, work) = (Renderer::new(backend.clone()), customer::Concurrency::default());
+        Self { shared: SiteState { backend, pages, work } }
     }
 
     /// Keeps the prerendered status documents up to date until `stop` is canceled.
@@ -156,11 +81,7 @@ impl Site {
             .route(delivery::JSON_PATH, get(delivery::json))
             .route(delivery::TEXT_PATH, get(delivery::text))
             .merge(test_page::router())
-            .merge(
-                customer::router()
-                    .route_layer(from_fn_with_state(self.shared.clone(), guard::authorize_link))
-                    .layer(map_response(customer::add_private_headers)),
-            )
+            .merge(customer::router().layer(map_response(customer::add_private_headers)))
             .merge(mta_sts::router())
             .merge(assets())
             .method_not_allowed_fallback(method_not_allowed)
@@ -176,7 +97,7 @@ async fn home(State(shared): State<SiteState>, asked: HeaderMap) -> Response {
 async fn support(State(shared): State<SiteState>) -> Response {
     page(
         StatusCode::OK,
-        support::render(&shared.pages.latest().board.title, &shared.cluster.view()),
+        support::render(&shared.pages.latest().board.title, &shared.backend.view()),
     )
 }
 
@@ -242,10 +163,10 @@ fn page(status: StatusCode, page: Markup) -> Response {
     (status, [(header::CONTENT_TYPE, HTML)], page.0).into_response()
 }
 
-/// The error message for something that was not found while this host's state may be outdated, so
-/// that it may exist after all.
-const OUTDATED_STATE_MESSAGE: &str =
-    "This server is cut off from the others. Please try again in a few minutes.";
+/// Builds the page for a call of an anonymous visitor that has failed.
+fn failed_call(shared: &SiteState, error: &ApiError) -> Response {
+    error_page(shared, error.kind.status(), &error.error)
+}
 
 /// Builds an error page with the given HTTP `status` and the message `why`.
 fn error_page(shared: &SiteState, status: StatusCode, why: &str) -> Response {

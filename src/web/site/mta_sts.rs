@@ -20,7 +20,7 @@ pub(super) fn router() -> Router<SiteState> {
 async fn policy(State(shared): State<SiteState>, uri: Uri, headers: HeaderMap) -> Response {
     let host = || str::from_utf8(headers.get(header::HOST)?.as_bytes()).ok();
     answer(match uri.host().or_else(host).and_then(domain_of) {
-        Some(domain) => shared.policies.policy_text(&domain).await,
+        Some(domain) => shared.backend.mta_sts_policy(&domain).await,
         None => Err(NoPolicy::NotHosted),
     })
 }
@@ -32,7 +32,7 @@ async fn authorize_certificate(
     asked: ToolParamsResult,
 ) -> Response {
     answer(match asked.ok().and_then(|asked| domain_of(asked.domain.as_deref()?)) {
-        Some(domain) if shared.policies.is_hosted(&domain).await => Ok(String::new()),
+        Some(domain) if shared.backend.hosts_mta_sts_policy(&domain).await => Ok(String::new()),
         Some(_) | None => Err(NoPolicy::NotHosted),
     })
 }

@@ -7,15 +7,11 @@ use axum::response::Response;
 use maud::{Markup, html};
 use mxfleet_admin::domain_name;
 use mxfleet_admin::http::Visitor;
-use mxfleet_service::mx::advice::MxCheck;
-use mxfleet_service::probe::LimitExceeded;
 use serde::Deserialize;
 
 use super::layout::{Page, domain_form};
-use super::{OUTDATED_STATE_MESSAGE, SiteState, error_page, page};
+use super::{SiteState, failed_call, page};
 use crate::components::{card, mx_records};
-
-const NOT_SERVED: &str = "This domain does not belong to a customer of this service.";
 
 /// The query parameters of the public tools: a domain, and the code that proves its ownership.
 #[derive(Deserialize)]
@@ -42,33 +38,21 @@ pub(super) async fn answer(
             return page(StatusCode::OK, render(&pages.board.title, &introduction("", None)));
         }
         Err((status, why)) => {
-            return page(status, render(&pages.board.title, &introduction(&typed, Some(why))));
+            return page(status, render(&pages.board.title, &introduction(&typed, Some(&why))));
         }
-    };
-    if let Err(busy) =
-        shared.probes.local().limiter.charge_visitor(visitor, std::time::Instant::now())
-    {
-        return too_many_requests(&shared, busy);
-    }
-    let tables = shared.cluster.view();
-    let Some(row) = tables.domains().get(&domain) else {
-        return error_page(&shared, StatusCode::NOT_FOUND, NOT_SERVED);
     };
     // Look up the name that the visitor entered, because a subdomain of a wildcard may have MX
     // records of its own.
     let domain = written.unwrap_or(domain);
-    let resolvers = shared.probes.local().resolvers();
-    let check = MxCheck::look_up(resolvers, &tables, row, &domain, MxCheck::LONG_TIMEOUT).await;
+    let check = match shared.backend.mx_records(visitor, &domain).await {
+        Ok(check) => check,
+        Err(error) => return failed_call(&shared, &error),
+    };
     let content = html! {
         (introduction(&domain, None))
-        (card(&format!("MX records of {domain}"), &mx_records::render(&tables, &check)))
+        (card(&format!("MX records of {domain}"), &mx_records::render(shared.backend.view().names(), &check)))
     };
     page(StatusCode::OK, render(&pages.board.title, &content))
-}
-
-/// Builds the 429 page for a visitor who has exceeded a rate limit (RFC 6585).
-pub(super) fn too_many_requests(shared: &SiteState, busy: LimitExceeded) -> Response {
-    error_page(shared, StatusCode::TOO_MANY_REQUESTS, &busy.to_string())
 }
 
 /// Returns the domain exactly as the visitor entered it.
@@ -82,8 +66,8 @@ pub(super) fn entered_domain(asked: &ToolParamsResult) -> String {
 pub(super) fn resolve_domain_param(
     shared: &SiteState,
     asked: ToolParamsResult,
-) -> Result<ToolParams, (StatusCode, &'static str)> {
-    let no_domain = |status| (status, "This is not a valid domain name.");
+) -> Result<ToolParams, (StatusCode, String)> {
+    let no_domain = |status| (status, "This is not a valid domain name.".to_owned());
     let Query(ToolParams { domain, code }) =
         asked.map_err(|_| no_domain(StatusCode::BAD_REQUEST))?;
     let Some(written) = domain.filter(|written| !written.trim().is_empty()) else {
@@ -91,14 +75,8 @@ pub(super) fn resolve_domain_param(
     };
     let domain =
         domain_name(written.trim()).map_err(|_| no_domain(StatusCode::UNPROCESSABLE_ENTITY))?;
-    // The response may reveal whether a domain belongs to a customer, because its MX records are
-    // public anyway.
-    let Some(domain) = shared.cluster.view().row_of(&domain).map(|row| row.name.clone()) else {
-        if !shared.cluster.is_current() {
-            return Err((StatusCode::SERVICE_UNAVAILABLE, OUTDATED_STATE_MESSAGE));
-        }
-        return Err((StatusCode::NOT_FOUND, NOT_SERVED));
-    };
+    let served = shared.backend.served_domain(&domain);
+    let domain = served.map_err(|error| (error.kind.status(), error.error))?;
     Ok(ToolParams { domain: Some(domain), code })
 }
 

@@ -9,16 +9,14 @@ use axum::body::Bytes;
 use axum::http::{HeaderMap, StatusCode, header};
 use axum::response::{IntoResponse, Response};
 use crc32fast::hash;
+use mxfleet_admin::backend::{Backend, CopyStatus, Member};
 use mxfleet_base::system::clock::wall_time;
-use mxfleet_cluster::Cluster;
-use mxfleet_fleet::copies::{Copies, CopyStatus};
-use mxfleet_service::customers::onboarding::DeliveryHosts;
-use mxfleet_service::health::Monitor;
 use mxfleet_util::Ticks;
 use tokio_util::sync::CancellationToken;
 
 use super::board::{Snapshot, StatusBoard};
 use super::{api, badge, delivery, feed, home};
+use crate::components::HTML;
 
 /// How often a new snapshot of the fleet's status is taken.
 const SNAPSHOT_EVERY: Duration = Duration::from_secs(2);
@@ -75,13 +73,13 @@ impl Documents {
 
     fn render(snapshot: Snapshot) -> Self {
         let board = StatusBoard::new(snapshot);
-        let hosts = DeliveryHosts::of(&board.snapshot.state, board.snapshot.now);
+        let hosts = board.snapshot.state.delivery_hosts(board.snapshot.now);
         Self {
-            home: Document::new(super::HTML, home::render(&board).into_string()),
+            home: Document::new(HTML, home::render(&board).into_string()),
             feed: Document::new("application/atom+xml; charset=utf-8", feed::render(&board)),
             json: Document::new("application/json", api::render(&board)),
             badge: Document::new("image/svg+xml; charset=utf-8", badge::render(&board)),
-            delivery: Document::new(super::HTML, delivery::render(&board, &hosts).into_string()),
+            delivery: Document::new(HTML, delivery::render(&board, &hosts).into_string()),
             delivery_json: Document::new("application/json", serde_json::json!(hosts).to_string()),
             delivery_text: Document::new(
                 "text/plain; charset=utf-8",
@@ -96,28 +94,15 @@ impl Documents {
 /// another host.
 #[derive(Clone)]
 pub(super) struct Renderer {
-    cluster: Cluster,
-    copies: Copies,
-    health: Monitor,
-    from: String,
+    backend: Backend,
     last: Arc<ArcSwap<LazyDocuments>>,
 }
 
 impl Renderer {
-    /// Creates the renderer for the node `from`. Its documents list no hosts until `run` takes the
-    /// first snapshot.
-    pub(super) fn new(cluster: Cluster, copies: Copies, health: Monitor, from: &str) -> Self {
-        let snapshot = Snapshot {
-            state: cluster.view(),
-            members: Vec::new(),
-            health: health.fleet_health(),
-            copies: CopyStatus::default(),
-            from: from.to_owned(),
-            agreed_ago: None,
-            now: wall_time(),
-        };
-        let last = Arc::new(ArcSwap::new(Documents::on_demand(snapshot)));
-        Self { cluster, copies, health, from: from.to_owned(), last }
+    /// Creates the renderer. Its documents list no hosts until the first refresh.
+    pub(super) fn new(backend: Backend) -> Self {
+        let first = snapshot(&backend, Vec::new(), CopyStatus::default());
+        Self { backend, last: Arc::new(ArcSwap::new(Documents::on_demand(first))) }
     }
 
     pub(super) fn latest(&self) -> Arc<LazyDocuments> {
@@ -131,20 +116,24 @@ impl Renderer {
             if stop.run_until_cancelled(pause.tick()).await.is_none() {
                 break;
             }
-            // The list of members is unavailable only in tests, where a state may have no members.
-            let members = self.cluster.members().await.unwrap_or_default();
-            self.last.store(Documents::on_demand(Snapshot {
-                state: self.cluster.view(),
-                members: members.clone(),
-                health: self.health.fleet_health(),
-                copies: copies.clone(),
-                from: self.from.clone(),
-                agreed_ago: self.cluster.gauges().ok().and_then(|gauges| gauges.state_age),
-                now: wall_time(),
-            }));
+            let members = self.backend.members().await;
+            let next = snapshot(&self.backend, members.clone(), copies.clone());
+            self.last.store(Documents::on_demand(next));
             if round == 0 {
-                copies = self.copies.status(&members).await;
+                copies = self.backend.copy_status(&members).await;
             }
         }
+    }
+}
+
+fn snapshot(backend: &Backend, members: Vec<Member>, copies: CopyStatus) -> Snapshot {
+    Snapshot {
+        state: backend.view(),
+        members,
+        health: backend.health(),
+        copies,
+        from: backend.node().to_owned(),
+        agreed_ago: backend.state_age(),
+        now: wall_time(),
     }
 }

@@ -1,8 +1,7 @@
 //! The page "Support": whom to write to, what is urgent, and what customers can do themselves.
 
 use maud::{Markup, html};
-use mxfleet_service::customers::mail::are_replies_read;
-use mxfleet_state::State;
+use mxfleet_admin::pages::PublicView;
 use mxfleet_state::settings::{Settings, blacklist, service};
 use mxfleet_util::duration::round_duration;
 
@@ -21,7 +20,7 @@ const TOOL_LINKS: [(&str, &str, &str); 6] = [
     ("/help/delivery", "Server setup", "our addresses, and how your server can allow them"),
 ];
 
-pub(super) fn render(service: &str, state: &State) -> Markup {
+pub(super) fn render(service: &str, state: &PublicView) -> Markup {
     let content = html! {
         h1 { "Support" }
         p {
@@ -43,10 +42,10 @@ pub(super) fn render(service: &str, state: &State) -> Markup {
 
 /// Renders the contact addresses, but only those that someone reads: role addresses defer all mail
 /// until operators are configured.
-fn addresses(state: &State) -> Markup {
+fn addresses(state: &PublicView) -> Markup {
     let settings = state.settings();
     let domain = settings.service_domain().filter(|_| settings.operators().next().is_some());
-    let other = settings.get(service::ADDRESS).filter(|_| are_replies_read(state));
+    let other = settings.get(service::ADDRESS).filter(|_| state.are_replies_read());
     let address = |role| domain.map(|domain| format!("{role}@{domain}")).or(other.map(Into::into));
     let Some((trouble, support)) = address("trouble").zip(address("support")) else {
         return html! { p { "No address is published yet. Use the contact in your contract." } };

@@ -3,9 +3,9 @@
 use std::sync::Arc;
 use std::time::Duration;
 
+use mxfleet_admin::backend::CopyStatus;
 use mxfleet_base::testing::new_host;
 use mxfleet_cluster::{Cluster, Member, MemberRole, MemberState};
-use mxfleet_fleet::copies::CopyStatus;
 use mxfleet_state::hosts::ClusterCommand;
 use mxfleet_state::notices::NoticeCommand;
 use mxfleet_state::settings::SettingCommand;
@@ -68,7 +68,7 @@ fn board(state: Arc<State>, up: MemberState, agreed_ago: Option<Duration>) -> St
         from,
         agreed_ago,
         now: NOW,
-        state,
+        state: state.into(),
     })
 }
 
@@ -229,7 +229,7 @@ async fn support_names_only_addresses_that_somebody_reads() {
     ] {
         let (name, value) = (name.to_owned(), Some(value.to_owned()));
         commands.push(SettingCommand::Set { name, value }.into());
-        let page = super::support::render("Relay", &*state(commands.clone()).await).0;
+        let page = super::support::render("Relay", &state(commands.clone()).await.into()).0;
         let links = page.split("mailto:").skip(1).filter_map(|rest| rest.split('"').next());
         assert_eq!(links.collect::<Vec<_>>(), expected);
         assert!(page.contains("10 times within 5 days"), "{page}");

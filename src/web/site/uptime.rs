@@ -5,7 +5,7 @@ use std::ops::Range;
 use std::time::Duration;
 
 use maud::{Markup, html};
-use mxfleet_state::State;
+use mxfleet_admin::pages::PublicView;
 use mxfleet_state::hosts::Host;
 use mxfleet_util::UnixTime;
 use mxfleet_util::duration::{DAY, millis, round_duration};
@@ -55,7 +55,7 @@ impl Uptime {
     /// quorum counts as downtime for both. Time after `confirmed_at` is ignored, because the state
     /// may be incomplete from then on.
     pub(super) fn from_state(
-        state: &State,
+        state: &PublicView,
         host: Option<&Host>,
         confirmed_at: UnixTime,
         now: UnixTime,

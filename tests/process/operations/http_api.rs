@@ -1,30 +1,11 @@
 //! The HTTP API with tokens of each role.
 
-use std::io::{Read as _, Write as _};
-use std::net::{SocketAddr, TcpStream};
-
 use serde_json::{Value, json};
 
 use crate::support::SOON;
+use crate::support::fixtures::access::call;
 use crate::support::node::{Node, http_get};
 use crate::support::sink::Sink;
-
-/// The status and JSON of a call.
-fn call(server: SocketAddr, token: &str, path: &str, body: &Value) -> (u16, Value) {
-    let (mut stream, body) = (TcpStream::connect(server).unwrap(), body.to_string());
-    stream.set_read_timeout(Some(SOON)).unwrap();
-    write!(
-        stream,
-        "POST /api/v1/{path} HTTP/1.1\r\nHost: {server}\r\nConnection: close\r\n\
-         Authorization: Bearer {token}\r\nContent-Length: {}\r\n\r\n{body}",
-        body.len()
-    )
-    .unwrap();
-    let mut answer = String::new();
-    stream.read_to_string(&mut answer).unwrap();
-    let (head, body) = answer.split_once("\r\n\r\n").unwrap();
-    (head[9..12].parse().unwrap(), serde_json::from_str(body).unwrap())
-}
 
 #[test]
 fn a_token_of_the_http_api_cannot_exceed_its_role() {

@@ -210,9 +210,7 @@ fn unblocks(fleet: &Fleet, acme: &str) {
     println!("unblocked everywhere after {:?}", unblocked.elapsed());
     assert!(!see(&fleet.nodes[1], &format!("{acme}/blacklist")).contains("gone@acme.test"));
     let asked = audit(&fleet.nodes[0]);
-    for what in
-        ["blacklist remove gone@acme.test, by a link", "customer link acme, to its contacts"]
-    {
+    for what in ["blacklist remove gone@acme.test", "customer link acme, to its contacts"] {
         let is_it = |(actor, action): &(String, String)| {
             actor == "customer acme" && action.starts_with(what)
         };

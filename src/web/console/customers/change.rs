@@ -7,8 +7,9 @@ use mxfleet_admin::call::Call;
 use mxfleet_admin::customers::{
     CustomerArgs, CustomerCall, CustomerRow, CustomerValues, field_errors,
 };
-use mxfleet_admin::domains::{DomainArgs, DomainValues, check_first_domain};
+use mxfleet_admin::domains::{DomainArgs, DomainValues};
 use mxfleet_admin::own::Own;
+use mxfleet_admin::pages::PageCall;
 use mxfleet_admin::protocol::Changed;
 
 use super::super::domains::{self, ROUTE_HINT};
@@ -17,6 +18,7 @@ use super::super::session::Session;
 use super::super::snapshot::customer_path;
 use super::super::{PageResult, flash};
 use super::{display_name, find_customer};
+use crate::shared::Visit as _;
 
 const ADD_FORM_FIELDS: &[&str] = &["id", "name", "contacts", "domain", "route"];
 
@@ -72,7 +74,7 @@ pub(super) async fn show_add_form(session: Session) -> PageResult {
 
 /// Returns the new customer's first domain, if `form` specifies one, and marks any invalid domain
 /// fields in the form.
-fn first_domain(session: &Session, form: &mut Form) -> Option<DomainArgs> {
+async fn first_domain(session: &Session, form: &mut Form) -> Option<DomainArgs> {
     form.non_empty("domain").or(form.non_empty("route"))?;
     form.require_fields(&["domain", "route"]);
     let values = DomainValues {
@@ -81,7 +83,8 @@ fn first_domain(session: &Session, form: &mut Form) -> Option<DomainArgs> {
         ..DomainValues::default()
     };
     let args = DomainArgs { name: form.non_empty("domain")?, values, ..DomainArgs::default() };
-    if let Err(mut error) = check_first_domain(&session.admin, args.clone()) {
+    let check = PageCall::CheckFirstDomain(Box::new(args.clone()));
+    if let Err(mut error) = session.caller.ask::<()>(check).await {
         // Move an error about the domain's `name` to the field `domain`, because `name` in this
         // form is the customer's name.
         if let Some(why) = error.fields.remove("name") {
@@ -100,10 +103,10 @@ pub(super) async fn add(session: Session, request: Request) -> PageResult {
     form.require_fields(&["id", "contacts"]);
     let id = form.value("id").to_owned();
     let values = changed_values(&form, &id);
-    for (field, why) in field_errors(&session.admin.cluster.view(), Some(&id), &values) {
+    for (field, why) in field_errors(&session.fleet.state, Some(&id), &values) {
         form.add_error(&field, &why);
     }
-    let domain = first_domain(&session, &mut form);
+    let domain = first_domain(&session, &mut form).await;
     if !form.is_valid() {
         return Ok(add_page(&session, &form));
     }
@@ -170,7 +173,7 @@ pub(super) async fn save(session: Session, Path(id): Path<String>, request: Requ
     }
     if form.is_valid() {
         let call = set_call(CustomerArgs { values: changed_values(&form, &id), id, version: None });
-        match session.try_call_with_version::<Changed>(call, Some(customer.version)).await {
+        match session.caller.call::<Changed>(call, Some(customer.version)).await {
             Ok(changed) => {
                 return Ok(flash::redirect_after_save(&customer_path(&customer.id), &changed));
             }

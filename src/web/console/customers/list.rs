@@ -13,12 +13,13 @@ use mxfleet_state::customers::{Customer, CustomerStatus};
 
 use super::super::PageResult;
 use super::super::flash::FlashMessage;
-use super::super::queues::{customer_link, domain_link};
+use super::super::links::{customer_link, domain_link};
 use super::super::session::Session;
 use super::super::snapshot::{FleetSnapshot, PageFilters, customer_path};
 use super::change::add_call;
-use crate::components::health::{DomainHealthIndex, Health};
+use crate::components::health::Health;
 use crate::components::{Level, Table, TableQuery, heading, status};
+use crate::console::healths::DomainHealthIndex;
 
 /// A row of the customer table. The customer's domains are looked up only if the row is shown, or
 /// if a filter or the sort order needs them.
@@ -75,7 +76,7 @@ pub(super) async fn show(
     // A search for a known domain, or for an address in one, redirects to the customer of that
     // domain.
     let typed = domain_name(listing.needle().rsplit('@').next().unwrap_or_default()).ok();
-    let state = session.admin.cluster.view();
+    let state = &session.fleet.state;
     if let Some(domain) = typed.and_then(|name| state.row_of(&name)) {
         return Ok(Redirect::to(&customer_path(&domain.customer)).into_response());
     }
@@ -137,7 +138,7 @@ fn render(
         .count_column("Domains", |row| row.sums.domains)
         .count_column("Queued", |row| row.sums.queued)
         .column("Contact", |row| html! { (row.customer.contacts.first().map_or("", |one| one)) });
-    let may_add = standing.session.may_call(&add_call(CustomerArgs::default()));
+    let may_add = standing.session.caller.may_call(&add_call(CustomerArgs::default()));
     let add = html! { @if may_add { a .button href="/add-customer" { "Add customer" } } };
     html! {
         (heading(&[], "Customers", &add))

@@ -14,6 +14,7 @@ use mxfleet_admin::protocol::{ApiError, ErrorKind};
 
 use super::session::Session;
 use super::{Console, ErrorPage};
+use crate::shared::Visit as _;
 
 pub(super) fn router() -> Router<Console> {
     Router::new()
@@ -33,9 +34,9 @@ async fn find_customer(session: &Session, id: &str) -> Result<CustomerRow, Error
     let row = session.try_call(Call::Customer(CustomerCall::Show { id: id.to_owned() })).await;
     row.map_err(|error| match error.kind {
         ErrorKind::NotFound => {
-            ErrorPage::new(session, &ApiError::not_found(format!("There is no customer {id}.")))
+            session.failed_read(&ApiError::not_found(format!("There is no customer {id}.")))
         }
-        _ => ErrorPage::new(session, &error),
+        _ => session.failed_read(&error),
     })
 }
 

@@ -6,6 +6,7 @@ use maud::{Markup, html};
 use mxfleet_admin::call::Call;
 use mxfleet_admin::customers::{CustomerArgs, CustomerCall, CustomerRow, LinkRow};
 use mxfleet_admin::domains::DomainArgs;
+use mxfleet_admin::permission::Permission;
 use mxfleet_admin::queue::Scope;
 use mxfleet_admin::stats::StatsCall;
 use mxfleet_state::customers::CustomerStatus;
@@ -20,10 +21,11 @@ use super::super::{PageResult, page};
 use super::change::set_call;
 use super::status::Step;
 use super::{display_name, find_customer, list};
-use crate::components::health::{DomainHealthIndex, Health};
+use crate::components::health::Health;
 use crate::components::{
     Level, TableQuery, alert, card, copyable, heading, pluralize, properties, time_from_rfc3339,
 };
+use crate::console::healths::DomainHealthIndex;
 
 /// The maximum number of domain problems that are shown with the server's reply. The table of
 /// domains shows every problem.
@@ -66,7 +68,7 @@ pub(super) async fn show(
             }
             (card("Domains", &html! {
                 (table(session, rows, &listing.with_default_sort("status"), &chosen.href(&path)))
-                @if session.may_call(&domains::add_call(DomainArgs::default())) {
+                @if session.caller.may_call(&domains::add_call(DomainArgs::default())) {
                     div .actions {
                         a .button .quiet href={ "/add-domain?customer=" (id) } { "Add domain" }
                     }
@@ -134,7 +136,7 @@ fn table(
         }
     };
     let table = domains::table(if_empty);
-    let table = if session.may_open("/mail") { table.actions(mail) } else { table };
+    let table = if session.has(Permission::Inspect) { table.actions(mail) } else { table };
     html! {
         @if is_long { (listing.search_form(path, "Domain", &html! {})) }
         (table.render_page(rows, path, listing))
@@ -153,13 +155,13 @@ fn details(session: &Session, customer: &CustomerRow) -> Markup {
             ("MX names", lines(&customer.names)),
         ]))
         div .actions {
-            @if session.may_call(&link_call(id)) {
+            @if session.caller.may_call(&link_call(id)) {
                 form action={ (customer_path(id)) "/link" } method="post" {
                     button .quiet { "Create a login link" }
                 }
             }
-            (link_if_allowed(session, &format!("/blacklist?customer={id}"), "Blacklisted recipients"))
-            (link_if_allowed(session, &format!("/audit?find={id}"), "Audit log"))
+            (link_if_allowed(session, Permission::Inspect, &format!("/blacklist?customer={id}"), "Blacklisted recipients"))
+            (link_if_allowed(session, Permission::Audit, &format!("/audit?find={id}"), "Audit log"))
         }
     }
 }

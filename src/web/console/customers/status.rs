@@ -12,6 +12,7 @@ use super::super::session::Session;
 use super::super::snapshot::customer_path;
 use super::super::{PageResult, flash};
 use super::{display_name, find_customer};
+use crate::shared::Visit as _;
 
 /// The action to take on a customer, as the last segment of the URL path names it.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
@@ -48,7 +49,7 @@ impl Step {
 async fn confirmation_page(session: &Session, id: &str, step: Step, form: &Form) -> PageResult {
     require_permission(session, &step.call(id))?;
     let customer = find_customer(session, id).await?;
-    let has_domains = session.admin.cluster.view().domains().of_customer(id).next().is_some();
+    let has_domains = session.fleet.state.domains().of_customer(id).next().is_some();
     let is_possible = step != Step::Remove || !has_domains;
     let effect = match step {
         Step::Suspend => {

@@ -17,6 +17,7 @@ use super::super::snapshot::{FleetSnapshot, customer_path, domain_path};
 use super::super::{PageResult, flash};
 use super::{find_domain, options};
 use crate::components::{Level, alert, pluralize};
+use crate::shared::Visit as _;
 
 pub(in super::super) const ROUTE_HINT: &str = "The customer's server, such as \
     mail.acme.example:25; several with commas, in order of preference. Enter mx if we are its \
@@ -63,11 +64,7 @@ async fn submit(
         return None;
     }
     let values = options::changed(form).map_err(|error| form.refuse(&error)).ok()?;
-    session
-        .try_call_with_version(call(values), version)
-        .await
-        .map_err(|error| form.refuse(&error))
-        .ok()
+    session.caller.call(call(values), version).await.map_err(|error| form.refuse(&error)).ok()
 }
 
 fn new_form() -> Form {
@@ -151,8 +148,8 @@ fn edit_page(session: &Session, name: &str, form: &Form) -> Response {
 /// Handles `GET /domains/NAME/edit`: shows the form with the domain's current values.
 pub(super) async fn show_edit_form(session: Session, Path(name): Path<String>) -> PageResult {
     require_permission(&session, &set_call(DomainArgs::default()))?;
-    let state = session.admin.cluster.view();
-    let domain = find_domain(&session, &state, &name)?;
+    let state = &session.fleet.state;
+    let domain = find_domain(&session, state, &name)?;
     Ok(edit_page(&session, &domain.name, &saved_form(domain)))
 }
 
@@ -164,8 +161,8 @@ pub(super) async fn save(
 ) -> PageResult {
     require_permission(&session, &set_call(DomainArgs::default()))?;
     let typed: SubmittedFields = session.parse_form(request).await?;
-    let state = session.admin.cluster.view();
-    let domain = find_domain(&session, &state, &name)?;
+    let state = &session.fleet.state;
+    let domain = find_domain(&session, state, &name)?;
     let (name, mut form) = (&domain.name, saved_form(domain).with_submitted(&typed));
     let call = |values| set_call(DomainArgs { name: name.clone(), values, ..Default::default() });
     Ok(match submit(&session, &mut form, call, Some(state.domains().version(name))).await {
@@ -176,7 +173,7 @@ pub(super) async fn save(
 
 async fn remove_page(session: &Session, name: &str, form: &Form) -> PageResult {
     require_permission(session, &remove_call(name))?;
-    let name = &find_domain(session, &session.admin.cluster.view(), name)?.name.clone();
+    let name = &find_domain(session, &session.fleet.state, name)?.name.clone();
     let scope = Scope { domain: Some(name.clone()), ..Scope::default() };
     let standing = FleetSnapshot::load(session, scope).await?;
     let (path, aliases) = (domain_path(name), standing.state.domains().aliases_of(name));
@@ -209,8 +206,8 @@ pub(super) async fn confirm_removal(session: Session, Path(name): Path<String>) 
 
 /// Handles `POST /domains/NAME/remove`: removes the domain and redirects to its customer.
 pub(super) async fn remove(session: Session, Path(name): Path<String>) -> PageResult {
-    let state = session.admin.cluster.view();
-    let Domain { name, customer, .. } = find_domain(&session, &state, &name)?;
+    let state = &session.fleet.state;
+    let Domain { name, customer, .. } = find_domain(&session, state, &name)?;
     match session.try_call::<Changed>(remove_call(name)).await {
         Ok(changed) => {
             Ok(flash::redirect(&customer_path(customer), &format!("{name} was removed."), &changed))

@@ -5,6 +5,7 @@ use axum::extract::Path;
 use maud::{Markup, html};
 use mxfleet_admin::call::Call;
 use mxfleet_admin::domains::{DomainCall, DomainRow};
+use mxfleet_admin::pages::PageCall;
 use mxfleet_service::mx::advice::MxCheck;
 use mxfleet_service::mx::mta_sts::MtaStsRow;
 
@@ -17,14 +18,15 @@ use crate::components::{Level, alert, card, copyable, heading, mx_records, statu
 /// Handles `GET /domains/NAME/dns`: looks up and shows the domain's MX, verification and MTA-STS
 /// records.
 pub(super) async fn show(session: Session, Path(name): Path<String>) -> PageResult {
-    let state = session.admin.cluster.view();
-    let domain = find_domain(&session, &state, &name)?;
-    let (name, prober) = (&domain.name, session.admin.probes.local());
-    let (row, check) = tokio::join!(
+    let state = &session.fleet.state;
+    let domain = find_domain(&session, state, &name)?;
+    let name = &domain.name;
+    let records = PageCall::MxRecords { domain: name.clone(), wait_max: MxCheck::LONG_TIMEOUT };
+    let (row, check) = tokio::try_join!(
         session.call::<DomainRow>(Call::Domain(DomainCall::Show { name: name.clone() })),
-        MxCheck::look_up(prober.resolvers(), &state, domain, name, MxCheck::LONG_TIMEOUT),
-    );
-    let (observed, mx) = (row?.observed, mx_records::render(&state, &check));
+        session.ask(records),
+    )?;
+    let (observed, mx) = (row.observed, mx_records::render(state.names(), &check));
     let (path, title) = (domain_path(name), format!("DNS records of {name}"));
     let content = html! {
         (heading(&[("/domains", "Domains"), (&path, name)], &title, &html! {}))

@@ -12,13 +12,14 @@ use mxfleet_state::{Route, State};
 
 use super::super::PageResult;
 use super::super::flash::FlashMessage;
-use super::super::queues::{customer_link, domain_link};
+use super::super::links::{customer_link, domain_link};
 use super::super::session::Session;
 use super::super::snapshot::{FleetSnapshot, PageFilters};
 use super::change::add_call;
 use super::unicode;
-use crate::components::health::{DomainHealthIndex, Health};
+use crate::components::health::Health;
 use crate::components::{Table, TableQuery, heading};
+use crate::console::healths::DomainHealthIndex;
 
 /// A row of the domain table. The domain's status is looked up only if the row is shown, or if a
 /// filter or the sort order needs it.
@@ -91,7 +92,7 @@ fn render(
     let table = table(if is_all { "There are no domains yet." } else { "No domain matches." })
         .column("Customer", |row| customer_link(&row.domain.customer))
         .sortable_by(|a, b| a.domain.customer.cmp(&b.domain.customer));
-    let may_add = standing.session.may_call(&add_call(DomainArgs::default()));
+    let may_add = standing.session.caller.may_call(&add_call(DomainArgs::default()));
     let add = html! { @if may_add { a .button href="/add-domain" { "Add domain" } } };
     html! {
         (heading(&[], "Domains", &add))

@@ -15,6 +15,7 @@ use super::super::session::Session;
 use super::super::snapshot::domain_path;
 use super::super::{PageResult, flash};
 use super::find_domain;
+use crate::shared::Visit as _;
 
 /// Builds the admin call that announces maintenance for the domain `name`. If `ends_at` is `None`,
 /// the call ends the maintenance instead.
@@ -61,9 +62,9 @@ fn page(session: &Session, name: &str, form: &Form, is_announced: bool) -> Respo
 /// Handles `GET /domains/NAME/maintenance`: shows the form with the current maintenance window.
 pub(super) async fn show_form(session: Session, Path(name): Path<String>) -> PageResult {
     require_permission(&session, &call(&name, None, None))?;
-    let state = session.admin.cluster.view();
-    let name = &state.domains().target(find_domain(&session, &state, &name)?).name;
-    let old = window(&state, name, session.admin.now().time());
+    let state = &session.fleet.state;
+    let name = &state.domains().target(find_domain(&session, state, &name)?).name;
+    let old = window(state, name, session.fleet.now.time());
     Ok(page(&session, name, &saved_form(old), old.is_some()))
 }
 
@@ -75,9 +76,9 @@ pub(super) async fn save(
 ) -> PageResult {
     require_permission(&session, &call(&name, None, None))?;
     let typed: SubmittedFields = session.parse_form(request).await?;
-    let state = session.admin.cluster.view();
-    let name = &state.domains().target(find_domain(&session, &state, &name)?).name;
-    let old = window(&state, name, session.admin.now().time());
+    let state = &session.fleet.state;
+    let name = &state.domains().target(find_domain(&session, state, &name)?).name;
+    let old = window(state, name, session.fleet.now.time());
     let mut form = saved_form(old).with_submitted(&typed);
     let (change, what) = if typed.contains_key("over") {
         (call(name, None, None), "The maintenance has ended.")

@@ -20,6 +20,7 @@ pub(super) use self::list::{Row, table};
 use super::session::Session;
 use super::{Console, ErrorPage};
 use crate::components::percent_encode;
+use crate::shared::Visit as _;
 
 pub(super) fn router() -> Router<Console> {
     Router::new()
@@ -43,7 +44,7 @@ fn find_domain<'a>(
 ) -> Result<&'a Domain, ErrorPage> {
     let row = domain_name(name).ok().and_then(|name| state.domains().get(&name));
     let missing = || ApiError::not_found(format!("There is no domain {name}."));
-    row.ok_or_else(|| ErrorPage::new(session, &missing()))
+    row.ok_or_else(|| session.failed_read(&missing()))
 }
 
 /// Returns the Unicode form of an internationalized domain name (RFC 5890), or `None` for any other

@@ -3,7 +3,10 @@
 use axum::extract::{Path, Query};
 use axum::response::Redirect;
 use maud::{Markup, html};
+use mxfleet_admin::call::Call;
 use mxfleet_admin::domains::{DomainArgs, DomainValues};
+use mxfleet_admin::pages::PageCall;
+use mxfleet_admin::permission::Permission;
 use mxfleet_admin::protocol::Changed;
 use mxfleet_admin::queue::{FromHosts, QueueChanged, Scope};
 use mxfleet_admin::stats::StatsCall;
@@ -12,20 +15,21 @@ use mxfleet_state::domains::Domain;
 
 use super::super::PageResult;
 use super::super::flash::{self, FlashMessage};
+use super::super::links::{customer_link, domain_link};
 use super::super::queue::retry_call;
-use super::super::queues::{customer_link, domain_link};
 use super::super::session::Session;
 use super::super::snapshot::{
     FleetSnapshot, PageFilters, button_if_allowed, domain_path, link_if_allowed,
 };
 use super::change::{remove_call, set_call};
 use super::{find_domain, list, mail_path, maintenance, options, probe, unicode};
-use crate::components::health::{DomainHealthIndex, Health};
+use crate::components::health::Health;
 use crate::components::time_format::age;
 use crate::components::{
     Level, alert, card, empty_state, heading, mx_records, number, outages, percent_encode,
     pluralize, properties, time,
 };
+use crate::console::healths::DomainHealthIndex;
 
 /// The maximum number of alias domains that the page lists by name. The customer's page lists all
 /// aliases.
@@ -39,21 +43,22 @@ pub(super) async fn show(
     Path(name): Path<String>,
     Query(chosen): Query<PageFilters>,
 ) -> PageResult {
-    let state = session.admin.cluster.view();
-    let domain = find_domain(&session, &state, &name)?.clone();
+    let state = &session.fleet.state;
+    let domain = find_domain(&session, state, &name)?.clone();
     let (name, path) = (domain.name.clone(), domain_path(&domain.name));
     let of = StatsCall { domain: Some(name.clone()), ..StatsCall::default() };
     let scope = Scope { domain: Some(name.clone()), ..Scope::default() };
-    let resolvers = session.admin.probes.local().resolvers();
+    let records = PageCall::MxRecords { domain: name.clone(), wait_max: MxCheck::SHORT_TIMEOUT };
     let (check, standing, traffic) = tokio::join!(
-        MxCheck::look_up(resolvers, &state, &domain, &name, MxCheck::SHORT_TIMEOUT),
+        session.ask::<MxCheck>(records),
         FleetSnapshot::load(&session, scope),
         chosen.traffic(&session, &path, of)
     );
+    let check = check?;
     let content = move |standing: &FleetSnapshot, healths: &DomainHealthIndex<'_>| {
         let (state, now) = (&standing.state, standing.now.time());
         let records = html! {
-            (mx_records::render(state, &check))
+            (mx_records::render(state.names(), &check))
             div .actions { a .button .quiet href={ (path) "/dns" } { "All DNS records" } }
         };
         let health = healths.delivery_health_of(&domain).min(Health::from_mx_status(check.status));
@@ -73,7 +78,7 @@ pub(super) async fn show(
                 }
             }
             (traffic)
-            (card("Outages", &outages(state, &domain.name, now)))
+            (card("Outages", &outages(&Vec::from_iter(state.outages().of_domain(domain.target_name())), now)))
         }
     };
     standing?.page(&name, "/domains", content).await
@@ -83,7 +88,7 @@ fn buttons(session: &Session, domain: &Domain) -> Markup {
     let to = |page: &str| format!("{}/{page}", domain_path(&domain.name));
     let maintain = maintenance::call(&domain.name, None, None);
     html! {
-        (button_if_allowed(session, &probe::call(&domain.name), &to("test"), "Test server"))
+        (button_if_allowed(session, &Call::Probe(probe::call(&domain.name)), &to("test"), "Test server"))
         (button_if_allowed(session, &set_call(DomainArgs::default()), &to("edit"), "Edit"))
         @if domain.alias_of().is_none() {
             (button_if_allowed(session, &maintain, &to("maintenance"), "Maintenance"))
@@ -93,7 +98,7 @@ fn buttons(session: &Session, domain: &Domain) -> Markup {
 }
 
 fn announcements(standing: &FleetSnapshot, domain: &Domain) -> Markup {
-    let server = domain.alias_of().unwrap_or(&domain.name);
+    let server = domain.target_name();
     html! {
         @if standing.is_suspended(&domain.customer) {
             (alert(Level::Reduced, &html! {
@@ -145,9 +150,9 @@ fn details(standing: &FleetSnapshot, domain: &Domain) -> Markup {
     html! {
         (properties(&rows))
         div .actions {
-            (link_if_allowed(&standing.session, &mail_path(name), "Its mail"))
-            (link_if_allowed(&standing.session, &blacklist, "Blacklisted recipients"))
-            (link_if_allowed(&standing.session, &format!("/audit?find={}", percent_encode(name)), "Audit log"))
+            (link_if_allowed(&standing.session, Permission::Inspect, &mail_path(name), "Its mail"))
+            (link_if_allowed(&standing.session, Permission::Inspect, &blacklist, "Blacklisted recipients"))
+            (link_if_allowed(&standing.session, Permission::Audit, &format!("/audit?find={}", percent_encode(name)), "Audit log"))
         }
     }
 }
@@ -163,7 +168,7 @@ fn queue(standing: &FleetSnapshot, domain: &Domain) -> Markup {
     };
     let messages = html! {
         @let count = pluralize(queued.messages, "message");
-        @if standing.session.may_open("/mail") {
+        @if standing.session.has(Permission::Inspect) {
             a href={ (mail_path(&queued.name)) "&result=waiting" } { (count) }
         } @else { (count) }
         @if queued.held > 0 { ", " (number(queued.held)) " held" }
@@ -174,7 +179,7 @@ fn queue(standing: &FleetSnapshot, domain: &Domain) -> Markup {
             ("Oldest", html! { @if let Some(seconds) = queued.oldest_seconds { (age(seconds)) } }),
             ("Hosts", html! { (queued.hosts.join(", ")) }),
         ]))
-        @if standing.session.may_call(&retry_call(queued.name.clone())) {
+        @if standing.session.caller.may_call(&retry_call(queued.name.clone())) {
             div .actions {
                 form action={ (domain_path(&domain.name)) "/deliver" } method="post" {
                     button { "Deliver now" }
@@ -186,8 +191,8 @@ fn queue(standing: &FleetSnapshot, domain: &Domain) -> Markup {
 
 /// Handles `POST /domains/NAME/deliver`: retries the domain's queued mail now.
 pub(super) async fn deliver(session: Session, Path(name): Path<String>) -> PageResult {
-    let state = session.admin.cluster.view();
-    let domain = find_domain(&session, &state, &name)?;
+    let state = &session.fleet.state;
+    let domain = find_domain(&session, state, &name)?;
     let call = retry_call(state.domains().target(domain).name.clone());
     let FromHosts { result, problems }: FromHosts<QueueChanged> = session.call(call).await?;
     let what =

@@ -212,6 +212,10 @@ impl PathsBuilder {
                     let host =
                         json!({ "type": ["string", "null"], "description": "Only on this host" });
                     properties.insert("host".to_owned(), host);
+                    let about = "Only this customer's kept mail, or for `retry` without conditions \
+                                 all its queued mail";
+                    let customer = json!({ "type": ["string", "null"], "description": about });
+                    properties.entry("customer").or_insert(customer);
                 }
             }
             if let Some(required) = variant["required"].as_array_mut() {

@@ -1,6 +1,6 @@
 //! Tests of the OpenAPI description.
 
-use mxfleet_admin::access::required_permission;
+use mxfleet_admin::access::table::rule_of;
 use mxfleet_admin::permission::Permission;
 
 use super::*;
@@ -95,7 +95,7 @@ fn calls_that_no_token_may_make_are_not_published() {
         if bodies
             .iter()
             .find_map(call)
-            .is_some_and(|call| required_permission(&call) == Permission::Socket)
+            .is_some_and(|call| rule_of(&call).permission == Permission::Socket)
         {
             local.push(path);
         }

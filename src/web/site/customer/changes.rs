@@ -5,18 +5,23 @@ use axum::extract::Request;
 use axum::http::StatusCode;
 use jiff::civil::DateTime;
 use jiff::tz::TimeZone;
+use mxfleet_admin::Answer;
+use mxfleet_admin::call::Call;
+use mxfleet_admin::domains::{DomainArgs, DomainCall};
+use mxfleet_admin::own::Own;
+use mxfleet_admin::pages::PageCall;
+use mxfleet_admin::protocol::{Changed, ErrorKind};
+use mxfleet_admin::queue::{FromHosts, QueueCall, QueueChanged, Selection};
 use mxfleet_base::system::clock::{self, wall_time};
-use mxfleet_service::customers::portal::PortalError;
-use mxfleet_state::domains::DomainChange;
-use mxfleet_state::incidents::MaintenanceWindow;
-use mxfleet_state::senders::{SenderRule, sender_pattern};
+use mxfleet_state::senders::sender_pattern;
 use mxfleet_util::UnixTime;
 use mxfleet_util::duration::HOUR;
 
+use super::domain;
 use super::frame::Confirmation;
 use super::options::{self, FormInput};
-use super::visit::{CustomerRequest, ErrorPage, PageResult};
-use super::{describe_failed_change, domain};
+use super::visit::{CustomerRequest, describe};
+use crate::shared::{ErrorPage, PageResult, Visit as _};
 
 /// An options form that a customer has submitted, with the request that carried it.
 pub(super) struct SubmittedForm {
@@ -26,13 +31,11 @@ pub(super) struct SubmittedForm {
 
 impl SubmittedForm {
     pub(super) async fn read(visit: CustomerRequest, request: Request) -> Result<Self, ErrorPage> {
-        visit.require_active()?;
         let typed = visit.parse_form(request).await?;
         Ok(Self { visit, typed })
     }
 
-    /// Returns the names of the domains that the form changes. The state machine checks that they
-    /// belong to the customer.
+    /// Returns the names of the domains that the form changes. The call checks that they belong to the customer.
     fn domains(&self) -> Result<Vec<String>, ErrorPage> {
         match self.typed.domain.as_deref() {
             None => Err(self.visit.error_page(StatusCode::BAD_REQUEST, "Please fill in the form.")),
@@ -71,58 +74,43 @@ impl SubmittedForm {
     /// the error beside `field`.
     async fn finish(
         &self,
-        changed: Result<(), PortalError>,
+        changed: Answer<Changed>,
         field: &'static str,
         done: Confirmation,
     ) -> PageResult {
-        if let Err(error) = changed {
-            let (status, why) = describe_failed_change(&error);
-            return self.refuse(status, field, &why).await;
-        }
-        Ok(self.visit.confirm_change(&self.redirect_path("/options"), done))
+        let Err(error) = changed else {
+            return Ok(self.visit.confirm_change(&self.redirect_path("/options"), done));
+        };
+        let status = match error.kind {
+            // The form's page exists, so a domain that does not is a conflict like any other.
+            ErrorKind::NotFound | ErrorKind::Conflict | ErrorKind::Invalid => StatusCode::CONFLICT,
+            ErrorKind::Unavailable => StatusCode::SERVICE_UNAVAILABLE,
+            ErrorKind::Unauthorized | ErrorKind::Forbidden | ErrorKind::TooManyRequests => {
+                return Err(self.visit.failed_change(&error));
+            }
+        };
+        self.refuse(status, field, &describe(&error, true)).await
     }
 
     /// Returns the path of the page of the form's domain. For a form that applies to all domains,
     /// returns `of_all` below the login link.
     fn redirect_path(&self, of_all: &str) -> String {
         let login = &self.visit.login;
-        let of_all = || format!("{}{of_all}", login.path());
+        let of_all = || format!("{}{of_all}", login.path);
         self.domain().map_or_else(of_all, |row| login.domain_path(&row.name))
     }
 
-    async fn set_domains(
-        &self,
-        change: DomainChange,
-    ) -> Result<Result<(), PortalError>, ErrorPage> {
-        let (CustomerRequest { shared, login, .. }, domains) = (&self.visit, self.domains()?);
-        let _turn = self.visit.change_turn().await?;
-        Ok(shared.portal.links.set_domains(&login.secret, &login.customer, domains, change).await)
-    }
-
-    async fn set_maintenance(
-        &self,
-        window: Option<MaintenanceWindow>,
-    ) -> Result<Result<(), PortalError>, ErrorPage> {
-        let (CustomerRequest { shared, login, .. }, domains) = (&self.visit, self.domains()?);
-        let _turn = self.visit.change_turn().await?;
-        Ok(shared
-            .portal
-            .links
-            .set_maintenance(&login.secret, &login.customer, domains, window)
-            .await)
-    }
-
-    async fn deliver_now(&self) -> Result<(), ErrorPage> {
-        let _turn = self.visit.change_turn().await?;
-        self.visit.shared.portal.deliver_now(&self.visit.login.customer.id).await;
-        Ok(())
+    async fn set_domains(&self, names: Vec<String>, values: DomainArgs) -> Answer<Changed> {
+        self.visit.caller.ask(PageCall::SetDomains { names, values: Box::new(values) }).await
     }
 }
 
 /// Handles `POST /customer/SECRET/deliver`: retries all queued mail of the customer now.
 pub(super) async fn deliver(visit: CustomerRequest, request: Request) -> PageResult {
     let form = SubmittedForm::read(visit, request).await?;
-    form.deliver_now().await?;
+    let retry = form.visit.queue_call(QueueCall::Retry(Selection::default()));
+    let done = form.visit.try_call::<FromHosts<QueueChanged>>(retry).await;
+    done.map_err(|error| form.visit.failed_change(&error))?;
     Ok(form.visit.confirm_change(&form.redirect_path(""), Confirmation::Delivering))
 }
 
@@ -136,13 +124,19 @@ pub(super) async fn maintenance(visit: CustomerRequest, request: Request) -> Pag
     let Ok(hours) = form.typed.hours.parse::<u32>() else {
         return form.invalid("hours", "Please choose a duration.").await;
     };
-    let ends_at = starts_at + HOUR.saturating_mul(hours);
-    let window = (hours > 0).then_some(MaintenanceWindow { starts_at, ends_at });
-    let changed = form.set_maintenance(window).await?;
-    if changed.is_ok() && window.is_none() {
-        form.deliver_now().await?;
-    }
-    let done = if window.is_some() { Confirmation::Announced } else { Confirmation::Resumed };
+    let mut names = form.domains()?.into_iter();
+    let Some(name) = names.next() else {
+        return form.invalid("hours", "You have no domains yet.").await;
+    };
+    let call = DomainCall::Maintenance {
+        name,
+        more: names.collect(),
+        starts_at: Some(starts_at),
+        ends_at: Some(starts_at + HOUR.saturating_mul(hours)),
+        over: hours == 0,
+    };
+    let changed = form.visit.try_call(Call::Domain(call)).await;
+    let done = if hours == 0 { Confirmation::Resumed } else { Confirmation::Announced };
     form.finish(changed, "starts", done).await
 }
 
@@ -152,28 +146,36 @@ pub(super) async fn set_queue_lifetime(visit: CustomerRequest, request: Request)
     let Ok(days) = form.typed.days.parse::<u64>() else {
         return form.invalid("days", "Please choose a number of days.").await;
     };
-    let changed =
-        form.set_domains(DomainChange::option("queue_lifetime", &format!("{days}d"))).await?;
+    let mut args = DomainArgs::default();
+    args.values.queue_lifetime = Own::given(format!("{days}d"));
+    let changed = form.set_domains(form.domains()?, args).await;
     form.finish(changed, "days", Confirmation::Lifetime).await
 }
 
 /// Handles `POST /customer/SECRET/senders`: adds or removes a rule that allows or blocks a sender.
 pub(super) async fn set_sender_rule(visit: CustomerRequest, request: Request) -> PageResult {
     let form = SubmittedForm::read(visit, request).await?;
-    let rule = match form.typed.rule.as_str() {
-        "allow" => Some(SenderRule::Allow),
-        "block" => Some(SenderRule::Block),
-        "forget" => None,
+    let (sender, mut names) = (&form.typed.sender, form.domains()?);
+    let mut args = DomainArgs::default();
+    let list = match form.typed.rule.as_str() {
+        "allow" | "block" if sender_pattern(sender).is_err() => {
+            let why = "Please enter an email address, a domain or an IP address.";
+            return form.invalid("sender", why).await;
+        }
+        "allow" => &mut args.senders.allow_senders,
+        "block" => &mut args.senders.block_senders,
+        "forget" => {
+            // The button that removes a rule sends its pattern as it is stored, which only the
+            // domains with that rule understand.
+            let login = &form.visit.login;
+            names
+                .retain(|name| login.domain(name).is_none_or(|it| it.senders.contains_key(sender)));
+            &mut args.senders.forget_senders
+        }
         _ => return form.invalid("rule", "Please choose a rule.").await,
     };
-    // The button that removes a rule sends its pattern as it is stored.
-    let text = &form.typed.sender;
-    let Ok(sender) = (if rule.is_none() { Ok(text.clone()) } else { sender_pattern(text) }) else {
-        let why = "Please enter an email address, a domain or an IP address.";
-        return form.invalid("sender", why).await;
-    };
-    let change = DomainChange { senders: vec![(sender, rule)], ..DomainChange::default() };
-    let changed = form.set_domains(change).await?;
+    list.push(sender.clone());
+    let changed = form.set_domains(names, args).await;
     form.finish(changed, "sender", Confirmation::Sender).await
 }
 

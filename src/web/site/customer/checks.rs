@@ -5,16 +5,13 @@ use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 use futures_util::{StreamExt as _, stream};
-use mxfleet_admin::domains::OwnershipRow;
-use mxfleet_service::mx::advice::MxCheck;
-use mxfleet_service::mx::mta_sts::AliasRow;
+use mxfleet_admin::Answer;
+use mxfleet_admin::caller::Caller;
+use mxfleet_admin::pages::{DnsRecords, PageCall};
+use mxfleet_state::OwnerId;
 use mxfleet_state::domains::Domain;
-use mxfleet_state::{OwnerId, State as Tables};
 use parking_lot::Mutex;
 use tokio::task::JoinHandle;
-use tokio::time::timeout;
-
-use super::super::SiteState;
 
 /// How long a lookup result is cached, which is about as long as DNS caches keep a record.
 const CACHE_TTL: Duration = Duration::from_mins(5);
@@ -24,16 +21,6 @@ const RESULTS_MAX: usize = 10_000;
 /// The maximum number of one customer's domains that are looked up concurrently.
 const LOOKUPS_MAX: usize = 10;
 
-/// The results of checking a domain's MX, verification and MTA-STS records.
-#[derive(Debug)]
-pub(super) struct Records {
-    pub(super) mx: MxCheck,
-    /// Whether the customer's ownership of the domain is verified; `None` if the lookup timed out.
-    pub(super) ownership: Option<OwnershipRow>,
-    /// The DNS records that the domain's hosted MTA-STS policy needs.
-    pub(super) mta_sts: Vec<AliasRow>,
-}
-
 /// A cache of the latest DNS checks of customers' domains. Clones share the cache.
 #[derive(Clone, Default)]
 pub(super) struct DnsCheckCache(Arc<Mutex<CacheState>>);
@@ -41,7 +28,7 @@ pub(super) struct DnsCheckCache(Arc<Mutex<CacheState>>);
 #[derive(Default)]
 struct CacheState {
     /// The cached results with the time of their lookup, keyed by owner and domain.
-    results: HashMap<(OwnerId, String), (Instant, Arc<Records>)>,
+    results: HashMap<(OwnerId, String), (Instant, Arc<DnsRecords>)>,
     /// The IDs of the customers for which background lookups are running.
     running: HashSet<String>,
 }
@@ -51,7 +38,7 @@ fn key(domain: &Domain) -> (OwnerId, String) {
 }
 
 impl DnsCheckCache {
-    pub(super) fn get(&self, domain: &Domain) -> Option<Arc<Records>> {
+    pub(super) fn get(&self, domain: &Domain) -> Option<Arc<DnsRecords>> {
         let (at, records) = self.0.lock().results.get(&key(domain)).cloned()?;
         (at.elapsed() < CACHE_TTL).then_some(records)
     }
@@ -59,48 +46,34 @@ impl DnsCheckCache {
     /// Looks up the records of `domain` now, and caches the result.
     pub(super) async fn look_up(
         &self,
-        shared: &SiteState,
-        tables: &Tables,
+        caller: &Caller,
         domain: &Domain,
-    ) -> Arc<Records> {
-        let prober = shared.probes.local();
-        let (mx, ownership, mta_sts) = tokio::join!(
-            MxCheck::look_up(
-                prober.resolvers(),
-                tables,
-                domain,
-                &domain.name,
-                MxCheck::SHORT_TIMEOUT
-            ),
-            timeout(MxCheck::SHORT_TIMEOUT, OwnershipRow::look_up(prober.router(), domain)),
-            shared.policies.aliases(tables, &domain.name),
-        );
-        let records = Arc::new(Records { mx, ownership: ownership.ok(), mta_sts });
+    ) -> Answer<Arc<DnsRecords>> {
+        let records =
+            Arc::new(caller.ask(PageCall::DnsRecords { domain: domain.name.clone() }).await?);
         let mut known = self.0.lock();
         if known.results.len() >= RESULTS_MAX {
             known.results.clear();
         }
         known.results.insert(key(domain), (Instant::now(), Arc::clone(&records)));
-        records
+        Ok(records)
     }
 
     /// Starts looking up one customer's `domains` in the background, unless lookups for that
     /// customer are already running.
-    pub(super) fn refresh(
-        &self,
-        shared: &SiteState,
-        tables: &Arc<Tables>,
-        domains: Vec<Domain>,
-    ) -> Option<JoinHandle<()>> {
+    pub(super) fn refresh(&self, caller: &Caller, domains: Vec<Domain>) -> Option<JoinHandle<()>> {
         let customer = domains.first()?.customer.clone();
         if !self.0.lock().running.insert(customer.clone()) {
             return None;
         }
-        let (this, shared, tables) = (self.clone(), shared.clone(), Arc::clone(tables));
+        let (this, caller) = (self.clone(), caller.clone());
         Some(tokio::spawn(async move {
-            let (this, shared, tables) = (&this, &shared, &tables);
+            let (this, caller) = (&this, &caller);
             let one = |domain: Domain| async move {
-                this.look_up(shared, tables, &domain).await;
+                // The overview then shows what the last survey has found.
+                if let Err(error) = this.look_up(caller, &domain).await {
+                    tracing::debug!(%error, "cannot look up the records of {}", domain.name);
+                }
             };
             stream::iter(domains).for_each_concurrent(LOOKUPS_MAX, one).await;
             this.0.lock().running.remove(&customer);

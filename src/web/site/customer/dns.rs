@@ -3,16 +3,16 @@
 
 use maud::{Markup, html};
 use mxfleet_admin::domains::OwnershipRow;
+use mxfleet_admin::pages::DnsRecords;
 use mxfleet_state::domains::Domain;
 
 use super::Login;
-use super::checks::Records;
 use crate::components::{Level, copyable, mx_records, percent_encode, status, status_icon};
 
 /// Renders all DNS records that `domain` needs, with buttons that copy them.
-pub(super) fn render_all(login: &Login, domain: &Domain, records: &Records) -> Markup {
+pub(super) fn render_all(login: &Login, domain: &Domain, records: &DnsRecords) -> Markup {
     html! {
-        (mx_records::render(&login.tables, &records.mx))
+        (mx_records::render(login.public.names(), &records.mx))
         p .aside {
             a href={ "/help/mx?domain=" (percent_encode(&domain.name)) } { "Help with MX records" }
         }
@@ -24,7 +24,7 @@ pub(super) fn render_all(login: &Login, domain: &Domain, records: &Records) -> M
             h3 { "MTA-STS" }
             p {
                 "We host its policy, in the mode "
-                code { (login.tables.mta_sts().mode(&domain.name)) } ". It needs these records:"
+                code { (records.mta_sts_mode) } ". It needs these records:"
             }
             ul .records {
                 @for row in &records.mta_sts {
@@ -40,7 +40,7 @@ pub(super) fn render_all(login: &Login, domain: &Domain, records: &Records) -> M
 }
 
 /// Renders only the DNS records that the customer must change, or nothing if all are correct.
-pub(super) fn render_changes(records: &Records) -> Markup {
+pub(super) fn render_changes(records: &DnsRecords) -> Markup {
     let missing = records.mta_sts.iter().filter(|row| row.published == Some(false));
     let missing: Vec<String> = missing.map(|row| row.record.clone()).collect();
     let unverified = records.ownership.as_ref().filter(|found| found.verified == Some(false));

@@ -3,25 +3,23 @@
 use axum::extract::Path;
 use axum::http::StatusCode;
 use maud::{Markup, html};
+use mxfleet_admin::pages::{DnsRecords, PageCall};
 use mxfleet_admin::permission::Permission;
 use mxfleet_admin::stats::Period;
-use mxfleet_base::system::clock::wall_time;
 use mxfleet_state::domains::Domain;
-use mxfleet_util::AgreedTime;
 use serde::Deserialize;
 
-use super::super::page;
-use super::checks::Records;
 use super::options::{self, FormInput};
-use super::queued::{Queues, health};
-use super::visit::{CustomerRequest, PageResult};
-use super::{Login, blacklist, dns, figures, incidents, overview};
-use crate::components::health::DomainHealthIndex;
+use super::visit::CustomerRequest;
+use super::{Login, dns, figures, incidents, overview};
+use crate::components::queued::Queues;
 use crate::components::time_format::age;
 use crate::components::{
     TableQuery, card, heading, incomplete_alert, mx_records, outages, percent_encode, period_tabs,
     pluralize, properties, traffic,
 };
+use crate::shared::blacklist::CustomerList;
+use crate::shared::{PageResult, Visit as _};
 
 #[derive(Default, Deserialize)]
 struct PeriodQuery {
@@ -45,14 +43,21 @@ pub(super) async fn show_with_form(
     domain: Domain,
     typed: FormInput,
 ) -> PageResult {
-    let CustomerRequest { shared, login, .. } = visit;
+    let CustomerRequest { shared, caller, login, .. } = visit;
     let period = visit.query::<PeriodQuery>().period.unwrap_or(Period::Month);
     // Mail for an alias domain is queued under its target, but the statistics count it under the
     // alias.
-    let target = domain.alias_of().unwrap_or(&domain.name);
-    let lookups = shared.work.checks.look_up(shared, &login.tables, &domain);
+    let target = domain.target_name();
+    let lookups = shared.work.checks.look_up(caller, &domain);
     let (_turn, records) = visit.page_turn_after(lookups).await?;
-    let (stats, queues) = figures::load(shared, login, period, Some(&domain.name)).await;
+    let records = records.map_err(|error| visit.failed_read(&error))?;
+    let (stats, queues) = figures::load(visit, period, Some(domain.name.clone())).await?;
+    // Without the permission, or a state that is recent enough for it, the rest is still shown.
+    let blacklist = match login.has(Permission::Inspect) {
+        true => caller.ask(PageCall::Blacklist { domain: Some(domain.name.clone()) }).await.ok(),
+        false => None,
+    };
+    let blacklist = blacklist.map(|view| CustomerList::new(visit, view));
     let mail = html! {
         @if stats.problems.is_empty() { (incomplete_alert(&queues.problems)) }
         (figures::totals(&stats, period, queues.domains.messages(target)))
@@ -66,16 +71,16 @@ pub(super) async fn show_with_form(
             }
         }))
     };
-    let (title, now) = (domain.name.clone(), shared.cluster.clock(wall_time()).agreed());
-    let shown = DomainPage { domain, now, queues, mail, typed, listing: visit.query() };
+    let title = domain.name.clone();
+    let shown = DomainPage { domain, blacklist, queues, mail, typed, listing: visit.query() };
     let (head, content) = visit.read_blocking(move |login| shown.render(login, &records)).await?;
-    Ok(page(StatusCode::OK, visit.render_page(&title, "", &head, &content)))
+    Ok(visit.page(&title, "", &head, &content))
 }
 
 /// The data from which the customer page of one domain is rendered.
 pub(super) struct DomainPage {
     pub(super) domain: Domain,
-    pub(super) now: AgreedTime,
+    pub(super) blacklist: Option<CustomerList>,
     pub(super) queues: Queues,
     /// The rendered totals and graphs of the domain's mail.
     pub(super) mail: Markup,
@@ -86,18 +91,17 @@ pub(super) struct DomainPage {
 
 impl DomainPage {
     /// Renders the page, and returns its heading and its body separately.
-    pub(super) fn render(&self, login: &Login, records: &Records) -> (Markup, Markup) {
-        let Self { domain, now, queues, mail, typed, listing } = self;
-        let (path, name) = (login.path(), domain.name.as_str());
-        let healths = DomainHealthIndex::new(&login.tables, *now, queues.domains.deferred());
-        let open = Vec::from_iter(healths.incident(domain));
+    pub(super) fn render(&self, login: &Login, records: &DnsRecords) -> (Markup, Markup) {
+        let Self { domain, blacklist, queues, mail, typed, listing } = self;
+        let (path, name) = (&login.path, domain.name.as_str());
+        let open = Vec::from_iter(login.incident(domain));
         let search = name.strip_prefix("*.").map_or_else(|| format!("@{name}"), str::to_owned);
         let beside = html! {
-            (health(&healths, domain, records.mx.status).status())
-            @if login.has_permission(Permission::Inspect) {
+            (login.health(domain, queues, records.mx.status).status())
+            @if login.has(Permission::Inspect) {
                 a .button .quiet href={ (path) "/mail?to=" (search) } { "Find its mail" }
             }
-            @if login.has_permission(Permission::Assist) {
+            @if login.has(Permission::Support) {
                 a .button .quiet href={ (path) "/tools/mx?domain=" (percent_encode(name)) } {
                     "Test your servers"
                 }
@@ -109,21 +113,19 @@ impl DomainPage {
             (incidents::banner(login, &open, queues, name))
             @if open.is_empty() { (self.queue(login)) }
             (mail)
-            (card("Outages of your server", &outages(&login.tables, name, now.time())))
+            (card("Outages of your server", &outages(&login.outages(domain), login.now.time())))
             div #dns { (card("DNS records", &dns::render_all(login, domain, records))) }
             @if let Some(target) = domain.alias_of() {
                 (card("Blacklist and options", &html! {
                     p { "It has those of " a href=(login.domain_path(target)) { (target) } "." }
                 }))
             } @else {
-                @if login.has_permission(Permission::Inspect) {
-                    (card("Blacklist", &blacklist::render_for_domain(login, name, now.time())))
-                }
+                @if let Some(list) = blacklist { (card("Blacklist", &list.render_first(name))) }
                 (options::cards(login, Some(domain), typed, listing))
             }
         };
         let head = html! {
-            (heading(&[(&path, "Domains")], name, &beside))
+            (heading(&[(path, "Domains")], name, &beside))
             p .aside { "Its mail is delivered to " (overview::route(domain)) "." }
         };
         (head, content)
@@ -132,7 +134,7 @@ impl DomainPage {
     /// Renders the card about the domain's queued mail, if there is any. During an incident, the
     /// page shows the incident banner instead.
     fn queue(&self, login: &Login) -> Markup {
-        let target = self.domain.alias_of().unwrap_or(&self.domain.name);
+        let target = self.domain.target_name();
         let Some(queued) = self.queues.domains.get(target) else { return html! {} };
         let amount = html! {
             (pluralize(queued.messages, "message"))
@@ -141,7 +143,7 @@ impl DomainPage {
         let error = html! { (queued.error.as_deref().unwrap_or_default()) };
         let content = html! {
             (properties(&[("Queued", amount), ("Last error", error)]))
-            @if login.may_change(Permission::Support) {
+            @if login.has(Permission::Support) {
                 (incidents::deliver_now_button(login, &self.domain.name))
             }
         };

@@ -1,24 +1,25 @@
 //! Loads the statistics of a customer's mail, and renders the totals in terms that customers use.
 
 use maud::Markup;
-use mxfleet_admin::stats::{self, FleetStats, Period, Reason, StatsCall};
+use mxfleet_admin::call::Call;
+use mxfleet_admin::queue::Scope;
+use mxfleet_admin::stats::{FleetStats, Period, Reason, StatsCall};
 
-use super::super::SiteState;
-use super::Login;
-use super::queued::Queues;
+use super::visit::CustomerRequest;
+use crate::components::queued::Queues;
 use crate::components::tiles;
+use crate::shared::{ErrorPage, Visit as _};
 
 /// Fetches the customer's statistics and queued mail from all hosts. With `domain`, the statistics
 /// cover only that domain.
 pub(super) async fn load(
-    shared: &SiteState,
-    login: &Login,
+    visit: &CustomerRequest,
     period: Period,
-    domain: Option<&str>,
-) -> (FleetStats, Queues) {
-    let (customer, domain) = (Some(login.customer.id.clone()), domain.map(str::to_owned));
-    let call = StatsCall { period, customer, domain, host: None };
-    tokio::join!(stats::gather(&shared.stats, &call), Queues::load(shared, login))
+    domain: Option<String>,
+) -> Result<(FleetStats, Queues), ErrorPage> {
+    let stats = visit.try_call(Call::Stats(StatsCall { period, domain, ..StatsCall::default() }));
+    let both = tokio::try_join!(stats, Queues::load(&visit.caller, Scope::default()));
+    both.map_err(|error| visit.failed_read(&error))
 }
 
 /// Renders tiles with the totals of `period`, and with the number of messages that are queued now.

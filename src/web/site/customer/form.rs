@@ -2,7 +2,6 @@
 //! whether the customer exists.
 
 use std::sync::Arc;
-use std::time::Instant;
 
 use axum::extract::{Extension, RawQuery, Request, State};
 use axum::http::StatusCode;
@@ -11,13 +10,11 @@ use maud::{Markup, html};
 use mxfleet_admin::domain_name;
 use mxfleet_admin::http::Visitor;
 use mxfleet_base::smtp::Address;
-use mxfleet_service::customers::mail::are_notifications_on;
-use mxfleet_service::customers::portal::Recipient;
+use mxfleet_service::customers::links::Recipient;
 use mxfleet_state::settings;
 use serde::Deserialize;
 
-use super::super::records::too_many_requests;
-use super::super::{SiteState, error_page, page};
+use super::super::{SiteState, error_page, failed_call, page};
 use super::render_public_page;
 use crate::components::{Field, FormRejection, Level, read_form, status_icon};
 
@@ -51,8 +48,8 @@ pub(super) async fn request_link(
     }
     // The rate limit is checked before the form is read, because a form that arrives slowly uses
     // resources too.
-    if let Err(busy) = shared.probes.local().limiter.charge_visitor(visitor, Instant::now()) {
-        return too_many_requests(&shared, busy);
+    if let Err(error) = shared.backend.count_visitor(visitor) {
+        return failed_call(&shared, &error);
     }
     let LinkForm { of, kept } = match read_form(request).await {
         Ok(fields) => fields,
@@ -71,11 +68,11 @@ pub(super) async fn request_link(
         let why = "Too many requests for links. Please try again in a minute.";
         return error_page(&shared, StatusCode::TOO_MANY_REQUESTS, why);
     };
-    let links = shared.portal.links.clone();
+    let backend = shared.backend.clone();
     // Send the mail in the background, so that the response time does not reveal whether the
     // customer exists.
     tokio::spawn(async move {
-        links.mail(&recipient, if kept { "/mail/failures" } else { "" }).await;
+        backend.mail_links(&recipient, if kept { "/mail/failures" } else { "" }).await;
         drop(turn);
     });
     let content = html! {
@@ -103,13 +100,13 @@ fn recipient(text: &str) -> Option<Recipient> {
 
 /// Returns the reason why no login link can be sent to any customer at the moment, if there is one.
 fn why_links_unavailable(shared: &SiteState) -> Option<FormRejection> {
-    let tables = shared.cluster.view();
-    if tables.settings().get(settings::site::URL).is_none() {
+    let view = shared.backend.view();
+    if view.settings().get(settings::site::URL).is_none() {
         let why = "Login links cannot be sent, because the address of this site is not configured. \
                    Please contact the operators.";
         return Some((StatusCode::SERVICE_UNAVAILABLE, why));
     }
-    if !are_notifications_on(&tables) {
+    if !view.sends_notifications() {
         let why = "This service does not send login links at the moment. \
                    Please contact the operators.";
         return Some((StatusCode::SERVICE_UNAVAILABLE, why));

@@ -3,7 +3,6 @@
 
 use maud::{Markup, html};
 use mxfleet_admin::permission::Permission;
-use mxfleet_state::customers::CustomerStatus;
 use mxfleet_state::settings;
 use serde::Deserialize;
 
@@ -69,8 +68,8 @@ impl Frame<'_> {
     /// `content`.
     pub(super) fn render(&self, head: &Markup, content: &Markup) -> Markup {
         let Self { board, login, title, place, done } = *self;
-        let path = login.path();
-        let pages = NAVIGATION.into_iter().filter(|(_, _, needed)| login.has_permission(*needed));
+        let path = &login.path;
+        let pages = NAVIGATION.into_iter().filter(|(_, _, needed)| login.has(*needed));
         let paths: Vec<_> =
             pages.map(|(page, label, _)| (format!("{path}{page}"), label)).collect();
         let navigation = paths.iter().map(|(path, label)| (&**path, *label));
@@ -88,14 +87,14 @@ impl Frame<'_> {
             },
             head: html! {},
             footer: html! {
-                p { "Anyone with this link can see these pages until " (time(login.ends_at)) "." }
+                p { "Anyone with this link can see these pages until " (time(login.link_ends_at)) "." }
                 p { "Served by " (board.snapshot.from) ". " a href="/" { "Service status" } }
             },
         };
         shell.render(&html! {
             (head)
             @if let Some(done) = done { (alert(Level::Good, &html! { (done.message()) })) }
-            @if login.customer.status == CustomerStatus::Suspended { (suspension_alert(login)) }
+            @if login.identity.is_suspended() { (suspension_alert(login)) }
             @if let Some(stale) = board.staleness_note() {
                 (alert(Level::Reduced, &html! {
                     "This server cannot reach most other servers. This page was " strong { (stale) }
@@ -112,7 +111,7 @@ fn suspension_alert(login: &Login) -> Markup {
         strong { "Your service is suspended. " }
         "We defer new mail for your domains: senders keep it and try again. Mail that is already \
          queued here is still delivered. You cannot change anything. "
-        @match login.tables.settings().get(settings::service::ADDRESS) {
+        @match login.public.settings().get(settings::service::ADDRESS) {
             Some(address) => { "Please contact " a href={ "mailto:" (address) } { (address) } "." }
             None => { "Please contact " a href=(support::PAGE_PATH) { "support" } "." }
         }

@@ -8,7 +8,7 @@ use mxfleet_state::incidents::{Cause, Incident, ProblemKind};
 use mxfleet_util::duration::spell_duration;
 
 use super::Login;
-use super::queued::Queues;
+use crate::components::queued::Queues;
 use crate::components::{Level, css_class, pluralize, status_icon, time};
 
 /// The maximum number of incidents that the banner describes. A customer's domains often share a
@@ -18,8 +18,7 @@ const SHOWN_MAX: usize = 3;
 /// Renders the banner about the `open` incidents, or nothing if there are none. `page` is the
 /// domain whose page shows the banner, or empty for the overview.
 pub(super) fn banner(login: &Login, open: &[Incident<'_>], queues: &Queues, page: &str) -> Markup {
-    let lifetimes =
-        open.iter().map(|one| login.tables.incidents().queue_lifetime(login.domain(one.domain)));
+    let lifetimes = open.iter().map(|one| login.queue_lifetime(login.domain(one.domain)));
     let Some(lifetime) = lifetimes.min() else { return html! {} };
     let is_ours = open.iter().all(|incident| incident.cause == Cause::Host);
     let more = open.len().saturating_sub(SHOWN_MAX) as u64;
@@ -36,16 +35,16 @@ pub(super) fn banner(login: &Login, open: &[Incident<'_>], queues: &Queues, page
                  and we notify the senders where possible. "
                 @if open.iter().any(|incident| incident.kind == ProblemKind::RejectsRecipients) {
                     "Mail that your server rejects permanently does not wait, but "
-                    a href={ (login.path()) "/mail/failures" } { "fails at once" } ". "
+                    a href={ (login.path) "/mail/failures" } { "fails at once" } ". "
                 }
                 @if is_ours {
                     "The cause seems to be on our side. You do not have to do anything."
                 } @else {
                     "Please check your server, and that it and your firewall allow "
-                    a href={ (login.path()) "/setup#addresses" } { "our addresses" } "."
+                    a href={ (login.path) "/setup#addresses" } { "our addresses" } "."
                 }
             }
-            @if login.may_change(Permission::Support) && !is_ours { (deliver_now_button(login, page)) }
+            @if login.has(Permission::Support) && !is_ours { (deliver_now_button(login, page)) }
         }
     }
 }
@@ -54,7 +53,7 @@ pub(super) fn banner(login: &Login, open: &[Incident<'_>], queues: &Queues, page
 /// `domain`.
 pub(super) fn deliver_now_button(login: &Login, domain: &str) -> Markup {
     html! {
-        form action={ (login.path()) "/deliver" } method="post" {
+        form action={ (login.path) "/deliver" } method="post" {
             button .quiet name="domain" value=(domain) { "Deliver queued mail now" }
         }
     }

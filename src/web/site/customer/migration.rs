@@ -2,50 +2,39 @@
 //! does no I/O.
 
 use maud::{Markup, html};
-use mxfleet_service::mx::advice::Adviser;
 use mxfleet_service::mx::mta_sts::customer_wait_text;
-use mxfleet_state::State as Tables;
 use mxfleet_state::migrations::{
     Migration, MigrationStage, MigrationStep, MxChangeNeed, NotificationResult, Notified, Survey,
 };
-use mxfleet_util::UnixTime;
 
 use super::Login;
 use crate::components::mx_records::works_until;
 use crate::components::time_format::ago;
 use crate::components::{Level, alert, status_icon, time};
 
-/// Returns the announced migration and the customer's progress in it, if the migration affects or
-/// has affected the customer `id`.
-fn announced_migration<'a>(
-    tables: &'a Tables,
-    id: &str,
-) -> Option<(&'a Migration, &'a MigrationStep)> {
-    let (migration, step) = tables.migrations().newest().zip(tables.migrations().step(id))?;
-    let is_announced = matches!(migration.stage, MigrationStage::Announced { .. });
+/// Returns whether `migration` is announced, and affects or has affected the customer.
+fn is_concerned((migration, step, need): &(&Migration, &MigrationStep, MxChangeNeed)) -> bool {
     let has_changed = step.is_notified() || !step.disallowed_by.is_empty();
-    let is_concerned =
-        has_changed || tables.migrations().mx_change_need(id) != MxChangeNeed::Nothing;
-    (is_announced && is_concerned).then_some((migration, step))
+    matches!(migration.stage, MigrationStage::Announced { .. })
+        && (has_changed || *need != MxChangeNeed::Nothing)
 }
 
 /// Renders the changes that the current migration requires, or the reason why the customer must not
 /// make any yet.
-pub(super) fn required_changes(login: &Login, now: UnixTime) -> Markup {
-    let tables = &login.tables;
-    if let Some((wait, _)) = tables.mta_sts().wait_of_customer(&login.customer.id, now) {
+pub(super) fn required_changes(login: &Login) -> Markup {
+    if let Some(wait) = login.mta_sts_wait() {
         return alert(Level::Planned, &html! { (customer_wait_text(wait)) });
     }
-    let Some((migration, step)) = announced_migration(tables, &login.customer.id) else {
+    let Some((migration, step, need)) = login.migration().filter(is_concerned) else {
         return html! {};
     };
-    let need = tables.migrations().mx_change_need(&login.customer.id);
+    let now = login.now.time();
     let needs_change = (need == MxChangeNeed::Change && migration.retire.is_empty())
-        || tables.names().has_wrong_records(&login.customer.id);
+        || login.public.names().has_wrong_records(&login.customer().id);
     let ending: Vec<&String> =
         step.before.iter().filter(|name| migration.retire.contains(name)).collect();
-    let last = |name: &str| tables.names().last_use(&login.customer.id, name);
-    let names = Adviser::for_customers(tables).names_of(&login.customer.id);
+    let last = |name: &str| login.public.names().last_use(&login.customer().id, name);
+    let names = login.advised_names();
 
     let used = ending.iter().filter_map(|name| Some((name, last(name)?)));
     html! {

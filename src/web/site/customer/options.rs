@@ -15,8 +15,9 @@ use serde::Deserialize;
 
 use super::Login;
 use super::incidents::deliver_now_button;
-use super::visit::{CustomerRequest, PageResult};
+use super::visit::CustomerRequest;
 use crate::components::{Field, Level, Table, TableQuery, alert, card, status, time};
+use crate::shared::{PageResult, Visit as _};
 
 /// The maintenance durations that a customer can choose, in hours.
 const MAINTENANCE_HOURS: [u32; 8] = [1, 2, 4, 8, 12, 24, 48, 168];
@@ -74,13 +75,13 @@ pub(super) async fn show_with_form(visit: &CustomerRequest, typed: FormInput) ->
         html! {
             p .aside {
                 "Changes here apply to all of your domains. To change only one, open it in the "
-                a href=(login.path()) { "list of domains" } "."
+                a href=(login.path) { "list of domains" } "."
             }
             (typed.error_summary())
             (cards(login, None, &typed, &listing))
         }
     });
-    Ok(visit.page("Options", "/options", &content.await?))
+    Ok(visit.titled_page("Options", "/options", &content.await?))
 }
 
 /// Renders the cards with the options of `domain`, or of all the customer's domains if `domain` is
@@ -94,14 +95,14 @@ pub(super) fn cards(
     let domains = domain.map_or_else(|| login.non_alias_domains().collect(), |domain| vec![domain]);
     let name = domain.map_or("", |domain| domain.name.as_str());
     let forms = Forms { login, name, domains, typed };
-    let can_test = login.tables.settings().get(settings::service::TEST_DOMAIN).is_some();
+    let can_test = login.public.settings().get(settings::service::TEST_DOMAIN).is_some();
     html! {
         div .columns {
             (card("Maintenance", &forms.maintenance()))
             (card("Queue lifetime", &forms.lifetime()))
         }
         (card("Allowed and blocked senders", &forms.senders(listing)))
-        @if can_test && login.may_change(Permission::Assist) {
+        @if can_test && login.has(Permission::Assist) {
             (card("Test message", &forms.test_message()))
         }
     }
@@ -124,8 +125,8 @@ impl Forms<'_> {
             _ => Permission::Provision,
         };
         html! {
-            @if self.login.may_change(needed) {
-                form .toolbar action={ (self.login.path()) "/" (action) } method="post" {
+            @if self.login.has(needed) {
+                form .toolbar action={ (self.login.path) "/" (action) } method="post" {
                     input type="hidden" name="domain" value=(self.name);
                     (fields)
                     button { (button) }
@@ -135,10 +136,10 @@ impl Forms<'_> {
     }
 
     fn maintenance(&self) -> Markup {
-        let (typed, incidents) = (self.typed, self.login.tables.incidents());
+        let (login, typed) = (self.login, self.typed);
         let mut windows = BTreeMap::<(UnixTime, UnixTime), Vec<&str>>::new();
         for domain in &self.domains {
-            if let Some(window) = incidents.maintenance(&domain.name) {
+            if let Some(window) = login.maintenance(domain) {
                 windows.entry((window.starts_at, window.ends_at)).or_default().push(&domain.name);
             }
         }
@@ -157,8 +158,8 @@ impl Forms<'_> {
                 }))
             }
             (self.form("maintenance", &fields, "Announce"))
-            @if self.login.may_change(Permission::Provision) && !windows.is_empty() {
-                form action={ (self.login.path()) "/maintenance" } method="post" {
+            @if self.login.has(Permission::Provision) && !windows.is_empty() {
+                form action={ (self.login.path) "/maintenance" } method="post" {
                     input type="hidden" name="hours" value="0";
                     button .quiet name="domain" value=(self.name) { "End maintenance now" }
                 }
@@ -167,13 +168,13 @@ impl Forms<'_> {
     }
 
     fn lifetime(&self) -> Markup {
-        let (typed, incidents) = (self.typed, self.login.tables.incidents());
+        let (login, typed) = (self.login, self.typed);
         let mut lifetimes = BTreeMap::<Duration, Vec<&str>>::new();
         for domain in &self.domains {
-            let lifetime = incidents.queue_lifetime(Some(domain));
+            let lifetime = login.queue_lifetime(Some(domain));
             lifetimes.entry(lifetime).or_default().push(&domain.name);
         }
-        let usual = incidents.queue_lifetime(None);
+        let usual = login.queue_lifetime(None);
         let longer = QUEUE_LIFETIME_DAYS.into_iter().filter(|count| days(*count) > usual);
         let mut choices = vec![("0".to_owned(), format!("{} (usual)", spell_duration(usual)))];
         choices.extend(longer.map(|days| (days.to_string(), format!("{days} days"))));
@@ -189,14 +190,14 @@ impl Forms<'_> {
                 }
             }
             (self.form("lifetime", &field, "Save"))
-            @if self.login.may_change(Permission::Support) && self.name.is_empty() {
+            @if self.login.has(Permission::Support) && self.name.is_empty() {
                 (deliver_now_button(self.login, ""))
             }
         }
     }
 
     fn senders(&self, listing: &TableQuery) -> Markup {
-        type Row<'a> = ((&'a str, bool), Vec<&'a str>);
+        type RuleRow<'a> = ((&'a str, bool), Vec<&'a str>);
         let (login, typed) = (self.login, self.typed);
         let mut rules = BTreeMap::<(&str, bool), Vec<&str>>::new();
         for domain in &self.domains {
@@ -205,7 +206,7 @@ impl Forms<'_> {
                 rules.entry(key).or_default().push(&domain.name);
             }
         }
-        let mut table = Table::<Row<'_>>::new("Senders", "No sender has a rule.")
+        let mut table = Table::<RuleRow<'_>>::new("Senders", "No sender has a rule.")
             .column("Sender", |((sender, _), _)| html! { (sender) })
             .column("Rule", |((_, is_allowed), _)| match is_allowed {
                 true => status(Level::Good, "allowed"),
@@ -214,11 +215,11 @@ impl Forms<'_> {
         if self.name.is_empty() {
             table = table.text_column("Domains", |(_, names)| html! { (abbreviated_list(names)) });
         }
-        if login.may_change(Permission::Provision) {
+        if login.has(Permission::Provision) {
             table = table.actions(|((sender, _), _)| self.remove_button(sender));
         }
         let path = match self.name {
-            "" => format!("{}/options", login.path()),
+            "" => format!("{}/options", login.path),
             name => login.domain_path(name),
         };
         let choices = [("allow", "allow"), ("block", "block")];
@@ -240,7 +241,7 @@ impl Forms<'_> {
     /// Renders the button that removes the rule for `sender`.
     fn remove_button(&self, sender: &str) -> Markup {
         html! {
-            form action={ (self.login.path()) "/senders" } method="post" {
+            form action={ (self.login.path) "/senders" } method="post" {
                 input type="hidden" name="domain" value=(self.name);
                 input type="hidden" name="sender" value=(sender);
                 button .quiet .small name="rule" value="forget"

@@ -2,22 +2,19 @@
 
 use std::time::Duration;
 
-use axum::http::StatusCode;
 use maud::{Markup, html};
 use mxfleet_admin::stats::Period;
-use mxfleet_base::system::clock::wall_time;
 use mxfleet_state::Route;
 use mxfleet_state::domains::Domain;
-use mxfleet_util::AgreedTime;
 use tokio::time::timeout;
 
-use super::super::page;
 use super::checks::DnsCheckCache;
-use super::queued::{Queues, health};
-use super::visit::{CustomerRequest, PageResult};
+use super::visit::CustomerRequest;
 use super::{Login, dns, figures, incidents, migration};
-use crate::components::health::{DomainHealthIndex, Health};
+use crate::components::health::Health;
+use crate::components::queued::Queues;
 use crate::components::{Table, TableQuery, card, heading, incomplete_alert, time};
+use crate::shared::{PageResult, Visit as _};
 
 /// A customer with at most this many domains gets no search field, and sees its DNS advice on the
 /// overview.
@@ -29,7 +26,6 @@ const CACHED_DNS_TIMEOUT: Duration = Duration::from_millis(100);
 
 /// The data from which the customer's home page is rendered.
 pub(super) struct Overview {
-    pub(super) now: AgreedTime,
     pub(super) queues: Queues,
     pub(super) checks: DnsCheckCache,
     pub(super) totals: Markup,
@@ -38,28 +34,27 @@ pub(super) struct Overview {
 
 /// Handles `GET /customer/SECRET`: shows the customer's domains with their status.
 pub(super) async fn show(visit: CustomerRequest) -> PageResult {
-    let CustomerRequest { shared, login, .. } = &visit;
+    let CustomerRequest { shared, caller, login, .. } = &visit;
     let checks = &shared.work.checks;
     let few: Vec<Domain> = few_domains(login).into_iter().flatten().cloned().collect();
     let is_known = few.iter().all(|domain| checks.get(domain).is_some());
     let lookups = async {
-        let lookups = checks.refresh(shared, &login.tables, few)?;
+        let lookups = checks.refresh(caller, few)?;
         timeout(if is_known { CACHED_DNS_TIMEOUT } else { UNCACHED_DNS_TIMEOUT }, lookups)
             .await
             .ok()
     };
     let _turn = visit.page_turn_after(lookups).await?;
-    let (stats, mut queues) = figures::load(shared, login, Period::Month, None).await;
-    let totals = figures::totals(&stats, Period::Month, queues.messages);
+    let (stats, mut queues) = figures::load(&visit, Period::Month, None).await?;
+    let totals = figures::totals(&stats, Period::Month, queues.total.messages);
     if queues.problems.is_empty() {
         queues.problems = stats.problems;
     }
-    let now = shared.cluster.clock(wall_time()).agreed();
-    let overview = Overview { now, queues, checks: checks.clone(), totals, listing: visit.query() };
+    let overview = Overview { queues, checks: checks.clone(), totals, listing: visit.query() };
     let content = visit.read_blocking(move |login| overview.render(login)).await?;
 
-    let head = heading(&[], &format!("Mail for {}", login.customer.name), &html! {});
-    Ok(page(StatusCode::OK, visit.render_page("Domains", "", &head, &content)))
+    let head = heading(&[], &format!("Mail for {}", login.customer().name), &html! {});
+    Ok(visit.page("Domains", "", &head, &content))
 }
 
 /// Returns all domains of the customer, or `None` if it has more than `FEW_DOMAINS_MAX`.
@@ -72,18 +67,17 @@ impl Overview {
     /// Renders the body of the overview. A domain without a cached DNS check gets the MX status of
     /// the last survey.
     pub(super) fn render(&self, login: &Login) -> Markup {
-        let Self { now, queues, checks, totals, listing } = self;
+        let Self { queues, checks, totals, listing } = self;
         let (needle, few) = (listing.needle(), few_domains(login));
-        let healths = DomainHealthIndex::new(&login.tables, *now, queues.domains.deferred());
         let open: Vec<_> =
-            login.non_alias_domains().filter_map(|domain| healths.incident(domain)).collect();
+            login.non_alias_domains().filter_map(|domain| login.incident(domain)).collect();
         let found = login.domains().filter(|domain| domain.name.contains(&needle));
         let records = |domain: &Domain| match checks.get(domain) {
             Some(records) => records.mx.status,
-            None => login.tables.names().mx_status(&domain.name),
+            None => login.public.names().mx_status(&domain.name),
         };
         let rows: Vec<_> =
-            found.map(|domain| (domain, health(&healths, domain, records(domain)))).collect();
+            found.map(|domain| (domain, login.health(domain, queues, records(domain)))).collect();
         let none =
             if needle.is_empty() { "You have no domains yet." } else { "No domain matches." };
         let table = Table::<(&Domain, Health)>::new("Domains", none)
@@ -92,19 +86,19 @@ impl Overview {
             })
             .sortable_by(|a, b| a.0.name.cmp(&b.0.name))
             .column("Status", |(domain, health)| {
-                html! { (health.status()) (maintenance(login, domain, *now)) }
+                html! { (health.status()) (maintenance(login, domain)) }
             })
             .sortable_by(|a, b| (a.1, &a.0.name).cmp(&(b.1, &b.0.name)))
             .text_column("Delivered to", |(domain, _)| route(domain))
             .count_column("Queued", |(domain, _)| queues.domains.messages(&domain.name));
-        let path = login.path();
+        let path = &login.path;
         html! {
             (incidents::banner(login, &open, queues, ""))
-            (migration::required_changes(login, now.time()))
+            (migration::required_changes(login))
             (incomplete_alert(&queues.problems))
             (totals)
-            @if few.is_none() { (listing.search_form(&path, "Domain", &html! {})) }
-            (table.render_page(rows, &path, &listing.clone().with_default_sort("status")))
+            @if few.is_none() { (listing.search_form(path, "Domain", &html! {})) }
+            (table.render_page(rows, path, &listing.clone().with_default_sort("status")))
             (dns_advice(login, checks, &few.unwrap_or_default()))
         }
     }
@@ -123,10 +117,10 @@ pub(super) fn route(domain: &Domain) -> Markup {
     }
 }
 
-fn maintenance(login: &Login, domain: &Domain, now: AgreedTime) -> Markup {
-    let next = login.tables.incidents().maintenance(domain.alias_of().unwrap_or(&domain.name));
-    match next.filter(|window| now.time() < window.ends_at) {
-        Some(window) if now.time() < window.starts_at => {
+fn maintenance(login: &Login, domain: &Domain) -> Markup {
+    let now = login.now.time();
+    match login.maintenance(domain).filter(|window| now < window.ends_at) {
+        Some(window) if now < window.starts_at => {
             html! { small { "maintenance from " (time(window.starts_at)) } }
         }
         Some(window) => html! { small { "until " (time(window.ends_at)) } },

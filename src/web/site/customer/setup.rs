@@ -3,9 +3,6 @@
 use std::collections::BTreeSet;
 
 use maud::{Markup, html};
-use mxfleet_base::system::clock::wall_time;
-use mxfleet_service::customers::onboarding::DeliveryHosts;
-use mxfleet_service::mx::advice::Adviser;
 use mxfleet_service::mx::mta_sts::customer_wait_text;
 use mxfleet_service::mx::records::preferences;
 use mxfleet_state::Route;
@@ -14,25 +11,27 @@ use mxfleet_util::UnixTime;
 
 use super::super::delivery;
 use super::Login;
-use super::visit::{CustomerRequest, PageResult};
+use super::visit::CustomerRequest;
 use crate::components::mx_records::works_until;
 use crate::components::time_format::ago;
 use crate::components::{Level, Table, card, copyable, status, status_icon};
+use crate::shared::PageResult;
 
 /// Handles `GET /customer/SECRET/setup`: shows the customer's MX names and the fleet's delivery
 /// addresses.
 pub(super) async fn show(visit: CustomerRequest) -> PageResult {
-    let content = visit.read_blocking(|login| render(login, wall_time())).await?;
-    Ok(visit.page("Setup", "/setup", &content))
+    let content = visit.read_blocking(render).await?;
+    Ok(visit.titled_page("Setup", "/setup", &content))
 }
 
-pub(super) fn render(login: &Login, now: UnixTime) -> Markup {
+pub(super) fn render(login: &Login) -> Markup {
+    let now = login.now.time();
     let addresses = html! {
         p {
             "Your mail server must accept mail from these addresses. "
             a href=(delivery::PAGE_PATH) { "See the steps for common servers" } "."
         }
-        (delivery::addresses(&DeliveryHosts::of(&login.tables, now)))
+        (delivery::addresses(&login.public.delivery_hosts(now)))
     };
     html! {
         (card("Your MX names", &mx_names_table(login, now)))
@@ -42,14 +41,14 @@ pub(super) fn render(login: &Login, now: UnixTime) -> Markup {
 
 /// Renders the table of the customer's assigned MX names, and of its earlier names that still work.
 fn mx_names_table(login: &Login, now: UnixTime) -> Markup {
-    let (tables, id) = (&login.tables, &login.customer.id);
-    if let Some((wait, _)) = tables.mta_sts().wait_of_customer(id, now) {
+    let (names, id) = (login.public.names(), &login.customer().id);
+    if let Some(wait) = login.mta_sts_wait() {
         return html! { p { (status_icon(Level::Planned)) " " (customer_wait_text(wait)) } };
     }
-    let given = Adviser::for_customers(tables).names_of(id);
-    let before = tables.migrations().step(id).map_or(&[][..], |step| &step.before);
-    let before: BTreeSet<&String> = before.iter().chain(tables.names().of_customer(id)).collect();
-    let is_left = |name: &&String| !given.contains(name) && tables.names().serves_mail(name);
+    let given = login.advised_names();
+    let before = login.migration().map_or(&[][..], |(_, step, _)| &step.before);
+    let before: BTreeSet<&String> = before.iter().chain(names.of_customer(id)).collect();
+    let is_left = |name: &&String| !given.contains(name) && names.serves_mail(name);
     // No preference is shown if the fleet is a backup MX, because the value then depends on the
     // other MX records of each domain.
     let has_backup = login.domains().any(|row| row.route == Route::Mx);
@@ -63,10 +62,10 @@ fn mx_names_table(login: &Login, now: UnixTime) -> Markup {
     let none = "No MX name is ready for you yet. Please contact support.";
     Table::<(&String, String)>::new("MX names", none)
         .column("Name", |(name, _)| copyable(name))
-        .column("Status", |(name, _)| name_status(tables.names().get(name), now))
+        .column("Status", |(name, _)| name_status(names.get(name), now))
         .column("Preference", |(_, place)| html! { (place) })
         .column("Last used", |(name, _)| {
-            let last = tables.names().last_use(id, name);
+            let last = names.last_use(id, name);
             html! { @if let Some(at) = last { (ago(now - at)) } }
         })
         .render_all(&rows.chain(left).collect::<Vec<_>>())

@@ -1,15 +1,12 @@
 //! What a customer reads, and that nothing in it is taken for markup.
 
-use std::sync::Arc;
-
+use mxfleet_admin::access::Identity;
+use mxfleet_admin::pages::{CustomerView, DnsRecords};
 use mxfleet_base::testing::new_host;
 use mxfleet_cluster::Cluster;
-use mxfleet_fleet::peers::{NodeAnswer, QueryError};
-use mxfleet_reports::trace::Failure;
-use mxfleet_service::customers::portal::{MailSummary, Suppressed, Waiting};
 use mxfleet_service::mx::advice::{Advice, MxCheck};
-use mxfleet_state::customers::{CustomerCommand, CustomerStatus};
-use mxfleet_state::domains::DomainCommand;
+use mxfleet_state::customers::{Customer, CustomerCommand, CustomerStatus};
+use mxfleet_state::domains::{Domain, DomainCommand};
 use mxfleet_state::hosts::{ClusterCommand, HostCommand};
 use mxfleet_state::incidents::{
     Finding, IncidentCommand, ProblemKind, ServerProblem, ServerReport,
@@ -17,20 +14,21 @@ use mxfleet_state::incidents::{
 use mxfleet_state::links::{LinkCommand, LinkRequest};
 use mxfleet_state::migrations::{MigrationCommand, SurveyRow};
 use mxfleet_state::names::{MxStatus, NameCommand};
+use mxfleet_state::operators::OperatorRole;
 use mxfleet_state::settings::SettingCommand;
 use mxfleet_state::{Command, Request};
 use mxfleet_util::duration::{HOUR, MINUTE};
-use mxfleet_util::{AgreedTime, random_id};
+use mxfleet_util::{AgreedTime, UnixTime, random_id};
+use serde_json::json;
 
 use super::super::board::{Snapshot, StatusBoard};
-use super::checks::Records;
 use super::domain::DomainPage;
 use super::frame::Frame;
 use super::options::FormInput;
 use super::overview::Overview;
-use super::queued::Queues;
 use super::*;
 use crate::components::TableQuery;
+use crate::components::queued::Queues;
 
 const NOW: UnixTime = UnixTime::from_ms(1_272_463_200_000); // 28 April 2010, 14:00 UTC
 const HOSTILE: &str = "<script>alert(1)</script> \"'&";
@@ -38,7 +36,6 @@ const HOSTILE: &str = "<script>alert(1)</script> \"'&";
 /// A fleet of two hosts with a name each, a customer with both, and what was commanded since.
 async fn login(commands: Vec<Command>) -> Login {
     let cluster = Cluster::detached();
-    let secret = Secret::new().unwrap();
     let setting = |name: &str, value: &str| {
         Command::Setting(SettingCommand::Set {
             name: name.to_owned(),
@@ -63,7 +60,7 @@ async fn login(commands: Vec<Command>) -> Login {
     };
     let (hash, name) = ([9; 32], "mx2".to_owned());
     let expires_at = NOW + HOUR / 2;
-    let (issued, of) = (secret.hash(), "acme".to_owned());
+    let (issued, of) = ([1; 32], "acme".to_owned());
     let issue = LinkCommand::Issue { hash: issued, customer: of, request: LinkRequest::Operator };
     let all = [
         Command::Cluster(ClusterCommand::Bootstrap { host: new_host(1), seed: 1 }),
@@ -83,10 +80,10 @@ async fn login(commands: Vec<Command>) -> Login {
         let request = Request::new(random_id(), "test", NOW, command.clone());
         cluster.propose(request).await.unwrap().unwrap_or_else(|why| panic!("{command:?}: {why}"));
     }
-    let tables = cluster.view();
-    let (customer, ends_at) = tables.links().customer(&secret.hash(), NOW).unwrap();
-    let customer = customer.clone();
-    Login { secret, customer, ends_at, tables }
+    let view = CustomerView::of_link(cluster.view(), &issued, AgreedTime::new(NOW)).unwrap();
+    let (role, customer) = (OperatorRole::Customer("acme".to_owned()), view.customer().clone());
+    let identity = Identity { operator: None, role, customer: Some(customer) };
+    Login { view, identity, path: "/customer/SECRET".to_owned() }
 }
 
 fn add(name: &str) -> Command {
@@ -102,44 +99,27 @@ fn fails(domain: &str) -> Command {
     Command::Incident(IncidentCommand::Report { host: 1, servers: 9, reports })
 }
 
-/// Two hosts have mail and failures, and the third is silent.
-fn replies() -> Vec<NodeAnswer<MailSummary>> {
-    let line = |minute: u64| Failure {
-        at_us: (NOW - HOUR + Duration::from_mins(minute)).us(),
-        id: "1".to_owned(),
-        from: HOSTILE.to_owned(),
-        to: format!("u{minute}@acme.test"),
-        reply: HOSTILE.to_owned(),
+/// Two hosts have mail, and the third is silent.
+fn queues() -> Queues {
+    let waiting = |host: &str, minutes: u64| {
+        json!({
+            "host": host, "domain": "acme.test", "state": "failing", "messages": 2, "recipients": 2,
+            "due": 0, "running": 0, "held": 0, "connections": 0, "oldest_seconds": 60 * minutes,
+            "error": HOSTILE,
+        })
     };
-    let found = |minutes: [u64; 2], since: Option<&str>| MailSummary {
-        messages: 2,
-        oldest_seconds: Some(60 * minutes[0]),
-        waiting: vec![Waiting {
-            domain: "acme.test".to_owned(),
-            messages: 2,
-            oldest_seconds: Some(60 * minutes[0]),
-            error: Some(HOSTILE.to_owned()),
-            is_deferred: true,
-        }],
-        suppressed: Suppressed {
-            counts: vec![("acme.test".to_owned(), 20)],
-            newest: minutes.map(line).to_vec(),
-            since: since.map(str::to_owned),
-        },
-    };
-    let reply = |node: &str, answer| NodeAnswer { node: node.to_owned(), answer };
-    vec![
-        reply("mx1", Ok(found([10, 30], None))),
-        reply("mx2", Ok(found([120, 20], Some("2010-04-28T01:00:00Z")))),
-        reply("mx3", Err(QueryError::Late(4))),
-    ]
+    let result = json!({
+        "messages": 4, "recipients": 4, "held": 0, "kept": 0, "quarantined": 0, "without_copy": 0,
+        "bytes": 0, "connections": 0, "destinations": [waiting("mx1", 10), waiting("mx2", 120)],
+    });
+    let answer = json!({ "result": result, "problems": ["mx3 did not answer within 2 seconds"] });
+    Queues::new(serde_json::from_value(answer).unwrap())
 }
 
 /// The content of the first page.
 fn overview(login: &Login, find: &str) -> String {
     Overview {
-        now: AgreedTime::new(NOW),
-        queues: Queues::new(&replies()),
+        queues: queues(),
         checks: checks::DnsCheckCache::default(),
         totals: html! {},
         listing: TableQuery { find: find.to_owned(), ..TableQuery::default() },
@@ -160,17 +140,18 @@ fn domain_page(login: &Login, typed: FormInput, agreed_ago: Duration) -> String 
     };
     let (domain, status) = (HOSTILE.to_owned(), Some(advice.status));
     let mx = MxCheck { domain, is_backup: false, at: NOW, advice, fallback: Vec::new(), status };
-    let records = Records { mx, ownership: None, mta_sts: Vec::new() };
+    let records =
+        DnsRecords { mx, ownership: None, mta_sts: Vec::new(), mta_sts_mode: Default::default() };
     let (head, content) = DomainPage {
         domain: login.domain("acme.test").unwrap().clone(),
-        now: AgreedTime::new(NOW),
-        queues: Queues::new(&replies()),
+        blacklist: None,
+        queues: queues(),
         mail: html! {},
         typed,
         listing: TableQuery::default(),
     }
     .render(login, &records);
-    let (state, from) = (Arc::clone(&login.tables), "mx1".to_owned());
+    let (state, from) = (login.public.clone(), "mx1".to_owned());
     let ((members, copies), agreed_ago) = (Default::default(), Some(agreed_ago));
     let board = StatusBoard::new(Snapshot {
         state,
@@ -213,14 +194,6 @@ async fn the_page_of_a_domain_keeps_what_was_typed_and_takes_nothing_for_markup(
     assert_eq!(page.matches("aria-invalid").count(), 1, "{page}");
 }
 
-#[test]
-fn failures_of_all_hosts_are_merged_with_the_newest_first() {
-    let page = failures::render(&replies(), true).into_string();
-    assert_has(&page, &[">40<", "mx2 counted only failures since", "mx3 did not answer within 4"]);
-    let at = |to: &str| page.find(to).unwrap();
-    assert!(at("u30@acme.test") < at("u20@acme.test") && at("u20@acme.test") < at("u10@"));
-}
-
 #[tokio::test]
 async fn an_incident_comes_first_and_is_among_the_outages() {
     let login = login(vec![add("acme.test"), fails("acme.test")]).await;
@@ -238,7 +211,7 @@ async fn an_incident_comes_first_and_is_among_the_outages() {
         &domain_page(&login, FormInput::default(), Duration::ZERO),
         &["server rejects us", "ongoing"],
     );
-    let setup = setup::render(&login, NOW).into_string();
+    let setup = setup::render(&login).into_string();
     assert_has(&setup, &["<code>192.0.2.2</code><span>mx2</span>", "<code>mx-a.relay.test</code>"]);
 }
 
@@ -294,12 +267,12 @@ async fn a_migration_lists_the_required_changes_and_the_date() {
     };
     let mut steps = [plan, announce].map(Command::Migration).to_vec();
     let waiting = login(steps.clone()).await;
-    let page = overview(&waiting, "") + &setup::render(&waiting, NOW).0;
+    let page = overview(&waiting, "") + &setup::render(&waiting).0;
     assert!(!page.contains("mx-c") && !page.contains("works until"), "{page}");
     let (name, addresses) = ("mx-c.relay.test".to_owned(), vec![[192, 0, 2, 1].into()]);
     steps.push(NameCommand::Observed { name, host: Some(1), ttl_s: 60, addresses }.into());
     let before = login(steps.clone()).await;
-    let page = overview(&before, "") + &setup::render(&before, NOW).0;
+    let page = overview(&before, "") + &setup::render(&before).0;
     for part in [
         "Some of your MX names are changing. We will send you a message about it.",
         "<code>mx-a.relay.test</code><span>works until <time datetime=\"2010-04-29T14:00:00Z\">",

@@ -1,53 +1,74 @@
 //! Authenticates requests to customer pages, and provides the helpers that build their responses.
 
-use std::collections::HashMap;
-use std::net::IpAddr;
 use std::sync::Arc;
-use std::time::Instant;
 
 use axum::extract::{FromRequestParts, Path, Query, Request};
 use axum::http::request::Parts;
 use axum::http::{StatusCode, Uri, header};
 use axum::response::{IntoResponse, Redirect, Response};
 use maud::{Markup, html};
-use mxfleet_admin::queue::FleetQueues;
+use mxfleet_admin::caller::Caller;
+use mxfleet_admin::credential::Credential;
+use mxfleet_admin::http::Visitor;
+use mxfleet_admin::pages::PageCall;
+use mxfleet_admin::protocol::{ApiError, ErrorKind};
 use mxfleet_admin::run_blocking;
 use mxfleet_admin::turns::Turn;
-use mxfleet_service::customers::portal::{PortalError, link_actor};
-use mxfleet_service::probe::TestPermit;
-use mxfleet_state::customers::CustomerStatus;
+use mxfleet_base::system::secret::Secret;
+use mxfleet_service::customers::links;
+use mxfleet_state::settings::Settings;
 use serde::Deserialize;
 use serde::de::DeserializeOwned;
-use tokio::sync::AcquireError;
 use tokio::time::timeout;
 
-use super::super::{SiteState, page};
+use super::super::{SiteState, error_page, page};
 use super::frame::{Confirmation, Frame};
-use super::{Login, TURN_TIMEOUT, describe_failed_change, invalid_link_page, login};
-use crate::components::{Level, alert, heading, read_form};
+use super::{Login, TURN_TIMEOUT, render_public_page};
+use crate::components::{Level, alert, heading, read_form, status_icon};
+use crate::shared::{ErrorPage, Visit};
 
 /// A request to a customer page whose login link has been validated.
 pub(super) struct CustomerRequest {
     pub(super) shared: SiteState,
+    pub(super) caller: Caller,
     pub(super) login: Arc<Login>,
     uri: Uri,
     is_from_browser: bool,
 }
 
-/// The error response to a request that cannot be fulfilled.
-pub(super) struct ErrorPage(Box<Response>);
+/// A request that does not count against the customer's quota.
+pub(super) struct Unlimited(pub(super) CustomerRequest);
 
-pub(super) type PageResult = Result<Response, ErrorPage>;
-
-impl From<Response> for ErrorPage {
-    fn from(response: Response) -> Self {
-        Self(Box::new(response))
-    }
+#[derive(Deserialize)]
+struct LinkPath {
+    secret: String,
 }
 
-impl IntoResponse for ErrorPage {
-    fn into_response(self) -> Response {
-        *self.0
+impl FromRequestParts<SiteState> for Unlimited {
+    type Rejection = ErrorPage;
+
+    async fn from_request_parts(parts: &mut Parts, shared: &SiteState) -> Result<Self, ErrorPage> {
+        let path = Path::<LinkPath>::from_request_parts(parts, shared).await.ok();
+        let secret = path.and_then(|Path(path)| path.secret.parse::<Secret>().ok());
+        let (Some(secret), Some(&Visitor(client))) = (secret, parts.extensions.get()) else {
+            return Err(invalid_link_page(shared));
+        };
+        let refuse = |error: ApiError| match error.kind {
+            ErrorKind::Unauthorized => invalid_link_page(shared),
+            kind => error_page(shared, kind.status(), &describe(&error, false)).into(),
+        };
+        let credential = Credential::CustomerLink(secret.hash());
+        let caller = shared.backend.caller(credential, client).await.map_err(refuse)?;
+        let view = caller.ask(PageCall::Customer).await.map_err(refuse)?;
+        let (identity, path) = (caller.identity().clone(), links::path(&secret));
+        let accepted = parts.headers.get(header::ACCEPT).and_then(|value| value.to_str().ok());
+        Ok(Self(CustomerRequest {
+            shared: shared.clone(),
+            caller,
+            login: Arc::new(Login { view, identity, path }),
+            uri: parts.uri.clone(),
+            is_from_browser: accepted.is_some_and(|types| types.contains("text/html")),
+        }))
     }
 }
 
@@ -55,12 +76,84 @@ impl FromRequestParts<SiteState> for CustomerRequest {
     type Rejection = ErrorPage;
 
     async fn from_request_parts(parts: &mut Parts, shared: &SiteState) -> Result<Self, ErrorPage> {
-        let path = Path::<HashMap<String, String>>::from_request_parts(parts, shared).await;
-        let found = path.ok().and_then(|Path(path)| login(shared, path.get("secret")?));
-        let login = Arc::new(found.ok_or_else(|| invalid_link_page(shared))?);
-        let accepted = parts.headers.get(header::ACCEPT).and_then(|value| value.to_str().ok());
-        let is_from_browser = accepted.is_some_and(|types| types.contains("text/html"));
-        Ok(Self { shared: shared.clone(), login, uri: parts.uri.clone(), is_from_browser })
+        let Unlimited(visit) = Unlimited::from_request_parts(parts, shared).await?;
+        visit.caller.count_request().map_err(|error| visit.failed_read(&error))?;
+        Ok(visit)
+    }
+}
+
+fn invalid_link_page(shared: &SiteState) -> ErrorPage {
+    let content = html! {
+        h1 { (status_icon(Level::Reduced)) span { "This link is invalid or has expired." } }
+        p { "Links are valid for a limited time. " a href="/customer" { "Request a new link" } }
+    };
+    page(StatusCode::NOT_FOUND, render_public_page(shared, "Invalid link", &content)).into()
+}
+
+/// Words the error of a call for a customer, who knows nothing of roles, hosts or quorums.
+pub(super) fn describe(error: &ApiError, is_change: bool) -> String {
+    let text = match (error.kind, is_change) {
+        (ErrorKind::Unauthorized, _) => "This link is invalid or has expired.",
+        (ErrorKind::Forbidden, _) => {
+            "This link has the rights of the operator who made it, which do not allow this."
+        }
+        // The limits of server tests have no time to wait, and are worded for visitors.
+        (ErrorKind::TooManyRequests, _) if error.retry_after.is_none() => &error.error,
+        (ErrorKind::TooManyRequests, _) => "Too many requests. Please try again in a minute.",
+        (ErrorKind::Unavailable, _) if error.request_id.is_some() => {
+            "It is unknown whether this was changed. Please check, and try again."
+        }
+        (ErrorKind::Unavailable, true) => {
+            "Nothing was changed: most servers cannot be reached. Please try again in a few minutes."
+        }
+        (ErrorKind::Unavailable, false) => {
+            "This server is busy, or cut off from the others. Please try again in a few minutes."
+        }
+        (ErrorKind::NotFound | ErrorKind::Conflict | ErrorKind::Invalid, true) => {
+            return format!("Nothing was changed: {error}.");
+        }
+        (ErrorKind::NotFound | ErrorKind::Conflict | ErrorKind::Invalid, false) => {
+            return format!("This page cannot be shown: {error}.");
+        }
+    };
+    text.to_owned()
+}
+
+impl Visit for CustomerRequest {
+    fn caller(&self) -> &Caller {
+        &self.caller
+    }
+
+    fn settings(&self) -> &Settings {
+        self.login.public.settings()
+    }
+
+    fn base(&self) -> &str {
+        &self.login.path
+    }
+
+    fn page(&self, title: &str, place: &str, head: &Markup, content: &Markup) -> Response {
+        page(StatusCode::OK, self.render_page(title, place, head, content))
+    }
+
+    fn failed_read(&self, error: &ApiError) -> ErrorPage {
+        self.failed_call(error, &describe(error, false))
+    }
+
+    fn failed_change(&self, error: &ApiError) -> ErrorPage {
+        self.failed_call(error, &describe(error, true))
+    }
+
+    fn missing_message(&self, error: &ApiError) -> ErrorPage {
+        self.failed_call(error, &format!("Message not found: {error}."))
+    }
+
+    async fn parse_form<T: DeserializeOwned>(&self, request: Request) -> Result<T, ErrorPage> {
+        read_form(request).await.map_err(|(status, why)| self.error_page(status, why))
+    }
+
+    async fn page_turn(&self) -> Result<Option<Turn>, ErrorPage> {
+        Ok(Some(self.page_turn_after(async {}).await?.0))
     }
 }
 
@@ -75,61 +168,17 @@ impl CustomerRequest {
         Query::try_from_uri(&self.uri).map(|Query(fields)| fields).unwrap_or_default()
     }
 
-    /// Parses the form in the body of `request`, and turns an error into an error page.
-    pub(super) async fn parse_form<T: DeserializeOwned>(
-        &self,
-        request: Request,
-    ) -> Result<T, ErrorPage> {
-        read_form(request).await.map_err(|(status, why)| self.error_page(status, why))
-    }
-
-    /// Returns the name under which the audit log records the holder of the login link.
-    pub(super) fn actor(&self) -> String {
-        link_actor(&self.shared.cluster.view(), &self.login.secret, &self.login.customer)
-    }
-
-    /// Returns a client for the queues of all hosts. The client is not restricted to this customer,
-    /// so each call must name the customer as the owner of the mail.
-    pub(super) fn fleet_queues<'a>(&'a self, actor: &'a str) -> FleetQueues<'a> {
-        let SiteState { queues, traces, audit, .. } = &self.shared;
-        FleetQueues { queues, traces, audit, host: None, actor }
-    }
-
-    /// Returns an error page if the customer is suspended, and so may not submit forms.
-    pub(super) fn require_active(&self) -> Result<(), ErrorPage> {
-        let why = "Your service is suspended, so nothing can be changed.";
-        match self.login.customer.status {
-            CustomerStatus::Active => Ok(()),
-            CustomerStatus::Suspended => Err(self.error_page(StatusCode::FORBIDDEN, why)),
-        }
-    }
-
-    /// Waits for a free slot to build a page. The slot is held until the returned `Turn` is
-    /// dropped.
-    pub(super) async fn page_turn(&self) -> Result<Turn, ErrorPage> {
-        Ok(self.page_turn_after(async {}).await?.0)
-    }
-
     /// Runs the DNS `lookups` first, and then waits for a slot to build a page, so that slow name
     /// servers occupy no shared slot.
     pub(super) async fn page_turn_after<T>(
         &self,
         lookups: impl Future<Output = T>,
     ) -> Result<(Turn, T), ErrorPage> {
-        self.with_turn_timeout(self.shared.work.pages.take_after(Some(self.login.owner()), lookups))
-            .await
-    }
-
-    /// Waits for a free slot to make a change for this customer.
-    pub(super) async fn change_turn(&self) -> Result<Turn, ErrorPage> {
-        self.with_turn_timeout(self.shared.quotas.change_turns.take(Some(self.login.owner()))).await
-    }
-
-    async fn with_turn_timeout<T>(
-        &self,
-        turn: impl Future<Output = Result<T, AcquireError>>,
-    ) -> Result<T, ErrorPage> {
-        timeout(TURN_TIMEOUT, turn).await.ok().and_then(Result::ok).ok_or_else(|| self.busy_page())
+        let turn = self.shared.work.pages.take_after(Some(self.login.owner()), lookups);
+        timeout(TURN_TIMEOUT, turn).await.ok().and_then(Result::ok).ok_or_else(|| {
+            let why = "The server is busy. Please try again in a minute.";
+            self.error_page(StatusCode::SERVICE_UNAVAILABLE, why)
+        })
     }
 
     /// Runs `work` in a blocking thread. Use this for work that grows with the number of domains or
@@ -160,11 +209,8 @@ impl CustomerRequest {
     }
 
     /// Builds the response for a customer page whose heading is just its `title`.
-    pub(super) fn page(&self, title: &str, place: &str, content: &Markup) -> Response {
-        page(
-            StatusCode::OK,
-            self.render_page(title, place, &heading(&[], title, &html! {}), content),
-        )
+    pub(super) fn titled_page(&self, title: &str, place: &str, content: &Markup) -> Response {
+        self.page(title, place, &heading(&[], title, &html! {}), content)
     }
 
     /// Returns the response to a successful change. A browser is redirected to `path`, so that
@@ -174,39 +220,20 @@ impl CustomerRequest {
             let joint = if path.contains('?') { '&' } else { '?' };
             return Redirect::to(&format!("{path}{joint}done={}", done.code())).into_response();
         }
-        self.page("Done", "/done", &alert(Level::Good, &html! { (done.message()) }))
+        self.titled_page("Done", "/done", &alert(Level::Good, &html! { (done.message()) }))
     }
 
     /// Builds an error page with the given HTTP `status` and the message `why`.
     pub(super) fn error_page(&self, status: StatusCode, why: &str) -> ErrorPage {
-        let back = html! { p { a href=(self.login.path()) { "Back to your domains" } } };
-        let mut response = self.page(why, "/error", &back);
-        *response.status_mut() = status;
-        response.into()
+        self.error_response(status, why).into()
     }
 
-    /// Builds the error page for a change that failed, or whose result is unknown.
-    pub(super) fn failed_change_page(&self, error: &PortalError) -> ErrorPage {
-        let (status, why) = describe_failed_change(error);
-        self.error_page(status, &why)
+    fn failed_call(&self, error: &ApiError, why: &str) -> ErrorPage {
+        error.with_retry_after(self.error_response(error.kind.status(), why)).into()
     }
 
-    /// Acquires a permit to test the servers of `domain`, or returns a 429 page if a rate limit is
-    /// reached.
-    pub(super) fn acquire_test_permit(
-        &self,
-        visitor: IpAddr,
-        domain: &str,
-    ) -> Result<TestPermit, ErrorPage> {
-        let limiter = &self.shared.probes.local().limiter;
-        let turn = limiter
-            .charge_visitor(visitor, Instant::now())
-            .and_then(|()| limiter.reserve(&self.shared.cluster.view(), domain));
-        turn.map_err(|busy| self.error_page(StatusCode::TOO_MANY_REQUESTS, &busy.to_string()))
-    }
-
-    pub(super) fn busy_page(&self) -> ErrorPage {
-        let why = "The server is busy. Please try again in a minute.";
-        self.error_page(StatusCode::SERVICE_UNAVAILABLE, why)
+    fn error_response(&self, status: StatusCode, why: &str) -> Response {
+        let back = html! { p { a href=(self.login.path) { "Back to your domains" } } };
+        (status, self.titled_page(why, "/error", &back)).into_response()
     }
 }

@@ -1,4 +1,7 @@
-//! Login links: creating them, and mailing them to contacts.
+//! Login links to customer pages: creating them, and mailing them to contacts.
+//!
+//! **Invariant:** the secret of a link is in the notification and in the URL of the page only. The
+//! replicated state has its hash; logs and metrics contain neither.
 
 use std::time::Duration;
 
@@ -8,16 +11,13 @@ use mxfleet_base::system::secret::Secret;
 use mxfleet_cluster::{Cluster, ProposeError};
 use mxfleet_inbound::policy::contacts::{contacts, customers_of};
 use mxfleet_state::customers::Customer;
-use mxfleet_state::domains::DomainChange;
-use mxfleet_state::incidents::MaintenanceWindow;
 use mxfleet_state::links::{LinkCommand, LinkRequest};
-use mxfleet_state::{Command, Request, State, settings};
+use mxfleet_state::{Command, CommandError, Request, State, settings};
 use mxfleet_util::random_id;
 use tokio::time::sleep;
 
-use super::PortalError;
 use crate::customers::mail::variables::{KindVariables, Time};
-use crate::customers::mail::{Draft, Mailer, NotificationKind};
+use crate::customers::mail::{Draft, MailError, Mailer, NotificationKind};
 
 /// The maximum number of customers for which one request mails links to the same contact.
 const CUSTOMERS_MAX: usize = 5;
@@ -35,7 +35,27 @@ pub enum Recipient {
     Contact(Address),
 }
 
-/// Creates, mails and revokes login links, and proposes the changes made with them.
+/// Why a login link could not be created or mailed.
+#[derive(Debug, thiserror::Error)]
+pub enum LinkError {
+    /// Proposing the link to the fleet failed, or its outcome is unknown.
+    #[error(transparent)]
+    Propose(#[from] ProposeError),
+    /// The replicated state rejected the link.
+    #[error(transparent)]
+    Refused(#[from] CommandError),
+    /// The notification was not queued.
+    #[error(transparent)]
+    Mail(#[from] MailError),
+    /// The link's URL cannot be built, because `site.url` is not set.
+    #[error("the address of the site is not configured; set site.url")]
+    NoSiteUrl,
+    /// The operating system provides no random bytes for the link's secret.
+    #[error("the system provides no random bytes")]
+    NoRandomness,
+}
+
+/// Creates and mails login links.
 #[derive(Clone)]
 pub struct Links {
     cluster: Cluster,
@@ -53,15 +73,15 @@ impl Links {
     ///
     /// # Errors
     ///
-    /// Returns [`PortalError::Refused`] if the fleet rejects the link, as for an unknown customer,
-    /// [`PortalError::Propose`] if the proposal fails, and [`PortalError::NoRandomness`] if no
+    /// Returns [`LinkError::Refused`] if the fleet rejects the link, as for an unknown customer,
+    /// [`LinkError::Propose`] if the proposal fails, and [`LinkError::NoRandomness`] if no
     /// secret can be generated.
     pub async fn issue(
         &self,
         customer: &str,
         operator: Option<&str>,
         actor: &str,
-    ) -> Result<Secret, PortalError> {
+    ) -> Result<Secret, LinkError> {
         let requested =
             operator.map_or(LinkRequest::Operator, |name| LinkRequest::Named(name.to_owned()));
         let (secret, request) = new_link_request(customer, actor, requested)?;
@@ -105,10 +125,10 @@ impl Links {
         to: &[Address],
         requested: LinkRequest,
         path: &str,
-    ) -> Result<(), PortalError> {
+    ) -> Result<(), LinkError> {
         let (secret, request) = new_link_request(&customer.id, &actor(customer), requested)?;
         let state = self.cluster.view();
-        let url = url(&state, &secret).ok_or(PortalError::NoSiteUrl)?;
+        let url = url(&state, &secret).ok_or(LinkError::NoSiteUrl)?;
         self.mailer.check_can_queue(&state)?;
         self.propose_with_retries(request).await?;
         let state = self.cluster.view();
@@ -123,7 +143,7 @@ impl Links {
 
     /// Proposes a new link, and retries while there is no quorum, because the visitor expects the
     /// link.
-    async fn propose_with_retries(&self, request: Request) -> Result<(), PortalError> {
+    async fn propose_with_retries(&self, request: Request) -> Result<(), LinkError> {
         let mut attempts = 1;
         loop {
             match self.cluster.propose(request.clone()).await {
@@ -140,87 +160,6 @@ impl Links {
             }
         }
     }
-
-    /// Removes `address` from the blacklist on behalf of the link `secret`, and returns whether it
-    /// was listed.
-    ///
-    /// # Errors
-    ///
-    /// Returns [`PortalError::Refused`] if the link is invalid or may not unblock this address, and
-    /// [`PortalError::Propose`] if the proposal fails, as without a quorum.
-    pub async fn unblock(
-        &self,
-        secret: &Secret,
-        customer: &Customer,
-        address: String,
-    ) -> Result<bool, PortalError> {
-        let command = LinkCommand::Unlist { hash: secret.hash(), address };
-        Ok(self.change(secret, customer, command).await? > 0)
-    }
-
-    /// Announces a maintenance `window` for domains of the customer, or ends it with `None`.
-    ///
-    /// # Errors
-    ///
-    /// Returns [`PortalError::Refused`] if the link or the window is invalid, or the link may not
-    /// change these domains, and [`PortalError::Propose`] if the proposal fails.
-    pub async fn set_maintenance(
-        &self,
-        secret: &Secret,
-        customer: &Customer,
-        domains: Vec<String>,
-        window: Option<MaintenanceWindow>,
-    ) -> Result<(), PortalError> {
-        let command = LinkCommand::SetMaintenance { hash: secret.hash(), domains, window };
-        self.change(secret, customer, command).await.map(drop)
-    }
-
-    /// Applies `change` to domains of the customer, on behalf of the link `secret`.
-    ///
-    /// # Errors
-    ///
-    /// Returns [`PortalError::Refused`] if the link is invalid or may not make this change, and
-    /// [`PortalError::Propose`] if the proposal fails, as without a quorum.
-    pub async fn set_domains(
-        &self,
-        secret: &Secret,
-        customer: &Customer,
-        domains: Vec<String>,
-        change: DomainChange,
-    ) -> Result<(), PortalError> {
-        let command = LinkCommand::SetDomains { hash: secret.hash(), domains, change };
-        self.change(secret, customer, command).await.map(drop)
-    }
-
-    /// Revokes the login link `secret` in the whole fleet.
-    ///
-    /// # Errors
-    ///
-    /// Returns [`PortalError::Refused`] if the link is already invalid. After
-    /// [`PortalError::Propose`], as without a quorum, the link may still be valid.
-    pub async fn revoke(&self, secret: &Secret, customer: &Customer) -> Result<(), PortalError> {
-        self.change(secret, customer, LinkCommand::End { hash: secret.hash() }).await?;
-        Ok(())
-    }
-
-    async fn change(
-        &self,
-        secret: &Secret,
-        customer: &Customer,
-        command: LinkCommand,
-    ) -> Result<u64, PortalError> {
-        let actor = link_actor(&self.cluster.view(), secret, customer);
-        Ok(self.cluster.change(&actor, wall_time(), Command::Link(command)).await??)
-    }
-}
-
-/// Returns the audit log's name for the user of a link: its customer, or the operator who created
-/// it.
-pub fn link_actor(state: &State, secret: &Secret, customer: &Customer) -> String {
-    match state.links().operator(&secret.hash()) {
-        Some(operator) => format!("{} (page of {})", operator.name, actor(customer)),
-        None => actor(customer),
-    }
 }
 
 /// Returns the URL of a login link, or `None` if `site.url` is not set.
@@ -235,7 +174,7 @@ pub fn path(secret: &Secret) -> String {
 }
 
 /// Returns the name of `customer` as an actor in the audit log.
-fn actor(customer: &Customer) -> String {
+pub fn actor(customer: &Customer) -> String {
     format!("customer {}", customer.id)
 }
 
@@ -243,8 +182,8 @@ fn new_link_request(
     customer: &str,
     actor: &str,
     request: LinkRequest,
-) -> Result<(Secret, Request), PortalError> {
-    let secret = Secret::new().ok_or(PortalError::NoRandomness)?;
+) -> Result<(Secret, Request), LinkError> {
+    let secret = Secret::new().ok_or(LinkError::NoRandomness)?;
     let (hash, customer) = (secret.hash(), customer.to_owned());
     let command = Command::Link(LinkCommand::Issue { hash, customer, request });
     Ok((secret, Request::new(random_id(), actor, wall_time(), command)))

@@ -5,12 +5,10 @@ use std::cmp::Reverse;
 use std::collections::BTreeMap;
 
 use maud::{Markup, html};
-use mxfleet_fleet::peers::NodeAnswer;
+use mxfleet_admin::queue::{FromHosts, Suppressed};
 use mxfleet_reports::trace::Failure;
-use mxfleet_service::customers::portal::MailSummary;
 use mxfleet_util::UnixTime;
 
-use super::queued::unanswered_hosts;
 use crate::components::mail::sender_label;
 use crate::components::{Table, card, empty_state, incomplete_alert, time, time_from_rfc3339};
 
@@ -22,13 +20,13 @@ const DOMAINS_MAX: usize = 50;
 
 /// Renders the failures in the traces of all hosts, including mail that is no longer kept.
 /// `with_newest` adds a list of individual failures, for a page that has no kept mail to list.
-pub(super) fn render(replies: &[NodeAnswer<MailSummary>], with_newest: bool) -> Markup {
+pub(super) fn render(all: &FromHosts<Vec<(String, Suppressed)>>, with_newest: bool) -> Markup {
     let (mut counts, mut lines) = (BTreeMap::<&str, u64>::new(), Vec::<&Failure>::new());
-    for found in replies.iter().filter_map(|one| one.answer.as_ref().ok()) {
-        for (domain, count) in &found.suppressed.counts {
+    for (_, found) in &all.result {
+        for (domain, count) in &found.counts {
             *counts.entry(domain).or_default() += count;
         }
-        lines.extend(&found.suppressed.newest);
+        lines.extend(&found.newest);
     }
     let mut counts: Vec<(&str, u64)> = counts.into_iter().collect();
     counts.sort_by_key(|(_, count)| Reverse(*count));
@@ -49,8 +47,8 @@ pub(super) fn render(replies: &[NodeAnswer<MailSummary>], with_newest: bool) -> 
         .column("Failed", |failure| time(UnixTime::from_us(failure.at_us)))
         .text_column("Reply", |failure| html! { (failure.reply) });
     html! {
-        (incomplete_alert(&unanswered_hosts(replies)))
-        @for one in replies { (partial_count_note(one)) }
+        (incomplete_alert(&all.problems))
+        @for (host, found) in &all.result { (partial_count_note(host, found)) }
         @if counts.is_empty() {
             (empty_state("No mail has failed without a bounce."))
         } @else {
@@ -61,11 +59,11 @@ pub(super) fn render(replies: &[NodeAnswer<MailSummary>], with_newest: bool) -> 
 }
 
 /// Renders a note if a host has counted the failures in only the newest part of a large trace.
-fn partial_count_note(one: &NodeAnswer<MailSummary>) -> Markup {
+fn partial_count_note(host: &str, found: &Suppressed) -> Markup {
     html! {
-        @if let Some(since) = one.answer.as_ref().ok().and_then(MailSummary::counted_since) {
+        @if let Some(since) = &found.since {
             p .aside {
-                (one.node)
+                (host)
                 @if since.is_empty() {
                     " did not finish counting, so its failures are not included."
                 } @else {
@@ -73,5 +71,35 @@ fn partial_count_note(one: &NodeAnswer<MailSummary>) -> Markup {
                 }
             }
         }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn failures_of_all_hosts_are_merged_with_the_newest_first() {
+        let line = |minute: u64| Failure {
+            at_us: minute * 60_000_000,
+            id: "1".to_owned(),
+            from: "<script>".to_owned(),
+            to: format!("u{minute}@acme.test"),
+            reply: "<script>".to_owned(),
+        };
+        let found = |host: &str, minutes: [u64; 2], since: Option<&str>| {
+            let (counts, since) = (vec![("acme.test".to_owned(), 20)], since.map(str::to_owned));
+            (host.to_owned(), Suppressed { counts, newest: minutes.map(line).to_vec(), since })
+        };
+        let since = Some("2010-04-28T01:00:00Z");
+        let result = vec![found("mx1", [10, 30], None), found("mx2", [120, 20], since)];
+        let problems = vec!["mx3 did not answer within 4 seconds".to_owned()];
+        let page = render(&FromHosts { result, problems }, true).into_string();
+        for part in [">40<", "mx2 counted only failures since", "mx3 did not answer within 4"] {
+            assert!(page.contains(part), "{part:?} is not in\n{page}");
+        }
+        assert!(!page.contains("<script>"), "{page}");
+        let at = |to: &str| page.find(to).unwrap();
+        assert!(at("u30@acme.test") < at("u20@acme.test") && at("u20@acme.test") < at("u10@"));
     }
 }

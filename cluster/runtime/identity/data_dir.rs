@@ -17,6 +17,7 @@ use std::path::{Path, PathBuf};
 
 use mxfleet_state::HostId;
 use mxfleet_util::{UnixTime, block_in_place, replace_file};
+use pem::{EncodeConfig, LineEnding, Pem};
 use rustls::pki_types::pem::PemObject as _;
 use rustls::pki_types::{CertificateDer, PrivateKeyDer};
 use serde::{Deserialize, Serialize};
@@ -240,21 +241,8 @@ fn invalid_data(what: String) -> io::Error {
 
 /// Encodes a certificate as PEM (RFC 7468).
 fn to_pem(certificate: &CertificateDer<'_>) -> String {
-    const ALPHABET: &[u8; 64] = b"ABCDEFGHIJKLMNOPQRSTUVWXYZabcdefghijklmnopqrstuvwxyz0123456789+/";
-    let mut text = String::from("-----BEGIN CERTIFICATE-----");
-    for (at, three) in certificate.as_ref().chunks(3).enumerate() {
-        if at % 16 == 0 {
-            text.push('\n');
-        }
-        let byte = |i: usize| u32::from(three.get(i).copied().unwrap_or(0));
-        let bits = byte(0) << 16 | byte(1) << 8 | byte(2);
-        for i in 0..4 {
-            let index = usize::try_from(bits >> (18 - 6 * i) & 63).unwrap_or(0);
-            text.push(if i <= three.len() { char::from(ALPHABET[index]) } else { '=' });
-        }
-    }
-    text.push_str("\n-----END CERTIFICATE-----\n");
-    text
+    let config = EncodeConfig::new().set_line_ending(LineEnding::LF);
+    pem::encode_config(&Pem::new("CERTIFICATE", certificate.as_ref()), config)
 }
 
 #[cfg(test)]

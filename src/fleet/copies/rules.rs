@@ -52,29 +52,80 @@ pub(crate) struct VerificationFacts {
     pub(crate) is_overdue: bool,
 }
 
+/// What the replies of the other hosts mean for an owner that verifies a message.
+#[derive(Debug, Clone, Copy)]
+struct Findings {
+    /// Whether some host is changing the record.
+    is_changing: bool,
+    holder: Holder,
+    /// Whether some host may have taken the message over, and cannot be asked.
+    has_rival: bool,
+}
+
+/// What is known about the holder that the record names.
+#[derive(Debug, Clone, Copy)]
+enum Holder {
+    /// The holder has the same record, so nobody has taken the message over.
+    Agrees,
+    /// There is no holder that could have delivered the message.
+    Harmless,
+    /// The holder may have delivered the message, and forgotten it or left.
+    InDoubt,
+}
+
+impl Findings {
+    fn new(record: Ownership, claim: VerificationFacts, replies: &Replies) -> Self {
+        // A host that was lost before this host cannot have taken the message over.
+        let was_lost_first = |at| claim.lost_at > Some(at);
+        let may_own = |reply: &Reply| match *reply {
+            Reply::Same | Reply::Missing => false,
+            Reply::Changing | Reply::Unknown => true,
+            Reply::Lost(at) => claim.lost_at.is_some() && !was_lost_first(at),
+        };
+        let holder = match record.holder().map(|host| replies.get(&host)) {
+            Some(Some(Reply::Same)) => Holder::Agrees,
+            Some(Some(Reply::Lost(at))) if was_lost_first(*at) => Holder::Harmless,
+            Some(_) => Holder::InDoubt,
+            // The record of a transfer always names a holder. So a received record without a holder
+            // was written by this host, before its disk was rolled back.
+            None if claim.lost_at.is_none() => Holder::InDoubt,
+            None => Holder::Harmless,
+        };
+        Self {
+            is_changing: replies.values().any(|reply| *reply == Reply::Changing),
+            holder,
+            has_rival: claim.is_contested && replies.values().any(may_own),
+        }
+    }
+}
+
 /// Decides whether an owner may deliver a message of which another host may have a newer record.
+///
+/// The owner waits while an answer may still show that another host has the message, but not once
+/// it is overdue: a duplicate is better than a loss. It then marks the message, unless it can rule
+/// out that any host has sent it. The first case that applies decides:
+///
+/// | Case | Until it is overdue | From then on |
+/// | --- | --- | --- |
+/// | A host is changing the record | Wait | The next cases decide |
+/// | The holder agrees | As recorded | As recorded |
+/// | There is a rival | Wait | Mark |
+/// | This host may be lost | Wait | The next cases decide |
+/// | The message is contested, and the holder in doubt | Mark | Mark |
+/// | Otherwise | As recorded | As recorded |
+///
+/// "As recorded" delivers a parked message, and marks any other, whose delivery may have begun.
 pub(crate) fn verify(record: Ownership, claim: VerificationFacts, replies: &Replies) -> Decision {
-    let holder = record.holder().map(|host| replies.get(&host).copied());
-    // A host that was lost before this host cannot have taken the message over.
-    let was_lost_first = |reply| matches!(reply, Reply::Lost(at) if claim.lost_at > Some(at));
-    let may_own = |reply: &Reply| match reply {
-        Reply::Same | Reply::Missing => false,
-        Reply::Changing | Reply::Unknown => true,
-        Reply::Lost(_) => claim.lost_at.is_some() && !was_lost_first(*reply),
-    };
-    let has_rival = claim.is_contested && replies.values().any(may_own);
-    if !claim.is_overdue && replies.values().any(|reply| *reply == Reply::Changing) {
-        Decision::Wait
-    } else if holder == Some(Some(Reply::Same)) {
-        deliver_or_mark(record.is_parked())
-    } else if !claim.is_overdue && (has_rival || claim.may_be_lost) {
-        Decision::Wait
-    } else {
-        // The record of a transfer always names a holder. So a received record without a holder was
-        // written by this host, before its disk was rolled back.
-        let is_received = claim.lost_at.is_none();
-        let lacks_holder = holder.map_or(is_received, |reply| !reply.is_some_and(was_lost_first));
-        deliver_or_mark(record.is_parked() && !has_rival && !(claim.is_contested && lacks_holder))
+    let VerificationFacts { is_contested, may_be_lost, is_overdue, lost_at: _ } = claim;
+    let as_recorded = deliver_or_mark(record.is_parked());
+    match Findings::new(record, claim, replies) {
+        Findings { is_changing: true, .. } if !is_overdue => Decision::Wait,
+        Findings { holder: Holder::Agrees, .. } => as_recorded,
+        Findings { has_rival: true, .. } if !is_overdue => Decision::Wait,
+        Findings { has_rival: true, .. } => Decision::MarkAndDeliver,
+        Findings { .. } if may_be_lost && !is_overdue => Decision::Wait,
+        Findings { holder: Holder::InDoubt, .. } if is_contested => Decision::MarkAndDeliver,
+        Findings { .. } => as_recorded,
     }
 }
 

@@ -9,19 +9,18 @@ use std::pin::pin;
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
-use mxfleet_base::smtp::{Destination, Failure, Response};
+use mxfleet_base::smtp::{Destination, Failure};
 use mxfleet_base::system::clock::{self, micros};
 use mxfleet_base::telemetry::delivery_log::Delays;
 use mxfleet_spool::ReadError;
 use mxfleet_state::domains::Period;
 use mxfleet_state::settings;
-use mxfleet_util::panics;
 
 use super::maintenance::current_maintenance;
 use super::servers::{RouteServers, ServerConnection, TriedServers};
 use super::state::Job;
 use super::{Engine, QueueManager};
-use crate::attempt::{self, Attempt, AttemptResults, LoadedMessage, NextStep, Progress};
+use crate::attempt::{self, Attempt, AttemptResults, LoadedMessage};
 use crate::route::RouteInUse;
 use crate::schedule::{self, DeferredBy, DeferredJob, Permit};
 use crate::verdict::{DeferralScope, Reason, Verdict};
@@ -147,131 +146,13 @@ impl Engine {
         self.lock().reserve_next_job(permit, job);
     }
 
-    /// Offers a message to the servers of its route in order, until no recipient is left that the
-    /// next server may accept. Returns the next job of the connection.
-    async fn offer(
+    /// Returns a job to the schedule when its message could not be offered to any server.
+    pub(super) async fn end_without_attempt(
         self: &Arc<Self>,
         permit: &Permit,
-        servers: &mut RouteServers,
-        mut job: Job,
-    ) -> Option<Job> {
-        // Each message tries the servers in the order of their preference (RFC 5321 section 5.1).
-        let mut tried = TriedServers::default();
-        let messages_max = self.parts.limits.messages_per_connection_max;
-        let message = match self.load(&mut job).await {
-            Ok(message) => message,
-            Err(error) => {
-                let sent = servers.sent_if_reusable(&tried, messages_max);
-                return self.skip_job(permit, job, &error, sent);
-            }
-        };
-        let mut progress = Progress::new(job.ticket.recipients.as_slice(), |one| message.rank(one));
-        progress.form().is_separate = job.ticket.is_separate;
-        let mut last: Option<(Attempt, AttemptResults)> = None;
-        let (origin, domain) = (&message.envelope.origin, servers.domain.clone());
-        while let Some(server) = servers.next_connection(self, permit, origin, &mut tried).await {
-            // The intent is declared only once a server answers, so that mail for a server that is
-            // down stays parked, and a takeover repeats none of it.
-            if last.is_none() && !self.declare_intent(permit, &job).await {
-                let sent = servers.sent_if_reusable(&tried, messages_max);
-                return self.skip_job(permit, job, &LoadError::NoPermit, sent);
-            }
-            panics::failpoint("deliver", || format!("{:?}", message.envelope.recipients));
-            let before = *progress.form();
-            // This is read before the attempt, because a later delivery may follow a repair that
-            // came too late for this message.
-            let delivered_at = domain.as_ref().and_then(|it| self.health().last_delivery_at(it));
-            let (responses, later) =
-                self.send_transaction(server, &job, &message, &mut progress).await;
-            if responses.iter().all(|(_, response)| *response == Response::NotTried) {
-                // A server that hangs up after refusing one form of the message has not failed, so
-                // the refusal counts as a transaction.
-                server.sent += u32::from(*progress.form() != before);
-                self.update(|state, now| state.release_next_job(permit, now));
-                servers.handle_disconnect(&mut tried).await;
-                continue;
-            }
-            server.sent += 1;
-            let attempt = self.describe_smtp_attempt(domain.clone(), server, &job, &message);
-            let facts = (server.connection.role(), delivered_at);
-            let has_other = |one| servers.has_other_server(&tried) || progress.is_deferred(one);
-            let mut judged = self.judge(&attempt, responses, facts, has_other);
-            judged.untried.extend(later);
-            judged.is_separate = progress.form().is_separate;
-            let goes_on = match progress.advance(&judged) {
-                NextStep::Finish => false,
-                NextStep::SameServer => {
-                    !(progress.can_pause() && self.should_yield(permit, servers, &judged, &tried))
-                }
-                NextStep::NextServer => servers.move_to_next_server(&mut tried).await,
-            };
-            // Recipients that the previous server deferred keep that result, unless this one has
-            // answered for them.
-            if let Some((_, earlier)) = last.take() {
-                judged.merge(earlier);
-            }
-            let goes_on = goes_on && self.record_final_results(&attempt, &mut judged).await;
-            if goes_on {
-                // This server's success is recorded now, because the next connection may go to
-                // another server, or fail.
-                self.update(|state, now| {
-                    state.schedule.record_success(permit, now);
-                    state.release_next_job(permit, now);
-                });
-            }
-            last = Some((attempt, AttemptResults { is_interrupted: goes_on, ..judged }));
-            if !goes_on {
-                break;
-            }
-        }
-        if let Some((attempt, mut judged)) = last {
-            // Recipients that were never tried come first in the next attempt, so immediate retries
-            // cannot repeat endlessly.
-            let has_new = judged.untried.iter().any(|one| message.attempts(*one) == 0);
-            judged.has_progress |= judged.is_interrupted && !tried.has_moved && has_new;
-            let sent = servers.sent_if_reusable(&tried, messages_max);
-            return self.finish(permit, job, attempt, judged, sent).await;
-        }
-        // No server was reached, so the recipients have no attempt to count.
-        job.message = Some(message);
-        self.end_without_attempt(permit, job, tried).await;
-        None
-    }
-
-    /// Sends a message to its next batch of recipients. Returns the server's response for each, and
-    /// the recipients that are left for later transactions.
-    async fn send_transaction(
-        &self,
-        server: &mut ServerConnection,
-        job: &Job,
-        message: &LoadedMessage,
-        progress: &mut Progress,
-    ) -> (Vec<(u32, Response)>, Vec<u32>) {
-        let (now, later) = progress.recipients(server.server);
-        let (now, later) = (now.to_vec(), later.to_vec());
-        let delimiters =
-            self.parts.cluster.view().settings().get(settings::recipient::DELIMITER).to_owned();
-        let (paths, how) = (&*self.parts.return_paths, (progress.form(), &*delimiters));
-        let entry = (&self.parts.spool, job.ticket.id);
-        (attempt::send(&mut server.connection, paths, entry, message, &now, how).await, later)
-    }
-
-    /// Returns whether a message should let other mail go first before it opens another connection
-    /// or sends its text again. With a thousand recipients, it may have to do either a hundred
-    /// times.
-    fn should_yield(
-        &self,
-        permit: &Permit,
-        servers: &mut RouteServers,
-        judged: &AttemptResults,
-        tried: &TriedServers,
-    ) -> bool {
-        let is_costly = judged.is_separate || servers.sent_if_reusable(tried, u32::MAX).is_none();
-        is_costly && !tried.has_moved && self.lock().schedule.has_waiting_jobs(permit)
-    }
-
-    /// Returns a job to the schedule when its message could not be offered to any server.
-    async fn end_without_attempt(self: &Arc<Self>, permit: &Permit, job: Job, tried: TriedServers) {
+        job: Job,
+        tried: TriedServers,
+    ) {
         if let Some((relay, failure)) = tried.own_error {
             suspend(self, permit, Some(relay), &failure);
         }
@@ -298,7 +179,7 @@ impl Engine {
 
     /// Announces to the holders of copies that a message is about to be sent. Returns `false` if
     /// the message must wait.
-    async fn declare_intent(self: &Arc<Self>, permit: &Permit, job: &Job) -> bool {
+    pub(super) async fn declare_intent(self: &Arc<Self>, permit: &Permit, job: &Job) -> bool {
         let queue = QueueManager { engine: Arc::clone(self) };
         self.parts.holders.declare_intent(&queue, job.ticket.id, permit.destination()).await
     }
@@ -402,7 +283,7 @@ impl Engine {
     }
 
     /// Describes the attempt that has just ended on the connection to `server`.
-    fn describe_smtp_attempt(
+    pub(super) fn describe_smtp_attempt(
         &self,
         domain: Option<Period>,
         server: &ServerConnection,

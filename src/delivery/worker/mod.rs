@@ -20,6 +20,7 @@ mod gathered;
 mod interface;
 mod kept;
 mod maintenance;
+mod offer;
 mod operate;
 mod outages;
 mod poison;

@@ -215,23 +215,24 @@ fn print_summary(
     if output == Output::Json {
         return write_json(&WithProblems { result: summary, problems });
     }
+    let whole = summary.whole.unwrap_or_default();
     write_out(&format!(
         "{totals}{} to {}, {} held, {}{} bytes, oldest {}, {}{}{}\n",
         pluralize(summary.messages, "message"),
         pluralize(summary.recipients, "recipient"),
         summary.held,
-        match summary.without_copy {
+        match whole.without_copy {
             0 => String::new(),
             count => format!("{count} without a copy on another host, "),
         },
-        summary.bytes,
+        whole.bytes,
         summary.oldest_seconds.map_or("-".to_owned(), abbreviate_seconds),
         pluralize(summary.connections as u64, "connection"),
-        match summary.kept {
+        match whole.kept {
             0 => String::new(),
             count => format!("; {} kept", pluralize(count, "failed message")),
         },
-        match summary.quarantined {
+        match whole.quarantined {
             0 => String::new(),
             count => format!("; {count} in the quarantine"),
         },

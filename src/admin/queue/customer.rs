@@ -1,11 +1,10 @@
-//! The mail of one customer on all hosts: its part of a summary, a retry of all of it, and the
-//! count of its failures.
+//! The mail of one customer on all hosts: a retry of all of it, and the count of its failures.
 
 use std::time::Duration;
 
 use mxfleet_base::smtp::Destination;
 use mxfleet_cluster::Topic;
-use mxfleet_delivery::queue::{DestinationState, DestinationView, QueueSummary};
+use mxfleet_delivery::queue::{DestinationState, DestinationView};
 use mxfleet_delivery::worker::QueueManager;
 use mxfleet_fleet::peers::{NodeAnswer, QueryHandler};
 use mxfleet_reports::trace::{Failure, FailureQuery, Trace};
@@ -24,30 +23,6 @@ const TRACE_TIMEOUT: Duration = Duration::from_secs(2);
 const FAILED_DOMAINS_MAX: usize = 200;
 /// The number of newest failures that a host lists.
 const NEWEST_FAILURES_MAX: usize = 10;
-
-/// Reduces a host's summary to what the customer `owner` may know.
-pub(super) fn own_part(all: QueueSummary, owner: OwnerId, state: &State) -> QueueSummary {
-    // The host has selected by the customer's ID, which an earlier customer may have had.
-    let is_own = |view: &DestinationView| {
-        view.destination().row(state).is_some_and(|row| row.owner == owner)
-    };
-    // Other customers may share the server, and the message that the last reply is about.
-    let own_fields = |view| DestinationView { server: None, last_reply: None, ..view };
-    let own: Vec<_> = all.destinations.into_iter().filter(is_own).map(own_fields).collect();
-    QueueSummary {
-        messages: own.iter().map(|view| view.messages as u64).sum(),
-        recipients: own.iter().map(|view| view.recipients).sum(),
-        held: own.iter().map(|view| u64::from(view.held)).sum(),
-        oldest_seconds: own.iter().filter_map(|view| view.oldest_seconds).max(),
-        connections: own.iter().map(|view| view.connections as usize).sum(),
-        // The hosts count these only for their whole queue.
-        kept: 0,
-        quarantined: 0,
-        without_copy: 0,
-        bytes: 0,
-        destinations: own,
-    }
-}
 
 /// Attempts the delivery of all queued mail of `customer` now. A host that does not answer in time
 /// delivers at its next regular attempt.

@@ -3,7 +3,7 @@
 use std::time::Duration;
 
 use mxfleet_delivery::kept::KeptSummary;
-use mxfleet_delivery::queue::{DestinationView, EntryView, QueueSummary, TextPart};
+use mxfleet_delivery::queue::{EntryView, TextPart};
 use mxfleet_fleet::peers::{NodeAnswer, QUERY_TIMEOUT, QueryError};
 use mxfleet_state::OwnerId;
 use schemars::JsonSchema;
@@ -13,9 +13,10 @@ use serde::{Deserialize, Serialize};
 use super::super::answer::answers;
 use super::super::protocol::{ApiError, CallOptions, ErrorKind, OnHost};
 use super::super::{Admin, Answer};
-use super::customer::{self, retry_customer};
+use super::customer::retry_customer;
 use super::handler::{QueueAnswer, QueueQuery};
 use super::local::LIST_MAX;
+use super::summary::{QueuesSummary, WholeQueues};
 use super::{Conditions, QueueCall, QueueChanged, Scope, audit, kept, parse_queue_id};
 use crate::audit::Event;
 use crate::trace::{self, TraceCall};
@@ -38,9 +39,6 @@ pub struct FromHosts<T> {
     /// Descriptions of what is missing from the result, each with the reason.
     pub problems: Vec<String>,
 }
-
-/// A summary of the mail queues of several hosts.
-pub type QueuesSummary = QueueSummary<OnHost<DestinationView>>;
 
 /// Counts of the messages in one host's queue.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
@@ -129,8 +127,9 @@ async fn change(hosts: &FleetQueues<'_>, mut call: QueueCall) -> Answer<FromHost
 pub(crate) async fn queue_of_host(admin: &Admin, host: &str) -> Option<HostQueue> {
     let options = &CallOptions::default();
     let hosts = FleetQueues::new(admin, Some(host.to_owned()), None, options).ok()?;
-    let QueuesSummary { messages, kept, quarantined, without_copy, .. } =
+    let QueuesSummary { messages, whole, .. } =
         summary(&hosts, Scope::default()).await.ok()?.result;
+    let WholeQueues { kept, quarantined, without_copy, .. } = whole?;
     Some(HostQueue { messages, kept: kept + quarantined, without_copy })
 }
 
@@ -321,33 +320,10 @@ async fn summary(hosts: &FleetQueues<'_>, scope: Scope) -> Answer<FromHosts<Queu
     let timeout = if caller.is_some() { CUSTOMER_TIMEOUT } else { QUERY_TIMEOUT };
     let call = QueueCall::Summary(Scope { customer, ..scope });
     let (answers, problems) = hosts.collect_answers(&call, timeout).await?;
-    let (mut queues, mut destinations) = (Vec::new(), Vec::new());
-    for (host, queue, _) in answers {
-        let mut queue = match caller {
-            Some(caller) => customer::own_part(queue, caller.owner, &state),
-            None => queue,
-        };
-        let on_host = |row| OnHost { host: host.clone(), row };
-        destinations.extend(queue.destinations.drain(..).map(on_host));
-        queues.push(queue);
-    }
-    destinations.sort_by(|one, other| {
-        let by_messages = other.row.messages.cmp(&one.row.messages);
-        by_messages
-            .then_with(|| (&one.row.domain, &one.host).cmp(&(&other.row.domain, &other.host)))
-    });
-    let sum = |count: fn(&QueueSummary) -> u64| queues.iter().map(count).sum();
-    let result = QueuesSummary {
-        messages: sum(|queue| queue.messages),
-        recipients: sum(|queue| queue.recipients),
-        held: sum(|queue| queue.held),
-        kept: sum(|queue| queue.kept),
-        quarantined: sum(|queue| queue.quarantined),
-        without_copy: sum(|queue| queue.without_copy),
-        bytes: sum(|queue| queue.bytes),
-        oldest_seconds: queues.iter().filter_map(|queue| queue.oldest_seconds).max(),
-        connections: queues.iter().map(|queue| queue.connections).sum(),
-        destinations,
+    let all = QueuesSummary::sum(answers.into_iter().map(|(host, queue, _)| (host, queue)));
+    let result = match caller {
+        Some(caller) => all.part_of(caller.owner, &state),
+        None => all,
     };
     Ok(FromHosts { result, problems })
 }

@@ -10,6 +10,7 @@ mod handler;
 mod isolated;
 mod kept;
 pub(super) mod local;
+mod summary;
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::net::IpAddr;
@@ -18,7 +19,7 @@ use clap::{Arg, ArgGroup, Args, Subcommand};
 pub use customer::{CustomerMailHandler, Suppressed};
 pub(super) use customer::{failures_of_customer, retry_customer};
 pub(super) use fleet::queue_of_host;
-pub use fleet::{FromHosts, HostQueue, QueuesSummary};
+pub use fleet::{FromHosts, HostQueue};
 pub use handler::{QueueAnswer, QueueHandler, QueueQuery, etrn_forwarder};
 use ipnet::IpNet;
 use mxfleet_base::smtp::Destination;
@@ -29,6 +30,7 @@ use mxfleet_state::OwnerId;
 use mxfleet_util::{UnixTime, is_unused};
 use schemars::JsonSchema;
 use serde::{Deserialize, Deserializer, Serialize};
+pub use summary::{QueuesSummary, WholeQueues};
 
 use super::protocol::ApiError;
 use super::{domain_name, time};
@@ -150,7 +152,7 @@ fn only_queued(arg: Arg) -> Arg {
     arg.hide(is_for_kept)
 }
 
-/// The destinations in a summary. Its totals are always those of the whole queue.
+/// The destinations in a summary. For operators, its totals are always those of the whole queue.
 #[derive(Debug, Clone, PartialEq, Eq, Default, Serialize, Deserialize, JsonSchema, Args)]
 pub struct Scope {
     /// List only this domain

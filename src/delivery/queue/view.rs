@@ -25,9 +25,8 @@ const PAGE_SIZE: usize = 10_000;
 /// How many unknown recipients count as one address guess until their server answers clearly.
 const UNANSWERED_PER_GUESS: u64 = 10;
 
-/// The totals of the queue of one or more hosts, and the state of its destinations.
+/// The totals of one host's queue, and the state of its destinations.
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize, JsonSchema)]
-#[schemars(rename = "{D}QueueSummary")]
 pub struct QueueSummary<D = DestinationView> {
     pub messages: u64,
     /// The number of recipients that are still to be delivered.

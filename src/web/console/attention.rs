@@ -129,7 +129,7 @@ impl FleetSignals<'_> {
         let unlisted = "No more of their recipients are blacklisted.";
         let kinds = [
             (
-                total.without_copy,
+                total.whole.unwrap_or_default().without_copy,
                 "message",
                 " without a copy",
                 "/queue",

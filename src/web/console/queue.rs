@@ -80,7 +80,7 @@ async fn show(
             ("Messages", total.messages),
             ("Domains", queues.domains.iter().len() as u64),
             ("Held by operators", total.held),
-            ("Without a copy", total.without_copy),
+            ("Without a copy", total.whole.unwrap_or_default().without_copy),
         ]))
         (listing.search_form("/queue", "Domain or customer", &html! {}))
         (table(&session, if_empty).render_page(rows.collect(), "/queue", &listing))

@@ -143,7 +143,7 @@ fn a_token_counts_and_releases_only_the_mail_of_its_customer() {
     let (_, summary) = world.api("queue/summary", &json!({}));
     assert_eq!(
         (&summary["result"]["recipients"], &summary["result"]["kept"]),
-        (&json!(1), &json!(0))
+        (&json!(1), &Value::Null)
     );
     let (status, refusal) = world.api("queue/kept", &json!({ "quarantined": true }));
     assert!(

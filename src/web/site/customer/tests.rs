@@ -109,8 +109,8 @@ fn queues() -> Queues {
         })
     };
     let result = json!({
-        "messages": 4, "recipients": 4, "held": 0, "kept": 0, "quarantined": 0, "without_copy": 0,
-        "bytes": 0, "connections": 0, "destinations": [waiting("mx1", 10), waiting("mx2", 120)],
+        "messages": 4, "recipients": 4, "held": 0, "connections": 0,
+        "destinations": [waiting("mx1", 10), waiting("mx2", 120)],
     });
     let answer = json!({ "result": result, "problems": ["mx3 did not answer within 2 seconds"] });
     Queues::new(serde_json::from_value(answer).unwrap())

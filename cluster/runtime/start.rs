@@ -7,11 +7,11 @@ use std::sync::Arc;
 
 use mxfleet_state::hosts::{ClusterCommand, NewHost};
 use mxfleet_state::{Command, Request};
+use mxfleet_util::workers::{Supervisor, idle};
 use mxfleet_util::{codec, random_id, spawn_blocking};
 use openraft::error::Fatal;
 use openraft::rt::WatchReceiver as _;
 use parking_lot::Mutex;
-use tokio_util::sync::CancellationToken;
 
 use crate::handle::gauges::report_leader_changes;
 use crate::handle::{Cluster, Mode, Shared, contact, expulsion_message, too_old_message};
@@ -21,7 +21,7 @@ use crate::identity::keyring::Keyring;
 use crate::identity::{DataDir, Identity, StoredIdentity, authority};
 use crate::node::admission::Admission;
 use crate::node::network::Network;
-use crate::node::peers::PeerHandlers;
+
 use crate::node::propose::{Forwarder, ProposeError, Proposer};
 use crate::node::service::Service;
 use crate::node::{ClusterConfig, Node};
@@ -161,11 +161,15 @@ impl Cluster {
         let (credentials, endpoint) = open_port(&config, stored, Arc::clone(&admission), port)?;
         let transport = Arc::clone(&endpoint) as Arc<dyn crate::transport::Transport>;
         let network = Network::new(fleet, identity.node, transport, Arc::clone(&view), admission);
-        let raft = start_raft(&config, &identity, network.clone(), log, machine).await?;
-        tokio::spawn(report_leader_changes(raft.metrics(), Arc::clone(&config.observer)));
+        let workers = Supervisor::default();
+        let raft = start_raft(&config, &identity, network.clone(), log, machine, &workers).await?;
+
+        let changes = report_leader_changes(raft.metrics(), Arc::clone(&config.observer));
+        workers.start_graceful("raft-leader-changes", changes);
         view.time.start(data_dir.saved_time().unwrap_or_else(|| view.state().time().0));
         let (node, clock) = (identity.node, Arc::clone(&config.clock));
-        let proposer = Proposer::start(raft.clone(), node, Arc::clone(&view), clock, space);
+        let proposer =
+            Proposer::start(raft.clone(), node, Arc::clone(&view), clock, space, &workers);
         let forwarder = Forwarder {
             raft: raft.clone(),
             node,
@@ -173,7 +177,7 @@ impl Cluster {
             proposer: proposer.clone(),
             view: Arc::clone(&view),
         };
-        let peers = Arc::new(PeerHandlers::default());
+
         let service = Arc::new(Service {
             raft: raft.clone(),
             view: Arc::clone(&view),
@@ -184,15 +188,11 @@ impl Cluster {
             keyring: Arc::clone(&keyring),
             clock: Arc::clone(&config.clock),
             version: config.version.clone(),
-            peers: Arc::clone(&peers),
+            peers: Arc::default(),
             asked_hosts: tokio::sync::Mutex::default(),
         });
-        let serving = Arc::clone(&endpoint);
-        tokio::spawn(async move {
-            // The node asks for host lists at once, because hosts may have been added or removed
-            // while it was down.
-            tokio::join!(service.ask_for_hosts(), serving.serve(fleet, service.clone()));
-        });
+        let peers = Arc::clone(&service.peers);
+        workers.start_graceful("cluster-listener", serve(Arc::clone(&endpoint), fleet, service));
 
         first_start(&raft, &data_dir, &mut identity, endpoint.advertised().to_string()).await?;
         let node = Box::new(Node {
@@ -204,7 +204,7 @@ impl Cluster {
             endpoint,
             forwarder,
             config,
-            stop: CancellationToken::new(),
+            workers,
             leader_since: Mutex::default(),
             saved: Mutex::default(),
             peers,
@@ -216,6 +216,13 @@ impl Cluster {
         housekeeping::start(&cluster);
         Ok(cluster)
     }
+}
+
+/// Answers the calls of other nodes until `endpoint` is closed.
+async fn serve(endpoint: Arc<dyn NodeEndpoint>, fleet: u128, service: Arc<Service>) {
+    // The node asks for host lists at once, because hosts may have been added or removed while it
+    // was down.
+    tokio::join!(service.ask_for_hosts(), endpoint.serve(fleet, service.clone()));
 }
 
 fn read_version(config: &ClusterConfig) -> Result<VersionFile, StartError> {
@@ -296,6 +303,7 @@ async fn start_raft(
     network: Network,
     log: LogStore,
     machine: StateMachine,
+    workers: &Supervisor,
 ) -> Result<Raft, StartError> {
     let raft_error = |error: &dyn std::fmt::Display| StartError::Raft(error.to_string());
     let view = machine.view();
@@ -308,7 +316,7 @@ async fn start_raft(
         let _ = raft.shutdown().await; // nothing was sent yet
         return Err(StartError::TooOld(why));
     }
-    tokio::spawn(stop_when_halted(raft.clone(), Arc::clone(&view.halt)));
+    workers.start_graceful("raft-halt", stop_when_halted(raft.clone(), Arc::clone(&view.halt)));
     if view.halt.is_set() {
         return Ok(raft);
     }
@@ -327,7 +335,7 @@ async fn start_raft(
 async fn stop_when_halted(raft: Raft, halt: Arc<Halt>) {
     let mut metrics = raft.metrics();
     tokio::select! {
-        _ = halt.wait() => {}
+        _ = idle(halt.wait()) => {}
         _ = metrics.wait_until(|now| now.running_state.is_err()) => {}
     }
     let ended = metrics.borrow_watched().running_state.clone();

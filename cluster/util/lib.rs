@@ -1,5 +1,5 @@
 //! Small tools that all layers use: the kinds of time, durations, the binary format and how it
-//! grows, files, and panics.
+//! grows, files, panics, and the workers of a node.
 //!
 //! The tools for tasks need the feature `tokio`, so that the replicated state can do without it.
 
@@ -19,6 +19,8 @@ mod tasks;
 pub mod testing;
 #[cfg(feature = "tokio")]
 mod ticks;
+#[cfg(feature = "tokio")]
+pub mod workers;
 
 pub use clocks::{AgreedTime, Clock, FleetClock, StateTime, UnixTime, to_the_second};
 pub use file::replace_file;
@@ -27,4 +29,4 @@ pub use since::{Added, CLUSTER_VERSION, OLDEST_VERSION, Since, in_oldest_layout,
 #[cfg(feature = "tokio")]
 pub use tasks::{block_in_place, results_of, spawn_blocking};
 #[cfg(feature = "tokio")]
-pub use ticks::{Ticks, tick};
+pub use ticks::{Ticks, next_tick, tick};

@@ -61,15 +61,18 @@ fn with_containment<T>(is_contained: bool, work: impl FnOnce() -> T) -> T {
     result
 }
 
-/// Panics if the environment variable `MXFLEET_FAILPOINT` is `NAME=TEXT` for this `name`, and
-/// `subject` contains the text. This does nothing in a release build.
+/// Panics at a failpoint for which [`is_failpoint`] holds.
 pub fn failpoint(name: &str, subject: impl FnOnce() -> String) {
-    if cfg!(debug_assertions)
-        && let Ok(wanted) = std::env::var("MXFLEET_FAILPOINT")
-        && let Some((_, text)) = wanted.split_once('=').filter(|(point, _)| *point == name)
-    {
-        assert!(!subject().contains(text), "failpoint {name}");
-    }
+    assert!(!is_failpoint(name, subject), "failpoint {name}");
+}
+
+/// Returns whether the environment variable `MXFLEET_FAILPOINT` is `NAME=TEXT` for this `name`, and
+/// `subject` contains the text. This is never so in a release build.
+pub fn is_failpoint(name: &str, subject: impl FnOnce() -> String) -> bool {
+    cfg!(debug_assertions)
+        && std::env::var("MXFLEET_FAILPOINT").is_ok_and(|wanted| {
+            wanted.split_once('=').is_some_and(|(at, text)| at == name && subject().contains(text))
+        })
 }
 
 #[cfg(test)]

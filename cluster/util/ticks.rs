@@ -11,17 +11,21 @@ use std::time::Duration;
 
 use parking_lot::Mutex;
 use tokio::runtime::{Handle, Id};
-use tokio::time::{Instant, Sleep, sleep_until};
+use tokio::time::{Instant, sleep_until};
+
+use crate::workers::{idle, until_stop};
 
 /// The time from which each runtime counts its ticks. In tests, runtimes have clocks of their own.
 static EPOCHS: LazyLock<Mutex<HashMap<Id, Instant>>> = LazyLock::new(Mutex::default);
 
-/// Sleeps until the next multiple of `period`, so that periodic tasks wake up together.
-pub fn tick(period: Duration) -> Sleep {
-    sleep_until(next(period))
+/// Sleeps until the next multiple of `period`, so that periodic tasks wake up together. The current
+/// worker is idle meanwhile.
+pub fn tick(period: Duration) -> impl Future<Output = ()> {
+    idle(sleep_until(next_tick(period)))
 }
 
-fn next(period: Duration) -> Instant {
+/// Returns the time at which a [`tick`] that begins now ends.
+pub fn next_tick(period: Duration) -> Instant {
     let now = Instant::now();
     let epoch = *EPOCHS.lock().entry(Handle::current().id()).or_insert(now);
     now + period - Duration::from_nanos_u128((now - epoch).as_nanos() % period.as_nanos().max(1))
@@ -41,10 +45,12 @@ impl Ticks {
         Self { period, due: Instant::now() }
     }
 
-    /// Waits for the next tick. Canceling the wait loses no tick.
-    pub async fn tick(&mut self) {
-        sleep_until(self.due).await;
-        self.due = next(self.period);
+    /// Waits for the next tick, and returns `false` instead if the current worker must end.
+    /// Canceling the wait loses no tick.
+    pub async fn tick(&mut self) -> bool {
+        let is_due = until_stop(idle(sleep_until(self.due))).await.is_some();
+        self.due = next_tick(self.period);
+        is_due
     }
 }
 
@@ -58,9 +64,9 @@ mod tests {
 
     #[tokio::test(start_paused = true)]
     async fn tasks_that_begin_at_different_times_wake_up_together() {
-        let first = tick(2 * SECOND);
+        let first = next_tick(2 * SECOND);
         sleep(SECOND * 13 / 10).await;
-        assert_eq!(tick(SECOND).deadline(), first.deadline());
+        assert_eq!(next_tick(SECOND), first);
     }
 
     #[tokio::test(start_paused = true)]

@@ -18,6 +18,7 @@ use std::io::{self, BufRead as _, Write as _};
 use std::path::{Path, PathBuf};
 use std::time::Duration;
 
+use mxfleet_util::workers::Supervisor;
 use mxfleet_util::{Clock, UnixTime};
 use ring::hmac;
 use serde::de::DeserializeOwned;
@@ -124,7 +125,8 @@ impl Store {
     /// called in a Tokio runtime.
     pub fn new(dir: PathBuf, clock: Clock, limits: &Limits) -> Self {
         let (requests, pending) = mpsc::channel(WAITING_MAX);
-        tokio::spawn(child::supervise(dir, pending));
+        // Other workers use the store while they stop, so this one ends only with the last handle.
+        Supervisor::default().start("local-store", child::supervise(dir, pending));
         Self { requests, clock, bounces_max: limits.verp_reports_max }
     }
 

@@ -17,13 +17,13 @@
 //! ```
 //! use mxfleet_delivery::worker::{QueueManager, QueueManagerParts};
 //! use mxfleet_spool::Queued;
-//! use tokio_util::sync::CancellationToken;
+//! use mxfleet_util::workers::Supervisor;
 //!
-//! async fn deliver(parts: QueueManagerParts, message: Queued, stop: CancellationToken) {
+//! fn deliver(parts: QueueManagerParts, message: Queued, workers: &Supervisor) {
 //!     let queue = QueueManager::new(parts);
 //!     // In a node, each SMTP session makes this call on a clone of the running queue manager.
 //!     queue.accept(message);
-//!     queue.run(stop).await;
+//!     workers.start_graceful("queue", queue.run(workers.clone()));
 //! }
 //! ```
 

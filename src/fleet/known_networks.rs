@@ -6,14 +6,13 @@
 
 use std::time::Duration;
 
-use futures_util::future::BoxFuture;
 use mxfleet_base::store::{Store, Table};
 use mxfleet_base::system::clock::wall_time;
 use mxfleet_base::system::known_networks::{KNOWN_FOR, KnownNetwork, KnownNetworks};
 use mxfleet_cluster::{Cluster, Topic};
 use mxfleet_util::tick;
+use mxfleet_util::workers::{Supervisor, is_stopping, stopped, until_stop};
 use tokio::time::sleep;
-use tokio_util::sync::CancellationToken;
 
 use crate::peers::{QUERY_TIMEOUT, QueryAll, QueryHandler};
 
@@ -54,7 +53,7 @@ pub struct NetworkKeeper {
 
 impl NetworkKeeper {
     /// Creates the keeper of `known` for the node `name`. The table stays as it is until
-    /// [`NetworkKeeper::run`].
+    /// [`NetworkKeeper::start`].
     pub fn new(cluster: Cluster, name: &str, known: KnownNetworks, store: Store) -> Self {
         Self {
             hosts: QueryAll::new(cluster.clone(), name, ShardQueryHandler(known)),
@@ -63,22 +62,21 @@ impl NetworkKeeper {
         }
     }
 
-    /// Loads and fetches the known networks, and saves their changes until `stop` is canceled.
-    pub fn run(self, stop: CancellationToken) -> BoxFuture<'static, ()> {
-        Box::pin(async move {
+    /// Starts the worker that loads and fetches the known networks, and saves their changes.
+    pub fn start(self, workers: &Supervisor) {
+        workers.start_graceful("known-networks", async move {
             let work = async {
-                stop.run_until_cancelled(self.load()).await;
-                tokio::join!(stop.run_until_cancelled(self.fetch()), self.save_until(&stop))
+                until_stop(self.load()).await;
+                tokio::join!(until_stop(self.fetch()), self.keep_saving())
             };
             let deadline = async {
-                stop.cancelled().await;
+                stopped().await;
                 sleep(LAST_SAVE_TIMEOUT).await;
             };
             tokio::select! {
-                _ = work => {}
-                () = deadline => tracing::debug!("the newest known senders are not saved"),
-            }
-        })
+            _ = work => {}
+            () = deadline => tracing::debug!("the newest known senders are not saved"), }
+        });
     }
 
     fn known(&self) -> &KnownNetworks {
@@ -121,12 +119,12 @@ impl NetworkKeeper {
         Some(())
     }
 
-    /// Saves changes periodically until `stop` is canceled. A running save is not interrupted,
+    /// Saves changes periodically until the stop. A running save is not interrupted,
     /// because its shards no longer count as changed.
-    async fn save_until(&self, stop: &CancellationToken) {
-        while !stop.is_cancelled() {
+    async fn keep_saving(&self) {
+        while !is_stopping() {
             let pause = if self.save().await { SAVE_PAUSE } else { CHECK_EVERY };
-            stop.run_until_cancelled(tick(pause)).await;
+            until_stop(tick(pause)).await;
         }
         self.save().await;
     }

@@ -11,9 +11,9 @@
 //! use mxfleet_delivery::worker::{QueueManager, QueueManagerParts};
 //! use mxfleet_fleet::copies::{Copies, Parts};
 //! use mxfleet_spool::Recovered;
-//! use tokio_util::sync::CancellationToken;
+//! use mxfleet_util::workers::Supervisor;
 //!
-//! async fn run(parts: Parts, rest: QueueManagerParts, found: Recovered, stop: CancellationToken) {
+//! async fn run(parts: Parts, rest: QueueManagerParts, found: Recovered, workers: Supervisor) {
 //!     let copies = Copies::new(parts, &found);
 //!     let holders = Arc::new(copies.clone());
 //!     let queue = QueueManager::new(QueueManagerParts { holders, ..rest });
@@ -21,8 +21,9 @@
 //!
 //!     let is_leaving = || false;
 //!     let (_requests, transfers) = tokio::sync::mpsc::channel(1);
-//!     copies.start(queue.clone(), Box::new(is_leaving), transfers, stop.clone());
-//!     queue.run(stop).await;
+//!     copies.start(queue.clone(), Box::new(is_leaving), transfers, workers.stop.clone());
+//!     workers.start_graceful("queue", queue.clone().run(workers.clone()));
+//!     workers.shut_down().await;
 //!     copies.finish(&queue).await;
 //! }
 //! ```

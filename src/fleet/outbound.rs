@@ -11,8 +11,9 @@ use mxfleet_base::system::source_address::{effective_source, source_for};
 use mxfleet_cluster::Cluster;
 use mxfleet_state::Command;
 use mxfleet_state::hosts::HostCommand;
+use mxfleet_util::workers::idle;
 use tokio::time::sleep;
-use tokio_util::sync::CancellationToken;
+use tokio::time::timeout;
 
 /// How often this host checks its addresses.
 const CHECK_EVERY: Duration = Duration::from_mins(1);
@@ -40,24 +41,18 @@ impl OutboundReporter {
         Self { cluster, hostname, allow_loopback: config.delivery.allow_loopback_routes }
     }
 
-    /// Reports each change of the outgoing addresses until `stop` is canceled.
-    pub async fn run(self, stop: CancellationToken) {
-        stop.run_until_cancelled(async {
-            loop {
-                let configured = self.configured_addresses();
-                let pause = if self.report().await { CHECK_EVERY } else { RETRY_AFTER };
-                let changed = async {
-                    while self.configured_addresses() == configured {
-                        sleep(RETRY_AFTER).await;
-                    }
-                };
-                tokio::select! {
-                    () = changed => {}
-                    () = sleep(pause) => {}
+    /// Reports each change of the outgoing addresses. Never returns.
+    pub async fn run(self) {
+        loop {
+            let configured = self.configured_addresses();
+            let pause = if self.report().await { CHECK_EVERY } else { RETRY_AFTER };
+            let changed = async {
+                while self.configured_addresses() == configured {
+                    sleep(RETRY_AFTER).await;
                 }
-            }
-        })
-        .await;
+            };
+            let _ = idle(timeout(pause, changed)).await; // either ends the pause
+        }
     }
 
     /// Returns the outgoing addresses that an operator has set. They replace those that the kernel

@@ -16,7 +16,6 @@ use mxfleet_state::availability::QuorumLoss;
 use mxfleet_state::{Command, settings};
 use mxfleet_util::{Ticks, UnixTime};
 use tokio::task::JoinHandle;
-use tokio_util::sync::CancellationToken;
 
 /// How often the quorum is checked. The interval is shorter than any leadership. It is also the
 /// precision with which a loss of quorum is dated if it begins with the end of this process.
@@ -24,9 +23,9 @@ const CHECK_EVERY: Duration = Duration::from_secs(1);
 /// The actor in whose name a loss of quorum is recorded.
 const ACTOR: &str = "fleet";
 
-/// Records losses of quorum until `stop` is canceled. The modification time of the empty file
-/// `path` stores when this host last had a quorum.
-pub async fn watch(cluster: Cluster, path: PathBuf, stop: CancellationToken) {
+/// Records losses of quorum until the stop. The modification time of the empty file `path`
+/// stores when this host last had a quorum.
+pub async fn watch(cluster: Cluster, path: PathBuf) {
     let saved = path.metadata().and_then(|file| file.modified()).ok();
     // A host without the file is new, or was restored from a backup.
     let saved = saved.and_then(|at| at.duration_since(UNIX_EPOCH).ok());
@@ -36,7 +35,7 @@ pub async fn watch(cluster: Cluster, path: PathBuf, stop: CancellationToken) {
     let mut confirmed = Instant::now();
     let (mut checks, mut unrecorded) = (Ticks::new(CHECK_EVERY), None);
     let mut saving: Option<JoinHandle<()>> = None;
-    while stop.run_until_cancelled(checks.tick()).await.is_some() {
+    while checks.tick().await {
         if !cluster.is_current() {
             continue;
         }
@@ -48,9 +47,8 @@ pub async fn watch(cluster: Cluster, path: PathBuf, stop: CancellationToken) {
         if is_long && cluster.is_leader() && state.availability().since().is_some() {
             // A command confirms the leadership, because a leader that was frozen may not know of
             // its successor yet.
-            let tick =
-                stop.run_until_cancelled(cluster.change(ACTOR, ends_at, Command::Tick)).await;
-            if !matches!(tick, Some(Ok(_))) || !cluster.is_leader() {
+            if cluster.change(ACTOR, ends_at, Command::Tick).await.is_err() || !cluster.is_leader()
+            {
                 continue;
             }
             let starts_at = unrecorded.map_or(ends_at - absence, |(ms, _)| ms);
@@ -59,11 +57,10 @@ pub async fn watch(cluster: Cluster, path: PathBuf, stop: CancellationToken) {
         (confirmed, before_start) = (Instant::now(), Duration::ZERO);
         if let Some((starts_at, end)) = unrecorded {
             let loss = Command::QuorumLoss(QuorumLoss { starts_at, ends_at: end });
-            match stop.run_until_cancelled(cluster.change(ACTOR, ends_at, loss)).await {
-                Some(Ok(Ok(_))) => unrecorded = None,
-                Some(Ok(Err(refusal))) => tracing::debug!(%refusal, "an outage is not recorded"),
-                Some(Err(error)) => tracing::debug!(%error, "an outage is recorded later"),
-                None => {}
+            match cluster.change(ACTOR, ends_at, loss).await {
+                Ok(Ok(_)) => unrecorded = None,
+                Ok(Err(refusal)) => tracing::debug!(%refusal, "an outage is not recorded"),
+                Err(error) => tracing::debug!(%error, "an outage is recorded later"),
             }
         } else {
             let path = path.clone();

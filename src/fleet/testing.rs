@@ -24,7 +24,7 @@ use mxfleet_reports::bounce::{
 use mxfleet_reports::trace::{Trace, TraceLimits};
 use mxfleet_spool::sim_fs::SimFs;
 use mxfleet_spool::{Spool, SpoolConfig};
-use tokio_util::sync::CancellationToken;
+use mxfleet_util::workers::Supervisor;
 
 use crate::copies::{Copies, Parts};
 
@@ -111,8 +111,8 @@ impl World {
             limits,
         });
         deliveries.recover(recovered);
-        let queue = deliveries.clone();
-        tokio::spawn(async move { queue.run(CancellationToken::new()).await });
+        let workers = Supervisor::default();
+        workers.start_graceful("queue", deliveries.clone().run(workers.clone()));
         Self { dir, cluster, spool, deliveries, blacklist, trace, lines, log }
     }
 

@@ -32,8 +32,7 @@ use std::time::Duration;
 
 use anyhow::Context as _;
 use build::Node;
-use futures_util::FutureExt as _;
-use futures_util::future::BoxFuture;
+
 use listen::{Listeners, listen};
 use mxfleet_admin::backend::Backend;
 use mxfleet_admin::http::metrics::{self, Sources};
@@ -43,27 +42,25 @@ use mxfleet_base::system::supervisor::{self, InheritedSockets};
 use mxfleet_base::system::{pid_file, private};
 use mxfleet_cluster::Cluster;
 use mxfleet_fleet::outbound::OutboundReporter;
+use mxfleet_fleet::{quorum, stats};
 use mxfleet_inbound::connection;
 use mxfleet_reports::bounce::verp;
 use mxfleet_service::customers::announcement;
 use mxfleet_service::incidents::Mover;
 use mxfleet_spool::Spool;
-use mxfleet_util::tick;
+use mxfleet_util::workers::{Supervisor, idle, until_stop, worker};
+use mxfleet_util::{Ticks, tick};
 use mxfleet_web::console::Console;
 use reload::ConfigFile;
 use renewal::CertificateWatcher;
 use tokio::runtime::{Builder, Handle};
 use tokio::signal::unix::{Signal, SignalKind, signal};
-use tokio::task::{JoinError, JoinSet};
-use tokio::time::interval;
-use tokio_util::sync::CancellationToken;
+use tokio::task::JoinError;
 
 /// How often the spool's disk is checked for a hung write.
 const HANG_CHECK_INTERVAL: Duration = Duration::from_secs(2);
 /// The time that the log thread gets to write the reason before the process exits abruptly.
 const EXIT_LOG_DELAY: Duration = Duration::from_secs(1);
-
-type Tasks = JoinSet<anyhow::Result<()>>;
 
 /// An error that would recur after a restart, so the supervisor should not restart the node.
 #[derive(Debug, thiserror::Error)]
@@ -78,8 +75,8 @@ pub struct PermanentError(String);
 ///
 /// # Errors
 ///
-/// Fails if the node cannot start (as with an unusable data folder or listen address), if a task or
-/// the disk fails later, or if the shutdown fails. The error is a `PermanentError` if a restart
+/// Fails if the node cannot start (as with an unusable data folder or listen address), if a worker
+/// or the disk fails later, or if the shutdown fails. The error is a `PermanentError` if a restart
 /// would not help.
 pub fn run(config: Config, file: &Path, inherited: InheritedSockets) -> anyhow::Result<()> {
     let runtime = |name| Builder::new_multi_thread().thread_name(name).enable_all().build();
@@ -120,19 +117,18 @@ async fn serve(
     let node = Node::build(&config, &file, joined, spool, &recovered)?;
     pid_file::write(data_dir)
         .with_context(|| format!("cannot write into {}", data_dir.display()))?;
-    let stop = CancellationToken::new();
-    let mut tasks = Tasks::new();
+
     node.copies.recover(&node.delivery.queue, recovered);
-    tokio::spawn(exit_if_disk_hangs(node.spool.clone(), config.limits.disk_hang_timeout));
+    // A shutdown waits for the disk, so this worker is never stopped.
+    let hang = exit_if_disk_hangs(node.spool.clone(), config.limits.disk_hang_timeout);
+    Supervisor::default().start("disk-hang", hang);
     node.copies.rejoin().await;
-    node.start(listeners, &stop, &mut tasks);
-    let (outbound, token) = (OutboundReporter::new(node.cluster.clone(), &config), stop.clone());
-    tasks.spawn(async move {
-        outbound.run(token).await;
-        Ok(())
-    });
+    let workers = Supervisor::default();
+    node.start(&workers);
+    node.serve(listeners, &workers);
+    workers.start("outgoing-addresses", OutboundReporter::new(node.cluster.clone(), &config).run());
     let renewal = CertificateWatcher::new(files::certificate_files(&config), Arc::clone(&node.tls));
-    tasks.spawn(renewal.clone().run(stop.clone()));
+    workers.start("certificate-files", renewal.clone().run());
     tracing::info!(
         smtp = ?config.smtp.listen,
         admin = %config.admin_socket.display(),
@@ -140,19 +136,16 @@ async fn serve(
     );
     warn_of_incomplete_setup(&config, &node.cluster);
     supervisor::notify_ready();
-    let running = wait_for_signal(&node, &mut signals, &mut tasks, &mut file, &renewal);
+    let running = wait_for_signal(&node, &mut signals, &workers, &mut file, &renewal);
     let mut outcome = tokio::select! {
         outcome = running => outcome,
-        Err(error) = keep_alive( inbound) => Err(error.into()),
+        Err(error) = worker("watchdog", keep_alive(inbound)) => Err(error.into()),
     };
     supervisor::notify_stopping();
     tracing::info!("shutting down: no new mail is accepted, running transactions finish");
-    stop.cancel();
-    // The shutdown continues after an error, and the first error is returned.
-    while let Some(ended) = tasks.join_next().await {
-        outcome = outcome.and(ended.context("a task panicked").and_then(|ended| ended));
-    }
+    workers.shut_down().await;
     node.copies.finish(&node.delivery.queue).await;
+    // The shutdown continues after an error, and the first error is returned.
     outcome = outcome.and(node.spool.close().await.map_err(Into::into));
     // This may wait for Raft, so it follows all that concerns mail.
     node.blacklist.flush(&node.cluster).await;
@@ -223,33 +216,31 @@ impl Signals {
 }
 
 impl Node {
-    /// Spawns the node's listeners and background tasks, which run until `stop` is canceled.
-    fn start(&self, listeners: Listeners, stop: &CancellationToken, tasks: &mut Tasks) {
-        let mut spawn = |task: BoxFuture<'static, ()>| {
-            tasks.spawn(async move {
-                task.await;
-                Ok(())
-            });
-        };
-        self.start_queue(stop, &mut spawn);
-        let cluster = self.cluster.clone();
-        spawn(self.blacklist.clone().run(cluster.clone(), stop.clone()));
-        spawn(self.mx.clone().run(stop.clone()));
-        spawn(self.trace_log.clone().run(stop.clone()));
-        spawn(self.networks.clone().run(stop.clone()));
-        spawn(mxfleet_fleet::stats::run(self.admin.stats.clone(), self.node_id, stop.clone()));
-        let last_quorum = self.data_dir.join("last-quorum");
-        spawn(Box::pin(mxfleet_fleet::quorum::watch(cluster.clone(), last_quorum, stop.clone())));
-        spawn(Box::pin(verp::rotate(cluster.clone(), stop.clone())));
-        spawn(self.site.clone().run(stop.clone()));
-        spawn(self.admin.audit.clone().run(stop.clone()));
-        spawn(Box::pin(self.retention.clone().run(stop.clone())));
-        spawn(self.incidents.clone().run(stop.clone()));
-        let announce = announcement::run(self.admin.mailer.clone());
-        spawn(Box::pin(stop.clone().run_until_cancelled_owned(announce).map(drop)));
-        let (monitor, serving) = (self.admin.health.clone(), self.serving.clone());
-        spawn(monitor.clone().run(stop.clone()));
-        let health = Health { monitor, draining: stop.clone(), serving, cluster };
+    /// Starts the workers that need no listener.
+    fn start(&self, workers: &Supervisor) {
+        self.start_queue(workers);
+        let cluster = &self.cluster;
+        self.blacklist.clone().start(cluster.clone(), workers);
+        self.mx.clone().start(workers);
+        self.trace_log.clone().start(workers);
+        self.networks.clone().start(workers);
+        stats::start(self.admin.stats.clone(), self.node_id, workers);
+        workers.start("quorum", quorum::watch(cluster.clone(), self.data_dir.join("last-quorum")));
+        workers.start_graceful("verp-keys", verp::rotate(cluster.clone()));
+        workers.start_graceful("status-page", self.site.clone().run(workers.stop.clone()));
+        workers.start_graceful("audit", self.admin.audit.clone().run(workers.stop.clone()));
+        workers.start_graceful("retention", self.retention.clone().run());
+        self.incidents.clone().start(workers);
+        workers.start("address-notifications", announcement::run(self.admin.mailer.clone()));
+        self.admin.health.clone().start(workers);
+    }
+
+    /// Starts a worker for each listener.
+    fn serve(&self, listeners: Listeners, workers: &Supervisor) {
+        let (monitor, serving, stop) =
+            (self.admin.health.clone(), self.serving.clone(), &workers.stop);
+        let health =
+            Health { monitor, draining: stop.clone(), serving, cluster: self.cluster.clone() };
         let serve_pages = |endpoint, pages| {
             public::serve_public(
                 endpoint,
@@ -263,7 +254,7 @@ impl Node {
             let pages = self.site.clone().router();
             let networks = listeners.http_networks.clone();
             let endpoint = Endpoint { listener, networks, tls: None };
-            spawn(serve_pages(endpoint, pages));
+            workers.start_graceful("http-listener", serve_pages(endpoint, pages));
         }
         if let Some(listener) = listeners.console {
             let tls = self.console.https.then(|| Arc::clone(&self.tls));
@@ -271,7 +262,7 @@ impl Node {
             networks.proxies.extend(&self.console.proxies);
             let console = Console::new(Backend::new(Arc::clone(&self.admin)), self.console.clone());
             let endpoint = Endpoint { listener, networks, tls };
-            spawn(serve_pages(endpoint, console.router()));
+            workers.start_graceful("console-listener", serve_pages(endpoint, console.router()));
         }
         if let Some(listener) = listeners.metrics {
             let (limits, token) = (Arc::clone(&self.limits), stop.clone());
@@ -284,42 +275,41 @@ impl Node {
                 inbound: listeners.inbound.clone(),
             };
             let exempt = listeners.http_networks.exempt;
-            spawn(metrics::serve(listener, sources, exempt, limits, token));
+            workers.start_graceful(
+                "metrics-listener",
+                metrics::serve(listener, sources, exempt, limits, token),
+            );
         }
-        let shedding = stop.clone().run_until_cancelled_owned(self.admission.clone().run());
-        tasks.spawn_on(shedding.map(|_| Ok(())), &listeners.inbound);
+        let admin = mxfleet_admin::serve(listeners.admin, Arc::clone(&self.admin), stop.clone());
+        workers.start_graceful("admin-listener", async {
+            if let Err(error) = idle(admin).await {
+                tracing::error!(%error, "the admin socket has failed");
+            }
+        });
+        let _inbound = listeners.inbound.enter();
+        workers.start("load-shedding", self.admission.clone().run());
         for listener in listeners.smtp {
             let serving = connection::serve(listener, Arc::clone(&self.inbound), stop.clone());
-            tasks.spawn_on(serving.map(Ok), &listeners.inbound);
+            workers.start_graceful("smtp-listener", serving);
         }
-        let (admin, token) = (Arc::clone(&self.admin), stop.clone());
-        tasks.spawn(async move { Ok(mxfleet_admin::serve(listeners.admin, admin, token).await?) });
     }
 
     /// Starts the tasks that deliver queued mail, and copy or transfer it to other hosts.
-    fn start_queue(
-        &self,
-        stop: &CancellationToken,
-        spawn: &mut impl FnMut(BoxFuture<'static, ()>),
-    ) {
+    fn start_queue(&self, workers: &Supervisor) {
         let (delivery, cluster) = (self.delivery.clone(), self.cluster.clone());
-        let (is_paused, token) = (self.is_paused, stop.clone());
-        spawn(Box::pin(async move {
-            let is_active = token.run_until_cancelled(cluster.wait_until_active()).await.is_some();
-            if is_active && !is_paused {
-                delivery.run(token).await
-            } else {
-                delivery.pause(token).await
-            }
-        }));
+        let (is_paused, own) = (self.is_paused, workers.clone());
+        workers.start_graceful("delivery", async move {
+            let is_active = until_stop(idle(cluster.wait_until_active())).await.is_some();
+            if is_active && !is_paused { delivery.run(own).await } else { delivery.pause().await }
+        });
         let (queue, serving) = (self.delivery.queue.clone(), self.serving.clone());
         let (cluster, fleet) = (self.cluster.clone(), self.cluster.clone());
         let is_leaving = move || !serving.is_serving() && !fleet.view().hosts().is_standby();
         let (moves, wanted) = tokio::sync::mpsc::channel(Mover::REQUESTS_MAX);
         let health = self.admin.health.clone();
         let mover = Mover::new(cluster, queue.clone(), move || health.transfer_targets(), moves);
-        spawn(Box::pin(stop.clone().run_until_cancelled_owned(mover.run()).map(drop)));
-        self.copies.start(queue, Box::new(is_leaving), wanted, stop.clone());
+        workers.start("mail-moves", mover.run());
+        self.copies.start(queue, Box::new(is_leaving), wanted, workers.stop.clone());
     }
 
     /// Flushes the delivery log, the trace and the statistics. The first two time out if their
@@ -350,24 +340,24 @@ impl Node {
 
 /// Resets the supervisor's watchdog, if there is one, for as long as both runtimes run tasks.
 async fn keep_alive(inbound: &Handle) -> Result<(), JoinError> {
-    let Some(mut ticks) = supervisor::watchdog_interval().map(interval) else { return Ok(()) };
-    loop {
-        ticks.tick().await;
+    let Some(mut ticks) = supervisor::watchdog_interval().map(Ticks::new) else { return Ok(()) };
+    while ticks.tick().await {
         inbound.spawn(async {}).await?;
         supervisor::notify_alive();
     }
+    Ok(())
 }
 
-/// Waits for SIGTERM or SIGINT, and reloads the configuration on SIGHUP. Returns an error if a task
-/// exits, or if the cluster or the disk fails.
+/// Waits for SIGTERM or SIGINT, and reloads the configuration on SIGHUP. Returns an error if a
+/// worker exits, or if the cluster or the disk fails.
 async fn wait_for_signal(
     node: &Node,
     signals: &mut Signals,
-    tasks: &mut Tasks,
+    workers: &Supervisor,
     file: &mut ConfigFile,
     renewal: &CertificateWatcher,
 ) -> anyhow::Result<()> {
-    let mut disk_failure = std::pin::pin!(node.spool.wait_for_failure());
+    let mut disk_failure = std::pin::pin!(worker("disk-failure", node.spool.wait_for_failure()));
     let mut repaired_disk = std::pin::pin!(node.cluster.wait_for_repaired_disk());
     loop {
         tokio::select! {
@@ -386,10 +376,7 @@ async fn wait_for_signal(
                 "the disk works again after an error that has stopped Raft ({error}); exiting, so \
                  that the node is started again"
             ),
-            Some(ended) = tasks.join_next() => {
-                ended.context("a task panicked")??;
-                anyhow::bail!("a task exited unexpectedly");
-            }
+            name = workers.wait_for_exit() => anyhow::bail!("the worker {name} exited unexpectedly"),
         }
     }
 }

@@ -9,7 +9,6 @@ use mxfleet_inbound::connection::{CertificateFiles, TlsError, TlsIdentity};
 use mxfleet_util::tick;
 use parking_lot::Mutex;
 use ring::digest::{Context, SHA256};
-use tokio_util::sync::CancellationToken;
 
 /// How often the certificate files are read. A change is loaded only after two identical reads, so
 /// that a certificate is not loaded before its key and chain are written.
@@ -36,20 +35,19 @@ impl CertificateWatcher {
         Ok(())
     }
 
-    /// Polls the certificate files for changes until `stop` is canceled.
-    pub(super) async fn run(self, stop: CancellationToken) -> anyhow::Result<()> {
+    /// Polls the certificate files for changes until the stop.
+    pub(super) async fn run(self) {
         let (mut seen, mut used) = (None, None);
-        while stop.run_until_cancelled(tick(POLL_INTERVAL)).await.is_some() {
+        loop {
+            tick(POLL_INTERVAL).await;
             let files = self.files.lock().clone();
             let read = tokio::task::spawn_blocking(move || (digest(&files), files));
-            let Some(read) = stop.run_until_cancelled(read).await else { break };
-            let (found, files) = read?;
+            let Ok((found, files)) = read.await else { return }; // the process ends
             if seen.replace(found.clone()).as_ref() == Some(&found) && used.as_ref() != Some(&found)
             {
                 self.load(&files, used.replace(found).is_some());
             }
         }
-        Ok(())
     }
 
     /// Loads `files` if they are still the watched files. `is_renewal` is false for the first load

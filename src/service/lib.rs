@@ -9,12 +9,13 @@
 //! ```
 //! use mxfleet_service::incidents::{self, Incidents};
 //! use mxfleet_service::mx::{MxControllers, MxParts};
-//! use tokio_util::sync::CancellationToken;
+//! use mxfleet_util::workers::Supervisor;
 //!
-//! async fn run(mx_parts: MxParts, incident_parts: incidents::Parts, stop: CancellationToken) {
+//! fn start(mx_parts: MxParts, incident_parts: incidents::Parts, workers: &Supervisor) {
 //!     let controllers = MxControllers::new(mx_parts);
 //!     let incidents = Incidents::new(incident_parts);
-//!     tokio::join!(controllers.run(stop.clone()), incidents.run(stop));
+//!     controllers.start(workers);
+//!     incidents.start(workers);
 //! }
 //! ```
 

@@ -12,10 +12,9 @@ use mxfleet_fleet::peers::QueryHandler;
 use mxfleet_reports::bounce::verp::VerpRecords;
 use mxfleet_reports::trace::{ErasedRecords, Trace};
 use mxfleet_state::{Person, settings};
-use mxfleet_util::Clock;
+use mxfleet_util::{Clock, Ticks};
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
-use tokio_util::sync::CancellationToken;
 
 /// Interval between two deletions of old records.
 const EXPIRY_INTERVAL: Duration = Duration::from_hours(1);
@@ -61,10 +60,10 @@ pub struct Erased {
 }
 
 impl Retention {
-    /// Deletes expired records every hour, until `stop` is canceled.
-    pub async fn run(self, stop: CancellationToken) {
-        let mut every = tokio::time::interval(EXPIRY_INTERVAL);
-        while stop.run_until_cancelled(every.tick()).await.is_some() {
+    /// Deletes expired records every hour, until the stop.
+    pub async fn run(self) {
+        let mut ticks = Ticks::new(EXPIRY_INTERVAL);
+        while ticks.tick().await {
             let this = self.clone();
             match tokio::task::spawn_blocking(move || this.expire()).await {
                 Ok(Ok(())) => {}

@@ -5,6 +5,7 @@ use std::io;
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
+use mxfleet_util::workers::blocking_idle;
 use tokio::sync::oneshot;
 
 use super::format::{Kind, Location, RecordHeader};
@@ -246,7 +247,7 @@ impl<'a> Compaction<'a> {
         let ahead = due.saturating_sub(self.start.elapsed());
         // Short pauses are combined, so that the writer is woken less often.
         if ahead > Duration::from_millis(20) {
-            self.shared.housekeeping.pause(ahead);
+            blocking_idle(|| self.shared.housekeeping.pause(ahead));
         }
     }
 }

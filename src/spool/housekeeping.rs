@@ -10,6 +10,7 @@ use futures_executor::block_on;
 use mxfleet_base::share::{Resource, limited};
 use mxfleet_base::system::clock::{micros, wall_us};
 use mxfleet_base::telemetry::metrics::METRICS;
+use mxfleet_util::workers::{blocking_idle, note_progress};
 use tokio::sync::oneshot;
 
 use super::compact;
@@ -25,11 +26,11 @@ pub(super) const TICK: Duration = Duration::from_secs(1);
 
 /// Runs housekeeping until the spool is closed.
 pub(super) fn run(shared: &Arc<Shared>) {
-    while shared.housekeeping.wait(TICK) {
+    while blocking_idle(|| shared.housekeeping.wait(TICK)) {
         update_metrics(shared);
         loop {
             match block_on(step(shared)) {
-                Ok(true) => {}
+                Ok(true) => note_progress(),
                 Ok(false) => break,
                 // The next housekeeping run retries the failed task.
                 Err(error) => {

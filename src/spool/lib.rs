@@ -99,6 +99,7 @@ use mxfleet_base::config::Limits;
 use mxfleet_base::system::queue_clock::{QueueClock, QueueTime};
 use mxfleet_state::HostId;
 use mxfleet_util::spawn_blocking;
+use mxfleet_util::workers::blocking_worker;
 pub use ownership::{Hold, Ownership};
 use parking_lot::Mutex;
 #[cfg(test)]
@@ -220,10 +221,11 @@ impl Spool {
 
     fn spawn_thread(
         &self,
-        name: &str,
+        name: &'static str,
         run: impl FnOnce() + Send + 'static,
     ) -> Result<(), OpenError> {
-        let thread = thread::Builder::new().name(name.to_owned()).spawn(run);
+        let thread =
+            thread::Builder::new().name(name.to_owned()).spawn(move || blocking_worker(name, run));
         let thread = thread.map_err(OpenError::Thread)?;
         self.handle.threads.lock().push(thread);
         Ok(())

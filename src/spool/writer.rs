@@ -12,6 +12,7 @@ use std::collections::HashMap;
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
+use mxfleet_util::workers::blocking_idle;
 use tokio::sync::oneshot;
 
 use super::active::ActiveSegment;
@@ -112,7 +113,7 @@ impl Writer {
         let mut requests = Vec::new();
         loop {
             // Group commit: all requests that arrived during the last sync share the next one.
-            self.shared.queue.take(&mut requests, self.deadline());
+            blocking_idle(|| self.shared.queue.take(&mut requests, self.deadline()));
             let close = self.begin_round(&mut requests);
             self.finish_round(close.is_some());
             if let Some(answer) = close {

@@ -21,6 +21,7 @@ use mxfleet_service::incidents::{self, Incidents, Mover};
 use mxfleet_spool::{Recovered, Spool, SpoolConfig};
 use mxfleet_state::HostId;
 use mxfleet_util::simulation::{Machine as _, Stream};
+use mxfleet_util::workers::Supervisor;
 use mxfleet_util::{AgreedTime, CLUSTER_VERSION, UnixTime};
 use tokio::runtime::Handle;
 use tokio::sync::mpsc;
@@ -49,6 +50,7 @@ pub(crate) struct Node {
     pub(crate) stop: CancellationToken,
     /// A stop waits for these.
     pub(crate) tasks: TaskTracker,
+    workers: Supervisor,
     incidents: Incidents,
     trace: Arc<Trace>,
 }
@@ -96,6 +98,7 @@ pub(crate) async fn run(host: &'static Host) -> turmoil::Result {
         node.stop.cancel();
         injected::begin(host, Effect::Stopping)
     });
+    node.workers.shut_down().await;
     node.tasks.close();
     node.tasks.wait().await;
     node.copies.finish(&node.queue).await;
@@ -196,7 +199,8 @@ impl Node {
         let incidents = incidents(host, &cluster, &queue, router, client);
         let (runtime, stop, tasks) =
             (Handle::current(), host.state.lock().stop.clone(), TaskTracker::new());
-        let joined = history::now();
+        let (joined, mut workers) = (history::now(), Supervisor::default());
+        workers.stop = stop.clone();
         Ok(Self {
             id,
             joined,
@@ -207,22 +211,22 @@ impl Node {
             copies,
             stop,
             tasks,
+            workers,
             incidents,
             trace,
         })
     }
 
     fn start(self: &Arc<Self>) {
-        let (node, stop, queue) = (Arc::clone(self), || self.stop.clone(), || self.queue.clone());
-        self.tasks.spawn(async move { node.queue.run(node.stop.clone()).await });
+        let (stop, queue) = (|| self.stop.clone(), || self.queue.clone());
+        self.workers.start_graceful("queue", queue().run(self.workers.clone()));
         let (node, (moves, wanted)) = (Arc::clone(self), mpsc::channel(Mover::REQUESTS_MAX));
         let is_leaving = move || !node.is_serving();
         self.copies.start(queue(), Box::new(is_leaving), wanted, stop());
         let mover = Mover::new(self.cluster.clone(), queue(), stand_ins::running_hosts, moves);
-        self.tasks.spawn(stop().run_until_cancelled_owned(mover.run()));
-        self.tasks.spawn(self.incidents.clone().run(stop()));
-        self.tasks
-            .spawn(stop().run_until_cancelled_owned(stand_ins::report_drain(Arc::clone(self))));
+        self.workers.start("mail-moves", mover.run());
+        self.incidents.clone().start(&self.workers);
+        self.workers.start("drain", stand_ins::report_drain(Arc::clone(self)));
     }
 
     pub(crate) fn is_serving(&self) -> bool {

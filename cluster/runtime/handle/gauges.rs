@@ -5,6 +5,7 @@ use std::time::Duration;
 
 use mxfleet_state::HostId;
 use mxfleet_util::UnixTime;
+use mxfleet_util::workers::idle;
 use openraft::rt::WatchReceiver as _;
 use openraft::type_config::alias::WatchReceiverOf;
 
@@ -115,7 +116,7 @@ pub(crate) async fn report_leader_changes(
     observer: Observer,
 ) {
     let mut last = metrics.borrow_and_update().current_leader;
-    while metrics.changed().await.is_ok() {
+    while idle(metrics.changed()).await.is_ok() {
         let now = metrics.borrow_and_update().current_leader;
         if now.is_some() && now != last {
             observer(Event::LeaderChanged);

@@ -248,7 +248,7 @@ impl Cluster {
     /// Stops this node, while the other nodes continue. [`Cluster::start`] starts it again.
     pub async fn shutdown(&self) {
         let Ok(node) = self.node() else { return };
-        node.stop.cancel();
+        node.workers.stop.cancel();
         node.forwarder.proposer.space.stop_waiting();
         if let Err(error) = node.raft.shutdown().await {
             tracing::warn!(%error, "Raft did not stop cleanly");

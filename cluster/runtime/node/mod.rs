@@ -23,11 +23,11 @@ use std::sync::Arc;
 
 use mxfleet_state::HostId;
 use mxfleet_state::hosts::NodeAddress;
+use mxfleet_util::workers::Supervisor;
 use mxfleet_util::{Clock, FleetClock, UnixTime};
 use openraft::rt::WatchReceiver as _;
 use parking_lot::Mutex;
 use tokio::time::Instant;
-use tokio_util::sync::CancellationToken;
 
 use self::peers::PeerHandlers;
 use self::propose::Forwarder;
@@ -85,7 +85,7 @@ pub(crate) struct Node {
     pub(crate) endpoint: Arc<dyn NodeEndpoint>,
     pub(crate) forwarder: Forwarder,
     pub(crate) config: ClusterConfig,
-    pub(crate) stop: CancellationToken,
+    pub(crate) workers: Supervisor,
     pub(crate) peers: Arc<PeerHandlers>,
     pub(crate) keyring: Arc<Keyring>,
     /// When this node became the leader, or `None` if it is not the leader.

@@ -9,6 +9,7 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
 use mxfleet_state::{CommandError, HostId, Outcome, Request};
+use mxfleet_util::workers::{Supervisor, idle};
 use mxfleet_util::{Clock, codec};
 use openraft::ServerState;
 use openraft::impls::ProgressResponder;
@@ -93,14 +94,12 @@ impl Proposer {
         view: Arc<View>,
         clock: Clock,
         space: Arc<DiskSpace>,
+        workers: &Supervisor,
     ) -> Self {
         let (queue, waiting) = mpsc::channel(WAITING_MAX);
         let agreed = Arc::clone(&view);
-        tokio::spawn(write_batches(
-            raft.clone(),
-            waiting,
-            Arc::new(move || agreed.time.correct(clock())),
-        ));
+        let clock = Arc::new(move || agreed.time.correct(clock()));
+        workers.start_graceful("raft-proposals", write_batches(raft.clone(), waiting, clock));
         Self { raft, node, queue, is_stepping_down: Arc::default(), space, view }
     }
 
@@ -183,10 +182,11 @@ async fn write_batches(raft: Raft, mut waiting: mpsc::Receiver<PendingRequest>, 
     let flights = Arc::new(Semaphore::new(IN_FLIGHT_MAX));
     let mut next = None;
     loop {
-        let Ok(flight) = Arc::clone(&flights).acquire_owned().await else { return };
+        // Without a quorum, no batch is committed for any length of time.
+        let Ok(flight) = idle(Arc::clone(&flights).acquire_owned()).await else { return };
         let first = match next.take() {
             Some(pending) => pending,
-            None => match waiting.recv().await {
+            None => match idle(waiting.recv()).await {
                 Some(pending) => pending,
                 None => return,
             },

@@ -7,6 +7,7 @@ use std::time::Duration;
 use mxfleet_state::HostId;
 use mxfleet_state::hosts::Hash;
 use mxfleet_util::duration::days;
+use mxfleet_util::workers::Supervisor;
 use mxfleet_util::{Clock, UnixTime};
 use openraft::rt::WatchReceiver as _;
 use parking_lot::Mutex;
@@ -118,8 +119,14 @@ impl Fleet {
             .map_err(|error| error.to_string())?;
         // Simulated nodes do not compare their clocks.
         view.time.update_from_leader(clock(), clock());
-        let proposer =
-            Proposer::start(raft.clone(), id, Arc::clone(&view), Arc::clone(&clock), space);
+        let proposer = Proposer::start(
+            raft.clone(),
+            id,
+            Arc::clone(&view),
+            Arc::clone(&clock),
+            space,
+            &Supervisor::default(),
+        );
         let forwarder = Forwarder {
             raft: raft.clone(),
             node: id,

@@ -7,7 +7,7 @@ use std::sync::{Arc, Weak};
 use std::time::Duration;
 
 use mxfleet_state::HostId;
-use mxfleet_util::tick;
+use mxfleet_util::next_tick;
 use parking_lot::Mutex;
 use quinn::{Connection, PathStats, SendStream, VarInt};
 use tokio::io::BufReader;
@@ -228,7 +228,7 @@ impl Links {
 
 /// Samples the round-trip time and packet loss of a connection until it is closed.
 async fn measure(link: Weak<Link>, connection: Connection, received: impl Fn() -> u64) {
-    while timeout_at(tick(SAMPLE_EVERY).deadline(), connection.closed()).await.is_err()
+    while timeout_at(next_tick(SAMPLE_EVERY), connection.closed()).await.is_err()
         && let Some(link) = link.upgrade()
     {
         let PathStats { rtt, sent_packets, lost_packets, .. } = connection.stats().path;

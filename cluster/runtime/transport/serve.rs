@@ -13,6 +13,7 @@ use mxfleet_state::HostId;
 use mxfleet_state::hosts::{Hash, PeerMembership};
 use mxfleet_util::codec;
 use mxfleet_util::codec::{CodecError, HEAD_BYTES, Kind};
+use mxfleet_util::workers::idle;
 use quinn::{
     Connection, ConnectionError, Endpoint, Incoming, ReadExactError, ReadToEndError, RecvStream,
     SendStream, TransportErrorCode, VarInt,
@@ -157,7 +158,7 @@ impl Server {
         let mut minute = tokio::time::interval(LOG_EVERY);
         loop {
             tokio::select! {
-                incoming = endpoint.accept() => match incoming {
+                incoming = idle(endpoint.accept()) => match incoming {
                     Some(incoming) => server.accept(incoming),
                     None => return,
                 },

@@ -8,6 +8,7 @@ use std::io;
 use std::path::{Path, PathBuf};
 use std::time::{Duration, Instant};
 
+use mxfleet_util::workers::idle;
 use rustix::process::Resource;
 use tokio::io::{AsyncBufReadExt as _, AsyncWriteExt as _, BufReader, Lines};
 use tokio::process::{ChildStdin, ChildStdout, Command};
@@ -40,8 +41,8 @@ pub(super) async fn supervise(dir: PathBuf, mut pending: mpsc::Receiver<PendingR
     let mut failed: Option<Instant> = None;
     loop {
         let next = match running.take() {
-            None => pending.recv().await,
-            Some(child) => match timeout(IDLE_TIMEOUT, pending.recv()).await {
+            None => idle(pending.recv()).await,
+            Some(child) => match timeout(IDLE_TIMEOUT, idle(pending.recv())).await {
                 Ok(next) => {
                     running = Some(child);
                     next

@@ -1,6 +1,7 @@
 //! The interface to the process that started the node, usually systemd: sockets that it has opened
 //! (`sd_listen_fds(3)`), and notifications about the state of the node (`sd_notify(3)`).
 
+use mxfleet_util::workers::{blocking_idle, blocking_worker};
 use std::collections::BTreeMap;
 use std::io;
 use std::net::TcpListener;
@@ -83,13 +84,14 @@ fn notify(states: &[NotifyState<'_>]) {
     // Sending blocks while the supervisor does not read, which must not keep a node from stopping.
     static QUEUE: LazyLock<SyncSender<String>> = LazyLock::new(|| {
         let (queue, texts) = sync_channel::<String>(NOTIFICATIONS_MAX);
-        std::thread::spawn(move || {
-            for text in texts {
+        let send = move || {
+            while let Ok(text) = blocking_idle(|| texts.recv()) {
                 if let Err(error) = sd_notify::notify(&[NotifyState::Custom(&text)]) {
                     tracing::warn!(%error, text, "cannot notify the supervisor");
                 }
             }
-        });
+        };
+        std::thread::spawn(|| blocking_worker("systemd-notifications", send));
         queue
     });
     let lines: Vec<String> = states.iter().map(ToString::to_string).collect();

@@ -13,6 +13,7 @@ use std::sync::{Arc, OnceLock};
 use std::thread;
 use std::time::{Duration, Instant};
 
+use mxfleet_util::workers::{blocking_idle, blocking_worker};
 use parking_lot::{Condvar, Mutex};
 
 use super::metrics::METRICS;
@@ -96,7 +97,7 @@ impl LineWriter {
         thread::Builder::new().name("log".to_owned()).spawn(move || {
             let mut output = Output::new(name, &shared);
             output.switch(target);
-            write_lines(&taken, &shared, &mut output);
+            blocking_worker("log-writer", || write_lines(&taken, &shared, &mut output));
         })?;
         Ok(writer)
     }
@@ -162,7 +163,7 @@ impl Shared {
 }
 
 fn write_lines(items: &Receiver<Item>, shared: &Shared, output: &mut Output<'_>) {
-    while let Ok(first) = items.recv() {
+    while let Ok(first) = blocking_idle(|| items.recv()) {
         thread::sleep(BATCH_DELAY);
         let (mut lines, room) = (0, output.room());
         for item in std::iter::once(first).chain(items.try_iter()).take(BATCH_LINES_MAX) {

@@ -13,7 +13,7 @@ use mxfleet_base::system::clock::{self, wall_us};
 use mxfleet_spool::{EntryId, ReadError, RecoveredDestination};
 use mxfleet_state::settings;
 use mxfleet_util::Ticks;
-use tokio_util::sync::CancellationToken;
+use mxfleet_util::workers::is_stopping;
 
 use super::Engine;
 use super::delivery::LoadError;
@@ -32,12 +32,12 @@ const MESSAGES_MAX: usize = 200;
 pub(super) struct DelaySearch(pub(super) Arc<Engine>);
 
 impl DelaySearch {
-    /// Reports delayed messages every second, until `stop` is canceled.
-    pub(super) async fn run(self, stop: CancellationToken) {
+    /// Reports delayed messages every second, until the stop.
+    pub(super) async fn run(self) {
         let (spool, mut ticks) = (&self.0.parts.spool, Ticks::new(INTERVAL));
         // `due` also has the messages that were being delivered, or could not be reported.
         let (mut cursor, mut due) = (None, VecDeque::new());
-        while stop.run_until_cancelled(ticks.tick()).await.is_some() {
+        while ticks.tick().await {
             let after = self.0.parts.cluster.view().settings().get(settings::queue::WARN_AFTER);
             let newest = self.0.parts.clock.timeline().cutoff_for_age(after);
             let arrived = std::mem::take(&mut self.0.lock().late_arrivals);
@@ -47,7 +47,7 @@ impl DelaySearch {
                 due.extend(spool.is_queued(id).then_some(id));
             }
             for _ in 0..due.len().min(MESSAGES_MAX) {
-                let Some(id) = due.pop_front().filter(|_| !stop.is_cancelled()) else { break };
+                let Some(id) = due.pop_front().filter(|_| !is_stopping()) else { break };
                 if !self.0.parts.crashes.run_tracked(id, pin!(self.report_message(id))).await {
                     due.push_back(id);
                 }

@@ -14,8 +14,8 @@ use mxfleet_base::system::clock::{self, wall_time, wall_us};
 use mxfleet_spool::EntryId;
 use mxfleet_state::settings;
 use mxfleet_util::Ticks;
+use mxfleet_util::workers::is_stopping;
 use tokio::task::JoinSet;
-use tokio_util::sync::CancellationToken;
 
 use super::Engine;
 use super::delivery::LoadError;
@@ -41,31 +41,29 @@ const EVIDENCE_AGE_MAX: Duration = Duration::from_secs(10);
 /// The background task that searches the queue for expired messages.
 pub(super) struct ExpirySearch(pub(super) Arc<Engine>);
 
-impl ExpirySearch {
-    /// Expires queued mail and reports gathered failures every second, until `stop` is canceled.
-    pub(super) async fn run(self, stop: CancellationToken) {
-        // A search lasts as long as mail expires, and other mail must not wait for that.
-        tokio::join!(self.run_searches(&stop), self.run_reports(&stop));
-    }
-
-    async fn run_searches(&self, stop: &CancellationToken) {
+impl Engine {
+    /// Reports gathered failures and limited parties every second, until the stop.
+    pub(super) async fn report_periodically(self: Arc<Self>) {
         let mut ticks = Ticks::new(INTERVAL);
-        while stop.run_until_cancelled(ticks.tick()).await.is_some() {
-            self.search(stop).await;
-        }
-    }
-
-    async fn run_reports(&self, stop: &CancellationToken) {
-        let mut ticks = Ticks::new(INTERVAL);
-        while stop.run_until_cancelled(ticks.tick()).await.is_some() {
-            self.0.report_all_gathered();
-            for party in self.0.lock().schedule.limited_parties() {
+        while ticks.tick().await {
+            self.report_all_gathered();
+            for party in self.lock().schedule.limited_parties() {
                 limited::note(Resource::Connections, party);
             }
         }
     }
+}
 
-    async fn search(&self, stop: &CancellationToken) {
+impl ExpirySearch {
+    /// Expires queued mail every second, until the stop.
+    pub(super) async fn run(self) {
+        let mut ticks = Ticks::new(INTERVAL);
+        while ticks.tick().await {
+            self.search().await;
+        }
+    }
+
+    async fn search(&self) {
         let engine = &self.0;
         let view = engine.parts.cluster.view();
         let lifetime = view.settings().get(settings::queue::LIFETIME);
@@ -97,7 +95,7 @@ impl ExpirySearch {
             .destinations
             .div_ceil(CHECKS_PER_LOCK)
             .min(LOCKS_PER_SEARCH);
-        while locks > 0 && !stop.is_cancelled() {
+        while locks > 0 && !is_stopping() {
             locks -= 1;
             let expired = engine.update(|state, now| {
                 let expired = state.schedule.take_expired(is_expired, CHECKS_PER_LOCK).into_iter();

@@ -63,6 +63,7 @@ use mxfleet_cluster::Cluster;
 use mxfleet_spool::{EntryId, Message, Queued, ReadError, Spool};
 use mxfleet_state::domains::Period;
 use mxfleet_state::{State, settings};
+use mxfleet_util::workers::{Supervisor, worker};
 use mxfleet_util::{Ticks, spawn_blocking};
 pub use operate::OperateError;
 pub use outages::OutageMail;
@@ -176,17 +177,20 @@ impl QueueManager {
         self.engine.accept(queued);
     }
 
-    /// Delivers mail until `stop`, then gives running transactions `shutdown_timeout` to end.
-    pub fn run(&self, stop: CancellationToken) -> BoxFuture<'_, ()> {
+    /// Delivers mail until `workers` stop, then gives running transactions `shutdown_timeout` to end.
+    /// The caller must be one of these workers.
+    pub fn run(self, workers: Supervisor) -> BoxFuture<'static, ()> {
         Box::pin(async move {
             let engine = &self.engine;
             self.report_suspects().await;
             self.complete_interrupted().await;
             engine.update(|state, _| (state.is_running, state.is_recovered) = (true, true));
-            let expiry = tokio::spawn(ExpirySearch(Arc::clone(engine)).run(stop.clone()));
-            let delays = tokio::spawn(DelaySearch(Arc::clone(engine)).run(stop.clone()));
-            let suspended = tokio::spawn(SuspendedSearch(Arc::clone(engine)).run(stop.clone()));
-            let kept = tokio::spawn(self.clone().sweep_kept(stop.clone()));
+            workers.start_graceful("queue-expiry", ExpirySearch(Arc::clone(engine)).run());
+            // A search lasts as long as mail expires, and other mail must not wait for that.
+            workers.start_graceful("failure-reports", Arc::clone(engine).report_periodically());
+            workers.start_graceful("delay-warnings", DelaySearch(Arc::clone(engine)).run());
+            workers.start_graceful("suspended-mail", SuspendedSearch(Arc::clone(engine)).run());
+            workers.start_graceful("kept-mail", self.clone().sweep_kept());
             let mut tables = engine.parts.cluster.watch();
             let mut known = engine.parts.cluster.view();
             let mut reread = Ticks::new(REREAD_PAUSE);
@@ -196,10 +200,10 @@ impl QueueManager {
                 let alarm =
                     engine.lock().arm_timer().unwrap_or_else(|| clock::now() + REREAD_PAUSE);
                 tokio::select! {
-                    () = stop.cancelled() => break,
+                    () = workers.stop.cancelled() => break,
                     () = tokio::time::sleep_until(alarm.into()) => engine.update(|_, _| ()),
                     () = engine.alarm.notified() => {}
-                    _ = reread.tick() => {
+                    true = reread.tick() => {
                         self.retry_unreadable().await;
                         self.forget_suspects();
                         engine.health().expire(wall_time());
@@ -219,21 +223,21 @@ impl QueueManager {
             }
             engine.stop().await;
             self.save_clock().await;
-            let _ = tokio::join!(expiry, delays, suspended, kept);
         })
     }
 
-    /// Runs in place of [`QueueManager::run`], and delivers nothing until `stop`. Operators can
-    /// still list, hold and delete messages.
-    pub async fn run_paused(&self, stop: CancellationToken) {
+    /// Runs in place of [`QueueManager::run`], and delivers nothing until the stop. Operators
+    /// can still list, hold and delete messages.
+    pub async fn run_paused(&self) {
         self.report_suspects().await;
-        let kept = tokio::spawn(self.clone().sweep_kept(stop.clone()));
-        let mut ticks = Ticks::new(REREAD_PAUSE);
-        while stop.run_until_cancelled(ticks.tick()).await.is_some() {
-            self.engine.update(|state, now| state.drop_stale(now));
-            self.save_clock().await;
-        }
-        let _ = kept.await;
+        let tidy = async {
+            let mut ticks = Ticks::new(REREAD_PAUSE);
+            while ticks.tick().await {
+                self.engine.update(|state, now| state.drop_stale(now));
+                self.save_clock().await;
+            }
+        };
+        tokio::join!(worker("kept-mail", self.clone().sweep_kept()), worker("queue", tidy));
         self.engine.stop().await;
     }
 

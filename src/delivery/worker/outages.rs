@@ -11,8 +11,8 @@ use mxfleet_spool::EntryId;
 use mxfleet_state::domains::Period;
 use mxfleet_state::settings;
 use mxfleet_util::UnixTime;
+use mxfleet_util::workers::is_stopping;
 use serde::{Deserialize, Serialize};
-use tokio_util::sync::CancellationToken;
 
 use super::requeue::PARALLEL_MAX;
 use super::{Engine, OperateError, QueueManager};
@@ -71,10 +71,7 @@ impl QueueManager {
     }
 
     /// Queues the mail that waits for the end of an outage, if that has come.
-    pub(super) async fn deliver_recovered(
-        &self,
-        stop: &CancellationToken,
-    ) -> Result<(), OperateError> {
+    pub(super) async fn deliver_recovered(&self) -> Result<(), OperateError> {
         let (state, cluster) = (self.state(), &self.engine.parts.cluster);
         if !cluster.is_current() {
             return Ok(());
@@ -96,7 +93,7 @@ impl QueueManager {
         };
         let mut result = Ok(());
         for ids in Vec::from_iter(due.await?).chunks(PARALLEL_MAX) {
-            if stop.is_cancelled() {
+            if is_stopping() {
                 break;
             }
             for queued in join_all(ids.iter().map(deliver)).await {

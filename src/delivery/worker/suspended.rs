@@ -7,7 +7,6 @@ use mxfleet_base::smtp::{Enhanced, Envelope};
 use mxfleet_base::telemetry::delivery_log::{Attempt, Delays, DeliveryLog, Status};
 use mxfleet_spool::EntryId;
 use mxfleet_util::Ticks;
-use tokio_util::sync::CancellationToken;
 
 use super::Engine;
 use crate::schedule::SuspendedJob;
@@ -22,11 +21,11 @@ const MESSAGES_MAX: usize = 1000;
 pub(super) struct SuspendedSearch(pub(super) Arc<Engine>);
 
 impl SuspendedSearch {
-    /// Logs newly suspended messages every second, until `stop` is canceled.
-    pub(super) async fn run(self, stop: CancellationToken) {
+    /// Logs newly suspended messages every second, until the stop.
+    pub(super) async fn run(self) {
         let engine = &self.0;
         let mut ticks = Ticks::new(INTERVAL);
-        while stop.run_until_cancelled(ticks.tick()).await.is_some() {
+        while ticks.tick().await {
             let jobs = engine.lock().schedule.newly_suspended_jobs(MESSAGES_MAX);
             for SuspendedJob { id, recipients, error } in jobs {
                 // An unreadable message is reported by its next attempt.

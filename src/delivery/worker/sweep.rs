@@ -10,7 +10,7 @@ use mxfleet_base::telemetry::metrics::METRICS;
 use mxfleet_spool::{EntryId, SpoolError};
 use mxfleet_state::settings;
 use mxfleet_util::Ticks;
-use tokio_util::sync::CancellationToken;
+use mxfleet_util::workers::is_stopping;
 
 use super::requeue::{PARALLEL_MAX, copy_text};
 use super::{Engine, OperateError, QueueManager};
@@ -29,10 +29,10 @@ const EVICTED_AT_ONCE: usize = 500;
 const EVICTED: &str = "evicted, because its host keeps more mail than its budget allows";
 
 impl QueueManager {
-    /// Looks after kept mail until `stop` is canceled.
-    pub(super) async fn sweep_kept(self, stop: CancellationToken) {
+    /// Looks after kept mail until the stop.
+    pub(super) async fn sweep_kept(self) {
         let (mut ticks, mut aged_at) = (Ticks::new(INTERVAL), clock::now());
-        while stop.run_until_cancelled(ticks.tick()).await.is_some() {
+        while ticks.tick().await {
             self.engine.forget_recovered();
             if self.engine.keeps_nothing() {
                 continue;
@@ -41,8 +41,8 @@ impl QueueManager {
             let results = [
                 self.evict().await,
                 self.release_old(&mut aged_at).await,
-                self.deliver_recovered(&stop).await,
-                self.renew(&stop).await,
+                self.deliver_recovered().await,
+                self.renew().await,
             ];
             for error in results.into_iter().filter_map(Result::err) {
                 tracing::debug!(%error, "cannot look after kept mail now");
@@ -95,7 +95,7 @@ impl QueueManager {
     }
 
     /// Gives the mail that was kept before cluster version 19 an open record, and so a copy.
-    async fn renew(&self, stop: &CancellationToken) -> Result<(), OperateError> {
+    async fn renew(&self) -> Result<(), OperateError> {
         let Ok(version) = self.state().hosts().since(()) else { return Ok(()) };
         let ids = self.engine.with_kept_index(|_, kept| Vec::from_iter(kept.unrenewed.clone()));
         let renew = async |id: &EntryId| {
@@ -110,7 +110,7 @@ impl QueueManager {
             (0..).zip(&message.states).for_each(|(at, _)| self.spool().release_kept(*id, at));
             Ok(self.spool().flush().await?)
         };
-        for ids in ids.await?.chunks(PARALLEL_MAX).take_while(|_| !stop.is_cancelled()) {
+        for ids in ids.await?.chunks(PARALLEL_MAX).take_while(|_| !is_stopping()) {
             join_all(ids.iter().map(renew))
                 .await
                 .into_iter()

@@ -13,6 +13,7 @@ use mxfleet_base::share::{Party, Pool, Resource};
 use mxfleet_cluster::{Cluster, PeerError, timers};
 use mxfleet_spool::{EntryId, Message, TextStream};
 use mxfleet_state::HostId;
+use mxfleet_util::workers::idle;
 use parking_lot::Mutex;
 use tokio::runtime::Handle;
 use tokio::sync::{Semaphore, mpsc, oneshot};
@@ -137,7 +138,8 @@ impl Batcher {
         let copied = Copied { message, has_text: matches!(source, CopyText::Stream(..)), ends };
         if copied.has_text || copied.message.bytes > BATCH_BYTES_MAX {
             let call = self.runtime.spawn(Arc::clone(self).send_alone(holder, copied, source));
-            return AbortOnDropHandle::new(call).await.unwrap_or_else(|_| stops());
+            // A large text may take any time, and the call fails if it makes no progress.
+            return idle(AbortOnDropHandle::new(call)).await.unwrap_or_else(|_| stops());
         }
         let (result, stored) = oneshot::channel();
         let is_sending = self.with_holder_queue(holder, |outgoing| {

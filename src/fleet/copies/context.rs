@@ -15,6 +15,7 @@ use mxfleet_state::hosts::{Host, HostState};
 use mxfleet_state::settings::CopyRule;
 use mxfleet_state::{HostId, State, settings};
 use mxfleet_util::tick;
+use mxfleet_util::workers::idle;
 use parking_lot::Mutex;
 use serde::de::DeserializeOwned;
 use tokio::sync::Notify;
@@ -127,7 +128,7 @@ impl Context {
             tokio::select! {
                 () = work => {}
                 Ok(()) = state.changed() => {}
-                () = sleep(IDLE_MAX) => {}
+                () = idle(sleep(IDLE_MAX)) => {}
             }
         }
     }

@@ -35,9 +35,9 @@ use mxfleet_cluster::{Cluster, Topic};
 use mxfleet_delivery::worker::QueueManager;
 use mxfleet_spool::{EntryId, Recovered, Replica, Spool};
 use mxfleet_state::HostId;
+use mxfleet_util::workers::{Supervisor, worker};
 use tokio::sync::mpsc;
 use tokio_util::sync::CancellationToken;
-use tokio_util::task::TaskTracker;
 
 use self::context::Context;
 pub use self::error::{CopyError, CopyRefusal};
@@ -60,9 +60,8 @@ pub struct Copies {
     cx: Arc<Context>,
     /// Keeps the replicator alive, because the spool has only a weak reference to it.
     replicator: Arc<Replicator>,
-    tasks: TaskTracker,
-    /// Ends the background tasks when it is canceled.
-    finishing: CancellationToken,
+    /// The workers that run until [`Copies::finish`].
+    workers: Supervisor,
 }
 
 /// The components and limits from which `Copies` is created.
@@ -98,7 +97,7 @@ impl Copies {
         let replica: Weak<Replicator> = Arc::downgrade(&replicator);
         let replica: Weak<dyn Replica> = replica;
         cx.spool.replicate_with(replica);
-        Self { cx, replicator, tasks: TaskTracker::new(), finishing: CancellationToken::new() }
+        Self { cx, replicator, workers: Supervisor::default() }
     }
 
     /// Schedules the messages that were in the spool at startup, unless another host may have taken
@@ -151,11 +150,11 @@ impl Copies {
         })
     }
 
-    /// Starts the background tasks. The messages of lost hosts are added to `queue`. Until `stop`,
+    /// Starts the workers. The messages of lost hosts are added to `queue`. Until `stop`,
     /// the messages of `moves` are transferred to other hosts, and so are all messages while this
     /// host `is_leaving`.
     ///
-    /// The other tasks run until [`Copies::finish`], because a host that did not answer during its
+    /// The other workers run until [`Copies::finish`], because a host that did not answer during its
     /// last transactions would be declared lost.
     pub fn start(
         &self,
@@ -167,40 +166,35 @@ impl Copies {
         // Reporting has a task of its own, because deliveries wait for reports, and the other loops
         // scan the whole queue.
         let cx = Arc::clone(&self.cx);
-        self.spawn(async move { report::run(&cx).await });
+        self.workers.start("copy-reports", async move { report::run(&cx).await });
         let (cx, replicator) = (Arc::clone(&self.cx), Arc::clone(&self.replicator));
-        self.spawn(async move {
+        self.workers.start("copies", async move {
             let responder = Responder::new(Arc::clone(&cx), queue.clone());
             let handler: Weak<Responder> = Arc::downgrade(&responder);
             cx.cluster.answer_peers(Topic::COPIES, handler);
+            let transfer = Transfer::new(&cx, &queue).run(is_leaving, moves);
             tokio::join!(
-                anti_entropy::run(&cx, &queue),
-                parking::run(&cx, &queue),
+                worker("copy-peers", anti_entropy::run(&cx, &queue)),
+                worker("copy-parking", parking::run(&cx, &queue)),
                 isolation::run(&cx, &queue),
-                repair::run(&cx),
-                surplus::run(&cx),
-                unreadable::run(&cx, &queue),
-                takeover::run(&cx, &queue),
-                stop.run_until_cancelled(Transfer::new(&cx, &queue).run(is_leaving, moves)),
-                cx.watch_hosts(),
-                responder.tidy_up(),
+                worker("copy-repair", repair::run(&cx)),
+                worker("copy-surplus", surplus::run(&cx)),
+                worker("unreadable-mail", unreadable::run(&cx, &queue)),
+                worker("takeover", takeover::run(&cx, &queue)),
+                stop.run_until_cancelled(worker("transfer", transfer)),
+                worker("lost-hosts", cx.watch_hosts()),
+                worker("copy-tidying", responder.tidy_up()),
             );
             drop(replicator); // copies are made until here
         });
     }
 
-    fn spawn(&self, task: impl Future<Output = ()> + Send + 'static) {
-        self.tasks.spawn(self.finishing.clone().run_until_cancelled_owned(Box::pin(task)));
-    }
-
-    /// Ends the background tasks, and reports and records the last results. Deliveries must have
+    /// Ends the workers, and reports and records the last results. Deliveries must have
     /// stopped, and the spool must be open.
     pub async fn finish(&self, queue: &QueueManager) {
         parking::finish(&self.cx, queue).await;
         report::finish(&self.cx).await;
-        self.finishing.cancel();
-        self.tasks.close();
-        self.tasks.wait().await;
+        self.workers.shut_down().await;
         report::write_tombstones(&self.cx, true).await;
     }
 }

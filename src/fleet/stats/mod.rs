@@ -10,12 +10,11 @@ use std::collections::HashMap;
 use std::io;
 use std::time::Duration;
 
-use futures_util::future::BoxFuture;
 use mxfleet_reports::stats::{Scope, Stats};
 use mxfleet_state::HostId;
 use mxfleet_state::hosts::Host;
 use mxfleet_util::tick;
-use tokio_util::sync::CancellationToken;
+use mxfleet_util::workers::{Supervisor, worker};
 
 pub use self::handler::{StatsAnswer, StatsHandler, StatsQuery, Subject};
 use super::peers::QueryAll;
@@ -42,17 +41,16 @@ const SAMPLE_PAUSE_MAX: Duration = Duration::from_secs(50);
 /// How long another host may take to answer a query for statistics.
 const TIMEOUT: Duration = Duration::from_secs(5);
 
-/// Writes this host's statistics, copies those of other hosts and measures the queues, until `stop`
-/// is canceled. `node` is the ID of this host.
-pub fn run(
-    hosts: QueryAll<StatsHandler>,
-    node: HostId,
-    stop: CancellationToken,
-) -> BoxFuture<'static, ()> {
-    Box::pin(async move {
-        let work = async { tokio::join!(write(&hosts), copy(&hosts, node), sample_queues(&hosts)) };
-        stop.run_until_cancelled(work).await;
-    })
+/// Starts the workers that write this host's statistics, copy those of other hosts and measure the
+/// queues. `node` is the ID of this host.
+pub fn start(hosts: QueryAll<StatsHandler>, node: HostId, workers: &Supervisor) {
+    workers.start("stats", async move {
+        tokio::join!(
+            worker("stats-writer", write(&hosts)),
+            worker("stats-copies", copy(&hosts, node)),
+            worker("stats-queues", sample_queues(&hosts))
+        )
+    });
 }
 
 async fn write(hosts: &QueryAll<StatsHandler>) {

@@ -16,14 +16,14 @@ use std::io;
 use std::sync::{Arc, Weak};
 use std::time::{Duration, Instant};
 
-use futures_util::future::{BoxFuture, join_all};
+use futures_util::future::join_all;
 use mxfleet_base::system::clock::wall_us;
 use mxfleet_cluster::{Cluster, Topic};
 use mxfleet_reports::stats::Stats;
 use mxfleet_reports::trace::{Coverage, Trace};
 use mxfleet_state::HostId;
+use mxfleet_util::workers::{Supervisor, worker};
 use parking_lot::Mutex;
-use tokio_util::sync::CancellationToken;
 
 use self::calls::{Call, CallAnswer};
 
@@ -77,21 +77,18 @@ impl TraceReplicator {
         }
     }
 
-    /// Replicates trace logs and answers other hosts until `stop` is canceled.
-    pub fn run(self, stop: CancellationToken) -> BoxFuture<'static, ()> {
-        Box::pin(async move {
+    /// Starts the workers that replicate trace logs, and answers other hosts while they run.
+    pub fn start(self, workers: &Supervisor) {
+        workers.start("trace-log", async move {
             let inner = &self.inner;
             let handler: Weak<Inner> = Arc::downgrade(inner);
             inner.cluster.answer_peers(Topic::TRACE_LOG, handler);
-            let work = async {
-                tokio::join!(
-                    round::run(inner),
-                    housekeeping::settle_witnessed_results(inner),
-                    housekeeping::tidy(inner)
-                )
-            };
-            stop.run_until_cancelled(work).await;
-        })
+            tokio::join!(
+                worker("trace-replication", round::run(inner)),
+                worker("trace-witness", housekeeping::settle_witnessed_results(inner)),
+                worker("trace-unpacking", housekeeping::tidy(inner))
+            )
+        });
     }
 
     /// Describes what must still happen before other hosts have all trace records and statistics

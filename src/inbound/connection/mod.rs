@@ -50,6 +50,7 @@ use mxfleet_base::telemetry::delivery_log::{DeliveryLog, Rejection};
 use mxfleet_base::telemetry::metrics::METRICS;
 use mxfleet_state::OwnerId;
 use mxfleet_util::panics;
+use mxfleet_util::workers::idle;
 use parking_lot::Mutex;
 pub use pem::{Pem, PemError};
 use proxy::{Preamble, Proxies};
@@ -343,7 +344,7 @@ async fn accept_until<I: Intake>(
         let accepted = tokio::select! {
             biased;
             () = &mut stopped => return,
-            accepted = listener.accept() => accepted,
+            accepted = idle(listener.accept()) => accepted,
         };
         // A session that has ended keeps its memory until it is joined.
         while sessions.try_join_next().is_some() {}

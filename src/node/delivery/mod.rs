@@ -25,7 +25,7 @@ use mxfleet_reports::trace::Trace;
 use mxfleet_service::operators::inbox::Inbox;
 use mxfleet_service::operators::local::LocalMail;
 use mxfleet_spool::Spool;
-use tokio_util::sync::CancellationToken;
+use mxfleet_util::workers::{Supervisor, worker};
 
 /// The dependencies from which `Delivery` is built.
 pub(crate) struct Parts {
@@ -104,12 +104,15 @@ impl Delivery {
     }
 
     /// Keeps the queue paused, delivering nothing, until `stop` is canceled.
-    pub(crate) async fn pause(self, stop: CancellationToken) {
-        self.queue.run_paused(stop).await;
+    pub(crate) async fn pause(self) {
+        self.queue.run_paused().await;
     }
 
-    /// Delivers queued mail until `stop` is canceled.
-    pub(crate) async fn run(self, stop: CancellationToken) {
-        tokio::join!(self.queue.run(stop.clone()), self.verp.run(stop));
+    /// Delivers queued mail until `workers` stop.
+    pub(crate) async fn run(self, workers: Supervisor) {
+        tokio::join!(
+            worker("queue", self.queue.run(workers)),
+            worker("verp-reports", self.verp.run())
+        );
     }
 }

@@ -15,8 +15,7 @@ const UPDATE_INTERVAL: Duration = Duration::from_secs(1);
 pub(super) async fn run(cluster: &Cluster) {
     let mut ticks = Ticks::new(UPDATE_INTERVAL);
     let mut before = cluster.view().blacklist().counts();
-    loop {
-        ticks.tick().await;
+    while ticks.tick().await {
         before = update(cluster, before);
     }
 }

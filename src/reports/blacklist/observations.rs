@@ -14,6 +14,7 @@ use mxfleet_base::telemetry::metrics::METRICS;
 use mxfleet_cluster::{Cluster, ProposeError};
 use mxfleet_state::Command;
 use mxfleet_state::recipients::RecipientObservation;
+use mxfleet_util::workers::idle;
 use parking_lot::Mutex;
 use tokio::sync::Notify;
 use tokio::time::timeout;
@@ -117,7 +118,7 @@ impl Observations {
     pub(super) async fn run(&self, cluster: &Cluster) {
         loop {
             while self.shared.pending.lock().is_empty() {
-                self.shared.added.notified().await;
+                idle(self.shared.added.notified()).await;
             }
             tokio::time::sleep(self.shared.linger).await;
             let (batch, is_all) = self.next_batch();

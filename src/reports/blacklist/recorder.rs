@@ -3,7 +3,6 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use futures_util::future::BoxFuture;
 use mxfleet_base::config::Limits;
 use mxfleet_base::smtp::Recipient;
 use mxfleet_base::system::clock;
@@ -13,10 +12,10 @@ use mxfleet_state::blacklist::{BlacklistCommand, RecipientEvent};
 use mxfleet_state::domains::Period;
 use mxfleet_state::recipients::RecipientObservation;
 use mxfleet_state::{HostId, Request, State, settings};
+use mxfleet_util::workers::{Supervisor, idle, worker};
 use mxfleet_util::{UnixTime, random_id};
 use parking_lot::Mutex;
 use tokio::sync::Notify;
-use tokio_util::sync::CancellationToken;
 
 use super::buffer::{Batch, Buffer};
 use super::gauges;
@@ -132,16 +131,15 @@ impl EventRecorder {
         self.shared.buffer.lock().len()
     }
 
-    /// Sends events and observations to the fleet until `stop` is canceled.
-    pub fn run(self, cluster: Cluster, stop: CancellationToken) -> BoxFuture<'static, ()> {
-        Box::pin(async move {
-            tokio::select! {
-                () = self.send_forever(&cluster) => {}
-                () = self.observations.run(&cluster) => {}
-                () = gauges::run(&cluster) => {}
-                () = stop.cancelled() => {}
-            }
-        })
+    /// Starts the workers that send events and observations to the fleet.
+    pub fn start(self, cluster: Cluster, workers: &Supervisor) {
+        workers.start("blacklist", async move {
+            tokio::join!(
+                worker("blacklist-events", self.send_forever(&cluster)),
+                worker("blacklist-observations", self.observations.run(&cluster)),
+                worker("blacklist-metrics", gauges::run(&cluster)),
+            )
+        });
     }
 
     /// Sends the remaining events of a node that stops. Call this after [`Self::run`] and the last
@@ -160,7 +158,7 @@ impl EventRecorder {
     async fn send_forever(&self, cluster: &Cluster) {
         loop {
             while self.pending() == 0 {
-                self.shared.added.notified().await;
+                idle(self.shared.added.notified()).await;
             }
             tokio::time::sleep(self.shared.linger).await;
             if let Err(error) = self.send_batch(cluster).await {

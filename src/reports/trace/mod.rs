@@ -59,6 +59,7 @@ use mxfleet_base::telemetry::delivery_log::{
 };
 use mxfleet_spool::EntryId;
 use mxfleet_state::Person;
+use mxfleet_util::workers::blocking_worker;
 pub use record::{
     CountedOnly, Filter, MessageHistory, Notification, Outcome, PastAttempt, RecipientHistory,
     SearchResult, TraceRow,
@@ -149,7 +150,7 @@ impl Trace {
         );
         let thread = std::thread::Builder::new()
             .name("trace".to_owned())
-            .spawn(move || writer.run(&received))?;
+            .spawn(move || blocking_worker("trace-writer", || writer.run(&received)))?;
         let ends = Arc::default();
         Ok(Self {
             requests,

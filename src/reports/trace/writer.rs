@@ -10,6 +10,7 @@ use std::time::{Duration, Instant};
 use mxfleet_base::system::clock::wall_us;
 use mxfleet_base::telemetry::metrics::METRICS;
 use mxfleet_state::Person;
+use mxfleet_util::workers::blocking_idle;
 
 use super::batch::{Batch, DayRecords, Notified};
 use super::day::{CACHE_BYTES, DayDatabase, is_corruption};
@@ -79,7 +80,7 @@ impl Writer {
     pub(super) fn run(&mut self, requests: &Receiver<Request>) {
         loop {
             let (mut batch, mut waiting) = (Batch::default(), FlushWaiters::default());
-            match requests.recv_timeout(REJECTIONS_FLUSH_INTERVAL) {
+            match blocking_idle(|| requests.recv_timeout(REJECTIONS_FLUSH_INTERVAL)) {
                 Ok(request) => self.process(request, &mut batch, &mut waiting),
                 Err(RecvTimeoutError::Timeout) if self.rejections.is_empty() => continue,
                 Err(RecvTimeoutError::Timeout) => {}

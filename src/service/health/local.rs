@@ -20,6 +20,7 @@ use mxfleet_spool::{DiskFault, STALL_AFTER, Spool, SpoolError};
 use mxfleet_state::settings::{CopyRule, FilterFailure, FilterMode, UnknownDomain};
 use mxfleet_state::{State, settings};
 use mxfleet_util::tick;
+use mxfleet_util::workers::worker;
 use parking_lot::Mutex;
 use tokio::time::timeout;
 
@@ -122,8 +123,12 @@ impl HealthChecker {
     /// kind. This host then tests for the same problem, so that MX names do not move here only
     /// because it has had no mail to notice the problem.
     pub(super) async fn run(&self, is_reported: impl Fn(Check) -> bool) {
-        let (filters, files) = (self.watch_filters(&is_reported), self.watch_files());
-        tokio::join!(self.watch_disk(), filters, self.watch_resolver(), files);
+        tokio::join!(
+            worker("health-disk", self.watch_disk()),
+            worker("health-filters", self.watch_filters(&is_reported)),
+            worker("health-resolver", self.watch_resolver()),
+            worker("health-files", self.watch_files())
+        );
     }
 
     /// Watches the spool for disk faults. After an error or a stall, a test write decides whether

@@ -14,16 +14,16 @@ use std::net::SocketAddr;
 use std::sync::Arc;
 use std::time::Duration;
 
-use futures_util::future::{BoxFuture, join_all};
+use futures_util::future::join_all;
 use mxfleet_base::system::clock::wall_time;
 use mxfleet_cluster::Topic;
 use mxfleet_fleet::peers::{NodeAnswer, QueryAll, QueryError, QueryHandler};
 use mxfleet_inbound::connection::remote_connection_count;
 use mxfleet_state::hosts::HostCommand;
 use mxfleet_util::tick;
+use mxfleet_util::workers::{Supervisor, worker};
 use parking_lot::Mutex;
 use serde::{Deserialize, Serialize};
-use tokio_util::sync::CancellationToken;
 
 use self::local::HealthChecker;
 pub use self::local::Parts;
@@ -84,7 +84,7 @@ impl QueryHandler for HealthChecker {
 }
 
 impl Monitor {
-    /// Creates the monitor for the node `name`. No test runs until [`Monitor::run`].
+    /// Creates the monitor for the node `name`. No test runs until [`Monitor::start`].
     pub fn new(name: &str, parts: Parts) -> Self {
         let hosts = QueryAll::new(parts.cluster.clone(), name, HealthChecker::new(parts));
         Self { name: name.into(), hosts, polled: Arc::default() }
@@ -117,20 +117,21 @@ impl Monitor {
         relaying.map(|(name, _)| name).collect()
     }
 
-    /// Tests this host and polls the others until `stop` is canceled.
-    pub fn run(self, stop: CancellationToken) -> BoxFuture<'static, ()> {
-        Box::pin(async move {
+    /// Starts the workers that test this host and poll the others.
+    pub fn start(self, workers: &Supervisor) {
+        workers.start("health", async move {
             let is_reported = |check| {
                 self.fleet_health()
                     .values()
                     .flat_map(|host| &host.problems)
                     .any(|one| one.check == check)
             };
-            let work = async {
-                tokio::join!(self.local().run(is_reported), self.watch_port(), self.poll())
-            };
-            stop.run_until_cancelled(work).await;
-        })
+            tokio::join!(
+                self.local().run(is_reported),
+                worker("health-port", self.watch_port()),
+                worker("health-poll", self.poll())
+            )
+        });
     }
 
     async fn poll(&self) {

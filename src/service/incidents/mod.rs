@@ -22,7 +22,6 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::Duration;
 
-use futures_util::future::BoxFuture;
 use mxfleet_cluster::Cluster;
 use mxfleet_delivery::check::ServerCheck;
 use mxfleet_delivery::client::Client;
@@ -30,9 +29,9 @@ use mxfleet_delivery::route::Router;
 use mxfleet_delivery::worker::QueueManager;
 use mxfleet_fleet::peers::QueryAll;
 use mxfleet_state::{State, settings};
-use mxfleet_util::tick;
+use mxfleet_util::workers::Supervisor;
+use mxfleet_util::{next_tick, tick};
 use tokio::time::Instant;
-use tokio_util::sync::CancellationToken;
 
 use self::aftermath::AftermathHandler;
 pub use self::contacts::unreachable_warning;
@@ -74,7 +73,7 @@ pub struct Parts {
 }
 
 impl Incidents {
-    /// Creates the incident tasks, which do nothing until [`Incidents::run`].
+    /// Creates the incident tasks, which do nothing until [`Incidents::start`].
     pub fn new(parts: Parts) -> Self {
         let Parts { cluster, name, mailer, router, client } = parts;
         let handler = AftermathHandler::new(mailer.deliveries.clone());
@@ -83,17 +82,12 @@ impl Incidents {
         Self { notifier: IncidentNotifier { cluster, mailer, hosts }, check }
     }
 
-    /// Reports failing servers, notifies customers and counts waiting mail until `stop` is
-    /// canceled.
-    pub fn run(self, stop: CancellationToken) -> BoxFuture<'static, ()> {
-        Box::pin(async move {
-            let (cluster, queue) =
-                (self.notifier.cluster.clone(), self.notifier.mailer.deliveries.clone());
-            let work = async {
-                tokio::join!(follow_changes(cluster, queue, self.check), self.notifier.run())
-            };
-            stop.run_until_cancelled(work).await;
-        })
+    /// Starts the workers that report failing servers, count waiting mail and notify customers.
+    pub fn start(self, workers: &Supervisor) {
+        let (cluster, queue) =
+            (self.notifier.cluster.clone(), self.notifier.mailer.deliveries.clone());
+        workers.start("incident-reports", follow_changes(cluster, queue, self.check));
+        workers.start("incident-notifications", self.notifier.run());
     }
 }
 
@@ -113,7 +107,7 @@ async fn follow_changes(cluster: Cluster, queue: QueueManager, check: ServerChec
         }
         if let Some(host) = host.filter(|_| check_at <= Instant::now()) {
             tokio::join!(reporter.check(host, &state), counter.report(&state));
-            check_at = tick(interval).deadline();
+            check_at = next_tick(interval);
         }
         known = state;
         tick(interval.min(SAMPLE_PAUSE)).await;

@@ -18,6 +18,7 @@ use mxfleet_spool::EntryId;
 use mxfleet_state::incidents::{Detour, ProblemKind};
 use mxfleet_state::{HostId, State, settings};
 use mxfleet_util::tick;
+use mxfleet_util::workers::idle;
 use tokio::sync::{mpsc, oneshot};
 
 use super::timing;
@@ -115,7 +116,7 @@ impl Mover {
             {
                 let ((moved, result), count) = (oneshot::channel(), ids.len());
                 // Sending fails only when the node is stopping.
-                if self.transfers.send(TransferRequest { ids, hosts, moved }).await.is_ok() {
+                if idle(self.transfers.send(TransferRequest { ids, hosts, moved })).await.is_ok() {
                     results.push((detour.domain, count, result));
                 }
             }
@@ -123,7 +124,7 @@ impl Mover {
         }
         let mut has_busy = false;
         for (domain, count, result) in results {
-            let ids = result.await.unwrap_or_default();
+            let ids = idle(result).await.unwrap_or_default();
             has_busy |= (1..TRIAL_MESSAGES_MAX).contains(&count.saturating_sub(ids.len()));
             if let Some(wait) = self.waits.get_mut(domain).filter(|_| !ids.is_empty()) {
                 tracing::warn!(

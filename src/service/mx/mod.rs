@@ -16,7 +16,6 @@ mod traffic;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
-use futures_util::future::BoxFuture;
 use mxfleet_base::resolver::Dns;
 use mxfleet_base::system::public_address::AllowedAddresses;
 use mxfleet_cluster::Cluster;
@@ -26,8 +25,8 @@ use mxfleet_fleet::trace_log::TraceReplicator;
 use mxfleet_inbound::connection::{Serving, TlsIdentity};
 use mxfleet_reports::blacklist::EventRecorder;
 use mxfleet_state::HostId;
+use mxfleet_util::workers::Supervisor;
 use rustls::ClientConfig;
-use tokio_util::sync::CancellationToken;
 
 pub use self::acme::AcmeOptions;
 use self::acme::CertificateIssuer;
@@ -102,7 +101,7 @@ pub struct MxParts {
 }
 
 impl MxControllers {
-    /// Creates the controllers. They do nothing until [`MxControllers::run`] is called.
+    /// Creates the controllers. They do nothing until [`MxControllers::start`] is called.
     pub fn new(parts: MxParts) -> Self {
         let MxParts { cluster, mailer, blacklist, serving, node, dns, .. } = parts;
         let (spool, copies) = (mailer.spool.clone(), parts.copies);
@@ -144,24 +143,15 @@ impl MxControllers {
         self.surveyor.clone()
     }
 
-    /// Runs all MX controllers until `stop` is canceled.
-    pub fn run(self, stop: CancellationToken) -> BoxFuture<'static, ()> {
-        Box::pin(async move {
-            let work = async {
-                tokio::join!(
-                    self.service.run(),
-                    self.notifier.run(),
-                    self.surveyor.run(),
-                    self.certificates.run(),
-                    self.mta_sts.run(),
-                    self.issuer.run()
-                )
-            };
-            tokio::join!(
-                self.traffic.run(stop.clone()),
-                self.dns.run(stop.clone()),
-                stop.run_until_cancelled(work),
-            );
-        })
+    /// Starts the workers of all MX controllers.
+    pub fn start(self, workers: &Supervisor) {
+        workers.start_graceful("mx-traffic", self.traffic.run());
+        workers.start("mx-dns", self.dns.run());
+        workers.start("drain", self.service.run());
+        workers.start("mx-notifications", self.notifier.run());
+        workers.start("mx-survey", self.surveyor.run());
+        workers.start("mx-certificates", self.certificates.run());
+        workers.start("mta-sts", self.mta_sts.run());
+        workers.start("acme", self.issuer.run());
     }
 }

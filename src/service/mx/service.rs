@@ -40,7 +40,7 @@ pub(super) struct DrainController {
 impl DrainController {
     /// Starts or stops accepting mail as the replicated state requires, and reports the size of the
     /// queue during a drain.
-    pub(super) async fn run(&self) {
+    pub(super) async fn run(self) {
         let (mut check, mut changed) = (Ticks::new(CHECK_EVERY), self.cluster.watch());
         let (mut reported, mut empty_since) = (Instant::now(), None);
         loop {

@@ -14,9 +14,9 @@ use mxfleet_base::system::clock::wall_time;
 use mxfleet_cluster::Cluster;
 use mxfleet_state::names::{NameStage, TRAFFIC_COUNTS_MAX, TrafficCount};
 use mxfleet_state::{Command, State, settings};
+use mxfleet_util::workers::{idle, stopped};
 use parking_lot::Mutex;
 use tokio::time::sleep;
-use tokio_util::sync::CancellationToken;
 
 /// The most customers that are counted between two reports. Further customers are ignored.
 const CUSTOMERS_MAX: usize = 20_000;
@@ -98,14 +98,14 @@ impl TrafficMeter {
         }
     }
 
-    /// Reports the counts every `mx.traffic_interval`, until `stop` is canceled.
-    pub async fn run(self, stop: CancellationToken) {
+    /// Reports the counts every `mx.traffic_interval`, until the stop.
+    pub async fn run(self) {
         loop {
             let every = self.cluster.view().settings().get(settings::mx::TRAFFIC_INTERVAL);
             tokio::select! {
-                () = sleep(every) => self.report().await,
+                () = idle(sleep(every)) => self.report().await,
                 () = self.interval_changed(every) => {}
-                () = stop.cancelled() => return,
+                () = stopped() => return,
             }
         }
     }

@@ -5,6 +5,7 @@
 //! created ahead of time, and files of purged entries are reused. Without a next file, a write
 //! fails with [`io::ErrorKind::StorageFull`] and changes nothing.
 
+use mxfleet_util::workers::{blocking_idle, blocking_worker};
 use std::fs::{self, File, TryLockError};
 use std::io;
 use std::os::unix::fs::FileExt as _;
@@ -60,7 +61,7 @@ impl FileDisk {
         let background = Arc::clone(&segments);
         let thread = thread::Builder::new()
             .name("raft-log".to_owned())
-            .spawn(move || run(&background, &jobs))
+            .spawn(move || blocking_worker("raft-log", || run(&background, &jobs)))
             .map_err(io)?;
         Ok(Self { segments, worker, thread: Some(thread), _lock: lock })
     }
@@ -179,10 +180,10 @@ fn run(segments: &Segments, jobs: &Receiver<Job>) {
     let mut sync_at = None;
     let mut tidy_at = Some(Instant::now());
     loop {
-        let first = match [sync_at, tidy_at].into_iter().flatten().min() {
+        let first = blocking_idle(|| match [sync_at, tidy_at].into_iter().flatten().min() {
             Some(at) => jobs.recv_timeout(at.saturating_duration_since(Instant::now())),
             None => jobs.recv().map_err(|_| RecvTimeoutError::Disconnected),
-        };
+        });
         let mut stops = matches!(first, Err(RecvTimeoutError::Disconnected));
         let mut waiting: Vec<SyncCallback> = Vec::new();
         for job in first.into_iter().chain(jobs.try_iter()) {

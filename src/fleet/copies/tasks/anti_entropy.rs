@@ -12,6 +12,7 @@ use mxfleet_delivery::worker::QueueManager;
 use mxfleet_spool::{EntryId, Ownership};
 use mxfleet_state::HostId;
 use mxfleet_state::hosts::Presence;
+use mxfleet_util::workers::{idle, worker};
 use tokio_util::task::AbortOnDropHandle;
 
 use super::report;
@@ -48,7 +49,7 @@ pub(crate) async fn run(cx: &Arc<Context>, queue: &QueueManager) {
                 AbortOnDropHandle::new(tokio::spawn(run_peer(Arc::clone(cx), queue.clone(), host)))
             });
         }
-        if changes.changed().await.is_err() {
+        if idle(changes.changed()).await.is_err() {
             return;
         }
     }
@@ -71,7 +72,8 @@ async fn run_peer(cx: Arc<Context>, queue: QueueManager, host: HostId) {
             cx.pause(if is_urgent { HEARTBEAT_SOON } else { HEARTBEAT_EVERY }).await;
         }
     };
-    tokio::join!(heartbeats, join_all(LANES.map(|lane| report::send(&cx, host, lane))));
+    let outboxes = LANES.map(|lane| worker("copy-outbox", report::send(&cx, host, lane)));
+    tokio::join!(worker("copy-heartbeats", heartbeats), join_all(outboxes));
 }
 
 fn handle_status(cx: &Context, queue: &QueueManager, host: HostId, status: &Status) {

@@ -37,8 +37,7 @@ impl Context {
     pub(crate) async fn watch_hosts(&self) {
         let mut silent_since: HashMap<HostId, Instant> = HashMap::new();
         let (mut checks, mut lapsed) = (Ticks::new(CHECK_EVERY), None);
-        loop {
-            checks.tick().await;
+        while checks.tick().await {
             let state = self.cluster.view();
             let leads = self.cluster.is_leader();
             let is_retired = |host: &&Host| matches!(host.state, HostState::Retired { .. });

@@ -13,6 +13,7 @@ use mxfleet_spool::EntryId;
 use mxfleet_state::hosts::Presence;
 use mxfleet_state::losses::LossCommand;
 use mxfleet_state::{HostId, settings};
+use mxfleet_util::workers::worker;
 use tokio::time::{sleep, timeout};
 
 use super::verify::{self, USUAL_WAIT};
@@ -102,7 +103,7 @@ pub(crate) async fn run(cx: &Arc<Context>, queue: &QueueManager) {
             }
         }
     };
-    tokio::join!(count, check);
+    tokio::join!(worker("copy-uptime", count), worker("copy-verification", check));
 }
 
 async fn check(cx: &Arc<Context>, queue: &QueueManager) {

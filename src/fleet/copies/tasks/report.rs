@@ -7,6 +7,7 @@ use mxfleet_cluster::timers;
 use mxfleet_spool::{EntryId, Message};
 use mxfleet_state::HostId;
 use mxfleet_util::spawn_blocking;
+use mxfleet_util::workers::{idle, worker};
 use tokio::time::{sleep, timeout};
 
 use super::bulk;
@@ -38,7 +39,7 @@ const LAST_REPORT_TIMEOUT: Duration = timers::round_trips(8);
 pub(crate) async fn run(cx: &Arc<Context>) {
     let collect = async {
         loop {
-            cx.spool.changed().await;
+            idle(cx.spool.changed()).await;
             sleep(BATCH_WAIT).await;
             cx.collect_changes();
         }
@@ -49,12 +50,12 @@ pub(crate) async fn run(cx: &Arc<Context>) {
             was_written = write_tombstones(cx, was_written).await;
             // After a failure, the same tombstones are tried again without waiting for new ones.
             if was_written {
-                cx.tombstones.added.notified().await;
+                idle(cx.tombstones.added.notified()).await;
             }
             sleep(TOMBSTONE_WAIT).await;
         }
     };
-    tokio::join!(collect, write);
+    tokio::join!(worker("copy-changes", collect), worker("tombstones", write));
 }
 
 /// Waits until the other hosts have the last delivery results, unless these hosts are slow. Without
@@ -90,14 +91,14 @@ pub(super) async fn send(cx: &Context, host: HostId, lane: Lane) {
         }
     };
     loop {
-        filled(1).await;
+        idle(filled(1)).await;
         if lane == Lane::Ends {
             let _ = timeout(END_WAIT, filled(ENDS_SEND_THRESHOLD)).await; // fewer are sent, too
         }
         if let Err(error) = OutboxBatch::take(cx, host, lane, IDS_MAX).send().await {
             tracing::debug!(host, ?lane, %error, "cannot send records");
             sleep(RETRY_PAUSE).await;
-            cx.wait_until(|tracker| !tracker.peer(host).is_silent()).await;
+            idle(cx.wait_until(|tracker| !tracker.peer(host).is_silent())).await;
         }
     }
 }

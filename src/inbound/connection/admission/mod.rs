@@ -17,6 +17,7 @@ use ipnet::IpNet;
 use mxfleet_base::smtp::command::{self, Command};
 use mxfleet_base::system::clock::{self, wall_time};
 use mxfleet_base::system::known_networks::KnownNetworks;
+use mxfleet_util::workers::idle;
 use parking_lot::Mutex;
 use tokio::runtime::Handle;
 use tokio::sync::Notify;
@@ -70,7 +71,7 @@ impl Admission {
     /// the sessions' runtime.
     pub async fn run(self) {
         loop {
-            self.0.busy.notified().await;
+            idle(self.0.busy.notified()).await;
             self.0.shedder.lock().observe(Duration::ZERO, clock::now()); // the quiet time ends
             while self.measure().await {}
             *self.0.sample.lock() = None;

@@ -43,7 +43,6 @@ use mxfleet_state::{Command, Request, TlsPolicy, settings};
 use mxfleet_util::UnixTime;
 use parking_lot::Mutex;
 use tokio::net::TcpSocket;
-use tokio::task::JoinHandle;
 
 use self::customer::{CustomerServer, Manners};
 use super::*;
@@ -66,8 +65,7 @@ struct World {
     store: Store,
     lines: CapturedLog,
     log: DeliveryLog,
-    stop: CancellationToken,
-    running: Option<JoinHandle<()>>,
+    workers: Supervisor,
     requests: u128,
 }
 
@@ -175,12 +173,8 @@ impl World {
         });
         let deliveries = delivery.queue.clone();
         deliveries.recover(recovered);
-        let stop = CancellationToken::new();
-        let running = {
-            let (delivery, stop) = (delivery.clone(), stop.clone());
-            tokio::spawn(async move { delivery.run(stop).await })
-        };
-        let running = Some(running);
+        let workers = Supervisor::default();
+        workers.start_graceful("delivery", delivery.clone().run(workers.clone()));
         Self {
             dir,
             cluster,
@@ -193,8 +187,7 @@ impl World {
             store,
             lines,
             log,
-            stop,
-            running,
+            workers,
             requests: 0,
         }
     }
@@ -231,7 +224,7 @@ impl World {
     }
 
     /// End this life, and begin the next one with these limits.
-    async fn restart(mut self, limits: Limits) -> Self {
+    async fn restart(self, limits: Limits) -> Self {
         self.stop().await;
         assert!(self.trace.flush(Duration::from_secs(20)));
         self.spool.close().await.unwrap();
@@ -246,9 +239,8 @@ impl World {
         wait_until("the queue is empty", || self.spool.stats().messages == 0).await;
     }
 
-    async fn stop(&mut self) {
-        self.stop.cancel();
-        self.running.take().unwrap().await.unwrap();
+    async fn stop(&self) {
+        self.workers.shut_down().await;
     }
 
     fn log(&self) -> String {

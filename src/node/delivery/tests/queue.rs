@@ -51,7 +51,7 @@ async fn mail_that_is_refused_for_now_expires_with_the_servers_words() {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn the_trace_of_a_transferred_message_has_the_recipients_that_were_finished_before() {
-    let mut world = World::new(&[("dead.test", free_address().to_string())]).await;
+    let world = World::new(&[("dead.test", free_address().to_string())]).await;
     world.stop().await;
     let id = world.store(envelope(&["a@dead.test", "b@dead.test"]), "text\r\n").await.id;
     let (dsn, reply, at_us) = (Enhanced(2, 0, 0), "250 ok".to_owned(), id.micros() + 1_000_000);
@@ -90,7 +90,7 @@ async fn a_held_message_waits_for_its_release_also_after_a_restart() {
     let server = CustomerServer::start(Manners::default()).await;
     let address = server.address;
     server.close();
-    let mut world = World::new(&[("acme.test", address.to_string())]).await;
+    let world = World::new(&[("acme.test", address.to_string())]).await;
     let id = world.send(&["a@acme.test"], "text\r\n").await;
     wait_until("it was tried", || world.log_lines("status=deferred") > 0).await;
     assert!(!world.deliveries.release(id, OPERATOR).await.unwrap(), "it is not held");

@@ -248,7 +248,7 @@ async fn a_bounce_after_expiry_has_the_last_reply() {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn a_crash_after_the_report_was_stored_makes_no_second_one() {
-    let Two { mut world, writer } = Two::new().await;
+    let Two { world, writer } = Two::new().await;
     world.stop().await;
     let to = ["unknown1@bravo.test", "unknown2@bravo.test"];
     let first = world.store(authentic(&to), TEXT).await.id;
@@ -265,7 +265,6 @@ async fn a_crash_after_the_report_was_stored_makes_no_second_one() {
         };
         world.store(report, "Subject: the report\r\n\r\n").await;
     }
-    world.running = Some(tokio::spawn(async {}));
     let world = world.restart(limits()).await;
     world.empty().await;
     assert_eq!(writer.taken(), 3);
@@ -288,7 +287,7 @@ const REPORT: &str = "MIME-Version: 1.0\r\n\
 #[tokio::test(flavor = "multi_thread")]
 async fn the_copy_for_another_host_has_what_only_a_crashed_host_knew() {
     let away = Manners { greeting: Some("421 4.3.2 away"), ..Manners::default() };
-    let Two { mut world, .. } = Two::with(away).await;
+    let Two { world, .. } = Two::with(away).await;
     world.stop().await;
     let to = ["reported@bravo.test", "late@bravo.test", "open@bravo.test"];
     let id = world.store(authentic(&to), TEXT).await.id;
@@ -299,9 +298,8 @@ async fn the_copy_for_another_host_has_what_only_a_crashed_host_knew() {
         world.store(report, REPORT).await;
     }
     let reply = "550 5.1.1 no such user";
-    world.running = Some(tokio::spawn(async {}));
     // The host may be killed again before it is drained.
-    let mut world = world.restart(limits()).await.restart(limits()).await;
+    let world = world.restart(limits()).await.restart(limits()).await;
     world.stop().await;
     let copy = world.deliveries.take_for_transfer(id).await.unwrap().unwrap();
     let outcomes: Vec<_> = copy.states.iter().map(|state| state.outcome).collect();
@@ -312,11 +310,10 @@ async fn the_copy_for_another_host_has_what_only_a_crashed_host_knew() {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn a_failure_that_cannot_be_reported_is_none_yet() {
-    let Two { mut world, writer } = Two::new().await;
+    let Two { world, writer } = Two::new().await;
     world.stop().await;
     let id = world.store(authentic(&["unknown@bravo.test"]), TEXT).await.id;
     let silent = world.store(envelope(&["unknown@bravo.test"]), TEXT).await.id;
-    world.running = Some(tokio::spawn(async {}));
     // A disk that is full: nothing new is taken, and what is queued is delivered.
     let world = world.restart(Limits { disk_reserve_bytes: 1 << 60, ..limits() }).await;
     let tried = format!("{id}: to=<unknown@bravo.test>");
@@ -343,7 +340,6 @@ async fn what_cannot_be_given_up_while_the_disk_is_full_is_not_tried_without_a_p
     world.set("queue.lifetime", "1s").await;
     world.stop().await;
     let id = world.store(authentic(&["busy@bravo.test"]), TEXT).await.id;
-    world.running = Some(tokio::spawn(async {}));
     let began = Instant::now();
     let world = world.restart(Limits { disk_reserve_bytes: 1 << 60, ..limits() }).await;
     tokio::time::sleep(Duration::from_secs(4)).await;
@@ -389,7 +385,7 @@ async fn a_long_list_causes_one_bounce_although_other_mail_interrupts_it() {
 async fn a_failure_waits_for_untried_recipients_but_not_beyond_a_shutdown() {
     let Two { world, writer } = Two::new().await;
     let limits = Limits { shutdown_timeout: Duration::from_secs(1), ..limits() };
-    let mut world = world.restart(limits).await;
+    let world = world.restart(limits).await;
     writer.behave(|manners| manners.is_silent = true);
     world.send_as(authentic(&["unknown@bravo.test", "jane@acme.test"]), TEXT).await;
     let jobs = || world.deliveries.with_schedule(|schedule| schedule.counts().jobs);
@@ -402,10 +398,9 @@ async fn a_failure_waits_for_untried_recipients_but_not_beyond_a_shutdown() {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn failures_whose_bounce_cannot_be_stored_move_to_another_host_as_untried() {
-    let Two { mut world, writer: _writer } = Two::new().await;
+    let Two { world, writer: _writer } = Two::new().await;
     world.stop().await;
     let id = world.store(authentic(&["unknown1@bravo.test", "unknown2@bravo.test"]), TEXT).await.id;
-    world.running = Some(tokio::spawn(async {}));
     let world = world.restart(Limits { disk_reserve_bytes: 1 << 60, ..limits() }).await;
     let jobs = || world.deliveries.with_schedule(|schedule| schedule.counts().jobs);
     wait_until("the server has answered", || jobs() == 0).await;

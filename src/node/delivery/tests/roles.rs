@@ -48,14 +48,13 @@ async fn roles_of_one_message_share_a_copy_and_others_are_not_concerned() {
 #[tokio::test(flavor = "multi_thread")]
 async fn a_crash_after_the_copy_was_stored_makes_no_second_one() {
     let server = CustomerServer::start(Manners::default()).await;
-    let mut world = operators(&server).await;
+    let world = operators(&server).await;
     world.stop().await;
     let id = world.store(envelope(&["abuse@mx1.relay.test"]), TEXT).await.id;
     let kind = GeneratedKind::OperatorCopy;
     let about = Generated { kind, id: id.to_string(), recipients: vec![0] };
     let copy = Envelope { mail_from: None, generated: Some(about), ..envelope(&["ops@ops.test"]) };
     world.store(copy, "Subject: the copy\r\n\r\n").await;
-    world.running = Some(tokio::spawn(async {}));
     let world = world.restart(limits()).await;
     world.empty().await;
     assert_eq!(taken(&server), ["Subject: the copy\n\n"]);
@@ -79,7 +78,6 @@ async fn what_was_written_because_of_a_message_is_known_until_both_have_left_the
             Envelope { mail_from: None, generated: Some(about), ..envelope(&["b@ops.test"]) };
         world.store(report, TEXT).await;
     }
-    world.running = Some(tokio::spawn(async {}));
     let world = world.restart(limits()).await;
     let known = || world.delivery.inbox.notifier.generated.originals();
     wait_until("the reports are gone", || taken(&server).len() == 3).await;
@@ -91,10 +89,9 @@ async fn what_was_written_because_of_a_message_is_known_until_both_have_left_the
 #[tokio::test(flavor = "multi_thread")]
 async fn a_full_disk_and_missing_operators_keep_the_message() {
     let server = CustomerServer::start(Manners::default()).await;
-    let mut world = operators(&server).await;
+    let world = operators(&server).await;
     world.stop().await;
     world.store(envelope(&["abuse@mx1.relay.test"]), TEXT).await;
-    world.running = Some(tokio::spawn(async {}));
     let full = Limits { disk_reserve_bytes: 1 << 60, ..limits() };
     let mut world = world.restart(full).await;
     let deferred = "status=deferred (the spool is full)";

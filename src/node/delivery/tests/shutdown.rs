@@ -7,7 +7,7 @@ async fn queued_mail_is_delivered_after_a_restart() {
     let server = CustomerServer::start(Manners::default()).await;
     let address = server.address;
     server.close();
-    let mut world = World::new(&[("acme.test", address.to_string())]).await;
+    let world = World::new(&[("acme.test", address.to_string())]).await;
     for n in 0..100 {
         world.send(&[&format!("u{n:02}@acme.test")], "text\r\n").await;
     }
@@ -26,7 +26,7 @@ async fn queued_mail_is_delivered_after_a_restart() {
 async fn shutdown_finishes_running_transactions_and_sends_quit() {
     let slow = Manners { pause: Duration::from_millis(400), ..Manners::default() };
     let server = CustomerServer::start(slow).await;
-    let mut world = World::new(&[("slow.test", server.address.to_string())]).await;
+    let world = World::new(&[("slow.test", server.address.to_string())]).await;
     world.send(&["a@slow.test"], "text\r\n").await;
     wait_until("it is offered", || !server.seen.lock().offered.is_empty()).await;
     world.stop().await;
@@ -44,7 +44,7 @@ async fn shutdown_has_a_timeout_and_keeps_unfinished_mail() {
         reply_timeout: 2 * slow_for,
         ..limits()
     };
-    let mut world = World::with(&[("slow.test", server.address.to_string())], bounds).await;
+    let world = World::with(&[("slow.test", server.address.to_string())], bounds).await;
     world.send(&["a@slow.test"], "text\r\n").await;
     wait_until("it is offered", || !server.seen.lock().offered.is_empty()).await;
     world.stop().await;

@@ -8,9 +8,9 @@ use mxfleet_base::system::random;
 use mxfleet_cluster::{Cluster, ProposeError};
 use mxfleet_state::return_paths::{ReturnKey, ReturnPathCommand};
 use mxfleet_state::{Command, StateView, VaultError};
+use mxfleet_util::Ticks;
 use mxfleet_util::duration::days;
 use ring::hmac;
-use tokio_util::sync::CancellationToken;
 
 /// How long a key is used for new signatures.
 const KEY_LIFE: Duration = days(30);
@@ -86,10 +86,10 @@ pub async fn replace_key(cluster: &Cluster) -> Result<(), KeyError> {
     }
 }
 
-/// Replaces the signing key whenever it is older than `KEY_LIFE`, until `stop` is canceled.
-pub async fn rotate(cluster: Cluster, stop: CancellationToken) {
-    let mut every = tokio::time::interval(ROTATION_CHECK_INTERVAL);
-    while stop.run_until_cancelled(every.tick()).await.is_some() {
+/// Replaces the signing key whenever it is older than `KEY_LIFE`, until the stop.
+pub async fn rotate(cluster: Cluster) {
+    let mut ticks = Ticks::new(ROTATION_CHECK_INTERVAL);
+    while ticks.tick().await {
         let view = cluster.view();
         let now = wall_time();
         let is_old =

@@ -23,7 +23,6 @@ use mxfleet_state::domain_of;
 use mxfleet_state::domains::OwnerStamp;
 use mxfleet_state::domains::recipient_key;
 use mxfleet_util::Ticks;
-use tokio_util::sync::CancellationToken;
 
 use super::processed::ClaimError;
 use super::{ProcessedBounces, Sent, VerpRecords, VerpToken, signing_keys};
@@ -257,11 +256,11 @@ impl VerpReceiver {
         );
     }
 
-    /// Counts mail as accepted if no bounce arrived within `verp_report_timeout`. Runs until `stop`
-    /// is canceled.
-    pub async fn run(self: Arc<Self>, stop: CancellationToken) {
+    /// Counts mail as accepted if no bounce arrived within `verp_report_timeout`. Runs until the
+    /// stop.
+    pub async fn run(self: Arc<Self>) {
         let mut ticks = Ticks::new(TIMEOUT_CHECK_INTERVAL);
-        while stop.run_until_cancelled(ticks.tick()).await.is_some() {
+        while ticks.tick().await {
             self.accept_unreported().await;
         }
     }

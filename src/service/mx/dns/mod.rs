@@ -28,7 +28,6 @@ use mxfleet_state::names::{MxName, NameCommand};
 use mxfleet_state::{Command, State};
 use mxfleet_util::{UnixTime, tick};
 use tokio::time::Instant;
-use tokio_util::sync::CancellationToken;
 
 pub use self::command::DnsCommand;
 pub(super) use self::error::SyncError;
@@ -81,16 +80,13 @@ impl DnsController {
         Self { access }
     }
 
-    /// Keeps DNS in sync until `stop` is canceled.
-    pub(super) async fn run(self, stop: CancellationToken) {
-        let work = async {
-            let mut memory = None;
-            loop {
-                self.reconcile(&mut memory).await;
-                tick(CHECK_EVERY).await;
-            }
-        };
-        stop.run_until_cancelled(work).await;
+    /// Keeps DNS in sync. Never returns.
+    pub(super) async fn run(self) {
+        let mut memory = None;
+        loop {
+            self.reconcile(&mut memory).await;
+            tick(CHECK_EVERY).await;
+        }
     }
 
     /// Reconciles DNS if this node is the leader, and the desired records have changed or the next

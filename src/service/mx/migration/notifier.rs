@@ -51,7 +51,8 @@ impl MigrationNotifier {
                 Ok(false) => tick(CHECK_EVERY).await,
                 Err(refusal) => {
                     tracing::error!(%refusal, "cannot record notifications; sending no more");
-                    return;
+                    // The worker stalls, so that operators notice. Its end would end the node.
+                    return std::future::pending().await;
                 }
             }
         }

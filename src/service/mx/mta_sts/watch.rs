@@ -7,6 +7,7 @@ use futures_util::future::join_all;
 use mxfleet_base::system::clock::wall_time;
 use mxfleet_state::State;
 use mxfleet_state::mta_sts::MtaStsCommand;
+use mxfleet_util::workers::worker;
 use mxfleet_util::{UnixTime, tick};
 use tokio::time::{Instant, sleep};
 
@@ -30,8 +31,11 @@ const ACTOR: &str = "mta-sts";
 impl Policies {
     /// Watches the published policy ID and the domains' MX hosts while this node is the leader.
     /// Never returns.
-    pub(in crate::mx) async fn run(&self) {
-        tokio::join!(self.watch_id(), self.watch_hosts());
+    pub(in crate::mx) async fn run(self) {
+        tokio::join!(
+            worker("mta-sts-id", self.watch_id()),
+            worker("mta-sts-hosts", self.watch_hosts())
+        );
     }
 
     async fn watch_id(&self) {

@@ -227,8 +227,8 @@ impl Node {
         stats::start(self.admin.stats.clone(), self.node_id, workers);
         workers.start("quorum", quorum::watch(cluster.clone(), self.data_dir.join("last-quorum")));
         workers.start_graceful("verp-keys", verp::rotate(cluster.clone()));
-        workers.start_graceful("status-page", self.site.clone().run(workers.stop.clone()));
-        workers.start_graceful("audit", self.admin.audit.clone().run(workers.stop.clone()));
+        workers.start_graceful("status-page", self.site.clone().run());
+        workers.start_graceful("audit", self.admin.audit.clone().run());
         workers.start_graceful("retention", self.retention.clone().run());
         self.incidents.clone().start(workers);
         workers.start("address-notifications", announcement::run(self.admin.mailer.clone()));

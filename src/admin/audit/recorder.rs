@@ -14,11 +14,11 @@ use mxfleet_base::system::clock::wall_time;
 use mxfleet_cluster::{Cluster, timers};
 use mxfleet_state::audit::AuditEntry;
 use mxfleet_state::{AuditEvent, AuditKind, Command, Request};
+use mxfleet_util::workers::{idle, worker};
 use mxfleet_util::{Ticks, random_id};
 use parking_lot::Mutex;
 use tokio::sync::Notify;
 use tokio::time::{sleep, timeout};
-use tokio_util::sync::CancellationToken;
 
 use super::Event;
 use super::pending::PendingEvents;
@@ -131,13 +131,13 @@ impl Recorder {
         summary.into_iter().for_each(|event| self.log_and_push(event));
     }
 
-    /// Replicates this host's events and logs new audit records, until `stop` is canceled.
-    pub fn run(self, stop: CancellationToken) -> BoxFuture<'static, ()> {
+    /// Replicates this host's events and logs new audit records, until the stop.
+    pub fn run(self) -> BoxFuture<'static, ()> {
         Box::pin(async move {
             let (mut logged, mut ticks) =
                 (self.cluster.view().applied_index(), Ticks::new(FOLLOW_EVERY));
             let follow = async {
-                while stop.run_until_cancelled(ticks.tick()).await.is_some() {
+                while ticks.tick().await {
                     self.summarize(false);
                     logged = self.log_after(logged);
                 }
@@ -146,8 +146,8 @@ impl Recorder {
                 self.log_after(logged);
             };
             tokio::select! {
-                () = follow => {}
-                () = self.send() => {}
+                () = worker("audit-log", follow) => {}
+                () = worker("audit-events", self.send()) => {}
             }
             if !self.is_settled() {
                 tracing::warn!("the last events are only in this log, and not in the audit log");
@@ -167,7 +167,7 @@ impl Recorder {
                 events
             };
             if events.is_empty() {
-                self.shared.added.notified().await;
+                idle(self.shared.added.notified()).await;
                 continue;
             }
             // All attempts use the same request ID, so the events are recorded only once.

@@ -22,6 +22,7 @@ use ipnet::IpNet;
 use mxfleet_base::config::Limits;
 use mxfleet_base::system::gate::{ConnectionPermit, Gate, GateLimits};
 use mxfleet_inbound::connection::TlsIdentity;
+use mxfleet_util::workers::idle;
 use tokio::io::{AsyncRead, AsyncWrite};
 use tokio::net::TcpListener;
 use tokio::task::JoinSet;
@@ -80,7 +81,7 @@ async fn accept(
 ) {
     let header_timeout = limits.http_header_timeout;
     loop {
-        let (stream, peer) = match listener.accept().await {
+        let (stream, peer) = match idle(listener.accept()).await {
             Ok(accepted) => accepted,
             Err(error) => {
                 // Most likely there are no file descriptors left; an immediate retry would fail,

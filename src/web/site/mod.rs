@@ -32,7 +32,6 @@ use maud::{Markup, html};
 use mxfleet_admin::backend::Backend;
 use mxfleet_admin::protocol::ApiError;
 use serde::Deserialize;
-use tokio_util::sync::CancellationToken;
 
 use crate::components::{HTML, Level, assets, status_icon};
 use layout::Page;
@@ -59,10 +58,10 @@ impl Site {
         Self { shared: SiteState { backend, pages, work } }
     }
 
-    /// Keeps the prerendered status documents up to date until `stop` is canceled.
-    pub fn run(self, stop: CancellationToken) -> BoxFuture<'static, ()> {
+    /// Keeps the prerendered status documents up to date until the stop.
+    pub fn run(self) -> BoxFuture<'static, ()> {
         Box::pin(async move {
-            self.shared.pages.run(stop).await;
+            self.shared.pages.run().await;
         })
     }
 

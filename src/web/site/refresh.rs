@@ -12,7 +12,6 @@ use crc32fast::hash;
 use mxfleet_admin::backend::{Backend, CopyStatus, Member};
 use mxfleet_base::system::clock::wall_time;
 use mxfleet_util::Ticks;
-use tokio_util::sync::CancellationToken;
 
 use super::board::{Snapshot, StatusBoard};
 use super::{api, badge, delivery, feed, home};
@@ -109,11 +108,11 @@ impl Renderer {
         self.last.load_full()
     }
 
-    pub(super) async fn run(self, stop: CancellationToken) {
+    pub(super) async fn run(self) {
         let mut pause = Ticks::new(SNAPSHOT_EVERY);
         let mut copies = CopyStatus::default();
         for round in (0..SNAPSHOTS_PER_COPY_QUERY).cycle() {
-            if stop.run_until_cancelled(pause.tick()).await.is_none() {
+            if !pause.tick().await {
                 break;
             }
             let members = self.backend.members().await;

@@ -454,15 +454,17 @@ groups:
       - alert: MxfleetNodeDown
         expr: |
           up{job="mxfleet"} == 0 or changes(process_start_time_seconds{job="mxfleet"}[30m]) > 3
+          or mxfleet_worker_stalled == 1
         # A reboot takes less time.
         for: 10m
         labels: {severity: warning}
         annotations:
-          summary: "{{ $labels.instance }} is down or keeps restarting"
+          summary: "{{ $labels.instance }} is down, is stalled or keeps restarting"
           description: >-
-            Prometheus cannot read the metrics of the node, or it has restarted more than three
-            times in 30 minutes. Its queued mail is delivered when the node is back. If the host is
-            declared lost, other hosts deliver the messages that they have copies of.
+            Prometheus cannot read the metrics of the node, it has restarted more than three times
+            in 30 minutes, or the worker in the label `worker` makes no progress. Its queued mail is
+            delivered when the node is back. If the host is declared lost, other hosts deliver the
+            messages that they have copies of.
           runbook_url: https://docs.example/mxfleet/runbooks/MxfleetNodeDown.md
       - alert: MxfleetClockSkew
         expr: |

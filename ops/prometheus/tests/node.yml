@@ -13,11 +13,12 @@ tests:
           - exp_labels: {cluster: "main", instance: "mx1:9090", job: "mxfleet", severity: "warning"}
             exp_annotations:
               description: >-
-                Prometheus cannot read the metrics of the node, or it has restarted more than three
-                times in 30 minutes. Its queued mail is delivered when the node is back. If the host
-                is declared lost, other hosts deliver the messages that they have copies of.
+                Prometheus cannot read the metrics of the node, it has restarted more than three
+                times in 30 minutes, or the worker in the label `worker` makes no progress. Its
+                queued mail is delivered when the node is back. If the host is declared lost, other
+                hosts deliver the messages that they have copies of.
               runbook_url: "https://docs.example/mxfleet/runbooks/MxfleetNodeDown.md"
-              summary: "mx1:9090 is down or keeps restarting"
+              summary: "mx1:9090 is down, is stalled or keeps restarting"
   - name: MxfleetNodeDown fires (restarts)
     interval: 1m
     input_series:
@@ -29,11 +30,37 @@ tests:
           - exp_labels: {cluster: "main", instance: "mx1:9090", job: "mxfleet", severity: "warning"}
             exp_annotations:
               description: >-
-                Prometheus cannot read the metrics of the node, or it has restarted more than three
-                times in 30 minutes. Its queued mail is delivered when the node is back. If the host
-                is declared lost, other hosts deliver the messages that they have copies of.
+                Prometheus cannot read the metrics of the node, it has restarted more than three
+                times in 30 minutes, or the worker in the label `worker` makes no progress. Its
+                queued mail is delivered when the node is back. If the host is declared lost, other
+                hosts deliver the messages that they have copies of.
               runbook_url: "https://docs.example/mxfleet/runbooks/MxfleetNodeDown.md"
-              summary: "mx1:9090 is down or keeps restarting"
+              summary: "mx1:9090 is down, is stalled or keeps restarting"
+  - name: MxfleetNodeDown fires (stalled worker)
+    interval: 1m
+    input_series:
+      - {series: 'mxfleet_worker_stalled{cluster="main", instance="mx1:9090", job="mxfleet", worker="acme"}', values: '0x5 1x15'}
+      - {series: 'mxfleet_worker_stalled{cluster="main", instance="mx1:9090", job="mxfleet", worker="queue"}', values: '0x20'}
+    alert_rule_test:
+      - eval_time: 17m
+        alertname: MxfleetNodeDown
+        exp_alerts:
+          - exp_labels: {cluster: "main", instance: "mx1:9090", job: "mxfleet", severity: "warning", worker: "acme"}
+            exp_annotations:
+              description: >-
+                Prometheus cannot read the metrics of the node, it has restarted more than three
+                times in 30 minutes, or the worker in the label `worker` makes no progress. Its
+                queued mail is delivered when the node is back. If the host is declared lost, other
+                hosts deliver the messages that they have copies of.
+              runbook_url: "https://docs.example/mxfleet/runbooks/MxfleetNodeDown.md"
+              summary: "mx1:9090 is down, is stalled or keeps restarting"
+  - name: MxfleetNodeDown is silent (a worker recovers)
+    interval: 1m
+    input_series:
+      - {series: 'mxfleet_worker_stalled{cluster="main", instance="mx1:9090", job="mxfleet", worker="acme"}', values: '0x5 1x7 0x7'}
+    alert_rule_test:
+      - {eval_time: 13m, alertname: MxfleetNodeDown, exp_alerts: []}
+      - {eval_time: 17m, alertname: MxfleetNodeDown, exp_alerts: []}
   - name: MxfleetNodeDown is silent (1)
     interval: 1m
     input_series:

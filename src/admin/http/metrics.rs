@@ -20,6 +20,7 @@ use mxfleet_inbound::connection::TlsIdentity;
 use mxfleet_inbound::policy::Policy;
 use mxfleet_service::health::{HostHealth, Problem, Severity};
 use mxfleet_state::hosts::{Host, HostState};
+use mxfleet_util::workers::times_without_progress;
 use mxfleet_util::{CLUSTER_VERSION, UnixTime};
 use parking_lot::Mutex;
 use tokio::net::TcpListener;
@@ -115,6 +116,11 @@ impl Sources {
         for (resource, party) in limited::recent() {
             let labels = [resource.as_str(), &party.name(&state)];
             METRICS.share_reached.with_label_values(&labels).set(1);
+        }
+        METRICS.worker_stalled.reset();
+        for (worker, time) in times_without_progress() {
+            let is_stalled = time >= self.deliveries.limits().worker_stall_timeout;
+            METRICS.worker_stalled.with_label_values(&[worker]).set(is_stalled.into());
         }
         update_runtime_gauges("main", &Handle::current());
         update_runtime_gauges("inbound", &self.inbound);

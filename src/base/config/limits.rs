@@ -367,6 +367,9 @@ recipients_max: usize = 1000, 100..=2000;
     role_copy_bytes_max: usize = KIB * KIB, 0..;
 
     // Monitoring.
+    /// A background worker counts as stalled if it makes no progress in its work for this long.
+    /// `mxfleet doctor` and an alert then name it. Some workers wait a minute before they retry.
+    worker_stall_timeout: Duration = 5 * MINUTE, SECOND..;
     /// Mail of a destination has stalled if it has been due for this time without an attempt.
     stalled_after: Duration = 15 * MINUTE, MILLISECOND..;
     /// The rejections of a domain are compared with its usual rate once per window.

@@ -296,6 +296,8 @@ declare! {
     certificate_expiry_timestamp_seconds: gauges(&["kind"]),
         "When the first certificate expires, by kind: smtp, cluster";
     panics_total: counter(), "Internal errors that the node has survived; its log has the details";
+    worker_stalled: gauges(&["worker"]),
+        "1 if a background worker has made no progress for limits.worker_stall_timeout";
     runtime_workers: gauges(&["runtime"]), "Worker threads by async runtime: main, inbound";
     runtime_tasks: gauges(&["runtime"]), "Live tasks in each async runtime";
     runtime_queued_tasks: gauges(&["runtime"]), "Tasks waiting for a worker thread";

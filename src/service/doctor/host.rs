@@ -1,4 +1,5 @@
-//! The checks that a host runs on its own disk, clock, certificates, filters and configuration.
+//! The checks that a host runs on its own disk, clock, certificates, filters, configuration and
+//! workers.
 
 use std::time::Duration;
 
@@ -7,6 +8,7 @@ use mxfleet_base::share::{Party, Resource, limited};
 use mxfleet_base::system::clock::{format_time, wall_time};
 use mxfleet_util::UnixTime;
 use mxfleet_util::duration::days;
+use mxfleet_util::workers::times_without_progress;
 use tokio::time::timeout;
 
 use super::port::Ports;
@@ -76,7 +78,21 @@ pub(super) fn quick_checks(parts: &Parts) -> Vec<Problem> {
     let known = parts.health.own_health().problems;
     let is_new = |new: &Problem| known.iter().all(|known| known.check != new.check);
     let found = check_disk_space(parts).into_iter().chain(check_smtp_address(parts)).filter(is_new);
-    found.chain(check_certificates(parts)).chain(check_clock(parts)).collect()
+    found
+        .chain(check_certificates(parts))
+        .chain(check_clock(parts))
+        .chain(check_workers(parts))
+        .collect()
+}
+
+fn check_workers(parts: &Parts) -> impl Iterator<Item = Problem> {
+    let timeout = parts.mailer.deliveries.limits().worker_stall_timeout;
+    let stalled = times_without_progress().into_iter().filter(move |(_, time)| *time >= timeout);
+    stalled.map(|(name, time)| {
+        let cause =
+            format!("the worker {name} has made no progress for {} seconds", time.as_secs());
+        Degraded.problem(Check::Cluster, cause, "Follow the runbook MxfleetNodeDown.")
+    })
 }
 
 /// Runs the checks that need DNS. If no name server answers, only that is reported, because their

@@ -1,6 +1,7 @@
 //! What `doctor` and the summary of the queue report about one host.
 
-use crate::support::node::{Node, Setup};
+use crate::support::node::{Node, Setup, http_get};
+use crate::support::{SOON, eventually};
 
 #[test]
 fn doctor_names_what_an_installation_lacks_and_exits_with_3() {
@@ -29,6 +30,24 @@ fn doctor_names_what_an_installation_lacks_and_exits_with_3() {
         assert!(found.contains(expected), "{expected}: {found}");
     }
     assert!(!found.contains("FAILING") && !found.contains("jane"), "{found}");
+    assert!(node.is_ready());
+}
+
+#[test]
+fn doctor_and_a_metric_name_a_stalled_worker_and_no_idle_one() {
+    let node = Node::with(&Setup {
+        wrapper: vec!["env".into(), "MXFLEET_FAILPOINT=stall=acme".into()],
+        limits: vec![("worker_stall_timeout", "\"1s\"".into())],
+        ..Setup::default()
+    });
+    // On a busy machine, other workers may exceed so short a timeout, but only for a moment.
+    eventually("only the stalled worker in the metric", SOON, || {
+        let (_, text) = http_get(node.metrics(), "/metrics").unwrap();
+        let series = text.lines().filter_map(|line| line.strip_prefix("mxfleet_worker_stalled"));
+        series.filter(|rest| rest.ends_with(" 1")).eq(["{worker=\"acme\"} 1"])
+    });
+    let found = String::from_utf8(node.try_admin(&["doctor"]).stdout).unwrap();
+    assert!(found.contains("mx1: the worker acme has made no progress for"), "{found}");
     assert!(node.is_ready());
 }
 

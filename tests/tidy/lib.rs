@@ -4,6 +4,7 @@
 #![cfg(test)]
 
 mod modules;
+mod tasks;
 mod web;
 
 use std::path::{Path, PathBuf};

@@ -21,7 +21,6 @@ use crate::identity::keyring::Keyring;
 use crate::identity::{DataDir, Identity, StoredIdentity, authority};
 use crate::node::admission::Admission;
 use crate::node::network::Network;
-
 use crate::node::propose::{Forwarder, ProposeError, Proposer};
 use crate::node::service::Service;
 use crate::node::{ClusterConfig, Node};
@@ -163,7 +162,6 @@ impl Cluster {
         let network = Network::new(fleet, identity.node, transport, Arc::clone(&view), admission);
         let workers = Supervisor::default();
         let raft = start_raft(&config, &identity, network.clone(), log, machine, &workers).await?;
-
         let changes = report_leader_changes(raft.metrics(), Arc::clone(&config.observer));
         workers.start_graceful("raft-leader-changes", changes);
         view.time.start(data_dir.saved_time().unwrap_or_else(|| view.state().time().0));

@@ -15,12 +15,11 @@
 //! delivers them until the node stops.
 //!
 //! ```
-//! use mxfleet_delivery::worker::{QueueManager, QueueManagerParts};
+//! use mxfleet_delivery::worker::QueueManager;
 //! use mxfleet_spool::Queued;
 //! use mxfleet_util::workers::Supervisor;
 //!
-//! fn deliver(parts: QueueManagerParts, message: Queued, workers: &Supervisor) {
-//!     let queue = QueueManager::new(parts);
+//! fn deliver(queue: QueueManager, message: Queued, workers: &Supervisor) {
 //!     // In a node, each SMTP session makes this call on a clone of the running queue manager.
 //!     queue.accept(message);
 //!     workers.start_graceful("queue", queue.run(workers.clone()));
@@ -33,8 +32,11 @@ pub mod client;
 pub mod health;
 pub mod kept;
 pub mod matcher;
+mod own_host;
 pub mod queue;
 pub mod route;
 pub mod schedule;
 pub mod verdict;
 pub mod worker;
+
+pub use own_host::OwnHost;

@@ -8,23 +8,14 @@
 //!
 //! ```
 //! use std::sync::Arc;
-//! use mxfleet_delivery::worker::{QueueManager, QueueManagerParts};
-//! use mxfleet_fleet::copies::{Copies, Parts};
+//! use mxfleet_delivery::OwnHost;
+//! use mxfleet_fleet::copies::Copies;
+//! use mxfleet_reports::trace::Trace;
 //! use mxfleet_spool::Recovered;
-//! use mxfleet_util::workers::Supervisor;
 //!
-//! async fn run(parts: Parts, rest: QueueManagerParts, found: Recovered, workers: Supervisor) {
-//!     let copies = Copies::new(parts, &found);
-//!     let holders = Arc::new(copies.clone());
-//!     let queue = QueueManager::new(QueueManagerParts { holders, ..rest });
-//!     copies.recover(&queue, found);
-//!
-//!     let is_leaving = || false;
-//!     let (_requests, transfers) = tokio::sync::mpsc::channel(1);
-//!     copies.start(queue.clone(), Box::new(is_leaving), transfers, workers.stop.clone());
-//!     workers.start_graceful("queue", queue.clone().run(workers.clone()));
-//!     workers.shut_down().await;
-//!     copies.finish(&queue).await;
+//! fn connect(host: &OwnHost, trace: Trace, found: &Recovered) -> Copies {
+//!     // The queue manager gets the result as its `Holders`.
+//!     Copies::new(host, Arc::new(trace), found)
 //! }
 //! ```
 
@@ -46,7 +37,6 @@ use mxfleet_base::config::Config;
 use mxfleet_base::resolver::Dns;
 use mxfleet_base::system::clock;
 use mxfleet_cluster::{Cluster, ClusterConfig, JoinError, OnFailure, Resolver, StartError};
-use mxfleet_state::HostId;
 use mxfleet_util::CLUSTER_VERSION;
 
 /// Why the cluster did not start.
@@ -66,16 +56,6 @@ impl FleetError {
     pub fn is_permanent(&self) -> bool {
         matches!(self, Self::Start(StartError::Clone(_) | StartError::TooOld(_)))
     }
-}
-
-/// The running cluster, with the host ID and the DNS resolver that the rest of the node needs.
-pub struct JoinedCluster {
-    /// The handle through which the node reads and changes the replicated state.
-    pub cluster: Cluster,
-    /// This node's ID, which is part of every queue ID.
-    pub node_id: HostId,
-    /// The DNS resolver of this node. It is created here because the cluster is its first user.
-    pub dns: Dns,
 }
 
 /// Returns the part of the node's configuration that concerns the cluster.
@@ -116,19 +96,15 @@ pub fn check_folder(node: &Config) -> Result<(), FleetError> {
 /// Returns [`FleetError::Init`] if the new fleet cannot be created, and [`FleetError::Start`] if
 /// the node cannot start, for example because its folder belongs to no fleet, is in use or is
 /// damaged. `FleetError::is_permanent` shows whether a restart is useless.
-pub async fn start_cluster(config: &Config) -> Result<JoinedCluster, FleetError> {
-    let dns = Dns::new(&config.dns_servers, &config.limits);
-    let cluster_config = ClusterConfig { resolver: resolver(&dns), ..self::config(config) };
-    let started = Cluster::start(cluster_config.clone()).await;
-    let cluster = match started {
+pub async fn start_cluster(config: &Config, dns: &Dns) -> Result<Cluster, FleetError> {
+    let cluster_config = ClusterConfig { resolver: resolver(dns), ..self::config(config) };
+    match Cluster::start(cluster_config.clone()).await {
         Err(StartError::NoFleet(_)) if config.cluster.listen.is_none() => {
             Cluster::init(&cluster_config, &config.node.name)?;
-            Cluster::start(cluster_config).await?
+            Ok(Cluster::start(cluster_config).await?)
         }
-        started => started?,
-    };
-    let node_id = cluster.node_id().unwrap_or_default();
-    Ok(JoinedCluster { cluster, node_id, dns })
+        started => Ok(started?),
+    }
 }
 
 /// Returns the resolver for the names of other hosts. It has no cache, because a host is looked up

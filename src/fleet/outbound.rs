@@ -4,11 +4,11 @@
 use std::net::{IpAddr, Ipv4Addr};
 use std::time::Duration;
 
-use mxfleet_base::config::Config;
 use mxfleet_base::system::clock::wall_time;
 use mxfleet_base::system::public_address::is_public;
 use mxfleet_base::system::source_address::{effective_source, source_for};
 use mxfleet_cluster::Cluster;
+use mxfleet_delivery::OwnHost;
 use mxfleet_state::Command;
 use mxfleet_state::hosts::HostCommand;
 use mxfleet_util::workers::idle;
@@ -28,19 +28,12 @@ const ACTOR: &str = "node";
 
 /// Reports this host's outgoing addresses.
 pub struct OutboundReporter {
-    cluster: Cluster,
-    hostname: String,
+    pub host: OwnHost,
     /// Whether customers' servers may be on this machine, as they are in tests.
-    allow_loopback: bool,
+    pub allow_loopback: bool,
 }
 
 impl OutboundReporter {
-    /// Creates the reporter for the node with this configuration.
-    pub fn new(cluster: Cluster, config: &Config) -> Self {
-        let hostname = config.node.hostname.clone();
-        Self { cluster, hostname, allow_loopback: config.delivery.allow_loopback_routes }
-    }
-
     /// Reports each change of the outgoing addresses. Never returns.
     pub async fn run(self) {
         loop {
@@ -58,20 +51,20 @@ impl OutboundReporter {
     /// Returns the outgoing addresses that an operator has set. They replace those that the kernel
     /// would choose.
     fn configured_addresses(&self) -> Vec<IpAddr> {
-        let state = self.cluster.view();
-        let host = self.cluster.node_id().and_then(|id| state.hosts().get(id));
+        let state = self.host.cluster.view();
+        let host = state.hosts().get(self.host.id);
         host.map(|host| host.outbound.configured().to_vec()).unwrap_or_default()
     }
 
     /// Reports the hostname and the outgoing addresses if they have changed. Returns `false` if the
     /// fleet could not be reached.
     async fn report(&self) -> bool {
-        let state = self.cluster.view();
-        let Some(host) = self.cluster.node_id().and_then(|id| state.hosts().get(id)) else {
+        let state = self.host.cluster.view();
+        let Some(host) = state.hosts().get(self.host.id) else {
             return false;
         };
         let mut addresses =
-            if host.is_on_loopback() { Vec::new() } else { source_addresses(&self.cluster) };
+            if host.is_on_loopback() { Vec::new() } else { source_addresses(&self.host.cluster) };
         if addresses.is_empty() && self.allow_loopback {
             addresses.push(Ipv4Addr::LOCALHOST.into());
         }
@@ -80,12 +73,12 @@ impl OutboundReporter {
         if addresses.is_empty() && !is_set && !host.outbound.hostname.is_empty() {
             return true;
         }
-        if host.outbound.is_reported(&self.hostname, &addresses) {
+        if host.outbound.is_reported(&self.host.hostname, &addresses) {
             return true;
         }
-        let (id, hostname) = (host.id, self.hostname.clone());
+        let (id, hostname) = (host.id, self.host.hostname.clone());
         let command = Command::Host(HostCommand::ReportOutbound { id, hostname, addresses });
-        let answer = self.cluster.change(ACTOR, wall_time(), command).await;
+        let answer = self.host.cluster.change(ACTOR, wall_time(), command).await;
         match &answer {
             Ok(Ok(_)) => {}
             Ok(Err(error)) => tracing::debug!(%error, "the fleet refused the outgoing addresses"),

@@ -12,14 +12,19 @@
 //!
 //! ```
 //! use std::{io, net::SocketAddr, sync::Arc};
+//! use mxfleet_delivery::OwnHost;
 //! use mxfleet_inbound::connection::{self, Inbound, Parts};
 //! use mxfleet_spool::Spool;
 //! use tokio_util::sync::CancellationToken;
 //!
-//! async fn receive(parts: Parts<Spool>, stop: CancellationToken) -> io::Result<()> {
+//! async fn receive(
+//!     host: &OwnHost,
+//!     parts: Parts<Spool>,
+//!     stop: CancellationToken,
+//! ) -> io::Result<()> {
 //!     let listener = connection::listen(SocketAddr::from(([0, 0, 0, 0], 25)))?;
 //!     // Each message is stored in `parts.intake`, and then passed to `parts.accepted`.
-//!     let inbound = Arc::new(Inbound::new(parts));
+//!     let inbound = Arc::new(Inbound::new(host, parts));
 //!     connection::serve(listener, inbound, stop).await;
 //!     Ok(())
 //! }

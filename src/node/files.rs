@@ -85,7 +85,7 @@ fn secret_files(config: &Config) -> Vec<PathBuf> {
     let mut files: Vec<PathBuf> = config.tsig_key_file.iter().cloned().collect();
     files.extend(config.smtp.certificates.iter().map(|certificate| certificate.key.clone()));
     files.extend(config.smarthost.iter().map(|login| login.password_file.clone()));
-    files.push(acme_account_file(config));
+    files.push(mx::acme_account_file(config));
     files.extend(mxfleet_cluster::secret_files(&config.node.data_dir.join("cluster")));
     files
 }
@@ -114,9 +114,4 @@ fn permission_problem(file: &Metadata, owner: u32) -> Option<String> {
 pub(super) fn certificate_files(config: &Config) -> Vec<CertificateFiles> {
     let files = config.smtp.certificates.iter();
     files.map(|c| CertificateFiles { chain: c.cert.clone(), key: c.key.clone() }).collect()
-}
-
-/// Returns the path of the ACME account file, which contains a private key.
-pub(super) fn acme_account_file(config: &Config) -> PathBuf {
-    config.node.data_dir.join("acme-account.json")
 }

@@ -18,7 +18,6 @@
 //! ```
 
 mod build;
-mod delivery;
 pub mod files;
 mod last_exit;
 mod listen;
@@ -32,23 +31,23 @@ use std::time::Duration;
 
 use anyhow::Context as _;
 use build::Node;
-
 use listen::{Listeners, listen};
 use mxfleet_admin::backend::Backend;
 use mxfleet_admin::http::metrics::{self, Sources};
 use mxfleet_admin::http::public::{self, Endpoint, Health};
 use mxfleet_base::config::{Config, Limits};
+use mxfleet_base::resolver::Dns;
 use mxfleet_base::system::supervisor::{self, InheritedSockets};
 use mxfleet_base::system::{pid_file, private};
 use mxfleet_cluster::Cluster;
+use mxfleet_delivery::OwnHost;
 use mxfleet_fleet::outbound::OutboundReporter;
 use mxfleet_fleet::{quorum, stats};
 use mxfleet_inbound::connection;
 use mxfleet_reports::bounce::verp;
 use mxfleet_service::customers::announcement;
-use mxfleet_service::incidents::Mover;
 use mxfleet_spool::Spool;
-use mxfleet_util::workers::{Supervisor, idle, until_stop, worker};
+use mxfleet_util::workers::{Supervisor, idle, worker};
 use mxfleet_util::{Ticks, tick};
 use mxfleet_web::console::Console;
 use reload::ConfigFile;
@@ -101,32 +100,32 @@ async fn serve(
     }
     let mut signals = Signals::new()?;
     let listeners = listen(&config, inherited, inbound)?;
-    let joined = mxfleet_fleet::start_cluster(&config).await?;
+    let dns = Dns::new(&config.dns_servers, &config.limits);
+    let cluster = mxfleet_fleet::start_cluster(&config, &dns).await?;
     // A node whose spool fails must exit before it can win an election. Otherwise it would lead again
     // after each restart, and no other host could declare it lost.
-    let (spool, recovered) = stores::open_spool(&config, joined.node_id)?;
+    let (spool, recovered) = stores::open_spool(&config, &cluster)?;
     // Without the replicated state every recipient would be rejected.
     tokio::select! {
         // The failure is polled first, so that a program that is too old for the replicated state
         // accepts no mail.
         biased;
-        error = joined.cluster.wait_for_fatal_error() => anyhow::bail!(PermanentError(error)),
-        () = catch_up(&joined.cluster, &config.limits, ) => {}
+        error = cluster.wait_for_fatal_error() => anyhow::bail!(PermanentError(error)),
+        () = catch_up(&cluster, &config.limits, ) => {}
         () = signals.stop() => return Ok(()),
     }
-    let node = Node::build(&config, &file, joined, spool, &recovered)?;
+    let node = Node::build(&config, &file, cluster.clone(), dns, spool.clone(), &recovered)?;
     pid_file::write(data_dir)
         .with_context(|| format!("cannot write into {}", data_dir.display()))?;
-
-    node.copies.recover(&node.delivery.queue, recovered);
     // A shutdown waits for the disk, so this worker is never stopped.
-    let hang = exit_if_disk_hangs(node.spool.clone(), config.limits.disk_hang_timeout);
+    let hang = exit_if_disk_hangs(spool, config.limits.disk_hang_timeout);
     Supervisor::default().start("disk-hang", hang);
-    node.copies.rejoin().await;
+    node.path.rejoin(recovered).await;
     let workers = Supervisor::default();
     node.start(&workers);
     node.serve(listeners, &workers);
-    workers.start("outgoing-addresses", OutboundReporter::new(node.cluster.clone(), &config).run());
+    let (host, allow_loopback) = (node.path.host.clone(), config.delivery.allow_loopback_routes);
+    workers.start("outgoing-addresses", OutboundReporter { host, allow_loopback }.run());
     let renewal = CertificateWatcher::new(files::certificate_files(&config), Arc::clone(&node.tls));
     workers.start("certificate-files", renewal.clone().run());
     tracing::info!(
@@ -134,7 +133,7 @@ async fn serve(
         admin = %config.admin_socket.display(),
         "node {} ({}) accepts mail", config.node.name, config.node.hostname
     );
-    warn_of_incomplete_setup(&config, &node.cluster);
+    warn_of_incomplete_setup(&config, &cluster);
     supervisor::notify_ready();
     let running = wait_for_signal(&node, &mut signals, &workers, &mut file, &renewal);
     let mut outcome = tokio::select! {
@@ -144,12 +143,11 @@ async fn serve(
     supervisor::notify_stopping();
     tracing::info!("shutting down: no new mail is accepted, running transactions finish");
     workers.shut_down().await;
-    node.copies.finish(&node.delivery.queue).await;
     // The shutdown continues after an error, and the first error is returned.
-    outcome = outcome.and(node.spool.close().await.map_err(Into::into));
+    outcome = outcome.and(node.path.finish().await.map_err(Into::into));
     // This may wait for Raft, so it follows all that concerns mail.
-    node.blacklist.flush(&node.cluster).await;
-    node.cluster.shutdown().await;
+    node.blacklist.flush(&cluster).await;
+    cluster.shutdown().await;
     node.flush_logs().await;
     outcome = outcome.and(pid_file::remove(data_dir).map_err(Into::into));
     tracing::info!("stopped");
@@ -218,37 +216,36 @@ impl Signals {
 impl Node {
     /// Starts the workers that need no listener.
     fn start(&self, workers: &Supervisor) {
-        self.start_queue(workers);
-        let cluster = &self.cluster;
+        let OwnHost { id, cluster, data_dir, .. } = &self.path.host;
+        let (serving, health) = (self.mx.serving.clone(), self.admin.health.clone());
+        let (is_serving, receivers) =
+            (move || serving.is_serving(), move || health.transfer_targets());
+        self.path.start(workers, is_serving, receivers, Arc::clone(&self.verp).run());
         self.blacklist.clone().start(cluster.clone(), workers);
         self.mx.clone().start(workers);
         self.trace_log.clone().start(workers);
         self.networks.clone().start(workers);
-        stats::start(self.admin.stats.clone(), self.node_id, workers);
-        workers.start("quorum", quorum::watch(cluster.clone(), self.data_dir.join("last-quorum")));
+        stats::start(self.admin.stats.clone(), *id, workers);
+        workers.start("quorum", quorum::watch(cluster.clone(), data_dir.join("last-quorum")));
         workers.start_graceful("verp-keys", verp::rotate(cluster.clone()));
         workers.start_graceful("status-page", self.site.clone().run());
         workers.start_graceful("audit", self.admin.audit.clone().run());
         workers.start_graceful("retention", self.retention.clone().run());
-        self.incidents.clone().start(workers);
-        workers.start("address-notifications", announcement::run(self.admin.mailer.clone()));
+        workers.start("address-notifications", announcement::run(self.path.mailer.clone()));
         self.admin.health.clone().start(workers);
     }
 
     /// Starts a worker for each listener.
     fn serve(&self, listeners: Listeners, workers: &Supervisor) {
-        let (monitor, serving, stop) =
-            (self.admin.health.clone(), self.serving.clone(), &workers.stop);
-        let health =
-            Health { monitor, draining: stop.clone(), serving, cluster: self.cluster.clone() };
+        let (OwnHost { cluster, limits, .. }, stop) = (&self.path.host, &workers.stop);
+        let health = Health {
+            monitor: self.admin.health.clone(),
+            draining: stop.clone(),
+            serving: self.mx.serving.clone(),
+            cluster: cluster.clone(),
+        };
         let serve_pages = |endpoint, pages| {
-            public::serve_public(
-                endpoint,
-                pages,
-                health.clone(),
-                Arc::clone(&self.limits),
-                stop.clone(),
-            )
+            public::serve_public(endpoint, pages, health.clone(), Arc::clone(limits), stop.clone())
         };
         if let Some(listener) = listeners.http {
             let pages = self.site.clone().router();
@@ -265,11 +262,10 @@ impl Node {
             workers.start_graceful("console-listener", serve_pages(endpoint, console.router()));
         }
         if let Some(listener) = listeners.metrics {
-            let (limits, token) = (Arc::clone(&self.limits), stop.clone());
             let sources = Sources {
                 health,
-                cluster: self.cluster.clone(),
-                deliveries: self.delivery.queue.clone(),
+                cluster: cluster.clone(),
+                deliveries: self.path.queue.clone(),
                 policy: Arc::clone(&self.admin.policy),
                 tls: Arc::clone(&self.tls),
                 inbound: listeners.inbound.clone(),
@@ -277,7 +273,7 @@ impl Node {
             let exempt = listeners.http_networks.exempt;
             workers.start_graceful(
                 "metrics-listener",
-                metrics::serve(listener, sources, exempt, limits, token),
+                metrics::serve(listener, sources, exempt, Arc::clone(limits), stop.clone()),
             );
         }
         let admin = mxfleet_admin::serve(listeners.admin, Arc::clone(&self.admin), stop.clone());
@@ -294,29 +290,11 @@ impl Node {
         }
     }
 
-    /// Starts the tasks that deliver queued mail, and copy or transfer it to other hosts.
-    fn start_queue(&self, workers: &Supervisor) {
-        let (delivery, cluster) = (self.delivery.clone(), self.cluster.clone());
-        let (is_paused, own) = (self.is_paused, workers.clone());
-        workers.start_graceful("delivery", async move {
-            let is_active = until_stop(idle(cluster.wait_until_active())).await.is_some();
-            if is_active && !is_paused { delivery.run(own).await } else { delivery.pause().await }
-        });
-        let (queue, serving) = (self.delivery.queue.clone(), self.serving.clone());
-        let (cluster, fleet) = (self.cluster.clone(), self.cluster.clone());
-        let is_leaving = move || !serving.is_serving() && !fleet.view().hosts().is_standby();
-        let (moves, wanted) = tokio::sync::mpsc::channel(Mover::REQUESTS_MAX);
-        let health = self.admin.health.clone();
-        let mover = Mover::new(cluster, queue.clone(), move || health.transfer_targets(), moves);
-        workers.start("mail-moves", mover.run());
-        self.copies.start(queue, Box::new(is_leaving), wanted, workers.stop.clone());
-    }
-
     /// Flushes the delivery log, the trace and the statistics. The first two time out if their
     /// readers or disks stall.
     async fn flush_logs(&self) {
-        let timeout = self.limits.log_flush_timeout;
-        let (log, trace) = (self.log.clone(), self.trace.clone());
+        let timeout = self.path.host.limits.log_flush_timeout;
+        let (log, trace) = (self.path.host.log.clone(), self.trace.clone());
         let stats = self.admin.stats.local().stats.clone();
         let flush = move || {
             log.flush(timeout);
@@ -357,18 +335,19 @@ async fn wait_for_signal(
     file: &mut ConfigFile,
     renewal: &CertificateWatcher,
 ) -> anyhow::Result<()> {
-    let mut disk_failure = std::pin::pin!(worker("disk-failure", node.spool.wait_for_failure()));
-    let mut repaired_disk = std::pin::pin!(node.cluster.wait_for_repaired_disk());
+    let OwnHost { cluster, spool, dns, log, .. } = &node.path.host;
+    let mut disk_failure = std::pin::pin!(worker("disk-failure", spool.wait_for_failure()));
+    let mut repaired_disk = std::pin::pin!(cluster.wait_for_repaired_disk());
     loop {
         tokio::select! {
             _ = signals.terminate.recv() => return Ok(()),
             _ = signals.interrupt.recv() => return Ok(()),
             _ = signals.hang_up.recv() => {
                 supervisor::notify_reloading();
-                file.reload(renewal, &node.dns, &node.dns_command, &node.log);
+                file.reload(renewal, dns, &node.mx.dns_command, log);
                 supervisor::notify_ready();
             }
-            error = node.cluster.wait_for_fatal_error() => anyhow::bail!(PermanentError(error)),
+            error = cluster.wait_for_fatal_error() => anyhow::bail!(PermanentError(error)),
             error = &mut disk_failure => anyhow::bail!(
                 "the spool has failed ({error}); exiting, so that other hosts deliver its mail"
             ),
@@ -376,7 +355,7 @@ async fn wait_for_signal(
                 "the disk works again after an error that has stopped Raft ({error}); exiting, so \
                  that the node is started again"
             ),
-            name = workers.wait_for_exit() => anyhow::bail!("the worker {name} exited unexpectedly"),
+            name = workers.wait_for_exit() => anyhow::bail!("the worker {name} has exited"),
         }
     }
 }

@@ -3,60 +3,24 @@
 use std::path::Path;
 use std::sync::Arc;
 
-use anyhow::Context as _;
 use mxfleet_base::config::{Config, Limits};
-use mxfleet_base::store::Store;
-use mxfleet_base::system::queue_clock::QueueClock;
 use mxfleet_cluster::Cluster;
-use mxfleet_reports::blacklist::EventRecorder;
-use mxfleet_reports::bounce::verp::VerpRecords;
 use mxfleet_reports::stats::Stats;
 use mxfleet_reports::trace::{Trace, TraceLimits};
 use mxfleet_spool::{OsFs, Recovered, Spool, SpoolConfig};
-use mxfleet_state::HostId;
-use mxfleet_util::{AgreedTime, Clock};
 
 /// Opens the spool, and returns it with the messages that it has recovered.
-pub(super) fn open_spool(config: &Config, node_id: HostId) -> anyhow::Result<(Spool, Recovered)> {
+pub(super) fn open_spool(config: &Config, cluster: &Cluster) -> anyhow::Result<(Spool, Recovered)> {
+    let node_id = cluster.node_id().unwrap_or_default();
     let (dir, limits) = (config.node.data_dir.join("spool"), Arc::new(config.limits.clone()));
     Ok(Spool::open(SpoolConfig { dir, node_id, limits }, Arc::new(OsFs))?)
-}
-
-/// The other open stores in a node's data folder.
-pub(super) struct Stores {
-    pub(super) queue_clock: Arc<QueueClock>,
-    pub(super) blacklist: EventRecorder,
-    pub(super) trace: Trace,
-    pub(super) verp_records: VerpRecords,
-    pub(super) store: Store,
-}
-
-impl Stores {
-    pub(super) fn open(
-        config: &Config,
-        node_id: HostId,
-        spool: &Spool,
-        limits: &Arc<Limits>,
-        cluster: &Cluster,
-        clock: Clock,
-    ) -> anyhow::Result<Self> {
-        let data_dir = &config.node.data_dir;
-        let queue_clock =
-            QueueClock::open(&data_dir.join("queue-time"), spool.newest_id_time(), cluster.clone());
-        queue_clock.catch_up(AgreedTime::new(clock()));
-        spool.use_clock(Arc::clone(&queue_clock));
-        let blacklist = EventRecorder::new(node_id, limits);
-        let trace = open_trace(data_dir, limits).context("cannot write the trace")?;
-        let store = Store::new(data_dir.join("store"), Arc::clone(&clock), limits);
-        let verp_records = VerpRecords::open(&data_dir.join("returns"), clock);
-        Ok(Self { queue_clock, blacklist, trace, verp_records, store })
-    }
 }
 
 /// The trace may use the disk's size divided by this number, so that it does not displace mail.
 const TRACE_DISK_DIVISOR: u64 = 10;
 
-fn open_trace(data_dir: &Path, limits: &Limits) -> std::io::Result<Trace> {
+/// Starts the trace, and the log from which other hosts get its records.
+pub(super) fn open_trace(data_dir: &Path, limits: &Limits) -> std::io::Result<Trace> {
     let disk = rustix::fs::statvfs(data_dir)?;
     let disk_bytes = disk.f_blocks.saturating_mul(disk.f_frsize);
     let limits = TraceLimits {

@@ -9,18 +9,18 @@
 //!
 //! ```
 //! use std::sync::Arc;
-//! use mxfleet_delivery::worker::{QueueManager, QueueManagerParts};
+//! use mxfleet_delivery::{OwnHost, worker::Handlers};
 //! use mxfleet_reports::{bounce::ResultReporter, stats::Stats, trace::Trace};
 //!
-//! fn queue_with_reports(
-//!     mut parts: QueueManagerParts,
+//! fn add_reports(
+//!     (mut host, mut handlers): (OwnHost, Handlers),
 //!     reporter: ResultReporter,
 //!     trace: Trace,
 //!     stats: &Stats,
-//! ) -> QueueManager {
-//!     parts.reporter = Arc::new(reporter);
-//!     parts.log = parts.log.with_observer(Arc::new(trace)).with_observer(stats.observer());
-//!     QueueManager::new(parts)
+//! ) -> (OwnHost, Handlers) {
+//!     handlers.reporter = Arc::new(reporter);
+//!     host.log = host.log.with_observer(Arc::new(trace)).with_observer(stats.observer());
+//!     (host, handlers)
 //! }
 //! ```
 

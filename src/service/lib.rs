@@ -1,21 +1,21 @@
 //! What the fleet does besides relaying: MX names, notifications to customers, incidents, tests of
 //! customers' servers, the health of hosts, mail to operators, and deletion of personal data.
+//! [`mail_path`] connects the lower layers, which relay.
 //!
 //! # Example
 //!
-//! Each subject has its own entry point, which a node builds from its parts and runs until it
-//! stops. The main ones are [`mx::MxControllers`] and [`incidents::Incidents`].
+//! Each subject has its own entry point, which a node creates, and then starts with a supervisor.
+//! The main ones are [`mail_path::MailPath`] and [`mx::MxControllers`].
 //!
 //! ```
-//! use mxfleet_service::incidents::{self, Incidents};
-//! use mxfleet_service::mx::{MxControllers, MxParts};
+//! use mxfleet_service::health::Monitor;
+//! use mxfleet_service::mx::MxControllers;
 //! use mxfleet_util::workers::Supervisor;
 //!
-//! fn start(mx_parts: MxParts, incident_parts: incidents::Parts, workers: &Supervisor) {
-//!     let controllers = MxControllers::new(mx_parts);
-//!     let incidents = Incidents::new(incident_parts);
-//!     controllers.start(workers);
-//!     incidents.start(workers);
+//! async fn run(controllers: MxControllers, health: Monitor, workers: Supervisor) {
+//!     controllers.start(&workers);
+//!     health.start(&workers);
+//!     workers.shut_down().await;
 //! }
 //! ```
 
@@ -23,6 +23,7 @@ pub mod customers;
 pub mod doctor;
 pub mod health;
 pub mod incidents;
+pub mod mail_path;
 pub mod mx;
 pub mod operators;
 pub mod probe;

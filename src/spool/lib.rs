@@ -285,6 +285,11 @@ impl Spool {
         }
     }
 
+    /// Returns the folder of the spool.
+    pub fn dir(&self) -> &Path {
+        &self.handle.shared.dir
+    }
+
     /// Returns the file system that holds the spool.
     pub fn fs(&self) -> Arc<dyn SpoolFs> {
         Arc::clone(&self.handle.shared.fs)

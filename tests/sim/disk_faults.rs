@@ -24,7 +24,7 @@ pub(crate) async fn fail_writes(host: &'static Host, end: impl Future<Output = (
     let (failing, in_sync) = (injected::begin(host, Effect::WritesFail), percent(50));
     host.set_errors(|errors| (errors.fails_writes, errors.fails_syncs) = (!in_sync, in_sync));
     // A host that writes nothing cannot notice the fault, so the operator runs `mxfleet doctor`.
-    let doctor = host.run(|node| async move { node.spool.test_disk().await });
+    let doctor = host.run(|node| async move { node.host.spool.test_disk().await });
     tokio::join!(doctor, end);
     drop(failing);
     if !lasts(host, Effect::WritesFail) {

@@ -62,14 +62,14 @@ async fn running_host() -> &'static Host {
 
 /// The newest state of any host.
 pub(crate) fn state() -> Option<Arc<State>> {
-    let states = HOSTS.iter().filter_map(|host| Some(host.node()?.cluster.view()));
+    let states = HOSTS.iter().filter_map(|host| Some(host.node()?.host.cluster.view()));
     states.max_by_key(|state| state.applied_index())
 }
 
 async fn try_change(command: Command) -> bool {
     let host = running_host().await;
     let done =
-        host.run(|node| async move { node.cluster.change("op", wall_time(), command).await });
+        host.run(|node| async move { node.host.cluster.change("op", wall_time(), command).await });
     matches!(done.await, Some(Ok(Ok(_))))
 }
 
@@ -105,7 +105,7 @@ async fn join(host: &'static Host) {
     loop {
         let (config, sponsor) = (cluster_config(host), running_host().await);
         let admit =
-            sponsor.run(|node| async move { node.cluster.admit(&config, &host.name).await });
+            sponsor.run(|node| async move { node.host.cluster.admit(&config, &host.name).await });
         if matches!(admit.await, Some(Ok(()))) {
             // Until a host has its zone, others take it for one in another zone.
             set_zone(host).await;
@@ -128,10 +128,13 @@ pub(crate) async fn await_recovery() {
     for host in HOSTS.iter() {
         let is_ready = || {
             host.run(|node| async move {
-                let (state, status) = (node.cluster.view(), node.cluster.status().await.unwrap());
+                let (state, status) =
+                    (node.host.cluster.view(), node.host.cluster.status().await.unwrap());
                 let voters =
                     status.members.iter().filter(|member| member.role == MemberRole::Voter);
-                node.cluster.is_current() && lost(&state).is_empty() && voters.count() >= wanted
+                node.host.cluster.is_current()
+                    && lost(&state).is_empty()
+                    && voters.count() >= wanted
             })
         };
         while is_ready().await != Some(true) {

@@ -37,7 +37,7 @@ pub(crate) async fn operate() {
     loop {
         wait(0..2500).await;
         let host = Host::any();
-        if let Some(node) = host.node().filter(|node| !node.stop.is_cancelled()) {
+        if let Some(node) = host.node().filter(|node| !node.workers.stop.is_cancelled()) {
             node.tasks.spawn_on(change_one(host, Arc::clone(&node)), &node.runtime);
         }
     }
@@ -72,7 +72,7 @@ async fn change_one(host: &'static Host, node: Arc<Node>) {
 
 /// Returns the messages that are erased.
 async fn forget(node: &Node, row: &KeptRow) -> Vec<EntryId> {
-    let person = node.cluster.view().person(&row.from);
+    let person = node.host.cluster.view().person(&row.from);
     node.queue.erase_kept(person).await.unwrap_or_default()
 }
 

@@ -28,9 +28,9 @@ pub(crate) async fn report_drain(node: Arc<Node>) {
     loop {
         tokio::time::sleep(Duration::from_secs(1)).await;
         if !node.is_serving() {
-            let (messages, applied) = (node.remaining(), node.cluster.view().applied_index());
-            let report = HostCommand::QueueRemaining { id: node.id, messages, applied };
-            let _ = node.cluster.change("node", wall_time(), report).await; // it is repeated
+            let (messages, applied) = (node.remaining(), node.host.cluster.view().applied_index());
+            let report = HostCommand::QueueRemaining { id: node.host.id, messages, applied };
+            let _ = node.host.cluster.change("node", wall_time(), report).await; // it is repeated
         }
     }
 }

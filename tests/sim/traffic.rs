@@ -60,14 +60,14 @@ fn recipient(at: usize) -> String {
 
 /// What `src/inbound` does with a message that it accepts.
 async fn session(host: &'static Host, node: Arc<Node>, recipients: Vec<String>) {
-    if !node.is_serving() || node.stop.is_cancelled() {
+    if !node.is_serving() || node.workers.stop.is_cancelled() {
         return;
     }
-    let Ok(mut draft) = node.spool.begin(0) else { return };
+    let Ok(mut draft) = node.host.spool.begin(0) else { return };
 
     let number = oracle::submitted(host, draft.id(), &recipients);
     let mut envelope = envelope(&Vec::from_iter(recipients.iter().map(String::as_str)))
-        .with_owners(&node.cluster.view(), None);
+        .with_owners(&node.host.cluster.view(), None);
     envelope.mail_from = Some(Address::parse(&format!("{number}@sender.test"), false).unwrap());
     envelope.origin.received_at_us = wall_us();
     if percent(10) {
@@ -97,11 +97,12 @@ pub(crate) async fn operate() {
     loop {
         wait(0..4000).await;
         let host = Host::any();
-        let Some(node) = host.node().filter(|node| !node.stop.is_cancelled()) else {
+        let Some(node) = host.node().filter(|node| !node.workers.stop.is_cancelled()) else {
             continue;
         };
-        let mut own = node.spool.select(|id, it| it.owner() == node.id && oracle::knows(id));
-        own.retain(|(id, _)| node.spool.is_waiting(*id));
+        let mut own =
+            node.host.spool.select(|id, it| it.owner() == node.host.id && oracle::knows(id));
+        own.retain(|(id, _)| node.host.spool.is_waiting(*id));
         if !own.is_empty() && TERMINAL.try_lock().is_ok() {
             let (id, hold) = one_of(&own);
             let change = if hold.is_held() { Order::Release } else { Order::Hold };
@@ -132,9 +133,11 @@ pub(crate) async fn release_all() {
     drop(TERMINAL.lock().await);
     let held = |host: &'static Host| {
         let node = host.node()?;
-        let mut held = node.spool.select(|_, it| it.is_held());
-        held.retain(|(id, _)| node.spool.is_waiting(*id) && oracle::may_be_held(*id));
-        Some(Vec::from_iter(held.into_iter().map(|(id, it)| (host, id, it.owner() == node.id))))
+        let mut held = node.host.spool.select(|_, it| it.is_held());
+        held.retain(|(id, _)| node.host.spool.is_waiting(*id) && oracle::may_be_held(*id));
+        Some(Vec::from_iter(
+            held.into_iter().map(|(id, it)| (host, id, it.owner() == node.host.id)),
+        ))
     };
     // A message that its owner gives up is only a copy for some seconds, and is released afterward.
     while let Some((host, id, is_own)) =

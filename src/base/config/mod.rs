@@ -16,6 +16,8 @@ use ipnet::IpNet;
 pub use limits::Limits;
 pub use read::{Problem, suggest_option};
 
+use crate::system::public_address::AllowedAddresses;
+
 /// The validated contents of a host's configuration file.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Config {
@@ -168,6 +170,16 @@ pub struct Delivery {
     /// The file of root certificates for verifying customers' servers. `None` means the system's
     /// roots.
     pub ca_file: Option<PathBuf>,
+}
+
+impl Delivery {
+    /// Returns the addresses to which names from DNS may lead this host.
+    pub fn allowed_addresses(&self) -> AllowedAddresses {
+        AllowedAddresses {
+            networks: self.allowed_networks.clone(),
+            is_test: self.allow_loopback_routes,
+        }
+    }
 }
 
 /// The IP versions to use, named as in Postfix's `inet_protocols`.

@@ -1,7 +1,6 @@
 //! The interface to the process that started the node, usually systemd: sockets that it has opened
 //! (`sd_listen_fds(3)`), and notifications about the state of the node (`sd_notify(3)`).
 
-use mxfleet_util::workers::{blocking_idle, blocking_worker};
 use std::collections::BTreeMap;
 use std::io;
 use std::net::TcpListener;
@@ -10,6 +9,7 @@ use std::sync::mpsc::{SyncSender, sync_channel};
 use std::time::Duration;
 
 use listenfd::ListenFd;
+use mxfleet_util::workers::{blocking_idle, blocking_worker};
 use sd_notify::NotifyState;
 
 /// The most notifications that wait for a supervisor. One that works reads each of them at once.

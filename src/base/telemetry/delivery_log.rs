@@ -34,21 +34,12 @@ use super::line_writer::LineWriter;
 pub use super::line_writer::Target;
 use super::metrics::METRICS;
 use crate::config::Limits;
+use crate::config::LogFormat;
 use crate::smtp::{Address, Enhanced, Envelope, FailureKind, RejectionKind, Reply, is_unprintable};
 use crate::system::clock::wall_us;
 
 /// The length at which SMTP replies are truncated in the log.
 const REPLY_BYTES_MAX: usize = 400;
-
-/// The output format of the delivery log.
-#[derive(Debug, Clone, Copy, PartialEq, Eq, Default)]
-pub enum Format {
-    /// Lines look like those that Postfix writes to syslog.
-    #[default]
-    Text,
-    /// Each line is one JSON object.
-    Json,
-}
 
 /// The result of an attempt for one recipient.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize)]
@@ -251,12 +242,17 @@ impl DeliveryLog {
     ///
     /// Fails if the writer thread cannot be spawned. A file that cannot be opened is retried later
     /// instead.
-    pub fn start(format: Format, host: &str, target: Target, lines_max: usize) -> io::Result<Self> {
+    pub fn start(
+        format: LogFormat,
+        host: &str,
+        target: Target,
+        lines_max: usize,
+    ) -> io::Result<Self> {
         let too_slow = || tracing::error!("the delivery log is too slow, so lines are dropped");
         let writer = LineWriter::start("the delivery log", target, lines_max, too_slow)?;
         let postfix = match format {
-            Format::Text => Some(Arc::new(PostfixFormat::new(host))),
-            Format::Json => None,
+            LogFormat::Text => Some(Arc::new(PostfixFormat::new(host))),
+            LogFormat::Json => None,
         };
         let budget = Arc::new(Mutex::new(Budget::new(u64::MAX, Instant::now())));
         Ok(Self { postfix, writer: Arc::new(writer), budget, observers: Vec::new() })

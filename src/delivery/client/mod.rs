@@ -38,6 +38,7 @@ pub use connection::Connection;
 pub use examine::{DialogStep, Finding, Grade, RecipientProbe};
 use futures_util::future::BoxFuture;
 pub use login::read_password;
+use mxfleet_base::config::Config;
 use mxfleet_base::config::{Limits, SmarthostLogin};
 use mxfleet_base::resolver::Dns;
 use mxfleet_base::smtp::Envelope;
@@ -102,10 +103,15 @@ pub enum Roots {
     File(PathBuf),
 }
 
-#[cfg(any(test, feature = "testing"))]
 impl Roots {
+    /// Returns the root certificates that `delivery.ca_file` selects.
+    pub fn configured(config: &Config) -> Self {
+        config.delivery.ca_file.clone().map_or(Self::System, Self::File)
+    }
+
     /// Returns root certificates for tests, which are the same on every machine and verify no
     /// server.
+    #[cfg(any(test, feature = "testing"))]
     pub fn unrelated() -> Self {
         Self::File(mxfleet_base::testing::UNRELATED_ROOT.into())
     }

@@ -27,7 +27,7 @@ impl Engine {
     /// Returns whether a result waits for the other recipients of its message.
     pub(super) fn must_gather(&self, attempt: &Attempt, result: &RecipientResult) -> bool {
         attempt.message.envelope.recipients.len() > 1
-            && self.parts.reporter.may_bounce(attempt, result)
+            && self.handlers.reporter.may_bounce(attempt, result)
     }
 
     /// Keeps failures for their message's bounce.
@@ -58,7 +58,7 @@ impl Engine {
         drop(state);
         self.spawn_report(async move {
             let _turn = engine.reporting.take(party).await;
-            engine.parts.crashes.run_tracked(id, pin!(engine.take_step(id, step))).await;
+            engine.crashes.run_tracked(id, pin!(engine.take_step(id, step))).await;
         });
     }
 

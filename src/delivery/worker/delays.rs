@@ -39,7 +39,7 @@ impl DelaySearch {
         let (mut cursor, mut due) = (None, VecDeque::new());
         while ticks.tick().await {
             let after = self.0.parts.cluster.view().settings().get(settings::queue::WARN_AFTER);
-            let newest = self.0.parts.clock.timeline().cutoff_for_age(after);
+            let newest = self.0.clock.timeline().cutoff_for_age(after);
             let arrived = std::mem::take(&mut self.0.lock().late_arrivals);
             due.extend(arrived.into_iter().filter(|id| Some(*id) <= cursor));
             while let Some(id) = spool.next_id(cursor).filter(|id| id.time() <= newest) {
@@ -48,7 +48,7 @@ impl DelaySearch {
             }
             for _ in 0..due.len().min(MESSAGES_MAX) {
                 let Some(id) = due.pop_front().filter(|_| !is_stopping()) else { break };
-                if !self.0.parts.crashes.run_tracked(id, pin!(self.report_message(id))).await {
+                if !self.0.crashes.run_tracked(id, pin!(self.report_message(id))).await {
                     due.push_back(id);
                 }
             }
@@ -94,12 +94,12 @@ impl DelaySearch {
             }
         };
         let id = job.ticket.id;
-        let attempt = Attempt::without_server(id, message, engine.parts.clock.age(id.time()));
+        let attempt = Attempt::without_server(id, message, engine.clock.age(id.time()));
         let wait = job.ticket.due.saturating_duration_since(clock::now());
         let due_us = wall_us().saturating_add(clock::micros(wait));
         let late =
             DelayedRecipients { recipients: job.ticket.recipients.as_slice(), due_us, error };
-        let report = engine.parts.reporter.report_delay(&attempt, late).await;
+        let report = engine.handlers.reporter.report_delay(&attempt, late).await;
         if let Some(DelayReport { updates, .. }) = &report {
             engine.parts.spool.record(id, updates.clone());
         }

@@ -46,7 +46,7 @@ impl Engine {
     /// Delivers `job`, and then any further due jobs of its destination, over the connection that
     /// `permit` allows.
     pub(super) async fn deliver(self: &Arc<Self>, permit: Permit, mut job: Job) {
-        let (id, crashes) = (job.ticket.id, &self.parts.crashes);
+        let (id, crashes) = (job.ticket.id, &self.crashes);
         if let Some(maintenance) = current_maintenance(&self.parts.cluster, permit.destination()) {
             crashes
                 .run_tracked(id, pin!(self.wait_for_maintenance(&permit, job, maintenance)))
@@ -79,7 +79,7 @@ impl Engine {
     /// Returns whether a job is for an address of this host, or of the host that accepted the
     /// message.
     async fn is_local(&self, destination: &Destination, job: &mut Job) -> bool {
-        if self.parts.local.accepts(destination) {
+        if self.handlers.local.accepts(destination) {
             return true;
         }
         // Only mail for a domain without a row can be for the hostname of another host, from which
@@ -115,7 +115,7 @@ impl Engine {
                 break;
             }
             self.prefetch_next_job(permit, &mut servers).await;
-            let (id, crashes) = (job.ticket.id, &self.parts.crashes);
+            let (id, crashes) = (job.ticket.id, &self.crashes);
             next = crashes.run_tracked(id, pin!(self.offer(permit, &mut servers, job))).await;
         }
         servers.close().await;
@@ -137,10 +137,11 @@ impl Engine {
         let Some(mut job) = taken else { return };
         // A load error is ignored here, and handled when the message gets its own attempt.
         let id = job.ticket.id;
-        let loaded = self.parts.crashes.run_tracked(id, pin!(self.load(&mut job))).await;
+        let loaded = self.crashes.run_tracked(id, pin!(self.load(&mut job))).await;
         job.message = loaded.ok();
         if let Some(message) = &job.message {
-            let (paths, recipients) = (&*self.parts.return_paths, job.ticket.recipients.as_slice());
+            let (paths, recipients) =
+                (&*self.handlers.return_paths, job.ticket.recipients.as_slice());
             attempt::pipeline_envelope(&mut open.connection, paths, message, recipients);
         }
         self.lock().reserve_next_job(permit, job);
@@ -172,7 +173,7 @@ impl Engine {
         }
         let (began, id) = (clock::now(), job.ticket.id);
         let recipients = job.ticket.recipients.as_slice();
-        let judged = self.parts.local.deliver(id, &message, recipients).await;
+        let judged = self.handlers.local.deliver(id, &message, recipients).await;
         let attempt = self.describe_attempt(&job, message, Some(Arc::from(LOCAL_RELAY)), began);
         self.finish(permit, job, attempt, judged, None).await;
     }
@@ -181,7 +182,7 @@ impl Engine {
     /// the message must wait.
     pub(super) async fn declare_intent(self: &Arc<Self>, permit: &Permit, job: &Job) -> bool {
         let queue = QueueManager { engine: Arc::clone(self) };
-        self.parts.holders.declare_intent(&queue, job.ticket.id, permit.destination()).await
+        self.holders.declare_intent(&queue, job.ticket.id, permit.destination()).await
     }
 
     /// Loads the message of a job, from memory or from the spool.
@@ -316,7 +317,7 @@ impl Engine {
             connect_us: between(job.started, began),
             transmit_us: between(began, clock::now()),
         };
-        let total_us = micros(self.parts.clock.age(id.time()));
+        let total_us = micros(self.clock.age(id.time()));
         delays.due_us = total_us.saturating_sub(delays.total_us());
         Attempt { relay, delays, ..Attempt::without_server(id, message, Duration::ZERO) }
     }

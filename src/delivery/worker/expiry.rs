@@ -70,12 +70,12 @@ impl ExpirySearch {
         engine.update(|state, now| state.drop_stale(now));
         // The queue clock must catch up with the fleet: a message's age follows from its ID, and
         // the local clock may be years behind.
-        engine.parts.clock.catch_up(engine.parts.cluster.clock(wall_time()).agreed());
-        engine.parts.spool.skip_ids_to(engine.parts.clock.now());
+        engine.clock.catch_up(engine.parts.cluster.clock(wall_time()).agreed());
+        engine.parts.spool.skip_ids_to(engine.clock.now());
         if !engine.parts.cluster.is_current() {
             return; // the fleet may have extended the lifetime meanwhile
         }
-        let timeline = engine.parts.clock.timeline();
+        let timeline = engine.clock.timeline();
         let newest = timeline.cutoff_for_age(lifetime);
         if engine.parts.spool.stats().oldest.is_some_and(|oldest| oldest > newest) {
             return;
@@ -134,7 +134,7 @@ async fn expire(engine: Arc<Engine>, mut job: Job, destination: Destination) -> 
         }
     };
     let id = job.ticket.id;
-    let age = engine.parts.clock.age(id.time());
+    let age = engine.clock.age(id.time());
     let view = engine.parts.cluster.view();
     let lifetime = view.incidents().queue_lifetime(destination.row(&view));
     let window = age.saturating_sub(lifetime).min(EVIDENCE_AGE_MAX);
@@ -155,11 +155,7 @@ async fn expire(engine: Arc<Engine>, mut job: Job, destination: Destination) -> 
         let reply = message.state(recipient).and_then(|state| state.last_reply.clone());
         reply.or_else(|| destination_error.clone()).unwrap_or_default()
     };
-    engine
-        .parts
-        .crashes
-        .run_tracked(id, pin!(engine.expire_recipients(job.ticket, attempt, error)))
-        .await
+    engine.crashes.run_tracked(id, pin!(engine.expire_recipients(job.ticket, attempt, error))).await
 }
 
 /// Returns whether an attempt has failed for each recipient of a job within the last `window`.

@@ -1,7 +1,7 @@
 //! What the queue manager needs from the rest of the node.
 //!
 //! The queue manager only delivers by SMTP. The consequences of a result, such as bounces, and all
-//! other kinds of delivery are behind these traits. `node/delivery/mod.rs` connects the
+//! other kinds of delivery are behind these traits. `service/mail_path` connects the
 //! implementations.
 
 use std::collections::BTreeSet;

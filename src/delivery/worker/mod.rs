@@ -55,11 +55,8 @@ use mxfleet_base::system::clock::{self, micros, wall_time};
 use mxfleet_base::system::queue_clock::{QueueClock, Timeline};
 use mxfleet_base::system::random::random_u64;
 use mxfleet_base::telemetry::attempts;
-use mxfleet_base::telemetry::delivery_log::{
-    self, Acceptance, Delays, DeliveryLog, DuplicateCause, Status,
-};
+use mxfleet_base::telemetry::delivery_log::{self, Acceptance, Delays, DuplicateCause, Status};
 use mxfleet_base::telemetry::metrics::METRICS;
-use mxfleet_cluster::Cluster;
 use mxfleet_spool::{EntryId, Message, Queued, ReadError, Spool};
 use mxfleet_state::domains::Period;
 use mxfleet_state::{State, settings};
@@ -79,24 +76,17 @@ use tokio_util::sync::CancellationToken;
 use tokio_util::task::TaskTracker;
 pub use transfer::TakeError;
 
+use crate::OwnHost;
 use crate::attempt::ReturnPaths;
-use crate::client::Client;
 use crate::health::ServerHealth;
-use crate::route::{Router, affects_deliveries, has_same_smarthost, is_unchanged};
+use crate::route::{affects_deliveries, has_same_smarthost, is_unchanged};
 use crate::schedule::{Due, Flow, NewJob, Permit, Recipients, Schedule, ScheduleLimits};
 
 /// How often messages that could not be read at startup are read again.
 const REREAD_PAUSE: Duration = Duration::from_mins(1);
 
-/// The components that the queue manager depends on.
-pub struct QueueManagerParts {
-    pub spool: Spool,
-    /// The router, which finds the servers of a destination.
-    pub router: Router,
-    /// The SMTP client, which opens connections to next hops.
-    pub client: Client,
-    /// The replicated state, which has the settings and the connection limits of domains.
-    pub cluster: Cluster,
+/// What the queue manager calls in higher layers.
+pub struct Handlers {
     /// The component that acts on delivery results, for example by writing bounces.
     pub reporter: Arc<dyn Reporter>,
     /// The component that completes work that a crash interrupted.
@@ -105,14 +95,6 @@ pub struct QueueManagerParts {
     pub local: Arc<dyn LocalDelivery>,
     /// The component that replaces the return paths of relayed messages.
     pub return_paths: Arc<dyn ReturnPaths>,
-    /// The clock that measures the age of messages.
-    pub clock: Arc<QueueClock>,
-    /// The interface to the hosts that hold copies of this host's messages.
-    pub holders: Arc<dyn Holders>,
-    /// The crash count of each message, by which poison messages are found.
-    pub crashes: CrashCounts,
-    pub log: DeliveryLog,
-    pub limits: Arc<Limits>,
 }
 
 /// The service that delivers all queued mail of a node. Clones are handles to the same queue.
@@ -122,7 +104,15 @@ pub struct QueueManager {
 }
 
 struct Engine {
-    parts: QueueManagerParts,
+    /// The parts of the node that the queue shares with others.
+    parts: OwnHost,
+    handlers: Handlers,
+    /// The clock that measures the age of messages.
+    clock: Arc<QueueClock>,
+    /// The interface to the hosts that hold copies of this host's messages.
+    holders: Arc<dyn Holders>,
+    /// The crash count of each message, by which poison messages are found.
+    crashes: CrashCounts,
     state: Mutex<QueueState>,
     kept: kept::KeptMailState,
     /// The delayed messages that were delivered, by domain (`outages.rs`).
@@ -146,9 +136,15 @@ impl QueueManager {
     }
 
     /// Creates the manager, within a Tokio runtime. Deliveries begin with [`QueueManager::run`].
-    pub fn new(parts: QueueManagerParts) -> Self {
+    pub fn new(
+        host: &OwnHost,
+        handlers: Handlers,
+        clock: Arc<QueueClock>,
+        holders: Arc<dyn Holders>,
+        crashes: CrashCounts,
+    ) -> Self {
         attempts::create_series();
-        let limits = &parts.limits;
+        let limits = &host.limits;
         let bounds = ScheduleLimits {
             connections_max: limits.outbound_connections_max,
             window_start: limits.initial_destination_concurrency,
@@ -158,7 +154,11 @@ impl QueueManager {
         let reporting = Pool::new(Resource::Results, limits.results_waiting_max);
         let schedule = Schedule::new(&bounds, clock::now(), random_u64());
         let engine = Engine {
-            parts,
+            parts: host.clone(),
+            handlers,
+            clock,
+            holders,
+            crashes,
             state: Mutex::new(QueueState::new(schedule)),
             kept: kept::KeptMailState::default(),
             delivered_late: Mutex::default(),
@@ -177,8 +177,8 @@ impl QueueManager {
         self.engine.accept(queued);
     }
 
-    /// Delivers mail until `workers` stop, then gives running transactions `shutdown_timeout` to end.
-    /// The caller must be one of these workers.
+    /// Delivers mail until `workers` stop, then gives running transactions `shutdown_timeout` to
+    /// end. The caller must be one of these workers.
     pub fn run(self, workers: Supervisor) -> BoxFuture<'static, ()> {
         Box::pin(async move {
             let engine = &self.engine;
@@ -242,7 +242,7 @@ impl QueueManager {
     }
 
     async fn save_clock(&self) {
-        let clock = Arc::clone(&self.engine.parts.clock);
+        let clock = Arc::clone(&self.engine.clock);
         if let Ok(Err(error)) = spawn_blocking(move || clock.save()).await {
             tracing::warn!(%error, "cannot save the time of the queue");
         }
@@ -298,12 +298,12 @@ impl QueueManager {
 
     /// Returns the clock that supplies the timestamps in queue IDs.
     pub fn clock(&self) -> &QueueClock {
-        &self.engine.parts.clock
+        &self.engine.clock
     }
 
     /// Returns the timeline on which the age of queued messages is measured.
     pub fn timeline(&self) -> Timeline {
-        self.engine.parts.clock.timeline()
+        self.engine.clock.timeline()
     }
 
     /// Reads a message and its current state from the spool. Returns `None` if it is not there.
@@ -462,7 +462,7 @@ impl Engine {
         text: &str,
         duplicate: Option<DuplicateCause>,
     ) {
-        let due_us = micros(self.parts.clock.age(message.id.time()));
+        let due_us = micros(self.clock.age(message.id.time()));
         self.parts.log.attempt(&delivery_log::Attempt {
             id: &message.id.to_string(),
             envelope: &message.envelope,

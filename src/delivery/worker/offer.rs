@@ -187,7 +187,7 @@ impl Engine {
         let (now, later) = (now.to_vec(), later.to_vec());
         let delimiters =
             self.parts.cluster.view().settings().get(settings::recipient::DELIMITER).to_owned();
-        let (paths, how) = (&*self.parts.return_paths, (progress.form(), &*delimiters));
+        let (paths, how) = (&*self.handlers.return_paths, (progress.form(), &*delimiters));
         let entry = (&self.parts.spool, job.ticket.id);
         (attempt::send(&mut server.connection, paths, entry, message, &now, how).await, later)
     }

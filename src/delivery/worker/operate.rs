@@ -203,7 +203,7 @@ impl QueueManager {
         let result = |recipient: &u32| RecipientResult::new(*recipient, verdict.clone());
         let results = recipients.iter().map(result).collect();
         let loaded = Arc::new(LoadedMessage::from_spool(message.clone()));
-        let age = self.engine.parts.clock.age(id.time());
+        let age = self.engine.clock.age(id.time());
         let attempt = Attempt::without_server(id, loaded, age);
         let (results, generated) = self.engine.report_one(&attempt, results).await;
         let failed = results.iter().find(|result| result.outcome().is_none());

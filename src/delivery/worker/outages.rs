@@ -115,7 +115,7 @@ impl Engine {
         let (Some(domain), state) = (&attempt.domain, self.parts.cluster.view()) else { return };
         if state.incidents().last_notice(domain.domain()).is_some()
             && (attempt.message.envelope.requeued_from.is_some()
-                || self.parts.clock.age(attempt.id.time())
+                || self.clock.age(attempt.id.time())
                     >= state.settings().get(settings::incident::AFTER))
         {
             *self.delivered_late.lock().entry(domain.clone()).or_default() += 1;

@@ -16,7 +16,7 @@ const REASON: &str = "held as a poison message: a node ended three times while p
 
 impl QueueManager {
     pub fn crashes(&self) -> &CrashCounts {
-        &self.engine.parts.crashes
+        &self.engine.crashes
     }
 
     /// Returns the IDs of the poison messages in this host's queue, oldest first.
@@ -39,7 +39,7 @@ impl QueueManager {
             tracing::warn!(%id, "the node has ended repeatedly while processing a message");
         }
         if !suspects.is_empty() {
-            self.engine.parts.holders.report_crashes(suspects).await;
+            self.engine.holders.report_crashes(suspects).await;
         }
     }
 
@@ -55,7 +55,7 @@ impl QueueManager {
 
 impl Engine {
     pub(super) fn is_poison(&self, id: EntryId) -> bool {
-        self.parts.crashes.count(id) >= POISON_THRESHOLD
+        self.crashes.count(id) >= POISON_THRESHOLD
     }
 
     /// Puts a message that is about to be scheduled on hold if it is poison. Returns whether it is

@@ -48,7 +48,7 @@ impl QueueManager {
     /// begins.
     pub(super) async fn complete_interrupted(&self) {
         let engine = &self.engine;
-        for id in engine.parts.recovery.incomplete_messages() {
+        for id in engine.handlers.recovery.incomplete_messages() {
             match engine.read(id).await {
                 // A message without jobs stays unscheduled, because another host may have taken it
                 // over.
@@ -81,7 +81,7 @@ impl QueueManager {
             true => Vec::new(),
             false => {
                 self.crashes()
-                    .run_tracked(id, pin!(engine.parts.recovery.unrecorded_results(&message)))
+                    .run_tracked(id, pin!(engine.handlers.recovery.unrecorded_results(&message)))
                     .await
             }
         };
@@ -108,7 +108,7 @@ impl QueueManager {
             removals.iter().any(|removal| *removal != Removal::Absent)
         });
         if remaining.destinations.is_empty() {
-            engine.parts.recovery.on_removed(id, &message.envelope);
+            engine.handlers.recovery.on_removed(id, &message.envelope);
             engine.parts.log.removed(&id.to_string());
         } else if is_new || was_scheduled {
             engine.schedule(&remaining);
@@ -121,8 +121,8 @@ impl Engine {
         if !entry.hold.is_ours() {
             return; // another host delivers it
         }
-        self.parts.recovery.on_found(entry);
-        self.parts.clock.skip_to(entry.id.time());
+        self.handlers.recovery.on_found(entry);
+        self.clock.skip_to(entry.id.time());
         let view = self.parts.cluster.view();
         let now_us = wall_us();
         let retry_max = view.settings().get(settings::queue::RETRY_MAX);
@@ -131,8 +131,8 @@ impl Engine {
             original.is_some_and(|id: EntryId| self.parts.spool.is_waiting(id));
         let pause = if is_original_queued { GENERATED_PAUSE } else { Duration::ZERO };
         let is_held = entry.hold.is_held() || self.hold_if_poison(entry.id);
-        let is_late = self.parts.clock.age(entry.id.time())
-            >= view.settings().get(settings::queue::WARN_AFTER);
+        let is_late =
+            self.clock.age(entry.id.time()) >= view.settings().get(settings::queue::WARN_AFTER);
         self.update(|state, now| {
             state.late_arrivals.extend(is_late.then_some(entry.id));
             for RecoveredDestination { destination, recipients, due_us } in &entry.destinations {

@@ -82,7 +82,7 @@ impl QueueManager {
             self.spool().verify(id).await?;
         }
         // A second owner could queue the message, too. So it must be ours as for a delivery.
-        let holders = &self.engine.parts.holders;
+        let holders = &self.engine.holders;
         if message.record() != MessageRecord::Ended
             && (!holders.declare_intent(self, id, &first.to.destination()).await
                 || holders.is_transferring(id))

@@ -89,7 +89,7 @@ impl Engine {
         let engine = Arc::clone(self);
         self.spawn_report(async move {
             let (id, work) = (unrecorded.attempt.id, pin!(engine.report_and_conclude(unrecorded)));
-            engine.parts.crashes.run_tracked(id, work).await;
+            engine.crashes.run_tracked(id, work).await;
             drop(turn);
         });
         self.update(|state, now| {
@@ -259,7 +259,7 @@ impl Engine {
 
     /// Notes that a message has left the queue.
     pub(super) fn note_removed(&self, id: EntryId, envelope: &Envelope) {
-        self.parts.recovery.on_removed(id, envelope);
+        self.handlers.recovery.on_removed(id, envelope);
         self.parts.log.removed(&id.to_string());
     }
 
@@ -312,7 +312,7 @@ impl Engine {
         let mut updates = Vec::new();
         for result in &results {
             self.log(attempt, result);
-            self.parts.reporter.on_record(attempt, result);
+            self.handlers.reporter.on_record(attempt, result);
             updates.push(status_update(&attempt.message, result, retry));
         }
         if results.iter().any(|result| result.is_delivered()) {
@@ -333,7 +333,7 @@ impl Engine {
         let lifetime = view.incidents().queue_lifetime(destination.row(&view));
         // An outdated state may lack a longer lifetime or a maintenance window, so it expires
         // nothing.
-        self.parts.cluster.is_current() && self.parts.clock.age(attempt.id.time()) >= lifetime
+        self.parts.cluster.is_current() && self.clock.age(attempt.id.time()) >= lifetime
     }
 
     pub(super) fn plan_retry(&self, attempt: &Attempt, results: &[RecipientResult]) -> RetryPlan {
@@ -356,7 +356,7 @@ impl Engine {
 
     /// Writes a result to the delivery log, and counts it in the metrics.
     pub(super) fn log(&self, attempt: &Attempt, result: &RecipientResult) {
-        self.parts.reporter.on_attempt(attempt, result);
+        self.handlers.reporter.on_attempt(attempt, result);
         let (verdict, relay) = (&result.verdict, attempt.relay.as_deref());
         let (status, reply) = match (verdict, result.no_bounce) {
             (Verdict::Delivered { .. }, _) => {

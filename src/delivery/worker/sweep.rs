@@ -60,8 +60,10 @@ impl QueueManager {
         *aged_at = clock::now();
         // The age is also checked on the queue clock, which does not jump, so a wrong wall clock
         // releases no recent mail.
-        let (now, newest) =
-            (parts.cluster.clock(wall_time()), parts.clock.timeline().cutoff_for_age(lifetime));
+        let (now, newest) = (
+            parts.cluster.clock(wall_time()),
+            self.engine.clock.timeline().cutoff_for_age(lifetime),
+        );
         let release = move |engine: &Engine, kept: &KeptIndex| {
             let old = kept.rows().take_while(|row| row.id.time() <= newest);
             for row in old.filter(|row| row.kept_until(&state, now.agreed()) <= now.earliest()) {

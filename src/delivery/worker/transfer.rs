@@ -52,7 +52,7 @@ impl QueueManager {
         // A requeue that begins later finds the transfer, and gives way.
         drop(engine.lock_kept(id)?);
         let Some(message) = read().await? else { return Ok(None) };
-        if !engine.lock().is_recovered || engine.parts.recovery.must_stay(&message) {
+        if !engine.lock().is_recovered || engine.handlers.recovery.must_stay(&message) {
             return Err(TakeError::Incomplete(id));
         }
         if !message.is_waiting() {
@@ -158,7 +158,7 @@ fn log_possible_duplicate(
         DuplicateCause::HostUnreachable | DuplicateCause::Takeover => "a host that cannot be asked",
     };
     let reply = &format!("possible duplicate: {who} may have delivered it already");
-    let due_us = micros(engine.parts.clock.age(id.time()));
+    let due_us = micros(engine.clock.age(id.time()));
     let (id, delays) = (&id.to_string(), Delays { due_us, ..Delays::default() });
     for recipient in recipients.iter().copied() {
         let (relay, dsn, status) = (None, MAIL_SYSTEM_STATUS, Status::Deferred);

@@ -49,7 +49,7 @@ impl Engine {
 
     /// Returns whether [`Engine::report`] must run before a result is recorded.
     pub(super) fn must_report(&self, attempt: &Attempt, result: &RecipientResult) -> bool {
-        is_spf_rejection(result) || self.parts.reporter.must_report(attempt, result)
+        is_spf_rejection(result) || self.handlers.reporter.must_report(attempt, result)
     }
 
     /// Reports the results of one attempt like [`Engine::report`], and returns them revised.
@@ -60,7 +60,7 @@ impl Engine {
     ) -> (Vec<RecipientResult>, Vec<Queued>) {
         let doubtful: Vec<usize> =
             (0..results.len()).filter(|at| is_spf_rejection(&results[*at])).collect();
-        if !doubtful.is_empty() && self.parts.reporter.is_forged(&attempt.message).await {
+        if !doubtful.is_empty() && self.handlers.reporter.is_forged(&attempt.message).await {
             results.iter_mut().for_each(|it| revise(&mut it.verdict, RevisionCause::Forged));
         }
         self.update_server_health(attempt, doubtful.iter().map(|at| &results[*at]));
@@ -77,7 +77,7 @@ impl Engine {
         &self,
         attempts: &mut [(Attempt, Vec<RecipientResult>)],
     ) -> Vec<Queued> {
-        let reported = self.parts.reporter.report(attempts).await;
+        let reported = self.handlers.reporter.report(attempts).await;
         for result in attempts.iter_mut().flat_map(|(_, results)| results) {
             match &reported.no_bounces {
                 Ok(reasons) => {

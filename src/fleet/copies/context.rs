@@ -10,6 +10,7 @@ use std::time::Duration;
 use mxfleet_base::system::random::random_u64;
 use mxfleet_base::telemetry::metrics::METRICS;
 use mxfleet_cluster::{Cluster, timers};
+use mxfleet_delivery::OwnHost;
 use mxfleet_spool::{EntryId, Ownership, Spool};
 use mxfleet_state::hosts::{Host, HostState};
 use mxfleet_state::settings::CopyRule;
@@ -21,7 +22,6 @@ use serde::de::DeserializeOwned;
 use tokio::sync::Notify;
 use tokio::time::sleep;
 
-use super::Parts;
 use super::batch::Batcher;
 use super::disk::folder::Folder;
 use super::disk::tombstones::Tombstones;
@@ -74,10 +74,16 @@ pub(crate) struct Wakers {
 }
 
 impl Context {
-    pub(crate) fn open(parts: Parts, writers: BTreeSet<HostId>, position: (u32, u32)) -> Self {
-        let Parts { cluster, spool, node, dir, trace, ended_bytes_max } = parts;
-        let dir = Folder { fs: spool.fs(), path: dir };
-        let tombstones = Tombstones::new(dir.join("ended"), ended_bytes_max);
+    pub(crate) fn open(
+        host: &OwnHost,
+        trace: Arc<dyn TraceSink>,
+        writers: BTreeSet<HostId>,
+        position: (u32, u32),
+    ) -> Self {
+        let OwnHost { id: node, cluster, spool, limits, .. } = host.clone();
+        // The folder is on the file system of the spool, which a simulation replaces.
+        let dir = Folder { fs: spool.fs(), path: spool.dir().with_file_name("copies") };
+        let tombstones = Tombstones::new(dir.join("ended"), limits.ended_bytes_max);
         tombstones.add(spool.take_changes().iter().filter(|it| it.has_ended).map(|it| it.id));
         let (losses, takeovers) = (dir.load(), dir.load());
         Self {

@@ -27,13 +27,13 @@ mod trace;
 mod tracker;
 
 use std::collections::BTreeSet;
-use std::path::PathBuf;
 use std::sync::{Arc, Weak};
 
 use mxfleet_base::telemetry::metrics::METRICS;
-use mxfleet_cluster::{Cluster, Topic};
+use mxfleet_cluster::Topic;
+use mxfleet_delivery::OwnHost;
 use mxfleet_delivery::worker::QueueManager;
-use mxfleet_spool::{EntryId, Recovered, Replica, Spool};
+use mxfleet_spool::{EntryId, Recovered, Replica};
 use mxfleet_state::HostId;
 use mxfleet_util::workers::{Supervisor, worker};
 use tokio::sync::mpsc;
@@ -64,35 +64,24 @@ pub struct Copies {
     workers: Supervisor,
 }
 
-/// The components and limits from which `Copies` is created.
-pub struct Parts {
-    /// The replicated state, and calls to other hosts.
-    pub cluster: Cluster,
-    /// This host's messages, and the copies of others.
-    pub spool: Spool,
-    /// The ID of this host.
-    pub node: HostId,
-    /// The folder for what must survive a restart: tombstones, losses and takeovers.
-    pub dir: PathBuf,
-    /// The trace, which has the results of this host's ended messages, and keeps those of other
-    /// hosts as their witness.
-    pub trace: Arc<dyn TraceSink>,
-    /// The disk space for tombstones, from the limit `ended_bytes_max`.
-    pub ended_bytes_max: u64,
-}
-
 impl Copies {
-    /// Sets up the copying of messages for a spool that was just recovered.
-    pub fn new(parts: Parts, recovered: &Recovered) -> Self {
-        Self::open(parts, recovered.writers().clone(), recovered.report().position)
+    /// Sets up the copying of messages for a spool that was just recovered. `trace` has the results
+    /// of this host's ended messages, and keeps those of other hosts as their witness.
+    pub fn new(host: &OwnHost, trace: Arc<dyn TraceSink>, recovered: &Recovered) -> Self {
+        Self::open(host, trace, recovered.writers().clone(), recovered.report().position)
     }
 
     /// Sets up the copying of messages. `writers` are the hosts that wrote the spool, and
     /// `position` is where the spool's log ended at startup.
-    pub(crate) fn open(parts: Parts, writers: BTreeSet<HostId>, position: (u32, u32)) -> Self {
+    pub(crate) fn open(
+        host: &OwnHost,
+        trace: Arc<dyn TraceSink>,
+        writers: BTreeSet<HostId>,
+        position: (u32, u32),
+    ) -> Self {
         // The counter is created at zero, because an alert needs a value before the first increase.
         METRICS.message_copies_total.with_label_values(&["possible_duplicate"]);
-        let cx = Arc::new(Context::open(parts, writers, position));
+        let cx = Arc::new(Context::open(host, trace, writers, position));
         let replicator = Arc::new(Replicator::new(Arc::clone(&cx)));
         let replica: Weak<Replicator> = Arc::downgrade(&replicator);
         let replica: Weak<dyn Replica> = replica;
@@ -154,8 +143,8 @@ impl Copies {
     /// the messages of `moves` are transferred to other hosts, and so are all messages while this
     /// host `is_leaving`.
     ///
-    /// The other workers run until [`Copies::finish`], because a host that did not answer during its
-    /// last transactions would be declared lost.
+    /// The other workers run until [`Copies::finish`], because a host that did not answer during
+    /// its last transactions would be declared lost.
     pub fn start(
         &self,
         queue: QueueManager,

@@ -75,32 +75,32 @@ impl Callout {
     /// Schedules background callouts for a recipient whose rejection may get it blacklisted. Does
     /// nothing if the domain has trusted recipients or uses VERP.
     pub(super) fn doubt_rejection(&self, recipient: &Recipient) {
-        let (parts, domain) = (&self.inner.parts, recipient.domain_or_wildcard());
-        let state = parts.view.state();
+        let (host, domain) = (&self.inner.host, recipient.domain_or_wildcard());
+        let state = host.cluster.view();
         if state.blacklist().has_trusted(domain) || state.domains().uses_verp(domain) {
             return;
         }
-        let keys_max = parts.limits.blacklist_checks_waiting_max;
+        let keys_max = host.limits.blacklist_checks_waiting_max;
         if self.inner.doubts.lock().add(domain, recipient.key(), keys_max) {
             tokio::spawn(self.clone().resolve_doubts(domain.to_owned()));
         }
     }
 
     async fn resolve_doubts(self, domain: String) {
-        let (parts, doubts) = (&self.inner.parts, &self.inner.doubts);
-        let (mut pause, mut is_repaired) = (parts.limits.blacklist_doubt_delay, false);
-        while !is_repaired && pause <= parts.limits.blacklist_check_interval {
+        let (host, doubts) = (&self.inner.host, &self.inner.doubts);
+        let (mut pause, mut is_repaired) = (host.limits.blacklist_doubt_delay, false);
+        while !is_repaired && pause <= host.limits.blacklist_check_interval {
             tokio::time::sleep(pause).await;
-            let Some(key) = doubts.lock().next(&domain, &parts.view.state()) else { break };
+            let Some(key) = doubts.lock().next(&domain, &host.cluster.view()) else { break };
             is_repaired = self.verify_again(&key).await == Some(Finding::Valid);
             doubts.lock().put_back(&domain);
             pause = pause.saturating_mul(2);
         }
         let left = doubts.lock().0.remove(&domain).filter(|_| is_repaired).unwrap_or_default();
         for key in left.rejected {
-            if parts.view.state().blacklist().is_listed(&key, wall_time()) {
+            if host.cluster.view().blacklist().is_listed(&key, wall_time()) {
                 self.verify_again(&key).await;
-                tokio::time::sleep(parts.limits.blacklist_check_pause).await;
+                tokio::time::sleep(host.limits.blacklist_check_pause).await;
             }
         }
     }

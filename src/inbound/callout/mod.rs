@@ -25,17 +25,15 @@ use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 use doubts::Doubts;
-use mxfleet_base::config::Limits;
 use mxfleet_base::share::{Pool, Resource};
 use mxfleet_base::smtp::{Destination, Recipient};
 use mxfleet_base::system::clock;
 use mxfleet_base::system::random::random_u64;
 use mxfleet_base::telemetry::metrics::METRICS;
-use mxfleet_delivery::client::Client;
-use mxfleet_delivery::route::Router;
+use mxfleet_delivery::OwnHost;
 use mxfleet_reports::blacklist::{CalloutTrigger, Observations};
 use mxfleet_state::recipients::{RecipientObservation, Verification};
-use mxfleet_state::{StateView, settings};
+use mxfleet_state::settings;
 use outage::Outages;
 use parking_lot::Mutex;
 use queue::{Queue, Queued};
@@ -44,22 +42,6 @@ use recheck::RecheckQueue;
 /// A callback that returns whether deliveries to a destination are currently failing.
 pub type IsFailing = Arc<dyn Fn(&Destination) -> bool + Send + Sync>;
 
-/// The dependencies from which a [`Callout`] is built.
-pub struct Parts {
-    /// The replicated state, which caches the results of callouts.
-    pub view: Arc<dyn StateView>,
-    /// Finds the servers of a domain.
-    pub router: Router,
-    /// The SMTP client that connects to customers' servers.
-    pub client: Client,
-    /// Reports the results of callouts to the fleet.
-    pub observations: Observations,
-    /// Returns whether deliveries to a destination are failing, in which case no callout is made.
-    pub is_failing: IsFailing,
-    /// The limits on the timeouts, connections and queues of callouts.
-    pub limits: Arc<Limits>,
-}
-
 /// Verifies recipients by callout. Clones share their state.
 #[derive(Clone)]
 pub struct Callout {
@@ -67,7 +49,11 @@ pub struct Callout {
 }
 
 struct Inner {
-    parts: Parts,
+    host: OwnHost,
+    /// Reports the results of callouts to the fleet.
+    observations: Observations,
+    /// Returns whether deliveries to a destination are failing, in which case no callout is made.
+    is_failing: IsFailing,
     /// The connections of all verifiers, which are charged to the customers.
     connections: Pool,
     queue: Mutex<Queue>,
@@ -139,14 +125,16 @@ impl Finding {
 
 impl Callout {
     /// Creates the callout queues. Connections are opened on demand.
-    pub fn new(parts: Parts) -> Self {
-        let limits = &parts.limits;
+    pub fn new(host: &OwnHost, observations: Observations, is_failing: IsFailing) -> Self {
+        let limits = &host.limits;
         let queue = Queue::new(limits.callout_connections_max, limits.callouts_waiting_max);
         let rechecks = RecheckQueue::new(limits);
         let outages = Mutex::new(Outages::new(limits.callout_pause, Instant::now()));
         let connections = Pool::new(Resource::Callouts, limits.all_callout_connections_max);
         let inner = Inner {
-            parts,
+            host: host.clone(),
+            observations,
+            is_failing,
             connections,
             outages,
             doubts: Mutex::default(),
@@ -155,7 +143,7 @@ impl Callout {
         };
         let inner = Arc::new(inner);
         let weak = Arc::downgrade(&inner);
-        inner.parts.observations.set_verifier(move |recipient, trigger| {
+        inner.observations.set_verifier(move |recipient, trigger| {
             let Some(callout) = weak.upgrade().map(|inner| Self { inner }) else { return };
             match trigger {
                 CalloutTrigger::Extension => callout.recheck(recipient),
@@ -168,7 +156,7 @@ impl Callout {
     /// Calls [`Router::share_wildcard_queue`] for `recipient`, and gives up after
     /// `callout_timeout`.
     pub(crate) async fn share_queue(&self, recipient: &mut Recipient) {
-        let Parts { router, limits, .. } = &self.inner.parts;
+        let OwnHost { router, limits, .. } = &self.inner.host;
         // After a timeout the recipient keeps a queue of its own.
         let _ =
             tokio::time::timeout(limits.callout_timeout, router.share_wildcard_queue(recipient))
@@ -215,10 +203,10 @@ impl Callout {
     /// uses the domain of the `valid` recipient, because the server may not know other subdomains
     /// of a wildcard.
     async fn probe_catch_all(&self, valid: &Recipient) -> Finding {
-        let (parts, row) = (&self.inner.parts, valid.domain_or_wildcard());
+        let (host, row) = (&self.inner.host, valid.domain_or_wildcard());
         // Read the pending observation before the state, because it is removed once the state has
         // it.
-        let (pending, state) = (parts.observations.get(row), parts.view.state());
+        let (pending, state) = (self.inner.observations.get(row), host.cluster.view());
         if let Some(RecipientObservation::CatchAll { is_catch_all, version, .. }) = pending
             && version == state.domains().version(row)
         {
@@ -236,7 +224,7 @@ impl Callout {
     /// Schedules a callout for the recipient's mailbox with an arbitrary address extension
     /// (`user+tag`). If the server accepts that address, other extensions need no callouts.
     fn try_any_extension(&self, recipient: &Recipient) {
-        let state = self.inner.parts.view.state();
+        let state = self.inner.host.cluster.view();
         let delimiters = state.settings().get(settings::recipient::DELIMITER);
         recipient.with_probe_extension(delimiters).iter().for_each(|any| self.recheck(any));
     }
@@ -244,8 +232,8 @@ impl Callout {
     /// Returns whether the recipient `key` exists, according to an earlier callout of any node.
     /// Returns `None` if no result is cached, or the domain has changed since.
     pub(crate) fn cached_result(&self, key: &str, row: &str) -> Option<bool> {
-        let parts = &self.inner.parts;
-        let (pending, state) = (parts.observations.get(key), parts.view.state());
+        let host = &self.inner.host;
+        let (pending, state) = (self.inner.observations.get(key), host.cluster.view());
         if let Some(RecipientObservation::Answered { is_known, version, .. }) = pending
             && version == state.domains().version(row)
         {
@@ -261,7 +249,7 @@ impl Callout {
     /// Calls [`Self::verify`], but waits at most `callout_timeout`, because a client is waiting.
     /// The callout continues after the timeout.
     async fn verify_with_timeout(&self, recipient: &Recipient, key: String) -> Finding {
-        let (wait, domain) = (self.inner.parts.limits.callout_timeout, recipient.destination());
+        let (wait, domain) = (self.inner.host.limits.callout_timeout, recipient.destination());
         let is_stalled =
             self.inner.queue.lock().is_stalled(&domain.to_string(), wait, Instant::now());
         let wait = if is_stalled { Duration::ZERO } else { wait };
@@ -272,7 +260,7 @@ impl Callout {
     /// random recipient, the name of the domain's row.
     async fn verify(&self, recipient: &Recipient, key: String) -> Finding {
         let inner = &self.inner;
-        if (inner.parts.is_failing)(&recipient.destination()) {
+        if (inner.is_failing)(&recipient.destination()) {
             return Finding::Unreachable;
         }
         let queued = inner.queue.lock().push(recipient, key, Instant::now());

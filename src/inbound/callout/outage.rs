@@ -116,10 +116,10 @@ impl Callout {
     /// Returns whether an unknown recipient may be accepted, because its server works or few others
     /// were accepted. Takes at most `callout_timeout`.
     pub(crate) async fn admits_unknown(&self, recipient: &Recipient) -> bool {
-        let parts = &self.inner.parts;
-        let most = parts.view.state().settings().get(settings::outage::UNKNOWN_PER_HOUR);
+        let host = &self.inner.host;
+        let most = host.cluster.view().settings().get(settings::outage::UNKNOWN_PER_HOUR);
         let most = usize::try_from(most).unwrap_or(usize::MAX);
-        let is_failing = (parts.is_failing)(&recipient.destination());
+        let is_failing = (self.inner.is_failing)(&recipient.destination());
         let admission = self.inner.outages.lock().admit(
             &whole_domain(recipient),
             most,
@@ -135,7 +135,7 @@ impl Callout {
                 }
                 // The check continues after the deadline, so a server that greets slowly delays
                 // only a few recipients.
-                let deadline = since + parts.limits.callout_timeout;
+                let deadline = since + host.limits.callout_timeout;
                 let waited = timeout_at(deadline.into(), works.wait_for(|works| *works)).await;
                 waited.is_ok_and(|found| found.is_ok())
             }
@@ -145,21 +145,21 @@ impl Callout {
     /// Returns whether this host or the fleet has noticed that the server of a recipient is down.
     pub fn is_down(&self, recipient: &Recipient) -> bool {
         let (inner, now) = (&self.inner, Instant::now());
-        let (view, destination) = (&inner.parts.view, recipient.destination().to_string());
+        let (cluster, destination) = (&inner.host.cluster, recipient.destination().to_string());
         let has_failed = inner.outages.lock().is_down(&whole_domain(recipient), now);
         has_failed
             || inner.queue.lock().is_unreachable(&destination, now)
-            || view
-                .state()
+            || cluster
+                .view()
                 .incidents()
-                .is_down(recipient.domain_or_wildcard(), view.clock(wall_time()).agreed())
-            || (inner.parts.is_failing)(&recipient.destination())
+                .is_down(recipient.domain_or_wildcard(), cluster.clock(wall_time()).agreed())
+            || (inner.is_failing)(&recipient.destination())
     }
 
     async fn check_server(self, recipient: Recipient) {
-        let parts = &self.inner.parts;
+        let host = &self.inner.host;
         let check =
-            ServerCheck { router: parts.router.clone(), client: Arc::new(parts.client.clone()) };
+            ServerCheck { router: host.router.clone(), client: Arc::new(host.client.clone()) };
         let works = match check.check(&recipient.destination()).await {
             Finding::Works { .. } | Finding::Greets { .. } => true,
             Finding::Fails(problem) => {

@@ -134,7 +134,7 @@ impl Callout {
     /// Schedules a background callout for a recipient, usually a blacklisted one whose mail was
     /// just rejected. Returns at once, and is cheap when the server's queue is full.
     pub(crate) fn recheck(&self, recipient: &Recipient) {
-        let state = self.inner.parts.view.state();
+        let state = self.inner.host.cluster.view();
         let Some(domain) = state.domains().get(recipient.domain_or_wildcard()) else { return };
         // The server of a VERP domain accepts any recipient and reports failures later.
         if state.domains().uses_verp(&domain.name) {
@@ -146,7 +146,7 @@ impl Callout {
             return;
         }
         let address = recipient.key();
-        let interval = self.inner.parts.limits.blacklist_check_interval;
+        let interval = self.inner.host.limits.blacklist_check_interval;
         let last = state.recipients().last_answer(&address);
         let is_recent = last.is_some_and(|last| last.is_recent(clock::wall_time(), interval));
         if is_recent || !queue.has_room(server, last.is_some()) {
@@ -159,7 +159,7 @@ impl Callout {
 
     /// Verifies the queued recipients of one server, one at a time, until none is left.
     async fn recheck_all(self, server: u64) {
-        let limits = &self.inner.parts.limits;
+        let limits = &self.inner.host.limits;
         loop {
             let next = self.inner.rechecks.lock().next(server, Instant::now());
             let Some(waiting) = next else { return };
@@ -179,8 +179,8 @@ impl Callout {
 
     /// Returns how much of `blacklist_check_delay` remains since the last rejection of `address`.
     fn remaining_delay(&self, address: &str) -> Duration {
-        let delay = self.inner.parts.limits.blacklist_check_delay;
-        let rejected_at = self.inner.parts.view.state().blacklist().last_rejection(address);
+        let delay = self.inner.host.limits.blacklist_check_delay;
+        let rejected_at = self.inner.host.cluster.view().blacklist().last_rejection(address);
         (rejected_at.unwrap_or_default() + delay - clock::wall_time()).min(delay)
     }
 
@@ -188,7 +188,7 @@ impl Callout {
     /// `None` if the address no longer belongs to the same domain.
     pub(super) async fn verify_again(&self, key: &str) -> Option<Finding> {
         // The key yields the canonical address, regardless of how the client spelled it.
-        let (address, state) = (&*address_of_key(key), self.inner.parts.view.state());
+        let (address, state) = (&*address_of_key(key), self.inner.host.cluster.view());
         let found = Address::parse(address, true).ok().map(|address| resolve(&state, address));
         // The address may resolve to another row of the domain table by now.
         let mut recipient = found.filter(|to| to.key() == key)?;

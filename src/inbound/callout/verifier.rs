@@ -27,7 +27,7 @@ pub(super) async fn run(inner: Arc<Inner>, destination: Destination) {
     let party = Party::of_mail(destination.owner(), Author::Client);
     let _turn = inner.connections.take(party).await;
     let domain = destination.to_string();
-    let route = RouteInUse::new(inner.parts.view.state());
+    let route = RouteInUse::new(inner.host.cluster.view());
     let mut verifier = Verifier { inner, destination, domain, connection: None, route };
     loop {
         let next = verifier.inner.queue.lock().next(&verifier.domain);
@@ -57,7 +57,7 @@ impl Verifier {
     /// Makes one callout, and sends its result to the waiting sessions and to the fleet.
     async fn verify(&mut self, key: &str, recipient: &Recipient) {
         // The result is valid for the domain as it was configured before the callout.
-        let state = self.inner.parts.view.state();
+        let state = self.inner.host.cluster.view();
         let version = state.domains().version(recipient.domain_or_wildcard());
         let owner = self.destination.period(&state).map(|domain| domain.stamp(&state));
         let (finding, reply) = self.ask(&recipient.address).await;
@@ -90,7 +90,7 @@ impl Verifier {
         let is_quiet = finding != Finding::Valid
             && self.inner.doubts.lock().is_being_checked(recipient.domain_or_wildcard(), key);
         if let Some(observation) = observation.filter(|_| !is_quiet) {
-            self.inner.parts.observations.report(observation);
+            self.inner.observations.report(observation);
         }
         match finding {
             Finding::Unreachable | Finding::Refused | Finding::Timeout => {
@@ -123,7 +123,7 @@ impl Verifier {
 
     /// Returns the cached connection or opens a new one. Returns `None` if no server greets.
     async fn usable_connection(&mut self) -> Option<&mut Connection> {
-        let state = self.inner.parts.view.state();
+        let state = self.inner.host.cluster.view();
         let is_current = self.route.is_current(&self.destination, Arc::clone(&state));
         if !is_current || !self.connection.as_mut().is_some_and(Connection::is_usable) {
             (self.connection, self.route) = (None, RouteInUse::new(state));
@@ -134,9 +134,9 @@ impl Verifier {
 
     /// Connects to the first server of the route that answers, as a delivery would.
     async fn connect(&self) -> Option<Connection> {
-        let parts = &self.inner.parts;
-        for hop in parts.router.hops(&self.destination).await.ok()? {
-            match timeout(STEP_TIMEOUT, parts.client.connect(&hop)).await {
+        let host = &self.inner.host;
+        for hop in host.router.hops(&self.destination).await.ok()? {
+            match timeout(STEP_TIMEOUT, host.client.connect(&hop)).await {
                 Ok(Ok(connection)) => return Some(connection),
                 Ok(Err(failure)) => tracing::debug!(relay = hop.relay(), "no callout: {failure}"),
                 Err(_) => tracing::debug!(relay = hop.relay(), "no callout: no greeting"),
@@ -154,7 +154,7 @@ impl Verifier {
     /// Ends all callouts to this server with the finding `why`, and suspends new ones for
     /// `callout_pause`.
     async fn give_up(&mut self, why: Finding) {
-        let pause = self.inner.parts.limits.callout_pause;
+        let pause = self.inner.host.limits.callout_pause;
         self.inner.queue.lock().pause(&self.domain, why, Instant::now() + pause);
         self.quit().await;
     }

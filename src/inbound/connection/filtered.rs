@@ -46,10 +46,9 @@ impl<I: Intake> Inbound<I> {
             METRICS.quarantine_skipped_total.inc();
             envelope.filter_notes.push("not kept in the quarantine, because of a flood".to_owned());
         }
-        if let Some(log) = &self.log {
-            let message = Acceptance { id: &id, envelope: &Arc::new(envelope), bytes };
-            log.rejected_message(&message, refusal.check.into(), &refusal.reply);
-        }
+
+        let message = Acceptance { id: &id, envelope: &Arc::new(envelope), bytes };
+        self.log.rejected_message(&message, refusal.check.into(), &refusal.reply);
     }
 
     /// Charges a message to the first customer among its recipients who has not used up its rate.

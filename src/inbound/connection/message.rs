@@ -79,9 +79,8 @@ impl<D: Draft> Message<D> {
         let server = &inbound.server;
         let declared = incoming.declared_bytes();
         let draft = inbound.intake.begin(declared).map_err(|_| canned::SPOOL_FULL)?;
-        let authenticator = inbound.authenticator.as_ref();
-        let evidence = authenticator
-            .and_then(|a| a.begin_on_arrival(incoming.sender(), incoming.recipients()));
+        let evidence =
+            inbound.authenticator.begin_on_arrival(incoming.sender(), incoming.recipients());
         // The first recipient stands for all, because RCPT defers one whose domain has another
         // limit.
         let of_domain = incoming.recipients().first().and_then(|to| inbound.policy.bytes_max(to));
@@ -93,16 +92,9 @@ impl<D: Draft> Message<D> {
             has_begun: false,
             due,
             draft: Some(draft),
-            share: inbound
-                .shares
-                .as_ref()
-                .map(|shares| shares.begin_message(incoming.ip(), incoming.recipients())),
+            share: Some(inbound.shares.begin_message(incoming.ip(), incoming.recipients())),
             evidence: evidence.map(|found| Box::new(OriginalText::new(found, inbound.limits()))),
-            size: inbound
-                .filters
-                .as_ref()
-                .filter(|f| f.checks_text())
-                .map(|_| SizeCounter::default()),
+            size: inbound.filters.checks_text().then(SizeCounter::default),
             incoming,
         })
     }
@@ -116,12 +108,11 @@ impl<D: Draft> Message<D> {
         }
         let Some(id) = self.draft.as_ref().map(D::id) else { return };
         let incoming = &self.incoming;
-        if let (Some(authenticator), Some(original)) = (&inbound.authenticator, &mut self.evidence)
-        {
+        if let Some(original) = &mut self.evidence {
             let (client, sender) =
                 (Client { ip: incoming.ip(), helo: incoming.helo() }, incoming.sender().as_ref());
             // The future is boxed because it is large and few sessions need it at the same time.
-            self.client_name = Box::pin(authenticator.resolve_client_and_prefetch(
+            self.client_name = Box::pin(inbound.authenticator.resolve_client_and_prefetch(
                 &mut original.evidence,
                 client,
                 sender,
@@ -192,37 +183,33 @@ impl<D: Draft> Message<D> {
         if let Some(fault) = self.text.fault() {
             return Err(fault.into());
         }
-        let authentication = self.authenticate(inbound.authenticator.as_ref()).await;
+        let authentication = self.authenticate(&inbound.authenticator).await;
         let mut draft = self.draft.take().ok_or(canned::NOT_STORED)?;
         let id = draft.id().to_string();
         let (bytes, started) = (self.text.bytes(), self.incoming.started());
         let fields = self.text.header_fields();
         let mut envelope = self.incoming.take_envelope(clock::wall_us(), fields, authentication);
         envelope.origin.name = self.client_name;
-        if let Some(filters) = &inbound.filters {
-            let (text, bytes) = (&mut DraftText(&mut draft), self.size.map(|size| size.bytes));
-            // An overloaded host spends no disk time on mail that it rejects.
-            let may_quarantine = !inbound.admission.is_overloaded();
-            let mut new_text = None;
-            let arrived = ArrivedMessage {
-                id: &id,
-                envelope: &mut envelope,
-                text,
-                bytes,
-                may_quarantine,
-                new_text: &mut new_text,
-            };
-            let verdict = filters.check_message(screening, arrived).await;
-            if let Some(text) = new_text
-                && (verdict.is_ok() || envelope.quarantined.is_some())
-            {
-                draft = replace_text(draft, text).await?;
-            }
-            if let Err(refusal) = verdict {
-                let filtered =
-                    FilteredMessage { draft, envelope, bytes: self.text.bytes(), refusal };
-                return Err(NotAccepted::Filtered(Box::new(filtered)));
-            }
+        // An overloaded host spends no disk time on mail that it rejects.
+        let may_quarantine = !inbound.admission.is_overloaded();
+        let mut new_text = None;
+        let arrived = ArrivedMessage {
+            id: &id,
+            envelope: &mut envelope,
+            text: &mut DraftText(&mut draft),
+            bytes: self.size.map(|size| size.bytes),
+            may_quarantine,
+            new_text: &mut new_text,
+        };
+        let verdict = inbound.filters.check_message(screening, arrived).await;
+        if let Some(text) = new_text
+            && (verdict.is_ok() || envelope.quarantined.is_some())
+        {
+            draft = replace_text(draft, text).await?;
+        }
+        if let Err(refusal) = verdict {
+            let filtered = FilteredMessage { draft, envelope, bytes, refusal };
+            return Err(NotAccepted::Filtered(Box::new(filtered)));
         }
         // With the 250 that follows, the fleet is responsible for the message (RFC 5321 section
         // 6.1).
@@ -230,11 +217,8 @@ impl<D: Draft> Message<D> {
         Ok(Stored { queued, id, bytes, started })
     }
 
-    async fn authenticate(
-        &mut self,
-        authenticator: Option<&Authenticator>,
-    ) -> Option<Authentication> {
-        let (authenticator, incoming) = (authenticator?, &self.incoming);
+    async fn authenticate(&mut self, authenticator: &Authenticator) -> Option<Authentication> {
+        let incoming = &self.incoming;
         let Some(evidence) = self.evidence.take().map(|original| original.finish()) else {
             return authenticator.unchecked_result(incoming.recipients());
         };

@@ -48,6 +48,7 @@ use mxfleet_base::system::gate::{ConnectionPermit, Gate, GateLimits, LimitReache
 use mxfleet_base::system::rate::RateLimiter;
 use mxfleet_base::telemetry::delivery_log::{DeliveryLog, Rejection};
 use mxfleet_base::telemetry::metrics::METRICS;
+use mxfleet_delivery::OwnHost;
 use mxfleet_state::OwnerId;
 use mxfleet_util::panics;
 use mxfleet_util::workers::idle;
@@ -73,22 +74,17 @@ pub type OnAccepted<Q> = Arc<dyn Fn(Q) + Send + Sync>;
 
 /// The dependencies from which an [`Inbound`] is built.
 pub struct Parts<I: Intake> {
-    /// The name in the banner, in EHLO and in Received fields.
-    pub hostname: String,
-    /// The node's limits on sessions, sizes and timeouts.
-    pub limits: Arc<Limits>,
     /// Decides which recipients are accepted.
     pub policy: Arc<Policy>,
-    /// Verifies senders with SPF and DKIM where the result matters; `None` verifies none.
-    pub authenticator: Option<Authenticator>,
-    /// Filters mail; `None` accepts all.
-    pub filters: Option<Filters>,
+    /// Verifies senders with SPF and DKIM where the result matters.
+    pub authenticator: Authenticator,
+    pub filters: Filters,
     /// Where accepted messages are stored: the spool, except in tests.
     pub intake: I,
     /// Schedules the delivery of each stored message.
     pub accepted: OnAccepted<<I::Draft as Draft>::Queued>,
-    /// The certificates for STARTTLS, which is not offered without a certificate.
-    pub tls: Option<Arc<TlsIdentity>>,
+    /// The certificates for STARTTLS.
+    pub tls: Arc<TlsIdentity>,
     /// The client networks that are exempt from per-network limits, and for which some sessions are
     /// reserved.
     pub unlimited_networks: Vec<IpNet>,
@@ -100,20 +96,17 @@ pub struct Parts<I: Intake> {
     pub retry: Retry,
     /// Whether this host accepts mail.
     pub serving: Serving,
-    /// Limits each customer's share of the spool; `None` disables the limit.
-    pub shares: Option<SpoolShares>,
-    pub log: Option<DeliveryLog>,
 }
 
 /// The inbound side of a node; several listeners may share it.
 pub struct Inbound<I: Intake> {
     server: Arc<ServerIdentity>,
     policy: Arc<Policy>,
-    authenticator: Option<Authenticator>,
-    filters: Option<Filters>,
+    authenticator: Authenticator,
+    filters: Filters,
     intake: I,
     accepted: OnAccepted<<I::Draft as Draft>::Queued>,
-    tls: Option<Arc<TlsIdentity>>,
+    tls: Arc<TlsIdentity>,
     gate: Arc<Gate>,
     admission: Admission,
     turns: TurnQueues,
@@ -121,27 +114,28 @@ pub struct Inbound<I: Intake> {
     etrn: Etrn,
     patient: PatientClients,
     serving: Serving,
-    shares: Option<SpoolShares>,
+    shares: SpoolShares,
     role_quota: Mutex<RoleQuota>,
     quarantine_rate: RateLimiter<OwnerId>,
     /// Allows one search through the customers' contacts at a time, because there may be many
     /// customers.
     contact_search: Semaphore,
-    log: Option<DeliveryLog>,
+    log: DeliveryLog,
 }
 
 impl<I: Intake> Inbound<I> {
     /// Creates the state that all SMTP sessions share. Pass it to `serve` to accept connections.
-    pub fn new(parts: Parts<I>) -> Self {
+    pub fn new(host: &OwnHost, parts: Parts<I>) -> Self {
+        let OwnHost { cluster, spool, hostname, limits, log, .. } = host.clone();
         // Prometheus needs each series before the first connection.
         std::sync::LazyLock::force(&COUNTERS);
-        let role_quota = RoleQuota::new(&parts.limits, parts.unlimited_networks.clone());
-        let rules = gate_rules(&parts.limits, parts.unlimited_networks);
+        let role_quota = RoleQuota::new(&limits, parts.unlimited_networks.clone());
+        let rules = gate_rules(&limits, parts.unlimited_networks);
         let gate = Gate::new(rules, Some(METRICS.smtp_sessions.clone()));
         Self {
-            proxies: Proxies::new(parts.proxies, &parts.limits),
-            etrn: Etrn::new(&parts.limits, parts.retry),
-            server: Arc::new(ServerIdentity::new(&parts.hostname, parts.limits)),
+            proxies: Proxies::new(parts.proxies, &limits),
+            etrn: Etrn::new(&limits, parts.retry),
+            server: Arc::new(ServerIdentity::new(&hostname, Arc::clone(&limits))),
             policy: parts.policy,
             authenticator: parts.authenticator,
             filters: parts.filters,
@@ -153,11 +147,11 @@ impl<I: Intake> Inbound<I> {
             turns: TurnQueues::new(),
             patient: PatientClients::new(Instant::now()),
             serving: parts.serving,
-            shares: parts.shares,
+            shares: SpoolShares::new(cluster, spool, limits),
             role_quota: Mutex::new(role_quota),
             quarantine_rate: filtered::quarantine_rate(),
             contact_search: Semaphore::new(1),
-            log: parts.log,
+            log,
         }
     }
 
@@ -170,9 +164,8 @@ impl<I: Intake> Inbound<I> {
         check: &'static str,
         reply: &Reply,
     ) {
-        let Some(log) = &self.log else { return };
         let from = session.sender().as_ref().map_or("", Address::as_str);
-        log.rejected(&Rejection {
+        self.log.rejected(&Rejection {
             id: None,
             client: session.ip(),
             helo: session.helo(),
@@ -193,9 +186,9 @@ impl<I: Intake> Inbound<I> {
         recipient: &Address,
     ) -> Option<(Reply, &'static str)> {
         let client = Client { ip: session.ip(), helo: session.helo().unwrap_or_default() };
-        let (filters, sender) = (self.filters.as_ref()?, session.sender());
-        let refusal = filters
-            .check_recipient(screening, client, sender, session.recipients(), recipient)
+        let refusal = self
+            .filters
+            .check_recipient(screening, client, session.sender(), session.recipients(), recipient)
             .await?;
         Some((refusal.reply, refusal.check.into()))
     }
@@ -209,17 +202,15 @@ impl<I: Intake> Inbound<I> {
         recipient: &Recipient,
     ) -> Option<(Reply, &'static str)> {
         let (helo, mail) = (session.helo()?, session.mail_command()?);
-        let refusal =
-            self.filters.as_ref()?.ask_milters(screening, link, helo, mail, recipient).await?;
+        let refusal = self.filters.ask_milters(screening, link, helo, mail, recipient).await?;
         Some((refusal.reply, refusal.check.into()))
     }
 
     /// Logs the error replies that a connection has collected in `rejections`. Rejections by
     /// recipient checks and filters are logged separately.
     fn log_rejections(&self, session: &Session, rejections: &RejectionLog) {
-        let Some(log) = &self.log else { return };
         for reply in rejections.replies() {
-            log.rejected(&Rejection {
+            self.log.rejected(&Rejection {
                 id: None,
                 client: session.ip(),
                 helo: session.helo(),
@@ -271,20 +262,18 @@ impl<I: Intake> Inbound<I> {
         if let Ok(mut stream) = stream.into_std() {
             let _ = stream.write(reply.line().as_bytes());
         }
-        if let Some(log) = &self.log {
-            let (kind, reply) = (rejections::kind(reply), reply.to_string());
-            let (id, helo, tls, addresses) = (None, None, false, None);
-            log.rejected(&Rejection {
-                id,
-                client: ip,
-                helo,
-                tls,
-                kind,
-                addresses,
-                domain: None,
-                reply: &reply,
-            });
-        }
+        let (kind, reply) = (rejections::kind(reply), reply.to_string());
+        let (id, helo, tls, addresses) = (None, None, false, None);
+        self.log.rejected(&Rejection {
+            id,
+            client: ip,
+            helo,
+            tls,
+            kind,
+            addresses,
+            domain: None,
+            reply: &reply,
+        });
     }
 
     fn limits(&self) -> &Limits {

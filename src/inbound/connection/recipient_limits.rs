@@ -39,8 +39,7 @@ impl<I: Intake> Inbound<I> {
 
     /// Defers the recipient if its customer has used up its share of the spool.
     pub(super) fn check_share(&self, to: &Recipient) -> Option<Rejection> {
-        let has_room = self.shares.as_ref()?.has_room(to);
-        (!has_room).then(|| {
+        (!self.shares.has_room(to)).then(|| {
             let text = format!("<{}>: too much mail is waiting for this domain", to.address);
             rejection(Reply::new(452, Enhanced(4, 3, 1), text), SHARE_CHECK)
         })
@@ -66,7 +65,7 @@ impl<I: Intake> Inbound<I> {
     /// Returns whether the sender is an authenticated contact of a customer and is within its own
     /// quota. If so, the message counts against that quota.
     async fn take_contact_quota(&self, session: &Session) -> bool {
-        let (Some(authenticator), Some(sender)) = (&self.authenticator, session.sender()) else {
+        let Some(sender) = session.sender() else {
             return false;
         };
         let Ok(_turn) = self.contact_search.acquire().await else { return false };
@@ -76,7 +75,7 @@ impl<I: Intake> Inbound<I> {
             return false;
         }
         let client = Client { ip: session.ip(), helo: session.helo().unwrap_or_default() };
-        if !authenticator.passes_spf(client, sender).await {
+        if !self.authenticator.passes_spf(client, sender).await {
             return false;
         }
         let mut quota = self.role_quota.lock();

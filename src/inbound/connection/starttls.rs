@@ -24,7 +24,7 @@ where
     pub(super) async fn start_tls(&mut self) -> Result<(), End> {
         self.send().await?;
         self.input.clear();
-        let Some(identity) = &self.inbound.tls else { return Err(End::Gone) };
+        let identity = &self.inbound.tls;
         let MaybeTlsStream::Clear(stream) = std::mem::replace(&mut self.wire, MaybeTlsStream::Gone)
         else {
             return Err(End::Gone);
@@ -59,18 +59,16 @@ where
     /// leaves no other sign.
     fn fail_handshake(&self, why: &str) -> Result<(), End> {
         COUNTERS.tls_failed.inc();
-        if let Some(log) = &self.inbound.log {
-            log.rejected(&Rejection {
-                id: None,
-                client: self.session.ip(),
-                helo: self.session.helo(),
-                tls: false,
-                kind: RejectionKind::TLS_HANDSHAKE,
-                addresses: None,
-                domain: None,
-                reply: &format!("454 4.7.0 TLS handshake failed: {why}"),
-            });
-        }
+        self.inbound.log.rejected(&Rejection {
+            id: None,
+            client: self.session.ip(),
+            helo: self.session.helo(),
+            tls: false,
+            kind: RejectionKind::TLS_HANDSHAKE,
+            addresses: None,
+            domain: None,
+            reply: &format!("454 4.7.0 TLS handshake failed: {why}"),
+        });
         Err(End::Gone)
     }
 }
@@ -78,11 +76,8 @@ where
 impl<I: Intake> Inbound<I> {
     /// Returns whether STARTTLS is offered to `client`.
     pub(super) fn offers_tls(&self, client: IpAddr) -> bool {
-        let is_hidden = || {
-            let view = self.policy.state();
-            let networks = view.settings().get(settings::smtp::NO_STARTTLS_NETWORKS);
-            networks.iter().any(|network| network.contains(&client))
-        };
-        self.tls.is_some() && !is_hidden()
+        let view = self.policy.state();
+        let networks = view.settings().get(settings::smtp::NO_STARTTLS_NETWORKS);
+        !networks.iter().any(|network| network.contains(&client))
     }
 }

@@ -3,7 +3,7 @@
 //! When a customer's server rejects a recipient as unknown, that is an *event*. When it accepts
 //! mail for a recipient that has rejections, that is another one, which clears them.
 //! `src/reports/bounce/results.rs` passes events to [`EventRecorder::record`], and
-//! [`EventRecorder::run`] proposes them to the fleet, many in one command.
+//! the workers of [`EventRecorder`] propose them to the fleet, many in one command.
 //!
 //! # Every event counts at most once
 //!

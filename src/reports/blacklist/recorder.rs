@@ -142,7 +142,7 @@ impl EventRecorder {
         });
     }
 
-    /// Sends the remaining events of a node that stops. Call this after [`Self::run`] and the last
+    /// Sends the remaining events of a node that stops. Call this after its workers and the last
     /// delivery have ended. Without a quorum, it gives up after one attempt.
     pub async fn flush(&self, cluster: &Cluster) {
         while self.pending() > 0 {

@@ -1,7 +1,7 @@
 //! Sends DSNs to senders, and processes bounces from customers' servers.
 //!
 //! [`ResultReporter`] receives the results from the queue manager. `policy` decides whether a
-//! sender is notified, `dsn` composes the message, and [`Notifier`] stores it. [`CrashRecovery`]
+//! sender is notified, `dsn` composes the message, and [`Notifier`] stores it. `recovery`
 //! completes what a crash interrupted, and [`verp`] receives the bounces of servers that accept
 //! every recipient first.
 
@@ -20,6 +20,5 @@ pub mod verp;
 
 pub use generated::GeneratedMail;
 pub use local::LocalDomains;
-pub use notify::{Notifier, NotifierParts};
-pub use recovery::CrashRecovery;
+pub use notify::Notifier;
 pub use results::ResultReporter;

@@ -24,6 +24,7 @@ use mxfleet_base::smtp::{
 use mxfleet_base::system::clock::{micros, wall_time, wall_us};
 use mxfleet_base::telemetry::metrics::METRICS;
 use mxfleet_cluster::Cluster;
+use mxfleet_delivery::OwnHost;
 use mxfleet_delivery::attempt::LoadedMessage;
 use mxfleet_delivery::worker::truncate_reply;
 use mxfleet_spool::{EntryId, Queued, Spool, SpoolError};
@@ -43,31 +44,17 @@ use crate::trace::{Notification, Trace};
 pub struct Notifier {
     pub spool: Spool,
     pub cluster: Cluster,
+    /// Verifies a sender before a DSN is sent.
     authenticator: Authenticator,
+    /// Records whether each sender was notified.
     pub(crate) trace: Trace,
-    pub hostname: String,
-    pub domains: LocalDomains,
-    pub generated: Arc<GeneratedMail>,
-    /// The rate limiters for bounces (index 0) and for delay warnings (index 1).
-    budgets: [Mutex<Budget>; 2],
-}
-
-/// The dependencies from which a [`Notifier`] is built.
-pub struct NotifierParts {
-    /// The spool in which DSNs are stored for delivery.
-    pub spool: Spool,
-    /// The replicated state, for the bounce settings and the customers' domains.
-    pub cluster: Cluster,
-    /// The SPF and DKIM checker that verifies a sender before a DSN is sent.
-    pub authenticator: Authenticator,
-    /// The trace, which records whether each sender was notified.
-    pub trace: Trace,
-    /// The name of this host in DSNs.
     pub hostname: String,
     /// The domains whose mail this host delivers to itself.
     pub domains: LocalDomains,
     /// The index of generated mail in the queue, which prevents duplicate DSNs.
     pub generated: Arc<GeneratedMail>,
+    /// The rate limiters for bounces (index 0) and for delay warnings (index 1).
+    budgets: [Mutex<Budget>; 2],
 }
 
 /// The result of one recipient, to be reported to the sender. All reports in one call of
@@ -140,10 +127,10 @@ impl Decision {
 
 impl Notifier {
     /// Creates a notifier whose bounce budgets are unused.
-    pub fn new(parts: NotifierParts) -> Self {
-        let NotifierParts { spool, cluster, authenticator, trace, hostname, domains, generated } =
-            parts;
-        let budgets = Default::default();
+    pub fn new(host: &OwnHost, authenticator: Authenticator, trace: Trace) -> Self {
+        let OwnHost { spool, cluster, hostname, .. } = host.clone();
+        let domains = LocalDomains::new(cluster.clone(), vec![hostname.clone()]);
+        let (generated, budgets) = Default::default();
         Self { spool, cluster, authenticator, trace, hostname, domains, generated, budgets }
     }
 

@@ -8,7 +8,6 @@
 //! It is not transferred before that, since only this host knows what it has generated already.
 
 use std::collections::BTreeSet;
-use std::sync::Arc;
 
 use futures_util::future::BoxFuture;
 use mxfleet_base::smtp::{DsnKind, Enhanced, Envelope, Generated, GeneratedKind};
@@ -16,28 +15,15 @@ use mxfleet_base::system::clock::wall_us;
 use mxfleet_delivery::attempt::LoadedMessage;
 use mxfleet_delivery::verdict::{DsnRecipient, classify_dsn};
 use mxfleet_delivery::worker::{Recovery, truncate_reply};
-use mxfleet_spool::{
-    EntryId, Message, Outcome, RecipientState, RecoveredEntry, Spool, StatusUpdate,
-};
+use mxfleet_spool::{EntryId, Message, Outcome, RecipientState, RecoveredEntry, StatusUpdate};
 
-use super::generated::GeneratedMail;
-use super::local::LocalDomains;
+use super::notify::Notifier;
 
 /// How much of a queued DSN is read to find its machine-readable part.
 const DSN_BYTES_MAX: usize = 64 * 1024;
 /// The text recorded for a recovered failure whose server reply is lost.
 const RECOVERED_FAILURE_REPLY: &str = "reported to the sender before the service was interrupted";
 const RECOVERED_DELIVERY_REPLY: &str = "delivered before the service was interrupted";
-
-/// The [`Recovery`] that rebuilds lost delivery results from queued DSNs.
-pub struct CrashRecovery {
-    /// The spool from which queued DSNs are read.
-    pub spool: Spool,
-    /// The domains whose mail this host delivers to itself.
-    pub domains: LocalDomains,
-    /// The index by which the queued DSNs about a message are found.
-    pub generated: Arc<GeneratedMail>,
-}
 
 /// A DSN that was queued at startup: the message that it is about, and its entry for each
 /// recipient.
@@ -51,7 +37,7 @@ struct RecoveredResult {
     reply: String,
 }
 
-impl CrashRecovery {
+impl Notifier {
     async fn missing_results(&self, message: &Message) -> Vec<StatusUpdate> {
         let dsns = self.read_dsns(message.id).await;
         let (mut missing, mut updates) = (Vec::new(), Vec::new());
@@ -97,7 +83,7 @@ impl CrashRecovery {
     }
 }
 
-impl Recovery for CrashRecovery {
+impl Recovery for Notifier {
     fn on_found(&self, entry: &RecoveredEntry) {
         self.generated.add_recovered(entry);
     }

@@ -9,7 +9,6 @@ use mxfleet_base::smtp::{self, Authentication, Enhanced, Recipient};
 use mxfleet_base::system::clock::{wall_time, wall_us};
 use mxfleet_base::system::known_networks::KnownNetworks;
 use mxfleet_base::telemetry::metrics::METRICS;
-use mxfleet_cluster::Cluster;
 use mxfleet_delivery::attempt::{Attempt, LoadedMessage, RecipientResult};
 use mxfleet_delivery::verdict::{Reason, Verdict};
 use mxfleet_delivery::worker::{
@@ -28,8 +27,6 @@ pub struct ResultReporter {
     pub notifier: Arc<Notifier>,
     /// The recorder that reports rejected and accepted recipients to the fleet.
     pub blacklist: EventRecorder,
-    /// The replicated state, for the customers' domains and the blacklist.
-    pub cluster: Cluster,
     /// The client networks whose reputable mail was delivered, which this reporter adds to.
     pub known: KnownNetworks,
 }
@@ -75,7 +72,7 @@ impl ResultReporter {
         let Verdict::Fail { reason: Reason::UnknownUser, failure } = &result.verdict else {
             return None;
         };
-        let (domain, view) = (attempt.domain.as_ref()?, self.cluster.view());
+        let (domain, view) = (attempt.domain.as_ref()?, self.notifier.cluster.view());
         if domain.row(&view).is_none()
             || envelope.requeued_from.is_some()
             || envelope.first_with_same_mailbox(recipient) != recipient
@@ -85,7 +82,7 @@ impl ResultReporter {
         let to = envelope.recipients.get(recipient as usize)?;
         // The time must be correct, because the fleet recognizes a repeated rejection by the order
         // of timestamps.
-        let now = self.cluster.corrected_time(wall_time());
+        let now = self.notifier.cluster.corrected_time(wall_time());
         let key = self.blacklist.rejected_key(&view, to, now);
         self.blacklist.observations().verify(to, CalloutTrigger::Rejection);
         Some(blacklist::rejection(attempt.id, key, now, &failure.text, domain.stamp(&view)))
@@ -133,7 +130,7 @@ impl Reporter for ResultReporter {
 
     fn on_attempt(&self, attempt: &Attempt, result: &RecipientResult) {
         if let Some(mail) = &attempt.message.envelope.migration {
-            super::migration::report(&self.cluster, mail, &result.verdict);
+            super::migration::report(&self.notifier.cluster, mail, &result.verdict);
         }
         let generated = attempt.message.envelope.generated.as_ref();
         if generated.is_none_or(|generated| generated.kind != GeneratedKind::OperatorCopy) {
@@ -152,9 +149,9 @@ impl Reporter for ResultReporter {
             return;
         };
         if let Some(client) = attempt.message.envelope.reputable_client() {
-            self.known.add(client, self.cluster.corrected_time(wall_time()));
+            self.known.add(client, self.notifier.cluster.corrected_time(wall_time()));
         }
-        let view = self.cluster.view();
+        let view = self.notifier.cluster.view();
         // The server of a VERP domain accepts every recipient and bounces later, so a delivery does
         // not prove that the recipient exists.
         if view.domains().uses_verp(domain.domain()) || domain.row(&view).is_none() {

@@ -40,7 +40,7 @@ pub(super) fn examine(parts: &Parts) -> BoxFuture<'_, Examination> {
             with_check_timeout(
                 Check::Filter,
                 "the test of the DNS lists",
-                local.parts.filters.failing_lists()
+                local.filters.failing_lists()
             ),
             dns_checks(parts),
         );
@@ -63,12 +63,12 @@ pub(super) fn examine(parts: &Parts) -> BoxFuture<'_, Examination> {
         problems.extend(quick_checks(parts));
         found.problems.extend(problems);
         found.problems.sort();
-        let state = local.parts.cluster.view();
+        let state = parts.host.cluster.view();
         let describe = |(resource, party): (Resource, Party)| {
             format!("{} ({})", party.name(&state), resource.as_str())
         };
         found.shares = limited::recent().into_iter().map(describe).collect();
-        found.paths = NetworkPath::all(&local.parts.cluster);
+        found.paths = NetworkPath::all(&parts.host.cluster);
         found
     })
 }
@@ -86,7 +86,7 @@ pub(super) fn quick_checks(parts: &Parts) -> Vec<Problem> {
 }
 
 fn check_workers(parts: &Parts) -> impl Iterator<Item = Problem> {
-    let timeout = parts.mailer.deliveries.limits().worker_stall_timeout;
+    let timeout = parts.host.limits.worker_stall_timeout;
     let stalled = times_without_progress().into_iter().filter(move |(_, time)| *time >= timeout);
     stalled.map(|(name, time)| {
         let cause =
@@ -98,7 +98,7 @@ fn check_workers(parts: &Parts) -> impl Iterator<Item = Problem> {
 /// Runs the checks that need DNS. If no name server answers, only that is reported, because their
 /// results would mislead.
 async fn dns_checks(parts: &Parts) -> Examination {
-    let responds = timeout(CHECK_TIMEOUT, parts.health.local().parts.dns.is_responsive());
+    let responds = timeout(CHECK_TIMEOUT, parts.host.dns.is_responsive());
     match tokio::join!(responds, outbound::examine(parts)) {
         (Ok(true), found) => found,
         (Ok(false) | Err(_), _) => Examination {
@@ -121,16 +121,16 @@ fn check_smtp_address(parts: &Parts) -> Option<Problem> {
 }
 
 fn check_disk_space(parts: &Parts) -> Option<Problem> {
-    let room_bytes = parts.health.local().parts.spool.room_bytes();
+    let room_bytes = parts.host.spool.room_bytes();
     let cause = format!("the disk has room for only {} MiB of mail", room_bytes >> 20);
     let remedy = "Free space in node.data_dir, or enlarge its file system.";
-    (room_bytes < parts.reserve_bytes.saturating_mul(FREE_SPACE_FACTOR_MIN))
+    (room_bytes < parts.host.limits.disk_reserve_bytes.saturating_mul(FREE_SPACE_FACTOR_MIN))
         .then(|| Degraded.problem(Check::Disk, cause, remedy))
 }
 
 fn check_clock(parts: &Parts) -> Option<Problem> {
     let now = wall_time();
-    let agreed = parts.mailer.cluster.clock(now).agreed().time();
+    let agreed = parts.host.cluster.clock(now).agreed().time();
     let (skew, side) = (now.abs_diff(agreed), if now > agreed { "ahead of" } else { "behind" });
     let cause = format!("the clock is {} seconds {side} the other hosts", skew.as_secs());
     let remedy = "Let the host follow a time server: `timedatectl set-ntp true`.";
@@ -138,7 +138,7 @@ fn check_clock(parts: &Parts) -> Option<Problem> {
 }
 
 fn check_certificates(parts: &Parts) -> Vec<Problem> {
-    let cluster = &parts.mailer.cluster;
+    let cluster = &parts.host.cluster;
     let now = cluster.clock(wall_time()).agreed().time();
     let expiring = |what: &str, ends_at: Option<UnixTime>, remedy: &str| {
         let ends_at = ends_at.filter(|ends_at| *ends_at - now < CERTIFICATE_EXPIRY_WARNING)?;
@@ -175,7 +175,7 @@ fn check_client_certificate(parts: &Parts) -> Option<Problem> {
     if parts.tls.has_client_certificate() {
         return None;
     }
-    let state = parts.mailer.cluster.view();
+    let state = parts.host.cluster.view();
     let domain = state.domains().iter().find(|domain| domain.options.client_certificate)?;
     let cause = format!(
         "{} has --client-certificate, but no certificate of this host is valid for clients",

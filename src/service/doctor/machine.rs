@@ -38,9 +38,9 @@ impl Machine {
             ends_at: pair.ends.map(|ends| UnixTime::from_secs(ends.max(0).unsigned_abs())),
         };
         Self {
-            room_bytes: parts.health.local().parts.spool.room_bytes(),
+            room_bytes: parts.host.spool.room_bytes(),
             certificates: parts.tls.file_certificates().into_iter().map(certificate).collect(),
-            paths: NetworkPath::all(&parts.health.local().parts.cluster),
+            paths: NetworkPath::all(&parts.host.cluster),
             findings: host::quick_checks(parts),
         }
     }

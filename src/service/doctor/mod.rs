@@ -15,7 +15,7 @@ use std::time::Duration;
 use futures_util::future::join_all;
 use mxfleet_base::authentication::Authenticator;
 use mxfleet_cluster::Topic;
-use mxfleet_delivery::route::Router;
+use mxfleet_delivery::OwnHost;
 use mxfleet_fleet::peers::{NodeAnswer, QueryAll, QueryError, QueryHandler};
 use mxfleet_inbound::connection::TlsIdentity;
 use serde::{Deserialize, Serialize};
@@ -24,7 +24,7 @@ use tokio::time::timeout;
 
 pub use self::machine::{Machine, OwnCertificate};
 use self::port::Ports;
-use crate::customers::mail::Mailer;
+
 use crate::health::{Check, Monitor, NetworkPath, Problem, Severity};
 use crate::probe::Prober;
 
@@ -44,18 +44,14 @@ pub type Doctor = QueryAll<Examiner>;
 
 /// The components of a node that the checks of `mxfleet doctor` use.
 pub struct Parts {
+    pub host: OwnHost,
     pub health: Monitor,
     /// The certificates of the SMTP port.
     pub tls: Arc<TlsIdentity>,
-    pub router: Router,
     /// The prober that checks the reverse DNS of this host's addresses.
     pub prober: Prober,
     /// The authenticator that checks whether SPF allows this host's addresses.
     pub authenticator: Authenticator,
-    /// The mailer of notifications, whose hostname is checked in DNS.
-    pub mailer: Mailer,
-    /// The free disk space below which no mail is accepted (`limits.disk_reserve_bytes`).
-    pub reserve_bytes: u64,
 }
 
 /// The handler that answers the queries of `mxfleet doctor` on this host.
@@ -116,7 +112,7 @@ impl QueryHandler for Examiner {
             DoctorQuery::Ports => Examination { ports: Ports::own(parts), ..nothing },
             DoctorQuery::Machine => Examination { machine: Some(Machine::own(parts)), ..nothing },
             DoctorQuery::Connect(ports) => {
-                let client = &parts.health.local().parts.client;
+                let client = &parts.health.local().client;
                 Examination { problems: ports.connect(client).await, ..nothing }
             }
         })

@@ -27,7 +27,7 @@ const LISTED_ROUTES_MAX: usize = 5;
 
 /// Checks this host's outbound addresses, the DKIM record, the operators' mailboxes and all routes.
 pub(super) async fn examine(parts: &Parts) -> Examination {
-    let state = parts.mailer.cluster.view();
+    let state = parts.host.cluster.view();
     let (addresses, dkim, roles, mut found) = tokio::join!(
         with_check_timeout(
             Check::Address,
@@ -53,7 +53,7 @@ pub(super) async fn examine(parts: &Parts) -> Examination {
 }
 
 async fn check_addresses(parts: &Parts, state: &State) -> Vec<Problem> {
-    let own = parts.mailer.cluster.node_id().and_then(|id| state.hosts().get(id));
+    let own = parts.host.cluster.node_id().and_then(|id| state.hosts().get(id));
     let Some(host) = own.filter(|host| host.is_in_service()) else { return Vec::new() };
     let all = host.delivery_addresses();
     if all.is_empty() {
@@ -63,7 +63,7 @@ async fn check_addresses(parts: &Parts, state: &State) -> Vec<Problem> {
     }
     let check = async |ip| {
         let (name, spf) = tokio::join!(
-            parts.prober.reverse_dns_problem(&parts.mailer.hostname, ip),
+            parts.prober.reverse_dns_problem(&parts.host.hostname, ip),
             check_spf(parts, state, ip)
         );
         let remedy = "The PTR record of the address must name node.hostname, and that name must \
@@ -78,10 +78,10 @@ async fn check_addresses(parts: &Parts, state: &State) -> Vec<Problem> {
 /// which sends from its own addresses.
 async fn check_spf(parts: &Parts, state: &State, ip: IpAddr) -> Option<Problem> {
     let is_direct = state.settings().get(settings::delivery::SMARTHOST).is_none();
-    let sender = Address::parse(&format!("postmaster@{}", parts.mailer.hostname), true);
+    let sender = Address::parse(&format!("postmaster@{}", parts.host.hostname), true);
     let sender = sender.ok().filter(|_| is_direct && !is_private(ip))?;
     let (domain, kind) = (sender.domain(), if ip.is_ipv4() { "ip4" } else { "ip6" });
-    let client = Client { ip, helo: &parts.mailer.hostname };
+    let client = Client { ip, helo: &parts.host.hostname };
     match parts.authenticator.check_spf(client, &sender).await {
         Finding::Pass => return None,
         Finding::TempError => {
@@ -105,10 +105,10 @@ async fn check_dkim(parts: &Parts, state: &State) -> Option<Problem> {
     let cause = match state.dkim_key() {
         None => "notifications and bounces have no DKIM signature, because there is no key".into(),
         Some(key) => {
-            let domain = signing::signing_domain(state, &parts.mailer.hostname);
+            let domain = signing::signing_domain(state, &parts.host.hostname);
             let (name, text) = signing::key_txt_record(key, &domain);
             let record = Proof { name, text };
-            match parts.router.is_published(&record).await {
+            match parts.host.router.is_published(&record).await {
                 Ok(true) => return None,
                 Ok(false) => format!("the DKIM record {} is missing or differs", record.name),
                 Err(why) => {
@@ -138,7 +138,7 @@ async fn check_role_addresses(parts: &Parts, state: &State) -> Vec<Problem> {
     }
     let check = async |address: &str| {
         let to = Destination::Generated(domain_of(address).to_ascii_lowercase().into(), None);
-        let why = parts.router.hops(&to).await.err()?;
+        let why = parts.host.router.hops(&to).await.err()?;
         Some(problem(format!("mail to role addresses cannot reach {address}: {why}")))
     };
     join_all(state.settings().operators().map(check)).await.into_iter().flatten().collect()
@@ -157,7 +157,7 @@ async fn check_routes(parts: &Parts, state: &State) -> Examination {
         state.domains().iter().filter(is_new).map(|row| row.name.clone()).collect();
     let (total, mut checked, mut forbidden) = (names.len(), 0, Vec::new());
     let look = |name: String| async move {
-        let why = parts.router.hops(&Destination::for_domain(state, &name)).await.err();
+        let why = parts.host.router.hops(&Destination::for_domain(state, &name)).await.err();
         let why = why.filter(RouteFailure::is_forbidden)?.for_operators();
         Some(format!("it cannot deliver mail for {name}: {why}"))
     };

@@ -31,12 +31,12 @@ pub struct Ports {
 impl Ports {
     /// Returns the SMTP ports of this host, or `None` if the host is not in service.
     pub(super) fn own(parts: &Parts) -> Option<Self> {
-        let local = &parts.health.local().parts;
-        let state = local.cluster.view();
+        let local = parts.health.local();
+        let state = parts.host.cluster.view();
         let host =
-            state.hosts().get(local.cluster.node_id()?).filter(|host| host.is_in_service())?;
+            state.hosts().get(parts.host.cluster.node_id()?).filter(|host| host.is_in_service())?;
         Some(Self {
-            hostname: parts.mailer.hostname.clone(),
+            hostname: parts.host.hostname.clone(),
             addresses: local.listening.expected_addresses(host),
             has_certificate: true,
         })

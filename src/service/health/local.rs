@@ -9,14 +9,13 @@ use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 use futures_util::future::join_all;
-use mxfleet_base::resolver::Dns;
-use mxfleet_cluster::Cluster;
+use mxfleet_delivery::OwnHost;
 use mxfleet_delivery::client::Client;
 use mxfleet_fleet::copies::Copies;
 use mxfleet_inbound::connection::Admission;
 use mxfleet_inbound::filter::{Filter, FilterCounts, FilterFault, Filters};
 use mxfleet_inbound::policy::Policy;
-use mxfleet_spool::{DiskFault, STALL_AFTER, Spool, SpoolError};
+use mxfleet_spool::{DiskFault, STALL_AFTER, SpoolError};
 use mxfleet_state::settings::{CopyRule, FilterFailure, FilterMode, UnknownDomain};
 use mxfleet_state::{State, settings};
 use mxfleet_util::tick;
@@ -39,39 +38,26 @@ const CONFIG_CHECK_INTERVAL: Duration = Duration::from_secs(10);
 /// The maximum number of attacked domains that are listed. Each has a time series in the metrics.
 const ATTACKED_DOMAINS_MAX: usize = 50;
 
-/// The components of a node that determine the health of its host.
-pub struct Parts {
-    pub cluster: Cluster,
-    pub spool: Spool,
+/// Runs the health checks of this host, and keeps their results.
+pub struct HealthChecker {
+    pub host: OwnHost,
     pub filters: Filters,
     pub copies: Copies,
     pub admission: Admission,
     pub policy: Arc<Policy>,
-    pub dns: Dns,
     pub listening: ListenAddresses,
     /// The SMTP client that probes other hosts. It must not treat them as a mail loop.
     pub client: Client,
-    /// Whether the option `delivery.paused` stops all deliveries from this host.
-    pub is_paused: bool,
     /// A blocking check that reads the configuration file, and reports what is not in effect.
     pub configuration: Arc<dyn Fn() -> Vec<Problem> + Send + Sync>,
-}
-
-/// Runs the health checks of this host, and keeps their results.
-pub(crate) struct HealthChecker {
-    pub(crate) parts: Parts,
     /// The latest results of the checks that run in the background.
-    results: Mutex<BTreeMap<Check, Vec<Problem>>>,
+    pub results: Mutex<BTreeMap<Check, Vec<Problem>>>,
 }
 
 impl HealthChecker {
-    pub(super) fn new(parts: Parts) -> Self {
-        Self { parts, results: Mutex::default() }
-    }
-
     /// Returns the current health from cached results, without running any test.
     pub(super) fn health(&self) -> HostHealth {
-        let Parts { cluster, spool, copies, is_paused, .. } = &self.parts;
+        let Self { host: OwnHost { cluster, spool, is_paused, .. }, copies, .. } = self;
         let mut problems: Vec<Problem> = self.results.lock().values().flatten().cloned().collect();
         if let Some(fault) = spool.fault() {
             problems.retain(|problem| problem.check != Check::Disk);
@@ -109,9 +95,9 @@ impl HealthChecker {
         }
         problems.extend(network::problems(cluster, copies));
         problems.sort();
-        let mut attacked_domains = self.parts.policy.attacked_domains();
+        let mut attacked_domains = self.policy.attacked_domains();
         attacked_domains.truncate(ATTACKED_DOMAINS_MAX);
-        let is_shedding_load = self.parts.admission.is_overloaded();
+        let is_shedding_load = self.admission.is_overloaded();
         HostHealth { problems, is_shedding_load, attacked_domains }
     }
 
@@ -135,7 +121,7 @@ impl HealthChecker {
     /// the disk is healthy, because the spool recovers from each error and even a very slow disk
     /// finishes each write.
     async fn watch_disk(&self) {
-        let (spool, mut errors) = (&self.parts.spool, 0);
+        let (spool, mut errors) = (&self.host.spool, 0);
         loop {
             let has_failed = self.results.lock().get(&Check::Disk).is_some_and(|it| !it.is_empty());
             match spool.fault() {
@@ -153,7 +139,7 @@ impl HealthChecker {
     }
 
     pub(crate) async fn test_disk(&self) {
-        let fault = match timeout(STALL_AFTER, self.parts.spool.test_disk()).await {
+        let fault = match timeout(STALL_AFTER, self.host.spool.test_disk()).await {
             Ok(Ok(())) => None,
             Ok(Err(SpoolError::Full)) => Some(DiskFault::Full),
             Ok(Err(_)) => Some(DiskFault::Failing),
@@ -166,8 +152,7 @@ impl HealthChecker {
         let (mut before, mut tested) = (HashMap::<Filter, FilterCounts>::new(), Instant::now());
         loop {
             tick(SUSPECT_TEST_INTERVAL).await;
-            let now: HashMap<Filter, FilterCounts> =
-                self.parts.filters.counts().into_iter().collect();
+            let now: HashMap<Filter, FilterCounts> = self.filters.counts().into_iter().collect();
             let is_doubtful = |(filter, tally): (&Filter, &FilterCounts)| {
                 let before = before.get(filter).copied().unwrap_or_default();
                 tally.missed > before.missed && tally.judged == before.judged
@@ -183,7 +168,7 @@ impl HealthChecker {
 
     /// Tests all filters with [`Filters::check_health`], and stores the problems.
     pub(crate) async fn test_filters(&self, with_sample: bool) {
-        let Parts { filters, cluster, .. } = &self.parts;
+        let Self { host: OwnHost { cluster, .. }, filters, .. } = self;
         let test = async |(filter, before): (Filter, FilterCounts)| {
             let fault = filters.check_health(&filter, with_sample).await.err()?;
             let (_, after) = filters.counts().into_iter().find(|(one, _)| *one == filter)?;
@@ -197,7 +182,7 @@ impl HealthChecker {
     /// Watches the DNS resolver. An outage makes the host fail only if senders' domains are
     /// checked, because mail is otherwise accepted without DNS.
     async fn watch_resolver(&self) {
-        let (Parts { cluster, dns, .. }, mut replies) = (&self.parts, 0);
+        let (OwnHost { cluster, dns, .. }, mut replies) = (&self.host, 0);
         loop {
             tick(CONFIG_CHECK_INTERVAL).await;
             let is_needed = cluster.view().filters().unknown_domain != UnknownDomain::Accept;
@@ -220,7 +205,7 @@ impl HealthChecker {
     }
 
     pub(crate) async fn test_files(&self) {
-        let check = Arc::clone(&self.parts.configuration);
+        let check = Arc::clone(&self.configuration);
         // The blocking task fails only when the node stops.
         if let Ok(problems) = tokio::task::spawn_blocking(move || check()).await {
             self.set(Check::Configuration, problems);

@@ -17,6 +17,7 @@ use std::time::Duration;
 use futures_util::future::join_all;
 use mxfleet_base::system::clock::wall_time;
 use mxfleet_cluster::Topic;
+use mxfleet_delivery::OwnHost;
 use mxfleet_fleet::peers::{NodeAnswer, QueryAll, QueryError, QueryHandler};
 use mxfleet_inbound::connection::remote_connection_count;
 use mxfleet_state::hosts::HostCommand;
@@ -25,8 +26,7 @@ use mxfleet_util::workers::{Supervisor, worker};
 use parking_lot::Mutex;
 use serde::{Deserialize, Serialize};
 
-use self::local::HealthChecker;
-pub use self::local::Parts;
+pub use self::local::HealthChecker;
 pub use self::network::NetworkPath;
 pub use self::port::ListenAddresses;
 use self::port::Reachability;
@@ -60,7 +60,7 @@ pub struct Monitor {
 /// A query from one host's health monitor to another host.
 #[derive(Debug, Clone, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
-pub(crate) enum HealthQuery {
+pub enum HealthQuery {
     /// The host returns its current health.
     Health,
     /// The host connects to these addresses, and refuses the query if no SMTP server answers at
@@ -76,7 +76,7 @@ impl QueryHandler for HealthChecker {
     async fn answer(&self, query: HealthQuery) -> Result<HostHealth, String> {
         if let HealthQuery::Probe(addresses) = query {
             let results =
-                join_all(addresses.into_iter().map(|to| port::reach(&self.parts.client, to))).await;
+                join_all(addresses.into_iter().map(|to| port::reach(&self.client, to))).await;
             results.into_iter().reduce(Result::or).unwrap_or(Ok(()))?;
         }
         Ok(self.health())
@@ -84,9 +84,10 @@ impl QueryHandler for HealthChecker {
 }
 
 impl Monitor {
-    /// Creates the monitor for the node `name`. No test runs until [`Monitor::start`].
-    pub fn new(name: &str, parts: Parts) -> Self {
-        let hosts = QueryAll::new(parts.cluster.clone(), name, HealthChecker::new(parts));
+    /// Creates the monitor of a node. No test runs until [`Monitor::start`].
+    pub fn new(checker: HealthChecker) -> Self {
+        let OwnHost { cluster, name, .. } = checker.host.clone();
+        let hosts = QueryAll::new(cluster, &name, checker);
         Self { name: name.into(), hosts, polled: Arc::default() }
     }
 
@@ -144,7 +145,7 @@ impl Monitor {
                     Err(_) => self.polled.lock().remove(&node),
                 };
             }
-            let state = self.local().parts.cluster.view();
+            let state = self.local().host.cluster.view();
             let is_asked =
                 |name: &String| state.hosts().named(name).is_some_and(|host| !host.is_retired());
             self.polled.lock().retain(|name, _| is_asked(name));
@@ -157,7 +158,7 @@ impl Monitor {
     /// Records in the replicated state which hosts have begun or ceased to fail, if this node is
     /// the leader.
     async fn record_failing_hosts(&self) {
-        let (cluster, fleet) = (&self.local().parts.cluster, self.fleet_health());
+        let (cluster, fleet) = (&self.local().host.cluster, self.fleet_health());
         for host in cluster.view().hosts().iter().filter(|_| cluster.acts_for_fleet()) {
             let is_failing = fleet.get(&host.name).map_or(host.is_failing, HostHealth::is_failing);
             if is_failing != host.is_failing {
@@ -189,7 +190,7 @@ impl Monitor {
     /// Asks other hosts in turn to connect to this host's SMTP port. If none succeeds, returns the
     /// first failure. A sole host connects to itself.
     async fn probe(&self) -> Result<(), String> {
-        let Parts { cluster, listening, .. } = &self.local().parts;
+        let HealthChecker { host: OwnHost { cluster, .. }, listening, .. } = self.local();
         let state = cluster.view();
         let own = state.hosts().named(&self.name).filter(|host| host.is_in_service());
         let addresses = own.map(|host| listening.health_check_addresses(host)).unwrap_or_default();

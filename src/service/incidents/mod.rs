@@ -23,9 +23,8 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use mxfleet_cluster::Cluster;
+use mxfleet_delivery::OwnHost;
 use mxfleet_delivery::check::ServerCheck;
-use mxfleet_delivery::client::Client;
-use mxfleet_delivery::route::Router;
 use mxfleet_delivery::worker::QueueManager;
 use mxfleet_fleet::peers::QueryAll;
 use mxfleet_state::{State, settings};
@@ -57,25 +56,10 @@ pub struct Incidents {
     check: ServerCheck,
 }
 
-/// The components of a node that are needed to detect and report incidents.
-pub struct Parts {
-    /// The replicated state, which derives incidents from the hosts' reports.
-    pub cluster: Cluster,
-    /// The name of this host.
-    pub name: String,
-    /// The mailer that notifies customers, and gives access to this host's queue.
-    pub mailer: Mailer,
-
-    /// The router that finds the servers of a domain.
-    pub router: Router,
-    /// The SMTP client that probes servers for which this host has no mail.
-    pub client: Client,
-}
-
 impl Incidents {
     /// Creates the incident tasks, which do nothing until [`Incidents::start`].
-    pub fn new(parts: Parts) -> Self {
-        let Parts { cluster, name, mailer, router, client } = parts;
+    pub fn new(host: &OwnHost, mailer: Mailer) -> Self {
+        let OwnHost { cluster, name, router, client, .. } = host.clone();
         let handler = AftermathHandler::new(mailer.deliveries.clone());
         let hosts = QueryAll::new(cluster.clone(), &name, handler);
         let check = ServerCheck { router, client: Arc::new(client) };

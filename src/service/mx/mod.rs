@@ -16,20 +16,15 @@ mod traffic;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
-use mxfleet_base::resolver::Dns;
-use mxfleet_base::system::public_address::AllowedAddresses;
-use mxfleet_cluster::Cluster;
-use mxfleet_delivery::route::Router;
-use mxfleet_fleet::copies::Copies;
+use mxfleet_base::config::Config;
+use mxfleet_delivery::OwnHost;
+use mxfleet_delivery::client::{ClientError, Roots, verifying_tls_config};
 use mxfleet_fleet::trace_log::TraceReplicator;
 use mxfleet_inbound::connection::{Serving, TlsIdentity};
 use mxfleet_reports::blacklist::EventRecorder;
-use mxfleet_state::HostId;
 use mxfleet_util::workers::Supervisor;
-use rustls::ClientConfig;
 
-pub use self::acme::AcmeOptions;
-use self::acme::CertificateIssuer;
+use self::acme::{AcmeOptions, CertificateIssuer};
 use self::certificates::CertificateLoader;
 pub use self::dns::DnsCommand;
 use self::dns::{DnsAccess, DnsController};
@@ -38,7 +33,7 @@ pub use self::migration::{SurveyError, SurveyResults, Surveyor, migration_notifi
 use self::mta_sts::Policies;
 use self::service::DrainController;
 pub use self::traffic::TrafficMeter;
-use crate::customers::mail::Mailer;
+use crate::mail_path::MailPath;
 
 /// Checks that `file` contains a usable TSIG key for DNS updates.
 ///
@@ -50,97 +45,89 @@ pub fn check_tsig_key(file: &Path) -> Result<(), impl std::fmt::Display + use<>>
     dns::check_key(file)
 }
 
+/// Returns the file in which the account at the ACME server is saved.
+pub fn acme_account_file(config: &Config) -> PathBuf {
+    config.node.data_dir.join("acme-account.json")
+}
+
 /// The background tasks of this node that manage MX names: DNS records, certificates, drains,
 /// migrations and MTA-STS policies.
 #[derive(Clone)]
 pub struct MxControllers {
-    traffic: TrafficMeter,
+    /// Counts the messages that this host accepts.
+    pub traffic: TrafficMeter,
+    /// Checks customers' MX records.
+    pub surveyor: Surveyor,
+    /// The MTA-STS policies that the fleet hosts.
+    pub mta_sts: Policies,
+    /// Whether this host accepts mail.
+    pub serving: Serving,
+    /// The external program that publishes records in place of signed DNS updates.
+    pub dns_command: DnsCommand,
     dns: DnsController,
     service: DrainController,
     notifier: MigrationNotifier,
-    surveyor: Surveyor,
     certificates: CertificateLoader,
     issuer: CertificateIssuer,
-    mta_sts: Policies,
-}
-
-/// The components and configuration that the MX controllers need.
-pub struct MxParts {
-    /// The handle to the replicated state.
-    pub cluster: Cluster,
-    /// The mailer that queues notifications to customers.
-    pub mailer: Mailer,
-    /// The recorder that holds the recipient rejections that the fleet has not counted yet.
-    pub blacklist: EventRecorder,
-    /// Whether this host accepts mail.
-    pub serving: Serving,
-    pub node: HostId,
-    /// The file with the TSIG key that signs DNS updates.
-    pub tsig_key_file: Option<PathBuf>,
-    /// The external program that publishes records in place of signed DNS updates.
-    pub dns_command: DnsCommand,
-    /// How to get certificates from an ACME server.
-    pub acme: AcmeOptions,
-    /// The resolver that looks up customers' MX records.
-    pub dns: Dns,
-    /// The router, which recognizes the fleet's own hosts in customers' MX records.
-    pub router: Router,
-    /// The TLS configuration for fetching MTA-STS policies from customers' web servers.
-    pub https: Arc<ClientConfig>,
-    /// The IP addresses that the names of customers' web servers may resolve to.
-    pub allowed: AllowedAddresses,
-    /// The TLS certificates that this host presents to clients.
-    pub tls: Arc<TlsIdentity>,
-    /// The message replication, which knows whether other hosts have copies of this host's
-    /// messages.
-    pub copies: Copies,
-    /// The MTA-STS policies that the fleet hosts.
-    pub mta_sts: Policies,
-    /// The trace replication, which knows whether other hosts have this host's trace.
-    pub trace_log: TraceReplicator,
 }
 
 impl MxControllers {
-    /// Creates the controllers. They do nothing until [`MxControllers::start`] is called.
-    pub fn new(parts: MxParts) -> Self {
-        let MxParts { cluster, mailer, blacklist, serving, node, dns, .. } = parts;
-        let (spool, copies) = (mailer.spool.clone(), parts.copies);
+    /// Creates the controllers. They do nothing until [`MxControllers::start`] is called. The
+    /// certificates of MX names are loaded into `tls`, and a drain waits for `blacklist` and
+    /// `trace_log`.
+    ///
+    /// # Errors
+    ///
+    /// Fails if TLS cannot be set up with the configured root certificates.
+    pub fn new(
+        config: &Config,
+        path: &MailPath,
+        tls: Arc<TlsIdentity>,
+        blacklist: EventRecorder,
+        trace_log: TraceReplicator,
+    ) -> Result<Self, ClientError> {
+        let MailPath { host, copies, mailer, .. } = path.clone();
+        let OwnHost { id: node, cluster, spool, dns, router, .. } = host;
+        let serving = Serving::default();
         let service = DrainController {
             cluster: cluster.clone(),
             spool,
             copies,
-            trace_log: parts.trace_log,
+            trace_log,
             blacklist,
-            serving,
+            serving: serving.clone(),
             node,
         };
         service.update_service();
-        let policies = PolicyReader { dns, tls: parts.https, allowed: parts.allowed };
-        let surveyor = Surveyor::new(cluster.clone(), parts.router, policies);
+        let policies = PolicyReader {
+            dns: dns.uncached(),
+            tls: verifying_tls_config(&Roots::configured(config))?,
+            allowed: config.delivery.allowed_addresses(),
+        };
+        let surveyor = Surveyor::new(cluster.clone(), router, policies);
         let notifier =
             MigrationNotifier { cluster: cluster.clone(), mailer, surveyor: surveyor.clone() };
-        let (key_file, command) = (parts.tsig_key_file, parts.dns_command);
-        let access = DnsAccess { cluster: cluster.clone(), key_file, command };
-        Self {
+        let access = DnsAccess {
+            cluster: cluster.clone(),
+            key_file: config.tsig_key_file.clone(),
+            command: DnsCommand::new(config),
+        };
+        let acme = AcmeOptions {
+            ca_file: config.acme_ca_file.clone(),
+            account_file: acme_account_file(config),
+        };
+        Ok(Self {
             traffic: TrafficMeter::new(cluster.clone()),
-            issuer: CertificateIssuer::new(cluster.clone(), access.clone(), parts.acme),
+            surveyor,
+            mta_sts: Policies::new(cluster.clone(), dns),
+            serving,
+            dns_command: access.command.clone(),
+            issuer: CertificateIssuer { cluster: cluster.clone(), dns: access.clone(), acme },
             dns: DnsController::new(access),
-            mta_sts: parts.mta_sts,
             service,
             notifier,
-            certificates: CertificateLoader { cluster, tls: parts.tls, node },
-            surveyor,
-        }
-    }
-
-    /// Returns the meter that counts the messages that this host accepts.
-    pub fn traffic(&self) -> TrafficMeter {
-        self.traffic.clone()
-    }
-
-    /// Returns the surveyor, which checks customers' MX records.
-    pub fn surveyor(&self) -> Surveyor {
-        self.surveyor.clone()
+            certificates: CertificateLoader { cluster, tls, node },
+        })
     }
 
     /// Starts the workers of all MX controllers.

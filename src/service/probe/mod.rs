@@ -23,12 +23,12 @@ use std::time::Duration;
 use futures_util::future::BoxFuture;
 pub use grade_table::GradeTable;
 pub use limiter::{LimitExceeded, TestLimiter, TestPermit};
-use mxfleet_base::config::Limits;
 use mxfleet_base::resolver::Dns;
 use mxfleet_base::smtp::{Address, Response};
 use mxfleet_base::system::public_address::is_public;
 use mxfleet_base::system::source_address::source_for;
 use mxfleet_cluster::{Cluster, Topic};
+use mxfleet_delivery::OwnHost;
 use mxfleet_delivery::client::{Client, ClientError, Hop, RecipientProbe, Roots};
 use mxfleet_delivery::route::{RouteFailure, Router, resolve};
 use mxfleet_fleet::peers::{QUERY_TIMEOUT, QueryAll, QueryHandler};
@@ -80,42 +80,26 @@ struct TestPlan {
     smtp: SmtpOptions,
 }
 
-/// The components and configuration that a prober needs.
-pub struct ProberParts<'a> {
-    /// The handle to the replicated state.
-    pub cluster: Cluster,
-    /// The router, which finds the servers of a domain.
-    pub router: Router,
-    pub dns: Dns,
-    /// The name of this host.
-    pub hostname: &'a str,
-    /// The host's configured limits.
-    pub limits: &'a Limits,
-    /// The trusted root certificates.
-    pub roots: &'a Roots,
-    /// Whether visitors may test servers on loopback addresses.
-    pub allow_loopback: bool,
-}
-
 impl Prober {
-    /// Creates a prober with its own SMTP client.
+    /// Creates a prober with its own SMTP client. With `allow_loopback`, visitors may test servers
+    /// on loopback addresses.
     ///
     /// # Errors
     ///
-    /// Fails if TLS cannot be set up with the root certificates in `parts`.
-    pub fn new(parts: ProberParts<'_>) -> Result<Self, ClientError> {
-        let limits = Arc::new(parts.limits.clone());
+    /// Fails if TLS cannot be set up with the root certificates `roots`.
+    pub fn new(host: &OwnHost, roots: &Roots, allow_loopback: bool) -> Result<Self, ClientError> {
+        let OwnHost { cluster, router, dns, hostname, limits, .. } = host.clone();
         let test_timeout = limits.connect_timeout + limits.reply_timeout + TEST_MARGIN;
-        let client = Client::new(parts.hostname.to_owned(), limits, parts.roots)?
-            .with_source_addresses(parts.cluster.clone())
-            .with_loop_detector(parts.router.clone());
+        let client = Client::new(hostname, limits, roots)?
+            .with_source_addresses(cluster.clone())
+            .with_loop_detector(router.clone());
         Ok(Self {
-            cluster: parts.cluster,
-            router: parts.router,
-            dns: parts.dns,
+            cluster,
+            router,
+            dns,
             client: Arc::new(client),
             test_timeout,
-            allow_loopback: parts.allow_loopback,
+            allow_loopback,
             looks: Arc::new(Semaphore::new(VISITOR_TESTS_MAX)),
             limiter: TestLimiter::default(),
         })

@@ -3,7 +3,10 @@
 use std::collections::HashSet;
 use std::net::TcpListener;
 
+use mxfleet_base::config::Limits;
 use mxfleet_delivery::route::HostIdentity;
+use mxfleet_fleet::testing::World;
+use mxfleet_spool::sim_fs::SimFs;
 use mxfleet_state::customers::{Customer, CustomerCommand, CustomerStatus};
 use mxfleet_state::domains::{Domain, DomainCommand};
 use mxfleet_state::{Command, Request};
@@ -31,7 +34,7 @@ async fn prober(route: &str) -> Prober {
             .unwrap()
             .unwrap();
     }
-    let limits = Limits::default();
+    let limits = Arc::new(Limits::default());
     let dns = Dns::new(&["127.0.0.1:9".parse().unwrap()], &limits);
     let own = HostIdentity {
         names: HashSet::new(),
@@ -41,16 +44,9 @@ async fn prober(route: &str) -> Prober {
         allow_loopback: true,
         ..HostIdentity::default()
     };
-    let parts = ProberParts {
-        router: Router::new(cluster.clone(), dns.clone(), own, 25, &limits).with_default_route(),
-        cluster,
-        dns,
-        hostname: "mx1.relay.test",
-        limits: &limits,
-        roots: &Roots::unrelated(),
-        allow_loopback: false,
-    };
-    Prober::new(parts).unwrap()
+    let router = Router::new(cluster.clone(), dns.clone(), own, 25, &limits).with_default_route();
+    let host = OwnHost::for_tests(cluster, World::on(&SimFs::new()).spool, limits);
+    Prober::new(&OwnHost { router, dns, ..host }, &Roots::unrelated(), false).unwrap()
 }
 
 fn request(tool: Tool, domain: &str) -> TestRequest {

@@ -70,7 +70,7 @@ pub(super) fn check_failed_disks() {
             it.host == host && it.hinders_disk() && it.effect != Effect::WritesFail
                 || it.effect == Effect::WritesFail && it.host == host && it.until < now()
         };
-        let is_running = host.node().is_some_and(|node| !node.stop.is_cancelled());
+        let is_running = host.node().is_some_and(|node| !node.workers.stop.is_cancelled());
         if is_running && injected::done_at(failed.from, GIVE_UP, delays) < now() {
             history::fail(None, format!("a host goes on without its spool: {}", host.name));
         }

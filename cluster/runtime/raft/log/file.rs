@@ -5,7 +5,6 @@
 //! created ahead of time, and files of purged entries are reused. Without a next file, a write
 //! fails with [`io::ErrorKind::StorageFull`] and changes nothing.
 
-use mxfleet_util::workers::{blocking_idle, blocking_worker};
 use std::fs::{self, File, TryLockError};
 use std::io;
 use std::os::unix::fs::FileExt as _;
@@ -14,6 +13,8 @@ use std::sync::Arc;
 use std::sync::mpsc::{Receiver, RecvTimeoutError, Sender, channel};
 use std::thread;
 use std::time::{Duration, Instant};
+
+use mxfleet_util::workers::{blocking_idle, blocking_worker};
 
 use super::disk::{Entries, LogDisk, MetaKey, SyncCallback};
 use super::segment::Record;

@@ -162,7 +162,7 @@ fn seconds_have_two_significant_digits() {
 fn lines_are_written_in_order() {
     let target = Shared::default();
     let log =
-        DeliveryLog::start(Format::Text, "mx1", Target::Stream(Box::new(target.clone())), 100)
+        DeliveryLog::start(LogFormat::Text, "mx1", Target::Stream(Box::new(target.clone())), 100)
             .unwrap();
     log.attempt(&ATTEMPT);
     log.removed("0bVxK2pqzr001");

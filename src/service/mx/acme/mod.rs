@@ -44,20 +44,20 @@ const ACTOR: &str = "acme";
 
 /// This host's configuration for requesting certificates from an ACME server.
 #[derive(Debug, Clone)]
-pub struct AcmeOptions {
+pub(super) struct AcmeOptions {
     /// The file with the trusted roots for the ACME server's TLS certificate. `None` means the
     /// system's roots.
-    pub ca_file: Option<PathBuf>,
+    pub(super) ca_file: Option<PathBuf>,
     /// The file that stores this host's ACME account.
-    pub account_file: PathBuf,
+    pub(super) account_file: PathBuf,
 }
 
 /// The task that obtains and renews certificates while this node is the leader.
 #[derive(Clone)]
 pub(super) struct CertificateIssuer {
-    cluster: Cluster,
-    dns: DnsAccess,
-    acme: AcmeOptions,
+    pub(super) cluster: Cluster,
+    pub(super) dns: DnsAccess,
+    pub(super) acme: AcmeOptions,
 }
 
 /// Why a certificate was not issued.
@@ -107,10 +107,6 @@ impl IssueError {
 }
 
 impl CertificateIssuer {
-    pub(super) fn new(cluster: Cluster, dns: DnsAccess, acme: AcmeOptions) -> Self {
-        Self { cluster, dns, acme }
-    }
-
     /// Orders certificates as they become due. Never returns.
     pub(super) async fn run(self) {
         let (mut pauses, mut used) = (Pauses::default(), None);

@@ -1,26 +1,34 @@
 //! The inbound side with a real listener, which keeps accepted mail in memory.
 
+use std::collections::HashMap;
 use std::net::SocketAddr;
 use std::path::Path;
-use std::sync::Arc;
+use std::sync::{Arc, LazyLock};
 use std::{fmt, io};
 
+use mxfleet_base::authentication::Authenticator;
 use mxfleet_base::config::Limits;
+use mxfleet_base::resolver::Dns;
 use mxfleet_base::smtp::Envelope;
 use mxfleet_base::system::known_networks::KnownNetworks;
 use mxfleet_cluster::Cluster;
+use mxfleet_delivery::OwnHost;
 use mxfleet_inbound::connection::{
     Admission, CertificateFiles, Draft, Full, Inbound, Intake, NotStored, Parts, Serving,
     TlsIdentity, listen, serve,
 };
-use mxfleet_inbound::filter::{PieceReader, memory_reader};
+use mxfleet_inbound::filter::{Filters, PieceReader, memory_reader};
 use mxfleet_inbound::policy::Policy;
+use mxfleet_spool::sim_fs::SimFs;
+use mxfleet_spool::{Spool, SpoolConfig};
 use mxfleet_state::customers::{Customer, CustomerCommand, CustomerStatus};
 use mxfleet_state::domains::{Domain, DomainCommand};
 use mxfleet_state::settings::SettingCommand;
 use mxfleet_state::{Command, Request};
 use mxfleet_util::UnixTime;
 use parking_lot::Mutex;
+use tokio::runtime::Runtime;
+use tokio::sync::OnceCell;
 use tokio::task::JoinHandle;
 use tokio_util::sync::CancellationToken;
 
@@ -138,33 +146,63 @@ impl Server {
         let name = "smtp.message_size_max".to_owned();
         let size = SettingCommand::Set { name, value: setup.message_size_max };
         cluster.change("test", UnixTime::from_ms(1), size).await.unwrap().unwrap();
+        if !setup.tls {
+            let (name, value) = ("smtp.no_starttls_networks".to_owned(), "127.0.0.1/32".to_owned());
+            let hide = SettingCommand::Set { name, value: Some(value) };
+            cluster.change("test", UnixTime::from_ms(1), hide).await.unwrap().unwrap();
+        }
+        let host = own_host(&cluster, setup.limits).await;
+        let (dns, limits) = (|| host.dns.clone(), || Arc::clone(&host.limits));
+        let authenticator = Authenticator::new(cluster.clone(), dns(), HOSTNAME, limits());
+        let filters = Filters::new(cluster.clone(), dns(), None, HOSTNAME, limits());
         let hostnames = vec![HOSTNAME.to_owned(), MX_NAME.to_owned()];
         let memory = Memory { state: setup.spool, ..Memory::default() };
         let accepted = Arc::clone(&memory.accepted);
         let sink = Arc::clone(&memory.accepted);
-        let inbound = Inbound::new(Parts {
-            hostname: HOSTNAME.to_owned(),
-            limits: Arc::new(setup.limits),
-            policy: Arc::new(Policy::new(cluster, hostnames)),
-            authenticator: None,
-            filters: None,
-            intake: memory,
-            accepted: Arc::new(move |message| sink.lock().push(message)),
-            tls: setup.tls.then(|| Arc::new(certificate(dir.path()))),
-            unlimited_networks: Vec::new(),
-            admission: Admission::new(KnownNetworks::default(), Vec::new()),
-            proxies: Vec::new(),
-            retry: Arc::new(|_, _| Box::pin(async {})),
-            shares: None,
-            log: None,
-            serving: Serving::default(),
-        });
+        let inbound = Inbound::new(
+            &host,
+            Parts {
+                policy: Arc::new(Policy::new(cluster, hostnames)),
+                authenticator,
+                filters,
+                intake: memory,
+                accepted: Arc::new(move |message| sink.lock().push(message)),
+                tls: Arc::new(certificate(dir.path())),
+                unlimited_networks: Vec::new(),
+                admission: Admission::new(KnownNetworks::default(), Vec::new()),
+                proxies: Vec::new(),
+                retry: Arc::new(|_, _| Box::pin(async {})),
+                serving: Serving::default(),
+            },
+        );
         let listener = listen("127.0.0.1:0".parse().unwrap()).unwrap();
         let address = listener.local_addr().unwrap();
         let stop = CancellationToken::new();
         let served = tokio::spawn(serve(listener, Arc::new(inbound), stop.clone()));
         Self { address, accepted, stop, served, _dir: dir }
     }
+}
+
+/// A host whose spool stays empty, so that no customer reaches its share.
+async fn own_host(cluster: &Cluster, limits: Limits) -> OwnHost {
+    // Some tests start hundreds of servers, and a simulated spool keeps its segments in memory.
+    static SHARED: LazyLock<OwnHost> = LazyLock::new(|| {
+        let limits =
+            Arc::new(Limits { disk_reserve_bytes: 0, segment_bytes: 4 << 20, ..Limits::default() });
+        let config = SpoolConfig { dir: "/spool".into(), node_id: 1, limits: Arc::clone(&limits) };
+        let (spool, _) = Spool::open(config, Arc::new(SimFs::new())).unwrap();
+        OwnHost::for_tests(Cluster::detached(), spool, limits)
+    });
+    let dns = Dns::new(&[name_server().await], &limits);
+    OwnHost { cluster: cluster.clone(), limits: Arc::new(limits), dns, ..SHARED.clone() }
+}
+
+/// A name server that knows no name. All servers share it, so it outlives the runtime of a test.
+async fn name_server() -> SocketAddr {
+    static RUNTIME: LazyLock<Runtime> = LazyLock::new(|| Runtime::new().unwrap());
+    static ADDRESS: OnceCell<SocketAddr> = OnceCell::const_new();
+    let start = async || RUNTIME.spawn(test_servers::dns::serve(HashMap::new())).await.unwrap().0;
+    *ADDRESS.get_or_init(start).await
 }
 
 /// The customers and domains of all dialogs.

@@ -18,23 +18,27 @@ use std::path::Path;
 use std::time::{Duration, Instant};
 
 use mxfleet_base::authentication::Authenticator;
-use mxfleet_base::resolver::Dns;
+use mxfleet_base::config::Limits;
+use mxfleet_base::config::LogFormat;
 use mxfleet_base::smtp::envelope::Origin;
 use mxfleet_base::smtp::{Address, BodyType, Envelope};
 use mxfleet_base::store::Store;
 use mxfleet_base::system::clock::{wall_time, wall_us};
+use mxfleet_base::system::known_networks::KnownNetworks;
 use mxfleet_base::system::random::random_u64;
-use mxfleet_base::telemetry::delivery_log::{Format, Target};
+use mxfleet_base::telemetry::delivery_log::{DeliveryLog, Target};
 use mxfleet_base::testing::{self, CapturedLog, wait_until};
-use mxfleet_delivery::client::Roots;
+use mxfleet_cluster::Cluster;
 use mxfleet_delivery::matcher::Matcher;
 use mxfleet_delivery::queue::{DestinationState, RecipientStatus};
-use mxfleet_delivery::route::HostIdentity;
+use mxfleet_delivery::worker::PreviousExit;
 use mxfleet_delivery::worker::testing::LoneHostStub;
 use mxfleet_delivery::worker::{OperateError, TakeError};
 use mxfleet_reports::blacklist::EventRecorder;
-use mxfleet_reports::bounce::verp::VerpRecords;
+use mxfleet_reports::bounce::Notifier;
+use mxfleet_reports::bounce::verp::{ProcessedBounces, VerpReceiver, VerpRecords};
 use mxfleet_reports::trace::{Trace, TraceLimits};
+use mxfleet_spool::Spool;
 use mxfleet_spool::{EntryId, OsFs, Queued, SpoolConfig, SpoolFs};
 use mxfleet_state::customers::{Customer, CustomerCommand, CustomerStatus};
 use mxfleet_state::domains::{Domain, DomainCommand};
@@ -46,6 +50,8 @@ use tokio::net::TcpSocket;
 
 use self::customer::{CustomerServer, Manners};
 use super::*;
+use crate::operators::inbox::Inbox;
+use crate::operators::local::LocalMail;
 
 /// The operator in the log.
 const OPERATOR: &str = "jane as root at mx1";
@@ -58,7 +64,7 @@ struct World {
     cluster: Cluster,
     spool: Spool,
     deliveries: QueueManager,
-    delivery: Delivery,
+    inbox: Arc<Inbox>,
     blacklist: EventRecorder,
     trace: Trace,
     verp_records: VerpRecords,
@@ -130,57 +136,54 @@ impl World {
         let (spool, recovered) = open_spool(fs, &dir.path().join("spool"), &limits);
         let lines = CapturedLog::default();
         let target = Target::Stream(Box::new(lines.clone()));
-        let log = DeliveryLog::start(Format::Text, "mx1", target, 10_000).unwrap();
+        let log = DeliveryLog::start(LogFormat::Text, "mx1", target, 10_000).unwrap();
         let trace_limits = TraceLimits { events_max: 10_000, bytes_max: 1 << 30, reserve_bytes: 0 };
         let [days, trace_logs] = ["trace", "trace-log"].map(|name| dir.path().join(name));
         let trace = Trace::start(&days, &trace_logs, trace_limits).unwrap();
         let log = log.with_observer(Arc::new(trace.clone()));
-        let own =
-            HostIdentity { names: HashSet::new(), allow_loopback: true, ..HostIdentity::default() };
-        let name_server = "127.0.0.1:1".parse().unwrap();
-        let dns = Dns::new(&[name_server], &limits);
-        let authenticator =
-            Authenticator::new(cluster.clone(), dns.clone(), "mx1.relay.test", Arc::clone(&limits));
-        let client =
-            Client::new("mx1.relay.test".into(), Arc::clone(&limits), &Roots::unrelated()).unwrap();
+        let host = OwnHost::for_tests(cluster.clone(), spool.clone(), Arc::clone(&limits));
+        let host =
+            OwnHost { log: log.clone(), client: host.client.with_store(store.clone()), ..host };
+        let authenticator = Authenticator::new(
+            cluster.clone(),
+            host.dns.clone(),
+            &host.hostname,
+            Arc::clone(&limits),
+        );
+        let notifier = Arc::new(Notifier::new(&host, authenticator, trace.clone()));
+        let inbox = Arc::new(Inbox::new(Arc::clone(&notifier), Arc::clone(&limits)));
         let blacklist = EventRecorder::new(1, &limits);
         let returns = dir.path().join("returns");
         let verp_records = VerpRecords::open(&returns, Arc::new(wall_time));
-        let delivery = Delivery::new(Parts {
-            spool: spool.clone(),
-            router: Router::new(cluster.clone(), dns, own, 25, &limits).with_verification(false),
-            client: client.with_store(store.clone()),
-            authenticator,
-            hostname: "mx1.relay.test".into(),
-            cluster: cluster.clone(),
+        let verp = Arc::new(VerpReceiver {
+            notifier,
+            records: verp_records.clone(),
+            bounces: ProcessedBounces::new(store.clone()),
             blacklist: blacklist.clone(),
-            trace: trace.clone(),
-            store: store.clone(),
-            verp_records: verp_records.clone(),
-            known: KnownNetworks::default(),
-            holders: Arc::new(LoneHostStub),
-            crashes: CrashCounts::open(
-                &dir.path().join("crashes"),
-                worker::PreviousExit::Unexplained,
-            ),
-            clock: QueueClock::open(
-                &dir.path().join("time"),
-                spool.newest_id_time(),
-                cluster.clone(),
-            ),
-            log: log.clone(),
+            router: host.router.clone(),
             limits,
         });
-        let deliveries = delivery.queue.clone();
+        let local = LocalMail { inbox: Arc::clone(&inbox), verp: Arc::clone(&verp) };
+        let clock =
+            QueueClock::open(&dir.path().join("time"), spool.newest_id_time(), cluster.clone());
+        let crashes = CrashCounts::open(&dir.path().join("crashes"), PreviousExit::Unexplained);
+        let deliveries = QueueManager::new(
+            &host,
+            handlers(local, KnownNetworks::default()),
+            clock,
+            Arc::new(LoneHostStub),
+            crashes,
+        );
         deliveries.recover(recovered);
         let workers = Supervisor::default();
-        workers.start_graceful("delivery", delivery.clone().run(workers.clone()));
+        workers.start_graceful("queue", deliveries.clone().run(workers.clone()));
+        workers.start_graceful("verp-reports", verp.run());
         Self {
             dir,
             cluster,
             spool,
             deliveries,
-            delivery,
+            inbox,
             blacklist,
             trace,
             verp_records,
@@ -253,11 +256,7 @@ impl World {
     }
 }
 
-fn open_spool(
-    fs: Arc<dyn SpoolFs>,
-    dir: &Path,
-    limits: &Arc<Limits>,
-) -> (Spool, mxfleet_spool::Recovered) {
+fn open_spool(fs: Arc<dyn SpoolFs>, dir: &Path, limits: &Arc<Limits>) -> (Spool, Recovered) {
     let usual = Limits::default().disk_reserve_bytes;
     let reserve = if limits.disk_reserve_bytes == usual { 0 } else { limits.disk_reserve_bytes };
     let limits = Limits { disk_reserve_bytes: reserve, ..Limits::clone(limits) };

@@ -79,7 +79,7 @@ async fn what_was_written_because_of_a_message_is_known_until_both_have_left_the
         world.store(report, TEXT).await;
     }
     let world = world.restart(limits()).await;
-    let known = || world.delivery.inbox.notifier.generated.originals();
+    let known = || world.inbox.notifier.generated.originals();
     wait_until("the reports are gone", || taken(&server).len() == 3).await;
     wait_until("one is forgotten", || known() == [waits]).await;
     world.deliveries.delete(waits, &ALL, OPERATOR).await.unwrap();
@@ -130,7 +130,7 @@ impl Trouble {
 
     async fn hand_on(&self, written: &mut Vec<Queued>) -> Verdict {
         let recipients: Vec<u32> = (0..).take(self.message.states.len()).collect();
-        self.world.delivery.inbox.forward(self.id, &self.message, &recipients, written).await
+        self.world.inbox.forward(self.id, &self.message, &recipients, written).await
     }
 
     /// The number of copies that the next life finds.
@@ -183,7 +183,7 @@ async fn a_message_whose_copy_is_written_is_completed_here_and_not_transferred()
     deliveries.adopt(&deliveries.read(trouble.id).await.unwrap().unwrap());
     let kind = GeneratedKind::OperatorCopy;
     let about = Generated { kind, id: trouble.id.to_string(), recipients: vec![0] };
-    let generated = &trouble.world.delivery.inbox.notifier.generated;
+    let generated = &trouble.world.inbox.notifier.generated;
     generated.add(trouble.id, &about);
     let taken = deliveries.take_for_transfer(trouble.id).await;
     assert!(matches!(taken, Err(TakeError::Incomplete(_))));

@@ -46,7 +46,7 @@ pub(crate) async fn introduce(node: &Node) {
 }
 
 /// Greets the hosts to which this node has no connection.
-pub(crate) async fn reconnect(cluster: &Cluster) {
+pub(crate) async fn reconnect(cluster: Cluster) {
     let Ok(node) = cluster.node() else { return };
     let connected = node.endpoint.connected();
     mxfleet_util::results_of(greet(node, |id, _| id != node.id() && !connected.contains(&id)))

@@ -63,7 +63,12 @@ impl Cluster {
         }
         let deadline = Instant::now() + within;
         loop {
-            if timeout_at(deadline, check(self)).await.ok().flatten().is_some_and(&is_recent) {
+            if timeout_at(deadline, check(self.clone()))
+                .await
+                .ok()
+                .flatten()
+                .is_some_and(&is_recent)
+            {
                 return true;
             }
             if Instant::now() + PAUSE >= deadline || self.shared.view.halt.is_set() {
@@ -95,7 +100,7 @@ impl Cluster {
 
 /// Checks once whether the state is current. If it is, returns the instant at which a quorum last
 /// acknowledged the leader.
-pub(crate) async fn check(cluster: &Cluster) -> Option<Instant> {
+pub(crate) async fn check(cluster: Cluster) -> Option<Instant> {
     let (asked, view) = (Instant::now(), &cluster.shared.view);
     let (length, lease_age) =
         ask_leader_position(cluster.node().ok()?, asked + CHECK_TIMEOUT).await?;

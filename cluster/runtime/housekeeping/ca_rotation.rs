@@ -54,7 +54,7 @@ impl Cluster {
             certificate: ca.certificate().to_vec(),
         });
         self.change(actor, now, command).await??;
-        adopt_current_ca(self).await;
+        adopt_current_ca(self.clone()).await;
         Ok(())
     }
 }
@@ -84,7 +84,7 @@ async fn distribute_key(node: &Node, state: &State, pem: &str) -> Result<(), Com
 }
 
 /// Switches this host to the fleet's current CA, if it still uses an older CA.
-pub(crate) async fn adopt_current_ca(cluster: &Cluster) {
+pub(crate) async fn adopt_current_ca(cluster: Cluster) {
     let Ok(node) = cluster.node() else { return };
     let state = cluster.view();
     let certificate = node.keyring.current(&state);
@@ -127,7 +127,7 @@ async fn fetch(node: &Node, state: &State, certificate: &CertificateDer<'_>) -> 
 }
 
 /// Re-encrypts the secrets that are sealed with an old key, if this node is the leader.
-pub(crate) async fn reseal(cluster: &Cluster) {
+pub(crate) async fn reseal(cluster: Cluster) {
     let Ok(node) = cluster.node() else { return };
     let state = cluster.view();
     let follows = node.keyring.current(&state) == node.keyring.certificate();

@@ -11,7 +11,7 @@ use crate::node::propose::TIMESTAMP_SKEW_MAX;
 
 /// Applies the commands that are due, such as the removal of an MX name, if this node is the
 /// leader.
-pub(super) async fn apply_due(cluster: &Cluster) {
+pub(super) async fn apply_due(cluster: Cluster) {
     let Ok(node) = cluster.node() else { return };
     // A fleet on standby applies nothing, because it has not checked whether customers still use an
     // MX name.
@@ -43,7 +43,7 @@ pub(super) async fn apply_due(cluster: &Cluster) {
 }
 
 /// Updates this host's address and version in the replicated state.
-pub(super) async fn announce(cluster: &Cluster) {
+pub(super) async fn announce(cluster: Cluster) {
     let Ok(node) = cluster.node() else { return };
     let (now, state) = (node.earliest_time(), cluster.view());
     let Some(host) = state.hosts().get(node.id()) else { return };
@@ -63,7 +63,7 @@ pub(super) async fn announce(cluster: &Cluster) {
 /// Advances the state's clock and deletes expired rows, if this node is the leader and the time is
 /// trustworthy. The tick is needed even on a busy fleet, because other commands advance the clock
 /// but delete nothing.
-pub(super) async fn tick(cluster: &Cluster) {
+pub(super) async fn tick(cluster: Cluster) {
     let Ok(node) = cluster.node() else { return };
     let is_settled = cluster.settled_time(node.now()) + TIMESTAMP_SKEW_MAX >= node.now();
     if node.is_leader()
@@ -133,7 +133,7 @@ mod tests {
                 status: CustomerStatus::Active,
             };
             change(Command::Customer(CustomerCommand::Add(customer))).await.unwrap();
-            tick(&cluster).await;
+            tick(cluster.clone()).await;
         }
         change(stage(2)).await.unwrap_err();
         cluster.shutdown().await;

@@ -25,34 +25,22 @@ const ACTOR: &str = "fleet";
 /// Starts all periodic workers. They end when the cluster shuts down or its last handle is dropped.
 pub(crate) fn start(cluster: &Cluster) {
     let seconds = Duration::from_secs;
-    every(cluster, "raft-membership", seconds(1), async |cluster| reconcile::run(&cluster).await);
-    every(cluster, "state-freshness", timers::heartbeat().min(seconds(1)), async |cluster| {
-        freshness::check(&cluster).await;
-    });
-    every(cluster, "peer-reconnection", seconds(1), async |cluster| {
-        contact::reconnect(&cluster).await
-    });
-    every(cluster, "due-commands", seconds(1), async |cluster| commands::apply_due(&cluster).await);
-    every(cluster, "host-announcement", seconds(1), async |cluster| {
-        commands::announce(&cluster).await
-    });
+    every(cluster, "raft-membership", seconds(1), reconcile::run);
+    every(cluster, "state-freshness", timers::heartbeat().min(seconds(1)), freshness::check);
+    every(cluster, "peer-reconnection", seconds(1), contact::reconnect);
+    every(cluster, "due-commands", seconds(1), commands::apply_due);
+    every(cluster, "host-announcement", seconds(1), commands::announce);
     let led = Arc::new(AtomicU32::new(0));
     every(cluster, "mx-failover", seconds(1), move |cluster| {
         let led = Arc::clone(&led);
         async move { failover::step(&cluster, &led).await }
     });
-    every(cluster, "state-comparison", seconds(1), async |cluster| {
-        comparison::compare_if_due(&cluster).await
-    });
-    every(cluster, "raft-snapshots", seconds(1), async |cluster| snapshots::save(&cluster).await);
-    every(cluster, "ca-adoption", seconds(1), async |cluster| {
-        ca_rotation::adopt_current_ca(&cluster).await
-    });
-    every(cluster, "secret-resealing", seconds(2), async |cluster| {
-        ca_rotation::reseal(&cluster).await
-    });
-    every(cluster, "time-saving", seconds(60), async |cluster| save_time(&cluster).await);
-    every(cluster, "state-expiry", seconds(60), async |cluster| commands::tick(&cluster).await);
+    every(cluster, "state-comparison", seconds(1), comparison::compare_if_due);
+    every(cluster, "raft-snapshots", seconds(1), snapshots::save);
+    every(cluster, "ca-adoption", seconds(1), ca_rotation::adopt_current_ca);
+    every(cluster, "secret-resealing", seconds(2), ca_rotation::reseal);
+    every(cluster, "time-saving", seconds(60), save_time);
+    every(cluster, "state-expiry", seconds(60), commands::tick);
     every(cluster, "node-certificate", seconds(3600), async |cluster| {
         if let Ok(node) = cluster.node() {
             renewal::renew(node, node.now());
@@ -64,7 +52,7 @@ pub(crate) fn start(cluster: &Cluster) {
 fn every<F, W>(cluster: &Cluster, name: &'static str, period: Duration, work: F)
 where
     F: Fn(Cluster) -> W + Send + 'static,
-    W: Future<Output = ()> + Send,
+    W: Future + Send,
 {
     let Ok(node) = cluster.node() else { return };
     let shared = Arc::downgrade(&cluster.shared);
@@ -82,7 +70,7 @@ where
 
 /// Writes the agreed time to disk, so that the next start can check the clock against it. The times
 /// in the replicated state are unsuitable, because a wrong clock may have advanced them.
-async fn save_time(cluster: &Cluster) {
+async fn save_time(cluster: Cluster) {
     let Ok(node) = cluster.node() else { return };
     if !cluster.is_current() {
         return;

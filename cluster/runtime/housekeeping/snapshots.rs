@@ -18,7 +18,7 @@ const AGE_MAX: Duration = Duration::from_secs(3600);
 const RETRY: Duration = Duration::from_secs(30);
 
 /// Deletes old log entries, and takes a snapshot if one is due.
-pub(super) async fn save(cluster: &Cluster) {
+pub(super) async fn save(cluster: Cluster) {
     let Ok(node) = cluster.node() else { return };
     if cluster.shared.view.halt.is_set() {
         return;

@@ -25,8 +25,8 @@ const STEP_PAUSE: Duration = Duration::from_millis(250);
 const WRONG_CLOCK_GRACE: Duration = Duration::from_secs(10);
 
 /// Makes all changes of the membership that are due, if this node is the leader.
-pub(crate) async fn run(cluster: &Cluster) {
-    while let Some(result) = step(cluster).await {
+pub(crate) async fn run(cluster: Cluster) {
+    while let Some(result) = step(&cluster).await {
         if let Err(error) = result {
             tracing::warn!(%error, "the Raft membership was not changed; it will be tried again");
         }

@@ -37,7 +37,7 @@ const HURRY_FACTOR: u32 = 10;
 const DIGEST_TIMEOUT: Duration = Duration::from_secs(60);
 
 /// Compares the states of all hosts, if this node is the leader and a comparison is due.
-pub(super) async fn compare_if_due(cluster: &Cluster) {
+pub(super) async fn compare_if_due(cluster: Cluster) {
     let Ok(node) = cluster.node() else { return };
     let comparisons = &node.forwarder.network.comparisons;
     if node.raft.metrics().borrow_watched().current_leader != Some(node.id()) {

@@ -145,9 +145,12 @@ impl Caller {
     fn answer_page(&self, call: PageCall) -> BoxFuture<'_, Answer<pages::AnyAnswer>> {
         Box::pin(async move {
             let (rule, what) = (rule_of_page(&call), format!("page {}", <&str>::from(&call)));
-            let handler = |options| async move {
-                pages::answer(call, &self.admin, &self.credential, &options).await
+            let link = match self.credential {
+                Credential::CustomerLink(hash) => Some(hash),
+                _ => None,
             };
+            let handler =
+                |options| async move { pages::answer(call, &self.admin, link, &options).await };
             self.run(&rule, what, CallOptions::default(), handler).await
         })
     }

@@ -16,7 +16,6 @@ use mxfleet_state::names::MxStatus;
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
-use super::domains::no_such_domain;
 use super::protocol::{ApiError, CallOptions};
 use super::{Admin, Answer, domain_name};
 
@@ -99,7 +98,8 @@ pub(super) async fn begin(
 ) -> Answer<RunningProbe> {
     let (local_part, domain) = call.target();
     let (local_part, domain) = (local_part.map(str::to_owned), domain_name(domain)?);
-    let row = admin.view().row_of(&domain).ok_or_else(|| no_such_domain(&domain))?.name.clone();
+    let missing = || ApiError::no_such("domain", &domain, "domain list");
+    let row = admin.view().row_of(&domain).ok_or_else(missing)?.name.clone();
     if let Some(local_part) = &local_part
         && Address::parse(&format!("{local_part}@{}", tested_domain(&domain)), true).is_err()
     {

@@ -26,10 +26,9 @@ pub use self::customer::CustomerView;
 pub use self::public::PublicView;
 use super::audit::AuditCall;
 use super::blacklist::BlacklistView;
-use super::credential::Credential;
 use super::domains::{self, DomainArgs, OwnershipRow, no_such_domain};
 use super::probe::{self, ProbeCall};
-use super::protocol::{ApiError, CallOptions};
+use super::protocol::{ApiError, CallOptions, ErrorKind};
 use super::{Admin, Answer, domain_name, explain, queue};
 
 /// A call of a page. Each variant names the type of its answer.
@@ -100,10 +99,11 @@ pub struct DnsRecords {
 
 pub(super) type AnyAnswer = Box<dyn Any + Send>;
 
+/// Answers `call`. `link` is the hash of the caller's credential, if that is a customer's login link.
 pub(super) async fn answer(
     call: PageCall,
     admin: &Admin,
-    credential: &Credential,
+    link: Option<[u8; 32]>,
     options: &CallOptions,
 ) -> Answer<AnyAnswer> {
     let state = admin.view();
@@ -112,17 +112,16 @@ pub(super) async fn answer(
         state.domains().get(&name).ok_or_else(|| no_such_domain(&name))
     };
     let only_links = || ApiError::forbidden("this needs a login link to a customer page");
-    let link = || match credential {
-        Credential::CustomerLink(hash) => Ok(*hash),
-        _ => Err(only_links()),
-    };
+    let link = link.ok_or_else(only_links);
     Ok(match call {
         PageCall::Fleet => {
             Box::new(FleetView { state, now: admin.now(), is_current: admin.cluster.is_current() })
         }
         PageCall::Customer => {
-            let view = CustomerView::of_link(state, &link()?, admin.now());
-            Box::new(view.ok_or_else(|| credential.refusal())?)
+            let view = CustomerView::of_link(state, &link?, admin.now());
+            Box::new(
+                view.ok_or_else(|| ApiError::new("the link has expired", ErrorKind::Unauthorized))?,
+            )
         }
         PageCall::AuditLog => {
             admin.audit.flush().await;
@@ -155,7 +154,7 @@ pub(super) async fn answer(
             Box::new(domains::set_several(admin, names, *values, options).await?)
         }
         PageCall::RevokeLink => {
-            let end = LinkCommand::End { hash: link()? };
+            let end = LinkCommand::End { hash: link? };
             admin.cluster.change(&options.actor, wall_time(), end).await??;
             Box::new(())
         }

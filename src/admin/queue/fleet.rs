@@ -17,7 +17,7 @@ use super::customer::retry_customer;
 use super::handler::{QueueAnswer, QueueQuery};
 use super::local::LIST_MAX;
 use super::summary::{QueuesSummary, WholeQueues};
-use super::{Conditions, QueueCall, QueueChanged, Scope, audit, kept, parse_queue_id};
+use super::{Conditions, FromHosts, QueueCall, QueueChanged, Scope, audit, kept, parse_queue_id};
 use crate::audit::Event;
 use crate::trace::{self, TraceCall};
 
@@ -29,16 +29,6 @@ const CHANGE_TIMEOUT: Duration = Duration::from_secs(55);
 const KEPT_TIMEOUT: Duration = Duration::from_secs(4);
 /// How long a customer's call waits for the hosts' summaries of queued mail, for the same reason.
 const CUSTOMER_TIMEOUT: Duration = Duration::from_secs(2);
-
-/// The combined answer of several hosts.
-#[derive(Debug, Clone, PartialEq, Serialize, Deserialize, JsonSchema)]
-#[schemars(rename = "{T}FromHosts")]
-pub struct FromHosts<T> {
-    /// The combined result of the hosts that answered.
-    pub result: T,
-    /// Descriptions of what is missing from the result, each with the reason.
-    pub problems: Vec<String>,
-}
 
 /// Counts of the messages in one host's queue.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]

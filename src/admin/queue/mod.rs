@@ -18,8 +18,8 @@ use std::net::IpAddr;
 use clap::{Arg, ArgGroup, Args, Subcommand};
 pub use customer::{CustomerMailHandler, Suppressed};
 pub(super) use customer::{failures_of_customer, retry_customer};
+pub use fleet::HostQueue;
 pub(super) use fleet::queue_of_host;
-pub use fleet::{FromHosts, HostQueue};
 pub use handler::{QueueAnswer, QueueHandler, QueueQuery, etrn_forwarder};
 use ipnet::IpNet;
 use mxfleet_base::smtp::Destination;
@@ -355,6 +355,16 @@ fn one_or_several<'de, D: Deserializer<'de>>(deserializer: D) -> Result<Vec<Stri
 /// Deserializes a flag for which `null` means the same as leaving it out.
 fn is_set<'de, D: Deserializer<'de>>(deserializer: D) -> Result<bool, D::Error> {
     Ok(Option::<bool>::deserialize(deserializer)?.unwrap_or(false))
+}
+
+/// The combined answer of several hosts.
+#[derive(Debug, Clone, PartialEq, Serialize, Deserialize, JsonSchema)]
+#[schemars(rename = "{T}FromHosts")]
+pub struct FromHosts<T> {
+    /// The combined result of the hosts that answered.
+    pub result: T,
+    /// Descriptions of what is missing from the result, each with the reason.
+    pub problems: Vec<String>,
 }
 
 /// The result of a change to queued messages.

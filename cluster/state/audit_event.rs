@@ -7,7 +7,7 @@ use strum::IntoStaticStr;
 
 use crate::table::TableCommand;
 use crate::text::clip;
-use crate::{Outcome, State};
+use crate::{CommandResult, State};
 
 pub(super) const ACTOR_BYTES_MAX: usize = 128;
 /// The maximum length of the text of an event or a refused command. The text of an applied command
@@ -95,7 +95,7 @@ impl AuditEvent {
 
 /// The audit log records these events itself, as it does every request.
 impl TableCommand for Vec<AuditEvent> {
-    fn apply(&self, _: &mut State) -> Outcome {
+    fn apply(&self, _: &mut State) -> CommandResult {
         Ok(0)
     }
 }

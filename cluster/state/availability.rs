@@ -12,7 +12,7 @@ use mxfleet_util::UnixTime;
 use serde::{Deserialize, Serialize};
 
 use crate::table::{Table, TableCommand, save_whole};
-use crate::{Command, HostId, Outcome, State, settings};
+use crate::{Command, CommandResult, HostId, State, settings};
 
 /// The maximum number of downtimes that are kept: five for each day that the status page shows.
 /// They take 50 KiB at most.
@@ -42,7 +42,7 @@ pub struct QuorumLoss {
 }
 
 impl TableCommand for QuorumLoss {
-    fn apply(&self, state: &mut State) -> Outcome {
+    fn apply(&self, state: &mut State) -> CommandResult {
         state.availability.add_quorum_loss(self.starts_at, self.ends_at)
     }
 }
@@ -79,7 +79,7 @@ impl Availability {
     }
 
     /// Records the part of a period without a quorum that is not known yet.
-    fn add_quorum_loss(&mut self, starts_at: UnixTime, ends_at: UnixTime) -> Outcome {
+    fn add_quorum_loss(&mut self, starts_at: UnixTime, ends_at: UnixTime) -> CommandResult {
         let known = self.outages().filter_map(|row| row.ends_at);
         let starts_at = known.chain(self.since).fold(starts_at, UnixTime::max);
         if ends_at - starts_at < QUORUM_LOSS_MIN {

@@ -5,7 +5,7 @@ use std::sync::Arc;
 use serde::{Deserialize, Serialize};
 
 use crate::table::{Table, TableCommand, save_whole};
-use crate::{CommandError, Outcome, State};
+use crate::{CommandError, CommandResult, State};
 
 /// The maximum stored size of a DKIM key. A sealed 2048-bit RSA key and its public key have about
 /// 1,600 bytes together.
@@ -42,7 +42,7 @@ pub struct SetDkimKey {
 }
 
 impl TableCommand for SetDkimKey {
-    fn apply(&self, state: &mut State) -> Outcome {
+    fn apply(&self, state: &mut State) -> CommandResult {
         let Self { key, replaces } = self;
         if key.selector.len() + key.public.len() + key.sealed.len() > BYTES_MAX {
             return Err(CommandError::invalid("a DKIM key has at most 8 KiB"));

@@ -7,7 +7,7 @@ use crate::text::clip;
 pub(super) const TEXT_BYTES_MAX: usize = 1024;
 
 /// The number of rows that a command changed or the ID that it created, or why it was refused.
-pub type Outcome = Result<u64, CommandError>;
+pub type CommandResult = Result<u64, CommandError>;
 
 /// Why a command was refused. Nothing was changed.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, thiserror::Error)]

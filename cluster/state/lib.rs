@@ -58,7 +58,7 @@ use std::sync::Arc;
 pub use audit_event::{AuditEvent, AuditKind};
 pub use collections::mix;
 pub use command::{Edit, Request};
-pub use error::{CommandError, Outcome};
+pub use error::{CommandError, CommandResult};
 pub use fault::Fault;
 use mxfleet_util::{StateTime, UnixTime};
 pub use owner::OwnerId;
@@ -157,7 +157,7 @@ impl State {
     ///
     /// Returns the refusal of a command that is invalid or contradicts the state. Every host
     /// refuses the same commands.
-    pub fn apply(&mut self, index: u64, request: &Request) -> Outcome {
+    pub fn apply(&mut self, index: u64, request: &Request) -> CommandResult {
         self.applied_index = index;
         if let Some(outcome) = self.requests.answer_retry(request) {
             return outcome;
@@ -192,7 +192,7 @@ impl State {
         outcome
     }
 
-    fn change(&mut self, command: &Command) -> Outcome {
+    fn change(&mut self, command: &Command) -> CommandResult {
         let change = audit::RowChange::of(self, command);
         let apply = |state: &mut Self| state.change_table(command);
         let changed = match command.source_row() {
@@ -213,7 +213,7 @@ impl State {
     }
 
     /// Applies a command to its table, with the effects on other tables that it cannot know.
-    fn change_table(&mut self, command: &Command) -> Outcome {
+    fn change_table(&mut self, command: &Command) -> CommandResult {
         let apply = |state: &mut Self| command.of_table().map_or(Ok(0), |(_, it)| it.apply(state));
         match command {
             Command::Tick => {
@@ -276,7 +276,7 @@ impl State {
     }
 
     /// Applies a command that consists of several steps. If one step fails, all are undone.
-    fn all_or_nothing(&mut self, change: impl FnOnce(&mut Self) -> Outcome) -> Outcome {
+    fn all_or_nothing(&mut self, change: impl FnOnce(&mut Self) -> CommandResult) -> CommandResult {
         let before = self.clone();
         let outcome = change(self);
         if outcome.is_err() {

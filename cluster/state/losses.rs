@@ -11,7 +11,7 @@ use serde::{Deserialize, Serialize};
 
 use crate::hosts::Presence;
 use crate::table::{Table, TableCommand, save_fields};
-use crate::{CommandError, HostId, Outcome, State};
+use crate::{CommandError, CommandResult, HostId, State};
 
 /// The table of lost hosts, whose mail other hosts deliver from their copies.
 #[derive(Debug, Clone, Default)]
@@ -104,7 +104,7 @@ pub enum LossCommand {
 }
 
 impl TableCommand for LossCommand {
-    fn apply(&self, state: &mut State) -> Outcome {
+    fn apply(&self, state: &mut State) -> CommandResult {
         match self {
             Self::Declare { name } => {
                 let id = state.hosts.require(name)?.id;

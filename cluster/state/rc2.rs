@@ -41,7 +41,7 @@ use crate::settings::Settings;
 use crate::sources::{SourceRow, Values, overhead_bytes};
 use crate::table::Table;
 use crate::trace_log::{Erasure, Tenure};
-use crate::{Fault, HostId, Outcome, OwnerId, Parts, State};
+use crate::{CommandResult, Fault, HostId, OwnerId, Parts, State};
 
 /// The cluster version of mxfleet 1.0.0-rc.2.
 pub const VERSION: u16 = 11;
@@ -58,7 +58,7 @@ enum Part {
     Core(UnixTime, u64, Settings, Hosts, OwnerId),
     Customers(Vec<(u64, OwnerId, Customer)>),
     Domains(Vec<(u64, Domain)>),
-    Requests(Vec<(u128, u64, u64, Outcome)>),
+    Requests(Vec<(u128, u64, u64, CommandResult)>),
     BlacklistRules(RulesPart),
     BlacklistNotes { is_later: bool, rows: Vec<Noted> },
     Names(Names),

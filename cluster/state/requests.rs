@@ -4,10 +4,10 @@ use std::io;
 
 use serde::{Deserialize, Serialize};
 
-use crate::collections::{Ring, Row, Sharded, hash};
+use crate::collections::{Ring, Sharded, VersionedRow, hash};
 use crate::parts::{Purpose, Reader, Writer};
 use crate::table::Table;
-use crate::{Command, CommandError, Outcome, Request};
+use crate::{Command, CommandError, CommandResult, Request};
 
 /// How many request IDs are remembered: enough for half a minute at the highest rate measured.
 const REQUESTS_MAX: usize = 65_536;
@@ -22,7 +22,7 @@ pub(super) struct Requests {
 impl Table for Requests {
     fn save(&self, out: &mut Writer<'_>) -> io::Result<()> {
         let is_for_digest = out.purpose == Purpose::Digest;
-        let applied = |row: &Row<u128, Decided>| {
+        let applied = |row: &VersionedRow<u128, Decided>| {
             let mut decided = row.value.clone();
             if is_for_digest && let Err(reason) = &mut decided.outcome {
                 *reason = CommandError::invalid("");
@@ -49,7 +49,7 @@ impl Table for Requests {
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
 struct Decided {
     digest: u64,
-    outcome: Outcome,
+    outcome: CommandResult,
 }
 
 /// An applied request in a snapshot.
@@ -62,13 +62,13 @@ struct AppliedRequest {
 
 impl Requests {
     /// Returns the outcome of the request with this ID, if it is still remembered.
-    pub(super) fn outcome(&self, id: u128) -> Option<&Outcome> {
+    pub(super) fn outcome(&self, id: u128) -> Option<&CommandResult> {
         self.outcomes.get(&id).map(|row| &row.value.outcome)
     }
 
     /// Returns the original outcome if `request` is a retry, an error if its ID was used for
     /// another command, and `None` if it is new.
-    pub(super) fn answer_retry(&self, request: &Request) -> Option<Outcome> {
+    pub(super) fn answer_retry(&self, request: &Request) -> Option<CommandResult> {
         let decided = &self.outcomes.get(&request.id)?.value;
         if decided.digest == digest(&request.command) {
             return Some(decided.outcome.clone());
@@ -80,7 +80,7 @@ impl Requests {
     }
 
     /// Records the outcome of a new request, for which [`Self::answer_retry`] returned `None`.
-    pub(super) fn record(&mut self, request: &Request, index: u64, outcome: &Outcome) {
+    pub(super) fn record(&mut self, request: &Request, index: u64, outcome: &CommandResult) {
         let (id, digest) = (request.id, digest(&request.command));
         self.outcomes.put(id, index, Decided { digest, outcome: outcome.clone() });
         if let Some(dropped) = self.order.push(id) {

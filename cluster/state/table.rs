@@ -11,7 +11,7 @@ use serde::Serialize;
 use serde::de::DeserializeOwned;
 
 use crate::parts::{Reader, Writer};
-use crate::{Outcome, RowKey, State};
+use crate::{CommandResult, RowKey, State};
 
 /// A replicated table, or a field of one. Most tables get the first two methods from
 /// [`save_fields`]. Only a table with derived data, such as an index, writes them by hand.
@@ -50,7 +50,7 @@ pub(crate) trait Table {
 pub(crate) trait TableCommand {
     /// Applies the command. A refused command must change nothing, so one with several steps uses
     /// [`State::all_or_nothing`].
-    fn apply(&self, state: &mut State) -> Outcome;
+    fn apply(&self, state: &mut State) -> CommandResult;
 
     /// Returns the command as a command line for the audit log, or `None` for changes that nodes
     /// make automatically.

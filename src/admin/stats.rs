@@ -8,7 +8,7 @@ use mxfleet_base::system::clock::wall_time;
 use mxfleet_fleet::peers::{NodeAnswer, QueryAll};
 pub use mxfleet_fleet::stats::StatsHandler;
 use mxfleet_fleet::stats::{StatsAnswer, StatsQuery, Subject};
-use mxfleet_reports::stats::{Key, Measure, Row, Scope, Values};
+use mxfleet_reports::stats::{Key, Measure, ProcessCounts, Scope, Values};
 pub use mxfleet_reports::stats::{Period, Reason};
 use mxfleet_state::State;
 use mxfleet_util::UnixTime;
@@ -179,7 +179,7 @@ fn combine_answers(
 ) -> FleetStats {
     let given = || answers.iter().filter_map(|reply| reply.answer.as_ref().ok());
     let mut latest = HashMap::<(Key, u32), Values>::new();
-    for Row(key, process, values) in given().flat_map(|answer| &answer.rows) {
+    for ProcessCounts(key, process, values) in given().flat_map(|answer| &answer.rows) {
         latest.entry((*key, *process)).or_default().merge(values);
     }
     let (mut sums, mut fleet) = (HashMap::<Key, Values>::new(), Values::default());

@@ -88,7 +88,7 @@ impl std::fmt::Debug for Store {
 
 /// A request, with the channel for its answer. Dropping the channel signals that the store is
 /// unavailable.
-type PendingRequest = (Request, oneshot::Sender<Outcome>);
+type PendingRequest = (Request, oneshot::Sender<StoreAnswer>);
 
 #[derive(Debug, Serialize, Deserialize)]
 struct Request {
@@ -114,7 +114,7 @@ struct Entry(
 );
 
 #[derive(Debug, Default, Serialize, Deserialize)]
-struct Outcome {
+struct StoreAnswer {
     /// Whether the key was in the table before the action.
     presence: Presence,
     values: Vec<Value>,
@@ -224,7 +224,7 @@ impl Store {
         Entry((self.clock)() + lifetime, value)
     }
 
-    async fn call(&self, table: Table, action: Action) -> Result<Outcome, StoreError> {
+    async fn call(&self, table: Table, action: Action) -> Result<StoreAnswer, StoreError> {
         let entries_max = match table {
             Table::Bounces => self.bounces_max,
             Table::Servers => SERVERS_MAX,
@@ -285,7 +285,7 @@ impl Database {
         Ok(Self { db, hash_key, entries: [0; 4], swept_at: None })
     }
 
-    fn apply(&mut self, request: Request) -> io::Result<Outcome> {
+    fn apply(&mut self, request: Request) -> io::Result<StoreAnswer> {
         let Request { table, entries_max, now, action } = request;
         if self.swept_at.is_none_or(|swept_at| swept_at.abs_diff(now) >= SWEEP_INTERVAL) {
             self.sweep(now)?;
@@ -312,11 +312,11 @@ impl Database {
             (Action::Put { .. } | Action::Check { .. } | Action::List, _) => {}
         }
         self.db.flush()?;
-        Ok(Outcome { presence, values: Vec::new() })
+        Ok(StoreAnswer { presence, values: Vec::new() })
     }
 
-    fn list(&self, table: Table, now: UnixTime) -> io::Result<Outcome> {
-        let mut outcome = Outcome::default();
+    fn list(&self, table: Table, now: UnixTime) -> io::Result<StoreAnswer> {
+        let mut outcome = StoreAnswer::default();
         for entry in self.db.scan_prefix([table as u8]).values() {
             outcome.values.extend(unexpired_value(&entry?, now)?);
         }

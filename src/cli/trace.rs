@@ -145,7 +145,7 @@ fn format_story(story: &MessageNarrative) -> String {
 
 #[cfg(test)]
 mod tests {
-    use mxfleet_reports::trace::Outcome;
+    use mxfleet_reports::trace::TraceStatus;
 
     use super::*;
 
@@ -154,7 +154,7 @@ mod tests {
         let call = TraceCall {
             from: Some("carol@partner.test".to_owned()),
             to: Some("inof@acme.test".to_owned()),
-            status: vec![Outcome::Delivered],
+            status: vec![TraceStatus::Delivered],
             ..TraceCall::default()
         };
         let found = FleetTrace {

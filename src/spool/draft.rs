@@ -25,7 +25,7 @@ use super::record::ChunkLocation;
 use super::replica::{Replica, TextStream};
 use super::requests::{Commit, IncomingGuard, Receipt, Request};
 use super::shared::Shared;
-use super::state::{MessageCopy, Outcome, Queued, RecipientState, updates_for};
+use super::state::{MessageCopy, Queued, RecipientOutcome, RecipientState, updates_for};
 use super::{EntryId, MessageRecord, Ownership};
 
 /// How often a waiting draft checks whether the disk has stalled. Nearly all messages are stored
@@ -346,7 +346,8 @@ impl Draft {
     ) -> Result<(Queued, impl Future<Output = Result<Receipt, SpoolError>> + use<>), SpoolError>
     {
         let MessageCopy { envelope, states, ownership } = copied;
-        let is_needed = states.iter().any(|state| state.outcome.is_none_or(Outcome::is_kept));
+        let is_needed =
+            states.iter().any(|state| state.outcome.is_none_or(RecipientOutcome::is_kept));
         if self.broken || !is_needed || states.len() != envelope.recipients.len() {
             return Err(SpoolError::Incomplete);
         }

@@ -7,7 +7,7 @@ use mxfleet_state::{HostId, OwnerId};
 use super::format::Location;
 use super::item::{Parties, UpdateItem};
 use super::merge::Progress;
-use super::state::{Outcome, Standing};
+use super::state::{RecipientOutcome, Standing};
 use super::{Hold, MessageRecord, Ownership};
 
 const SECOND_US: u64 = 1_000_000;
@@ -21,7 +21,7 @@ pub(super) struct RecipientSlot {
     /// The time of the next attempt in Unix seconds, for which 32 bits suffice until 2106.
     due_s: u32,
     attempts: u16,
-    pub(super) outcome: Option<Outcome>,
+    pub(super) outcome: Option<RecipientOutcome>,
     pub(super) warned: bool,
     /// The customer whose share of the spool the recipient counts against.
     pub(super) owner: Option<OwnerId>,
@@ -40,12 +40,12 @@ impl RecipientSlot {
     /// recipient is kept.
     pub(super) fn accepts(self, update: UpdateItem, ownership: Ownership) -> bool {
         let UpdateItem::Final { outcome, .. } = update else { return self.outcome.is_none() };
-        let is_release = self.is_kept() && outcome == Outcome::Suppressed;
+        let is_release = self.is_kept() && outcome == RecipientOutcome::Suppressed;
         is_release || Progress::of(self.outcome, ownership) != Progress::Done
     }
 
     pub(super) fn is_kept(self) -> bool {
-        self.outcome.is_some_and(Outcome::is_kept)
+        self.outcome.is_some_and(RecipientOutcome::is_kept)
     }
 
     pub(super) fn apply(&mut self, update: UpdateItem) {
@@ -177,7 +177,11 @@ impl IndexEntry {
     pub(super) fn standing(&self) -> Standing {
         if self.is_waiting() {
             Standing::Waiting
-        } else if self.slots().iter().any(|slot| slot.outcome == Some(Outcome::Quarantined)) {
+        } else if self
+            .slots()
+            .iter()
+            .any(|slot| slot.outcome == Some(RecipientOutcome::Quarantined))
+        {
             Standing::Quarantined
         } else {
             Standing::Failed

@@ -9,7 +9,7 @@ use mxfleet_state::OwnerId;
 use super::codec::{Input, put_length_prefixed, stored_len};
 use super::format::{Kind, Location, RecordHeader};
 use super::record::{self, ChunkLocation, EntryMeta};
-use super::state::{Outcome, StatusUpdate};
+use super::state::{RecipientOutcome, StatusUpdate};
 use super::{EntryId, Ownership};
 
 /// The summary of a spool record that recovery needs, without text or envelope.
@@ -41,7 +41,7 @@ pub(super) enum ItemKind {
 /// A status update as the index needs it, without the server's reply.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(super) enum UpdateItem {
-    Final { recipient: u32, outcome: Outcome },
+    Final { recipient: u32, outcome: RecipientOutcome },
     Deferred { recipient: u32, attempts: u32, due_us: u64, warned: bool },
     Ownership(Ownership),
 }

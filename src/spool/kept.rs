@@ -13,8 +13,8 @@ use mxfleet_base::smtp::Enhanced;
 use mxfleet_base::system::clock::wall_us;
 
 use super::{
-    Draft, EntryId, Full, Message, MessageRecord, Outcome, Ownership, ReadError, Spool, SpoolError,
-    StatusUpdate, message,
+    Draft, EntryId, Full, Message, MessageRecord, Ownership, ReadError, RecipientOutcome, Spool,
+    SpoolError, StatusUpdate, message,
 };
 
 const RELEASED_REPLY: &str = "no longer kept under this ID; the trace has its history";
@@ -92,7 +92,8 @@ impl Spool {
             return Vec::new();
         };
         // In a merge, each other record has a higher version, and supplies the other recipients.
-        let outcomes = (0..=last).map(|at| recipients.contains(&at).then_some(Outcome::Suppressed));
+        let outcomes =
+            (0..=last).map(|at| recipients.contains(&at).then_some(RecipientOutcome::Suppressed));
         let record = MessageRecord::Open(Ownership::default(), outcomes.collect());
         vec![(original, record.clone()), (original.renewed(), record)]
     }
@@ -105,7 +106,7 @@ impl Spool {
         drop(index);
         if slot.is_some_and(|slot| slot.is_kept()) {
             let (outcome, dsn, reply) =
-                (Outcome::Suppressed, Enhanced(5, 0, 0), RELEASED_REPLY.to_owned());
+                (RecipientOutcome::Suppressed, Enhanced(5, 0, 0), RELEASED_REPLY.to_owned());
             self.record(
                 id,
                 vec![StatusUpdate::Final { recipient, outcome, dsn, reply, at_us: wall_us() }],

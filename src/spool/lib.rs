@@ -111,8 +111,8 @@ pub use shared::{read_file, write_file};
 #[cfg(feature = "testing")]
 pub use simulated::DurableEntry;
 pub use state::{
-    MessageCopy, Outcome, Queued, RecipientState, RecoveredDestination, RecoveredEntry, Standing,
-    Stats, StatusUpdate,
+    MessageCopy, Queued, RecipientOutcome, RecipientState, RecoveredDestination, RecoveredEntry,
+    Standing, Stats, StatusUpdate,
 };
 use tokio::sync::oneshot;
 pub use totals::RESULT_BYTES;

@@ -8,14 +8,14 @@ use mxfleet_state::HostId;
 use serde::{Deserialize, Serialize};
 
 use super::ownership::Ownership;
-use super::state::Outcome;
+use super::state::RecipientOutcome;
 
 /// What the hosts share about a message, apart from its envelope and text.
 #[derive(Debug, Clone, PartialEq, Eq, Hash, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
 pub enum MessageRecord {
     /// The message is queued or kept. The outcomes are in the order of the envelope.
-    Open(Ownership, Vec<Option<Outcome>>),
+    Open(Ownership, Vec<Option<RecipientOutcome>>),
     /// The message has ended: no recipient waits or is kept, or the client received no 250.
     Ended,
 }
@@ -29,7 +29,7 @@ pub(super) enum Progress {
 }
 
 impl Progress {
-    pub(super) fn of(outcome: Option<Outcome>, ownership: Ownership) -> Self {
+    pub(super) fn of(outcome: Option<RecipientOutcome>, ownership: Ownership) -> Self {
         match outcome {
             None => Self::Waiting,
             Some(outcome) if outcome.is_kept() && ownership.copies_kept() => Self::Kept,
@@ -40,7 +40,7 @@ impl Progress {
 
 impl MessageRecord {
     /// Creates the record of a message, which has ended if no recipient waits or is kept.
-    pub fn new(ownership: Ownership, outcomes: Vec<Option<Outcome>>) -> Self {
+    pub fn new(ownership: Ownership, outcomes: Vec<Option<RecipientOutcome>>) -> Self {
         let is_done = outcomes.iter().all(|it| Progress::of(*it, ownership) == Progress::Done);
         if is_done { Self::Ended } else { Self::Open(ownership, outcomes) }
     }
@@ -53,8 +53,9 @@ impl MessageRecord {
             (Self::Ended, _) | (_, Self::Ended) => Self::Ended,
             (Self::Open(one, outcomes), Self::Open(other, more)) => {
                 let ownership = one.merge(*other);
-                let rank =
-                    |outcome: &Option<Outcome>| (Progress::of(*outcome, ownership), *outcome);
+                let rank = |outcome: &Option<RecipientOutcome>| {
+                    (Progress::of(*outcome, ownership), *outcome)
+                };
                 let more = more.iter().chain(std::iter::repeat(&None));
                 let both = outcomes.iter().zip(more);
                 let further = both.map(|(one, other)| std::cmp::max_by_key(*one, *other, rank));
@@ -101,7 +102,7 @@ impl MessageRecord {
 
     /// Returns each recipient's outcome in envelope order, or an empty slice if the message has
     /// ended.
-    pub fn outcomes(&self) -> &[Option<Outcome>] {
+    pub fn outcomes(&self) -> &[Option<RecipientOutcome>] {
         match self {
             Self::Open(_, outcomes) => outcomes,
             Self::Ended => &[],

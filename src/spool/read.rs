@@ -8,7 +8,7 @@ use bytes::Bytes;
 use mxfleet_base::smtp::Enhanced;
 
 use super::EntryId;
-use super::Outcome;
+use super::RecipientOutcome;
 use super::entry::{IndexEntry, RecipientSlot};
 use super::format::{Kind, Location, RECORD_HEADER_BYTES, RecordHeader};
 use super::fs::SpoolFile;
@@ -56,7 +56,7 @@ impl Snapshot {
 }
 
 /// A record that was read from a segment, with verified checksums.
-pub(super) struct Record {
+pub(super) struct VerifiedRecord {
     pub(super) header: RecordHeader,
     pub(super) meta: Bytes,
     pub(super) text: Bytes,
@@ -169,7 +169,7 @@ fn update_from_slot(recipient: u32, slot: RecipientSlot) -> StatusUpdate {
     let (reply, at_us) = (String::new(), 0);
     match slot.outcome {
         Some(outcome) => {
-            let dsn = Enhanced(if outcome == Outcome::Delivered { 2 } else { 5 }, 0, 0);
+            let dsn = Enhanced(if outcome == RecipientOutcome::Delivered { 2 } else { 5 }, 0, 0);
             StatusUpdate::Final { recipient, outcome, dsn, reply, at_us }
         }
         None => {
@@ -191,7 +191,7 @@ fn update_from_slot(recipient: u32, slot: RecipientSlot) -> StatusUpdate {
 
 impl OpenSegment {
     /// Reads and verifies the record at `offset`. `guess` is the expected size of its body.
-    pub(super) fn record(&self, offset: u32, guess: u64) -> Result<Record, Fault> {
+    pub(super) fn record(&self, offset: u32, guess: u64) -> Result<VerifiedRecord, Fault> {
         const HEADER: usize = RECORD_HEADER_BYTES as usize;
         let guess = usize::try_from(guess).unwrap_or(0).min(1 << 20);
         let mut bytes = vec![0; HEADER + guess];
@@ -218,7 +218,7 @@ impl OpenSegment {
         let text = body.slice(header.meta_bytes as usize..);
         let good =
             crc32fast::hash(&meta) == header.meta_crc && crc32fast::hash(&text) == header.text_crc;
-        if good { Ok(Record { header, meta, text }) } else { Err(Fault::Damaged) }
+        if good { Ok(VerifiedRecord { header, meta, text }) } else { Err(Fault::Damaged) }
     }
 
     /// Reads and verifies the text of one chunk of message `id`.

@@ -7,7 +7,7 @@ use mxfleet_base::smtp::{Cause, Enhanced, FailureKind, Stage};
 
 use super::codec::{Input, put_length_prefixed};
 use super::format::{Kind, Location, RECORD_HEADER_BYTES, RecordHeader};
-use super::state::{Outcome, RecipientState, StatusUpdate};
+use super::state::{RecipientOutcome, RecipientState, StatusUpdate};
 use super::{EntryId, Ownership, codec};
 
 /// The length at which a server's reply is truncated in a status update.
@@ -259,27 +259,27 @@ fn decode_reply(input: &mut Input<'_>) -> Option<(Enhanced, u64, String)> {
     Some((dsn, at_us, str::from_utf8(input.0).ok()?.to_owned()))
 }
 
-pub(super) fn outcome_code(outcome: Outcome) -> u8 {
+pub(super) fn outcome_code(outcome: RecipientOutcome) -> u8 {
     match outcome {
-        Outcome::Delivered => 1,
-        Outcome::Failed => 2,
-        Outcome::Suppressed => 3,
-        Outcome::Removed => 4,
-        Outcome::Kept => 5,
-        Outcome::KeptAfterBounce => 6,
-        Outcome::Quarantined => 7,
+        RecipientOutcome::Delivered => 1,
+        RecipientOutcome::Failed => 2,
+        RecipientOutcome::Suppressed => 3,
+        RecipientOutcome::Removed => 4,
+        RecipientOutcome::Kept => 5,
+        RecipientOutcome::KeptAfterBounce => 6,
+        RecipientOutcome::Quarantined => 7,
     }
 }
 
-pub(super) fn outcome_of(code: u8) -> Option<Outcome> {
+pub(super) fn outcome_of(code: u8) -> Option<RecipientOutcome> {
     Some(match code {
-        1 => Outcome::Delivered,
-        2 => Outcome::Failed,
-        3 => Outcome::Suppressed,
-        4 => Outcome::Removed,
-        5 => Outcome::Kept,
-        6 => Outcome::KeptAfterBounce,
-        7 => Outcome::Quarantined,
+        1 => RecipientOutcome::Delivered,
+        2 => RecipientOutcome::Failed,
+        3 => RecipientOutcome::Suppressed,
+        4 => RecipientOutcome::Removed,
+        5 => RecipientOutcome::Kept,
+        6 => RecipientOutcome::KeptAfterBounce,
+        7 => RecipientOutcome::Quarantined,
         _ => return None,
     })
 }
@@ -313,7 +313,7 @@ mod tests {
         vec![
             StatusUpdate::Final {
                 recipient: 1,
-                outcome: Outcome::Suppressed,
+                outcome: RecipientOutcome::Suppressed,
                 dsn: Enhanced(5, 1, 1),
                 reply: "no such user ü".into(),
                 at_us: 44,
@@ -376,13 +376,13 @@ mod tests {
     fn the_first_final_update_of_a_recipient_counts() {
         let again = StatusUpdate::Final {
             recipient: 1,
-            outcome: Outcome::Delivered,
+            outcome: RecipientOutcome::Delivered,
             dsn: Enhanced(2, 0, 0),
             reply: "ok".into(),
             at_us: 45,
         };
         let states = states_after(2, &[updates(), vec![again]].concat());
-        assert_eq!(states[1].outcome, Some(Outcome::Suppressed));
+        assert_eq!(states[1].outcome, Some(RecipientOutcome::Suppressed));
         assert_eq!((states[0].attempts, states[0].warned), (4, true));
     }
 

@@ -12,7 +12,7 @@ use super::{EntryId, Hold, Ownership};
 /// The outcome of a recipient. Each accepted recipient gets one, and only a kept one can change.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
-pub enum Outcome {
+pub enum RecipientOutcome {
     /// The next hop accepted the message.
     Delivered,
     /// Delivery failed, and a bounce was sent or will be.
@@ -30,7 +30,7 @@ pub enum Outcome {
     Quarantined,
 }
 
-impl Outcome {
+impl RecipientOutcome {
     /// Returns whether the message stays in the spool for a recipient with this outcome.
     pub fn is_kept(self) -> bool {
         matches!(self, Self::Kept | Self::KeptAfterBounce | Self::Quarantined)
@@ -54,7 +54,7 @@ pub enum StatusUpdate {
     Final {
         /// The index of the recipient in the envelope.
         recipient: u32,
-        outcome: Outcome,
+        outcome: RecipientOutcome,
         /// The enhanced status code of the last reply, such as 2.0.0.
         dsn: Enhanced,
         /// The text of the last reply.
@@ -89,7 +89,7 @@ pub enum StatusUpdate {
 #[derive(Debug, Clone, PartialEq, Eq, Default, Serialize, Deserialize)]
 pub struct RecipientState {
     /// The recipient's final outcome, or `None` while it is still queued.
-    pub outcome: Option<Outcome>,
+    pub outcome: Option<RecipientOutcome>,
     /// The number of delivery attempts so far, reset to 0 by the final outcome.
     pub attempts: u32,
     /// Time of the next attempt: microseconds since 1970, UTC; 0 means at once.

@@ -12,7 +12,7 @@ use super::index::Index;
 use super::merge::Progress;
 use super::record::{EntryChange, RemovalReason};
 use super::requests::Request;
-use super::state::{Outcome, RecipientState, Standing, StatusUpdate, updates_for};
+use super::state::{RecipientOutcome, RecipientState, Standing, StatusUpdate, updates_for};
 use super::{Digest, Draft, EntryId, Full, Hold, MessageRecord, Ownership, Spool};
 
 impl Spool {
@@ -126,8 +126,10 @@ impl Spool {
         let outcomes = advanced.filter_map(|(recipient, _)| {
             // A tombstone has no outcomes: they are in the trace of the host on which the message
             // ended.
-            let outcome =
-                (*merged.outcomes().get(recipient as usize).unwrap_or(&Some(Outcome::Removed)))?;
+            let outcome = (*merged
+                .outcomes()
+                .get(recipient as usize)
+                .unwrap_or(&Some(RecipientOutcome::Removed)))?;
             let (dsn, reply) = (Enhanced(2, 0, 0), String::new());
             Some(StatusUpdate::Final { recipient, outcome, dsn, reply, at_us: 0 })
         });

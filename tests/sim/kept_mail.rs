@@ -6,7 +6,7 @@ use mxfleet_base::smtp::{AllowRule, Envelope, Quarantined};
 use mxfleet_base::system::clock::wall_us;
 use mxfleet_delivery::kept::{KeptFilter, KeptRow};
 use mxfleet_delivery::matcher::{AddressPattern, Matcher};
-use mxfleet_spool::{Draft, EntryId, Outcome, RecipientState};
+use mxfleet_spool::{Draft, EntryId, RecipientOutcome, RecipientState};
 
 use crate::chance::{one_of, percent, wait};
 use crate::host::{HOSTS, Host};
@@ -20,7 +20,7 @@ pub(crate) async fn quarantine(number: usize, mut draft: Draft, mut envelope: En
     let allow = AllowRule::Impossible(String::new());
     envelope.quarantined =
         Some(Box::new(Quarantined { author, subject, score, may_be_malware, allow }));
-    let (outcome, at_us) = (Some(Outcome::Quarantined), Some(wall_us()));
+    let (outcome, at_us) = (Some(RecipientOutcome::Quarantined), Some(wall_us()));
     let state = RecipientState { outcome, at_us, ..RecipientState::default() };
     let states = vec![state; envelope.recipients.len()];
     oracle::filtered(number);

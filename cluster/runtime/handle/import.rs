@@ -1,7 +1,7 @@
 //! Applies changes of many rows, split into parts that fit into Raft log entries.
 
 use mxfleet_state::recipients::RecipientsCommand;
-use mxfleet_state::{Command, CommandError, Edit, Outcome, Request};
+use mxfleet_state::{Command, CommandError, CommandResult, Edit, Request};
 use mxfleet_util::{Clock, block_in_place, codec, panics, random_id};
 
 use crate::handle::Cluster;
@@ -50,7 +50,7 @@ impl Cluster {
         source: Option<&str>,
         actor: &str,
         clock: &Clock,
-    ) -> Result<Outcome, ProposeError> {
+    ) -> Result<CommandResult, ProposeError> {
         let (count, mut edits) = (edits.len() as u64, edits.into_iter().peekable());
         while let Some(first) = edits.next() {
             let size = |edit: &Edit| codec::size(edit).unwrap_or(usize::MAX);
@@ -82,7 +82,7 @@ impl Cluster {
         edits: Vec<Edit>,
         clock: &Clock,
         request: impl Fn(Command) -> Request,
-    ) -> Result<Outcome, ProposeError> {
+    ) -> Result<CommandResult, ProposeError> {
         let whole = request(Command::Batch(edits.clone()));
         if let Err(refusal) = self.check_budget(whole.id, &whole.command).await {
             return Ok(Err(refusal));
@@ -106,7 +106,7 @@ impl Cluster {
         actor: &str,
         clock: &Clock,
         command: Command,
-    ) -> Result<Outcome, ProposeError> {
+    ) -> Result<CommandResult, ProposeError> {
         let request = Request::new(random_id(), actor, clock(), command);
         match self.propose(request.clone()).await {
             Err(ProposeError::NoQuorum) => self.propose(request).await,

@@ -21,7 +21,7 @@ use std::net::SocketAddr;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 
-use mxfleet_state::{Command, CommandError, HostId, Outcome, Request, State};
+use mxfleet_state::{Command, CommandError, CommandResult, HostId, Request, State};
 use mxfleet_util::{UnixTime, random_id};
 use openraft::rt::WatchReceiver as _;
 use parking_lot::Mutex;
@@ -125,7 +125,7 @@ impl Cluster {
         actor: &str,
         now: UnixTime,
         command: impl Into<Command>,
-    ) -> Result<Outcome, ProposeError> {
+    ) -> Result<CommandResult, ProposeError> {
         self.propose(Request::new(random_id(), actor, now, command)).await
     }
 
@@ -140,7 +140,7 @@ impl Cluster {
     /// request. All other errors mean that nothing was changed: there is no quorum, Raft has
     /// stopped, the request is too large, or this host was removed. A command that the state
     /// refuses yields `Ok(Err(_))`.
-    pub fn propose(&self, request: Request) -> BoxFuture<'_, Result<Outcome, ProposeError>> {
+    pub fn propose(&self, request: Request) -> BoxFuture<'_, Result<CommandResult, ProposeError>> {
         Box::pin(async move {
             if let Err(refusal) = self.check_budget(request.id, &request.command).await {
                 return Ok(Err(refusal));

@@ -8,7 +8,7 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
-use mxfleet_state::{CommandError, HostId, Outcome, Request};
+use mxfleet_state::{CommandError, CommandResult, HostId, Request};
 use mxfleet_util::workers::{Supervisor, idle};
 use mxfleet_util::{Clock, codec};
 use openraft::ServerState;
@@ -241,7 +241,10 @@ pub(crate) struct Forwarder {
 }
 
 impl Forwarder {
-    pub(crate) async fn propose(&self, mut request: Request) -> Result<Outcome, ProposeError> {
+    pub(crate) async fn propose(
+        &self,
+        mut request: Request,
+    ) -> Result<CommandResult, ProposeError> {
         request.host = Some(self.node);
         checked_size(&request)?;
         let request = Arc::new(request);

@@ -1,6 +1,6 @@
 //! Applies log entries, so that a command that panics leaves a good state behind.
 
-use mxfleet_state::{CommandError, Outcome, Request, State};
+use mxfleet_state::{CommandError, CommandResult, Request, State};
 use mxfleet_util::codec::CodecError;
 use mxfleet_util::panics;
 use openraft::EntryPayload;
@@ -63,7 +63,7 @@ impl AppliedState {
         &mut self,
         entries: &[Entry],
         view: &View,
-        commands: impl Fn(&mut State, u64, &Batch) -> Option<Vec<Outcome>>,
+        commands: impl Fn(&mut State, u64, &Batch) -> Option<Vec<CommandResult>>,
     ) -> Vec<Outcomes> {
         let apply = |Entry { log_id, payload }: &Entry| {
             let outcomes = match payload {
@@ -92,7 +92,7 @@ fn read(batch: &Batch, view: &View) -> Result<Vec<Request>, CodecError> {
     Ok(requests)
 }
 
-fn apply(state: &mut State, index: u64, request: &Request) -> Outcome {
+fn apply(state: &mut State, index: u64, request: &Request) -> CommandResult {
     let outcome = state.apply(index, request);
     panics::failpoint("apply", || request.command.summary().unwrap_or_default());
     outcome
@@ -106,7 +106,7 @@ fn apply_isolated(
     batch: &Batch,
     view: &View,
     rule: OnFailure,
-) -> Result<Vec<Outcome>, HaltReason> {
+) -> Result<Vec<CommandResult>, HaltReason> {
     let skip = |why: String| match rule {
         OnFailure::Halt => Err(HaltReason::Entry { index, why }),
         OnFailure::Skip => {

@@ -22,7 +22,7 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use mxfleet_state::hosts::Hash;
-use mxfleet_state::{HostId, Outcome, Request};
+use mxfleet_state::{CommandResult, HostId, Request};
 use mxfleet_util::codec;
 use mxfleet_util::codec::{CodecError, Kind};
 use openraft::type_config::alias;
@@ -145,4 +145,4 @@ impl fmt::Display for Batch {
 
 /// The outcome of each request of a batch, in order; empty for Raft's own entries.
 #[derive(Debug, Clone, Default, PartialEq, Serialize, Deserialize)]
-pub(crate) struct Outcomes(pub(crate) Vec<Outcome>);
+pub(crate) struct Outcomes(pub(crate) Vec<CommandResult>);

@@ -7,7 +7,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use mxfleet_state::hosts::{Hash, NewHost};
-use mxfleet_state::{HostId, Outcome, Request};
+use mxfleet_state::{CommandResult, HostId, Request};
 use mxfleet_util::codec::{CodecError, Kind};
 use mxfleet_util::{UnixTime, codec};
 use openraft::raft::AppendEntriesRequest;
@@ -156,7 +156,7 @@ pub(crate) enum Answer {
     /// The proposed request was applied at this log index, with this outcome.
     Proposed {
         index: u64,
-        outcome: Outcome,
+        outcome: CommandResult,
     },
     Members(Vec<Progress>),
     Done,

@@ -9,7 +9,7 @@ use super::{Exemption, RecipientEvent};
 use crate::domains::address_of_key;
 use crate::recipients::record_known;
 use crate::table::TableCommand;
-use crate::{HostId, Outcome, Person, State, domain_of};
+use crate::{CommandResult, HostId, Person, State, domain_of};
 
 /// A change of the blacklist. Addresses have the domain as lowercase A-label, and the local part in
 /// NFC and case-folded.
@@ -54,7 +54,7 @@ pub enum BlacklistCommand {
 }
 
 impl TableCommand for BlacklistCommand {
-    fn apply(&self, state: &mut State) -> Outcome {
+    fn apply(&self, state: &mut State) -> CommandResult {
         let now = state.request_time;
         match self {
             Self::Report { node, id, events } => {
@@ -102,12 +102,12 @@ impl TableCommand for BlacklistCommand {
 
 /// Removes an address from the blacklist and drops its cached callout result. The next message
 /// causes a new callout, if the domain uses callouts.
-pub(crate) fn remove(state: &mut State, address: &str) -> Outcome {
+pub(crate) fn remove(state: &mut State, address: &str) -> CommandResult {
     let had_answer = state.answers.remove(address);
     Ok(state.blacklist.remove(address)?.max(u64::from(had_answer)))
 }
 
-fn set_frozen(state: &mut State, domain: &str, frozen: bool) -> Outcome {
+fn set_frozen(state: &mut State, domain: &str, frozen: bool) -> CommandResult {
     let now = state.request_time;
     let (policies, blacklist) = state.blacklist_mut();
     blacklist.set_frozen(policies, domain, frozen, now)

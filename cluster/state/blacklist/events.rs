@@ -5,7 +5,7 @@ use mxfleet_util::UnixTime;
 use super::leaf::{CLOCK_SKEW, History, RejectionTimes};
 use super::{Blacklist, MessageKey, Policies, RecipientEvent, is_address, local_part};
 use crate::domains::address_of_key;
-use crate::{CommandError, HostId, Outcome, domain_of};
+use crate::{CommandError, CommandResult, HostId, domain_of};
 
 /// The maximum number of trusted addresses in one domain. Without it, a server that accepts any
 /// address could fill the table.
@@ -27,7 +27,7 @@ impl Blacklist {
         now: UnixTime,
         (node, id): (HostId, u128),
         events: &[RecipientEvent],
-    ) -> Outcome {
+    ) -> CommandResult {
         if events.len() > EVENTS_MAX {
             return Err(CommandError::invalid("a report has at most 5000 events"));
         }

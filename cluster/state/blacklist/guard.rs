@@ -20,7 +20,7 @@ use serde::{Deserialize, Serialize};
 use super::ADDRESS_BYTES_MAX;
 use super::leaf::CLOCK_SKEW;
 use crate::table::{Table, save_fields, save_whole};
-use crate::{CommandError, Outcome};
+use crate::{CommandError, CommandResult};
 
 const DOMAINS_MAX: usize = 100_000;
 /// The number of rejected trusted recipients that freezes a domain of any size.
@@ -198,7 +198,7 @@ impl FreezeGuard {
         domain: &str,
         frozen: bool,
         (now, unfreeze_after): (UnixTime, Duration),
-    ) -> Outcome {
+    ) -> CommandResult {
         let was_frozen = self.is_frozen(domain, now, unfreeze_after);
         let since = self.frozen.get(domain).filter(|_| was_frozen).map(|f| f.since);
         let table = Arc::make_mut(&mut self.frozen);

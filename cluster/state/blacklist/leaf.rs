@@ -117,16 +117,16 @@ impl History {
 
 /// An address with its history, as parsed from a leaf.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub(crate) struct Record<'a> {
+pub(crate) struct AddressHistory<'a> {
     pub(crate) address: &'a str,
     pub(crate) history: History,
 }
 
 /// Returns the records of a leaf, in order of address.
-pub(crate) fn records(leaf: &[u8]) -> impl Iterator<Item = Record<'_>> {
+pub(crate) fn records(leaf: &[u8]) -> impl Iterator<Item = AddressHistory<'_>> {
     raw_records(leaf).map_while(|raw| {
         let address = std::str::from_utf8(raw.address).ok()?;
-        Some(Record { address, history: raw.history()? })
+        Some(AddressHistory { address, history: raw.history()? })
     })
 }
 

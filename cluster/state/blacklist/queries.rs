@@ -6,7 +6,7 @@ use std::time::Duration;
 use mxfleet_util::UnixTime;
 
 use super::guard::Guarded;
-use super::leaf::Record;
+use super::leaf::AddressHistory;
 use super::{
     Blacklist, BlacklistCounts, BlacklistEntry, Exemption, FrozenDomain, Policies,
     RejectedRecipient,
@@ -89,7 +89,7 @@ impl<'a> BlacklistView<'a> {
 
     fn rejected_recipient(
         self,
-        record: &Record<'a>,
+        record: &AddressHistory<'a>,
         now: UnixTime,
     ) -> Option<RejectedRecipient<'a>> {
         let rejected = record.history.valid_at(now).rejected;
@@ -102,7 +102,7 @@ impl<'a> BlacklistView<'a> {
     }
 
     /// Returns when the listing of an address ends, if it is blacklisted at `now`.
-    fn listed_until(self, record: &Record<'_>, now: UnixTime) -> Option<UnixTime> {
+    fn listed_until(self, record: &AddressHistory<'_>, now: UnixTime) -> Option<UnixTime> {
         let policy = self.policies.for_domain(domain_of(record.address));
         let until = policy.listed_until(&record.history.valid_at(now))?;
         (now < until && !self.table.is_allowed(record.address, now)).then_some(until)

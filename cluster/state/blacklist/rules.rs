@@ -8,7 +8,7 @@ use mxfleet_util::UnixTime;
 use super::guard::FreezeGuard;
 use super::{Exemption, Policies};
 use crate::table::{Table, save_fields};
-use crate::{CommandError, HostId, Outcome, domain_of};
+use crate::{CommandError, CommandResult, HostId, domain_of};
 
 const EXEMPT_MAX: usize = 100_000;
 const REASON_BYTES_MAX: usize = 200;
@@ -61,7 +61,7 @@ impl Rules {
         address: &str,
         exemption: Option<&Exemption>,
         now: UnixTime,
-    ) -> Outcome {
+    ) -> CommandResult {
         let exempt = Arc::make_mut(&mut self.exemptions);
         let Some(exemption) = exemption else {
             // The ended exemption is kept for a while, because rejections from before its end may

@@ -6,7 +6,7 @@ use std::io;
 use bytes::Bytes;
 use mxfleet_util::UnixTime;
 
-use super::leaf::{self, History, Record, RejectionTimes};
+use super::leaf::{self, AddressHistory, History, RejectionTimes};
 use super::leaves::{LEAF_COUNT, Leaves};
 use super::notes::Notes;
 use super::rules::Rules;
@@ -14,7 +14,7 @@ use super::{Exemption, Policies, check_address};
 use crate::collections::{Sharded, hash};
 use crate::parts::{Reader, Writer};
 use crate::table::Table;
-use crate::{Outcome, domain_of};
+use crate::{CommandResult, domain_of};
 
 /// The maximum number of addresses in the table. At the limit, each new address evicts an old one.
 const RECORDS_MAX: u64 = 12_000_000;
@@ -114,7 +114,7 @@ impl Default for Blacklist {
 }
 
 impl Blacklist {
-    pub(super) fn records(&self) -> impl Iterator<Item = Record<'_>> {
+    pub(super) fn records(&self) -> impl Iterator<Item = AddressHistory<'_>> {
         self.leaves.iter().flat_map(|(_, leaf)| leaf::records(leaf))
     }
 
@@ -232,7 +232,7 @@ impl Blacklist {
     }
 
     /// Takes an address off the blacklist by deleting its rejections.
-    pub(super) fn remove(&mut self, address: &str) -> Outcome {
+    pub(super) fn remove(&mut self, address: &str) -> CommandResult {
         check_address(address)?;
         Ok(u64::from(self.clear(address)))
     }
@@ -243,7 +243,7 @@ impl Blacklist {
         address: &str,
         exemption: Option<&Exemption>,
         now: UnixTime,
-    ) -> Outcome {
+    ) -> CommandResult {
         check_address(address)?;
         let changed = self.rules.set_exemption(address, exemption, now)?;
         if exemption.is_some() {
@@ -259,7 +259,7 @@ impl Blacklist {
         domain: &str,
         frozen: bool,
         now: UnixTime,
-    ) -> Outcome {
+    ) -> CommandResult {
         self.rules.guard.set(domain, frozen, (now, policies.unfreeze_after()))
     }
 

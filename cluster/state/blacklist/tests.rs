@@ -8,7 +8,7 @@ use mxfleet_util::testing::{EPOCH, at_ms};
 use super::events::TRUSTED_MAX;
 use super::table::Capacity;
 use super::*;
-use crate::Outcome;
+use crate::CommandResult;
 use crate::domains::{Domain, Domains};
 use crate::settings::Settings;
 
@@ -83,7 +83,7 @@ impl Bench {
         }
     }
 
-    fn freeze(&mut self, frozen: bool, now: UnixTime) -> Outcome {
+    fn freeze(&mut self, frozen: bool, now: UnixTime) -> CommandResult {
         let policies =
             Policies { default: DefaultPolicy::of(&self.settings), domains: &self.domains };
         self.table.set_frozen(policies, "acme.test", frozen, now)

@@ -5,7 +5,7 @@ use serde::{Deserialize, Serialize};
 
 use super::{Certificate, NextCertificate, check};
 use crate::table::TableCommand;
-use crate::{CommandError, Outcome, State};
+use crate::{CommandError, CommandResult, State};
 
 /// How many TTLs a key must be in DNS before its certificate is used.
 const TTLS_BEFORE_USE: u32 = 2;
@@ -47,7 +47,7 @@ pub enum CertificateCommand {
 }
 
 impl TableCommand for CertificateCommand {
-    fn apply(&self, state: &mut State) -> Outcome {
+    fn apply(&self, state: &mut State) -> CommandResult {
         let at = state.applied_index;
         state.all_or_nothing(|state| match self {
             Self::Put(certificate) => put(state, at, certificate),
@@ -71,7 +71,7 @@ impl TableCommand for CertificateCommand {
     }
 }
 
-fn put(state: &mut State, at: u64, new: &Certificate) -> Outcome {
+fn put(state: &mut State, at: u64, new: &Certificate) -> CommandResult {
     let now = state.clock;
     check(new, now)?;
     state.certificates().check_replacement(&new.id(), Some(new), now)?;
@@ -85,7 +85,7 @@ fn put(state: &mut State, at: u64, new: &Certificate) -> Outcome {
 
 /// Removes the waiting certificate with the ID `name`, or the certificate in use if none is
 /// waiting.
-fn remove(state: &mut State, at: u64, name: &str) -> Outcome {
+fn remove(state: &mut State, at: u64, name: &str) -> CommandResult {
     if state.certificates.remove_waiting(name) {
         return Ok(1);
     }
@@ -97,7 +97,7 @@ fn remove(state: &mut State, at: u64, name: &str) -> Outcome {
     Ok(1)
 }
 
-fn record_fault(state: &mut State, name: &str, text: Option<&str>) -> Outcome {
+fn record_fault(state: &mut State, name: &str, text: Option<&str>) -> CommandResult {
     let names = &state.names;
     let is_in_use = |name: &str| names.get(name).is_some_and(|row| !row.is_removed());
     if !is_in_use(name) {
@@ -107,7 +107,12 @@ fn record_fault(state: &mut State, name: &str, text: Option<&str>) -> Outcome {
     Ok(state.certificates.record_fault(name, text, state.clock))
 }
 
-fn set_key_in_dns(state: &mut State, name: &str, key_hash: &[u8; 32], is_in_dns: bool) -> Outcome {
+fn set_key_in_dns(
+    state: &mut State,
+    name: &str,
+    key_hash: &[u8; 32],
+    is_in_dns: bool,
+) -> CommandResult {
     let next = require_waiting(state, name, key_hash)?;
     let starts_at = is_in_dns.then(|| {
         let expired_at = state.certificates().tlsa_expired_at(&next.certificate, TTLS_BEFORE_USE);
@@ -118,7 +123,7 @@ fn set_key_in_dns(state: &mut State, name: &str, key_hash: &[u8; 32], is_in_dns:
     Ok(changed.into())
 }
 
-fn set_keys_out_of_dns(state: &mut State, names: &[String]) -> Outcome {
+fn set_keys_out_of_dns(state: &mut State, names: &[String]) -> CommandResult {
     if state.certificates().publishes_tlsa() {
         return Err(CommandError::conflict("the fleet publishes TLSA records again"));
     }
@@ -133,7 +138,7 @@ fn set_keys_out_of_dns(state: &mut State, names: &[String]) -> Outcome {
     Ok(changed)
 }
 
-fn activate(state: &mut State, at: u64, name: &str, key_hash: &[u8; 32]) -> Outcome {
+fn activate(state: &mut State, at: u64, name: &str, key_hash: &[u8; 32]) -> CommandResult {
     let next = require_waiting(state, name, key_hash)?.clone();
     if let Some(error) = state.certificates().why_waiting(&next, state.clock) {
         return Err(error);

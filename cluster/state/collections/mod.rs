@@ -6,5 +6,5 @@ mod staging;
 
 pub(crate) use ring::Ring;
 pub use sharded::mix;
-pub(crate) use sharded::{Row, Sharded, hash};
+pub(crate) use sharded::{Sharded, VersionedRow, hash};
 pub(crate) use staging::Staging;

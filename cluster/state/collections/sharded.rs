@@ -90,13 +90,13 @@ pub(crate) fn hash(seed: u64, bytes: &[u8]) -> u64 {
 
 /// One row: its key, the log index of its last change, and its value.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
-pub(crate) struct Row<K, V> {
+pub(crate) struct VersionedRow<K, V> {
     pub(crate) key: K,
     pub(crate) version: u64,
     pub(crate) value: V,
 }
 
-type Slot<K, V> = (u64, Row<K, V>);
+type Slot<K, V> = (u64, VersionedRow<K, V>);
 type Leaf<K, V> = Arc<[Slot<K, V>]>;
 type Branch<K, V> = Arc<Vec<Leaf<K, V>>>;
 
@@ -142,7 +142,7 @@ impl<K: ShardKey + Clone, V: Clone> Sharded<K, V> {
         Arc::ptr_eq(&self.root, &other.root)
     }
 
-    pub(crate) fn get<Q>(&self, key: &Q) -> Option<&Row<K, V>>
+    pub(crate) fn get<Q>(&self, key: &Q) -> Option<&VersionedRow<K, V>>
     where
         K: Borrow<Q>,
         Q: ShardKey + ?Sized,
@@ -155,11 +155,11 @@ impl<K: ShardKey + Clone, V: Clone> Sharded<K, V> {
     }
 
     /// Inserts a row, and returns the row that it replaces.
-    pub(crate) fn put(&mut self, key: K, version: u64, value: V) -> Option<Row<K, V>> {
+    pub(crate) fn put(&mut self, key: K, version: u64, value: V) -> Option<VersionedRow<K, V>> {
         let hash = key.shard_hash(self.seed);
         let leaf = self.leaf_mut(hash)?;
         let found = find::<K, V, K>(leaf, hash, &key);
-        let slot = (hash, Row { key, version, value });
+        let slot = (hash, VersionedRow { key, version, value });
         match found {
             Ok(at) => Arc::make_mut(leaf).get_mut(at).map(|old| std::mem::replace(old, slot).1),
             Err(at) => {
@@ -172,7 +172,7 @@ impl<K: ShardKey + Clone, V: Clone> Sharded<K, V> {
         }
     }
 
-    pub(crate) fn remove<Q>(&mut self, key: &Q) -> Option<Row<K, V>>
+    pub(crate) fn remove<Q>(&mut self, key: &Q) -> Option<VersionedRow<K, V>>
     where
         K: Borrow<Q>,
         Q: ShardKey + ?Sized,
@@ -205,7 +205,7 @@ impl<K: ShardKey + Clone, V: Clone> Sharded<K, V> {
 
     /// Returns all rows in order of key. Each call sorts them, so use it only for listings and
     /// snapshots.
-    pub(crate) fn sorted(&self) -> Vec<&Row<K, V>> {
+    pub(crate) fn sorted(&self) -> Vec<&VersionedRow<K, V>> {
         let mut rows = Vec::with_capacity(self.len);
         for branch in self.root.iter() {
             if rows.len() == self.len {
@@ -224,8 +224,8 @@ impl<K: ShardKey + Clone, V: Clone> Sharded<K, V> {
     pub(crate) fn first(
         &self,
         count: usize,
-        is_wanted: impl Fn(&Row<K, V>) -> bool,
-    ) -> Vec<&Row<K, V>> {
+        is_wanted: impl Fn(&VersionedRow<K, V>) -> bool,
+    ) -> Vec<&VersionedRow<K, V>> {
         let slots = self.root.iter().flat_map(|branch| branch.iter()).flat_map(|leaf| leaf.iter());
         let mut rows: Vec<_> = slots.map(|slot| &slot.1).filter(|row| is_wanted(row)).collect();
         if count < rows.len() {
@@ -291,7 +291,7 @@ where
     }
 
     fn load(&mut self, input: &mut Reader<'_>) -> io::Result<()> {
-        input.rows(|Row { key, version, value }| drop(self.put(key, version, value)))
+        input.rows(|VersionedRow { key, version, value }| drop(self.put(key, version, value)))
     }
 }
 

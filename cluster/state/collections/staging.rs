@@ -9,7 +9,7 @@ use serde::{Deserialize, Serialize};
 
 use crate::parts::{Reader, Writer};
 use crate::table::Table;
-use crate::{CommandError, Outcome};
+use crate::{CommandError, CommandResult};
 
 /// The maximum number of unfinished imports of one customer. `ROWS_MAX` limits their rows.
 const IMPORTS_MAX: usize = 16;
@@ -86,7 +86,13 @@ impl<T: Clone + PartialEq> Staging<T> {
 
     /// Adds part number `part`, counted from 0, to an import. The outcome is the part's number of
     /// rows.
-    pub(crate) fn stage(&mut self, customer: &str, import: u128, part: u32, rows: &[T]) -> Outcome {
+    pub(crate) fn stage(
+        &mut self,
+        customer: &str,
+        import: u128,
+        part: u32,
+        rows: &[T],
+    ) -> CommandResult {
         let open = Arc::make_mut(&mut self.open);
 
         let existing = open.get(&import).and_then(|import| import.parts.get(part as usize));

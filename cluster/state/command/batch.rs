@@ -9,7 +9,7 @@ use crate::senders::SenderCommand;
 use crate::settings::SettingCommand;
 use crate::sources::SourceCommand;
 use crate::table::TableCommand;
-use crate::{Command, CommandError, Outcome, RowKey, State, sources};
+use crate::{Command, CommandError, CommandResult, RowKey, State, sources};
 
 /// The number of recipients in each part of an uploaded list. A recipient has about 12 bytes, and
 /// 255 at most.
@@ -110,13 +110,17 @@ pub(super) fn since(edits: &[Edit]) -> u16 {
 
 /// Applies the commands of a batch in order, until one is refused. The outcome is the number of
 /// commands.
-pub(crate) fn apply(state: &mut State, edits: &[Edit]) -> Outcome {
+pub(crate) fn apply(state: &mut State, edits: &[Edit]) -> CommandResult {
     commands(edits).try_for_each(|command| state.change(&command).map(drop))?;
     Ok(edits.len() as u64)
 }
 
 /// Applies a batch of `mxfleet apply` with `source`, which may change only its own rows.
-pub(crate) fn apply_for_source(state: &mut State, source: Option<&str>, edits: &[Edit]) -> Outcome {
+pub(crate) fn apply_for_source(
+    state: &mut State,
+    source: Option<&str>,
+    edits: &[Edit],
+) -> CommandResult {
     sources::on_behalf_of(state, source, |state| {
         for command in commands(edits) {
             let is_adoption = matches!(command, Command::Source(SourceCommand::Adopt(_)));

@@ -4,7 +4,7 @@ use serde::{Deserialize, Serialize};
 
 use super::{Customer, CustomerStatus};
 use crate::table::{Table, TableCommand};
-use crate::{CommandError, Outcome, RowKey, State, mta_sts, names};
+use crate::{CommandError, CommandResult, RowKey, State, mta_sts, names};
 
 /// A command that adds, changes or removes a customer.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
@@ -41,7 +41,7 @@ pub enum CustomerCommand {
 }
 
 impl TableCommand for CustomerCommand {
-    fn apply(&self, state: &mut State) -> Outcome {
+    fn apply(&self, state: &mut State) -> CommandResult {
         let at = state.applied_index;
         match self {
             Self::Add(customer) => {
@@ -111,7 +111,7 @@ impl CustomerCommand {
     }
 }
 
-fn remove(state: &mut State, id: &str) -> Outcome {
+fn remove(state: &mut State, id: &str) -> CommandResult {
     if let Some(domain) = state.domains.of_customer(id).next() {
         return Err(CommandError::conflict(format!(
             "customer {id} still has domain {}; remove its domains first",

@@ -11,7 +11,7 @@ use serde::{Deserialize, Serialize};
 
 use crate::collections::Sharded;
 use crate::table::{Table, save_fields};
-use crate::{CommandError, Outcome, OwnerId, State};
+use crate::{CommandError, CommandResult, OwnerId, State};
 
 const ID_BYTES_MAX: usize = 64;
 const ID_RULE: &str = "a customer ID is 1 to 64 lowercase letters, digits and hyphens";
@@ -130,7 +130,7 @@ impl Customers {
         })
     }
 
-    fn add(&mut self, at: u64, customer: &Customer, now: UnixTime) -> Outcome {
+    fn add(&mut self, at: u64, customer: &Customer, now: UnixTime) -> CommandResult {
         check(customer)?;
         if self.get(&customer.id).is_some() {
             return Err(CommandError::conflict(format!("customer {} already exists", customer.id)));
@@ -147,7 +147,7 @@ impl Customers {
         id: &str,
         name: Option<&str>,
         contacts: Option<&[String]>,
-    ) -> Outcome {
+    ) -> CommandResult {
         let mut customer = self.require(id)?.clone();
         if let Some(name) = name {
             customer.name = name.to_owned();
@@ -159,19 +159,19 @@ impl Customers {
         self.put(at, customer)
     }
 
-    fn set_status(&mut self, at: u64, id: &str, status: CustomerStatus) -> Outcome {
+    fn set_status(&mut self, at: u64, id: &str, status: CustomerStatus) -> CommandResult {
         let customer = self.require(id)?.clone();
         self.put(at, Customer { status, ..customer })
     }
 
-    fn remove(&mut self, id: &str) -> Outcome {
+    fn remove(&mut self, id: &str) -> CommandResult {
         self.require(id)?;
         self.rows.remove(id);
         self.owners.remove(id);
         Ok(1)
     }
 
-    fn put(&mut self, at: u64, customer: Customer) -> Outcome {
+    fn put(&mut self, at: u64, customer: Customer) -> CommandResult {
         self.rows.put(customer.id.as_str().into(), at, Arc::new(customer));
         Ok(1)
     }

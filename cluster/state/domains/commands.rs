@@ -6,7 +6,7 @@ use super::options::version_needed;
 use super::ownership::end_period;
 use super::{Domain, DomainChange, ReturnPath};
 use crate::table::TableCommand;
-use crate::{CommandError, Outcome, RowKey, State};
+use crate::{CommandError, CommandResult, RowKey, State};
 
 /// A command that adds, changes or removes a domain.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
@@ -33,7 +33,7 @@ pub enum DomainCommand {
 }
 
 impl TableCommand for DomainCommand {
-    fn apply(&self, state: &mut State) -> Outcome {
+    fn apply(&self, state: &mut State) -> CommandResult {
         let at = state.applied_index;
         match self {
             Self::Add(row) => add(state, at, row),
@@ -82,7 +82,7 @@ impl DomainCommand {
     }
 }
 
-fn add(state: &mut State, at: u64, row: &Domain) -> Outcome {
+fn add(state: &mut State, at: u64, row: &Domain) -> CommandResult {
     let name = &row.name;
     if let Some(Domain { customer, .. }) = state.domains.get(name) {
         let why = format!("domain {name} already belongs to customer {customer}");
@@ -97,7 +97,7 @@ fn add(state: &mut State, at: u64, row: &Domain) -> Outcome {
 
 /// Applies `change` to the domain `name`. If the domain moves to another customer, its aliases move
 /// too.
-fn set(state: &mut State, at: u64, name: &str, change: &DomainChange) -> Outcome {
+fn set(state: &mut State, at: u64, name: &str, change: &DomainChange) -> CommandResult {
     let old = state.domains.require(name)?;
     let row = change.applied_to(old)?;
     if row == *old {
@@ -124,7 +124,7 @@ fn set(state: &mut State, at: u64, name: &str, change: &DomainChange) -> Outcome
     })
 }
 
-fn put(state: &mut State, at: u64, mut row: Domain) -> Outcome {
+fn put(state: &mut State, at: u64, mut row: Domain) -> CommandResult {
     state.customers.require(&row.customer)?;
     row.check()?;
     row.owner = state.customers.owner(&row.customer);

@@ -33,10 +33,10 @@ use rpds::RedBlackTreeSetSync;
 pub use senders::SenderRules;
 pub use smtp::{Extension, Extensions, ParseExtensionsError, SmtpOptions};
 
-use crate::collections::{Row, Sharded};
+use crate::collections::{Sharded, VersionedRow};
 use crate::parts::{Reader, Writer};
 use crate::table::Table;
-use crate::{CommandError, Outcome, State};
+use crate::{CommandError, CommandResult, State};
 
 /// The table of domains.
 #[derive(Debug, Clone, Default)]
@@ -67,7 +67,7 @@ impl Table for Domains {
     }
 
     fn load(&mut self, input: &mut Reader<'_>) -> io::Result<()> {
-        input.rows(|row: Row<String, Domain>| self.store(row.version, row.value))?;
+        input.rows(|row: VersionedRow<String, Domain>| self.store(row.version, row.value))?;
         self.former.load(input)
     }
 }
@@ -159,7 +159,7 @@ impl Domains {
         self.get(name).ok_or_else(|| CommandError::not_found(format!("there is no domain {name}")))
     }
 
-    fn remove(&mut self, name: &str) -> Outcome {
+    fn remove(&mut self, name: &str) -> CommandResult {
         self.require(name)?;
         self.check_no_aliases(name, "be removed")?;
         if let Some(old) = self.rows.remove(name) {
@@ -173,7 +173,7 @@ impl Domains {
     }
 
     /// Gives a domain's row the new version `at`, because its recipient list has changed.
-    pub(super) fn touch(&mut self, at: u64, name: &str) -> Outcome {
+    pub(super) fn touch(&mut self, at: u64, name: &str) -> CommandResult {
         let domain = self.require(name)?.clone();
         self.put(at, domain)
     }
@@ -192,7 +192,7 @@ impl Domains {
         }
     }
 
-    fn put(&mut self, at: u64, domain: Domain) -> Outcome {
+    fn put(&mut self, at: u64, domain: Domain) -> CommandResult {
         self.budgets.check_row(self.get(&domain.name), &domain)?;
         self.store(at, domain);
         Ok(1)

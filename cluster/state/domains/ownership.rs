@@ -16,7 +16,7 @@ use mxfleet_util::{Added, UnixTime};
 use super::lookup::parents;
 use super::subdomains::Subdomains;
 use super::{Domain, Domains};
-use crate::collections::{Row, Sharded};
+use crate::collections::{Sharded, VersionedRow};
 use crate::parts::{Reader, Writer};
 use crate::table::Table;
 use crate::{OwnerId, State};
@@ -78,7 +78,7 @@ impl Table for FormerOwners {
     }
 
     fn load(&mut self, input: &mut Reader<'_>) -> io::Result<()> {
-        input.rows(|row: Row<String, _>| self.put(&row.key, row.value))
+        input.rows(|row: VersionedRow<String, _>| self.put(&row.key, row.value))
     }
 }
 

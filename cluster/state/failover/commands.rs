@@ -9,7 +9,7 @@ use serde::{Deserialize, Serialize};
 use super::{Failover, Health};
 use crate::names::{MxName, edit};
 use crate::table::TableCommand;
-use crate::{CommandError, HostId, Outcome, State};
+use crate::{CommandError, CommandResult, HostId, State};
 
 /// A command that records a host's health for failover, or moves its MX names away or back.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
@@ -28,7 +28,7 @@ pub enum FailoverCommand {
 }
 
 impl TableCommand for FailoverCommand {
-    fn apply(&self, state: &mut State) -> Outcome {
+    fn apply(&self, state: &mut State) -> CommandResult {
         state.all_or_nothing(|state| match self {
             Self::Observe { host, health } => observe(state, host, *health),
             Self::Leave { host, moves } => move_names_away(state, host, moves),
@@ -52,7 +52,7 @@ impl TableCommand for FailoverCommand {
     }
 }
 
-fn observe(state: &mut State, host: &str, health: Health) -> Outcome {
+fn observe(state: &mut State, host: &str, health: Health) -> CommandResult {
     let (id, since) = (state.hosts.require(host)?.id, state.clock);
     let new = Failover {
         health,
@@ -68,7 +68,7 @@ fn observe(state: &mut State, host: &str, health: Health) -> Outcome {
     Ok(1)
 }
 
-fn move_names_away(state: &mut State, host: &str, moves: &[(String, String)]) -> Outcome {
+fn move_names_away(state: &mut State, host: &str, moves: &[(String, String)]) -> CommandResult {
     let (id, now) = (state.hosts.require(host)?.id, state.clock);
     if !state.is_lost_or_failing(id) {
         return Err(CommandError::conflict(format!("host {host} is not lost or failing")));
@@ -88,7 +88,7 @@ fn move_names_away(state: &mut State, host: &str, moves: &[(String, String)]) ->
     Ok(moves.len() as u64)
 }
 
-fn return_names(state: &mut State, host: &str) -> Outcome {
+fn return_names(state: &mut State, host: &str) -> CommandResult {
     let (id, now) = (require_available(state, host)?, state.clock);
     let row = row_of(state, id, host)?;
     let names = std::mem::take(&mut row.names);

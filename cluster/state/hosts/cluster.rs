@@ -7,7 +7,7 @@ use serde::{Deserialize, Serialize};
 
 use super::{Host, HostState, NewHost, Presence};
 use crate::table::TableCommand;
-use crate::{CommandError, HostId, Outcome, State};
+use crate::{CommandError, CommandResult, HostId, State};
 
 /// A command that changes the cluster's membership, version or keys.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
@@ -85,7 +85,7 @@ pub enum ClusterCommand {
 }
 
 impl TableCommand for ClusterCommand {
-    fn apply(&self, state: &mut State) -> Outcome {
+    fn apply(&self, state: &mut State) -> CommandResult {
         let now = state.clock;
         match self {
             Self::Bootstrap { host, seed } => {
@@ -155,7 +155,7 @@ pub struct Resealed {
     pub after: Vec<u8>,
 }
 
-fn remove(state: &mut State, name: &str, force: bool) -> Outcome {
+fn remove(state: &mut State, name: &str, force: bool) -> CommandResult {
     prepare_removal(state, name, force)?;
     let id = state.hosts.require(name)?.id;
     state.save_tenures(|host| host == id);

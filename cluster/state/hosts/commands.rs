@@ -9,7 +9,7 @@ use super::drain::{move_names, resume};
 use super::{Drain, Host, HostState, Hosts, MovedName};
 use crate::names::MxName;
 use crate::table::TableCommand;
-use crate::{CommandError, HostId, Outcome, State};
+use crate::{CommandError, CommandResult, HostId, State};
 
 const ZONE_BYTES_MAX: usize = 64;
 
@@ -98,7 +98,7 @@ pub enum HostCommand {
 }
 
 impl TableCommand for HostCommand {
-    fn apply(&self, state: &mut State) -> Outcome {
+    fn apply(&self, state: &mut State) -> CommandResult {
         match self {
             Self::Set { name, addresses } => set_addresses(state, name, addresses),
             Self::SetOutbound { name, addresses } => state.hosts.set_outbound(name, addresses),
@@ -147,7 +147,7 @@ impl TableCommand for HostCommand {
     }
 }
 
-fn set_addresses(state: &mut State, name: &str, addresses: &[IpAddr]) -> Outcome {
+fn set_addresses(state: &mut State, name: &str, addresses: &[IpAddr]) -> CommandResult {
     let id = state.hosts.require(name)?.id;
     state.hosts.check_addresses(id, addresses)?;
     let now = state.clock;
@@ -166,7 +166,7 @@ fn drain(
     name: &str,
     deadline: Option<UnixTime>,
     moves: &[(String, String)],
-) -> Outcome {
+) -> CommandResult {
     if deadline.is_some_and(|deadline| deadline <= state.clock) {
         return Err(CommandError::invalid("the deadline is in the past"));
     }
@@ -193,7 +193,7 @@ fn drain(
 }
 
 /// Retires a host whose drain is complete.
-fn retire(state: &mut State, name: &str) -> Outcome {
+fn retire(state: &mut State, name: &str) -> CommandResult {
     let host = state.hosts.require(name)?;
     let id = host.id;
     let HostState::Draining(drain) = &host.state else {
@@ -232,7 +232,7 @@ fn retire(state: &mut State, name: &str) -> Outcome {
     set_retired(state, id, moved, true)
 }
 
-fn retire_by_force(state: &mut State, name: &str, moves: &[(String, String)]) -> Outcome {
+fn retire_by_force(state: &mut State, name: &str, moves: &[(String, String)]) -> CommandResult {
     let host = state.hosts.require(name)?;
     let id = host.id;
     let mut moved = match &host.state {
@@ -248,14 +248,14 @@ fn retire_by_force(state: &mut State, name: &str, moves: &[(String, String)]) ->
     set_retired(state, id, moved, false)
 }
 
-fn set_retired(state: &mut State, id: HostId, moved: Vec<MovedName>, empty: bool) -> Outcome {
+fn set_retired(state: &mut State, id: HostId, moved: Vec<MovedName>, empty: bool) -> CommandResult {
     let (at, since_index) = (state.clock, state.applied_index);
     let retired = HostState::Retired { at, moved, empty, since_index };
     state.hosts.edit(id, |host| host.state = retired)
 }
 
 impl Hosts {
-    fn set_zone(&mut self, name: &str, zone: Option<&str>) -> Outcome {
+    fn set_zone(&mut self, name: &str, zone: Option<&str>) -> CommandResult {
         let id = self.require(name)?.id;
         let is_valid = |zone: &str| {
             (1..=ZONE_BYTES_MAX).contains(&zone.len()) && zone.bytes().all(|b| b.is_ascii_graphic())
@@ -269,7 +269,12 @@ impl Hosts {
     }
 
     /// Changes the deadline of a host's ongoing drain.
-    fn set_deadline(&mut self, id: HostId, name: &str, deadline: Option<UnixTime>) -> Outcome {
+    fn set_deadline(
+        &mut self,
+        id: HostId,
+        name: &str,
+        deadline: Option<UnixTime>,
+    ) -> CommandResult {
         if deadline.is_none() {
             return Err(CommandError::conflict(format!(
                 "host {name} is being drained already; --watch shows the progress, --deadline \
@@ -286,7 +291,7 @@ impl Hosts {
     /// Records the size of a host's queue. A report may arrive after the host resumed and accepted
     /// mail again, so it is ignored unless the host had applied its current drain or retirement
     /// when it counted.
-    fn record_queue_size(&mut self, id: HostId, messages: u64, applied: u64) -> Outcome {
+    fn record_queue_size(&mut self, id: HostId, messages: u64, applied: u64) -> CommandResult {
         let mut changed = 0;
         self.edit(id, |host| match &mut host.state {
             HostState::Draining(drain) if applied >= drain.since_index => {

@@ -2,7 +2,7 @@
 
 use super::{Drain, Host, HostState, MovedName};
 use crate::names::{MxName, NameStage, PendingMove, edit};
-use crate::{CommandError, HostId, Outcome, State};
+use crate::{CommandError, CommandResult, HostId, State};
 
 /// Moves all MX names away from a host. `moves` must have a new host for each name.
 pub(super) fn move_names(
@@ -67,7 +67,7 @@ fn expedite_moves(state: &mut State, id: HostId) -> Result<Vec<MovedName>, Comma
 
 /// Puts a host back in service, with the MX names that it had. Returns 0 if it is in service
 /// already.
-pub(super) fn resume(state: &mut State, name: &str) -> Outcome {
+pub(super) fn resume(state: &mut State, name: &str) -> CommandResult {
     let host = state.hosts.require(name)?;
     let id = host.id;
     let moved = match &host.state {
@@ -85,7 +85,7 @@ pub(super) fn resume(state: &mut State, name: &str) -> Outcome {
 
 /// Undoes a drain's move of one MX name when the host resumes, unless the name was moved again in
 /// the meantime.
-fn return_name(state: &mut State, id: HostId, host: &str, moved: MovedName) -> Outcome {
+fn return_name(state: &mut State, id: HostId, host: &str, moved: MovedName) -> CommandResult {
     let MovedName { name, was_here, before, home, to } = moved;
     let now = state.clock;
     let Some(row) = state.names.get(&name) else { return Ok(0) };

@@ -7,7 +7,7 @@ use mxfleet_util::UnixTime;
 use serde::{Deserialize, Serialize};
 
 use super::{Hash, Host, HostState, Hosts, NewHost, NodeAddress, Outbound};
-use crate::{CommandError, HostId, Outcome};
+use crate::{CommandError, CommandResult, HostId};
 
 const NAME_BYTES_MAX: usize = 63;
 const VERSION_BYTES_MAX: usize = 64;
@@ -62,7 +62,7 @@ impl Hosts {
         name: &str,
         expires_at: UnixTime,
         now: UnixTime,
-    ) -> Outcome {
+    ) -> CommandResult {
         check_name(name)?;
         if self.named(name).is_some() {
             return Err(CommandError::conflict(format!(
@@ -146,7 +146,7 @@ impl Hosts {
         address: &str,
         version: &str,
         protocol_version: u16,
-    ) -> Outcome {
+    ) -> CommandResult {
         check_address(address)?;
         check_version(version)?;
         let is_current = self.get(id).is_some_and(|host| {

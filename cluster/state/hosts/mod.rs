@@ -34,7 +34,7 @@ pub use state::{Drain, HostState, MovedName};
 pub use version::version_of;
 
 use crate::table::{Table, save_whole};
-use crate::{CommandError, HostId, Outcome, State};
+use crate::{CommandError, CommandResult, HostId, State};
 
 const AUTHORITY_BYTES_MAX: usize = 4096;
 /// The number of host IDs that a recovered or restored fleet skips: hosts that joined after the
@@ -249,7 +249,7 @@ impl Hosts {
     }
 
     /// Replaces the fleet's CA, and deletes all join tokens, because they refer to the old CA.
-    fn replace_authority(&mut self, certificate: &[u8]) -> Outcome {
+    fn replace_authority(&mut self, certificate: &[u8]) -> CommandResult {
         if certificate.len() > AUTHORITY_BYTES_MAX {
             return Err(CommandError::invalid("the CA certificate is longer than 4096 bytes"));
         }
@@ -258,13 +258,13 @@ impl Hosts {
         Ok(1)
     }
 
-    fn edit(&mut self, id: HostId, change: impl FnOnce(&mut Host)) -> Outcome {
+    fn edit(&mut self, id: HostId, change: impl FnOnce(&mut Host)) -> CommandResult {
         let host = Arc::make_mut(&mut self.rows).get_mut(&id);
         change(host.ok_or_else(|| CommandError::not_found(format!("no host has the ID {id}")))?);
         Ok(1)
     }
 
-    fn remove(&mut self, name: &str) -> Outcome {
+    fn remove(&mut self, name: &str) -> CommandResult {
         let host = self.require(name)?;
         let (id, state) = (host.id, &host.state);
         if self.rows.len() == 1 {

@@ -12,7 +12,7 @@ use serde::{Deserialize, Serialize};
 use super::{Host, HostState, Hosts};
 use crate::names::ADDRESSES_MAX;
 use crate::text::is_host_name;
-use crate::{CommandError, HostId, Outcome, State, settings};
+use crate::{CommandError, CommandResult, HostId, State, settings};
 
 /// The number of published delivery addresses at which those that no host uses anymore are
 /// forgotten.
@@ -91,7 +91,11 @@ impl Hosts {
 
     /// Records that the announcement made at the time `at` has reached the customer `until`. `None`
     /// ends the announcement.
-    pub(super) fn advance_announcement(&mut self, at: UnixTime, until: Option<&str>) -> Outcome {
+    pub(super) fn advance_announcement(
+        &mut self,
+        at: UnixTime,
+        until: Option<&str>,
+    ) -> CommandResult {
         let Some(open) = self.announcement.as_mut().filter(|open| open.at == at) else {
             return Ok(0);
         };
@@ -129,13 +133,13 @@ impl Hosts {
     }
 
     /// Lets MX names point to host `id` without advance notice of its addresses to customers.
-    pub(super) fn exempt_from_notice(&mut self, id: HostId) -> Outcome {
+    pub(super) fn exempt_from_notice(&mut self, id: HostId) -> CommandResult {
         self.edit(id, |host| host.outbound.is_exempt = true)
     }
 
     /// Exempts all hosts from the advance notice of their addresses. A fleet without MX names gets
     /// no mail through customers' MX records, so its first names may point to any host.
-    pub(crate) fn exempt_all_from_notice(&mut self) -> Outcome {
+    pub(crate) fn exempt_all_from_notice(&mut self) -> CommandResult {
         let ids: Vec<HostId> = self.rows.keys().copied().collect();
         ids.into_iter().try_fold(0, |changed, id| Ok(changed + self.exempt_from_notice(id)?))
     }
@@ -146,7 +150,7 @@ impl Hosts {
         id: HostId,
         hostname: &str,
         addresses: &[IpAddr],
-    ) -> Outcome {
+    ) -> CommandResult {
         if !is_host_name(hostname) || addresses.len() > ADDRESSES_MAX {
             return Err(CommandError::invalid("the host name or the addresses are invalid"));
         }
@@ -156,7 +160,7 @@ impl Hosts {
         })
     }
 
-    pub(super) fn set_outbound(&mut self, name: &str, addresses: &[IpAddr]) -> Outcome {
+    pub(super) fn set_outbound(&mut self, name: &str, addresses: &[IpAddr]) -> CommandResult {
         if addresses.len() > ADDRESSES_MAX {
             return Err(CommandError::invalid("a host has at most 16 addresses"));
         }
@@ -167,7 +171,10 @@ impl Hosts {
 
 impl State {
     /// Applies `change` to the hosts, then publishes and announces any new delivery addresses.
-    pub(crate) fn change_hosts(&mut self, change: impl FnOnce(&mut Self) -> Outcome) -> Outcome {
+    pub(crate) fn change_hosts(
+        &mut self,
+        change: impl FnOnce(&mut Self) -> CommandResult,
+    ) -> CommandResult {
         let addresses = |hosts: &Hosts| {
             hosts
                 .with_delivery_addresses()
@@ -276,7 +283,7 @@ mod tests {
     use crate::settings::SettingCommand;
     use crate::{Command, Request};
 
-    fn apply(state: &mut State, at: UnixTime, command: impl Into<Command>) -> Outcome {
+    fn apply(state: &mut State, at: UnixTime, command: impl Into<Command>) -> CommandResult {
         let index = state.applied_index() + 1;
         state.apply(index, &Request::new(index.into(), "test", at, command))
     }

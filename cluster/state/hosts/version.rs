@@ -13,7 +13,7 @@ use serde::Serialize;
 use strum::EnumProperty;
 
 use super::Hosts;
-use crate::{CommandError, Outcome};
+use crate::{CommandError, CommandResult};
 
 /// Returns the cluster version that a value of an enum declares with `#[strum(props(since = 19))]`,
 /// or 0 if it declares none.
@@ -86,7 +86,7 @@ impl Hosts {
     }
 
     /// Raises the cluster version to `to`, provided that all hosts understand that version.
-    pub(super) fn raise_version(&mut self, to: u16) -> Outcome {
+    pub(super) fn raise_version(&mut self, to: u16) -> CommandResult {
         let Some(version) = self.version else {
             return Err(CommandError::invalid("the fleet has no host yet"));
         };
@@ -176,13 +176,13 @@ mod tests {
             fleet
         }
 
-        fn apply(&mut self, command: Command) -> Outcome {
+        fn apply(&mut self, command: Command) -> CommandResult {
             let index = self.0.applied_index() + 1;
             self.0
                 .apply(index, &Request::new(index.into(), "ops", UnixTime::from_ms(index), command))
         }
 
-        fn join(&mut self, name: &str, protocol_version: u16) -> Outcome {
+        fn join(&mut self, name: &str, protocol_version: u16) -> CommandResult {
             let (hash, token) = ([9; 32], [9; 32]);
             let expires_at = self.0.clock + SECOND;
             self.apply(Command::Cluster(ClusterCommand::IssueToken {
@@ -197,7 +197,7 @@ mod tests {
             }))
         }
 
-        fn announce(&mut self, id: HostId, protocol_version: u16) -> Outcome {
+        fn announce(&mut self, id: HostId, protocol_version: u16) -> CommandResult {
             let host = host("", protocol_version);
             let (address, version) = (host.address, host.version);
             self.apply(Command::Cluster(ClusterCommand::Announce {
@@ -209,7 +209,7 @@ mod tests {
         }
     }
 
-    fn text(outcome: Outcome) -> String {
+    fn text(outcome: CommandResult) -> String {
         outcome.unwrap_err().to_string()
     }
 

@@ -12,7 +12,7 @@ use super::{
 use crate::hosts::version_of;
 use crate::table::TableCommand;
 use crate::text::shorten_reply;
-use crate::{CommandError, HostId, Outcome, State};
+use crate::{CommandError, CommandResult, HostId, State};
 
 /// The most server reports, or counts of waiting mail, in one command.
 const REPORTS_MAX: usize = 500;
@@ -50,7 +50,7 @@ pub enum IncidentCommand {
 }
 
 impl TableCommand for IncidentCommand {
-    fn apply(&self, state: &mut State) -> Outcome {
+    fn apply(&self, state: &mut State) -> CommandResult {
         let now = state.clock;
         match self {
             Self::Report { host, servers, reports } => {

@@ -10,7 +10,7 @@ use serde::{Deserialize, Serialize};
 
 use super::{IncidentsView, outages};
 use crate::domains::Period;
-use crate::{CommandError, Outcome, State};
+use crate::{CommandError, CommandResult, State};
 
 const MAINTENANCE_MAX: Duration = days(7);
 /// How far ahead maintenance can be announced.
@@ -61,7 +61,7 @@ pub(crate) fn set(
     state: &mut State,
     domains: &[String],
     window: Option<MaintenanceWindow>,
-) -> Outcome {
+) -> CommandResult {
     domains.iter().try_for_each(|domain| state.domains.require(domain).map(drop))?;
     window.map_or(Ok(()), |window| check(window, state.clock))?;
     let rows = Arc::make_mut(&mut state.incidents.maintenance);

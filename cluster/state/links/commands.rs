@@ -9,7 +9,7 @@ use crate::customers::CustomerStatus;
 use crate::domains::{DomainChange, DomainCommand, address_of_key};
 use crate::incidents::{MaintenanceWindow, maintenance};
 use crate::table::TableCommand;
-use crate::{CommandError, Outcome, State, blacklist, domain_of};
+use crate::{CommandError, CommandResult, State, blacklist, domain_of};
 
 /// A command that creates or deletes a login link. Only hosts of cluster version 18 propose
 /// `Unlist`, `SetMaintenance` and `SetDomains`, which a log may still contain.
@@ -55,7 +55,7 @@ pub enum LinkCommand {
 }
 
 impl TableCommand for LinkCommand {
-    fn apply(&self, state: &mut State) -> Outcome {
+    fn apply(&self, state: &mut State) -> CommandResult {
         state.all_or_nothing(|state| {
             let (now, lifetime) = (state.clock, state.links().lifetime());
             match self {

@@ -25,7 +25,7 @@ use serde::{Deserialize, Serialize};
 
 use crate::hosts::Hash;
 use crate::table::{Table, save_fields};
-use crate::{CommandError, Outcome, State};
+use crate::{CommandError, CommandResult, State};
 
 /// The most login links of one customer for each requester. A further link replaces the one that
 /// expires first in its group, so strangers cannot displace the links of an operator or a contact.
@@ -130,7 +130,12 @@ impl Links {
         }
     }
 
-    fn issue(&mut self, hash: Hash, link: Link, (lifetime, now): (Duration, UnixTime)) -> Outcome {
+    fn issue(
+        &mut self,
+        hash: Hash,
+        link: Link,
+        (lifetime, now): (Duration, UnixTime),
+    ) -> CommandResult {
         if !self.may_mail(&link.customer, &link.request, lifetime, now) {
             return Err(CommandError::conflict(
                 "links were mailed lately and still work; request another one later",

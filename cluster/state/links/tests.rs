@@ -51,22 +51,28 @@ impl Bench {
         bench
     }
 
-    fn ask(&mut self, at: UnixTime, command: Command) -> Outcome {
+    fn ask(&mut self, at: UnixTime, command: Command) -> CommandResult {
         self.index += 1;
         self.state.apply(self.index, &Request::new(self.index.into(), "test", at, command))
     }
 
     /// By an operator.
-    fn issue(&mut self, at: UnixTime, number: u8, customer: &str) -> Outcome {
+    fn issue(&mut self, at: UnixTime, number: u8, customer: &str) -> CommandResult {
         self.request(at, number, customer, LinkRequest::Operator)
     }
 
-    fn request(&mut self, at: UnixTime, number: u8, of: &str, request: LinkRequest) -> Outcome {
+    fn request(
+        &mut self,
+        at: UnixTime,
+        number: u8,
+        of: &str,
+        request: LinkRequest,
+    ) -> CommandResult {
         let (hash, customer) = ([number; 32], of.to_owned());
         self.ask(at, Command::Link(LinkCommand::Issue { hash, customer, request }))
     }
 
-    fn unlist(&mut self, at: UnixTime, number: u8, address: &str) -> Outcome {
+    fn unlist(&mut self, at: UnixTime, number: u8, address: &str) -> CommandResult {
         let (hash, address) = ([number; 32], address.to_owned());
         self.ask(at, Command::Link(LinkCommand::Unlist { hash, address }))
     }

@@ -6,7 +6,7 @@
 use super::plan::plan_steps;
 use super::{Migration, MigrationStage, MigrationsView};
 use crate::names::{MxName, NameStage, edit};
-use crate::{CommandError, Outcome, State};
+use crate::{CommandError, CommandResult, State};
 
 /// Starts to publish the new MX names of the open migration, and stores its notice until they serve
 /// mail.
@@ -15,7 +15,7 @@ pub(super) fn announce(
     mut migration: Migration,
     title: &str,
     text: &str,
-) -> Outcome {
+) -> CommandResult {
     if migration.stage != MigrationStage::Planned || migration.pending_notice.is_some() {
         return Err(CommandError::conflict(format!(
             "migration {} is already announced",
@@ -47,7 +47,7 @@ pub(crate) fn begin_if_ready(state: &mut State) {
     }
 }
 
-fn begin(state: &mut State) -> Outcome {
+fn begin(state: &mut State) -> CommandResult {
     let Some(mut migration) = state.migrations.open().cloned() else { return Ok(0) };
     let Some((title, text)) = migration.pending_notice.take() else { return Ok(0) };
     plan_steps(state, &migration)?;

@@ -16,7 +16,7 @@ use crate::names::{MxName, NameStage, edit, remove_from_dns};
 use crate::notices::NoticeCommand;
 use crate::table::TableCommand;
 use crate::text::{abbreviated_list, format_customer_count};
-use crate::{CommandError, Outcome, State};
+use crate::{CommandError, CommandResult, State};
 
 /// A command that plans or advances a migration of MX names.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
@@ -76,7 +76,7 @@ pub enum MigrationCommand {
 }
 
 impl TableCommand for MigrationCommand {
-    fn apply(&self, state: &mut State) -> Outcome {
+    fn apply(&self, state: &mut State) -> CommandResult {
         state.all_or_nothing(|state| match self {
             Self::Plan { retire, introduce, ends_at, text } => {
                 plan(state, retire, introduce, *ends_at, text)
@@ -188,7 +188,7 @@ impl State {
     }
 }
 
-fn remind(state: &mut State) -> Outcome {
+fn remind(state: &mut State) -> CommandResult {
     let mut migration = require_announced(state)?.clone();
     let blockers = state.migrations().blocking_customers();
     let gets_notifications = |id: &str| state.migrations().should_notify(id);
@@ -220,7 +220,7 @@ fn remind(state: &mut State) -> Outcome {
     Ok(u64::try_from(blockers.len()).unwrap_or(u64::MAX))
 }
 
-fn finish(state: &mut State, force: bool) -> Outcome {
+fn finish(state: &mut State, force: bool) -> CommandResult {
     let mut migration = require_announced(state)?.clone();
     let now = state.clock;
     if !force && migration.ends_at > now {
@@ -253,7 +253,7 @@ fn finish(state: &mut State, force: bool) -> Outcome {
     Ok(1)
 }
 
-fn report_overdue(state: &mut State) -> Outcome {
+fn report_overdue(state: &mut State) -> CommandResult {
     let mut migration = require_announced(state)?.clone();
     let now = state.clock;
     if migration.overdue_at.is_some() || state.migrations().overdue_customers(now) == 0 {
@@ -267,7 +267,7 @@ fn report_overdue(state: &mut State) -> Outcome {
     Ok(1)
 }
 
-fn cancel(state: &mut State) -> Outcome {
+fn cancel(state: &mut State) -> CommandResult {
     let mut migration = require_open(state)?.clone();
     if migration.stage != MigrationStage::Planned {
         restore_assignments(state);

@@ -8,7 +8,7 @@ use mxfleet_util::UnixTime;
 use super::{Migration, MigrationStage, MigrationStep};
 use crate::names::{Assignment, Chooser, FIRST_NAME_WEIGHT, NameStage, new_name};
 use crate::text::{abbreviated_list, format_customer_count};
-use crate::{CommandError, Outcome, State, notices};
+use crate::{CommandError, CommandResult, State, notices};
 
 const NAMES_MAX: usize = 100;
 const TEXT_BYTES_MAX: usize = 4000;
@@ -22,7 +22,7 @@ pub(super) fn plan(
     introduce: &[(String, String)],
     ends_at: UnixTime,
     text: &str,
-) -> Outcome {
+) -> CommandResult {
     if let Some(open) = state.migrations.open() {
         return Err(CommandError::conflict(format!(
             "migration {} is open; finish or cancel it first",

@@ -8,7 +8,7 @@ use serde::{Deserialize, Serialize};
 use super::{Change, Hosted, MtaStsMode};
 use crate::settings::mta_sts;
 use crate::table::TableCommand;
-use crate::{Outcome, State};
+use crate::{CommandResult, State};
 
 /// A command that updates the hosted MTA-STS policies.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
@@ -31,7 +31,7 @@ pub enum MtaStsCommand {
 }
 
 impl TableCommand for MtaStsCommand {
-    fn apply(&self, state: &mut State) -> Outcome {
+    fn apply(&self, state: &mut State) -> CommandResult {
         match self {
             Self::Observed { domains } => {
                 Ok(domains.iter().map(|(domain, hosts)| observe(state, domain, hosts)).sum())

@@ -4,7 +4,7 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use super::{Chooser, MxName, NameStage, NamesView};
 use crate::settings::mx;
-use crate::{CommandError, HostId, Outcome, State};
+use crate::{CommandError, CommandResult, HostId, State};
 
 const NAMES_OF_CUSTOMER_MAX: usize = 8;
 /// The weight of a customer's primary MX name when there is no traffic to compare. It is so high
@@ -12,7 +12,7 @@ const NAMES_OF_CUSTOMER_MAX: usize = 8;
 const FIRST_NAME_WEIGHT_MAX: u64 = 1 << 32;
 
 /// Assigns to `customer` the MX names that an operator chose.
-pub(crate) fn assign(state: &mut State, customer: &str, names: &[String]) -> Outcome {
+pub(crate) fn assign(state: &mut State, customer: &str, names: &[String]) -> CommandResult {
     state.customers.require(customer)?;
     if names.is_empty() || names.len() > NAMES_OF_CUSTOMER_MAX {
         return Err(CommandError::invalid("a customer has 1 to 8 names"));
@@ -51,7 +51,7 @@ pub(crate) fn assign_new(state: &mut State, customer: &str) {
 
 /// Assigns more MX names to every customer that has too few. Returns the number of customers that
 /// got more.
-pub(super) fn assign_missing(state: &mut State) -> Outcome {
+pub(super) fn assign_missing(state: &mut State) -> CommandResult {
     let mut chooser = state.names().chooser();
     let ids: Vec<String> = state.names().customers_with_too_few().map(Into::into).collect();
     let mut changed = 0;

@@ -4,7 +4,7 @@ use std::collections::BTreeMap;
 use std::io;
 use std::sync::Arc;
 
-use crate::collections::{Row, Sharded};
+use crate::collections::{Sharded, VersionedRow};
 use crate::parts::{Reader, Writer};
 use crate::table::Table;
 
@@ -21,7 +21,7 @@ impl Table for Assignments {
     }
 
     fn load(&mut self, input: &mut Reader<'_>) -> io::Result<()> {
-        input.rows(|row: Row<String, _>| self.put(&row.key, row.value))
+        input.rows(|row: VersionedRow<String, _>| self.put(&row.key, row.value))
     }
 
     fn forget_customer(&mut self, customer: &str) {

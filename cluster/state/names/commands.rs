@@ -11,7 +11,7 @@ use super::{DomainMx, MxName, NameStage, assign};
 use crate::settings::mx;
 use crate::table::TableCommand;
 use crate::text::{abbreviated_list, format_customer_count, is_host_name};
-use crate::{CommandError, HostId, Outcome, State};
+use crate::{CommandError, CommandResult, HostId, State};
 
 const NAMES_MAX: usize = 1000;
 /// The most IP addresses that a host may have.
@@ -88,7 +88,7 @@ pub enum NameCommand {
 }
 
 impl TableCommand for NameCommand {
-    fn apply(&self, state: &mut State) -> Outcome {
+    fn apply(&self, state: &mut State) -> CommandResult {
         state.all_or_nothing(|state| match self {
             Self::Add { name, host, starts_at } => add(state, name, host, *starts_at),
             Self::Point { moves, starts_at, rehome } => {
@@ -149,7 +149,7 @@ impl TableCommand for NameCommand {
     }
 }
 
-fn add(state: &mut State, name: &str, host: &str, starts_at: Option<UnixTime>) -> Outcome {
+fn add(state: &mut State, name: &str, host: &str, starts_at: Option<UnixTime>) -> CommandResult {
     let starts_at = resolve_start_time(state, starts_at)?;
     let mut row = new_name(state, name, host)?;
     if state.names.iter().next().is_none() {
@@ -200,7 +200,13 @@ pub(crate) fn new_name(state: &State, name: &str, host: &str) -> Result<MxName, 
     Ok(MxName { home, stage, ..row })
 }
 
-fn point(state: &mut State, name: &str, host: &str, starts_at: UnixTime, rehome: bool) -> Outcome {
+fn point(
+    state: &mut State,
+    name: &str,
+    host: &str,
+    starts_at: UnixTime,
+    rehome: bool,
+) -> CommandResult {
     let target = state.hosts.require_mx_target(host)?.id;
     state.check_notice(host, starts_at)?;
     let row = state.names.require(name)?;
@@ -233,7 +239,7 @@ fn point(state: &mut State, name: &str, host: &str, starts_at: UnixTime, rehome:
     edit(state, name, |row, now| row.point(Some(target), starts_at, rehome, now))
 }
 
-fn cancel_move(state: &mut State, name: &str) -> Outcome {
+fn cancel_move(state: &mut State, name: &str) -> CommandResult {
     let row = state.names.require(name)?;
     if row.pending.is_none() || row.observed_host.is_none() || row.desired_host().is_none() {
         return Err(CommandError::conflict(format!("no move of {name} is pending")));
@@ -264,7 +270,7 @@ fn check_can_stay(state: &State, row: &MxName) -> Result<(), CommandError> {
     Err(CommandError::conflict(format!("{name} cannot stay: {why}{resume}")))
 }
 
-fn retire(state: &mut State, name: &str, at: UnixTime) -> Outcome {
+fn retire(state: &mut State, name: &str, at: UnixTime) -> CommandResult {
     state.migrations.check_not_migrating(name)?;
     if at <= state.clock {
         return Err(CommandError::invalid("the date is in the past"));
@@ -300,7 +306,7 @@ fn retire(state: &mut State, name: &str, at: UnixTime) -> Outcome {
     edit(state, name, |row, _| row.stage = NameStage::Retiring { at })
 }
 
-fn cancel_retire(state: &mut State, name: &str) -> Outcome {
+fn cancel_retire(state: &mut State, name: &str) -> CommandResult {
     state.migrations.check_not_migrating(name)?;
     let row = state.names.require(name)?;
     if !matches!(row.stage, NameStage::Retiring { .. }) {
@@ -317,7 +323,7 @@ fn cancel_retire(state: &mut State, name: &str) -> Outcome {
     })
 }
 
-fn remove(state: &mut State, name: &str, force: bool) -> Outcome {
+fn remove(state: &mut State, name: &str, force: bool) -> CommandResult {
     state.migrations.check_not_migrating(name)?;
     let row = state.names.require(name)?;
     let is_due = match row.stage {
@@ -353,7 +359,7 @@ fn remove(state: &mut State, name: &str, force: bool) -> Outcome {
 }
 
 /// Starts to remove an MX name from DNS, and unassigns it from its customers.
-pub(crate) fn remove_from_dns(state: &mut State, name: &str) -> Outcome {
+pub(crate) fn remove_from_dns(state: &mut State, name: &str) -> CommandResult {
     let has_name = |names: &[String]| names.iter().any(|assigned| assigned == name);
     let customers = state.assignments.iter().filter(|(_, names)| has_name(names));
     let customers: Vec<(String, Vec<String>)> = customers
@@ -382,7 +388,7 @@ fn observe(
     host: Option<HostId>,
     ttl_s: u32,
     addresses: &[IpAddr],
-) -> Outcome {
+) -> CommandResult {
     if addresses.len() > ADDRESSES_MAX {
         return Err(CommandError::invalid("a host has at most 16 addresses"));
     }
@@ -409,7 +415,7 @@ fn observe(
     Ok(1)
 }
 
-fn announce_ttls(state: &mut State, ttls: &[(String, u32)]) -> Outcome {
+fn announce_ttls(state: &mut State, ttls: &[(String, u32)]) -> CommandResult {
     check_count(ttls.len())?;
     let mut changed = 0;
     for (name, ttl_s) in ttls {
@@ -436,7 +442,7 @@ pub(crate) fn edit(
     state: &mut State,
     name: &str,
     change: impl FnOnce(&mut MxName, UnixTime),
-) -> Outcome {
+) -> CommandResult {
     state.names.require(name)?;
     if let Some(row) = state.names.get_mut(name) {
         change(row, state.clock);

@@ -10,7 +10,7 @@ use serde::{Deserialize, Serialize};
 use super::{NamesView, USED_NAMES_MAX};
 use crate::collections::Sharded;
 use crate::table::{Table, save_fields};
-use crate::{CommandError, Outcome, State};
+use crate::{CommandError, CommandResult, State};
 
 /// What the MX records of a domain mean for its mail. The values are ordered from worst to best.
 #[derive(
@@ -53,7 +53,7 @@ impl Table for SurveyedDomains {
 }
 
 /// Records the results of an MX survey. Returns the number of domains whose result changed.
-pub(super) fn record_domains(state: &mut State, rows: &[(String, DomainMx)]) -> Outcome {
+pub(super) fn record_domains(state: &mut State, rows: &[(String, DomainMx)]) -> CommandResult {
     let mut changed = 0;
     for (domain, found) in rows {
         if found.names.len() > USED_NAMES_MAX {

@@ -8,7 +8,7 @@ use serde::{Deserialize, Serialize};
 
 use crate::collections::Sharded;
 use crate::table::{Table, TableCommand, save_fields};
-use crate::{CommandError, Outcome, State};
+use crate::{CommandError, CommandResult, State};
 
 /// The most traffic counts in one report. A node that has more reports only the largest.
 pub const TRAFFIC_COUNTS_MAX: usize = 500;
@@ -116,7 +116,7 @@ impl Traffic {
 /// Adds a node's traffic counts to the state. Customers and MX names that were removed in the
 /// meantime are skipped.
 impl TableCommand for Vec<TrafficCount> {
-    fn apply(&self, state: &mut State) -> Outcome {
+    fn apply(&self, state: &mut State) -> CommandResult {
         if self.len() > TRAFFIC_COUNTS_MAX {
             return Err(CommandError::invalid("a report has at most 500 self"));
         }

@@ -10,7 +10,7 @@ use serde::{Deserialize, Serialize};
 use super::{MxName, NameStage, NamesView};
 use crate::collections::Sharded;
 use crate::table::{Table, TableCommand, save_fields};
-use crate::{CommandError, Outcome, State};
+use crate::{CommandError, CommandResult, State};
 
 /// The most MX names that are recorded as used by one customer. All of a customer's domains
 /// together rarely have ten.
@@ -138,7 +138,7 @@ impl<'a> NamesView<'a> {
 
 /// Records which MX names a survey found in customers' records. Returns the number of customers
 /// whose assigned names changed.
-fn record_usage(state: &mut State, rows: &[UsedNames]) -> Outcome {
+fn record_usage(state: &mut State, rows: &[UsedNames]) -> CommandResult {
     let mut reassigned = 0;
     for row in rows {
         if row.names.len() > USED_NAMES_MAX {
@@ -158,7 +158,7 @@ fn record_usage(state: &mut State, rows: &[UsedNames]) -> Outcome {
 }
 
 impl TableCommand for Vec<UsedNames> {
-    fn apply(&self, state: &mut State) -> Outcome {
+    fn apply(&self, state: &mut State) -> CommandResult {
         state.all_or_nothing(|state| record_usage(state, self))
     }
 }

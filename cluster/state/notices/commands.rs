@@ -5,7 +5,7 @@ use serde::{Deserialize, Serialize};
 
 use super::{NoticeKind, NoticeUpdate, Notices, check};
 use crate::table::TableCommand;
-use crate::{Outcome, State};
+use crate::{CommandResult, State};
 
 /// A command that opens, updates or resolves a notice on the status page.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
@@ -47,7 +47,7 @@ pub enum NoticeCommand {
 }
 
 impl TableCommand for NoticeCommand {
-    fn apply(&self, state: &mut State) -> Outcome {
+    fn apply(&self, state: &mut State) -> CommandResult {
         self.change(&mut state.notices, state.clock)
     }
 
@@ -69,7 +69,7 @@ impl NoticeCommand {
         }
     }
 
-    pub(super) fn change(&self, notices: &mut Notices, now: UnixTime) -> Outcome {
+    pub(super) fn change(&self, notices: &mut Notices, now: UnixTime) -> CommandResult {
         match self.clone() {
             Self::Open { title, text, component, starts_at, ends_at, information } => {
                 let mut notice = notices.draft(title, text, component, now);

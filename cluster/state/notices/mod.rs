@@ -12,7 +12,7 @@ use serde::{Deserialize, Serialize};
 
 use crate::table::{Table, save_fields};
 use crate::text::clip;
-use crate::{CommandError, Outcome, State};
+use crate::{CommandError, CommandResult, State};
 
 const TITLE_BYTES_MAX: usize = 200;
 pub(super) const TEXT_BYTES_MAX: usize = 10_000;
@@ -138,7 +138,7 @@ impl Notices {
         text: &str,
         about: &str,
         now: UnixTime,
-    ) -> Outcome {
+    ) -> CommandResult {
         let (title, text) = (title.to_owned(), text.to_owned());
         let mut notice = self.draft(title, text, Some(about.to_owned()), now);
         notice.kind = NoticeKind::Migration;
@@ -166,7 +166,7 @@ impl Notices {
         }
     }
 
-    fn open(&mut self, notice: Notice, now: UnixTime) -> Outcome {
+    fn open(&mut self, notice: Notice, now: UnixTime) -> CommandResult {
         check(&notice, now)?;
         if self.rows.len() >= NOTICES_MAX {
             let resolved = self.rows.values().find(|n| n.status(now) == NoticeStatus::Resolved);
@@ -190,7 +190,7 @@ impl Notices {
         Ok(notice)
     }
 
-    fn put(&mut self, notice: Notice) -> Outcome {
+    fn put(&mut self, notice: Notice) -> CommandResult {
         Arc::make_mut(&mut self.rows).insert(notice.id, Arc::new(notice));
         Ok(1)
     }
@@ -239,7 +239,7 @@ mod tests {
 
     use super::*;
 
-    fn apply(notices: &mut Notices, command: &NoticeCommand, now: UnixTime) -> Outcome {
+    fn apply(notices: &mut Notices, command: &NoticeCommand, now: UnixTime) -> CommandResult {
         command.change(notices, now)
     }
 

@@ -9,7 +9,7 @@ use super::logins::{Kind, Login};
 use super::{Operator, OperatorRole};
 use crate::settings::console;
 use crate::table::TableCommand;
-use crate::{CommandError, Outcome, State};
+use crate::{CommandError, CommandResult, State};
 
 /// A command that changes an operator, or its API token, login links or sessions.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
@@ -41,7 +41,7 @@ pub enum OperatorCommand {
 }
 
 impl TableCommand for OperatorCommand {
-    fn apply(&self, state: &mut State) -> Outcome {
+    fn apply(&self, state: &mut State) -> CommandResult {
         match self.clone() {
             Self::Add { name, role, token, expires_at } => {
                 if let OperatorRole::Customer(customer) = &role {

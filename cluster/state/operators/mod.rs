@@ -21,7 +21,7 @@ use serde::{Deserialize, Serialize};
 use self::logins::{Kind, Logins};
 use crate::hosts::Hash;
 use crate::table::{Table, save_fields};
-use crate::{CommandError, Outcome, State};
+use crate::{CommandError, CommandResult, State};
 
 /// The most operators that a fleet may have.
 const OPERATORS_MAX: usize = 1000;
@@ -179,7 +179,7 @@ impl Operators {
         self.rows.values()
     }
 
-    fn add(&mut self, operator: Operator) -> Outcome {
+    fn add(&mut self, operator: Operator) -> CommandResult {
         let name = &operator.name;
         let is_valid = |c: u8| c.is_ascii_alphanumeric() || b"-_.@".contains(&c);
         if !(1..=NAME_BYTES_MAX).contains(&name.len()) || !name.bytes().all(is_valid) {

@@ -8,7 +8,7 @@ use super::*;
 use crate::customers::{Customer, CustomerCommand, CustomerStatus};
 use crate::{Command, Request, State};
 
-fn apply(state: &mut State, command: impl Into<Command>) -> Outcome {
+fn apply(state: &mut State, command: impl Into<Command>) -> CommandResult {
     let index = state.applied_index() + 1;
     state.apply(index, &Request::new(u128::from(index), "test", at_ms(100), command))
 }
@@ -70,11 +70,11 @@ fn with_jane() -> State {
     state
 }
 
-fn issue(state: &mut State, link: u8) -> Outcome {
+fn issue(state: &mut State, link: u8) -> CommandResult {
     apply(state, OperatorCommand::IssueLink { name: "jane".to_owned(), link: [link; 32] })
 }
 
-fn log_in(state: &mut State, link: u8, session: u8) -> Outcome {
+fn log_in(state: &mut State, link: u8, session: u8) -> CommandResult {
     apply(state, OperatorCommand::LogIn { link: [link; 32], session: [session; 32] })
 }
 

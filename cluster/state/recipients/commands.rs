@@ -4,7 +4,7 @@ use serde::{Deserialize, Serialize};
 
 use super::RecipientLists;
 use crate::table::TableCommand;
-use crate::{Outcome, RowKey, State};
+use crate::{CommandResult, RowKey, State};
 
 /// A command that changes the recipient list of a domain.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
@@ -43,7 +43,7 @@ pub enum RecipientsCommand {
 }
 
 impl TableCommand for RecipientsCommand {
-    fn apply(&self, state: &mut State) -> Outcome {
+    fn apply(&self, state: &mut State) -> CommandResult {
         let at = state.applied_index;
         match self {
             // The upload was committed already: staged entries would never be used.
@@ -98,8 +98,8 @@ impl TableCommand for RecipientsCommand {
 fn change_list(
     state: &mut State,
     domain: &str,
-    change: impl FnOnce(&mut RecipientLists) -> Outcome,
-) -> Outcome {
+    change: impl FnOnce(&mut RecipientLists) -> CommandResult,
+) -> CommandResult {
     state.domains.require(domain)?;
     let mut lists = state.recipient_lists.clone();
     let outcome = change(&mut lists);

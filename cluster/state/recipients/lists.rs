@@ -13,7 +13,7 @@ use crate::collections::{Sharded, Staging};
 use crate::parts::{Reader, Writer, in_pieces};
 use crate::table::Table;
 use crate::text::TEXT_OVERHEAD_BYTES;
-use crate::{CommandError, Outcome, State};
+use crate::{CommandError, CommandResult, State};
 
 /// The most entries in one recipient list. That many take about 4 MiB.
 const ENTRIES_MAX: usize = 300_000;
@@ -210,7 +210,7 @@ impl RecipientLists {
         upload: u128,
         part: u32,
         entries: &[String],
-    ) -> Outcome {
+    ) -> CommandResult {
         check(entries)?;
         self.uploads.stage(customer, upload, part, entries)
     }
@@ -221,7 +221,13 @@ impl RecipientLists {
 
     /// Replaces the domain's recipient list with a staged upload, and returns the number of
     /// entries.
-    pub(crate) fn commit(&mut self, at: u64, domain: &str, upload: u128, parts: u32) -> Outcome {
+    pub(crate) fn commit(
+        &mut self,
+        at: u64,
+        domain: &str,
+        upload: u128,
+        parts: u32,
+    ) -> CommandResult {
         let entries = self.uploads.finish(upload, parts)?;
         let list = RecipientList::from_entries(at, entries.iter().map(String::as_str).collect());
         let count = list.len() as u64;
@@ -237,7 +243,7 @@ impl RecipientLists {
         domain: &str,
         add: &[String],
         remove: &[String],
-    ) -> Outcome {
+    ) -> CommandResult {
         check(add)?;
         let Some(list) = self.get(domain) else {
             return Err(CommandError::not_found(format!("{domain} has no recipient list")));
@@ -341,7 +347,7 @@ mod tests {
         texts.iter().map(|text| (*text).to_owned()).collect()
     }
 
-    fn upload(lists: &mut RecipientLists, at: u64, texts: &[&str]) -> Outcome {
+    fn upload(lists: &mut RecipientLists, at: u64, texts: &[&str]) -> CommandResult {
         lists.stage("acme", u128::from(at), 0, &entries(texts))?;
         lists.commit(at, "acme.test", u128::from(at), 1)
     }

@@ -10,7 +10,7 @@ use serde::{Deserialize, Serialize};
 use super::{RecipientAnswer, record_known};
 use crate::table::TableCommand;
 use crate::text::ADDRESS_BYTES_MAX;
-use crate::{CommandError, Outcome, OwnerId, State, domain_of};
+use crate::{CommandError, CommandResult, OwnerId, State, domain_of};
 
 const OBSERVATIONS_MAX: usize = 5_000;
 
@@ -79,7 +79,7 @@ fn confirm(state: &mut State, address: &str, at: UnixTime, is_current: bool) {
 
 /// Applies a node's observations to the blacklist, the callout cache and the known recipients.
 impl TableCommand for Vec<RecipientObservation> {
-    fn apply(&self, state: &mut State) -> Outcome {
+    fn apply(&self, state: &mut State) -> CommandResult {
         if self.len() > OBSERVATIONS_MAX {
             return Err(CommandError::invalid("a command has at most 5000 observations"));
         }

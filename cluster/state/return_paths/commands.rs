@@ -3,7 +3,7 @@
 use serde::{Deserialize, Serialize};
 
 use crate::table::TableCommand;
-use crate::{Outcome, State};
+use crate::{CommandResult, State};
 
 /// A command that changes the keys for signing VERP return paths.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
@@ -20,7 +20,7 @@ pub enum ReturnPathCommand {
 }
 
 impl TableCommand for ReturnPathCommand {
-    fn apply(&self, state: &mut State) -> Outcome {
+    fn apply(&self, state: &mut State) -> CommandResult {
         match self {
             Self::AddKey { number, sealed } => {
                 state.return_paths.add_key(*number, sealed, state.clock)

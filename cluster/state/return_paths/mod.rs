@@ -9,7 +9,7 @@ use mxfleet_util::UnixTime;
 use serde::{Deserialize, Serialize};
 
 use crate::table::{Table, save_fields};
-use crate::{CommandError, Outcome, State};
+use crate::{CommandError, CommandResult, State};
 
 /// How many signing keys are kept: the newest, and two older keys whose signatures are still valid.
 const KEYS_MAX: usize = 3;
@@ -58,7 +58,7 @@ impl ReturnPaths {
 
     /// Adds a signing key, which must have the next `number`. So if two nodes propose a key at the
     /// same time, the second is refused.
-    fn add_key(&mut self, number: u32, sealed: &[u8], now: UnixTime) -> Outcome {
+    fn add_key(&mut self, number: u32, sealed: &[u8], now: UnixTime) -> CommandResult {
         if sealed.len() > SEALED_BYTES_MAX {
             return Err(CommandError::invalid("a sealed key has at most 256 bytes"));
         }

@@ -5,7 +5,7 @@ use serde::{Deserialize, Serialize};
 use super::{BYTES_MAX, pattern};
 use crate::senders::SenderRule;
 use crate::table::TableCommand;
-use crate::{CommandError, Outcome, State};
+use crate::{CommandError, CommandResult, State};
 
 /// A command that changes the fleet-wide rules about senders and clients.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
@@ -21,7 +21,7 @@ pub enum SenderCommand {
 }
 
 impl TableCommand for SenderCommand {
-    fn apply(&self, state: &mut State) -> Outcome {
+    fn apply(&self, state: &mut State) -> CommandResult {
         let Self::Change { rules } = self;
         let (mut senders, mut changed) = (state.senders.clone(), 0);
         for (text, rule) in rules {

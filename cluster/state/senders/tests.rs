@@ -4,9 +4,9 @@ use mxfleet_util::UnixTime;
 
 use super::*;
 use crate::senders::SenderRule::{Allow, Block};
-use crate::{Outcome, Request, State};
+use crate::{CommandResult, Request, State};
 
-fn change(state: &mut State, rules: &[(&str, Option<SenderRule>)]) -> Outcome {
+fn change(state: &mut State, rules: &[(&str, Option<SenderRule>)]) -> CommandResult {
     let rules = rules.iter().map(|(pattern, rule)| ((*pattern).to_owned(), *rule)).collect();
     let index = state.applied_index() + 1;
     state.apply(

@@ -5,7 +5,7 @@ use serde::{Deserialize, Serialize};
 use super::operators::check_service;
 use super::{find, mx, without_secrets};
 use crate::table::TableCommand;
-use crate::{CommandError, Outcome, RowKey, State};
+use crate::{CommandError, CommandResult, RowKey, State};
 
 /// A change of a fleet-wide setting.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
@@ -21,7 +21,7 @@ pub enum SettingCommand {
 }
 
 impl TableCommand for SettingCommand {
-    fn apply(&self, state: &mut State) -> Outcome {
+    fn apply(&self, state: &mut State) -> CommandResult {
         let at = state.applied_index;
         let Self::Set { name, value } = self;
         let setting = find(name).map_or("", |setting| setting.name);

@@ -38,7 +38,7 @@ pub use value::{Rate, SettingKind, Value};
 
 use crate::parts::{Reader, Writer};
 use crate::table::Table;
-use crate::{CommandError, Outcome, State};
+use crate::{CommandError, CommandResult, State};
 
 const VALUE_BYTES_MAX: usize = 1024;
 /// The pairs of settings in which the first must not exceed the second.
@@ -181,7 +181,7 @@ impl Settings {
     }
 
     /// Sets the setting `name` to `value`, or restores its default if `value` is `None`.
-    pub(super) fn set(&mut self, at: u64, name: &str, value: Option<&str>) -> Outcome {
+    pub(super) fn set(&mut self, at: u64, name: &str, value: Option<&str>) -> CommandResult {
         let setting = find(name).ok_or_else(|| unknown_setting(name))?;
         let mut next = self.clone();
         let changed = Arc::make_mut(&mut next.changed);

@@ -3,7 +3,7 @@
 
 use super::{Author, Mark, SourceCommand, SourceRow, Sources, Tombstone};
 use crate::settings::source::BUDGET_MIB;
-use crate::{CommandError, Outcome, State};
+use crate::{CommandError, CommandResult, State};
 
 impl State {
     /// Checks that a customer or domain belongs to `source`, if it exists. A run of `apply` without
@@ -26,8 +26,8 @@ impl State {
 pub(crate) fn on_behalf_of(
     state: &mut State,
     source: Option<&str>,
-    changes: impl FnOnce(&mut State) -> Outcome,
-) -> Outcome {
+    changes: impl FnOnce(&mut State) -> CommandResult,
+) -> CommandResult {
     source.map(SourceCommand::check_name).transpose()?;
     state.all_or_nothing(|state| {
         state.sources.author = Author::Apply(source.map(str::to_owned));
@@ -43,8 +43,8 @@ pub(crate) fn track(
     state: &mut State,
     row: &SourceRow,
     is_removal: bool,
-    change: impl FnOnce(&mut State) -> Outcome,
-) -> Outcome {
+    change: impl FnOnce(&mut State) -> CommandResult,
+) -> CommandResult {
     let sources = &state.sources;
     if sources.author != Author::Person {
         return change_row(state, row, change);
@@ -64,8 +64,8 @@ pub(crate) fn track(
 fn change_row(
     state: &mut State,
     row: &SourceRow,
-    change: impl FnOnce(&mut State) -> Outcome,
-) -> Outcome {
+    change: impl FnOnce(&mut State) -> CommandResult,
+) -> CommandResult {
     let key = row.key();
     let (owner, list) = (row.owner(state), state.recipient_lists.shared(&key));
     let tombstone = Tombstone {

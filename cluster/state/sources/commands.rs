@@ -4,7 +4,7 @@ use serde::{Deserialize, Serialize};
 
 use super::{Author, SourceRow, Values};
 use crate::table::TableCommand;
-use crate::{CommandError, Outcome, RowKey, State, customers, names};
+use crate::{CommandError, CommandResult, RowKey, State, customers, names};
 
 /// A command that is valid only as part of [`crate::Command::Apply`], which names the source.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
@@ -17,7 +17,7 @@ pub enum SourceCommand {
 }
 
 impl TableCommand for SourceCommand {
-    fn apply(&self, state: &mut State) -> Outcome {
+    fn apply(&self, state: &mut State) -> CommandResult {
         let at = state.applied_index;
         let Author::Apply(source) = state.sources.author.clone() else {
             return Err(CommandError::invalid("only `apply` can make this change"));

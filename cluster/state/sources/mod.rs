@@ -31,7 +31,7 @@ pub use values::SourceRow;
 pub(super) use values::{Values, overhead_bytes};
 
 use crate::State;
-use crate::collections::{Row, Sharded};
+use crate::collections::{Sharded, VersionedRow};
 use crate::customers::Customer;
 use crate::domains::{Domain, Domains};
 use crate::parts::{Reader, Writer};
@@ -93,8 +93,8 @@ impl Table for Sources {
     }
 
     fn load(&mut self, input: &mut Reader<'_>) -> io::Result<()> {
-        input.rows(|row: Row<Key, _>| self.set_mark(&row.key, Some(row.value)))?;
-        input.rows(|row: Row<Key, _>| self.set_tombstone(&row.key, Some(row.value)))?;
+        input.rows(|row: VersionedRow<Key, _>| self.set_mark(&row.key, Some(row.value)))?;
+        input.rows(|row: VersionedRow<Key, _>| self.set_tombstone(&row.key, Some(row.value)))?;
         self.lists.load(input)
     }
 }

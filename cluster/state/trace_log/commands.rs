@@ -7,7 +7,7 @@ use serde::{Deserialize, Serialize};
 use super::Erasure;
 use crate::table::TableCommand;
 use crate::text::clip;
-use crate::{HostId, Outcome, State};
+use crate::{CommandResult, HostId, State};
 
 /// The maximum length of the text that explains what a handover waits for.
 const REASON_BYTES_MAX: usize = 300;
@@ -36,7 +36,7 @@ pub enum TraceLogCommand {
 }
 
 impl TableCommand for TraceLogCommand {
-    fn apply(&self, state: &mut State) -> Outcome {
+    fn apply(&self, state: &mut State) -> CommandResult {
         let trace_log = &mut state.trace_log;
         match self {
             Self::Handover { id, waits_for } => {

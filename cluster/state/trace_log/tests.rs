@@ -2,7 +2,7 @@
 
 use super::*;
 use crate::hosts::{ClusterCommand, HostCommand, NewHost};
-use crate::{Command, Outcome, Request};
+use crate::{Command, CommandResult, Request};
 
 struct Fleet {
     state: State,
@@ -35,7 +35,7 @@ impl Fleet {
         fleet
     }
 
-    fn apply(&mut self, command: impl Into<Command>) -> Outcome {
+    fn apply(&mut self, command: impl Into<Command>) -> CommandResult {
         let index = self.state.applied_index() + 1;
         self.state.apply(index, &Request::new(index.into(), "ops", self.now, command))
     }

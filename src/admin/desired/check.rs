@@ -20,7 +20,7 @@ use super::super::own::{Own, explicit_value};
 use super::super::protocol::ApiError;
 use super::super::steps::{FieldError, Plan, Step, WHOLE_ROW};
 use super::restricted::Rights;
-use super::{Checked, Difference, Key, Mode, Problem, Row, Table, fields, sources};
+use super::{Checked, DesiredRow, Difference, Key, Mode, Problem, Table, fields, sources};
 
 /// A copy of the state in which the rows that were checked so far have taken effect.
 pub(super) struct Draft {
@@ -59,12 +59,12 @@ impl Draft {
     /// Tries `rows` on the draft, and returns the result and the steps that apply them. Refused
     /// rows are retried while any row makes progress, so the order does not matter for settings
     /// that limit each other, or for aliases and their targets.
-    pub(super) fn check(&mut self, rows: &[Row], mode: &Mode) -> (Checked, Vec<Step>) {
+    pub(super) fn check(&mut self, rows: &[DesiredRow], mode: &Mode) -> (Checked, Vec<Step>) {
         let (mut checked, mut all_steps, mut waiting) =
             (Checked::default(), Vec::new(), Vec::new());
         for (at, row) in rows.iter().enumerate() {
             let key = canonical_key(row);
-            if let Row::Skipped(_) = row {
+            if let DesiredRow::Skipped(_) = row {
                 self.skipped.insert(key);
             } else if self.mentioned.insert(key.clone()) {
                 waiting.push((at, row, key, Vec::new()));
@@ -93,7 +93,7 @@ impl Draft {
             self.moved.remove(&key.name);
             // A refused customer is added to the draft with default values, so that its domains do
             // not all fail too.
-            if let Row::Customer { .. } = row {
+            if let DesiredRow::Customer { .. } = row {
                 let bare = customers::plan_new(&key.name, &CustomerValues::default());
                 mode.dry_run(&mut self.state, &bare.unwrap_or_default());
             }
@@ -109,7 +109,7 @@ impl Draft {
     fn try_row(
         &mut self,
         at: usize,
-        row: &Row,
+        row: &DesiredRow,
         key: &Key,
         mode: &Mode,
     ) -> Result<Option<(Difference, Vec<Step>)>, Vec<FieldError>> {
@@ -126,7 +126,7 @@ impl Draft {
         }
         // An alias that moved with its target needs its own claim, because the target's claim does
         // not cover the alias's name.
-        if let (Some(_), Row::Domain { values, .. }, Some(Domain { name, customer, .. })) =
+        if let (Some(_), DesiredRow::Domain { values, .. }, Some(Domain { name, customer, .. })) =
             (&former, row, self.state.domains().get(&key.name))
         {
             let claimed = self.state.check_claim(name, customer, sources::claim(values));
@@ -180,14 +180,14 @@ impl Draft {
         self.moved.keys().filter_map(problem).collect()
     }
 
-    fn plan(&self, row: &Row, name: &str, mode: &Mode) -> Plan {
+    fn plan(&self, row: &DesiredRow, name: &str, mode: &Mode) -> Plan {
         let state = &self.state;
         match row {
-            Row::Setting { value, .. } => {
+            DesiredRow::Setting { value, .. } => {
                 let set = SettingCommand::Set { name: name.to_owned(), value: Some(value.clone()) };
                 Ok(Step::if_needed(state, WHOLE_ROW, set).into_iter().collect())
             }
-            Row::Sender { is_allowed, .. } => {
+            DesiredRow::Sender { is_allowed, .. } => {
                 let invalid =
                     |why: String| vec![FieldError::new(WHOLE_ROW, ApiError::invalid(why))];
                 let pattern = sender_pattern(name).map_err(|why| invalid(why.to_string()))?;
@@ -196,30 +196,31 @@ impl Draft {
                 let change = SenderCommand::Change { rules: vec![(pattern, rule)] };
                 Ok(differs.then(|| Step::new(WHOLE_ROW, change)).into_iter().collect())
             }
-            Row::Customer { id, values } => match state.customers().get(id) {
+            DesiredRow::Customer { id, values } => match state.customers().get(id) {
                 Some(_) => customers::plan_change(state, id, values),
                 None => sources::plan_missing(state, id, values, mode),
             },
-            Row::Domain { values, lines, .. } => {
+            DesiredRow::Domain { values, lines, .. } => {
                 let us = FleetIdentity { own: &self.own, fleet: state };
                 let mut args = domain_args(name, values, lines.clone(), mode);
                 sources::restore_values(state, &mut args);
                 let (old, claim) = (state.domains().get(name), sources::claim(&args.values));
                 domains::plan(us, old, &args, claim, self.now)
             }
-            Row::Absent(key) if values(state, key).is_some() => removal(key),
-            Row::Absent(_) | Row::Skipped(_) => Ok(Vec::new()),
+            DesiredRow::Absent(key) if values(state, key).is_some() => removal(key),
+            DesiredRow::Absent(_) | DesiredRow::Skipped(_) => Ok(Vec::new()),
         }
     }
 
     /// Returns a removal for each row of this run's source that the file does not mention. A
     /// customer stays if any of its domains does.
-    pub(super) fn unmentioned(&self, mode: &Mode) -> Vec<Row> {
+    pub(super) fn unmentioned(&self, mode: &Mode) -> Vec<DesiredRow> {
         let state = &self.state;
         let absent = |table, name: &str| {
             let key = Key { table, name: name.to_owned() };
             let is_named = self.mentioned.contains(&key) || self.skipped.contains(&key);
-            (!is_named && mode.owns(state, key.source_row().as_ref())).then_some(Row::Absent(key))
+            (!is_named && mode.owns(state, key.source_row().as_ref()))
+                .then_some(DesiredRow::Absent(key))
         };
         let senders = state.senders().iter().map(|(pattern, _)| absent(Table::Sender, pattern));
         // Aliases must be removed before their targets.
@@ -254,12 +255,12 @@ fn removal(key: &Key) -> Plan {
 
 /// Returns the key of `row` in the form that the tables use. An invalid name is returned unchanged,
 /// for planning to report.
-pub fn canonical_key(row: &Row) -> Key {
+pub fn canonical_key(row: &DesiredRow) -> Key {
     let Key { table, name } = row.key();
     match table {
         Table::Domain => Key { table, name: domain_name(&name).unwrap_or(name) },
         // A rule that is pruned is spelled as it is stored.
-        Table::Sender if matches!(row, Row::Absent(_)) => Key { table, name },
+        Table::Sender if matches!(row, DesiredRow::Absent(_)) => Key { table, name },
         Table::Sender => Key { table, name: sender_pattern(&name).unwrap_or(name) },
         Table::Setting | Table::Customer => Key { table, name },
     }

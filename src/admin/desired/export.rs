@@ -7,7 +7,7 @@ use mxfleet_state::settings::{SETTINGS, Setting, without_secrets};
 use super::super::customers::CustomerValues;
 use super::super::domains::{DEFAULTS, DomainValues};
 use super::super::own::explicit_value;
-use super::{Key, Row, Table};
+use super::{DesiredRow, Key, Table};
 
 /// The most customers or domains on one page of an export.
 const ROWS_MAX: usize = 2000;
@@ -15,7 +15,7 @@ const ROWS_MAX: usize = 2000;
 const ENTRIES_MAX: usize = 50_000;
 
 /// Returns the page of rows that follows the key `after`. All rows of a page are from one table.
-pub(super) fn page(state: &State, after: Option<&Key>) -> Vec<Row> {
+pub(super) fn page(state: &State, after: Option<&Key>) -> Vec<DesiredRow> {
     let tables = [Table::Setting, Table::Sender, Table::Customer, Table::Domain].into_iter();
     let mut pages =
         tables.filter(|table| after.is_none_or(|key| key.table <= *table)).map(|table| {
@@ -25,15 +25,18 @@ pub(super) fn page(state: &State, after: Option<&Key>) -> Vec<Row> {
     pages.find(|rows| !rows.is_empty()).unwrap_or_default()
 }
 
-fn rows(state: &State, table: Table, after: &str) -> Vec<Row> {
+fn rows(state: &State, table: Table, after: &str) -> Vec<DesiredRow> {
     match table {
         Table::Setting => non_default_settings(state)
             .filter(|(setting, value)| setting.name > after && !has_secret(setting, value))
-            .map(|(setting, value)| Row::Setting { name: setting.name.into(), value: value.into() })
+            .map(|(setting, value)| DesiredRow::Setting {
+                name: setting.name.into(),
+                value: value.into(),
+            })
             .collect(),
         Table::Sender => {
             let rules = state.senders().iter().filter(|(pattern, _)| *pattern > after);
-            let row = |(pattern, rule): (&str, SenderRule)| Row::Sender {
+            let row = |(pattern, rule): (&str, SenderRule)| DesiredRow::Sender {
                 pattern: pattern.to_owned(),
                 is_allowed: rule == SenderRule::Allow,
             };
@@ -42,7 +45,10 @@ fn rows(state: &State, table: Table, after: &str) -> Vec<Row> {
         Table::Customer => {
             let customers = state.customers().page(after, ROWS_MAX, |_| true);
             customers
-                .map(|row| Row::Customer { id: row.id.clone(), values: CustomerValues::of(row) })
+                .map(|row| DesiredRow::Customer {
+                    id: row.id.clone(),
+                    values: CustomerValues::of(row),
+                })
                 .collect()
         }
         Table::Domain => {
@@ -51,7 +57,7 @@ fn rows(state: &State, table: Table, after: &str) -> Vec<Row> {
                 let values = Box::new(DomainValues::with_list(state, domain).unlike(&DEFAULTS));
                 entries +=
                     explicit_value(&values.recipients).map_or(0, Vec::len) + domain.senders.len();
-                rows.push(Row::Domain { name: domain.name.clone(), values, lines: None });
+                rows.push(DesiredRow::Domain { name: domain.name.clone(), values, lines: None });
                 if entries >= ENTRIES_MAX {
                     break;
                 }

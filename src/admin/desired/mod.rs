@@ -16,7 +16,7 @@ use std::sync::Arc;
 use clap::Args;
 use mxfleet_base::smtp::Address;
 use mxfleet_inbound::policy::PastMail;
-use mxfleet_reports::trace::{Outcome, TraceRow};
+use mxfleet_reports::trace::{TraceRow, TraceStatus};
 use mxfleet_state::sources::SourceCommand;
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
@@ -47,7 +47,7 @@ pub enum DesiredCall {
     /// Returns the next page of a draft's rows, which is empty after the last row.
     Export { draft: u64, after: Option<Key> },
     /// Tries rows on a draft, and returns their differences and problems.
-    Check { draft: u64, rows: Vec<Row>, mode: Mode },
+    Check { draft: u64, rows: Vec<DesiredRow>, mode: Mode },
     /// Returns the removals of all rows that were not checked, in an order in which they can be
     /// applied.
     Unmentioned { draft: u64, mode: Mode },
@@ -57,7 +57,7 @@ pub enum DesiredCall {
     /// reasons.
     End { draft: u64 },
     /// Applies rows to the replicated state.
-    Apply { rows: Vec<Row>, mode: Mode },
+    Apply { rows: Vec<DesiredRow>, mode: Mode },
 }
 
 /// What `apply` may do.
@@ -107,7 +107,7 @@ pub struct Key {
 /// One entry of the desired state, as `export` writes it and `apply` reads it.
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize, JsonSchema)]
 #[serde(rename_all = "snake_case")]
-pub enum Row {
+pub enum DesiredRow {
     Setting {
         name: String,
         value: String,
@@ -133,7 +133,7 @@ pub enum Row {
     Skipped(Key),
 }
 
-impl Row {
+impl DesiredRow {
     /// Returns the row's table and its name as the operator wrote it.
     pub fn key(&self) -> Key {
         let (table, name) = match self {
@@ -192,11 +192,11 @@ answers! {
         let draft = admin.drafts.add(Draft::new(&state, Arc::clone(&admin.own), admin.now().time()));
         Begun { draft, is_current, secret_settings }
     };
-    Export { draft, after } => Vec<Row> =
+    Export { draft, after } => Vec<DesiredRow> =
         admin.drafts.work_on(draft, move |draft| export::page(&draft.state, after.as_ref())).await?;
     Check { draft, rows, mode } => Checked =
         admin.drafts.work_on(draft, move |draft| draft.check(&rows, &mode).0).await?;
-    Unmentioned { draft, mode } => Vec<Row> =
+    Unmentioned { draft, mode } => Vec<DesiredRow> =
         admin.drafts.work_on(draft, move |draft| draft.unmentioned(&mode)).await?;
     Harm { draft, mode, forced } => Harm = measure_harm(admin, draft, mode, &forced).await?;
     End { draft } => Vec<(Key, String)> = {
@@ -215,7 +215,7 @@ answers! {
 async fn measure_harm(admin: &Admin, draft: u64, mode: Mode, forced: &[String]) -> Answer<Harm> {
     let forced = forced.iter().map(|name| domain_name(name)).collect::<Answer<_>>()?;
     let (limit, since, status) =
-        (REPLAY_LIMITS.0, Some(REPLAY_LIMITS.1.to_owned()), vec![Outcome::Delivered]);
+        (REPLAY_LIMITS.0, Some(REPLAY_LIMITS.1.to_owned()), vec![TraceStatus::Delivered]);
     let search = TraceCall { limit, since, status, ..TraceCall::default() };
     let rows = trace::search(&admin.trace, &search, None).await?.rows;
     let recent: Vec<_> = rows.into_iter().filter_map(|found| past_mail(found.row)).collect();
@@ -247,7 +247,7 @@ fn past_mail(row: TraceRow) -> Option<PastMail> {
 
 /// Applies `rows` to the replicated state. They are planned again, because the state may have
 /// changed since the check.
-async fn apply(admin: &Admin, rows: Vec<Row>, mode: Mode, actor: &str) -> Answer<Changed> {
+async fn apply(admin: &Admin, rows: Vec<DesiredRow>, mode: Mode, actor: &str) -> Answer<Changed> {
     let mut draft = Draft::new(&admin.view(), Arc::clone(&admin.own), admin.now().time());
     let source = mode.source.clone();
     let ((checked, steps), rows) = run_blocking(move || (draft.check(&rows, &mode), rows)).await?;
@@ -260,11 +260,11 @@ async fn apply(admin: &Admin, rows: Vec<Row>, mode: Mode, actor: &str) -> Answer
     admin.take_in_batches(steps, source.as_deref(), actor).await?;
     let mut answer = changed(checked.differences.len() as u64);
     for row in &rows {
-        if let Row::Setting { name, value } = row {
+        if let DesiredRow::Setting { name, value } = row {
             answer.warning = answer.warning.or(admin.filters.test_setting(name, value).await);
         }
     }
-    let domains = rows.iter().map(Row::key).filter(|key| key.table == Table::Domain);
+    let domains = rows.iter().map(DesiredRow::key).filter(|key| key.table == Table::Domain);
     let names: Vec<_> = domains.filter_map(|key| domain_name(&key.name).ok()).collect();
     Ok(answer.warn(warnings).warn(stranded_mail(admin, &names).await))
 }

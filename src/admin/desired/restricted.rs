@@ -8,7 +8,7 @@ use mxfleet_state::sources::SourceRow;
 use mxfleet_util::UnixTime;
 
 use super::sources::customer_of;
-use super::{Key, Row, Table, fields};
+use super::{DesiredRow, Key, Table, fields};
 use crate::domains::DomainValues;
 use crate::own::explicit_value;
 use crate::protocol::ApiError;
@@ -29,23 +29,23 @@ pub(super) struct Rights<'a> {
 impl Rights<'_> {
     /// Fails unless the source may apply `row`, whose canonical key is `key`. That an existing row
     /// is the source's own is checked for every run of `apply`, and so not here.
-    pub(super) fn check(&self, row: &Row, key: &Key) -> Answer<()> {
+    pub(super) fn check(&self, row: &DesiredRow, key: &Key) -> Answer<()> {
         match (row, key.table) {
-            (Row::Customer { id, values }, _) => {
+            (DesiredRow::Customer { id, values }, _) => {
                 let given = fields(values).into_iter().filter(|(_, value)| !value.is_null());
                 check_fields(given.map(|(field, _)| field), &CUSTOMER_FIELDS)?;
                 self.check_id(id)
             }
-            (Row::Domain { values, .. }, _) => {
+            (DesiredRow::Domain { values, .. }, _) => {
                 check_fields(fields(values).into_iter().map(|(field, _)| field), &DOMAIN_FIELDS)?;
                 self.check_domain(&domain_name(&key.name)?, values)
             }
-            (Row::Absent(_), Table::Domain) => {
+            (DesiredRow::Absent(_), Table::Domain) => {
                 self.check_domain(&key.name, &DomainValues::default())
             }
-            (Row::Absent(_), Table::Customer) | (Row::Skipped(_), _) => Ok(()),
-            (Row::Absent(_), Table::Setting | Table::Sender)
-            | (Row::Setting { .. } | Row::Sender { .. }, _) => {
+            (DesiredRow::Absent(_), Table::Customer) | (DesiredRow::Skipped(_), _) => Ok(()),
+            (DesiredRow::Absent(_), Table::Setting | Table::Sender)
+            | (DesiredRow::Setting { .. } | DesiredRow::Sender { .. }, _) => {
                 Err(refusal(&format!("{}; a file has only customers and domains", key.name)))
             }
         }
@@ -122,7 +122,7 @@ mod tests {
     use crate::domains::DEFAULTS;
 
     /// Returns whether `row` is refused for its `field`.
-    fn is_refused(row: &Row, field: &str) -> bool {
+    fn is_refused(row: &DesiredRow, field: &str) -> bool {
         let state = &State::default();
         let rights = Rights { source: Some("panel"), state, now: UnixTime::EPOCH };
         let Err(refusal) = rights.check(row, &row.key()) else { return false };
@@ -135,7 +135,7 @@ mod tests {
         let defaults = fields(&*DEFAULTS);
         let row = |field: &str, value: &Value| {
             let values = from_value(json!({ field: value })).unwrap();
-            Row::Domain { name: "acme.test".into(), values, lines: None }
+            DesiredRow::Domain { name: "acme.test".into(), values, lines: None }
         };
         let is_allowed = |field: &&str| {
             [&defaults[*field], &Value::Null].iter().any(|it| !is_refused(&row(field, it), field))
@@ -149,7 +149,7 @@ mod tests {
         let all = json!({ "name": "Acme", "contacts": [], "status": "active", "names": [] });
         let is_allowed = |field: &&str| {
             let values = from_value(json!({ *field: all[field] })).unwrap();
-            !is_refused(&Row::Customer { id: "acme".into(), values }, field)
+            !is_refused(&DesiredRow::Customer { id: "acme".into(), values }, field)
         };
         let allowed: Vec<_> = CustomerValues::FIELDS.iter().copied().filter(is_allowed).collect();
         assert_eq!(allowed, ["name", "contacts"]);

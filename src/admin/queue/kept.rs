@@ -9,7 +9,7 @@ use mxfleet_delivery::kept::KeptFilter;
 use mxfleet_delivery::queue::EntryView;
 use mxfleet_delivery::worker::{OperateError, PARALLEL_MAX, QueueManager};
 use mxfleet_fleet::copies::Copies;
-use mxfleet_reports::trace::Outcome;
+use mxfleet_reports::trace::TraceStatus;
 use mxfleet_spool::EntryId;
 use mxfleet_state::{State, settings};
 use mxfleet_util::UnixTime;
@@ -161,7 +161,7 @@ pub(super) fn why_no_longer_kept(
     for to in trace.histories.iter().flat_map(|host| &host.row.history.recipients) {
         attempts.entry(&to.address).or_default().extend(&to.attempts);
     }
-    let can_be_kept = |status: Outcome| status.is_failure() || status == Outcome::Rejected;
+    let can_be_kept = |status: TraceStatus| status.is_failure() || status == TraceStatus::Rejected;
     attempts.retain(|to, all| is_meant(to) && all.iter().any(|one| can_be_kept(one.status)));
     let ends = attempts.values().filter_map(|all| all.iter().max_by_key(|one| one.last_us));
     if !have_all_answered && ends.clone().any(|end| can_be_kept(end.status)) {
@@ -171,9 +171,9 @@ pub(super) fn why_no_longer_kept(
     let (at, lifetime) =
         (UnixTime::from_us(last.last_us), state.settings().get(settings::queue::KEEP_FAILED));
     let (when, end) = (format_exact_time(at), format_exact_time(at + lifetime));
-    let is_rejected = last.status == Outcome::Rejected;
+    let is_rejected = last.status == TraceStatus::Rejected;
     let what = if is_rejected { "was rejected" } else { "failed" };
-    Some(if matches!(last.status, Outcome::Requeued | Outcome::Removed) {
+    Some(if matches!(last.status, TraceStatus::Requeued | TraceStatus::Removed) {
         format!("on {when}, it was {}", last.reply)
     } else if !can_be_kept(last.status) {
         return None;

@@ -7,7 +7,7 @@ use mxfleet_fleet::copies::Copies;
 use mxfleet_fleet::peers::QueryHandler;
 use mxfleet_fleet::trace_log::TraceReplicator;
 use mxfleet_reports::trace::{
-    Filter, MessageHistory, Outcome, SearchResult, Trace, TraceRow, stored_address,
+    Filter, MessageHistory, SearchResult, Trace, TraceRow, TraceStatus, stored_address,
 };
 use mxfleet_spool::EntryId;
 use mxfleet_state::{HostId, OwnerId};
@@ -136,8 +136,8 @@ impl KnownMessage {
 }
 
 /// Hides from customers which operator removed a message, by replacing `reply`.
-fn redact(status: Outcome, reply: &mut String) {
-    if status == Outcome::Removed {
+fn redact(status: TraceStatus, reply: &mut String) {
+    if status == TraceStatus::Removed {
         "removed by an operator".clone_into(reply);
     }
 }

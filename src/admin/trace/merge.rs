@@ -4,7 +4,7 @@ use std::cmp::Reverse;
 use std::collections::HashMap;
 
 use mxfleet_fleet::peers::NodeAnswer;
-use mxfleet_reports::trace::{CountedOnly, Outcome, TraceRow, portable_address};
+use mxfleet_reports::trace::{CountedOnly, TraceRow, TraceStatus, portable_address};
 
 use super::super::protocol::OnHost;
 use super::absent::MissingRecords;
@@ -67,13 +67,14 @@ pub(super) fn merge(
     fleet.is_complete = call.host.is_none() && fleet.problems.is_empty();
     if call.status.is_empty() && call.host.is_none() && !fleet.retry_may_find_more() {
         let lost = fleet.rows.iter_mut().filter(|found| is_lost(found));
-        lost.for_each(|found| found.row.status = Outcome::Unknown);
+        lost.for_each(|found| found.row.status = TraceStatus::Unknown);
     }
     fleet.rows.truncate(limit);
     fleet.similar.sort();
     fleet.similar.dedup();
     let is_match = |found: &OnHost<TraceRow>| {
-        call.status.contains(&Outcome::Rejected) || !found.row.may_be_other_sender(from.as_deref())
+        call.status.contains(&TraceStatus::Rejected)
+            || !found.row.may_be_other_sender(from.as_deref())
     };
     fleet.is_found = !fleet.histories.is_empty() || fleet.rows.iter().any(is_match);
     if fleet.is_found {
@@ -102,7 +103,7 @@ fn add_missing(fleet: &mut FleetTrace, missing: MissingRecords) {
 /// hosts, the row with the latest result is kept.
 fn dedup_newest_first(rows: Vec<OnHost<TraceRow>>, from: Option<&str>) -> Vec<OnHost<TraceRow>> {
     let version =
-        |row: &TraceRow| (row.status.is_final(), row.updated_us, row.status != Outcome::Queued);
+        |row: &TraceRow| (row.status.is_final(), row.updated_us, row.status != TraceStatus::Queued);
     let mut positions = HashMap::new();
     let mut merged: Vec<OnHost<TraceRow>> = Vec::with_capacity(rows.len());
     for found in rows {
@@ -140,7 +141,7 @@ mod tests {
 
     use super::*;
 
-    fn row(at_us: u64, id: &str, updated_us: Option<u64>, status: Outcome) -> TraceRow {
+    fn row(at_us: u64, id: &str, updated_us: Option<u64>, status: TraceStatus) -> TraceRow {
         TraceRow {
             orig_to: None,
             at_us,
@@ -171,9 +172,11 @@ mod tests {
 
     #[test]
     fn a_transferred_message_has_one_row_and_silent_hosts_are_named() {
-        let one =
-            vec![row(5, "b", Some(6), Outcome::Delivered), row(1, "a", Some(2), Outcome::Deferred)];
-        let two = vec![row(1, "a", Some(9), Outcome::Delivered)];
+        let one = vec![
+            row(5, "b", Some(6), TraceStatus::Delivered),
+            row(1, "a", Some(2), TraceStatus::Deferred),
+        ];
+        let two = vec![row(1, "a", Some(9), TraceStatus::Delivered)];
         let silent = NodeAnswer { node: "mx3".to_owned(), answer: Err(QueryError::Silent) };
         let replies =
             vec![reply("mx2", two, "2010-05-31"), reply("mx1", one, "2010-05-30"), silent];
@@ -183,7 +186,7 @@ mod tests {
             .iter()
             .map(|found| (found.host.as_str(), found.row.at_us, found.row.status))
             .collect();
-        assert_eq!(rows, [("mx1", 5, Outcome::Delivered), ("mx2", 1, Outcome::Delivered)]);
+        assert_eq!(rows, [("mx1", 5, TraceStatus::Delivered), ("mx2", 1, TraceStatus::Delivered)]);
         assert_eq!(fleet.problems, ["mx3 did not answer"]);
         let records = "the records begin on 2010-05-30, on mx2 on 2010-05-31";
         assert_eq!(fleet.describe_first_days().as_deref(), Some(records));
@@ -196,7 +199,7 @@ mod tests {
     fn a_result_that_is_cut_names_no_gap_before_its_last_row() {
         let merged = |limit| {
             let rows = [(90, "c"), (50, "b"), (10, "a")]
-                .map(|(at, id)| row(at, id, Some(at), Outcome::Delivered));
+                .map(|(at, id)| row(at, id, Some(at), TraceStatus::Delivered));
             let counted_only = Some(CountedOnly { since_us: 20, until_us: 30 });
             let dropped_us = vec![(20, 30), (60, 70)];
             let found = SearchResult {
@@ -216,9 +219,9 @@ mod tests {
 
     #[test]
     fn rejections_of_the_domain_are_no_match_for_an_address() {
-        let message = row(1, "a", Some(2), Outcome::Delivered);
+        let message = row(1, "a", Some(2), TraceStatus::Delivered);
         let from = "*@partner.test".to_owned();
-        let rejection = TraceRow { id: None, from, ..row(5, "", None, Outcome::Rejected) };
+        let rejection = TraceRow { id: None, from, ..row(5, "", None, TraceStatus::Rejected) };
         let similar = vec!["carol@partner.test".to_owned()];
         let merged = |from: &str, rows: &[&TraceRow]| {
             let rows = rows.iter().map(|row| (*row).clone()).collect();
@@ -244,10 +247,10 @@ mod tests {
     fn a_result_is_newer_than_what_other_hosts_knew_before_and_after() {
         let with_server = |row| TraceRow { server: Some("mail.acme.test".to_owned()), ..row };
         let rows = [
-            row(1, "a", Some(2), Outcome::Deferred),
-            with_server(row(1, "a", Some(4), Outcome::Delivered)),
-            row(1, "a", None, Outcome::Delivered),
-            row(1, "a", None, Outcome::Queued),
+            row(1, "a", Some(2), TraceStatus::Deferred),
+            with_server(row(1, "a", Some(4), TraceStatus::Delivered)),
+            row(1, "a", None, TraceStatus::Delivered),
+            row(1, "a", None, TraceStatus::Queued),
         ];
         for first in 0..rows.len() {
             let order = rows.iter().cycle().skip(first).take(rows.len());

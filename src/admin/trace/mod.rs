@@ -13,7 +13,7 @@ use clap::Args;
 pub use gaps::Gap;
 pub use handler::{KnownMessage, NextAttempt, Subject, TraceAnswer, TraceHandler, TraceQuery};
 use mxfleet_fleet::peers::{QUERY_TIMEOUT, QueryAll};
-use mxfleet_reports::trace::{CountedOnly, Filter, Outcome, TraceRow};
+use mxfleet_reports::trace::{CountedOnly, Filter, TraceRow, TraceStatus};
 use mxfleet_spool::EntryId;
 use mxfleet_state::OwnerId;
 use mxfleet_util::UnixTime;
@@ -64,7 +64,7 @@ pub struct TraceCall {
     pub client: Option<IpAddr>,
     /// Only mail with these outcomes
     #[arg(long, value_enum, value_delimiter = ',')]
-    pub status: Vec<Outcome>,
+    pub status: Vec<TraceStatus>,
     /// Only mail received at or after this time: `today`, `yesterday`, `2h` (2 hours ago), a date,
     /// or a date and time
     #[arg(long, value_name = "TIME")]

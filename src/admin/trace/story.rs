@@ -6,7 +6,7 @@ use std::fmt;
 use std::time::Duration;
 
 use mxfleet_base::smtp::{Cause, DsnKind, FailureKind, Stage};
-use mxfleet_reports::trace::{MessageHistory, Notification, Outcome, PastAttempt};
+use mxfleet_reports::trace::{MessageHistory, Notification, PastAttempt, TraceStatus};
 use mxfleet_util::duration::round_duration;
 
 use super::super::protocol::OnHost;
@@ -26,7 +26,7 @@ pub struct MessageNarrative {
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Event {
     /// The outcome, if the event is a delivery attempt.
-    pub outcome: Option<Outcome>,
+    pub outcome: Option<TraceStatus>,
     /// When the event happened, or `None` for a remark or a future step.
     pub times: Option<Occurrences>,
     /// The sentence that describes the event, without the time.
@@ -184,27 +184,27 @@ fn describe_attempt(host: &str, attempt: &PastAttempt) -> Event {
     let host = if *count == 0 { "another host" } else { host };
     let at = server.map_or(String::new(), |server| format!(" at {server}"));
     let what = match status {
-        Outcome::Delivered => {
+        TraceStatus::Delivered => {
             let own = if *count == 0 { "the next server" } else { "this fleet" };
             let server = server.unwrap_or(own);
             format!("{host} delivered it to {server}, which replied: {reply}")
         }
         // An entry without a server is a takeover, a mark as a possible duplicate, or a failed
         // lookup.
-        Outcome::Deferred | Outcome::Queued if server.is_none() => {
+        TraceStatus::Deferred | TraceStatus::Queued if server.is_none() => {
             format!("{host} kept it in the queue: {reply}")
         }
-        Outcome::Deferred | Outcome::Queued => {
+        TraceStatus::Deferred | TraceStatus::Queued => {
             format!("{host} could not deliver it{at} yet: {reply}")
         }
-        Outcome::Bounced => {
+        TraceStatus::Bounced => {
             format!("delivery failed{at}, and the sender gets a bounce: {reply}")
         }
-        Outcome::Failed => {
+        TraceStatus::Failed => {
             format!("delivery failed{at}, and the sender was not notified: {reply}")
         }
-        Outcome::Removed | Outcome::Requeued => format!("it was {reply}."),
-        Outcome::Rejected | Outcome::Unknown => format!("it was rejected: {reply}"),
+        TraceStatus::Removed | TraceStatus::Requeued => format!("it was {reply}."),
+        TraceStatus::Rejected | TraceStatus::Unknown => format!("it was rejected: {reply}"),
     };
     let times = Occurrences { first_us: *first_us, last_us: *last_us, count: (*count).max(1) };
     Event { outcome: Some(*status), times: Some(times), what }
@@ -270,7 +270,7 @@ mod tests {
     /// 2026-11-24T10:00:00Z.
     const START_US: u64 = 1_795_514_400_000_000;
 
-    fn attempt(minute: u64, count: u64, status: Outcome, reply: &str) -> PastAttempt {
+    fn attempt(minute: u64, count: u64, status: TraceStatus, reply: &str) -> PastAttempt {
         let first_us = START_US + minute * 60_000_000;
         PastAttempt {
             first_us,
@@ -285,7 +285,7 @@ mod tests {
     }
 
     fn message(attempts: Vec<PastAttempt>) -> MessageHistory {
-        let (address, status) = ("info@acme.test".to_owned(), Outcome::Deferred);
+        let (address, status) = ("info@acme.test".to_owned(), TraceStatus::Deferred);
         let notifications = attempts.iter().take(1).map(|attempt| Notification {
             at_us: attempt.last_us + 1_000_000,
             kind: DsnKind::Delayed,
@@ -332,8 +332,8 @@ mod tests {
             host: "mx1".to_owned(),
             row: KnownMessage {
                 history: message(vec![
-                    attempt(0, 3, Outcome::Deferred, "451 later"),
-                    attempt(4, 1, Outcome::Deferred, "450 busy"),
+                    attempt(0, 3, TraceStatus::Deferred, "451 later"),
+                    attempt(4, 1, TraceStatus::Deferred, "450 busy"),
                 ]),
                 accepted_by: None,
                 next: vec![],
@@ -342,7 +342,7 @@ mod tests {
         let two = OnHost {
             host: "mx2".to_owned(),
             row: KnownMessage {
-                history: message(vec![attempt(9, 1, Outcome::Deferred, "452 full")]),
+                history: message(vec![attempt(9, 1, TraceStatus::Deferred, "452 full")]),
                 accepted_by: None,
                 next: vec![next],
             },
@@ -382,9 +382,9 @@ mod tests {
     #[test]
     fn the_result_of_a_lost_host_is_known_to_others() {
         let on_host = |host: &str, count| {
-            let earlier = PastAttempt { count, ..attempt(0, 1, Outcome::Delivered, "250 ok") };
+            let earlier = PastAttempt { count, ..attempt(0, 1, TraceStatus::Delivered, "250 ok") };
             let mut history = message(vec![PastAttempt { server: None, ..earlier }]);
-            history.recipients[0].status = Outcome::Delivered;
+            history.recipients[0].status = TraceStatus::Delivered;
             let accepted_by = Some("mx2".to_owned());
             OnHost {
                 host: host.to_owned(),

@@ -111,12 +111,13 @@ fn negative_ttl(response: &Response) -> Option<u32> {
 
 #[cfg(test)]
 mod tests {
-    use super::super::wire::Record;
+    use super::super::wire::ResourceRecord;
     use super::*;
 
     #[test]
     fn a_name_that_is_missing_behind_an_alias_is_cached_like_any_missing_name() {
-        let record = |ttl, data| Record { owner: String::new(), kind: RecordType::A, ttl, data };
+        let record =
+            |ttl, data| ResourceRecord { owner: String::new(), kind: RecordType::A, ttl, data };
         for (code, alias_ttl, minimum, expected) in [
             (ResponseCode::NXDomain, 3600, Some(7), 7),
             (ResponseCode::NoError, 3600, Some(7), 7),

@@ -47,7 +47,7 @@ pub(super) enum RecordData {
 }
 
 #[derive(Debug)]
-pub(super) struct Record {
+pub(super) struct ResourceRecord {
     pub(super) owner: String,
     pub(super) kind: RecordType,
     pub(super) ttl: u32,
@@ -64,8 +64,8 @@ pub(super) struct Response {
     /// The name and type that were asked for. Some servers omit the question from an error
     /// response.
     pub(super) question: Option<(String, RecordType)>,
-    pub(super) answers: Vec<Record>,
-    pub(super) authorities: Vec<Record>,
+    pub(super) answers: Vec<ResourceRecord>,
+    pub(super) authorities: Vec<ResourceRecord>,
 }
 
 pub(super) fn parse(message: &[u8]) -> Result<Response, ResponseParseError> {
@@ -144,11 +144,11 @@ impl<'a> Reader<'a> {
         Ok(text)
     }
 
-    fn records(&mut self, count: u16) -> Result<Vec<Record>, ResponseParseError> {
+    fn records(&mut self, count: u16) -> Result<Vec<ResourceRecord>, ResponseParseError> {
         (0..count).map(|_| self.record()).collect()
     }
 
-    fn record(&mut self) -> Result<Record, ResponseParseError> {
+    fn record(&mut self) -> Result<ResourceRecord, ResponseParseError> {
         let (owner, kind) = (self.name()?, self.read_type()?);
         let (ttl, length) = (u32::from_be_bytes(self.array()?), usize::from(self.read_u16()?));
         let end = self.at + length;
@@ -168,7 +168,7 @@ impl<'a> Reader<'a> {
             _ => self.bytes(length).map(|_| RecordData::Other)?,
         };
         if self.at == end {
-            Ok(Record { owner, kind, ttl, data })
+            Ok(ResourceRecord { owner, kind, ttl, data })
         } else {
             Err(ResponseParseError::Invalid)
         }

@@ -15,7 +15,7 @@ use tokio::process::{ChildStdin, ChildStdout, Command};
 use tokio::sync::mpsc;
 use tokio::time::timeout;
 
-use super::{Action, Outcome, PendingRequest, Request};
+use super::{Action, PendingRequest, Request, StoreAnswer};
 use crate::system::subprocess;
 
 /// The time limit for one answer of the child process, which may include opening and sweeping a
@@ -72,7 +72,11 @@ pub(super) async fn supervise(dir: PathBuf, mut pending: mpsc::Receiver<PendingR
     }
 }
 
-async fn answer(dir: &Path, running: &mut Option<Child>, request: &Request) -> io::Result<Outcome> {
+async fn answer(
+    dir: &Path,
+    running: &mut Option<Child>,
+    request: &Request,
+) -> io::Result<StoreAnswer> {
     let line = serde_json::to_string(request)? + "\n";
     if let Some(child) = running.take() {
         match child.ask(&line, running).await {
@@ -83,7 +87,7 @@ async fn answer(dir: &Path, running: &mut Option<Child>, request: &Request) -> i
     }
     let needs_store = matches!(request.action, Action::Put { .. } | Action::Check { .. });
     if !needs_store && !tokio::fs::try_exists(dir).await? {
-        return Ok(Outcome::default());
+        return Ok(StoreAnswer::default());
     }
     match Child::start(dir)?.ask(&line, running).await {
         Ok(outcome) => return Ok(outcome),
@@ -116,11 +120,11 @@ impl Child {
 
     /// Sends one request to the child process. If the process answers, it is put into `running`; if
     /// not, it is stopped.
-    async fn ask(mut self, line: &str, running: &mut Option<Self>) -> io::Result<Outcome> {
+    async fn ask(mut self, line: &str, running: &mut Option<Self>) -> io::Result<StoreAnswer> {
         let exchange = async {
             self.requests.write_all(line.as_bytes()).await?;
             let answer = self.answers.next_line().await?.ok_or(io::ErrorKind::UnexpectedEof)?;
-            io::Result::Ok(serde_json::from_str::<Outcome>(&answer)?)
+            io::Result::Ok(serde_json::from_str::<StoreAnswer>(&answer)?)
         };
         match timeout(ANSWER_TIMEOUT, exchange).await.unwrap_or_else(|late| Err(late.into())) {
             Ok(outcome) => {

@@ -8,7 +8,7 @@ use std::process::ExitCode;
 use anyhow::{bail, ensure};
 use clap::Args;
 use mxfleet_admin::client::AdminClient;
-use mxfleet_admin::desired::{DesiredCall, Mode, Row, Table};
+use mxfleet_admin::desired::{DesiredCall, DesiredRow, Mode, Table};
 use mxfleet_admin::protocol::Changed;
 use mxfleet_state::Route;
 use serde::Serialize;
@@ -137,7 +137,7 @@ fn read(args: &ApplyArgs) -> anyhow::Result<ParsedFile> {
 
 fn send(
     client: &AdminClient,
-    rows: &[Row],
+    rows: &[DesiredRow],
     mode: &Mode,
     status: &StatusLine,
 ) -> anyhow::Result<()> {

@@ -5,7 +5,7 @@ use std::collections::HashSet;
 use anyhow::ensure;
 use mxfleet_admin::client::AdminClient;
 use mxfleet_admin::desired::{
-    Begun, Checked, DesiredCall, Harm, Key, Mode, Row, Table, canonical_key,
+    Begun, Checked, DesiredCall, DesiredRow, Harm, Key, Mode, Table, canonical_key,
 };
 use mxfleet_admin::own::explicit_value;
 
@@ -35,7 +35,7 @@ pub(super) struct Checker<'a> {
 #[derive(Default)]
 pub(super) struct Plan {
     /// The rows that differ from the fleet's state, in the same order as `items`.
-    pub(super) rows: Vec<Row>,
+    pub(super) rows: Vec<DesiredRow>,
     pub(super) items: Vec<Item>,
     pub(super) problems: Vec<Refusal>,
     /// The mail that the changes would cause to be rejected. This is measured only if `problems` is
@@ -59,10 +59,11 @@ impl Checker<'_> {
         file.rows.sort_by_key(|placed| is_alias(&placed.row));
         let mut plan = Plan { problems: std::mem::take(&mut file.problems), ..Plan::default() };
         self.check_rows(draft, &file.rows, &mut plan)?;
-        let skipped = self.skipped.iter().cloned().map(Row::Skipped);
+        let skipped = self.skipped.iter().cloned().map(DesiredRow::Skipped);
         self.check_rows(draft, &without_location(skipped), &mut plan)?;
         let mode = self.mode.clone();
-        let mut absent: Vec<Row> = call(self.client, DesiredCall::Unmentioned { draft, mode })?;
+        let mut absent: Vec<DesiredRow> =
+            call(self.client, DesiredCall::Unmentioned { draft, mode })?;
         absent.retain(|row| file.has_senders || row.key().table != Table::Sender);
         // Prune only if there are no problems, because rows that could not be read would look
         // absent from the file.
@@ -88,7 +89,7 @@ impl Checker<'_> {
     fn check_rows(&self, draft: u64, all: &[LocatedRow], plan: &mut Plan) -> anyhow::Result<()> {
         let is_wanted = |LocatedRow { row, .. }: &&LocatedRow| {
             self.skipped.is_empty()
-                || matches!(row, Row::Skipped(_))
+                || matches!(row, DesiredRow::Skipped(_))
                 || !self.skipped.contains(&canonical_key(row))
         };
         let (all, mut done): (Vec<&LocatedRow>, _) = (all.iter().filter(is_wanted).collect(), 0);
@@ -120,12 +121,15 @@ impl Checker<'_> {
     }
 }
 
-fn without_location(rows: impl Iterator<Item = Row>) -> Vec<LocatedRow> {
+fn without_location(rows: impl Iterator<Item = DesiredRow>) -> Vec<LocatedRow> {
     rows.map(|row| LocatedRow { row, line: 0, fields: Vec::new() }).collect()
 }
 
 /// Splits the rows into batches that each fit into one admin call.
-pub(super) fn batches<T>(mut all: &[T], row: impl Fn(&T) -> &Row) -> impl Iterator<Item = &[T]> {
+pub(super) fn batches<T>(
+    mut all: &[T],
+    row: impl Fn(&T) -> &DesiredRow,
+) -> impl Iterator<Item = &[T]> {
     std::iter::from_fn(move || {
         let mut sum = 0;
         let fitting = all.iter().take(BATCH_ROWS_MAX).take_while(|each| {
@@ -139,12 +143,12 @@ pub(super) fn batches<T>(mut all: &[T], row: impl Fn(&T) -> &Row) -> impl Iterat
     })
 }
 
-fn is_alias(row: &Row) -> bool {
-    matches!(row, Row::Domain { values, .. } if explicit_value(&values.alias_of).is_some())
+fn is_alias(row: &DesiredRow) -> bool {
+    matches!(row, DesiredRow::Domain { values, .. } if explicit_value(&values.alias_of).is_some())
 }
 
-fn list_entry_count(row: &Row) -> usize {
-    let Row::Domain { values, lines, .. } = row else { return 0 };
+fn list_entry_count(row: &DesiredRow) -> usize {
+    let DesiredRow::Domain { values, lines, .. } = row else { return 0 };
     let lists = [&values.recipients, &values.allowed_senders, &values.blocked_senders];
     lists.into_iter().filter_map(explicit_value).chain(lines).map(Vec::len).sum()
 }

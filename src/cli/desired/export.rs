@@ -4,7 +4,7 @@
 use std::fmt::Write as _;
 
 use mxfleet_admin::client::AdminClient;
-use mxfleet_admin::desired::{Begun, DesiredCall, Key, Row, Table};
+use mxfleet_admin::desired::{Begun, DesiredCall, DesiredRow, Key, Table};
 use serde::Serialize;
 use serde_json::Value;
 
@@ -19,10 +19,10 @@ const LINE_BYTES_MAX: usize = 80;
 /// read, because `apply --prune` with a partial export would remove the rest.
 pub(crate) fn export(client: &AdminClient) -> anyhow::Result<()> {
     let Begun { draft, is_current, secret_settings } = call(client, DesiredCall::Begin)?;
-    let mut rows: Vec<Row> = Vec::new();
+    let mut rows: Vec<DesiredRow> = Vec::new();
     loop {
-        let after = rows.last().map(Row::key);
-        let page: Vec<Row> = call(client, DesiredCall::Export { draft, after })?;
+        let after = rows.last().map(DesiredRow::key);
+        let page: Vec<DesiredRow> = call(client, DesiredCall::Export { draft, after })?;
         if page.is_empty() {
             break;
         }
@@ -42,19 +42,23 @@ pub(crate) fn export(client: &AdminClient) -> anyhow::Result<()> {
     Ok(())
 }
 
-fn text(rows: &[Row]) -> anyhow::Result<String> {
+fn text(rows: &[DesiredRow]) -> anyhow::Result<String> {
     let (mut settings, mut senders, mut sections) = (String::new(), Vec::new(), String::new());
     for row in rows {
         match row {
-            Row::Setting { name, value } => {
+            DesiredRow::Setting { name, value } => {
                 write!(settings, "\n{} = {}", toml_key(name), toml_value(&value.as_str().into()))?;
             }
-            Row::Sender { pattern, is_allowed } => senders.push((pattern.as_str(), *is_allowed)),
-            Row::Customer { id, values } => write_row(&mut sections, Table::Customer, id, values)?,
-            Row::Domain { name, values, .. } => {
+            DesiredRow::Sender { pattern, is_allowed } => {
+                senders.push((pattern.as_str(), *is_allowed))
+            }
+            DesiredRow::Customer { id, values } => {
+                write_row(&mut sections, Table::Customer, id, values)?
+            }
+            DesiredRow::Domain { name, values, .. } => {
                 write_row(&mut sections, Table::Domain, name, values)?
             }
-            Row::Absent(_) | Row::Skipped(_) => {}
+            DesiredRow::Absent(_) | DesiredRow::Skipped(_) => {}
         }
     }
     let mut text = HEADER.to_owned();

@@ -4,7 +4,7 @@
 use std::collections::HashSet;
 use std::path::Path;
 
-use mxfleet_admin::desired::{Key, Row, Table, canonical_key};
+use mxfleet_admin::desired::{DesiredRow, Key, Table, canonical_key};
 use mxfleet_admin::domains::DomainValues;
 use mxfleet_base::config::suggest_option;
 use serde::Serialize;
@@ -23,7 +23,7 @@ const RECIPIENTS_FILE: &str = "recipients_file";
 
 /// A row of the desired state, with its location in the file.
 pub(super) struct LocatedRow {
-    pub(super) row: Row,
+    pub(super) row: DesiredRow,
     /// The line number of the row's name, starting at 1; 0 for a row that is not in the file.
     pub(super) line: usize,
     /// The name and line number of each field of the row.
@@ -146,7 +146,7 @@ impl Reader<'_> {
                     continue;
                 }
             };
-            let row = Row::Setting { name, value };
+            let row = DesiredRow::Setting { name, value };
             self.read.rows.push(LocatedRow { row, line, fields: Vec::new() });
         }
     }
@@ -162,7 +162,8 @@ impl Reader<'_> {
             };
             for entry in entries {
                 let pattern = entry.as_str().unwrap_or_default().to_owned();
-                let (row, line) = (Row::Sender { pattern, is_allowed }, self.line(entry.span()));
+                let (row, line) =
+                    (DesiredRow::Sender { pattern, is_allowed }, self.line(entry.span()));
                 self.read.rows.push(LocatedRow { row, line, fields: Vec::new() });
             }
         }
@@ -221,11 +222,12 @@ impl Reader<'_> {
             Table::Domain => {
                 let values =
                     Box::<DomainValues>::new(self.deserialize_fields(&name, values, &places));
-                Row::Domain { name, values, lines }
+                DesiredRow::Domain { name, values, lines }
             }
-            _ => {
-                Row::Customer { values: self.deserialize_fields(&name, values, &places), id: name }
-            }
+            _ => DesiredRow::Customer {
+                values: self.deserialize_fields(&name, values, &places),
+                id: name,
+            },
         };
         for problem in self.read.problems.iter_mut().skip(earlier) {
             problem.row = Some(canonical_key(&row));

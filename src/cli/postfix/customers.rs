@@ -9,7 +9,7 @@ use mxfleet_base::smtp::Address;
 use mxfleet_state::domains::wildcard_parent;
 use unicode_normalization::UnicodeNormalization as _;
 
-use super::domains::Rows;
+use super::domains::ImportedDomains;
 use super::notes::Notes;
 
 /// The maximum length of a customer ID. If two IDs collide, the last `ID_SUFFIX_BYTES` are used for
@@ -116,7 +116,7 @@ impl CustomerFile {
         std::iter::once(row).chain(parents).find_map(|name| self.domains.get(name))
     }
 
-    pub(super) fn customers(&self, rows: &Rows, notes: &mut Notes) -> Customers {
+    pub(super) fn customers(&self, rows: &ImportedDomains, notes: &mut Notes) -> Customers {
         let mut owners: BTreeMap<&String, &str> = BTreeMap::new();
         for name in rows.keys() {
             let (domain, owner) = (wildcard_parent(name).unwrap_or(name), self.owner(name));

@@ -17,11 +17,11 @@ const OTHER_CLASSES: [&str; 3] =
     ["mydestination", "virtual_alias_domains", "virtual_mailbox_domains"];
 
 /// The converted domains, by the domain name or wildcard that each has in the fleet.
-pub(super) type Rows = BTreeMap<String, Row>;
+pub(super) type ImportedDomains = BTreeMap<String, ImportedDomain>;
 
 /// A converted domain or wildcard.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub(super) struct Row {
+pub(super) struct ImportedDomain {
     pub(super) hop: Hop,
     pub(super) recipients: Recipients,
 }
@@ -57,8 +57,8 @@ impl<'a> Site<'a> {
     }
 
     /// Converts each domain that a table names, and its subdomains. Notes those that are left out.
-    pub(super) fn rows(&mut self, notes: &mut Notes) -> anyhow::Result<Rows> {
-        let mut rows = Rows::new();
+    pub(super) fn rows(&mut self, notes: &mut Notes) -> anyhow::Result<ImportedDomains> {
+        let mut rows = ImportedDomains::new();
         for domain in self.named_domains(notes)? {
             let mut is_relayed = false;
             for name in [domain.clone(), format!("*.{domain}")] {
@@ -139,7 +139,7 @@ impl<'a> Site<'a> {
     }
 
     /// Converts a domain or wildcard. Returns `None` unless Postfix relays its mail with SMTP.
-    fn row(&mut self, name: &str, notes: &mut Notes) -> anyhow::Result<Option<Row>> {
+    fn row(&mut self, name: &str, notes: &mut Notes) -> anyhow::Result<Option<ImportedDomain>> {
         let domain = name.replacen('*', ANY_SUBDOMAIN, 1);
         if !self.is_relay_domain(&domain)? {
             return Ok(None);
@@ -160,12 +160,12 @@ impl<'a> Site<'a> {
         let Some(hop) = hop::convert(self.config, &mut self.tables, name, notes)? else {
             return Ok(None);
         };
-        Ok(Some(Row { hop, recipients: self.recipients.of(&fleet_name) }))
+        Ok(Some(ImportedDomain { hop, recipients: self.recipients.of(&fleet_name) }))
     }
 }
 
 /// Adds the row of a domain or wildcard, unless the fleet treats its mail alike without it.
-fn add(rows: &mut Rows, name: &str, row: Option<Row>, notes: &mut Notes) {
+fn add(rows: &mut ImportedDomains, name: &str, row: Option<ImportedDomain>, notes: &mut Notes) {
     let Some(name) = fleet_name(name) else { return };
     let nobody = Recipients::Listed(BTreeSet::new());
     let parent = wildcard_parent(&name);
@@ -175,7 +175,7 @@ fn add(rows: &mut Rows, name: &str, row: Option<Row>, notes: &mut Notes) {
     let Some(row) = row else {
         // The wildcard above this name must not take its mail, so a row rejects all recipients.
         if let Some(cover) = cover.filter(|cover| cover.recipients != nobody) {
-            let rejecting = Row { hop: cover.hop.clone(), recipients: nobody };
+            let rejecting = ImportedDomain { hop: cover.hop.clone(), recipients: nobody };
             rows.entry(name).or_insert(rejecting);
         }
         return;

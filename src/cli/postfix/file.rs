@@ -8,7 +8,7 @@ use mxfleet_state::TlsPolicy;
 use serde_json::{Value, json};
 
 use super::customers::Customers;
-use super::domains::{Row, Rows};
+use super::domains::{ImportedDomain, ImportedDomains};
 use super::notes::Notes;
 use super::recipients::Recipients;
 use crate::desired::{toml_key, toml_value};
@@ -22,7 +22,7 @@ pub(super) const UNCONVERTED: &str =
 pub(super) struct Conversion {
     pub(super) settings: Vec<(&'static str, String)>,
     pub(super) customers: Customers,
-    pub(super) rows: Rows,
+    pub(super) rows: ImportedDomains,
     /// The differences in domains, routes and recipients.
     pub(super) notes: Notes,
     /// The names of the parameters that are left out.
@@ -73,8 +73,8 @@ impl Conversion {
         names
     }
 
-    fn values(&self, name: &str, row: &Row) -> Vec<(&'static str, Value)> {
-        let Row { hop, recipients } = row;
+    fn values(&self, name: &str, row: &ImportedDomain) -> Vec<(&'static str, Value)> {
+        let ImportedDomain { hop, recipients } = row;
         let tls = (hop.tls != TlsPolicy::Opportunistic).then(|| hop.tls.to_string());
         let recipients = match recipients {
             Recipients::Listed(list) => json!(list),

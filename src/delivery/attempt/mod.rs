@@ -11,7 +11,7 @@ use std::time::Duration;
 use mxfleet_base::smtp::{Cause, Failure, Reply, Response, Stage};
 use mxfleet_base::system::clock::{micros, wall_us};
 use mxfleet_base::telemetry::delivery_log::Delays;
-use mxfleet_spool::{EntryId, Outcome, Queued};
+use mxfleet_spool::{EntryId, Queued, RecipientOutcome};
 use mxfleet_state::domains::Period;
 
 use crate::verdict::{DeferralScope, FailureContext, Verdict, judge};
@@ -66,11 +66,11 @@ impl RecipientResult {
     }
 
     /// Returns the final outcome for the recipient; `None` if there will be another attempt.
-    pub fn outcome(&self) -> Option<Outcome> {
+    pub fn outcome(&self) -> Option<RecipientOutcome> {
         match (&self.verdict, self.no_bounce) {
-            (Verdict::Delivered { .. }, _) => Some(Outcome::Delivered),
-            (Verdict::Fail { .. }, None) => Some(Outcome::Failed),
-            (Verdict::Fail { .. }, Some(_)) => Some(Outcome::Suppressed),
+            (Verdict::Delivered { .. }, _) => Some(RecipientOutcome::Delivered),
+            (Verdict::Fail { .. }, None) => Some(RecipientOutcome::Failed),
+            (Verdict::Fail { .. }, Some(_)) => Some(RecipientOutcome::Suppressed),
             (Verdict::Retry { .. }, _) => None,
         }
     }

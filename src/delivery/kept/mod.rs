@@ -19,7 +19,7 @@ pub(crate) use budget::{budget, select_evictions};
 pub(crate) use index::KeptIndex;
 pub(crate) use lifetime::{EXPIRED, EXPIRED_IN_OUTAGE, has_outage};
 use mxfleet_base::smtp::{Address, Enhanced, Quarantined, Recipient, ReversePath};
-use mxfleet_spool::{EntryId, Message, Outcome};
+use mxfleet_spool::{EntryId, Message, RecipientOutcome};
 use mxfleet_state::{OwnerId, Person, State};
 use mxfleet_util::UnixTime;
 use schemars::JsonSchema;
@@ -65,7 +65,8 @@ impl KeptRecipient {
     pub(crate) fn from_message(message: &Message, now: UnixTime) -> Vec<Self> {
         let envelope = &message.envelope;
         let all = (0..).zip(envelope.recipients.iter().zip(&message.states));
-        let kept = all.filter(|(_, (_, state))| state.outcome.is_some_and(Outcome::is_kept));
+        let kept =
+            all.filter(|(_, (_, state))| state.outcome.is_some_and(RecipientOutcome::is_kept));
         let is_waiting = message.is_waiting();
         let (count, bytes) = (kept.clone().count() as u64, stored_bytes(message));
         let common = Arc::new(KeptMessage {
@@ -79,7 +80,7 @@ impl KeptRecipient {
             id: message.id,
             index,
             to: Recipient {
-                has_bounced: state.outcome == Some(Outcome::KeptAfterBounce),
+                has_bounced: state.outcome == Some(RecipientOutcome::KeptAfterBounce),
                 ..to.clone()
             },
             // `now` is the default and the upper bound: another host may have sent the outcome

@@ -3,7 +3,7 @@
 use std::time::Instant;
 
 use mxfleet_base::system::clock;
-use mxfleet_spool::{Message, Outcome};
+use mxfleet_spool::{Message, RecipientOutcome};
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
@@ -86,12 +86,14 @@ pub(super) fn recipient(
         (schedule.jobs.state(message.id, &destination), error)
     });
     let name = match (state.outcome, job) {
-        (Some(Outcome::Delivered), _) => RecipientStatus::Delivered,
-        (Some(Outcome::Failed), _) => RecipientStatus::Failed,
-        (Some(Outcome::Suppressed), _) => RecipientStatus::Suppressed,
-        (Some(Outcome::Kept | Outcome::KeptAfterBounce), _) => RecipientStatus::Kept,
-        (Some(Outcome::Quarantined), _) => RecipientStatus::Quarantined,
-        (Some(Outcome::Removed), _) => RecipientStatus::Removed,
+        (Some(RecipientOutcome::Delivered), _) => RecipientStatus::Delivered,
+        (Some(RecipientOutcome::Failed), _) => RecipientStatus::Failed,
+        (Some(RecipientOutcome::Suppressed), _) => RecipientStatus::Suppressed,
+        (Some(RecipientOutcome::Kept | RecipientOutcome::KeptAfterBounce), _) => {
+            RecipientStatus::Kept
+        }
+        (Some(RecipientOutcome::Quarantined), _) => RecipientStatus::Quarantined,
+        (Some(RecipientOutcome::Removed), _) => RecipientStatus::Removed,
         (None, Some(JobState::Waiting(_))) => RecipientStatus::Waiting,
         (None, Some(JobState::Held)) => RecipientStatus::Held,
         (None, Some(JobState::Running)) => RecipientStatus::Running,
@@ -104,7 +106,10 @@ pub(super) fn recipient(
     Some(RecipientView {
         address: recipient.address.to_string(),
         state: name,
-        bounced: matches!(state.outcome, Some(Outcome::Failed | Outcome::KeptAfterBounce)),
+        bounced: matches!(
+            state.outcome,
+            Some(RecipientOutcome::Failed | RecipientOutcome::KeptAfterBounce)
+        ),
         attempts: state.attempts,
         due_seconds: due.map(|due| until(due, clock::now())),
         dsn: state.dsn.map(|dsn| dsn.to_string()),

@@ -5,7 +5,7 @@ use std::sync::Arc;
 
 use mxfleet_base::smtp::Envelope;
 use mxfleet_base::system::clock::wall_time;
-use mxfleet_spool::{EntryId, Message, Outcome, ReadError, Spool, StatusUpdate};
+use mxfleet_spool::{EntryId, Message, ReadError, RecipientOutcome, Spool, StatusUpdate};
 use mxfleet_state::{Person, settings};
 use mxfleet_util::spawn_blocking;
 use parking_lot::Mutex;
@@ -94,7 +94,8 @@ impl QueueManager {
 
 /// Copies are in no index, because only an erasure needs their envelopes.
 fn erase_copies(spool: &Spool, person: &Person) -> Result<(), ReadError> {
-    let (mut result, is_kept) = (Ok(()), |it: &Option<Outcome>| it.is_some_and(Outcome::is_kept));
+    let (mut result, is_kept) =
+        (Ok(()), |it: &Option<RecipientOutcome>| it.is_some_and(RecipientOutcome::is_kept));
     for (id, _) in spool.select(|_, _| true).into_iter().filter(|(id, _)| !spool.owns(*id)) {
         if !spool.record_of(id).is_some_and(|record| record.outcomes().iter().any(is_kept)) {
             continue;
@@ -123,15 +124,19 @@ impl Engine {
         let cluster = &self.parts.cluster;
         for update in &mut updates {
             if let StatusUpdate::Final { recipient, outcome, dsn, .. } = update
-                && matches!(outcome, Outcome::Failed | Outcome::Suppressed)
+                && matches!(outcome, RecipientOutcome::Failed | RecipientOutcome::Suppressed)
                 && let Some(to) = envelope.recipients.get(*recipient as usize)
                 && to.owner.is_some()
                 && !envelope.is_generated()
                 && let state = cluster.view()
                 && !state.settings().get(settings::queue::KEEP_FAILED).is_zero()
             {
-                let has_bounced = *outcome == Outcome::Failed || to.has_bounced;
-                *outcome = if has_bounced { Outcome::KeptAfterBounce } else { Outcome::Kept };
+                let has_bounced = *outcome == RecipientOutcome::Failed || to.has_bounced;
+                *outcome = if has_bounced {
+                    RecipientOutcome::KeptAfterBounce
+                } else {
+                    RecipientOutcome::Kept
+                };
                 if *dsn == EXPIRED
                     && has_outage(&to.destination(), &state, cluster.clock(wall_time()).agreed())
                 {

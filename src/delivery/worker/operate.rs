@@ -7,7 +7,7 @@ use mxfleet_base::smtp::{Destination, Enhanced, Failure};
 use mxfleet_base::system::clock::wall_us;
 use mxfleet_base::telemetry::delivery_log::Status;
 use mxfleet_spool::{
-    EntryId, Message, Outcome, ReadError, RecoveredEntry, SpoolError, StatusUpdate,
+    EntryId, Message, ReadError, RecipientOutcome, RecoveredEntry, SpoolError, StatusUpdate,
 };
 
 use super::state::QueueState;
@@ -175,7 +175,7 @@ impl QueueManager {
         }
         let update = |recipient| StatusUpdate::Final {
             recipient,
-            outcome: Outcome::Removed,
+            outcome: RecipientOutcome::Removed,
             dsn: Enhanced(5, 0, 0),
             reply: REMOVED_BY_OPERATOR.to_owned(),
             at_us: wall_us(),

@@ -8,7 +8,8 @@ use mxfleet_base::share::{Author, Party};
 use mxfleet_base::system::clock::wall_us;
 use mxfleet_base::telemetry::delivery_log::Status;
 use mxfleet_spool::{
-    EntryId, Message, Outcome, ReadError, RecoveredDestination, RecoveredEntry, StatusUpdate,
+    EntryId, Message, ReadError, RecipientOutcome, RecoveredDestination, RecoveredEntry,
+    StatusUpdate,
 };
 use mxfleet_state::settings;
 
@@ -90,9 +91,13 @@ impl QueueManager {
                 continue;
             };
             let status = match outcome {
-                Outcome::Delivered => Status::Sent,
-                Outcome::Failed | Outcome::KeptAfterBounce | Outcome::Removed => Status::Bounced,
-                Outcome::Suppressed | Outcome::Kept | Outcome::Quarantined => Status::Failed,
+                RecipientOutcome::Delivered => Status::Sent,
+                RecipientOutcome::Failed
+                | RecipientOutcome::KeptAfterBounce
+                | RecipientOutcome::Removed => Status::Bounced,
+                RecipientOutcome::Suppressed
+                | RecipientOutcome::Kept
+                | RecipientOutcome::Quarantined => Status::Failed,
             };
             engine.log_status(&message, *recipient, (status, *dsn), reply, None);
             if let Some(state) = message.states.get_mut(*recipient as usize) {

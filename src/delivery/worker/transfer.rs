@@ -8,7 +8,9 @@ use mxfleet_base::telemetry::delivery_log::{
     Acceptance, Attempt, Delays, DuplicateCause, EarlierResult, Status,
 };
 use mxfleet_base::telemetry::metrics::METRICS;
-use mxfleet_spool::{EntryId, Message, MessageRecord, Outcome, RecipientState, SpoolError};
+use mxfleet_spool::{
+    EntryId, Message, MessageRecord, RecipientOutcome, RecipientState, SpoolError,
+};
 
 use super::operate::OperateError;
 use super::{Engine, QueueManager};
@@ -184,10 +186,12 @@ fn log_possible_duplicate(
 fn earlier_result((recipient, state): (u32, &RecipientState)) -> Option<EarlierResult<'_>> {
     let status = match state.outcome {
         None => Status::Deferred,
-        Some(Outcome::Delivered) => Status::Sent,
-        Some(Outcome::Failed | Outcome::KeptAfterBounce) => Status::Bounced,
-        Some(Outcome::Suppressed | Outcome::Kept | Outcome::Quarantined) => Status::Failed,
-        Some(Outcome::Removed) => Status::Removed,
+        Some(RecipientOutcome::Delivered) => Status::Sent,
+        Some(RecipientOutcome::Failed | RecipientOutcome::KeptAfterBounce) => Status::Bounced,
+        Some(
+            RecipientOutcome::Suppressed | RecipientOutcome::Kept | RecipientOutcome::Quarantined,
+        ) => Status::Failed,
+        Some(RecipientOutcome::Removed) => Status::Removed,
     };
     let (at_us, dsn, reply) =
         (state.at_us.filter(|at_us| *at_us > 0)?, state.dsn?, state.last_reply.as_deref()?);

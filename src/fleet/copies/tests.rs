@@ -7,7 +7,7 @@ use mxfleet_base::system::clock::wall_time;
 use mxfleet_base::testing::envelope;
 use mxfleet_cluster::PeerHandler as _;
 use mxfleet_spool::sim_fs::{EIO, SimFs};
-use mxfleet_spool::{MessageRecord, Outcome, Ownership, RecipientState};
+use mxfleet_spool::{MessageRecord, Ownership, RecipientOutcome, RecipientState};
 use mxfleet_state::hosts::HostCommand;
 use mxfleet_state::{Command, HostId, Request};
 use serde::de::DeserializeOwned;
@@ -107,7 +107,10 @@ fn copied(number: u64) -> Copied {
 #[tokio::test(flavor = "multi_thread")]
 async fn a_late_call_changes_nothing_and_is_answered_with_the_newer_record() {
     let holder = Holder::with(&[1]).await;
-    let newer = MessageRecord::new(first().with_parked(true), vec![None, Some(Outcome::Delivered)]);
+    let newer = MessageRecord::new(
+        first().with_parked(true),
+        vec![None, Some(RecipientOutcome::Delivered)],
+    );
     assert_eq!(holder.sync(1, newer.clone()).await, RowReply::Same);
     assert_eq!(holder.store(vec![copied(1)], TEXT).await, Ok(vec![]));
     assert_eq!(holder.sync(1, open(first())).await, RowReply::Newer(newer));

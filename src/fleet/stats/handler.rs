@@ -7,7 +7,7 @@ use mxfleet_base::smtp::Destination;
 use mxfleet_cluster::{Cluster, Topic};
 use mxfleet_delivery::schedule;
 use mxfleet_delivery::worker::QueueManager;
-use mxfleet_reports::stats::{Changes, Period, Row, Scope, Stats};
+use mxfleet_reports::stats::{Changes, Period, ProcessCounts, Scope, Stats};
 use mxfleet_state::hosts::Host;
 use mxfleet_state::{HostId, OwnerId};
 use mxfleet_util::UnixTime;
@@ -59,7 +59,7 @@ pub enum StatsQuery {
 pub struct StatsAnswer {
     /// The rows of the subject, and the rows of the whole fleet, which show whether counts are
     /// missing.
-    pub rows: Vec<Row>,
+    pub rows: Vec<ProcessCounts>,
     /// The number of recipients in the queue of the answering host, for each scope.
     pub queued: Vec<(Scope, u64)>,
     /// The next batch of changed rows, in answer to `StatsQuery::Changes`.

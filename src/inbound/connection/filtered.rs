@@ -10,7 +10,7 @@ use mxfleet_base::system::clock;
 use mxfleet_base::system::rate::RateLimiter;
 use mxfleet_base::telemetry::delivery_log::Acceptance;
 use mxfleet_base::telemetry::metrics::METRICS;
-use mxfleet_spool::{Outcome, RecipientState};
+use mxfleet_spool::{RecipientOutcome, RecipientState};
 use mxfleet_state::OwnerId;
 
 use super::Inbound;
@@ -63,8 +63,8 @@ impl<I: Intake> Inbound<I> {
         let (view, text) = (self.policy.state(), excerpt(&reply.to_string()));
         let state = |to| RecipientState {
             outcome: Some(match has_quarantine(&view, to) {
-                true => Outcome::Quarantined,
-                false => Outcome::Suppressed,
+                true => RecipientOutcome::Quarantined,
+                false => RecipientOutcome::Suppressed,
             }),
             dsn: reply.enhanced,
             last_reply: Some(text.clone()),

@@ -18,7 +18,7 @@ use mxfleet_base::system::clock::wall_us;
 use mxfleet_base::telemetry::delivery_log::{
     Acceptance, Attempt, Delays, Observer as _, Rejection, Status,
 };
-use mxfleet_reports::trace::{Filter, Outcome, Trace, TraceLimits};
+use mxfleet_reports::trace::{Filter, Trace, TraceLimits, TraceStatus};
 use mxfleet_spool::EntryId;
 use mxfleet_state::OwnerId;
 
@@ -89,7 +89,7 @@ fn main() {
         ("unknown part", Filter { from: text("xyzzy"), ..filter() }),
         ("Message-ID", Filter { message_id: text(&message_id(7)), ..filter() }),
         ("client", Filter { client: "192.0.2.7".parse().ok(), ..filter() }),
-        ("deferred, none", Filter { status: vec![Outcome::Deferred], ..filter() }),
+        ("deferred, none", Filter { status: vec![TraceStatus::Deferred], ..filter() }),
     ] {
         let start = Instant::now();
         let found = trace.search(&filter);

@@ -15,7 +15,9 @@ use mxfleet_base::system::clock::wall_us;
 use mxfleet_delivery::attempt::LoadedMessage;
 use mxfleet_delivery::verdict::{DsnRecipient, classify_dsn};
 use mxfleet_delivery::worker::{Recovery, truncate_reply};
-use mxfleet_spool::{EntryId, Message, Outcome, RecipientState, RecoveredEntry, StatusUpdate};
+use mxfleet_spool::{
+    EntryId, Message, RecipientOutcome, RecipientState, RecoveredEntry, StatusUpdate,
+};
 
 use super::notify::Notifier;
 
@@ -32,7 +34,7 @@ type Dsn = (Generated, Vec<DsnRecipient>);
 /// The reconstructed result of a recipient that has no result in the spool.
 struct RecoveredResult {
     recipient: u32,
-    outcome: Outcome,
+    outcome: RecipientOutcome,
     dsn: Enhanced,
     reply: String,
 }
@@ -122,11 +124,11 @@ fn recover_result(recipient: u32, dsns: &[Dsn]) -> Option<RecoveredResult> {
         let dsn = report.and_then(|found| found.status).unwrap_or(Enhanced(5, 0, 0));
         let reply = report.and_then(|found| found.reply.clone());
         let reply = reply.unwrap_or_else(|| RECOVERED_FAILURE_REPLY.to_owned());
-        return Some(RecoveredResult { recipient, outcome: Outcome::Failed, dsn, reply });
+        return Some(RecoveredResult { recipient, outcome: RecipientOutcome::Failed, dsn, reply });
     }
     report_of(recipient, DsnKind::Relayed, dsns)?;
     let (dsn, reply) = (Enhanced(2, 0, 0), RECOVERED_DELIVERY_REPLY.to_owned());
-    Some(RecoveredResult { recipient, outcome: Outcome::Delivered, dsn, reply })
+    Some(RecoveredResult { recipient, outcome: RecipientOutcome::Delivered, dsn, reply })
 }
 
 /// Finds the entry for `recipient` in a DSN of `kind`. Returns `None` if there is no such DSN, and

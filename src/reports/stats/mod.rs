@@ -21,7 +21,7 @@ use mxfleet_cluster::Cluster;
 use mxfleet_state::HostId;
 use mxfleet_util::UnixTime;
 use parking_lot::Mutex;
-pub use row::{Key, Measure, Period, Reason, Row, Scope, Values};
+pub use row::{Key, Measure, Period, ProcessCounts, Reason, Scope, Values};
 pub use store::Changes;
 
 use self::store::Store;
@@ -143,7 +143,12 @@ impl Stats {
     ///
     /// Fails if the database cannot be opened or queried. A damaged database is deleted, and the
     /// next call starts an empty one.
-    pub fn read(&self, scope: Scope, period: Period, now: UnixTime) -> io::Result<Vec<Row>> {
+    pub fn read(
+        &self,
+        scope: Scope,
+        period: Period,
+        now: UnixTime,
+    ) -> io::Result<Vec<ProcessCounts>> {
         self.with_store(|store| store.read(scope, period, now))
     }
 

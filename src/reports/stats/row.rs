@@ -274,4 +274,4 @@ pub struct Key(pub Period, pub u64, pub Scope);
 /// What one process has counted: the key, a random number that stands for the process, and the
 /// values. Only that process adds to it, so copies are merged without counting anything twice.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
-pub struct Row(pub Key, pub u32, pub Values);
+pub struct ProcessCounts(pub Key, pub u32, pub Values);

@@ -12,7 +12,7 @@ use rusqlite::types::Value;
 use rusqlite::{Connection, OpenFlags, params, params_from_iter};
 use serde::{Deserialize, Serialize};
 
-use super::row::{COLUMNS, Key, Period, Row, Scope, Values};
+use super::row::{COLUMNS, Key, Period, ProcessCounts, Scope, Values};
 use crate::trace;
 
 /// The maximum number of rows sent or deleted at once. A response must not exceed 2 MiB.
@@ -24,7 +24,7 @@ const FIRST_VALUE_COLUMN: usize = 5;
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Changes {
     /// The changed rows, oldest change first.
-    pub rows: Vec<Row>,
+    pub rows: Vec<ProcessCounts>,
     /// The position of the last row, after which the next request continues.
     pub position: u64,
     /// Whether this batch reaches the newest change.
@@ -69,7 +69,11 @@ impl Store {
     /// Adds counts to the rows of this process.
     pub(super) fn add(&mut self, all: impl Iterator<Item = (Key, Values)>) -> rusqlite::Result<()> {
         let process = self.process;
-        self.write(all.map(|(key, values)| Row(key, process, values)), Values::MAXIMUMS, None)
+        self.write(
+            all.map(|(key, values)| ProcessCounts(key, process, values)),
+            Values::MAXIMUMS,
+            None,
+        )
     }
 
     /// Stores the changed rows of another host, except for expired rows.
@@ -79,7 +83,9 @@ impl Store {
         changes: &Changes,
         now: UnixTime,
     ) -> rusqlite::Result<()> {
-        let is_kept = |Row(Key(period, at, _), ..): &Row| at >= period.intervals(now).start();
+        let is_kept = |ProcessCounts(Key(period, at, _), ..): &ProcessCounts| {
+            at >= period.intervals(now).start()
+        };
         let rows = changes.rows.iter().copied().filter(is_kept);
         self.write(rows, Values::COUNT, Some((host, changes.position)))
     }
@@ -88,11 +94,11 @@ impl Store {
     /// unchanged row keeps its position, so that it does not travel between hosts forever.
     fn write(
         &mut self,
-        rows: impl Iterator<Item = Row>,
+        rows: impl Iterator<Item = ProcessCounts>,
         maximums: usize,
         peer: Option<(HostId, u64)>,
     ) -> rusqlite::Result<()> {
-        let rows: Vec<Row> = rows.collect();
+        let rows: Vec<ProcessCounts> = rows.collect();
         let transaction = self.db.transaction()?;
         let width = widen(&transaction, &rows)?;
         let old: Vec<_> = COLUMNS[..width].iter().map(|(name, _)| format!("\"{name}\"")).collect();
@@ -108,7 +114,7 @@ impl Store {
             ", ?".repeat(FIRST_VALUE_COLUMN + width - 1)
         ))?;
         let number = |value: u64| i64::try_from(value).unwrap_or(i64::MAX);
-        for Row(Key(period, interval, scope), process, values) in rows {
+        for ProcessCounts(Key(period, interval, scope), process, values) in rows {
             self.position += 1;
             let key = [number(self.position), period as i64, number(interval), scope.0];
             let values = values.0.map(number).into_iter().take(width);
@@ -129,7 +135,7 @@ impl Store {
         scope: Scope,
         period: Period,
         now: UnixTime,
-    ) -> rusqlite::Result<Vec<Row>> {
+    ) -> rusqlite::Result<Vec<ProcessCounts>> {
         let find = "SELECT * FROM counts WHERE period = ? AND interval = ? AND scope = ?";
         let (mut find, mut rows) = (self.db.prepare_cached(find)?, Vec::new());
         for interval in period.intervals(now) {
@@ -176,16 +182,17 @@ impl Store {
 
 /// Adds the columns that `rows` need, and returns the number of value columns. A column is not added
 /// earlier, because the previous program could then not write to the table.
-fn widen(db: &Connection, rows: &[Row]) -> rusqlite::Result<usize> {
+fn widen(db: &Connection, rows: &[ProcessCounts]) -> rusqlite::Result<usize> {
     let present = db.prepare("SELECT * FROM counts")?.column_count() - FIRST_VALUE_COLUMN;
-    let width = rows.iter().map(|Row(_, _, values)| values.width()).fold(present, usize::max);
+    let width =
+        rows.iter().map(|ProcessCounts(_, _, values)| values.width()).fold(present, usize::max);
     for (name, _) in COLUMNS.iter().take(width).skip(present) {
         db.execute_batch(&format!("ALTER TABLE counts ADD \"{name}\" INTEGER DEFAULT 0"))?;
     }
     Ok(width.min(Values::COUNT))
 }
 
-fn decode_row(found: &rusqlite::Row<'_>) -> rusqlite::Result<Row> {
+fn decode_row(found: &rusqlite::Row<'_>) -> rusqlite::Result<ProcessCounts> {
     let number: u8 = found.get(1)?;
     let unknown = rusqlite::Error::IntegralValueOutOfRange(1, number.into());
     let period = Period::ALL.into_iter().find(|one| *one as u8 == number).ok_or(unknown)?;
@@ -194,7 +201,7 @@ fn decode_row(found: &rusqlite::Row<'_>) -> rusqlite::Result<Row> {
     for (value, index) in values.0.iter_mut().zip(present) {
         *value = found.get(index)?;
     }
-    Ok(Row(Key(period, found.get(2)?, Scope(found.get(3)?)), found.get(4)?, values))
+    Ok(ProcessCounts(Key(period, found.get(2)?, Scope(found.get(3)?)), found.get(4)?, values))
 }
 
 #[cfg(test)]

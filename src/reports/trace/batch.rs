@@ -12,7 +12,7 @@ use mxfleet_spool::EntryId;
 use mxfleet_state::OwnerId;
 use serde::{Deserialize, Serialize};
 
-use super::record::{Notification, Outcome};
+use super::record::{Notification, TraceStatus};
 use super::rejections::RejectionRow;
 use super::{days, findings, value};
 
@@ -38,7 +38,7 @@ pub(super) struct AttemptResult {
     /// The position of the recipient in the envelope.
     pub(super) recipient: u32,
     pub(super) at_us: u64,
-    pub(super) outcome: Outcome,
+    pub(super) outcome: TraceStatus,
     /// The status code and the kind of failure, as packed by [`value::result_code`].
     pub(super) code: i64,
     pub(super) server: Option<String>,

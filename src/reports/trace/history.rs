@@ -8,7 +8,7 @@ use mxfleet_base::smtp::printable;
 use mxfleet_spool::EntryId;
 use rusqlite::{Connection, OptionalExtension as _, Row, params};
 
-use super::record::{MessageHistory, Outcome, PastAttempt, RecipientHistory};
+use super::record::{MessageHistory, PastAttempt, RecipientHistory, TraceStatus};
 use super::{days, findings, notifications, search, value};
 
 const LOCATE: &str = "SELECT id FROM message WHERE (id = ? AND queue_id IS NULL) OR queue_id = ?";
@@ -122,8 +122,8 @@ fn attempt(row: &Row<'_>, start_us: u64) -> rusqlite::Result<PastAttempt> {
     })
 }
 
-fn outcome(row: &Row<'_>) -> rusqlite::Result<Outcome> {
-    Ok(Outcome::from_code(row.get(3)?).unwrap_or(Outcome::Queued))
+fn outcome(row: &Row<'_>) -> rusqlite::Result<TraceStatus> {
+    Ok(TraceStatus::from_code(row.get(3)?).unwrap_or(TraceStatus::Queued))
 }
 
 #[cfg(test)]

@@ -61,8 +61,8 @@ use mxfleet_spool::EntryId;
 use mxfleet_state::Person;
 use mxfleet_util::workers::blocking_worker;
 pub use record::{
-    CountedOnly, Filter, MessageHistory, Notification, Outcome, PastAttempt, RecipientHistory,
-    SearchResult, TraceRow,
+    CountedOnly, Filter, MessageHistory, Notification, PastAttempt, RecipientHistory, SearchResult,
+    TraceRow, TraceStatus,
 };
 use rejections::Rejections;
 pub use value::{portable_address, stored_address};
@@ -335,7 +335,7 @@ impl Observer for Trace {
         let results = (0..).zip(&envelope.recipients).map(|(recipient, _)| AttemptResult {
             recipient,
             at_us,
-            outcome: Outcome::Rejected,
+            outcome: TraceStatus::Rejected,
             code: 0,
             repeated: None,
             server: None,

@@ -33,7 +33,8 @@ const REPLY_BYTES_MAX: usize = 300;
 )]
 #[serde(rename_all = "lowercase")]
 #[strum(serialize_all = "snake_case")]
-pub enum Outcome {
+#[schemars(rename = "Outcome")]
+pub enum TraceStatus {
     /// Accepted, without an attempt so far
     Queued,
     /// Not delivered yet; there will be another attempt
@@ -55,7 +56,7 @@ pub enum Outcome {
     Unknown,
 }
 
-impl Outcome {
+impl TraceStatus {
     /// Returns whether the delivery has failed, with or without a bounce.
     pub fn is_failure(self) -> bool {
         matches!(self, Self::Bounced | Self::Failed)
@@ -92,7 +93,7 @@ impl Outcome {
     }
 }
 
-impl From<Status> for Outcome {
+impl From<Status> for TraceStatus {
     fn from(status: Status) -> Self {
         match status {
             Status::Sent => Self::Delivered,
@@ -121,7 +122,7 @@ pub struct Filter {
     /// The IP address of the SMTP client to match.
     pub client: Option<IpAddr>,
     /// The outcomes to match. An empty list matches all.
-    pub status: Vec<Outcome>,
+    pub status: Vec<TraceStatus>,
     /// The earliest time of acceptance: microseconds since 1970, UTC.
     pub since_us: u64,
     /// The latest time of acceptance; `None` is now.
@@ -213,7 +214,7 @@ pub struct TraceRow {
     /// The address that the client gave, if it is in an alias domain.
     pub orig_to: Option<String>,
     /// What became of the message for this recipient.
-    pub status: Outcome,
+    pub status: TraceStatus,
     /// When this host recorded the status.
     #[serde(rename = "updated", with = "json_time::optional_us")]
     #[schemars(with = "Option<Rfc3339>")]
@@ -314,7 +315,7 @@ impl MessageHistory {
     /// Returns whether the message was rejected after its text, and so was never accepted.
     pub fn is_rejected(&self) -> bool {
         let mut attempts = self.recipients.iter().flat_map(|recipient| &recipient.attempts);
-        attempts.any(|attempt| attempt.status == Outcome::Rejected)
+        attempts.any(|attempt| attempt.status == TraceStatus::Rejected)
     }
 
     /// The time of the first attempt on this host.
@@ -336,7 +337,7 @@ pub struct RecipientHistory {
     /// The customer who owned the recipient's domain when the message was accepted.
     pub owner: Option<OwnerId>,
     /// What has become of the message for this recipient so far.
-    pub status: Outcome,
+    pub status: TraceStatus,
     /// The delivery attempts for this recipient, oldest first.
     pub attempts: Vec<PastAttempt>,
     /// The delivery status notifications that were sent or suppressed, oldest first.
@@ -357,7 +358,7 @@ pub struct PastAttempt {
     /// The number of attempts; 0 if another host had this result before it transferred the message.
     pub count: u64,
     /// The outcome of the attempts.
-    pub status: Outcome,
+    pub status: TraceStatus,
     /// The server that was tried, as `name[ip]:port`; `None` if none was reached.
     pub server: Option<String>,
     /// The server's reply, or a description of the failure.

@@ -85,7 +85,7 @@ impl World {
         });
     }
 
-    fn find(&self, filter: Filter) -> Vec<(String, Outcome)> {
+    fn find(&self, filter: Filter) -> Vec<(String, TraceStatus)> {
         let found = self.trace.search(&Filter { limit: 100, ..filter });
         assert_eq!(found.problems, Vec::<String>::new());
         let row = |row: TraceRow| (row.to.unwrap_or_default(), row.status);
@@ -108,8 +108,8 @@ fn each_condition_finds_the_messages_that_fulfill_it() {
     world.attempt(&bounce, 0, Status::Deferred, "451 later");
     let info = |outcome| ("info@acme.test".to_owned(), outcome);
     let jane = |outcome| ("jane@acme.test".to_owned(), outcome);
-    let (delivered, bounced) = (info(Outcome::Delivered), info(Outcome::Bounced));
-    let (queued, deferred) = (jane(Outcome::Queued), jane(Outcome::Deferred));
+    let (delivered, bounced) = (info(TraceStatus::Delivered), info(TraceStatus::Bounced));
+    let (queued, deferred) = (jane(TraceStatus::Queued), jane(TraceStatus::Deferred));
     let id = |text: &str| Filter { message_id: Some(text.to_owned()), ..Filter::default() };
     for (filter, expected) in [
         (
@@ -134,7 +134,7 @@ fn each_condition_finds_the_messages_that_fulfill_it() {
         (Filter { to: text("j_ne"), ..Filter::default() }, vec![]),
         (id("1@x.test"), vec![delivered.clone()]),
         (id("<3@x.test>"), vec![deferred.clone()]),
-        (Filter { status: vec![Outcome::Bounced], ..Filter::default() }, vec![bounced]),
+        (Filter { status: vec![TraceStatus::Bounced], ..Filter::default() }, vec![bounced]),
         (Filter { since_us: START_US + 2_500_000, ..Filter::default() }, vec![deferred.clone()]),
         (Filter { until_us: Some(START_US + 1_500_000), ..Filter::default() }, vec![delivered]),
         (Filter { client: "192.0.2.8".parse().ok(), ..Filter::default() }, vec![]),
@@ -165,12 +165,12 @@ fn a_history_has_every_attempt_and_counts_those_that_did_not_differ() {
     let attempts: Vec<_> =
         attempts.map(|attempt| (attempt.count, attempt.reply.as_str(), attempt.status)).collect();
     let expected = [
-        (3, "451 later", Outcome::Deferred),
-        (1, "452 full", Outcome::Deferred),
-        (1, "250 ok", Outcome::Delivered),
+        (3, "451 later", TraceStatus::Deferred),
+        (1, "452 full", TraceStatus::Deferred),
+        (1, "250 ok", TraceStatus::Delivered),
     ];
     assert_eq!(attempts, expected);
-    assert_eq!((info.status, jane.status), (Outcome::Delivered, Outcome::Queued));
+    assert_eq!((info.status, jane.status), (TraceStatus::Delivered, TraceStatus::Queued));
     assert_eq!(jane.attempts, []);
     let unknown = EntryId::new(START_US, 1).unwrap();
     assert_eq!(world.trace.history(unknown).unwrap(), None);
@@ -195,7 +195,8 @@ fn a_transferred_message_keeps_the_results_of_its_former_host() {
     let find = |status| world.find(Filter { status: vec![status], ..Filter::default() });
     for _ in 0..2 {
         world.trace.transferred(&acceptance, &results);
-        for (to, status) in to.iter().zip([Outcome::Delivered, Outcome::Deferred, Outcome::Queued])
+        for (to, status) in
+            to.iter().zip([TraceStatus::Delivered, TraceStatus::Deferred, TraceStatus::Queued])
         {
             assert_eq!(find(status), [((*to).to_owned(), status)]);
         }
@@ -212,7 +213,7 @@ fn a_transferred_message_keeps_the_results_of_its_former_host() {
     // A message that cannot be transferred comes back.
     world.trace.transferred(&acceptance, &results);
     assert_eq!(counts(), [vec![0], vec![1, 1], vec![]]);
-    assert_eq!(find(Outcome::Delivered).len(), 2);
+    assert_eq!(find(TraceStatus::Delivered).len(), 2);
 }
 
 #[test]
@@ -222,7 +223,7 @@ fn a_result_without_its_acceptance_still_has_sender_and_recipients() {
     let envelope = World::envelope("carol@partner.test", &["info@acme.test"], "<1@x.test>");
     world.attempt(&(id, envelope), 0, Status::Sent, "250 ok");
     let found = world.find(Filter { from: text("carol@partner.test"), ..Filter::default() });
-    assert_eq!(found, [("info@acme.test".to_owned(), Outcome::Delivered)]);
+    assert_eq!(found, [("info@acme.test".to_owned(), TraceStatus::Delivered)]);
 }
 
 #[test]
@@ -246,7 +247,7 @@ fn an_address_without_mail_suggests_similar_ones() {
     world.accept(1, "carol@partner.test", &["jane.doe@acme.test"]);
     let filter = Filter { to: text("jane.do@acme.test"), limit: 9, ..Filter::default() };
     assert_eq!(world.trace.search(&filter).similar, ["jane.doe@acme.test"]);
-    let status = vec![Outcome::Deferred];
+    let status = vec![TraceStatus::Deferred];
     let known = Filter { to: text("Jane.Doe@acme.test"), status, ..filter };
     assert_eq!(world.trace.search(&known).similar, Vec::<String>::new());
 }
@@ -436,7 +437,7 @@ fn other_messages_with_the_same_checksum_are_not_found() {
     );
     for message_id in ["plumless@x.test", " <plumless@x.test>\r\n"] {
         let found = world.find(Filter { message_id: text(message_id), ..Filter::default() });
-        assert_eq!(found, [("plumless@acme.test".to_owned(), Outcome::Queued)]);
+        assert_eq!(found, [("plumless@acme.test".to_owned(), TraceStatus::Queued)]);
     }
 }
 
@@ -458,10 +459,10 @@ fn a_message_that_its_server_returns_later_has_failed() {
     let world = World::new();
     let message = world.accept(1, "carol@partner.test", &["info@acme.test"]);
     world.attempt(&message, 0, Status::Sent, "250 ok");
-    assert_eq!(world.find(Filter::default())[0].1, Outcome::Delivered);
+    assert_eq!(world.find(Filter::default())[0].1, TraceStatus::Delivered);
     notify(&world, message.0, "info@acme.test", None);
     let found = world.trace.search(&Filter { limit: 9, ..Filter::default() });
-    assert_eq!(found.rows[0].status, Outcome::Bounced);
+    assert_eq!(found.rows[0].status, TraceStatus::Bounced);
     assert_eq!(found.rows[0].notifications[0].dsn.as_deref(), Some("0dcS3dZg2R002"));
     let history = world.trace.history(message.0).unwrap().unwrap();
     let replies: Vec<_> =

@@ -10,7 +10,7 @@ use rusqlite::{CachedStatement, OptionalExtension as _, Transaction, params};
 
 use super::address_list::NewAddresses;
 use super::batch::{AttemptResult, Change, DayRecords, Notified};
-use super::record::Outcome;
+use super::record::TraceStatus;
 use super::rejections::RejectionRow;
 use super::{days, value};
 
@@ -238,7 +238,7 @@ impl<'a> RecordWriter<'a> {
                 row,
                 number,
                 address,
-                first.map_or(Outcome::Queued, |(first, _)| first.outcome).code(),
+                first.map_or(TraceStatus::Queued, |(first, _)| first.outcome).code(),
                 at,
                 at,
                 i64::from(first.is_some()),
@@ -299,7 +299,7 @@ impl<'a> RecordWriter<'a> {
             return Ok(());
         }
         // A server may accept a message and bounce it later, which turns a delivery into a failure.
-        let delivered = params![row, address, Outcome::Delivered.code()];
+        let delivered = params![row, address, TraceStatus::Delivered.code()];
         let mut find = self.db.prepare_cached(FIND_DELIVERED)?;
         if let Some(recipient) = find.query_row(delivered, |row| row.get(0)).optional()? {
             let is_bounced = notification.suppressed.is_none();
@@ -308,7 +308,7 @@ impl<'a> RecordWriter<'a> {
                 &AttemptResult {
                     recipient,
                     at_us: notification.at_us,
-                    outcome: if is_bounced { Outcome::Bounced } else { Outcome::Failed },
+                    outcome: if is_bounced { TraceStatus::Bounced } else { TraceStatus::Failed },
                     code: value::result_code(*dsn, None),
                     repeated: None,
                     server: None,

@@ -20,7 +20,7 @@ pub enum RecordData {
 
 /// One DNS record that the fleet wants published.
 #[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord)]
-pub struct Record {
+pub struct ZoneRecord {
     /// The owner name of the record: an MX name, the name of its TLSA records, or the name of the
     /// MTA-STS record.
     pub name: String,
@@ -50,7 +50,7 @@ pub(crate) fn mx_name_of(owner: &str) -> &str {
 }
 
 /// Returns the desired records of all MX names at `now` and the MTA-STS TXT record, sorted.
-pub fn desired_records(state: &State, now: UnixTime) -> Vec<Record> {
+pub fn desired_records(state: &State, now: UnixTime) -> Vec<ZoneRecord> {
     let ttl = state.names().ttl();
     let with_keys = state.settings().get(settings::mx::TLSA) == settings::TlsaMode::Publish;
     let mut records = Vec::new();
@@ -63,12 +63,12 @@ pub fn desired_records(state: &State, now: UnixTime) -> Vec<Record> {
             state.hosts().get(host).map(|host| host.addresses.as_slice()).unwrap_or_default();
         let record = |address: &IpAddr| {
             let data = RecordData::Address(*address);
-            Record { name: row.name.clone(), ttl_s, data }
+            ZoneRecord { name: row.name.clone(), ttl_s, data }
         };
         records.extend(addresses.iter().map(record));
         if with_keys {
             let keys = state.certificates().tlsa_keys(&row.name, now).into_iter();
-            records.extend(keys.map(|key_hash| Record {
+            records.extend(keys.map(|key_hash| ZoneRecord {
                 name: tlsa_owner(&row.name),
                 ttl_s,
                 data: RecordData::Key(key_hash),
@@ -76,7 +76,7 @@ pub fn desired_records(state: &State, now: UnixTime) -> Vec<Record> {
         }
     }
     if let Some((name, ttl_s, text)) = super::mta_sts::record(state) {
-        records.push(Record { name, ttl_s, data: RecordData::Text(text) });
+        records.push(ZoneRecord { name, ttl_s, data: RecordData::Text(text) });
     }
     records.sort_unstable();
     records.dedup();
@@ -84,7 +84,7 @@ pub fn desired_records(state: &State, now: UnixTime) -> Vec<Record> {
 }
 
 /// Formats `records` as a zone file, to be included in the service's zone.
-pub fn zone_file(zone: &str, records: &[Record]) -> String {
+pub fn zone_file(zone: &str, records: &[ZoneRecord]) -> String {
     let mut text = format!("$ORIGIN {zone}.\n");
     let label = |name: &str| match name.strip_suffix(zone).and_then(|l| l.strip_suffix('.')) {
         Some(label) => label.to_owned(),
@@ -111,7 +111,7 @@ mod tests {
 
     #[test]
     fn a_zone_file_has_the_format_of_name_servers() {
-        let record = |name: &str, address: &str| Record {
+        let record = |name: &str, address: &str| ZoneRecord {
             name: name.to_owned(),
             ttl_s: 60,
             data: RecordData::Address(address.parse().unwrap()),
@@ -123,7 +123,7 @@ mod tests {
             "$ORIGIN relay.test.\nmx-a  60 IN A 192.0.2.1\nmx-bb 60 IN AAAA 2001:db8::1\n"
         );
         let name = tlsa_owner("mx-a.relay.test");
-        let key = Record { name, ttl_s: 60, data: RecordData::Key([0xab; 32]) };
+        let key = ZoneRecord { name, ttl_s: 60, data: RecordData::Key([0xab; 32]) };
         assert_eq!(
             zone_file("relay.test", &[key]),
             format!("$ORIGIN relay.test.\n_25._tcp.mx-a 60 IN TLSA 3 1 1 {}\n", "ab".repeat(32))

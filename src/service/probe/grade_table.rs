@@ -8,12 +8,12 @@ pub struct GradeTable {
     /// The names of the nodes, in column order.
     pub nodes: Vec<String>,
     /// One row for each server address, in the order of their first findings.
-    pub rows: Vec<Row>,
+    pub rows: Vec<ServerGrades>,
 }
 
 /// The grades that the nodes gave to one address of a server.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub struct Row {
+pub struct ServerGrades {
     /// The host name of the tested server.
     pub server: String,
     /// The tested address, or `None` if the server has none.
@@ -31,10 +31,10 @@ impl GradeTable {
     /// Adds a node's grade for a server address. Each cell keeps its worst grade.
     pub fn add(&mut self, node: &str, server: &str, address: Option<&str>, grade: Grade) {
         let Some(column) = self.nodes.iter().position(|name| name == node) else { return };
-        let is_it = |row: &Row| row.server == server && row.address.as_deref() == address;
+        let is_it = |row: &ServerGrades| row.server == server && row.address.as_deref() == address;
         let place = self.rows.iter().position(is_it).unwrap_or_else(|| {
             let (server, address) = (server.to_owned(), address.map(str::to_owned));
-            self.rows.push(Row { server, address, grades: vec![None; self.nodes.len()] });
+            self.rows.push(ServerGrades { server, address, grades: vec![None; self.nodes.len()] });
             self.rows.len() - 1
         });
         if let Some(cell) = self.rows[place].grades.get_mut(column) {
@@ -52,7 +52,7 @@ impl GradeTable {
         self.rows.iter().filter_map(|row| self.difference(row)).collect()
     }
 
-    fn difference(&self, row: &Row) -> Option<String> {
+    fn difference(&self, row: &ServerGrades) -> Option<String> {
         let nodes = |is_bad: bool| {
             let judged = self.nodes.iter().zip(&row.grades);
             let those = judged

@@ -19,8 +19,8 @@ use mxfleet_base::smtp::envelope::Origin;
 use mxfleet_base::smtp::{Address, Envelope, Recipient};
 use mxfleet_base::telemetry::metrics::METRICS;
 use mxfleet_spool::{
-    EntryId, MessageCopy, OsFs, Outcome, Ownership, RecipientState, Recovered, Spool, SpoolConfig,
-    StatusUpdate,
+    EntryId, MessageCopy, OsFs, Ownership, RecipientOutcome, RecipientState, Recovered, Spool,
+    SpoolConfig, StatusUpdate,
 };
 
 /// The allocator that the `mxfleet` program uses, so that the measurements apply to it.
@@ -170,7 +170,7 @@ async fn store_message(spool: &Spool, number: u64, bytes: usize, deliver: bool) 
     let elapsed = start.elapsed();
     if deliver {
         let (recipient, reply) = (0, "250 2.0.0 Ok: queued as 12345678".to_owned());
-        let (outcome, dsn) = (Outcome::Delivered, mxfleet_base::smtp::Enhanced(2, 0, 0));
+        let (outcome, dsn) = (RecipientOutcome::Delivered, mxfleet_base::smtp::Enhanced(2, 0, 0));
         spool.record(
             queued.id,
             vec![StatusUpdate::Final { recipient, outcome, dsn, reply, at_us: 1 }],

@@ -4,7 +4,7 @@ use mxfleet_base::share::{Author, Party};
 use mxfleet_state::OwnerId;
 
 use super::*;
-use crate::Outcome;
+use crate::RecipientOutcome;
 use crate::item::Parties;
 use crate::segments::Segment;
 
@@ -35,7 +35,7 @@ fn live(index: &Index) -> Vec<u64> {
     index.segments.iter().map(|(_, segment)| segment.live).collect()
 }
 
-const FAILED: UpdateItem = UpdateItem::Final { recipient: 0, outcome: Outcome::Failed };
+const FAILED: UpdateItem = UpdateItem::Final { recipient: 0, outcome: RecipientOutcome::Failed };
 const LATER: UpdateItem =
     UpdateItem::Deferred { recipient: 0, attempts: 2, due_us: 7_900_000, warned: false };
 
@@ -70,7 +70,7 @@ fn the_first_outcome_of_a_recipient_stands() {
     assert_eq!(index.apply(id(1), FAILED, at(1, 2)).map(|applied| applied.ends), Some(false));
     assert_eq!(index.apply(id(1), LATER, at(1, 3)), None);
     assert_eq!(index.stats().recipients, 1);
-    let unknown = UpdateItem::Final { recipient: 2, outcome: Outcome::Failed };
+    let unknown = UpdateItem::Final { recipient: 2, outcome: RecipientOutcome::Failed };
     assert_eq!(index.apply(id(1), unknown, at(1, 3)), None);
 }
 
@@ -128,7 +128,7 @@ fn kept_mail_has_ended_and_stays_only_with_its_owner() {
     let (dsn, reply) = (mxfleet_base::smtp::Enhanced(5, 1, 1), String::new());
     let kept = EntryChange::Update(StatusUpdate::Final {
         recipient: 0,
-        outcome: Outcome::Kept,
+        outcome: RecipientOutcome::Kept,
         dsn,
         reply,
         at_us: 1,

@@ -10,7 +10,7 @@ use futures_util::future::join_all;
 
 use super::support::*;
 use crate::sim_fs::SimFs;
-use crate::{OpenError, OsFs, Outcome, RecoveredDestination, Spool, SpoolConfig};
+use crate::{OpenError, OsFs, RecipientOutcome, RecoveredDestination, Spool, SpoolConfig};
 
 #[tokio::test]
 async fn a_committed_message_is_loaded_unchanged() {
@@ -80,7 +80,7 @@ async fn entries_survive_a_restart_with_their_updates() {
     assert_eq!((&entries[0].generated, &entries[2].generated), (&None, &Some(about.clone())));
     assert_eq!(entries[2].destinations, [destination("generated:one.test", 0, 0)]);
     let message = spool.load(one.id).unwrap().unwrap();
-    assert_eq!(message.states[0].outcome, Some(Outcome::Delivered));
+    assert_eq!(message.states[0].outcome, Some(RecipientOutcome::Delivered));
     assert_eq!(message.states[0].last_reply.as_deref(), Some("250 ok"));
     assert_eq!(message.states[2].last_reply.as_deref(), Some("450 busy 3"));
     let large = spool.load(two.id).unwrap().unwrap();
@@ -261,7 +261,7 @@ async fn after_a_crash_a_requeued_message_is_no_longer_kept() {
     let fs = SimFs::new();
     let (spool, _) = open(&fs);
     let id = put(&spool, &["a@one.test", "b@one.test"], b"text").await.unwrap().id;
-    let (outcome, dsn) = (Outcome::Kept, mxfleet_base::smtp::Enhanced(5, 1, 1));
+    let (outcome, dsn) = (RecipientOutcome::Kept, mxfleet_base::smtp::Enhanced(5, 1, 1));
     let kept = |recipient| crate::StatusUpdate::Final {
         recipient,
         outcome,
@@ -291,7 +291,8 @@ async fn a_requeued_message_releases_the_copy_of_an_original_that_its_host_has_l
 
     let version = mxfleet_util::Since::decoded(());
     let ownership = crate::Ownership::new(1, Some(2)).with_copies_kept(version);
-    let merged = crate::MessageRecord::new(ownership, vec![Some(Outcome::Kept); 3]).merge(release);
+    let merged =
+        crate::MessageRecord::new(ownership, vec![Some(RecipientOutcome::Kept); 3]).merge(release);
     assert_eq!((*original, merged.ownership()), (lost, Some(ownership)));
     assert_eq!([0, 1, 2].map(|at| merged.is_kept(at)), [true, false, true]);
 }

@@ -7,7 +7,7 @@ use mxfleet_base::config::Limits;
 
 use super::support::*;
 use crate::sim_fs::{EIO, Fault, SimFs};
-use crate::{EntryId, Hold, Outcome, Spool, SpoolFs as _};
+use crate::{EntryId, Hold, RecipientOutcome, Spool, SpoolFs as _};
 
 /// Fill several segments with delivered entries and a few undelivered ones, which are returned.
 async fn mostly_done(spool: &Spool) -> Vec<(EntryId, Vec<u8>)> {
@@ -204,7 +204,11 @@ async fn a_segment_is_removed_only_after_its_replacement_is_durable() {
         drop(recovered);
         if let Some(message) = spool.load(two.id).unwrap() {
             let outcome = message.states[0].outcome;
-            assert_eq!(outcome, Some(Outcome::Delivered), "seed {seed}: delivered once more");
+            assert_eq!(
+                outcome,
+                Some(RecipientOutcome::Delivered),
+                "seed {seed}: delivered once more"
+            );
         }
         let hold = spool.hold_of(handed.id).unwrap_or(Hold::Copy { held: false });
         assert!(!hold.is_ours(), "seed {seed}: delivered by both nodes");

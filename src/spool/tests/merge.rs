@@ -3,7 +3,7 @@
 use proptest::prelude::*;
 
 use crate::codec::Input;
-use crate::{MessageRecord, Outcome, Ownership};
+use crate::{MessageRecord, Ownership, RecipientOutcome};
 
 /// One of the changes that hosts make.
 fn change(old: Ownership, (kind, host): (u8, u16)) -> Ownership {
@@ -23,7 +23,12 @@ fn ownership() -> impl Strategy<Value = Ownership> {
 }
 
 fn record() -> impl Strategy<Value = MessageRecord> {
-    let outcomes = &[Outcome::Delivered, Outcome::Suppressed, Outcome::Kept, Outcome::Quarantined];
+    let outcomes = &[
+        RecipientOutcome::Delivered,
+        RecipientOutcome::Suppressed,
+        RecipientOutcome::Kept,
+        RecipientOutcome::Quarantined,
+    ];
     let outcome = prop::option::weighted(0.5, prop::sample::select(outcomes));
     (ownership(), prop::collection::vec(outcome, 3))
         .prop_map(|(it, outcomes)| MessageRecord::new(it, outcomes))

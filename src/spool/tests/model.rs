@@ -11,7 +11,7 @@ use mxfleet_base::smtp::Enhanced;
 
 use super::support::*;
 use crate::sim_fs::{EIO, ENOSPC, Fault, Random, SimFs};
-use crate::{EntryId, Outcome, RecipientState, Spool, StatusUpdate};
+use crate::{EntryId, RecipientOutcome, RecipientState, Spool, StatusUpdate};
 
 /// One recipient: the states it has had since it was last surely durable, oldest first.
 type History = Vec<RecipientState>;
@@ -25,11 +25,11 @@ struct Known {
 }
 
 fn is_released(state: &RecipientState) -> bool {
-    state.outcome.is_some_and(|outcome| outcome != Outcome::Kept)
+    state.outcome.is_some_and(|outcome| outcome != RecipientOutcome::Kept)
 }
 
 fn release(recipient: u32) -> StatusUpdate {
-    let (outcome, reply) = (Outcome::Suppressed, String::new());
+    let (outcome, reply) = (RecipientOutcome::Suppressed, String::new());
     StatusUpdate::Final { recipient, outcome, dsn: Enhanced(5, 0, 0), reply, at_us: 9 }
 }
 
@@ -177,12 +177,13 @@ impl Life {
                 }
             } else {
                 let outcome =
-                    [Outcome::Delivered, Outcome::Failed, Outcome::Kept][self.random.below(3)];
+                    [RecipientOutcome::Delivered, RecipientOutcome::Failed, RecipientOutcome::Kept]
+                        [self.random.below(3)];
                 StatusUpdate::Final { recipient, outcome, dsn: Enhanced(2, 0, 1), reply, at_us: 9 }
             };
             let history = &mut self.known.get_mut(&id).unwrap().histories[index];
             let mut state = history.last().unwrap().clone();
-            let is_release = state.outcome == Some(Outcome::Kept) && number % 2 == 0;
+            let is_release = state.outcome == Some(RecipientOutcome::Kept) && number % 2 == 0;
             let update = if is_release { release(recipient) } else { update };
             state.outcome.take_if(|_| is_release);
             state.apply(&update);

@@ -11,7 +11,8 @@ use mxfleet_base::smtp::{Address, BodyType, Enhanced, Envelope, Recipient};
 
 use crate::sim_fs::SimFs;
 use crate::{
-    EntryId, Message, Outcome, Queued, Recovered, Spool, SpoolConfig, SpoolError, StatusUpdate,
+    EntryId, Message, Queued, RecipientOutcome, Recovered, Spool, SpoolConfig, SpoolError,
+    StatusUpdate,
 };
 
 pub(super) const KIB: usize = 1024;
@@ -93,7 +94,7 @@ pub(super) async fn text_of(message: &Message) -> Vec<u8> {
 pub(super) fn delivered(recipient: u32) -> StatusUpdate {
     StatusUpdate::Final {
         recipient,
-        outcome: Outcome::Delivered,
+        outcome: RecipientOutcome::Delivered,
         dsn: Enhanced(2, 0, 0),
         reply: "250 ok".into(),
         at_us: 5,

@@ -3,7 +3,7 @@
 use maud::{Markup, html};
 use mxfleet_admin::protocol::OnHost;
 use mxfleet_admin::trace::{FleetTrace, TraceCall, is_queue_id};
-use mxfleet_reports::trace::{Outcome, TraceRow};
+use mxfleet_reports::trace::{TraceRow, TraceStatus};
 use mxfleet_util::UnixTime;
 use mxfleet_util::duration::SECOND;
 use serde::Deserialize;
@@ -28,13 +28,17 @@ const PERIODS: &[(&str, &str)] = &[
 
 /// The choices of the "Status" field, each with its value, its label and the outcomes that it
 /// selects.
-const STATUS_CHOICES: &[(&str, &str, &[Outcome])] = &[
+const STATUS_CHOICES: &[(&str, &str, &[TraceStatus])] = &[
     ("", "any", &[]),
-    ("delivered", "delivered", &[Outcome::Delivered]),
-    ("waiting", "queued or deferred", &[Outcome::Queued, Outcome::Deferred]),
-    ("failed", "bounced or failed", &[Outcome::Bounced, Outcome::Failed, Outcome::Requeued]),
-    ("removed", "removed", &[Outcome::Removed]),
-    ("rejected", "rejected", &[Outcome::Rejected]),
+    ("delivered", "delivered", &[TraceStatus::Delivered]),
+    ("waiting", "queued or deferred", &[TraceStatus::Queued, TraceStatus::Deferred]),
+    (
+        "failed",
+        "bounced or failed",
+        &[TraceStatus::Bounced, TraceStatus::Failed, TraceStatus::Requeued],
+    ),
+    ("removed", "removed", &[TraceStatus::Removed]),
+    ("rejected", "rejected", &[TraceStatus::Rejected]),
 ];
 
 /// The tab that shows all mail, as a path below the mail search and a label.
@@ -204,7 +208,7 @@ fn table<'a>(link: &'a impl Fn(&TraceRow) -> Option<String>) -> Table<'a, &'a Tr
         .column("Sender", |row| {
             html! {
                 (sender_label(&row.from))
-                @if let (Outcome::Rejected, Some(client)) = (row.status, row.client) {
+                @if let (TraceStatus::Rejected, Some(client)) = (row.status, row.client) {
                     small { "sent by " (client) }
                 }
             }
@@ -232,19 +236,22 @@ pub(crate) fn sender_label(from: &str) -> &str {
     }
 }
 
-pub(super) fn level(outcome: Outcome) -> Level {
+pub(super) fn level(outcome: TraceStatus) -> Level {
     match outcome {
-        Outcome::Delivered => Level::Good,
-        Outcome::Queued => Level::Planned,
-        Outcome::Deferred | Outcome::Unknown => Level::Reduced,
-        Outcome::Requeued => Level::Planned,
-        Outcome::Bounced | Outcome::Failed | Outcome::Removed | Outcome::Rejected => Level::Issue,
+        TraceStatus::Delivered => Level::Good,
+        TraceStatus::Queued => Level::Planned,
+        TraceStatus::Deferred | TraceStatus::Unknown => Level::Reduced,
+        TraceStatus::Requeued => Level::Planned,
+        TraceStatus::Bounced
+        | TraceStatus::Failed
+        | TraceStatus::Removed
+        | TraceStatus::Rejected => Level::Issue,
     }
 }
 
 fn outcome(row: &TraceRow) -> Markup {
     match row.status {
-        Outcome::Delivered if row.is_spam => status(Level::Reduced, "delivered as spam"),
+        TraceStatus::Delivered if row.is_spam => status(Level::Reduced, "delivered as spam"),
         outcome => status(level(outcome), outcome.as_str()),
     }
 }

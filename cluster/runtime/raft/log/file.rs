@@ -17,7 +17,7 @@ use std::time::{Duration, Instant};
 use mxfleet_util::workers::{blocking_idle, blocking_worker};
 
 use super::disk::{Entries, LogDisk, MetaKey, SyncCallback};
-use super::segment::Record;
+use super::segment::LogRecord;
 use super::segments::{Log, OpenError, Segments};
 use super::space::is_full;
 
@@ -71,7 +71,7 @@ impl FileDisk {
         let _ = self.worker.send(job); // it may have stopped
     }
 
-    fn write(&self, log: &mut Log, record: &Record<'_>) -> io::Result<()> {
+    fn write(&self, log: &mut Log, record: &LogRecord<'_>) -> io::Result<()> {
         match self.segments.write(log, record) {
             // Nothing was changed, so the write can be repeated.
             Err(error) if is_full(&error) => {
@@ -127,11 +127,11 @@ impl LogDisk for FileDisk {
         let mut log = self.segments.lock_if_usable()?;
         entries
             .iter()
-            .try_for_each(|(index, bytes)| self.write(&mut log, &Record::Entry(*index, bytes)))
+            .try_for_each(|(index, bytes)| self.write(&mut log, &LogRecord::Entry(*index, bytes)))
     }
 
     fn truncate(&self, from: u64) -> io::Result<()> {
-        self.write(&mut *self.segments.lock_if_usable()?, &Record::Truncate(from))?;
+        self.write(&mut *self.segments.lock_if_usable()?, &LogRecord::Truncate(from))?;
         self.send(Job::Wrote);
         Ok(())
     }
@@ -149,7 +149,7 @@ impl LogDisk for FileDisk {
     }
 
     fn set_meta(&self, key: MetaKey, value: &[u8]) -> io::Result<()> {
-        self.write(&mut *self.segments.lock_if_usable()?, &Record::Meta(key, value))?;
+        self.write(&mut *self.segments.lock_if_usable()?, &LogRecord::Meta(key, value))?;
         self.send(Job::Wrote);
         Ok(())
     }

@@ -28,7 +28,7 @@ static ZEROS: [u8; 4096] = [0; 4096];
 
 /// One change of the Raft log, as it is stored in a segment.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(super) enum Record<'a> {
+pub(super) enum LogRecord<'a> {
     /// The record stores the entry with this index, replacing any earlier entry with that index.
     Entry(u64, &'a [u8]),
     /// The entry with this index and all later entries are removed.
@@ -39,7 +39,7 @@ pub(super) enum Record<'a> {
     Next,
 }
 
-impl<'a> Record<'a> {
+impl<'a> LogRecord<'a> {
     fn fields(&self) -> (u8, u64, &'a [u8]) {
         match *self {
             Self::Entry(index, value) => (1, index, value),
@@ -196,27 +196,27 @@ impl Segment {
     pub(super) fn open(
         number: u64,
         path: PathBuf,
-        mut read: impl FnMut(&Arc<File>, usize, &Record<'_>),
+        mut read: impl FnMut(&Arc<File>, usize, &LogRecord<'_>),
     ) -> io::Result<(Self, bool)> {
         let bytes = fs::read(&path)?;
         let file = File::options().read(true).write(true).open(&path)?;
         let mut this = Self::empty(number, path, file);
         while let Some((record, size, checksum)) =
-            bytes.get(this.end..).and_then(|rest| Record::read(rest, this.checksum))
+            bytes.get(this.end..).and_then(|rest| LogRecord::read(rest, this.checksum))
         {
             read(&this.file, this.end + HEADER_BYTES, &record);
             this.advance(&record, size, checksum);
-            if record == Record::Next {
+            if record == LogRecord::Next {
                 return Ok((this, true));
             }
         }
         Ok((this, false))
     }
 
-    fn advance(&mut self, record: &Record<'_>, size: usize, checksum: u32) {
+    fn advance(&mut self, record: &LogRecord<'_>, size: usize, checksum: u32) {
         self.end += size;
         self.checksum = checksum;
-        if let Record::Entry(index, _) = record {
+        if let LogRecord::Entry(index, _) = record {
             self.last_index = self.last_index.max(Some(*index));
         }
     }
@@ -238,7 +238,7 @@ impl Segment {
 
     /// Appends records, which must fit, and returns the offset of the last record's value. After a
     /// failure, the next write starts at the same offset.
-    pub(super) fn write(&mut self, records: &[Record<'_>]) -> io::Result<usize> {
+    pub(super) fn write(&mut self, records: &[LogRecord<'_>]) -> io::Result<usize> {
         let mut bytes = Vec::new();
         let (mut checksum, mut last) = (self.checksum, 0);
         let mut written = Vec::new();

@@ -10,7 +10,7 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use parking_lot::{Mutex, MutexGuard};
 
 use super::disk::{MetaKey, SyncCallback};
-use super::segment::{Record, Segment};
+use super::segment::{LogRecord, Segment};
 
 /// Why the log could not be opened.
 #[derive(Debug, thiserror::Error)]
@@ -65,16 +65,16 @@ pub(super) struct EntryLocation {
 }
 
 impl LogIndex {
-    fn apply(&mut self, file: &Arc<File>, at: usize, record: &Record<'_>) {
+    fn apply(&mut self, file: &Arc<File>, at: usize, record: &LogRecord<'_>) {
         match *record {
-            Record::Entry(index, value) => {
+            LogRecord::Entry(index, value) => {
                 let place =
                     EntryLocation { file: Arc::clone(file), at: at as u64, length: value.len() };
                 self.entries.insert(index, place);
             }
-            Record::Truncate(from) => drop(self.entries.split_off(&from)),
-            Record::Meta(key, value) => drop(self.meta.insert(key, value.to_vec())),
-            Record::Next => {}
+            LogRecord::Truncate(from) => drop(self.entries.split_off(&from)),
+            LogRecord::Meta(key, value) => drop(self.meta.insert(key, value.to_vec())),
+            LogRecord::Next => {}
         }
     }
 }
@@ -92,7 +92,8 @@ impl Log {
         let (mut old, mut newest, mut spare) = (VecDeque::new(), None, None);
         let mut content = LogIndex::default();
         for (number, path) in files {
-            let see = |file: &Arc<File>, at, record: &Record<'_>| content.apply(file, at, record);
+            let see =
+                |file: &Arc<File>, at, record: &LogRecord<'_>| content.apply(file, at, record);
             let (segment, continues) = Segment::open(number, path, see).map_err(io)?;
             if newest.is_some() {
                 if !segment.is_empty() {
@@ -165,7 +166,7 @@ impl Segments {
     }
 
     /// Writes a record, and returns whether that started a new segment.
-    pub(super) fn write(&self, log: &mut Log, record: &Record<'_>) -> io::Result<bool> {
+    pub(super) fn write(&self, log: &mut Log, record: &LogRecord<'_>) -> io::Result<bool> {
         let meta = &log.content.meta;
         let bytes = meta.values().map(Vec::len).sum::<usize>() + record.value().len();
         let is_full = !log.newest.is_empty() && !log.newest.has_room(meta.len() + 1, bytes);
@@ -176,7 +177,7 @@ impl Segments {
         let mut records = Vec::new();
         if newest.is_empty() {
             // Each segment begins with all metadata values, so that earlier segments can be freed.
-            records.extend(content.meta.iter().map(|(key, value)| Record::Meta(*key, value)));
+            records.extend(content.meta.iter().map(|(key, value)| LogRecord::Meta(*key, value)));
         }
         records.push(*record);
         let at = newest.write(&records)?;
@@ -195,7 +196,7 @@ impl Segments {
         let segment = ready.map_err(|error| io::Error::new(io::ErrorKind::StorageFull, error))?;
         // After a restart, the log continues in the next segment only if the current segment has an
         // end record.
-        if let Err(error) = log.newest.write(&[Record::Next]) {
+        if let Err(error) = log.newest.write(&[LogRecord::Next]) {
             next.ready = Some(segment);
             return Err(error);
         }

@@ -92,7 +92,7 @@ impl Bench {
         bench
     }
 
-    fn ask(&mut self, command: Command) -> Outcome {
+    fn ask(&mut self, command: Command) -> CommandResult {
         self.index += 1;
         let request = Request::new(self.index.into(), "ops", self.now, command);
         self.state.apply(self.index, &request)

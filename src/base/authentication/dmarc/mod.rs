@@ -13,7 +13,7 @@ use tokio::time::{Instant, timeout_at};
 
 use crate::resolver::{Dns, LookupError};
 use crate::smtp::authentication::{Dmarc, DmarcPolicy, Finding, Signature};
-use record::Record;
+use record::DmarcRecord;
 
 /// The number of labels in the longest parent domain that the DNS tree walk looks up (RFC 9989
 /// section 4.10).
@@ -29,7 +29,7 @@ pub(super) struct SpfDkimResults<'a> {
 
 /// The DMARC records that were looked up for one message, by domain.
 #[derive(Debug, Clone, Default)]
-pub(super) struct RecordCache(HashMap<String, Result<Option<Record>, LookupError>>);
+pub(super) struct RecordCache(HashMap<String, Result<Option<DmarcRecord>, LookupError>>);
 
 impl RecordCache {
     /// Prefetches the DMARC policy of `author`, which depends on neither SPF nor DKIM. If the
@@ -75,7 +75,7 @@ impl<'a> Check<'a> {
     /// Returns the DMARC record that applies, with its policy for the author's domain (RFC 9989
     /// section 4.10.1). The policy is `None` if it depends on whether the domain exists, and that
     /// lookup has failed.
-    async fn policy(&mut self) -> Result<Option<(Record, Option<DmarcPolicy>)>, LookupError> {
+    async fn policy(&mut self) -> Result<Option<(DmarcRecord, Option<DmarcPolicy>)>, LookupError> {
         if let Some(own) = self.record(self.author).await? {
             return Ok(Some((own, Some(own.own))));
         }
@@ -92,7 +92,7 @@ impl<'a> Check<'a> {
 
     /// Returns the DMARC result under `record`: `pass`, `fail` or `temperror` (RFC 9989 sections
     /// 5.3.5 and 5.3.6).
-    async fn result(&mut self, record: Record, identity: SpfDkimResults<'a>) -> Finding {
+    async fn result(&mut self, record: DmarcRecord, identity: SpfDkimResults<'a>) -> Finding {
         let mut identifiers = vec![(identity.sender, identity.spf, record.is_spf_strict)];
         for signature in identity.dkim {
             identifiers.push((&signature.domain, signature.result, record.is_dkim_strict));
@@ -129,7 +129,7 @@ impl<'a> Check<'a> {
     async fn organizational_domain(
         &mut self,
         domain: &'a str,
-    ) -> Result<(&'a str, Option<Record>), LookupError> {
+    ) -> Result<(&'a str, Option<DmarcRecord>), LookupError> {
         let mut highest = domain;
         for name in tree_walk_names(domain) {
             let Some(record) = self.record(name).await? else { continue };
@@ -144,7 +144,7 @@ impl<'a> Check<'a> {
         Ok((highest, None))
     }
 
-    async fn record(&mut self, domain: &'a str) -> Result<Option<Record>, LookupError> {
+    async fn record(&mut self, domain: &'a str) -> Result<Option<DmarcRecord>, LookupError> {
         if let Some(known) = self.known.0.get(domain) {
             return known.clone();
         }

@@ -7,7 +7,7 @@ use crate::smtp::authentication::DmarcPolicy;
 /// `t=y`, or with the older form, a `pct` below 100 (RFC 7489 section 6.6.4). Messages are never
 /// sampled at random.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(in crate::authentication) struct Record {
+pub(in crate::authentication) struct DmarcRecord {
     /// The policy for the domain itself (`p`).
     pub(super) own: DmarcPolicy,
     /// The policy for subdomains that exist (`sp`).
@@ -22,7 +22,7 @@ pub(in crate::authentication) struct Record {
 }
 
 /// Parses the DMARC record among a name's TXT records. Several DMARC records count as none.
-pub(in crate::authentication) fn parse(texts: &[String]) -> Option<Record> {
+pub(in crate::authentication) fn parse(texts: &[String]) -> Option<DmarcRecord> {
     let mut records = texts.iter().filter(|text| is_dmarc(text));
     let (Some(text), None) = (records.next(), records.next()) else { return None };
     let tags = Tags::parse(text.as_bytes())?;
@@ -30,7 +30,7 @@ pub(in crate::authentication) fn parse(texts: &[String]) -> Option<Record> {
     let has_reports = tags.value("rua").is_some_and(|uris| uris.contains(&b':'));
     let [own, existing, missing] =
         policies(&tags).or(has_reports.then_some([DmarcPolicy::None; 3]))?;
-    Some(Record {
+    Some(DmarcRecord {
         own,
         existing,
         missing,

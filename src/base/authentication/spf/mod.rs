@@ -19,7 +19,7 @@ use ipnet::IpNet;
 use crate::resolver::Dns;
 use crate::smtp::authentication::Finding;
 use macros::{MacroString, MacroValues};
-use record::{Mechanism, Prefixes, Record};
+use record::{Mechanism, Prefixes, SpfRecord};
 
 /// The maximum number of terms that need DNS lookups, in all records of one check (RFC 7208 section
 /// 4.6.4).
@@ -99,7 +99,7 @@ impl Check<'_> {
         })
     }
 
-    async fn evaluate(&mut self, domain: &str, record: Record) -> StepResult<Finding> {
+    async fn evaluate(&mut self, domain: &str, record: SpfRecord) -> StepResult<Finding> {
         for (finding, mechanism) in &record.directives {
             if self.matches(domain, mechanism).await? {
                 return Ok(*finding);

@@ -8,7 +8,7 @@ use crate::smtp::authentication::Finding;
 
 /// A parsed and valid SPF record.
 #[derive(Debug, Default)]
-pub(super) struct Record {
+pub(super) struct SpfRecord {
     /// The mechanisms to try, in order, each with the result that a match gives.
     pub(super) directives: Vec<(Finding, Mechanism)>,
     /// The domain whose SPF record decides if no mechanism matches.
@@ -43,11 +43,11 @@ pub(super) fn is_spf(text: &str) -> bool {
 
 /// Parses a record for which [`is_spf`] is true. Returns `None` if the record is too long or any
 /// part of it is invalid, even if an earlier part would match.
-pub(super) fn parse(text: &str) -> Option<Record> {
+pub(super) fn parse(text: &str) -> Option<SpfRecord> {
     if text.len() > BYTES_MAX {
         return None;
     }
-    let (mut record, mut has_exp, mut others) = (Record::default(), false, 0);
+    let (mut record, mut has_exp, mut others) = (SpfRecord::default(), false, 0);
     for term in text.split(' ').skip(1).filter(|term| !term.is_empty()) {
         let Some((name, value)) = modifier(term) else {
             let directive = directive(term)?;

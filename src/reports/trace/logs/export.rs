@@ -6,7 +6,7 @@ use mxfleet_spool::EntryId;
 use rusqlite::{Connection, Row, params};
 
 use super::super::batch::{AttemptResult, Change, DayRecords, Head, Notified, To};
-use super::super::record::{Notification, Outcome};
+use super::super::record::{Notification, TraceStatus};
 use super::super::rejections::RejectionRow;
 use super::super::{days, value};
 
@@ -153,7 +153,7 @@ impl Export<'_> {
         Ok(AttemptResult {
             recipient: row.get(0)?,
             at_us: self.time(row, 2)?,
-            outcome: Outcome::from_code(row.get(4)?).unwrap_or(Outcome::Queued),
+            outcome: TraceStatus::from_code(row.get(4)?).unwrap_or(TraceStatus::Queued),
             code: row.get::<_, Option<i64>>(5)?.unwrap_or_default(),
             server: row.get(6)?,
             reply: row.get::<_, Option<String>>(7)?.unwrap_or_default(),

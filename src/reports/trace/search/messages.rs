@@ -6,14 +6,14 @@ use std::fmt::Write as _;
 use rusqlite::types::Value;
 use rusqlite::{Connection, Row, params_from_iter};
 
-use super::super::record::{Filter, Outcome, TraceRow};
+use super::super::record::{Filter, TraceRow, TraceStatus};
 use super::super::{days, findings, notifications, value};
 use super::addresses::{COUNT_MAX, MatchMode, MatchingAddresses};
 use super::sql_list;
 
 /// The number of SQL parameters before those of the filter: the index key and the range of row IDs.
 const FIXED_PARAMETERS: usize = 3;
-/// The key expression for the partial index that omits delivered mail ([`Outcome::code`] 2), which
+/// The key expression for the partial index that omits delivered mail ([`TraceStatus::code`] 2), which
 /// is most mail.
 const UNDELIVERED_INDEX_KEY: &str = "r.status <> 2 AND r.status";
 
@@ -114,7 +114,7 @@ impl<'a> Search<'a> {
         }
         match self.filter.status.as_slice() {
             [] => Ok(Plan::Scan),
-            status if status.contains(&Outcome::Delivered) => Ok(Plan::Scan),
+            status if status.contains(&TraceStatus::Delivered) => Ok(Plan::Scan),
             _ => Ok(Plan::Index(vec![(UNDELIVERED_INDEX_KEY, integers(&self.status_codes()))])),
         }
     }
@@ -213,7 +213,7 @@ impl<'a> Search<'a> {
             from: row.get(1)?,
             to: Some(row.get(2)?),
             orig_to: row.get(10)?,
-            status: Outcome::from_code(row.get(3)?).unwrap_or(Outcome::Queued),
+            status: TraceStatus::from_code(row.get(3)?).unwrap_or(TraceStatus::Queued),
             updated_us: row.get::<_, Option<u64>>(4)?.map(|ms| self.start_us + ms * 1000),
             server: row.get(5)?,
             reply: row.get(6)?,

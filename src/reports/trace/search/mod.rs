@@ -14,7 +14,7 @@ use std::time::{Duration, Instant};
 
 use rusqlite::{Connection, ErrorCode, OpenFlags, OptionalExtension as _};
 
-use super::record::{CountedOnly, Filter, Outcome, SearchResult, TraceRow};
+use super::record::{CountedOnly, Filter, SearchResult, TraceRow, TraceStatus};
 use super::{day, days};
 use addresses::MatchMode;
 use messages::Search;
@@ -160,7 +160,7 @@ fn matching_rows(
     let mut rows = search.messages()?;
     let mut counted_only = None;
     if filter.message_id.is_none()
-        && (filter.status.is_empty() || filter.status.contains(&Outcome::Rejected))
+        && (filter.status.is_empty() || filter.status.contains(&TraceStatus::Rejected))
     {
         rows.extend(search.rejections()?);
         counted_only = search.counted_only()?;

@@ -7,7 +7,7 @@ use mxfleet_state::OwnerId;
 use rusqlite::types::Value;
 use rusqlite::{Row, params, params_from_iter};
 
-use super::super::record::{CountedOnly, Filter, Outcome, TraceRow};
+use super::super::record::{CountedOnly, Filter, TraceRow, TraceStatus};
 use super::super::rejections::ANY;
 use super::super::value;
 use super::messages::Search;
@@ -144,7 +144,7 @@ impl Search<'_> {
             from,
             to,
             orig_to: None,
-            status: Outcome::Rejected,
+            status: TraceStatus::Rejected,
             updated_us: None,
             server: None,
             reply: Some(if reply.is_empty() { row.get(6)? } else { reply }),

@@ -55,7 +55,7 @@ fn a_trace_log_has_all_records_also_those_from_before_its_start_and_can_be_passe
     let seconds = std::cell::Cell::new(1);
     let events = |status, reply: &str| {
         let at_us = START_US + seconds.replace(seconds.get() + 1) * 1_000_000;
-        let (outcome, server, reply) = (Outcome::from(status), text("mail"), reply.to_owned());
+        let (outcome, server, reply) = (TraceStatus::from(status), text("mail"), reply.to_owned());
         let result =
             AttemptResult { recipient: 1, at_us, outcome, code: 0, server, reply, repeated: None };
         let attempted = Attempted { id: message.0, envelope: Arc::clone(&message.1), result };
@@ -241,7 +241,7 @@ fn a_witness_records_results_unless_they_are_safe() {
             .unwrap();
         witness.trace.settle_witnessed(ORIGIN, |_| is_safe, Duration::ZERO);
     }
-    let expected = [("info@acme.test", Outcome::Delivered), ("(erased)", Outcome::Bounced)];
+    let expected = [("info@acme.test", TraceStatus::Delivered), ("(erased)", TraceStatus::Bounced)];
     assert_eq!(witness.find(Filter::default()), expected.map(|(to, end)| (to.to_owned(), end)));
     assert!(witness.trace.witnessed_hosts().is_empty());
 }
@@ -296,7 +296,7 @@ fn a_message_whose_id_is_ahead_is_found_at_its_date() {
     let until_us = Some(START_US + 1);
     let rows = origin.trace.search(&Filter { until_us, limit: 9, ..Filter::default() }).rows;
     let found = (rows[0].id.clone(), rows[0].at_us, rows[0].status);
-    assert_eq!(found, (Some(id.to_string()), START_US, Outcome::Bounced));
+    assert_eq!(found, (Some(id.to_string()), START_US, TraceStatus::Bounced));
     assert_eq!(replica.kept(), rows);
     for history in [origin.trace.history(id), replica.trace.replica_history(ORIGIN, id, START_US)] {
         assert_eq!(history.unwrap().unwrap().at_us, START_US);
@@ -308,7 +308,7 @@ fn retention_counts_from_the_last_result() {
     let world = World::new();
     for (at, to, days) in [(1, "quick@acme.test", 0), (2, "slow@acme.test", 2)] {
         let (id, envelope) = world.accept(at, "carol@partner.test", &[to]);
-        let (at_us, outcome) = (id.micros() + days * DAY_US, Outcome::Bounced);
+        let (at_us, outcome) = (id.micros() + days * DAY_US, TraceStatus::Bounced);
         let (server, reply) = (None, "expired".to_owned());
         let result =
             AttemptResult { recipient: 0, at_us, outcome, code: 0, server, reply, repeated: None };
@@ -316,7 +316,10 @@ fn retention_counts_from_the_last_result() {
     }
     assert_eq!(world.find(Filter::default()).len(), 2);
     world.trace.expire("2026-11-26");
-    assert_eq!(world.find(Filter::default()), [("slow@acme.test".to_owned(), Outcome::Bounced)]);
+    assert_eq!(
+        world.find(Filter::default()),
+        [("slow@acme.test".to_owned(), TraceStatus::Bounced)]
+    );
     assert_eq!(world.trace.search(&Filter::default()).first_day, text("2026-11-26"));
     let file = std::fs::read(world.dir.path().join("2026-11-24.sqlite")).unwrap();
     assert!(!String::from_utf8_lossy(&file).contains("quick"));

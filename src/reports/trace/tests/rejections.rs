@@ -45,7 +45,7 @@ fn rejections_are_counted_by_recipient_and_attacks_as_a_whole() {
     let [row] = &found.rows[..] else { panic!("one row") };
     assert_eq!(
         (row.count, row.status, row.from.as_str()),
-        (3, Outcome::Rejected, "*@partner.test")
+        (3, TraceStatus::Rejected, "*@partner.test")
     );
     assert!(found.counted_only.is_some());
     let null = world.trace.search(&Filter { from: text(""), limit: 9, ..Filter::default() });

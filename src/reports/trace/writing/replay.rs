@@ -4,7 +4,7 @@
 use rusqlite::{OptionalExtension as _, params};
 
 use super::super::batch::{AttemptResult, DayRecords, Notified};
-use super::super::record::Outcome;
+use super::super::record::TraceStatus;
 use super::super::{days, value};
 use super::RecordWriter;
 
@@ -66,7 +66,7 @@ impl RecordWriter<'_> {
         let known = find.query_row(params![row, recipient], |found| found.try_into());
         let known: Option<(i64, i64, i64)> = known.optional()?;
         if let Some((status, known_first, known_last)) = known {
-            let was_final = Outcome::from_code(status).is_some_and(Outcome::is_final);
+            let was_final = TraceStatus::from_code(status).is_some_and(TraceStatus::is_final);
             if (outcome.is_final(), at) <= (was_final, known_last) {
                 if at < known_first {
                     let (status, server) =

@@ -5,7 +5,7 @@ use mxfleet_util::UnixTime;
 use mxfleet_util::duration::DAY;
 
 use super::variables::{
-    DomainRecords, HostAddress, Incident, Incidents, KindVariables, Migration, Record, Time,
+    DomainRecords, HostAddress, Incident, Incidents, KindVariables, Migration, MxVariables, Time,
     Variables,
 };
 use super::{Draft, NotificationKind};
@@ -57,7 +57,7 @@ pub fn example(kind: NotificationKind, domain: &str) -> KindVariables {
 
 fn migration(domain: &str) -> Migration {
     let [old, kept, new] = ["a", "b", "c"].map(|label| format!("mx-{label}.relay.example"));
-    let record = |preference, name: &String| Record { preference, name: name.clone() };
+    let record = |preference, name: &String| MxVariables { preference, name: name.clone() };
     let records = vec![record(10, &new), record(20, &kept)];
     Migration {
         ends: EXAMPLE_TIME,

@@ -6,7 +6,7 @@ use std::os::unix::fs::PermissionsExt as _;
 use mxfleet_state::incidents::ProblemKind;
 
 use super::examples::draft;
-use super::variables::{DomainRecords, Record};
+use super::variables::{DomainRecords, MxVariables};
 use super::*;
 
 const PROBLEMS: [ProblemKind; 8] = [
@@ -136,7 +136,7 @@ fn the_longest_notification_is_within_the_limits() {
     let mut draft = fullest(NotificationKind::Migration);
     let KindVariables::Migration(facts) = &mut draft.variables.facts else { panic!("{draft:?}") };
     let (name, is_backup) = ("x".repeat(253), true);
-    let records = vec![Record { preference: 10, name: name.clone() }];
+    let records = vec![MxVariables { preference: 10, name: name.clone() }];
     facts.domains = vec![DomainRecords { name, is_backup, records }; 1000];
     assert!(Templates::default().fill(&draft).unwrap().body.len() > 500_000);
 }

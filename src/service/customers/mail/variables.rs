@@ -97,12 +97,12 @@ pub struct DomainRecords {
     pub name: String,
     /// Whether the fleet is the domain's backup MX.
     pub is_backup: bool,
-    pub records: Vec<Record>,
+    pub records: Vec<MxVariables>,
 }
 
 /// An MX record.
 #[derive(Debug, Clone, Serialize)]
-pub struct Record {
+pub struct MxVariables {
     pub preference: u16,
     /// The hostname of the mail exchanger, without the final dot.
     pub name: String,

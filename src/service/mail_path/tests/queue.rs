@@ -2,7 +2,7 @@
 
 use mxfleet_base::smtp::Enhanced;
 use mxfleet_delivery::queue::EntryView;
-use mxfleet_spool::{Outcome, StatusUpdate};
+use mxfleet_spool::{RecipientOutcome, StatusUpdate};
 use mxfleet_state::domains::DomainCommand;
 
 use super::*;
@@ -55,7 +55,7 @@ async fn the_trace_of_a_transferred_message_has_the_recipients_that_were_finishe
     world.stop().await;
     let id = world.store(envelope(&["a@dead.test", "b@dead.test"]), "text\r\n").await.id;
     let (dsn, reply, at_us) = (Enhanced(2, 0, 0), "250 ok".to_owned(), id.micros() + 1_000_000);
-    let outcome = Outcome::Delivered;
+    let outcome = RecipientOutcome::Delivered;
     let update = StatusUpdate::Final { recipient: 0, outcome, dsn, reply, at_us };
     world.spool.record(id, vec![update]);
     world.spool.flush().await.unwrap();
@@ -75,7 +75,7 @@ async fn a_message_that_comes_back_keeps_no_job_for_a_recipient_that_was_finishe
     world.deliveries.hold(id, OPERATOR).await.unwrap();
     wait_until("no attempt runs", || world.deliveries.running().is_empty()).await;
     let (dsn, reply, at_us) = (Enhanced(2, 0, 0), "250 ok".to_owned(), id.micros() + 1_000_000);
-    let outcome = Outcome::Delivered;
+    let outcome = RecipientOutcome::Delivered;
     world.spool.record(id, vec![StatusUpdate::Final { recipient: 0, outcome, dsn, reply, at_us }]);
     world.spool.flush().await.unwrap();
     let message = world.deliveries.read(id).await.unwrap().unwrap();
@@ -288,7 +288,7 @@ async fn messages_that_vanish_behind_a_dead_destination_take_no_other_with_them(
     for id in gone {
         let update = StatusUpdate::Final {
             recipient: 0,
-            outcome: Outcome::Removed,
+            outcome: RecipientOutcome::Removed,
             dsn: Enhanced(5, 0, 0),
             reply: "gone".to_owned(),
             at_us: wall_us(),

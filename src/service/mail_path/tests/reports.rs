@@ -6,7 +6,7 @@ use mxfleet_base::smtp::{
 };
 use mxfleet_delivery::verdict::{RejectionClass, classify_dsn};
 use mxfleet_reports::trace::{Filter, Notification};
-use mxfleet_spool::Outcome;
+use mxfleet_spool::RecipientOutcome;
 
 use super::*;
 
@@ -303,7 +303,7 @@ async fn the_copy_for_another_host_has_what_only_a_crashed_host_knew() {
     world.stop().await;
     let copy = world.deliveries.take_for_transfer(id).await.unwrap().unwrap();
     let outcomes: Vec<_> = copy.states.iter().map(|state| state.outcome).collect();
-    assert_eq!(outcomes, [Some(Outcome::KeptAfterBounce), None, None]);
+    assert_eq!(outcomes, [Some(RecipientOutcome::KeptAfterBounce), None, None]);
     assert_eq!(copy.states[0].last_reply.as_deref(), Some(reply));
     assert!(copy.states[1].warned && !copy.states[2].warned);
 }

@@ -5,7 +5,7 @@ use mxfleet_state::migrations::{Migration, MigrationMail, MigrationStage, Migrat
 use mxfleet_state::{Route, State};
 
 use super::adoption::Lookups;
-use crate::customers::mail::variables::{self, DomainRecords, KindVariables, Record, Time};
+use crate::customers::mail::variables::{self, DomainRecords, KindVariables, MxVariables, Time};
 use crate::customers::mail::{Draft, NotificationKind};
 use crate::mx::advice::{Adviser, MxRecord, NoAdvice, default_records};
 
@@ -51,7 +51,7 @@ pub fn draft(state: &State, migration: &Migration, customer: &Customer, found: &
             facts.more_domains += 1;
             continue;
         }
-        let record = |(preference, name): MxRecord| Record { preference, name };
+        let record = |(preference, name): MxRecord| MxVariables { preference, name };
         let records = records.into_iter().map(record).collect();
         list.push(DomainRecords { name: name.clone(), is_backup, records });
     }

@@ -55,7 +55,8 @@ pub(super) async fn show(
             (buttons(session, &customer))
         };
         let rows = standing.state.domains().of_customer(id);
-        let rows: Vec<_> = rows.map(|row| domains::Row::new(standing, healths, row)).collect();
+        let rows: Vec<_> =
+            rows.map(|row| domains::DomainListRow::new(standing, healths, row)).collect();
         html! {
             (heading(&[("/customers", "Customers")], display_name(&customer), &beside))
             (done.render())
@@ -98,7 +99,7 @@ fn buttons(session: &Session, customer: &CustomerRow) -> Markup {
 fn problems(
     standing: &FleetSnapshot,
     healths: &DomainHealthIndex<'_>,
-    rows: &[domains::Row<'_>],
+    rows: &[domains::DomainListRow<'_>],
     path: &str,
 ) -> Markup {
     // Alias domains are skipped, because an alias would only repeat the problem of its target.
@@ -121,14 +122,14 @@ fn problems(
 
 fn table(
     session: &Session,
-    mut rows: Vec<domains::Row<'_>>,
+    mut rows: Vec<domains::DomainListRow<'_>>,
     listing: &TableQuery,
     path: &str,
 ) -> Markup {
     let (needle, is_long) = (listing.needle(), rows.len() >= SEARCH_ROWS_MIN);
     rows.retain(|row| row.domain.name.contains(&needle));
     let if_empty = if needle.is_empty() { "It has no domains yet." } else { "No domain matches." };
-    let mail = |row: &domains::Row<'_>| {
+    let mail = |row: &domains::DomainListRow<'_>| {
         html! {
             a .button .quiet .small href=(mail_path(&row.domain.name)) {
                 "Mail" span .unseen { " to " (row.domain.name) }

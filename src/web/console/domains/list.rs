@@ -23,7 +23,7 @@ use crate::console::healths::DomainHealthIndex;
 
 /// A row of the domain table. The domain's status is looked up only if the row is shown, or if a
 /// filter or the sort order needs it.
-pub(in super::super) struct Row<'a> {
+pub(in super::super) struct DomainListRow<'a> {
     pub(in super::super) domain: &'a Domain,
     of: &'a FleetSnapshot,
     healths: &'a DomainHealthIndex<'a>,
@@ -31,7 +31,7 @@ pub(in super::super) struct Row<'a> {
     queued: OnceCell<u64>,
 }
 
-impl<'a> Row<'a> {
+impl<'a> DomainListRow<'a> {
     pub(in super::super) fn new(
         of: &'a FleetSnapshot,
         healths: &'a DomainHealthIndex<'a>,
@@ -82,7 +82,7 @@ fn render(
     let rows = search(&standing.state, &needle);
     let rows =
         rows.filter(|row| candidates.as_ref().is_none_or(|ids| ids.contains(&*row.customer)));
-    let rows = rows.map(|domain| Row::new(standing, healths, domain));
+    let rows = rows.map(|domain| DomainListRow::new(standing, healths, domain));
     let rows = rows.filter(|row| {
         let is_suspended = || standing.is_suspended(&row.domain.customer);
         let records = || standing.state.names().mx_status(&row.domain.name).into_iter();
@@ -130,8 +130,8 @@ fn matches(domain: &Domain, needle: &str) -> bool {
 
 /// Creates a table with the columns that every list of domains has: name, status, queued mail and
 /// route.
-pub(in super::super) fn table<'a>(if_empty: &'a str) -> Table<'a, Row<'a>> {
-    Table::<Row<'_>>::new("Domains", if_empty)
+pub(in super::super) fn table<'a>(if_empty: &'a str) -> Table<'a, DomainListRow<'a>> {
+    Table::<DomainListRow<'_>>::new("Domains", if_empty)
         .column("Domain", |row| {
             html! {
                 (domain_link(&row.domain.name))

@@ -16,7 +16,7 @@ use mxfleet_state::State;
 use mxfleet_state::domains::Domain;
 
 pub(super) use self::change::{ROUTE_HINT, add_call, retry_first_domain};
-pub(super) use self::list::{Row, table};
+pub(super) use self::list::{DomainListRow, table};
 use super::session::Session;
 use super::{Console, ErrorPage};
 use crate::components::percent_encode;

@@ -15,17 +15,6 @@ use outline::{Outline, Usage};
 
 const HEADING: &str = "cluster version ";
 
-/// Types that have another name in Rust than they had in some release: the present and the former
-/// one. No format contains the names of types.
-const RENAMED: [(&str, &str); 6] = [
-    ("CommandResult", "Outcome"),
-    ("ProcessCounts", "Row"),
-    ("RecipientOutcome", "Outcome"),
-    ("StoreAnswer", "Outcome"),
-    ("TraceStatus", "Outcome"),
-    ("VersionedRow", "Row"),
-];
-
 static CURRENT: LazyLock<Vec<(Outline, Usage)>> = LazyLock::new(source::formats);
 
 fn releases() -> PathBuf {
@@ -48,17 +37,6 @@ fn faults(released: &[Outline], current: &[(Outline, Usage)], version: u16) -> V
     released.iter().filter_map(fault).collect()
 }
 
-/// Parses rendered outlines, in which each renamed type gets its former name.
-fn with_former_names(text: &str) -> Vec<Outline> {
-    let former = |piece: &str| {
-        let word = piece.trim_end_matches(|c: char| !c.is_alphanumeric());
-        let found = RENAMED.iter().find(|(present, _)| *present == word);
-        found.map_or(piece.to_owned(), |(present, former)| piece.replace(present, former))
-    };
-    let pieces = text.split_inclusive(|c: char| !c.is_alphanumeric());
-    Outline::parse(&pieces.map(former).collect::<String>())
-}
-
 /// All types in a source text, with this usage.
 fn used_as(usage: Usage, source: &str) -> Vec<(Outline, Usage)> {
     source::outlines(source).into_iter().map(|outline| (outline, usage)).collect()
@@ -73,14 +51,11 @@ fn released_formats_grow_only_behind_a_cluster_version() {
     }
     let releases: Vec<_> = releases().read_dir().unwrap().map(|one| one.unwrap().path()).collect();
     assert!(!releases.is_empty());
-    let as_released =
-        |(now, usage): &(Outline, _)| (with_former_names(&now.render(0)).remove(0), *usage);
-    let current: Vec<_> = CURRENT.iter().map(as_released).collect();
     for release in releases {
         let text = std::fs::read_to_string(release.join("formats.txt")).unwrap();
         let (heading, types) = text.split_once('\n').unwrap();
         let version = heading.strip_prefix(HEADING).unwrap().parse().unwrap();
-        let faults = faults(&with_former_names(types), &current, version).join("\n");
+        let faults = faults(&Outline::parse(types), &CURRENT, version).join("\n");
         let help = "see \"How formats grow\" in CONTRIBUTING.md";
         assert!(faults.is_empty(), "\n{}:\n{faults}\n{help}\n", release.display());
     }

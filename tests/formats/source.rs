@@ -53,6 +53,17 @@ const WITHOUT_DERIVE: [(&str, &str); 3] = [
     ("src/reports/stats/", "Values"),
 ];
 
+/// Released types that have another name in Rust now, with the name that the baselines know. No
+/// format contains the names of types.
+const RENAMED: [(&str, &str); 6] = [
+    ("CommandResult", "Outcome"),
+    ("ProcessCounts", "Row"),
+    ("RecipientOutcome", "Outcome"),
+    ("StoreAnswer", "Outcome"),
+    ("TraceStatus", "Outcome"),
+    ("VersionedRow", "Row"),
+];
+
 /// All declarations, by the name of their type.
 type Types = BTreeMap<String, Vec<Declarations>>;
 /// The path of a file, and the name of a type that it uses.
@@ -69,7 +80,7 @@ struct Declarations {
 pub(super) fn formats() -> Vec<(Outline, Usage)> {
     let (mut types, mut roots) = (Types::new(), Vec::<(Mention, Usage)>::new());
     for path in ["cluster", "src"].iter().flat_map(|folder| files(folder)) {
-        let text = std::fs::read_to_string(root().join(&path)).unwrap();
+        let text = with_released_names(&std::fs::read_to_string(root().join(&path)).unwrap());
         let is_in = |places: &[&str]| places.iter().any(|place| path.starts_with(place));
         for item in items(&text) {
             roots.extend(queries(&item).map(|(name, usage)| ((path.clone(), name), usage)));
@@ -95,6 +106,18 @@ pub(super) fn formats() -> Vec<(Outline, Usage)> {
         }
     }
     formats.into_iter().map(|((_, outline), usage)| (outline.clone(), usage)).collect()
+}
+
+/// Gives each renamed type in a source text the name that it was released with.
+fn with_released_names(source: &str) -> String {
+    let is_separator = |c: char| !c.is_alphanumeric() && c != '_';
+    let mut text = String::with_capacity(source.len());
+    for piece in source.split_inclusive(is_separator) {
+        let (word, separator) = piece.split_at(piece.trim_end_matches(is_separator).len());
+        text += RENAMED.iter().find(|(now, _)| *now == word).map_or(word, |(_, released)| released);
+        text += separator;
+    }
+    text
 }
 
 /// The type that `mention` names, and all types that it contains.

@@ -66,7 +66,7 @@ impl Engine {
         let retry_at = match step {
             Step::Report(failures) if self.try_report(id, &failures).await => return,
             Step::Report(_) => {
-                let pause = self.parts.cluster.view().settings().get(settings::queue::RETRY_MIN);
+                let pause = self.host.cluster.view().settings().get(settings::queue::RETRY_MIN);
                 Some(clock::now() + pause)
             }
             Step::Show(failures) => {

@@ -34,11 +34,11 @@ pub(super) struct DelaySearch(pub(super) Arc<Engine>);
 impl DelaySearch {
     /// Reports delayed messages every second, until the stop.
     pub(super) async fn run(self) {
-        let (spool, mut ticks) = (&self.0.parts.spool, Ticks::new(INTERVAL));
+        let (spool, mut ticks) = (&self.0.host.spool, Ticks::new(INTERVAL));
         // `due` also has the messages that were being delivered, or could not be reported.
         let (mut cursor, mut due) = (None, VecDeque::new());
         while ticks.tick().await {
-            let after = self.0.parts.cluster.view().settings().get(settings::queue::WARN_AFTER);
+            let after = self.0.host.cluster.view().settings().get(settings::queue::WARN_AFTER);
             let newest = self.0.clock.timeline().cutoff_for_age(after);
             let arrived = std::mem::take(&mut self.0.lock().late_arrivals);
             due.extend(arrived.into_iter().filter(|id| Some(*id) <= cursor));
@@ -101,7 +101,7 @@ impl DelaySearch {
             DelayedRecipients { recipients: job.ticket.recipients.as_slice(), due_us, error };
         let report = engine.handlers.reporter.report_delay(&attempt, late).await;
         if let Some(DelayReport { updates, .. }) = &report {
-            engine.parts.spool.record(id, updates.clone());
+            engine.host.spool.record(id, updates.clone());
         }
         self.return_to_wait(job);
         let is_reported = report.is_some();

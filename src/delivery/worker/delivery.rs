@@ -47,7 +47,7 @@ impl Engine {
     /// `permit` allows.
     pub(super) async fn deliver(self: &Arc<Self>, permit: Permit, mut job: Job) {
         let (id, crashes) = (job.ticket.id, &self.crashes);
-        if let Some(maintenance) = current_maintenance(&self.parts.cluster, permit.destination()) {
+        if let Some(maintenance) = current_maintenance(&self.host.cluster, permit.destination()) {
             crashes
                 .run_tracked(id, pin!(self.wait_for_maintenance(&permit, job, maintenance)))
                 .await;
@@ -55,9 +55,9 @@ impl Engine {
             crashes.run_tracked(id, pin!(self.deliver_locally(&permit, job))).await;
         } else {
             // The state is noted before the lookup, so that a change during it is noticed.
-            let state = self.parts.cluster.view();
+            let state = self.host.cluster.view();
             let (domain, route) = (permit.destination().period(&state), RouteInUse::new(state));
-            match self.parts.router.hops(permit.destination()).await {
+            match self.host.router.hops(permit.destination()).await {
                 Ok(hops) => {
                     let servers = RouteServers::new(self, &permit, hops, domain);
                     self.deliver_to_hops(&permit, route, servers, job).await;
@@ -85,7 +85,7 @@ impl Engine {
         // Only mail for a domain without a row can be for the hostname of another host, from which
         // this one has taken it over.
         if destination.relayed_domain().is_none()
-            || destination.row(&self.parts.cluster.view()).is_some()
+            || destination.row(&self.host.cluster.view()).is_some()
         {
             return false;
         }
@@ -107,9 +107,9 @@ impl Engine {
     ) {
         let mut next = Some(first);
         while let Some(job) = next.take() {
-            let is_current = route.is_current(permit.destination(), self.parts.cluster.view());
+            let is_current = route.is_current(permit.destination(), self.host.cluster.view());
             if !is_current
-                || current_maintenance(&self.parts.cluster, permit.destination()).is_some()
+                || current_maintenance(&self.host.cluster, permit.destination()).is_some()
             {
                 self.update(|state, now| state.give_back(job, now));
                 break;
@@ -124,7 +124,7 @@ impl Engine {
     /// Reserves the next job of a backlog early, so that its envelope can be pipelined behind the
     /// text of the current message.
     async fn prefetch_next_job(self: &Arc<Self>, permit: &Permit, servers: &mut RouteServers) {
-        let messages_max = self.parts.limits.messages_per_connection_max;
+        let messages_max = self.host.limits.messages_per_connection_max;
         let Some(open) = servers.pipelining_connection() else { return };
         // The current message is the last one that this connection may carry.
         if open.sent + 1 >= messages_max {
@@ -217,7 +217,7 @@ impl Engine {
         let pause = match error {
             LoadError::Gone => None,
             LoadError::Unreadable => {
-                Some(self.parts.cluster.view().settings().get(settings::queue::RETRY_MIN))
+                Some(self.host.cluster.view().settings().get(settings::queue::RETRY_MIN))
             }
             LoadError::NoPermit => Some(INTENT_REFUSED_PAUSE),
         };
@@ -265,7 +265,7 @@ impl Engine {
         domain: Option<Period>,
     ) {
         // If the replicated state is outdated, the domain may have another route by now.
-        if failure.status.0 == 4 || !self.parts.cluster.is_current() {
+        if failure.status.0 == 4 || !self.host.cluster.is_current() {
             suspend(self, permit, None, &failure);
             return self.postpone(permit, job, None, failure).await;
         }

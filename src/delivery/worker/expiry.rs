@@ -65,19 +65,19 @@ impl ExpirySearch {
 
     async fn search(&self) {
         let engine = &self.0;
-        let view = engine.parts.cluster.view();
+        let view = engine.host.cluster.view();
         let lifetime = view.settings().get(settings::queue::LIFETIME);
         engine.update(|state, now| state.drop_stale(now));
         // The queue clock must catch up with the fleet: a message's age follows from its ID, and
         // the local clock may be years behind.
-        engine.clock.catch_up(engine.parts.cluster.clock(wall_time()).agreed());
-        engine.parts.spool.skip_ids_to(engine.clock.now());
-        if !engine.parts.cluster.is_current() {
+        engine.clock.catch_up(engine.host.cluster.clock(wall_time()).agreed());
+        engine.host.spool.skip_ids_to(engine.clock.now());
+        if !engine.host.cluster.is_current() {
             return; // the fleet may have extended the lifetime meanwhile
         }
         let timeline = engine.clock.timeline();
         let newest = timeline.cutoff_for_age(lifetime);
-        if engine.parts.spool.stats().oldest.is_some_and(|oldest| oldest > newest) {
+        if engine.host.spool.stats().oldest.is_some_and(|oldest| oldest > newest) {
             return;
         }
         let is_expired = |destination: &Destination, id: EntryId| {
@@ -86,7 +86,7 @@ impl ExpirySearch {
             let lifetime = || view.incidents().queue_lifetime(destination.row(&view));
             id.time() <= newest
                 && id.time() <= timeline.cutoff_for_age(lifetime())
-                && current_maintenance(&engine.parts.cluster, destination).is_none()
+                && current_maintenance(&engine.host.cluster, destination).is_none()
         };
         let mut locks = engine
             .lock()
@@ -135,7 +135,7 @@ async fn expire(engine: Arc<Engine>, mut job: Job, destination: Destination) -> 
     };
     let id = job.ticket.id;
     let age = engine.clock.age(id.time());
-    let view = engine.parts.cluster.view();
+    let view = engine.host.cluster.view();
     let lifetime = view.incidents().queue_lifetime(destination.row(&view));
     let window = age.saturating_sub(lifetime).min(EVIDENCE_AGE_MAX);
     let destination_error = engine.update(|state, now| {

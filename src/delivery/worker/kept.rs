@@ -70,7 +70,7 @@ impl QueueManager {
     pub async fn erase_kept(&self, person: Person) -> Result<Vec<EntryId>, OperateError> {
         self.spool().flush_kept().await?;
         let erase = self.engine.with_kept_index(move |engine, kept| {
-            let spool = &engine.parts.spool;
+            let spool = &engine.host.spool;
             let own = Vec::from_iter(kept.rows().filter(|row| row.concerns(&person)));
             own.iter().for_each(|row| spool.release_kept(row.id, row.index));
             erase_copies(spool, &person).map(|()| own.iter().map(|row| row.id).collect())
@@ -121,7 +121,7 @@ impl Engine {
         envelope: &Envelope,
         mut updates: Vec<StatusUpdate>,
     ) {
-        let cluster = &self.parts.cluster;
+        let cluster = &self.host.cluster;
         for update in &mut updates {
             if let StatusUpdate::Final { recipient, outcome, dsn, .. } = update
                 && matches!(outcome, RecipientOutcome::Failed | RecipientOutcome::Suppressed)
@@ -144,7 +144,7 @@ impl Engine {
                 }
             }
         }
-        self.parts.spool.record(id, updates);
+        self.host.spool.record(id, updates);
     }
 
     /// Locks a kept message. Keep the guard until the spool is flushed, because a release is
@@ -160,7 +160,7 @@ impl Engine {
     pub(super) fn keeps_nothing(&self) -> bool {
         let index = self.kept.index.try_lock();
         index.is_some_and(|it| it.0.is_empty() && it.1.is_empty())
-            && !self.parts.spool.has_kept_changes()
+            && !self.host.spool.has_kept_changes()
     }
 
     /// Refreshes the index of kept mail and runs `work` on it, on a blocking thread.
@@ -171,7 +171,7 @@ impl Engine {
         let engine = Arc::clone(self);
         let done = spawn_blocking(move || {
             let (index, unread) = &mut *engine.kept.index.lock();
-            *unread = refresh(index, &engine.parts.spool, unread);
+            *unread = refresh(index, &engine.host.spool, unread);
             work(&engine, index)
         });
         done.await.map_err(|_| OperateError::Stopping)

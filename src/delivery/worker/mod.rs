@@ -105,7 +105,7 @@ pub struct QueueManager {
 
 struct Engine {
     /// The parts of the node that the queue shares with others.
-    parts: OwnHost,
+    host: OwnHost,
     handlers: Handlers,
     /// The clock that measures the age of messages.
     clock: Arc<QueueClock>,
@@ -132,7 +132,7 @@ struct Engine {
 impl QueueManager {
     /// Returns the current view of the replicated state.
     pub fn state(&self) -> Arc<State> {
-        self.engine.parts.cluster.view()
+        self.engine.host.cluster.view()
     }
 
     /// Creates the manager, within a Tokio runtime. Deliveries begin with [`QueueManager::run`].
@@ -154,7 +154,7 @@ impl QueueManager {
         let reporting = Pool::new(Resource::Results, limits.results_waiting_max);
         let schedule = Schedule::new(&bounds, clock::now(), random_u64());
         let engine = Engine {
-            parts: host.clone(),
+            host: host.clone(),
             handlers,
             clock,
             holders,
@@ -191,8 +191,8 @@ impl QueueManager {
             workers.start_graceful("delay-warnings", DelaySearch(Arc::clone(engine)).run());
             workers.start_graceful("suspended-mail", SuspendedSearch(Arc::clone(engine)).run());
             workers.start_graceful("kept-mail", self.clone().sweep_kept());
-            let mut tables = engine.parts.cluster.watch();
-            let mut known = engine.parts.cluster.view();
+            let mut tables = engine.host.cluster.watch();
+            let mut known = engine.host.cluster.view();
             let mut reread = Ticks::new(REREAD_PAUSE);
             let mut scan_at = clock::now();
             loop {
@@ -212,7 +212,7 @@ impl QueueManager {
                     () = tokio::time::sleep_until(scan_at.into()), if !may_scan => {}
                     // A scan visits every destination, so a burst of changes shares one.
                     Ok(()) = tables.changed(), if may_scan => {
-                        let old = std::mem::replace(&mut known, engine.parts.cluster.view());
+                        let old = std::mem::replace(&mut known, engine.host.cluster.view());
                         if affects_deliveries(&old, &known) {
                             engine.apply_limits();
                             engine.retry_rerouted(&old, &known);
@@ -283,12 +283,12 @@ impl QueueManager {
     }
 
     pub fn spool(&self) -> &Spool {
-        &self.engine.parts.spool
+        &self.engine.host.spool
     }
 
     /// Returns the `[limits]` section of this host's configuration.
     pub fn limits(&self) -> &Limits {
-        &self.engine.parts.limits
+        &self.engine.host.limits
     }
 
     /// Returns what this host has concluded about servers from their recent replies.
@@ -319,12 +319,12 @@ impl QueueManager {
 impl Engine {
     fn accept(self: &Arc<Self>, queued: Queued) {
         let envelope = Arc::clone(&queued.envelope);
-        self.parts.log.accepted(&Acceptance {
+        self.host.log.accepted(&Acceptance {
             id: &queued.id.to_string(),
             envelope: &envelope,
             bytes: queued.bytes,
         });
-        let view = self.parts.cluster.view();
+        let view = self.host.cluster.view();
         let (id, bytes) = (queued.id, queued.bytes);
         let due = if queued.hold.is_held() { Due::Held } else { Due::Fresh };
         let destinations = envelope.by_destination(|_| true);
@@ -363,17 +363,17 @@ impl Engine {
             suspended
         });
         for (recipients, error) in suspended {
-            log_suspended(&self.parts.log, id, &envelope, recipients, &error);
+            log_suspended(&self.host.log, id, &envelope, recipients, &error);
         }
     }
 
     fn health(&self) -> &ServerHealth {
-        self.parts.client.health()
+        self.host.client.health()
     }
 
     fn apply_limits(self: &Arc<Self>) {
         self.update(|state, now| {
-            let view = self.parts.cluster.view();
+            let view = self.host.cluster.view();
             let limit = |destination: &Destination| connection_limit(&view, destination);
             state.schedule.set_limits(limit, now);
         });
@@ -439,7 +439,7 @@ impl Engine {
         self.lock().is_running = false;
         self.report_all_gathered();
         self.tasks.close();
-        let timeout = self.parts.limits.shutdown_timeout;
+        let timeout = self.host.limits.shutdown_timeout;
         if tokio::time::timeout(timeout, self.tasks.wait()).await.is_err() {
             tracing::warn!(
                 "aborting deliveries after shutdown_timeout; their mail stays queued, and what a \
@@ -448,7 +448,7 @@ impl Engine {
             self.aborting.cancel();
             self.tasks.wait().await;
         }
-        if let Err(error) = self.parts.spool.flush().await {
+        if let Err(error) = self.host.spool.flush().await {
             tracing::error!(%error, "cannot store the results of the last deliveries");
         }
     }
@@ -463,7 +463,7 @@ impl Engine {
         duplicate: Option<DuplicateCause>,
     ) {
         let due_us = micros(self.clock.age(message.id.time()));
-        self.parts.log.attempt(&delivery_log::Attempt {
+        self.host.log.attempt(&delivery_log::Attempt {
             id: &message.id.to_string(),
             envelope: &message.envelope,
             recipient,
@@ -479,7 +479,7 @@ impl Engine {
     }
 
     async fn read(&self, id: EntryId) -> Result<Option<Message>, ReadError> {
-        let spool = self.parts.spool.clone();
+        let spool = self.host.spool.clone();
         let read = spawn_blocking(move || spool.load(id)).await;
         read.unwrap_or_else(|error| Err(ReadError::Io { id, source: error.into() }))
     }

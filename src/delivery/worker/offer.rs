@@ -60,7 +60,7 @@ impl Engine {
         mut job: Job,
     ) -> Option<Job> {
         let (tried, messages_max) =
-            (TriedServers::default(), self.parts.limits.messages_per_connection_max);
+            (TriedServers::default(), self.host.limits.messages_per_connection_max);
         let message = match self.load(&mut job).await {
             Ok(message) => message,
             Err(error) => {
@@ -186,9 +186,9 @@ impl Engine {
         let (now, later) = progress.recipients(server.server);
         let (now, later) = (now.to_vec(), later.to_vec());
         let delimiters =
-            self.parts.cluster.view().settings().get(settings::recipient::DELIMITER).to_owned();
+            self.host.cluster.view().settings().get(settings::recipient::DELIMITER).to_owned();
         let (paths, how) = (&*self.handlers.return_paths, (progress.form(), &*delimiters));
-        let entry = (&self.parts.spool, job.ticket.id);
+        let entry = (&self.host.spool, job.ticket.id);
         (attempt::send(&mut server.connection, paths, entry, message, &now, how).await, later)
     }
 

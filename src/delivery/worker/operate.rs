@@ -74,14 +74,14 @@ impl QueueManager {
     /// Makes all waiting messages due. Returns the numbers of due and of held messages, where a
     /// message counts once for each of its destinations.
     pub fn retry_all(&self, by: &str) -> (usize, usize) {
-        self.engine.parts.log.operator_action(None, "retry of everything", by);
+        self.engine.host.log.operator_action(None, "retry of everything", by);
         self.engine.update(|state, now| state.schedule.retry_all(now))
     }
 
     /// Makes the waiting messages of one destination due. Returns the numbers of due and of held
     /// messages.
     pub fn retry_destination(&self, destination: &Destination, by: &str) -> (usize, usize) {
-        self.engine.parts.log.operator_action(
+        self.engine.host.log.operator_action(
             None,
             &format!("retry of {}", destination.with_owner(None)),
             by,
@@ -95,7 +95,7 @@ impl QueueManager {
     /// Retries a domain at the request of a client (ETRN). Anybody can ask, so unconfirmed
     /// deliveries, which could become duplicates, are not retried early.
     pub fn retry_for_client(&self, domain: &str, by: &str) {
-        self.engine.parts.log.operator_action(None, &format!("retry of {domain}"), by);
+        self.engine.host.log.operator_action(None, &format!("retry of {domain}"), by);
         let destination = Destination::for_domain(&self.state(), domain);
         self.engine.update(|state, now| state.schedule.retry_for_client(&destination, now));
     }
@@ -227,7 +227,7 @@ impl QueueManager {
     }
 
     fn log(&self, id: EntryId, action: &str, by: &str) {
-        self.engine.parts.log.operator_action(Some(&id.to_string()), action, by);
+        self.engine.host.log.operator_action(Some(&id.to_string()), action, by);
     }
 }
 
@@ -256,7 +256,7 @@ impl Engine {
             let changed = destinations.iter().filter(|(to, _)| each(state, to, now)).count();
             if let Some(is_held) = is_held {
                 // The hold is stored under the queue lock, so that any later transfer sees it.
-                self.parts.spool.set_held(id, is_held);
+                self.host.spool.set_held(id, is_held);
             }
             Ok(changed > 0)
         })
@@ -276,7 +276,7 @@ impl Engine {
         let removed = self.update(|state, now| state.remove_message(&message, now));
         let removed = removed.ok_or(OperateError::Running(id))?;
         if removed.is_empty() {
-            return Err(if self.parts.spool.is_queued(id) {
+            return Err(if self.host.spool.is_queued(id) {
                 OperateError::InTransfer(id)
             } else {
                 OperateError::NotFound(id)

@@ -72,7 +72,7 @@ impl QueueManager {
 
     /// Queues the mail that waits for the end of an outage, if that has come.
     pub(super) async fn deliver_recovered(&self) -> Result<(), OperateError> {
-        let (state, cluster) = (self.state(), &self.engine.parts.cluster);
+        let (state, cluster) = (self.state(), &self.engine.host.cluster);
         if !cluster.is_current() {
             return Ok(());
         }
@@ -112,7 +112,7 @@ fn count_messages(rows: &[&KeptRecipient]) -> u64 {
 impl Engine {
     /// Counts a delivery if it was delayed, and its customer was notified of an incident.
     pub(super) fn count_late_delivery(&self, attempt: &Attempt) {
-        let (Some(domain), state) = (&attempt.domain, self.parts.cluster.view()) else { return };
+        let (Some(domain), state) = (&attempt.domain, self.host.cluster.view()) else { return };
         if state.incidents().last_notice(domain.domain()).is_some()
             && (attempt.message.envelope.requeued_from.is_some()
                 || self.clock.age(attempt.id.time())
@@ -124,7 +124,7 @@ impl Engine {
 
     /// Forgets the counts of the domains whose customers have had their all-clear.
     pub(super) fn forget_recovered(&self) {
-        let state = self.parts.cluster.view();
+        let state = self.host.cluster.view();
         let is_notified = |name: &str| state.incidents().last_notice(name).is_some();
         self.delivered_late.lock().retain(|domain, _| is_notified(domain.domain()));
     }

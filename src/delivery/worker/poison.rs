@@ -65,12 +65,12 @@ impl Engine {
             return false;
         }
         tracing::error!(%id, "{REASON}; follow the runbook PoisonMessage");
-        self.parts.spool.set_held(id, true);
+        self.host.spool.set_held(id, true);
         let engine = Arc::clone(self);
         let record = async move {
             // The message is read only after the hold is durable, since even reading it may crash
             // the node.
-            if engine.parts.spool.flush().await.is_ok()
+            if engine.host.spool.flush().await.is_ok()
                 && let Ok(Some(message)) = engine.read(id).await
             {
                 for recipient in message.pending().destinations.iter().flat_map(|to| &to.recipients)

@@ -114,7 +114,7 @@ impl QueueManager {
         });
         if remaining.destinations.is_empty() {
             engine.handlers.recovery.on_removed(id, &message.envelope);
-            engine.parts.log.removed(&id.to_string());
+            engine.host.log.removed(&id.to_string());
         } else if is_new || was_scheduled {
             engine.schedule(&remaining);
         }
@@ -128,12 +128,11 @@ impl Engine {
         }
         self.handlers.recovery.on_found(entry);
         self.clock.skip_to(entry.id.time());
-        let view = self.parts.cluster.view();
+        let view = self.host.cluster.view();
         let now_us = wall_us();
         let retry_max = view.settings().get(settings::queue::RETRY_MAX);
         let original = entry.generated.as_ref().and_then(|generated| generated.id.parse().ok());
-        let is_original_queued =
-            original.is_some_and(|id: EntryId| self.parts.spool.is_waiting(id));
+        let is_original_queued = original.is_some_and(|id: EntryId| self.host.spool.is_waiting(id));
         let pause = if is_original_queued { GENERATED_PAUSE } else { Duration::ZERO };
         let is_held = entry.hold.is_held() || self.hold_if_poison(entry.id);
         let is_late =

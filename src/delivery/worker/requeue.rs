@@ -96,7 +96,7 @@ impl QueueManager {
         }
         let queued = self.store_again(message, rows, requeues).await?;
         let new_id = queued.id;
-        self.engine.parts.log.operator_action(Some(&id.to_string()), "requeued", by);
+        self.engine.host.log.operator_action(Some(&id.to_string()), "requeued", by);
         let what = if first.quarantined().is_some() { "released" } else { "queued again" };
         self.release_rows(kept, Status::Requeued, &format!("{what} as message {new_id}"));
         self.accept(queued);
@@ -132,7 +132,7 @@ impl QueueManager {
         // A domain that has become an alias follows the rules of its target.
         let domains = rows.iter().filter_map(|row| row.to.destination().row(&state));
         let domains = BTreeSet::from_iter(domains.map(|row| state.domains().target(row).period()));
-        let cluster = &self.engine.parts.cluster;
+        let cluster = &self.engine.host.cluster;
         if domains.is_empty() {
             return Err(refused(&"its domain has left its customer"));
         }

@@ -260,7 +260,7 @@ impl Engine {
     /// Notes that a message has left the queue.
     pub(super) fn note_removed(&self, id: EntryId, envelope: &Envelope) {
         self.handlers.recovery.on_removed(id, envelope);
-        self.parts.log.removed(&id.to_string());
+        self.host.log.removed(&id.to_string());
     }
 
     /// Records successful deliveries, and results that need no report, and gathers the failures that
@@ -329,17 +329,17 @@ impl Engine {
         let Some(destination) = first.map(|recipient| envelope.destination(recipient)) else {
             return false;
         };
-        let view = self.parts.cluster.view();
+        let view = self.host.cluster.view();
         let lifetime = view.incidents().queue_lifetime(destination.row(&view));
         // An outdated state may lack a longer lifetime or a maintenance window, so it expires
         // nothing.
-        self.parts.cluster.is_current() && self.clock.age(attempt.id.time()) >= lifetime
+        self.host.cluster.is_current() && self.clock.age(attempt.id.time()) >= lifetime
     }
 
     pub(super) fn plan_retry(&self, attempt: &Attempt, results: &[RecipientResult]) -> RetryPlan {
         let made = results.iter().map(|result| attempt.message.attempts(result.recipient)).max();
         let attempts = made.unwrap_or(0).saturating_add(1);
-        let view = self.parts.cluster.view();
+        let view = self.host.cluster.view();
         let min = view.settings().get(settings::queue::RETRY_MIN);
         let max = view.settings().get(settings::queue::RETRY_MAX);
         // The jitter comes from the queue ID, so that messages that failed together do not return
@@ -384,7 +384,7 @@ impl Engine {
                 }
             }
         };
-        self.parts.log.attempt(&delivery_log::Attempt {
+        self.host.log.attempt(&delivery_log::Attempt {
             id: &attempt.id.to_string(),
             envelope: &attempt.message.envelope,
             recipient: result.recipient,

@@ -147,7 +147,7 @@ impl RouteServers {
             let hop = &self.hops[server];
             let relay: Arc<str> = hop.relay().into();
             engine.health().addresses().connecting(hop.address, clock::now());
-            let connected = engine.parts.client.connect(hop).await;
+            let connected = engine.host.client.connect(hop).await;
             let uses_ehlo = !hop.smtp.without.contains(Extension::Ehlo);
             // A server that answers and refuses this destination is still up for the others that
             // share it.

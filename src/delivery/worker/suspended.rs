@@ -31,7 +31,7 @@ impl SuspendedSearch {
                 // An unreadable message is reported by its next attempt.
                 if let Ok(Some(message)) = engine.read(id).await {
                     let recipients = recipients.as_slice();
-                    log_suspended(&engine.parts.log, id, &message.envelope, recipients, &error);
+                    log_suspended(&engine.host.log, id, &message.envelope, recipients, &error);
                 }
             }
         }

@@ -51,23 +51,23 @@ impl QueueManager {
     }
 
     async fn release_old(&self, aged_at: &mut Instant) -> Result<(), OperateError> {
-        let (state, parts) = (self.state(), &self.engine.parts);
+        let (state, host) = (self.state(), &self.engine.host);
         let lifetime = state.settings().get(settings::queue::KEEP_FAILED);
         // An outdated state may lack an outage, or a longer time.
-        if clock::now() < *aged_at + lifetime / GRACE_DIVISOR || !parts.cluster.is_current() {
+        if clock::now() < *aged_at + lifetime / GRACE_DIVISOR || !host.cluster.is_current() {
             return Ok(());
         }
         *aged_at = clock::now();
         // The age is also checked on the queue clock, which does not jump, so a wrong wall clock
         // releases no recent mail.
         let (now, newest) = (
-            parts.cluster.clock(wall_time()),
+            host.cluster.clock(wall_time()),
             self.engine.clock.timeline().cutoff_for_age(lifetime),
         );
         let release = move |engine: &Engine, kept: &KeptIndex| {
             let old = kept.rows().take_while(|row| row.id.time() <= newest);
             for row in old.filter(|row| row.kept_until(&state, now.agreed()) <= now.earliest()) {
-                engine.parts.spool.release_kept(row.id, row.index);
+                engine.host.spool.release_kept(row.id, row.index);
             }
         };
         self.engine.with_kept_index(release).await
@@ -75,8 +75,8 @@ impl QueueManager {
 
     async fn evict(&self) -> Result<(), OperateError> {
         let select = |engine: &Engine, kept: &KeptIndex| {
-            let disk = engine.parts.spool.disk_bytes();
-            match disk.map(|bytes| budget(engine.parts.limits.kept_bytes_max, bytes)) {
+            let disk = engine.host.spool.disk_bytes();
+            match disk.map(|bytes| budget(engine.host.limits.kept_bytes_max, bytes)) {
                 Some(budget) if kept.used > budget => select_evictions(kept.rows(), budget),
                 Some(_) | None => Vec::new(),
             }

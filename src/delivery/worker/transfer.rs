@@ -62,7 +62,7 @@ impl QueueManager {
         }
         unschedule(engine, &message)?;
         // The message is read again after the flush, so that it includes all results.
-        let read = match engine.parts.spool.flush().await {
+        let read = match engine.host.spool.flush().await {
             Ok(()) => read().await,
             Err(error) => Err(error.into()),
         };
@@ -107,7 +107,7 @@ impl QueueManager {
         let id = message.id.to_string();
         let (envelope, bytes) = (&message.envelope, message.bytes);
         let results: Vec<_> = (0..).zip(&message.states).filter_map(earlier_result).collect();
-        self.engine.parts.log.transferred(&Acceptance { id: &id, envelope, bytes }, &results);
+        self.engine.host.log.transferred(&Acceptance { id: &id, envelope, bytes }, &results);
         // The jobs of a message that this host has given up unread stay until they are due. Another
         // host may have delivered to their recipients since.
         self.engine.update(|state, now| state.remove_message(message, now));
@@ -177,7 +177,7 @@ fn log_possible_duplicate(
             duplicate: Some(cause),
             failure: None,
         };
-        engine.parts.log.attempt(&mark);
+        engine.host.log.attempt(&mark);
     }
     METRICS.message_copies_total.with_label_values(&["possible_duplicate"]).inc();
 }

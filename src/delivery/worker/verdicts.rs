@@ -29,7 +29,7 @@ impl Engine {
         has_other_server: impl Fn(u32) -> bool,
     ) -> AttemptResults {
         let (message, domain) = (&attempt.message, attempt.domain.as_ref().map(Period::domain));
-        let (view, is_reputable) = (self.parts.cluster.view(), message.envelope.is_reputable());
+        let (view, is_reputable) = (self.host.cluster.view(), message.envelope.is_reputable());
         AttemptResults::judge(responses, |recipient, failure| {
             let to = message.envelope.recipients.get(recipient as usize);
             let refused_at = previous_rejection_at(attempt, recipient, failure);
@@ -102,7 +102,7 @@ impl Engine {
         if results.is_empty() {
             return;
         }
-        let (view, now) = (self.parts.cluster.view(), wall_time());
+        let (view, now) = (self.host.cluster.view(), wall_time());
         let Some(row) = domain.row(&view) else { return };
         let age = Duration::from_micros(delays.total_us());
         let ((standing, mailboxes), mut is_repaired) = (standing(&view, row, now), false);

@@ -111,7 +111,7 @@ impl Node {
         let filters = Filters::new(
             cluster.clone(),
             dns.clone(),
-            Some(authenticator.clone()),
+            authenticator.clone(),
             hostname,
             Arc::clone(&limits),
         );
@@ -251,14 +251,14 @@ impl Node {
             policy,
             filters,
             deliveries: queue,
-            copies: copies.clone(),
+            copies,
             router,
             client,
             cluster: cluster.clone(),
             blacklist: blacklist.clone(),
             probes,
             retention: QueryAll::new(cluster.clone(), name, retention.clone()),
-            audit: Recorder::new(cluster.clone(), name),
+            audit: Recorder::new(cluster, name),
             drafts: Drafts::default(),
         });
         let site = Site::new(Backend::new(Arc::clone(&admin)));

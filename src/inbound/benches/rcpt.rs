@@ -13,7 +13,7 @@ use std::hint::black_box;
 use std::time::Instant;
 
 use futures_util::future::BoxFuture;
-use mxfleet_base::authentication::Client;
+use mxfleet_base::authentication::{Authenticator, Client};
 use mxfleet_base::config::Limits;
 use mxfleet_base::resolver::Dns;
 use mxfleet_base::smtp::{Address, Envelope, Recipient};
@@ -137,7 +137,9 @@ impl RereadableText for UnreadText {
 
 async fn measure_filters(cluster: &Cluster) {
     let dns = Dns::new(&["127.0.0.1:53".parse().unwrap()], &Limits::default());
-    let filters = Filters::new(cluster.clone(), dns, None, "mx1.relay.example", Default::default());
+    let hostname = "mx1.relay.example";
+    let senders = Authenticator::new(cluster.clone(), dns.clone(), hostname, Default::default());
+    let filters = Filters::new(cluster.clone(), dns, senders, hostname, Default::default());
     let client = Client { ip: "192.0.2.9".parse().unwrap(), helo: "client.example" };
     let sender = Some(Address::parse("someone@sender.example", false).unwrap());
     let to = Address::parse(&address(1), false).unwrap();

@@ -68,7 +68,7 @@ const COMMAND_TIMEOUT: Duration = Duration::from_secs(30);
 #[derive(Clone)]
 pub struct Filters {
     view: Arc<dyn StateView>,
-    authenticator: Option<Authenticator>,
+    authenticator: Authenticator,
     dns: Dns,
     dns_lists: DnsLists,
     rspamd: Arc<Rspamd>,
@@ -98,7 +98,7 @@ impl Filters {
     pub fn new(
         view: impl StateView,
         dns: Dns,
-        authenticator: Option<Authenticator>,
+        authenticator: Authenticator,
         hostname: &str,
         limits: Arc<Limits>,
     ) -> Self {
@@ -134,7 +134,7 @@ impl Filters {
 
     /// Looks up the hostname of a client in DNS.
     async fn client_name(&self, client: IpAddr) -> Option<String> {
-        self.authenticator.as_ref()?.client_name(client).await
+        self.authenticator.client_name(client).await
     }
 
     fn rspamd_breaker(&self) -> &Breaker {

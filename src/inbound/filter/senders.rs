@@ -204,8 +204,8 @@ impl Filters {
         client: Client<'_>,
         sender: &Address,
     ) -> bool {
-        if let (None, Some(authenticator)) = (known.is_confirmed, &self.authenticator) {
-            known.is_confirmed = Some(authenticator.passes_spf(client, sender).await);
+        if known.is_confirmed.is_none() {
+            known.is_confirmed = Some(self.authenticator.passes_spf(client, sender).await);
         }
         known.is_confirmed == Some(true)
     }

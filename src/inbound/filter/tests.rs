@@ -82,7 +82,9 @@ async fn filters(url: &str, changes: &[(&str, DomainChange)]) -> Tested {
     }
     let dns = Dns::new(&["127.0.0.1:1".parse().unwrap()], &Limits::default());
     let limits = Limits { milter_idle_sessions_max: 1, ..Limits::default() };
-    let filters = Filters::new(cluster.clone(), dns, None, "mx1.relay.test", Arc::new(limits));
+    let (hostname, limits) = ("mx1.relay.test", Arc::new(limits));
+    let senders = Authenticator::new(cluster.clone(), dns.clone(), hostname, Arc::clone(&limits));
+    let filters = Filters::new(cluster.clone(), dns, senders, hostname, limits);
     Tested { filters, cluster }
 }
 

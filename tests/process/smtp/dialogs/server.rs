@@ -154,7 +154,8 @@ impl Server {
         let host = own_host(&cluster, setup.limits).await;
         let (dns, limits) = (|| host.dns.clone(), || Arc::clone(&host.limits));
         let authenticator = Authenticator::new(cluster.clone(), dns(), HOSTNAME, limits());
-        let filters = Filters::new(cluster.clone(), dns(), None, HOSTNAME, limits());
+        let filters =
+            Filters::new(cluster.clone(), dns(), authenticator.clone(), HOSTNAME, limits());
         let hostnames = vec![HOSTNAME.to_owned(), MX_NAME.to_owned()];
         let memory = Memory { state: setup.spool, ..Memory::default() };
         let accepted = Arc::clone(&memory.accepted);

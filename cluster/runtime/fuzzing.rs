@@ -96,7 +96,6 @@ pub fn snapshot(data: &[u8]) {
         at: UnixTime::from_ms(1_800_000_000_000),
         expected_version: None,
         command: Command::Tick,
-        owner: Default::default(),
     };
     // Any outcome will do.
     let _ = state.apply(state.applied_index().saturating_add(1), &tick);

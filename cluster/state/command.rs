@@ -6,16 +6,14 @@
 pub(super) mod batch;
 
 pub use batch::Edit;
-use mxfleet_util::{Added, UnixTime, codec};
+use mxfleet_util::{UnixTime, codec};
 use serde::{Deserialize, Serialize};
 
-use crate::blacklist::BlacklistCommand;
 use crate::customers::CustomerCommand;
 use crate::domains::DomainCommand;
-use crate::incidents::IncidentCommand;
 use crate::links::LinkCommand;
 use crate::sources::SourceRow;
-use crate::{Command, HostId, OwnerId, RowKey, State, TABLES, domain_of};
+use crate::{Command, HostId, RowKey, TABLES};
 
 /// A command with its actor and time for the audit log, and an ID that makes retries safe.
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
@@ -32,10 +30,6 @@ pub struct Request {
     /// do not overwrite each other's changes. `None` accepts any version.
     pub expected_version: Option<u64>,
     pub command: Command,
-    /// The customer on whose behalf the request is made. It is refused unless that customer still
-    /// owns each domain that the command changes.
-    #[serde(skip_serializing_if = "Added::is_omitted")]
-    pub owner: Added<19, OwnerId>,
 }
 
 impl Request {
@@ -47,7 +41,7 @@ impl Request {
         command: impl Into<Command>,
     ) -> Self {
         let (actor, command) = (actor.into(), command.into());
-        Self { id, actor, host: None, at, expected_version: None, command, owner: Added::default() }
+        Self { id, actor, host: None, at, expected_version: None, command }
     }
 
     /// Makes the request conditional: it is refused unless the row that it changes has this
@@ -73,7 +67,9 @@ impl Command {
     pub(super) fn is_compound(&self) -> bool {
         matches!(
             self,
-            Self::Batch(_) | Self::Apply { .. } | Self::Link(LinkCommand::SetDomains { .. })
+            Self::Batch(_)
+                | Self::Apply { .. }
+                | Self::Link(LinkCommand::SetDomains { .. } | LinkCommand::Owned(_))
         )
     }
 
@@ -100,22 +96,6 @@ impl Command {
         match self {
             Self::Batch(edits) | Self::Apply { edits, .. } => batch::row(edits),
             _ => self.of_table()?.1.row(),
-        }
-    }
-
-    /// Returns whether this command changes nothing but domains of `owner`.
-    pub(super) fn concerns_only(&self, owner: OwnerId, state: &State) -> bool {
-        let is_own = |name: &str| state.domains.get(name).is_some_and(|row| row.owner == owner);
-        match self {
-            Self::Batch(edits) => batch::commands(edits).all(|one| one.concerns_only(owner, state)),
-            Self::Incident(IncidentCommand::SetMaintenance { domains, .. }) => {
-                domains.iter().all(|name| is_own(name))
-            }
-            Self::Blacklist(BlacklistCommand::Remove { address }) => is_own(domain_of(address)),
-            Self::Domain(_) | Self::Recipients(_) => {
-                matches!(self.row(), Some(RowKey::Domain(name)) if is_own(name))
-            }
-            _ => false,
         }
     }
 

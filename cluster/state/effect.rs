@@ -23,7 +23,7 @@ impl State {
     /// Returns whether `request` is new, would succeed and would change nothing. A retried request
     /// never counts, because it must get its original outcome.
     pub fn is_no_op(&self, request: &Request) -> bool {
-        self.is_in_effect(&request.command)
+        self.is_in_effect(&request.command.by_anyone())
             && !self.knows_request(request.id)
             && check_row_version(self, request.expected_version, &request.command).is_ok()
     }

@@ -174,7 +174,6 @@ impl State {
                 .hosts
                 .check_version(request.command.since())
                 .and_then(|()| check_row_version(self, request.expected_version, &request.command))
-                .and_then(|()| check_owner(self, request))
                 .and_then(|()| self.change(&request.command))
                 .map_err(CommandError::clipped);
             self.blacklist.forget_domains(std::mem::take(&mut self.ended));
@@ -306,16 +305,6 @@ impl State {
     /// Sets the applied index and changes nothing else, as Raft's own log entries require.
     pub fn skip_to(&mut self, index: u64) {
         self.applied_index = index;
-    }
-}
-
-/// Fails if a customer's request concerns a domain that has changed hands since a host allowed it.
-fn check_owner(state: &State, request: &Request) -> Result<(), CommandError> {
-    match request.owner.get() {
-        Some(owner) if !request.command.concerns_only(*owner, state) => {
-            Err(CommandError::not_found("this does not belong to the customer"))
-        }
-        Some(_) | None => Ok(()),
     }
 }
 

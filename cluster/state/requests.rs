@@ -95,6 +95,7 @@ impl Requests {
 /// in a retry, such as a time relative to now, or the hosts chosen for MX names. The nodes' own
 /// requests have unique IDs, so their hash is 0.
 fn digest(command: &Command) -> u64 {
+    let command = &*command.by_anyone();
     let Some(mut text) = command.summary() else { return 0 };
     match command {
         // Customer and domain commands are hashed in full, because all of their values come from

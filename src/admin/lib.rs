@@ -213,9 +213,12 @@ impl Admin {
 
 fn request(command: Command, options: &CallOptions) -> Request {
     let id = options.request_id.unwrap_or_else(random_id);
+    let command = match options.customer.as_ref().and_then(|customer| customer.stamp) {
+        Some(owner) => command.by_owner(owner),
+        None => command,
+    };
     let request = Request::new(id, &options.actor, wall_time(), command);
-    let owner = options.customer.as_ref().map(|customer| customer.stamp).unwrap_or_default();
-    Request { expected_version: options.expected_version, owner, ..request }
+    Request { expected_version: options.expected_version, ..request }
 }
 
 fn changed(changed: u64) -> Changed {

@@ -10,8 +10,8 @@ use axum::http::header::RETRY_AFTER;
 use axum::response::Response;
 use mxfleet_cluster::{ManageError, ProposeError};
 use mxfleet_service::probe::LimitExceeded;
-use mxfleet_state::domains::OwnerStamp;
 use mxfleet_state::{CommandError, OwnerId, State};
+use mxfleet_util::Since;
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
@@ -56,8 +56,8 @@ pub struct CallOptions {
 pub struct CallingCustomer {
     pub(super) id: String,
     pub(super) owner: OwnerId,
-    /// The same owner, for the state machine to check each change.
-    pub(super) stamp: OwnerStamp,
+    /// The same owner, for the state machine to check each change, once the fleet can do that.
+    pub(super) stamp: Option<Since<19, OwnerId>>,
     /// The address against which tests of servers are counted.
     pub(super) client: IpAddr,
 }
@@ -65,7 +65,7 @@ pub struct CallingCustomer {
 impl CallingCustomer {
     pub(super) fn new(state: &State, id: String, client: IpAddr) -> Self {
         let owner = state.customers().owner(&id);
-        let stamp = state.hosts().since(owner).map(Into::into).unwrap_or_default();
+        let stamp = state.hosts().since(owner).ok();
         Self { id, owner, stamp, client }
     }
 }

@@ -16,7 +16,7 @@ use crate::{Command, CommandError, CommandResult, RowKey, State, sources};
 const RECIPIENTS_PER_PART: usize = 1500;
 
 /// A command that can be part of a batch. Batches cannot be nested, so decoding never recurses.
-#[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
 pub enum Edit {
     Customer(CustomerCommand),
@@ -84,7 +84,7 @@ edits! {
     Source(SourceCommand),
 }
 
-pub(super) fn commands(edits: &[Edit]) -> impl Iterator<Item = Command> {
+pub(crate) fn commands(edits: &[Edit]) -> impl Iterator<Item = Command> {
     edits.iter().cloned().map(Command::from)
 }
 
@@ -94,7 +94,7 @@ pub(super) fn summary(edits: &[Edit]) -> String {
 
 /// Returns the row that a batch's expected version refers to, which is the row of its first
 /// command.
-pub(super) fn row(edits: &[Edit]) -> Option<RowKey<'_>> {
+pub(crate) fn row(edits: &[Edit]) -> Option<RowKey<'_>> {
     match edits.first()? {
         Edit::Customer(command) => command.row(),
         Edit::Domain(command) => command.row(),

@@ -265,7 +265,7 @@ fn a_request_of_a_customer_is_refused_once_a_domain_has_changed_hands() {
     use crate::incidents::IncidentCommand;
 
     let mut state = with(&[("shop.test", "acme"), ("acme.test", "acme")]);
-    let owner = mxfleet_util::Since::decoded(state.customers().owner("acme")).into();
+    let owner = mxfleet_util::Since::decoded(state.customers().owner("acme"));
     let names = ["acme.test", "shop.test"].map(str::to_owned);
     let set = |name| DomainCommand::Set { name, change: DomainChange::option("filter", "off") };
     let commands: [Command; 4] = [
@@ -275,11 +275,13 @@ fn a_request_of_a_customer_is_refused_once_a_domain_has_changed_hands() {
         BlacklistCommand::Remove { address: "gone@shop.test".to_owned() }.into(),
     ];
     let is_applied = |state: &State, command: &Command| {
-        let request = Request::new(u128::MAX, "test", UnixTime::from_ms(1), command.clone());
-        state.clone().apply(1000, &Request { owner, ..request }).is_ok()
+        let command = command.clone().by_owner(owner);
+        let request = Request::new(u128::MAX, "test", UnixTime::from_ms(1), command);
+        state.clone().apply(1000, &request).is_ok()
     };
     assert_eq!(commands.each_ref().map(|command| is_applied(&state, command)), [true; 4]);
-    assert!(!is_applied(&state, &Command::Tick), "it concerns no domain of the customer");
+    let foreign = CustomerCommand::Remove { id: "bravo".to_owned() };
+    assert!(!is_applied(&state, &Command::Batch(vec![foreign.into()])), "it concerns no domain");
     let change = DomainChange { customer: Some("bravo".to_owned()), ..Default::default() };
     apply(&mut state, DomainCommand::Set { name: "shop.test".to_owned(), change }).unwrap();
     assert_eq!(commands.each_ref().map(|command| is_applied(&state, command)), [false; 4]);

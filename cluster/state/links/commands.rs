@@ -2,17 +2,18 @@
 
 use std::sync::Arc;
 
+use mxfleet_util::Since;
 use serde::{Deserialize, Serialize};
 
-use super::Link;
+use super::{Link, OwnedChange};
 use crate::customers::CustomerStatus;
 use crate::domains::{DomainChange, DomainCommand, address_of_key};
 use crate::incidents::{MaintenanceWindow, maintenance};
 use crate::table::TableCommand;
-use crate::{CommandError, CommandResult, State, blacklist, domain_of};
+use crate::{CommandError, CommandResult, RowKey, State, blacklist, domain_of};
 
-/// A command that creates or deletes a login link. Only hosts of cluster version 18 propose
-/// `Unlist`, `SetMaintenance` and `SetDomains`, which a log may still contain.
+/// A command that creates or deletes a login link, or that a customer makes. This program does not
+/// propose `Unlist`, `SetMaintenance` and `SetDomains`, but a log may contain them.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
 pub enum LinkCommand {
@@ -52,6 +53,8 @@ pub enum LinkCommand {
         /// The SHA-256 hash of the link's secret.
         hash: [u8; 32],
     },
+    /// A customer changes its own domains.
+    Owned(Since<19, OwnedChange>),
 }
 
 impl TableCommand for LinkCommand {
@@ -98,6 +101,7 @@ impl TableCommand for LinkCommand {
                     Arc::make_mut(&mut state.links.rows).remove(hash);
                     Ok(1)
                 }
+                Self::Owned(change) => change.apply(state),
             }
         })
     }
@@ -120,12 +124,21 @@ impl TableCommand for LinkCommand {
                 format!("domain set {}{change}, by a link", domains.join(","))
             }
             Self::End { .. } => "customer link deleted".to_owned(),
+            Self::Owned(change) => change.summary()?,
         })
+    }
+
+    fn row(&self) -> Option<RowKey<'_>> {
+        match self {
+            Self::Owned(change) => change.row(),
+            _ => None,
+        }
     }
 
     fn since(&self) -> u16 {
         match self {
             Self::SetDomains { change, .. } => change.since(),
+            Self::Owned(change) => change.since(),
             _ => 0,
         }
     }

@@ -9,6 +9,7 @@
 //! the operator.
 
 mod commands;
+mod owned;
 mod queries;
 #[cfg(test)]
 mod tests;
@@ -20,6 +21,7 @@ use std::time::Duration;
 pub use commands::{LinkCommand, LinkRequest};
 use mxfleet_util::UnixTime;
 use mxfleet_util::duration::{DAY, HOUR};
+pub use owned::OwnedChange;
 pub use queries::LinksView;
 use serde::{Deserialize, Serialize};
 

@@ -1,0 +1,115 @@
+//! The changes that a customer makes to its own domains, with a login link or an API token.
+
+use std::borrow::Cow;
+
+use mxfleet_util::Since;
+use serde::{Deserialize, Serialize};
+
+use super::LinkCommand;
+use crate::blacklist::BlacklistCommand;
+use crate::command::batch;
+use crate::domains::DomainCommand;
+use crate::incidents::IncidentCommand;
+use crate::recipients::RecipientsCommand;
+use crate::table::TableCommand;
+use crate::{Command, CommandError, CommandResult, Edit, OwnerId, RowKey, State, domain_of};
+
+/// A change that is refused unless `owner` has each domain that it concerns. A host has checked
+/// that before it proposed the change, but a domain can change hands in between.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+pub struct OwnedChange {
+    owner: OwnerId,
+    command: CustomersCommand,
+}
+
+/// The commands that a customer can cause. This is no `Command`, so that decoding never recurses.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(rename_all = "snake_case")]
+enum CustomersCommand {
+    Batch(Vec<Edit>),
+    Domain(DomainCommand),
+    Recipients(RecipientsCommand),
+    Incident(IncidentCommand),
+    Blacklist(BlacklistCommand),
+}
+
+impl OwnedChange {
+    fn command(&self) -> Command {
+        match self.command.clone() {
+            CustomersCommand::Batch(edits) => Command::Batch(edits),
+            CustomersCommand::Domain(command) => command.into(),
+            CustomersCommand::Recipients(command) => command.into(),
+            CustomersCommand::Incident(command) => command.into(),
+            CustomersCommand::Blacklist(command) => command.into(),
+        }
+    }
+}
+
+impl TableCommand for OwnedChange {
+    fn apply(&self, state: &mut State) -> CommandResult {
+        let command = self.command();
+        if !concerns_only(&command, self.owner, state) {
+            return Err(CommandError::not_found("this does not belong to the customer"));
+        }
+        state.change(&command)
+    }
+
+    fn summary(&self) -> Option<String> {
+        self.command().summary()
+    }
+
+    fn row(&self) -> Option<RowKey<'_>> {
+        match &self.command {
+            CustomersCommand::Batch(edits) => batch::row(edits),
+            CustomersCommand::Domain(command) => command.row(),
+            CustomersCommand::Recipients(command) => command.row(),
+            CustomersCommand::Incident(command) => command.row(),
+            CustomersCommand::Blacklist(command) => command.row(),
+        }
+    }
+
+    fn since(&self) -> u16 {
+        self.command().since()
+    }
+}
+
+impl Command {
+    /// Returns this command on the condition that `owner` has the domains that it changes. A
+    /// command of another table is returned as it is.
+    #[must_use]
+    pub fn by_owner(self, owner: Since<19, OwnerId>) -> Self {
+        let command = match self {
+            Self::Batch(edits) => CustomersCommand::Batch(edits),
+            Self::Domain(command) => CustomersCommand::Domain(command),
+            Self::Recipients(command) => CustomersCommand::Recipients(command),
+            Self::Incident(command) => CustomersCommand::Incident(command),
+            Self::Blacklist(command) => CustomersCommand::Blacklist(command),
+            other => return other,
+        };
+        LinkCommand::Owned(owner.with(OwnedChange { owner: *owner, command })).into()
+    }
+
+    /// Returns this command without the condition of [`Self::by_owner`].
+    pub(crate) fn by_anyone(&self) -> Cow<'_, Self> {
+        match self {
+            Self::Link(LinkCommand::Owned(change)) => Cow::Owned(change.command()),
+            other => Cow::Borrowed(other),
+        }
+    }
+}
+
+/// Returns whether `command` changes nothing but domains of `owner`.
+fn concerns_only(command: &Command, owner: OwnerId, state: &State) -> bool {
+    let is_own = |name: &str| state.domains.get(name).is_some_and(|row| row.owner == owner);
+    match command {
+        Command::Batch(edits) => batch::commands(edits).all(|it| concerns_only(&it, owner, state)),
+        Command::Incident(IncidentCommand::SetMaintenance { domains, .. }) => {
+            domains.iter().all(|name| is_own(name))
+        }
+        Command::Blacklist(BlacklistCommand::Remove { address }) => is_own(domain_of(address)),
+        Command::Domain(_) | Command::Recipients(_) => {
+            matches!(command.row(), Some(RowKey::Domain(name)) if is_own(name))
+        }
+        _ => false,
+    }
+}

@@ -39,13 +39,13 @@ tests:
   - name: MxfleetNodeDown fires (stalled worker)
     interval: 1m
     input_series:
-      - {series: 'mxfleet_worker_stalled{cluster="main", instance="mx1:9090", job="mxfleet", worker="acme"}', values: '0x5 1x15'}
+      - {series: 'mxfleet_worker_stalled{cluster="main", instance="mx1:9090", job="mxfleet", worker="retention"}', values: '0x5 1x15'}
       - {series: 'mxfleet_worker_stalled{cluster="main", instance="mx1:9090", job="mxfleet", worker="queue"}', values: '0x20'}
     alert_rule_test:
       - eval_time: 17m
         alertname: MxfleetNodeDown
         exp_alerts:
-          - exp_labels: {cluster: "main", instance: "mx1:9090", job: "mxfleet", severity: "warning", worker: "acme"}
+          - exp_labels: {cluster: "main", instance: "mx1:9090", job: "mxfleet", severity: "warning", worker: "retention"}
             exp_annotations:
               description: >-
                 Prometheus cannot read the metrics of the node, it has restarted more than three
@@ -57,7 +57,7 @@ tests:
   - name: MxfleetNodeDown is silent (a worker recovers)
     interval: 1m
     input_series:
-      - {series: 'mxfleet_worker_stalled{cluster="main", instance="mx1:9090", job="mxfleet", worker="acme"}', values: '0x5 1x7 0x7'}
+      - {series: 'mxfleet_worker_stalled{cluster="main", instance="mx1:9090", job="mxfleet", worker="retention"}', values: '0x5 1x7 0x7'}
     alert_rule_test:
       - {eval_time: 13m, alertname: MxfleetNodeDown, exp_alerts: []}
       - {eval_time: 17m, alertname: MxfleetNodeDown, exp_alerts: []}

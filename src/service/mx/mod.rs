@@ -139,6 +139,6 @@ impl MxControllers {
         workers.start("mx-survey", self.surveyor.run());
         workers.start("mx-certificates", self.certificates.run());
         workers.start("mta-sts", self.mta_sts.run());
-        workers.start("acme", self.issuer.run());
+        workers.start("certificate-issuer", self.issuer.run());
     }
 }

@@ -7,6 +7,7 @@ use std::time::Duration;
 use futures_util::future::BoxFuture;
 use mxfleet_base::system::clock::wall_time;
 use mxfleet_service::customers::links;
+use mxfleet_state::abbreviated_list;
 use mxfleet_state::operators::{OperatorCommand, OperatorRole};
 use mxfleet_util::random_id;
 use serde::de::DeserializeOwned;
@@ -144,7 +145,7 @@ impl Caller {
 
     fn answer_page(&self, call: PageCall) -> BoxFuture<'_, Answer<pages::AnyAnswer>> {
         Box::pin(async move {
-            let (rule, what) = (rule_of_page(&call), format!("page {}", <&str>::from(&call)));
+            let (rule, what) = (rule_of_page(&call), describe_page(&call));
             let link = match self.credential {
                 Credential::CustomerLink(hash) => Some(hash),
                 _ => None,
@@ -274,7 +275,23 @@ impl Caller {
 /// are left out, because they may be secret or personal.
 fn describe(call: &Call) -> String {
     let fields = to_json(call).unwrap_or_default();
-    let command = ["call", "verb"].map(|key| Some(fields[key].as_str()?.replace('_', "-")));
+    let command = ["call", "verb"].map(|key| match fields[key].as_str()? {
+        // The command line and the API have one name for the queues of one host and of all.
+        "queues" => Some("queue".to_owned()),
+        word => Some(word.replace('_', "-")),
+    });
     let row = ["name", "id", "domain", "customer"].map(|key| Some(fields[key].as_str()?.into()));
     command.into_iter().chain(row).flatten().collect::<Vec<String>>().join(" ")
+}
+
+/// Describes a call of a page for the audit log, as the command that does the same if there is one.
+fn describe_page(call: &PageCall) -> String {
+    match call {
+        PageCall::Probe(call) => describe(&Call::Probe(call.clone())),
+        PageCall::SetDomains { names, .. } => {
+            let names = Vec::from_iter(names.iter().map(String::as_str));
+            format!("domain set {}", abbreviated_list(&names))
+        }
+        other => format!("page {}", <&str>::from(other)),
+    }
 }

@@ -72,6 +72,11 @@ impl FieldError {
         });
         all.unwrap_or_else(|| ApiError::invalid("nothing was changed"))
     }
+
+    /// Returns the first error without the name of its field, for a form that has only one.
+    pub(super) fn first(faults: Vec<Self>) -> ApiError {
+        faults.into_iter().next().map_or_else(|| Self::joined(Vec::new()), |fault| fault.error)
+    }
 }
 
 impl Step {

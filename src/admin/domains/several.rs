@@ -26,10 +26,10 @@ pub(crate) async fn set_several(
         for name in &names {
             let old = state.domains().get(&domain_name(name)?);
             let old = old.ok_or_else(|| no_such_domain(name))?;
-            steps.extend(plan(us, Some(old), &values, old.claim, now).map_err(FieldError::joined)?);
+            steps.extend(plan(us, Some(old), &values, old.claim, now).map_err(FieldError::first)?);
         }
         let faults = dry_run_steps(&mut State::clone(&state), &steps, Command::Batch);
-        if faults.is_empty() { Ok(steps) } else { Err(FieldError::joined(faults)) }
+        if faults.is_empty() { Ok(steps) } else { Err(FieldError::first(faults)) }
     });
     let (mut steps, mut options) = (planned.await??.into_iter(), options.clone());
     let count = steps.len();

@@ -56,7 +56,7 @@ answers! {
     };
     Kept(conditions) => FromHosts<KeptSummary> = {
         let conditions = hosts.limit_to_customer(conditions)?;
-        let what = format!("queue list{}", conditions.to_cli_options());
+        let what = hosts.with_customer(format!("queue list{}", conditions.to_cli_options()));
         let found = hosts.kept_summary(conditions).await?;
         if found.result.messages > 0 {
             hosts.record(Event::Search { what });
@@ -79,7 +79,7 @@ answers! {
         (Some((id, _)), None) if which.is_whole_queue() => {
             let done = retry_customer(hosts.admin, id).await;
             if done.result.changed > 0 {
-                hosts.record(Event::Change { what: format!("queue retry (mail of customer {id})") });
+                hosts.record(Event::Change { what: hosts.with_customer("queue retry".to_owned()) });
             }
             done
         }
@@ -108,7 +108,7 @@ async fn change(hosts: &FleetQueues<'_>, mut call: QueueCall) -> Answer<FromHost
         false => change_by_ids(hosts, call, &selection.ids).await?,
     };
     if let Some(command) = command.filter(|_| changes.result.changed > 0) {
-        hosts.record(Event::Change { what: command });
+        hosts.record(Event::Change { what: hosts.with_customer(command) });
     }
     Ok(changes)
 }
@@ -166,6 +166,14 @@ impl<'a> FleetQueues<'a> {
         let mut result = KeptSummary::default();
         answers.into_iter().for_each(|(_, one, _)| result.add(one));
         Ok(FromHosts { result, problems })
+    }
+
+    /// Adds the customer of the call, if it has one, to a `command` line for the audit log.
+    fn with_customer(&self, command: String) -> String {
+        match &self.customer {
+            Some((id, _)) => format!("{command} (mail of customer {id})"),
+            None => command,
+        }
     }
 
     fn record(&self, event: Event) {

@@ -89,7 +89,7 @@ impl SubmittedForm {
                 return Err(self.visit.failed_change(&error));
             }
         };
-        self.refuse(status, field, &describe(&error, true)).await
+        Ok(error.with_retry_after(self.refuse(status, field, &describe(&error, true)).await?))
     }
 
     /// Returns the path of the page of the form's domain. For a form that applies to all domains,

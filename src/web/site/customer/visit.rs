@@ -104,7 +104,7 @@ pub(super) fn describe(error: &ApiError, is_change: bool) -> String {
             "It is unknown whether this was changed. Please check, and try again."
         }
         (ErrorKind::Unavailable, true) => {
-            "Nothing was changed: most servers cannot be reached. Please try again in a few minutes."
+            "Nothing was changed: a server cannot be reached. Please try again in a few minutes."
         }
         (ErrorKind::Unavailable, false) => {
             "This server is busy, or cut off from the others. Please try again in a few minutes."

@@ -36,7 +36,7 @@ fn doctor_names_what_an_installation_lacks_and_exits_with_3() {
 #[test]
 fn doctor_and_a_metric_name_a_stalled_worker_and_no_idle_one() {
     let node = Node::with(&Setup {
-        wrapper: vec!["env".into(), "MXFLEET_FAILPOINT=stall=acme".into()],
+        wrapper: vec!["env".into(), "MXFLEET_FAILPOINT=stall=retention".into()],
         limits: vec![("worker_stall_timeout", "\"1s\"".into())],
         ..Setup::default()
     });
@@ -44,10 +44,10 @@ fn doctor_and_a_metric_name_a_stalled_worker_and_no_idle_one() {
     eventually("only the stalled worker in the metric", SOON, || {
         let (_, text) = http_get(node.metrics(), "/metrics").unwrap();
         let series = text.lines().filter_map(|line| line.strip_prefix("mxfleet_worker_stalled"));
-        series.filter(|rest| rest.ends_with(" 1")).eq(["{worker=\"acme\"} 1"])
+        series.filter(|rest| rest.ends_with(" 1")).eq(["{worker=\"retention\"} 1"])
     });
     let found = String::from_utf8(node.try_admin(&["doctor"]).stdout).unwrap();
-    assert!(found.contains("mx1: the worker acme has made no progress for"), "{found}");
+    assert!(found.contains("mx1: the worker retention has made no progress for"), "{found}");
     assert!(node.is_ready());
 }
 

@@ -11,7 +11,6 @@ use serde::{Deserialize, Serialize};
 
 use crate::customers::CustomerCommand;
 use crate::domains::DomainCommand;
-use crate::links::LinkCommand;
 use crate::sources::SourceRow;
 use crate::{Command, HostId, RowKey, TABLES};
 
@@ -65,12 +64,10 @@ impl Command {
     /// Returns whether this command only applies other commands, which the audit log records
     /// instead.
     pub(super) fn is_compound(&self) -> bool {
-        matches!(
-            self,
-            Self::Batch(_)
-                | Self::Apply { .. }
-                | Self::Link(LinkCommand::SetDomains { .. } | LinkCommand::Owned(_))
-        )
+        match self {
+            Self::Batch(_) | Self::Apply { .. } => true,
+            _ => self.of_table().is_some_and(|(_, command)| command.is_compound()),
+        }
     }
 
     /// Returns the customer or domain that this command changes itself, not through other commands.

@@ -58,6 +58,11 @@ pub(crate) trait TableCommand {
         None
     }
 
+    /// Returns whether the command only applies other commands.
+    fn is_compound(&self) -> bool {
+        false
+    }
+
     /// Returns the row whose version a request may expect.
     fn row(&self) -> Option<RowKey<'_>> {
         None

@@ -1,16 +1,18 @@
 //! Commands that create, use and delete login links.
 
+use std::borrow::Cow;
 use std::sync::Arc;
 
 use mxfleet_util::Since;
 use serde::{Deserialize, Serialize};
 
-use super::{Link, OwnedChange};
+use super::Link;
+use super::owned::{CustomersCommand, OwnedChange};
 use crate::customers::CustomerStatus;
 use crate::domains::{DomainChange, DomainCommand, address_of_key};
 use crate::incidents::{MaintenanceWindow, maintenance};
 use crate::table::TableCommand;
-use crate::{CommandError, CommandResult, RowKey, State, blacklist, domain_of};
+use crate::{Command, CommandError, CommandResult, OwnerId, RowKey, State, blacklist, domain_of};
 
 /// A command that creates or deletes a login link, or that a customer makes. This program does not
 /// propose `Unlist`, `SetMaintenance` and `SetDomains`, but a log may contain them.
@@ -128,6 +130,10 @@ impl TableCommand for LinkCommand {
         })
     }
 
+    fn is_compound(&self) -> bool {
+        matches!(self, Self::SetDomains { .. } | Self::Owned(_))
+    }
+
     fn row(&self) -> Option<RowKey<'_>> {
         match self {
             Self::Owned(change) => change.row(),
@@ -140,6 +146,31 @@ impl TableCommand for LinkCommand {
             Self::SetDomains { change, .. } => change.since(),
             Self::Owned(change) => change.since(),
             _ => 0,
+        }
+    }
+}
+
+impl Command {
+    /// Returns this command on the condition that `owner` has the domains that it changes. A
+    /// command of another table is returned as it is.
+    #[must_use]
+    pub fn by_owner(self, owner: Since<19, OwnerId>) -> Self {
+        let command = match self {
+            Self::Batch(edits) => CustomersCommand::Batch(edits),
+            Self::Domain(command) => CustomersCommand::Domain(command),
+            Self::Recipients(command) => CustomersCommand::Recipients(command),
+            Self::Incident(command) => CustomersCommand::Incident(command),
+            Self::Blacklist(command) => CustomersCommand::Blacklist(command),
+            other => return other,
+        };
+        LinkCommand::Owned(owner.with(OwnedChange { owner: *owner, command })).into()
+    }
+
+    /// Returns this command without the condition of [`Self::by_owner`].
+    pub(crate) fn by_anyone(&self) -> Cow<'_, Self> {
+        match self {
+            Self::Link(LinkCommand::Owned(change)) => Cow::Owned(change.command()),
+            other => Cow::Borrowed(other),
         }
     }
 }

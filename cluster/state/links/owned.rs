@@ -1,11 +1,7 @@
 //! The changes that a customer makes to its own domains, with a login link or an API token.
 
-use std::borrow::Cow;
-
-use mxfleet_util::Since;
 use serde::{Deserialize, Serialize};
 
-use super::LinkCommand;
 use crate::blacklist::BlacklistCommand;
 use crate::command::batch;
 use crate::domains::DomainCommand;
@@ -18,14 +14,14 @@ use crate::{Command, CommandError, CommandResult, Edit, OwnerId, RowKey, State, 
 /// that before it proposed the change, but a domain can change hands in between.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct OwnedChange {
-    owner: OwnerId,
-    command: CustomersCommand,
+    pub(super) owner: OwnerId,
+    pub(super) command: CustomersCommand,
 }
 
 /// The commands that a customer can cause. This is no `Command`, so that decoding never recurses.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
-enum CustomersCommand {
+pub(super) enum CustomersCommand {
     Batch(Vec<Edit>),
     Domain(DomainCommand),
     Recipients(RecipientsCommand),
@@ -34,7 +30,7 @@ enum CustomersCommand {
 }
 
 impl OwnedChange {
-    fn command(&self) -> Command {
+    pub(super) fn command(&self) -> Command {
         match self.command.clone() {
             CustomersCommand::Batch(edits) => Command::Batch(edits),
             CustomersCommand::Domain(command) => command.into(),
@@ -70,31 +66,6 @@ impl TableCommand for OwnedChange {
 
     fn since(&self) -> u16 {
         self.command().since()
-    }
-}
-
-impl Command {
-    /// Returns this command on the condition that `owner` has the domains that it changes. A
-    /// command of another table is returned as it is.
-    #[must_use]
-    pub fn by_owner(self, owner: Since<19, OwnerId>) -> Self {
-        let command = match self {
-            Self::Batch(edits) => CustomersCommand::Batch(edits),
-            Self::Domain(command) => CustomersCommand::Domain(command),
-            Self::Recipients(command) => CustomersCommand::Recipients(command),
-            Self::Incident(command) => CustomersCommand::Incident(command),
-            Self::Blacklist(command) => CustomersCommand::Blacklist(command),
-            other => return other,
-        };
-        LinkCommand::Owned(owner.with(OwnedChange { owner: *owner, command })).into()
-    }
-
-    /// Returns this command without the condition of [`Self::by_owner`].
-    pub(crate) fn by_anyone(&self) -> Cow<'_, Self> {
-        match self {
-            Self::Link(LinkCommand::Owned(change)) => Cow::Owned(change.command()),
-            other => Cow::Borrowed(other),
-        }
     }
 }
 

@@ -8,6 +8,7 @@
 mod outline;
 mod source;
 
+use std::collections::BTreeMap;
 use std::path::{Path, PathBuf};
 use std::sync::LazyLock;
 
@@ -59,6 +60,27 @@ fn released_formats_grow_only_behind_a_cluster_version() {
         let help = "see \"How formats grow\" in CONTRIBUTING.md";
         assert!(faults.is_empty(), "\n{}:\n{faults}\n{help}\n", release.display());
     }
+}
+
+/// Bincode finds a field by its position, and data states only its cluster version. So a type
+/// cannot gain a field of a version whose data exists already.
+#[test]
+fn no_stored_type_gains_another_field_of_cluster_version_19() {
+    fn count(outline: &Outline) -> usize {
+        let is_new = [": Added<19,", ": OwnerStamp"].iter().any(|it| outline.line.contains(it));
+        usize::from(is_new) + outline.parts.iter().map(count).sum::<usize>()
+    }
+    let stored = CURRENT.iter().filter(|(_, usage)| *usage == Usage::Stored);
+    let counts = stored.map(|(outline, _)| (outline.name(), count(outline)));
+    let found = BTreeMap::from_iter(counts.filter(|(_, fields)| *fields > 0));
+    let expected = [
+        ("DomainChange", 1),
+        ("Ownership", 1),
+        ("RecipientEvent", 2),
+        ("RecipientObservation", 2),
+        ("ServerReport", 1),
+    ];
+    assert_eq!(found, expected.into(), "add a variant or a table instead; see CONTRIBUTING.md");
 }
 
 #[test]

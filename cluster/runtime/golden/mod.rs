@@ -86,6 +86,17 @@ fn meta() -> SnapshotMeta {
     }
 }
 
+/// One command of version 19 makes a batch contain the fields that this version has added to all
+/// others.
+#[test]
+fn a_batch_of_cluster_version_19_keeps_its_format() {
+    let owner = serde_json::from_str("5").unwrap();
+    let remove = Command::from(BlacklistCommand::Remove { address: "gone@acme.test".to_owned() });
+    let mut batch = requests();
+    batch.push(Request::new(0, "customer acme", at_ms(9), remove.by_owner(owner)));
+    check("requests_19", Kind::Batch, &batch);
+}
+
 #[test]
 fn stored_data_keeps_its_format() {
     check("requests", Kind::Batch, &requests());

@@ -1,6 +1,6 @@
 //! Runs the real Raft, spool, copies and deliveries of two to five hosts on one thread, with
 //! simulated time, disks and networks. A seed decides everything, so each failure can be repeated.
-//! `ops/docs/design/simulator.md` describes it.
+//! `tests/README.md` describes it.
 //!
 //! This file runs each seed in a new process: hash tables, tokio and the metrics have global state.
 

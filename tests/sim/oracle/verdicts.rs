@@ -6,7 +6,7 @@ use strum::{EnumIter, IntoEnumIterator as _};
 
 use crate::history::{count, note};
 
-const DOCUMENT: &str = include_str!("../../../ops/docs/design/simulator.md");
+const DOCUMENT: &str = include_str!("../../README.md");
 
 /// Why an injected fault may break a promise for one message. `DOCUMENT` states what each excuse
 /// permits, and the comments here state its condition.
@@ -76,5 +76,5 @@ impl Excuse {
 pub(crate) fn is_documented() -> bool {
     let names = Excuse::iter().map(|one| format!("`{one:?}`"));
     let missing = names.filter(|name| !DOCUMENT.contains(&format!("| {name} |")));
-    missing.inspect(|name| println!("FAILED: simulator.md does not list {name}")).count() == 0
+    missing.inspect(|name| println!("FAILED: tests/README.md does not list {name}")).count() == 0
 }

@@ -88,8 +88,7 @@ impl Caller {
 
     /// Returns whether the caller's role allows `call` now, whatever the call names.
     pub fn may_call(&self, call: &Call) -> bool {
-        let rule = rule_of(call);
-        self.identity.check_role(&rule).is_ok() && self.identity.has(rule.permission)
+        self.identity.may(&rule_of(call))
     }
 
     /// Makes a call, and returns its answer as JSON.
@@ -287,7 +286,9 @@ fn describe(call: &Call) -> String {
 /// Describes a call of a page for the audit log, as the command that does the same if there is one.
 fn describe_page(call: &PageCall) -> String {
     match call {
-        PageCall::Probe(call) => describe(&Call::Probe(call.clone())),
+        PageCall::Probe(call) | PageCall::ProbeAsCustomer(call) => {
+            describe(&Call::Probe(call.clone()))
+        }
         PageCall::SetDomains { names, .. } => {
             let names = Vec::from_iter(names.iter().map(String::as_str));
             format!("domain set {}", abbreviated_list(&names))

@@ -17,7 +17,10 @@ pub(super) fn run(call: BlacklistCall, client: &AdminClient, output: Output) -> 
         BlacklistCall::List { allowed: true, .. } => {
             return print_allowed(&client.call(&Call::Blacklist(call))?, output);
         }
-        BlacklistCall::List { allowed: false, .. } => {
+        BlacklistCall::List { not_yet: true, .. } => {
+            return print_not_yet_listed(&client.call(&Call::Blacklist(call))?, output);
+        }
+        BlacklistCall::List { .. } => {
             let listed: Vec<BlacklistRow> = client.call(&Call::Blacklist(call))?;
             let rows = listed.iter().map(|row| cells![row.address, display_time(&row.until)]);
             return output.table(&listed, &["ADDRESS", "UNTIL"], rows);
@@ -57,6 +60,14 @@ pub(super) fn run(call: BlacklistCall, client: &AdminClient, output: Output) -> 
 fn print_allowed(all: &Vec<AllowedRecipientRow>, output: Output) -> anyhow::Result<()> {
     let rows = all.iter().map(|row| cells![row.address, row.allowed.until, row.allowed.reason]);
     output.table(all, &["ADDRESS", "UNTIL", "REASON"], rows)
+}
+
+fn print_not_yet_listed(all: &Vec<BlacklistEntryRow>, output: Output) -> anyhow::Result<()> {
+    let rows = all.iter().map(|row| {
+        let last = row.rejections.last().map(|rejection| display_time(&rejection.at));
+        cells![row.address, row.rejections.len(), last]
+    });
+    output.table(all, &["ADDRESS", "REJECTIONS", "LAST"], rows)
 }
 
 fn stats(stats: &BlacklistStats, output: Output) -> anyhow::Result<()> {

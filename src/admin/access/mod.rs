@@ -23,6 +23,8 @@ pub struct Rule {
     pub permission: Permission,
     reach: Reach,
     pub(super) load: Load,
+    /// Whether a suspended customer can make the call although its permission allows changes.
+    is_open_if_suspended: bool,
 }
 
 /// Whose data a call concerns.
@@ -32,6 +34,8 @@ enum Reach {
     Fleet,
     /// The call concerns the mail of all customers, but only because it names none.
     Unnamed,
+    /// The call would release a whole quarantine, of which a customer can release single messages.
+    WithoutIds,
     /// A customer can make the call if it owns all these subjects. The handler limits its answer to
     /// [`CallOptions::customer`](super::protocol::CallOptions::customer).
     Own(Vec<Subject>),
@@ -75,6 +79,11 @@ impl Identity {
         permission.is_granted_to(&self.role) && !(permission.is_change() && self.is_suspended())
     }
 
+    /// Returns whether a call with `rule` is allowed now, whatever it names.
+    pub fn may(&self, rule: &Rule) -> bool {
+        self.check_role(rule).is_ok() && (rule.is_open_if_suspended || self.has(rule.permission))
+    }
+
     /// Returns whether this is a customer that is suspended, and so may change nothing.
     pub fn is_suspended(&self) -> bool {
         self.customer.as_ref().is_some_and(|row| row.status == CustomerStatus::Suspended)
@@ -104,6 +113,9 @@ impl Identity {
             (Reach::Unnamed, Some(Customer { id, .. })) => {
                 format!("this is the mail of all customers; add \"customer\": \"{id}\"")
             }
+            (Reach::WithoutIds, Some(_)) => {
+                "a customer releases single messages; add the \"id\" of each".to_owned()
+            }
             (Reach::Own(_), Some(_)) | (_, None) => return Ok(()),
         };
         Err(ApiError::forbidden(why))
@@ -119,7 +131,7 @@ impl Identity {
         if !subjects.iter().all(|subject| subject.customer(state) == Some(&customer.id)) {
             return Err(ApiError::not_found("this does not belong to the customer"));
         }
-        if !self.has(rule.permission) {
+        if !self.may(rule) {
             return Err(ApiError::conflict("the customer is suspended and cannot make changes"));
         }
         Ok(())

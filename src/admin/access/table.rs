@@ -31,7 +31,7 @@ use crate::senders::SenderCall;
 use crate::settings::SettingsCall;
 
 fn fleet(permission: Permission) -> Rule {
-    Rule { permission, reach: Reach::Fleet, load: Load::Light }
+    Rule { permission, reach: Reach::Fleet, load: Load::Light, is_open_if_suspended: false }
 }
 
 fn own(permission: Permission, subjects: impl IntoIterator<Item = Subject>) -> Rule {
@@ -67,7 +67,7 @@ pub fn rule_of(call: &Call) -> Rule {
         Call::Blacklist(call) => blacklist_rule(call),
         Call::Sender(SenderCall::List { .. }) => fleet(Inspect),
         Call::Sender(_) => fleet(Admin),
-        Call::Probe(call) => probe_rule(call),
+        Call::Probe(call) => probe_rule(Support, call),
         Call::Host(call) => fleet(match call {
             HostCall::List | HostCall::Show { .. } | HostCall::OkToStop { .. } => Read,
             HostCall::Set { .. }
@@ -117,7 +117,9 @@ pub fn rule_of_page(call: &PageCall) -> Rule {
         PageCall::MxRecords { domain, .. } | PageCall::DnsRecords { domain } => {
             own(Read, [Domain(domain.clone())])
         }
-        PageCall::Probe(call) => probe_rule(call),
+        PageCall::Probe(call) => probe_rule(Support, call),
+        // With a customer's limits, a test is part of setting up a domain.
+        PageCall::ProbeAsCustomer(call) => probe_rule(Assist, call),
         PageCall::CheckFirstDomain(_) => fleet(Provision),
         PageCall::SetDomains { names, values } => set_rule(names, values),
     }
@@ -194,8 +196,9 @@ fn queue_reach(QueuesCall { host, customer, call }: &QueuesCall) -> Reach {
         QueueCall::Retry(Selection { ids, conditions, all: _, allow: _ }) => {
             match (conditions.is_kept(), ids.is_empty()) {
                 (true, false) => true,
-                (true, true) if !conditions.quarantined => names_mail(conditions),
-                (true, true) | (false, _) => return Reach::Fleet,
+                (true, true) if conditions.quarantined => return Reach::WithoutIds,
+                (true, true) => names_mail(conditions),
+                (false, _) => return Reach::Fleet,
             }
         }
         QueueCall::List { .. }
@@ -215,7 +218,7 @@ fn queue_reach(QueuesCall { host, customer, call }: &QueuesCall) -> Reach {
 fn blacklist_rule(call: &BlacklistCall) -> Rule {
     let recipient = |address: &String| [MailDomain(domain_of(address).to_owned())];
     match call {
-        BlacklistCall::List { domain, limit: _, allowed: false } => {
+        BlacklistCall::List { domain, limit: _, allowed: false, not_yet: _ } => {
             heavy(own(Inspect, domain.clone().map(Domain)))
         }
         BlacklistCall::Show { address } => own(Inspect, recipient(address)),
@@ -226,8 +229,10 @@ fn blacklist_rule(call: &BlacklistCall) -> Rule {
     }
 }
 
-fn probe_rule(call: &ProbeCall) -> Rule {
-    own(Support, [MailDomain(call.target().1.to_owned())])
+/// A test changes nothing, and queued mail is still delivered to a suspended customer's servers.
+fn probe_rule(permission: Permission, call: &ProbeCall) -> Rule {
+    let domain = MailDomain(call.target().1.to_owned());
+    Rule { is_open_if_suspended: true, ..own(permission, [domain]) }
 }
 
 fn operator_permission(call: &OperatorCall) -> Permission {

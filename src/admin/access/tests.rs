@@ -93,8 +93,10 @@ fn assert_rights(what: &str, roles: &str, customers: &str, rule: impl Fn(&str) -
         assert_eq!(foreign, missing, "{context}");
 
         let has_role = letter.is_none_or(|letter| roles.contains(letter));
-        // Of the calls that are open to customers, `read-only` may make those that change nothing.
-        let if_suspended = (!roles.contains('r')).then_some(ErrorKind::Conflict);
+        // Of the calls that are open to customers, `read-only` may make those that change nothing,
+        // except for tests of servers.
+        let is_change = !roles.contains('r') && !what.starts_with("probe");
+        let if_suspended = is_change.then_some(ErrorKind::Conflict);
         let expected = match (has_role, is_limited, customers) {
             (false, ..) | (_, true, "closed") => [Some(ErrorKind::Forbidden); 3],
             (true, false, _) => [None; 3],
@@ -166,6 +168,9 @@ fn each_call_of_a_page_is_known_and_allowed_to_those_who_have_the_page() {
     fn domain(id: &str) -> String {
         format!("{id}.test")
     }
+    fn test(id: &str) -> ProbeCall {
+        ProbeCall { tool: Tool::Mx, domain: domain(id) }
+    }
     fn set(id: &str, route: Option<String>) -> PageCall {
         let mut values = Box::<DomainArgs>::default();
         values.values.queue_lifetime = Own::given("14d".to_owned());
@@ -173,7 +178,7 @@ fn each_call_of_a_page_is_known_and_allowed_to_those_who_have_the_page() {
         PageCall::SetDomains { names: vec![domain("acme"), domain(id)], values }
     }
     type Sample = fn(&str) -> PageCall;
-    let calls: [(&str, &str, Sample); 14] = [
+    let calls: [(&str, &str, Sample); 15] = [
         ("aprs", "closed", |_| PageCall::Fleet),
         ("aprs", "limited", |_| PageCall::Customer),
         ("a", "closed", |_| PageCall::AuditLog),
@@ -183,7 +188,8 @@ fn each_call_of_a_page_is_known_and_allowed_to_those_who_have_the_page() {
         ("ars", "closed", |id| PageCall::Rejected([format!("jane@{id}.test")].into())),
         ("aprs", "own", |id| PageCall::MxRecords { domain: domain(id), wait_max: Duration::ZERO }),
         ("aprs", "own", |id| PageCall::DnsRecords { domain: domain(id) }),
-        ("as", "own", |id| PageCall::Probe(ProbeCall { tool: Tool::Mx, domain: domain(id) })),
+        ("as", "own", |id| PageCall::Probe(test(id))),
+        ("aps", "own", |id| PageCall::ProbeAsCustomer(test(id))),
         ("ap", "closed", |_| PageCall::CheckFirstDomain(Box::default())),
         ("ap", "own", |id| set(id, None)),
         ("ap", "closed", |id| set(id, Some("mx".to_owned()))),

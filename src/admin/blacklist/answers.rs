@@ -1,5 +1,7 @@
 //! Answers to calls about the blacklist.
 
+use std::sync::Arc;
+
 use mxfleet_base::smtp::Address;
 use mxfleet_base::system::clock::wall_time;
 use mxfleet_delivery::route::resolve;
@@ -19,12 +21,20 @@ use super::{
 
 answers! {
     BlacklistCall(admin: &Admin, options: &CallOptions);
-    List { domain, limit, allowed: false } => Vec<BlacklistRow> = {
+    List { domain, limit, allowed: false, not_yet: false } => Vec<BlacklistRow> = {
         let (state, domain) = (admin.view(), domain.as_deref().map(domain_name).transpose()?);
         let view = BlacklistView::new(state, options, domain);
         run_blocking(move || list(&view, limit)).await?
     };
-    List { domain, limit, allowed: true } => Vec<AllowedRecipientRow> = {
+    List { domain, limit, allowed: false, not_yet: true } => Vec<BlacklistEntryRow> = {
+        let (state, domain) = (admin.view(), domain.as_deref().map(domain_name).transpose()?);
+        let view = BlacklistView::new(Arc::clone(&state), options, domain);
+        run_blocking(move || not_yet_listed(&view, &state, limit)).await?
+    };
+    List { domain, limit, allowed: true, not_yet } => Vec<AllowedRecipientRow> = {
+        if not_yet {
+            return Err(ApiError::invalid("ask for either --allowed or --not-yet"));
+        }
         let domain = domain.as_deref().map(domain_name).transpose()?;
         allowed_recipients(&admin.view(), domain.as_deref(), limit)
     };
@@ -145,6 +155,13 @@ fn list(view: &BlacklistView, limit: usize) -> Vec<BlacklistRow> {
         until: to_rfc3339(until),
     };
     rows.into_iter().map(row).collect()
+}
+
+fn not_yet_listed(view: &BlacklistView, state: &State, limit: usize) -> Vec<BlacklistEntryRow> {
+    let unlisted = view.recipients().filter(|row| row.listed_until.is_none());
+    let mut keys = Vec::from_iter(unlisted.map(|row| row.address));
+    keys.sort_unstable();
+    keys.into_iter().take(limit).map(|key| entry_row(state, key)).collect()
 }
 
 fn stats(state: &State, unreported: usize) -> BlacklistStats {

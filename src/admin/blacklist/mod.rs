@@ -37,6 +37,11 @@ pub enum BlacklistCall {
         #[arg(long)]
         #[serde(default)]
         allowed: bool,
+        /// List the recipients that their server has rejected, but that are not blacklisted yet,
+        /// instead
+        #[arg(long, conflicts_with = "allowed")]
+        #[serde(default)]
+        not_yet: bool,
     },
     /// Show whether a recipient is blacklisted, until when and why
     Show {

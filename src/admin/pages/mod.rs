@@ -55,6 +55,8 @@ pub enum PageCall {
     DnsRecords { domain: String },
     /// Begins a test of a domain's servers, and returns the [`RunningProbe`](probe::RunningProbe).
     Probe(ProbeCall),
+    /// Does the same for a customer's page, which limits the tests and the addresses they reach.
+    ProbeAsCustomer(ProbeCall),
     /// Returns `()` if a new customer could get this domain.
     CheckFirstDomain(Box<DomainArgs>),
     /// Gives several domains the same values, and returns [`Changed`](crate::protocol::Changed).
@@ -146,7 +148,9 @@ pub(super) async fn answer(
         PageCall::DnsRecords { domain } => {
             Box::new(dns_records(admin, &state, row(&domain)?).await)
         }
-        PageCall::Probe(call) => Box::new(probe::begin(admin, &call, options).await?),
+        PageCall::Probe(call) | PageCall::ProbeAsCustomer(call) => {
+            Box::new(probe::begin(admin, &call, options).await?)
+        }
         PageCall::CheckFirstDomain(args) => {
             domains::check_first_domain(admin, *args).map(Box::new)?
         }

@@ -147,8 +147,10 @@ async fn tools(visit: CustomerRequest, Path((_, tool)): Path<(String, String)>) 
     let Some(domain) = domain.filter(|name| login.domain(name).is_some()) else {
         return Err(visit.error_page(StatusCode::NOT_FOUND, "This is not one of your domains."));
     };
-    let running =
-        visit.caller.ask(PageCall::Probe(ProbeCall { tool, domain: domain.clone() })).await;
+    let running = visit
+        .caller
+        .ask(PageCall::ProbeAsCustomer(ProbeCall { tool, domain: domain.clone() }))
+        .await;
     let running = running.map_err(|error| visit.failed_read(&error))?;
     let (first, own) = (&login.path, login.domain_path(&domain));
     let href = |tool| format!("{first}{}?domain={domain}", test_page::path(tool));

@@ -151,12 +151,59 @@ fn a_token_counts_and_releases_only_the_mail_of_its_customer() {
         "{refusal}"
     );
 
-    let (_, found) = world.api("queue/kept", &json!({ "customer": "acme", "quarantined": true }));
+    let quarantine = json!({ "customer": "acme", "quarantined": true });
+    let (status, refusal) = world.api("queue/retry", &quarantine);
+    assert!(status == 403 && text(&refusal, "error").contains("\"id\""), "{refusal}");
+
+    let (_, found) = world.api("queue/kept", &quarantine);
     let release = json!({ "id": found["result"]["first"][0]["id"], "quarantined": true });
     assert_eq!(world.api("queue/retry", &release).1["result"]["changed"], 1);
     assert_eq!(world.server.await_count(1, SOON)[0].to(), ["jane@acme.test"]);
     assert_eq!(world.api("queue/retry", &release).0, 404, "bolt's part is not found");
     assert_eq!(world.of_bolt()[3], json!([world.quarantined]));
+    let is_audited = || run(&world.node, "cluster audit").contains("(mail of customer acme)");
+    eventually("the customer in the audit log", SOON, is_audited);
+}
+
+#[test]
+fn a_token_lists_its_recipients_that_are_not_blacklisted_yet() {
+    let world = World::new();
+    let not_yet = || {
+        let (_, rows) = world.api("blacklist/list", &json!({ "not_yet": true }));
+        Vec::from_iter(rows.as_array().unwrap().iter().map(|row| text(row, "address")))
+    };
+    assert_eq!(not_yet(), [""; 0], "it is blacklisted");
+    run(&world.node, "settings set blacklist.threshold 5");
+    assert_eq!(not_yet(), ["gone@acme.test"]);
+    assert!(run(&world.node, "blacklist list --not-yet").contains("gone@bolt.test"));
+    let both = json!({ "not_yet": true, "allowed": true });
+    assert_eq!(world.api("blacklist/list", &both).0, 403);
+}
+
+#[test]
+fn a_suspended_customer_can_test_its_servers_but_submit_no_form() {
+    let world = World::new();
+    let (node, link) = (&world.node, &world.link);
+    run(node, "customer suspend acme");
+    let page = http_get(node.http(), &format!("{link}/domains/acme.test")).unwrap().1;
+    assert!(page.contains("/tools/mx?domain=acme.test"), "{page}");
+    assert_eq!(
+        http_get(node.http(), &format!("{link}/tools/smtp?domain=acme.test")).unwrap().0,
+        200
+    );
+    for (path, form) in [
+        ("deliver", ""),
+        ("maintenance", "domain=acme.test&hours=1"),
+        ("lifetime", "domain=&days=10"),
+        ("senders", "domain=acme.test&sender=shop.test&rule=block"),
+        ("test-message", "recipient=jane@acme.test"),
+        ("mail/failures", "to=acme.test"),
+        ("quarantine", &format!("id={}&recipient=jane@acme.test", world.quarantined)),
+    ] {
+        let (status, page) = post(node, &format!("{link}/{path}"), form);
+        assert_eq!(status, 403, "{path}: {page}");
+        assert!(page.contains("Your service is suspended, so nothing can be changed."), "{page}");
+    }
 }
 
 #[test]

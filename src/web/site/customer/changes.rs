@@ -82,6 +82,10 @@ impl SubmittedForm {
             return Ok(self.visit.confirm_change(&self.redirect_path("/options"), done));
         };
         let status = match error.kind {
+            // A suspended customer's pages have no forms that could be shown again.
+            _ if self.visit.login.identity.is_suspended() => {
+                return Err(self.visit.failed_change(&error));
+            }
             // The form's page exists, so a domain that does not is a conflict like any other.
             ErrorKind::NotFound | ErrorKind::Conflict | ErrorKind::Invalid => StatusCode::CONFLICT,
             ErrorKind::Unavailable => StatusCode::SERVICE_UNAVAILABLE,

@@ -101,7 +101,7 @@ impl DomainPage {
             @if login.has(Permission::Inspect) {
                 a .button .quiet href={ (path) "/mail?to=" (search) } { "Find its mail" }
             }
-            @if login.has(Permission::Support) {
+            @if login.may_test(name) {
                 a .button .quiet href={ (path) "/tools/mx?domain=" (percent_encode(name)) } {
                     "Test your servers"
                 }

@@ -3,8 +3,12 @@
 use std::ops::Deref;
 
 use mxfleet_admin::access::Identity;
+use mxfleet_admin::access::table::rule_of_page;
 use mxfleet_admin::pages::CustomerView;
+use mxfleet_admin::pages::PageCall;
 use mxfleet_admin::permission::Permission;
+use mxfleet_admin::probe::ProbeCall;
+use mxfleet_service::probe::Tool;
 use mxfleet_state::domains::Domain;
 use mxfleet_state::incidents::Cause;
 use mxfleet_state::names::MxStatus;
@@ -34,6 +38,12 @@ impl Login {
     /// refused.
     pub(super) fn has(&self, permission: Permission) -> bool {
         self.identity.has(permission)
+    }
+
+    /// Returns whether the link may test the servers of `domain`.
+    pub(super) fn may_test(&self, domain: &str) -> bool {
+        let test = ProbeCall { tool: Tool::Mx, domain: domain.to_owned() };
+        self.identity.may(&rule_of_page(&PageCall::ProbeAsCustomer(test)))
     }
 
     /// Returns the URL path of the customer page for the domain `name`.

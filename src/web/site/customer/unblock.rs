@@ -11,7 +11,7 @@ use mxfleet_state::domains::address_of_key;
 use serde::Deserialize;
 
 use super::frame::Confirmation;
-use super::visit::CustomerRequest;
+use super::visit::{CustomerRequest, describe};
 use crate::components::percent_encode;
 use crate::shared::{PageResult, Visit as _};
 
@@ -37,7 +37,7 @@ pub(super) async fn unblock(visit: CustomerRequest, request: Request) -> PageRes
         ErrorKind::NotFound => {
             visit.error_page(StatusCode::NOT_FOUND, "This recipient is not in one of your domains.")
         }
-        _ => visit.failed_change(&error),
+        _ => visit.failed_call(&error, &describe(&error, true)),
     })?;
     let its_mail = QueueCall::Kept(Conditions { to: Some(to.clone()), ..Conditions::kept() });
     let kept = visit.try_call::<FromHosts<KeptSummary>>(visit.queue_call(its_mail)).await;

@@ -141,6 +141,10 @@ impl Visit for CustomerRequest {
     }
 
     fn failed_change(&self, error: &ApiError) -> ErrorPage {
+        if error.kind == ErrorKind::Conflict && self.login.identity.is_suspended() {
+            let why = "Your service is suspended, so nothing can be changed.";
+            return self.error_page(StatusCode::FORBIDDEN, why);
+        }
         self.failed_call(error, &describe(error, true))
     }
 
@@ -228,7 +232,7 @@ impl CustomerRequest {
         self.error_response(status, why).into()
     }
 
-    fn failed_call(&self, error: &ApiError, why: &str) -> ErrorPage {
+    pub(super) fn failed_call(&self, error: &ApiError, why: &str) -> ErrorPage {
         error.with_retry_after(self.error_response(error.kind.status(), why)).into()
     }
 

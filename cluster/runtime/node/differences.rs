@@ -50,6 +50,7 @@ pub(super) async fn append(
     view: &View,
     mut rpc: AppendEntriesRequest<Types>,
 ) -> Answer {
+    rpc.leader_commit = own_commit(rpc.vote, rpc.leader_commit);
     let ends = [rpc.prev_log_id, rpc.leader_commit].into_iter().flatten();
     let entries: Vec<LogId> = ends.chain(rpc.entries.iter().map(|entry| entry.log_id)).collect();
     if let Some(refusal) = refuse_diverged_log(raft, view, rpc.vote, &entries).await {
@@ -59,6 +60,14 @@ pub(super) async fn append(
         rpc.leader_commit = None;
     }
     store(raft, rpc).await
+}
+
+/// Returns the `commit` of an append if the leader has written that entry itself.
+///
+/// Until then, it repeats what it has heard from an earlier leader. If a disk went back in time, its
+/// own log may lack that entry, and a follower would skip the entries that take its place.
+fn own_commit(vote: Vote, commit: Option<LogId>) -> Option<LogId> {
+    commit.filter(|id| id.leader_id == vote.leader_id)
 }
 
 /// Gives an append to Raft, and returns the answer for the leader.
@@ -104,5 +113,18 @@ pub(super) async fn differs_answer(raft: &Raft) -> Answer {
     match raft.with_raft_state(|state| state.local_committed().copied()).await {
         Ok(committed) => Answer::Differs { committed_index: committed.map_or(0, |id| id.index) },
         Err(error) => Answer::Refused(error.to_string()),
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::raft::log_id;
+
+    #[test]
+    fn a_follower_ignores_the_commit_that_a_leader_has_only_heard_of() {
+        let (vote, own) = (Vote::new_committed(3, 3), log_id(3, 3, 44));
+        assert_eq!(own_commit(vote, Some(own)), Some(own));
+        assert_eq!(own_commit(vote, Some(log_id(1, 1, 46))), None);
     }
 }

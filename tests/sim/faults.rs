@@ -122,7 +122,7 @@ fn kinds() -> Vec<Fault> {
             Fault::iter().filter(|one| one.is_gentle()).chain([InterruptedTransfer]).collect()
         }
         Profile::Crashes => {
-            [SecondRestart; 6].into_iter().chain([PowerLoss, RevertedDisk, SlowDisk]).collect()
+            [&[SecondRestart; 6][..], &[RevertedDisk; 3], &[PowerLoss, SlowDisk]].concat()
         }
         Profile::Damage => vec![Restart, Crash, PowerLoss],
     };
@@ -398,16 +398,36 @@ fn erase(host: &'static Host, disk: Disk, since: Duration) {
     oracle::check_disks();
 }
 
+/// Holders know most of what a disk forgets. So the hard cases are a snapshot of mail that has no
+/// copy or is being delivered, and a holder that is away when the host returns.
 async fn revert(host: &'static Host) {
     let _turn = host.power.lock().await;
+    if percent(50) {
+        isolate(host, wait(2000..6000)).await;
+    }
+    a_bad_moment(host).await;
     let (snapshot, taken) = (host.disk().snapshot(), history::now());
     host.note("has a snapshot taken of its disk");
-    wait(100..15_000).await;
+    wait(one_of(&[500..3000, 100..15_000])).await;
     host.cut_power();
     host.note("is reverted to that snapshot");
     erase(host, snapshot, taken);
-    a_while().await;
-    host.start();
+    if percent(50) {
+        wait(20..3000).await
+    } else {
+        a_while().await
+    }
+    let holder = one_of(&host.others());
+    if percent(50)
+        && let Ok(_turn) = holder.power.try_lock()
+    {
+        holder.stop().await;
+        host.start();
+        wait(3000..10_000).await;
+        holder.start();
+    } else {
+        host.start();
+    }
     wait(20..21).await;
 }
 

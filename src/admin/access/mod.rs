@@ -1,4 +1,4 @@
-//! Who may make which call. [`table`] has the rule of each call, and [`Identity::check`] applies it.
+//! Who may make which call. [`table`] has the rule of each call, and [`Identity`] applies it.
 //! This module does no I/O.
 //!
 //! The console, the HTTP API and the customer pages have no rights of their own. Roles do not apply

@@ -153,7 +153,7 @@ impl Callout {
         Self { inner }
     }
 
-    /// Calls [`Router::share_wildcard_queue`] for `recipient`, and gives up after
+    /// Calls `Router::share_wildcard_queue` for `recipient`, and gives up after
     /// `callout_timeout`.
     pub(crate) async fn share_queue(&self, recipient: &mut Recipient) {
         let OwnHost { router, limits, .. } = &self.inner.host;

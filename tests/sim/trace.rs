@@ -80,8 +80,8 @@ fn number(acceptance: &Acceptance<'_>) -> usize {
 
 impl Observer for Trace {
     fn accepted(&self, acceptance: &Acceptance<'_>) {
-        if acceptance.envelope.requeued_from.is_some() {
-            oracle::requeued(self.host, number(acceptance));
+        if let Some((original, _)) = acceptance.envelope.requeued_from.as_deref() {
+            oracle::requeued(self.host, number(acceptance), original.parse().unwrap());
         }
     }
 

@@ -1,9 +1,9 @@
 //! Hosts that others cannot reach: when they may be declared lost, and what they may deliver.
 //!
 //! A host is declared lost only if a fault has silenced it. An isolated host withholds copied mail
-//! for `spool.isolation_wait`, unless it is one of two voters. A node exits within 20 seconds if
-//! its spool fails with EIO, and for no other cause. A silence counts 4 seconds longer than its
-//! fault.
+//! for `spool.isolation_wait`, unless it is one of two voters, and so long it requeues none either.
+//! A node exits within 20 seconds if its spool fails with EIO, and for no other cause. A silence
+//! counts 4 seconds longer than its fault.
 
 use std::fmt::Display;
 use std::time::Duration;
@@ -93,19 +93,33 @@ fn may_have_two_voters(at: Duration) -> bool {
         || HOSTS.len() < 5 && injected::during(at.saturating_sub(RETRY)..=at).any(leaves)
 }
 
-/// An isolated host must not deliver mail that has a copy before `spool.isolation_wait` is over.
+/// Since when `host` is isolated, if it must therefore withhold `mail` `at` this time.
+///
+/// An isolated host must not send on mail that has a copy before `spool.isolation_wait` is over.
 /// One of two voters may, because no other host can take the mail over.
-pub(super) fn check_isolation(mail: &Mail, transaction: &Transaction) {
-    let Transaction { host, began, .. } = *transaction;
-    let Some(since) = isolated_since(host).filter(|at| !may_have_two_voters(*at)) else { return };
+fn withholds_since(host: &Host, mail: &Mail, at: Duration) -> Option<Duration> {
+    let since = isolated_since(host).filter(|at| !may_have_two_voters(*at))?;
     // After an earlier fault, the host may have been waiting already.
     let faults = injected::during(Duration::ZERO..=since);
     let lasts = |fault: &Injected| injected::done_at(fault.from, REPAIR, |_| true) >= since;
     let waits_since = faults.filter(lasts).map(|fault| fault.from).min().unwrap_or(since);
     let forbidden = since + NOTICE..waits_since + SETTINGS.isolation_wait;
-    if !mail.has_copy || !forbidden.contains(&began) {
-        return;
+    (mail.has_copy && forbidden.contains(&at)).then_some(since)
+}
+
+/// A host has stored a successor of `original`, whose holder may requeue it too.
+pub(super) fn check_isolated_requeue(original: &Mail, host: &Host) {
+    let Some(since) = withholds_since(host, original, now()) else { return };
+    let is_slow = |fault: &Injected| fault.host == host && fault.hinders_disk();
+    match injected::during(since..=now()).find(is_slow) {
+        Some(fault) => Excuse::AttemptDelayed.grant(original.number, fault),
+        None => original.fail("an isolated host requeues it before spool.isolation_wait is over"),
     }
+}
+
+pub(super) fn check_isolation(mail: &Mail, transaction: &Transaction) {
+    let Transaction { host, began, .. } = *transaction;
+    let Some(since) = withholds_since(host, mail, began) else { return };
     let is_held = |fault: &Injected| fault.host == host && fault.peer() == Some(OUTSIDE);
     let was_delayed = |to: &&Recipient| to.server.has_delayed(host, &(since..=since + NOTICE));
     if let Some(fault) = injected::during(since..=began).find(is_held) {

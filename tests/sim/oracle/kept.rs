@@ -10,7 +10,7 @@ use std::time::Duration;
 use mxfleet_base::telemetry::delivery_log::Status;
 use mxfleet_spool::EntryId;
 
-use super::absence::absence;
+use super::absence::{absence, check_isolated_requeue};
 use super::mail::{MAIL, Mail, Recipient, number_with, submitted};
 use super::orders;
 use super::storage::{CHECK_EVERY, read_disks};
@@ -87,8 +87,10 @@ pub(super) fn found_successor(id: EntryId, (original, positions): &(String, Vec<
         .for_each(|at| all[parent].recipients[*at as usize].kept.successors.push(number));
 }
 
-/// A host has stored a successor, and answers for it from now on.
-pub(crate) fn requeued(host: &'static Host, number: usize) {
+/// A host has stored a successor of `original`, and answers for it from now on.
+pub(crate) fn requeued(host: &'static Host, number: usize, original: EntryId) {
+    let original = number_with(original);
+    check_isolated_requeue(&MAIL.lock()[original], host);
     let disks = read_disks();
     let mail = &mut MAIL.lock()[number];
     let entries = disks.get(&mail.id).into_iter().flatten();

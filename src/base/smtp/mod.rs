@@ -21,6 +21,7 @@ pub mod recipient;
 pub mod rejections;
 pub mod reply;
 pub(crate) mod role;
+pub mod search;
 pub mod spam;
 pub(crate) mod stage;
 pub mod xtext;
@@ -41,6 +42,7 @@ pub use recipient::{Notify, Recipient};
 pub use rejections::{RejectionKind, RejectionLog};
 pub use reply::{Enhanced, Reply, is_unprintable, printable};
 pub use role::Role;
+pub use search::{AddressSearch, pasted_address};
 pub use stage::Stage;
 
 /// The text after the hostname in every host's SMTP greeting, by which hosts recognize each other.

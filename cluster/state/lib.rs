@@ -40,6 +40,7 @@ pub mod recipients;
 mod requests;
 pub mod return_paths;
 mod route;
+pub mod schedule;
 mod secrets;
 pub mod senders;
 pub mod settings;
@@ -138,6 +139,7 @@ table::tables! {
     32 availability: availability::Availability, QuorumLoss(availability::QuorumLoss);
     33 incidents: incidents::Incidents, Incident(incidents::IncidentCommand);
     34 outages: incidents::outages::Outages;
+    35 schedule since 19: schedule::Schedule, Schedule(schedule::ScheduleCommand);
 }
 
 /// Identifies a row that has a version.

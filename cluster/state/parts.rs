@@ -141,7 +141,9 @@ fn read_tables(parts: Parts<'_>, keeps_rows: bool) -> io::Result<State> {
         (table.get_mut)(&mut state).load(&mut Reader { parts, table: table.name, keeps_rows })?;
     }
     for table in TABLES {
-        if state.has_version(table.since) && !found.contains(&table.number) {
+        // A version gains tables until the next one begins, so its earlier snapshots lack some.
+        let is_required = table.since == 0 || state.has_version(table.since + 1);
+        if is_required && !found.contains(&table.number) {
             return invalid(format!("table {} is missing", table.name));
         }
     }

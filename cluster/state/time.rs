@@ -6,7 +6,7 @@ use std::time::Duration;
 use mxfleet_util::UnixTime;
 
 use crate::settings::callout;
-use crate::{Command, State, TABLES, certificates, hosts, migrations, names, recipients};
+use crate::{Command, State, TABLES, certificates, hosts, migrations, names, recipients, schedule};
 
 /// How much older than an earlier request a request must be to show that the fleet's time was set
 /// back. The leader lets the time of a request differ from its own by five minutes at most.
@@ -58,6 +58,7 @@ impl State {
         future.clock = self.clock.max(now);
         let commands = migrations::due(self, now)
             .map(Command::Migration)
+            .chain(schedule::due(self, now).map(Command::Schedule))
             .chain(names::due(self, now).map(Command::Name))
             .chain(hosts::due(self).map(Command::Host))
             .chain(certificates::due(self, now).map(Command::Certificate));

@@ -8,6 +8,7 @@ use futures_util::future::BoxFuture;
 use mxfleet_base::system::clock::wall_time;
 use mxfleet_service::customers::links;
 use mxfleet_state::abbreviated_list;
+use mxfleet_state::links::LinkRequest;
 use mxfleet_state::operators::{OperatorCommand, OperatorRole};
 use mxfleet_util::random_id;
 use serde::de::DeserializeOwned;
@@ -108,11 +109,18 @@ impl Caller {
                 let Call::Customer(CustomerCall::Link { id }) = call else {
                     return admin.answer(call, &options).await;
                 };
-                let maker = Some(self.operator_name());
-                to_json(&customers::create_link(admin, id, maker, &options).await?)
+                to_json(&customers::create_link(admin, id, self.link_request(), &options).await?)
             };
             self.run(&rule, what, options, handler).await
         })
+    }
+
+    /// Returns the request for a login link in the caller's name, which ends with its session.
+    fn link_request(&self) -> LinkRequest {
+        let name = self.operator_name().to_owned();
+        let Credential::Session(session) = self.credential else { return LinkRequest::Named(name) };
+        let login = self.admin.view().hosts().since((name.clone(), session));
+        login.map_or(LinkRequest::Named(name), LinkRequest::InSession)
     }
 
     /// Makes a call whose answer has the type `T`. With `expected_version`, a change is made only

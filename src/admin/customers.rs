@@ -3,11 +3,13 @@
 use std::collections::BTreeMap;
 
 use clap::{Args, Subcommand};
+use mxfleet_base::smtp::pasted_address;
 use mxfleet_base::system::clock::wall_time;
 use mxfleet_service::customers::links::{LinkError, path, url};
 use mxfleet_service::mx::mta_sts;
 use mxfleet_state::State;
 use mxfleet_state::customers::{Customer, CustomerCommand, CustomerStatus};
+use mxfleet_state::links::LinkRequest;
 use mxfleet_util::random_id;
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
@@ -98,6 +100,11 @@ pub struct CustomerValues {
 }
 
 impl CustomerValues {
+    /// Returns the contacts without the names that were pasted with them.
+    fn contact_addresses(&self) -> Option<Vec<String>> {
+        Some(self.contacts.as_ref()?.iter().map(|text| pasted_address(text).to_owned()).collect())
+    }
+
     /// The names of the fields, in display order.
     pub const FIELDS: &[&str] = &["name", "contacts", "status", "names"];
 
@@ -166,7 +173,7 @@ answers! {
         let row = state.customers().get(&id).map(|row| customer_row(&state, row));
         row.ok_or_else(|| ApiError::no_such("customer", &id, "customer list"))?
     };
-    Link { id } => LinkRow = create_link(admin, id, None, options).await?;
+    Link { id } => LinkRow = create_link(admin, id, LinkRequest::Operator, options).await?;
     Add(CustomerArgs { id, values, .. }) => Changed = {
         let state = admin.view();
         let steps = plan_new(&id, &values).map_err(FieldError::joined)?;
@@ -220,8 +227,7 @@ pub fn field_errors(
         new_id.map(|id| ("id", Customer { id: id.to_owned(), ..placeholder_customer() })),
         values.name.clone().map(|name| ("name", Customer { name, ..placeholder_customer() })),
         values
-            .contacts
-            .clone()
+            .contact_addresses()
             .map(|contacts| ("contacts", Customer { contacts, ..placeholder_customer() })),
     ];
     refused_fields(
@@ -235,7 +241,7 @@ pub(super) fn plan_new(id: &str, values: &CustomerValues) -> Plan {
     let add = CustomerCommand::Add(Customer {
         id: id.to_owned(),
         name: values.name.clone().unwrap_or_else(|| id.to_owned()),
-        contacts: values.contacts.clone().unwrap_or_default(),
+        contacts: values.contact_addresses().unwrap_or_default(),
         status: values.status.unwrap_or_default(),
     });
     let names = values.names.as_deref().filter(|names| !names.is_empty());
@@ -249,7 +255,8 @@ pub(super) fn plan_new(id: &str, values: &CustomerValues) -> Plan {
 /// Plans the steps that change the customer `id` to `values`.
 pub(super) fn plan_change(state: &State, id: &str, values: &CustomerValues) -> Plan {
     state.customers().require(id).map_err(|refusal| vec![FieldError::new(WHOLE_ROW, refusal)])?;
-    let CustomerValues { name, contacts, status, names } = values.clone();
+    let CustomerValues { name, contacts: _, status, names } = values.clone();
+    let contacts = values.contact_addresses();
     // Unchanged contacts are left out, because setting contacts revokes the customer's login links.
     let set = |name, contacts| CustomerCommand::Set { id: id.to_owned(), name, contacts };
     let contacts = contacts.filter(|new| !state.is_in_effect(&set(None, Some(new.clone())).into()));
@@ -292,10 +299,10 @@ pub(super) fn customer_row(state: &State, customer: &Customer) -> CustomerRow {
 pub(super) async fn create_link(
     admin: &Admin,
     customer: String,
-    operator: Option<&str>,
+    requested: LinkRequest,
     options: &CallOptions,
 ) -> Answer<LinkRow> {
-    let secret = admin.links.issue(&customer, operator, &options.actor).await?;
+    let secret = admin.links.issue(&customer, requested, &options.actor).await?;
     let state = admin.view();
     let (_, ends_at) = state
         .links()

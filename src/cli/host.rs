@@ -6,7 +6,7 @@ use std::time::{Duration, Instant};
 use anyhow::bail;
 use mxfleet_admin::call::Call;
 use mxfleet_admin::client::AdminClient;
-use mxfleet_admin::hosts::{HostCall, HostRow, HostStatus, StopRow};
+use mxfleet_admin::hosts::{DrainPlan, HostCall, HostRow, HostStatus, ScheduledDrainRow, StopRow};
 use mxfleet_admin::names::{NameCall, NameRow};
 use mxfleet_admin::protocol::Changed;
 use mxfleet_base::system::clock::format_exact_time;
@@ -51,17 +51,22 @@ pub(super) fn run(
             };
             output.message(&changed, &message)
         }
-        HostCall::Drain { name, deadline, watch } => {
-            drain(&name, deadline, watch, yes, client, output)
+        HostCall::Drain { dry_run: true, .. } => {
+            print_plan(&client.call(&Call::Host(call))?, output)
+        }
+        HostCall::Drain { name, starts_at, deadline, watch, dry_run: false } => {
+            drain(&name, (starts_at, deadline), watch, yes, client, output)
         }
         HostCall::OkToStop { name, wait_ms } => {
             ok_to_stop(&name, Duration::from_millis(wait_ms.unwrap_or(0)), client, output)
         }
         HostCall::Resume { name } => {
+            let was_scheduled = show(&name, client)?.scheduled_drain.is_some();
             let changed: Changed =
                 client.call(&Call::Host(HostCall::Resume { name: name.clone() }))?;
             let message = match changed.changed {
                 0 => format!("{name} is already in service"),
+                _ if was_scheduled => format!("the drain of {name} is canceled"),
                 _ => format!("{name} is in service, and its MX names return to it"),
             };
             output.message(&changed, &message)
@@ -104,7 +109,7 @@ fn ok_to_stop(
 
 fn drain(
     name: &str,
-    deadline: Option<UnixTime>,
+    (starts_at, deadline): (Option<UnixTime>, Option<UnixTime>),
     watch: bool,
     yes: bool,
     client: &AdminClient,
@@ -117,7 +122,14 @@ fn drain(
     if row.drain.is_none() && !names.is_empty() {
         warn_of_tied_domains(name, yes, client)?;
     }
-    let drain = Call::Host(HostCall::Drain { name: name.to_owned(), deadline, watch });
+    let drain =
+        HostCall::Drain { name: name.to_owned(), starts_at, deadline, watch, dry_run: false };
+    let drain = Call::Host(drain);
+    if starts_at.is_some() {
+        let changed: Changed = client.call(&drain)?;
+        let message = departure_note(&show(name, client)?).unwrap_or_default();
+        return output.print_change(&changed, &message);
+    }
     if !watch && (output == Output::Json || !std::io::stderr().is_terminal()) {
         let changed: Changed = client.call(&drain)?;
         let message =
@@ -133,6 +145,15 @@ fn drain(
         }
     }
     drain::watch(name, client, output)
+}
+
+fn print_plan(plan: &DrainPlan, output: Output) -> anyhow::Result<()> {
+    let moves = plan.moves.iter().map(|step| cells![step.name, step.from, step.to]);
+    output.table(plan, &["NAME", "FROM", "TO"], moves)?;
+    for warning in &plan.warnings {
+        eprintln!("warning: {}", sanitize(warning));
+    }
+    Ok(())
 }
 
 fn fetch_unless_retired(name: &str, client: &AdminClient) -> anyhow::Result<HostRow> {
@@ -272,6 +293,16 @@ fn takeover(row: &Takeover) -> String {
 /// Describes a host that is leaving service: its drain, its retirement, or why it must keep running
 /// as a voter.
 fn departure_note(host: &HostRow) -> Option<String> {
+    if let Some(ScheduledDrainRow { at, notice, waits_for, .. }) = &host.scheduled_drain {
+        let (name, at) = (&host.name, display_time(at));
+        return Some(match waits_for {
+            Some(why) => format!("the drain of {name} is overdue since {at}: {why}"),
+            None => format!(
+                "the drain of {name} begins at {at}, as notice {notice} says; `mxfleet host \
+                 resume {name}` cancels it"
+            ),
+        });
+    }
     if let Some(drain) = &host.drain {
         let deadline = match drain.deadline.as_deref().map(display_time) {
             Some(deadline) if drain.late => format!(", LATE (deadline {deadline})"),

@@ -174,6 +174,9 @@ fn summary(row: &MigrationRow) -> String {
         notified(NotificationState::NotYet),
         notified(NotificationState::NoContact),
     ));
+    if let Some(at) = &row.reminder {
+        lines.push(format!("customers that have not moved get a reminder at {}", display_time(at)));
+    }
     lines.push(format!(
         "MX records: {} without old names, {} with old names, {} without our names, {} unknown",
         records(MxRecords::Moved),

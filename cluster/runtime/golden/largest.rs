@@ -15,6 +15,7 @@ use mxfleet_state::incidents::{
 };
 use mxfleet_state::losses::LossCommand;
 use mxfleet_state::recipients::RecipientObservation;
+use mxfleet_state::schedule::ScheduleCommand;
 use mxfleet_state::senders::SenderRule;
 use mxfleet_state::{Command, Purpose, Request, State};
 use mxfleet_util::codec::Kind;
@@ -71,6 +72,8 @@ fn history() -> Vec<Command> {
     all.push(DomainCommand::Add(with_rules).into());
     all.extend(reports(all.len() as u64));
     all.extend(join(11));
+    let (starts_at, deadline) = (releases::NOW + mxfleet_util::duration::DAY, None);
+    all.push(ScheduleCommand::Drain { name: name(), starts_at, deadline }.into());
     all.push(FailoverCommand::Observe { host: name(), health: Health::Lost }.into());
     all.push(ClusterCommand::Remove { name: name(), force: true }.into());
     all.extend(join(12));
@@ -218,7 +221,7 @@ fn the_history_reaches_every_table() {
     let mut state = State::default();
     let mut unchanged = lists(&state);
     // The tests of their own tables restore these lists, and tombstones have no uploads.
-    let elsewhere = [("authserv_ids", 0), ("blacklist", 8), ("sources", 3)];
+    let elsewhere = [("authserv_ids", 0), ("blacklist", 8), ("sources", 3), ("schedule", 1)];
     // No command can enlarge the rows of these: suspects, counts of freezes, handovers, and the
     // IDs of faulty hosts.
     let small = [("blacklist", 3), ("blacklist", 4), ("trace_log", 1), ("incidents", 2)];

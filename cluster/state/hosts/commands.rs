@@ -9,7 +9,7 @@ use super::drain::{move_names, resume};
 use super::{Drain, Host, HostState, Hosts, MovedName};
 use crate::names::MxName;
 use crate::table::TableCommand;
-use crate::{CommandError, CommandResult, HostId, State};
+use crate::{CommandError, CommandResult, HostId, State, schedule};
 
 const ZONE_BYTES_MAX: usize = 64;
 
@@ -251,6 +251,7 @@ fn retire_by_force(state: &mut State, name: &str, moves: &[(String, String)]) ->
 fn set_retired(state: &mut State, id: HostId, moved: Vec<MovedName>, empty: bool) -> CommandResult {
     let (at, since_index) = (state.clock, state.applied_index);
     let retired = HostState::Retired { at, moved, empty, since_index };
+    schedule::complete_drain(state, id);
     state.hosts.edit(id, |host| host.state = retired)
 }
 
@@ -312,7 +313,11 @@ impl Hosts {
 
 /// Checks that a host other than `id` is in service, so that the fleet still accepts mail without
 /// `id`.
-fn require_other_in_service(hosts: &Hosts, id: HostId, name: &str) -> Result<(), CommandError> {
+pub(crate) fn require_other_in_service(
+    hosts: &Hosts,
+    id: HostId,
+    name: &str,
+) -> Result<(), CommandError> {
     if hosts.iter().any(|host| host.id != id && host.is_in_service()) {
         return Ok(());
     }

@@ -2,6 +2,7 @@
 
 use super::{Drain, Host, HostState, MovedName};
 use crate::names::{MxName, NameStage, PendingMove, edit};
+use crate::schedule;
 use crate::{CommandError, CommandResult, HostId, State};
 
 /// Moves all MX names away from a host. `moves` must have a new host for each name.
@@ -65,13 +66,13 @@ fn expedite_moves(state: &mut State, id: HostId) -> Result<Vec<MovedName>, Comma
     Ok(leaving)
 }
 
-/// Puts a host back in service, with the MX names that it had. Returns 0 if it is in service
-/// already.
+/// Puts a host back in service, with the MX names that it had, or cancels its scheduled drain.
+/// Returns 0 if there is nothing to do.
 pub(super) fn resume(state: &mut State, name: &str) -> CommandResult {
     let host = state.hosts.require(name)?;
     let id = host.id;
     let moved = match &host.state {
-        HostState::InService => return Ok(0), // the command was repeated
+        HostState::InService => return Ok(schedule::cancel_drain(state, id).into()),
         HostState::Draining(Drain { moved, .. }) | HostState::Retired { moved, .. } => {
             moved.clone()
         }
@@ -80,6 +81,7 @@ pub(super) fn resume(state: &mut State, name: &str) -> CommandResult {
     for moved in moved {
         return_name(state, id, name, moved)?;
     }
+    schedule::cancel_drain(state, id);
     Ok(1)
 }
 

@@ -23,7 +23,7 @@ use std::sync::Arc;
 
 pub use cluster::{ClusterCommand, Resealed};
 pub use commands::HostCommand;
-pub(super) use commands::due;
+pub(super) use commands::{due, require_other_in_service};
 pub use joining::TOKEN_LIFE_MAX;
 use joining::Token;
 use mxfleet_util::UnixTime;

@@ -66,7 +66,7 @@ impl TableCommand for LinkCommand {
             match self {
                 Self::Issue { hash, customer, request } => {
                     state.customers.require(customer)?;
-                    if let LinkRequest::Named(operator) = request {
+                    if let Some(operator) = request.operator() {
                         state.operators.require(operator)?;
                     }
                     let ends_at = now + lifetime;
@@ -190,13 +190,25 @@ pub enum LinkRequest {
     /// The named operator requested the link in the console or the HTTP API. The link has the
     /// operator's permissions, and is deleted with the operator.
     Named(String),
+    /// The same for an operator in a session of the console, which is named by the hash of its
+    /// secret. The link ends with that session.
+    InSession(Since<19, (String, [u8; 32])>),
 }
 
 impl LinkRequest {
     pub(super) fn is_mailed(&self) -> bool {
         match self {
-            Self::Operator | Self::Named(_) => false,
+            Self::Operator | Self::Named(_) | Self::InSession(_) => false,
             Self::Domain | Self::Contact(_) => true,
+        }
+    }
+
+    /// Returns the name of the operator whose permissions the link has.
+    pub(super) fn operator(&self) -> Option<&str> {
+        match self {
+            Self::Named(name) => Some(name),
+            Self::InSession(login) => Some(&login.0),
+            Self::Operator | Self::Domain | Self::Contact(_) => None,
         }
     }
 }

@@ -6,7 +6,7 @@
 //!
 //! **Invariant:** a login link gives access only to its customer. A customer's links are deleted
 //! when its contacts change or it is removed. The links that an operator created are deleted with
-//! the operator.
+//! the operator, and end with the session in which they were created.
 
 mod commands;
 mod owned;
@@ -122,7 +122,7 @@ impl Links {
                 && now < link.ends_at(lifetime)
         };
         match request {
-            LinkRequest::Operator | LinkRequest::Named(_) => true,
+            LinkRequest::Operator | LinkRequest::Named(_) | LinkRequest::InSession(_) => true,
             LinkRequest::Contact(_) => mailed_within(HOUR) < MAILED_IN_HOUR_MAX,
             LinkRequest::Domain => {
                 mailed_within(HOUR) < MAILED_IN_HOUR_MAX
@@ -180,9 +180,8 @@ impl Links {
 
     /// Deletes the login links that the operator `name` created, and returns their number.
     pub(super) fn forget_operator(&mut self, name: &str) -> u64 {
-        let request = LinkRequest::Named(name.to_owned());
         let before = self.rows.len();
-        Arc::make_mut(&mut self.rows).retain(|_, link| link.request != request);
+        Arc::make_mut(&mut self.rows).retain(|_, link| link.request.operator() != Some(name));
         (before - self.rows.len()) as u64
     }
 }

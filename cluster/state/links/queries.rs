@@ -21,17 +21,17 @@ impl<'a> LinksView<'a> {
     /// not valid. `hash` is the SHA-256 hash of the link's secret.
     pub fn customer(self, hash: &[u8; 32], now: UnixTime) -> Option<(&'a Customer, UnixTime)> {
         let now = now.max(self.state.clock);
-        let (link, ends_at) = self.state.links.get_valid(hash, self.lifetime(), now)?;
+        let (link, mut ends_at) = self.state.links.get_valid(hash, self.lifetime(), now)?;
+        if let LinkRequest::InSession(login) = &link.request {
+            ends_at = ends_at.min(self.state.operators.session_ends_at(&login.1, now)?);
+        }
         Some((self.state.customers.get(&link.customer)?, ends_at))
     }
 
     /// Returns the operator whose permissions a login link has, or `None` if it has those of its
     /// customer.
     pub fn operator(self, hash: &[u8; 32]) -> Option<&'a Operator> {
-        match &self.state.links.rows.get(hash)?.request {
-            LinkRequest::Named(name) => self.state.operators.get(name),
-            LinkRequest::Operator | LinkRequest::Domain | LinkRequest::Contact(_) => None,
-        }
+        self.state.operators.get(self.state.links.rows.get(hash)?.request.operator()?)
     }
 
     /// Returns whether the rate limits allow mailing a login link to `customer` for this request

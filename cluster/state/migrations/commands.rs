@@ -188,12 +188,16 @@ impl State {
     }
 }
 
+/// Returns the customers that a reminder would go to.
+fn customers_to_remind(state: &State) -> BTreeSet<String> {
+    let blockers = state.migrations().blocking_customers().into_iter();
+    blockers.map(|(id, _)| id).filter(|id| state.migrations().should_notify(id)).collect()
+}
+
 fn remind(state: &mut State) -> CommandResult {
-    let mut migration = require_announced(state)?.clone();
-    let blockers = state.migrations().blocking_customers();
+    let migration = require_announced(state)?.clone();
     let gets_notifications = |id: &str| state.migrations().should_notify(id);
-    let blockers = blockers.into_iter().map(|(customer, _)| customer);
-    let blockers: BTreeSet<String> = blockers.filter(|id| gets_notifications(id)).collect();
+    let blockers = customers_to_remind(state);
     let waiting = state.migrations.steps().filter(|(customer, step)| {
         let needs_first =
             step.round == 0 && migration.concerns(step) && gets_notifications(customer);
@@ -214,10 +218,19 @@ fn remind(state: &mut State) -> CommandResult {
             "no customer needs a reminder: none uses the old names",
         ));
     }
-    migration.rounds += 1;
-    update_notice(state, &migration, "Customers who still use the old names are reminded by mail.");
-    state.migrations.put(migration);
-    Ok(u64::try_from(blockers.len()).unwrap_or(u64::MAX))
+    Ok(remind_remaining(state, migration))
+}
+
+/// Begins a round of reminders if a customer needs one, and returns the number of such customers.
+pub(crate) fn remind_remaining(state: &mut State, mut migration: Migration) -> u64 {
+    let customers = customers_to_remind(state).len() as u64;
+    if customers > 0 {
+        migration.rounds += 1;
+        let text = "Customers who still use the old names are reminded by mail.";
+        update_notice(state, &migration, text);
+        state.migrations.put(migration);
+    }
+    customers
 }
 
 fn finish(state: &mut State, force: bool) -> CommandResult {

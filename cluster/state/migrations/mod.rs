@@ -14,7 +14,7 @@ use std::time::Duration;
 
 pub(super) use announce::begin_if_ready;
 pub use commands::MigrationCommand;
-pub(super) use commands::due;
+pub(super) use commands::{due, remind_remaining};
 use mxfleet_util::UnixTime;
 use mxfleet_util::duration::days;
 pub use queries::{MigrationsView, MxChangeNeed};

@@ -151,6 +151,11 @@ impl Operators {
         self.get(&self.logins.get_valid(hash, Kind::Session, now)?.operator)
     }
 
+    /// Returns when a console session ends, or `None` if it has ended.
+    pub(crate) fn session_ends_at(&self, hash: &[u8; 32], now: UnixTime) -> Option<UnixTime> {
+        Some(self.logins.get_valid(hash, Kind::Session, now)?.ends_at)
+    }
+
     /// Returns the number of an operator's sessions that have not ended.
     pub fn session_count(&self, name: &str, now: UnixTime) -> usize {
         let open = self.logins.rows().map(|(_, login)| login).filter(|one| now < one.ends_at);

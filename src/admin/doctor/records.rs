@@ -23,9 +23,11 @@ pub(super) fn problems(state: &State) -> Vec<Problem> {
         let remedy = match hold {
             NameHold::OwnDomain { .. } => change.as_str(),
             NameHold::Unknown { .. } => "Repair its name servers, and run `mxfleet survey`.",
-            NameHold::Hostname { .. } | NameHold::Address { .. } => {
-                "Change that value, or keep the name."
+            NameHold::Hostname { .. } => {
+                "Give that host another node.hostname, with a PTR record, and restart it. Or keep \
+                 the name."
             }
+            NameHold::Address { .. } => "Change that value, or keep the name.",
             NameHold::Caches { .. } => return None,
         };
         Some(Degraded.problem(

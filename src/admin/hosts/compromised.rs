@@ -10,7 +10,7 @@ use tokio::time::{Instant, sleep};
 use super::super::availability::{POLL_INTERVAL, members};
 use super::super::protocol::{ApiError, CallOptions, Changed};
 use super::super::{Admin, Answer, changed, request};
-use super::plan_name_moves;
+use super::{new_hosts, plan_name_moves};
 
 /// The time limit for the removal, which allows for a leader to step down, an election, and a
 /// change of voters.
@@ -30,7 +30,7 @@ pub(crate) async fn remove_compromised(
     let host = state.hosts().named(&name);
     let host = host.ok_or_else(|| ApiError::no_such("host", &name, "host list"))?;
     if !matches!(host.state, HostState::Retired { .. }) {
-        let moves = plan_name_moves(admin, &name).await.map_err(with_recovery_hint)?;
+        let moves = new_hosts(&plan_name_moves(admin, &name).await.map_err(with_recovery_hint)?);
         let retire = HostCommand::Retire { name: name.clone(), force: true, moves };
         propose_until(admin, retire.into(), &options.for_next_change(), deadline).await?;
     }

@@ -1,6 +1,7 @@
 //! The admin calls that list, configure, drain and retire hosts.
 
 mod compromised;
+mod drain;
 mod removal;
 mod rows;
 mod status;
@@ -11,26 +12,26 @@ use std::net::IpAddr;
 
 use clap::Subcommand;
 use futures_util::future::OptionFuture;
-use mxfleet_base::system::clock::wall_time;
 use mxfleet_cluster::MemberState;
 use mxfleet_fleet::copies::Takeover;
 use mxfleet_service::doctor::{self, Machine};
 use mxfleet_service::health::HostHealth;
 use mxfleet_state::HostId;
 use mxfleet_state::hosts::HostCommand;
-use mxfleet_state::plan::Fleet;
-use mxfleet_util::UnixTime;
 use mxfleet_util::duration::{millis, parse_duration};
+use mxfleet_util::{UnixTime, is_unused};
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
 pub(super) use self::compromised::remove_compromised;
+use self::drain::{Drain, new_hosts, plan_name_moves, take_out_of_service};
+pub use self::drain::{DrainPlan, begin_scheduled_drains};
 pub(super) use self::removal::{check_removal, move_names_of_lost};
 pub use self::status::{HostStatus, ServiceState};
 pub use self::stop::StopRow;
-use self::votes::{quorum_objection, vote_waits_for};
+use self::votes::vote_waits_for;
 use super::answer::answers;
-use super::availability::{Availability, confirmed_availability, members, require_up};
+use super::availability::{Availability, members, require_up};
 use super::protocol::{ApiError, CallOptions, Changed};
 use super::queue::{HostQueue, queue_of_host};
 use super::time::parse;
@@ -85,6 +86,15 @@ pub enum HostCall {
     Drain {
         /// Name of the host
         name: String,
+        /// Begin at this time instead of now, and announce it on the status page: 3d (from now) or
+        /// YYYY-MM-DDTHH:MM:SSZ. `host resume` cancels it
+        #[arg(long = "at", value_name = "TIME", value_parser = parse, conflicts_with = "watch")]
+        #[serde(rename = "at", default, skip_serializing_if = "is_unused::<19, _>")]
+        starts_at: Option<UnixTime>,
+        /// Show where its MX names would move, and change nothing
+        #[arg(long, conflicts_with = "watch")]
+        #[serde(default)]
+        dry_run: bool,
         /// When the drain should be complete: 48h (from now) or YYYY-MM-DDTHH:MM:SSZ. If it is
         /// not, an alert is raised, and the drain continues
         #[arg(long = "deadline", value_name = "TIME", value_parser = parse)]
@@ -109,7 +119,7 @@ pub enum HostCall {
         #[serde(skip)]
         wait_ms: Option<u64>,
     },
-    /// Return a host to service, with the MX names that it had
+    /// Return a host to service, with the MX names that it had, or cancel its scheduled drain
     Resume {
         /// Name of the host
         name: String,
@@ -157,6 +167,8 @@ pub struct HostRow {
     pub retired_empty: bool,
     /// The progress of the host's drain, if it is draining.
     pub drain: Option<DrainRow>,
+    /// The host's drain, if it is scheduled and has not begun.
+    pub scheduled_drain: Option<ScheduledDrainRow>,
     /// Why a drained or retired host is still a voter. The host must keep running while this is
     /// set.
     pub vote_waits_for: Option<String>,
@@ -166,6 +178,19 @@ pub struct HostRow {
     pub machine: Option<Machine>,
     /// The takeovers of mail from or by this host in the last day. Set only by `host show`.
     pub takeovers: Vec<Takeover>,
+}
+
+/// A drain that has not begun yet.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
+pub struct ScheduledDrainRow {
+    /// When the drain begins.
+    pub at: String,
+    /// When the host should be empty.
+    pub deadline: Option<String>,
+    /// The number of its notice on the status page.
+    pub notice: u64,
+    /// What keeps the drain from beginning, if its date has come.
+    pub waits_for: Option<String>,
 }
 
 /// The progress of a drain.
@@ -222,9 +247,11 @@ answers! {
         }
         admin.change(last, options).await?
     };
-    Drain { name, deadline, .. } => Changed = {
-        let moves = plan_name_moves(admin, &name).await?;
-        take_out_of_service(admin, HostCommand::Drain { name, deadline, moves }, options).await?
+    Drain { name, starts_at, deadline, dry_run: true, .. } => DrainPlan = {
+        Drain { name, starts_at, deadline }.plan(admin).await?
+    };
+    Drain { name, starts_at, deadline, .. } => Changed = {
+        Drain { name, starts_at, deadline }.run(admin, options).await?
     };
     Resume { name } => Changed = {
         require_up(admin, &name).await?;
@@ -232,23 +259,11 @@ answers! {
     };
     Retire { name, force } => Changed = {
         let moves = match force {
-            true => plan_name_moves(admin, &name).await?,
+            true => new_hosts(&plan_name_moves(admin, &name).await?),
             false => require_no_vote(admin, &name).await.map(|()| Vec::new())?,
         };
         take_out_of_service(admin, HostCommand::Retire { name, force, moves }, options).await?
     };
-}
-
-/// Takes a host out of service, and warns if the fleet is left with too little redundancy.
-async fn take_out_of_service(
-    admin: &Admin,
-    command: HostCommand,
-    options: &CallOptions,
-) -> Answer<Changed> {
-    let changed = admin.change(command, options).await?;
-    Ok(changed.warn(
-        super::redundancy::single_points_of_failure(&admin.view()).map(|problem| problem.cause),
-    ))
 }
 
 async fn show(admin: &Admin, name: &str) -> Answer<HostRow> {
@@ -286,47 +301,5 @@ fn check_addresses(admin: &Admin, addresses: &[IpAddr]) -> Result<(), ApiError> 
     match addresses.iter().find(|ip| ip.is_loopback() && !admin.own.allow_loopback) {
         Some(ip) => Err(ApiError::invalid(format!("{ip} cannot be reached from other hosts"))),
         None => Ok(()),
-    }
-}
-
-/// Plans a new host for each MX name of the leaving `host`. If no plan exists, returns an empty
-/// list, which the state refuses. Fails if the fleet would have no quorum without the host.
-async fn plan_name_moves(admin: &Admin, host: &str) -> Answer<Vec<(String, String)>> {
-    let availability = confirmed_availability(admin, |other| other != host).await?;
-    let (state, members) = (admin.view(), members(admin).await?);
-    if let Some(objection) = quorum_objection(&state, &members, host) {
-        return Err(ApiError::conflict(objection));
-    }
-    let fleet = availability.without_down(Fleet::for_drain(&state, host, wall_time()));
-    let moves = fleet.drain(host).map(|plan| plan.moves).unwrap_or_default();
-    Ok(moves.into_iter().map(|step| (step.name, step.to)).collect())
-}
-
-#[cfg(test)]
-mod tests {
-    use mxfleet_state::plan::{Fleet, FleetHost, FleetName};
-
-    use super::*;
-
-    #[test]
-    fn names_move_only_to_hosts_that_answer() {
-        let host = |name: &str| FleetHost { name: name.to_owned(), usable: true };
-        let names = vec![FleetName { name: "mx-a".to_owned(), host: Some(0), load: 5 }];
-        let hosts = ["mx1", "mx2", "mx3"].map(host).to_vec();
-        let fleet = Fleet { hosts, names, shared: Vec::new() };
-        let moves_to = |states: [MemberState; 3]| {
-            let states = ["mx1", "mx2", "mx3"].map(str::to_owned).into_iter().zip(states);
-            let plan = Availability(states.collect()).without_down(fleet.clone()).drain("mx1");
-            plan.map(|plan| plan.moves[0].to.clone())
-        };
-        assert_eq!(
-            moves_to([MemberState::Up, MemberState::Up, MemberState::Up]).as_deref(),
-            Some("mx2")
-        );
-        assert_eq!(
-            moves_to([MemberState::Up, MemberState::Down, MemberState::Up]).as_deref(),
-            Some("mx3")
-        );
-        assert_eq!(moves_to([MemberState::Up, MemberState::Down, MemberState::Down]), None);
     }
 }

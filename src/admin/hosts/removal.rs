@@ -49,7 +49,7 @@ pub(crate) async fn move_names_of_lost(
             && state.names().leading_to(host.id, wall_time()).next().is_some()
     });
     if has_names {
-        let moves = super::plan_name_moves(admin, name).await?;
+        let moves = super::new_hosts(&super::plan_name_moves(admin, name).await?);
         let retire = HostCommand::Retire { name: name.to_owned(), force: true, moves };
         admin.propose(retire, options).await?;
     }

@@ -5,6 +5,7 @@ use mxfleet_cluster::{Member, MemberState};
 use mxfleet_state::hosts::{Drain, Host, HostState};
 use mxfleet_state::names::MxName;
 use mxfleet_state::plan::Fleet;
+use mxfleet_state::schedule::ScheduledDrain;
 use mxfleet_state::{HostId, State};
 use mxfleet_util::UnixTime;
 
@@ -12,8 +13,9 @@ use super::super::Admin;
 use super::super::availability::Availability;
 use super::super::names::waits_for;
 use super::super::time::to_rfc3339;
-use super::votes::vote_waits_for;
-use super::{DrainRow, DrainStep, HostRow, ServiceState};
+use super::drain::plan_with;
+use super::votes::{quorum_objection, vote_waits_for};
+use super::{DrainRow, DrainStep, HostRow, ScheduledDrainRow, ServiceState};
 
 pub(super) fn rows(admin: &Admin, members: &[Member]) -> Vec<HostRow> {
     let (state, mut healths) = (&*admin.view(), admin.health.fleet_health());
@@ -65,11 +67,28 @@ fn host_row(state: &State, members: &[Member], host: &Host, load: u64) -> HostRo
         },
         retired_empty: matches!(host.state, HostState::Retired { empty: true, .. }),
         drain,
+        scheduled_drain: scheduled_drain_row(state, members, host),
         vote_waits_for,
         queue: None,
         machine: None,
         takeovers: Vec::new(),
     }
+}
+
+fn scheduled_drain_row(
+    state: &State,
+    members: &[Member],
+    host: &Host,
+) -> Option<ScheduledDrainRow> {
+    let ScheduledDrain { starts_at, deadline, notice } = state.scheduled_drain(host)?;
+    let obstacle = || {
+        let is_stuck = plan_with(state, &Availability::of(members), &host.name).is_none();
+        let no_target = is_stuck.then(|| "no other host can take its MX names".to_owned());
+        quorum_objection(state, members, &host.name).or(no_target)
+    };
+    let waits_for = (starts_at <= wall_time()).then(obstacle).flatten();
+    let (at, deadline) = (to_rfc3339(starts_at), deadline.map(to_rfc3339));
+    Some(ScheduledDrainRow { at, deadline, notice, waits_for })
 }
 
 fn drain_row(

@@ -61,7 +61,8 @@ pub enum MigrationCall {
         #[serde(skip)]
         all: bool,
     },
-    /// Send a reminder to customers that have not changed their MX records
+    /// Remind the customers that have not changed their MX records. The fleet does that by itself
+    /// a week before the end
     Remind,
     /// Remove the old names from DNS. This happens automatically on the planned date, unless a
     /// customer would lose mail
@@ -96,6 +97,8 @@ pub struct MigrationRow {
     pub notice: Option<u64>,
     /// How many times customers were notified.
     pub rounds: u32,
+    /// When the customers that have not moved will be reminded, if that is still to come.
+    pub reminder: Option<String>,
     /// What the notifications to customers are waiting for, if they cannot be sent yet.
     pub waits_for: Option<String>,
     /// What keeps the old names in DNS besides customers, such as the service's own domain.
@@ -136,6 +139,8 @@ pub struct MigrationCustomerRow {
     /// Whether the customer has to change its MX records; `null` if they could not be looked up.
     pub must_act: Option<bool>,
     pub notified: NotificationState,
+    /// When the customer's last notification was queued.
+    pub notified_at: Option<String>,
     /// The server's reply or the error, if the customer's last notification was deferred or has
     /// failed.
     pub reply: Option<String>,
@@ -317,7 +322,7 @@ async fn finish(admin: &Admin, force: bool, options: &CallOptions) -> Answer<Fin
     Ok(FinishRow { changed, left_out: left_out.collect(), warnings })
 }
 
-async fn status(admin: &Admin) -> Answer<MigrationRow> {
+pub(crate) async fn status(admin: &Admin) -> Answer<MigrationRow> {
     let state = admin.view();
     run_blocking(move || {
         let migration = state.migrations().newest().ok_or_else(no_migration)?;

@@ -29,11 +29,13 @@ pub(super) fn row(state: &State, migration: &Migration) -> MigrationRow {
     let left_out =
         by_customer(state.migrations().suspended_dependents(), migration.is_open() || is_finished);
     let step = |(customer, step): (&str, &MigrationStep)| {
-        let gets_none = !step.is_notified() && !state.migrations().should_notify(customer);
+        let is_active = |row: &Customer| row.status == CustomerStatus::Active;
+        let suspended = state.customers().get(customer).is_some_and(|row| !is_active(row));
+        let gets_none =
+            !step.is_notified() && (suspended || !state.migrations().should_notify(customer));
         let row = customer_row(state, customer, step);
         let why = breaks.get(customer).cloned();
         let once_resumed = left_out.get(customer).map(|why| format!("when it is resumed: {why}"));
-        let is_active = |row: &Customer| row.status == CustomerStatus::Active;
         MigrationCustomerRow {
             notified: if gets_none { NotificationState::NotNeeded } else { row.notified },
             must_act: match state.migrations().mx_change_need(customer) {
@@ -44,7 +46,7 @@ pub(super) fn row(state: &State, migration: &Migration) -> MigrationRow {
             },
             would_break: why.is_some(),
             why: why.or(once_resumed),
-            suspended: state.customers().get(customer).is_some_and(|row| !is_active(row)),
+            suspended,
             ..row
         }
     };
@@ -78,6 +80,7 @@ pub(super) fn row(state: &State, migration: &Migration) -> MigrationRow {
         text: migration.text.clone(),
         notice: migration.notice,
         rounds: migration.rounds,
+        reminder: state.reminder_at().filter(|_| now < migration.ends_at).map(to_rfc3339),
         waits_for: notifications_wait_for(state, migration, now)
             .or_else(|| policies_wait_for(state, migration, now)),
         holds: if migration.is_open() { holds(state, &migration.retire) } else { Vec::new() },
@@ -144,6 +147,10 @@ fn customer_row(state: &State, customer: &str, step: &MigrationStep) -> Migratio
         after: step.after.clone(),
         must_act: None,
         notified,
+        notified_at: match step.notified {
+            Notified::Yes { at } => Some(to_rfc3339(at)),
+            Notified::No | Notified::NoContact => None,
+        },
         reply,
         records,
         disallowed_by: step.disallowed_by.clone(),

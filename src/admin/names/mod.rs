@@ -18,6 +18,7 @@ use serde::{Deserialize, Serialize};
 
 pub use self::certificates::CertificateCall;
 use self::customer_counts::count_customers;
+pub(super) use self::rebalance::load_rows;
 pub use self::rebalance::{LoadRow, RebalanceRow};
 pub(super) use self::waits::{describe_hold, holds, removal_warnings, retiring_names, waits_for};
 use super::answer::answers;

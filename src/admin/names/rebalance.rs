@@ -95,7 +95,7 @@ fn why_left_out(state: &State, host: &Host, availability: &Availability) -> Opti
     (host.state == HostState::InService).then(|| format!("{name} gets no MX name now: {why}"))
 }
 
-fn load_rows(plan: &Plan) -> Vec<LoadRow> {
+pub(crate) fn load_rows(plan: &Plan) -> Vec<LoadRow> {
     let row = |(host, before, after): &(String, u64, u64)| LoadRow {
         host: host.clone(),
         before: *before,

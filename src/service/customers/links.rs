@@ -68,8 +68,7 @@ impl Links {
         Self { cluster, mailer }
     }
 
-    /// Creates a login link without mailing it. With `operator`, the link has the rights of that
-    /// operator of the console or the HTTP API.
+    /// Creates a login link without mailing it, for the operator that has `requested` it.
     ///
     /// # Errors
     ///
@@ -79,11 +78,9 @@ impl Links {
     pub async fn issue(
         &self,
         customer: &str,
-        operator: Option<&str>,
+        requested: LinkRequest,
         actor: &str,
     ) -> Result<Secret, LinkError> {
-        let requested =
-            operator.map_or(LinkRequest::Operator, |name| LinkRequest::Named(name.to_owned()));
         let (secret, request) = new_link_request(customer, actor, requested)?;
         self.cluster.propose(request).await??;
         Ok(secret)

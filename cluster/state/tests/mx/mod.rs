@@ -10,6 +10,7 @@ mod losses;
 mod mta_sts;
 mod notifications;
 mod random;
+mod schedule;
 mod usage;
 
 use mxfleet_util::CLUSTER_VERSION;

@@ -53,7 +53,7 @@ impl NotificationKind {
             Self::Migration => "the customer must change its MX records",
             Self::MigrationCanceled => "the migration is canceled",
             Self::MigrationEnded => "the customer is resumed after the migration",
-            Self::MigrationReminder => "you run `migration remind`",
+            Self::MigrationReminder => "a migration ends in a week, or you run `migration remind`",
         }
     }
 

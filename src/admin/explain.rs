@@ -5,6 +5,7 @@ use std::net::{IpAddr, Ipv4Addr};
 use clap::Subcommand;
 use mxfleet_base::authentication::Client;
 use mxfleet_base::smtp::canned::{self, Canned};
+use mxfleet_base::smtp::pasted_address;
 use mxfleet_base::smtp::{Address, AddressError, ReversePath, command};
 use mxfleet_base::system::clock::wall_time;
 use mxfleet_inbound::filter::{Refusal, Screening};
@@ -92,6 +93,7 @@ async fn rcpt(
 ) -> Answer<Explanation> {
     let from = from.filter(|text| *text != "<>").unwrap_or_default();
     let sender = reject_malformed(from, command::parse_reverse_path(from))?;
+    let address = pasted_address(address);
     let recipient = reject_malformed(address, command::parse_forward_path(address, true))?;
     let rejected = |check: &str, reply: String| Explanation {
         check: check.to_owned(),

@@ -91,7 +91,7 @@ impl Counts {
         Self {
             accepted: values.get(Measure::Accepted),
             delivered: values.get(Measure::Delivered),
-            failed: values.get(Measure::Failed),
+            failed: values.get(Measure::Failed).saturating_sub(values.get(Measure::Requeued)),
             removed: values.get(Measure::Removed),
             rejected: rejected.into_iter().filter(|(_, count)| *count > 0).collect(),
         }

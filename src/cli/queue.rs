@@ -4,6 +4,7 @@ use std::io::{IsTerminal as _, Write as _};
 
 use mxfleet_admin::call::Call;
 use mxfleet_admin::client::AdminClient;
+use mxfleet_admin::domain_name;
 use mxfleet_admin::protocol::OnHost;
 use mxfleet_admin::queue::{
     Conditions, FromHosts, QueueCall, QueueChanged, QueuesCall, QueuesSummary, Scope, Selection,
@@ -101,13 +102,17 @@ pub(super) fn run(
 /// Describes the result of a change. `done` is what has happened to the changed messages, and
 /// `why_not` explains the unchanged ones.
 fn describe(counts: &QueueChanged, done: &str, why_not: &str) -> String {
-    let QueueChanged { changed, unchanged, busy, ref new_ids, unconfirmed: _ } = *counts;
+    let QueueChanged { changed, unchanged, busy, in_maintenance, ref new_ids, unconfirmed: _ } =
+        *counts;
     let mut message = format!("{} {done}", pluralize(changed, "message"));
     if (1..=NEW_IDS_MAX).contains(&changed) && new_ids.len() as u64 == changed {
         message += &format!(" as {}", Vec::from_iter(new_ids.values().cloned()).join(", "));
     }
     if unchanged > 0 {
         message += &format!("; {unchanged} unchanged ({why_not})");
+    }
+    if in_maintenance > 0 {
+        message += &format!("; {in_maintenance} still waiting for the end of maintenance");
     }
     if busy > 0 {
         message += &format!("; {busy} being delivered or transferred now, try again for those");
@@ -185,9 +190,12 @@ fn confirm_many(
     }
     let (conditions, on) = (&selection.conditions, host.unwrap_or("all hosts"));
     // Only a selection by domain can be counted without reading all messages.
-    if (Conditions { domain: None, ..conditions.clone() }) != Conditions::default() {
+    let without_count = || {
         let list = format!("`mxfleet queue list{}`", conditions.to_cli_options());
-        return confirm(false, &format!("this {verb} all mail that {list} selects on {on} {how}"));
+        confirm(false, &format!("this {verb} all mail that {list} selects on {on} {how}"))
+    };
+    if (Conditions { domain: None, ..conditions.clone() }) != Conditions::default() {
+        return without_count();
     }
     let scope = Scope { domain: conditions.domain.clone(), ..Scope::default() };
     let call = QueuesCall { host: host.map(str::to_owned), ..QueueCall::Summary(scope).into() };
@@ -196,6 +204,11 @@ fn confirm_many(
         None => (summary.messages, String::new()),
         Some(domain) => {
             let rows = summary.destinations.iter().map(|destination| &destination.row);
+            // The mail of an alias or of a subdomain is only a part of another domain's queue.
+            let name = domain_name(domain).unwrap_or_else(|_| domain.clone());
+            if rows.clone().any(|row| !row.domain.contains(&name)) {
+                return without_count();
+            }
             (rows.map(|row| row.messages as u64).sum(), format!(" to {domain}"))
         }
     };

@@ -3,42 +3,8 @@
 use std::net::IpAddr;
 
 use ipnet::IpNet;
-use mxfleet_base::smtp::address::domain_to_ascii;
-use mxfleet_base::smtp::{Address, Destination, Envelope, Recipient};
+use mxfleet_base::smtp::{Address, AddressSearch, Destination, Envelope, Recipient};
 use mxfleet_spool::Message;
-
-/// An address or a domain by which an operator selects messages.
-#[derive(Debug, Clone, PartialEq, Eq)]
-pub enum AddressPattern {
-    /// Matches the null reverse-path, written `<>`.
-    Null,
-    /// Matches one address, in any spelling.
-    Address(Address),
-    /// Matches all addresses in a domain, which is written with or without `@`.
-    Domain(String),
-}
-
-impl AddressPattern {
-    /// Parses `<>`, an address or a domain; `None` if the text is none of these.
-    pub fn parse(text: &str) -> Option<Self> {
-        match text.strip_prefix('@').unwrap_or(text) {
-            "<>" => Some(Self::Null),
-            "" => None,
-            address if address.contains('@') => Address::parse(text, true).ok().map(Self::Address),
-            domain => domain_to_ascii(domain).ok().map(|domain| Self::Domain(domain.to_string())),
-        }
-    }
-
-    /// Returns whether the pattern matches an address, or the null reverse-path if that is `None`.
-    pub fn matches(&self, address: Option<&Address>) -> bool {
-        match (self, address) {
-            (Self::Null, None) => true,
-            (Self::Address(wanted), Some(address)) => wanted.is_same_mailbox(address),
-            (Self::Domain(wanted), Some(address)) => wanted == address.domain(),
-            (Self::Null, Some(_)) | (Self::Address(_) | Self::Domain(_), None) => false,
-        }
-    }
-}
 
 /// Conditions that a queued message must all meet to be selected. The default selects everything.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
@@ -46,9 +12,12 @@ pub struct Matcher {
     /// Selects messages with a pending recipient at this destination.
     pub destination: Option<Destination>,
     /// Selects messages whose envelope sender (MAIL FROM) matches.
-    pub from: Option<AddressPattern>,
+    pub from: Option<AddressSearch>,
     /// Selects messages with a pending recipient whose address matches.
-    pub to: Option<AddressPattern>,
+    pub to: Option<AddressSearch>,
+    /// Selects messages with a pending recipient in a domain that has no destination of its own:
+    /// an alias, or a subdomain of a wildcard.
+    pub domain: Option<AddressSearch>,
     /// Selects messages that came from a client in this network.
     pub client: Option<IpNet>,
 }
@@ -57,7 +26,7 @@ impl Matcher {
     /// Returns whether there are conditions other than the destination, for which envelopes must be
     /// read from the spool.
     pub fn needs_envelope(&self) -> bool {
-        self.from.is_some() || self.to.is_some() || self.client.is_some()
+        self.from.is_some() || self.to.is_some() || self.domain.is_some() || self.client.is_some()
     }
 
     /// Returns whether the sender, the client and at least one pending recipient of `message` meet
@@ -71,7 +40,7 @@ impl Matcher {
     }
 
     pub(crate) fn includes_origin(&self, sender: Option<&Address>, client: Option<IpAddr>) -> bool {
-        self.from.as_ref().is_none_or(|from| from.matches(sender))
+        self.from.as_ref().is_none_or(|from| from.finds_address(sender))
             && self.client.is_none_or(|network| client.is_some_and(|ip| network.contains(&ip)))
     }
 
@@ -86,10 +55,12 @@ impl Matcher {
         to: &Recipient,
         destination: impl Fn() -> Destination,
     ) -> bool {
-        let is_meant = |wanted: &AddressPattern| {
-            wanted.matches(Some(&to.address)) || wanted.matches(Some(to.given_address()))
+        let is_meant = |wanted: &AddressSearch| {
+            let given = to.original.as_deref();
+            wanted.finds_address(Some(&to.address))
+                || given.is_some() && wanted.finds_address(given)
         };
-        self.to.as_ref().is_none_or(is_meant)
+        self.to.iter().chain(&self.domain).all(is_meant)
             && self.destination.as_ref().is_none_or(|it| it.includes(&destination()))
     }
 }

@@ -49,6 +49,7 @@ use mxfleet_service::probe::{Prober, Probes};
 use mxfleet_service::retention::Retention;
 use mxfleet_spool::{Queued, Recovered, Spool};
 use mxfleet_util::Clock;
+use mxfleet_web::Logo;
 use mxfleet_web::site::Site;
 
 use super::last_exit;
@@ -67,6 +68,7 @@ pub(super) struct Node {
     pub(super) admin: Arc<Admin>,
     pub(super) tls: Arc<TlsIdentity>,
     pub(super) console: ConsoleAccess,
+    pub(super) logo: Logo,
     pub(super) trace: Trace,
     pub(super) mx: MxControllers,
     pub(super) site: Site,
@@ -261,7 +263,8 @@ impl Node {
             audit: Recorder::new(cluster, name),
             drafts: Drafts::default(),
         });
-        let site = Site::new(Backend::new(Arc::clone(&admin)));
+        let logo = Logo::load(config.logo.as_ref());
+        let site = Site::new(Backend::new(Arc::clone(&admin)), logo.clone());
         Ok(Self {
             path,
             verp,
@@ -272,6 +275,7 @@ impl Node {
             blacklist,
             admin,
             tls,
+            logo,
             console: config.console.clone().map(|console| console.access).unwrap_or_default(),
             trace,
             mx,

@@ -33,6 +33,7 @@ use anyhow::Context as _;
 use build::Node;
 use listen::{Listeners, listen};
 use mxfleet_admin::backend::Backend;
+use mxfleet_admin::hosts::begin_scheduled_drains;
 use mxfleet_admin::http::metrics::{self, Sources};
 use mxfleet_admin::http::public::{self, Endpoint, Health};
 use mxfleet_base::config::{Config, Limits};
@@ -230,6 +231,7 @@ impl Node {
         workers.start_graceful("verp-keys", verp::rotate(cluster.clone()));
         workers.start_graceful("status-page", self.site.clone().run());
         workers.start_graceful("audit", self.admin.audit.clone().run());
+        workers.start("scheduled-drains", begin_scheduled_drains(Arc::clone(&self.admin)));
         workers.start_graceful("retention", self.retention.clone().run());
         workers.start("address-notifications", announcement::run(self.path.mailer.clone()));
         self.admin.health.clone().start(workers);
@@ -259,7 +261,10 @@ impl Node {
             networks.proxies.extend(&self.console.proxies);
             let console = Console::new(Backend::new(Arc::clone(&self.admin)), self.console.clone());
             let endpoint = Endpoint { listener, networks, tls };
-            workers.start_graceful("console-listener", serve_pages(endpoint, console.router()));
+            workers.start_graceful(
+                "console-listener",
+                serve_pages(endpoint, console.router(self.logo.clone())),
+            );
         }
         if let Some(listener) = listeners.metrics {
             let sources = Sources {

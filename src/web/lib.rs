@@ -14,6 +14,7 @@
 //! use mxfleet_admin::backend::Backend;
 //! use mxfleet_admin::http::public::{Endpoint, Health, serve_public};
 //! use mxfleet_base::config::{ConsoleAccess, Limits};
+//! use mxfleet_web::Logo;
 //! use mxfleet_web::console::Console;
 //! use tokio_util::sync::CancellationToken;
 //!
@@ -24,7 +25,7 @@
 //!     limits: Arc<Limits>,
 //!     stop: CancellationToken,
 //! ) {
-//!     let pages = Console::new(backend, ConsoleAccess::default()).router();
+//!     let pages = Console::new(backend, ConsoleAccess::default()).router(Logo::default());
 //!     serve_public(endpoint, pages, health, limits, stop).await;
 //! }
 //! ```
@@ -34,4 +35,4 @@ pub mod console;
 mod shared;
 pub mod site;
 
-pub use components::{interval_label, stats_gaps};
+pub use components::{Logo, interval_label, stats_gaps};

@@ -76,6 +76,12 @@ mod operations {
     mod supervision;
 }
 
+mod pages {
+    mod answers;
+    mod hosts;
+    mod search;
+}
+
 mod smtp {
     mod addresses;
     mod callout;

@@ -2,10 +2,11 @@
 
 use std::sync::Arc;
 
+use mxfleet_base::smtp::AddressSearch;
 use mxfleet_base::smtp::{AllowRule, Envelope, Quarantined};
 use mxfleet_base::system::clock::wall_us;
 use mxfleet_delivery::kept::{KeptFilter, KeptRow};
-use mxfleet_delivery::matcher::{AddressPattern, Matcher};
+use mxfleet_delivery::matcher::Matcher;
 use mxfleet_spool::{Draft, EntryId, RecipientOutcome, RecipientState};
 
 use crate::chance::{one_of, percent, wait};
@@ -46,13 +47,13 @@ pub(crate) async fn operate() {
 /// Press a button in one row of a list of kept mail, or forget its sender.
 async fn change_one(host: &'static Host, node: Arc<Node>) {
     let all = KeptFilter { is_quarantined: percent(50), ..KeptFilter::default() };
-    let rows = node.queue.kept_summary(&all).await.unwrap().first;
+    let rows = node.queue.kept_summary(&all, None).await.unwrap().first;
     if rows.is_empty() {
         return;
     }
     let row = one_of(&rows);
     let id: EntryId = row.id.parse().unwrap();
-    let to = AddressPattern::parse(&row.to).filter(|_| percent(50));
+    let to = percent(50).then(|| AddressSearch::new(&row.to, ""));
     let filter = KeptFilter { ids: vec![id], matcher: Matcher { to, ..Matcher::default() }, ..all };
     if !oracle::knows(id) {
         return;

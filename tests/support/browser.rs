@@ -130,6 +130,33 @@ impl Browser {
         eventually("the next page", TIMEOUT, || self.attempt("GET", &path, None).is_err());
     }
 
+    /// Tab to the last link or button of the page whose text is `words`, or else to the first that
+    /// begins with them. Press Enter, and wait for the next page.
+    pub fn press_enter_on(&self, words: &str) {
+        let key = |key: &str| {
+            let keys = ["keyDown", "keyUp"].map(|kind| json!({ "type": kind, "value": key }));
+            self.ask(
+                "actions",
+                &json!({ "actions": [{ "type": "key", "id": "k", "actions": keys }] }),
+            );
+        };
+        let has_focus = format!(
+            "const all = [...document.querySelectorAll('a, button')], words = {words:?};
+             const it = all.findLast(one => one.textContent == words)
+                 ?? all.find(one => one.textContent.startsWith(words));
+             if (!it) throw `no ${{words}} in ${{document.body.innerText}}`;
+             return it == document.activeElement"
+        );
+        eventually(words, TIMEOUT, || {
+            key("\u{e004}");
+            self.evaluate(&has_focus) == true
+        });
+        self.evaluate("window.isOld = true");
+        key("\u{e007}");
+        let is_loaded = "return !window.isOld && document.readyState == 'complete'";
+        eventually("the next page", TIMEOUT, || self.evaluate(is_loaded) == true);
+    }
+
     /// Type into a field.
     pub fn fill(&self, selector: &str, text: &str) {
         let element = self.find(selector);
@@ -252,8 +279,13 @@ pub fn inspect(browser: &Browser) {
     for once in ["main", "header", "footer", "h1", "html[lang]", "a.skip"] {
         assert_eq!(browser.count(once), 1, "{once} on {place}");
     }
-    let foreign = "script:not([src^='/copy.js'])";
-    for never in [foreign, "img:not([alt])", "[style]", "input:not([id], [type=hidden])"] {
+    let foreign = "script:not([src^='/page.js'])";
+    for never in [
+        foreign,
+        "img:not([alt])",
+        "[style]",
+        "input:not([id], [type=hidden], [aria-label], label *)",
+    ] {
         assert_eq!(browser.count(never), 0, "{never} on {place}");
     }
     assert_eq!(browser.complaints(), Vec::<String>::new(), "{place}");

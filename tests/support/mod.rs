@@ -21,6 +21,7 @@ pub mod message;
 pub mod network;
 pub mod node;
 pub mod opensmtpd;
+pub mod pages;
 pub mod pebble;
 pub mod postfix;
 pub mod powerdns;

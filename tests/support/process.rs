@@ -177,3 +177,12 @@ pub fn with_clock_shifted_by(by: &str) -> Vec<String> {
     let words = ["env", library, &format!("FAKETIME={by}"), "FAKETIME_DONT_FAKE_MONOTONIC=1"];
     words.map(str::to_owned).to_vec()
 }
+
+/// The prefix of a command whose wall clock is shifted by what `file` contains at any moment.
+pub fn with_clock_in(file: &Path) -> Vec<String> {
+    let mut words = with_clock_shifted_by("");
+    words.retain(|word| word != "FAKETIME=");
+    words.push(format!("FAKETIME_TIMESTAMP_FILE={}", file.display()));
+    words.push("FAKETIME_CACHE_DURATION=1".to_owned());
+    words
+}

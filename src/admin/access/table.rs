@@ -4,6 +4,7 @@
 //! the customer. The patterns of a customer's changes have no `..`, so that a new field must be
 //! allowed here too.
 
+use mxfleet_base::smtp::pasted_address;
 use mxfleet_state::settings::SettingKind;
 use mxfleet_state::{domain_of, settings};
 
@@ -108,10 +109,10 @@ pub fn rule_of(call: &Call) -> Rule {
 /// Returns the rule of a call that only pages make.
 pub fn rule_of_page(call: &PageCall) -> Rule {
     match call {
-        PageCall::Fleet => fleet(Read),
+        PageCall::Fleet | PageCall::Migration => fleet(Read),
         PageCall::Customer | PageCall::RevokeLink => own(Read, []),
         PageCall::AuditLog => fleet(Audit),
-        PageCall::Blacklist { domain } => own(Inspect, domain.clone().map(Domain)),
+        PageCall::Blacklist { domain, find: _ } => own(Inspect, domain.clone().map(Domain)),
         PageCall::Failures => heavy(own(Inspect, [])),
         PageCall::Rejected(_) => fleet(Inspect),
         PageCall::MxRecords { domain, .. } | PageCall::DnsRecords { domain } => {
@@ -193,7 +194,7 @@ fn queue_reach(QueuesCall { host, customer, call }: &QueuesCall) -> Reach {
         QueueCall::Summary(_) => true,
         QueueCall::Kept(conditions) => names_mail(conditions),
         QueueCall::Retry(selection) if selection.is_whole_queue() => customer.is_some(),
-        QueueCall::Retry(Selection { ids, conditions, all: _, allow: _ }) => {
+        QueueCall::Retry(Selection { ids, conditions, all: _, allow: _, as_listed: _ }) => {
             match (conditions.is_kept(), ids.is_empty()) {
                 (true, false) => true,
                 (true, true) if conditions.quarantined => return Reach::WithoutIds,
@@ -216,10 +217,10 @@ fn queue_reach(QueuesCall { host, customer, call }: &QueuesCall) -> Reach {
 }
 
 fn blacklist_rule(call: &BlacklistCall) -> Rule {
-    let recipient = |address: &String| [MailDomain(domain_of(address).to_owned())];
+    let recipient = |address: &String| [MailDomain(domain_of(pasted_address(address)).to_owned())];
     match call {
-        BlacklistCall::List { domain, limit: _, allowed: false, not_yet: _ } => {
-            heavy(own(Inspect, domain.clone().map(Domain)))
+        BlacklistCall::List { domain, find: _, after: _, limit: _, allowed: false, not_yet: _ } => {
+            heavy(own(Inspect, domain.clone().map(MailDomain)))
         }
         BlacklistCall::Show { address } => own(Inspect, recipient(address)),
         BlacklistCall::Remove { address } => own(Support, recipient(address)),

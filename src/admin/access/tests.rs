@@ -178,12 +178,13 @@ fn each_call_of_a_page_is_known_and_allowed_to_those_who_have_the_page() {
         PageCall::SetDomains { names: vec![domain("acme"), domain(id)], values }
     }
     type Sample = fn(&str) -> PageCall;
-    let calls: [(&str, &str, Sample); 15] = [
+    let calls: [(&str, &str, Sample); 16] = [
         ("aprs", "closed", |_| PageCall::Fleet),
+        ("aprs", "closed", |_| PageCall::Migration),
         ("aprs", "limited", |_| PageCall::Customer),
         ("a", "closed", |_| PageCall::AuditLog),
-        ("ars", "limited", |_| PageCall::Blacklist { domain: None }),
-        ("ars", "own", |id| PageCall::Blacklist { domain: Some(domain(id)) }),
+        ("ars", "limited", |_| PageCall::Blacklist { domain: None, find: None }),
+        ("ars", "own", |id| PageCall::Blacklist { domain: Some(domain(id)), find: None }),
         ("ars", "limited", |_| PageCall::Failures),
         ("ars", "closed", |id| PageCall::Rejected([format!("jane@{id}.test")].into())),
         ("aprs", "own", |id| PageCall::MxRecords { domain: domain(id), wait_max: Duration::ZERO }),

@@ -1,10 +1,9 @@
 //! Answers to calls about the blacklist.
 
-use std::sync::Arc;
-
-use mxfleet_base::smtp::Address;
+use mxfleet_base::smtp::{Address, Recipient, pasted_address};
 use mxfleet_base::system::clock::wall_time;
 use mxfleet_delivery::route::resolve;
+use mxfleet_inbound::policy::blacklisted_mailbox;
 use mxfleet_state::blacklist::{BlacklistCommand, Exemption, FrozenDomain, RejectionNote};
 use mxfleet_state::domains::address_of_key;
 use mxfleet_state::{State, domain_of};
@@ -18,38 +17,39 @@ use super::{
     AllowedRecipientRow, BlacklistCall, BlacklistEntryRow, BlacklistRow, BlacklistStats,
     BlacklistView, CalloutRow, FrozenRow, RejectionRow,
 };
+use crate::Answer;
 
 answers! {
     BlacklistCall(admin: &Admin, options: &CallOptions);
-    List { domain, limit, allowed: false, not_yet: false } => Vec<BlacklistRow> = {
-        let (state, domain) = (admin.view(), domain.as_deref().map(domain_name).transpose()?);
-        let view = BlacklistView::new(state, options, domain);
-        run_blocking(move || list(&view, limit)).await?
+    List { domain, find, after, limit, allowed: false, not_yet: false } => Vec<BlacklistRow> = {
+        let view = BlacklistView::new(admin.view(), options, domain.as_deref(), find.as_deref())?;
+        run_blocking(move || list(&view, &Page { after, limit })).await?
     };
-    List { domain, limit, allowed: false, not_yet: true } => Vec<BlacklistEntryRow> = {
-        let (state, domain) = (admin.view(), domain.as_deref().map(domain_name).transpose()?);
-        let view = BlacklistView::new(Arc::clone(&state), options, domain);
-        run_blocking(move || not_yet_listed(&view, &state, limit)).await?
+    List { domain, find, after, limit, allowed: false, not_yet: true } => Vec<BlacklistEntryRow> = {
+        let state = admin.view();
+        let view = BlacklistView::new(admin.view(), options, domain.as_deref(), find.as_deref())?;
+        run_blocking(move || not_yet_listed(&view, &state, &Page { after, limit })).await?
     };
-    List { domain, limit, allowed: true, not_yet } => Vec<AllowedRecipientRow> = {
+    List { domain, find, after, limit, allowed: true, not_yet } => Vec<AllowedRecipientRow> = {
         if not_yet {
             return Err(ApiError::invalid("ask for either --allowed or --not-yet"));
         }
-        let domain = domain.as_deref().map(domain_name).transpose()?;
-        allowed_recipients(&admin.view(), domain.as_deref(), limit)
+        let view = BlacklistView::new(admin.view(), options, domain.as_deref(), find.as_deref())?;
+        allowed_recipients(&view, &admin.view(), &Page { after, limit })
     };
-    Show { address } => BlacklistEntryRow = entry_row(&admin.view(), &recipient_key(admin, &address)?);
+    Show { address } => BlacklistEntryRow = {
+        let (state, to) = (admin.view(), recipient(admin, &address)?);
+        let is_listed = state.blacklist().is_listed(&to.key(), wall_time());
+        let mailbox = blacklisted_mailbox(&state, &to, wall_time()).filter(|_| !is_listed);
+        entry_row(&state, &mailbox.unwrap_or(to).key())
+    };
     Stats => BlacklistStats = {
         let (state, unreported) = (admin.view(), admin.blacklist.pending());
         run_blocking(move || stats(&state, unreported)).await?
     };
-    Remove { address } => Changed = {
-        let address = recipient_key(admin, &address)?;
-        check_served(&admin.view(), domain_of(&address))?;
-        admin.change(BlacklistCommand::Remove { address }, options).await?
-    };
+    Remove { address } => Changed = remove(admin, &recipient(admin, &address)?, options).await?;
     Allow { address, reason, until } => Changed = {
-        let address = recipient_key(admin, &address)?;
+        let address = recipient(admin, &address)?.key();
         check_served(&admin.view(), domain_of(&address))?;
         if until.is_some_and(|until| until <= wall_time()) {
             return Err(ApiError::invalid("--until must be a time in the future"));
@@ -57,7 +57,7 @@ answers! {
         admin.change(BlacklistCommand::Allow { address, reason, until }, options).await?
     };
     Disallow { address } => Changed =
-        admin.change(BlacklistCommand::Disallow { address: recipient_key(admin, &address)? }, options).await?;
+        admin.change(BlacklistCommand::Disallow { address: recipient(admin, &address)?.key() }, options).await?;
     Freeze { domain } => Changed = {
         let domain = domain_name(&domain)?;
         check_served(&admin.view(), &domain)?;
@@ -78,11 +78,22 @@ fn check_served(state: &State, domain: &str) -> Result<(), ApiError> {
     }
 }
 
-fn recipient_key(admin: &Admin, text: &str) -> Result<String, ApiError> {
-    let address = Address::parse(text, true);
+fn recipient(admin: &Admin, text: &str) -> Answer<Recipient> {
+    let address = Address::parse(pasted_address(text), true);
     address
-        .map(|address| resolve(&admin.view(), address).key())
+        .map(|address| resolve(&admin.view(), address))
         .map_err(|why| ApiError::invalid(format!("{}: {why}", text.escape_debug())))
+}
+
+/// Removes each entry that rejects the mail to `to`: its own, and that of its mailbox.
+async fn remove(admin: &Admin, to: &Recipient, options: &CallOptions) -> Answer<Changed> {
+    check_served(&admin.view(), to.domain_or_wildcard())?;
+    let remove = |to: &Recipient| BlacklistCommand::Remove { address: to.key() };
+    let mut changed = admin.change(remove(to), options).await?;
+    if let Some(mailbox) = blacklisted_mailbox(&admin.view(), to, wall_time()) {
+        changed.changed += admin.propose(remove(&mailbox), &options.for_next_change()).await?;
+    }
+    Ok(changed)
 }
 
 fn entry_row(state: &State, key: &str) -> BlacklistEntryRow {
@@ -130,38 +141,49 @@ pub(crate) fn last_callout(state: &State, address: &str) -> Option<CalloutRow> {
     })
 }
 
-fn allowed_recipients(
-    state: &State,
-    domain: Option<&str>,
+/// The part of a list that a call asks for.
+struct Page {
+    after: Option<String>,
     limit: usize,
+}
+
+impl Page {
+    /// Returns this page of `rows`, which begin with their keys, in the order of their addresses.
+    fn of<'a, T>(&self, rows: impl Iterator<Item = (&'a str, T)>) -> Vec<(&'a str, T)> {
+        let is_later = |key| self.after.as_ref().is_none_or(|it| *address_of_key(key) > **it);
+        let mut rows = Vec::from_iter(rows.filter(|(key, _)| is_later(key)));
+        rows.sort_by_cached_key(|(key, _)| address_of_key(key));
+        rows.truncate(self.limit);
+        rows
+    }
+}
+
+fn allowed_recipients(
+    view: &BlacklistView,
+    state: &State,
+    page: &Page,
 ) -> Vec<AllowedRecipientRow> {
-    let is_in_domain = |address: &str| domain.is_none_or(|domain| domain_of(address) == domain);
-    let allowed =
-        state.blacklist().allowed(wall_time()).filter(|(address, _)| is_in_domain(address));
-    let row = |(address, exemption): (&str, &Exemption)| AllowedRecipientRow {
-        address: address_of_key(address).into_owned(),
+    let allowed = state.blacklist().allowed(wall_time()).filter(|(key, _)| view.includes(key));
+    let row = |(key, exemption): (&str, &Exemption)| AllowedRecipientRow {
+        address: address_of_key(key).into_owned(),
         allowed: exemption.clone(),
     };
-    allowed.take(limit).map(row).collect()
+    page.of(allowed).into_iter().map(row).collect()
 }
 
-fn list(view: &BlacklistView, limit: usize) -> Vec<BlacklistRow> {
+fn list(view: &BlacklistView, page: &Page) -> Vec<BlacklistRow> {
     let listed = view.recipients().filter_map(|row| Some((row.address, row.listed_until?)));
-    let mut rows: Vec<_> = listed.collect();
-    rows.sort_unstable();
-    rows.truncate(limit);
-    let row = |(address, until): (&str, UnixTime)| BlacklistRow {
-        address: address_of_key(address).into_owned(),
+    let row = |(key, until): (&str, UnixTime)| BlacklistRow {
+        address: address_of_key(key).into_owned(),
         until: to_rfc3339(until),
     };
-    rows.into_iter().map(row).collect()
+    page.of(listed).into_iter().map(row).collect()
 }
 
-fn not_yet_listed(view: &BlacklistView, state: &State, limit: usize) -> Vec<BlacklistEntryRow> {
+fn not_yet_listed(view: &BlacklistView, state: &State, page: &Page) -> Vec<BlacklistEntryRow> {
     let unlisted = view.recipients().filter(|row| row.listed_until.is_none());
-    let mut keys = Vec::from_iter(unlisted.map(|row| row.address));
-    keys.sort_unstable();
-    keys.into_iter().take(limit).map(|key| entry_row(state, key)).collect()
+    let keys = page.of(unlisted.map(|row| (row.address, ())));
+    keys.into_iter().map(|(key, ())| entry_row(state, key)).collect()
 }
 
 fn stats(state: &State, unreported: usize) -> BlacklistStats {

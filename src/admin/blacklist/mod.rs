@@ -29,6 +29,12 @@ pub enum BlacklistCall {
         /// Only recipients in this domain
         #[arg(long)]
         domain: Option<String>,
+        /// Only recipients that this search finds: an address, a domain, or a part of one
+        #[arg(long, value_name = "TEXT")]
+        find: Option<String>,
+        /// Only recipients after this address, to get the next page
+        #[arg(long, value_name = "ADDRESS")]
+        after: Option<String>,
         /// Maximum number of recipients to show
         #[arg(long, default_value_t = DEFAULT_LIMIT)]
         #[serde(default = "limit")]

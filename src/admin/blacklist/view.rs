@@ -2,38 +2,90 @@
 
 use std::sync::Arc;
 
+use mxfleet_base::smtp::{Address, AddressSearch};
 use mxfleet_base::system::clock::wall_time;
+use mxfleet_delivery::route::resolve;
+use mxfleet_inbound::policy::blacklisted_mailbox;
 use mxfleet_state::blacklist::RejectedRecipient;
+use mxfleet_state::domains::{Domain, address_of_key};
+use mxfleet_state::settings::recipient::DELIMITER;
 use mxfleet_state::{State, domain_of};
 
 use crate::protocol::CallOptions;
+use crate::{Answer, domain_name};
 
 /// The rejected recipients of one domain, of one customer, or of all. Reading them takes time in
 /// proportion to the whole blacklist, so it belongs on a blocking thread.
 pub struct BlacklistView {
     state: Arc<State>,
     customer: Option<String>,
-    domain: Option<String>,
+    /// The row of the domain table under which the entries are stored.
+    row: Option<String>,
+    /// The search for the named domain, if that is only a subdomain of `row`.
+    subdomain: Option<AddressSearch>,
+    /// The searches of which one must find a recipient, unless there are none.
+    searches: Vec<AddressSearch>,
+}
+
+/// Returns the searches that find the entries for `text`. Mail to an alias domain is checked
+/// against the entries of its target, and mail with an extension against that of its mailbox.
+fn searches(state: &State, text: &str) -> Vec<AddressSearch> {
+    let search = |text: &str| AddressSearch::new(text, state.settings().get(DELIMITER));
+    let typed = search(text);
+    let target = |name: &str| Some(search(&format!("@{}", state.row_of(name)?.alias_of()?)));
+    let others = match &typed {
+        AddressSearch::Mailbox { .. } if let Ok(to) = Address::parse(&typed.to_string(), true) => {
+            let to = resolve(state, to);
+            let mailbox = blacklisted_mailbox(state, &to, wall_time());
+            mailbox.iter().chain([&to]).map(|to| search(to.address.as_str())).collect()
+        }
+        AddressSearch::Domain(name) => Vec::from_iter(target(name)),
+        AddressSearch::Subdomains(end) => Vec::from_iter(target(&format!("*{end}"))),
+        AddressSearch::Part(spellings) => spellings.iter().filter_map(|it| target(it)).collect(),
+        AddressSearch::Mailbox { .. } | AddressSearch::Null => Vec::new(),
+    };
+    [typed].into_iter().chain(others).collect()
 }
 
 impl BlacklistView {
     /// Creates the view for a call with `options`. A `domain` must belong to the calling customer.
-    pub(crate) fn new(state: Arc<State>, options: &CallOptions, domain: Option<String>) -> Self {
-        Self { state, customer: options.customer_or(None), domain }
+    pub(crate) fn new(
+        state: Arc<State>,
+        options: &CallOptions,
+        domain: Option<&str>,
+        find: Option<&str>,
+    ) -> Answer<Self> {
+        let domain = domain.map(domain_name).transpose()?;
+        let target = domain.as_deref().and_then(|name| state.target_of(name));
+        let subdomain = domain.as_ref().filter(|_| target.is_some_and(Domain::is_wildcard));
+        let subdomain = subdomain.map(|name| AddressSearch::new(&format!("@{name}"), ""));
+        let row = target.map(|row| row.name.clone()).or(domain);
+        let find = find.filter(|text| !text.trim().is_empty());
+        let searches = find.map(|text| searches(&state, text)).unwrap_or_default();
+        Ok(Self { state, customer: options.customer_or(None), row, subdomain, searches })
+    }
+
+    /// Returns whether the entry with `key` is in the named domain, and is found by the search.
+    pub(super) fn includes(&self, key: &str) -> bool {
+        let finds = |search: &AddressSearch| search.finds(&address_of_key(key));
+        self.row.as_ref().is_none_or(|row| domain_of(key) == row)
+            && self.subdomain.iter().all(finds)
+            && (self.searches.is_empty() || self.searches.iter().any(finds))
     }
 
     /// Returns the recipients that their server has rejected, blacklisted or not, in no particular
     /// order.
     pub fn recipients(&self) -> Box<dyn Iterator<Item = RejectedRecipient<'_>> + '_> {
         let (blacklist, now) = (self.state.blacklist(), wall_time());
-        let domains = match (&self.domain, &self.customer) {
+        let is_wanted = |row: &RejectedRecipient<'_>| self.includes(row.address);
+        let domains = match (&self.row, &self.customer) {
             (Some(domain), _) => [domain.as_str()].into(),
             (None, Some(id)) => {
                 self.state.domains().of_customer(id).map(|row| row.name.as_str()).collect()
             }
-            (None, None) => return Box::new(blacklist.rejected(now)),
+            (None, None) => return Box::new(blacklist.rejected(now).filter(is_wanted)),
         };
-        Box::new(blacklist.rejected_in(domains, now))
+        Box::new(blacklist.rejected_in(domains, now).filter(is_wanted))
     }
 
     /// Returns the ID of the customer of one of the [recipients](Self::recipients).

@@ -3,6 +3,7 @@
 use std::collections::BTreeSet;
 
 use futures_util::future::join_all;
+use mxfleet_base::system::clock::format_time;
 use mxfleet_state::State;
 use mxfleet_state::domains::Domain;
 use mxfleet_state::incidents::{Cause, Incident, IncidentCommand, MaintenanceWindow, ProblemKind};
@@ -62,9 +63,16 @@ pub(super) async fn set_maintenance(
     if window.is_some() {
         check_aliases(&admin.view(), &domains)?;
     }
+    let now = admin.now().time();
+    let old = domains.iter().filter_map(|domain| admin.view().incidents().maintenance(domain));
+    // A window that keeps its start is only prolonged or shortened.
+    let replaced =
+        old.filter(|old| window.is_some() && old.ends_at > now && old.starts_at != starts_at);
+    let replaced = BTreeSet::from_iter(replaced.map(|old| (old.starts_at, old.ends_at)));
     let command = IncidentCommand::SetMaintenance { domains: domains.clone(), window };
     let changed = admin.change(command, options).await?;
-    if window.is_none() {
+    let was_running = replaced.iter().any(|(starts_at, _)| *starts_at <= now);
+    if window.is_none() || was_running && starts_at > now {
         let state = admin.view();
         let rows = domains.iter().filter_map(|domain| state.domains().get(domain));
         let customers: BTreeSet<&str> = rows.map(|row| row.customer.as_str()).collect();
@@ -74,7 +82,11 @@ pub(super) async fn set_maintenance(
             }
         }
     }
-    Ok(changed)
+    Ok(changed.warn(replaced.into_iter().map(|(starts_at, ends_at)| {
+        let (from, to) = (format_time(starts_at), format_time(ends_at));
+        let effect = if starts_at <= now { "has ended" } else { "is canceled" };
+        format!("this replaces the maintenance from {from} to {to}, which {effect}")
+    })))
 }
 
 /// Refuses an alias without its target, because only the maintenance of the target holds its mail.

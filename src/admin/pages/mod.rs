@@ -29,7 +29,7 @@ use super::blacklist::BlacklistView;
 use super::domains::{self, DomainArgs, OwnershipRow, no_such_domain};
 use super::probe::{self, ProbeCall};
 use super::protocol::{ApiError, CallOptions, ErrorKind};
-use super::{Admin, Answer, domain_name, explain, queue};
+use super::{Admin, Answer, domain_name, explain, migrations, queue};
 
 /// A call of a page. Each variant names the type of its answer.
 #[derive(Debug, strum::IntoStaticStr)]
@@ -40,10 +40,12 @@ pub enum PageCall {
     Fleet,
     /// Returns the [`CustomerView`] of the caller's login link.
     Customer,
+    /// Returns the answer of `migration status`, which has a row for each customer.
+    Migration,
     /// Returns the [`AuditView`], with all events that this host has recorded so far.
     AuditLog,
-    /// Returns the [`BlacklistView`] of the caller, or of one domain.
-    Blacklist { domain: Option<String> },
+    /// Returns the [`BlacklistView`] of the caller, or of one domain, for the search `find`.
+    Blacklist { domain: Option<String>, find: Option<String> },
     /// Returns the calling customer's failures on each host, as a
     /// `FromHosts<Vec<(String, Suppressed)>>`.
     Failures,
@@ -125,13 +127,13 @@ pub(super) async fn answer(
                 view.ok_or_else(|| ApiError::new("the link has expired", ErrorKind::Unauthorized))?,
             )
         }
+        PageCall::Migration => Box::new(migrations::status(admin).await?),
         PageCall::AuditLog => {
             admin.audit.flush().await;
             Box::new(AuditView(admin.view()))
         }
-        PageCall::Blacklist { domain } => {
-            let domain = domain.as_deref().map(domain_name).transpose()?;
-            Box::new(BlacklistView::new(state, options, domain))
+        PageCall::Blacklist { domain, find } => {
+            Box::new(BlacklistView::new(state, options, domain.as_deref(), find.as_deref())?)
         }
         PageCall::Failures => {
             let customer = options.customer.as_ref().ok_or_else(only_links)?;

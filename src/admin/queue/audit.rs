@@ -19,7 +19,7 @@ pub(super) fn command_line(call: &QueueCall, host: Option<&str>) -> Option<Strin
         QueueCall::Delete(selection) => ("delete", selection),
         QueueCall::Bounce(selection) => ("bounce", selection),
     };
-    let Selection { ids, conditions, all, allow } = selection;
+    let Selection { ids, conditions, all, allow, as_listed } = selection;
     let mut text = format!("queue {verb}");
     ids.iter().take(IDS_MAX).for_each(|id| text += &format!(" {id}"));
     if ids.len() > IDS_MAX {
@@ -32,6 +32,9 @@ pub(super) fn command_line(call: &QueueCall, host: Option<&str>) -> Option<Strin
     }
     if *allow {
         text += " --allow";
+    }
+    if *as_listed {
+        text += " --as-listed";
     }
     Some(text)
 }

@@ -6,6 +6,7 @@ use mxfleet_base::smtp::Destination;
 use mxfleet_cluster::Topic;
 use mxfleet_delivery::queue::{DestinationState, DestinationView};
 use mxfleet_delivery::worker::QueueManager;
+use mxfleet_delivery::worker::Retried;
 use mxfleet_fleet::peers::{NodeAnswer, QueryHandler};
 use mxfleet_reports::trace::{Failure, FailureQuery, Trace};
 use mxfleet_state::{HostId, OwnerId, State};
@@ -28,8 +29,11 @@ const NEWEST_FAILURES_MAX: usize = 10;
 /// delivers at its next regular attempt.
 pub(crate) async fn retry_customer(admin: &Admin, customer: &str) -> FromHosts<QueueChanged> {
     let FromHosts { result, problems } = ask(admin, customer, true).await;
-    let changed = result.iter().map(|(_, mail)| mail.messages as u64).sum();
-    FromHosts { result: QueueChanged { changed, ..QueueChanged::default() }, problems }
+    let mut counts = QueueChanged::default();
+    for (_, MailSummary { messages: due, held, in_maintenance, .. }) in result {
+        counts.add(Retried { due, held, in_maintenance }.into());
+    }
+    FromHosts { result: counts, problems }
 }
 
 /// Returns the mail of `customer` that has failed without a bounce, by the name of each host.
@@ -70,11 +74,16 @@ pub struct SummaryQuery {
 /// A customer's queued and failed mail on one host.
 #[derive(Debug, Default, Serialize, Deserialize)]
 pub struct MailSummary {
-    /// The number of queued messages.
+    /// The number of queued messages, or of those that a retry has made due.
     messages: usize,
     oldest_seconds: Option<u64>,
     waiting: Vec<Waiting>,
     suppressed: Suppressed,
+    /// The numbers of messages that go on waiting after a retry.
+    #[serde(default)]
+    held: usize,
+    #[serde(default)]
+    in_maintenance: usize,
 }
 
 /// The queued mail of one destination, as the pages of cluster version 18 ask for it.
@@ -129,11 +138,15 @@ impl CustomerMailHandler {
         }
         if query.deliver {
             let actor = format!("customer {customer}");
-            let retry = |(name, _): &(&str, _)| {
-                self.queue.retry_destination(&Destination::for_domain(&state, name), &actor).0
-            };
-            let messages = domains.iter().map(retry).sum();
-            return Ok(MailSummary { messages, ..MailSummary::default() });
+            let mut summary = MailSummary::default();
+            for (name, _) in domains {
+                let one =
+                    self.queue.retry_destination(&Destination::for_domain(&state, name), &actor);
+                summary.messages += one.due;
+                summary.held += one.held;
+                summary.in_maintenance += one.in_maintenance;
+            }
+            return Ok(summary);
         }
         let own = self.queue.destinations(|to| to.row(&state).is_some_and(|it| it.owner == *owner));
         let messages = own.iter().map(|view| view.messages).sum();

@@ -98,9 +98,9 @@ async fn change(hosts: &FleetQueues<'_>, mut call: QueueCall) -> Answer<FromHost
     let selection = call.selection().map(|selection| selection.clone()).unwrap_or_default();
     match call {
         QueueCall::Retry(_) | QueueCall::Delete(_) if selection.conditions.is_kept() => {
-            drop(selection.kept_filter()?)
+            drop(selection.kept_filter(&hosts.admin.view())?)
         }
-        _ => drop(selection.messages()?),
+        _ => drop(selection.messages(&hosts.admin.view())?),
     }
     let command = audit::command_line(&call, hosts.host.as_deref());
     let changes = match selection.ids.is_empty() {

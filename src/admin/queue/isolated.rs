@@ -46,7 +46,7 @@ pub(super) async fn end_wait(
     copies: &Copies,
     selection: &Selection,
 ) -> Answer<()> {
-    let ids = match selection.messages()? {
+    let ids = match selection.messages(&queue.state())? {
         ParsedSelection::Ids(ids) => ids,
         ParsedSelection::Matching(matcher) => {
             matching_ids(queue, copies, &matcher, None, usize::MAX).await?

@@ -3,7 +3,6 @@
 use std::collections::{BTreeMap, HashSet};
 
 use futures_util::future::join_all;
-use mxfleet_base::smtp::Address;
 use mxfleet_base::system::clock::{format_exact_time, wall_time};
 use mxfleet_delivery::kept::KeptFilter;
 use mxfleet_delivery::queue::EntryView;
@@ -14,7 +13,7 @@ use mxfleet_spool::EntryId;
 use mxfleet_state::{State, settings};
 use mxfleet_util::UnixTime;
 
-use super::{Conditions, QueueChanged, Selection, parse_queue_id};
+use super::{Conditions, QueueChanged, Reading, Selection, parse_queue_id};
 use crate::Answer;
 use crate::protocol::ApiError;
 use crate::trace::FleetTrace;
@@ -29,7 +28,10 @@ pub(super) async fn list(
     limit: usize,
 ) -> Answer<Vec<EntryView>> {
     let (after, mut entries) = (after.map(parse_queue_id).transpose()?, Vec::new());
-    let mut ids = queue.kept_ids(&conditions.kept_filter()?).await?.into_iter();
+    let mut ids = queue
+        .kept_ids(&conditions.kept_filter(&queue.state(), Reading::Search)?)
+        .await?
+        .into_iter();
     while entries.len() < limit
         && let Some(id) = ids.find(|id| Some(id.public()) > after)
     {
@@ -48,7 +50,7 @@ pub(super) async fn requeue(
     actor: &str,
 ) -> Answer<QueueChanged> {
     require_choice(selection, &Conditions::quarantine())?;
-    let filter = &selection.kept_filter()?;
+    let filter = &selection.kept_filter(&queue.state())?;
     let requeue = |id| async move {
         if selection.allow {
             queue.allow_sender(id, filter, actor).await?;
@@ -66,7 +68,7 @@ pub(super) async fn delete(
 ) -> Answer<QueueChanged> {
     require_choice(selection, &Conditions::kept())?;
     require_choice(selection, &Conditions::quarantine())?;
-    let filter = &selection.kept_filter()?;
+    let filter = &selection.kept_filter(&queue.state())?;
     let delete =
         |id| async move { queue.discard(id, filter, actor).await.map(|()| Change::Deleted) };
     change(queue, copies, filter, delete).await
@@ -147,15 +149,13 @@ pub(super) fn why_no_longer_kept(
     have_all_answered: bool,
 ) -> Option<String> {
     let conditions = conditions.cloned().unwrap_or_else(Conditions::kept);
-    let to = conditions.matcher().ok()?.to;
+    let to = conditions.matcher(state, Reading::Search).ok()?.to;
     // The trace cannot tell whether kept mail has merely failed one of the other conditions.
     let others = Conditions { to: None, owner: None, ..conditions };
     if others != Conditions::kept() && others != Conditions::quarantine() {
         return None;
     }
-    let is_meant = |address: &str| {
-        to.as_ref().is_none_or(|to| to.matches(Address::parse(address, true).ok().as_ref()))
-    };
+    let is_meant = |address: &str| to.as_ref().is_none_or(|to| to.finds(address));
     // After a transfer, the failure and the end are in the traces of different hosts.
     let mut attempts = BTreeMap::<&str, Vec<_>>::new();
     for to in trace.histories.iter().flat_map(|host| &host.row.history.recipients) {

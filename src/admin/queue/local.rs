@@ -11,6 +11,7 @@ use mxfleet_spool::EntryId;
 use super::super::Answer;
 use super::super::answer::answers;
 use super::super::protocol::{ApiError, ErrorKind};
+use super::Reading;
 use super::{
     ParsedSelection, QueueCall, QueueChanged, Scope, Selection, isolated, kept, parse_destination,
     parse_queue_id,
@@ -35,7 +36,10 @@ enum Operation {
 answers! {
     QueueCall(queue: &QueueManager, copies: &Copies, actor: &str);
     Summary(scope) => QueueSummary = summary(queue, &scope, usize::MAX).await?.0;
-    Kept(conditions) => KeptSummary = queue.kept_summary(&conditions.kept_filter()?).await?;
+    Kept(conditions) => KeptSummary = {
+        let filter = conditions.kept_filter(&queue.state(), Reading::Search)?;
+        queue.kept_summary(&filter, conditions.kept_page()?).await?
+    };
     List { conditions, after, limit } if conditions.is_kept() => Vec<EntryView> =
         kept::list(queue, &conditions, after.as_deref(), limit.min(LIST_MAX)).await?;
     Retry(selection) if selection.conditions.is_kept() => QueueChanged =
@@ -44,7 +48,7 @@ answers! {
         kept::delete(queue, copies, &selection, actor).await?;
     Text { id, position } => TextPart = queue.text(parse_queue_id(&id)?, position).await?;
     List { conditions, after, limit } => Vec<EntryView> = {
-        let matcher = conditions.queued_matcher()?;
+        let matcher = conditions.queued_matcher(&queue.state(), Reading::Search)?;
         let after = after.as_deref().map(parse_queue_id).transpose()?;
         let limit = limit.min(LIST_MAX);
         let mut entries = queue.list(&matcher, after, limit).await?;
@@ -78,11 +82,12 @@ pub(super) async fn summary(
 ) -> Answer<(QueueSummary, usize)> {
     let (state, domain) =
         (queue.state(), scope.domain.as_deref().map(parse_destination).transpose()?);
+    let target = domain.as_ref().and_then(|name| state.target_of(name.relayed_domain()?));
     let is_wanted = |to: &Destination| {
         let row = || to.row(&state);
         let is_named = |name: &Destination| {
             to.with_owner(None) == name.with_owner(None)
-                || row().is_some_and(|row| name.relayed_domain() == Some(&row.name))
+                || row().is_some_and(|row| Some(&row.name) == target.map(|target| &target.name))
         };
         domain.as_ref().is_none_or(is_named)
             && scope.customer.as_ref().is_none_or(|id| row().is_some_and(|row| row.customer == *id))
@@ -114,18 +119,17 @@ async fn retry(
     selection: &Selection,
     actor: &str,
 ) -> Result<QueueChanged, ApiError> {
-    let (due, held) = match selection.messages()? {
+    match selection.messages(&queue.state())? {
         ParsedSelection::Matching(matcher) if !matcher.needs_envelope() => {
-            match matcher.destination {
+            Ok(QueueChanged::from(match matcher.destination {
                 None => queue.retry_all(actor),
                 Some(destination) => queue.retry_destination(&destination, actor),
-            }
+            }))
         }
         ParsedSelection::Matching(_) | ParsedSelection::Ids(_) => {
-            return change(queue, selection, Operation::Retry, actor, &mut Vec::new()).await;
+            change(queue, selection, Operation::Retry, actor, &mut Vec::new()).await
         }
-    };
-    Ok(QueueChanged { changed: due as u64, unchanged: held as u64, ..QueueChanged::default() })
+    }
 }
 
 /// Applies `operation` to the selected messages, and adds those that are now in the requested state
@@ -138,10 +142,10 @@ async fn change(
     done: &mut Vec<EntryId>,
 ) -> Result<QueueChanged, ApiError> {
     let mut counts = QueueChanged::default();
-    let (ids, matcher) = match selection.messages()? {
+    let (ids, matcher) = match selection.messages(&queue.state())? {
         ParsedSelection::Ids(ids) => {
             for id in ids {
-                counts.count(change_one(queue, id, &Matcher::default(), operation, actor).await?);
+                counts.add(change_one(queue, id, &Matcher::default(), operation, actor).await?);
                 done.push(id);
             }
             return Ok(counts);
@@ -159,8 +163,8 @@ async fn change(
             continue;
         }
         match change_one(queue, id, &matcher, operation, actor).await {
-            Ok(has_changed) => {
-                counts.count(has_changed);
+            Ok(one) => {
+                counts.add(one);
                 done.push(id);
             }
             Err(OperateError::Running(_) | OperateError::InTransfer(_)) => counts.busy += 1,
@@ -177,14 +181,16 @@ async fn change_one(
     meant: &Matcher,
     operation: Operation,
     actor: &str,
-) -> Result<bool, OperateError> {
-    match operation {
-        Operation::Retry => queue.retry(id, actor).await,
-        Operation::Hold => queue.hold(id, actor).await,
-        Operation::Release => queue.release(id, actor).await,
-        Operation::Delete => queue.delete(id, meant, actor).await.map(|()| true),
-        Operation::Bounce => queue.bounce(id, meant, actor).await.map(|()| true),
-    }
+) -> Result<QueueChanged, OperateError> {
+    let mut counts = QueueChanged::default();
+    counts.count(match operation {
+        Operation::Retry => return Ok(queue.retry(id, actor).await?.into()),
+        Operation::Hold => queue.hold(id, actor).await?,
+        Operation::Release => queue.release(id, actor).await?,
+        Operation::Delete => queue.delete(id, meant, actor).await.map(|()| true)?,
+        Operation::Bounce => queue.bounce(id, meant, actor).await.map(|()| true)?,
+    });
+    Ok(counts)
 }
 
 impl From<OperateError> for ApiError {

@@ -10,10 +10,10 @@ mod handler;
 mod isolated;
 mod kept;
 pub(super) mod local;
+mod selection;
 mod summary;
 
 use std::collections::{BTreeMap, BTreeSet};
-use std::net::IpAddr;
 
 use clap::{Arg, ArgGroup, Args, Subcommand};
 pub use customer::{CustomerMailHandler, Suppressed};
@@ -21,25 +21,16 @@ pub(super) use customer::{failures_of_customer, retry_customer};
 pub use fleet::HostQueue;
 pub(super) use fleet::queue_of_host;
 pub use handler::{QueueAnswer, QueueHandler, QueueQuery, etrn_forwarder};
-use ipnet::IpNet;
-use mxfleet_base::smtp::Destination;
-use mxfleet_delivery::kept::KeptFilter;
-use mxfleet_delivery::matcher::{AddressPattern, Matcher};
-use mxfleet_spool::EntryId;
-use mxfleet_state::OwnerId;
-use mxfleet_util::{UnixTime, is_unused};
+use mxfleet_delivery::worker::Retried;
+use mxfleet_util::is_unused;
 use schemars::JsonSchema;
-use serde::{Deserialize, Deserializer, Serialize};
+pub use selection::{Conditions, Selection};
+use selection::{ParsedSelection, Reading, parse_destination, parse_queue_id};
+use serde::{Deserialize, Serialize};
 pub use summary::{QueuesSummary, WholeQueues};
-
-use super::protocol::ApiError;
-use super::{domain_name, time};
 
 /// The number of messages that a list returns if the call sets no limit.
 const DEFAULT_LIST_LIMIT: usize = 100;
-
-/// The command-line options that select messages by a condition instead of by queue ID.
-const CONDITION_ARGS: [&str; 6] = ["domain", "from", "to", "client", "since", "not_bounced"];
 
 fn limit() -> usize {
     DEFAULT_LIST_LIMIT
@@ -75,6 +66,7 @@ pub enum QueueCall {
     /// Show queued mail by destination, with the last reply of each server
     Summary(Scope),
     /// List queued messages, oldest first
+    #[command(after_help = "--from and --to search as in `mxfleet trace`: also by a part.")]
     List {
         /// The messages
         #[command(flatten)]
@@ -147,7 +139,7 @@ fn selection_arg_group() -> ArgGroup {
 
 /// Hides the options for kept mail in the help of a command that refuses them.
 fn only_queued(arg: Arg) -> Arg {
-    let for_kept = ["failed", "quarantined", "since", "not_bounced", "allow"];
+    let for_kept = ["failed", "quarantined", "since", "until", "subject", "not_bounced", "allow"];
     let is_for_kept = for_kept.contains(&arg.get_id().as_str());
     arg.hide(is_for_kept)
 }
@@ -191,172 +183,6 @@ impl QueueCall {
     }
 }
 
-/// Conditions for messages, which must all hold.
-#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema, Args)]
-pub struct Conditions {
-    /// Only messages to this domain; `delete` and `bounce` leave their other recipients queued
-    #[arg(long)]
-    pub domain: Option<String>,
-    /// Only messages from this address or domain in MAIL FROM; `<>` selects bounces
-    #[arg(long, value_name = "ADDRESS")]
-    pub from: Option<String>,
-    /// Only messages that wait for this recipient; `delete` and `bounce` leave their other
-    /// recipients queued
-    #[arg(long, value_name = "ADDRESS")]
-    pub to: Option<String>,
-    /// Only messages that were received from this IP address or network
-    #[arg(long, value_name = "NETWORK")]
-    pub client: Option<String>,
-    /// Instead of queued mail: mail that has failed, and is kept for queue.keep_failed
-    #[arg(long, group = "kept")]
-    #[serde(default)]
-    pub failed: bool,
-    /// Instead of queued mail: mail that a filter or a rule has rejected after its text. --from then
-    /// also matches the From field
-    #[arg(long, group = "kept")]
-    #[serde(default)]
-    pub quarantined: bool,
-    /// With --failed or --quarantined: only mail that failed or was rejected at or after this time:
-    /// `today`, `yesterday`, `2h` (2 hours ago), a date, or a date and time
-    #[arg(long, value_name = "TIME", requires = "kept", value_parser = time::parse_past)]
-    pub since: Option<UnixTime>,
-    /// With `failed` or `quarantined`: only mail that was accepted for this owner
-    #[arg(skip)]
-    pub owner: Option<OwnerId>,
-    /// With --failed: only mail whose sender got no bounce
-    #[arg(long, requires = "failed")]
-    #[serde(default, skip_serializing_if = "is_unused::<19, _>")]
-    pub not_bounced: bool,
-}
-
-impl Conditions {
-    /// Creates conditions that select the queued messages to `domain`.
-    pub fn domain(domain: String) -> Self {
-        Self { domain: Some(domain), ..Self::default() }
-    }
-
-    /// Creates conditions that select all mail that has failed and is kept.
-    pub fn kept() -> Self {
-        Self { failed: true, ..Self::default() }
-    }
-
-    /// Creates conditions that select all mail in the quarantine.
-    pub fn quarantine() -> Self {
-        Self { quarantined: true, ..Self::default() }
-    }
-
-    pub(super) fn is_kept(&self) -> bool {
-        self.failed || self.quarantined
-    }
-
-    /// Formats the conditions as command-line options, each preceded by a space.
-    pub fn to_cli_options(&self) -> String {
-        let Self { domain, from, to, client, failed, quarantined, since, not_bounced, owner: _ } =
-            self;
-        let since = &since.map(time::to_rfc3339);
-        let all =
-            [("domain", domain), ("from", from), ("to", to), ("client", client), ("since", since)];
-        let option = |(name, value): (&str, &Option<String>)| {
-            let value = value.as_ref()?;
-            // As a word of its own, such a value would be taken for an option.
-            let separator = if value.starts_with('-') { '=' } else { ' ' };
-            Some(format!(" --{name}{separator}{}", mxfleet_state::shell_quote(value)))
-        };
-        let flags =
-            [("failed", failed), ("quarantined", quarantined), ("not-bounced", not_bounced)];
-        let flags = flags.into_iter().filter(|(_, is_set)| **is_set);
-        flags
-            .map(|(name, _)| format!(" --{name}"))
-            .chain(all.into_iter().filter_map(option))
-            .collect()
-    }
-
-    /// Converts the conditions into a matcher for queued mail. Conditions that apply only to kept
-    /// mail are rejected.
-    fn queued_matcher(&self) -> Result<Matcher, ApiError> {
-        if self.is_kept() || self.since.is_some() || self.not_bounced || self.owner.is_some() {
-            return Err(ApiError::invalid(
-                "only `list`, `retry` and `delete` select kept mail, with --failed or --quarantined",
-            ));
-        }
-        self.matcher()
-    }
-
-    fn kept_filter(&self) -> Result<KeptFilter, ApiError> {
-        Ok(KeptFilter {
-            is_quarantined: self.quarantined,
-            ids: Vec::new(),
-            matcher: self.matcher()?,
-            owner: self.owner,
-            since: self.since,
-            is_not_bounced: self.not_bounced,
-        })
-    }
-
-    fn matcher(&self) -> Result<Matcher, ApiError> {
-        let invalid =
-            |text: &str, what| ApiError::invalid(format!("{} is not {what}", text.escape_debug()));
-        let address = |text| {
-            AddressPattern::parse(text).ok_or_else(|| invalid(text, "a mail address or a domain"))
-        };
-        let network = |text: &str| {
-            let parsed = text.parse().or_else(|_| text.parse::<IpAddr>().map(IpNet::from));
-            parsed.map_err(|_| invalid(text, "an IP address or a network"))
-        };
-        Ok(Matcher {
-            destination: self.domain.as_deref().map(parse_destination).transpose()?,
-            from: self.from.as_deref().map(address).transpose()?,
-            to: self.to.as_deref().map(address).transpose()?,
-            client: self.client.as_deref().map(network).transpose()?,
-        })
-    }
-}
-
-/// Messages: by their IDs, by conditions, or all.
-#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema, Args)]
-#[command(group = selection_arg_group().args(["failed", "quarantined"]))]
-pub struct Selection {
-    /// Queue IDs
-    #[arg(value_name = "ID", conflicts_with = "all", conflicts_with_all = CONDITION_ARGS)]
-    #[serde(rename = "id", default, deserialize_with = "one_or_several")]
-    #[schemars(extend("type" = ["array", "string", "null"]))]
-    pub ids: Vec<String>,
-    /// The conditions.
-    #[command(flatten)]
-    #[serde(flatten)]
-    pub conditions: Conditions,
-    /// All messages
-    #[arg(long, conflicts_with_all = CONDITION_ARGS)]
-    #[serde(default, deserialize_with = "is_set")]
-    pub all: bool,
-    /// With --quarantined and queue IDs: also add a rule that allows each sender to the domains of
-    /// the recipients
-    #[arg(long, requires_all = ["quarantined", "ids"])]
-    #[serde(default)]
-    pub allow: bool,
-}
-
-/// Deserializes a list of queue IDs. A single string, as in `"id": "0dcS3dZg2R001"`, is read as a
-/// list of one.
-fn one_or_several<'de, D: Deserializer<'de>>(deserializer: D) -> Result<Vec<String>, D::Error> {
-    #[derive(Deserialize)]
-    #[serde(untagged)]
-    enum Ids {
-        One(String),
-        Several(Vec<String>),
-    }
-    Ok(match Option::<Ids>::deserialize(deserializer)? {
-        None => Vec::new(),
-        Some(Ids::One(id)) => vec![id],
-        Some(Ids::Several(ids)) => ids,
-    })
-}
-
-/// Deserializes a flag for which `null` means the same as leaving it out.
-fn is_set<'de, D: Deserializer<'de>>(deserializer: D) -> Result<bool, D::Error> {
-    Ok(Option::<bool>::deserialize(deserializer)?.unwrap_or(false))
-}
-
 /// The combined answer of several hosts.
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize, JsonSchema)]
 #[schemars(rename = "{T}FromHosts")]
@@ -386,6 +212,16 @@ pub struct QueueChanged {
     /// selection by conditions, each host names the first 100.
     #[serde(default, skip_serializing_if = "is_unused::<19, _>")]
     pub new_ids: BTreeMap<String, String>,
+    /// The number of retried messages that go on waiting, because their server is in maintenance.
+    #[serde(default, skip_serializing_if = "is_unused::<19, _>")]
+    pub in_maintenance: u64,
+}
+
+impl From<Retried> for QueueChanged {
+    fn from(Retried { due, held, in_maintenance }: Retried) -> Self {
+        let [changed, unchanged, in_maintenance] = [due, held, in_maintenance].map(|n| n as u64);
+        Self { changed, unchanged, in_maintenance, ..Self::default() }
+    }
 }
 
 impl QueueChanged {
@@ -396,81 +232,13 @@ impl QueueChanged {
         }
     }
 
-    fn add(&mut self, other: Self) {
+    /// Adds the counts of another change.
+    pub fn add(&mut self, other: Self) {
         self.changed += other.changed;
         self.unchanged += other.unchanged;
         self.busy += other.busy;
+        self.in_maintenance += other.in_maintenance;
         self.unconfirmed += other.unconfirmed;
         self.new_ids.extend(other.new_ids);
-    }
-}
-
-/// A [`Selection`] of queued messages after validation: either conditions or queue IDs.
-enum ParsedSelection {
-    Matching(Matcher),
-    Ids(Vec<EntryId>),
-}
-
-impl Selection {
-    /// Returns whether this selects queued mail, and no part of it.
-    pub(super) fn is_whole_queue(&self) -> bool {
-        *self == Self { all: self.all, ..Self::default() }
-    }
-
-    fn kept_filter(&self) -> Result<KeptFilter, ApiError> {
-        let ids = self.ids.iter().map(|id| parse_queue_id(id)).collect::<Result<_, _>>()?;
-        if self.allow && (self.ids.is_empty() || !self.conditions.quarantined) {
-            return Err(ApiError::invalid("--allow needs --quarantined and queue IDs"));
-        }
-        Ok(KeptFilter { ids, ..self.conditions.kept_filter()? })
-    }
-
-    fn messages(&self) -> Result<ParsedSelection, ApiError> {
-        let matcher = self.conditions.queued_matcher()?;
-        match (self.ids.as_slice(), self.conditions != Conditions::default(), self.all) {
-            ([], true, false) | ([], false, true) => Ok(ParsedSelection::Matching(matcher)),
-            ([_, ..], false, false) => {
-                let ids = self.ids.iter().map(|id| parse_queue_id(id));
-                Ok(ParsedSelection::Ids(ids.collect::<Result<_, _>>()?))
-            }
-            _ => Err(ApiError::invalid("select messages by queue ID, by conditions, or all")),
-        }
-    }
-}
-
-fn parse_queue_id(text: &str) -> Result<EntryId, ApiError> {
-    text.parse()
-        .map_err(|_| ApiError::invalid(format!("{} is not a queue ID", text.escape_debug())))
-}
-
-/// Parses a destination in the form in which `queue summary` shows it.
-fn parse_destination(text: &str) -> Result<Destination, ApiError> {
-    Ok(match Destination::from(text) {
-        Destination::Relayed(domain, owner) => {
-            Destination::Relayed(domain_name(&domain)?.into(), owner)
-        }
-        Destination::Generated(domain, owner) => {
-            Destination::Generated(domain_name(&domain)?.into(), owner)
-        }
-        other @ Destination::Subdomain(..) => other,
-    })
-}
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-
-    #[test]
-    fn a_shell_reads_printed_conditions_as_they_are() {
-        let (from, to) = (Some("-a@b.test".to_owned()), Some("o'`x`&@b.test".to_owned()));
-        let options = Conditions { from, to, ..Conditions::kept() }.to_cli_options();
-        assert_eq!(options, r" --failed --from=-a@b.test --to 'o'\''`x`&@b.test'");
-    }
-
-    #[test]
-    fn a_flag_that_is_null_selects_nothing() {
-        let messages = |json| serde_json::from_str::<Selection>(json).unwrap().messages();
-        assert!(messages(r#"{"all": null}"#).is_err());
-        assert!(messages(r#"{"all": true}"#).is_ok());
     }
 }

@@ -10,6 +10,7 @@ use mxfleet_reports::trace::{
     Filter, MessageHistory, SearchResult, Trace, TraceRow, TraceStatus, stored_address,
 };
 use mxfleet_spool::EntryId;
+use mxfleet_state::settings::recipient::DELIMITER;
 use mxfleet_state::{HostId, OwnerId};
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
@@ -106,7 +107,8 @@ impl QueryHandler for TraceHandler {
         let TraceQuery { customer, origin, subject } = query;
         match subject {
             Subject::Search(filter) => {
-                let filter = Filter { owner: customer, ..filter };
+                let delimiters = self.cluster.view().settings().get(DELIMITER).to_owned();
+                let filter = Filter { owner: customer, delimiters, ..filter };
                 let mut found = self.search(origin, customer, filter.clone()).await?;
                 // Search again if a message is neither finished nor queued: its delivery may have
                 // ended between the search and the check of the queue.

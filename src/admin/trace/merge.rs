@@ -3,6 +3,7 @@
 use std::cmp::Reverse;
 use std::collections::HashMap;
 
+use mxfleet_base::smtp::AddressSearch;
 use mxfleet_fleet::peers::NodeAnswer;
 use mxfleet_reports::trace::{CountedOnly, TraceRow, TraceStatus, portable_address};
 
@@ -47,7 +48,7 @@ pub(super) fn merge(
         let first_us = row.history.first_attempt_us();
         (row.accepted_by.as_ref() != Some(host), first_us.is_none(), first_us)
     });
-    let from = call.from.as_deref().map(super::strip_angle_brackets);
+    let from = call.from.as_deref().map(|text| AddressSearch::new(text, "").to_string());
     fleet.rows = dedup_newest_first(fleet.rows, from.as_deref());
     let is_lost = |found: &OnHost<TraceRow>| !found.row.status.is_final() && !found.row.is_queued;
     if !call.status.is_empty() {

@@ -12,6 +12,7 @@ use std::net::IpAddr;
 use clap::Args;
 pub use gaps::Gap;
 pub use handler::{KnownMessage, NextAttempt, Subject, TraceAnswer, TraceHandler, TraceQuery};
+use mxfleet_base::smtp::AddressSearch;
 use mxfleet_fleet::peers::{QUERY_TIMEOUT, QueryAll};
 use mxfleet_reports::trace::{CountedOnly, Filter, TraceRow, TraceStatus};
 use mxfleet_spool::EntryId;
@@ -203,13 +204,6 @@ pub fn is_queue_id(text: &str) -> bool {
     text.parse::<EntryId>().is_ok()
 }
 
-/// Returns an address without the angle brackets that it has in a header or log line.
-fn strip_angle_brackets(text: &str) -> String {
-    let text = text.trim();
-    let inner = text.strip_prefix('<').and_then(|text| text.strip_suffix('>'));
-    inner.unwrap_or(text).to_owned()
-}
-
 fn parse_query(call: &TraceCall, limit: usize) -> Result<Subject, ApiError> {
     if let Some(id) = &call.id {
         let id = id.parse().map_err(|_| {
@@ -239,15 +233,12 @@ fn parse_query(call: &TraceCall, limit: usize) -> Result<Subject, ApiError> {
     let mut status = call.status.clone();
     status.sort_unstable_by_key(|outcome| outcome.as_str());
     status.dedup();
+    let search =
+        |text: &Option<String>| text.as_ref().map(|text| AddressSearch::new(text, "").to_string());
     let filter = Filter {
-        from: call.from.as_deref().map(strip_angle_brackets),
-        // A wildcard such as `*.acme.test` becomes a search for addresses that contain
-        // `.acme.test`.
-        to: call
-            .to
-            .as_deref()
-            .map(strip_angle_brackets)
-            .map(|to| to.strip_prefix("*.").map_or(to.clone(), |rest| format!(".{rest}"))),
+        from: search(&call.from),
+        to: search(&call.to),
+        delimiters: String::new(),
         owner: None,
         message_id: call.message_id.clone(),
         client: call.client,

@@ -12,6 +12,23 @@ use super::{
 };
 use crate::smtp::address::domain_to_ascii;
 
+const SECTIONS: &[&str] = &[
+    "node",
+    "smtp",
+    "admin",
+    "cluster",
+    "http",
+    "console",
+    "metrics",
+    "dns",
+    "delivery",
+    "smarthost",
+    "notifications",
+    "pages",
+    "log",
+    "limits",
+];
+
 const NODE_NAME_BYTES_MAX: usize = 63;
 
 /// The default of `console.identity_secret_file`.
@@ -35,21 +52,7 @@ pub fn check(text: &str) -> Result<Config, Vec<Problem>> {
 
 fn read(source: &TomlReader<'_>) -> Option<Config> {
     let root = source.root();
-    root.allow_only(&[
-        "node",
-        "smtp",
-        "admin",
-        "cluster",
-        "http",
-        "console",
-        "metrics",
-        "dns",
-        "delivery",
-        "smarthost",
-        "notifications",
-        "log",
-        "limits",
-    ]);
+    root.allow_only(SECTIONS);
     let limits = Limits::read(&root.section("limits"));
     let smtp = read_smtp(&root.section("smtp"));
     let (http, http_proxies) = read_http(&root.section("http"));
@@ -62,9 +65,8 @@ fn read(source: &TomlReader<'_>) -> Option<Config> {
     let dns_servers = dns.texts("servers", name_server).unwrap_or_default();
     let delivery = read_delivery(&root.section("delivery"));
     let smarthost = read_smarthost(&root.section("smarthost"));
-    let notifications = root.section("notifications");
-    notifications.allow_only(&["template_dir"]);
-    let template_dir = notifications.text("template_dir", path);
+    let template_dir = read_only_key(&root.section("notifications"), "template_dir", path);
+    let logo = read_only_key(&root.section("pages"), "logo_file", logo_file);
     let log = read_log(&root.section("log"));
     let node = read_node(&root.section("node"));
     let admin = root.section("admin");
@@ -100,6 +102,7 @@ fn read(source: &TomlReader<'_>) -> Option<Config> {
         delivery,
         smarthost,
         template_dir,
+        logo,
         log,
         limits,
     })
@@ -318,6 +321,26 @@ fn host_name(text: &str) -> Result<String, String> {
 
 fn path(text: &str) -> Result<PathBuf, String> {
     if text.is_empty() { Err("must not be empty".into()) } else { Ok(PathBuf::from(text)) }
+}
+
+/// Reads a section that has only one key.
+fn read_only_key<T>(
+    section: &Section<'_>,
+    key: &'static str,
+    parse: fn(&str) -> Result<T, String>,
+) -> Option<T> {
+    section.allow_only(&[key]);
+    section.text(key, parse)
+}
+
+fn logo_file(text: &str) -> Result<super::LogoFile, String> {
+    let media_type = match text.to_lowercase().rsplit('.').next() {
+        Some("svg") => "image/svg+xml",
+        Some("png") => "image/png",
+        Some("jpg" | "jpeg") => "image/jpeg",
+        _ => return Err("must end in .svg, .png or .jpg".to_owned()),
+    };
+    Ok(super::LogoFile { path: PathBuf::from(text), media_type })
 }
 
 fn socket_address(text: &str) -> Result<SocketAddr, String> {

@@ -52,6 +52,8 @@ pub struct Config {
     pub smarthost: Option<SmarthostLogin>,
     /// The folder with the operator's own templates of notifications, if there is one.
     pub template_dir: Option<PathBuf>,
+    /// The operator's own logo for the pages, if there is one.
+    pub logo: Option<LogoFile>,
     pub log: Log,
     /// The limits on memory, disk, time and rates.
     pub limits: Limits,
@@ -217,4 +219,11 @@ pub enum LogFormat {
     Text,
     /// Each line is one JSON object.
     Json,
+}
+
+/// A picture that browsers can show.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub struct LogoFile {
+    pub path: PathBuf,
+    pub media_type: &'static str,
 }

@@ -24,6 +24,7 @@ use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 use mxfleet_state::OwnerId;
+use mxfleet_util::UnixTime;
 use parking_lot::Mutex;
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
@@ -138,6 +139,8 @@ pub struct Attempt<'a> {
     /// Why the next delivery may be a duplicate. If `failure` is `None`, the entry reports only
     /// this possible duplicate.
     pub duplicate: Option<DuplicateCause>,
+    /// When the delivery had failed, if kept mail is queued again.
+    pub failed_at: Option<UnixTime>,
 }
 
 impl Attempt<'_> {
@@ -292,6 +295,7 @@ impl DeliveryLog {
         };
         for (recipient, _) in (0..).zip(recipients) {
             self.attempt(&Attempt {
+                failed_at: None,
                 id: acceptance.id,
                 envelope: acceptance.envelope,
                 recipient,

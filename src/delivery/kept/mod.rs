@@ -8,29 +8,26 @@
 mod budget;
 mod index;
 mod lifetime;
+mod summary;
 #[cfg(test)]
 mod tests;
 
-use std::cmp::Reverse;
 use std::net::IpAddr;
 use std::sync::Arc;
 
 pub(crate) use budget::{budget, select_evictions};
 pub(crate) use index::KeptIndex;
 pub(crate) use lifetime::{EXPIRED, EXPIRED_IN_OUTAGE, has_outage};
-use mxfleet_base::smtp::{Address, Enhanced, Quarantined, Recipient, ReversePath};
+use mxfleet_base::smtp::{Enhanced, Quarantined, Recipient, ReversePath};
 use mxfleet_spool::{EntryId, Message, RecipientOutcome};
 use mxfleet_state::{OwnerId, Person, State};
 use mxfleet_util::UnixTime;
-use schemars::JsonSchema;
-use serde::{Deserialize, Serialize};
+pub use summary::{KeptPage, KeptRow, KeptSummary};
 
 use crate::matcher::Matcher;
 
 /// The charge for a kept recipient besides its texts: its records on disk and its row in memory.
 const ROW_BYTES: u64 = 1024;
-/// The most rows in a summary of kept mail, which fill one page.
-const ROWS_MAX: usize = 25;
 
 /// A recipient for which a failed or rejected message stays in the spool.
 #[derive(Debug, Clone)]
@@ -138,6 +135,10 @@ pub struct KeptFilter {
     pub owner: Option<OwnerId>,
     /// Selects only mail that failed at or after this time.
     pub since: Option<UnixTime>,
+    /// Selects only mail that failed before this time.
+    pub until: Option<UnixTime>,
+    /// Selects only quarantined mail whose subject contains this text, which is in lowercase.
+    pub subject: Option<String>,
     /// Selects only mail whose sender has received no bounce.
     pub is_not_bounced: bool,
 }
@@ -151,75 +152,17 @@ impl KeptFilter {
     pub(crate) fn matches(&self, kept: &KeptRecipient, state: &State) -> bool {
         let is_from = |sender| self.matcher.includes_origin(sender, kept.message.client);
         let author = kept.quarantined().and_then(|it| it.author.as_ref());
+        let has_subject = |text: &String| {
+            kept.quarantined().is_some_and(|it| it.subject.to_lowercase().contains(text))
+        };
         self.is_quarantined == kept.quarantined().is_some()
             && (self.ids.is_empty() || self.ids.contains(&kept.id.public()))
             && !(self.is_not_bounced && kept.to.has_bounced)
             && (self.owner.is_none() || self.owner == kept.owner(state))
             && self.since.is_none_or(|since| kept.failed_at >= since)
+            && self.until.is_none_or(|until| kept.failed_at < until)
+            && self.subject.as_ref().is_none_or(has_subject)
             && (is_from(kept.message.from.as_ref()) || (author.is_some() && is_from(author)))
             && self.matcher.includes_recipient(&kept.to, || kept.to.destination())
-    }
-}
-
-/// A summary of kept mail: messages that have failed, or that are in the quarantine.
-#[derive(Debug, Clone, Default, PartialEq, Serialize, Deserialize, JsonSchema)]
-pub struct KeptSummary {
-    /// The number of kept messages.
-    pub messages: u64,
-    /// The number of failed recipients of the kept messages.
-    pub recipients: u64,
-    /// Up to 25 of the failed recipients: known addresses before the others, then the newest first.
-    pub first: Vec<KeptRow>,
-}
-
-/// A message that is kept for one recipient, and can be queued.
-#[derive(Debug, Clone, PartialEq, Serialize, Deserialize, JsonSchema)]
-pub struct KeptRow {
-    /// The queue ID of the message.
-    pub id: String,
-    /// The envelope sender (MAIL FROM); empty for the null reverse-path.
-    pub from: String,
-    /// The address of the recipient whose delivery failed.
-    pub to: String,
-    /// Whether the recipient was listed or verified, or had received mail before.
-    pub is_known: bool,
-    /// Whether the sender has received a bounce, and so may have sent the message again.
-    pub bounced: bool,
-    /// When the delivery failed, or the message was rejected.
-    pub failed_at: UnixTime,
-    /// The server's reply to the last delivery attempt, or the reply that rejected the message.
-    pub reply: String,
-    /// The IP address of the SMTP client.
-    pub client: Option<IpAddr>,
-    /// The description of the message, if it is in the quarantine.
-    pub quarantined: Option<Quarantined>,
-}
-
-impl KeptSummary {
-    /// Summarizes `kept`, which must be sorted by queue ID.
-    pub(crate) fn of(mut kept: Vec<&KeptRecipient>) -> Self {
-        let messages = kept.chunk_by(|one, next| one.id == next.id).count() as u64;
-        kept.sort_by_key(|row| (row.to.is_unknown, Reverse(row.failed_at)));
-        let first = kept.iter().take(ROWS_MAX).map(|row| KeptRow {
-            id: row.id.to_string(),
-            from: row.message.from.as_ref().map(Address::to_string).unwrap_or_default(),
-            to: row.to.address.to_string(),
-            is_known: !row.to.is_unknown,
-            bounced: row.to.has_bounced,
-            failed_at: row.failed_at,
-            reply: row.reply.clone(),
-            client: row.message.client,
-            quarantined: row.quarantined().cloned(),
-        });
-        Self { messages, recipients: kept.len() as u64, first: first.collect() }
-    }
-
-    /// Merges the summary of another host into this summary.
-    pub fn add(&mut self, other: Self) {
-        self.messages += other.messages;
-        self.recipients += other.recipients;
-        self.first.extend(other.first);
-        self.first.sort_by_key(|row| Reverse((row.is_known, row.failed_at)));
-        self.first.truncate(ROWS_MAX);
     }
 }

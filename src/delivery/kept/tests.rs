@@ -1,5 +1,7 @@
 //! How customers share the budget of kept mail.
 
+use mxfleet_base::smtp::Address;
+
 use self::Kind::{Bounced, Junk, Silent, Spam};
 use super::*;
 
@@ -95,4 +97,28 @@ fn only_an_eviction_that_frees_space_happens() {
     all.extend([row(1, 1, Junk, 1000), row(1, 2, Junk, 1000), row(2, 1, Junk, 0)]);
     let evicted = select_evictions(all.iter(), BUDGET);
     assert!(!evicted.is_empty() && evicted.iter().all(|id| id.micros() >= 10));
+}
+
+#[test]
+fn the_pages_of_two_hosts_list_each_row_once() {
+    // Many rows have the same time, so a page can end among them.
+    let one = |at: u64| KeptRecipient {
+        failed_at: UnixTime::from_ms(at / 40),
+        ..row(at, 1, if at.is_multiple_of(7) { Junk } else { Silent }, 1)
+    };
+    let rows = Vec::from_iter((0..133).map(one));
+    let (mut listed, mut page) = (Vec::new(), None);
+    loop {
+        let mut all = KeptSummary::default();
+        for host in [0, 1] {
+            let own = Vec::from_iter(rows.iter().skip(host).step_by(2));
+            all.add(KeptSummary::of(&own, page.as_ref()));
+        }
+        assert_eq!((all.recipients, all.skipped), (133, listed.len() as u64));
+        listed.extend(all.first);
+        let Some(next) = all.next_page else { break };
+        page = Some(next.parse().unwrap());
+    }
+    assert!(listed.is_sorted_by_key(|row| std::cmp::Reverse((row.is_known, row.failed_at))));
+    assert_eq!(std::collections::BTreeSet::from_iter(listed.iter().map(|row| &row.id)).len(), 133);
 }

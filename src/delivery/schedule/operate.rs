@@ -51,11 +51,6 @@ impl<I: Id> Schedule<I> {
         }
     }
 
-    /// Makes all jobs due now, except held jobs. Returns the numbers of due and of held messages.
-    pub fn retry_all(&mut self, now: Instant) -> (usize, usize) {
-        self.retry_where(|_| true, now)
-    }
-
     /// Retries the destinations for which `is_meant` returns true. Returns the numbers of due and
     /// of held messages.
     pub(crate) fn retry_where(

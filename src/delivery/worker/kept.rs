@@ -11,6 +11,7 @@ use mxfleet_util::spawn_blocking;
 use parking_lot::Mutex;
 
 use super::{Engine, OperateError, QueueManager};
+use crate::kept::KeptPage;
 use crate::kept::{
     EXPIRED, EXPIRED_IN_OUTAGE, KeptFilter, KeptIndex, KeptRecipient, KeptSummary, has_outage,
 };
@@ -35,15 +36,21 @@ impl Drop for KeptMessageGuard<'_> {
 }
 
 impl QueueManager {
-    /// Summarizes the kept mail that matches `filter`.
+    /// Summarizes the kept mail that matches `filter`, with the rows after `page`.
     ///
     /// # Errors
     ///
     /// Returns [`OperateError::Stopping`] if the node is shutting down.
-    pub async fn kept_summary(&self, filter: &KeptFilter) -> Result<KeptSummary, OperateError> {
+    pub async fn kept_summary(
+        &self,
+        filter: &KeptFilter,
+        page: Option<KeptPage>,
+    ) -> Result<KeptSummary, OperateError> {
         let (filter, state) = (filter.clone(), self.state());
         self.engine
-            .with_kept_index(move |_, kept| KeptSummary::of(kept.select(&filter, &state)))
+            .with_kept_index(move |_, kept| {
+                KeptSummary::of(&kept.select(&filter, &state), page.as_ref())
+            })
             .await
     }
 

@@ -1,4 +1,4 @@
-//! Mail for servers whose customer has announced maintenance waits until it ends.
+//! Mail for servers with announced maintenance waits until it ends.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -44,7 +44,7 @@ impl Engine {
             Err(error) => return drop(self.skip_job(permit, job, &error, None)),
         };
         let attempt = self.describe_attempt(&job, message, None, clock::now());
-        let text = format!("the customer announced maintenance until {}", format_time(ends_at));
+        let text = format!("the server is in maintenance until {}", format_time(ends_at));
         let why = Verdict::Retry {
             scope: DeferralScope::Message,
             failure: Failure::local(NOT_ACCEPTING, text),

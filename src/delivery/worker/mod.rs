@@ -60,9 +60,10 @@ use mxfleet_base::telemetry::metrics::METRICS;
 use mxfleet_spool::{EntryId, Message, Queued, ReadError, Spool};
 use mxfleet_state::domains::Period;
 use mxfleet_state::{State, settings};
+use mxfleet_util::UnixTime;
 use mxfleet_util::workers::{Supervisor, worker};
 use mxfleet_util::{Ticks, spawn_blocking};
-pub use operate::OperateError;
+pub use operate::{OperateError, Retried};
 pub use outages::OutageMail;
 use parking_lot::{Mutex, MutexGuard};
 pub use requeue::PARALLEL_MAX;
@@ -463,7 +464,9 @@ impl Engine {
         duplicate: Option<DuplicateCause>,
     ) {
         let due_us = micros(self.clock.age(message.id.time()));
+        let state = message.states.get(recipient as usize).filter(|_| status == Status::Requeued);
         self.host.log.attempt(&delivery_log::Attempt {
+            failed_at: state.and_then(|state| state.at_us).map(UnixTime::from_us),
             id: &message.id.to_string(),
             envelope: &message.envelope,
             recipient,

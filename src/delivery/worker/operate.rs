@@ -1,6 +1,7 @@
 //! Actions of operators on queued messages.
 
 use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Instant;
 
 use mxfleet_base::smtp::{Destination, Enhanced, Failure};
@@ -10,6 +11,7 @@ use mxfleet_spool::{
     EntryId, Message, ReadError, RecipientOutcome, RecoveredEntry, SpoolError, StatusUpdate,
 };
 
+use super::maintenance::current_maintenance;
 use super::state::QueueState;
 use super::{Engine, QueueManager};
 use crate::attempt::{Attempt, LoadedMessage, RecipientResult};
@@ -70,26 +72,49 @@ impl OperateError {
     }
 }
 
+/// The numbers of messages that a retry has found.
+#[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
+pub struct Retried {
+    /// The messages whose delivery is attempted now.
+    pub due: usize,
+    pub held: usize,
+    /// The messages that go on waiting, because their server is in maintenance.
+    pub in_maintenance: usize,
+}
+
 impl QueueManager {
-    /// Makes all waiting messages due. Returns the numbers of due and of held messages, where a
-    /// message counts once for each of its destinations.
-    pub fn retry_all(&self, by: &str) -> (usize, usize) {
-        self.engine.host.log.operator_action(None, "retry of everything", by);
-        self.engine.update(|state, now| state.schedule.retry_all(now))
+    fn is_in_maintenance(&self, destination: &Destination) -> bool {
+        current_maintenance(&self.engine.host.cluster, destination).is_some()
     }
 
-    /// Makes the waiting messages of one destination due. Returns the numbers of due and of held
-    /// messages.
-    pub fn retry_destination(&self, destination: &Destination, by: &str) -> (usize, usize) {
-        self.engine.host.log.operator_action(
-            None,
-            &format!("retry of {}", destination.with_owner(None)),
-            by,
-        );
-        self.engine.update(|state, now| match destination.is_pattern() {
-            true => state.schedule.retry_where(|other| destination.includes(other), now),
-            false => state.schedule.retry_destination(destination, now),
-        })
+    /// Makes all waiting messages due.
+    pub fn retry_all(&self, by: &str) -> Retried {
+        self.engine.host.log.operator_action(None, "retry of everything", by);
+        self.retry_where(|_| true)
+    }
+
+    /// Makes the waiting messages of one destination due.
+    pub fn retry_destination(&self, destination: &Destination, by: &str) -> Retried {
+        let what = format!("retry of {}", destination.with_owner(None));
+        self.engine.host.log.operator_action(None, &what, by);
+        if destination.is_pattern() {
+            return self.retry_where(|other| destination.includes(other));
+        }
+        let (due, held) =
+            self.engine.update(|state, now| state.schedule.retry_destination(destination, now));
+        match self.is_in_maintenance(destination) {
+            true => Retried { due: 0, held, in_maintenance: due },
+            false => Retried { due, held, in_maintenance: 0 },
+        }
+    }
+
+    fn retry_where(&self, is_meant: impl Fn(&Destination) -> bool) -> Retried {
+        let retry = |waits: bool| {
+            let is_meant = |to: &Destination| is_meant(to) && self.is_in_maintenance(to) == waits;
+            self.engine.update(|state, now| state.schedule.retry_where(is_meant, now))
+        };
+        let ((due, held), (in_maintenance, also_held)) = (retry(false), retry(true));
+        Retried { due, held: held + also_held, in_maintenance }
     }
 
     /// Retries a domain at the request of a client (ETRN). Anybody can ask, so unconfirmed
@@ -100,19 +125,23 @@ impl QueueManager {
         self.engine.update(|state, now| state.schedule.retry_for_client(&destination, now));
     }
 
-    /// Makes one message due at all its destinations. Returns `false` if the message is held.
+    /// Makes one message due at all its destinations.
     ///
     /// # Errors
     ///
     /// Fails if the message is not in this host's queue, cannot be read, or is being transferred.
-    pub async fn retry(&self, id: EntryId, by: &str) -> Result<bool, OperateError> {
-        let each =
-            |state: &mut QueueState, to: &Destination, now| state.schedule.retry(id, to, now);
-        let is_due = self.engine.for_each_destination(id, None, each).await?;
-        if is_due {
-            self.log(id, "made due", by);
+    pub async fn retry(&self, id: EntryId, by: &str) -> Result<Retried, OperateError> {
+        let is_attempted = AtomicBool::new(false);
+        let each = |state: &mut QueueState, to: &Destination, now| {
+            is_attempted.fetch_or(!self.is_in_maintenance(to), Ordering::Relaxed);
+            state.schedule.retry(id, to, now)
+        };
+        if !self.engine.for_each_destination(id, None, each).await? {
+            return Ok(Retried { held: 1, ..Retried::default() });
         }
-        Ok(is_due)
+        self.log(id, "made due", by);
+        let due = is_attempted.into_inner().into();
+        Ok(Retried { due, held: 0, in_maintenance: 1 - due })
     }
 
     /// Puts a message on hold until it is released, even across restarts. Returns `false` if it was

@@ -385,6 +385,7 @@ impl Engine {
             }
         };
         self.host.log.attempt(&delivery_log::Attempt {
+            failed_at: None,
             id: &attempt.id.to_string(),
             envelope: &attempt.message.envelope,
             recipient: result.recipient,

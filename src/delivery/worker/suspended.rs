@@ -48,6 +48,7 @@ pub(super) fn log_suspended(
 ) {
     for recipient in recipients {
         log.attempt(&Attempt {
+            failed_at: None,
             is_unknown_user: false,
             duplicate: None,
             id: &id.to_string(),

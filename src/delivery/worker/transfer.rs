@@ -165,6 +165,7 @@ fn log_possible_duplicate(
     for recipient in recipients.iter().copied() {
         let (relay, dsn, status) = (None, MAIL_SYSTEM_STATUS, Status::Deferred);
         let mark = Attempt {
+            failed_at: None,
             id,
             envelope,
             recipient,

@@ -10,6 +10,8 @@ use mxfleet_state::recipients::Verification;
 use mxfleet_state::{State, StateView, domain_of, settings};
 use mxfleet_util::FleetClock;
 
+use super::blacklisted_mailbox;
+
 /// The name of the blacklist check, whose hits have a metric of their own.
 pub(super) const BLACKLIST: &str = "blacklist";
 pub(super) const CUSTOMER_ACTIVE: &str = "customer_active";
@@ -177,7 +179,7 @@ fn not_blacklisted(input: &CheckInput<'_>) -> Option<Reply> {
         return None;
     }
     let listed = input.state.blacklist().is_listed(input.key(), input.clock.latest())
-        || input.blacklisted_mailbox().is_some();
+        || blacklisted_mailbox(input.state, input.to, input.clock.latest()).is_some();
     let text = || format!("<{recipient}>... too many failures for this recipient");
     listed.then(|| Reply::new(550, Enhanced(5, 7, 1), text()))
 }

@@ -5,7 +5,8 @@
 
 use mxfleet_base::smtp::Recipient;
 use mxfleet_state::recipients::{RecipientList, Verification};
-use mxfleet_state::settings;
+use mxfleet_state::{State, settings};
+use mxfleet_util::UnixTime;
 
 use super::checks::CheckInput;
 use super::list;
@@ -15,41 +16,13 @@ impl CheckInput<'_> {
         self.state.settings().get(settings::recipient::DELIMITER)
     }
 
-    /// Returns the recipient list that applies. The list of an alias domain replaces the list of
-    /// its target.
     pub(super) fn recipient_list(&self) -> Option<&RecipientList> {
-        let lists = self.state.recipients();
-        let alias = self.to.original.as_ref().and_then(|given| self.state.row_of(given.domain()));
-        alias
-            .and_then(|alias| lists.list(&alias.name))
-            .or_else(|| lists.list(self.to.domain_or_wildcard()))
+        recipient_list(self.state, self.to)
     }
 
     /// Returns whether `list` has the recipient, with or without its extension.
     pub(super) fn is_on(&self, list: &RecipientList) -> bool {
         list::accepts(list, &list::list_key(&self.to.address), self.delimiters())
-    }
-
-    /// Returns the recipient without its extension, if that mailbox is blacklisted and nothing
-    /// shows that the full address works.
-    pub(super) fn blacklisted_mailbox(&self) -> Option<Recipient> {
-        let (blacklist, now) = (self.state.blacklist(), self.clock.latest());
-        let mailbox = self.to.without_extension(self.delimiters())?;
-        if !blacklist.is_listed(&mailbox.key(), now) {
-            return None;
-        }
-        let entry = blacklist.entry(self.key(), now);
-        let answer = self.state.recipients().last_answer(self.key());
-        // A list pattern that also matches the bare mailbox does not prove that the full address
-        // works.
-        let is_named = |list: &RecipientList| {
-            list.has(&list::list_key(&self.to.address))
-                && !list.has(&list::list_key(&mailbox.address))
-        };
-        let works = entry.is_some_and(|it| it.exemption.is_some() || it.trusted_until.is_some())
-            || answer.is_some_and(|answer| answer.is_known == Some(true))
-            || self.recipient_list().is_some_and(is_named);
-        (!works).then_some(mailbox)
     }
 
     /// Returns whether a callout has shown that the recipient's mailbox accepts any extension.
@@ -59,4 +32,33 @@ impl CheckInput<'_> {
             found == Verification::Passes
         })
     }
+}
+
+/// Returns the recipient list that applies. The list of an alias domain replaces the list of
+/// its target.
+fn recipient_list<'a>(state: &'a State, to: &Recipient) -> Option<&'a RecipientList> {
+    let lists = state.recipients();
+    let alias = to.original.as_ref().and_then(|given| state.row_of(given.domain()));
+    alias.and_then(|alias| lists.list(&alias.name)).or_else(|| lists.list(to.domain_or_wildcard()))
+}
+
+/// Returns the recipient without its extension, if that mailbox is blacklisted and nothing
+/// shows that the full address works.
+pub fn blacklisted_mailbox(state: &State, to: &Recipient, now: UnixTime) -> Option<Recipient> {
+    let blacklist = state.blacklist();
+    let mailbox = to.without_extension(state.settings().get(settings::recipient::DELIMITER))?;
+    if !blacklist.is_listed(&mailbox.key(), now) {
+        return None;
+    }
+    let entry = blacklist.entry(&to.key(), now);
+    let answer = state.recipients().last_answer(&to.key());
+    // A list pattern that also matches the bare mailbox does not prove that the full address
+    // works.
+    let is_named = |list: &RecipientList| {
+        list.has(&list::list_key(&to.address)) && !list.has(&list::list_key(&mailbox.address))
+    };
+    let works = entry.is_some_and(|it| it.exemption.is_some() || it.trusted_until.is_some())
+        || answer.is_some_and(|answer| answer.is_known == Some(true))
+        || recipient_list(state, to).is_some_and(is_named);
+    (!works).then_some(mailbox)
 }

@@ -21,6 +21,7 @@ use std::sync::Arc;
 use std::time::Instant;
 
 use checks::{BLACKLIST, CHECKS, CUSTOMER_ACTIVE, CheckInput, ROLE};
+pub use extensions::blacklisted_mailbox;
 pub(crate) use guesses::PendingGuess;
 pub use guesses::{GUESSES, GuessLimiter, QueuedGuesses};
 use mxfleet_base::config::Limits;

@@ -155,6 +155,7 @@ fn deliver(trace: &Trace, number: u64) {
     let id = EntryId::new(now_us, 1).unwrap().to_string();
     trace.accepted(&Acceptance { id: &id, envelope: &envelope, bytes: 4096 });
     trace.attempted(&Attempt {
+        failed_at: None,
         is_unknown_user: false,
         duplicate: None,
         failure: None,

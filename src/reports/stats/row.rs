@@ -172,6 +172,9 @@ pub enum Measure {
     Removed,
     /// The number of recipients that the fleet rejected for the given reason.
     Rejected(Reason),
+    /// The number of failed recipients that were queued again later. They are counted at the time
+    /// of their failure, which they take back.
+    Requeued,
 }
 
 impl Measure {
@@ -185,6 +188,7 @@ impl Measure {
             Self::Failed => 5,
             Self::Removed => 6,
             Self::Rejected(reason) => 7 + reason as usize,
+            Self::Requeued => 13,
         }
     }
 }
@@ -205,6 +209,7 @@ pub(super) const COLUMNS: &[(&str, u16)] = &[
     ("relay_denied", 0),
     ("temporary", 0),
     ("other", 0),
+    ("requeued", 19),
 ];
 
 /// One number for each of the [`Measure`]s.

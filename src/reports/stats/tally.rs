@@ -42,20 +42,20 @@ impl Tally {
 
     /// Records that this host's mail before now is missing from the statistics.
     pub(super) fn mark_counting_start(&self) {
-        self.add(None, Values::of(Measure::Began, wall_time().ms()));
+        self.add(None, wall_time(), Values::of(Measure::Began, wall_time().ms()));
     }
 
     fn count(&self, row: Option<(&str, OwnerId)>, measure: Measure) {
-        self.add(row, Values::of(measure, 1));
+        self.add(row, wall_time(), Values::of(measure, 1));
     }
 
-    /// Adds `values` to the current minute of the domain and owner in `row`. Allocates only if this
+    /// Adds `values` to the minute of `at`, for the domain and owner in `row`. Allocates only if this
     /// thread's table has no such entry yet.
-    fn add(&self, row: Option<(&str, OwnerId)>, values: Values) {
+    fn add(&self, row: Option<(&str, OwnerId)>, at: UnixTime, values: Values) {
         static THREADS: AtomicUsize = AtomicUsize::new(0);
         thread_local!(static TABLE: usize = THREADS.fetch_add(1, Ordering::Relaxed) % SHARDS);
         let (name, owner) = row.unwrap_or_default();
-        let minute = wall_time().truncate(MINUTE);
+        let minute = at.truncate(MINUTE);
         let mut table = self.tables[TABLE.with(|index| *index)].lock();
         let last = table.get_mut(name).and_then(|entries| entries.last_mut());
         match last.filter(|last| last.minute == minute && last.owner == owner) {
@@ -99,7 +99,7 @@ fn counted_domain<'a>(state: &'a State, to: &'a Recipient) -> Option<(&'a str, O
 
 impl Observer for Tally {
     fn accepted(&self, acceptance: &Acceptance<'_>) {
-        if !acceptance.envelope.is_generated() {
+        if !acceptance.envelope.is_generated() && acceptance.envelope.requeued_from.is_none() {
             let state = self.view.state();
             for to in &acceptance.envelope.recipients {
                 self.count(counted_domain(&state, to), Measure::Accepted);
@@ -111,19 +111,22 @@ impl Observer for Tally {
     fn transferred(&self, _: &Acceptance<'_>, _: &[EarlierResult<'_>]) {}
 
     fn attempted(&self, attempt: &Attempt<'_>) {
-        let measure = match attempt.status {
+        let (envelope, now) = (attempt.envelope, wall_time());
+        let is_release = envelope.quarantined.is_some() && envelope.requeued_from.is_none();
+        let (measure, at) = match attempt.status {
             // Kept mail was counted when it failed.
-            Status::Deferred | Status::Requeued | Status::Discarded => return,
-            Status::Sent => Measure::Delivered,
-            Status::Bounced | Status::Failed => Measure::Failed,
-            Status::Removed => Measure::Removed,
+            Status::Deferred | Status::Discarded => return,
+            Status::Requeued if is_release => (Measure::Accepted, now),
+            Status::Requeued => (Measure::Requeued, attempt.failed_at.unwrap_or(now).min(now)),
+            Status::Sent => (Measure::Delivered, now),
+            Status::Bounced | Status::Failed => (Measure::Failed, now),
+            Status::Removed => (Measure::Removed, now),
         };
-        let (envelope, state) = (attempt.envelope, self.view.state());
         if envelope.is_generated() {
             return;
         }
-        let to = envelope.recipients.get(attempt.recipient as usize);
-        self.count(to.and_then(|to| counted_domain(&state, to)), measure);
+        let (to, state) = (envelope.recipients.get(attempt.recipient as usize), self.view.state());
+        self.add(to.and_then(|to| counted_domain(&state, to)), at, Values::of(measure, 1));
     }
 
     fn counted(&self, rejection: &Rejection<'_>) {

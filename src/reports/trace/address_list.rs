@@ -3,7 +3,7 @@
 //! few new addresses, so it appends them to the last row until that row is long enough.
 
 use memchr::memmem::Finder;
-use memchr::{memchr, memchr_iter};
+use memchr::{memchr, memchr_iter, memrchr};
 use rusqlite::{Connection, OptionalExtension as _, params};
 
 /// The table of address lists. Each row has the addresses with the IDs `first..next`, one per line.
@@ -45,11 +45,11 @@ impl NewAddresses {
     }
 }
 
-/// Calls `found` with the ID of each address that contains `text`, until `found` returns `false`.
+/// Calls `found` with each address that contains `text`, and its ID, until `found` returns `false`.
 pub(super) fn for_each_containing(
     db: &Connection,
     text: &str,
-    mut found: impl FnMut(i64) -> bool,
+    mut found: impl FnMut(i64, &str) -> bool,
 ) -> rusqlite::Result<()> {
     let finder = Finder::new(text);
     let mut lists = db.prepare("SELECT first, list FROM address_list")?;
@@ -59,10 +59,13 @@ pub(super) fn for_each_containing(
         while let Some(at) = finder.find(rest) {
             let (before, after) = rest.split_at(at);
             id += memchr_iter(b'\n', before).map(|_| 1).sum::<i64>();
-            if !found(id) {
+            let start = memrchr(b'\n', before).map_or(0, |newline| newline + 1);
+            let end = memchr(b'\n', after);
+            let address = &rest[start..at + end.unwrap_or(after.len())];
+            if !found(id, &String::from_utf8_lossy(address)) {
                 return Ok(());
             }
-            let Some(end) = memchr(b'\n', after) else { break };
+            let Some(end) = end else { break };
             (id, rest) = (id + 1, after.split_at(end + 1).1);
         }
     }
@@ -114,7 +117,8 @@ mod tests {
 
     fn found(db: &Connection, text: &str) -> Vec<i64> {
         let mut ids = Vec::new();
-        for_each_containing(db, text, |id| {
+        for_each_containing(db, text, |id, address| {
+            assert!(address.contains(text) && !address.contains('\n'));
             ids.push(id);
             true
         })
@@ -130,7 +134,7 @@ mod tests {
         assert_eq!(found(&db, "@b.test"), [3, 7]);
         assert!(found(&db, "nobody").is_empty());
         let mut first = None;
-        for_each_containing(&db, "test", |id| first.replace(id).is_some()).unwrap();
+        for_each_containing(&db, "test", |id, _| first.replace(id).is_some()).unwrap();
         assert_eq!(first, Some(1));
     }
 

@@ -109,11 +109,9 @@ impl From<Status> for TraceStatus {
 /// The conditions of a trace search, all of which must hold.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Filter {
-    /// The envelope sender or From address to match, its domain, or a substring. An empty text
-    /// matches the null reverse-path.
+    /// The [search](mxfleet_base::smtp::AddressSearch) for the envelope sender or the From address.
     pub from: Option<String>,
-    /// The recipient's address to match, its domain, or a substring. The address given in an alias
-    /// domain matches too.
+    /// The search for the recipient. The address given in an alias domain matches too.
     pub to: Option<String>,
     /// The customer whose mail is searched, or `None` for all mail.
     pub owner: Option<OwnerId>,
@@ -129,6 +127,9 @@ pub struct Filter {
     pub until_us: Option<u64>,
     /// The maximum number of results.
     pub limit: usize,
+    /// The characters that begin an address extension. Each host sets them for its own search.
+    #[serde(skip)]
+    pub delimiters: String,
 }
 
 /// The result of a search on one host.

@@ -71,6 +71,7 @@ impl World {
         reply: &str,
     ) {
         self.trace.attempted(&Attempt {
+            failed_at: None,
             is_unknown_user: reply.starts_with("550 5.1.1"),
             duplicate: None,
             failure: None,

@@ -8,7 +8,7 @@ use maud::{Markup, html};
 use super::parts::number;
 
 /// The height of the plot area, followed by the margins above and below it, in pixels.
-const PLOT_HEIGHT: u64 = 150;
+const PLOT_HEIGHT: u64 = 110;
 const MARGIN_TOP: u64 = 10;
 const MARGIN_BOTTOM: u64 = 24;
 /// The maximum number of labels on the horizontal axis, chosen to fit a phone screen.
@@ -27,6 +27,8 @@ pub(crate) struct Series<'a> {
 pub(crate) struct Bar {
     /// The short label on the horizontal axis, such as `14:00`.
     pub(crate) tick: String,
+    /// The time that `tick` stands for, if the script may show it as local time.
+    pub(crate) at: Option<String>,
     /// The full label in the table of numbers and in the tooltip.
     pub(crate) label: String,
 }
@@ -50,6 +52,10 @@ impl Series<'_> {
 }
 
 impl Chart<'_> {
+    pub(crate) fn is_empty(&self) -> bool {
+        self.series.iter().flat_map(|one| &one.values).all(|value| *value == 0)
+    }
+
     pub(crate) fn render(&self) -> Markup {
         html! {
             figure .chart {
@@ -99,7 +105,8 @@ impl Chart<'_> {
                         }
                     }
                     @if at % every == every / 2 {
-                        text x=(x(at * 10 + 5)) y=(MARGIN_TOP + PLOT_HEIGHT + 18) text-anchor="middle" {
+                        text x=(x(at * 10 + 5)) y=(MARGIN_TOP + PLOT_HEIGHT + 18) text-anchor="middle"
+                            data-at=[&bar.at] {
                             (bar.tick)
                         }
                     }
@@ -175,15 +182,15 @@ mod tests {
 
     #[test]
     fn series_are_stacked_and_their_names_escaped() {
-        let bars = [Bar { tick: "<t>".to_owned(), label: "<l>".to_owned() }];
+        let bars = [Bar { tick: "<t>".to_owned(), at: None, label: "<l>".to_owned() }];
         let series = vec![
             Series { label: "</svg>", color: 1, values: vec![30] },
             Series { label: "b", color: 2, values: vec![70] },
         ];
         let chart = Chart { title: "Mail", unit: "<u>", bars: &bars, series, has_totals: true };
         let page = chart.render().into_string();
-        assert!(page.contains(r#"y="115" height="45""#), "{page}");
-        assert!(page.contains(r#"y="10" height="105""#), "{page}");
+        assert!(page.contains(r#"y="87" height="33""#), "{page}");
+        assert!(page.contains(r#"y="10" height="77""#), "{page}");
         assert_eq!(page.matches("</svg>").count(), 1);
         assert!(!["<t>", "<l>", "<u>"].iter().any(|tag| page.contains(tag)), "{page}");
     }

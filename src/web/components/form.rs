@@ -3,19 +3,21 @@
 use std::time::Duration;
 
 use axum::extract::{Form, FromRequest as _, Request};
-use axum::http::{HeaderMap, StatusCode};
+use axum::http::{HeaderMap, StatusCode, header};
+use axum::response::Response;
 use http_body_util::Limited;
 use maud::{Markup, html};
 use serde::de::DeserializeOwned;
-use tokio::time::timeout;
+
+use super::prose::prose;
 
 /// The maximum size of a form that anyone can submit.
 const FORM_BYTES_MAX: usize = 4096;
 /// The maximum size of an operator's form. The longest notice or list of contacts fits, even when
 /// URL-encoded.
-const LONG_FORM_BYTES_MAX: usize = 64 * 1024;
+pub(super) const LONG_FORM_BYTES_MAX: usize = 64 * 1024;
 /// The time limit for receiving the body of a form.
-const FORM_TIMEOUT: Duration = Duration::from_secs(10);
+pub(super) const FORM_TIMEOUT: Duration = Duration::from_secs(10);
 /// The header in which browsers report whether a request comes from another site.
 const FETCH_SITE: &str = "sec-fetch-site";
 
@@ -39,9 +41,8 @@ async fn read<T: DeserializeOwned>(request: Request, bytes_max: usize) -> Result
         return Err((StatusCode::FORBIDDEN, "This form was submitted from another site."));
     }
     let request = request.map(|body| axum::body::Body::new(Limited::new(body, bytes_max)));
-    match timeout(FORM_TIMEOUT, Form::<T>::from_request(request, &())).await {
-        Ok(Ok(Form(fields))) => Ok(fields),
-        Ok(Err(rejection)) => Err(match rejection.status() {
+    let Form(fields) =
+        Form::<T>::from_request(request, &()).await.map_err(|it| match it.status() {
             StatusCode::PAYLOAD_TOO_LARGE => {
                 (StatusCode::PAYLOAD_TOO_LARGE, "The form is too long.")
             }
@@ -49,9 +50,8 @@ async fn read<T: DeserializeOwned>(request: Request, bytes_max: usize) -> Result
                 (StatusCode::UNSUPPORTED_MEDIA_TYPE, "The encoding of the form is not supported.")
             }
             _ => (StatusCode::BAD_REQUEST, "Please fill in the form."),
-        }),
-        Err(_) => Err((StatusCode::REQUEST_TIMEOUT, "The form took too long to arrive.")),
-    }
+        })?;
+    Ok(fields)
 }
 
 fn is_cross_site(headers: &HeaderMap) -> bool {
@@ -106,6 +106,17 @@ impl<'a> Field<'a> {
         })
     }
 
+    /// Renders the field as a check box, whose value is `yes` if it is checked.
+    pub(crate) fn checkbox(self) -> Markup {
+        html! {
+            label .check {
+                input type="checkbox" name=(self.name) value="yes" checked[!self.value.is_empty()];
+                (self.label)
+                @if let Some(hint) = self.hint { span .hint { (hint) } }
+            }
+        }
+    }
+
     /// Renders the field as a drop-down list. Each option is a pair of value and label.
     pub(crate) fn select(self, options: &[(&str, &str)]) -> Markup {
         self.wrap_control(&html! {
@@ -133,13 +144,31 @@ impl<'a> Field<'a> {
                 (control)
                 @if let Some(id) = self.notes_id() {
                     div id=(id) {
-                        @if let Some(error) = self.error { p .error role="alert" { (error) } }
+                        @if let Some(error) = self.error { p .error role="alert" { (prose(error)) } }
                         @if let Some(hint) = self.hint { p .hint { (hint) } }
                     }
                 }
             }
         }
     }
+}
+
+/// Returns the words for an error that the framework has answered, or `None` for any other
+/// response. Such errors have no page, and their texts are meant for programmers.
+pub(crate) fn framework_error(response: &Response) -> Option<&'static str> {
+    let status = response.status();
+    let is_page = response.headers().get(header::CONTENT_TYPE).is_some_and(|it| it == super::HTML);
+    if is_page || !(status.is_client_error() || status.is_server_error()) {
+        return None;
+    }
+    Some(match status {
+        StatusCode::PAYLOAD_TOO_LARGE => "The form is too long.",
+        StatusCode::REQUEST_TIMEOUT => "The form took too long to arrive.",
+        StatusCode::FORBIDDEN => "This form was sent from another site.",
+        StatusCode::METHOD_NOT_ALLOWED => "This page cannot be opened this way.",
+        _ if status.is_server_error() => "Something went wrong on our side.",
+        _ => "The address of this page is not valid.",
+    })
 }
 
 #[cfg(test)]

@@ -4,13 +4,20 @@ use maud::{DOCTYPE, Markup, html};
 use mxfleet_base::system::clock::unix_time;
 use mxfleet_util::UnixTime;
 use percent_encoding::{AsciiSet, NON_ALPHANUMERIC, utf8_percent_encode};
-use serde::Serialize;
+use serde::{Deserialize, Serialize};
 
 use super::assets::VERSION;
 use super::time_format::{format_exact_time, format_time, rfc3339};
 
+/// How often the script fetches the part of a page that shows work in progress.
+const REFRESH_SECONDS: u32 = 5;
+/// How often such a page is loaded again without the script, which loses the reader's place.
+const RELOAD_SECONDS: u32 = 30;
+/// Shows that a page has such a part. Outside text is escaped, so it cannot contain this.
+const LIVE_MARK: &str = " data-seconds=\"";
+
 /// The severity of a status, which determines its color and icon.
-#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize)]
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "lowercase")]
 pub(crate) enum Level {
     Good,
@@ -37,6 +44,8 @@ pub(crate) enum Width {
 pub(crate) struct PageLayout<'a> {
     /// The name of the service, which appears in the page header and the window title.
     pub(crate) service: &'a str,
+    /// The URL path to which the name of the service leads.
+    pub(crate) home: &'a str,
     /// The title of the page, which precedes the service's name in `<title>`.
     pub(crate) title: &'a str,
     /// The path of the navigation entry to mark as the current page.
@@ -68,16 +77,17 @@ impl PageLayout<'_> {
                     meta name="color-scheme" content="light dark";
                     title { (self.title) " – " (self.service) }
                     link rel="stylesheet" href={ "/style.css?v=" (*VERSION) };
-                    @if content.0.contains(" data-copy=\"") {
-                        script defer src={ "/copy.js?v=" (*VERSION) } {}
+                    script defer src={ "/page.js?v=" (*VERSION) } {}
+                    link rel="icon" href="/logo";
+                    @if content.0.contains(LIVE_MARK) {
+                        noscript { meta http-equiv="refresh" content=(RELOAD_SECONDS); }
                     }
-                    link rel="icon" type="image/svg+xml" href="/icon.svg";
                     (self.head)
                 }
                 body data-width=(width) {
                     a .skip href="#content" { "Skip to the content" }
                     header .top {
-                        a .service href="/" { (self.service) }
+                        a .service href=(self.home) { img src="/logo" alt=""; (self.service) }
                         nav aria-label="Pages" {
                             @for (path, word) in self.navigation {
                                 a href=(path) aria-current=[self.aria_current(path)] { (word) }
@@ -86,7 +96,10 @@ impl PageLayout<'_> {
                         (self.account)
                     }
                     main #content { (content) }
-                    footer { (self.footer) }
+                    footer {
+                        p #times { "Times are in UTC. " button .link type="button" hidden {} }
+                        (self.footer)
+                    }
                 }
             }
         }
@@ -123,13 +136,26 @@ pub(crate) fn time_from_rfc3339(text: &str) -> Markup {
     at.and_then(unix_time).map_or_else(|| html! { (text) }, time)
 }
 
-/// Renders plain text as HTML paragraphs, splitting it at empty lines.
-pub(crate) fn paragraphs(text: &str) -> Markup {
+/// Renders `content`, which updates by itself while its work `is_running`. A page has one such part.
+pub(crate) fn live(is_running: bool, content: &Markup) -> Markup {
     html! {
-        @for paragraph in text.split("\n\n").filter(|paragraph| !paragraph.trim().is_empty()) {
-            p .plain { (paragraph.trim()) }
+        div #live data-seconds=[is_running.then_some(REFRESH_SECONDS)] {
+            (content)
+            @if is_running {
+                p #not-live .error role="status" hidden { "This page cannot be updated. Reload it." }
+            }
         }
     }
+}
+
+/// Returns `path` with a query string of those `fields` that are not empty.
+pub(crate) fn url(path: &str, fields: &[(&str, &str)]) -> String {
+    let mut url = path.to_owned();
+    for (name, value) in fields.iter().filter(|(_, value)| !value.is_empty()) {
+        url.push(if url.contains('?') { '&' } else { '?' });
+        url.push_str(&format!("{name}={}", percent_encode(value)));
+    }
+    url
 }
 
 /// Renders the icon for `level`. Icons differ in shape as well as color, and are hidden from screen

@@ -9,8 +9,10 @@ use mxfleet_util::duration::SECOND;
 use serde::Deserialize;
 
 use super::form::Field;
-use super::layout::{Level, exact_time, percent_encode};
+use super::layout::{Level, exact_time, url};
 use super::parts::{alert, empty_state, incomplete_alert, number, status};
+use super::prose::readable;
+use super::reply::reply;
 use super::table::{Table, TableQuery};
 use super::time_format::rfc3339;
 
@@ -43,7 +45,7 @@ const STATUS_CHOICES: &[(&str, &str, &[TraceStatus])] = &[
 
 /// The tab that shows all mail, as a path below the mail search and a label.
 pub(crate) const ALL_MAIL_TAB: (&str, &str) = ("", "All mail");
-pub(crate) const FAILURES_TAB: (&str, &str) = ("/failures", "Failed and kept");
+pub(crate) const FAILURES_TAB: (&str, &str) = ("/failures", "Failed mail");
 
 /// Renders the tabs of the mail pages, with `chosen` marked as current. `mail` is the URL path of
 /// the search.
@@ -90,11 +92,7 @@ impl MailForm {
 
     /// Returns the URL of this search, restricted to mail before `until` unless `until` is empty.
     pub(crate) fn href(&self, action: &str, until: &str) -> String {
-        let fields = self.fields().into_iter().chain([("until", until)]);
-        let filled = fields.filter(|(_, value)| !value.is_empty());
-        let query: Vec<_> =
-            filled.map(|(name, v)| format!("{name}={}", percent_encode(v))).collect();
-        if query.is_empty() { action.to_owned() } else { format!("{action}?{}", query.join("&")) }
+        url(&url(action, &self.fields()), &[("until", until)])
     }
 
     /// Returns the Message-ID field if it holds a queue ID, so that the caller can show that
@@ -201,7 +199,7 @@ fn no_results_text(found: &FleetTrace) -> String {
 fn table<'a>(link: &'a impl Fn(&TraceRow) -> Option<String>) -> Table<'a, &'a TraceRow> {
     Table::<&TraceRow>::new("Mail", "")
         .column("Recipient", |row| {
-            let to = row.to.as_deref().unwrap_or("several recipients");
+            let to = row.to.as_deref().map_or("several recipients".to_owned(), readable);
             html! { @match link(row) { Some(path) => a href=(path) { (to) }, None => (to) } }
         })
         .sortable_by(|a, b| a.to.cmp(&b.to))
@@ -224,13 +222,13 @@ fn table<'a>(link: &'a impl Fn(&TraceRow) -> Option<String>) -> Table<'a, &'a Tr
             }
         })
         .sortable_by(|a, b| (a.is_held, a.status.as_str()).cmp(&(b.is_held, b.status.as_str())))
-        .text_column("Last reply", |row| html! { (row.reply.as_deref().unwrap_or_default()) })
+        .text_column("Last reply", |row| reply(row.reply.as_deref().unwrap_or_default()))
 }
 
 /// Returns the envelope sender for display, with words in place of the null sender and of `*`.
 pub(crate) fn sender_label(from: &str) -> &str {
     match from {
-        "" => "null sender",
+        "" => "none (a bounce)",
         "*" => "several senders",
         from => from,
     }
@@ -254,4 +252,9 @@ fn outcome(row: &TraceRow) -> Markup {
         TraceStatus::Delivered if row.is_spam => status(Level::Reduced, "delivered as spam"),
         outcome => status(level(outcome), outcome.as_str()),
     }
+}
+
+/// Returns the search for the addresses in the domain or wildcard `name`.
+pub(crate) fn domain_search(name: &str) -> String {
+    if name.starts_with('*') { name.to_owned() } else { format!("@{name}") }
 }

@@ -1,14 +1,15 @@
 //! Renders the history of a message: its properties, and a timeline for each recipient.
 
 use maud::{Markup, html};
+use mxfleet_admin::trace::FleetTrace;
 use mxfleet_admin::trace::story::{Event, MessageNarrative};
-use mxfleet_admin::trace::{FleetTrace, is_queue_id};
 use mxfleet_reports::trace::MessageHistory;
 use mxfleet_util::UnixTime;
 
 use super::layout::{Level, exact_time, status_icon};
 use super::mail::{level, sender_label};
 use super::parts::{card, incomplete_alert, number, properties};
+use super::prose::{link_queue_id, prose, readable};
 
 /// Renders the timelines and details of the message in `found`, or returns `None` if no host has a
 /// record of it.
@@ -37,7 +38,7 @@ pub(crate) fn history(found: &FleetTrace) -> Option<Markup> {
         div .columns {
             div {
                 @for (address, events) in &MessageNarrative::new(found).recipients {
-                    (card(&format!("For {address}"), &timeline(events)))
+                    (card(&format!("For {}", readable(address)), &timeline(events)))
                 }
             }
             div { (card("Details", &details(message))) }
@@ -59,19 +60,8 @@ fn timeline_item(event: &Event) -> Markup {
                     }
                 }
             }
-            p { (link_queue_id(&event.what)) }
+            p { (link_queue_id(&event.what, "").unwrap_or(prose(&event.what))) }
         }
-    }
-}
-
-/// Renders `sentence`. If it ends with "as message ID", as it does for a requeued message, the ID
-/// becomes a link to that message.
-fn link_queue_id(sentence: &str) -> Markup {
-    match sentence.trim_end_matches('.').rsplit_once(" as message ") {
-        Some((start, id)) if is_queue_id(id) => {
-            html! { (start) " as " a href=(id) { "message " (id) } "." }
-        }
-        Some(_) | None => html! { (sentence) },
     }
 }
 
@@ -86,7 +76,7 @@ fn details(message: &MessageHistory) -> Markup {
         ("Message-ID", text(&message.message_id)),
         ("Size", text(&message.bytes.map(|bytes| format!("{} bytes", number(bytes))))),
         ("Client", text(&client)),
-        ("It called itself", text(&message.helo)),
+        ("Name it gave", text(&message.helo)),
         ("Encryption", text(&tls)),
         ("Authentication", html! { @for result in results { div { (result.trim()) } } }),
         ("Spam score", text(&message.score.map(|score| format!("{score:.1}")))),

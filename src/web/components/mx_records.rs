@@ -9,6 +9,7 @@ use mxfleet_util::UnixTime;
 use super::health::Health;
 use super::layout::{Level, status_icon, time};
 use super::parts::{alert, copyable};
+use super::table::Table;
 
 const BACKUP_MX_HINT: &str = "We are the backup MX of this domain. Keep the records of your own mail \
     servers: we deliver to those with a lower preference number than ours.";
@@ -21,7 +22,7 @@ pub(crate) fn render(names: NamesView<'_>, check: &MxCheck) -> Markup {
     html! {
         p { (status_icon(level)) " " (check.summary()) }
         @if !check.advice.now.is_empty() {
-            h3 { "Records that it has" }
+            h3 { "Current records" }
             @if is_correct && !check.advice.now.iter().any(is_dead) {
                 (lines(check, &check.advice.now))
                 (bypass_notes(check))
@@ -30,12 +31,12 @@ pub(crate) fn render(names: NamesView<'_>, check: &MxCheck) -> Markup {
             }
         }
         @if !is_correct && names.has_any() {
-            h3 { "Records that it should have" }
+            h3 { "Records to publish" }
             (recommended_records(check))
         }
         p .aside {
-            "Looked up at " (time(check.at)) ". A change appears when the TTL of the old records \
-             has expired."
+            "Checked " (time(check.at)) ". A change can take as long as the TTL of the old \
+            records to show up here."
         }
     }
 }
@@ -50,11 +51,11 @@ pub(crate) fn dead_mx_alert(check: &MxCheck) -> Markup {
 /// Renders only the MX records that must be added or removed, or nothing if no change is needed.
 pub(crate) fn changes(check: &MxCheck) -> Markup {
     let group = |words: &str, these: &[MxRecord], without: &[MxRecord]| {
-        let records: Vec<_> = these.iter().filter(|record| !without.contains(record)).collect();
+        let records = Vec::from_iter(these.iter().filter(|it| !without.contains(it)).cloned());
         html! {
             @if !records.is_empty() {
                 p { (status_icon(Level::Reduced)) " " (words) }
-                ul .records { @for record in records { li { code { (zone_file_line(check, record)) } } } }
+                (lines(check, &records))
             }
         }
     };
@@ -113,7 +114,10 @@ fn recommended_records(check: &MxCheck) -> Markup {
         @match &check.advice.wanted {
             Ok(wanted) => {
                 (lines(check, wanted))
-                p { "Add what is missing first, then remove the MX records that are not listed." }
+                p {
+                    "Add what is missing first, then remove the MX records that are not listed. \
+                    Some providers want " code { "@" } " as the name, or no final dot."
+                }
                 @if check.is_backup { p { (BACKUP_MX_HINT) } }
             }
             Err(why @ (NoAdvice::Failed(_) | NoAdvice::NoWildcard)) => {
@@ -131,8 +135,20 @@ fn recommended_records(check: &MxCheck) -> Markup {
     }
 }
 
+/// Renders `records` with the fields that the forms of DNS providers ask for, and as a zone file.
 fn lines(check: &MxCheck, records: &[MxRecord]) -> Markup {
-    html! { ul .records { @for record in records { li { (copyable(&zone_file_line(check, record))) } } } }
+    let table = Table::<MxRecord>::new("MX records", "")
+        .column("Type", |_| html! { "MX" })
+        .column("Name", |_| html! { code { (check.domain) } })
+        .column("Priority", |(preference, _)| html! { code { (preference) } })
+        .column("Mail server", |(_, name)| copyable(&format!("{}.", name.escape_debug())));
+    html! {
+        div .mx { (table.render_all(records)) }
+        details {
+            summary { "As lines of a zone file" }
+            ul .records { @for record in records { li { (copyable(&zone_file_line(check, record))) } } }
+        }
+    }
 }
 
 /// Formats an MX record as a line of a zone file. A null MX (RFC 7505) has the root, `.`, as its

@@ -7,6 +7,7 @@ use mxfleet_util::UnixTime;
 use super::health::Health;
 use super::layout::{Level, time};
 use super::parts::{pluralize, status};
+use super::reply::reply;
 use super::table::Table;
 use super::time_format::age;
 
@@ -26,11 +27,12 @@ pub(crate) fn outages(rows: &[&Outage], now: UnixTime) -> Markup {
         })
         .column("Problem", |row| {
             html! {
-                (status(Level::Reduced, Health::Failing(row.kind).label()))
+                @let problem = Health::Failing(row.kind);
+                @if row.ended_at.is_some() { (problem.label()) } @else { (problem.status()) }
                 @if row.is_partial { small { "only for some of our hosts" } }
             }
         })
-        .column("Mail that we held", |row| html! { (pluralize(row.messages(), "message")) })
-        .text_column("Reply", |row| html! { (row.reply) })
+        .column("Delayed mail", |row| html! { (pluralize(row.messages(), "message")) })
+        .text_column("Cause", |row| reply(&row.reply))
         .render_all(rows)
 }

@@ -3,6 +3,7 @@
 use maud::{Markup, html};
 
 use super::layout::{Level, css_class, status_icon};
+use super::prose::prose;
 
 /// Formats a number with thousands separators, such as `1,234,567`.
 pub(crate) fn number(value: u64) -> String {
@@ -47,7 +48,7 @@ pub(crate) fn alert(level: Level, content: &Markup) -> Markup {
 
 /// Renders a warning that data from some hosts is missing, or nothing if `problems` is empty.
 pub(crate) fn incomplete_alert(problems: &[String]) -> Markup {
-    let text = html! { strong { "Incomplete: " } (problems.join("; ")) "." };
+    let text = html! { strong { "Incomplete: " } (prose(&problems.join("; "))) "." };
     if problems.is_empty() {
         html! {}
     } else {

@@ -7,7 +7,7 @@ use std::ops::Range;
 use maud::{Markup, html};
 use serde::Deserialize;
 
-use super::layout::percent_encode;
+use super::layout::url;
 use super::parts::{empty_state, number};
 
 /// The number of table rows on one page, which fill a few screens.
@@ -64,14 +64,7 @@ impl TableQuery {
     /// may already have a query string.
     fn href(&self, path: &str, sort: &str, page: usize) -> String {
         let page = if page > 1 { page.to_string() } else { String::new() };
-        let mut href = path.to_owned();
-        for (name, value) in [("find", self.find.as_str()), ("sort", sort), ("page", &page)] {
-            if !value.is_empty() {
-                href.push(if href.contains('?') { '&' } else { '?' });
-                href.push_str(&format!("{name}={}", percent_encode(value)));
-            }
-        }
-        href
+        url(path, &[("find", &self.find), ("sort", sort), ("page", &page)])
     }
 }
 

@@ -7,7 +7,8 @@ use mxfleet_base::system::clock::timestamp;
 use mxfleet_util::UnixTime;
 
 use super::parts::{empty_state, incomplete_alert};
-use super::time_format::{day, format_time};
+use super::prose::prose;
+use super::time_format::{day, format_time, rfc3339};
 use super::{Bar, Chart, Series};
 
 /// Renders the graphs of accepted, rejected, delivered and queued mail, with notes about missing
@@ -20,9 +21,9 @@ pub(crate) fn traffic(stats: &FleetStats) -> Markup {
         @if is_idle {
             (empty_state(&format!("No mail was counted in the last {}.", stats.period.label())))
         } @else {
-            div .columns { (charts(stats)) }
+            (charts(stats))
         }
-        @if !gaps.is_empty() { p .aside { "Note: " (gaps.join("; ")) "." } }
+        @if !gaps.is_empty() { p .aside { "Note: " (prose(&gaps.join("; "))) "." } }
     }
 }
 
@@ -34,6 +35,7 @@ fn charts(stats: &FleetStats) -> Markup {
     };
     let bar = |row: &StatsRow| Bar {
         tick: timestamp(row.start).strftime(tick).to_string(),
+        at: (stats.period != Period::Month).then(|| rfc3339(row.start)),
         label: interval_label(stats.period, row.start),
     };
     let bars: Vec<Bar> = stats.rows.iter().map(bar).collect();
@@ -43,15 +45,12 @@ fn charts(stats: &FleetStats) -> Markup {
         values: stats.rows.iter().map(value).collect(),
     };
     let total = stats.total();
-    let mut rejected: Vec<Series<'_>> = (total.rejected.keys())
+    let rejected: Vec<Series<'_>> = (total.rejected.keys())
         .map(|reason| {
             let count = |row: &StatsRow| row.counts.rejected.get(reason).copied().unwrap_or(0);
             series(reason.label(), color(*reason), &count)
         })
         .collect();
-    if rejected.is_empty() {
-        rejected.push(series("Rejected", 8, &|_| 0));
-    }
     let mut ended = vec![
         series("Delivered", 2, &|row| row.counts.delivered),
         series("Bounced or failed", 4, &|row| row.counts.failed),
@@ -61,11 +60,17 @@ fn charts(stats: &FleetStats) -> Markup {
         (format!("Recipients per {each}"), format!("Recipients, peak of each {each}"));
     let sums = |title, series| Chart { title, unit: &unit, bars: &bars, series, has_totals: true };
     let queued = sums("Queued", vec![series("Queued", 3, &|row| row.queued)]);
+    let all = [
+        sums("Accepted", vec![series("Accepted", 1, &|row| row.counts.accepted)]),
+        sums("Rejected", rejected),
+        sums("Delivered", ended),
+        Chart { unit: &peak, has_totals: false, ..queued },
+    ];
+    let (empty, filled): (Vec<_>, Vec<_>) = all.iter().partition(|chart| chart.is_empty());
+    let empty = Vec::from_iter(empty.iter().map(|chart| chart.title.to_lowercase()));
     html! {
-        (sums("Accepted", vec![series("Accepted", 1, &|row| row.counts.accepted)]).render())
-        (sums("Rejected", rejected).render())
-        (sums("Delivered", ended).render())
-        (Chart { unit: &peak, has_totals: false, ..queued }.render())
+        div .columns { @for chart in filled { (chart.render()) } }
+        @if !empty.is_empty() { p .aside { "No mail was " (empty.join(" or ")) " in this period." } }
     }
 }
 

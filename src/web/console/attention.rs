@@ -9,8 +9,9 @@ use mxfleet_state::names::MxStatus;
 use mxfleet_state::notices::{Notice, NoticeStatus};
 
 use super::problem::{AttentionRow, FleetSignals, ResponsibleParty};
-use super::{causes, hosts};
-use crate::components::{Level, percent_encode, pluralize};
+use super::{causes, hosts, migration};
+use crate::components::prose::sentence;
+use crate::components::{Level, percent_encode, pluralize, readable};
 
 /// The maximum number of domains under a dictionary attack that get a row of their own. The
 /// remaining domains share one row.
@@ -27,6 +28,7 @@ impl FleetSignals<'_> {
         all.extend(self.maintenance());
         all.extend(self.mail_problems());
         all.extend(self.open_notices());
+        all.extend(self.overdue_migration());
         let found = doctor::fleet_problems(self.state, self.names, self.now.time());
         all.extend(found.into_iter().map(AttentionRow::from));
         if self.shows_tokens {
@@ -67,7 +69,12 @@ impl FleetSignals<'_> {
                       would protect new ones.";
         let problem = |domain: &&str| {
             let href = format!("/domains/{}", percent_encode(domain));
-            AttentionRow::new(Level::Reduced, format!("{domain}: dictionary attack"), &href, detail)
+            AttentionRow::new(
+                Level::Reduced,
+                format!("{}: dictionary attack", readable(domain)),
+                &href,
+                detail,
+            )
         };
         let rest: Vec<&str> = domains.iter().skip(ATTACKED_DOMAINS_MAX).copied().collect();
         let title = "More domains are under a dictionary attack".to_owned();
@@ -85,7 +92,7 @@ impl FleetSignals<'_> {
         kinds.into_iter().filter_map(|(status, level, (what, why, filter))| {
             let domains = self.state.names().domains_with(status);
             let title = format!("{} {what}", pluralize(domains.len() as u64, "domain"));
-            let detail = format!("{why} {}", abbreviated_list(&domains));
+            let detail = format!("{why} {}.", readable_list(&abbreviated_list(&domains)));
             let row =
                 AttentionRow::new(level, title, &format!("/domains?status={filter}"), &detail);
             (!domains.is_empty()).then_some(AttentionRow { side: ResponsibleParty::Unknown, ..row })
@@ -101,13 +108,21 @@ impl FleetSignals<'_> {
         (waiting > 0).then_some(AttentionRow { side: ResponsibleParty::Customer, ..row })
     }
 
+    fn overdue_migration(&self) -> Option<AttentionRow> {
+        let late = self.state.migrations().overdue_customers(self.now.time()) as u64;
+        let title = "The migration has passed its date".to_owned();
+        let detail = format!("The old MX names stay for {}.", pluralize(late, "customer"));
+        let row = AttentionRow::new(Level::Reduced, title, migration::PATH, &detail);
+        (late > 0).then_some(AttentionRow { side: ResponsibleParty::Customer, ..row })
+    }
+
     /// Returns a problem for each open, unplanned notice, because the status page keeps warning
     /// customers until someone resolves the notice.
     fn open_notices(&self) -> impl Iterator<Item = AttentionRow> {
         let is_open = |row: &&Notice| row.status(self.now.time()) == NoticeStatus::Open;
         self.state.notices().iter().filter(is_open).filter(|row| !row.is_planned()).map(|row| {
             let (title, href) = (format!("Notice: {}", row.title), format!("/notices/{}", row.id));
-            AttentionRow::new(Level::Reduced, title, &href, "It is open on the status page.")
+            AttentionRow::new(Level::Issue, title, &href, "It is open on the status page.")
         })
     }
 
@@ -173,7 +188,7 @@ fn hosts_by_cause(rows: &[HostRow]) -> Vec<AttentionRow> {
     all
 }
 
-/// Returns a problem if the host does not answer, or if its drain has missed the deadline.
+/// Returns a problem if the host does not answer, or if its drain is late.
 fn host_problem(row: &HostRow) -> Option<AttentionRow> {
     let href = format!("/hosts/{}", percent_encode(&row.name));
     let (level, words) = hosts::overall_status(row);
@@ -189,6 +204,10 @@ fn host_problem(row: &HostRow) -> Option<AttentionRow> {
             &detail,
         ));
     }
+    if let Some(why) = row.scheduled_drain.as_ref().and_then(|drain| drain.waits_for.as_ref()) {
+        let title = format!("The drain of {} cannot begin", row.name);
+        return Some(AttentionRow::new(Level::Reduced, title, &href, &sentence(why)));
+    }
     let drain = row.drain.as_ref().filter(|drain| drain.late)?;
     let title = format!("The drain of {} has missed its deadline", row.name);
     Some(AttentionRow::new(
@@ -197,4 +216,13 @@ fn host_problem(row: &HostRow) -> Option<AttentionRow> {
         &href,
         &format!("It waits for {}.", drain.waits_for),
     ))
+}
+
+/// Returns a list of domains as people write them.
+fn readable_list(list: &str) -> String {
+    let word = |word: &str| match word.strip_suffix(',') {
+        Some(name) => readable(name) + ",",
+        None => readable(word),
+    };
+    Vec::from_iter(list.split(' ').map(word)).join(" ")
 }

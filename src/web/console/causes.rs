@@ -13,7 +13,7 @@ use super::links::{customer_link, domain_link};
 use super::problem::{AttentionRow, FleetSignals, ResponsibleParty};
 use super::snapshot::domain_path;
 use crate::components::health::Health;
-use crate::components::{percent_encode, pluralize, time};
+use crate::components::{percent_encode, pluralize, readable, reply, time};
 use crate::console::healths::DomainHealthIndex;
 
 /// The maximum number of causes that get a row; the most serious and those with the most mail come
@@ -106,7 +106,7 @@ fn row(
             PROBLEM_DOMAINS_PATH.to_owned(),
         ),
         (CommonCause::Server(..), [one]) => {
-            (format!("{}: {}", one.name, health.label()), domain_path(&one.name))
+            (format!("{}: {}", readable(&one.name), health.label()), domain_path(&one.name))
         }
         (CommonCause::Server(route, _), _) => {
             let href = format!(
@@ -130,10 +130,11 @@ fn row(
         @if let Some(one) = incident.filter(|one| one.cause == Cause::Path) {
             ", only on " (one.failing.join(", "))
         }
-        @if let Some(reply) = incident.map(|one| one.reply).or(last_reply) { ": " (reply) }
+        "."
         @if health == Health::Failing(ProblemKind::Forbidden) {
-            ". " code { "mxfleet doctor" } " names the option that allows it."
+            " " code { "mxfleet doctor" } " names the option that allows it."
         }
+        @if let Some(text) = incident.map(|one| one.reply).or(last_reply) { div { (reply(text)) } }
     };
     AttentionRow { level: health.level(), side, title, href, detail }
 }

@@ -5,6 +5,7 @@
 //! the operator changed, and detect a change that someone else made in the meantime.
 
 use std::collections::BTreeMap;
+use std::fmt::Debug;
 
 use axum::http::StatusCode;
 use axum::response::Response;
@@ -12,13 +13,14 @@ use maud::{Markup, html};
 use mxfleet_admin::call::Call;
 use mxfleet_admin::protocol::ApiError;
 use mxfleet_admin::time;
+use mxfleet_base::system::clock::wall_time;
 use mxfleet_util::UnixTime;
 
-use super::flash::strip_cli_advice;
 use super::session::Session;
 use super::{ErrorPage, page};
+use crate::components::prose::{sentence, strip_cli_advice};
 use crate::components::time_format::rfc3339;
-use crate::components::{Field, Level, alert, heading};
+use crate::components::{Field, Level, alert, heading, hidden_fields, post_form, prose};
 use crate::shared::Visit as _;
 
 /// The form fields that a browser has submitted, by name.
@@ -47,7 +49,11 @@ struct FieldState {
 /// that it makes.
 #[derive(Debug)]
 pub(super) struct Form {
-    entries: BTreeMap<&'static str, FieldState>,
+    entries: BTreeMap<String, FieldState>,
+    /// A description of the state that the form's page has shown, if the form depends on it.
+    situation: Option<String>,
+    /// Whether the operator has seen the consequences of the values, and has confirmed them.
+    is_confirmed: bool,
     /// The error message and HTTP status to respond with, if the form was refused.
     refusal: Option<(String, StatusCode)>,
 }
@@ -69,10 +75,11 @@ fn normalize_input(text: &str) -> String {
 
 impl Form {
     /// Creates a form from the names of its fields and their currently saved values.
-    pub(super) fn new(saved: impl IntoIterator<Item = (&'static str, String)>) -> Self {
+    pub(super) fn new(saved: impl IntoIterator<Item = (impl Into<String>, String)>) -> Self {
         let entry = |saved: String| FieldState { value: saved.clone(), saved, error: None };
-        let entries = saved.into_iter().map(|(name, saved)| (name, entry(normalize_input(&saved))));
-        Self { entries: entries.collect(), refusal: None }
+        let entries =
+            saved.into_iter().map(|(name, saved)| (name.into(), entry(normalize_input(&saved))));
+        Self { entries: entries.collect(), situation: None, is_confirmed: false, refusal: None }
     }
 
     /// Creates a form in which the fields `names` are all empty.
@@ -87,12 +94,18 @@ impl Form {
         form
     }
 
+    /// Makes the form depend on a `situation`. It is refused if that changes before it is sent.
+    pub(super) fn about(self, situation: &impl Debug) -> Self {
+        let checksum = crc32fast::hash(format!("{situation:?}").as_bytes());
+        Self { situation: Some(checksum.to_string()), ..self }
+    }
+
     /// Applies the submitted values to the form. The form is refused if someone else has saved
     /// different values since it was opened.
     pub(super) fn with_submitted(mut self, typed: &SubmittedFields) -> Self {
         let mut is_outdated = false;
         for (name, entry) in &mut self.entries {
-            let Some(value) = typed.get(*name).map(|text| normalize_input(text)) else { continue };
+            let Some(value) = typed.get(name).map(|text| normalize_input(text)) else { continue };
             let was = typed.get(&format!("was-{name}")).map(|text| normalize_input(text));
             let was = was.unwrap_or_else(|| entry.saved.clone());
             if was != entry.saved && value != entry.saved {
@@ -109,7 +122,17 @@ impl Form {
                         Check the marked fields, and save again.";
             self.refusal = Some((text.to_owned(), StatusCode::CONFLICT));
         }
+        self.is_confirmed = typed.contains_key("confirmed");
+        if typed.get("situation").is_some_and(|seen| Some(seen) != self.situation.as_ref()) {
+            let text = "This has changed since you opened the page, so nothing was done. Please \
+                        check it again.";
+            self.refusal = Some((text.to_owned(), StatusCode::CONFLICT));
+        }
         self
+    }
+
+    pub(super) fn is_confirmed(&self) -> bool {
+        self.is_confirmed
     }
 
     pub(super) fn value(&self, name: &str) -> &str {
@@ -130,9 +153,23 @@ impl Form {
     /// Parses the field `name` as a time in UTC, if the field was changed. An invalid time is
     /// recorded as an error of the field.
     pub(super) fn changed_time(&mut self, name: &str) -> Option<UnixTime> {
-        let text = self.changed(name).filter(|text| !text.is_empty())?;
+        self.changed(name)?;
+        self.time(name)
+    }
+
+    /// Parses the field `name` as a time in UTC that is still to come, unless it is empty.
+    pub(super) fn future_time(&mut self, name: &str) -> Option<UnixTime> {
+        let at = self.time(name)?;
+        if at <= wall_time() {
+            self.add_error(name, "This time is in the past");
+        }
+        Some(at)
+    }
+
+    fn time(&mut self, name: &str) -> Option<UnixTime> {
+        let text = &self.non_empty(name)?;
         let parsed = time::parse(text).or_else(|_| time::parse(&format!("{text}Z")));
-        parsed.map_err(|why| self.add_error(name, &why)).ok()
+        parsed.map_err(|_| self.add_error(name, "Enter a date and time within two years.")).ok()
     }
 
     /// Records an error for each of the fields `names` that is empty.
@@ -147,7 +184,7 @@ impl Form {
     /// Records `why` as the error of the field `name`, and refuses the form. An earlier error of
     /// the field is kept.
     pub(super) fn add_error(&mut self, name: &str, why: &str) {
-        let why = strip_cli_advice(why);
+        let why = sentence(&strip_cli_advice(why));
         let text = match self.entries.get_mut(name) {
             Some(entry) => {
                 entry.error.get_or_insert(why);
@@ -165,7 +202,7 @@ impl Form {
             self.add_error(name, why);
         }
         let text = self.refusal.take().filter(|_| !error.fields.is_empty()).map(|(text, _)| text);
-        let text = text.unwrap_or_else(|| strip_cli_advice(&error.error));
+        let text = text.unwrap_or_else(|| sentence(&strip_cli_advice(&error.error)));
         self.refusal = Some((text, error.kind.status()));
     }
 
@@ -192,13 +229,25 @@ impl Form {
     /// Renders the reason why the form was refused, or nothing if the form is valid.
     pub(super) fn alert(&self) -> Markup {
         html! {
-            @if let Some((text, _)) = &self.refusal { (alert(Level::Issue, &html! { (text) })) }
+            @if let Some((text, _)) = &self.refusal { (alert(Level::Issue, &prose(text))) }
         }
     }
 
     /// Returns the HTTP status for a page with this form: 200, or the status of the form's error.
     pub(super) fn status(&self) -> StatusCode {
         self.refusal.as_ref().map_or(StatusCode::OK, |(_, status)| *status)
+    }
+
+    /// Builds the page that shows the `consequences` of the form's values, and sends them again.
+    pub(super) fn review(
+        &self,
+        session: &Session,
+        frame: &FormLayout<'_>,
+        consequences: &Markup,
+    ) -> Response {
+        let values = self.entries.iter().map(|(name, entry)| (&**name, &*entry.value));
+        let values = Vec::from_iter(values.chain([("confirmed", "yes")]));
+        self.page(session, frame, &html! { (consequences) (hidden_fields(&values)) })
     }
 
     /// Builds the response for a page that contains only this form.
@@ -213,10 +262,11 @@ impl Form {
         let content = html! {
             (heading(trail, title, &html! {}))
             (self.alert())
-            form .card action=(action) method="post" {
+            (post_form(Some("card"), action, &html! {
                 (fields)
+                @if let Some(situation) = &self.situation { (hidden_fields(&[("situation", situation)])) }
                 div .actions { (buttons) a .button .quiet href=(path(trail.last())) { "Cancel" } }
-            }
+            }))
         };
         let mut response = page(session, title, &path(trail.first()), &content);
         *response.status_mut() = self.status();

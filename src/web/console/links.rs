@@ -2,11 +2,11 @@
 
 use maud::{Markup, html};
 
-use crate::components::percent_encode;
+use crate::components::{percent_encode, readable};
 
 /// Renders a link to the console page of the domain `name`.
 pub(super) fn domain_link(name: &str) -> Markup {
-    html! { a href={ "/domains/" (percent_encode(name)) } { (name) } }
+    html! { a href={ "/domains/" (percent_encode(name)) } { (readable(name)) } }
 }
 
 /// Renders a link to the console page of the customer `id`.

@@ -26,9 +26,10 @@ use mxfleet_state::settings;
 use mxfleet_util::block_in_place;
 
 use super::{Console, ErrorPage};
-use crate::components::{HTML, PageLayout, Width, heading};
+use crate::components::{
+    HTML, PageLayout, SESSION_COOKIE, Width, cookie, framework_error, heading,
+};
 
-const COOKIE: &str = "mxfleet_console";
 /// The header in which a proxy for single sign-on sends the shared secret.
 const SECRET_HEADER: &str = "X-Proxy-Secret";
 /// The bit of a file's mode with which all users can read it.
@@ -51,6 +52,13 @@ async fn not_found(State(console): State<Console>) -> Response {
     console.anonymous_page(StatusCode::NOT_FOUND, "There is no such page", &text)
 }
 
+/// Replaces an error of the framework by a page of ours.
+pub(super) async fn explain_error(State(console): State<Console>, response: Response) -> Response {
+    let Some(why) = framework_error(&response) else { return response };
+    let text = html! { p { a href="/" { "Go to the overview" } } };
+    console.anonymous_page(response.status(), why, &text)
+}
+
 /// Reads the secret that a proxy must send. It is read for each request, so it can be replaced at
 /// any time.
 fn read_proxy_secret(file: &std::path::Path) -> io::Result<Secret> {
@@ -70,7 +78,9 @@ impl Console {
         Peer(peer): Peer,
         client: IpAddr,
     ) -> Result<Caller, ErrorPage> {
-        let session = || cookie(headers).map(|secret| Credential::Session(hash_secret(secret)));
+        let session = || {
+            cookie(headers, SESSION_COOKIE).map(|secret| Credential::Session(hash_secret(secret)))
+        };
         let Some(credential) = self.proxy_identity(headers, peer).or_else(session) else {
             return Err(self.logged_out_page("Please log in").into());
         };
@@ -130,8 +140,9 @@ impl Console {
         let url = view.settings().get(settings::console::URL).unwrap_or_default();
         let is_secure = self.config.https || url.starts_with("https://");
         let secure = if is_secure { "; Secure" } else { "" };
-        let value =
-            format!("{COOKIE}={secret}; Path=/; HttpOnly; SameSite=Lax; Max-Age={seconds}{secure}");
+        let value = format!(
+            "{SESSION_COOKIE}={secret}; Path=/; HttpOnly; SameSite=Lax; Max-Age={seconds}{secure}"
+        );
         [(header::SET_COOKIE, value)]
     }
 
@@ -165,6 +176,7 @@ impl Console {
         let view = self.backend.view();
         let shell = PageLayout {
             service: view.settings().get(settings::site::TITLE),
+            home: "/",
             title,
             place: "",
             navigation: &[],
@@ -176,13 +188,6 @@ impl Console {
         let content = html! { (heading(&[], title, &html! {})) (text) };
         (status, [(header::CONTENT_TYPE, HTML)], shell.render(&content).0).into_response()
     }
-}
-
-fn cookie(headers: &HeaderMap) -> Option<&str> {
-    let cookies = headers.get_all(header::COOKIE).iter().filter_map(|value| value.to_str().ok());
-    let mut cookies = cookies.flat_map(|line| line.split(';'));
-    let secret = cookies.find_map(|cookie| cookie.trim().strip_prefix(COOKIE)?.strip_prefix('='));
-    secret.filter(|secret| !secret.is_empty())
 }
 
 /// Returns whether a login link may have been requested without a person who wants to log in: for a
@@ -241,7 +246,7 @@ async fn logout(
     Extension(Visitor(client)): Extension<Visitor>,
     headers: HeaderMap,
 ) -> Response {
-    let page = match end_session(&console, cookie(&headers), client).await {
+    let page = match end_session(&console, cookie(&headers, SESSION_COOKIE), client).await {
         Ok(()) => console.logged_out_page("You are logged out"),
         Err(error) => {
             let text = html! {

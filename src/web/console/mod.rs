@@ -9,15 +9,15 @@ mod attention;
 mod audit;
 mod causes;
 mod customers;
+mod domain_search;
 mod domains;
-mod flash;
 mod forms;
 mod healths;
-mod host;
 mod hosts;
 mod links;
 mod login;
 mod messages;
+mod migration;
 mod notices;
 mod openapi;
 mod origin;
@@ -25,7 +25,9 @@ mod overview;
 mod problem;
 mod queue;
 mod recipients;
+mod search;
 mod session;
+mod settings;
 mod snapshot;
 
 use std::sync::Arc;
@@ -33,7 +35,7 @@ use std::time::Duration;
 
 use axum::Router;
 use axum::http::{HeaderValue, header};
-use axum::middleware::{from_fn, from_fn_with_state, map_response};
+use axum::middleware::{from_fn, from_fn_with_state, map_response, map_response_with_state};
 use axum::response::{IntoResponse as _, Response};
 use maud::{Markup, html};
 use mxfleet_admin::backend::Backend;
@@ -43,15 +45,19 @@ use mxfleet_admin::permission::Permission::{self, Audit, Inspect, Read};
 use mxfleet_admin::protocol::ApiError;
 use mxfleet_base::config::ConsoleAccess;
 use mxfleet_base::system::rate::RateLimiter;
-use mxfleet_state::settings::{self, Settings};
+use mxfleet_state::settings::{Settings, site};
 use session::Session;
 
-use crate::components::{HTML, Level, PageLayout, Width, alert, assets, heading};
+use crate::components::prose::sentence;
+use crate::components::{
+    HTML, Level, Logo, PageLayout, SentForms, Width, alert, assets, clear_flash, heading, prose,
+    run_once,
+};
 use crate::shared::{self, ErrorPage, PageResult, Visit};
 
 /// The entries of the console's navigation bar, each with its path, its label, and the permission
 /// that is needed to see it.
-const NAVIGATION: [(&str, &str, Permission); 10] = [
+const NAVIGATION: [(&str, &str, Permission); 12] = [
     ("/", "Overview", Read),
     ("/mail", "Mail", Inspect),
     ("/queue", "Queue", Read),
@@ -60,7 +66,9 @@ const NAVIGATION: [(&str, &str, Permission); 10] = [
     ("/domains", "Domains", Read),
     ("/blacklist", "Blacklist", Inspect),
     ("/hosts", "Hosts", Read),
+    (migration::PATH, "Migration", Read),
     ("/notices", "Notices", Read),
+    (settings::PATH, "Settings", Inspect),
     (audit::PATH, "Audit log", Audit),
 ];
 
@@ -85,7 +93,7 @@ impl Console {
     }
 
     /// Returns the router for all console pages and the HTTP API.
-    pub fn router(self) -> Router {
+    pub fn router(self, logo: Logo) -> Router {
         Router::new()
             .merge(login::router())
             .merge(overview::router())
@@ -97,13 +105,17 @@ impl Console {
             .merge(notices::router())
             .merge(recipients::router())
             .merge(hosts::router())
-            .merge(host::router())
+            .merge(migration::router())
+            .merge(search::router())
+            .merge(settings::router())
             .merge(audit::router())
-            .layer(from_fn(flash::clear_flash_cookie))
-            .layer(map_response(forbid_caching))
+            .layer(from_fn(clear_flash))
+            .layer(from_fn_with_state(SentForms::default(), run_once))
             .layer(from_fn_with_state(self.clone(), origin::reject_cross_site_forms))
+            .layer(map_response_with_state(self.clone(), login::explain_error))
+            .layer(map_response(forbid_caching))
             .merge(api::router())
-            .merge(assets())
+            .merge(assets(logo))
             .with_state(self)
     }
 }
@@ -123,7 +135,8 @@ async fn forbid_caching(mut answer: Response) -> Response {
 /// Builds the response for a console page with `content`. `place` is the path of the navigation
 /// entry to mark as current.
 fn page(session: &Session, title: &str, place: &str, content: &Markup) -> Response {
-    let page = render_page(&session.caller, session.settings(), title, place, content);
+    let content = html! { (session.flash.render("")) (content) };
+    let page = render_page(&session.caller, session.settings(), title, place, &content);
     ([(header::CONTENT_TYPE, HTML)], page.0).into_response()
 }
 
@@ -137,6 +150,7 @@ fn render_page(
     // With single sign-on, only the proxy can log the operator out.
     let can_log_out = matches!(caller.credential(), Credential::Session(_));
     let account = html! {
+        (search::header_form())
         form .account action="/logout" method="post" {
             span { span .unseen { "Logged in as " } (caller.operator_name()) }
             @if can_log_out { button .quiet .small { "Log out" } }
@@ -144,14 +158,15 @@ fn render_page(
     };
     let navigation = NAVIGATION.into_iter().filter(|(.., needed)| caller.identity().has(*needed));
     let shell = PageLayout {
-        service: settings.get(settings::site::TITLE),
+        service: settings.get(site::TITLE),
+        home: "/",
         title,
         place,
         navigation: &navigation.map(|(path, label, _)| (path, label)).collect::<Vec<_>>(),
         width: Width::Full,
         account,
         head: referrer_meta_tag(),
-        footer: html! { p { "All times are UTC." } },
+        footer: html! {},
     };
     shell.render(content)
 }
@@ -160,7 +175,8 @@ fn render_page(
 fn error_page(caller: &Caller, settings: &Settings, error: &ApiError) -> ErrorPage {
     let content = html! {
         (heading(&[], "That did not work", &html! {}))
-        (alert(Level::Issue, &html! { (error.error) }))
+        (alert(Level::Issue, &prose(&sentence(&error.error))))
+        p { a href="/" { "Go to the overview" } }
     };
     let page = render_page(caller, settings, "Error", "", &content);
     let response = (error.kind.status(), [(header::CONTENT_TYPE, HTML)], page.0).into_response();

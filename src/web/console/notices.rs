@@ -11,12 +11,13 @@ use mxfleet_admin::protocol::{ApiError, Changed, serialized_name};
 use mxfleet_state::notices::{Notice, NoticeKind, NoticeStatus};
 use mxfleet_util::UnixTime;
 
-use super::flash::{self, FlashMessage};
 use super::forms::{Form, FormLayout, SubmittedFields, datetime_local, require_permission};
 use super::session::Session;
 use super::{Console, ErrorPage, PageResult, page};
+use crate::components::Flash;
 use crate::components::{
-    Level, Table, TableQuery, card, heading, paragraphs, properties, status, status_icon, time,
+    Level, Table, TableQuery, card, heading, paragraphs, post_form, properties, status,
+    status_icon, time,
 };
 use crate::shared::Visit as _;
 
@@ -41,11 +42,7 @@ fn state(notice: &Notice, now: UnixTime) -> Markup {
 }
 
 fn affected(notice: &Notice) -> Markup {
-    let all = if notice.kind == NoticeKind::Information {
-        "nothing: information"
-    } else {
-        "whole service"
-    };
+    let all = if notice.kind == NoticeKind::Information { "nothing" } else { "whole service" };
     html! { (notice.component.as_deref().unwrap_or(all)) }
 }
 
@@ -135,7 +132,7 @@ async fn post(session: Session, request: Request) -> PageResult {
             // For a new notice, `changed` holds the notice's ID rather than a number of rows.
             Ok(opened) => {
                 let path = format!("/notices/{}", opened.changed);
-                return Ok(flash::redirect(&path, "The notice was posted.", &opened));
+                return Ok(Flash::saved(&opened, "The notice was posted.").redirect(&path));
             }
             Err(error) => form.refuse(&error),
         }
@@ -158,7 +155,7 @@ fn saved_form(notice: &Notice) -> Form {
     ])
 }
 
-fn notice_page(session: &Session, notice: &Notice, form: &Form, done: &FlashMessage) -> Response {
+fn notice_page(session: &Session, notice: &Notice, form: &Form) -> Response {
     let now = session.fleet.now.time();
     let updates = notice.updates.iter().map(|update| (update.at, &update.text));
     let history = html! {
@@ -180,13 +177,12 @@ fn notice_page(session: &Session, notice: &Notice, form: &Form, done: &FlashMess
     let is_open = notice.status(now) != NoticeStatus::Resolved || !form.is_valid();
     let content = html! {
         (heading(BREADCRUMBS, &notice.title, &state(notice, now)))
-        (done.render())
         (form.alert())
         div .columns {
             div { (card("Details", &properties(&facts))) (card("History", &history)) }
             @if may_update && is_open {
                 div {
-                    form .card action={ "/notices/" (notice.id) } method="post" {
+                    (post_form(Some("card"), &format!("/notices/{}", notice.id), &html! {
                         h2 { "Update" }
                         (form.field("text", "Text").textarea())
                         (time_fields(form))
@@ -195,7 +191,7 @@ fn notice_page(session: &Session, notice: &Notice, form: &Form, done: &FlashMess
                             button { "Add update" }
                             button .quiet name="resolve" value="yes" { "Resolve" }
                         }
-                    }
+                    }))
                 }
             }
         }
@@ -206,9 +202,9 @@ fn notice_page(session: &Session, notice: &Notice, form: &Form, done: &FlashMess
 }
 
 /// Handles `GET /notices/ID`: shows the notice with its history and the form for an update.
-async fn show(session: Session, done: FlashMessage, Path(id): Path<String>) -> PageResult {
+async fn show(session: Session, Path(id): Path<String>) -> PageResult {
     let notice = find_notice(&session, &id)?;
-    Ok(notice_page(&session, &notice, &saved_form(&notice), &done))
+    Ok(notice_page(&session, &notice, &saved_form(&notice)))
 }
 
 /// Handles `POST /notices/ID`: adds an update to the notice, or resolves it.
@@ -233,9 +229,11 @@ async fn update(session: Session, Path(id): Path<String>, request: Request) -> P
     require_permission(&session, &call)?;
     if form.is_valid() {
         match session.try_call::<Changed>(call).await {
-            Ok(changed) => return Ok(flash::redirect(&format!("/notices/{id}"), what, &changed)),
+            Ok(changed) => {
+                return Ok(Flash::saved(&changed, what).redirect(&format!("/notices/{id}")));
+            }
             Err(error) => form.refuse(&error),
         }
     }
-    Ok(notice_page(&session, &notice, &form, &FlashMessage::default()))
+    Ok(notice_page(&session, &notice, &form))
 }

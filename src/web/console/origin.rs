@@ -21,7 +21,7 @@ pub(super) async fn reject_cross_site_forms(
     if request.method().is_safe() || is_same_origin(request.headers(), url) {
         return next.run(request).await;
     }
-    (StatusCode::FORBIDDEN, "This form was sent from another site.\n").into_response()
+    StatusCode::FORBIDDEN.into_response()
 }
 
 /// Returns whether a request comes from the console's own pages. Browsers send `Sec-Fetch-Site`

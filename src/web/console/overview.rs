@@ -1,4 +1,4 @@
-//! The console's home page: what needs attention, the traffic, the hosts, and work in progress.
+//! The console's home page: what needs attention, the hosts, work in progress, and the traffic.
 
 use axum::Router;
 use axum::extract::Query;
@@ -12,17 +12,14 @@ use mxfleet_admin::pages::FleetView;
 use mxfleet_admin::queue::Scope;
 use mxfleet_admin::run_blocking;
 use mxfleet_admin::stats::{FleetStats, StatsCall};
-use mxfleet_state::State;
-use mxfleet_state::migrations::{MigrationStage, NotificationResult, Survey};
 
 use super::problem::{AttentionRow, FleetSignals};
 use super::session::Session;
 use super::snapshot::PageFilters;
-use super::{Console, PageResult, hosts, page};
+use super::{Console, PageResult, hosts, migration, page};
 use crate::components::mail::MailForm;
 use crate::components::{
-    Level, alert, card, heading, incomplete_alert, period_tabs, progress, properties, tiles, time,
-    traffic,
+    Level, alert, card, heading, incomplete_alert, live, period_tabs, tiles, traffic,
 };
 use crate::shared::Visit as _;
 
@@ -67,7 +64,8 @@ async fn show(
 }
 
 fn render(signals: &FleetSignals<'_>, stats: &FleetStats) -> Markup {
-    let problems = signals.problems();
+    let (problems, migration) = (signals.problems(), migration::summary(signals.state));
+    let is_changing = signals.hosts.iter().any(|host| host.drain.is_some());
     html! {
         (heading(&[], "Overview", &html! {}))
         (incomplete_alert(&signals.queues.problems))
@@ -78,16 +76,23 @@ fn render(signals: &FleetSignals<'_>, stats: &FleetStats) -> Markup {
         } @else if signals.queues.problems.is_empty() {
             (alert(Level::Good, &html! { "Nothing needs attention." }))
         }
-        (card("Traffic", &totals_and_graphs(stats)))
-        div .columns {
-            (card("Hosts", &hosts::table().render_all(signals.hosts)))
-            @for host in signals.hosts {
-                @if let Some(drain) = &host.drain {
-                    (card(&format!("Drain of {}", host.name), &hosts::drain_progress(drain)))
+        (live(is_changing, &html! {
+            div .columns {
+                (card("Hosts", &hosts::table().render_all(signals.hosts)))
+                @for host in signals.hosts {
+                    @if let Some(drain) = &host.drain {
+                        (card(&format!("Drain of {}", host.name), &hosts::drain_progress(drain)))
+                    }
+                }
+                @if let Some(progress) = &migration {
+                    (card("Migration", &html! {
+                        (progress)
+                        div .actions { a .button .quiet href=(migration::PATH) { "See who is missing" } }
+                    }))
                 }
             }
-            @if let Some(progress) = migration(signals.state) { (card("Migration", &progress)) }
-        }
+        }))
+        (card("Traffic", &totals_and_graphs(stats)))
     }
 }
 
@@ -107,35 +112,4 @@ fn totals_and_graphs(stats: &FleetStats) -> Markup {
         ]))
         (traffic(stats))
     }
-}
-
-/// Renders the progress of the migration that is planned or announced, if there is one.
-fn migration(state: &State) -> Option<Markup> {
-    let migrations = state.migrations();
-    let row = migrations.newest().filter(|row| row.is_open())?;
-    let (mut concerned, mut notified, mut moved) = (0, 0, 0);
-    for (customer, step) in migrations.steps() {
-        let must_act = migrations.should_notify(customer);
-        // A customer that has already changed its MX records no longer has to act, but still counts
-        // if it was notified.
-        if must_act || step.is_notified() {
-            concerned += 1;
-            notified += u64::from(step.result() == Some(&NotificationResult::Sent));
-            let has_ours = matches!(step.survey, Survey::Moved { .. });
-            moved += u64::from(!must_act && has_ours && !state.names().has_wrong_records(customer));
-        }
-    }
-    let stage = match (row.stage, &row.pending_notice) {
-        (_, Some(_)) => "waits for its new names; customers do not see it yet",
-        (MigrationStage::Planned, None) => "planned",
-        (_, None) => "announced",
-    };
-    Some(properties(&[
-        ("State", html! { (stage) }),
-        ("Retires", html! { (row.retire.join(", ")) }),
-        ("Introduces", html! { (row.introduce.join(", ")) }),
-        ("Ends", time(row.ends_at)),
-        ("Notified", progress(notified, concerned, "customers")),
-        ("Changed their records", progress(moved, concerned, "customers")),
-    ]))
 }

@@ -7,9 +7,10 @@ use mxfleet_service::health::{Check, Problem};
 use mxfleet_state::State;
 use mxfleet_util::AgreedTime;
 
-use super::hosts::{level, render_backticks};
+use super::hosts::level;
+use crate::components::prose::capitalized;
 use crate::components::queued::Queues;
-use crate::components::{Level, status_icon};
+use crate::components::{Level, prose, status_icon};
 
 /// What this host knows about the fleet, as input for the "Needs attention" list.
 pub(super) struct FleetSignals<'a> {
@@ -64,7 +65,7 @@ impl AttentionRow {
             side: ResponsibleParty::Ours,
             title,
             href: href.to_owned(),
-            detail: html! { (detail) },
+            detail: prose(detail),
         }
     }
 
@@ -77,7 +78,7 @@ impl AttentionRow {
                         a href=(self.href) { strong { (self.title) } }
                         " " span .side { (self.side.label()) }
                     }
-                    p .aside { (self.detail) }
+                    div .aside { (self.detail) }
                 }
             }
         }
@@ -92,20 +93,14 @@ impl From<Problem> for AttentionRow {
         };
         // A cause has the form "what: details", and only the first part fits into a title.
         let (title, detail) = match problem.cause.split_once(": ") {
-            Some((what, details)) => (what, format!("{}. {}", sentence(details), problem.remedy)),
+            Some((what, details)) => {
+                (what, format!("{}. {}", capitalized(details), problem.remedy))
+            }
             None => (problem.cause.as_str(), problem.remedy.clone()),
         };
         // The title of these begins with an MX name.
-        let title = if problem.check == Check::Name { title.to_owned() } else { sentence(title) };
-        Self {
-            detail: render_backticks(&detail),
-            ..Self::new(level(problem.severity), title, href, "")
-        }
+        let title =
+            if problem.check == Check::Name { title.to_owned() } else { capitalized(title) };
+        Self { detail: prose(&detail), ..Self::new(level(problem.severity), title, href, "") }
     }
-}
-
-/// Capitalizes the first letter of `text`.
-fn sentence(text: &str) -> String {
-    let (first, rest) = text.split_at_checked(1).unwrap_or(("", text));
-    first.to_uppercase() + rest
 }

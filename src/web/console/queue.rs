@@ -2,7 +2,6 @@
 
 use axum::Router;
 use axum::extract::{Query, Request};
-use axum::response::{IntoResponse as _, Redirect};
 use axum::routing::get;
 use maud::{Markup, html};
 use mxfleet_admin::call::Call;
@@ -11,6 +10,7 @@ use mxfleet_admin::queue::{Conditions, FromHosts, QueueCall, QueueChanged, Scope
 use mxfleet_state::domains::Domain;
 use serde::Deserialize;
 
+use super::domain_search::DomainSearch;
 use super::links::{customer_link, domain_link};
 use super::session::Session;
 use super::{Console, PageResult, page};
@@ -18,11 +18,11 @@ use crate::components::health::Health;
 use crate::components::queued::DomainQueue;
 use crate::components::time_format::age;
 use crate::components::{
-    Level, Table, TableQuery, alert, heading, incomplete_alert, number, percent_encode, pluralize,
-    tiles,
+    Table, TableQuery, domain_search, heading, incomplete_alert, number, percent_encode,
+    post_button, reply, tiles,
 };
 use crate::console::healths::DomainHealthIndex;
-use crate::shared::Visit as _;
+use crate::shared::{Visit as _, results};
 
 pub(super) fn router() -> Router<Console> {
     Router::new().route("/queue", get(show).post(retry))
@@ -40,18 +40,8 @@ impl Row<'_> {
     }
 }
 
-#[derive(Deserialize)]
-struct RetryResultQuery {
-    /// The number of messages whose delivery the "Deliver now" button has just started.
-    retried: Option<u64>,
-}
-
 /// Handles `GET /queue`: shows the queued mail of all hosts by domain.
-async fn show(
-    session: Session,
-    Query(listing): Query<TableQuery>,
-    done: Query<RetryResultQuery>,
-) -> PageResult {
+async fn show(session: Session, Query(listing): Query<TableQuery>) -> PageResult {
     let (queues, state) = (session.queues(Scope::default()).await?, &session.fleet.state);
     let healths = DomainHealthIndex::new(state, session.fleet.now, queues.domains.deferred());
     let (needle, listing) = (listing.needle(), listing.with_default_sort("-messages"));
@@ -64,17 +54,14 @@ async fn show(
             health: domain.map_or(own, |domain| healths.delivery_health_of(domain)),
         }
     });
+    let search = DomainSearch::new(state, &needle);
     let rows =
-        rows.filter(|row| row.queued.name.contains(&needle) || row.customer().contains(&needle));
+        rows.filter(|row| search.finds_queue(&row.queued.name) || row.customer().contains(&needle));
     let if_empty =
         if queues.total.messages == 0 { "The queue is empty." } else { "No queued mail matches." };
     let total = &queues.total;
     let content = html! {
         (heading(&[], "Queue", &html! {}))
-        @if let Some(count) = done.retried {
-            @let text = format!("Delivery of {} has begun.", pluralize(count, "message"));
-            (alert(Level::Good, &html! { (text) }))
-        }
         (incomplete_alert(&queues.problems))
         (tiles(&[
             ("Messages", total.messages),
@@ -82,7 +69,7 @@ async fn show(
             ("Held by operators", total.held),
             ("Without a copy", total.whole.unwrap_or_default().without_copy),
         ]))
-        (listing.search_form("/queue", "Domain or customer", &html! {}))
+        (listing.search_form("/queue", "Domain, address or customer", &html! {}))
         (table(&session, if_empty).render_page(rows.collect(), "/queue", &listing))
     };
     Ok(page(&session, "Queue", "/queue", &content))
@@ -104,25 +91,23 @@ fn table<'a>(session: &Session, if_empty: &'a str) -> Table<'a, Row<'a>> {
         .column("Oldest", |row| html! { @if let Some(s) = row.queued.oldest_seconds { (age(s)) } })
         .sortable_by(|a, b| b.queued.oldest_seconds.cmp(&a.queued.oldest_seconds))
         .column("Hosts", |row| html! { (row.queued.hosts.join(", ")) })
-        .text_column("Last reply", |row| html! { (row.queued.reply().unwrap_or_default()) });
+        .text_column("Reason", |row| reply(row.queued.reply().unwrap_or_default()));
     if !session.caller.may_call(&retry_call(String::new())) {
         return table;
     }
     table.actions(|row| {
-        html! {
-            form action="/queue" method="post" {
-                button .quiet .small name="domain" value=(row.queued.name) {
-                    "Deliver now" span .unseen { " to " (row.queued.name) }
-                }
+        let button = html! {
+            button .quiet .small name="domain" value=(row.queued.name) {
+                "Deliver now" span .unseen { " to " (row.queued.name) }
             }
-        }
+        };
+        post_button("/queue", &[], &button)
     })
 }
 
 fn domain_cell(row: &Row<'_>, shows_mail: bool) -> Markup {
     let DomainQueue { name, held, .. } = row.queued;
-    // The mail search matches a part of an address, so the `*` of a wildcard domain is dropped.
-    let to = name.strip_prefix('*').map_or_else(|| format!("@{name}"), str::to_owned);
+    let to = domain_search(name);
     html! {
         @if row.domain.is_some() {
             (domain_link(name))
@@ -152,6 +137,5 @@ struct RetryForm {
 async fn retry(session: Session, request: Request) -> PageResult {
     let RetryForm { domain } = session.parse_form(request).await?;
     let done: FromHosts<QueueChanged> = session.call(retry_call(domain)).await?;
-    let count = done.result.changed + done.result.busy;
-    Ok(Redirect::to(&format!("/queue?retried={count}")).into_response())
+    Ok(results::retried(&done).redirect("/queue"))
 }

@@ -2,7 +2,6 @@
 
 use axum::Router;
 use axum::extract::{Query, Request};
-use axum::response::{IntoResponse as _, Redirect};
 use axum::routing::get;
 use maud::{Markup, html};
 use mxfleet_admin::blacklist::{BlacklistCall, BlacklistEntryRow, RejectionRow};
@@ -12,6 +11,7 @@ use mxfleet_admin::explain::{ExplainCall, Explanation};
 use mxfleet_admin::permission::Permission;
 use mxfleet_admin::protocol::{ApiError, Changed};
 use mxfleet_admin::queue::{Conditions, FromHosts, QueueCall};
+use mxfleet_base::smtp::pasted_address;
 use mxfleet_delivery::kept::KeptSummary;
 use serde::Deserialize;
 
@@ -21,9 +21,11 @@ use super::session::Session;
 use super::snapshot::{button_if_allowed, customer_path, link_if_allowed};
 use super::{Console, PageResult, page};
 use crate::components::{
-    Field, Level, Table, alert, card, heading, kept, percent_encode, properties, time_from_rfc3339,
+    Field, Flash, Level, Table, alert, card, heading, percent_encode, post_button, properties,
+    readable, reply, time_from_rfc3339,
 };
 use crate::shared::Visit as _;
+use crate::shared::kept::kept_mail_link;
 
 pub(super) fn router() -> Router<Console> {
     Router::new().route("/recipients", get(show).post(change))
@@ -40,7 +42,7 @@ async fn show(
     session: Session,
     Query(AddressQuery { address }): Query<AddressQuery>,
 ) -> PageResult {
-    let address = address.trim();
+    let address = pasted_address(&address);
     require_permission(&session, &explain_call(address))?;
     let found = if address.is_empty() { Ok(html! {}) } else { look_up(&session, address).await };
     let error = found.as_ref().err();
@@ -71,16 +73,16 @@ async fn look_up(session: &Session, address: &str) -> Result<Markup, ApiError> {
     let rejections = Table::<&RejectionRow>::new("Rejections", "")
         .column("Time", |row| time_from_rfc3339(&row.at))
         .column("Host", |row| html! { (row.node.as_deref().unwrap_or_default()) })
-        .text_column("Reply", |row| html! { (row.reply.as_deref().unwrap_or("not recorded")) });
+        .text_column("Reply", |row| reply(row.reply.as_deref().unwrap_or("not recorded")));
     let newest_first: Vec<_> = entry.rejections.iter().rev().collect();
     Ok(html! {
-        (card(&entry.address, &html! {
-            (verdict(&entry, &explained))
+        (card(&readable(address), &html! {
+            (verdict(address, &entry, &explained))
             div .actions {
                 (remedy(session, address, &explained))
-                @if session.caller.may_call(&remove) { (buttons(&entry, &explained)) }
-                a href={ "/mail?to=" (percent_encode(&entry.address)) } { "Find its mail" }
-                (kept::kept_mail_link("/mail", address, &failed.result))
+                @if session.caller.may_call(&remove) { (buttons(address, &entry, &explained)) }
+                a .button .quiet href={ "/mail?to=" (percent_encode(address)) } { "Search mail" }
+                (kept_mail_link(address, &failed.result))
             }
         }))
         @if !newest_first.is_empty() {
@@ -148,12 +150,13 @@ fn add_to_list_call(session: &Session, explained: &Explanation) -> Option<Call> 
         .then_some(Call::Domain(call))
 }
 
-fn verdict(entry: &BlacklistEntryRow, explained: &Explanation) -> Markup {
+fn verdict(address: &str, entry: &BlacklistEntryRow, explained: &Explanation) -> Markup {
     let (level, words) = match explained.accepted {
         true => (Level::Good, "Mail to this recipient is accepted."),
         false => (Level::Issue, "Mail to this recipient is rejected."),
     };
     let until = entry.until.as_ref().filter(|_| entry.listed);
+    let is_other_entry = entry.listed && !entry.address.eq_ignore_ascii_case(address);
     let blacklist = html! {
         @match (until, &entry.allowed) {
             (Some(until), _) => { "blacklisted until " (time_from_rfc3339(until)) },
@@ -171,14 +174,14 @@ fn verdict(entry: &BlacklistEntryRow, explained: &Explanation) -> Markup {
             ("Domain", explained.domain.as_deref().map(domain_link).unwrap_or_default()),
             ("Route", html! { (explained.route.as_deref().unwrap_or_default()) }),
             ("Blacklist", blacklist),
+            ("Entry that applies", html! { @if is_other_entry { (readable(&entry.address)) } }),
         ]))
     }
 }
 
 /// Renders the blacklist actions that would help this recipient. The blacklist has no effect on a
 /// recipient that another check rejects.
-fn buttons(entry: &BlacklistEntryRow, explained: &Explanation) -> Markup {
-    let address = &entry.address;
+fn buttons(address: &str, entry: &BlacklistEntryRow, explained: &Explanation) -> Markup {
     html! {
         @if entry.listed {
             (button(address, "unblock", "Remove from the blacklist"))
@@ -194,12 +197,8 @@ fn buttons(entry: &BlacklistEntryRow, explained: &Explanation) -> Markup {
 }
 
 fn button(address: &str, action: &str, label: &str) -> Markup {
-    html! {
-        form action="/recipients" method="post" {
-            input type="hidden" id={ "address-" (action) } name="address" value=(address);
-            button .quiet name="action" value=(action) { (label) }
-        }
-    }
+    let button = html! { button .quiet name="action" value=(action) { (label) } };
+    post_button("/recipients", &[("address", address)], &button)
 }
 
 #[derive(Deserialize)]
@@ -213,19 +212,29 @@ struct ActionForm {
 async fn change(session: Session, request: Request) -> PageResult {
     let ActionForm { address, action } = session.parse_form(request).await?;
     let path = format!("/recipients?address={}", percent_encode(&address));
-    let call = match action.as_str() {
-        "list" => add_to_list_call(&session, &session.call(explain_call(&address)).await?),
+    let blacklist = |call| Some(Call::Blacklist(call));
+    let (call, done) = match action.as_str() {
+        "list" => (
+            add_to_list_call(&session, &session.call(explain_call(&address)).await?),
+            "The address was added to the recipient list.",
+        ),
         "allow" => {
             let reason = format!("allowed by {}", session.caller.operator_name());
-            Some(Call::Blacklist(BlacklistCall::Allow { address, reason, until: None }))
+            let call = BlacklistCall::Allow { address, reason, until: None };
+            (blacklist(call), "The address will never be blacklisted.")
         }
-        "disallow" => Some(Call::Blacklist(BlacklistCall::Disallow { address })),
-        _ => Some(Call::Blacklist(BlacklistCall::Remove { address })),
+        "disallow" => (
+            blacklist(BlacklistCall::Disallow { address }),
+            "The address can be blacklisted again.",
+        ),
+        _ => (
+            blacklist(BlacklistCall::Remove { address }),
+            "The address is off the blacklist, and its rejections are forgotten.",
+        ),
     };
-    // `call` is `None` if the reason for the rejection has changed in the meantime. The page then
-    // shows the new reason.
-    if let Some(call) = call {
-        session.call::<Changed>(call).await?;
-    }
-    Ok(Redirect::to(&path).into_response())
+    let flash = match call {
+        Some(call) => Flash::saved(&session.call::<Changed>(call).await?, done),
+        None => Flash::new(Level::Planned, "Nothing has changed: the list no longer rejects it."),
+    };
+    Ok(flash.redirect(&path))
 }

@@ -19,7 +19,7 @@ use serde::de::DeserializeOwned;
 
 use super::{Console, error_page, page};
 use crate::components::queued::Queues;
-use crate::components::read_long_form;
+use crate::components::{Flash, read_long_form};
 use crate::shared::{ErrorPage, Visit};
 
 /// An operator who is logged in.
@@ -28,6 +28,8 @@ pub(super) struct Session {
     pub(super) caller: Caller,
     /// The fleet as it was when the request began.
     pub(super) fleet: FleetView,
+    /// The result of the form that has led to this page.
+    pub(super) flash: Flash,
 }
 
 impl FromRequestParts<Console> for Session {
@@ -44,7 +46,8 @@ impl FromRequestParts<Console> for Session {
             caller.ask(PageCall::Fleet).await
         };
         let refuse = |error| error_page(&caller, console.backend.view().settings(), &error);
-        Ok(Self { fleet: fleet.await.map_err(refuse)?, caller })
+        let flash = Flash::from_request(&parts.headers);
+        Ok(Self { fleet: fleet.await.map_err(refuse)?, caller, flash })
     }
 }
 

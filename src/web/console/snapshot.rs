@@ -27,7 +27,7 @@ use crate::components::queued::DomainQueue;
 use crate::components::queued::Queues;
 use crate::components::{
     Field, Level, TableQuery, alert, card, incomplete_alert, percent_encode, period_tabs,
-    pluralize, time, traffic,
+    pluralize, readable, reply, time, traffic, url,
 };
 use crate::console::healths::DomainHealthIndex;
 use crate::shared::Visit as _;
@@ -113,11 +113,11 @@ impl FleetSnapshot {
             return html! {};
         }
         let queued = self.queued(domain);
-        let reply = incident.as_ref().map(|one| one.reply).or(queued.and_then(|row| row.reply()));
+        let last = incident.as_ref().map(|one| one.reply).or(queued.and_then(|row| row.reply()));
         let content = html! {
             p {
                 strong {
-                    @if is_own { (domain.name) } @else { (domain_link(&domain.name)) }
+                    @if is_own { (readable(&domain.name)) } @else { (domain_link(&domain.name)) }
                     ": " (health.label())
                 }
                 @if let Some(incident) = &incident { " since " (time(incident.since)) }
@@ -131,7 +131,7 @@ impl FleetSnapshot {
                     }
                 }
             }
-            @if let Some(reply) = reply { p { code { (reply) } } }
+            @if let Some(text) = last { (reply(text)) }
         };
         alert(health.level(), &content)
     }
@@ -201,11 +201,7 @@ impl PageFilters {
     /// Returns `path` with the selected status and period as its query string, for the links of a
     /// table.
     pub(super) fn href(&self, path: &str) -> String {
-        let fields = [("status", &self.status), ("period", &self.period)].into_iter();
-        let filled = fields.filter(|(_, value)| !value.is_empty());
-        let query: Vec<_> =
-            filled.map(|(name, v)| format!("{name}={}", percent_encode(v))).collect();
-        if query.is_empty() { path.to_owned() } else { format!("{path}?{}", query.join("&")) }
+        url(path, &[("status", &self.status), ("period", &self.period)])
     }
 
     /// Fetches the statistics of the selected period. The default is 24 hours, or the last hour if
@@ -242,6 +238,11 @@ impl PageFilters {
 /// Renders a link styled as a button, or nothing if the operator's role does not allow `call`.
 pub(super) fn button_if_allowed(session: &Session, call: &Call, href: &str, label: &str) -> Markup {
     html! { @if session.caller.may_call(call) { a .button .quiet href=(href) { (label) } } }
+}
+
+/// Renders the same for an action that removes something or takes it out of service.
+pub(super) fn danger_if_allowed(session: &Session, call: &Call, href: &str, label: &str) -> Markup {
+    html! { @if session.caller.may_call(call) { a .button .quiet .danger href=(href) { (label) } } }
 }
 
 /// Renders a button-style link to another console page, or nothing if the operator lacks the

@@ -15,11 +15,16 @@ use serde::Deserialize;
 
 use super::{PageResult, Visit};
 use crate::components::{
-    Level, Table, TableQuery, alert, heading, percent_encode, pluralize, status, time,
+    Level, Table, TableQuery, alert, domain_search, heading, percent_encode, pluralize,
+    post_button, readable, status, time,
 };
 
 /// The maximum number of rejected recipients that the page of one domain shows.
 const DOMAIN_PAGE_ROWS_MAX: usize = 5;
+const NONE_FOUND: &str = "No blacklisted recipient matches.";
+/// Explains why a search can list another address than the one that was typed.
+const APPLIES: &str = "An entry also applies to the same address in an alias domain, and with an \
+    extension such as +shop.";
 const NONE_LISTED: &str = "No recipient is blacklisted.";
 
 #[derive(Deserialize)]
@@ -42,7 +47,10 @@ pub(super) async fn show<V: Visit>(
     Query(CustomerFilter { customer }): Query<CustomerFilter>,
 ) -> PageResult {
     let _turn = visit.page_turn().await?;
-    let view = visit.caller().ask(PageCall::Blacklist { domain: None }).await;
+    let view = visit
+        .caller()
+        .ask(PageCall::Blacklist { domain: None, find: Some(listing.find.clone()) })
+        .await;
     let view = view.map_err(|error| visit.failed_read(&error))?;
     let rendered = if visit.is_customer() {
         let list = CustomerList::new(&visit, view);
@@ -64,15 +72,16 @@ fn render_for_operator(
     let (needle, listing) = (listing.needle(), listing.with_default_sort("-until"));
     let rows = view.recipients().filter(|row| {
         row.listed_until.is_some()
-            && address_of_key(row.address).contains(&needle)
             && (customer.is_empty() || view.customer_of(row) == Some(customer))
     });
     let is_all = needle.is_empty() && customer.is_empty();
-    let if_empty = if is_all { NONE_LISTED } else { "No blacklisted recipient matches." };
+    let if_empty = if is_all { NONE_LISTED } else { NONE_FOUND };
     let link =
         |path: &str, name: &str| html! { a href={ (path) (percent_encode(name)) } { (name) } };
     let table = Table::<RejectedRecipient<'_>>::new("Blacklist", if_empty)
-        .column("Recipient", |row| link("/recipients?address=", &address_of_key(row.address)))
+        .column("Recipient", |row| {
+            link("/recipients?address=", &readable(&address_of_key(row.address)))
+        })
         .sortable_by(|a, b| a.address.cmp(b.address))
         .column("Customer", |row| {
             view.customer_of(row).map(|id| link("/customers/", id)).unwrap_or_default()
@@ -95,6 +104,7 @@ fn render_for_operator(
                 "No more recipients are blacklisted in these frozen domains: " (frozen.join(", "))
             }))
         }
+        p .aside { "We reject mail to these recipients, because their servers keep doing so. " (APPLIES) }
         (listing.search_form("/blacklist", "Recipient or domain", &keep))
         (table.render_page(rows.collect(), &path, &listing))
     };
@@ -107,17 +117,20 @@ impl CustomerList {
         Self { view, base: visit.base().to_owned(), may_remove }
     }
 
+    pub(crate) fn is_empty(&self) -> bool {
+        self.view.recipients().next().is_none()
+    }
+
     /// Renders the heading and the body.
     fn render(&self, listing: &TableQuery) -> (Markup, Markup) {
-        let (needle, path) = (listing.needle(), format!("{}/blacklist", self.base));
-        let mut rows = self.rows();
-        let has_any = !rows.is_empty();
-        rows.retain(|row| address_of_key(row.address).contains(&needle));
-        let none = if has_any { "No recipient matches." } else { NONE_LISTED };
+        let (rows, path) = (self.rows(), format!("{}/blacklist", self.base));
+        let is_search = !listing.needle().is_empty();
+        let (has_any, none) =
+            (is_search || !rows.is_empty(), if is_search { NONE_FOUND } else { NONE_LISTED });
         let content = html! {
             p .aside {
                 "If your server repeatedly rejects a recipient as unknown, we reject its mail for \
-                 some days. Remove a recipient from the list to receive its mail again."
+                 some days. Unblock a recipient to receive its mail again. " (APPLIES)
             }
             @if has_any { (listing.search_form(&path, "Recipient or domain", &html! {})) }
             (self.table(none, "/unblock".to_owned()).render_page(rows, &path, listing))
@@ -130,7 +143,7 @@ impl CustomerList {
         let rows = self.rows();
         let first = rows.get(..DOMAIN_PAGE_ROWS_MAX).unwrap_or(&rows);
         let action = format!("/unblock?domain={}", percent_encode(domain));
-        let find = domain.strip_prefix('*').map_or_else(|| format!("@{domain}"), str::to_owned);
+        let find = domain_search(domain);
         html! {
             (self.table(NONE_LISTED, action).render_all(first))
             @if rows.len() > first.len() {
@@ -150,10 +163,10 @@ impl CustomerList {
         rows
     }
 
-    /// Creates the table. Its "Remove" buttons post to `action` below the customer's path.
+    /// Creates the table. Its "Unblock" buttons post to `action` below the customer's path.
     fn table<'a>(&'a self, none: &'a str, action: String) -> Table<'a, RejectedRecipient<'a>> {
         let table = Table::<RejectedRecipient<'a>>::new("Blacklist", none)
-            .column("Recipient", |row| html! { (address_of_key(row.address)) })
+            .column("Recipient", |row| html! { (readable(&address_of_key(row.address))) })
             .sortable_by(|a, b| a.address.cmp(b.address))
             .column("Status", |row| match row.listed_until {
                 Some(until) => html! {
@@ -168,12 +181,11 @@ impl CustomerList {
             return table;
         }
         table.actions(move |row| {
-            html! {
-                form action={ (self.base) (action) } method="post" {
-                    button .quiet .small name="address" value=(row.address)
-                        aria-label={ "Remove " (address_of_key(row.address)) } { "Remove" }
-                }
-            }
+            let button = html! {
+                button .quiet .small name="address" value=(row.address)
+                    aria-label={ "Unblock " (address_of_key(row.address)) } { "Unblock" }
+            };
+            post_button(&format!("{}{action}", self.base), &[], &button)
         })
     }
 }

@@ -10,7 +10,7 @@ use mxfleet_reports::trace::Failure;
 use mxfleet_util::UnixTime;
 
 use crate::components::mail::sender_label;
-use crate::components::{Table, card, empty_state, incomplete_alert, time, time_from_rfc3339};
+use crate::components::{Table, card, incomplete_alert, reply, time, time_from_rfc3339};
 
 /// The number of most recent failures that are listed, across all hosts.
 const FAILURES_MAX: usize = 20;
@@ -31,9 +31,9 @@ pub(super) fn render(all: &FromHosts<Vec<(String, Suppressed)>>, with_newest: bo
     let mut counts: Vec<(&str, u64)> = counts.into_iter().collect();
     counts.sort_by_key(|(_, count)| Reverse(*count));
     let title = if counts.len() > DOMAINS_MAX {
-        "Domains with the most failures"
+        "Domains with the most failures without a bounce"
     } else {
-        "All failures by domain"
+        "Failures without a bounce, by domain"
     };
     counts.truncate(DOMAINS_MAX);
     lines.sort_by_key(|failure| Reverse(failure.at_us));
@@ -45,14 +45,12 @@ pub(super) fn render(all: &FromHosts<Vec<(String, Suppressed)>>, with_newest: bo
         .column("Recipient", |failure| html! { (failure.to) })
         .column("Sender", |failure| html! { (sender_label(&failure.from)) })
         .column("Failed", |failure| time(UnixTime::from_us(failure.at_us)))
-        .text_column("Reply", |failure| html! { (failure.reply) });
+        .text_column("Reason", |failure| reply(&failure.reply));
     html! {
         (incomplete_alert(&all.problems))
         @for (host, found) in &all.result { (partial_count_note(host, found)) }
-        @if counts.is_empty() {
-            (empty_state("No mail has failed without a bounce."))
-        } @else {
-            @if with_newest { (card("Most recent failures", &newest.render_all(&lines))) }
+        @if !counts.is_empty() {
+            @if with_newest { (card("Most recent failures without a bounce", &newest.render_all(&lines))) }
             (card(title, &by_domain.render_all(&counts)))
         }
     }

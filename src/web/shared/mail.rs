@@ -1,48 +1,26 @@
-//! The pages that search for mail, show what happened to a message, and deliver kept mail.
+//! The pages that search for mail, and show what happened to a message.
 
 use std::collections::BTreeSet;
 
-use axum::extract::{Path, Query, Request};
-use axum::response::{IntoResponse as _, Redirect, Response};
-use maud::{Markup, html};
-use mxfleet_admin::Answer;
+use axum::extract::{Path, Query};
+use axum::response::{IntoResponse as _, Redirect};
+use maud::html;
 use mxfleet_admin::call::Call;
 use mxfleet_admin::pages::PageCall;
-use mxfleet_admin::permission::Permission;
 use mxfleet_admin::protocol::{ApiError, ErrorKind};
-use mxfleet_admin::queue::{FromHosts, QueueCall, Selection};
+use mxfleet_admin::queue::{QueueCall, Selection};
 use mxfleet_admin::trace::{FleetTrace, TraceCall, is_queue_id};
-use mxfleet_delivery::kept::KeptSummary;
 use mxfleet_reports::trace::TraceRow;
 use serde::Deserialize;
 
-use super::{ErrorPage, PageResult, Visit, failures};
-use crate::components::kept::{KeptForm, KeptListContext, deliver_again_button};
-use crate::components::mail::{ALL_MAIL_TAB, FAILURES_TAB, MailForm, tabs};
-use crate::components::quarantine::{QuarantineContext, QuarantineForm, quarantine_link};
-use crate::components::{Level, alert, heading, history, percent_encode};
+use super::kept::deliver_again_button;
+use super::quarantine::quarantine_link;
+use super::{ErrorPage, PageResult, Visit};
+use crate::components::mail::{ALL_MAIL_TAB, MailForm};
+use crate::components::{Level, alert, heading, history, percent_encode, post_button};
 
 fn mail_path(visit: &impl Visit) -> String {
     format!("{}/mail", visit.base())
-}
-
-/// Returns whether the visitor may queue kept mail again, and release mail from the quarantine.
-fn may_deliver(visit: &impl Visit) -> bool {
-    visit.caller().identity().has(Permission::Support)
-}
-
-/// Keeps an error in what was typed, so that it is shown below the form. Any other error gets a
-/// page of its own.
-fn below_form<T>(visit: &impl Visit, found: Answer<T>) -> Result<Answer<T>, ErrorPage> {
-    match found {
-        Err(error) if error.kind != ErrorKind::Invalid => Err(visit.failed_read(&error)),
-        found => Ok(found),
-    }
-}
-
-fn tabbed_page(visit: &impl Visit, chosen: (&str, &str), content: &Markup) -> Response {
-    let head = heading(&[], "Mail", &tabs(&mail_path(visit), chosen));
-    visit.page(chosen.1, "/mail", &head, content)
 }
 
 /// Handles `GET /mail`: shows the search results, or the newest mail if the search is empty.
@@ -52,15 +30,15 @@ pub(super) async fn search<V: Visit>(visit: V, Query(form): Query<MailForm>) -> 
         return Ok(Redirect::to(&format!("{path}/{id}")).into_response());
     }
     let found = visit.try_call::<FleetTrace>(Call::Trace(form.to_trace_call())).await;
-    let found = below_form(&visit, found)?;
     let results = match &found {
+        Err(error) if error.kind != ErrorKind::Invalid => return Err(visit.failed_read(error)),
         Ok(found) => {
             let rejected = rejected_recipients(&visit, found).await?;
             form.results(&path, found, |row| detail_path(&path, &rejected, row))
         }
         Err(error) => alert(Level::Issue, &html! { (error.error) }),
     };
-    let mut response = tabbed_page(&visit, ALL_MAIL_TAB, &html! { (form.render(&path)) (results) });
+    let mut response = visit.mail_page(ALL_MAIL_TAB, &html! { (form.render(&path)) (results) });
     if let Err(error) = found {
         *response.status_mut() = error.kind.status();
     }
@@ -91,59 +69,6 @@ fn detail_path(mail: &str, rejected: &BTreeSet<String>, row: &TraceRow) -> Optio
     Some(format!("/recipients?address={}", percent_encode(to)))
 }
 
-/// Handles `GET /mail/failures`: lists the mail that has failed and is kept. A customer also sees
-/// the failures that are no longer kept.
-pub(super) async fn list_kept<V: Visit>(visit: V, Query(form): Query<KeptForm>) -> PageResult {
-    let find = async {
-        let call = visit.queue_call(QueueCall::Kept(form.selection()?.conditions));
-        visit.try_call::<FromHosts<KeptSummary>>(call).await
-    };
-    let found = below_form(&visit, find.await)?;
-    let (mail, settings) = (&mail_path(&visit), visit.settings());
-    let kept =
-        form.render(&KeptListContext { mail, may_deliver: may_deliver(&visit), settings }, &found);
-    if !visit.is_customer() {
-        return Ok(tabbed_page(&visit, FAILURES_TAB, &kept));
-    }
-    let all = visit.caller().ask(PageCall::Failures).await;
-    let all = all.map_err(|error| visit.failed_read(&error))?;
-    let has_kept = found.is_ok_and(|kept| kept.result.messages > 0);
-    Ok(tabbed_page(&visit, FAILURES_TAB, &html! { (kept) (failures::render(&all, !has_kept)) }))
-}
-
-/// Handles `POST /mail/failures`: queues the selected kept mail again.
-pub(super) async fn requeue<V: Visit>(visit: V, request: Request) -> PageResult {
-    let form: KeptForm = visit.parse_form(request).await?;
-    let retry =
-        async { visit.try_call(visit.queue_call(QueueCall::Retry(form.selection()?))).await };
-    let done = retry.await.map_err(|error| visit.failed_change(&error))?;
-    Ok(Redirect::to(&form.result_url(&mail_path(&visit), &done)).into_response())
-}
-
-/// Handles `GET /quarantine`: lists the mail that was rejected after its text.
-pub(super) async fn list_quarantine<V: Visit>(
-    visit: V,
-    Query(form): Query<QuarantineForm>,
-) -> PageResult {
-    let found = visit.try_call(visit.queue_call(QueueCall::Kept(form.search()))).await;
-    let place = QuarantineContext {
-        base: visit.base(),
-        may_release: may_deliver(&visit),
-        is_operator: !visit.is_customer(),
-        settings: visit.settings(),
-    };
-    let content = form.render(&place, &below_form(&visit, found)?);
-    Ok(visit.page("Quarantine", "/quarantine", &heading(&[], "Quarantine", &html! {}), &content))
-}
-
-/// Handles `POST /quarantine`: releases one message.
-pub(super) async fn release<V: Visit>(visit: V, request: Request) -> PageResult {
-    let form: QuarantineForm = visit.parse_form(request).await?;
-    let done = visit.try_call(visit.queue_call(QueueCall::Retry(form.selection()))).await;
-    let done = done.map_err(|error| visit.failed_change(&error))?;
-    Ok(Redirect::to(&form.result_url(visit.base(), &done)).into_response())
-}
-
 #[derive(Deserialize)]
 pub(super) struct MessagePath {
     id: String,
@@ -170,15 +95,15 @@ pub(super) async fn message<V: Visit>(
     let may = |call| visit.caller().may_call(&visit.queue_call(call));
     let mail = mail_path(&visit);
     let button = |action: &str, label: &str| {
-        html! { form action={ (mail) "/" (id) "/" (action) } method="post" { button .quiet { (label) } } }
+        post_button(&format!("{mail}/{id}/{action}"), &[], &html! { button .quiet { (label) } })
     };
     let buttons = html! {
         @if !waits.is_empty() && may(QueueCall::Retry(one())) {
             (button("retry", "Deliver now"))
             (button("hold", "Hold"))
         }
-        @if may_deliver(&visit) { (deliver_again_button(&mail, &found)) }
-        (quarantine_link(visit.base(), &found))
+        @if visit.may_deliver() { (deliver_again_button(visit.base(), &id, &found)) }
+        (quarantine_link(&visit, &found))
         @if !holds.is_empty() && may(QueueCall::Release(one())) { (button("release", "Release")) }
     };
     let title = format!("Message {id}");

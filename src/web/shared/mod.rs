@@ -3,8 +3,11 @@
 
 pub(crate) mod blacklist;
 mod failures;
+pub(crate) mod kept;
 mod mail;
 pub(crate) mod probe;
+mod quarantine;
+pub(crate) mod results;
 
 use axum::Router;
 use axum::extract::{FromRequestParts, Request};
@@ -14,11 +17,15 @@ use maud::Markup;
 use mxfleet_admin::Answer;
 use mxfleet_admin::call::Call;
 use mxfleet_admin::caller::Caller;
+use mxfleet_admin::permission::Permission;
 use mxfleet_admin::protocol::ApiError;
 use mxfleet_admin::queue::{QueueCall, QueuesCall};
 use mxfleet_admin::turns::Turn;
 use mxfleet_state::settings::Settings;
 use serde::de::DeserializeOwned;
+
+use crate::components::heading;
+use crate::components::mail::tabs;
 
 /// The response to a request that cannot be fulfilled.
 pub(crate) struct ErrorPage(Box<Response>);
@@ -50,6 +57,17 @@ pub(crate) trait Visit: Send + Sync + 'static {
     /// Builds a complete page. `place` is the path of its navigation entry below the base.
     fn page(&self, title: &str, place: &str, head: &Markup, content: &Markup) -> Response;
 
+    /// Builds a page whose heading is just its `title`.
+    fn titled_page(&self, title: &str, place: &str, content: &Markup) -> Response {
+        self.page(title, place, &heading(&[], title, &Markup::default()), content)
+    }
+
+    /// Builds one of the pages about mail, with the tab that is `chosen`.
+    fn mail_page(&self, chosen: (&str, &str), content: &Markup) -> Response {
+        let tabs = tabs(&format!("{}/mail", self.base()), chosen);
+        self.page(chosen.1, "/mail", &heading(&[], "Mail", &tabs), content)
+    }
+
     /// Builds the page for a call that has failed to read something.
     fn failed_read(&self, error: &ApiError) -> ErrorPage;
 
@@ -71,6 +89,11 @@ pub(crate) trait Visit: Send + Sync + 'static {
 
     /// Waits until the visitor may build a page whose cost grows with the data.
     fn page_turn(&self) -> impl Future<Output = Result<Option<Turn>, ErrorPage>> + Send;
+
+    /// Returns whether the visitor may queue kept mail again, and release mail from the quarantine.
+    fn may_deliver(&self) -> bool {
+        self.caller().identity().has(Permission::Support)
+    }
 
     fn is_customer(&self) -> bool {
         self.caller().identity().customer.is_some()
@@ -100,8 +123,8 @@ where
     let path = |page| format!("{base}{page}");
     Router::new()
         .route(&path("/mail"), get(mail::search::<V>))
-        .route(&path("/mail/failures"), get(mail::list_kept::<V>).post(mail::requeue::<V>))
+        .route(&path("/mail/failures"), get(kept::list::<V>).post(kept::requeue::<V>))
         .route(&path("/mail/{id}"), get(mail::message::<V>))
-        .route(&path("/quarantine"), get(mail::list_quarantine::<V>).post(mail::release::<V>))
+        .route(&path("/quarantine"), get(quarantine::list::<V>).post(quarantine::release::<V>))
         .route(&path("/blacklist"), get(blacklist::show::<V>))
 }

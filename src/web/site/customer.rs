@@ -1,6 +1,6 @@
 //! Customer pages: the form that requests a login link, and the pages behind the link.
 //!
-//! The link's secret appears only in the URL path: there is no cookie, and the pages load nothing
+//! The link's secret appears only in the URL path: no cookie logs in, and the pages load nothing
 //! from other sites. All invalid links get the same response.
 
 mod changes;
@@ -28,6 +28,7 @@ use std::time::Duration;
 use axum::Router;
 use axum::extract::Path;
 use axum::http::{HeaderName, HeaderValue, StatusCode, header};
+use axum::middleware::{from_fn, from_fn_with_state};
 use axum::response::{Redirect, Response};
 use axum::routing::{get, post};
 use maud::{Markup, html};
@@ -41,8 +42,10 @@ use tokio::sync::Semaphore;
 use self::login::Login;
 use self::visit::{CustomerRequest, Unlimited};
 use super::layout::Page;
-use super::{SiteState, method_not_allowed, page, test_page};
-use crate::components::{Level, status_icon};
+use super::{SiteState, method_not_allowed, page, support, test_page};
+use crate::components::{
+    Level, SentForms, clear_flash, post_form, readable, run_once, status_icon, url,
+};
 use crate::shared::{self, PageResult, Visit as _, probe};
 
 /// The maximum number of customer pages that are built concurrently, because each page queries all
@@ -94,13 +97,16 @@ pub(super) fn router() -> Router<SiteState> {
             "/customer/{secret}/senders",
             post(changes::set_sender_rule).get(redirect_to_overview),
         )
-        .route("/customer/{secret}/end", post(revoke_link).get(redirect_to_overview))
+        .route("/customer/{secret}/end", post(revoke_link).get(confirm_revocation))
+        .route("/customer/{secret}/support", get(show_support))
         .route(
             "/customer/{secret}/test-message",
             post(test_message::send).get(redirect_to_overview),
         )
         .route("/customer/{secret}/tools/{tool}", get(tools))
         .method_not_allowed_fallback(method_not_allowed)
+        .layer(from_fn(clear_flash))
+        .layer(from_fn_with_state(SentForms::default(), run_once))
 }
 
 /// Adds the headers that keep a customer page out of caches and search engines.
@@ -110,6 +116,29 @@ pub(super) async fn add_private_headers(mut answer: Response) -> Response {
     let robots = HeaderName::from_static("x-robots-tag");
     headers.insert(robots, HeaderValue::from_static("noindex, nofollow"));
     answer
+}
+
+/// Handles `GET /customer/SECRET/support`: shows the public help without leaving these pages.
+async fn show_support(visit: CustomerRequest) -> Response {
+    let help = support::help(&visit.login.public, &visit.login.path);
+    visit.titled_page("Support", "/support", &help)
+}
+
+/// Handles `GET /customer/SECRET/end`: asks whether to revoke the login link.
+async fn confirm_revocation(Unlimited(visit): Unlimited) -> Response {
+    let path = &visit.login.path;
+    let form = post_form(
+        Some("card"),
+        &format!("{path}/end"),
+        &html! {
+            p { "The link stops working for everybody who has it. You can request a new one by email." }
+            div .actions {
+                button .danger { "Revoke this link" }
+                a .button .quiet href=(path) { "Cancel" }
+            }
+        },
+    );
+    visit.titled_page("Revoke this link?", "/end", &form)
 }
 
 /// Handles `POST /customer/SECRET/end`: revokes the login link.
@@ -132,8 +161,11 @@ async fn redirect_to_overview(visit: CustomerRequest) -> Redirect {
 }
 
 #[derive(Default, Deserialize)]
+#[serde(default)]
 struct ToolQuery {
     domain: String,
+    /// Whether to wait for the visitor to start the test, as after a click on its tab.
+    wait: bool,
 }
 
 /// Handles `GET /customer/SECRET/tools/TOOL`: tests the servers of a domain. The login link proves
@@ -147,19 +179,20 @@ async fn tools(visit: CustomerRequest, Path((_, tool)): Path<(String, String)>) 
     let Some(domain) = domain.filter(|name| login.domain(name).is_some()) else {
         return Err(visit.error_page(StatusCode::NOT_FOUND, "This is not one of your domains."));
     };
-    let running = visit
-        .caller
-        .ask(PageCall::ProbeAsCustomer(ProbeCall { tool, domain: domain.clone() }))
-        .await;
-    let running = running.map_err(|error| visit.failed_read(&error))?;
     let (first, own) = (&login.path, login.domain_path(&domain));
-    let href = |tool| format!("{first}{}?domain={domain}", test_page::path(tool));
+    let start = |tool| url(&format!("{first}{}", test_page::path(tool)), &[("domain", &domain)]);
     let head = html! {
         nav .trail aria-label="Breadcrumb" {
-            a href=(first) { "Domains" } a href=(own) { (domain) }
+            a href=(first) { "Domains" } a href=(own) { (readable(&domain)) }
         }
-        (test_page::heading(tool, href))
+        (test_page::heading(tool, |tool| url(&start(tool), &[("wait", "true")])))
     };
+    if visit.query::<ToolQuery>().wait {
+        let button = html! { p { a .button href=(start(tool)) { "Start test" } } };
+        return Ok(visit.page("Test your servers", "", &head, &button));
+    }
+    let running = visit.caller.ask(PageCall::ProbeAsCustomer(ProbeCall { tool, domain })).await;
+    let running = running.map_err(|error| visit.failed_read(&error))?;
     let around = |content: &Markup| visit.render_page("Test your servers", "", &head, content);
     Ok(probe::stream(running, login.public.names(), test_page::NOTE, around))
 }

@@ -56,7 +56,7 @@ pub(super) fn render(board: &StatusBoard, hosts: &DeliveryHosts) -> Markup {
                     "New addresses are normally listed here " (notice) " before we use them. "
                 }
                 "Programs can read the list as " a href=(JSON_PATH) { "JSON" } " or "
-                a href=(TEXT_PATH) { "text" } ". It last changed at "
+                a href=(TEXT_PATH) { "text" } ". It last changed "
                 (time_from_rfc3339(&hosts.changed)) "."
             }
         }

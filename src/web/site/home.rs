@@ -1,17 +1,17 @@
-//! The public status page: the current state, planned work, the servers, and recent notices.
+//! The public status page: the current state, the servers, planned work, and recent notices.
 
 use maud::{Markup, html};
-use mxfleet_admin::backend::Takeover;
 use mxfleet_state::availability::Downtime;
 use mxfleet_state::notices::{Notice, NoticeKind, NoticeStatus};
+use mxfleet_util::UnixTime;
 use mxfleet_util::duration::round_duration;
 
 use super::board::{Event, Server, StatusBoard, describe, ended_at};
 use super::layout::Page;
 use super::uptime::format_duration;
-use crate::components::time_format::{ago, from_now, rfc3339, time_range};
+use crate::components::time_format::{ago, from_now};
 use crate::components::{
-    Level, card, css_class, empty_state, paragraphs, status, status_icon, time,
+    Level, card, css_class, empty_state, paragraphs, prose, status, status_icon, time,
 };
 
 /// The number of a notice's newest updates that the status page shows. The notice's own page has
@@ -28,6 +28,12 @@ pub(super) fn render(board: &StatusBoard) -> Markup {
                 @for notice in board.open_disruptions() { (announcement(board, notice)) }
             }
         }
+        (card("Availability", &html! {
+            ul .components {
+                (service(board))
+                @for server in &board.servers { (row(server)) }
+            }
+        }))
         @if !planned.is_empty() {
             section aria-labelledby="planned" {
                 h2 #planned { "Planned" }
@@ -41,25 +47,20 @@ pub(super) fn render(board: &StatusBoard) -> Markup {
                 @for notice in board.information() { (announcement(board, notice)) }
             }
         }
-        (card("Availability", &html! {
-            ul .components {
-                (service(board))
-                @for server in &board.servers { (row(server)) }
-            }
-            @for one in &board.snapshot.copies.takeovers { (takeover(one)) }
-        }))
         (card("Recent", &recent(board)))
     };
     Page { service: &board.title, title: &board.sentence, place: "/" }.render(&content)
 }
 
 fn banner(board: &StatusBoard) -> Markup {
+    // The headline is about the visitor's mail. The line below it, and the list, are about servers.
+    let level = if board.is_mail_affected { board.level } else { Level::Good };
     html! {
-        div .banner .(css_class(board.level)) {
-            h1 { (status_icon(board.level)) span { (board.headline()) } }
+        div .banner .(css_class(level)) {
+            h1 { (status_icon(level)) span { (board.headline()) } }
             p .summary { (board.sentence) }
             p .aside {
-                "As seen by " (board.snapshot.from) " at " (time(board.snapshot.now)) ". "
+                "As seen by " (board.snapshot.from) ", " (time(board.snapshot.now)) ". "
                 "Your " a href="/customer" { "customer page" } " shows your own server and mail."
             }
             @if let Some(stale) = board.staleness_note() {
@@ -111,7 +112,7 @@ fn row(server: &Server) -> Markup {
                 ul .names {
                     @for name in &server.names {
                         li { code { (name.name) } @if let Some(remark) = &name.remark {
-                            " " small { (remark) }
+                            " " small { (prose(remark)) }
                         } }
                     }
                 }
@@ -121,25 +122,12 @@ fn row(server: &Server) -> Markup {
     }
 }
 
-fn takeover(takeover: &Takeover) -> Markup {
-    let Takeover { from, by, at, messages, possible_duplicates } = takeover;
-    html! {
-        p .aside {
-            (time(*at)) ": " (by) " took over " (messages) " queued "
-            @if *messages == 1 { "message" } @else { "messages" } " from " (from) "."
-            @if *possible_duplicates > 0 {
-                " Recipients may receive " (possible_duplicates) " of them twice."
-            }
-        }
-    }
-}
-
 /// Renders an open or planned notice with its newest updates.
 fn announcement(board: &StatusBoard, notice: &Notice) -> Markup {
     let hidden = notice.updates.len().saturating_sub(UPDATES_SHOWN_MAX);
     html! {
         article .notice .(css_class(level(notice))) {
-            h3 { a href={ "/notice/" (notice.id) } { (notice.title) } }
+            h3 { a href={ "/notice/" (notice.id) } { (prose(&notice.title)) } }
             (notice_metadata(board, notice))
             (paragraphs(&notice.text))
             (updates(notice, UPDATES_SHOWN_MAX))
@@ -196,6 +184,10 @@ pub(super) fn notice_metadata(board: &StatusBoard, notice: &Notice) -> Markup {
     }
 }
 
+fn time_range(from: UnixTime, to: UnixTime) -> Markup {
+    html! { (time(from)) " to " (time(to)) }
+}
+
 fn notice_period(notice: &Notice, status: NoticeStatus) -> Markup {
     let from = notice.starts_at;
     match (status, notice.ends_at) {
@@ -208,7 +200,7 @@ fn notice_period(notice: &Notice, status: NoticeStatus) -> Markup {
             html! { "announced " (time(notice.opened_at)) }
         }
         (_, Some(ends_at)) => html! {
-            "about " time datetime=(rfc3339(from)) { (time_range(from, ends_at)) }
+            "about " (time_range(from, ends_at))
         },
         (NoticeStatus::Planned, None) => html! { "about " (time(from)) },
         (NoticeStatus::Open, None) => html! { "since " (time(from)) },

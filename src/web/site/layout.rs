@@ -29,6 +29,7 @@ impl Page<'_> {
     pub(super) fn render(&self, content: &Markup) -> Markup {
         let shell = PageLayout {
             service: self.service,
+            home: "/",
             title: self.title,
             place: self.place,
             navigation: NAVIGATION,
@@ -39,7 +40,6 @@ impl Page<'_> {
                     title={ (self.service) ": notices" };
             },
             footer: html! {
-                p { "All times are UTC." }
                 nav aria-label="For machines" {
                     a href="/feed.atom" { "Atom feed" }
                     a href="/api/v1/status" { "JSON" }
@@ -52,12 +52,18 @@ impl Page<'_> {
 }
 
 /// Renders the form that asks for a customer's domain. `error` states what is wrong with the
-/// submitted `domain`.
-pub(super) fn domain_form(action: &str, button: &str, domain: &str, error: Option<&str>) -> Markup {
+/// submitted `domain`. `code` is its proof of ownership, if the visitor has one.
+pub(super) fn domain_form(
+    action: &str,
+    button: &str,
+    (domain, code): (&str, &str),
+    error: Option<&str>,
+) -> Markup {
     html! {
         div .card {
             form action=(action) method="get" {
                 (Field::new("domain", "Your domain", domain).error(error).input())
+                @if !code.is_empty() { input type="hidden" name="code" value=(code); }
                 button { (button) }
             }
         }

@@ -1,7 +1,7 @@
 //! The public site: state of the service, notices, tools for MX records, and customer pages.
 //!
 //! Pages use the last applied state, so that they work without a quorum; they then show how old
-//! that state is. They need no scripts, set no cookies, and load nothing from third parties.
+//! that state is. They need no scripts, and load nothing from third parties.
 
 mod api;
 mod badge;
@@ -24,7 +24,7 @@ mod uptime;
 use axum::Router;
 use axum::extract::{Path, Query, State};
 use axum::http::{HeaderMap, HeaderValue, StatusCode, header};
-use axum::middleware::map_response;
+use axum::middleware::{map_response, map_response_with_state};
 use axum::response::{IntoResponse, Response};
 use axum::routing::get;
 use futures_util::future::BoxFuture;
@@ -33,7 +33,7 @@ use mxfleet_admin::backend::Backend;
 use mxfleet_admin::protocol::ApiError;
 use serde::Deserialize;
 
-use crate::components::{HTML, Level, assets, status_icon};
+use crate::components::{HTML, Level, Logo, assets, framework_error, status_icon};
 use layout::Page;
 use refresh::Renderer;
 
@@ -41,6 +41,7 @@ use refresh::Renderer;
 #[derive(Clone)]
 pub struct Site {
     shared: SiteState,
+    logo: Logo,
 }
 
 /// The state that all HTTP handlers of the public site share.
@@ -53,9 +54,9 @@ struct SiteState {
 
 impl Site {
     /// Creates the public site of this node, which makes its calls to `backend`.
-    pub fn new(backend: Backend) -> Self {
+    pub fn new(backend: Backend, logo: Logo) -> Self {
         let (pages, work) = (Renderer::new(backend.clone()), customer::Concurrency::default());
-        Self { shared: SiteState { backend, pages, work } }
+        Self { shared: SiteState { backend, pages, work }, logo }
     }
 
     /// Keeps the prerendered status documents up to date until the stop.
@@ -81,8 +82,9 @@ impl Site {
             .route(delivery::TEXT_PATH, get(delivery::text))
             .merge(test_page::router())
             .merge(customer::router().layer(map_response(customer::add_private_headers)))
+            .layer(map_response_with_state(self.shared.clone(), explain_error))
             .merge(mta_sts::router())
-            .merge(assets())
+            .merge(assets(self.logo))
             .method_not_allowed_fallback(method_not_allowed)
             .fallback(not_found)
             .with_state(self.shared)
@@ -156,6 +158,14 @@ async fn not_found(State(shared): State<SiteState>) -> Response {
 
 async fn method_not_allowed(State(shared): State<SiteState>) -> Response {
     error_page(&shared, StatusCode::METHOD_NOT_ALLOWED, "This page does not accept forms.")
+}
+
+/// Replaces an error of the framework by a page of ours.
+async fn explain_error(State(shared): State<SiteState>, response: Response) -> Response {
+    match framework_error(&response) {
+        Some(why) => error_page(&shared, response.status(), why),
+        None => response,
+    }
 }
 
 fn page(status: StatusCode, page: Markup) -> Response {

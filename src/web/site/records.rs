@@ -18,6 +18,9 @@ use crate::components::{card, mx_records};
 pub(super) struct ToolParams {
     pub(super) domain: Option<String>,
     pub(super) code: Option<String>,
+    /// Whether to wait for the visitor to start the test, as after a click on its tab.
+    #[serde(default)]
+    pub(super) wait: bool,
 }
 
 pub(super) type ToolParamsResult =
@@ -68,16 +71,16 @@ pub(super) fn resolve_domain_param(
     asked: ToolParamsResult,
 ) -> Result<ToolParams, (StatusCode, String)> {
     let no_domain = |status| (status, "This is not a valid domain name.".to_owned());
-    let Query(ToolParams { domain, code }) =
+    let Query(ToolParams { domain, code, wait }) =
         asked.map_err(|_| no_domain(StatusCode::BAD_REQUEST))?;
     let Some(written) = domain.filter(|written| !written.trim().is_empty()) else {
-        return Ok(ToolParams { domain: None, code });
+        return Ok(ToolParams { domain: None, code, wait });
     };
     let domain =
         domain_name(written.trim()).map_err(|_| no_domain(StatusCode::UNPROCESSABLE_ENTITY))?;
     let served = shared.backend.served_domain(&domain);
     let domain = served.map_err(|error| (error.kind.status(), error.error))?;
-    Ok(ToolParams { domain: Some(domain), code })
+    Ok(ToolParams { domain: Some(domain), code, wait })
 }
 
 fn render(service: &str, content: &Markup) -> Markup {
@@ -96,6 +99,6 @@ fn introduction(domain: &str, error: Option<&str>) -> Markup {
              the name. Before that, "
             a href=(super::delivery::PAGE_PATH) { "let your mail server accept our mail" } "."
         }
-        (domain_form("/help/mx", "Show the records", domain, error))
+        (domain_form("/help/mx", "Show the records", (domain, ""), error))
     }
 }

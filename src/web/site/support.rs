@@ -23,12 +23,7 @@ const TOOL_LINKS: [(&str, &str, &str); 6] = [
 pub(super) fn render(service: &str, state: &PublicView) -> Markup {
     let content = html! {
         h1 { "Support" }
-        p {
-            "The " a href="/" { "status page" } " shows known problems. Your "
-            a href="/customer" { "customer page" } " shows what happened to each message."
-        }
-        (card("Write to us", &addresses(state)))
-        (card("“Too many failures for this recipient”", &blacklist_explanation(state.settings())))
+        (help(state, "/customer"))
         (card("Test it yourself", &html! {
             ul .findings {
                 @for (path, label, purpose) in TOOL_LINKS {
@@ -38,6 +33,19 @@ pub(super) fn render(service: &str, state: &PublicView) -> Markup {
         }))
     };
     Page { service, title: "Support", place: PAGE_PATH }.render(&content)
+}
+
+/// Renders the help that customer pages have, too. `customer_page` is the visitor's way to them.
+pub(super) fn help(state: &PublicView, customer_page: &str) -> Markup {
+    let blacklist = blacklist_explanation(state.settings(), customer_page);
+    html! {
+        p {
+            "The " a href="/" { "status page" } " shows known problems. Your "
+            a href=(customer_page) { "customer page" } " shows what happened to each message."
+        }
+        (card("Write to us", &addresses(state)))
+        (card("“Too many failures for this recipient”", &blacklist))
+    }
 }
 
 /// Renders the contact addresses, but only those that someone reads: role addresses defer all mail
@@ -65,7 +73,7 @@ fn addresses(state: &PublicView) -> Markup {
     }
 }
 
-fn blacklist_explanation(settings: &Settings) -> Markup {
+fn blacklist_explanation(settings: &Settings, customer_page: &str) -> Markup {
     let [window, hold] = [blacklist::WINDOW, blacklist::HOLD]
         .map(|key| round_duration(settings.get(key)).unwrap_or_else(|| "a minute".to_owned()));
     html! {
@@ -81,7 +89,7 @@ fn blacklist_explanation(settings: &Settings) -> Markup {
         p {
             strong { "If it is your domain, " } "first make sure that your server accepts the \
              address. Then unblock it under “Blacklist” on your "
-            a href="/customer" { "customer page" } ", and ask the sender to send the message again."
+            a href=(customer_page) { "customer page" } ", and ask the sender to send the message again."
         }
         p {
             strong { "If you sent the message, " } "check the spelling of the address. If it is \

@@ -16,7 +16,7 @@ use mxfleet_state::domains::Proof;
 use super::layout::{Page, domain_form};
 use super::records::{ToolParams, ToolParamsResult, entered_domain, resolve_domain_param};
 use super::{SiteState, failed_call, page};
-use crate::components::{Level, status_icon};
+use crate::components::{Level, status_icon, url};
 use crate::shared::probe;
 
 /// What a visitor reads while the results arrive.
@@ -45,7 +45,11 @@ async fn answer(
     let service = &pages.board.title;
     let typed = entered_domain(&asked);
     let (domain, code) = match resolve_domain_param(&shared, asked) {
-        Ok(ToolParams { domain: Some(domain), code }) => (domain, code),
+        Ok(ToolParams { domain: Some(domain), code: Some(code), wait: true }) => {
+            let content = introduction(tool, Some(&domain), Some(&code));
+            return page(StatusCode::OK, shell(service, tool).render(&content));
+        }
+        Ok(ToolParams { domain: Some(domain), code, .. }) => (domain, code),
         Ok(ToolParams { domain: None, .. }) => {
             let content = introduction(tool, None, None);
             return page(StatusCode::OK, shell(service, tool).render(&content));
@@ -53,7 +57,7 @@ async fn answer(
         Err((status, why)) => {
             let content = html! {
                 (heading(tool, |other| path(other).to_owned()))
-                (domain_form(path(tool), "Start test", &typed, Some(&why)))
+                (domain_form(path(tool), "Start test", (&typed, ""), Some(&why)))
             };
             return page(status, shell(service, tool).render(&content));
         }
@@ -142,14 +146,12 @@ fn shell(service: &str, tool: Tool) -> Page<'_> {
 fn introduction(tool: Tool, domain: Option<&str>, code: Option<&str>) -> Markup {
     // The links to the other tools keep the code, because one proof of ownership is valid for all
     // tools.
-    let query = match (domain, code) {
-        (Some(domain), Some(code)) => format!("?domain={domain}&code={code}"),
-        (Some(domain), None) => format!("?domain={domain}"),
-        (None, _) => String::new(),
-    };
+    let (domain, code) = (domain.unwrap_or_default(), code.unwrap_or_default());
+    let wait = if code.is_empty() { "" } else { "true" };
+    let href = |other| url(path(other), &[("domain", domain), ("code", code), ("wait", wait)]);
     html! {
-        (heading(tool, |other| format!("{}{query}", path(other))))
-        (domain_form(path(tool), "Start test", domain.unwrap_or_default(), None))
+        (heading(tool, href))
+        (domain_form(path(tool), "Start test", (domain, code), None))
     }
 }
 

@@ -173,6 +173,7 @@ async fn texts_of_operators_are_escaped_on_every_page() {
         badge::render(&board),
     ];
     for page in &pages {
+        let page = page.replacen("<script defer src=\"/page.js?", "", 1);
         assert!(!page.contains("<script") && !page.contains("<b>"), "{page}");
         assert!(page.contains("&lt;b&gt;"), "{page}");
     }

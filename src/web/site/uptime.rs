@@ -6,6 +6,7 @@ use std::time::Duration;
 
 use maud::{Markup, html};
 use mxfleet_admin::pages::PublicView;
+use mxfleet_state::HostId;
 use mxfleet_state::hosts::Host;
 use mxfleet_util::UnixTime;
 use mxfleet_util::duration::{DAY, millis, round_duration};
@@ -50,9 +51,22 @@ fn in_seconds<S: Serializer>(duration: &Duration, serializer: S) -> Result<S::Ok
     serializer.serialize_f64(duration.as_secs_f64())
 }
 
+type Spans = Vec<Range<UnixTime>>;
+
+/// Trims spans that overlap, so that no time is counted twice.
+fn disjoint(mut spans: Spans) -> Spans {
+    spans.sort_unstable_by_key(|span| span.start);
+    let mut covered_until = UnixTime::EPOCH;
+    for span in &mut spans {
+        span.start = span.start.max(covered_until);
+        covered_until = covered_until.max(span.end);
+    }
+    spans
+}
+
 impl Uptime {
-    /// Computes the availability of `host`, or of the service if `host` is `None`. Time without a
-    /// quorum counts as downtime for both. Time after `confirmed_at` is ignored, because the state
+    /// Computes the availability of `host`, or of the service if `host` is `None`. Without a
+    /// quorum, the service counts as down, and nothing is known about a host. Time after `confirmed_at` is ignored, because the state
     /// may be incomplete from then on.
     pub(super) fn from_state(
         state: &PublicView,
@@ -63,10 +77,14 @@ impl Uptime {
         let record = state.availability();
         let since = record.since().unwrap_or(UnixTime::MAX);
         let known = since.max(host.map_or(UnixTime::EPOCH, |host| host.joined_at))..confirmed_at;
-        let down = record.downtimes().filter(|row| {
-            row.host.as_ref().is_none_or(|(id, _)| host.is_some_and(|host| host.id == *id))
-        });
-        let down = down.map(|row| row.starts_at..row.ends_at.unwrap_or(now));
+        let spans = |host: Option<HostId>| {
+            let rows = record.downtimes().filter(|row| row.host.as_ref().map(|it| it.0) == host);
+            Vec::from_iter(rows.map(|row| row.starts_at..row.ends_at.unwrap_or(now)))
+        };
+        // The only host of a fleet is its quorum.
+        let own = host.filter(|_| state.hosts().iter().count() > 1);
+        let down = spans(own.map(|host| host.id));
+        let unknown = if own.is_some() { spans(None) } else { Vec::new() };
         let issues = state.notices().iter().filter(|notice| {
             let is_about = |host: &Host| notice.component.as_ref() == Some(&host.name);
             !notice.is_planned() && host.is_none_or(is_about)
@@ -75,31 +93,28 @@ impl Uptime {
             let ends_at = notice.resolved_at.into_iter().chain(notice.ends_at).min();
             notice.starts_at..ends_at.unwrap_or(now)
         });
-        Self::new(&known, down.collect(), &issues.collect::<Vec<_>>(), now)
+        Self::new(&known, (down, unknown), &issues.collect::<Vec<_>>(), now)
     }
 
     fn new(
         known: &Range<UnixTime>,
-        mut down: Vec<Range<UnixTime>>,
+        (down, unknown): (Spans, Spans),
         issues: &[Range<UnixTime>],
         now: UnixTime,
     ) -> Self {
-        // Trim overlapping downtimes, so that no time is counted twice.
-        down.sort_unstable_by_key(|span| span.start);
-        let mut covered_until = UnixTime::EPOCH;
-        for span in &mut down {
-            span.start = span.start.max(covered_until);
-            covered_until = covered_until.max(span.end);
-        }
+        let (either, down) = (disjoint([down.clone(), unknown].concat()), disjoint(down));
         let one = |number: u64| {
             let start = UnixTime::from_periods(number, DAY);
             let whole = start..start + DAY;
             let known = whole.start.max(known.start)..whole.end.min(known.end);
+            let within = |spans: &Spans| spans.iter().map(|span| overlap(span, &known)).sum();
+            let (downtime, down_or_unknown): (Duration, Duration) =
+                (within(&down), within(&either));
             Day {
                 date: rfc3339(whole.start).chars().take_while(|c| *c != 'T').collect(),
                 start: whole.start,
-                known: overlap(&known, &whole),
-                downtime: down.iter().map(|span| overlap(span, &known)).sum(),
+                known: overlap(&known, &whole).saturating_sub(down_or_unknown - downtime),
+                downtime,
                 has_issue: issues.iter().any(|span| !overlap(span, &whole).is_zero()),
             }
         };
@@ -196,7 +211,7 @@ mod tests {
     fn downtime_is_split_by_day_and_counted_once_and_only_where_there_is_data() {
         let at = |day: u32, hour: u32| UnixTime::EPOCH + day * DAY + hour * HOUR;
         let down = vec![at(99, 23)..at(100, 2), at(100, 1)..at(100, 3), at(90, 0)..at(91, 0)];
-        let uptime = Uptime::new(&(at(98, 12)..at(100, 12)), down, &[], at(100, 12));
+        let uptime = Uptime::new(&(at(98, 12)..at(100, 12)), (down, vec![]), &[], at(100, 12));
         let words: Vec<String> = uptime.days.iter().rev().take(4).map(Day::describe).collect();
         let expected = [
             "75.00% available, down for 3 hours",
@@ -208,5 +223,16 @@ mod tests {
         assert_eq!((uptime.days.len(), uptime.percent.as_deref()), (90, Some("91.66")));
         assert_eq!(uptime.days.iter().filter(|day| day.level().is_none()).count(), 87);
         assert_eq!(percent(90 * DAY, MILLISECOND).as_deref(), Some("99.99"));
+    }
+
+    #[test]
+    fn a_time_without_a_quorum_is_no_downtime_of_a_host() {
+        let at = |hour: u32| UnixTime::EPOCH + 100 * DAY + hour * HOUR;
+        let today = |down| {
+            let uptime = Uptime::new(&(at(0)..at(12)), (down, vec![at(2)..at(5)]), &[], at(12));
+            uptime.days.last().map(|day| (day.known, day.downtime))
+        };
+        assert_eq!(today(vec![]), Some((9 * HOUR, Duration::ZERO)));
+        assert_eq!(today(vec![at(4)..at(6)]), Some((10 * HOUR, 2 * HOUR)));
     }
 }

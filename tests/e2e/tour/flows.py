@@ -8,6 +8,8 @@ TABS_MAX = 100
 
 
 def expect(browser, *texts, within="main"):
+    """The raw text of a reply is one click away."""
+    browser.evaluate("document.querySelectorAll('.reply').forEach(one => one.open = true)")
     shown = browser.text(within)
     for text in texts:
         if text not in shown:
@@ -80,8 +82,13 @@ def see_that_mail_was_held(browser, world):
     browser.go(world.lab.customer_link("acme"))
     browser.follow(ACME)
     began, ended, messages = world.outage
-    expect(browser, "server down", f"{began:%Y-%m-%d %H}:", f"{ended:%Y-%m-%d %H}:",
-           f" {messages} messages", "Connection refused", within="table[aria-label=Outages]")
+    expect(browser, "server down", f" {began:%H}:", f" {ended:%H}:", f" {messages} messages",
+           "The server refuses connections", "Connection refused",
+           within="table[aria-label=Outages]")
+    times = browser.evaluate("[...document.querySelectorAll('[aria-label=Outages] time')]"
+                             ".map(one => one.dateTime.slice(0, 13))")
+    if times != [f"{began:%Y-%m-%dT%H}", f"{ended:%Y-%m-%dT%H}"]:
+        raise Failure(f"the outage from {began} to {ended} is shown as {times}")
     browser.go(world.lab.customer_link("bolt"))
     expect(browser, "server down", REFUSAL)
     browser.follow(BOLT)
@@ -92,8 +99,10 @@ def copy_a_record(browser, world, has_scripts):
     """With the mouse, and with the keyboard. Without scripts, no button is shown."""
     browser.go(world.lab.customer_link("acme"))
     browser.follow(ACME)
-    first, second = (f"{ACME}. IN MX {rest}.relay.test." for rest in ("10 mx-a", "20 mx-b"))
+    first, second = "mx-a.relay.test.", "mx-b.relay.test."
     expect(browser, first, second)
+    browser.click("As lines of a zone file")
+    expect(browser, f"{ACME}. IN MX 10 {first}", f"{ACME}. IN MX 20 {second}")
     if ("Copy" in browser.text()) != has_scripts:
         raise Failure(f"with scripts={has_scripts}, the page has: {browser.text()}")
     if not has_scripts:

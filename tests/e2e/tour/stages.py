@@ -137,8 +137,19 @@ class Tour:
         for name in ("mx.ttl", "mx.ttl_during_move"):
             lab.ask("settings", "set", name, "1h")  # so that the drain does not end
         lab.ask("migration", "plan", "--retire", "mx-a.relay.test", "--ends", "30d")
+        for path in ("", "/email", "/announce"):
+            inspector.visit(f"console-plan{path.replace('/', '-')}", f"{lab.console}/migration{path}")
         lab.ask("migration", "announce")
-        lab.ask("host", "drain", "mx2")
+        eventually("the announcement", lambda: lab.ask("migration", "status")["rounds"])
+        for path in ("", "/remind", "/finish", "/cancel"):
+            inspector.visit(f"console-migration{path.replace('/', '-')}",
+                            f"{lab.console}/migration{path}")
+        self.browser.go(f"{lab.console}/hosts/mx2/drain")
+        self.browser.follow("Show the plan")
+        inspector.inspect("console-drain-plan")
+        self.browser.follow("Drain now")
+        inspector.visit("console-resume", f"{lab.console}/hosts/mx2/resume")
+        inspector.visit("console-search", f"{lab.console}/search?q=ac")
         inspector.visit("console-home", lab.console)
         flows.expect(self.browser, "Drain of mx2", "Migration")
         inspector.visit("console-host", f"{lab.console}/hosts/mx2")

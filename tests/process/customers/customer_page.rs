@@ -2,6 +2,7 @@
 
 use crate::support::fixtures::customer_page::{ask, post, see};
 use crate::support::node::{Node, http_get};
+use crate::support::pages::has_foreign_script;
 use crate::support::process::stderr;
 use crate::support::{SOON, eventually};
 
@@ -70,7 +71,7 @@ fn is_refused(node: &Node, good: &str) {
     ] {
         let (got, header, page) = ask(node.http(), &head, body);
         assert_eq!(got, status, "{head}: {page}");
-        assert!(page.contains(words) && !page.contains("<script"), "{head}: {page}");
+        assert!(page.contains(words) && !has_foreign_script(&page), "{head}: {page}");
         for guard in ["cache-control: no-store", "referrer-policy: no-referrer", "default-src"] {
             assert!(header.contains(guard), "{head}: {header}");
         }

@@ -47,7 +47,7 @@ fn mail_waits_during_announced_maintenance_and_is_delivered_when_it_is_over() {
     node.serve("acme.test", &server.route());
     node.admin(&["domain", "maintenance", "acme.test", "--ends", "4h"]);
     send(node, "jane@acme.test");
-    node.await_log("the customer announced maintenance until");
+    node.await_log("the server is in maintenance until");
     assert_eq!((server.connections(), incident(node, "acme.test")), (0, None));
     let shown: Value = node.json(&["domain", "show", "acme.test"]);
     assert!(shown["maintenance"]["ends"].is_string(), "{shown}");
@@ -127,7 +127,7 @@ fn maintenance_of_several_domains_changes_all_or_none() {
     assert_eq!(reply.code, 250);
     eventually("both recipients wait", SOON, || {
         let log = std::fs::read_to_string(node.delivery_log()).unwrap_or_default();
-        log.matches("announced maintenance").count() == 2
+        log.matches("is in maintenance").count() == 2
     });
     node.admin(&["domain", "maintenance", "acme.test", "bolt.test", "--over"]);
     node.await_empty_queue(SOON);

@@ -6,6 +6,7 @@ use std::net::{SocketAddr, TcpStream};
 use crate::support::SOON;
 use crate::support::fixtures::status_page::await_words;
 use crate::support::node::Node;
+use crate::support::pages::has_foreign_script;
 
 /// Status, header and body of a request as it is written here.
 fn ask(server: SocketAddr, request: &str) -> (u16, String, String) {
@@ -48,7 +49,7 @@ fn invalid_requests_get_a_plain_message_and_security_headers() {
         ] {
             assert!(head.contains(header), "{request}: {head}");
         }
-        assert!(!head.contains("set-cookie") && !body.contains("<script"), "{request}");
+        assert!(!head.contains("set-cookie") && !has_foreign_script(&body), "{request}");
     }
     let (_, head, _) = ask(node.http(), "GET /history HTTP/1.1");
     assert!(head.contains("content-type: text/html; charset=utf-8"), "{head}");

@@ -130,6 +130,10 @@ fn no_page_or_form_of_a_link_shows_or_changes_anything_of_another_customer() {
                 Some(form) => post(node, &path, &form.replace("CUSTOMER", id)),
                 None => http_get(node.http(), &path).unwrap(),
             };
+            // Each rendering of a form has a random key.
+            let parts = page.split(" name=\"once\" value=\"").enumerate();
+            let page =
+                String::from_iter(parts.map(|(at, part)| &part[if at == 0 { 0 } else { 32 }..]));
             (status, page.replace(id, "CUSTOMER"))
         });
         assert_eq!(foreign, missing, "{path}");

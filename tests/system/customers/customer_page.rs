@@ -12,6 +12,7 @@ use crate::support::fixtures::customer_page::{post, see};
 use crate::support::fleet::{Fleet, on_loopback};
 use crate::support::maildir::Maildir;
 use crate::support::node::{Node, Setup, http_get};
+use crate::support::pages::has_foreign_script;
 use crate::support::postfix::Postfix;
 use crate::support::sink::{Action, Sink, Step};
 use crate::support::{SOON, eventually, free_address};
@@ -173,7 +174,7 @@ fn reads(fleet: &Fleet, acme: &str, gone: &str) {
         ] {
             assert!(page.contains(part), "{part:?} is not in\n{page}");
         }
-        assert!(!page.contains("bolt") && !page.contains("<script"), "{page}");
+        assert!(!page.contains("bolt") && !has_foreign_script(&page), "{page}");
         assert!(!page.contains("acme.test. IN MX"), "its records work, so they stay: {page}");
     }
 }
@@ -342,7 +343,7 @@ fn the_customer_pages_work_in_a_browser() {
         let browser = Browser::open(*screen);
         for (name, address, words) in [
             ("form", format!("{site}/customer"), "Send me a link"),
-            ("domain", format!("{url}/domains/acme.test"), "Records that it should have"),
+            ("domain", format!("{url}/domains/acme.test"), "Records to publish"),
             ("domains", url.clone(), "Some of your MX names are changing."),
             ("blacklist", format!("{url}/blacklist"), "not blacklisted yet"),
             ("failures", format!("{url}/mail/failures"), "User unknown"),

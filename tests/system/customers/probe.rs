@@ -10,6 +10,7 @@ use crate::support::browser::{Browser, SCREENS, inspect, picture};
 use crate::support::ca::Ca;
 use crate::support::dns::{NameServer, Software};
 use crate::support::node::{Node, Setup, http_get};
+use crate::support::pages::has_foreign_script;
 use crate::support::process::stderr;
 use crate::support::scratch;
 use crate::support::sink::{Action, Sink, SinkOptions, Step};
@@ -204,7 +205,7 @@ fn a_hostile_server_uses_few_resources_and_its_replies_are_shown_as_text() {
     assert!(begun.elapsed() < Duration::from_secs(25), "{:?}", begun.elapsed());
     assert!(page.contains("&lt;script&gt;alert(1)&lt;/script&gt; ?[2J"), "{page}");
     let page = page.replacen("<script defer src=\"/copy.js", "", 1); // for the MX records
-    assert!(!page.contains("<script") && page.len() < 20_000, "{page}");
+    assert!(!has_foreign_script(&page) && page.len() < 20_000, "{page}");
     assert!(page.contains("At least one server does not accept mail"), "{page}");
 }
 
@@ -239,7 +240,7 @@ fn visitors_may_test_only_their_own_public_servers_and_not_too_often() {
     ] {
         let (got, page) = http_get(node.http(), path).unwrap();
         assert_eq!(got, status, "{path}: {page}");
-        assert!(page.contains(words) && !page.contains("<script"), "{path}: {page}");
+        assert!(page.contains(words) && !has_foreign_script(&page), "{path}: {page}");
     }
     let page = test(&node, "unproven.test", CODE).1;
     assert!(page.contains("The record is not there yet.") || page.contains("lookup"), "{page}");

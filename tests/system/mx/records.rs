@@ -81,7 +81,7 @@ fn records_are_correct_only_if_they_are_the_advised_set() {
         assert!(text.ends_with(&format!("It needs: {}", wanted.replace(',', ""))), "{text}");
         assert_eq!(grade, "fair", "{text}");
         let page = page(name).unwrap().1;
-        let (verdict, advice) = page.split_once("Records that it should have").unwrap();
+        let (verdict, advice) = page.split_once("Records to publish").unwrap();
         assert!(verdict.contains("need a change") && !page.contains("are correct"), "{page}");
         assert!(wanted.split(", ").all(|record| advice.contains(record)), "{advice}");
     }

@@ -283,7 +283,7 @@ fn mx_records_that_cannot_follow_a_move_are_reported() {
     has(run("survey"), "to mx3 without an MX name (1): tied.test");
     has(page("tied.test"), "Its MX records are correct");
     has(run("host drain mx3"), "warning: MX records of tied.test lead to mx3");
-    has(page("tied.test"), "Records that it should have");
+    has(page("tied.test"), "Records to publish");
     run("name remove mx-c.relay.test --force");
     eventually("mx3 accepts no more mail", UP, || {
         run("survey").contains("not to the fleet (2): gone.test, tied.test")

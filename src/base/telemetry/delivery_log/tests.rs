@@ -36,6 +36,7 @@ static ENVELOPE: LazyLock<Arc<Envelope>> = LazyLock::new(|| {
 });
 
 static ATTEMPT: LazyLock<Attempt<'static>> = LazyLock::new(|| Attempt {
+    failed_at: None,
     is_unknown_user: false,
     duplicate: None,
     failure: None,

@@ -204,7 +204,7 @@ fn a_message_is_queued_once_for_each_of_its_destinations() {
     assert!(!add(&"b.test".into()));
     assert!(!add(&"a.test".into()));
     assert_eq!(world.schedule.counts().jobs, 2);
-    assert_eq!(world.schedule.retry_all(world.now), (1, 0), "it is still one message");
+    assert_eq!(world.schedule.retry_where(|_| true, world.now), (1, 0), "it is still one message");
 }
 
 #[test]

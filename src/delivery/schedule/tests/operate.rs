@@ -13,7 +13,7 @@ fn a_held_job_is_neither_tried_nor_expired_until_it_is_released() {
     assert!(world.schedule.take_expired(|_, _| true, 10).is_empty());
     assert!(!world.schedule.retry(id, &"a.test".into(), world.now), "retry does not release");
     assert_eq!(world.schedule.retry_destination(&"a.test".into(), world.now), (0, 1));
-    assert_eq!(world.schedule.retry_all(world.now), (0, 1), "neither does that");
+    assert_eq!(world.schedule.retry_where(|_| true, world.now), (0, 1), "neither does that");
     assert_eq!(world.schedule.jobs.state(id, &"a.test".into()), Some(JobState::Held));
     assert!(world.schedule.release(id, &"a.test".into(), world.now));
     assert_eq!(world.open_one().1.id, id);
@@ -87,7 +87,7 @@ fn a_message_or_a_destination_can_be_retried_now() {
     assert_eq!(world.schedule.retry_destination(&"a.test".into(), world.now), (3, 0));
     let (permit, ticket) = world.open_one();
     world.unreachable(permit, ticket);
-    assert_eq!(world.schedule.retry_all(world.now), (3, 0));
+    assert_eq!(world.schedule.retry_where(|_| true, world.now), (3, 0));
     assert_eq!(world.open().len(), 1, "a failing destination is probed by one connection");
 }
 

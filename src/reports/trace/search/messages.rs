@@ -3,12 +3,13 @@
 use std::cmp::Reverse;
 use std::fmt::Write as _;
 
+use mxfleet_base::smtp::AddressSearch;
 use rusqlite::types::Value;
 use rusqlite::{Connection, Row, params_from_iter};
 
 use super::super::record::{Filter, TraceRow, TraceStatus};
 use super::super::{days, findings, notifications, value};
-use super::addresses::{COUNT_MAX, MatchMode, MatchingAddresses};
+use super::addresses::{COUNT_MAX, MatchingAddresses};
 use super::sql_list;
 
 /// The number of SQL parameters before those of the filter: the index key and the range of row IDs.
@@ -47,12 +48,13 @@ impl<'a> Search<'a> {
         db: &'a Connection,
         start_us: u64,
         filter: &'a Filter,
-        (from, to): (MatchMode, MatchMode),
     ) -> rusqlite::Result<Self> {
-        let find = |text: &Option<String>, reading| {
-            text.as_deref().map(|text| MatchingAddresses::find(db, text, reading)).transpose()
+        let find = |text: &Option<String>, function| {
+            let search = text.as_deref().map(|text| AddressSearch::new(text, &filter.delimiters));
+            search.map(|search| MatchingAddresses::find(db, search, function)).transpose()
         };
-        let (senders, recipients) = (find(&filter.from, from)?, find(&filter.to, to)?);
+        let senders = find(&filter.from, "is_sender")?;
+        let recipients = find(&filter.to, "is_recipient")?;
         Ok(Self { db, start_us, filter, senders, recipients })
     }
 
@@ -169,15 +171,11 @@ impl<'a> Search<'a> {
     fn conditions(&self, sql: &mut String, values: &mut Vec<Value>) {
         // Writing to a String cannot fail.
         if let Some(senders) = &self.senders {
-            values.push(senders.value());
-            let number = values.len() + FIXED_PARAMETERS;
-            let (sender, author) = (senders.condition("s", number), senders.condition("u", number));
+            let (sender, author) = (senders.condition("s.value"), senders.condition("u.value"));
             let _ = write!(sql, " AND ({sender} OR {author})");
         }
         if let Some(recipients) = &self.recipients {
-            values.push(recipients.value());
-            let [to, given] = ["a", "o"]
-                .map(|table| recipients.condition(table, values.len() + FIXED_PARAMETERS));
+            let (to, given) = (recipients.condition("a.value"), recipients.condition("o.value"));
             let _ = write!(sql, " AND ({to} OR {given})");
         }
         if let Some(owner) = self.filter.owner {

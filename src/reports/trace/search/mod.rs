@@ -16,7 +16,6 @@ use rusqlite::{Connection, ErrorCode, OpenFlags, OptionalExtension as _};
 
 use super::record::{CountedOnly, Filter, SearchResult, TraceRow, TraceStatus};
 use super::{day, days};
-use addresses::MatchMode;
 use messages::Search;
 
 /// The time after which a search starts no further days, and returns what it has found.
@@ -137,26 +136,7 @@ fn search_day(
 ) -> rusqlite::Result<(Vec<TraceRow>, Option<CountedOnly>)> {
     let mut db = open(path)?;
     db.progress_handler(DEADLINE_CHECK_STEPS, Some(move || Instant::now() >= deadline))?;
-    let [from, to] = [&filter.from, &filter.to]
-        .map(|text| MatchMode::candidates(text.as_deref(), filter.owner.is_some()));
-    let mut counted_only = None;
-    for readings in to.iter().flat_map(|to| from.iter().map(move |from| (*from, *to))) {
-        let (rows, counted) =
-            matching_rows(&Search::new(&db, start_us, filter, readings)?, filter)?;
-        counted_only = counted_only.or(counted);
-        if !rows.is_empty() {
-            return Ok((rows, counted_only));
-        }
-    }
-    Ok((Vec::new(), counted_only))
-}
-
-/// Runs `search`, which has one interpretation of the filter's addresses, and returns results like
-/// `search_day`.
-fn matching_rows(
-    search: &Search<'_>,
-    filter: &Filter,
-) -> rusqlite::Result<(Vec<TraceRow>, Option<CountedOnly>)> {
+    let search = Search::new(&db, start_us, filter)?;
     let mut rows = search.messages()?;
     let mut counted_only = None;
     if filter.message_id.is_none()

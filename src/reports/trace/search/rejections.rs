@@ -3,6 +3,7 @@
 
 use std::fmt::Write as _;
 
+use mxfleet_base::smtp::AddressSearch;
 use mxfleet_state::OwnerId;
 use rusqlite::types::Value;
 use rusqlite::{Row, params, params_from_iter};
@@ -10,6 +11,7 @@ use rusqlite::{Row, params, params_from_iter};
 use super::super::record::{CountedOnly, Filter, TraceRow, TraceStatus};
 use super::super::rejections::ANY;
 use super::super::value;
+use super::addresses::begins_with;
 use super::messages::Search;
 use super::{sql_list, word_id};
 
@@ -32,21 +34,16 @@ impl Search<'_> {
         );
         let mut values = Vec::new();
         // Writing to a String cannot fail.
-        if let Some(from) = &self.filter.from {
-            // The domain is matched too, because a row for several senders records only their
-            // domain.
-            let domain = from.rsplit_once('@').map_or(&**from, |(_, domain)| domain);
-            let forms = [value::stored_address(from), value::stored_domain(domain)];
-            values.extend(forms.map(|form| Value::Text(form.into_owned())));
-            let (text, domain) =
-                (values.len() + FIXED_PARAMETERS - 1, values.len() + FIXED_PARAMETERS);
-            let is_meant = if value::is_complete_address(from) {
-                format!("s.value IN (?{text}, ?{domain})")
-            } else if from.starts_with('@') {
-                format!("substr(s.value, instr(s.value, '@') + 1) IN (?{text}, ?{domain})")
+        if let Some(senders) = &self.senders {
+            // A row for several senders records only their domain.
+            let is_meant = if let AddressSearch::Mailbox { local, domain, .. } = &senders.search {
+                values.extend([local, domain].map(|text| Value::Text(text.clone())));
+                let (local, domain) = (values.len() - 1, values.len());
+                let begins = begins_with("s.value", &format!("?{}", local + FIXED_PARAMETERS));
+                let is_mailbox = senders.condition("s.value");
+                format!("(s.value = ?{} OR {begins} AND {is_mailbox})", domain + FIXED_PARAMETERS)
             } else {
-                let has_both = format!("instr(s.value, '@') AND instr(?{text}, '@')");
-                format!("instr(s.value, iif({has_both}, ?{text}, ?{domain}))")
+                senders.condition("iif(instr(s.value, '@') OR s.value = '', '', '@') || s.value")
             };
             let _ = match self.rejection_index() {
                 SENDER_INDEX => {
@@ -58,12 +55,7 @@ impl Search<'_> {
         }
         if let Some(recipients) = &self.recipients {
             if recipients.is_cut {
-                values.push(recipients.value());
-                let _ = write!(
-                    sql,
-                    " AND {}",
-                    recipients.condition("a", values.len() + FIXED_PARAMETERS)
-                );
+                let _ = write!(sql, " AND {}", recipients.condition("a.value"));
             } else {
                 let _ = write!(sql, " AND r.recipient IN ({})", sql_list(&recipients.ids));
             }

@@ -56,7 +56,8 @@ use crate::operators::local::LocalMail;
 /// The operator in the log.
 const OPERATOR: &str = "jane as root at mx1";
 /// Selects every message.
-static ALL: Matcher = Matcher { destination: None, from: None, to: None, client: None };
+static ALL: Matcher =
+    Matcher { destination: None, from: None, to: None, domain: None, client: None };
 
 /// A node's delivering half.
 struct World {

@@ -96,7 +96,7 @@ async fn a_held_message_waits_for_its_release_also_after_a_restart() {
     assert!(!world.deliveries.release(id, OPERATOR).await.unwrap(), "it is not held");
     assert!(world.deliveries.hold(id, OPERATOR).await.unwrap());
     assert!(!world.deliveries.hold(id, OPERATOR).await.unwrap(), "it is held already");
-    assert!(!world.deliveries.retry(id, OPERATOR).await.unwrap(), "it stays held");
+    assert_eq!(world.deliveries.retry(id, OPERATOR).await.unwrap().held, 1);
     world.stop().await;
     world.spool.close().await.unwrap();
     let (dir, cluster) = (Arc::clone(&world.dir), world.cluster.clone());
@@ -221,10 +221,10 @@ async fn an_operator_has_waiting_mail_tried_now() {
     server.behave(|manners| manners.rcpt.clear());
     world.deliveries.retry(first, OPERATOR).await.unwrap();
     wait_until("the first is taken", || server.taken() == 1).await;
-    assert_eq!(world.deliveries.retry_destination(&"acme.test".into(), OPERATOR), (1, 0));
+    assert_eq!(world.deliveries.retry_destination(&"acme.test".into(), OPERATOR).due, 1);
     world.empty().await;
     assert_eq!(server.recipients(), ["busy1@acme.test", "busy2@acme.test"]);
-    assert_eq!(world.deliveries.retry_all(OPERATOR), (0, 0));
+    assert_eq!(world.deliveries.retry_all(OPERATOR), Default::default());
     for line in [
         format!("{first}: made due by an operator: jane as root at mx1"),
         "NOQUEUE: retry of acme.test by an operator: jane as root at mx1".to_owned(),

@@ -12,12 +12,13 @@ use mxfleet_admin::own::Own;
 use mxfleet_admin::pages::PageCall;
 use mxfleet_admin::protocol::Changed;
 
+use super::super::PageResult;
 use super::super::domains::{self, ROUTE_HINT};
 use super::super::forms::{Form, FormLayout, SubmittedFields, require_permission};
 use super::super::session::Session;
 use super::super::snapshot::customer_path;
-use super::super::{PageResult, flash};
 use super::{display_name, find_customer};
+use crate::components::Flash;
 use crate::shared::Visit as _;
 
 const ADD_FORM_FIELDS: &[&str] = &["id", "name", "contacts", "domain", "route"];
@@ -39,13 +40,22 @@ fn fields(form: &Form) -> Markup {
     }
 }
 
+/// Returns the addresses in `text`. A line that was pasted from a mail program has names, too.
+fn addresses(text: &str) -> Vec<String> {
+    let mut all = Vec::new();
+    for line in text.lines() {
+        let words = line.split(|c: char| c.is_whitespace() || ",;<>\"".contains(c));
+        let is_address =
+            |word: &&str| word.contains('@') || !(word.is_empty() || line.contains('<'));
+        all.extend(words.filter(is_address).map(str::to_owned));
+    }
+    all.dedup();
+    all
+}
+
 /// Returns the customer's values that were changed in `form`. An empty name is replaced by the
 /// customer's `id`.
 fn changed_values(form: &Form, id: &str) -> CustomerValues {
-    let addresses = |text: &str| {
-        let words = text.split(|c: char| c.is_whitespace() || c == ',' || c == ';');
-        words.filter(|word| !word.is_empty()).map(str::to_owned).collect()
-    };
     CustomerValues {
         name: form.changed("name").map(|name| if name.is_empty() { id } else { name }.to_owned()),
         contacts: form.changed("contacts").map(addresses),
@@ -119,14 +129,13 @@ pub(super) async fn add(session: Session, request: Request) -> PageResult {
         }
     };
     let Some(domain) = domain else {
-        return Ok(flash::redirect(&customer_path(&id), "The customer was added.", &added));
+        return Ok(Flash::saved(&added, "The customer was added.").redirect(&customer_path(&id)));
     };
     // Show the warning of the second call: its check of the contacts is more exact, because the
     // domain is now known.
     Ok(match session.try_call::<Changed>(domains::add_call(domain)).await {
-        Ok(added) => {
-            flash::redirect(&customer_path(&id), "The customer and its domain were added.", &added)
-        }
+        Ok(added) => Flash::saved(&added, "The customer and its domain were added.")
+            .redirect(&customer_path(&id)),
         Err(error) => {
             let fields = [("customer", "id"), ("name", "domain"), ("route", "route")];
             let typed = fields.map(|(there, here)| (there.to_owned(), form.value(here).to_owned()));
@@ -175,10 +184,26 @@ pub(super) async fn save(session: Session, Path(id): Path<String>, request: Requ
         let call = set_call(CustomerArgs { values: changed_values(&form, &id), id, version: None });
         match session.caller.call::<Changed>(call, Some(customer.version)).await {
             Ok(changed) => {
-                return Ok(flash::redirect_after_save(&customer_path(&customer.id), &changed));
+                return Ok(Flash::saved(&changed, "The changes were saved.")
+                    .redirect(&customer_path(&customer.id)));
             }
             Err(error) => form.refuse(&error),
         }
     }
     Ok(edit_page(&session, &customer, &form))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn contacts_can_be_pasted_with_their_names() {
+        let text =
+            "Doe, Anna <anna@a.test>; b@a.test, \"c@a.test\" <c@a.test>\n o'hara@a.test oops";
+        assert_eq!(
+            addresses(text),
+            ["anna@a.test", "b@a.test", "c@a.test", "o'hara@a.test", "oops"]
+        );
+    }
 }

@@ -6,13 +6,13 @@ use axum::extract::Query;
 use axum::response::{IntoResponse as _, Redirect};
 use maud::{Markup, html};
 use mxfleet_admin::customers::CustomerArgs;
-use mxfleet_admin::domain_name;
 use mxfleet_admin::queue::Scope;
+use mxfleet_base::smtp::pasted_address;
 use mxfleet_state::State;
 use mxfleet_state::customers::{Customer, CustomerStatus};
 
 use super::super::PageResult;
-use super::super::flash::FlashMessage;
+use super::super::domain_search::DomainSearch;
 use super::super::links::{customer_link, domain_link};
 use super::super::session::Session;
 use super::super::snapshot::{FleetSnapshot, PageFilters, customer_path};
@@ -69,15 +69,12 @@ impl<'a> DomainsSummary<'a> {
 /// Handles `GET /customers`: shows a searchable table of customers.
 pub(super) async fn show(
     session: Session,
-    done: FlashMessage,
     Query(listing): Query<TableQuery>,
     Query(chosen): Query<PageFilters>,
 ) -> PageResult {
     // A search for a known domain, or for an address in one, redirects to the customer of that
     // domain.
-    let typed = domain_name(listing.needle().rsplit('@').next().unwrap_or_default()).ok();
-    let state = &session.fleet.state;
-    if let Some(domain) = typed.and_then(|name| state.row_of(&name)) {
+    if let Some(domain) = DomainSearch::new(&session.fleet.state, &listing.find).row {
         return Ok(Redirect::to(&customer_path(&domain.customer)).into_response());
     }
     let listing = listing.with_default_sort("customer");
@@ -90,7 +87,7 @@ pub(super) async fn show(
         FleetSnapshot::load(&session, Scope::default()).await?
     };
     let content = move |standing: &FleetSnapshot, healths: &DomainHealthIndex<'_>| {
-        render(standing, healths, &listing, &chosen, &done)
+        render(standing, healths, &listing, &chosen)
     };
     standing.page("Customers", "/customers", content).await
 }
@@ -100,7 +97,6 @@ fn render(
     healths: &DomainHealthIndex<'_>,
     listing: &TableQuery,
     chosen: &PageFilters,
-    done: &FlashMessage,
 ) -> Markup {
     let (needle, candidates) = (listing.needle(), chosen.candidates(healths));
     let rows = search(&standing.state, &needle).map(|customer| Row {
@@ -142,7 +138,6 @@ fn render(
     let add = html! { @if may_add { a .button href="/add-customer" { "Add customer" } } };
     html! {
         (heading(&[], "Customers", &add))
-        (done.render())
         (standing.missing_queues_alert())
         (listing.search_form("/customers", "Name, domain or address", &chosen.filter()))
         (table.render_page(rows.collect(), &chosen.href("/customers"), listing))
@@ -155,11 +150,15 @@ fn lowercase_bytes(name: &str) -> impl Iterator<Item = u8> {
 }
 
 /// Returns the customers that a search finds, in order of ID.
-fn search<'a>(state: &'a State, needle: &str) -> impl Iterator<Item = &'a Customer> {
+pub(in super::super) fn search<'a>(
+    state: &'a State,
+    needle: &str,
+) -> impl Iterator<Item = &'a Customer> {
+    let (domains, needle) = (DomainSearch::new(state, needle), pasted_address(needle));
     state.customers().iter().filter(move |customer| {
         let mut texts = std::iter::once(&customer.name).chain(&customer.contacts);
         customer.id.contains(needle)
             || texts.any(|text| text.to_lowercase().contains(needle))
-            || state.domains().of_customer(&customer.id).any(|domain| domain.name.contains(needle))
+            || state.domains().of_customer(&customer.id).any(|domain| domains.finds(&domain.name))
     })
 }

@@ -12,6 +12,7 @@ use mxfleet_admin::call::Call;
 use mxfleet_admin::customers::{CustomerCall, CustomerRow};
 use mxfleet_admin::protocol::{ApiError, ErrorKind};
 
+pub(super) use self::list::search;
 use super::session::Session;
 use super::{Console, ErrorPage};
 use crate::shared::Visit as _;

@@ -11,11 +11,12 @@ use mxfleet_admin::queue::Scope;
 use mxfleet_admin::stats::StatsCall;
 use mxfleet_state::customers::CustomerStatus;
 
+use super::super::domain_search::DomainSearch;
 use super::super::domains::{self, mail_path};
-use super::super::flash::FlashMessage;
 use super::super::session::Session;
 use super::super::snapshot::{
-    FleetSnapshot, PageFilters, button_if_allowed, customer_path, link_if_allowed,
+    FleetSnapshot, PageFilters, button_if_allowed, customer_path, danger_if_allowed,
+    link_if_allowed,
 };
 use super::super::{PageResult, page};
 use super::change::set_call;
@@ -23,7 +24,8 @@ use super::status::Step;
 use super::{display_name, find_customer, list};
 use crate::components::health::Health;
 use crate::components::{
-    Level, TableQuery, alert, card, copyable, heading, pluralize, properties, time_from_rfc3339,
+    Level, TableQuery, alert, card, copyable, heading, pluralize, post_button, properties,
+    time_from_rfc3339,
 };
 use crate::console::healths::DomainHealthIndex;
 
@@ -36,7 +38,6 @@ const SEARCH_ROWS_MIN: usize = 10;
 /// Handles `GET /customers/ID`: shows the customer's problems, domains, details and traffic.
 pub(super) async fn show(
     session: Session,
-    done: FlashMessage,
     Path(id): Path<String>,
     Query(listing): Query<TableQuery>,
     Query(chosen): Query<PageFilters>,
@@ -59,7 +60,6 @@ pub(super) async fn show(
             rows.map(|row| domains::DomainListRow::new(standing, healths, row)).collect();
         html! {
             (heading(&[("/customers", "Customers")], display_name(&customer), &beside))
-            (done.render())
             (standing.missing_queues_alert())
             (problems(standing, healths, &rows, &path))
             @if customer.status == CustomerStatus::Suspended {
@@ -90,9 +90,8 @@ fn buttons(session: &Session, customer: &CustomerRow) -> Markup {
     };
     html! {
         (button_if_allowed(session, &set_call(CustomerArgs::default()), &format!("{path}/edit"), "Edit"))
-        @for step in [toggle, Step::Remove] {
-            (button_if_allowed(session, &step.call(id), &step.path(id), step.verb()))
-        }
+        (button_if_allowed(session, &toggle.call(id), &toggle.path(id), toggle.verb()))
+        (danger_if_allowed(session, &Step::Remove.call(id), &Step::Remove.path(id), "Remove"))
     }
 }
 
@@ -127,7 +126,8 @@ fn table(
     path: &str,
 ) -> Markup {
     let (needle, is_long) = (listing.needle(), rows.len() >= SEARCH_ROWS_MIN);
-    rows.retain(|row| row.domain.name.contains(&needle));
+    let search = DomainSearch::new(&session.fleet.state, &needle);
+    rows.retain(|row| search.finds(&row.domain.name));
     let if_empty = if needle.is_empty() { "It has no domains yet." } else { "No domain matches." };
     let mail = |row: &domains::DomainListRow<'_>| {
         html! {
@@ -157,9 +157,8 @@ fn details(session: &Session, customer: &CustomerRow) -> Markup {
         ]))
         div .actions {
             @if session.caller.may_call(&link_call(id)) {
-                form action={ (customer_path(id)) "/link" } method="post" {
-                    button .quiet { "Create a login link" }
-                }
+                @let button = html! { button .quiet { "Create a login link" } };
+                (post_button(&format!("{}/link", customer_path(id)), &[], &button))
             }
             (link_if_allowed(session, Permission::Inspect, &format!("/blacklist?customer={id}"), "Blacklisted recipients"))
             (link_if_allowed(session, Permission::Audit, &format!("/audit?find={id}"), "Audit log"))
@@ -179,7 +178,7 @@ pub(super) async fn create_login_link(session: Session, Path(id): Path<String>) 
     let link = html! {
         p { (copyable(&row.link)) }
         p .aside {
-            "It is valid until " (time_from_rfc3339(&row.ends)) ". It acts in your name and with your \
+            "It is valid until " (time_from_rfc3339(&row.ends)) ", or until you log out. It acts in your name and with your \
              rights, so do not pass it on: customers request their own on the status page."
             @if is_path { " Put the address of the status page before it: site.url is not set." }
         }

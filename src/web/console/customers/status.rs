@@ -7,11 +7,12 @@ use mxfleet_admin::customers::CustomerCall;
 use mxfleet_admin::protocol::{Changed, serialized_name};
 use serde::{Deserialize, Serialize};
 
+use super::super::PageResult;
 use super::super::forms::{Form, FormLayout, require_permission};
 use super::super::session::Session;
 use super::super::snapshot::customer_path;
-use super::super::{PageResult, flash};
 use super::{display_name, find_customer};
+use crate::components::Flash;
 use crate::shared::Visit as _;
 
 /// The action to take on a customer, as the last segment of the URL path names it.
@@ -66,7 +67,7 @@ async fn confirmation_page(session: &Session, id: &str, step: Step, form: &Form)
         action: &step.path(id),
         buttons: html! {
             @if is_possible {
-                button .quiet .danger[step != Step::Resume] { (step.verb()) " customer" }
+                button .danger[step != Step::Resume] { (step.verb()) " customer" }
             }
         },
     };
@@ -93,7 +94,9 @@ pub(super) async fn change_status(
         Step::Remove => ("/customers".to_owned(), "removed"),
     };
     match session.try_call::<Changed>(step.call(&id)).await {
-        Ok(changed) => Ok(flash::redirect(&path, &format!("Customer {id} was {what}."), &changed)),
+        Ok(changed) => {
+            Ok(Flash::saved(&changed, &format!("Customer {id} was {what}.")).redirect(&path))
+        }
         Err(error) => confirmation_page(&session, &id, step, &Form::refused(&error)).await,
     }
 }

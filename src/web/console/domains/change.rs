@@ -11,11 +11,12 @@ use mxfleet_admin::queue::Scope;
 use mxfleet_state::abbreviated_list;
 use mxfleet_state::domains::Domain;
 
+use super::super::PageResult;
 use super::super::forms::{Form, FormLayout, SubmittedFields, require_permission};
 use super::super::session::Session;
 use super::super::snapshot::{FleetSnapshot, customer_path, domain_path};
-use super::super::{PageResult, flash};
 use super::{find_domain, options};
+use crate::components::Flash;
 use crate::components::{Level, alert, pluralize};
 use crate::shared::Visit as _;
 
@@ -122,7 +123,7 @@ pub(super) async fn add(session: Session, request: Request) -> PageResult {
         return Ok(add_page(&session, &form, &html! {}));
     };
     let name = domain_name(&name).unwrap_or(name);
-    Ok(flash::redirect(&domain_path(&name), "The domain was added.", &added))
+    Ok(Flash::saved(&added, "The domain was added.").redirect(&domain_path(&name)))
 }
 
 fn saved_form(domain: &Domain) -> Form {
@@ -166,7 +167,9 @@ pub(super) async fn save(
     let (name, mut form) = (&domain.name, saved_form(domain).with_submitted(&typed));
     let call = |values| set_call(DomainArgs { name: name.clone(), values, ..Default::default() });
     Ok(match submit(&session, &mut form, call, Some(state.domains().version(name))).await {
-        Some(changed) => flash::redirect_after_save(&domain_path(name), &changed),
+        Some(changed) => {
+            Flash::saved(&changed, "The changes were saved.").redirect(&domain_path(name))
+        }
         None => edit_page(&session, name, &form),
     })
 }
@@ -194,7 +197,7 @@ async fn remove_page(session: &Session, name: &str, form: &Form) -> PageResult {
         trail: &[("/domains", "Domains"), (&path, name)],
         title: &format!("Remove {name}?"),
         action: &format!("{path}/remove"),
-        buttons: html! { @if aliases.is_empty() { button .quiet .danger { "Remove domain" } } },
+        buttons: html! { @if aliases.is_empty() { button .danger { "Remove domain" } } },
     };
     Ok(form.page(session, &frame, &text))
 }
@@ -209,9 +212,8 @@ pub(super) async fn remove(session: Session, Path(name): Path<String>) -> PageRe
     let state = &session.fleet.state;
     let Domain { name, customer, .. } = find_domain(&session, state, &name)?;
     match session.try_call::<Changed>(remove_call(name)).await {
-        Ok(changed) => {
-            Ok(flash::redirect(&customer_path(customer), &format!("{name} was removed."), &changed))
-        }
+        Ok(changed) => Ok(Flash::saved(&changed, &format!("{name} was removed."))
+            .redirect(&customer_path(customer))),
         Err(error) => remove_page(&session, name, &Form::refused(&error)).await,
     }
 }

@@ -4,20 +4,19 @@ use std::cell::OnceCell;
 
 use axum::extract::Query;
 use maud::{Markup, html};
-use mxfleet_admin::domain_name;
 use mxfleet_admin::domains::DomainArgs;
 use mxfleet_admin::queue::Scope;
 use mxfleet_state::domains::Domain;
 use mxfleet_state::{Route, State};
 
 use super::super::PageResult;
-use super::super::flash::FlashMessage;
+use super::super::domain_search::DomainSearch;
 use super::super::links::{customer_link, domain_link};
 use super::super::session::Session;
 use super::super::snapshot::{FleetSnapshot, PageFilters};
 use super::change::add_call;
-use super::unicode;
 use crate::components::health::Health;
+use crate::components::prose::unicode;
 use crate::components::{Table, TableQuery, heading};
 use crate::console::healths::DomainHealthIndex;
 
@@ -52,7 +51,6 @@ impl<'a> DomainListRow<'a> {
 /// Handles `GET /domains`: shows a searchable table of domains.
 pub(super) async fn show(
     session: Session,
-    done: FlashMessage,
     Query(listing): Query<TableQuery>,
     Query(chosen): Query<PageFilters>,
 ) -> PageResult {
@@ -66,7 +64,7 @@ pub(super) async fn show(
         FleetSnapshot::load(&session, Scope::default()).await?
     };
     let content = move |standing: &FleetSnapshot, healths: &DomainHealthIndex<'_>| {
-        render(standing, healths, &listing, &chosen, &done)
+        render(standing, healths, &listing, &chosen)
     };
     standing.page("Domains", "/domains", content).await
 }
@@ -76,7 +74,6 @@ fn render(
     healths: &DomainHealthIndex<'_>,
     listing: &TableQuery,
     chosen: &PageFilters,
-    done: &FlashMessage,
 ) -> Markup {
     let (needle, candidates) = (listing.needle(), chosen.candidates(healths));
     let rows = search(&standing.state, &needle);
@@ -96,7 +93,6 @@ fn render(
     let add = html! { @if may_add { a .button href="/add-domain" { "Add domain" } } };
     html! {
         (heading(&[], "Domains", &add))
-        (done.render())
         (standing.missing_queues_alert())
         (listing.search_form("/domains", "Domain, customer or server", &chosen.filter()))
         (table.render_page(rows.collect(), &chosen.href("/domains"), listing))
@@ -105,14 +101,15 @@ fn render(
 
 /// Returns the domains that a search finds, in order of name. A search for an address finds its
 /// domain, and a search for a subdomain finds the wildcard that covers it.
-fn search<'a>(state: &'a State, needle: &str) -> impl Iterator<Item = &'a Domain> {
-    let typed = domain_name(needle.rsplit('@').next().unwrap_or_default()).ok();
-    let exact = typed.and_then(|name| state.row_of(&name));
-    state.domains().iter().filter(move |domain| {
-        needle.is_empty()
-            || exact.is_some_and(|exact| exact.name == domain.name)
-            || matches(domain, needle)
-    })
+pub(in super::super) fn search<'a>(
+    state: &'a State,
+    needle: &str,
+) -> impl Iterator<Item = &'a Domain> {
+    let search = DomainSearch::new(state, needle);
+    state
+        .domains()
+        .iter()
+        .filter(move |domain| search.finds(&domain.name) || matches(domain, needle))
 }
 
 fn matches(domain: &Domain, needle: &str) -> bool {
@@ -122,10 +119,7 @@ fn matches(domain: &Domain, needle: &str) -> bool {
         Route::MxOf { name, .. } | Route::Alias(name) => name.contains(needle),
         Route::Mx => false,
     };
-    match needle.is_ascii() {
-        true => domain.name.contains(needle) || domain.customer.contains(needle) || is_in_route(),
-        false => unicode(&domain.name).is_some_and(|name| name.contains(needle)),
-    }
+    domain.customer.contains(needle) || is_in_route()
 }
 
 /// Creates a table with the columns that every list of domains has: name, status, queued mail and
@@ -135,7 +129,7 @@ pub(in super::super) fn table<'a>(if_empty: &'a str) -> Table<'a, DomainListRow<
         .column("Domain", |row| {
             html! {
                 (domain_link(&row.domain.name))
-                @if let Some(name) = unicode(&row.domain.name) { small { (name) } }
+                @if unicode(&row.domain.name).is_some() { small { (row.domain.name) } }
             }
         })
         .sortable_by(|a, b| a.domain.name.cmp(&b.domain.name))

@@ -10,11 +10,12 @@ use mxfleet_state::State;
 use mxfleet_state::incidents::MaintenanceWindow;
 use mxfleet_util::UnixTime;
 
+use super::super::PageResult;
 use super::super::forms::{Form, FormLayout, SubmittedFields, datetime_local, require_permission};
 use super::super::session::Session;
 use super::super::snapshot::domain_path;
-use super::super::{PageResult, flash};
 use super::find_domain;
+use crate::components::{Flash, Level, alert};
 use crate::shared::Visit as _;
 
 /// Builds the admin call that announces maintenance for the domain `name`. If `ends_at` is `None`,
@@ -40,6 +41,11 @@ fn page(session: &Session, name: &str, form: &Form, is_announced: bool) -> Respo
     let starts = form.field("starts", "Start (UTC)").hint("Leave it empty to begin now.");
     let fields = html! {
         p { "During maintenance of its server, mail stays queued and no alerts are sent." }
+        @if is_announced {
+            (alert(Level::Planned, &html! {
+                "A domain has one maintenance at a time. Other times replace the one below."
+            }))
+        }
         div .fields {
             (starts.input_of_type("datetime-local"))
             (form.field("ends", "End (UTC)").input_of_type("datetime-local"))
@@ -91,7 +97,7 @@ pub(super) async fn save(
     };
     if form.is_valid() {
         match session.try_call::<Changed>(change).await {
-            Ok(changed) => return Ok(flash::redirect(&domain_path(name), what, &changed)),
+            Ok(changed) => return Ok(Flash::saved(&changed, what).redirect(&domain_path(name))),
             Err(error) => form.refuse(&error.for_field("ends")),
         }
     }

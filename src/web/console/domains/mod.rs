@@ -16,10 +16,10 @@ use mxfleet_state::State;
 use mxfleet_state::domains::Domain;
 
 pub(super) use self::change::{ROUTE_HINT, add_call, retry_first_domain};
-pub(super) use self::list::{DomainListRow, table};
+pub(super) use self::list::{DomainListRow, search, table};
 use super::session::Session;
 use super::{Console, ErrorPage};
-use crate::components::percent_encode;
+use crate::components::{domain_search, url};
 use crate::shared::Visit as _;
 
 pub(super) fn router() -> Router<Console> {
@@ -47,16 +47,7 @@ fn find_domain<'a>(
     row.ok_or_else(|| session.failed_read(&missing()))
 }
 
-/// Returns the Unicode form of an internationalized domain name (RFC 5890), or `None` for any other
-/// name.
-fn unicode(name: &str) -> Option<String> {
-    let (unicode, checked) = name.contains("xn--").then(|| idna::domain_to_unicode(name))?;
-    checked.ok().map(|()| unicode)
-}
-
-/// Returns the URL of the search for mail to the domain `name`. The search matches a part of an
-/// address, so the `*` of a wildcard is dropped.
+/// Returns the URL of the search for mail to the domain `name`.
 pub(super) fn mail_path(name: &str) -> String {
-    let to = name.strip_prefix('*').map_or_else(|| format!("@{name}"), str::to_owned);
-    format!("/mail?to={}", percent_encode(&to))
+    url("/mail", &[("to", &domain_search(name))])
 }

@@ -7,29 +7,29 @@ use mxfleet_admin::call::Call;
 use mxfleet_admin::domains::{DomainArgs, DomainValues};
 use mxfleet_admin::pages::PageCall;
 use mxfleet_admin::permission::Permission;
-use mxfleet_admin::protocol::Changed;
-use mxfleet_admin::queue::{FromHosts, QueueChanged, Scope};
+use mxfleet_admin::queue::Scope;
 use mxfleet_admin::stats::StatsCall;
 use mxfleet_service::mx::advice::MxCheck;
 use mxfleet_state::domains::Domain;
 
 use super::super::PageResult;
-use super::super::flash::{self, FlashMessage};
 use super::super::links::{customer_link, domain_link};
 use super::super::queue::retry_call;
 use super::super::session::Session;
 use super::super::snapshot::{
-    FleetSnapshot, PageFilters, button_if_allowed, domain_path, link_if_allowed,
+    FleetSnapshot, PageFilters, button_if_allowed, danger_if_allowed, domain_path, link_if_allowed,
 };
 use super::change::{remove_call, set_call};
-use super::{find_domain, list, mail_path, maintenance, options, probe, unicode};
+use super::{find_domain, list, mail_path, maintenance, options, probe};
 use crate::components::health::Health;
+use crate::components::prose::unicode;
 use crate::components::time_format::age;
 use crate::components::{
-    Level, alert, card, empty_state, heading, mx_records, number, outages, percent_encode,
-    pluralize, properties, time,
+    Level, alert, card, domain_search, empty_state, heading, mx_records, number, outages,
+    percent_encode, pluralize, post_button, properties, readable, time, url,
 };
 use crate::console::healths::DomainHealthIndex;
+use crate::shared::results;
 
 /// The maximum number of alias domains that the page lists by name. The customer's page lists all
 /// aliases.
@@ -39,7 +39,6 @@ const ALIASES_MAX: usize = 10;
 /// outages.
 pub(super) async fn show(
     session: Session,
-    done: FlashMessage,
     Path(name): Path<String>,
     Query(chosen): Query<PageFilters>,
 ) -> PageResult {
@@ -64,8 +63,7 @@ pub(super) async fn show(
         let health = healths.delivery_health_of(&domain).min(Health::from_mx_status(check.status));
         let beside = html! { (health.status()) (buttons(&standing.session, &domain)) };
         html! {
-            (heading(&[("/domains", "Domains")], &domain.name, &beside))
-            (done.render())
+            (heading(&[("/domains", "Domains")], &readable(&domain.name), &beside))
             (standing.missing_queues_alert())
             (mx_records::dead_mx_alert(&check))
             (standing.delay_alert(healths, &domain, true))
@@ -73,12 +71,12 @@ pub(super) async fn show(
             div .columns {
                 (card("Details", &details(standing, &domain)))
                 div {
-                    div #dns { (card("MX records", &records)) }
                     (card("Queue", &queue(standing, &domain)))
+                    div #dns { (card("MX records", &records)) }
                 }
             }
-            (traffic)
             (card("Outages", &outages(&Vec::from_iter(state.outages().of_domain(domain.target_name())), now)))
+            (traffic)
         }
     };
     standing?.page(&name, "/domains", content).await
@@ -93,7 +91,7 @@ fn buttons(session: &Session, domain: &Domain) -> Markup {
         @if domain.alias_of().is_none() {
             (button_if_allowed(session, &maintain, &to("maintenance"), "Maintenance"))
         }
-        (button_if_allowed(session, &remove_call(&domain.name), &to("remove"), "Remove"))
+        (danger_if_allowed(session, &remove_call(&domain.name), &to("remove"), "Remove"))
     }
 }
 
@@ -134,7 +132,7 @@ fn details(standing: &FleetSnapshot, domain: &Domain) -> Markup {
         @if aliases.len() > ALIASES_MAX { "and " (aliases.len() - ALIASES_MAX) " more" }
     };
     let mut rows = vec![
-        ("In Unicode", html! { (unicode(name).unwrap_or_default()) }),
+        ("In DNS", html! { @if unicode(name).is_some() { (name) } }),
         ("Customer", customer_link(&domain.customer)),
         ("Route", list::route(&domain.route)),
         ("Aliases", aliases),
@@ -145,12 +143,11 @@ fn details(standing: &FleetSnapshot, domain: &Domain) -> Markup {
     let mta_sts = DomainValues::of(domain).mta_sts;
     let values = DomainValues { mta_sts, ..DomainValues::of(target) };
     rows.extend(options::properties(&values));
-    let blacklist =
-        format!("/blacklist?find={}", percent_encode(target.name.trim_start_matches('*')));
+    let blacklist = url("/blacklist", &[("find", &domain_search(name))]);
     html! {
         (properties(&rows))
         div .actions {
-            (link_if_allowed(&standing.session, Permission::Inspect, &mail_path(name), "Its mail"))
+            (link_if_allowed(&standing.session, Permission::Inspect, &mail_path(name), "Search mail"))
             (link_if_allowed(&standing.session, Permission::Inspect, &blacklist, "Blacklisted recipients"))
             (link_if_allowed(&standing.session, Permission::Audit, &format!("/audit?find={}", percent_encode(name)), "Audit log"))
         }
@@ -180,11 +177,8 @@ fn queue(standing: &FleetSnapshot, domain: &Domain) -> Markup {
             ("Hosts", html! { (queued.hosts.join(", ")) }),
         ]))
         @if standing.session.caller.may_call(&retry_call(queued.name.clone())) {
-            div .actions {
-                form action={ (domain_path(&domain.name)) "/deliver" } method="post" {
-                    button { "Deliver now" }
-                }
-            }
+            @let action = format!("{}/deliver", domain_path(&domain.name));
+            div .actions { (post_button(&action, &[], &html! { button { "Deliver now" } })) }
         }
     }
 }
@@ -194,10 +188,7 @@ pub(super) async fn deliver(session: Session, Path(name): Path<String>) -> PageR
     let state = &session.fleet.state;
     let domain = find_domain(&session, state, &name)?;
     let call = retry_call(state.domains().target(domain).name.clone());
-    let FromHosts { result, problems }: FromHosts<QueueChanged> = session.call(call).await?;
-    let what =
-        format!("Delivery of {} has begun.", pluralize(result.changed + result.busy, "message"));
-    Ok(flash::redirect(&domain_path(&domain.name), &what, &Changed::default().warn(problems)))
+    Ok(results::retried(&session.call(call).await?).redirect(&domain_path(&domain.name)))
 }
 
 /// Redirects a GET of the form's URL to the domain's page, because a restarted browser repeats a

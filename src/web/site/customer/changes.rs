@@ -12,16 +12,16 @@ use mxfleet_admin::own::Own;
 use mxfleet_admin::pages::PageCall;
 use mxfleet_admin::protocol::{Changed, ErrorKind};
 use mxfleet_admin::queue::{FromHosts, QueueCall, QueueChanged, Selection};
+use mxfleet_base::smtp::pasted_address;
 use mxfleet_base::system::clock::{self, wall_time};
 use mxfleet_state::senders::sender_pattern;
 use mxfleet_util::UnixTime;
 use mxfleet_util::duration::HOUR;
 
-use super::domain;
-use super::frame::Confirmation;
 use super::options::{self, FormInput};
 use super::visit::{CustomerRequest, describe};
-use crate::shared::{ErrorPage, PageResult, Visit as _};
+use crate::components::Flash;
+use crate::shared::{ErrorPage, PageResult, Visit as _, results};
 
 /// An options form that a customer has submitted, with the request that carried it.
 pub(super) struct SubmittedForm {
@@ -58,10 +58,8 @@ impl SubmittedForm {
         why: &str,
     ) -> PageResult {
         let typed = FormInput { error: Some((field, why.to_owned())), ..self.typed.clone() };
-        let mut response = match self.domain() {
-            Some(row) => domain::show_with_form(&self.visit, row.clone(), typed).await?,
-            None => options::show_with_form(&self.visit, typed).await?,
-        };
+        let mut response =
+            options::show_with_form(&self.visit, self.domain().cloned(), typed).await?;
         *response.status_mut() = status;
         Ok(response)
     }
@@ -76,10 +74,14 @@ impl SubmittedForm {
         &self,
         changed: Answer<Changed>,
         field: &'static str,
-        done: Confirmation,
+        done: &str,
     ) -> PageResult {
-        let Err(error) = changed else {
-            return Ok(self.visit.confirm_change(&self.redirect_path("/options"), done));
+        let error = match changed {
+            Ok(changed) => {
+                let back = self.visit.login.options_path(self.domain().map_or("", |it| &it.name));
+                return Ok(self.visit.confirm_change(&back, Flash::saved(&changed, done)));
+            }
+            Err(error) => error,
         };
         let status = match error.kind {
             // A suspended customer's pages have no forms that could be shown again.
@@ -96,14 +98,6 @@ impl SubmittedForm {
         Ok(error.with_retry_after(self.refuse(status, field, &describe(&error, true)).await?))
     }
 
-    /// Returns the path of the page of the form's domain. For a form that applies to all domains,
-    /// returns `of_all` below the login link.
-    fn redirect_path(&self, of_all: &str) -> String {
-        let login = &self.visit.login;
-        let of_all = || format!("{}{of_all}", login.path);
-        self.domain().map_or_else(of_all, |row| login.domain_path(&row.name))
-    }
-
     async fn set_domains(&self, names: Vec<String>, values: DomainArgs) -> Answer<Changed> {
         self.visit.caller.ask(PageCall::SetDomains { names, values: Box::new(values) }).await
     }
@@ -114,8 +108,10 @@ pub(super) async fn deliver(visit: CustomerRequest, request: Request) -> PageRes
     let form = SubmittedForm::read(visit, request).await?;
     let retry = form.visit.queue_call(QueueCall::Retry(Selection::default()));
     let done = form.visit.try_call::<FromHosts<QueueChanged>>(retry).await;
-    done.map_err(|error| form.visit.failed_change(&error))?;
-    Ok(form.visit.confirm_change(&form.redirect_path(""), Confirmation::Delivering))
+    let (done, login) =
+        (done.map_err(|error| form.visit.failed_change(&error))?, &form.visit.login);
+    let back = form.domain().map_or_else(|| login.path.clone(), |row| login.domain_path(&row.name));
+    Ok(form.visit.confirm_change(&back, results::retried(&done)))
 }
 
 /// Handles `POST /customer/SECRET/maintenance`: announces maintenance, or ends it if the duration
@@ -140,7 +136,8 @@ pub(super) async fn maintenance(visit: CustomerRequest, request: Request) -> Pag
         over: hours == 0,
     };
     let changed = form.visit.try_call(Call::Domain(call)).await;
-    let done = if hours == 0 { Confirmation::Resumed } else { Confirmation::Announced };
+    let done =
+        if hours == 0 { "The maintenance is over." } else { "The maintenance is announced." };
     form.finish(changed, "starts", done).await
 }
 
@@ -153,13 +150,13 @@ pub(super) async fn set_queue_lifetime(visit: CustomerRequest, request: Request)
     let mut args = DomainArgs::default();
     args.values.queue_lifetime = Own::given(format!("{days}d"));
     let changed = form.set_domains(form.domains()?, args).await;
-    form.finish(changed, "days", Confirmation::Lifetime).await
+    form.finish(changed, "days", "The queue lifetime is saved.").await
 }
 
 /// Handles `POST /customer/SECRET/senders`: adds or removes a rule that allows or blocks a sender.
 pub(super) async fn set_sender_rule(visit: CustomerRequest, request: Request) -> PageResult {
     let form = SubmittedForm::read(visit, request).await?;
-    let (sender, mut names) = (&form.typed.sender, form.domains()?);
+    let (sender, mut names) = (pasted_address(&form.typed.sender), form.domains()?);
     let mut args = DomainArgs::default();
     let list = match form.typed.rule.as_str() {
         "allow" | "block" if sender_pattern(sender).is_err() => {
@@ -178,9 +175,9 @@ pub(super) async fn set_sender_rule(visit: CustomerRequest, request: Request) ->
         }
         _ => return form.invalid("rule", "Please choose a rule.").await,
     };
-    list.push(sender.clone());
+    list.push(sender.to_owned());
     let changed = form.set_domains(names, args).await;
-    form.finish(changed, "sender", Confirmation::Sender).await
+    form.finish(changed, "sender", "The rules for senders are saved.").await
 }
 
 /// Parses the start of a maintenance window as a time in UTC. An empty text means now.

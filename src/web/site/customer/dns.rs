@@ -23,7 +23,7 @@ pub(super) fn render_all(login: &Login, domain: &Domain, records: &DnsRecords) -
         @if !records.mta_sts.is_empty() {
             h3 { "MTA-STS" }
             p {
-                "We host its policy, in the mode "
+                "We host your policy, in the mode "
                 code { (records.mta_sts_mode) } ". It needs these records:"
             }
             ul .records {

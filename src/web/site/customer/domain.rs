@@ -1,4 +1,4 @@
-//! The page of one domain: its status, its mail, outages, DNS records, recipients and options.
+//! The page of one domain: its status, DNS records, blacklist, mail and outages.
 
 use axum::extract::Path;
 use axum::http::StatusCode;
@@ -9,14 +9,13 @@ use mxfleet_admin::stats::Period;
 use mxfleet_state::domains::Domain;
 use serde::Deserialize;
 
-use super::options::{self, FormInput};
 use super::visit::CustomerRequest;
-use super::{Login, dns, figures, incidents, overview};
+use super::{Login, dns, figures, incidents, options, overview};
 use crate::components::queued::Queues;
 use crate::components::time_format::age;
 use crate::components::{
-    TableQuery, card, heading, incomplete_alert, mx_records, outages, percent_encode, period_tabs,
-    pluralize, properties, traffic,
+    Level, alert, card, domain_search, heading, incomplete_alert, mx_records, outages,
+    percent_encode, period_tabs, pluralize, properties, readable, reply, time, traffic, url,
 };
 use crate::shared::blacklist::CustomerList;
 use crate::shared::{PageResult, Visit as _};
@@ -34,16 +33,8 @@ pub(super) async fn show(
     let Some(domain) = visit.login.domain(&name) else {
         return Err(visit.error_page(StatusCode::NOT_FOUND, "This is not one of your domains."));
     };
-    show_with_form(&visit, domain.clone(), FormInput::default()).await
-}
-
-/// Builds the page of `domain`, with its forms filled in from `typed`.
-pub(super) async fn show_with_form(
-    visit: &CustomerRequest,
-    domain: Domain,
-    typed: FormInput,
-) -> PageResult {
-    let CustomerRequest { shared, caller, login, .. } = visit;
+    let domain = domain.clone();
+    let CustomerRequest { shared, caller, login, .. } = &visit;
     let period = visit.query::<PeriodQuery>().period.unwrap_or(Period::Month);
     // Mail for an alias domain is queued under its target, but the statistics count it under the
     // alias.
@@ -51,13 +42,16 @@ pub(super) async fn show_with_form(
     let lookups = shared.work.checks.look_up(caller, &domain);
     let (_turn, records) = visit.page_turn_after(lookups).await?;
     let records = records.map_err(|error| visit.failed_read(&error))?;
-    let (stats, queues) = figures::load(visit, period, Some(domain.name.clone())).await?;
+    let (stats, queues) = figures::load(&visit, period, Some(domain.name.clone())).await?;
     // Without the permission, or a state that is recent enough for it, the rest is still shown.
     let blacklist = match login.has(Permission::Inspect) {
-        true => caller.ask(PageCall::Blacklist { domain: Some(domain.name.clone()) }).await.ok(),
+        true => caller
+            .ask(PageCall::Blacklist { domain: Some(domain.name.clone()), find: None })
+            .await
+            .ok(),
         false => None,
     };
-    let blacklist = blacklist.map(|view| CustomerList::new(visit, view));
+    let blacklist = blacklist.map(|view| CustomerList::new(&visit, view));
     let mail = html! {
         @if stats.problems.is_empty() { (incomplete_alert(&queues.problems)) }
         (figures::totals(&stats, period, queues.domains.messages(target)))
@@ -65,14 +59,14 @@ pub(super) async fn show_with_form(
             (period_tabs(&login.domain_path(&domain.name), period))
             (traffic(&stats))
             p .aside {
-                "Junk is the mail that we rejected for good, such as spam and mail for recipients \
-                 that do not exist. It never reached your server. Mail that we accepted but did not \
-                 deliver was rejected by your server, has expired, or was deleted."
+                "Junk is spam, and mail for recipients that do not exist. We rejected it, so it never \
+                reached your server. “Not delivered” is mail that your server rejected, or that \
+                expired or was deleted."
             }
         }))
     };
-    let title = domain.name.clone();
-    let shown = DomainPage { domain, blacklist, queues, mail, typed, listing: visit.query() };
+    let title = readable(&domain.name);
+    let shown = DomainPage { domain, blacklist, queues, mail };
     let (head, content) = visit.read_blocking(move |login| shown.render(login, &records)).await?;
     Ok(visit.page(&title, "", &head, &content))
 }
@@ -84,49 +78,50 @@ pub(super) struct DomainPage {
     pub(super) queues: Queues,
     /// The rendered totals and graphs of the domain's mail.
     pub(super) mail: Markup,
-    pub(super) typed: FormInput,
-    /// The requested page of the table of sender rules.
-    pub(super) listing: TableQuery,
 }
 
 impl DomainPage {
     /// Renders the page, and returns its heading and its body separately.
     pub(super) fn render(&self, login: &Login, records: &DnsRecords) -> (Markup, Markup) {
-        let Self { domain, blacklist, queues, mail, typed, listing } = self;
+        let Self { domain, blacklist, queues, mail } = self;
         let (path, name) = (&login.path, domain.name.as_str());
         let open = Vec::from_iter(login.incident(domain));
-        let search = name.strip_prefix("*.").map_or_else(|| format!("@{name}"), str::to_owned);
         let beside = html! {
             (login.health(domain, queues, records.mx.status).status())
             @if login.has(Permission::Inspect) {
-                a .button .quiet href={ (path) "/mail?to=" (search) } { "Find its mail" }
+                a .button .quiet href=(url(&format!("{path}/mail"), &[("to", &domain_search(name))])) {
+                    "Search mail"
+                }
             }
             @if login.may_test(name) {
                 a .button .quiet href={ (path) "/tools/mx?domain=" (percent_encode(name)) } {
                     "Test your servers"
                 }
             }
+            a .button .quiet href=(login.options_path(domain.target_name())) { "Options" }
         };
         let content = html! {
-            (typed.error_summary())
             (mx_records::dead_mx_alert(&records.mx))
             (incidents::banner(login, &open, queues, name))
-            @if open.is_empty() { (self.queue(login)) }
-            (mail)
-            (card("Outages of your server", &outages(&login.outages(domain), login.now.time())))
-            div #dns { (card("DNS records", &dns::render_all(login, domain, records))) }
-            @if let Some(target) = domain.alias_of() {
-                (card("Blacklist and options", &html! {
-                    p { "It has those of " a href=(login.domain_path(target)) { (target) } "." }
+            @if let Some(window) = login.maintenance(domain).filter(|it| it.ends_at > login.now.time()) {
+                (alert(Level::Planned, &html! {
+                    "Maintenance from " (time(window.starts_at)) " to " (time(window.ends_at))
+                    ". We hold your mail meanwhile."
+                    (options::end_maintenance_button(login, domain.target_name()))
                 }))
-            } @else {
-                @if let Some(list) = blacklist { (card("Blacklist", &list.render_first(name))) }
-                (options::cards(login, Some(domain), typed, listing))
             }
+            @if open.is_empty() { (self.queue(login)) }
+            div #dns { (card("DNS records", &dns::render_all(login, domain, records))) }
+            @if let Some(list) = blacklist.as_ref().filter(|list| !list.is_empty()) {
+                (card("Blacklist", &list.render_first(name)))
+            }
+            (mail)
+            @let past = login.outages(domain);
+            @if !past.is_empty() { (card("Outages of your server", &outages(&past, login.now.time()))) }
         };
         let head = html! {
-            (heading(&[(path, "Domains")], name, &beside))
-            p .aside { "Its mail is delivered to " (overview::route(domain)) "." }
+            (heading(&[(path, "Domains")], &readable(name), &beside))
+            p .aside { "We deliver its mail to " (overview::route(domain)) "." }
         };
         (head, content)
     }
@@ -140,9 +135,9 @@ impl DomainPage {
             (pluralize(queued.messages, "message"))
             @if let Some(oldest) = queued.oldest_seconds { ", the oldest for " (age(oldest)) }
         };
-        let error = html! { (queued.error.as_deref().unwrap_or_default()) };
+        let error = reply(queued.reply().unwrap_or_default());
         let content = html! {
-            (properties(&[("Queued", amount), ("Last error", error)]))
+            (properties(&[("Queued", amount), ("Reason", error)]))
             @if login.has(Permission::Support) {
                 (incidents::deliver_now_button(login, &self.domain.name))
             }

@@ -9,7 +9,9 @@ use mxfleet_util::duration::spell_duration;
 
 use super::Login;
 use crate::components::queued::Queues;
-use crate::components::{Level, css_class, pluralize, status_icon, time};
+use crate::components::{
+    Level, css_class, pluralize, post_button, readable, reply, status_icon, time,
+};
 
 /// The maximum number of incidents that the banner describes. A customer's domains often share a
 /// server, and the list of domains shows every incident.
@@ -52,26 +54,23 @@ pub(super) fn banner(login: &Login, open: &[Incident<'_>], queues: &Queues, page
 /// Renders the button that retries all queued mail of the customer, and then returns to the page of
 /// `domain`.
 pub(super) fn deliver_now_button(login: &Login, domain: &str) -> Markup {
-    html! {
-        form action={ (login.path) "/deliver" } method="post" {
-            button .quiet name="domain" value=(domain) { "Deliver queued mail now" }
-        }
-    }
+    let button = html! { button .quiet name="domain" value=(domain) { "Deliver queued mail now" } };
+    post_button(&format!("{}/deliver", login.path), &[], &button)
 }
 
 fn row(login: &Login, incident: &Incident<'_>, queues: &Queues) -> Markup {
     html! {
         li {
-            strong { a href=(login.domain_path(incident.domain)) { (incident.domain) } }
+            strong { a href=(login.domain_path(incident.domain)) { (readable(incident.domain)) } }
             span {
                 (describe_problem(incident.kind)) " since " (time(incident.since)) ", "
                 (pluralize(queues.domains.messages(incident.domain), "message")) " queued"
             }
-            span .detail {
-                "Details: " (incident.reply)
+            div .detail {
+                (reply(incident.reply))
                 @if incident.cause == Cause::Path {
-                    " (only from " (incident.failing.join(", ")) ", not from "
-                    (incident.working.join(", ")) ")"
+                    " Only from " (incident.failing.join(", ")) ", not from "
+                    (incident.working.join(", ")) "."
                 }
             }
         }

@@ -14,8 +14,8 @@ use mxfleet_state::incidents::Cause;
 use mxfleet_state::names::MxStatus;
 
 use crate::components::health::{Delivery, Health};
-use crate::components::percent_encode;
 use crate::components::queued::Queues;
+use crate::components::{percent_encode, url};
 
 /// A valid login link, with the view of its customer.
 pub(super) struct Login {
@@ -49,6 +49,11 @@ impl Login {
     /// Returns the URL path of the customer page for the domain `name`.
     pub(super) fn domain_path(&self, name: &str) -> String {
         format!("{}/domains/{}", self.path, percent_encode(name))
+    }
+
+    /// Returns the URL of the options of the domain `name`, or of all domains if that is empty.
+    pub(super) fn options_path(&self, name: &str) -> String {
+        url(&format!("{}/options", self.path), &[("domain", name)])
     }
 
     /// Returns the customer's domains that are not aliases, and so have their own options and

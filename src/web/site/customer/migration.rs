@@ -112,7 +112,7 @@ fn notification_status(step: &MigrationStep) -> Markup {
             Notified::Yes { at } if matches!(step.result(), Some(NotificationResult::Failed(_))) => {
                 "Our message of " (time(at)) " about it could not be delivered to your contacts."
             }
-            Notified::Yes { at } => { "We sent you a message about it on " (time(at)) "." }
+            Notified::Yes { at } => { "We wrote to you about it " (time(at)) "." }
             Notified::NoContact => "We could not notify you: we have no contact address of yours.",
             Notified::No => "We will send you a message about it.",
         }

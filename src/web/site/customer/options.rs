@@ -3,6 +3,7 @@
 use std::collections::BTreeMap;
 use std::time::Duration;
 
+use axum::http::StatusCode;
 use maud::{Markup, html};
 use mxfleet_admin::permission::Permission;
 use mxfleet_admin::senders::WHEN_ALLOWED;
@@ -16,7 +17,10 @@ use serde::Deserialize;
 use super::Login;
 use super::incidents::deliver_now_button;
 use super::visit::CustomerRequest;
-use crate::components::{Field, Level, Table, TableQuery, alert, card, status, time};
+use crate::components::{
+    Field, Level, Table, TableQuery, alert, card, heading, hidden_fields, post_button, post_form,
+    readable, status, time,
+};
 use crate::shared::{PageResult, Visit as _};
 
 /// The maintenance durations that a customer can choose, in hours.
@@ -61,27 +65,42 @@ impl FormInput {
     }
 }
 
-/// Handles `GET /customer/SECRET/options`: shows the forms that change all of the customer's
-/// domains.
+/// Handles `GET /customer/SECRET/options`: shows the forms that change the `domain` in the query
+/// string, or all of the customer's domains.
 pub(super) async fn show(visit: CustomerRequest) -> PageResult {
-    show_with_form(&visit, FormInput::default()).await
+    let name = visit.query::<FormInput>().domain.unwrap_or_default();
+    let domain = visit.login.domain(&name).and_then(|row| visit.login.domain(row.target_name()));
+    if domain.is_none() && !name.is_empty() {
+        return Err(visit.error_page(StatusCode::NOT_FOUND, "This is not one of your domains."));
+    }
+    show_with_form(&visit, domain.cloned(), FormInput::default()).await
 }
 
-/// Builds the options page for all domains, with its forms filled in from `typed`.
-pub(super) async fn show_with_form(visit: &CustomerRequest, typed: FormInput) -> PageResult {
-    let _turn = visit.page_turn().await?;
-    let listing: TableQuery = visit.query();
+/// Builds the options page of `domain` or of all domains, with its forms filled in from `typed`.
+pub(super) async fn show_with_form(
+    visit: &CustomerRequest,
+    domain: Option<Domain>,
+    typed: FormInput,
+) -> PageResult {
+    let (_turn, login) = (visit.page_turn().await?, &visit.login);
+    let (listing, name) = (visit.query::<TableQuery>(), domain.as_ref().map(|it| it.name.clone()));
     let content = visit.read_blocking(move |login| {
         html! {
-            p .aside {
-                "Changes here apply to all of your domains. To change only one, open it in the "
-                a href=(login.path) { "list of domains" } "."
+            @if domain.is_none() {
+                p .aside {
+                    "Changes here apply to all of your domains. To change only one, open it in the "
+                    a href=(login.path) { "list of domains" } "."
+                }
             }
             (typed.error_summary())
-            (cards(login, None, &typed, &listing))
+            (cards(login, domain.as_ref(), &typed, &listing))
         }
     });
-    Ok(visit.titled_page("Options", "/options", &content.await?))
+    let content = content.await?;
+    let Some(name) = name else { return Ok(visit.titled_page("Options", "/options", &content)) };
+    let (own, title) = (login.domain_path(&name), format!("Options of {}", readable(&name)));
+    let head = heading(&[(&login.path, "Domains"), (&own, &readable(&name))], &title, &html! {});
+    Ok(visit.page(&title, "", &head, &content))
 }
 
 /// Renders the cards with the options of `domain`, or of all the customer's domains if `domain` is
@@ -108,6 +127,14 @@ pub(super) fn cards(
     }
 }
 
+/// Renders the button that ends the maintenance of `domain`, or of all domains if that is empty.
+pub(super) fn end_maintenance_button(login: &Login, domain: &str) -> Markup {
+    let (action, fields) =
+        (format!("{}/maintenance", login.path), [("hours", "0"), ("domain", domain)]);
+    let button = html! { button .quiet { "End maintenance now" } };
+    html! { @if login.has(Permission::Provision) { (post_button(&action, &fields, &button)) } }
+}
+
 struct Forms<'a> {
     login: &'a Login,
     /// The name of the domain that the forms change, or an empty string for all domains.
@@ -124,29 +151,29 @@ impl Forms<'_> {
             "test-message" => Permission::Assist,
             _ => Permission::Provision,
         };
-        html! {
-            @if self.login.has(needed) {
-                form .toolbar action={ (self.login.path) "/" (action) } method="post" {
-                    input type="hidden" name="domain" value=(self.name);
-                    (fields)
-                    button { (button) }
-                }
-            }
-        }
+        let content =
+            html! { (hidden_fields(&[("domain", self.name)])) (fields) button { (button) } };
+        html! { @if self.login.has(needed) { (post_form(Some("toolbar"), &self.path(action), &content)) } }
+    }
+
+    fn path(&self, action: &str) -> String {
+        format!("{}/{action}", self.login.path)
     }
 
     fn maintenance(&self) -> Markup {
         let (login, typed) = (self.login, self.typed);
         let mut windows = BTreeMap::<(UnixTime, UnixTime), Vec<&str>>::new();
         for domain in &self.domains {
-            if let Some(window) = login.maintenance(domain) {
+            if let Some(window) =
+                login.maintenance(domain).filter(|it| it.ends_at > login.now.time())
+            {
                 windows.entry((window.starts_at, window.ends_at)).or_default().push(&domain.name);
             }
         }
         let duration = |hours: u32| round_duration(hours * HOUR).unwrap_or_default();
         let choices = MAINTENANCE_HOURS.map(|hours| (hours.to_string(), duration(hours)));
         let fields = html! {
-            (typed.field("starts", "Start (UTC; empty for now)", &typed.starts)
+            (typed.field("starts", "Start (UTC), or empty for now", &typed.starts)
                 .input_of_type("datetime-local"))
             (select(typed.field("hours", "Duration", &typed.hours), &choices))
         };
@@ -157,13 +184,9 @@ impl Forms<'_> {
                     "Maintenance from " (time(*starts_at)) " to " (time(*ends_at)) (self.domains_suffix(names))
                 }))
             }
-            (self.form("maintenance", &fields, "Announce"))
-            @if self.login.has(Permission::Provision) && !windows.is_empty() {
-                form action={ (self.login.path) "/maintenance" } method="post" {
-                    input type="hidden" name="hours" value="0";
-                    button .quiet name="domain" value=(self.name) { "End maintenance now" }
-                }
-            }
+            @if !windows.is_empty() { p .aside { "A new maintenance replaces the one above." } }
+            (self.form("maintenance", &fields, if windows.is_empty() { "Announce" } else { "Replace" }))
+            @if !windows.is_empty() { (end_maintenance_button(login, self.name)) }
         }
     }
 
@@ -218,11 +241,8 @@ impl Forms<'_> {
         if login.has(Permission::Provision) {
             table = table.actions(|((sender, _), _)| self.remove_button(sender));
         }
-        let path = match self.name {
-            "" => format!("{}/options", login.path),
-            name => login.domain_path(name),
-        };
-        let choices = [("allow", "allow"), ("block", "block")];
+        let path = login.options_path(self.name);
+        let choices = [("allow", "Allow: skip the spam check"), ("block", "Block: always reject")];
         let fields = html! {
             (typed.field("sender", "Sender", &typed.sender).input())
             (typed.field("rule", "Rule", &typed.rule).select(&choices))
@@ -240,14 +260,11 @@ impl Forms<'_> {
 
     /// Renders the button that removes the rule for `sender`.
     fn remove_button(&self, sender: &str) -> Markup {
-        html! {
-            form action={ (self.login.path) "/senders" } method="post" {
-                input type="hidden" name="domain" value=(self.name);
-                input type="hidden" name="sender" value=(sender);
-                button .quiet .small name="rule" value="forget"
-                    aria-label={ "Remove the rule for " (sender) } { "Remove" }
-            }
-        }
+        let button = html! {
+            button .quiet .small .danger name="rule" value="forget"
+                aria-label={ "Remove the rule for " (sender) } { "Remove" }
+        };
+        post_button(&self.path("senders"), &[("domain", self.name), ("sender", sender)], &button)
     }
 
     fn test_message(&self) -> Markup {

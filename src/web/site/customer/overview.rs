@@ -13,7 +13,7 @@ use super::visit::CustomerRequest;
 use super::{Login, dns, figures, incidents, migration};
 use crate::components::health::Health;
 use crate::components::queued::Queues;
-use crate::components::{Table, TableQuery, card, heading, incomplete_alert, time};
+use crate::components::{Table, TableQuery, card, heading, incomplete_alert, readable, time};
 use crate::shared::{PageResult, Visit as _};
 
 /// A customer with at most this many domains gets no search field, and sees its DNS advice on the
@@ -71,7 +71,9 @@ impl Overview {
         let (needle, few) = (listing.needle(), few_domains(login));
         let open: Vec<_> =
             login.non_alias_domains().filter_map(|domain| login.incident(domain)).collect();
-        let found = login.domains().filter(|domain| domain.name.contains(&needle));
+        let found = login.domains().filter(|domain| {
+            domain.name.contains(&needle) || readable(&domain.name).contains(&needle)
+        });
         let records = |domain: &Domain| match checks.get(domain) {
             Some(records) => records.mx.status,
             None => login.public.names().mx_status(&domain.name),
@@ -82,7 +84,7 @@ impl Overview {
             if needle.is_empty() { "You have no domains yet." } else { "No domain matches." };
         let table = Table::<(&Domain, Health)>::new("Domains", none)
             .column("Domain", |(domain, _)| {
-                html! { a href=(login.domain_path(&domain.name)) { (domain.name) } }
+                html! { a href=(login.domain_path(&domain.name)) { (readable(&domain.name)) } }
             })
             .sortable_by(|a, b| a.0.name.cmp(&b.0.name))
             .column("Status", |(domain, health)| {
@@ -96,10 +98,10 @@ impl Overview {
             (incidents::banner(login, &open, queues, ""))
             (migration::required_changes(login))
             (incomplete_alert(&queues.problems))
-            (totals)
+            (dns_advice(login, checks, few.as_deref().unwrap_or_default()))
             @if few.is_none() { (listing.search_form(path, "Domain", &html! {})) }
             (table.render_page(rows, path, &listing.clone().with_default_sort("status")))
-            (dns_advice(login, checks, &few.unwrap_or_default()))
+            (totals)
         }
     }
 }
@@ -139,7 +141,7 @@ fn dns_advice(login: &Login, checks: &DnsCheckCache, domains: &[&Domain]) -> Mar
     let list = html! {
         @for (name, lines) in &changes {
             details open[changes.len() == 1] {
-                summary { (name) }
+                summary { (readable(name)) }
                 (lines)
                 p { a href={ (login.domain_path(name)) "#dns" } { "All records of " (name) } }
             }

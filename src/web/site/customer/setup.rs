@@ -15,7 +15,7 @@ use super::visit::CustomerRequest;
 use crate::components::mx_records::works_until;
 use crate::components::time_format::ago;
 use crate::components::{Level, Table, card, copyable, status, status_icon};
-use crate::shared::PageResult;
+use crate::shared::{PageResult, Visit as _};
 
 /// Handles `GET /customer/SECRET/setup`: shows the customer's MX names and the fleet's delivery
 /// addresses.

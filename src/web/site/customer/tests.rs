@@ -129,7 +129,7 @@ fn overview(login: &Login, find: &str) -> String {
 }
 
 /// The whole page of acme.test, on a host that had a quorum this long ago.
-fn domain_page(login: &Login, typed: FormInput, agreed_ago: Duration) -> String {
+fn domain_page(login: &Login, typed: &FormInput, agreed_ago: Duration) -> String {
     let advice = Advice {
         now: vec![(10, "gone.test".to_owned())],
         others: Vec::new(),
@@ -147,10 +147,10 @@ fn domain_page(login: &Login, typed: FormInput, agreed_ago: Duration) -> String 
         blacklist: None,
         queues: queues(),
         mail: html! {},
-        typed,
-        listing: TableQuery::default(),
     }
     .render(login, &records);
+    let forms = options::cards(login, login.domain("acme.test"), typed, &TableQuery::default());
+    let content = html! { (typed.error_summary()) (content) (forms) };
     let (state, from) = (login.public.clone(), "mx1".to_owned());
     let ((members, copies), agreed_ago) = (Default::default(), Some(agreed_ago));
     let board = StatusBoard::new(Snapshot {
@@ -162,7 +162,8 @@ fn domain_page(login: &Login, typed: FormInput, agreed_ago: Duration) -> String 
         agreed_ago,
         now: NOW,
     });
-    let frame = Frame { board: &board, login, title: "acme.test", place: "", done: None };
+    let frame =
+        Frame { board: &board, login, title: "acme.test", place: "", flash: &Default::default() };
     frame.render(&head, &content).into_string()
 }
 
@@ -178,11 +179,11 @@ async fn the_page_of_a_domain_keeps_what_was_typed_and_takes_nothing_for_markup(
     let login = login(vec![add("acme.test")]).await;
     let error = Some(("sender", "Not a sender.".to_owned()));
     let typed = FormInput { sender: HOSTILE.to_owned(), error, ..FormInput::default() };
-    let page = domain_page(&login, typed, 10 * MINUTE);
+    let page = domain_page(&login, &typed, 10 * MINUTE);
     let parts = [
         "no working MX",
         "<code>10 gone.test.</code><span>leads to no server",
-        "Records that it should have",
+        "Records to publish",
         "4 messages, the oldest for 2 hours",
         "data-copy=\"&lt;script&gt;",
         "name=\"sender\" type=\"text\" value=\"&lt;script&gt;",
@@ -201,14 +202,14 @@ async fn an_incident_comes_first_and_is_among_the_outages() {
     let parts = [
         "the server rejects mail from us since <time datetime=\"2010-04-28T13:00:00Z\">",
         "4 messages queued",
-        "Details: 550 blocked &lt;script&gt;",
+        "<code>550 blocked &lt;script&gt;",
         "We hold waiting mail for 5 days",
         "mx3 did not answer",
     ];
     assert_has(&page, &parts);
     assert!(page.starts_with("<section class=\"banner incident issue\""), "{page}");
     assert_has(
-        &domain_page(&login, FormInput::default(), Duration::ZERO),
+        &domain_page(&login, &FormInput::default(), Duration::ZERO),
         &["server rejects us", "ongoing"],
     );
     let setup = setup::render(&login).into_string();
@@ -238,11 +239,11 @@ async fn a_suspended_customer_can_look_but_only_revoke_its_link() {
     });
     let page = domain_page(
         &login(vec![add("acme.test"), suspend]).await,
-        FormInput::default(),
+        &FormInput::default(),
         Duration::ZERO,
     );
     assert_has(&page, &["Your service is suspended", "mailto:support@relay.test", "/end\""]);
-    assert_eq!(page.matches("<form").count(), 1, "{page}");
+    assert_eq!(page.matches("<form").count(), 0, "{page}");
 }
 
 #[tokio::test]

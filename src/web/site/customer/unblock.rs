@@ -10,8 +10,8 @@ use mxfleet_delivery::kept::KeptSummary;
 use mxfleet_state::domains::address_of_key;
 use serde::Deserialize;
 
-use super::frame::Confirmation;
 use super::visit::{CustomerRequest, describe};
+use crate::components::Flash;
 use crate::components::percent_encode;
 use crate::shared::{PageResult, Visit as _};
 
@@ -20,7 +20,7 @@ struct UnblockForm {
     address: String,
 }
 
-/// The query parameter that names the domain page on which "Remove" was pressed, so that the
+/// The query parameter that names the domain page on which "Unblock" was pressed, so that the
 /// browser can return there.
 #[derive(Default, Deserialize)]
 struct ReturnToQuery {
@@ -33,7 +33,7 @@ pub(super) async fn unblock(visit: CustomerRequest, request: Request) -> PageRes
     let UnblockForm { address } = visit.parse_form(request).await?;
     let (login, to) = (&visit.login, address_of_key(&address).into_owned());
     let remove = Call::Blacklist(BlacklistCall::Remove { address: to.clone() });
-    visit.try_call::<Changed>(remove).await.map_err(|error| match error.kind {
+    let changed = visit.try_call::<Changed>(remove).await.map_err(|error| match error.kind {
         ErrorKind::NotFound => {
             visit.error_page(StatusCode::NOT_FOUND, "This recipient is not in one of your domains.")
         }
@@ -48,5 +48,7 @@ pub(super) async fn unblock(visit: CustomerRequest, request: Request) -> PageRes
         Some(domain) => login.domain_path(&domain.name),
         None => format!("{}/blacklist", login.path),
     };
-    Ok(visit.confirm_change(&back, Confirmation::Unblocked))
+    let done = format!("{to} is not blacklisted, and can receive mail again.");
+    Ok(visit
+        .confirm_change(&back, Flash::of(&changed, &done, &format!("{to} is not blacklisted."))))
 }

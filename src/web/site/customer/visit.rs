@@ -5,7 +5,7 @@ use std::sync::Arc;
 use axum::extract::{FromRequestParts, Path, Query, Request};
 use axum::http::request::Parts;
 use axum::http::{StatusCode, Uri, header};
-use axum::response::{IntoResponse, Redirect, Response};
+use axum::response::{IntoResponse, Response};
 use maud::{Markup, html};
 use mxfleet_admin::caller::Caller;
 use mxfleet_admin::credential::Credential;
@@ -22,9 +22,10 @@ use serde::de::DeserializeOwned;
 use tokio::time::timeout;
 
 use super::super::{SiteState, error_page, page};
-use super::frame::{Confirmation, Frame};
+use super::frame::Frame;
 use super::{Login, TURN_TIMEOUT, render_public_page};
-use crate::components::{Level, alert, heading, read_form, status_icon};
+use crate::components::Flash;
+use crate::components::{Level, read_form, status_icon};
 use crate::shared::{ErrorPage, Visit};
 
 /// A request to a customer page whose login link has been validated.
@@ -34,6 +35,8 @@ pub(super) struct CustomerRequest {
     pub(super) login: Arc<Login>,
     uri: Uri,
     is_from_browser: bool,
+    /// The result of the form that has led to this page.
+    flash: Flash,
 }
 
 /// A request that does not count against the customer's quota.
@@ -67,6 +70,7 @@ impl FromRequestParts<SiteState> for Unlimited {
             caller,
             login: Arc::new(Login { view, identity, path }),
             uri: parts.uri.clone(),
+            flash: Flash::from_request(&parts.headers),
             is_from_browser: accepted.is_some_and(|types| types.contains("text/html")),
         }))
     }
@@ -161,11 +165,6 @@ impl Visit for CustomerRequest {
     }
 }
 
-#[derive(Default, Deserialize)]
-struct ConfirmationQuery {
-    done: Option<Confirmation>,
-}
-
 impl CustomerRequest {
     /// Parses the query string of the URL. Returns the defaults if the query string is malformed.
     pub(super) fn query<T: DeserializeOwned + Default>(&self) -> T {
@@ -208,23 +207,17 @@ impl CustomerRequest {
         head: &Markup,
         content: &Markup,
     ) -> Markup {
-        let (pages, ConfirmationQuery { done }) = (self.shared.pages.latest(), self.query());
-        Frame { board: &pages.board, login: &self.login, title, place, done }.render(head, content)
-    }
-
-    /// Builds the response for a customer page whose heading is just its `title`.
-    pub(super) fn titled_page(&self, title: &str, place: &str, content: &Markup) -> Response {
-        self.page(title, place, &heading(&[], title, &html! {}), content)
+        let (pages, flash) = (self.shared.pages.latest(), &self.flash);
+        Frame { board: &pages.board, login: &self.login, title, place, flash }.render(head, content)
     }
 
     /// Returns the response to a successful change. A browser is redirected to `path`, so that
     /// reloading does not repeat the change. Any other client gets the confirmation directly.
-    pub(super) fn confirm_change(&self, path: &str, done: Confirmation) -> Response {
-        if self.is_from_browser {
-            let joint = if path.contains('?') { '&' } else { '?' };
-            return Redirect::to(&format!("{path}{joint}done={}", done.code())).into_response();
+    pub(super) fn confirm_change(&self, path: &str, done: Flash) -> Response {
+        match self.is_from_browser {
+            true => done.redirect(path),
+            false => self.titled_page("Done", "/done", &done.render(self.base())),
         }
-        self.titled_page("Done", "/done", &alert(Level::Good, &html! { (done.message()) }))
     }
 
     /// Builds an error page with the given HTTP `status` and the message `why`.

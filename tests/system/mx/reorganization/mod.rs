@@ -2,6 +2,7 @@
 //! two MX names replace all four, and everybody follows our advice to the letter. Each message to a
 //! customer, to support@ and to trouble@ arrives once.
 
+mod console;
 mod world;
 
 use std::collections::BTreeMap;

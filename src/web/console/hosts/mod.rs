@@ -1,23 +1,36 @@
-//! The console page that lists the hosts and their MX names.
+//! The console pages for hosts and their MX names: the list, and the parts that other pages share.
+
+mod drain;
+mod names;
+mod show;
 
 use axum::Router;
 use axum::routing::get;
 use maud::{Markup, html};
 use mxfleet_admin::call::Call;
 use mxfleet_admin::hosts::{DrainRow, DrainStep, HostCall, HostRow, HostStatus};
-use mxfleet_admin::names::{NameCall, NameRow};
+use mxfleet_admin::names::{LoadRow, NameCall, NameRow};
 use mxfleet_admin::protocol::serialized_name;
 use mxfleet_service::health::{HostHealth, Severity};
 use mxfleet_state::names::NameStatus;
 
 use super::session::Session;
+use super::snapshot::button_if_allowed;
 use super::{Console, ErrorPage, PageResult, page};
+use crate::components::prose::sentence;
 use crate::components::{
-    Level, Table, card, heading, percent_encode, progress, properties, status, time_from_rfc3339,
+    Level, Table, alert, card, heading, live, percent_encode, progress, properties, prose, status,
+    time_from_rfc3339,
 };
 
 pub(super) fn router() -> Router<Console> {
-    Router::new().route("/hosts", get(list))
+    Router::new()
+        .route("/hosts", get(list))
+        .route("/hosts/{name}", get(show::show))
+        .route("/hosts/{name}/drain", get(drain::show_form).post(drain::drain))
+        .route("/hosts/{name}/resume", get(drain::confirm_resume).post(drain::resume))
+        .route("/add-name", get(names::show_add_form).post(names::add))
+        .route("/names/{name}/point", get(names::show_point_form).post(names::point))
 }
 
 pub(super) async fn load_mx_names(session: &Session) -> Result<Vec<NameRow>, ErrorPage> {
@@ -32,11 +45,17 @@ async fn list(session: Session) -> PageResult {
         .column("Addresses", |host| one_per_line(&host.addresses))
         .column("Zone", |host| html! { (host.zone.as_deref().unwrap_or_default()) })
         .column("Version", |host| html! { (host.version) });
-    let content = html! {
-        (heading(&[], "Hosts", &html! {}))
+    let is_changing = hosts.iter().any(|host| host.drain.is_some()) || names.iter().any(is_moving);
+    let tables = html! {
         (table.render_all(&hosts))
-        (card("MX names", &names_table().render_all(&names)))
+        (card("MX names", &html! {
+            (names_table(&session).render_all(&names))
+            div .actions {
+                (button_if_allowed(&session, &names::add_call("", "", None), "/add-name", "Add an MX name"))
+            }
+        }))
     };
+    let content = html! { (heading(&[], "Hosts", &html! {})) (live(is_changing, &tables)) };
     Ok(page(&session, "Hosts", "/hosts", &content))
 }
 
@@ -61,8 +80,16 @@ pub(super) fn level(severity: Severity) -> Level {
     }
 }
 
+pub(super) fn path(name: &str) -> String {
+    format!("/hosts/{}", percent_encode(name))
+}
+
+fn is_moving(row: &NameRow) -> bool {
+    row.moves_to.is_some() && row.moves_from.is_none()
+}
+
 pub(super) fn link(name: &str) -> Markup {
-    html! { a href={ "/hosts/" (percent_encode(name)) } { (name) } }
+    html! { a href=(path(name)) { (name) } }
 }
 
 /// Creates a table with columns for each host's name, status and MX names.
@@ -71,12 +98,17 @@ pub(super) fn table<'a>() -> Table<'a, HostRow> {
         .column("Host", |host| link(&host.name))
         .column("Status", |host| {
             let (level, words) = overall_status(host);
-            status(level, words)
+            html! {
+                (status(level, words))
+                @if let Some(drain) = &host.scheduled_drain {
+                    small { "drain begins " (time_from_rfc3339(&drain.at)) }
+                }
+            }
         })
         .column("MX names", |host| one_per_line(&host.names))
 }
 
-pub(super) fn names_table<'a>() -> Table<'a, NameRow> {
+fn names_table(session: &Session) -> Table<'_, NameRow> {
     Table::<NameRow>::new("MX names", "There are no MX names.")
         .column("Name", |row| html! { (row.name) })
         .column("Status", |row| match row.state {
@@ -99,11 +131,13 @@ pub(super) fn names_table<'a>() -> Table<'a, NameRow> {
         })
         .text_column("Remarks", |row| {
             html! {
-                @if let Some(what) = &row.waits_for { div { "Waits for " (what) } }
-                @if let Some(fault) = &row.dns_fault { div { "DNS: " (fault) } }
-                @if let Some(fault) = &row.certificate_fault { div { "Certificate: " (fault) } }
+                @if let Some(at) = &row.ends { div { "Will be removed " (time_from_rfc3339(at)) } }
+                @if let Some(what) = &row.waits_for { div { "Waits for " (prose(what)) } }
+                @if let Some(fault) = &row.dns_fault { div { "DNS: " (prose(fault)) } }
+                @if let Some(fault) = &row.certificate_fault { div { "Certificate: " (prose(fault)) } }
             }
         })
+        .actions(|row| names::point_button(session, row))
 }
 
 /// Renders the progress of a host's drain.
@@ -122,7 +156,7 @@ pub(super) fn drain_progress(row: &DrainRow) -> Markup {
     };
     properties(&[
         ("Step", html! { (step) }),
-        ("Waits for", html! { (row.waits_for) }),
+        ("Waiting", prose(&row.waits_for)),
         ("Transferred", mail.unwrap_or_default()),
         ("Since", time_from_rfc3339(&row.since)),
         ("Deadline", deadline),
@@ -133,11 +167,20 @@ pub(super) fn one_per_line(values: &[impl ToString]) -> Markup {
     html! { @for value in values { div { (value.to_string()) } } }
 }
 
-/// Renders `text` with the parts between backticks as `<code>` elements.
-pub(super) fn render_backticks(text: &str) -> Markup {
-    html! {
-        @for (at, part) in text.split('`').enumerate() {
-            @if at % 2 == 1 { code { (part) } } @else { (part) }
-        }
-    }
+/// Renders how the load is spread over the hosts before and after a change.
+pub(super) fn loads_table(rows: &[LoadRow]) -> Markup {
+    let share = |of: fn(&LoadRow) -> u64| {
+        let total = rows.iter().map(of).sum::<u64>().max(1);
+        move |row: &LoadRow| html! { ((200 * of(row) + total) / (2 * total)) "%" }
+    };
+    Table::<LoadRow>::new("Load", "")
+        .column("Host", |row| link(&row.host))
+        .column("Load now", share(|row| row.before))
+        .column("Afterward", share(|row| row.after))
+        .render_all(rows)
+}
+
+/// Renders the `warnings` of a call, each as an alert.
+pub(super) fn warnings(warnings: &[String]) -> Markup {
+    html! { @for text in warnings { (alert(Level::Reduced, &prose(&sentence(text)))) } }
 }

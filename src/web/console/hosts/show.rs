@@ -1,8 +1,6 @@
 //! The console page with the details of one host.
 
-use axum::Router;
 use axum::extract::{Path, Query};
-use axum::routing::get;
 use futures_util::future::OptionFuture;
 use maud::{Markup, html};
 use mxfleet_admin::backend::Takeover;
@@ -14,52 +12,46 @@ use mxfleet_service::doctor::OwnCertificate;
 use mxfleet_service::health::{NetworkPath, Problem};
 use serde::Deserialize;
 
-use super::hosts::{
-    self, drain_progress, level, names_table, one_per_line, overall_status, render_backticks,
+use super::{
+    drain, drain_progress, level, load_mx_names, names_table, one_per_line, overall_status,
 };
-use super::session::Session;
-use super::snapshot::{PageFilters, button_if_allowed};
-use super::{Console, PageResult, page};
 use crate::components::{
-    Level, Table, alert, card, heading, incomplete_alert, number, percent_encode, properties,
-    status, time, time_from_rfc3339,
+    Level, Table, alert, card, heading, incomplete_alert, live, number, properties, prose, status,
+    time, time_from_rfc3339,
 };
-
-pub(super) fn router() -> Router<Console> {
-    Router::new().route("/hosts/{name}", get(show))
-}
+use crate::console::session::Session;
+use crate::console::snapshot::{PageFilters, button_if_allowed};
+use crate::console::{PageResult, page};
 
 #[derive(Deserialize)]
-struct DoctorQuery {
+pub(super) struct DoctorQuery {
     /// If present, the page runs all checks of `mxfleet doctor`. The checks take seconds, so an
     /// ordinary visit skips them.
     doctor: Option<String>,
 }
 
 /// Handles `GET /hosts/NAME`: shows the host's health, traffic, details and MX names.
-async fn show(
+pub(super) async fn show(
     session: Session,
     Path(name): Path<String>,
     Query(chosen): Query<PageFilters>,
     Query(wanted): Query<DoctorQuery>,
 ) -> PageResult {
-    let path = format!("/hosts/{}", percent_encode(&name));
+    let path = super::path(&name);
     let of = StatsCall { host: Some(name.clone()), ..StatsCall::default() };
     let (host, names, traffic, diagnosis) = tokio::join!(
         session.call::<HostRow>(Call::Host(HostCall::Show { name })),
-        hosts::load_mx_names(&session),
+        load_mx_names(&session),
         chosen.traffic(&session, &path, of),
         OptionFuture::from(wanted.doctor.map(|_| session.call::<Diagnosis>(Call::Doctor))),
     );
     let (host, mut names, diagnosis) = (host?, names?, diagnosis.transpose()?);
     names.retain(|row| host.names.contains(&row.name) || row.home == host.name);
     let (overall, words) = overall_status(&host);
-    let content = html! {
-        (heading(&[("/hosts", "Hosts")], &host.name, &status(overall, words)))
-        @if let Some(what) = &host.vote_waits_for {
-            @let text = format!("Keep it running: it still votes, and waits for {what}.");
-            (alert(Level::Planned, &html! { (text) }))
-        }
+    let beside = html! { (status(overall, words)) (drain::buttons(&session, &host)) };
+    let state = html! {
+        (heading(&[("/hosts", "Hosts")], &host.name, &beside))
+        (departure(&host))
         @if let Some(row) = &host.drain { (card("Drain", &drain_progress(row))) }
         @if host.retired.is_none() {
             (card("Health", &html! {
@@ -68,7 +60,12 @@ async fn show(
                 div .actions { (button_if_allowed(&session, &Call::Doctor, &all, "Run all checks")) }
             }))
         }
-        (traffic)
+        (card("MX names", &names_table(&session).render_all(&names)))
+    };
+    let is_leaving =
+        host.drain.is_some() || host.scheduled_drain.is_some() || host.vote_waits_for.is_some();
+    let content = html! {
+        (live(is_leaving && diagnosis.is_none(), &state))
         div .columns {
             (card("Details", &details(&host)))
             @if let Some(machine) = &host.machine {
@@ -78,10 +75,35 @@ async fn show(
         @if let Some(machine) = host.machine.as_ref().filter(|it| !it.paths.is_empty()) {
             (card("Paths to other hosts", &network_paths_table().render_all(&machine.paths)))
         }
-        (card("MX names", &names_table().render_all(&names)))
+        (traffic)
         @if !host.takeovers.is_empty() { (card("Takeovers", &takeovers().render_all(&host.takeovers))) }
     };
     Ok(page(&session, &host.name, "/hosts", &content))
+}
+
+/// Renders what an operator must know about a host that leaves, above all when to switch it off.
+fn departure(host: &HostRow) -> Markup {
+    html! {
+        @if let Some(drain) = &host.scheduled_drain {
+            (alert(Level::Planned, &html! {
+                "Its drain begins " (time_from_rfc3339(&drain.at)) ". The status page has "
+                a href={ "/notices/" (drain.notice) } { "a notice" } " about it."
+            }))
+            (super::warnings(drain.waits_for.as_slice()))
+        }
+        @match (&host.vote_waits_for, &host.retired) {
+            (Some(what), _) => (alert(Level::Planned, &html! {
+                "Keep it running: it still votes, and waits for " (prose(what)) "."
+            })),
+            (None, Some(_)) if host.retired_empty => (alert(Level::Good, &html! {
+                strong { (host.name) " can be switched off." } " It has no MX names and no mail."
+            })),
+            (None, Some(_)) => (alert(Level::Reduced, &html! {
+                "It is retired, but may still have mail. Other hosts deliver their copies of that."
+            })),
+            (None, None) => {}
+        }
+    }
 }
 
 fn health(host: &HostRow, diagnosis: Option<&Diagnosis>) -> Markup {
@@ -96,7 +118,7 @@ fn health(host: &HostRow, diagnosis: Option<&Diagnosis>) -> Markup {
         @for problem in &problems {
             (alert(level(problem.severity), &html! {
                 p { strong { "Problem: " } (problem.cause) "." }
-                p { (render_backticks(&problem.remedy)) }
+                p { (prose(&problem.remedy)) }
             }))
         }
         @if problems.is_empty() && host.machine.is_none() {
@@ -122,6 +144,7 @@ fn details(host: &HostRow) -> Markup {
                 (number(queue.messages))
                 @if queue.without_copy > 0 { ", " (number(queue.without_copy)) " without a copy" }
             },
+            None if host.retired.is_some() => {},
             None => { "unknown, because it does not answer" },
         }
     };
@@ -152,7 +175,7 @@ fn certificates(rows: &[OwnCertificate]) -> Markup {
 
 fn network_paths_table<'a>() -> Table<'a, NetworkPath> {
     Table::<NetworkPath>::new("Paths to other hosts", "")
-        .column("Host", |row| html! { a href={ "/hosts/" (percent_encode(&row.to)) } { (row.to) } })
+        .column("Host", |row| super::link(&row.to))
         .column("Round trip", |row| match row.round_trip_seconds {
             Some(_) => html! { (row.round_trip()) },
             None => status(Level::Issue, &row.round_trip()),

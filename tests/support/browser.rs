@@ -98,6 +98,8 @@ impl Browser {
 
     /// Wait for an element and return its visible text.
     pub fn text(&self, selector: &str) -> String {
+        // The raw text of a reply is one click away.
+        self.evaluate("document.querySelectorAll('.reply').forEach(one => one.open = true)");
         let mut text = None;
         // The page may change while it is read.
         eventually("a page that stays", TIMEOUT, || {

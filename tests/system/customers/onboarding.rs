@@ -140,7 +140,7 @@ fn a_test_message_shows_how_a_server_treats_senders_with_strict_spf() {
 
     let link = node.json(&["customer", "link", "acme"])["link"].as_str().unwrap().to_owned();
     let path = &link[link.find("/customer/").unwrap()..];
-    let (_, page) = http_get(node.http(), &format!("{path}/domains/acme.test")).unwrap();
+    let (_, page) = http_get(node.http(), &format!("{path}/options?domain=acme.test")).unwrap();
     assert!(page.contains("Send one test message"), "{page}");
     let post = format!("POST {path}/test-message HTTP/1.1");
     let page = request(&node, &post, "recipient=jane%40acme.test");

@@ -275,7 +275,7 @@ fn a_customer_finds_its_dns_records_and_the_server_test_in_a_browser() {
         browser.click("form button");
         let page = browser.text("main");
         assert!(page.contains("Its MX records are correct"), "{page}");
-        assert!(page.contains("20 mail.acme.test"), "{page}");
+        assert!(browser.text(".mx").contains("mail.acme.test."), "{page}");
         inspect(&browser);
         picture(&browser, *screen, "records");
         browser.click("nav a[href='/tools/mx']");

@@ -137,6 +137,7 @@ fn customers_see_in_a_browser_which_nodes_their_servers_do_not_answer() {
         inspect(&browser);
         picture(&browser, *screen, "nodes");
         browser.click(".tools a[href^='/tools/smtp']");
+        browser.click("main form button");
         let page = browser.text("main");
         assert!(page.contains("EHLO mx2.relay.example") && page.contains(&sentence), "{page}");
         assert!(page.contains("554 5.7.1 not <b>you</b>"), "{page}");

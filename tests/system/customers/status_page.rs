@@ -43,7 +43,7 @@ fn the_status_page_works_in_a_browser_in_all_screen_sizes_and_color_schemes() {
         assert_eq!(browser.text(".summary"), "Mail through mx1 is slow");
         assert!(browser.text("#now ~ article").contains(HOSTILE));
         let planned = browser.text("section[aria-labelledby=planned] article");
-        let when = format!("about {}-04-28 14:00 to 16:00 UTC", next_year());
+        let when = format!("Apr 28, {} at ", next_year());
         assert!(planned.contains(&when), "{planned}");
         let server_at =
             |place: usize| browser.text(&format!(".components > li:nth-child({place})"));

@@ -83,8 +83,9 @@ fn one_click_in_a_browser_delivers_the_mail_that_postfix_rejected_by_mistake() {
     browser.go(&format!("http://{}{}", node.http(), failures_page(node, "acme")));
     inspect(&browser);
     picture(&browser, SCREENS[0], "kept");
+    browser.click("a[href*='all=true']");
     browser.click("div.actions button");
-    assert!(browser.text("main").contains("Queued again: "));
+    assert!(browser.text("main").contains("were queued again"));
     await_empty_queues(&fleet);
     postfix.await_empty_queue();
     let mail = String::from_utf8(postfix.mailbox().mail().concat()).unwrap();

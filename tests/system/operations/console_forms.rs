@@ -142,7 +142,7 @@ fn an_admin_with_a_browser_adds_changes_and_removes_a_customer_and_its_domains()
     desk.shows("bücher.test");
     desk.go("/add-domain?customer=nobody");
     desk.submit(&[("name", "*.acme.test"), ("route", "mx")]);
-    desk.refuses(&[("customer", "there is no customer nobody")]);
+    desk.refuses(&[("customer", "There is no customer nobody")]);
     desk.submit(&[("customer", "new")]);
     assert_eq!(desk.texts("h1"), ["*.acme.test"]);
     remove_all(&desk);
@@ -270,7 +270,7 @@ fn an_admin_with_a_browser_announces_maintenance_and_posts_updates_and_resolves_
     desk.go("/notices");
     desk.follow("/add-notice");
     desk.submit(&[("title", &"x".repeat(201)), ("text", &text), ("component", "nothing")]);
-    desk.refuses(&[("component", "there is no host")]);
+    desk.refuses(&[("component", "There is no host")]);
     desk.submit(&[("component", "acme.test"), ("starts", &starts), ("ends", &in_days(1))]);
     desk.refuses(&[("title", "200 bytes"), ("ends", "before the start")]);
     desk.inspect("add-notice");

@@ -89,7 +89,7 @@ fn a_customer_in_a_browser_releases_and_allows_a_rejected_invoice() {
     browser.fill("#from", "billing@shop.test");
     browser.click("form.search button");
     browser.click("button[name=allow]");
-    assert!(browser.text("main").contains("released, and its sender is allowed"));
+    assert!(browser.text("main").contains("this sender is allowed from now on"));
     let record = signer.record();
     let key: String = record.split('"').skip(1).step_by(2).collect();
     assert!(is_verified(&server.await_count(1, SOON)[0].text, "s._domainkey.shop.test", &key));

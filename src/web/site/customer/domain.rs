@@ -116,8 +116,7 @@ impl DomainPage {
                 (card("Blacklist", &list.render_first(name)))
             }
             (mail)
-            @let past = login.outages(domain);
-            @if !past.is_empty() { (card("Outages of your server", &outages(&past, login.now.time()))) }
+            (card("Outages of your server", &outages(&login.outages(domain), login.now.time())))
         };
         let head = html! {
             (heading(&[(path, "Domains")], &readable(name), &beside))

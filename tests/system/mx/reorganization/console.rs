@@ -134,7 +134,7 @@ fn plan_everything(admin: &Admin) {
 }
 
 #[test]
-fn a_host_and_two_names_are_retired_from_the_console_alone() {
+fn a_host_and_two_names_are_retired_with_only_a_browser() {
     let (folder, key) = (scratch(), tsig_key("mxfleet"));
     let (clock, ca) = (folder.path().join("clock"), Ca::new(folder.path()));
     std::fs::write(&clock, "+0").unwrap();

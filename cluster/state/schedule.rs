@@ -46,7 +46,7 @@ impl Table for Schedule {
     fn expire(state: &mut State) {
         let removed = state.schedule.drains.keys().filter(|id| state.hosts.get(**id).is_none());
         for id in Vec::from_iter(removed.copied()) {
-            complete_drain(state, id);
+            state.complete_scheduled_drain(id);
         }
     }
 }
@@ -116,17 +116,6 @@ fn postpone_notice(state: &mut State, id: u64, starts_at: UnixTime) -> bool {
     NoticeCommand::Update { id, text, starts_at, ends_at: None }.apply(state).is_ok()
 }
 
-/// Cancels the scheduled drain of a host. Returns whether it had one.
-pub(crate) fn cancel_drain(state: &mut State, id: HostId) -> bool {
-    let notice = end_drain(state, id, CANCELED_TEXT);
-    notice.inspect(|id| state.notices.prefix_title(*id, "Canceled")).is_some()
-}
-
-/// Resolves the notice of a host that has left.
-pub(crate) fn complete_drain(state: &mut State, id: HostId) {
-    end_drain(state, id, "The server is out of service.");
-}
-
 /// Deletes the row of a host, resolves its notice with `text`, and returns the notice's ID.
 fn end_drain(state: &mut State, host: HostId, text: &str) -> Option<u64> {
     let id = state.schedule.drains.get(&host)?.notice;
@@ -151,6 +140,17 @@ pub(crate) fn due(state: &State, now: UnixTime) -> Option<ScheduleCommand> {
 }
 
 impl State {
+    /// Cancels the scheduled drain of a host. Returns whether it had one.
+    pub(crate) fn cancel_scheduled_drain(&mut self, id: HostId) -> bool {
+        let notice = end_drain(self, id, CANCELED_TEXT);
+        notice.inspect(|id| self.notices.prefix_title(*id, "Canceled")).is_some()
+    }
+
+    /// Resolves the notice of a host that has left.
+    pub(crate) fn complete_scheduled_drain(&mut self, id: HostId) {
+        end_drain(self, id, "The server is out of service.");
+    }
+
     /// Returns the drain of `host` if it has not begun yet.
     pub fn scheduled_drain(&self, host: &Host) -> Option<ScheduledDrain> {
         self.schedule.drains.get(&host.id).copied().filter(|_| host.is_in_service())

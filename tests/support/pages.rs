@@ -23,7 +23,7 @@ pub struct Page {
 
 /// Whether a page has a script other than ours.
 pub fn has_foreign_script(html: &str) -> bool {
-    html.replacen("<script defer src=\"/page.js?", "", 1).contains("<script")
+    html.replace("<script defer src=\"/page.js?", "").contains("<script")
 }
 
 fn encode(text: &str) -> String {

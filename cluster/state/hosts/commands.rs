@@ -9,7 +9,7 @@ use super::drain::{move_names, resume};
 use super::{Drain, Host, HostState, Hosts, MovedName};
 use crate::names::MxName;
 use crate::table::TableCommand;
-use crate::{CommandError, CommandResult, HostId, State, schedule};
+use crate::{CommandError, CommandResult, HostId, State};
 
 const ZONE_BYTES_MAX: usize = 64;
 
@@ -251,7 +251,7 @@ fn retire_by_force(state: &mut State, name: &str, moves: &[(String, String)]) ->
 fn set_retired(state: &mut State, id: HostId, moved: Vec<MovedName>, empty: bool) -> CommandResult {
     let (at, since_index) = (state.clock, state.applied_index);
     let retired = HostState::Retired { at, moved, empty, since_index };
-    schedule::complete_drain(state, id);
+    state.complete_scheduled_drain(id);
     state.hosts.edit(id, |host| host.state = retired)
 }
 

@@ -2,7 +2,6 @@
 
 use super::{Drain, Host, HostState, MovedName};
 use crate::names::{MxName, NameStage, PendingMove, edit};
-use crate::schedule;
 use crate::{CommandError, CommandResult, HostId, State};
 
 /// Moves all MX names away from a host. `moves` must have a new host for each name.
@@ -72,7 +71,7 @@ pub(super) fn resume(state: &mut State, name: &str) -> CommandResult {
     let host = state.hosts.require(name)?;
     let id = host.id;
     let moved = match &host.state {
-        HostState::InService => return Ok(schedule::cancel_drain(state, id).into()),
+        HostState::InService => return Ok(state.cancel_scheduled_drain(id).into()),
         HostState::Draining(Drain { moved, .. }) | HostState::Retired { moved, .. } => {
             moved.clone()
         }
@@ -81,7 +80,7 @@ pub(super) fn resume(state: &mut State, name: &str) -> CommandResult {
     for moved in moved {
         return_name(state, id, name, moved)?;
     }
-    schedule::cancel_drain(state, id);
+    state.cancel_scheduled_drain(id);
     Ok(1)
 }
 

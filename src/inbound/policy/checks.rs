@@ -10,8 +10,6 @@ use mxfleet_state::recipients::Verification;
 use mxfleet_state::{State, StateView, domain_of, settings};
 use mxfleet_util::FleetClock;
 
-use super::blacklisted_mailbox;
-
 /// The name of the blacklist check, whose hits have a metric of their own.
 pub(super) const BLACKLIST: &str = "blacklist";
 pub(super) const CUSTOMER_ACTIVE: &str = "customer_active";
@@ -179,7 +177,7 @@ fn not_blacklisted(input: &CheckInput<'_>) -> Option<Reply> {
         return None;
     }
     let listed = input.state.blacklist().is_listed(input.key(), input.clock.latest())
-        || blacklisted_mailbox(input.state, input.to, input.clock.latest()).is_some();
+        || input.is_mailbox_blacklisted();
     let text = || format!("<{recipient}>... too many failures for this recipient");
     listed.then(|| Reply::new(550, Enhanced(5, 7, 1), text()))
 }

@@ -25,6 +25,10 @@ impl CheckInput<'_> {
         list::accepts(list, &list::list_key(&self.to.address), self.delimiters())
     }
 
+    pub(super) fn is_mailbox_blacklisted(&self) -> bool {
+        blacklisted_mailbox(self.state, self.to, self.clock.latest()).is_some()
+    }
+
     /// Returns whether a callout has shown that the recipient's mailbox accepts any extension.
     pub(super) fn accepts_any_extension(&self) -> bool {
         self.to.with_probe_extension(self.delimiters()).is_some_and(|any| {

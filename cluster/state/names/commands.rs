@@ -168,7 +168,11 @@ fn add(state: &mut State, name: &str, host: &str, starts_at: Option<UnixTime>) -
 
 /// Validates a new MX name and returns its row. A name that was removed, or is being removed, keeps
 /// what is known about DNS and its caches.
-pub(crate) fn new_name(state: &State, name: &str, host: &str) -> Result<MxName, CommandError> {
+///
+/// # Errors
+///
+/// Says why the fleet, or `host`, cannot have this name.
+pub fn new_name(state: &State, name: &str, host: &str) -> Result<MxName, CommandError> {
     let Some(zone) = state.settings.get(mx::ZONE) else {
         return Err(CommandError::conflict(
             "there is no zone for MX names; run `mxfleet settings set mx.zone ZONE` first",

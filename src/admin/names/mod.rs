@@ -10,8 +10,8 @@ use clap::Subcommand;
 use mxfleet_base::smtp::address::domain_to_ascii;
 use mxfleet_base::system::clock::wall_time;
 use mxfleet_service::mx::records::{desired_records, zone_file};
-use mxfleet_state::names::{NameCommand, NameStatus};
-use mxfleet_state::settings;
+use mxfleet_state::names::{NameCommand, NameStatus, new_name};
+use mxfleet_state::{State, settings};
 use mxfleet_util::UnixTime;
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
@@ -186,7 +186,7 @@ answers! {
     Rebalance { dry_run } => RebalanceRow = rebalance::rebalance(admin, dry_run, options).await?;
     Add { name, host, starts_at, published } => Changed = {
         let name = normalize_mx_name(&name)?;
-        require_up(admin, &host).await?;
+        require_up(admin, &host).await.map_err(|error| error.for_field("host"))?;
         let add = NameCommand::Add { name: name.clone(), host, starts_at };
         change(admin, add, published.then_some(&name), options).await?
     };
@@ -285,6 +285,11 @@ pub(super) fn normalize_mx_name(text: &str) -> Result<String, ApiError> {
     domain_to_ascii(host)
         .map(|host| format!("{star}{host}"))
         .map_err(|_| ApiError::invalid(format!("{} is not a host name", text.escape_debug())))
+}
+
+/// Returns whether `host` can get the new MX name that a user has typed as `text`.
+pub fn can_add_name(state: &State, text: &str, host: &str) -> bool {
+    normalize_mx_name(text).is_ok_and(|name| new_name(state, &name, host).is_ok())
 }
 
 /// Lists the MX names. Removed names are included only with `all`.

@@ -16,6 +16,7 @@ fn a_form_that_is_wrong_outdated_or_not_allowed_changes_nothing() {
     let (mut admin, mut reader) =
         (Visitor::operator(node, "admin"), Visitor::operator(node, "read-only"));
     let (host, drain) = (format!("/hosts/{two}"), format!("/hosts/{two}/drain"));
+    let new_on_two = format!("new-{two}");
     let scheduled = || node.json(&["host", "show", two])["scheduled_drain"].clone();
 
     for (path, button, typed) in [
@@ -23,6 +24,7 @@ fn a_form_that_is_wrong_outdated_or_not_allowed_changes_nothing() {
         ("/add-name", "Add MX name", &[("name", "mx.elsewhere.test"), ("host", one)]),
         ("/names/mx-a.relay.test/point", "Continue", &[("at", "soon"), ("host", one)]),
         ("/migration/plan", "Show the plan", &[("ends", "2020-01-01T00:00")]),
+        ("/migration/plan", "Show the plan", &[(&*new_on_two, "mx-a.relay.test"), ("ends", "30d")]),
     ] {
         let page = admin.press(path, button, typed);
         let marked = format!("value=\"{}\" aria-invalid", typed[0].1);

@@ -106,7 +106,7 @@ pub(super) async fn add(session: Session, request: Request) -> PageResult {
         match session.try_call(add_call(name, host, starts_at)).await {
             Ok(changed) => return Ok(in_progress(&changed, &format!("{name} was added."))),
             Err(error) => {
-                let is_about_host = error.error.starts_with(&format!("host {host} "));
+                let is_about_host = session.fleet.state.hosts().require_mx_target(host).is_err();
                 form.refuse(&error.for_field(if is_about_host { "host" } else { "name" }));
             }
         }

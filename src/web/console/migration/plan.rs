@@ -5,7 +5,7 @@ use axum::response::Response;
 use maud::html;
 use mxfleet_admin::call::Call;
 use mxfleet_admin::migrations::{MigrationCall, MigrationRow};
-use mxfleet_admin::protocol::ApiError;
+use mxfleet_admin::names::can_add_name;
 use mxfleet_state::State;
 use mxfleet_state::names::NameStage;
 use mxfleet_util::UnixTime;
@@ -32,6 +32,10 @@ fn hosts(state: &State) -> impl Iterator<Item = (String, &str)> {
     stays.map(|host| (format!("new-{}", host.name), host.name.as_str()))
 }
 
+fn new_names<'a>(form: &'a Form, field: &str) -> impl Iterator<Item = &'a str> + use<'a> {
+    form.value(field).split([' ', ',', ';']).filter(|name| !name.is_empty())
+}
+
 fn blank_form(state: &State) -> Form {
     let fields = Vec::from_iter(old_names(state).chain(hosts(state)).map(|(field, _)| field));
     let all = fields.iter().map(String::as_str).chain(["ends", "text"]);
@@ -41,8 +45,7 @@ fn blank_form(state: &State) -> Form {
 fn plan_call(state: &State, form: &Form, ends_at: UnixTime) -> Call {
     let retire = old_names(state).filter(|(field, _)| form.non_empty(field).is_some());
     let introduce = hosts(state).flat_map(|(field, host)| {
-        let names = form.value(&field).split([' ', ',', ';']).filter(|name| !name.is_empty());
-        Vec::from_iter(names.map(|name| (name.to_owned(), host.to_owned())))
+        Vec::from_iter(new_names(form, &field).map(|name| (name.to_owned(), host.to_owned())))
     });
     Call::Migration(MigrationCall::Plan {
         retire: retire.map(|(_, name)| name.to_owned()).collect(),
@@ -102,16 +105,18 @@ pub(super) async fn plan(session: Session, request: Request) -> PageResult {
                 let done = "This is the plan. Check it, and then announce it.";
                 return Ok(Flash::new(Level::Good, done).redirect(PATH));
             }
-            Err(error) => form.refuse(&with_field(error, state, &form)),
+            Err(error) => {
+                form.refuse(&error.for_field(&wrong_field(state, &form).unwrap_or_default()))
+            }
         }
     }
     Ok(page(&session, &form))
 }
 
-/// Attributes `error` to the field with the new name that it mentions, if there is one.
-fn with_field(error: ApiError, state: &State, form: &Form) -> ApiError {
-    let is_named = |name: &str| !name.is_empty() && error.error.contains(&name.to_lowercase());
-    let mut fields = hosts(state).map(|(field, _)| field);
-    let field = fields.find(|field| form.value(field).split([' ', ',', ';']).any(is_named));
-    error.for_field(&field.unwrap_or_default())
+/// Returns the first field with a name that its host cannot get.
+fn wrong_field(state: &State, form: &Form) -> Option<String> {
+    let is_wrong = |(field, host): &(String, &str)| {
+        new_names(form, field).any(|name| !can_add_name(state, name, host))
+    };
+    hosts(state).find(is_wrong).map(|(field, _)| field)
 }

@@ -48,7 +48,7 @@ pub(super) fn check_given(state: &State, old: Option<&Domain>, given: &DomainVal
     let (changed, own) = (options.unlike(&before), options.non_default());
     for name in changed.keys().filter(|name| own.contains_key(*name)) {
         if let Some(when) = overridden(state, &options, name) {
-            return Err(ApiError::invalid(format!("{name} has no effect {when}")));
+            return Err(ApiError::invalid(format!("{name} has no effect {when}")).for_field(name));
         }
     }
     Ok(())

@@ -33,8 +33,8 @@ function enterLocalTimes() {
   const minutes = (date) => date.toISOString().slice(0, 16);
   for (const input of all("input[type=datetime-local]")) {
     input.labels[0].textContent = input.labels[0].textContent.replace("UTC", "your time");
-    if (input.defaultValue) {
-      const date = new Date(`${input.defaultValue}Z`);
+    if (input.value) {
+      const date = new Date(`${input.value}Z`);
       input.value = minutes(new Date(date - date.getTimezoneOffset() * MINUTE_MS));
     }
     const shown = input.value;

@@ -145,3 +145,14 @@ fn every_error_is_a_page_of_ours() {
     customer.get("/tools/ping?domain=acme.test&wait=true").says("Start test").lacks("From ");
     customer.post(&question.form("Revoke this link", &[])).says("The link is revoked");
 }
+
+#[test]
+fn a_value_that_would_have_no_effect_is_refused_at_its_field() {
+    let node = Node::start();
+    node.serve("acme.test", "127.0.0.1:9");
+    let mut admin = Visitor::operator(&node, "admin");
+    let page = admin.press("/domains/acme.test/edit", "Save", &[("queue_lifetime", "1h")]);
+    page.says("Nothing was saved").says("has no effect below the setting queue.lifetime");
+    assert!(page.html.contains("value=\"1h\" aria-invalid"));
+    admin.get("/domains/acme.test").lacks("1h");
+}

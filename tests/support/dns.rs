@@ -119,6 +119,12 @@ impl NameServer {
         });
     }
 
+    /// Start the server again, with `prefix` before its command.
+    pub fn restart_with(&mut self, prefix: &[String]) {
+        self.words = [prefix, &self.words].concat();
+        self.restart();
+    }
+
     /// Stop the server.
     pub fn stop(&mut self) {
         self.process.kill();

@@ -117,7 +117,8 @@ pub fn begin_scheduled_drains(admin: Arc<Admin>) -> BoxFuture<'static, ()> {
         let options = CallOptions { actor: ACTOR.to_owned(), ..CallOptions::default() };
         let mut ticks = Ticks::new(CHECK_EVERY);
         while ticks.tick().await {
-            for drain in due(&admin.view(), admin.now().time()) {
+            // A time server that is wrong for a while must not take a host out of service.
+            for drain in due(&admin.view(), admin.cluster.settled_time(wall_time())) {
                 // `host show` and the console say what a drain that is overdue waits for.
                 if admin.cluster.acts_for_fleet()
                     && let Err(error) = drain.run(&admin, &options).await

@@ -1,8 +1,9 @@
 //! An admin retires a host and two MX names in Chromium, without a command, while a real Postfix
-//! sends mail by the MX records in BIND. Two days pass when the test sets the hosts' clocks ahead.
+//! sends mail by the MX records in BIND. Two days pass when the test sets the clocks ahead.
 
 use std::net::Ipv4Addr;
 use std::path::Path;
+use std::time::Instant;
 
 use jiff::{SignedDuration, Timestamp};
 
@@ -108,13 +109,21 @@ impl Admin {
 
     /// Wait without touching the page, which must update by itself.
     fn waits_for(&self, words: &str) -> &Self {
-        eventually(words, LONG, || self.text().contains(words));
-        self
+        let deadline = Instant::now() + LONG;
+        eventually(words, LONG * 2, || self.text().contains(words) || Instant::now() > deadline);
+        self.sees(words)
     }
 }
 
 fn in_hours(hours: i64) -> String {
     (Timestamp::now() + SignedDuration::from_hours(hours)).strftime("%FT%R").to_string()
+}
+
+/// Running hosts distrust a jump of their clocks for an hour, so they are stopped for it.
+fn let_two_days_pass(fleet: &mut Fleet, clock: &Path) {
+    fleet.nodes.iter_mut().for_each(|node| assert!(node.terminate().success()));
+    std::fs::write(clock, "+49h").unwrap();
+    fleet.nodes.iter_mut().for_each(Node::restart);
 }
 
 fn plan_everything(admin: &Admin) {
@@ -138,7 +147,8 @@ fn a_host_and_two_names_are_retired_with_only_a_browser() {
     let (folder, key) = (scratch(), tsig_key("mxfleet"));
     let (clock, ca) = (folder.path().join("clock"), Ca::new(folder.path()));
     std::fs::write(&clock, "+0").unwrap();
-    let zones = Zones::start(&[(ZONE, ""), (CUSTOMERS, ""), ("test", "")], &key, folder.path());
+    let mut zones = Zones::start(&[(ZONE, ""), (CUSTOMERS, ""), ("test", "")], &key, folder.path());
+    zones.use_clock_in(&clock);
     let mut fleet = start_fleet(&zones, &key, &ca, &clock);
     let (people, mailboxes) = (Sink::start(), Sink::start());
     add_customers(&fleet.nodes[1], &zones, &people, &mailboxes);
@@ -165,8 +175,11 @@ fn a_host_and_two_names_are_retired_with_only_a_browser() {
     admin.sees("late missing Its MX records still have an old name").sees("delivered");
     admin.press("Finish now").sees("may lose mail").press("Cancel").press("Hosts").press("ash");
 
-    std::fs::write(&clock, "+49h").unwrap();
+    let_two_days_pass(&mut fleet, &clock);
     admin.waits_for("ash can be switched off");
+    // The page has gone on asking while the hosts were stopped.
+    let complaints = admin.0.complaints();
+    assert!(complaints.iter().all(|it| it.contains("ERR_CONNECTION_REFUSED")), "{complaints:?}");
     assert!(fleet.nodes[0].terminate().success());
     eventually("the reminder", LONG, || emails("late").len() == 2);
     zones.obey(&domain("late"), &emails("late")[1]);

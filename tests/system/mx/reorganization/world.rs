@@ -9,7 +9,7 @@ use std::time::Duration;
 use crate::support::dns::{DnsOptions, NameServer, Software};
 use crate::support::message;
 use crate::support::postfix::Postfix;
-use crate::support::process::attempt_with;
+use crate::support::process::{attempt_with, with_clock_in};
 use crate::support::smtp::Smtp;
 
 /// The pause between two messages.
@@ -18,6 +18,8 @@ const PAUSE: Duration = Duration::from_millis(150);
 pub struct Zones {
     pub server: NameServer,
     key_file: PathBuf,
+    /// The prefix of the commands of BIND.
+    wrapper: Vec<String>,
 }
 
 impl Zones {
@@ -25,7 +27,18 @@ impl Zones {
         let key_file = folder.join("tsig.key");
         std::fs::write(&key_file, key).unwrap();
         let options = DnsOptions { key: Some(key.to_owned()), copies: None };
-        Self { server: NameServer::with(Software::Bind, zones, &options), key_file }
+        let server = NameServer::with(Software::Bind, zones, &options);
+        Self { server, key_file, wrapper: Vec::new() }
+    }
+
+    /// Let BIND follow the clock of the hosts, because TSIG compares their times (RFC 8945 section
+    /// 5.2.3).
+    pub fn use_clock_in(&mut self, file: &Path) {
+        self.wrapper = with_clock_in(file);
+        // The jemalloc of BIND reads the clock while libfaketime starts, so libc must allocate.
+        let preload = self.wrapper.iter_mut().find(|word| word.starts_with("LD_PRELOAD="));
+        preload.unwrap().push_str(":libc.so.6");
+        self.server.restart_with(&self.wrapper);
     }
 
     /// Replace the MX records of a domain with those that a text lists for it, if it lists any.
@@ -47,7 +60,7 @@ impl Zones {
         let mut script = format!("server 127.0.0.1 {}\n", self.server.address().port());
         writeln!(script, "update delete {domain}. MX\n{additions}send").unwrap();
         let words = ["nsupdate", "-k", self.key_file.to_str().unwrap()].map(str::to_owned);
-        let done = attempt_with(&words, &script);
+        let done = attempt_with(&[&self.wrapper[..], &words].concat(), &script);
         assert!(done.status.success(), "{script}{done:?}");
     }
 }

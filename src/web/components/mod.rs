@@ -40,7 +40,7 @@ pub(crate) use parts::{
     alert, card, copyable, empty_state, heading, incomplete_alert, number, pluralize, progress,
     properties, status, tiles,
 };
-pub(crate) use prose::{paragraphs, prose, readable};
+pub(crate) use prose::{name_list, paragraphs, prose, readable};
 pub(crate) use reply::reply;
 pub(crate) use table::{Table, TableQuery};
 pub use traffic::{interval_label, stats_gaps};

@@ -4,14 +4,13 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use mxfleet_admin::doctor;
 use mxfleet_admin::hosts::HostRow;
-use mxfleet_state::abbreviated_list;
 use mxfleet_state::names::MxStatus;
 use mxfleet_state::notices::{Notice, NoticeStatus};
 
 use super::problem::{AttentionRow, FleetSignals, ResponsibleParty};
 use super::{causes, hosts, migration};
 use crate::components::prose::sentence;
-use crate::components::{Level, percent_encode, pluralize, readable};
+use crate::components::{Level, name_list, percent_encode, pluralize, readable};
 
 /// The maximum number of domains under a dictionary attack that get a row of their own. The
 /// remaining domains share one row.
@@ -92,7 +91,7 @@ impl FleetSignals<'_> {
         kinds.into_iter().filter_map(|(status, level, (what, why, filter))| {
             let domains = self.state.names().domains_with(status);
             let title = format!("{} {what}", pluralize(domains.len() as u64, "domain"));
-            let detail = format!("{why} {}.", readable_list(&abbreviated_list(&domains)));
+            let detail = format!("{why} {}.", name_list(&domains));
             let row =
                 AttentionRow::new(level, title, &format!("/domains?status={filter}"), &detail);
             (!domains.is_empty()).then_some(AttentionRow { side: ResponsibleParty::Unknown, ..row })
@@ -216,13 +215,4 @@ fn host_problem(row: &HostRow) -> Option<AttentionRow> {
         &href,
         &format!("It waits for {}.", drain.waits_for),
     ))
-}
-
-/// Returns a list of domains as people write them.
-fn readable_list(list: &str) -> String {
-    let word = |word: &str| match word.strip_suffix(',') {
-        Some(name) => readable(name) + ",",
-        None => readable(word),
-    };
-    Vec::from_iter(list.split(' ').map(word)).join(" ")
 }

@@ -196,8 +196,9 @@ impl KeptForm {
             (incomplete_alert(&found.problems))
             p {
                 "We will try again to deliver " (pluralize(messages, "message")) " to "
-                (pluralize(recipients, "recipient")) ". This cannot be undone. If a sender has \
-                sent its message again after a bounce, it arrives twice."
+                (pluralize(recipients, "recipient")) ", and any such mail that fails before you \
+                confirm. This cannot be undone. If a sender has sent its message again after a \
+                bounce, it arrives twice."
             }
             (hidden_fields(&self.fields()))
             div .actions {

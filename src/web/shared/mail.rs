@@ -80,7 +80,7 @@ pub(super) async fn message<V: Visit>(
     Path(MessagePath { id }): Path<MessagePath>,
 ) -> PageResult {
     if !is_queue_id(&id) {
-        let error = ApiError::not_found(format!("{} is not a queue ID", id.escape_debug()));
+        let error = ApiError::not_found(format!("“{}” is not a queue ID", id.escape_debug()));
         return Err(visit.missing_message(&error));
     }
     let call = Call::Trace(TraceCall { id: Some(id.clone()), ..TraceCall::default() });

@@ -373,6 +373,7 @@ fn changes_a_domain(browser: &Browser, url: &str) {
     assert!(offer.contains("gone-1@") && !offer.contains("gone-2@"), "{offer}");
     browser.go(&format!("{url}/domains/acme.test"));
     assert_eq!(browser.count("button[name=address]"), 2);
+    browser.click("a[href$='/options?domain=acme.test']");
     browser.fill("#sender", "not a sender");
     browser.click("form:has(#sender) button");
     assert_eq!(browser.count("#sender[aria-invalid][value='not a sender']"), 1);
@@ -381,7 +382,7 @@ fn changes_a_domain(browser: &Browser, url: &str) {
     browser.go(&format!("{url}/options"));
     browser.fill("#sender", "friend.test");
     browser.click("form:has(#sender) button");
-    browser.go(&format!("{url}/domains/acme.org"));
+    browser.go(&format!("{url}/options?domain=acme.org"));
     browser.click("button[aria-label='Remove the rule for friend.test']");
     browser.go(&format!("{url}/options"));
     let rules = browser.text("table[aria-label=Senders]");

@@ -73,7 +73,7 @@ fn a_support_person_with_only_a_browser_answers_callers() {
             inspect(&browser);
         }
         browser.go(&url("/mail/bogus"));
-        assert!(browser.text("main").contains("bogus is not a queue ID"));
+        assert!(browser.text("main").contains("“bogus” is not a queue ID"));
     }
     let browser = Browser::open(SCREENS[1]);
     browser.go(&format!("http://{}{}", one.console(), link()));
@@ -92,5 +92,5 @@ fn frees_the_recipient_and_its_mail(browser: &Browser) {
     assert!(browser.text("main").contains("Mail to this recipient is accepted"));
     browser.click("a[href^='/mail/failures?to=newhire']");
     browser.click("button[name=id]");
-    assert!(browser.text("main").contains("Queued again: 1 message, as "));
+    assert!(browser.text("main").contains("1 message was queued again as "));
 }

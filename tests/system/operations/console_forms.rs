@@ -217,7 +217,7 @@ fn the_tables_in_a_browser_lead_to_the_failing_server_and_offer_only_what_the_ro
         assert_eq!(desk.browser.count("main a:is([href$=edit], [href^='/audit'])"), 0);
         if role == "support" {
             desk.submit(&[]);
-            desk.shows("Delivery of 1 message has begun");
+            desk.shows("We are trying to deliver 1 message now");
         }
 
         desk.go("/domains");

@@ -8,7 +8,6 @@ use mxfleet_admin::domain_name;
 use mxfleet_admin::domains::{DEFAULTS, DomainArgs, DomainCall, DomainValues};
 use mxfleet_admin::protocol::{ApiError, Changed};
 use mxfleet_admin::queue::Scope;
-use mxfleet_state::abbreviated_list;
 use mxfleet_state::domains::Domain;
 
 use super::super::PageResult;
@@ -17,7 +16,7 @@ use super::super::session::Session;
 use super::super::snapshot::{FleetSnapshot, customer_path, domain_path};
 use super::{find_domain, options};
 use crate::components::Flash;
-use crate::components::{Level, alert, pluralize};
+use crate::components::{Level, alert, name_list, pluralize};
 use crate::shared::Visit as _;
 
 pub(in super::super) const ROUTE_HINT: &str = "The customer's server, such as \
@@ -184,7 +183,7 @@ async fn remove_page(session: &Session, name: &str, form: &Form) -> PageResult {
     let text = html! {
         @if aliases.is_empty() {
             p { "Mail to it will be rejected. Its options and its recipient list are deleted." }
-        } @else { p { "Change or remove its aliases first: " (abbreviated_list(&aliases)) } }
+        } @else { p { "Change or remove its aliases first: " (name_list(&aliases)) } }
         @if queued > 0 {
             (alert(Level::Issue, &html! {
                 "It has " (pluralize(queued, "queued message")) ". Mail that is not delivered first \

@@ -10,13 +10,13 @@ use mxfleet_admin::call::Call;
 use mxfleet_admin::hosts::{DrainPlan, HostCall, HostRow};
 use mxfleet_admin::protocol::{ApiError, Changed};
 use mxfleet_admin::survey::{SurveyCall, SurveyReport};
+use mxfleet_state::State;
 use mxfleet_state::hosts::{Drain, Host, HostState};
 use mxfleet_state::plan::Move;
-use mxfleet_state::{State, abbreviated_list};
 use mxfleet_util::UnixTime;
 
 use super::{loads_table, path, warnings};
-use crate::components::{Flash, Table, time};
+use crate::components::{Flash, Table, name_list, time};
 use crate::console::forms::{Form, FormLayout, datetime_local, require_permission};
 use crate::console::session::Session;
 use crate::console::snapshot::{button_if_allowed, danger_if_allowed};
@@ -184,7 +184,7 @@ fn tied_domains(host: &str, survey: Answer<SurveyReport>) -> Option<String> {
         Ok(mut report) => report.tied.remove(host)?,
         Err(error) => return Some(format!("customers' MX records were not checked: {error}")),
     };
-    let domains = abbreviated_list(&Vec::from_iter(tied.iter().map(String::as_str)));
+    let domains = name_list(&Vec::from_iter(tied));
     Some(format!(
         "MX records of {domains} lead to {host} without an MX name, so they do not move. \
          Afterward, {host} rejects the mail that follows them"
@@ -204,7 +204,7 @@ fn resume_page(session: &Session, host: &Host, form: &Form) -> Response {
         ),
         (HostState::Draining(Drain { moved, .. }) | HostState::Retired { moved, .. }, _) => {
             let names = Vec::from_iter(moved.iter().map(|row| row.name.as_str()));
-            let names = (!names.is_empty()).then(|| abbreviated_list(&names));
+            let names = (!names.is_empty()).then(|| name_list(&names));
             let names = names.map(|names| format!(" These MX names return to it: {names}."));
             let text = format!("It accepts mail again.{}", names.unwrap_or_default());
             (format!("Return {name} to service?"), Some("Resume"), text)

@@ -8,12 +8,12 @@ use mxfleet_admin::names::{NameCall, NameRow};
 use mxfleet_admin::protocol::Changed;
 use mxfleet_admin::{Answer, run_blocking};
 use mxfleet_state::names::{NameCommand, NameStatus};
-use mxfleet_state::{State, abbreviated_list, settings};
+use mxfleet_state::{State, settings};
 use mxfleet_util::UnixTime;
 
 use super::warnings;
 use crate::components::time_format::age;
-use crate::components::{Flash, percent_encode, pluralize, time};
+use crate::components::{Flash, name_list, percent_encode, pluralize, time};
 use crate::console::forms::{Form, FormLayout, SubmittedFields, require_permission};
 use crate::console::session::Session;
 use crate::console::{ErrorPage, PageResult};
@@ -199,7 +199,7 @@ async fn review(
     let exposed = run_blocking(move || {
         let customers = after.names().customers_on_one_host();
         let warning = "afterward, these customers have all MX names on one host";
-        (!customers.is_empty()).then(|| format!("{warning}: {}", abbreviated_list(&customers)))
+        (!customers.is_empty()).then(|| format!("{warning}: {}", name_list(&customers)))
     });
     let consequences = html! {
         p {

@@ -10,14 +10,14 @@ use maud::{Markup, html};
 use mxfleet_admin::migrations::MigrationRow;
 use mxfleet_admin::pages::PageCall;
 use mxfleet_admin::protocol::ErrorKind;
+use mxfleet_state::State;
 use mxfleet_state::customers::CustomerStatus;
 use mxfleet_state::migrations::{MigrationStage, NotificationResult, Survey};
-use mxfleet_state::{State, abbreviated_list};
 
 use super::hosts::warnings;
 use super::session::Session;
 use super::{Console, ErrorPage};
-use crate::components::{Level, alert, progress, properties, prose, time};
+use crate::components::{Level, alert, name_list, progress, properties, prose, time};
 use crate::shared::Visit as _;
 
 pub(super) const PATH: &str = "/migration";
@@ -77,7 +77,6 @@ pub(super) fn summary(state: &State) -> Option<Markup> {
 
 /// Renders what delays the migration, and what it cannot check.
 fn obstacles(row: &MigrationRow) -> Markup {
-    let wildcards = Vec::from_iter(row.wildcards.iter().map(String::as_str));
     let holds = row.holds.iter().map(|hold| format!("the old names must stay: {hold}"));
     html! {
         @if row.is_overdue {
@@ -87,9 +86,9 @@ fn obstacles(row: &MigrationRow) -> Markup {
             (alert(Level::Planned, &html! { "The emails wait for " (prose(what)) "." }))
         }
         (warnings(&Vec::from_iter(holds)))
-        @if !wildcards.is_empty() {
+        @if !row.wildcards.is_empty() {
             (alert(Level::Planned, &html! {
-                "We cannot check subdomains of " (abbreviated_list(&wildcards)) " that have MX records of their own."
+                "We cannot check subdomains of " (name_list(&row.wildcards)) " that have MX records of their own."
             }))
         }
     }

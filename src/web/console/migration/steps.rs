@@ -12,12 +12,11 @@ use mxfleet_admin::notifications::{NotificationCall, PreviewArgs, PreviewRow};
 use mxfleet_admin::protocol::{ApiError, Changed, serialized_name};
 use mxfleet_admin::survey::{SurveyCall, SurveyReport};
 use mxfleet_service::customers::mail::NotificationKind;
-use mxfleet_state::abbreviated_list;
 use serde::{Deserialize, Serialize};
 
 use super::{PATH, TRAIL, load, obstacles};
 use crate::components::{
-    Flash, Level, alert, card, heading, pluralize, properties, time_from_rfc3339,
+    Flash, Level, alert, card, heading, name_list, pluralize, properties, time_from_rfc3339,
 };
 use crate::console::forms::{Form, FormLayout, require_permission};
 use crate::console::hosts::warnings;
@@ -179,11 +178,11 @@ fn finish_consequences(row: &MigrationRow) -> Markup {
             (alert(Level::Good, &html! { "No active customer uses an old name." }))
         } @else {
             (alert(Level::Issue, &html! {
-                strong { (count(&losing)) " may lose mail: " } (abbreviated_list(&losing)) "."
+                strong { (count(&losing)) " may lose mail: " } (name_list(&losing)) "."
             }))
         }
         @if !later.is_empty() {
-            (warnings(&[format!("these lose mail once they are resumed: {}", abbreviated_list(&later))]))
+            (warnings(&[format!("these lose mail once they are resumed: {}", name_list(&later))]))
         }
         (obstacles(row))
     }

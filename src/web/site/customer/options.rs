@@ -9,7 +9,7 @@ use mxfleet_admin::permission::Permission;
 use mxfleet_admin::senders::WHEN_ALLOWED;
 use mxfleet_state::domains::Domain;
 use mxfleet_state::senders::SenderRule;
-use mxfleet_state::{abbreviated_list, settings};
+use mxfleet_state::settings;
 use mxfleet_util::UnixTime;
 use mxfleet_util::duration::{DAY, HOUR, days, round_duration, spell_duration};
 use serde::Deserialize;
@@ -18,8 +18,8 @@ use super::Login;
 use super::incidents::deliver_now_button;
 use super::visit::CustomerRequest;
 use crate::components::{
-    Field, Level, Table, TableQuery, alert, card, heading, hidden_fields, post_button, post_form,
-    readable, status, time,
+    Field, Level, Table, TableQuery, alert, card, heading, hidden_fields, name_list, post_button,
+    post_form, readable, status, time,
 };
 use crate::shared::{PageResult, Visit as _};
 
@@ -236,7 +236,7 @@ impl Forms<'_> {
                 false => status(Level::Issue, "always rejected"),
             });
         if self.name.is_empty() {
-            table = table.text_column("Domains", |(_, names)| html! { (abbreviated_list(names)) });
+            table = table.text_column("Domains", |(_, names)| html! { (name_list(names)) });
         }
         if login.has(Permission::Provision) {
             table = table.actions(|((sender, _), _)| self.remove_button(sender));
@@ -283,7 +283,7 @@ impl Forms<'_> {
     fn domains_suffix(&self, names: &[&str]) -> String {
         match names.len() == self.domains.len() {
             true => String::new(),
-            false => format!(" for {}", abbreviated_list(names)),
+            false => format!(" for {}", name_list(names)),
         }
     }
 }

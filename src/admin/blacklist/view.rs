@@ -1,5 +1,6 @@
 //! The part of the blacklist that a caller may see.
 
+use std::collections::HashSet;
 use std::sync::Arc;
 
 use mxfleet_base::smtp::{Address, AddressSearch};
@@ -23,28 +24,39 @@ pub struct BlacklistView {
     row: Option<String>,
     /// The search for the named domain, if that is only a subdomain of `row`.
     subdomain: Option<AddressSearch>,
-    /// The searches of which one must find a recipient, unless there are none.
-    searches: Vec<AddressSearch>,
+    search: Option<Search>,
 }
 
-/// Returns the searches that find the entries for `text`. Mail to an alias domain is checked
-/// against the entries of its target, and mail with an extension against that of its mailbox.
-fn searches(state: &State, text: &str) -> Vec<AddressSearch> {
-    let search = |text: &str| AddressSearch::new(text, state.settings().get(DELIMITER));
-    let typed = search(text);
-    let target = |name: &str| Some(search(&format!("@{}", state.row_of(name)?.alias_of()?)));
-    let others = match &typed {
-        AddressSearch::Mailbox { .. } if let Ok(to) = Address::parse(&typed.to_string(), true) => {
+/// What finds the entries for a text. Mail to an alias domain is checked against the entries of its
+/// target, and mail with an extension against that of its mailbox.
+struct Search {
+    /// The searches of which one must find the address of an entry.
+    addresses: Vec<AddressSearch>,
+    /// The domains that have an alias which the text finds.
+    targets: HashSet<String>,
+}
+
+impl Search {
+    fn new(state: &State, text: &str) -> Self {
+        let search = |text: &str| AddressSearch::new(text, state.settings().get(DELIMITER));
+        let typed = search(text);
+        let is_found = |row: &&Domain| typed.finds(&format!("@{}", row.name));
+        let aliases = state.domains().iter().filter(|row| row.alias_of().is_some());
+        let targets = aliases.filter(is_found).map(|row| row.target_name().to_owned()).collect();
+        let mut addresses = Vec::new();
+        if let Ok(to) = Address::parse(&typed.to_string(), true) {
             let to = resolve(state, to);
             let mailbox = blacklisted_mailbox(state, &to, wall_time());
-            mailbox.iter().chain([&to]).map(|to| search(to.address.as_str())).collect()
+            addresses.extend(mailbox.iter().chain([&to]).map(|to| search(to.address.as_str())));
         }
-        AddressSearch::Domain(name) => Vec::from_iter(target(name)),
-        AddressSearch::Subdomains(end) => Vec::from_iter(target(&format!("*{end}"))),
-        AddressSearch::Part(spellings) => spellings.iter().filter_map(|it| target(it)).collect(),
-        AddressSearch::Mailbox { .. } | AddressSearch::Null => Vec::new(),
-    };
-    [typed].into_iter().chain(others).collect()
+        addresses.push(typed);
+        Self { addresses, targets }
+    }
+
+    fn finds(&self, key: &str) -> bool {
+        self.targets.contains(domain_of(key))
+            || self.addresses.iter().any(|search| search.finds(&address_of_key(key)))
+    }
 }
 
 impl BlacklistView {
@@ -61,16 +73,15 @@ impl BlacklistView {
         let subdomain = subdomain.map(|name| AddressSearch::new(&format!("@{name}"), ""));
         let row = target.map(|row| row.name.clone()).or(domain);
         let find = find.filter(|text| !text.trim().is_empty());
-        let searches = find.map(|text| searches(&state, text)).unwrap_or_default();
-        Ok(Self { state, customer: options.customer_or(None), row, subdomain, searches })
+        let search = find.map(|text| Search::new(&state, text));
+        Ok(Self { state, customer: options.customer_or(None), row, subdomain, search })
     }
 
     /// Returns whether the entry with `key` is in the named domain, and is found by the search.
     pub(super) fn includes(&self, key: &str) -> bool {
-        let finds = |search: &AddressSearch| search.finds(&address_of_key(key));
         self.row.as_ref().is_none_or(|row| domain_of(key) == row)
-            && self.subdomain.iter().all(finds)
-            && (self.searches.is_empty() || self.searches.iter().any(finds))
+            && self.subdomain.as_ref().is_none_or(|search| search.finds(&address_of_key(key)))
+            && self.search.as_ref().is_none_or(|search| search.finds(key))
     }
 
     /// Returns the recipients that their server has rejected, blacklisted or not, in no particular

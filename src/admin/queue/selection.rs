@@ -202,14 +202,19 @@ impl Reading {
             return Ok(AddressSearch::Mailbox { local, domain, delimiters });
         }
         match AddressSearch::new(text, "") {
-            AddressSearch::Part(_) => match domain_name(text.strip_prefix('@').unwrap_or(text)) {
-                Ok(domain) if domain.contains('.') => Ok(AddressSearch::Domain(domain)),
-                Ok(_) | Err(_) => Err(ApiError::invalid(format!(
-                    "{} is not a whole address or domain; --as-listed selects by a part",
-                    text.escape_debug()
-                ))),
-            },
-            whole => Ok(whole),
+            AddressSearch::Part(_) | AddressSearch::Unfinished { .. } => {
+                match domain_name(text.strip_prefix('@').unwrap_or(text)) {
+                    Ok(domain) if domain.contains('.') => Ok(AddressSearch::Domain(domain)),
+                    Ok(_) | Err(_) => Err(ApiError::invalid(format!(
+                        "{} is not a whole address or domain; --as-listed selects by a part",
+                        text.escape_debug()
+                    ))),
+                }
+            }
+            whole @ (AddressSearch::Null
+            | AddressSearch::Mailbox { .. }
+            | AddressSearch::Domain(_)
+            | AddressSearch::Subdomains(_)) => Ok(whole),
         }
     }
 }

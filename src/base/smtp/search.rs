@@ -7,7 +7,8 @@
 //! | `@acme.test`, `*@acme.test` | The addresses in exactly that domain |
 //! | `*.acme.test` | The addresses in its subdomains |
 //! | `acme.test`, `jane.doe` | The addresses that have this name, but not `notacme.test` |
-//! | `acme`, `jane@` | The addresses that contain the text |
+//! | `acme`, `jane*` | The addresses that contain the text |
+//! | `jane@`, `jane@ac` | The same, also with an extension before the `@` |
 //! | `<>` | The null sender |
 
 use std::fmt;
@@ -21,6 +22,9 @@ pub enum AddressSearch {
     Null,
     /// Finds an address, also with an extension that begins with one of `delimiters`.
     Mailbox { local: String, domain: String, delimiters: String },
+    /// Finds the addresses whose local part ends with `local`, with or without its extension, and
+    /// whose domain begins with `domain`.
+    Unfinished { local: String, domain: String, delimiters: String },
     /// Finds the addresses in this domain.
     Domain(String),
     /// Finds the addresses whose domain ends with this text, which begins with a dot.
@@ -59,18 +63,24 @@ impl AddressSearch {
                 Self::Subdomains(format!(".{}", a_labels(parent.trim_end_matches('.'))))
             }
             None => {
-                let mut spellings = vec![text.clone(), whole(&text).unwrap_or(a_labels(&text))];
+                let text =
+                    Some(text.trim_matches('*')).filter(|it| !it.is_empty()).unwrap_or(&text);
+                let mut spellings = vec![text.to_owned(), whole(text).unwrap_or(a_labels(text))];
                 spellings.dedup();
                 Self::Part(spellings)
             }
-            Some((local, domain)) => match whole(domain) {
-                Some(domain) if local.is_empty() => Self::Domain(domain),
-                Some(domain) => {
-                    let (local, delimiters) = (local.to_owned(), delimiters.to_owned());
-                    Self::Mailbox { local, domain, delimiters }
+            Some((local, domain)) => {
+                let (local, delimiters) = (local.to_owned(), delimiters.to_owned());
+                match (local.is_empty(), whole(domain)) {
+                    (true, Some(domain)) => Self::Domain(domain),
+                    (true, None) => Self::Part(vec![format!("@{}", a_labels(domain))]),
+                    (false, Some(domain)) => Self::Mailbox { local, domain, delimiters },
+                    (false, None) => {
+                        let domain = a_labels(domain.trim_end_matches('*'));
+                        Self::Unfinished { local, domain, delimiters }
+                    }
                 }
-                None => Self::Part(vec![format!("{local}@{}", a_labels(domain))]),
-            },
+            }
         }
     }
 
@@ -84,6 +94,12 @@ impl AddressSearch {
                 let is_extension =
                     |rest: &str| rest.chars().take(1).all(|c| delimiters.contains(c));
                 its_domain == domain && its_local.strip_prefix(local).is_some_and(is_extension)
+            }
+            Self::Unfinished { local, domain, delimiters } => {
+                let mailbox =
+                    its_local.split(|c| delimiters.contains(c)).next().unwrap_or_default();
+                its_domain.starts_with(domain)
+                    && (its_local.ends_with(local) || mailbox.ends_with(local))
             }
             Self::Domain(domain) => its_domain == domain,
             Self::Subdomains(end) => its_domain.ends_with(end),
@@ -111,7 +127,9 @@ impl fmt::Display for AddressSearch {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         match self {
             Self::Null => Ok(()),
-            Self::Mailbox { local, domain, .. } => write!(f, "{local}@{domain}"),
+            Self::Mailbox { local, domain, .. } | Self::Unfinished { local, domain, .. } => {
+                write!(f, "{local}@{domain}")
+            }
             Self::Domain(domain) => write!(f, "@{domain}"),
             Self::Subdomains(end) => write!(f, "*{end}"),
             Self::Part(spellings) => f.write_str(spellings.first().map_or("", String::as_str)),
@@ -171,7 +189,11 @@ mod tests {
     fn a_part_is_found_anywhere() {
         assert_eq!(found("acme"), [0, 1, 2, 3, 4, 5]);
         assert_eq!(found("shop"), [1, 7]);
-        assert_eq!(found("jane@"), [0, 3, 4]);
+        assert_eq!(found("jane@"), [0, 1, 3, 4]);
+        assert_eq!(found("jane@*"), [0, 1, 3, 4]);
+        assert_eq!(found("jane@acme"), [0, 1]);
+        assert_eq!(found("shop@"), [1]);
+        assert_eq!(found("jane*"), [0, 1, 2, 3, 4]);
         assert_eq!(found("joe.doe"), [5]);
     }
 

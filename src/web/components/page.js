@@ -31,8 +31,17 @@ function showLocalTimes() {
 // People enter times as they read them, and the server gets UTC.
 function enterLocalTimes() {
   const minutes = (date) => date.toISOString().slice(0, 16);
-  for (const input of all("input[type=datetime-local]")) {
+  for (const input of all("input[type^=date]")) {
     input.labels[0].textContent = input.labels[0].textContent.replace("UTC", "your time");
+  }
+  for (const input of all("input[type=date]")) {
+    input.form.addEventListener("formdata", ({ formData }) => {
+      if (!input.value) return;
+      formData.set("since", minutes(new Date(`${input.value}T00:00`)));
+      formData.set("until", minutes(new Date(`${input.value}T24:00`)));
+    });
+  }
+  for (const input of all("input[type=datetime-local]")) {
     if (input.value) {
       const date = new Date(`${input.value}Z`);
       input.value = minutes(new Date(date - date.getTimezoneOffset() * MINUTE_MS));

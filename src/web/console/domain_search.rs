@@ -23,11 +23,12 @@ impl<'a> DomainSearch<'a> {
     pub(super) fn finds(&self, name: &str) -> bool {
         self.row.is_some_and(|row| row.name == name)
             || name.contains(&self.part)
+            || self.part.strip_prefix('*').is_some_and(|end| name.ends_with(end))
             || !self.part.is_ascii() && unicode(name).is_some_and(|it| it.contains(&self.part))
     }
 
     /// Returns whether the search finds the queue `name`, which also has the mail of its aliases.
-    pub(super) fn finds_queue(&self, name: &str) -> bool {
-        self.finds(name) || self.row.is_some_and(|row| row.target_name() == name)
+    pub(super) fn finds_queue(&self, state: &State, name: &str) -> bool {
+        self.finds(name) || state.domains().aliases_of(name).iter().any(|alias| self.finds(alias))
     }
 }

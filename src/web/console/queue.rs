@@ -2,24 +2,27 @@
 
 use axum::Router;
 use axum::extract::{Query, Request};
+use axum::response::{IntoResponse as _, Redirect};
 use axum::routing::get;
 use maud::{Markup, html};
 use mxfleet_admin::call::Call;
 use mxfleet_admin::permission::Permission;
 use mxfleet_admin::queue::{Conditions, FromHosts, QueueCall, QueueChanged, Scope, Selection};
+use mxfleet_base::smtp::AddressSearch;
 use mxfleet_state::domains::Domain;
 use serde::Deserialize;
 
 use super::domain_search::DomainSearch;
 use super::links::{customer_link, domain_link};
 use super::session::Session;
+use super::snapshot::link_if_allowed;
 use super::{Console, PageResult, page};
 use crate::components::health::Health;
 use crate::components::queued::DomainQueue;
 use crate::components::time_format::age;
 use crate::components::{
     Table, TableQuery, domain_search, heading, incomplete_alert, number, percent_encode,
-    post_button, reply, tiles,
+    post_button, reply, tiles, url,
 };
 use crate::console::healths::DomainHealthIndex;
 use crate::shared::{Visit as _, results};
@@ -42,9 +45,18 @@ impl Row<'_> {
 
 /// Handles `GET /queue`: shows the queued mail of all hosts by domain.
 async fn show(session: Session, Query(listing): Query<TableQuery>) -> PageResult {
+    let (needle, listing) = (listing.needle(), listing.with_default_sort("-messages"));
+    // The rows are whole domains, so they cannot say whether mail waits for one address.
+    let messages = url("/mail", &[("result", "waiting"), ("to", &needle)]);
+    let is_address = matches!(
+        AddressSearch::new(&needle, ""),
+        AddressSearch::Mailbox { .. } | AddressSearch::Unfinished { .. }
+    );
+    if is_address {
+        return Ok(Redirect::to(&messages).into_response());
+    }
     let (queues, state) = (session.queues(Scope::default()).await?, &session.fleet.state);
     let healths = DomainHealthIndex::new(state, session.fleet.now, queues.domains.deferred());
-    let (needle, listing) = (listing.needle(), listing.with_default_sort("-messages"));
     let rows = queues.domains.iter().map(|queued| {
         let domain = state.domains().get(&queued.name).filter(|_| !queued.is_generated);
         let own = if queued.is_deferred { Health::Deferred } else { Health::Ok };
@@ -55,10 +67,14 @@ async fn show(session: Session, Query(listing): Query<TableQuery>) -> PageResult
         }
     });
     let search = DomainSearch::new(state, &needle);
-    let rows =
-        rows.filter(|row| search.finds_queue(&row.queued.name) || row.customer().contains(&needle));
-    let if_empty =
-        if queues.total.messages == 0 { "The queue is empty." } else { "No queued mail matches." };
+    let rows = rows.filter(|row| {
+        search.finds_queue(state, &row.queued.name) || row.customer().contains(&needle)
+    });
+    let if_empty = if queues.total.messages == 0 {
+        "The queue is empty."
+    } else {
+        "No domain or customer with queued mail matches."
+    };
     let total = &queues.total;
     let content = html! {
         (heading(&[], "Queue", &html! {}))
@@ -70,12 +86,15 @@ async fn show(session: Session, Query(listing): Query<TableQuery>) -> PageResult
             ("Without a copy", total.whole.unwrap_or_default().without_copy),
         ]))
         (listing.search_form("/queue", "Domain, address or customer", &html! {}))
-        (table(&session, if_empty).render_page(rows.collect(), "/queue", &listing))
+        (table(&session, &needle, if_empty).render_page(rows.collect(), "/queue", &listing))
+        @if !needle.is_empty() && total.messages > 0 {
+            p { (link_if_allowed(&session, Permission::Inspect, &messages, "Search the recipients instead")) }
+        }
     };
     Ok(page(&session, "Queue", "/queue", &content))
 }
 
-fn table<'a>(session: &Session, if_empty: &'a str) -> Table<'a, Row<'a>> {
+fn table<'a>(session: &Session, find: &'a str, if_empty: &'a str) -> Table<'a, Row<'a>> {
     let shows_mail = session.has(Permission::Inspect);
     let table = Table::<Row<'_>>::new("Queue", if_empty)
         .column("Domain", move |row| domain_cell(row, shows_mail))
@@ -95,13 +114,13 @@ fn table<'a>(session: &Session, if_empty: &'a str) -> Table<'a, Row<'a>> {
     if !session.caller.may_call(&retry_call(String::new())) {
         return table;
     }
-    table.actions(|row| {
+    table.actions(move |row| {
         let button = html! {
             button .quiet .small name="domain" value=(row.queued.name) {
                 "Deliver now" span .unseen { " to " (row.queued.name) }
             }
         };
-        post_button("/queue", &[], &button)
+        post_button("/queue", &[("find", find)], &button)
     })
 }
 
@@ -131,11 +150,14 @@ pub(super) fn retry_call(domain: String) -> Call {
 #[derive(Deserialize)]
 struct RetryForm {
     domain: String,
+    /// The search to return to.
+    #[serde(default)]
+    find: String,
 }
 
 /// Handles `POST /queue`: retries the queued mail of one domain now.
 async fn retry(session: Session, request: Request) -> PageResult {
-    let RetryForm { domain } = session.parse_form(request).await?;
+    let RetryForm { domain, find } = session.parse_form(request).await?;
     let done: FromHosts<QueueChanged> = session.call(retry_call(domain)).await?;
-    Ok(results::retried(&done).redirect("/queue"))
+    Ok(results::retried(&done).redirect(&url("/queue", &[("find", &find)])))
 }

@@ -80,7 +80,9 @@ fn results(session: &Session, text: &str) -> Markup {
         let mut names = state.names().iter().filter(|row| row.desired_host() == Some(host.id));
         let name = names.find(|row| row.name.contains(&needle)).map(|row| &row.name);
         let has_address = host.addresses.iter().any(|address| address.to_string() == needle);
-        let is_named = host.name.contains(&needle) || has_address;
+        // People paste the full name from a Received field.
+        let is_full_name = needle.split('.').next() == Some(&host.name);
+        let is_named = host.name.contains(&needle) || is_full_name || has_address;
         Some((&host.name, name.or(is_named.then_some(&host.version))?))
     });
     let all = |path| url(path, &[("find", text)]);

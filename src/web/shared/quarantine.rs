@@ -10,6 +10,7 @@ use mxfleet_admin::queue::{Conditions, FromHosts, QueueCall, QueueChanged, Selec
 use mxfleet_admin::trace::FleetTrace;
 use mxfleet_base::smtp::{AllowRule, Quarantined};
 use mxfleet_delivery::kept::{KeptRow, KeptSummary};
+use mxfleet_reports::trace::TraceStatus;
 use mxfleet_state::settings;
 use mxfleet_util::duration::{DAY, round_duration};
 use serde::Deserialize;
@@ -33,6 +34,9 @@ pub(super) struct QuarantineForm {
     to: String,
     subject: String,
     day: String,
+    /// The start and the end of the `day` in the reader's time zone, if the script has sent them.
+    since: String,
+    until: String,
     page: String,
     /// The queue ID of one message to release, and the `recipient` who gets it.
     id: String,
@@ -59,19 +63,26 @@ fn path(visit: &impl Visit) -> String {
 
 impl QuarantineForm {
     /// Returns the fields of the search, and then its page.
-    fn fields(&self) -> [(&str, &str); 5] {
-        let Self { from, to, subject, day, page, .. } = self;
-        [("from", from), ("to", to), ("subject", subject), ("day", day), ("page", page)]
+    fn fields(&self) -> [(&str, &str); 7] {
+        [
+            ("from", &self.from),
+            ("to", &self.to),
+            ("subject", &self.subject),
+            ("day", &self.day),
+            ("since", &self.since),
+            ("until", &self.until),
+            ("page", &self.page),
+        ]
     }
 
     fn search(&self) -> Answer<Conditions> {
-        let since = past("day", &self.day)?;
+        let in_utc = past("day", &self.day)?;
         Ok(Conditions {
             from: filled(&self.from),
             to: filled(&self.to),
             subject: filled(&self.subject),
-            since,
-            until: since.map(|start| start + DAY),
+            since: past("day", &self.since)?.or(in_utc),
+            until: past("day", &self.until)?.or(in_utc.map(|start| start + DAY)),
             page: filled(&self.page),
             ..Conditions::quarantine()
         })
@@ -264,8 +275,10 @@ pub(super) async fn release<V: Visit>(visit: V, request: Request) -> PageResult 
 /// Renders a link to the quarantine for a message that is rejected, or nothing for other messages.
 pub(super) fn quarantine_link(visit: &impl Visit, found: &FleetTrace) -> Markup {
     let mut histories = found.histories.iter().map(|host| &host.row.history);
+    let mut recipients = histories.clone().flat_map(|history| &history.recipients);
+    let is_released = recipients.all(|to| to.status == TraceStatus::Requeued);
     html! {
-        @if let Some(message) = histories.find(|history| history.is_rejected()) {
+        @if let Some(message) = histories.find(|history| history.is_rejected() && !is_released) {
             @let from = if message.from.is_empty() { "<>" } else { &message.from };
             a .button .quiet href=(url(&path(visit), &[("from", from)])) { "Find in the quarantine" }
         }

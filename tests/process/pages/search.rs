@@ -58,6 +58,7 @@ fn the_trace_the_queue_failed_mail_and_the_quarantine_find_the_same() {
         ("--from", "Billing <BILLING@shop.test>", 4),
         ("--from", "hop.test", 0),
         ("--to", "acme", 2),
+        ("--from", "billing@", 4),
         ("--to", "acme.test", 1),
         ("--to", "@alias.test", 1),
         ("--to", "wild.test", 1),
@@ -82,15 +83,27 @@ fn the_trace_the_queue_failed_mail_and_the_quarantine_find_the_same() {
     }
 
     // A change takes a part only if it is asked to.
-    let refused = node.try_admin(&["queue", "delete", "--to", "acme", "--yes"]);
-    assert!(String::from_utf8_lossy(&refused.stderr).contains("--as-listed"), "{refused:?}");
+    for part in ["acme", "full@"] {
+        let refused = node.try_admin(&["queue", "delete", "--to", part, "--yes"]);
+        assert!(String::from_utf8_lossy(&refused.stderr).contains("--as-listed"), "{refused:?}");
+    }
     assert_eq!(node.json(&["queue", "hold", "--to", "wild.test", "--yes"])["changed"], 0);
     assert_eq!(node.json(&["queue", "hold", "--to", "acme", "--as-listed", "--yes"])["changed"], 2);
 
-    let mut admin = Visitor::operator(&node, "support");
-    admin.search("/queue", "find", "Al <full@alias.test>").says("Deliver now to acme.test");
+    the_console_finds_it_too(&node);
+}
+
+fn the_console_finds_it_too(node: &Node) {
+    let mut admin = Visitor::operator(node, "support");
+    for text in ["alias", "@alias.test", "*.test"] {
+        admin.search("/queue", "find", text).says("Deliver now to acme.test");
+    }
+    for text in ["Al <full@alias.test>", "full@alias"] {
+        admin.search("/queue", "find", text).says("full+x@").lacks("notacme").lacks("carol");
+    }
+    admin.search("/queue", "find", "nobody@acme.test").lacks("full+x@").lacks("Deliver now");
     admin.search("/quarantine", "to", "bäckerei").says("jane+x@bäckerei.test");
-    let id = quarantined(&node, &[])[0]["id"].as_str().unwrap().to_owned();
+    let id = quarantined(node, &[])[0]["id"].as_str().unwrap().to_owned();
     for (text, path) in [
         ("ACME", "/customers/acme"),
         ("eu.wild.test", "/domains/%2A.wild.test"),
@@ -99,6 +112,8 @@ fn the_trace_the_queue_failed_mail_and_the_quarantine_find_the_same() {
     ] {
         assert_eq!(admin.search("/search", "q", text).path, path);
     }
+    let full_name = format!("{}.relay.example", node.name());
+    admin.search("/search", "q", &full_name).says(&format!("Hosts {}", node.name()));
     admin
         .search("/search", "q", "Al <jane@acme.test>")
         .says("Check this recipient")
@@ -122,7 +137,7 @@ fn the_blacklist_names_and_removes_the_entry_that_applies() {
 
     let (mut admin, mut customer) =
         (Visitor::operator(&node, "support"), Visitor::customer(&node, "acme"));
-    for text in ["acme.test", "alias.test", "Carol <carol+shop@alias.test>"] {
+    for text in ["acme.test", "alias", "@alias.test", "Carol <carol+shop@alias.test>"] {
         assert_eq!(list(&["--find", text]), ["\"carol@acme.test\""], "{text}");
         for visitor in [&mut admin, &mut customer] {
             visitor.search("/blacklist", "find", text).says("carol@acme.test").lacks("notacme");
@@ -159,6 +174,9 @@ fn the_quarantine_has_pages_subjects_and_days_and_releases_several_messages() {
     let days =
         days.map(|day| customer.get(&format!("/quarantine?day={}&to=user0", day.strftime("%F"))));
     assert_eq!(days.iter().filter(|page| page.text().contains("Your Invoice")).count(), 1);
+    // A script gives the limits of the day in the reader's time zone.
+    let local = "/quarantine?to=user0&day=2020-01-01&since=2020-01-01T05:00&until=2099-01-01T05:00";
+    customer.get(local).says("Your Invoice");
 
     let invoices = customer.search("/quarantine", "subject", "INVOICE");
     let boxes = invoices.html.split("form=\"chosen\" name=\"").skip(1);

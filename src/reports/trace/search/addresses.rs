@@ -46,7 +46,9 @@ impl MatchingAddresses {
                 ids
             }
             AddressSearch::Domain(domain) => in_domain(db, domain)?,
-            AddressSearch::Subdomains(end) => containing(db, std::slice::from_ref(end), &search)?,
+            AddressSearch::Subdomains(part) | AddressSearch::Unfinished { local: part, .. } => {
+                containing(db, std::slice::from_ref(part), &search)?
+            }
             AddressSearch::Part(spellings) => containing(db, spellings, &search)?,
         };
         Ok(Self { function, search, is_cut: ids.len() > ADDRESSES_MAX, ids })

@@ -156,6 +156,11 @@ impl State {
         self.schedule.drains.get(&host.id).copied().filter(|_| host.is_in_service())
     }
 
+    /// Returns the host whose drain the notice `id` announces, if that has not begun yet.
+    pub fn host_of_notice(&self, id: u64) -> Option<&Host> {
+        self.hosts.iter().find(|host| self.scheduled_drain(host).is_some_and(|it| it.notice == id))
+    }
+
     /// Returns when the customers that have not moved will be reminded, if that is still to come.
     pub fn reminder_at(&self) -> Option<UnixTime> {
         let migration = self.migrations.open().filter(|_| self.has_version(19))?;

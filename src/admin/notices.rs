@@ -94,10 +94,25 @@ answers! {
         let open = NoticeCommand::Open { title, text, component, starts_at, ends_at, information };
         change(admin, open, options).await?
     };
-    Update { id, text, starts_at, ends_at } => Changed =
-        change(admin, NoticeCommand::Update { id, text, starts_at, ends_at }, options).await?;
-    Resolve { id, text } => Changed =
-        change(admin, NoticeCommand::Resolve { id, text }, options).await?;
+    Update { id, text, starts_at, ends_at } => Changed = {
+        if starts_at.is_some() {
+            require_no_drain(&admin.view(), id).map_err(|error| error.for_field("starts"))?;
+        }
+        change(admin, NoticeCommand::Update { id, text, starts_at, ends_at }, options).await?
+    };
+    Resolve { id, text } => Changed = {
+        require_no_drain(&admin.view(), id)?;
+        change(admin, NoticeCommand::Resolve { id, text }, options).await?
+    };
+}
+
+/// Refuses to move or end the notice of a scheduled drain, which would then contradict it.
+fn require_no_drain(state: &State, id: u64) -> Answer<()> {
+    let Some(host) = state.host_of_notice(id) else { return Ok(()) };
+    Err(ApiError::conflict(format!(
+        "this notice follows the scheduled drain of {}; change the date of that drain, or cancel it",
+        host.name
+    )))
 }
 
 async fn change(admin: &Admin, command: NoticeCommand, options: &CallOptions) -> Answer<Changed> {

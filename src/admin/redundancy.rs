@@ -3,6 +3,7 @@
 
 use mxfleet_service::health::Severity::Degraded;
 use mxfleet_service::health::{Check, Problem};
+use mxfleet_state::names::MxName;
 use mxfleet_state::{State, abbreviated_list, settings};
 
 /// Returns the fleet's single points of failure. A fleet of one host is not reported, because its
@@ -24,8 +25,15 @@ fn two_voters_problem(state: &State) -> Option<Problem> {
 pub(crate) fn names_on_one_host(state: &State) -> Option<Problem> {
     let customers = state.names().customers_on_one_host();
     let (count, some) = (customers.len(), abbreviated_list(&customers));
-    let who = if count == 1 { "customer has" } else { "customers have" };
+    let is_moving =
+        |row: &MxName| row.observed_host.is_some_and(|it| Some(it) != row.desired_host());
+    let who = match (count, state.names().iter().any(is_moving)) {
+        (1, false) => "customer has",
+        (1, true) => "customer will have",
+        (_, false) => "customers have",
+        (_, true) => "customers will have",
+    };
     let cause = format!("{count} {who} all MX names on one host, and no mail if it fails: {some}");
-    let remedy = "Move a name with `mxfleet name point`, if necessary to a new host.";
+    let remedy = "Move a name to another host, on the page Hosts or with `mxfleet name point`.";
     (count > 0).then(|| Degraded.problem(Check::Name, cause, remedy))
 }

@@ -201,11 +201,7 @@ impl Hosts {
 
     /// Returns the host `name` if MX names can point to it: it must be in service and have an
     /// address.
-    ///
-    /// # Errors
-    ///
-    /// Says what the host lacks.
-    pub fn require_mx_target(&self, name: &str) -> Result<&Host, CommandError> {
+    pub(super) fn require_mx_target(&self, name: &str) -> Result<&Host, CommandError> {
         let host = self.require(name)?;
         match host.state {
             HostState::InService if host.addresses.is_empty() => {

@@ -166,13 +166,12 @@ fn add(state: &mut State, name: &str, host: &str, starts_at: Option<UnixTime>) -
     Ok(1)
 }
 
-/// Validates a new MX name and returns its row. A name that was removed, or is being removed, keeps
-/// what is known about DNS and its caches.
+/// Checks that the fleet can get the MX name `name`.
 ///
 /// # Errors
 ///
-/// Says why the fleet, or `host`, cannot have this name.
-pub fn new_name(state: &State, name: &str, host: &str) -> Result<MxName, CommandError> {
+/// Names the rule that it breaks.
+pub fn check_new_name(state: &State, name: &str) -> Result<(), CommandError> {
     let Some(zone) = state.settings.get(mx::ZONE) else {
         return Err(CommandError::conflict(
             "there is no zone for MX names; run `mxfleet settings set mx.zone ZONE` first",
@@ -198,8 +197,15 @@ pub fn new_name(state: &State, name: &str, host: &str) -> Result<MxName, Command
             "the fleet has 1000 names; `mxfleet name remove` one that is not used",
         ));
     }
+    Ok(())
+}
+
+/// Validates a new MX name and returns its row. A name that was removed, or is being removed, keeps
+/// what is known about DNS and its caches.
+pub(crate) fn new_name(state: &State, name: &str, host: &str) -> Result<MxName, CommandError> {
+    check_new_name(state, name)?;
     let home = state.hosts.require_mx_target(host)?.id;
-    let row = former.cloned().unwrap_or_else(|| MxName::new(name, home));
+    let row = state.names.get(name).cloned().unwrap_or_else(|| MxName::new(name, home));
     let stage = if row.observed_host.is_some() { NameStage::Active } else { NameStage::Planned };
     Ok(MxName { home, stage, ..row })
 }

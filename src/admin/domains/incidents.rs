@@ -84,7 +84,7 @@ pub(super) async fn set_maintenance(
     }
     Ok(changed.warn(replaced.into_iter().map(|(starts_at, ends_at)| {
         let (from, to) = (format_time(starts_at), format_time(ends_at));
-        let effect = if starts_at <= now { "has ended" } else { "is canceled" };
+        let effect = if starts_at <= now { "ends now" } else { "is canceled" };
         format!("this replaces the maintenance from {from} to {to}, which {effect}")
     })))
 }

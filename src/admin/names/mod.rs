@@ -10,7 +10,7 @@ use clap::Subcommand;
 use mxfleet_base::smtp::address::domain_to_ascii;
 use mxfleet_base::system::clock::wall_time;
 use mxfleet_service::mx::records::{desired_records, zone_file};
-use mxfleet_state::names::{NameCommand, NameStatus, new_name};
+use mxfleet_state::names::{NameCommand, NameStatus, check_new_name};
 use mxfleet_state::{State, settings};
 use mxfleet_util::UnixTime;
 use schemars::JsonSchema;
@@ -186,7 +186,7 @@ answers! {
     Rebalance { dry_run } => RebalanceRow = rebalance::rebalance(admin, dry_run, options).await?;
     Add { name, host, starts_at, published } => Changed = {
         let name = normalize_mx_name(&name)?;
-        require_up(admin, &host).await.map_err(|error| error.for_field("host"))?;
+        require_up(admin, &host).await?;
         let add = NameCommand::Add { name: name.clone(), host, starts_at };
         change(admin, add, published.then_some(&name), options).await?
     };
@@ -287,9 +287,10 @@ pub(super) fn normalize_mx_name(text: &str) -> Result<String, ApiError> {
         .map_err(|_| ApiError::invalid(format!("{} is not a host name", text.escape_debug())))
 }
 
-/// Returns whether `host` can get the new MX name that a user has typed as `text`.
-pub fn can_add_name(state: &State, text: &str, host: &str) -> bool {
-    normalize_mx_name(text).is_ok_and(|name| new_name(state, &name, host).is_ok())
+/// Returns why the fleet cannot get the new MX name that a user has typed as `text`.
+pub fn name_objection(state: &State, text: &str) -> Option<String> {
+    let checked = normalize_mx_name(text).and_then(|name| Ok(check_new_name(state, &name)?));
+    checked.err().map(|error| error.error)
 }
 
 /// Lists the MX names. Removed names are included only with `all`.

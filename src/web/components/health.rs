@@ -87,7 +87,7 @@ impl Health {
             Self::Suspended => "suspended",
             Self::Maintenance => "maintenance",
             Self::DeadMx => "no working MX",
-            Self::WrongMx => "wrong MX records",
+            Self::WrongMx => "MX needs a change",
             Self::OtherMx => "MX points elsewhere",
             Self::UnknownMx => "MX not known",
             Self::Ok => "ok",

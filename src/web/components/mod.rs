@@ -37,10 +37,10 @@ pub(crate) use message::history;
 pub(crate) use once::{SentForms, hidden_fields, post_button, post_form, run_once};
 pub(crate) use outages::outages;
 pub(crate) use parts::{
-    alert, card, copyable, empty_state, heading, incomplete_alert, number, pluralize, progress,
-    properties, status, tiles,
+    alert, card, copyable, empty_state, heading, incomplete_alert, name_list, number, pluralize,
+    progress, properties, status, tiles,
 };
-pub(crate) use prose::{name_list, paragraphs, prose, readable};
+pub(crate) use prose::{paragraphs, prose, readable};
 pub(crate) use reply::reply;
 pub(crate) use table::{Table, TableQuery};
 pub use traffic::{interval_label, stats_gaps};

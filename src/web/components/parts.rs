@@ -3,7 +3,10 @@
 use maud::{Markup, html};
 
 use super::layout::{Level, css_class, status_icon};
-use super::prose::prose;
+use super::prose::{prose, readable};
+
+/// The most names in a sentence, which then still fits into a few lines.
+const NAMES_SHOWN_MAX: usize = 8;
 
 /// Formats a number with thousands separators, such as `1,234,567`.
 pub(crate) fn number(value: u64) -> String {
@@ -103,6 +106,16 @@ pub(crate) fn copyable(text: &str) -> Markup {
     }
 }
 
+/// Lists the first of `names` as people write them, and counts the rest.
+pub(crate) fn name_list(names: &[impl AsRef<str>]) -> String {
+    let first = names.iter().take(NAMES_SHOWN_MAX).map(|name| readable(name.as_ref()));
+    let first = Vec::from_iter(first).join(", ");
+    match names.len().saturating_sub(NAMES_SHOWN_MAX) {
+        0 => first,
+        rest => format!("{first} and {} more", number(rest as u64)),
+    }
+}
+
 #[cfg(test)]
 mod tests {
     use super::*;
@@ -112,5 +125,11 @@ mod tests {
         let shown = [0, 999, 1000, 12_345_678].map(number);
         assert_eq!(shown, ["0", "999", "1,000", "12,345,678"]);
         assert_eq!([1, 2000].map(|n| pluralize(n, "message")), ["1 message", "2,000 messages"]);
+    }
+
+    #[test]
+    fn a_long_list_says_what_it_leaves_out() {
+        assert_eq!(name_list(&["xn--bckerei-5wa.test", "b"]), "bäckerei.test, b");
+        assert_eq!(name_list(&["a"; 2008]), "a, a, a, a, a, a, a, a and 2,000 more");
     }
 }

@@ -5,13 +5,10 @@ use mxfleet_admin::time::parse_past;
 use mxfleet_admin::trace::is_queue_id;
 
 use super::layout::{exact_time, time};
-use super::parts::number;
 
 /// The lengths of `2010-05-31 12:00:00` and `2010-05-31 12:00`.
 const EXACT_TIME_BYTES: usize = 19;
 const TIME_BYTES: usize = 16;
-/// The most names in a sentence, which then still fits into a few lines.
-const NAMES_SHOWN_MAX: usize = 8;
 
 /// Renders a text of the fleet. Its commands become code, and its times can be shown as local time.
 pub(crate) fn prose(text: &str) -> Markup {
@@ -108,16 +105,6 @@ pub(crate) fn readable(name: &str) -> String {
     unicode(domain).map_or_else(|| name.to_owned(), |domain| format!("{local}{domain}"))
 }
 
-/// Lists the first of `names` as people write them, and counts the rest.
-pub(crate) fn name_list(names: &[impl AsRef<str>]) -> String {
-    let first = names.iter().take(NAMES_SHOWN_MAX).map(|name| readable(name.as_ref()));
-    let first = Vec::from_iter(first).join(", ");
-    match names.len().saturating_sub(NAMES_SHOWN_MAX) {
-        0 => first,
-        rest => format!("{first} and {} more", number(rest as u64)),
-    }
-}
-
 #[cfg(test)]
 mod tests {
     use super::*;
@@ -151,11 +138,5 @@ mod tests {
         assert_eq!(sentence("the end is in the past"), "The end is in the past.");
         assert_eq!(readable("info@xn--bckerei-5wa.test"), "info@bäckerei.test");
         assert_eq!(readable("*.xn--bckerei-5wa.test"), "*.bäckerei.test");
-    }
-
-    #[test]
-    fn a_long_list_says_what_it_leaves_out() {
-        assert_eq!(name_list(&["xn--bckerei-5wa.test", "b"]), "bäckerei.test, b");
-        assert_eq!(name_list(&["a"; 2008]), "a, a, a, a, a, a, a, a and 2,000 more");
     }
 }

@@ -85,7 +85,8 @@ impl FleetSignals<'_> {
 
     fn wrong_records(&self) -> impl Iterator<Item = AttentionRow> {
         let dead = ("without a working MX record", "Senders return all mail to", "dead-mx");
-        let wrong = ("with wrong MX records", "Their pages show what to publish:", "wrong-mx");
+        let wrong =
+            ("whose MX records need a change", "Their pages show what to publish:", "wrong-mx");
         let kinds =
             [(MxStatus::Dead, Level::Issue, dead), (MxStatus::Wrong, Level::Reduced, wrong)];
         kinds.into_iter().filter_map(|(status, level, (what, why, filter))| {
@@ -209,10 +210,5 @@ fn host_problem(row: &HostRow) -> Option<AttentionRow> {
     }
     let drain = row.drain.as_ref().filter(|drain| drain.late)?;
     let title = format!("The drain of {} has missed its deadline", row.name);
-    Some(AttentionRow::new(
-        Level::Reduced,
-        title,
-        &href,
-        &format!("It waits for {}.", drain.waits_for),
-    ))
+    Some(AttentionRow::new(Level::Reduced, title, &href, &hosts::drain_status(drain)))
 }

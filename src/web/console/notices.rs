@@ -13,7 +13,7 @@ use mxfleet_util::UnixTime;
 
 use super::forms::{Form, FormLayout, SubmittedFields, datetime_local, require_permission};
 use super::session::Session;
-use super::{Console, ErrorPage, PageResult, page};
+use super::{Console, ErrorPage, PageResult, hosts, page};
 use crate::components::Flash;
 use crate::components::{
     Level, Table, TableQuery, card, heading, paragraphs, post_form, properties, status,
@@ -165,10 +165,12 @@ fn notice_page(session: &Session, notice: &Notice, form: &Form) -> Response {
             }
         }
     };
+    let drained = session.fleet.state.host_of_notice(notice.id);
     let facts = [
         ("Affects", affected(notice)),
         ("Start", time(notice.starts_at)),
         ("End", end_time(notice)),
+        ("Drain of", drained.map(|host| hosts::link(&host.name)).unwrap_or_default()),
     ];
     let may_update =
         session.caller.may_call(&Call::Notice(NoticeCall::Resolve { id: notice.id, text: None }));
@@ -189,7 +191,7 @@ fn notice_page(session: &Session, notice: &Notice, form: &Form) -> Response {
                         (form.hidden_saved_values())
                         div .actions {
                             button { "Add update" }
-                            button .quiet name="resolve" value="yes" { "Resolve" }
+                            @if drained.is_none() { button .quiet name="resolve" value="yes" { "Resolve" } }
                         }
                     }))
                 }

@@ -78,7 +78,7 @@ fn render(signals: &FleetSignals<'_>, stats: &FleetStats) -> Markup {
         }
         (live(is_changing, &html! {
             div .columns {
-                (card("Hosts", &hosts::table().render_all(signals.hosts)))
+                (card("Hosts", &hosts::table(signals.state).render_all(signals.hosts)))
                 @for host in signals.hosts {
                     @if let Some(drain) = &host.drain {
                         (card(&format!("Drain of {}", host.name), &hosts::drain_progress(drain)))

@@ -91,16 +91,17 @@ impl From<Problem> for AttentionRow {
             Check::Notification => "/customers",
             _ => "/hosts",
         };
+        // The details of this check can begin with a customer ID.
+        let begin = |details: &str| match problem.check == Check::Name {
+            true => details.to_owned(),
+            false => capitalized(details),
+        };
         // A cause has the form "what: details", and only the first part fits into a title.
         let (title, detail) = match problem.cause.split_once(": ") {
-            Some((what, details)) => {
-                (what, format!("{}. {}", capitalized(details), problem.remedy))
-            }
+            Some((what, details)) => (what, format!("{}. {}", begin(details), problem.remedy)),
             None => (problem.cause.as_str(), problem.remedy.clone()),
         };
-        // The title of these begins with an MX name.
-        let title =
-            if problem.check == Check::Name { title.to_owned() } else { capitalized(title) };
+        let title = capitalized(title);
         Self { detail: prose(&detail), ..Self::new(level(problem.severity), title, href, "") }
     }
 }

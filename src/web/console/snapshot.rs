@@ -159,7 +159,7 @@ impl PageFilters {
             ("problem", "with a problem"),
             ("mx", "MX records not right"),
             ("dead-mx", "no working MX"),
-            ("wrong-mx", "wrong MX records"),
+            ("wrong-mx", "MX needs a change"),
             ("suspended", "suspended"),
             ("maintenance", "maintenance"),
             ("ok", "ok"),

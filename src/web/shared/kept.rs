@@ -195,8 +195,9 @@ impl KeptForm {
         let content = html! {
             (incomplete_alert(&found.problems))
             p {
-                "We will try again to deliver " (pluralize(messages, "message")) " to "
-                (pluralize(recipients, "recipient")) ", and any such mail that fails before you \
+                "We will try again to deliver " (pluralize(messages, "message"))
+                @if recipients > messages { " (" (number(recipients)) " rows of the list)" }
+                ", and any such mail that fails before you \
                 confirm. This cannot be undone. If a sender has sent its message again after a \
                 bounce, it arrives twice."
             }

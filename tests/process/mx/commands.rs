@@ -42,10 +42,10 @@ fn names_move_temporarily_or_permanently() {
     let day = format!("{}-07-01", next_year());
     let later = point_name(&["mx2", "--at", &day]);
     assert!(later.contains(&format!("will move to mx2 at {day} 00:00 UTC")), "{later}");
-    assert!(later.contains("warning: 3 customers have all MX names on one host"), "{later}");
+    assert!(later.contains("warning: 3 customers will have all MX names on one host"), "{later}");
     let doctor = String::from_utf8(one.try_admin(&["doctor"]).stdout).unwrap();
     assert!(
-        doctor.contains("only two voters") && doctor.contains("3 customers have all"),
+        doctor.contains("only two voters") && doctor.contains("3 customers will have all"),
         "{doctor}"
     );
     let back = point_name(&["mx1"]);

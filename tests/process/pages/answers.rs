@@ -42,7 +42,7 @@ fn no_delivery_is_claimed_for_mail_that_waits_for_maintenance_or_is_held() {
     let later = (jiff::Timestamp::now() + jiff::SignedDuration::from_hours(168)).strftime("%FT%R");
     let fields = [("starts", &*later.to_string()), ("hours", "1")];
     let page = customer.press("/options?domain=acme.test", "Replace", &fields);
-    page.says("This replaces the maintenance from").says("which has ended");
+    page.says("This replaces the maintenance from").says("which ends now");
     server.await_count(2, SOON);
 }
 

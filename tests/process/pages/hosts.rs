@@ -45,6 +45,9 @@ fn a_form_that_is_wrong_outdated_or_not_allowed_changes_nothing() {
 
     let notice = scheduled()["notice"].clone();
     reader.get(&format!("/notices/{notice}")).says("will be taken out of service");
+    let moved = [("text", "Later."), ("starts", "9d")];
+    admin.press(&format!("/notices/{notice}"), "Add update", &moved).says("follows the scheduled");
+    assert!(!node.try_admin(&["notice", "resolve", &notice.to_string()]).status.success());
     admin.press(&format!("{host}/resume"), "Cancel the drain", &[]).says("The drain is canceled");
     assert!(scheduled().is_null());
 }

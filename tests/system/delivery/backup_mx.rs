@@ -103,9 +103,9 @@ fn the_pages_in_a_browser_keep_the_records_of_the_customer() {
         ("right.test. IN MX 5 mail.right.test.", "ahead.test. IN MX 30 mx-a.relay.test.");
     let pages = [
         ("customer-right", &*own("right.test"), &["records are correct", right][..], "Remove"),
-        ("customer-ahead", &own("ahead.test"), &["wrong MX records", moved], "are correct"),
-        ("customer-alone", &own("alone.test"), &["wrong MX records", no_server], "IN MX"),
-        ("backup-customer", link.trim(), &["wrong MX records", "records to change"], "IN MX 5"),
+        ("customer-ahead", &own("ahead.test"), &["MX needs a change", moved], "are correct"),
+        ("customer-alone", &own("alone.test"), &["MX needs a change", no_server], "IN MX"),
+        ("backup-customer", link.trim(), &["MX needs a change", "records to change"], "IN MX 5"),
         ("backup-setup", &format!("{}/setup", link.trim()), &["see each domain"], "IN MX"),
         ("backup-right", "/help/mx?domain=right.test", &[right], "not one of your"),
         ("backup-ahead", "/help/mx?domain=ahead.test", &[moved, "needs a higher"], "Remove all"),

@@ -90,7 +90,7 @@ fn records_are_correct_only_if_they_are_the_advised_set() {
         assert!(page(name).unwrap().1.contains("Its MX records are correct"));
     }
     let [overview, list] = console(node, ["/", "/domains?status=wrong-mx"]);
-    assert!(overview.contains("4 domains with wrong MX records"), "{overview}");
+    assert!(overview.contains("4 domains whose MX records need a change"), "{overview}");
     assert!(WRONG.iter().all(|(name, ..)| list.contains(&format!("{name}.acme.test"))), "{list}");
     assert!(!list.contains("right.acme.test") && !list.contains("backup.acme.test"), "{list}");
 }

@@ -12,6 +12,7 @@ use mxfleet_admin::hosts::{DrainRow, DrainStep, HostCall, HostRow, HostStatus};
 use mxfleet_admin::names::{LoadRow, NameCall, NameRow};
 use mxfleet_admin::protocol::serialized_name;
 use mxfleet_service::health::{HostHealth, Severity};
+use mxfleet_state::State;
 use mxfleet_state::names::NameStatus;
 
 use super::session::Session;
@@ -41,7 +42,7 @@ pub(super) async fn load_mx_names(session: &Session) -> Result<Vec<NameRow>, Err
 async fn list(session: Session) -> PageResult {
     let hosts: Vec<HostRow> = session.call(Call::Host(HostCall::List)).await?;
     let names = load_mx_names(&session).await?;
-    let table = table()
+    let table = table(&session.fleet.state)
         .column("Addresses", |host| one_per_line(&host.addresses))
         .column("Zone", |host| html! { (host.zone.as_deref().unwrap_or_default()) })
         .column("Version", |host| html! { (host.version) });
@@ -93,7 +94,7 @@ pub(super) fn link(name: &str) -> Markup {
 }
 
 /// Creates a table with columns for each host's name, status and MX names.
-pub(super) fn table<'a>() -> Table<'a, HostRow> {
+pub(super) fn table(state: &State) -> Table<'_, HostRow> {
     Table::<HostRow>::new("Hosts", "There are no hosts.")
         .column("Host", |host| link(&host.name))
         .column("Status", |host| {
@@ -105,7 +106,10 @@ pub(super) fn table<'a>() -> Table<'a, HostRow> {
                 }
             }
         })
-        .column("MX names", |host| one_per_line(&host.names))
+        .column("MX names", |host| {
+            let is_here = |name| state.names().get(name).is_some_and(|it| it.observed_host == Some(host.id));
+            html! { @for name in &host.names { div { (name) @if !is_here(name) { " (planned)" } } } }
+        })
 }
 
 fn names_table(session: &Session) -> Table<'_, NameRow> {
@@ -140,6 +144,17 @@ fn names_table(session: &Session) -> Table<'_, NameRow> {
         .actions(|row| names::point_button(session, row))
 }
 
+/// Returns a sentence about what a drain waits for.
+pub(super) fn drain_status(row: &DrainRow) -> String {
+    match row.step {
+        // This text has the MX name as its subject.
+        DrainStep::Names => format!("{}.", row.waits_for),
+        DrainStep::Mail | DrainStep::Votes | DrainStep::Trace => {
+            format!("It waits for {}.", row.waits_for)
+        }
+    }
+}
+
 /// Renders the progress of a host's drain.
 pub(super) fn drain_progress(row: &DrainRow) -> Markup {
     let step = match row.step {
@@ -156,7 +171,7 @@ pub(super) fn drain_progress(row: &DrainRow) -> Markup {
     };
     properties(&[
         ("Step", html! { (step) }),
-        ("Waiting", prose(&row.waits_for)),
+        ("Status", prose(&drain_status(row))),
         ("Transferred", mail.unwrap_or_default()),
         ("Since", time_from_rfc3339(&row.since)),
         ("Deadline", deadline),

@@ -4,15 +4,16 @@ use axum::extract::{Path, Request};
 use axum::response::Response;
 use maud::{Markup, html};
 use mxfleet_admin::call::Call;
-use mxfleet_admin::names::{NameCall, NameRow};
+use mxfleet_admin::names::{NameCall, NameRow, name_objection};
 use mxfleet_admin::protocol::Changed;
 use mxfleet_admin::{Answer, run_blocking};
 use mxfleet_state::names::{NameCommand, NameStatus};
 use mxfleet_state::{State, settings};
 use mxfleet_util::UnixTime;
+use mxfleet_util::duration::{SECOND, spell_duration};
 
 use super::warnings;
-use crate::components::time_format::age;
+
 use crate::components::{Flash, name_list, percent_encode, pluralize, time};
 use crate::console::forms::{Form, FormLayout, SubmittedFields, require_permission};
 use crate::console::session::Session;
@@ -51,7 +52,7 @@ pub(super) fn point_button(session: &Session, row: &NameRow) -> Markup {
 fn host_and_time(state: &State, form: &Form) -> Markup {
     let hosts = state.hosts().iter().filter(|host| host.is_in_service());
     let hosts = hosts.map(|host| (host.name.as_str(), host.name.as_str()));
-    let at = form.field("at", "Time (UTC)").hint("Leave it empty to change DNS now.");
+    let at = form.field("at", "When (UTC)").hint("Leave it empty to change DNS now.");
     html! {
         div .fields {
             (form.field("host", "Host").select(&Vec::from_iter([("", "")].into_iter().chain(hosts))))
@@ -100,15 +101,15 @@ pub(super) async fn add(session: Session, request: Request) -> PageResult {
     require_permission(&session, &add_call("", "", None))?;
     let mut form = add_form().with_submitted(&session.parse_form(request).await?);
     form.require_fields(&["name", "host"]);
+    if let Some(why) = name_objection(&session.fleet.state, form.value("name")) {
+        form.add_error("name", &why);
+    }
     let starts_at = form.future_time("at");
     if form.is_valid() {
         let (name, host) = (form.value("name"), form.value("host"));
         match session.try_call(add_call(name, host, starts_at)).await {
             Ok(changed) => return Ok(in_progress(&changed, &format!("{name} was added."))),
-            Err(error) => {
-                let is_about_host = session.fleet.state.hosts().require_mx_target(host).is_err();
-                form.refuse(&error.for_field(if is_about_host { "host" } else { "name" }));
-            }
+            Err(error) => form.refuse(&error.for_field("host")),
         }
     }
     Ok(add_page(&session, &form))
@@ -201,10 +202,11 @@ async fn review(
         let warning = "afterward, these customers have all MX names on one host";
         (!customers.is_empty()).then(|| format!("{warning}: {}", name_list(&customers)))
     });
+    let ttl = row.ttl_seconds * SECOND;
     let consequences = html! {
         p {
             "DNS changes " (when(starts_at)) ". The name has " (pluralize(row.customers, "customer"))
-            ", who need not do anything. Senders follow within " (age(row.ttl_seconds.into()))
+            ", who need not do anything. Senders follow within " (spell_duration(ttl))
             ", and the old host accepts their mail meanwhile."
         }
         p { "Its home " @if rehome { "becomes " (host) } @else { "stays " (row.home) } "." }

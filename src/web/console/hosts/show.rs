@@ -96,7 +96,7 @@ fn departure(host: &HostRow) -> Markup {
                 "Keep it running: it still votes, and waits for " (prose(what)) "."
             })),
             (None, Some(_)) if host.retired_empty => (alert(Level::Good, &html! {
-                strong { (host.name) " can be switched off." } " It has no MX names and no mail."
+                strong { (host.name) " can be switched off." } " No MX name points to it, and it has no mail."
             })),
             (None, Some(_)) => (alert(Level::Reduced, &html! {
                 "It is retired, but may still have mail. Other hosts deliver their copies of that."

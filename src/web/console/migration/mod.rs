@@ -7,7 +7,7 @@ mod steps;
 use axum::Router;
 use axum::routing::get;
 use maud::{Markup, html};
-use mxfleet_admin::migrations::MigrationRow;
+use mxfleet_admin::migrations::{MigrationRow, MigrationState};
 use mxfleet_admin::pages::PageCall;
 use mxfleet_admin::protocol::ErrorKind;
 use mxfleet_state::State;
@@ -77,6 +77,8 @@ pub(super) fn summary(state: &State) -> Option<Markup> {
 
 /// Renders what delays the migration, and what it cannot check.
 fn obstacles(row: &MigrationRow) -> Markup {
+    let is_unused = |name: &&String| !row.customers.iter().any(|one| one.after.contains(name));
+    let unused = Vec::from_iter(row.introduce.iter().filter(is_unused));
     let holds = row.holds.iter().map(|hold| format!("the old names must stay: {hold}"));
     html! {
         @if row.is_overdue {
@@ -86,6 +88,12 @@ fn obstacles(row: &MigrationRow) -> Markup {
             (alert(Level::Planned, &html! { "The emails wait for " (prose(what)) "." }))
         }
         (warnings(&Vec::from_iter(holds)))
+        @if row.state == MigrationState::Planned && !unused.is_empty() {
+            (alert(Level::Reduced, &html! {
+                "No customer gets " (name_list(&unused)) ". Each one gets its names on different \
+                hosts, and on those with the least load."
+            }))
+        }
         @if !row.wildcards.is_empty() {
             (alert(Level::Planned, &html! {
                 "We cannot check subdomains of " (name_list(&row.wildcards)) " that have MX records of their own."

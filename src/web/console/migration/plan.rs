@@ -5,7 +5,7 @@ use axum::response::Response;
 use maud::html;
 use mxfleet_admin::call::Call;
 use mxfleet_admin::migrations::{MigrationCall, MigrationRow};
-use mxfleet_admin::names::can_add_name;
+use mxfleet_admin::names::name_objection;
 use mxfleet_state::State;
 use mxfleet_state::names::NameStage;
 use mxfleet_util::UnixTime;
@@ -99,24 +99,20 @@ pub(super) async fn plan(session: Session, request: Request) -> PageResult {
     let state = &session.fleet.state;
     let mut form = blank_form(state).with_submitted(&session.parse_form(request).await?);
     form.require_fields(&["ends"]);
+    for (field, _) in hosts(state) {
+        let objection = new_names(&form, &field).find_map(|name| name_objection(state, name));
+        if let Some(why) = objection {
+            form.add_error(&field, &why);
+        }
+    }
     if let Some(ends_at) = form.future_time("ends").filter(|_| form.is_valid()) {
         match session.try_call::<MigrationRow>(plan_call(state, &form, ends_at)).await {
             Ok(_) => {
                 let done = "This is the plan. Check it, and then announce it.";
                 return Ok(Flash::new(Level::Good, done).redirect(PATH));
             }
-            Err(error) => {
-                form.refuse(&error.for_field(&wrong_field(state, &form).unwrap_or_default()))
-            }
+            Err(error) => form.refuse(&error),
         }
     }
     Ok(page(&session, &form))
-}
-
-/// Returns the first field with a name that its host cannot get.
-fn wrong_field(state: &State, form: &Form) -> Option<String> {
-    let is_wrong = |(field, host): &(String, &str)| {
-        new_names(form, field).any(|name| !can_add_name(state, name, host))
-    };
-    hosts(state).find(is_wrong).map(|(field, _)| field)
 }

@@ -79,10 +79,14 @@ fn preview_call(name: NotificationKind) -> Call {
 
 pub(super) fn buttons(session: &Session, row: &MigrationRow) -> Markup {
     let steps = [Step::Announce, Step::Remind, Step::Finish, Step::Cancel];
+    let steps = steps.into_iter().filter(|step| {
+        step.is_possible(row.state)
+            && (*step != Step::Remind || row.customers.iter().any(needs_reminder))
+    });
     let preview = preview_call(NotificationKind::Migration);
     html! {
         (button_if_allowed(session, &preview, "/migration/email", "Preview the email"))
-        @for step in steps.into_iter().filter(|step| step.is_possible(row.state)) {
+        @for step in steps {
             @if session.caller.may_call(&step.call()) {
                 a .button .quiet[step != Step::Announce] .danger[step.is_final()] href=(step.path()) {
                     (step.label())
@@ -126,6 +130,10 @@ fn must_act(one: &MigrationCustomerRow) -> bool {
     one.must_act != Some(false) && !one.suspended
 }
 
+fn needs_reminder(one: &MigrationCustomerRow) -> bool {
+    one.would_break && must_act(one)
+}
+
 fn count(customers: &[&str]) -> String {
     pluralize(customers.len() as u64, "customer")
 }
@@ -138,8 +146,9 @@ async fn consequences(session: &Session, step: Step, row: &MigrationRow) -> Mark
                 "The new names are published. When they accept mail, we write to "
                 strong { (count(&customers(row, must_act))) } ", and open a notice on the status page."
                 @if !old.is_empty() {
-                    " Those who have not moved are reminded a week before the end. We remove " (old)
-                    " " (time_from_rfc3339(&row.ends)) ", unless a customer would lose mail."
+                    " Those who have not moved are reminded a week before the end, which is "
+                    (time_from_rfc3339(&row.ends)) ". Then we remove " (old)
+                    ", unless a customer would lose mail."
                 }
             }
             h2 { "The email" }
@@ -148,7 +157,7 @@ async fn consequences(session: &Session, step: Step, row: &MigrationRow) -> Mark
         Step::Remind => html! {
             p {
                 "We check the MX records again, and write to those who still use an old name: "
-                strong { (count(&customers(row, |one| one.would_break && must_act(one)))) } " so far."
+                strong { (count(&customers(row, needs_reminder))) } " so far."
             }
             h2 { "The email" }
             (email(session, NotificationKind::MigrationReminder).await)

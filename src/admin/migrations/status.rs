@@ -29,13 +29,11 @@ pub(super) fn row(state: &State, migration: &Migration) -> MigrationRow {
     let left_out =
         by_customer(state.migrations().suspended_dependents(), migration.is_open() || is_finished);
     let step = |(customer, step): (&str, &MigrationStep)| {
-        let is_active = |row: &Customer| row.status == CustomerStatus::Active;
-        let suspended = state.customers().get(customer).is_some_and(|row| !is_active(row));
-        let gets_none =
-            !step.is_notified() && (suspended || !state.migrations().should_notify(customer));
+        let gets_none = !step.is_notified() && !state.migrations().should_notify(customer);
         let row = customer_row(state, customer, step);
         let why = breaks.get(customer).cloned();
         let once_resumed = left_out.get(customer).map(|why| format!("when it is resumed: {why}"));
+        let is_active = |row: &Customer| row.status == CustomerStatus::Active;
         MigrationCustomerRow {
             notified: if gets_none { NotificationState::NotNeeded } else { row.notified },
             must_act: match state.migrations().mx_change_need(customer) {
@@ -46,7 +44,7 @@ pub(super) fn row(state: &State, migration: &Migration) -> MigrationRow {
             },
             would_break: why.is_some(),
             why: why.or(once_resumed),
-            suspended,
+            suspended: state.customers().get(customer).is_some_and(|row| !is_active(row)),
             ..row
         }
     };

@@ -128,7 +128,7 @@ fn progress(customer: &Customer) -> Markup {
 
 fn notification(customer: &Customer) -> Markup {
     let words = match customer.notified {
-        NotificationState::NotNeeded if customer.suspended => {
+        NotificationState::NotNeeded | NotificationState::NotYet if customer.suspended => {
             html! { "none while it is suspended" }
         }
         NotificationState::NotNeeded => html! { "none needed" },

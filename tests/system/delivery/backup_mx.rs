@@ -114,6 +114,8 @@ fn the_pages_in_a_browser_keep_the_records_of_the_customer() {
     let browser = Browser::open(SCREENS[1]);
     for (name, path, present, absent) in pages {
         browser.go(&format!("http://{}{path}", node.http()));
+        // The lines of a zone file are one click away.
+        browser.evaluate("document.querySelectorAll('details').forEach(one => one.open = true)");
         let text = browser.text("main");
         assert!(
             present.iter().all(|words| text.contains(words)) && !text.contains(absent),

@@ -12,7 +12,8 @@ use crate::support::fixtures::copies::{
 };
 use crate::support::fixtures::incidents::TEXT;
 use crate::support::fleet::{Fleet, on_loopback};
-use crate::support::node::{Node, Setup, http_get};
+use crate::support::node::{Node, Setup};
+use crate::support::pages::Visitor;
 use crate::support::sink::{Action, Sink, Step};
 use crate::support::{SOON, eventually, free_address};
 
@@ -60,10 +61,9 @@ fn a_waiting_message_is_named_if_its_host_is_lost_as_soon_as_it_has_sent_it() {
         shown.contains("took over 1 queued message from mx1")
             && shown.contains("1 may arrive twice")
     });
-    eventually("the status page", SOON, || {
-        let page = http_get(three.http(), "/").unwrap().1;
-        page.contains("took over 1 queued message from mx1. Recipients may receive 1 of them twice")
-    });
+    // That concerns the operators. The public is told only whether mail flows.
+    Visitor::operator(three, "read-only").get("/hosts/mx1").says("Takeovers");
+    Visitor::at(three.http(), "").get("/").says("Availability").lacks("took over");
 }
 
 /// Five hosts. The first has queued messages, and the second their copies.

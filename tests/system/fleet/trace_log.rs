@@ -10,6 +10,7 @@ use crate::support::eventually;
 use crate::support::fleet::{Fleet, assert_fails, on_loopback};
 use crate::support::load::{Load, Plan};
 use crate::support::node::{Node, Setup, http_get};
+use crate::support::pages::Visitor;
 use crate::support::sink::{Action, Sink, Step};
 
 /// Drains and takeovers wait for several rounds of other hosts.
@@ -200,9 +201,7 @@ fn what_was_lost_with_a_host_is_named() {
         assert_fails(&found, "in the remaining records");
     }
     for path in ["mail?to=acme.test".to_owned(), format!("mail/{id}")] {
-        let (_, text) =
-            http_get(node.http(), &format!("{}/{path}", page.as_str().unwrap())).unwrap();
-        assert!(text.contains(named), "{text}");
+        Visitor::at(node.http(), page.as_str().unwrap()).get(&format!("/{path}")).says(named);
     }
     assert_eq!(trace(node, &["--until", "1d"])["is_complete"], true);
 }

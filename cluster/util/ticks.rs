@@ -50,6 +50,11 @@ impl Ticks {
     pub async fn tick(&mut self) -> bool {
         let is_due = until_stop(idle(sleep_until(self.due))).await.is_some();
         self.due = next_tick(self.period);
+        if !is_due {
+            // A worker can be dropped only while it is pending. A loop that leaves its end to the
+            // supervisor would otherwise spin forever if the stop arrives during a round.
+            tokio::task::yield_now().await;
+        }
         is_due
     }
 }

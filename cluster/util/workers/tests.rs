@@ -108,3 +108,20 @@ async fn the_supervisor_names_a_worker_that_ends_early() {
     workers.start("quitter", sleep(SECOND));
     assert_eq!(workers.wait_for_exit().await, "quitter");
 }
+
+#[tokio::test(start_paused = true)]
+async fn a_stop_in_the_middle_of_a_round_drops_a_worker_that_ignores_it() {
+    let (workers, rounds) = (Supervisor::default(), Arc::new(AtomicU32::new(0)));
+    let (stop, counted) = (workers.stop.clone(), Arc::clone(&rounds));
+    workers.start("heedless", async move {
+        let mut ticks = Ticks::new(HOUR);
+        for _ in 0..1000 {
+            ticks.tick().await;
+            counted.fetch_add(1, Ordering::Relaxed);
+            // Another thread can do this at any time.
+            stop.cancel();
+        }
+    });
+    workers.wait_for_exit().await;
+    assert_eq!(rounds.load(Ordering::Relaxed), 1);
+}

@@ -1,5 +1,6 @@
 //! Finds the mail that has failed without a bounce, by the domain of the recipient.
 
+use std::cmp::Reverse;
 use std::collections::BTreeMap;
 use std::io;
 use std::path::PathBuf;
@@ -15,7 +16,7 @@ use super::{days, search, value};
 /// The SQL condition that selects the DSNs of one kind about the recipients of a domain and owner.
 const SELECTED: &str = "n.domain = ?1 AND n.kind = ?2 AND EXISTS (SELECT 1 FROM recipient r \
     WHERE r.message = n.message AND r.address = n.address AND r.owner = ?3)";
-const COUNT: &str = "SELECT count(*) FROM notification n WHERE n.suppressed IS NOT NULL";
+const COUNT: &str = "SELECT count(*), max(n.at) FROM notification n WHERE n.suppressed IS NOT NULL";
 const NEWEST: &str = "SELECT n.at, n.message, s.value, a.value, n.reply, m.queue_id \
     FROM notification n JOIN address a ON a.id = n.address JOIN message m ON m.id = n.message \
     JOIN address s ON s.id = m.sender WHERE n.suppressed IS NOT NULL";
@@ -95,16 +96,25 @@ fn read(
     query: &FailureQuery<'_>,
     failures: &mut Failures,
 ) -> rusqlite::Result<()> {
+    // Without a transaction, each of the queries would lock the database again.
+    let _snapshot = db.unchecked_transaction()?;
     let kind = value::dsn_code(DsnKind::Failed);
     let mut count = db.prepare(&format!("{COUNT} AND {SELECTED}"))?;
     let mut newest = db.prepare(&format!("{NEWEST} AND {SELECTED} ORDER BY n.id DESC LIMIT ?4"))?;
+    let mut affected = Vec::new();
     for (name, owner) in query.domains {
         let Some(domain) = search::word_id(db, name)? else { continue };
-        let counted: u64 =
-            count.query_row(params![domain, kind, owner.number()], |row| row.get(0))?;
-        if counted > 0 {
+        let selected = params![domain, kind, owner.number()];
+        if let (counted, Some(last)) =
+            count.query_row(selected, |row| <(u64, Option<u64>)>::try_from(row))?
+        {
             *failures.counts.entry((*name).to_owned()).or_default() += counted;
+            affected.push((Reverse(last), domain, *owner));
         }
+    }
+    // A customer may have thousands of domains, but the newest failures are in those that failed last.
+    affected.sort_unstable();
+    for (_, domain, owner) in affected.into_iter().take(query.newest_max) {
         let selected = params![domain, kind, owner.number(), query.newest_max];
         let found = newest.query_map(selected, |row| {
             let key = days::key_from_row_id(start_us, row.get(1)?)

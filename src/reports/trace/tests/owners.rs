@@ -47,3 +47,22 @@ fn failures_are_counted_by_domain_and_the_newest_are_shown() {
     let late = world.trace.failures(&FailureQuery { timeout: Duration::ZERO, ..query }).unwrap();
     assert_eq!((late.counts.len(), late.since.as_deref()), (0, Some("")));
 }
+
+#[test]
+fn the_newest_failures_are_found_among_more_domains_than_the_list_has_rows() {
+    let world = World::new();
+    let failed = ["x@b.test", "x@a.test", "x@c.test", "x@d.test", "y@b.test"];
+    for (second, to) in (1..).zip(failed) {
+        let (id, _) = world.accept(second, "carol@partner.test", &[to]);
+        notify(&world, id, to, Some("not_authentic"));
+    }
+    let query = FailureQuery {
+        inherited: &[],
+        domains: &["a.test", "b.test", "c.test", "d.test"].map(|name| (name, owner(name))),
+        newest_max: 2,
+        timeout: Duration::from_secs(60),
+    };
+    let failures = world.trace.failures(&query).unwrap();
+    assert_eq!(Vec::from_iter(failures.counts.into_values()), [1, 2, 1, 1]);
+    assert_eq!(Vec::from_iter(failures.newest.iter().map(|one| one.to.as_str())), failed[3..]);
+}

@@ -81,6 +81,12 @@ impl Browser {
         browser
     }
 
+    /// Use this time zone for the pages that are loaded from now on.
+    pub fn set_time_zone(&self, zone: &str) {
+        let command = "Emulation.setTimezoneOverride";
+        self.ask("goog/cdp/execute", &json!({ "cmd": command, "params": { "timezoneId": zone } }));
+    }
+
     /// Load a page.
     pub fn go(&self, url: &str) {
         self.ask("url", &json!({ "url": url }));

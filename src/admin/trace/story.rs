@@ -31,6 +31,8 @@ pub struct Event {
     pub times: Option<Occurrences>,
     /// The sentence that describes the event, without the time.
     pub what: String,
+    /// The reply of a server, or why there was none. It completes the sentence, after a colon.
+    pub reply: Option<String>,
 }
 
 /// The first and last time of a possibly repeated event, in microseconds since 1970, UTC.
@@ -44,7 +46,7 @@ pub struct Occurrences {
 
 impl Event {
     fn remark(what: impl Into<String>) -> Self {
-        Self { outcome: None, times: None, what: what.into() }
+        Self { outcome: None, times: None, what: what.into(), reply: None }
     }
 }
 
@@ -64,7 +66,8 @@ impl fmt::Display for Event {
                 )?;
             }
         }
-        f.write_str(&self.what)
+        f.write_str(&self.what)?;
+        self.reply.iter().try_for_each(|reply| write!(f, ": {reply}"))
     }
 }
 
@@ -183,31 +186,27 @@ fn describe_attempt(host: &str, attempt: &PastAttempt) -> Event {
     let server = server.as_deref();
     let host = if *count == 0 { "another host" } else { host };
     let at = server.map_or(String::new(), |server| format!(" at {server}"));
+    let times = Occurrences { first_us: *first_us, last_us: *last_us, count: (*count).max(1) };
+    let event = |what| Event { outcome: Some(*status), times: Some(times), what, reply: None };
     let what = match status {
         TraceStatus::Delivered => {
             let own = if *count == 0 { "the next server" } else { "this fleet" };
-            let server = server.unwrap_or(own);
-            format!("{host} delivered it to {server}, which replied: {reply}")
+            format!("{host} delivered it to {}, which replied", server.unwrap_or(own))
         }
         // An entry without a server is a takeover, a mark as a possible duplicate, or a failed
         // lookup.
         TraceStatus::Deferred | TraceStatus::Queued if server.is_none() => {
-            format!("{host} kept it in the queue: {reply}")
+            return event(format!("{host} kept it in the queue: {reply}"));
         }
         TraceStatus::Deferred | TraceStatus::Queued => {
-            format!("{host} could not deliver it{at} yet: {reply}")
+            format!("{host} could not deliver it{at} yet")
         }
-        TraceStatus::Bounced => {
-            format!("delivery failed{at}, and the sender gets a bounce: {reply}")
-        }
-        TraceStatus::Failed => {
-            format!("delivery failed{at}, and the sender was not notified: {reply}")
-        }
-        TraceStatus::Removed | TraceStatus::Requeued => format!("it was {reply}."),
-        TraceStatus::Rejected | TraceStatus::Unknown => format!("it was rejected: {reply}"),
+        TraceStatus::Bounced => format!("delivery failed{at}, and the sender gets a bounce"),
+        TraceStatus::Failed => format!("delivery failed{at}, and the sender was not notified"),
+        TraceStatus::Removed | TraceStatus::Requeued => return event(format!("it was {reply}.")),
+        TraceStatus::Rejected | TraceStatus::Unknown => "it was rejected".to_owned(),
     };
-    let times = Occurrences { first_us: *first_us, last_us: *last_us, count: (*count).max(1) };
-    Event { outcome: Some(*status), times: Some(times), what }
+    Event { reply: Some(reply), ..event(what) }
 }
 
 /// Returns a suffix that names the SMTP command to which the server replied. The suffix is empty
@@ -237,7 +236,7 @@ fn describe_notification(notification: &Notification) -> Option<Event> {
     };
     let what = format!("the sender was notified of {what} (message {}).", dsn.as_ref()?);
     let times = Occurrences { first_us: *at_us, last_us: *at_us, count: 1 };
-    Some(Event { outcome: None, times: Some(times), what })
+    Some(Event { times: Some(times), ..Event::remark(what) })
 }
 
 fn describe_next_step(host: &str, next: &NextAttempt) -> String {

@@ -10,6 +10,7 @@ use super::layout::{Level, exact_time, status_icon};
 use super::mail::{level, sender_label};
 use super::parts::{card, incomplete_alert, number, properties};
 use super::prose::{link_queue_id, prose, readable};
+use super::reply::reply;
 
 /// Renders the timelines and details of the message in `found`, or returns `None` if no host has a
 /// record of it.
@@ -60,7 +61,11 @@ fn timeline_item(event: &Event) -> Markup {
                     }
                 }
             }
-            p { (link_queue_id(&event.what, "").unwrap_or(prose(&event.what))) }
+            p {
+                (link_queue_id(&event.what, "").unwrap_or(prose(&event.what)))
+                @if event.reply.is_some() { ":" }
+            }
+            @if let Some(text) = &event.reply { div { (reply(text)) } }
         }
     }
 }

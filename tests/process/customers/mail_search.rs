@@ -41,7 +41,9 @@ fn a_customer_finds_its_own_recipients_only() {
     };
     let (shared, foreign) = (id("info@acme.test"), id("other@bolt.test"));
     let message = see(&node, &format!("{acme}/mail/{}", shared.as_str().unwrap()));
-    assert!(message.contains("For info@acme.test") && message.contains("which replied: 250"));
+    assert!(message.contains("For info@acme.test") && message.contains("which replied:"));
+    let explained = "<summary>The server accepted the message</summary><code>250 ";
+    assert!(message.contains(explained), "{message}");
     assert!(!message.contains("secret@"), "{message}");
     let by_id = format!("{acme}/mail?message_id={}", shared.as_str().unwrap());
     assert_eq!(http_get(node.http(), &by_id).unwrap().0, 303, "the message has its own page");

@@ -48,7 +48,23 @@ fn look_at_pages(node: &Node, rejected: &str) {
         let found = look(format!("http://{console}/mail?result=rejected"), "rejected-mail");
         assert!(found.contains("sent by 127.0.0.1") && found.contains("score "), "{found}");
         let history = look(format!("http://{console}/mail/{rejected}"), "rejected-message");
-        assert!(history.contains("it was rejected: 550"), "{history}");
+        assert!(history.contains("it was rejected:"), "{history}");
+        assert!(browser.text(".timeline .reply code").starts_with("550 "), "{history}");
+    }
+}
+
+/// Search for the local day of the newest message. At any hour, the date in one of the two zones
+/// differs from that in UTC.
+fn search_by_local_day(browser: &Browser, quarantine: &str) {
+    for zone in ["Etc/GMT-14", "Etc/GMT+12"] {
+        browser.set_time_zone(zone);
+        browser.go(quarantine);
+        let newest = "return document.querySelector('tbody time')?.dateTime";
+        let expected = browser.evaluate(newest);
+        browser.evaluate(&format!("day.value = new Date({expected}).toLocaleDateString('sv')"));
+        browser.click("form.search button");
+        assert!(browser.address().contains("&until=2"), "{}", browser.address());
+        assert_eq!(browser.evaluate(newest), expected, "{zone}: {}", browser.address());
     }
 }
 
@@ -84,6 +100,7 @@ fn a_customer_in_a_browser_releases_and_allows_a_rejected_invoice() {
     look_at_pages(mx2, &first);
 
     let (browser, page) = (Browser::open(SCREENS[1]), page_of(mx2, "acme"));
+    search_by_local_day(&browser, &format!("http://{}{page}", mx2.http()));
     browser.go(&format!("http://{}{}", mx2.http(), page.trim_end_matches("/quarantine")));
     browser.click("a[href$='/quarantine']");
     browser.fill("#from", "billing@shop.test");

@@ -28,7 +28,7 @@ pub enum NameHold<'a> {
     Address { name: &'a str },
     /// A domain has recently dropped the name from its MX records, which senders may have cached.
     /// This hold ends by itself.
-    #[error("senders may have cached MX records with an old name (mx.unused_after)")]
+    #[error("senders may have cached MX records with an old name")]
     Caches { until: UnixTime },
 }
 

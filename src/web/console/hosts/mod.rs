@@ -160,7 +160,7 @@ pub(super) fn drain_progress(row: &DrainRow) -> Markup {
     let step = match row.step {
         DrainStep::Names => "1 of 4: move its MX names",
         DrainStep::Mail => "2 of 4: transfer its mail",
-        DrainStep::Votes => "3 of 4: give up its vote",
+        DrainStep::Votes => "3 of 4: leave the quorum",
         DrainStep::Trace => "4 of 4: hand over its trace",
     };
     let mail = row.mail_first.zip(row.mail_left).filter(|(first, _)| *first > 0);

@@ -47,7 +47,7 @@ fn a_support_person_with_only_a_browser_answers_callers() {
         picture(&browser, *screen, "console-mail");
         browser.click("main table a[href^='/mail/']");
         let history = browser.text("main");
-        assert!(history.contains("mx2 delivered it to") && history.contains("replied: 250"));
+        assert!(history.contains("mx2 delivered it to") && history.contains("\n250 "));
         inspect(&browser);
 
         browser.go(&url("/?to=jane@acme.test&since=today"));

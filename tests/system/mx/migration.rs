@@ -255,14 +255,17 @@ fn every_customer_gets_its_notification_although_leaders_are_killed() {
         println!("kill {round}: {} notifications so far", sink.count());
     }
     let mut ids = BTreeMap::<String, BTreeSet<String>>::new();
-    eventually("all notifications", SOON, || {
-        for notification in sink.received() {
-            let text = String::from_utf8(notification.text.clone()).unwrap();
-            let id = text.lines().find(|line| line.starts_with("Message-ID: ")).unwrap();
-            ids.entry(notification.to()[0].to_owned()).or_default().insert(id.to_owned());
-        }
-        ids.len() == customers.len()
-    });
+    // A lost notification stops the count, while a busy machine only slows it.
+    for count in 1..=customers.len() {
+        eventually(&format!("notifications for {count} customers"), SOON, || {
+            for notification in sink.received() {
+                let text = String::from_utf8(notification.text.clone()).unwrap();
+                let id = text.lines().find(|line| line.starts_with("Message-ID: ")).unwrap();
+                ids.entry(notification.to()[0].to_owned()).or_default().insert(id.to_owned());
+            }
+            ids.len() >= count
+        });
+    }
     assert!(
         ids.values().all(|ids| ids.len() == 1),
         "a repeated notification has the same ID: {ids:?}"

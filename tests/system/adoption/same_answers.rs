@@ -76,6 +76,13 @@ fn assert_never_stricter(
             [250, _] => {
                 let to = &mails[at].to;
                 writeln!(faults, "{to}: {codes:?}, Postfix {theirs:?}, fleet {ours:?}").unwrap();
+                // Its neighbors show whether a slow server has sent the message to the next one.
+                let domain = to.split_once('@').unwrap().1;
+                let log = std::fs::read_to_string(node.delivery_log()).unwrap();
+                let lines = Vec::from_iter(log.lines());
+                let at = lines.iter().position(|line| line.contains(domain)).unwrap_or(0);
+                let near = lines.iter().skip(at.saturating_sub(10)).take(30);
+                near.for_each(|line| writeln!(faults, "  {line}").unwrap());
             }
             [_, 250] => found.accepted_only_by_fleet += 1,
             _ => found.rejected_alike += 1,

@@ -9,6 +9,7 @@ use std::sync::Arc;
 
 use serde::{Deserialize, Serialize};
 
+use super::split_extension;
 use crate::collections::{Sharded, Staging};
 use crate::parts::{Reader, Writer, in_pieces};
 use crate::table::Table;
@@ -54,6 +55,12 @@ impl RecipientList {
     /// Returns whether an entry or pattern of the list matches this local part (NFC, case-folded).
     pub fn has(&self, local: &str) -> bool {
         self.contains_exact(local) || self.patterns.iter().any(|pattern| matches(pattern, local))
+    }
+
+    /// Returns whether the list has the normalized local part `local`, with or without its extension.
+    pub fn accepts(&self, local: &str, delimiters: &str) -> bool {
+        self.has(local)
+            || split_extension(local, delimiters).is_some_and(|(name, _)| self.has(name))
     }
 
     /// Returns the entries of the list: first the exact local parts in sorted order, then the

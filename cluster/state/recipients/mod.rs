@@ -5,6 +5,7 @@ mod answers;
 mod commands;
 mod known;
 mod lists;
+mod local_part;
 mod observations;
 mod outage;
 
@@ -14,6 +15,7 @@ pub use commands::RecipientsCommand;
 pub(super) use known::KnownRecipients;
 pub use lists::RecipientList;
 pub(super) use lists::{ListPiece, RecipientLists};
+pub use local_part::{normalize_local_part, split_extension};
 use mxfleet_util::UnixTime;
 pub use observations::RecipientObservation;
 pub(super) use outage::{record_known, sweep_known};

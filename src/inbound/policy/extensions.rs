@@ -22,7 +22,7 @@ impl CheckInput<'_> {
 
     /// Returns whether `list` has the recipient, with or without its extension.
     pub(super) fn is_on(&self, list: &RecipientList) -> bool {
-        list::accepts(list, &list::list_key(&self.to.address), self.delimiters())
+        list.accepts(&list::list_key(&self.to.address), self.delimiters())
     }
 
     pub(super) fn is_mailbox_blacklisted(&self) -> bool {

@@ -1,11 +1,11 @@
 //! Decides about recipients that have passed all checks but depend on their server: either a
 //! callout is needed, or only known recipients are accepted while the server is down.
 
-use mxfleet_base::smtp::{Enhanced, Recipient, Reply, extension};
+use mxfleet_base::smtp::{Enhanced, Recipient, Reply};
 use mxfleet_base::telemetry::metrics::METRICS;
 use mxfleet_state::State;
 use mxfleet_state::domains::{OutageRecipients, Verify};
-use mxfleet_state::recipients::Verification;
+use mxfleet_state::recipients::{Verification, split_extension};
 use mxfleet_util::UnixTime;
 
 use super::checks::{self, BLACKLIST, CALLOUT, CHECKS, CheckInput, RECIPIENT_LIST};
@@ -105,7 +105,7 @@ impl CheckInput<'_> {
     fn is_known(&self) -> bool {
         let is_known = |key: &str| self.state.recipients().is_known(key, self.clock.earliest());
         let local = self.to.address.plain_local_part();
-        let mailbox = || self.to.with_local_part(extension::split(&local, self.delimiters())?.0);
+        let mailbox = || self.to.with_local_part(split_extension(&local, self.delimiters())?.0);
         is_known(self.key()) || mailbox().is_some_and(|mailbox| is_known(&mailbox.key()))
     }
 }

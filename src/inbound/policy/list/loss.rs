@@ -6,11 +6,9 @@
 use std::collections::BTreeSet;
 use std::fmt;
 
-use mxfleet_state::recipients::RecipientList;
+use mxfleet_state::recipients::{RecipientList, normalize_local_part};
 use mxfleet_state::{State, settings};
 use mxfleet_util::UnixTime;
-
-use super::{accepts, normalize_local_part};
 
 /// The percentage of its entries that a recipient list may lose in one update.
 const DROPPED_PERCENT_MAX: usize = 10;
@@ -53,7 +51,7 @@ pub fn check_loss(
     let Some(old) = recipients.list(domain) else { return Ok(()) };
     let new = RecipientList::new(entries);
     let delimiters = state.settings().get(settings::recipient::DELIMITER);
-    let stays = |local: &str| accepts(&new, local, delimiters);
+    let stays = |local: &str| new.accepts(local, delimiters);
     // A new pattern that matches the text of an old pattern covers all of the old pattern's
     // recipients.
     let (patterns, exact): (Vec<&str>, Vec<&str>) =
@@ -67,7 +65,7 @@ pub fn check_loss(
     let row = state.target_of(domain).map_or(domain, |row| &row.name);
     let known = recipients.known_local_parts(row, now).map(normalize_local_part);
     let mut active: BTreeSet<String> =
-        known.filter(|one| accepts(old, one, delimiters) && !stays(one)).collect();
+        known.filter(|one| old.accepts(one, delimiters) && !stays(one)).collect();
     let is_used = |pattern: &String| {
         let pattern = RecipientList::new(std::slice::from_ref(pattern));
         active.iter().any(|local| pattern.has(local))

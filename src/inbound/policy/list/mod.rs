@@ -24,9 +24,8 @@ use std::fmt;
 
 pub use loss::{ListLoss, check_loss};
 use mxfleet_base::smtp::address::domain_to_ascii;
-use mxfleet_base::smtp::{Address, extension, printable};
-use mxfleet_state::recipients::RecipientList;
-use unicode_normalization::UnicodeNormalization as _;
+use mxfleet_base::smtp::{Address, printable};
+use mxfleet_state::recipients::normalize_local_part;
 
 /// The maximum number of invalid lines that one error lists.
 const ERRORS_MAX: usize = 20;
@@ -79,25 +78,10 @@ enum EntryError {
     Invalid(String),
 }
 
-/// Returns the local part in the form in which lists are compared: NFC and case-folded, so that `ß`
-/// equals `ss`. Look-alikes of a recipient on the list are thus accepted too, and the customer's
-/// server decides about them.
+/// Returns the local part in the form in which lists are compared. Look-alikes of a recipient on
+/// the list are thus accepted too, and the customer's server decides about them.
 pub(super) fn list_key(address: &Address) -> String {
     normalize_local_part(&address.plain_local_part())
-}
-
-/// Returns whether `list` has the normalized local part `local`, with or without its extension.
-pub(super) fn accepts(list: &RecipientList, local: &str, delimiters: &str) -> bool {
-    list.has(local) || extension::split(local, delimiters).is_some_and(|(name, _)| list.has(name))
-}
-
-fn normalize_local_part(local: &str) -> String {
-    if local.is_ascii() {
-        return local.to_ascii_lowercase();
-    }
-    // For addresses, converting to uppercase and then to lowercase equals full Unicode case
-    // folding.
-    local.nfc().flat_map(char::to_uppercase).flat_map(char::to_lowercase).nfc().collect()
 }
 
 /// Parses the lines of a file into the list entries for `domain`. The result is empty only if the
